@@ -30,6 +30,8 @@ use crate::node::{
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 /// … up to this.
 const PAUSE_MAX: Duration = Duration::from_secs(5);
+/// More than two clocks drift apart between two reports of the primary.
+const DRIFT_MAX: Duration = Duration::from_millis(1);
 /// After this many damaged deliveries in a row, the frames must be damaged on the primary.
 const DAMAGED_MAX: u32 = 3;
 
@@ -212,6 +214,8 @@ pub struct Follower {
     runs: Vec<(String, u64)>,
     /// Bytes of frames that were applied on this connection.
     taken_bytes: u64,
+    /// The time of the primary has arrived on this connection.
+    has_time: bool,
 }
 
 #[derive(Debug)]
@@ -247,6 +251,7 @@ impl Follower {
             link: Link::Connecting("not tried yet".to_owned()),
             runs: Vec::new(),
             taken_bytes: 0,
+            has_time: false,
         }
     }
 
@@ -264,7 +269,7 @@ impl Follower {
             Step::Describe => Next::Ask(Request::Snapshot(self.engine.stats().appended)),
             Step::Follow => match position {
                 Ok(position) => {
-                    self.taken_bytes = 0;
+                    (self.taken_bytes, self.has_time) = (0, false);
                     Next::Ask(Request::Log(position))
                 }
                 Err(error) => self.stop(&error),
@@ -412,8 +417,14 @@ impl Follower {
         self.engine.stats().appended >= lsn
     }
 
-    fn set_time(&self, now: UnixMillis) {
-        if let Err(error) = self.engine.set_time(now) {
+    /// The first report of a connection sets the time. A later one may have waited behind frames, or while this process was
+    /// frozen, so it moves the time back by [`DRIFT_MAX`] at most.
+    fn set_time(&mut self, reported: UnixMillis) {
+        let age_max = match std::mem::replace(&mut self.has_time, true) {
+            true => self.engine.now().since(reported).saturating_sub(DRIFT_MAX),
+            false => Duration::ZERO,
+        };
+        if let Err(error) = self.engine.set_time(reported, age_max) {
             tracing::debug!("the time of the primary is not used: {error}");
         }
     }

@@ -486,3 +486,19 @@ fn the_simulation_finds_frames_that_are_sent_or_confirmed_before_they_are_on_the
         assert!((0..20).any(finds), "{role:?}");
     }
 }
+
+/// A replica took its time from reports that had waited in its socket, and showed expired entries again.
+#[test]
+fn a_late_report_moves_the_time_of_a_replica_back_by_a_millisecond_at_most() {
+    let mut world = World::new(0, None);
+    let Node { engine, follower, .. } = &mut world.nodes[1];
+    let mut time_after = |reported| {
+        let report = Record::Position(Lsn::ZERO, UnixMillis(reported), Duration::ZERO);
+        follower.as_mut().unwrap().take(report).unwrap();
+        engine.now().0
+    };
+    assert_eq!(time_after(1_000_000), 1_000_000, "the first report replaces the system clock");
+    world.clock.advance(Duration::from_secs(5));
+    assert_eq!(time_after(1_000_100), 1_004_999);
+    assert_eq!(time_after(1_005_100), 1_005_100);
+}

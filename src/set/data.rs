@@ -153,9 +153,9 @@ impl Data for EngineData {
     }
 
     /// Deadlines are compared with this time, also after this member becomes the primary: a wrong clock would expire everything.
-    fn set_time(&self, now: u64) {
+    fn set_time(&self, reported: u64, age_max: Duration) {
         // A primary keeps its own time: another one that still sends its time was replaced.
-        if self.node.engine().set_time(UnixMillis(now)).is_ok() {
+        if self.node.engine().set_time(UnixMillis(reported), age_max).is_ok() {
             self.knows_time.store(true, Ordering::Relaxed);
         }
     }

@@ -32,7 +32,7 @@ use super::{
     data::EngineData,
     form::Hello,
     members::Answer,
-    raft::{Consensus, Data, Group, Lag, Role, Roles, Transport, uid},
+    raft::{Consensus, Group, Lag, Role, Roles, Transport, uid},
     seat::Seat,
 };
 use crate::node::{
@@ -362,6 +362,7 @@ async fn follow_elections(consensus: Consensus, data: Arc<EngineData>, node: Arc
                 tokio::select! {
                     _ = roles.after(&role) => {}
                     () = follow(&consensus, &node, primary) => {}
+                    () = consensus.follow_time(leader.as_ref()) => {}
                 }
             }
             Role::Stopped { cause } => {
@@ -383,7 +384,7 @@ async fn lead(consensus: &Consensus, data: &Arc<EngineData>, term: u64, role: Ro
     if !is_settled || roles.now() != role {
         return sleep(AGAIN).await;
     }
-    data.set_time(consensus.time().await.now);
+    consensus.agree_on_time().await;
     let (leads, base) = (data.clone(), consensus.base());
     let mut leading = spawn_blocking(move || leads.lead(term, base));
     let begun = tokio::select! {

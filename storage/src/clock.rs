@@ -131,10 +131,12 @@ impl Timeline {
         start.after(self.monotonic().saturating_sub(self.start_monotonic))
     }
 
-    /// Sets the time to that of another node.
-    pub fn set(&self, now: UnixMillis) {
-        let ahead = now.0.wrapping_sub(self.now().0);
-        self.start_wall.fetch_add(ahead, Ordering::Relaxed);
+    /// Takes the time of another node from a report that is at most `age_max` old. That node is now between `reported` and
+    /// `age_max` later. This time moves to the nearest point of that range.
+    pub fn set(&self, reported: UnixMillis, age_max: Duration) {
+        let elapsed = self.monotonic().saturating_sub(self.start_monotonic).as_millis() as u64;
+        self.start_wall.fetch_max(reported.0.saturating_sub(elapsed), Ordering::Relaxed);
+        self.start_wall.fetch_min(reported.after(age_max).0.saturating_sub(elapsed), Ordering::Relaxed);
     }
 
     /// Reads this time and the system clock. The difference stays the same until one of the clocks was

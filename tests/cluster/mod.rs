@@ -8,6 +8,7 @@
 mod network;
 mod sentinel;
 pub mod sets;
+mod time;
 mod version;
 
 use std::{

@@ -5,6 +5,7 @@
 //! and may change the members.
 
 mod membership;
+mod time;
 
 use std::{
     collections::BTreeMap,
@@ -24,7 +25,6 @@ use openraft::{
 };
 use tokio::{
     sync::Mutex,
-    task::JoinSet,
     time::{Instant, sleep},
 };
 
@@ -32,7 +32,7 @@ pub use self::membership::uid;
 use super::{
     ledger::{Found, Ledger},
     log::{Appended, Log},
-    machine::{Data, Machine, Shared, Time},
+    machine::{Data, Machine, Shared},
     message::{Answer, Request},
     peer::{Peers, Transport},
     types::{Group, LogId, Member, SnapshotMeta, Source, Types, Vote, config},
@@ -46,8 +46,6 @@ const KEPT_BYTES_AFTER: u64 = 8 << 20;
 const PURGE_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a purge waits for the sync of the data before it gives up until the next check.
 const SNAPSHOT_TIME_MAX: Duration = Duration::from_secs(10);
-/// How long a new leader waits for the clocks of the others.
-const TIME_MAX: Duration = Duration::from_millis(200);
 /// A member that has not answered its leader for this time is silent: ten heartbeats are missing.
 const SILENCE_MAX: Duration = Duration::from_secs(1);
 /// Pause before a refused proposal is retried: a tenth of a heartbeat, because a heartbeat renews the lease.
@@ -263,31 +261,6 @@ impl Consensus {
         now.nodes().map(|(_, member)| member.base).max().unwrap_or_default()
     }
 
-    /// The time of the set. A member that has heard a primary since its start knows it. If none has, it is the median of the
-    /// members' clocks, so that a single wrong clock has no effect. Of two clocks it is the earlier one, because too late a time
-    /// would expire everything.
-    pub async fn time(&self) -> Time {
-        let own = self.data.time();
-        if own.is_agreed {
-            return own;
-        }
-        let mut asked = JoinSet::new();
-        for (id, member) in self.others() {
-            asked.spawn(self.transport.send((id, &member), Request::Time.encode(), TIME_MAX));
-        }
-        let answered =
-            asked.join_all().await.into_iter().filter_map(|reply| match Answer::decode(&reply.ok()?) {
-                Ok(Answer::Time(time)) => Some(time),
-                _ => None,
-            });
-        let mut times: Vec<Time> = answered.chain([own]).collect();
-        if times.iter().any(|time| time.is_agreed) {
-            times.retain(|time| time.is_agreed);
-        }
-        times.sort_unstable();
-        times[(times.len() - 1) / 2]
-    }
-
     /// The id of this member.
     pub fn id(&self) -> u64 {
         *self.raft.node_id()
@@ -341,7 +314,7 @@ impl Consensus {
                     if request.leader_commit.as_ref().is_some_and(is_known) {
                         heard.committed.get_or_insert((now, request.leader_commit));
                     }
-                    time.into_iter().for_each(|time| self.data.set_time(time));
+                    time.into_iter().for_each(|time| self.hear_time(time));
                 }
                 raft.append_entries(request).await.map(Answer::Append)
             }

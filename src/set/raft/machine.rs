@@ -22,6 +22,7 @@ use std::{
     io,
     pin::Pin,
     sync::{Arc, Mutex},
+    time::Duration,
 };
 
 use futures_util::Stream;
@@ -38,7 +39,7 @@ use super::{
 };
 
 /// The time, as a member knows it.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Time {
     /// Milliseconds since 1970.
     pub now: u64,
@@ -59,8 +60,9 @@ pub trait Data: Send + Sync + 'static {
     fn writes_itself(&self, term: u64, group: &Group) -> bool;
     /// The time that deadlines are compared with. Does not block.
     fn time(&self) -> Time;
-    /// Takes the time of the primary. Does not block.
-    fn set_time(&self, now: u64);
+    /// Takes the time of the set from a report that is at most `age_max` old: moves the time as little as that requires. Does
+    /// not block.
+    fn set_time(&self, reported: u64, age_max: Duration);
     /// The last frame that is applied and in the engine's log.
     fn last(&self) -> u64;
     /// Makes everything that is applied durable. Returns the last frame.
@@ -107,8 +109,8 @@ impl Shared {
     }
 
     /// See [`Data::set_time`].
-    pub fn set_time(&self, now: u64) {
-        self.data.set_time(now);
+    pub fn set_time(&self, reported: u64, age_max: Duration) {
+        self.data.set_time(reported, age_max);
     }
 
     async fn apply(&self, groups: Vec<(u64, Group)>) -> io::Result<()> {

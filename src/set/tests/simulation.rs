@@ -372,6 +372,25 @@ fn a_replica_set_keeps_its_promises_whatever_fails() {
 
 const LANES: u64 = 4;
 
+/// Heartbeats never move the time back. As the next primary, a follower with a fast clock would expire entries early.
+#[test]
+fn a_follower_that_runs_ahead_returns_to_the_time_of_its_primary() {
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let mut random = Random::from_seed([1; 32]);
+    let network = Arc::new(Network::new(fork(&mut random), runtime.handle().clone(), None));
+    let mut set = Set::found(random, network);
+    set.heal().and_then(|()| set.settle()).unwrap();
+    let at = usize::from(set.leader() == Some(0));
+    let follower = set.network.wires().running[&at].node.engine().clone();
+    let ahead = follower.now().after(Duration::from_secs(3600));
+    follower.set_time(ahead, Duration::ZERO).unwrap();
+    while follower.now() >= ahead {
+        assert!(follower.now() < ahead.after(SETTLE_MAX), "the follower stays ahead");
+        thread::sleep(Duration::from_millis(50));
+    }
+    set.end().unwrap();
+}
+
 #[test]
 #[ignore = "takes minutes: .ci/run explore"]
 fn the_simulation_finds_planted_bugs() {

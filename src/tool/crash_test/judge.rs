@@ -140,7 +140,15 @@ fn finding(key: KeyId, call: &Call, possible: &[State], piece: Piece) -> Finding
         (Piece::Start, Outcome::Found { .. }) if nothing_expected => Broken::Resurrected,
         (Piece::Start, _) => Broken::Lost,
     };
-    let text = format!("{:?} got {:?}, but the key can only hold {possible:?}", call.ask, call.outcome);
+    let has_value = |state: &State| match (state, call.outcome) {
+        (State::Holds { write: held, .. }, Outcome::Found { write, .. }) => *held == write,
+        _ => false,
+    };
+    let why = match possible.iter().any(has_value) {
+        true => "the deadline of this value is wrong, or has passed".to_owned(),
+        false => format!("the key can only hold {possible:?}"),
+    };
+    let text = format!("{:?} got {:?}, but {why}", call.ask, call.outcome);
     Finding { kind, key: Some(key), text }
 }
 

@@ -6,6 +6,8 @@
 //!
 //! After a crash while a run begins, the log has its first frame or not; no client was answered either way.
 
+use std::time::Duration;
+
 use crate::{
     clock::UnixMillis,
     engine::{
@@ -71,13 +73,16 @@ impl Engine {
     /// Sets the time of a replica, which deadlines are compared with, to that of its primary. Only frames remove
     /// entries, so a wrong time hides some of them, or shows them for too long, until it is corrected.
     ///
+    /// The primary had the time `reported` at most `age_max` ago. The time here moves only as far as that requires: with
+    /// [`Duration::ZERO`] it becomes `reported`, and with [`Duration::MAX`] it never goes back.
+    ///
     /// # Errors
     /// `Invalid` on a primary.
-    pub fn set_time(&self, now: UnixMillis) -> Result<()> {
+    pub fn set_time(&self, reported: UnixMillis, age_max: Duration) -> Result<()> {
         if self.role() == Role::Primary {
             return Err(Error::invalid("the time of a primary cannot be set"));
         }
-        self.core.timeline.set(now);
+        self.core.timeline.set(reported, age_max);
         Ok(())
     }
 

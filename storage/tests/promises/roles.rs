@@ -329,10 +329,13 @@ fn a_replica_holds_deadlines_against_the_time_of_its_primary() {
     let replica = lab.open_replica().unwrap();
     let before = values(&replica).len();
     let now = replica.now();
-    replica.set_time(now.after(Duration::from_secs(101))).unwrap();
+    replica.set_time(now.after(Duration::from_secs(101)), Duration::MAX).unwrap();
     assert_eq!(values(&replica).len(), before - 20);
-    replica.set_time(now).unwrap();
+    replica.set_time(now, Duration::MAX).unwrap();
+    assert_eq!(values(&replica).len(), before - 20, "a late report brings no expired entry back");
+    replica.set_time(now, Duration::from_secs(1)).unwrap();
+    assert_eq!(replica.now(), now.after(Duration::from_secs(1)));
     assert_eq!(values(&replica).len(), before);
     replica.promote().unwrap();
-    assert_eq!(replica.set_time(now).unwrap_err().kind(), ErrorKind::Invalid);
+    assert_eq!(replica.set_time(now, Duration::ZERO).unwrap_err().kind(), ErrorKind::Invalid);
 }

@@ -86,7 +86,7 @@ impl Data for Groups {
         Time::default()
     }
 
-    fn set_time(&self, _now: u64) {}
+    fn set_time(&self, _reported: u64, _age_max: std::time::Duration) {}
 
     fn last(&self) -> u64 {
         self.applied.lock().unwrap().last_key_value().map_or(0, |(last, _)| *last)

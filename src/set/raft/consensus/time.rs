@@ -1,0 +1,98 @@
+//! The time of a replica set, which deadlines are compared with. Followers keep the time of the primary, and the next primary
+//! continues it. So a wrong system clock expires nothing.
+//!
+//! A heartbeat may have waited for seconds, in the network or in the socket of a frozen process. It proves only that the time is
+//! at least the one it carries, so it only moves the time forward. The answer to a question is no older than the question, so it
+//! can also move the time back (Cristian, "Probabilistic clock synchronization", 1989).
+
+use std::time::Duration;
+
+use tokio::{
+    task::JoinSet,
+    time::{Instant, sleep},
+};
+
+use super::Consensus;
+use crate::set::raft::{
+    machine::Time,
+    message::{Answer, Request},
+    types::Member,
+};
+
+/// How long a member waits for the time of another one.
+const ANSWER_MAX: Duration = Duration::from_millis(200);
+/// How often a follower asks its leader. Even bad clocks drift apart by only a few milliseconds in between.
+const ASK_EVERY: Duration = Duration::from_secs(3);
+
+/// The time of a member, which it read between two instants of this member.
+struct Reading {
+    time: Time,
+    asked_at: Instant,
+    answered_at: Instant,
+}
+
+impl Reading {
+    /// The earliest time that the member can have at this instant.
+    fn earliest(&self, at: Instant) -> u64 {
+        self.time.now.saturating_add((at - self.answered_at).as_millis() as u64)
+    }
+}
+
+impl Consensus {
+    /// Takes the time that came with a message of the primary.
+    pub(super) fn hear_time(&self, sent_at: u64) {
+        // The first message replaces the system clock: it may be seconds late, but the clock may be hours fast.
+        let age_max = if self.data.time().is_agreed { Duration::MAX } else { Duration::ZERO };
+        self.data.set_time(sent_at, age_max);
+    }
+
+    /// Keeps the time of this follower from running ahead of its leader's. Never returns.
+    pub async fn follow_time(&self, leader: Option<&(u64, Member)>) {
+        let Some((id, leader)) = leader else { return std::future::pending().await };
+        loop {
+            match self.ask_time(*id, leader).await {
+                Some(reading) if reading.time.is_agreed => {
+                    self.adopt(&reading);
+                    sleep(ASK_EVERY).await;
+                }
+                _ => sleep(ANSWER_MAX).await,
+            }
+        }
+    }
+
+    /// Decides which time a new leader continues. A member that has heard a primary since its start knows it. If none has, it is
+    /// the median of the members' clocks, so that a single wrong clock has no effect. Of two clocks it is the earlier one, because
+    /// too late a time would expire everything.
+    pub async fn agree_on_time(&self) {
+        if self.data.time().is_agreed {
+            return;
+        }
+        let asked: JoinSet<_> = self.others().iter().map(|(id, member)| self.ask_time(*id, member)).collect();
+        let mut readings: Vec<Reading> = asked.join_all().await.into_iter().flatten().collect();
+        readings.push(Reading {
+            asked_at: Instant::now(),
+            time: self.data.time(),
+            answered_at: Instant::now(),
+        });
+        if readings.iter().any(|reading| reading.time.is_agreed) {
+            readings.retain(|reading| reading.time.is_agreed);
+        }
+        let now = Instant::now();
+        readings.sort_by_key(|reading| reading.earliest(now));
+        self.adopt(&readings[(readings.len() - 1) / 2]);
+    }
+
+    /// `None` if the member does not answer in time.
+    fn ask_time(&self, id: u64, member: &Member) -> impl Future<Output = Option<Reading>> + use<> {
+        let asked_at = Instant::now();
+        let reply = self.transport.send((id, member), Request::Time.encode(), ANSWER_MAX);
+        async move {
+            let Ok(Answer::Time(time)) = Answer::decode(&reply.await.ok()?) else { return None };
+            Some(Reading { time, asked_at, answered_at: Instant::now() })
+        }
+    }
+
+    fn adopt(&self, reading: &Reading) {
+        self.data.set_time(reading.earliest(Instant::now()), reading.answered_at - reading.asked_at);
+    }
+}
