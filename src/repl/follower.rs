@@ -30,7 +30,7 @@ use crate::node::{
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 /// … up to this.
 const PAUSE_MAX: Duration = Duration::from_secs(5);
-/// More than two clocks drift apart between two reports of the primary.
+/// An upper bound on clock drift between two reports of the primary.
 const DRIFT_MAX: Duration = Duration::from_millis(1);
 /// After this many damaged deliveries in a row, the frames must be damaged on the primary.
 const DAMAGED_MAX: u32 = 3;
@@ -214,8 +214,8 @@ pub struct Follower {
     runs: Vec<(String, u64)>,
     /// Bytes of frames that were applied on this connection.
     taken_bytes: u64,
-    /// The time of the primary has arrived on this connection.
-    has_time: bool,
+    /// The last time that the primary has reported on this connection.
+    reported: Option<UnixMillis>,
 }
 
 #[derive(Debug)]
@@ -251,7 +251,7 @@ impl Follower {
             link: Link::Connecting("not tried yet".to_owned()),
             runs: Vec::new(),
             taken_bytes: 0,
-            has_time: false,
+            reported: None,
         }
     }
 
@@ -268,10 +268,7 @@ impl Follower {
             Step::Meet => Next::Ask(Request::Status),
             Step::Describe => Next::Ask(Request::Snapshot(self.engine.stats().appended)),
             Step::Follow => match position {
-                Ok(position) => {
-                    (self.taken_bytes, self.has_time) = (0, false);
-                    Next::Ask(Request::Log(position))
-                }
+                Ok(position) => self.ask_for_log(position),
                 Err(error) => self.stop(&error),
             },
             Step::Copy(copy) => match copy.missing() {
@@ -279,6 +276,12 @@ impl Follower {
                 None => self.finish_copy(),
             },
         }
+    }
+
+    /// Begins a new connection.
+    fn ask_for_log(&mut self, position: Position) -> Next {
+        (self.taken_bytes, self.reported) = (0, None);
+        Next::Ask(Request::Log(position))
     }
 
     /// How long to wait after a failure before [`what_next`](Self::what_next) is asked again.
@@ -375,7 +378,7 @@ impl Follower {
     fn finish_copy(&mut self) -> Next {
         let Step::Copy(copy) = std::mem::replace(&mut self.step, Step::Follow) else { return Next::Stop };
         match copy.finish(&|_| {}) {
-            Ok(position) => Next::Ask(Request::Log(position)),
+            Ok(position) => self.ask_for_log(position),
             Err(error) => {
                 self.failed_here(&error);
                 if matches!(self.step, Step::Stopped) { Next::Stop } else { Next::Pause(self.pause()) }
@@ -417,12 +420,12 @@ impl Follower {
         self.engine.stats().appended >= lsn
     }
 
-    /// The first report of a connection sets the time. A later one may have waited behind frames, or while this process was
-    /// frozen, so it moves the time back by [`DRIFT_MAX`] at most.
     fn set_time(&mut self, reported: UnixMillis) {
-        let age_max = match std::mem::replace(&mut self.has_time, true) {
-            true => self.engine.now().since(reported).saturating_sub(DRIFT_MAX),
-            false => Duration::ZERO,
+        let age_max = match self.reported.replace(reported) {
+            // The report may have waited behind frames, or while this process was frozen. So it corrects only drift.
+            Some(last) if last <= reported => self.engine.now().since(reported).saturating_sub(DRIFT_MAX),
+            // It is the first report, or the sender is a replica that has corrected its own time.
+            _ => Duration::ZERO,
         };
         if let Err(error) = self.engine.set_time(reported, age_max) {
             tracing::debug!("the time of the primary is not used: {error}");

@@ -501,4 +501,5 @@ fn a_late_report_moves_the_time_of_a_replica_back_by_a_millisecond_at_most() {
     world.clock.advance(Duration::from_secs(5));
     assert_eq!(time_after(1_000_100), 1_004_999);
     assert_eq!(time_after(1_005_100), 1_005_100);
+    assert_eq!(time_after(900_000), 900_000, "reports arrive in order, so the sender has corrected its time");
 }

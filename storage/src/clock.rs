@@ -131,8 +131,8 @@ impl Timeline {
         start.after(self.monotonic().saturating_sub(self.start_monotonic))
     }
 
-    /// Takes the time of another node from a report that is at most `age_max` old. That node is now between `reported` and
-    /// `age_max` later. This time moves to the nearest point of that range.
+    /// Takes the time of another node from a report that is at most `age_max` old. Clamps this time to
+    /// `reported..=reported + age_max`.
     pub fn set(&self, reported: UnixMillis, age_max: Duration) {
         let elapsed = self.monotonic().saturating_sub(self.start_monotonic).as_millis() as u64;
         self.start_wall.fetch_max(reported.0.saturating_sub(elapsed), Ordering::Relaxed);

@@ -10,8 +10,9 @@ use super::Set;
 fn late_heartbeats_do_not_move_deadlines() {
     const FROZEN: Duration = Duration::from_secs(4);
     let deadline = |set: &Set, method, target| {
-        let reply = set.ask(set.primary(), method, target, &[], b"").unwrap();
-        Duration::from_millis(reply.number("emberkeep-expires-at").unwrap())
+        // An election may interrupt a request.
+        let ask = |_| set.ask(set.primary(), method, target, &[], b"")?.number("emberkeep-expires-at");
+        Duration::from_millis((0..5).find_map(ask).expect("a reply with a deadline"))
     };
     let mut set = Set::start();
     let promised = deadline(&set, "PUT", "/v1/keys/lock?ttl=1h");

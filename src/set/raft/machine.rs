@@ -60,8 +60,7 @@ pub trait Data: Send + Sync + 'static {
     fn writes_itself(&self, term: u64, group: &Group) -> bool;
     /// The time that deadlines are compared with. Does not block.
     fn time(&self) -> Time;
-    /// Takes the time of the set from a report that is at most `age_max` old: moves the time as little as that requires. Does
-    /// not block.
+    /// Takes the time of the set: clamps the time to `reported..=reported + age_max`. Does not block.
     fn set_time(&self, reported: u64, age_max: Duration);
     /// The last frame that is applied and in the engine's log.
     fn last(&self) -> u64;

@@ -372,7 +372,7 @@ fn a_replica_set_keeps_its_promises_whatever_fails() {
 
 const LANES: u64 = 4;
 
-/// Heartbeats never move the time back. As the next primary, a follower with a fast clock would expire entries early.
+/// Heartbeats do not correct a follower whose clock runs fast. As the next primary it would expire entries early.
 #[test]
 fn a_follower_that_runs_ahead_returns_to_the_time_of_its_primary() {
     let runtime = tokio::runtime::Runtime::new().unwrap();
@@ -380,13 +380,21 @@ fn a_follower_that_runs_ahead_returns_to_the_time_of_its_primary() {
     let network = Arc::new(Network::new(fork(&mut random), runtime.handle().clone(), None));
     let mut set = Set::found(random, network);
     set.heal().and_then(|()| set.settle()).unwrap();
-    let at = usize::from(set.leader() == Some(0));
-    let follower = set.network.wires().running[&at].node.engine().clone();
-    let ahead = follower.now().after(Duration::from_secs(3600));
-    follower.set_time(ahead, Duration::ZERO).unwrap();
-    while follower.now() >= ahead {
-        assert!(follower.now() < ahead.after(SETTLE_MAX), "the follower stays ahead");
-        thread::sleep(Duration::from_millis(50));
+    let running = set.network.wires().running.clone();
+    let spread_ms = || {
+        let times: Vec<u64> = running.values().map(|member| member.node.engine().now().0).collect();
+        times.iter().max().unwrap() - times.iter().min().unwrap()
+    };
+    // Twice, because a follower must keep asking.
+    for _ in 0..2 {
+        let hurry =
+            |engine: &Engine| engine.set_time(engine.now().after(Duration::from_secs(3600)), Duration::ZERO);
+        assert!(running.values().any(|member| hurry(member.node.engine()).is_ok()), "only a primary refuses");
+        let end = SystemClock.monotonic() + SETTLE_MAX;
+        while spread_ms() > 1000 {
+            assert!(SystemClock.monotonic() < end, "the members differ by {} ms", spread_ms());
+            thread::sleep(Duration::from_millis(50));
+        }
     }
     set.end().unwrap();
 }

@@ -144,11 +144,10 @@ fn finding(key: KeyId, call: &Call, possible: &[State], piece: Piece) -> Finding
         (State::Holds { write: held, .. }, Outcome::Found { write, .. }) => *held == write,
         _ => false,
     };
-    let why = match possible.iter().any(has_value) {
-        true => "the deadline of this value is wrong, or has passed".to_owned(),
-        false => format!("the key can only hold {possible:?}"),
-    };
-    let text = format!("{:?} got {:?}, but {why}", call.ask, call.outcome);
+    let mut text = format!("{:?} got {:?}, but the key can only hold {possible:?}", call.ask, call.outcome);
+    if possible.iter().any(has_value) {
+        text += ": the value is right, but its deadline is wrong or has passed";
+    }
     Finding { kind, key: Some(key), text }
 }
 

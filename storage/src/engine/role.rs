@@ -73,8 +73,8 @@ impl Engine {
     /// Sets the time of a replica, which deadlines are compared with, to that of its primary. Only frames remove
     /// entries, so a wrong time hides some of them, or shows them for too long, until it is corrected.
     ///
-    /// The primary had the time `reported` at most `age_max` ago. The time here moves only as far as that requires: with
-    /// [`Duration::ZERO`] it becomes `reported`, and with [`Duration::MAX`] it never goes back.
+    /// The primary had the time `reported` at most `age_max` ago. The time here is clamped to `reported..=reported + age_max`:
+    /// with [`Duration::ZERO`] it becomes `reported`, and with [`Duration::MAX`] it never goes back.
     ///
     /// # Errors
     /// `Invalid` on a primary.

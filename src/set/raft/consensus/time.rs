@@ -2,8 +2,8 @@
 //! continues it. So a wrong system clock expires nothing.
 //!
 //! A heartbeat may have waited for seconds, in the network or in the socket of a frozen process. It proves only that the time is
-//! at least the one it carries, so it only moves the time forward. The answer to a question is no older than the question, so it
-//! can also move the time back (Cristian, "Probabilistic clock synchronization", 1989).
+//! at least the one it carries, so all heartbeats but the first only move the time forward. The round trip bounds the age of an
+//! answer, so an answer can also move the time back (Cristian, "Probabilistic clock synchronization", 1989).
 
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ const ANSWER_MAX: Duration = Duration::from_millis(200);
 /// How often a follower asks its leader. Even bad clocks drift apart by only a few milliseconds in between.
 const ASK_EVERY: Duration = Duration::from_secs(3);
 
-/// The time of a member, which it read between two instants of this member.
+/// The time of a member, read between `asked_at` and `answered_at`.
 struct Reading {
     time: Time,
     asked_at: Instant,
@@ -60,9 +60,9 @@ impl Consensus {
         }
     }
 
-    /// Decides which time a new leader continues. A member that has heard a primary since its start knows it. If none has, it is
-    /// the median of the members' clocks, so that a single wrong clock has no effect. Of two clocks it is the earlier one, because
-    /// too late a time would expire everything.
+    /// Decides which time a new leader continues. If no member has heard a primary since its start, the leader takes the median
+    /// of their clocks, so that a single wrong clock has no effect. Of two clocks it takes the earlier one, because too late a
+    /// time would expire everything.
     pub async fn agree_on_time(&self) {
         if self.data.time().is_agreed {
             return;
