@@ -6,16 +6,17 @@ use std::{path::Path, time::Duration};
 
 use emberkeep::{
     node::Fsync,
-    tool::crash_test::{self, Options, Verdict},
+    tool::crash_test::{self, Options, ReplicaSet, Verdict},
 };
 
 use crate::support::process::binary;
 
-/// Runs all rounds; a broken promise fails the test, and its directory is kept.
-#[track_caller]
-fn run(test: &str, change: impl FnOnce(&mut Options)) -> Verdict {
-    let number = |name| std::env::var(name).ok().map(|text| text.parse().expect("a number"));
-    let mut options = Options {
+fn number(name: &str) -> Option<u64> {
+    std::env::var(name).ok().map(|text| text.parse().expect("a number"))
+}
+
+fn options(test: &str) -> Options {
+    Options {
         program: binary().to_owned(),
         server_flags: Vec::new(),
         set: None,
@@ -29,7 +30,13 @@ fn run(test: &str, change: impl FnOnce(&mut Options)) -> Verdict {
         heavy_every: 0,
         seed: number("EMBERKEEP_KILL_SEED").unwrap_or_else(crash_test::fresh_seed),
         scratch: Path::new(env!("CARGO_TARGET_TMPDIR")).join(test),
-    };
+    }
+}
+
+/// Runs all rounds; a broken promise fails the test, and its directory is kept.
+#[track_caller]
+fn run(test: &str, change: impl FnOnce(&mut Options)) -> Verdict {
+    let mut options = options(test);
     change(&mut options);
     options.rounds = number("EMBERKEEP_KILL_ROUNDS").unwrap_or(options.rounds);
     let verdict = crash_test::run(options, &mut |_| (), std::future::pending()).unwrap();
@@ -81,4 +88,16 @@ fn a_killed_server_that_evicts_never_serves_a_stale_value() {
         options.server_flags = ["--max-items", "100"].map(Into::into).to_vec();
     });
     assert!(verdict.counts.evicted > 0, "nothing was evicted: this has tested nothing");
+}
+
+/// The crash test sent SIGTERM before a new process had its signal handlers, and reported its death as a broken promise.
+#[test]
+fn a_node_that_was_just_started_is_stopped_cleanly() {
+    // Without rounds, the nodes are stopped right after their start.
+    let mut options = options("a_node_that_was_just_started_is_stopped_cleanly");
+    let mut set = ReplicaSet::here(1, 3, options.seed).unwrap();
+    set.machines[0].launcher = ["sh", "-c", r#"sleep 1; exec "$0" "$@""#].map(Into::into).to_vec();
+    options.set = Some(set);
+    let verdict = crash_test::run(options, &mut |_| (), std::future::pending()).unwrap();
+    assert!(verdict.held && verdict.counts.clean_stops == 3, "{}", verdict.text());
 }

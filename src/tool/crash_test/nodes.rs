@@ -168,6 +168,11 @@ impl Nodes {
 
     /// SIGTERM, and waits for the end.
     pub(super) async fn stop(&mut self, node: usize) -> Result<(), Failed> {
+        // A process that was just started has no signal handlers yet. It installs them before it answers.
+        let begun = Instant::now();
+        while ask(self.set.machines[node].address, "GET", "/livez").is_none() {
+            self.wait_to_retry(node, begun, "does not answer").await?;
+        }
         self.server(node).terminate().map_err(Failed::System)?;
         let status = self.server(node).wait_async().await.map_err(Failed::System)?;
         self.bury(node);
@@ -226,17 +231,24 @@ impl Nodes {
                     probe = probes.next();
                     continue;
                 }
-                if let Some(status) = self.server(node).ended().map_err(Failed::System)? {
-                    return Err(Failed::Status(format!("{} ended by itself with {status}", name(node))));
-                }
-                if begun.elapsed() > RECOVERY_MAX {
-                    let text =
-                        format!("{} accepts no writes {RECOVERY_MAX:?} after the last fault", name(node));
-                    return Err(Failed::Status(text));
-                }
-                sleep(ASK_EVERY).await;
+                self.wait_to_retry(node, begun, "accepts no writes").await?;
             }
         }
+        Ok(())
+    }
+
+    /// Pauses before a node is asked again. Fails if it has ended, or has had this `problem` for too long.
+    async fn wait_to_retry(&mut self, node: usize, since: Instant, problem: &str) -> Result<(), Failed> {
+        if let Some(status) = self.server(node).ended().map_err(Failed::System)? {
+            return Err(Failed::Status(format!("{} ended by itself with {status}", name(node))));
+        }
+        if since.elapsed() > RECOVERY_MAX {
+            return Err(Failed::Status(format!(
+                "{} {problem} {RECOVERY_MAX:?} after the last fault",
+                name(node)
+            )));
+        }
+        sleep(ASK_EVERY).await;
         Ok(())
     }
 }
