@@ -161,8 +161,13 @@ fn a_primary_that_was_cut_off_during_a_promotion_steps_down_and_keeps_what_it_ha
     let mut old = old;
     let mut put = || old.request(Method::PUT, "/v1/keys/x", &[("emberkeep-no-forward", "1")], b"1");
     // While it syncs the end of its log, it refuses writes but does not name its successor yet.
-    eventually(|| put().status == 421);
-    let refused = put();
+    let mut refused = put();
+    eventually(|| {
+        if refused.status == 503 {
+            refused = put();
+        }
+        refused.status != 503
+    });
     let successor = format!("http://{}/v1/keys/x", pair.b.address());
     assert_eq!((refused.status, refused.header("location")), (421, Some(&*successor)));
     assert_eq!(old.request(Method::PUT, "/v1/keys/y", &[], b"2").status, 201, "forwarded");
