@@ -13,6 +13,8 @@ use crate::config::ServerSettings;
 const KEPT: usize = 224;
 /// Files reserved for each serving thread: its runtime waits for events in several files.
 const KEPT_PER_THREAD: usize = 4;
+/// `OPEN_MAX` of macOS, which reports an unlimited maximum but may refuse more than this.
+const PORTABLE_MAX: u64 = 10_240;
 
 /// Raises the limit of this process to its maximum. If that is too low, lowers the limits of connections.
 pub(super) fn fit(settings: &mut ServerSettings) {
@@ -49,10 +51,13 @@ fn wanted(settings: &ServerSettings) -> (usize, usize, usize) {
 
 /// Raises the limit of open files to its maximum, and returns it.
 fn raise() -> usize {
-    let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
-    // No number means no limit.
-    let raised = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
-    let allowed = if raised.is_ok() { maximum } else { current };
+    raise_by(getrlimit(Resource::Nofile), |limit| setrlimit(Resource::Nofile, limit).is_ok())
+}
+
+/// Returns the highest limit that `set` accepts. No number means no limit.
+fn raise_by(Rlimit { current, maximum }: Rlimit, set: impl Fn(Rlimit) -> bool) -> usize {
+    let candidates = [maximum, current.map(|files| files.max(PORTABLE_MAX))];
+    let allowed = candidates.into_iter().find(|&current| set(Rlimit { current, maximum })).unwrap_or(current);
     allowed.and_then(|files| usize::try_from(files).ok()).unwrap_or(usize::MAX)
 }
 
@@ -71,6 +76,14 @@ fn shares(allowed: usize, kept: usize, http: usize, resp: usize) -> Option<(usiz
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_limit_rises_where_the_reported_maximum_is_refused() {
+        let start = Rlimit { current: Some(256), maximum: None };
+        assert_eq!(raise_by(start, |limit| limit.current.is_some_and(|files| files <= 24_576)), 10_240);
+        assert_eq!(raise_by(start, |_| true), usize::MAX);
+        assert_eq!(raise_by(start, |_| false), 256);
+    }
 
     #[test]
     fn connections_leave_files_for_the_log() {

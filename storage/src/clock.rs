@@ -50,7 +50,13 @@ pub trait Clock: Send + Sync + fmt::Debug {
     fn monotonic(&self) -> Duration;
 }
 
-/// The clocks of the operating system: `CLOCK_REALTIME` and `CLOCK_BOOTTIME`.
+/// The monotonic clock that continues during suspend. `CLOCK_MONOTONIC` does on macOS, but not on Linux.
+const MONOTONIC: ClockId = cfg_select! {
+    all(target_os = "linux", not(feature = "portable")) => ClockId::Boottime,
+    _ => ClockId::Monotonic,
+};
+
+/// The clocks of the operating system: `CLOCK_REALTIME`, and `CLOCK_BOOTTIME` (Linux) or `CLOCK_MONOTONIC`.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct SystemClock;
 
@@ -62,7 +68,7 @@ impl Clock for SystemClock {
     }
 
     fn monotonic(&self) -> Duration {
-        let t = clock_gettime(ClockId::Boottime);
+        let t = clock_gettime(MONOTONIC);
         // Neither field is negative for this clock.
         Duration::new(t.tv_sec.unsigned_abs(), t.tv_nsec.unsigned_abs() as u32)
     }

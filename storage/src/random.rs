@@ -10,9 +10,7 @@ use std::{hash::Hasher, io};
 /// The error of the operating system.
 pub fn os_seed() -> io::Result<[u8; 32]> {
     let mut seed = [0; 32];
-    let got = rustix::rand::getrandom(&mut seed, rustix::rand::GetRandomFlags::empty())?;
-    // The system returns up to 256 bytes in one call.
-    assert_eq!(got, seed.len());
+    getrandom::fill(&mut seed).map_err(io::Error::other)?;
     Ok(seed)
 }
 

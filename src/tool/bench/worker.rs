@@ -102,7 +102,7 @@ pub(super) struct Worker<'a> {
 impl<'a> Worker<'a> {
     pub(super) fn new(job: &'a Job<'a>, share: Share) -> io::Result<Worker<'a>> {
         let Share { connections, draw, requests } = share;
-        let events = Events::new()?;
+        let mut events = Events::new()?;
         for (at, (_, connection)) in connections.iter().enumerate() {
             events.add(connection.socket.stream(), at)?;
         }
@@ -292,6 +292,7 @@ impl<'a> Worker<'a> {
         self.under_way -= lost.waiting.len() as u64;
         let counted = lost.waiting.iter().filter(|waiting| waiting.since >= self.job.measure_from).count();
         self.tally.fail(kind, counted as u64);
+        self.events.remove(lost.socket.stream(), at)?;
         drop(lost);
         self.slots[at].is_blocked = false;
         match self.job.target.connect() {

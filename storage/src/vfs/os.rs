@@ -1,4 +1,5 @@
-//! The real disk: `std::fs` and Linux system calls, nothing on top.
+//! The real disk: `std::fs` and system calls, nothing on top. Calls that only Linux has are in `linux`, and their
+//! replacements in `portable`.
 //!
 //! Errors of the kernel are returned unchanged. Only interrupted calls are retried. A failed sync is never
 //! repeated here, because the second one may report success for pages that the first one has thrown away.
@@ -10,6 +11,10 @@
 
 #![expect(clippy::disallowed_methods, reason = "the only caller of the file system")]
 
+#[cfg(all(target_os = "linux", not(feature = "portable")))]
+mod linux;
+mod portable;
+
 use std::{
     fs::{self, DirBuilder, OpenOptions},
     io::{self, IoSlice},
@@ -18,17 +23,19 @@ use std::{
     sync::Arc,
 };
 
-use memmap2::{Advice, Mmap, MmapOptions};
 use rustix::{
-    fs::{CWD, FallocateFlags, OFlags, RenameFlags, fcntl_getfl, fcntl_setfl},
+    fs::{CWD, RenameFlags},
     io::Errno,
 };
 
-use super::{DIRECT_ALIGN, DirEntry, DirLock, File, Mapped, OpenMode, Vfs, read_exact_at};
+#[cfg(all(target_os = "linux", not(feature = "portable")))]
+use self::linux as platform;
+#[cfg(any(not(target_os = "linux"), feature = "portable"))]
+use self::portable as platform;
+use super::{DirEntry, DirLock, File, Mapped, OpenMode, Vfs};
 
-/// How much of a mapping is faulted in by one call. Larger gains nothing and holds the memory map
-/// of the process for longer.
-const POPULATE_WINDOW: usize = 8 << 20;
+/// How kernels and file systems refuse a call that they lack. Outside Linux the last two differ.
+const UNSUPPORTED: [Errno; 4] = [Errno::INVAL, Errno::NOSYS, Errno::OPNOTSUPP, Errno::NOTSUP];
 
 /// The file system of the machine.
 #[derive(Clone, Copy, Debug, Default)]
@@ -52,8 +59,7 @@ impl Vfs for OsVfs {
 
     fn exchange(&self, one: &Path, other: &Path) -> io::Result<()> {
         match rustix::fs::renameat_with(CWD, one, CWD, other, RenameFlags::EXCHANGE) {
-            // File systems that do not support the flag, and old kernels.
-            Err(Errno::INVAL | Errno::OPNOTSUPP | Errno::NOSYS) => Err(io::ErrorKind::Unsupported.into()),
+            Err(e) if UNSUPPORTED.contains(&e) => Err(io::ErrorKind::Unsupported.into()),
             outcome => Ok(outcome?),
         }
     }
@@ -100,10 +106,11 @@ impl Vfs for OsVfs {
     }
 
     fn lock_dir(&self, dir: &Path) -> io::Result<Option<Box<dyn DirLock>>> {
-        let cannot = [Errno::BADF, Errno::INVAL, Errno::OPNOTSUPP, Errno::NOSYS].map(Errno::raw_os_error);
         match flock(fs::File::open(or_here(dir))?) {
             // NFS turns it into a lock on a range of bytes, which needs a file open for writing.
-            Err(e) if e.raw_os_error().is_some_and(|errno| cannot.contains(&errno)) => {
+            Err(e)
+                if Errno::from_io_error(&e).is_some_and(|e| e == Errno::BADF || UNSUPPORTED.contains(&e)) =>
+            {
                 Err(io::ErrorKind::Unsupported.into())
             }
             outcome => outcome,
@@ -154,19 +161,7 @@ impl File for OsFile {
     }
 
     fn write_past_cache(&self, offset: u64, buf: &[u8]) -> io::Result<usize> {
-        let is_aligned = |n: usize| n.is_multiple_of(DIRECT_ALIGN);
-        if is_aligned(offset as usize) && is_aligned(buf.len()) && is_aligned(buf.as_ptr().addr()) {
-            let flags = fcntl_getfl(&self.0)?;
-            // Some file systems do not support the flag, and some need a larger alignment.
-            let written = fcntl_setfl(&self.0, flags | OFlags::DIRECT)
-                .map_err(io::Error::from)
-                .and_then(|()| self.0.write_at(buf, offset));
-            fcntl_setfl(&self.0, flags)?;
-            if !written.as_ref().is_err_and(|e| e.kind() == io::ErrorKind::InvalidInput) {
-                return written;
-            }
-        }
-        self.0.write_at(buf, offset)
+        platform::write_past_cache(&self.0, offset, buf)
     }
 
     fn sync_data(&self) -> io::Result<()> {
@@ -177,16 +172,7 @@ impl File for OsFile {
         if len == 0 {
             return Ok(true); // The kernel calls this invalid.
         }
-        loop {
-            match rustix::fs::fallocate(&self.0, FallocateFlags::empty(), 0, len) {
-                Ok(()) => return Ok(true),
-                Err(Errno::INTR) => {}
-                // Such a file system (NFS, for one) cannot reserve: ENOSPC then comes from a write.
-                Err(Errno::OPNOTSUPP) if self.len()? < len => return self.set_len(len).map(|()| false),
-                Err(Errno::OPNOTSUPP) => return Ok(false),
-                Err(e) => return Err(e.into()),
-            }
-        }
+        platform::allocate(&self.0, len)
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
@@ -202,59 +188,12 @@ impl File for OsFile {
         if len == 0 {
             return Ok(Box::new(Vec::new())); // An empty mapping does not exist.
         }
-        match map_populated(&self.0, len) {
-            Ok(map) => Ok(Box::new(map)),
-            // Before Linux 5.14 the kernel does not know the advice (EINVAL). For an unreadable page
-            // it only reports a bad address (EFAULT); the read returns the real error of the disk.
-            Err(_) => Ok(Box::new(read_whole(self, len)?)),
-        }
+        platform::map(&self.0, len)
     }
 
     fn drop_cache(&self) -> io::Result<()> {
         // Dirty pages stay in the cache, so they are written first.
         self.0.sync_data()?;
-        rustix::fs::fadvise(&self.0, 0, None, rustix::fs::Advice::DontNeed)?;
-        Ok(())
-    }
-}
-
-/// Maps the first `len` bytes and has the kernel read them all now, so that a page that cannot be
-/// read is an error here and not a SIGBUS later.
-fn map_populated(file: &fs::File, len: usize) -> io::Result<Mmap> {
-    #[expect(unsafe_code, reason = "there is no safe way to map a file")]
-    // SAFETY: the mapping is read-only. Callers map only sealed files in a directory whose lock we
-    // hold, so the files are not written or shortened while they are mapped.
-    let map = unsafe { MmapOptions::new().len(len).map(file) }?;
-    for start in (0..len).step_by(POPULATE_WINDOW) {
-        map.advise_range(Advice::PopulateRead, start, POPULATE_WINDOW.min(len - start))?;
-    }
-    Ok(map)
-}
-
-fn read_whole(file: &dyn File, len: usize) -> io::Result<Vec<u8>> {
-    let mut bytes = Vec::new();
-    bytes.try_reserve_exact(len).map_err(|_| io::Error::from(io::ErrorKind::OutOfMemory))?;
-    bytes.resize(len, 0);
-    read_exact_at(file, 0, &mut bytes)?;
-    Ok(bytes)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Pages behind the end of a file cannot be read: touching them would end the process.
-    #[test]
-    fn a_file_that_was_cut_behind_a_mapping_is_an_error_and_not_the_end() {
-        let dir = tempfile::tempdir().unwrap();
-        let file = OsVfs.open(&dir.path().join("cut"), OpenMode::CreateNew).unwrap();
-        file.set_len(64 << 10).unwrap();
-        let len = file.len().unwrap() as usize;
-        file.set_len(4096).unwrap();
-        let raw = fs::File::open(dir.path().join("cut")).unwrap();
-        assert!(map_populated(&raw, len).is_err());
-        // The fallback then returns the reason.
-        let error = read_whole(&*file, len).unwrap_err();
-        assert_eq!(error.kind(), io::ErrorKind::UnexpectedEof);
+        platform::drop_cache(&self.0)
     }
 }

@@ -20,7 +20,7 @@ const TIMER: u64 = u64::MAX;
 const AT_ONCE: Timespec = Timespec { tv_sec: 0, tv_nsec: 0 };
 
 /// The connections of one thread, by their numbers.
-pub(super) struct Events {
+pub(crate) struct Events {
     epoll: OwnedFd,
     timer: OwnedFd,
     armed_for: Option<u64>,
@@ -28,7 +28,7 @@ pub(super) struct Events {
 }
 
 impl Events {
-    pub(super) fn new() -> io::Result<Events> {
+    pub(crate) fn new() -> io::Result<Events> {
         let epoll = epoll::create(CreateFlags::CLOEXEC)?;
         let timer =
             timerfd_create(TimerfdClockId::Monotonic, TimerfdFlags::CLOEXEC | TimerfdFlags::NONBLOCK)?;
@@ -36,20 +36,30 @@ impl Events {
         Ok(Events { epoll, timer, armed_for: None, ready: Vec::with_capacity(EVENTS_MAX) })
     }
 
-    /// Reports from now on when this connection is readable. The kernel removes it when it is closed.
-    pub(super) fn add(&self, connection: &TcpStream, number: usize) -> io::Result<()> {
+    /// Reports from now on when this connection is readable.
+    pub(crate) fn add(&mut self, connection: &TcpStream, number: usize) -> io::Result<()> {
         Ok(epoll::add(&self.epoll, connection, EventData::new_u64(number as u64), EventFlags::IN)?)
     }
 
+    /// Stops reporting this connection.
+    pub(crate) fn remove(&mut self, connection: &TcpStream, _number: usize) -> io::Result<()> {
+        Ok(epoll::delete(&self.epoll, connection)?)
+    }
+
     /// Sets whether to report also when the connection is writable.
-    pub(super) fn tell_writable(&self, connection: &TcpStream, number: usize, tell: bool) -> io::Result<()> {
+    pub(crate) fn tell_writable(
+        &mut self,
+        connection: &TcpStream,
+        number: usize,
+        tell: bool,
+    ) -> io::Result<()> {
         let flags = if tell { EventFlags::IN | EventFlags::OUT } else { EventFlags::IN };
         Ok(epoll::modify(&self.epoll, connection, EventData::new_u64(number as u64), flags)?)
     }
 
     /// Waits until a connection is ready or `until` has come, and adds the ready connections to `numbers`. Both
     /// moments are nanoseconds since the same start.
-    pub(super) fn wait(&mut self, now: u64, until: u64, numbers: &mut Vec<usize>) -> io::Result<()> {
+    pub(crate) fn wait(&mut self, now: u64, until: u64, numbers: &mut Vec<usize>) -> io::Result<()> {
         let is_over = until <= now;
         if !is_over && self.armed_for != Some(until) {
             self.arm(until - now)?;
