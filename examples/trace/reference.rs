@@ -31,15 +31,18 @@ pub const COMPARED: [(Eviction, &str, f64); 7] = [
 ];
 
 /// A loop longer than the cache. An approximation of the table's policy (colliding fingerprints, a bounded search) repeats its
-/// mistake in each round, so only exact policies are compared with the table here.
+/// mistake in each round, so it can be far from the table here.
 pub const LOOP: &str = "lirs-loop";
 
-/// Known cases in which the default number of stripes costs more than is allowed.
-const KNOWN: [(&str, u64, Eviction); 2] = [
+/// Cells that are known to be out of tolerance, with their hit ratios for one stripe and for the default number.
+/// Replays are seeded, so these must be met exactly.
+const PINNED: [(&str, u64, Eviction, [f64; 2]); 5] = [
     // Each stripe has a hand of its own, and some evict keys shortly before they return.
-    ("synth-dev", 1846, Eviction::Sieve),
-    // Keys come back once, after a time that is close to their stay.
-    ("cloudphysics-io", 9794, Eviction::Fifo),
+    ("synth-dev", 1846, Eviction::Sieve, [38.770, 37.370]),
+    (LOOP, 750, Eviction::S3Fifo, [38.072, 40.039]),
+    (LOOP, 1000, Eviction::S3Fifo, [78.811, 78.534]),
+    (LOOP, 250, Eviction::WTinyLfu, [19.652, 19.652]),
+    (LOOP, 500, Eviction::WTinyLfu, [40.118, 40.118]),
 ];
 
 /// What the default number of stripes may cost, in points.
@@ -143,9 +146,17 @@ impl Cell {
     /// Describes what is out of tolerance.
     pub fn wrong(&self) -> Option<String> {
         let name = format!("{} {} {}", self.trace, self.capacity, policy_name(self.policy));
+        let cell = (self.trace.as_str(), self.capacity, self.policy);
+        if let Some((.., pinned)) =
+            PINNED.iter().find(|&&(trace, capacity, policy, _)| (trace, capacity, policy) == cell)
+        {
+            let (found, pinned) =
+                (format!("{:.3?}", [self.one_stripe, self.default_stripes]), format!("{pinned:.3?}"));
+            return (found != pinned).then(|| format!("{name}: {found} %, pinned are {pinned} %"));
+        }
         let (off, exact) = (self.one_stripe - self.reference, self.tolerance <= 0.01);
         // An approximation may be better than the table.
-        let too_low = off < -self.tolerance - 0.0005 && (exact || self.trace != LOOP);
+        let too_low = off < -self.tolerance - 0.0005;
         if too_low || (exact && off > self.tolerance + 0.0005) {
             return Some(format!(
                 "{name}: {:.3} %, the table has {:.3} %, allowed are {} points",
@@ -153,10 +164,9 @@ impl Cell {
             ));
         }
         let lost = self.one_stripe - self.default_stripes;
-        let known = KNOWN.contains(&(self.trace.as_str(), self.capacity, self.policy));
         // The climber of each stripe adapts by itself.
         let allowed = if self.policy == Eviction::WTinyLfu { self.tolerance } else { STRIPES_COST_MAX };
-        (self.capacity >= CAPACITY_MIN && lost > allowed && !known && self.trace != LOOP)
+        (self.capacity >= CAPACITY_MIN && lost > allowed)
             .then(|| format!("{name}: the default number of stripes costs {lost:.3} points"))
     }
 }

@@ -5,6 +5,7 @@ use std::{fs, process::Command, thread, time::Duration};
 use serde_json::Value;
 
 use super::{Server, run, said};
+use crate::support::deadline::Deadline;
 
 #[test]
 #[expect(clippy::disallowed_methods, reason = "a file of the operator")]
@@ -28,7 +29,9 @@ fn settings_come_from_everywhere_and_change_with_a_signal_all_or_none() {
         let known = server.process.output().matches(expected).count();
         let id = server.process.id().to_string();
         assert!(Command::new("kill").args(["-HUP", &id]).status().unwrap().success());
+        let deadline = Deadline::start();
         while server.process.output().matches(expected).count() == known {
+            deadline.check();
             thread::sleep(Duration::from_millis(10));
         }
     };

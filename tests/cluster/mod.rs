@@ -23,6 +23,7 @@ use tempfile::TempDir;
 
 use crate::support::{
     client::{Reply, connect},
+    deadline::Deadline,
     process::Process,
 };
 
@@ -374,7 +375,10 @@ fn a_primary_that_stood_still_answers_no_old_value_at_quorum() {
         assert!(set.put(old, "key", before.as_bytes()));
         set.nodes[old].as_ref().unwrap().signal("STOP");
         let next = (old + 1) % 3;
-        while !set.put(next, "key", after.as_bytes()) {}
+        let deadline = Deadline::start();
+        while !set.put(next, "key", after.as_bytes()) {
+            deadline.check();
+        }
         thread::scope(|scope| {
             let port = set.ports[old].0;
             let read = move || ask(port, "GET", "/v1/keys/key", &[("x-consistency-level", "QUORUM")], b"");

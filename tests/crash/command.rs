@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use crate::support::process::Process;
+use crate::support::{deadline::Deadline, process::Process};
 
 /// Runs it over `dir/scratch`. Returns its exit code and its output.
 fn crash_test(dir: &std::path::Path, flags: &[&str]) -> (Option<i32>, String) {
@@ -57,7 +57,9 @@ fn an_interrupted_run_ends_its_server_and_leaves_nothing() {
         let runs = fs::read_dir(&scratch).into_iter().flatten().flatten();
         runs.into_iter().any(|run| run.path().join("data").exists())
     };
+    let deadline = Deadline::start();
     while !is_started() {
+        deadline.check();
         std::thread::sleep(std::time::Duration::from_millis(1));
     }
     command.signal("TERM");

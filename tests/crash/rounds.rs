@@ -83,11 +83,14 @@ fn a_server_killed_while_the_log_rotates_and_snapshots_are_written_has_everythin
 
 #[test]
 fn a_killed_server_that_evicts_never_serves_a_stale_value() {
-    let verdict = run("a_killed_server_that_evicts_never_serves_a_stale_value", |options| {
-        (options.rounds, options.keys, options.evicts) = (16, 300, true);
-        options.server_flags = ["--max-items", "100"].map(Into::into).to_vec();
-    });
-    assert!(verdict.counts.evicted > 0, "nothing was evicted: this has tested nothing");
+    let run = || {
+        run("a_killed_server_that_evicts_never_serves_a_stale_value", |options| {
+            (options.rounds, options.keys, options.evicts) = (16, 300, true);
+            options.server_flags = ["--max-items", "100"].map(Into::into).to_vec();
+        })
+    };
+    // On a busy machine the rounds may end before the cache is full. Every run is checked.
+    assert!((0..4).any(|_| run().counts.evicted > 0), "nothing was evicted: this has tested nothing");
 }
 
 /// The crash test sent SIGTERM before a new process had its signal handlers, and reported its death as a broken promise.

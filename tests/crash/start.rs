@@ -4,11 +4,16 @@ use std::{
     fs,
     io::{Read, Write},
     net::{TcpListener, TcpStream},
-    os::unix::fs::PermissionsExt,
+    os::unix::{fs::PermissionsExt, process::CommandExt},
     path::{Path, PathBuf},
+    process::Command,
 };
 
-use crate::support::{place::Place, process::Process};
+use crate::support::{
+    deadline::Deadline,
+    place::Place,
+    process::{Process, binary},
+};
 
 impl Place {
     /// Starts a server that must end by itself. Returns its exit code and its output.
@@ -116,7 +121,9 @@ fn ten_keys_in_a_new_directory_take_less_than_20_mib() {
         assert_eq!(request(&mut server, "PUT", &format!("/v1/keys/{n}"), b"value").0, 201);
     }
     let files = || fs::read_dir(place.data_dir().join("wal")).unwrap().map(|file| file.unwrap().path());
+    let deadline = Deadline::start();
     while files().filter(|path| path.extension().is_some_and(|e| e == "spare")).count() < 3 {
+        deadline.check();
         std::thread::sleep(std::time::Duration::from_millis(10));
     }
     stop(&mut server, "TERM");
@@ -221,15 +228,28 @@ fn a_directory_without_a_parent_is_refused() {
 
 #[test]
 fn a_directory_that_cannot_be_written_is_refused() {
-    let place = Place::new();
+    // Not in the build directory, which another user may be unable to enter.
+    let place = Place { dir: tempfile::tempdir().unwrap() };
+    fs::set_permissions(place.dir.path(), fs::Permissions::from_mode(0o755)).unwrap();
     fs::create_dir(place.data_dir()).unwrap();
-    fs::set_permissions(place.data_dir(), fs::Permissions::from_mode(0o500)).unwrap();
-    if fs::write(place.data_dir().join("probe.tmp"), b"").is_ok() {
-        eprintln!("skipped: permissions do not apply to this user");
-        return;
+    fs::set_permissions(place.data_dir(), fs::Permissions::from_mode(0o555)).unwrap();
+    let mut server = unprivileged(place.dir.path());
+    server.args(["--port", "0", "--resp-port", "0", "--data-dir"]).arg(place.data_dir());
+    Refused::by(Process::start(&mut server)).is(5, &["data", "denied"]);
+}
+
+/// The server as a user to whom permissions apply. For root that is another user, with a copy of the binary in `dir`.
+fn unprivileged(dir: &Path) -> Command {
+    const OTHER_USER: u32 = 65534;
+    if !rustix::process::geteuid().is_root() {
+        return Command::new(binary());
     }
-    place.refused().is(5, &["data", "denied"]);
-    fs::set_permissions(place.data_dir(), fs::Permissions::from_mode(0o700)).unwrap();
+    let copy = dir.join("emberkeep");
+    // Not `fs::copy`: a child of another test could inherit the open file, and the start would fail with ETXTBSY.
+    assert!(Command::new("install").arg(binary()).arg(&copy).status().unwrap().success());
+    let mut command = Command::new(copy);
+    command.uid(OTHER_USER).gid(OTHER_USER);
+    command
 }
 
 #[test]

@@ -22,6 +22,7 @@ use crate::{
     http::fixture::{Server, VALUE_MAX},
     support::{
         client::connect,
+        deadline::Deadline,
         place::Place,
         process::{Process, binary},
     },
@@ -292,7 +293,9 @@ async fn changes_arrive_and_the_stream_resumes_where_it_was_left() {
 
 /// The next change. Messages in between only move the position.
 async fn next(changes: &mut Streaming<WatchResponse>) -> WatchResponse {
+    let deadline = Deadline::start();
     loop {
+        deadline.check();
         let message = changes.message().await.unwrap().unwrap();
         if message.event() != Event::Unspecified {
             return message;
@@ -307,7 +310,9 @@ async fn a_watch_ends_with_a_status_when_the_server_stops() {
     let mut changes = cache.watch(WatchRequest::default()).await.unwrap().into_inner();
     changes.message().await.unwrap();
     server.ask_to_stop();
+    let deadline = Deadline::start();
     let end = loop {
+        deadline.check();
         match changes.message().await {
             Ok(message) => assert!(message.is_some(), "it ends with a status"),
             Err(status) => break why::<()>(Err(status)),

@@ -17,6 +17,7 @@ use emberkeep_storage::{
 };
 
 use super::fixture::Server;
+use crate::support::deadline::Deadline;
 
 /// The real disk, except that writes to snapshots fail or wait.
 #[derive(Debug)]
@@ -159,6 +160,9 @@ fn health_warns_when_a_snapshot_is_long_overdue_and_no_longer_when_one_was_taken
     assert!(said.contains("overdue") && said.contains("due_at=1048576"), "{said}");
     fail.store(false, Ordering::SeqCst);
     // The thread that retries by itself may be taking one.
-    while server.post("/v1/snapshots?wait=true", "").status == 409 {}
+    let deadline = Deadline::start();
+    while server.post("/v1/snapshots?wait=true", "").status == 409 {
+        deadline.check();
+    }
     assert_eq!(server.get("/health").json()["status"], "ok");
 }

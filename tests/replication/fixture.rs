@@ -4,12 +4,12 @@ use std::{
     net::SocketAddr,
     path::{Path, PathBuf},
     thread,
-    time::{Duration, Instant},
 };
 
 use hyper::Method;
 use tempfile::TempDir;
 
+pub use crate::support::deadline::eventually;
 use crate::support::{
     client::{Reply, connect, rest},
     process::Process,
@@ -21,16 +21,6 @@ pub struct Node {
     dir: Option<TempDir>,
     http: Option<SocketAddr>,
     resp: Option<u16>,
-}
-
-/// Waits until `holds` is true, longer than that takes on a slow machine.
-#[track_caller]
-pub fn eventually(mut holds: impl FnMut() -> bool) {
-    let begun = Instant::now();
-    while !holds() {
-        assert!(begun.elapsed() < Duration::from_secs(60), "it never happened");
-        thread::sleep(Duration::from_millis(20));
-    }
 }
 
 impl Drop for Node {

@@ -12,6 +12,7 @@ use super::{
     fixture::{Local, Server, field_of, reserved, resident},
     wire::{Client, Value, ValueExt, request},
 };
+use crate::support::deadline::Deadline;
 
 const MIB: u64 = 1 << 20;
 
@@ -106,7 +107,9 @@ fn memory_does_not_grow_with_lengths_that_are_only_announced() {
             client
         })
         .collect();
+    let deadline = Deadline::start();
     while read() < read_before + clients.len() * announced.len() {
+        deadline.check();
         std::thread::yield_now();
     }
     // Memory that is asked for and not touched is not resident.
@@ -175,7 +178,9 @@ fn a_client_that_takes_no_byte_of_a_reply_is_cut_off() {
     client.run(&[&b"SET"[..], b"big", &vec![b'x'; 8 << 20]]);
     client.send(request(&["GET", "big"]).repeat(4));
     let mut other = server.connect();
+    let deadline = Deadline::start();
     while other.say("CLIENT LIST").text().lines().count() > 1 {
+        deadline.check();
         std::thread::yield_now();
     }
 }

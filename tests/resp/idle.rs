@@ -45,7 +45,9 @@ fn limited(ulimit: &str, place: &Place, flags: &[&str]) -> (Process, SocketAddr)
 fn ten_thousand_idle_clients_cost_less_than_200_mebibytes() {
     const COUNT: u64 = 10_000;
     if !may_open(FILES) {
-        println!("skipped: TEN THOUSAND CLIENTS NOT TESTED: ulimit -Hn is below {FILES}");
+        // Bypasses the capture of test output, so that `.ci/run` sees the skip.
+        let notice = format!("\nskipped: ten thousand clients: ulimit -Hn is below {FILES}\n");
+        std::io::stdout().write_all(notice.as_bytes()).unwrap();
         return;
     }
     let place = Place::new();

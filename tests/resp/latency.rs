@@ -5,6 +5,7 @@ use super::{
     fixture::Server,
     wire::{Client, Value, ValueExt},
 };
+use crate::support::deadline::Deadline;
 
 /// Enough work for a command to take a millisecond: all keys against a pattern that matches none.
 fn work(client: &mut Client) {
@@ -31,7 +32,9 @@ fn what_took_long_is_kept_and_forgotten() {
             ("CONFIG SET latency-monitor-threshold 1", "+OK"),
         ],
     );
+    let deadline = Deadline::start();
     while client.say("LATENCY HISTORY command").items().is_empty() {
+        deadline.check();
         work(&mut client);
     }
     let history = client.say("LATENCY HISTORY command");

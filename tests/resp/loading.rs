@@ -14,6 +14,7 @@ use super::{
     wire::{Client, ValueExt},
 };
 use crate::support::{
+    deadline::Deadline,
     place::Place,
     process::{Process, binary},
 };
@@ -34,7 +35,9 @@ fn start(place: &Place, (http, redis): (SocketAddr, SocketAddr)) -> Process {
 
 /// Connects as soon as the port listens.
 fn connect(address: SocketAddr) -> Client {
+    let deadline = Deadline::start();
     loop {
+        deadline.check();
         if let Ok(client) = Client::try_connect(address) {
             return client;
         }
@@ -139,7 +142,9 @@ fn whoever_asks_all_the_while_gets_loading_and_then_the_value_and_nothing_else()
     let ports = ports();
     let mut process = start(&place, ports);
     let mut client = connect(ports.1);
+    let deadline = Deadline::start();
     loop {
+        deadline.check();
         match client.command(&["GET", "key99999"]).map(|value| value.to_string()) {
             Ok(text) if text == "\"99999\"" => break,
             Ok(text) => assert!(text.starts_with("-LOADING "), "{text}"),

@@ -5,6 +5,7 @@ use super::{
     fixture::Server,
     wire::{Client, Value, ValueExt},
 };
+use crate::support::deadline::Deadline;
 
 #[track_caller]
 fn hears(client: &mut Client, expected: &[&str]) {
@@ -62,7 +63,10 @@ fn a_connection_that_goes_listens_no_more() {
     check(&mut sender, &[("PUBLISH c 1", ":1")]);
     listener.say("QUIT");
     drop(listener);
-    while sender.say("PUBLISH c 1") != Value::Int(0) {}
+    let deadline = Deadline::start();
+    while sender.say("PUBLISH c 1") != Value::Int(0) {
+        deadline.check();
+    }
 }
 
 #[test]

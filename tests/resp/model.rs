@@ -333,7 +333,7 @@ fn every_reply_is_that_of_the_model_through_kills_and_a_day_of_the_clock() {
 }
 
 #[test]
-#[ignore = "takes minutes: .ci/run explore, or by hand with EMBERKEEP_MODEL_SECONDS and EMBERKEEP_SEED"]
+#[ignore = "takes minutes: .ci/run model, or by hand with EMBERKEEP_MODEL_SECONDS and EMBERKEEP_SEED"]
 #[expect(clippy::disallowed_methods, reason = "it goes on as long as it was given time")]
 fn every_reply_is_that_of_the_model_for_as_long_as_it_is_given() {
     let seconds = std::env::var("EMBERKEEP_MODEL_SECONDS").map_or(60, |text| text.parse().expect("seconds"));

@@ -5,6 +5,7 @@ use super::{
     fixture::Server,
     wire::{Client, ValueExt},
 };
+use crate::support::deadline::Deadline;
 
 fn listening(server: &Server, classes: &str, channel: &str) -> (Client, Client) {
     let (mut listener, mut client) = (Client::connect3(server.address), server.connect());
@@ -28,8 +29,13 @@ fn an_expired_key_is_told_once_if_a_write_meets_it() {
     for _ in 0..20 {
         client.say("SET k v PX 1");
         // Either this SET removes the expired key or the expirer does, not both.
-        while client.say("SET k v NX PX 1").to_string() == "nil" {}
-        while client.say("EXISTS k").to_string() != ":0" {}
+        let deadline = Deadline::start();
+        while client.say("SET k v NX PX 1").to_string() == "nil" {
+            deadline.check();
+        }
+        while client.say("EXISTS k").to_string() != ":0" {
+            deadline.check();
+        }
         client.say("DEL k");
         for _ in 0..2 {
             assert_eq!(listener.next().to_string(), ">[\"message\", \"__keyspace@0__:k\", \"expired\"]");

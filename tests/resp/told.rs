@@ -4,6 +4,7 @@ use super::{
     fixture::{Server, field_of},
     wire::ValueExt,
 };
+use crate::support::deadline::Deadline;
 
 fn seconds(text: &str) -> u64 {
     text.parse().unwrap()
@@ -16,7 +17,10 @@ fn the_last_save_is_the_last_snapshot_whoever_asked_for_it() {
     let started = client.say("LASTSAVE").int();
     client.say("SET k v");
     // Time passes until the clock of seconds moves on.
-    while client.say("TIME").items()[0].text() == started.to_string() {}
+    let deadline = Deadline::start();
+    while client.say("TIME").items()[0].text() == started.to_string() {
+        deadline.check();
+    }
     let before = client.say("TIME").items()[0].text();
     // It was requested over the other port.
     let reply = server.process.request(hyper::Method::POST, "/v1/snapshots?wait=true", b"");
@@ -32,7 +36,10 @@ fn the_last_save_is_the_last_snapshot_whoever_asked_for_it() {
     assert!((started as u64..=saved).contains(&loaded), "started={started} loaded={loaded} saved={saved}");
     let info = client.say("INFO server").text();
     let now = seconds(&field_of(&info, "server_time_usec")) / 1_000_000;
-    while seconds(&client.say("TIME").items()[0].text()) <= now {}
+    let deadline = Deadline::start();
+    while seconds(&client.say("TIME").items()[0].text()) <= now {
+        deadline.check();
+    }
     assert_eq!(client.say("LASTSAVE").int() as u64, loaded, "it does not move with the time");
 }
 

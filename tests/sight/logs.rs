@@ -9,7 +9,7 @@ use emberkeep::{
 use tracing::{Level, enabled};
 
 use super::{log, logged, redis};
-use crate::support::{client::connect, place::Place, process::Process};
+use crate::support::{client::connect, deadline::Deadline, place::Place, process::Process};
 
 const TRACE: &str = "4bf92f3577b34da6a3ce929d0e0e4736";
 const PARENT: &str = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
@@ -108,7 +108,9 @@ fn a_slow_command_is_logged_by_its_name_alone() {
     let mut client = connect(redis(&mut server)).unwrap();
     client.command(&["CONFIG", "SET", "slowlog-log-slower-than", "0"]).unwrap();
     client.command(&["SET", "secretkey", "secretvalue"]).unwrap();
+    let deadline = Deadline::start();
     while !server.output().contains("slow command") {
+        deadline.check();
         client.command(&["GET", "secretkey"]).unwrap();
     }
     assert!(!server.output().contains("secret"), "{}", server.output());

@@ -23,6 +23,7 @@ use serde_json::Value;
 
 use crate::support::{
     client::{Connection, connect},
+    deadline::Deadline,
     process::Process,
 };
 
@@ -85,7 +86,9 @@ impl Watcher {
 
     /// The next change.
     fn change(&mut self) -> Event {
+        let deadline = Deadline::start();
         loop {
+            deadline.check();
             if let Some(event) = self.next().unwrap() {
                 return event;
             }

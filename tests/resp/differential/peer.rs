@@ -6,6 +6,7 @@ use std::{
 };
 
 use crate::resp::wire::Client;
+use crate::support::deadline::Deadline;
 
 /// Dropping it kills it.
 pub struct Redis {
@@ -29,7 +30,9 @@ impl Redis {
             command.stdout(Stdio::null()).stdin(Stdio::null()).spawn().expect("redis-server is installed");
         let redis = Redis { address, child };
         let answers = || Client::try_connect(address).and_then(|mut client| client.command(&["DBSIZE"]));
+        let deadline = Deadline::start();
         while answers().is_ok_and(|reply| reply.is_error()) || answers().is_err() {
+            deadline.check();
             std::thread::yield_now();
         }
         redis
