@@ -32,7 +32,7 @@ pub(super) fn open(settings: Settings, components: Components) -> Result<Core> {
     check_policy(settings.eviction, components.policy.is_some())?;
     let Components { vfs, clock, seed, background, policy } = components;
     let mut random = Random::from_seed(seed);
-    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    let cores = super::threads::cores();
     let index = Index::new(&settings, &random.next_id(), cores, policy);
     let manual = background == Background::Manual;
     let config =

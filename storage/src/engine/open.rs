@@ -90,7 +90,7 @@ pub(super) fn open(
     }
 
     let manual = background == Background::Manual;
-    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    let cores = super::threads::cores();
     let index = Index::new(&settings, &hash_key(store.current()), cores, policy);
     let recovery = Recovery {
         vfs: &*vfs,

@@ -66,7 +66,7 @@ impl Recovery<'_> {
         judged: impl FnOnce(&mut Found) -> Result<T>,
     ) -> Result<(Recovered, T)> {
         let Recovery { vfs, clock, index, settings, role, background, is_archive, is_wanted } = *self;
-        let cores = std::thread::available_parallelism().map_or(1, usize::from);
+        let cores = super::threads::cores();
         let threads = if background == Background::Manual { 1 } else { cores };
         let mut report = RecoveryReport::default();
         let begun = clock.monotonic();

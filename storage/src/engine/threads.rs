@@ -1,12 +1,22 @@
 //! The threads of an engine: started by name, ended in order.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use crate::{
     error::{Error, Result},
     sync::{AtomicBool, Condvar, Mutex, Ordering, thread},
     wal::Wal,
 };
+
+/// The number of cores that this process may use. Cached, because asking reads several cgroup files, and
+/// simulations start millions of engines.
+pub(super) fn cores() -> usize {
+    static CORES: OnceLock<usize> = OnceLock::new();
+    *CORES.get_or_init(|| std::thread::available_parallelism().map_or(1, usize::from))
+}
 
 /// The running threads.
 #[derive(Debug, Default)]

@@ -338,6 +338,10 @@ impl State {
         let there = file.content.get(offset as usize..).unwrap_or_default();
         // Writing them again can restore bytes that a failed sync has dropped, so keep all.
         if file.on_disk.is_none() {
+            // Zeros over zeros, mostly: much faster than the byte loops below.
+            if there.starts_with(&data) {
+                return None;
+            }
             if there.len() >= data.len() {
                 let same = data.iter().zip(&there[..data.len()]).rev().take_while(|(a, b)| a == b).count();
                 data.truncate(data.len() - same);

@@ -5,7 +5,7 @@
 //! A failure prints a scenario, an operation and an image; `EMBERKEEP_CRASH="<that line>"` with
 //! `cargo test -p emberkeep-storage --test main crash::replay_one` repeats it.
 
-use std::{env, panic};
+use std::{env, panic, thread};
 
 use emberkeep_storage::{
     Fsync,
@@ -72,13 +72,19 @@ fn images_of_a_large_run_keep_every_promise() {
 /// The laboratory finds what it claims to find. Each of these bugs was in a real database.
 #[test]
 fn every_planted_bug_is_found() {
-    for planted in Planted::ALL {
+    let check = |planted: Planted| {
         let (_, failure) = find(planted, 1, 100).unwrap_or_else(|| panic!("not found: {planted}"));
         assert!(
             explore(&failure.scenario, None).is_ok(),
             "{planted}: it fails without the bug too: {failure}"
         );
-    }
+    };
+    // One after another they would outlast all other tests.
+    thread::scope(|scope| {
+        for planted in Planted::ALL {
+            scope.spawn(move || check(planted));
+        }
+    });
 }
 
 /// A failure of many steps is shrunk to a few.
