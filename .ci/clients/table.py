@@ -31,7 +31,7 @@ def clients(place):
         "redlock5",
     ):
         yield name, [node, place / f"node/{name}.mjs"]
-    yield "redis-rs", [place / "rust/debug/emberkeep-client-redis-rs"]
+    yield "redis-rs", [place.parent / "programs/debug/emberkeep-client-redis-rs"]
 
 
 def run(command, server):

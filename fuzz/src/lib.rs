@@ -2,6 +2,7 @@
 //! encodes to the same bytes.
 
 pub mod history;
+#[cfg(feature = "server")]
 pub mod replies;
 
 use emberkeep_storage::{

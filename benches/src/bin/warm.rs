@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! cargo build --release && cargo run --release -p emberkeep-benches --bin warm -- [--markdown]
-//!     [--traces DIR: where the recorded traces are] [--only NAME]
+//!     --traces DIR (where the recorded traces are) [--only NAME]
 //! ```
 //!
 //! Each request is a GET, and a SET when it misses. Each server runs twice: once without a stop, and once killed with SIGKILL
@@ -84,17 +84,18 @@ const ROWS: [Row; 6] = [
 ];
 
 fn main() {
-    let mut traces = PathBuf::from("../shared/traces");
+    let mut traces = None;
     let mut only = None;
     let mut args = std::env::args().skip(1);
     while let Some(flag) = args.next() {
         match flag.as_str() {
             "--markdown" => {}
-            "--traces" => traces = args.next().expect("--traces DIR").into(),
+            "--traces" => traces = args.next().map(PathBuf::from),
             "--only" => only = args.next(),
             _ => panic!("no such flag: {flag}"),
         }
     }
+    let traces = traces.expect("name the directory of the recorded traces: --traces DIR");
     println!("| trace, entries | server | hits without a kill | with a kill | share |");
     println!("| --- | --- | ---: | ---: | ---: |");
     for (name, capacity) in TRACES.into_iter().filter(|t| only.as_deref().is_none_or(|o| o == t.0)) {

@@ -400,7 +400,7 @@ fn a_follower_that_runs_ahead_returns_to_the_time_of_its_primary() {
 }
 
 #[test]
-#[ignore = "takes minutes: .ci/run explore"]
+#[ignore = "takes minutes: .ci/run sets"]
 fn the_simulation_finds_planted_bugs() {
     let bugs = [
         Bug::VoteForgotten,

@@ -1,0 +1,205 @@
+# shellcheck shell=bash
+# The steps of .ci/run. .ci/deep runs some of them for longer, or with another build.
+
+CARGO_TARGET_DIR=$(realpath -m "${CARGO_TARGET_DIR:-target}")
+export CARGO_TARGET_DIR CARGO_TERM_COLOR=${CARGO_TERM_COLOR:-never}
+source .ci/tools.sh
+
+built=$CARGO_TARGET_DIR/debug
+server=$built/emberkeep
+# Always the whole workspace: for one package cargo chooses other features, and builds everything again.
+unit_tests=(cargo test --workspace --locked --lib)
+server_tests=(cargo test --workspace --locked --test main)
+# Ports, mounts and processes in these namespaces end with the command.
+isolated=(unshare --net --mount --pid --fork --kill-child --mount-proc)
+
+need_namespaces() { "${isolated[@]}" true 2>/dev/null || skip "$1: namespaces need root"; }
+
+# Runs a filtered `cargo test`, which would also succeed if the filter matched nothing.
+some_tests() {
+  "$@" | awk '{ print; fflush() } /^test result: ok\. [1-9]/ { ran = 1 } END { if (!ran) { print "no test passed"; exit 1 } }'
+}
+
+# prepare <step>: its packages, and the build of the tests.
+prepare() {
+  install_for "$1"
+  step_build
+}
+
+# Everything at once, while the compiler works.
+step_tools() {
+  install_for "${!packages_of[@]}"
+  .ci/clients/run --install
+}
+
+# The lock files are complete, and everything in them can be downloaded.
+step_lock() {
+  cargo fetch --locked
+  cargo fetch --locked --manifest-path fuzz/Cargo.toml
+}
+
+step_layers() { .ci/layers; }
+
+step_dependencies() {
+  local version=0.19.0 check=(cargo deny --workspace --locked check --config .ci/deny.toml)
+  if command -v micromamba >/dev/null; then conda_tools deny "cargo-deny=$version"; else cargo_tool cargo-deny "$version"; fi
+  "${check[@]}" bans licenses sources
+  if timeout 60 cargo deny fetch --config .ci/deny.toml db; then
+    "${check[@]}" advisories
+  else
+    echo "notice: security advisories were not checked: their database is unreachable"
+  fi
+}
+
+step_format() {
+  cargo fmt --all -- --check
+  local workspace
+  for workspace in fuzz .ci/clients/rust .ci/protobuf; do
+    cargo fmt --manifest-path "$workspace/Cargo.toml" -- --check
+  done
+}
+
+step_scripts() {
+  install_for scripts
+  .ci/scripts
+  .ci/runner-test
+}
+
+# Also checks that the benchmarks compile.
+step_clippy() { cargo clippy --workspace --all-targets --locked -- -D warnings; }
+
+step_docs() { RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps --locked; }
+
+# The one build of the server, which all later steps use.
+step_build() { cargo test --workspace --locked --no-run --quiet; }
+
+# The redis-rs client and the protobuf generator, built here so that no compiler runs beside the steps that use them.
+step_programs() {
+  local program
+  for program in clients/rust protobuf; do
+    cargo build --locked --manifest-path ".ci/$program/Cargo.toml" --target-dir "$CARGO_TARGET_DIR/programs"
+  done
+}
+
+# The command of the README.
+step_test() { cargo test --workspace; }
+
+# The examples of each release compile unchanged.
+step_examples() { .ci/examples; }
+
+# The three crates package. `.ci/deep install` builds the packages.
+step_crates() { cargo package --workspace --exclude emberkeep-benches --locked --allow-dirty --no-verify; }
+
+# Power cuts on simulated disks, and a check that the simulator finds injected bugs.
+step_explore() {
+  step_build
+  "$built/examples/crash_explore" --images "${EXPLORE_IMAGES:-60000}" --seed "${EXPLORE_SEED:-1}"
+  "$built/examples/crash_explore" --self-check
+}
+
+# Replica sets in one process, with power cuts, a bad network and injected bugs.
+step_sets() {
+  EMBERKEEP_SET_SECONDS=${SET_SECONDS:-30} EMBERKEEP_SEED=${EXPLORE_SEED:-1} \
+    some_tests "${unit_tests[@]}" set::tests::simulation -- --include-ignored --nocapture --test-threads 1
+}
+
+# The simulation of slot moves finds injected bugs.
+step_moves() { some_tests "${unit_tests[@]}" cluster::tests::the_simulation -- --ignored --nocapture; }
+
+# Random commands on the Redis port against a model, with kills.
+step_model() {
+  EMBERKEEP_MODEL_SECONDS=${MODEL_SECONDS:-30} EMBERKEEP_SEED=${EXPLORE_SEED:-1} \
+    some_tests "${server_tests[@]}" model -- --ignored --nocapture
+}
+
+# The real binary on small file systems that are full.
+step_full() {
+  need_namespaces "full disks"
+  prepare full
+  local kind
+  for kind in tmpfs ext4; do
+    echo "-- $kind"
+    unshare --mount .ci/small-disk "$kind" true || skip "full disks: $kind cannot be mounted"
+    some_tests unshare --mount .ci/small-disk "$kind" "${server_tests[@]}" full:: -- --ignored --nocapture
+  done
+}
+
+# Replicas, sets and clusters on networks that lose packets and are partitioned.
+step_network() {
+  need_namespaces "network faults"
+  prepare network
+  # `ip netns` keeps its names in /run. The tests mostly wait, so they all run at once.
+  EMBERKEEP_NETWORK=private some_tests "${isolated[@]}" bash -euc 'mount -t tmpfs none /run; "$@"; exit' network \
+    "${server_tests[@]}" network:: -- --ignored --show-output --test-threads 8
+}
+
+# Any system call may fail, and every sync is counted.
+step_syscalls() {
+  if [ "$(id -u)" != 0 ] && [ "$(cat /proc/sys/kernel/yama/ptrace_scope 2>/dev/null || echo 0)" != 0 ]; then
+    skip "failing system calls: tracing needs root, or sysctl kernel.yama.ptrace_scope=0"
+  fi
+  prepare syscalls
+  some_tests "${server_tests[@]}" syscalls -- --ignored
+}
+
+# The same commands get the same replies from this server and from redis-server.
+step_differential() {
+  prepare differential
+  some_tests "${server_tests[@]}" differential -- --ignored
+}
+
+# Races of the engine's threads, under a scheduler that explores interleavings.
+step_shuttle() {
+  # A directory of its own, or this build would lock out the steps beside it.
+  SHUTTLE_ITERATIONS=${SHUTTLE_ITERATIONS:-0.2} some_tests \
+    cargo test -p emberkeep-storage --features shuttle --test shuttle --locked --target-dir "$CARGO_TARGET_DIR/shuttle"
+}
+
+need_traces() { [ -f "${EMBERKEEP_TRACES:-}/reference.csv" ] || skip "hit ratios: set EMBERKEEP_TRACES to the recorded traces"; }
+
+step_trace() {
+  need_traces
+  prepare trace
+  .ci/trace "$built" "$EMBERKEEP_TRACES"
+}
+
+# The container image and the Debian package, and the servers in them.
+step_packages() {
+  need_namespaces "packages"
+  prepare packages
+  # The build context is checked without a network, for all platforms.
+  cargo fetch --locked
+  # Compiles nothing, but writes the list of the binary's sources, which `cargo test` does not.
+  cargo build --workspace --locked --bin emberkeep --test main
+  "${isolated[@]}" .ci/packages "$server"
+}
+
+step_alerts() {
+  install_for alerts
+  .ci/alerts
+}
+
+step_clients() {
+  prepare clients
+  .ci/clients/run --emberkeep "$server" --check COMPAT.md
+}
+
+# Runs the script of this name, whose head says what it checks.
+check_server() {
+  prepare "$1"
+  ".ci/$1" "$server"
+}
+step_readme() { check_server readme; }
+step_metrics() { check_server metrics; }
+step_tls() { check_server tls; }
+step_grpc() { check_server grpc; }
+step_browser() { check_server browser; }
+step_dashboard() { check_server dashboard; }
+
+# fuzz_with <debug|release>
+fuzz_with() {
+  install_for fuzz
+  cargo_tool cargo-fuzz 0.13.2
+  .ci/fuzz "$1"
+}
+step_fuzz() { fuzz_with debug; }
