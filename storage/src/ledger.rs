@@ -55,7 +55,7 @@ use crate::{
     lsn::LogPosition,
     manifest::{read_generation, write_generation},
     random::{Random, os_seed},
-    vfs::{File, Mapped, OpenMode, Vfs, write_all_at},
+    vfs::{DirEntry, File, Mapped, OpenMode, Vfs, write_all_at},
     wal::segment::{Spare, create_spare},
 };
 
@@ -135,7 +135,7 @@ impl Ledger {
     ) -> Result<(Ledger, Found)> {
         let dir = data_dir.join(SET_DIR);
         let failed = |e| Error::io(format!("cannot open the ledger dir={}", dir.display()), e);
-        let files = create_dir(&*vfs, data_dir, &dir).and_then(|()| vfs.list(&dir)).map_err(failed)?;
+        let files = create_dir(&*vfs, data_dir, &dir).and_then(|()| list(&*vfs, &dir)).map_err(failed)?;
         let (newest, generation, state) = load_state(&*vfs, &dir)?.unwrap_or_else(|| {
             let (salt, end) = (Salt(salt), LogPosition::default());
             (0, 0, State { salt, first_segment: 1, end, purged: None, content: Vec::new() })
@@ -185,7 +185,7 @@ impl Ledger {
     /// `Io`.
     pub fn exists(vfs: &dyn Vfs, data_dir: &Path) -> Result<bool> {
         let dir = data_dir.join(SET_DIR);
-        match vfs.list(&dir) {
+        match list(vfs, &dir) {
             Ok(files) => Ok(!files.is_empty()),
             Err(e) if matches!(e.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => Ok(false),
             Err(e) => Err(Error::io(format!("cannot look for a ledger dir={}", dir.display()), e)),
@@ -199,7 +199,7 @@ impl Ledger {
     pub fn discard(vfs: &dyn Vfs, data_dir: &Path) -> Result<()> {
         let dir = data_dir.join(SET_DIR);
         let discard = || {
-            for file in vfs.list(&dir)? {
+            for file in list(vfs, &dir)? {
                 vfs.remove_file(&dir.join(&file.name))?;
             }
             vfs.sync_dir(&dir)
@@ -520,6 +520,13 @@ fn refusal(path: &Path, offset: u64, defect: Defect) -> Error {
         }
         defect => Error::corrupt(path, offset, format!("the ledger is damaged: {defect}")),
     }
+}
+
+/// The files of the ledger, whose directory may be a mount point.
+fn list(vfs: &dyn Vfs, dir: &Path) -> io::Result<Vec<DirEntry>> {
+    let mut files = vfs.list(dir)?;
+    files.retain(|file| file.name != file_name::LOST_AND_FOUND);
+    Ok(files)
 }
 
 #[cfg(test)]

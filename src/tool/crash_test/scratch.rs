@@ -8,6 +8,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use emberkeep_storage::offline::LOST_AND_FOUND;
+
 use crate::node::error::{Code, Error, Result};
 
 /// The file that marks a directory as ours.
@@ -94,7 +96,8 @@ fn claim(parent: &Path) -> Result<()> {
 fn names(dir: &Path) -> Result<Vec<String>> {
     let entries = fs::read_dir(dir).and_then(|entries| entries.collect::<io::Result<Vec<_>>>());
     let entries = entries.map_err(|e| failed("cannot read the scratch directory", dir, &e))?;
-    Ok(entries.iter().map(|entry| entry.file_name().to_string_lossy().into_owned()).collect())
+    let names = entries.iter().map(|entry| entry.file_name().to_string_lossy().into_owned());
+    Ok(names.filter(|name| name != LOST_AND_FOUND).collect())
 }
 
 fn failed(what: &str, path: &Path, error: &io::Error) -> Error {
@@ -104,6 +107,15 @@ fn failed(what: &str, path: &Path, error: &io::Error) -> Error {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_fresh_volume_is_accepted_and_keeps_its_lost_and_found() {
+        let dir = tempfile::tempdir().unwrap();
+        fs::create_dir(dir.path().join(LOST_AND_FOUND)).unwrap();
+        Scratch::create(dir.path(), 1).unwrap().remove().unwrap();
+        assert!(dir.path().join(LOST_AND_FOUND).is_dir());
+        assert!(!dir.path().join(MARK).exists());
+    }
 
     #[test]
     fn a_directory_of_something_else_is_refused_and_not_touched() {

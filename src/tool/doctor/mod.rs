@@ -16,6 +16,7 @@ use std::{
 
 use emberkeep_storage::{
     clock::SystemClock,
+    offline::LOST_AND_FOUND,
     vfs::{Vfs, os::OsVfs},
 };
 use serde_json::{Value, json};
@@ -157,7 +158,8 @@ fn port(name: &'static str, flag: &'static str, address: SocketAddr, required: b
 
 /// Files that a running server deletes meanwhile do not count.
 fn bytes_in(dir: &Path) -> u64 {
-    let entries = OsVfs.list(dir).unwrap_or_default();
+    let mut entries = OsVfs.list(dir).unwrap_or_default();
+    entries.retain(|entry| entry.name != LOST_AND_FOUND);
     entries.iter().map(|entry| if entry.is_dir { bytes_in(&dir.join(&entry.name)) } else { entry.len }).sum()
 }
 
@@ -187,4 +189,22 @@ pub fn json(checks: &[Check]) -> Value {
 /// The worst verdict.
 pub fn worst(checks: &[Check]) -> Verdict {
     checks.iter().map(|check| check.verdict).max().unwrap_or(Verdict::Ok)
+}
+
+#[cfg(test)]
+mod tests {
+    use emberkeep_storage::vfs::OpenMode;
+
+    use super::*;
+
+    #[test]
+    fn lost_and_found_does_not_count_as_space_for_the_data() {
+        let dir = tempfile::tempdir().unwrap();
+        for (name, len) in [("wal", 7), (LOST_AND_FOUND, 100)] {
+            let below = dir.path().join(name);
+            OsVfs.create_dir(&below).unwrap();
+            OsVfs.open(&below.join("file"), OpenMode::CreateNew).unwrap().set_len(len).unwrap();
+        }
+        assert_eq!(bytes_in(dir.path()), 7);
+    }
 }

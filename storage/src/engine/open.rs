@@ -32,7 +32,9 @@ use crate::{
     error::{Error, ErrorKind, Result},
     format::{
         checksum::Salt,
-        file_name::{self, EXPORT_DIR, LOCK, LOST_DIR, MANIFESTS, ROLE_FILE, SNAP_DIR, TMP, WAL_DIR},
+        file_name::{
+            self, EXPORT_DIR, LOCK, LOST_AND_FOUND, LOST_DIR, MANIFESTS, ROLE_FILE, SNAP_DIR, TMP, WAL_DIR,
+        },
         manifest::{Manifest, SnapshotMeta},
         payload::Limit,
     },
@@ -200,7 +202,7 @@ fn refuse_foreign<'n>(data_dir: &Path, names: impl Iterator<Item = &'n str> + Cl
     let ours = |name: &str| {
         [LOCK, WAL_DIR, SNAP_DIR, LOST_DIR, EXPORT_DIR, ROLE_FILE].contains(&name) || name.ends_with(TMP)
     };
-    match names.clone().find(|name| !ours(name)) {
+    match names.clone().find(|name| !ours(name) && *name != LOST_AND_FOUND) {
         None => Ok(()),
         Some(name) => {
             let what = format!(

@@ -11,6 +11,7 @@
 //! set/STATE-0  set/STATE-1  the state of a replica set's member, in two generations
 //! set/<20 digits>.wal       a segment of its ledger, by its number; one with a low number is a spare
 //! lost/                     copies of torn tails and damaged files
+//! lost+found/               the file system's, if the directory is a mount point; never read or removed
 //! exports/                  named exports of users
 //! *.tmp                     unfinished; removed at start
 //! ```
@@ -35,6 +36,9 @@ pub const SET_DIR: &str = "set";
 pub const SET_STATES: [&str; 2] = ["STATE-0", "STATE-1"];
 /// The directory of torn tails and damaged files.
 pub const LOST_DIR: &str = "lost";
+/// What a file system such as ext4 keeps in its root, readable only by the superuser. A directory that holds nothing
+/// else counts as empty.
+pub const LOST_AND_FOUND: &str = "lost+found";
 /// The directory of exports.
 pub const EXPORT_DIR: &str = "exports";
 /// The suffix of an unfinished file or directory.

@@ -25,6 +25,7 @@ use std::{
 };
 
 pub use crate::format::{
+    file_name::LOST_AND_FOUND,
     frame::{Frame, Kind},
     op::{Encoding, Op, Put},
     payload::Payload,
