@@ -4,7 +4,8 @@
 
 use emberkeep_fuzz::{SALT, assert_canonical, assert_canonical_payload, fix_checksums};
 use emberkeep_storage::inner::format::{
-    frame::{ALIGN, HEADER_LEN, STREAM, decode},
+    early_v1,
+    frame::{ALIGN, HEADER_LEN, Kind, STREAM, decode},
     payload,
 };
 use libfuzzer_sys::fuzz_target;
@@ -22,6 +23,12 @@ fuzz_target!(|data: &[u8]| {
     }
     if *mode > 0 {
         fix_checksums(&mut bytes);
+    }
+    if let Ok(frame) = early_v1::decode_frame(&bytes, SALT) {
+        assert!(frame.disk_len() <= bytes.len());
+        // Only the first frame of a run has another payload.
+        let is_same = early_v1::decode_payload(&frame) == payload::decode(&frame);
+        assert!(is_same || frame.header.kind == Kind::RunStart);
     }
     let Ok(frame) = decode(&bytes, SALT) else { return };
     assert_canonical(&bytes, &frame);

@@ -1,12 +1,15 @@
 //! A MANIFEST. First byte even: as it is. Odd: as the body after a header with a valid checksum.
 #![no_main]
 
-use emberkeep_storage::inner::format::{FORMAT_VERSION, checksum::crc32, manifest::Manifest};
+use emberkeep_storage::inner::format::{FORMAT_VERSION, checksum::crc32, early_v1, manifest::Manifest};
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|data: &[u8]| {
     let Some((mode, bytes)) = data.split_first() else { return };
     let bytes = if mode % 2 == 0 { bytes.to_vec() } else { behind_a_head(bytes) };
+    if let Ok((generation, manifest)) = early_v1::decode_manifest(&bytes) {
+        assert_eq!(Manifest::decode(&manifest.encode(generation)), Ok((generation, manifest)));
+    }
     if let Ok((generation, manifest)) = Manifest::decode(&bytes) {
         let again = manifest.encode(generation);
         assert_eq!(again, bytes[..again.len()], "the encoding is canonical");

@@ -15,7 +15,8 @@ use emberkeep_storage::{
     ErrorKind, Lsn, UnixMillis,
     inner::{
         format::{
-            file_name,
+            checksum::crc32,
+            early_v1, file_name,
             frame::{Header, Kind},
             manifest::{CleanStop, ConfigMeta, Manifest, SegmentMeta, SnapshotMeta},
             payload::{Mark, Payload, RunStart},
@@ -35,6 +36,7 @@ use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|data: &[u8]| {
     let [mode, around, rest @ ..] = data else { return };
+    early_header(rest);
     let mut bytes = segment_header().encode();
     if mode % 2 == 0 {
         bytes.extend_from_slice(rest);
@@ -46,6 +48,15 @@ fuzz_target!(|data: &[u8]| {
     start(&bytes, chain, end);
     Around(*around).start(bytes, chain, end);
 });
+
+/// The input as the fields of a header of early version 1, with a valid checksum.
+fn early_header(fields: &[u8]) {
+    let mut bytes = [&segment_header().encode()[..16], fields].concat();
+    bytes.resize(SEGMENT_HEADER_LEN - 4, 0);
+    let ends_in_zeros = bytes[104..].iter().all(|b| *b == 0);
+    bytes.extend_from_slice(&crc32(&[&bytes]).to_le_bytes());
+    assert_eq!(early_v1::decode_segment_header(&bytes).is_ok(), ends_in_zeros);
+}
 
 /// Reads all frames. Each must encode to the same bytes, and the scan must stop at a bad place for good. Returns the chain and
 /// its end as a start sees them: a start also requires that the first frame is the one that the header names.

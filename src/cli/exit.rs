@@ -2,7 +2,12 @@
 //! or cannot connect; 5 refused (in use, foreign, full, not permitted); 6 damage found; 7 the log stopped, so
 //! unanswered writes may have happened.
 
-use std::path::Path;
+use std::{path::Path, sync::Arc};
+
+use emberkeep_storage::{
+    offline::needs_migration,
+    vfs::{Vfs, os::OsVfs},
+};
 
 use crate::{
     name,
@@ -42,6 +47,11 @@ impl Failed {
 
     /// The data directory could not be opened.
     pub(super) fn not_started(error: Error, data_dir: &Path) -> Self {
+        let vfs: Arc<dyn Vfs> = Arc::new(OsVfs);
+        if error.code() == Code::CorruptRecord && needs_migration(&vfs, data_dir) {
+            // The tools of this release refuse such a directory. The error has its own advice.
+            return Failed::from(error);
+        }
         let (program, dir) = (name::PRODUCT, data_dir.display());
         Failed::from(error).if_damaged(format!(
             "no data was changed; `{program} wal verify --data-dir {dir}` shows details, and `{program} wal repair \

@@ -106,6 +106,11 @@ impl Error {
         self
     }
 
+    /// Puts `context` before the message.
+    pub(crate) fn in_context(self, context: &str) -> Self {
+        Error { message: format!("{context}: {}", self.message), ..self }
+    }
+
     pub(crate) fn halted(cause: &Error) -> Self {
         Error {
             kind: ErrorKind::Halted,

@@ -14,9 +14,9 @@ use std::{
 use crate::{
     error::{Error, ErrorKind, Result},
     format::{
-        Defect,
+        Defect, early_v1,
         file_name::{MANIFESTS, TMP},
-        manifest::{MANIFEST_BODY_MAX, Manifest},
+        manifest::{MANIFEST_BODY_MAX, MIGRATING, Manifest, decode_as},
     },
     vfs::{OpenMode, Vfs, read_exact_at, write_all_at},
 };
@@ -36,6 +36,33 @@ pub fn holds_data(vfs: &dyn Vfs, data_dir: &Path) -> Result<bool> {
     }
 }
 
+/// How far a directory is in the migration from early version 1 (`engine::migrate`).
+///
+/// Of two generations, the one that is later in this list counts. `Early` follows `Installing` because the first
+/// release can write to the directory as long as one generation is its own.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Stage {
+    /// The new log is complete, but may not be in place yet.
+    Installing,
+    /// Early version 1.
+    Early,
+    /// The new log is in place, but one generation still says `Installing`.
+    Installed,
+    /// Version 1.
+    Current,
+}
+
+/// Reads one generation of any release: its stage, its number and its content.
+pub(crate) fn decode_any(bytes: &[u8]) -> Result<(Stage, u64, Manifest), Defect> {
+    let (stage, (generation, manifest)) = match Manifest::decode(bytes) {
+        Err(Defect::Features(MIGRATING)) => (Stage::Installing, decode_as(bytes)?),
+        // The checksum is right, so the body has another layout.
+        Err(Defect::Malformed) => (Stage::Early, early_v1::decode_manifest(bytes)?),
+        decoded => (Stage::Current, decoded?),
+    };
+    Ok((stage, generation, manifest))
+}
+
 /// The MANIFEST of an open data directory.
 #[derive(Debug)]
 pub struct ManifestStore {
@@ -45,6 +72,7 @@ pub struct ManifestStore {
     newest: usize,
     generation: u64,
     current: Manifest,
+    stage: Stage,
 }
 
 impl ManifestStore {
@@ -52,16 +80,28 @@ impl ManifestStore {
     /// anything. `None` if no MANIFEST was ever finished here. Changes nothing.
     ///
     /// # Errors
-    /// `Corrupt` if there are files and none is whole; `Unsupported` for a newer format; `Io`.
+    /// `Corrupt` if there are files and none is whole; `Unsupported` for a newer format, or before a migration; `Io`.
     pub fn load(vfs: &Arc<dyn Vfs>, data_dir: &Path) -> Result<Option<(ManifestStore, Option<String>)>> {
-        let mut best: Option<(usize, (u64, Manifest))> = None;
+        let loaded = Self::load_any(vfs, data_dir)?;
+        if let Some((store, _)) = &loaded {
+            store.refuse_unmigrated()?;
+        }
+        Ok(loaded)
+    }
+
+    /// As [`load`](Self::load), in any [`Stage`].
+    pub(crate) fn load_any(
+        vfs: &Arc<dyn Vfs>,
+        data_dir: &Path,
+    ) -> Result<Option<(ManifestStore, Option<String>)>> {
+        let mut whole = Vec::new();
         let mut wrong = None;
-        let (mut present, mut whole, mut newer) = (0, 0, false);
+        let (mut present, mut newer) = (0, false);
         for (slot, name) in MANIFESTS.into_iter().enumerate() {
             let path = data_dir.join(name);
             let failed = |e| Error::io(format!("cannot read the MANIFEST file={}", path.display()), e);
             let bytes = read_generation(&**vfs, &path).map_err(failed)?;
-            match bytes.map(|bytes| Manifest::decode(&bytes)) {
+            match bytes.map(|bytes| decode_any(&bytes)) {
                 None => wrong = Some(format!("{name} is missing")),
                 Some(Err(defect)) => {
                     present += 1;
@@ -69,23 +109,14 @@ impl ManifestStore {
                     newer |= matches!(defect, Defect::Version(_) | Defect::Features(_));
                     wrong = Some(format!("{name}: {defect}"));
                 }
-                Some(Ok(found)) => {
-                    present += 1;
-                    whole += 1;
-                    if best.as_ref().is_none_or(|(_, (generation, _))| *generation < found.0) {
-                        best = Some((slot, found));
-                    }
+                Some(Ok((stage, generation, current))) => {
+                    let (vfs, data_dir) = (vfs.clone(), data_dir.to_owned());
+                    whole.push(ManifestStore { vfs, data_dir, newest: slot, generation, current, stage });
                 }
             }
         }
-        match (best, present) {
-            (Some((newest, (generation, current))), _) => {
-                // Of two whole ones only the older is surely durable: a process that was killed before
-                // its sync leaves the newer one in the page cache. So the newer one is overwritten first.
-                let newest = if whole == 2 { 1 - newest } else { newest };
-                let (vfs, data_dir) = (vfs.clone(), data_dir.to_owned());
-                Ok(Some((ManifestStore { vfs, data_dir, newest, generation, current }, wrong)))
-            }
+        match (whole.into_iter().reduce(Self::of_both), present) {
+            (Some(store), _) => Ok(Some((store, wrong))),
             (None, 0) => Ok(None),
             (None, _) if newer => {
                 let what =
@@ -104,6 +135,42 @@ impl ManifestStore {
         }
     }
 
+    /// Combines two whole generations.
+    fn of_both(one: Self, other: Self) -> Self {
+        let (older, newer) = if one.generation < other.generation { (one, other) } else { (other, one) };
+        // Only the older is surely durable: a process that was killed before its sync leaves the newer one in the
+        // page cache. So the newer one is overwritten first.
+        let (newest, generation) = (older.newest, newer.generation);
+        let (used, unused) = if older.stage > newer.stage { (older, newer) } else { (newer, older) };
+        let stage = match (used.stage, unused.stage) {
+            (Stage::Current, Stage::Installing) => Stage::Installed,
+            (stage, _) => stage,
+        };
+        ManifestStore { newest, generation, stage, ..used }
+    }
+
+    /// The stage in which the directory was found.
+    pub(crate) fn stage(&self) -> Stage {
+        self.stage
+    }
+
+    /// # Errors
+    /// `Unsupported` if the directory was found before the end of its migration.
+    pub(crate) fn refuse_unmigrated(&self) -> Result<()> {
+        let what = match self.stage {
+            Stage::Current => return Ok(()),
+            Stage::Early => {
+                "the data directory has the format early version 1: start the server on it once to migrate it, or use \
+                 the tools of the release that wrote it"
+            }
+            Stage::Installing | Stage::Installed => {
+                "the migration of the data directory from early version 1 is unfinished: start the server on it to \
+                 finish it"
+            }
+        };
+        Err(Error::new(ErrorKind::Unsupported, format!("{what}, dir={}", self.data_dir.display())))
+    }
+
     /// Creates both files with this content. Durable when it returns; a power cut before leaves
     /// nothing, or one of them, under its name.
     ///
@@ -116,6 +183,7 @@ impl ManifestStore {
             data_dir: data_dir.to_owned(),
             newest: 0,
             generation: 0,
+            stage: Stage::Current,
             current,
         };
         store.commit(manifest)?;

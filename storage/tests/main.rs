@@ -14,6 +14,7 @@ mod found;
 mod golden;
 mod lab;
 mod member;
+mod migration;
 mod mount_point;
 mod offline;
 mod promises;

@@ -8,7 +8,7 @@
 //! | 0 | sound |
 //! | 1 | sound, with a torn tail, as a crash leaves it; the next start truncates it |
 //! | 2 | wrong usage |
-//! | 5 | refused: not a data directory, in use, of a newer version, not permitted |
+//! | 5 | refused: not a data directory, in use, of a newer version, not migrated yet, not permitted |
 //! | 6 | damage: a start would be refused |
 //!
 //! Not here: flags (`cli`), formats and decisions (`emberkeep_storage`).

@@ -26,7 +26,8 @@ use crate::{
 };
 
 impl Engine {
-    /// Opens the data directory, creating it if there is none, and recovers what is in it.
+    /// Opens the data directory, creating it if there is none, and recovers what is in it. A directory of the first
+    /// release (early version 1) is migrated, which needs free space for a copy of its log.
     ///
     /// # Errors
     /// `Invalid` settings; `Locked` by another process; `Unsupported` if the directory is of a

@@ -38,6 +38,7 @@ mod load;
 mod manifest;
 mod member;
 mod memory_only;
+mod migrate;
 mod moving;
 mod open;
 mod pace;

@@ -7,6 +7,8 @@
 //!
 //! After a clean stop step 2 changes nothing, so a replica leaves the directory as it was.
 //!
+//! A directory of early version 1 is migrated before its snapshot is loaded (`engine::migrate`).
+//!
 //! A directory that cannot be read is never overwritten and never treated as empty.
 
 use std::{hash::Hasher as _, io, path::Path, sync::Arc, time::Duration};
@@ -22,6 +24,7 @@ use crate::{
         core::{Background, Components, Core, Role},
         counters::Counters,
         hits::Hits,
+        migrate::migrate,
         recover::{Recovered, Recovery},
         removal::Removals,
         report::{Progress, RecoveryReport},
@@ -84,6 +87,11 @@ pub(super) fn open(
     let data_dir = &settings.data_dir;
     let lock = lock_directory(&*vfs, data_dir)?;
     let (mut store, created, mut warnings) = load_or_create(&vfs, data_dir, of, &mut random)?;
+    if is_archive {
+        // Early version 1 had no archives: this is a server's directory, and a tool must not migrate it.
+        store.refuse_unmigrated()?;
+    }
+    let migrated = migrate(&*vfs, &settings, &mut store, progress)?;
 
     if role == Role::Primary && !created && is_unused(&*vfs, &store, data_dir)? {
         // It may have been created for a copy. Two primaries of one data set must not begin with the same LSNs.
@@ -110,6 +118,7 @@ pub(super) fn open(
         found.rewrite_tail(&*vfs, data_dir)
     })?;
     let Recovered { found, snapshot, config: dataset_config, mut report } = recovered;
+    migrated.add_to(&mut report);
     if let Some(damaged) = store.current().snapshot.as_ref().filter(|_| snapshot.is_none()) {
         if let Err(e) = snapshot::set_aside(&*vfs, data_dir, damaged.begin) {
             warnings.push(e.to_string());
@@ -229,7 +238,7 @@ fn load_or_create(
     of: Option<DataSet>,
     random: &mut Random,
 ) -> Result<(ManifestStore, bool, Vec<String>)> {
-    if let Some((store, wrong)) = ManifestStore::load(vfs, data_dir)? {
+    if let Some((store, wrong)) = ManifestStore::load_any(vfs, data_dir)? {
         check_data_set(store.current(), data_dir, of)?;
         let warning =
             wrong.map(|w| format!("one generation of the MANIFEST was not whole, the other is used: {w}"));

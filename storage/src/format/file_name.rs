@@ -6,6 +6,7 @@
 //! wal/<20 digits>.wal       a segment, by its first LSN
 //! wal/<anything>.spare      a prepared segment: zeros
 //! wal/<anything>.used       a file of the size of a segment whose bytes mean nothing any more
+//! wal/migration/wal/        the new segments, while a directory of early version 1 is migrated
 //! snap/<20 digits>/<3 digits>.snap   the files of a snapshot, by its begin
 //! snap/<20 digits>.copy/    a snapshot on its way from another node; the next attempt continues it
 //! set/STATE-0  set/STATE-1  the state of a replica set's member, in two generations
@@ -26,6 +27,8 @@ pub const MANIFESTS: [&str; 2] = ["MANIFEST-0", "MANIFEST-1"];
 pub const ROLE_FILE: &str = "ROLE";
 /// The directory of the log.
 pub const WAL_DIR: &str = "wal";
+/// In the directory of the log: where a migration writes the new one.
+pub(crate) const MIGRATION_DIR: &str = "migration";
 /// In the directory of a snapshot that belongs to an archive: its description.
 pub const SNAPSHOT_META: &str = "META";
 /// The directory of the snapshots.

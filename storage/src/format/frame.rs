@@ -143,6 +143,11 @@ impl Header {
 /// The [`Defect`]; `Truncated` if `bytes` ends before the frame does, `Unwritten` if the header
 /// is all zeros.
 pub fn decode(bytes: &[u8], salt: Salt) -> Result<Frame<'_>, Defect> {
+    decode_up_to_term(bytes, salt, 0)
+}
+
+/// As [`decode`], but the field at offset 24 may be up to `term_max`: early version 1 has a term there.
+pub(super) fn decode_up_to_term(bytes: &[u8], salt: Salt, term_max: u32) -> Result<Frame<'_>, Defect> {
     let head = bytes.first_chunk::<HEADER_LEN>().ok_or(Defect::Truncated)?;
     if head.iter().all(|b| *b == 0) {
         return Err(Defect::Unwritten);
@@ -153,7 +158,7 @@ pub fn decode(bytes: &[u8], salt: Salt) -> Result<Frame<'_>, Defect> {
     }
     // The header is intact, but its values may still be invalid.
     let reserved = head[13..16] != [0; 3]
-        || u32_at(head, 24) != 0
+        || u32_at(head, 24) > term_max
         || u32_at(head, 36) != 0
         || u32_at(head, 28) != STREAM;
     if reserved {

@@ -21,6 +21,9 @@ use super::{Defect, FORMAT_VERSION, checksum::crc32, reader::Reader};
 /// The longest body that is read or written: some ten thousand segments.
 pub const MANIFEST_BODY_MAX: usize = 1 << 20;
 
+/// Feature bit: the segments may still be in `wal/migration/`, and those in `wal/` of early version 1.
+pub(crate) const MIGRATING: u32 = 1 << 31;
+
 const MAGIC: [u8; 8] = *b"EMBRKMAN";
 const HEAD_LEN: usize = 28;
 
@@ -38,7 +41,7 @@ pub struct Manifest {
     pub node_id: [u8; 16],
     /// Seed of all header checksums. Secret.
     pub salt: u64,
-    /// Features that a reader must know; none yet.
+    /// Features that a reader must know. Only bit 31 exists, and only during a migration.
     pub features: u32,
     /// The snapshot that recovery starts from.
     pub snapshot: Option<SnapshotMeta>,
@@ -64,7 +67,8 @@ pub struct SnapshotMeta {
     pub begin_crc: u32,
     /// Frames up to here may be in it.
     pub end: u64,
-    /// The chain at `end`.
+    /// The chain at `end`, as the footers of its files have it. A migration changes the chain behind `begin`, so do
+    /// not compare it with the log.
     pub end_crc: u32,
     /// The time of that frame (ms since 1970).
     pub end_ms: u64,
@@ -180,35 +184,41 @@ impl Manifest {
     /// # Errors
     /// The [`Defect`]; `Magic` and `Version` are reported before the checksum.
     pub fn decode(bytes: &[u8]) -> Result<(u64, Manifest), Defect> {
-        let mut r = Reader::new(bytes);
-        if r.array()? != MAGIC {
-            return Err(Defect::Magic);
+        let (generation, manifest) = decode_as::<Manifest>(bytes)?;
+        match manifest.features {
+            0 => Ok((generation, manifest)),
+            bits => Err(Defect::Features(bits)),
         }
-        let version = r.u16()?;
-        if version > FORMAT_VERSION {
-            return Err(Defect::Version(version));
-        }
-        let zero = r.u16()?;
-        let body_len = r.u32()? as usize;
-        let generation = r.u64()?;
-        let crc = r.u32()?;
-        if body_len > MANIFEST_BODY_MAX {
-            return Err(Defect::Length);
-        }
-        let body = r.bytes(body_len)?;
-        if crc != crc32(&[&bytes[..HEAD_LEN - 4], body]) {
-            return Err(Defect::PayloadChecksum);
-        }
-        if zero != 0 || version == 0 {
-            return Err(Defect::Reserved);
-        }
-        let (manifest, used) =
-            bincode::decode_from_slice::<Manifest, _>(body, CODEC).map_err(|_| Defect::Malformed)?;
-        match (used == body.len(), manifest.features) {
-            (true, 0) => Ok((generation, manifest)),
-            (true, bits) => Err(Defect::Features(bits)),
-            (false, _) => Err(Defect::Malformed),
-        }
+    }
+}
+
+/// Checks one generation, and reads its number and its body. Does not look at feature bits.
+pub(crate) fn decode_as<T: Decode<()>>(bytes: &[u8]) -> Result<(u64, T), Defect> {
+    let mut r = Reader::new(bytes);
+    if r.array()? != MAGIC {
+        return Err(Defect::Magic);
+    }
+    let version = r.u16()?;
+    if version > FORMAT_VERSION {
+        return Err(Defect::Version(version));
+    }
+    let zero = r.u16()?;
+    let body_len = r.u32()? as usize;
+    let generation = r.u64()?;
+    let crc = r.u32()?;
+    if body_len > MANIFEST_BODY_MAX {
+        return Err(Defect::Length);
+    }
+    let body = r.bytes(body_len)?;
+    if crc != crc32(&[&bytes[..HEAD_LEN - 4], body]) {
+        return Err(Defect::PayloadChecksum);
+    }
+    if zero != 0 || version == 0 {
+        return Err(Defect::Reserved);
+    }
+    match bincode::decode_from_slice(body, CODEC) {
+        Ok((content, used)) if used == body.len() => Ok((generation, content)),
+        _ => Err(Defect::Malformed),
     }
 }
 

@@ -5,8 +5,10 @@
 //! Files of version 1 are pinned byte by byte in `storage/tests/golden/v1/`.
 
 pub mod checksum;
+pub mod early_v1;
 pub mod file_name;
 pub mod frame;
+pub(crate) mod layout;
 pub mod ledger;
 pub mod manifest;
 pub mod op;

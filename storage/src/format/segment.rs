@@ -79,40 +79,50 @@ impl SegmentHeader {
     /// # Errors
     /// The [`Defect`]; `Version` and `Magic` are reported before the checksum, to recognise a newer or foreign file.
     pub fn decode(bytes: &[u8]) -> Result<SegmentHeader, Defect> {
-        let bytes = bytes.first_chunk::<SEGMENT_HEADER_LEN>().ok_or(Defect::Truncated)?;
-        let mut r = Reader::new(&bytes[..CRC_AT]);
-        if r.array()? != MAGIC {
-            return Err(Defect::Magic);
-        }
-        let version = r.u16()?;
-        if version > FORMAT_VERSION {
-            return Err(Defect::Version(version));
-        }
-        if crc32(&[&bytes[..CRC_AT]]).to_le_bytes() != bytes[CRC_AT..] {
-            return Err(Defect::HeaderChecksum);
-        }
-        let (zero, features) = (r.u16()?, r.u32()?);
-        if zero != 0 || version == 0 {
-            return Err(Defect::Unknown);
-        }
-        if features != 0 {
-            return Err(Defect::Features(features));
-        }
-        let header = SegmentHeader {
-            dataset_id: r.array()?,
-            salt: Salt(r.u64()?),
-            run_id: r.array()?,
-            first_lsn: r.u64()?,
-            prev_lsn: r.u64()?,
-            prev_segment: r.u64()?,
-            prev_end: r.u64()?,
-            created: UnixMillis(r.u64()?),
-            prepared_len: r.u64()?,
-            prev_crc: r.u32()?,
-        };
-        let zeros = r.bytes(r.remaining())?;
-        if zeros.iter().any(|b| *b != 0) { Err(Defect::Reserved) } else { Ok(header) }
+        decode_with(bytes, |r| {
+            Ok(SegmentHeader {
+                dataset_id: r.array()?,
+                salt: Salt(r.u64()?),
+                run_id: r.array()?,
+                first_lsn: r.u64()?,
+                prev_lsn: r.u64()?,
+                prev_segment: r.u64()?,
+                prev_end: r.u64()?,
+                created: UnixMillis(r.u64()?),
+                prepared_len: r.u64()?,
+                prev_crc: r.u32()?,
+            })
+        })
     }
+}
+
+/// Checks a header. `fields` reads it from offset 16 up to its zeros.
+pub(super) fn decode_with(
+    bytes: &[u8],
+    fields: impl FnOnce(&mut Reader<'_>) -> Result<SegmentHeader, Defect>,
+) -> Result<SegmentHeader, Defect> {
+    let bytes = bytes.first_chunk::<SEGMENT_HEADER_LEN>().ok_or(Defect::Truncated)?;
+    let mut r = Reader::new(&bytes[..CRC_AT]);
+    if r.array()? != MAGIC {
+        return Err(Defect::Magic);
+    }
+    let version = r.u16()?;
+    if version > FORMAT_VERSION {
+        return Err(Defect::Version(version));
+    }
+    if crc32(&[&bytes[..CRC_AT]]).to_le_bytes() != bytes[CRC_AT..] {
+        return Err(Defect::HeaderChecksum);
+    }
+    let (zero, features) = (r.u16()?, r.u32()?);
+    if zero != 0 || version == 0 {
+        return Err(Defect::Unknown);
+    }
+    if features != 0 {
+        return Err(Defect::Features(features));
+    }
+    let header = fields(&mut r)?;
+    let zeros = r.bytes(r.remaining())?;
+    if zeros.iter().any(|b| *b != 0) { Err(Defect::Reserved) } else { Ok(header) }
 }
 
 #[cfg(test)]

@@ -12,14 +12,15 @@ use crate::{
         Defect, FORMAT_VERSION,
         checksum::Salt,
         frame,
-        manifest::{MANIFEST_BODY_MAX, Manifest},
-        segment::{SEGMENT_HEADER_LEN, SegmentHeader},
+        layout::Layout,
+        manifest::MANIFEST_BODY_MAX,
+        segment::SEGMENT_HEADER_LEN,
         snapshot::{Block, BlockDecoder, SNAPSHOT_EDGE_LEN, SnapshotEntry, SnapshotHeader, decode_entries},
     },
     lsn::{LogPosition, Lsn},
-    manifest::ManifestStore,
+    manifest::{ManifestStore, Stage, decode_any},
     vfs::{OpenMode, Vfs, read_exact_at},
-    wal::read::{Chain, Scan, vouching_mark},
+    wal::read::{Chain, Scan, vouching_mark_in},
 };
 
 /// A number or a text about a file.
@@ -107,13 +108,17 @@ fn version() -> (&'static str, Fact) {
 }
 
 fn segment(bytes: &[u8]) -> Result<Inspection, Defect> {
-    const WHAT: &str = "log segment";
-    let header = match SegmentHeader::decode(bytes) {
+    let layout = Layout::of_segment(bytes);
+    let what = match layout {
+        Layout::V1 => "log segment",
+        Layout::EarlyV1 => "log segment of early version 1",
+    };
+    let header = match layout.segment_header(bytes) {
         Ok(header) => header,
         Err(defect) if is_newer(defect) => return Err(defect),
-        Err(defect) => return Ok(damaged(WHAT, vec![number("bytes", bytes.len() as u64)], defect)),
+        Err(defect) => return Ok(damaged(what, vec![number("bytes", bytes.len() as u64)], defect)),
     };
-    let mut scan = Scan::new(bytes, header, Chain::before(&header));
+    let mut scan = Scan::new(bytes, header, Chain::before(&header)).in_layout(layout);
     let (mut frames, mut marks) = (0, 0);
     let bad = loop {
         match scan.next() {
@@ -145,18 +150,18 @@ fn segment(bytes: &[u8]) -> Result<Inspection, Defect> {
     let at = LogPosition { segment: header.first_lsn, offset: end };
     let soundness = match bad.filter(|_| rest > 0) {
         None => Soundness::Whole,
-        Some(bad) if vouching_mark(bytes, &header, at).is_some() => {
+        Some(bad) if vouching_mark_in(layout, bytes, &header, at).is_some() => {
             Soundness::Damaged(format!("{bad}, offset={end}; these bytes were durable once"))
         }
         Some(bad) => Soundness::Torn(format!("{bad}, offset={end}")),
     };
-    Ok(Inspection { what: WHAT, facts, soundness })
+    Ok(Inspection { what, facts, soundness })
 }
 
 fn manifest(bytes: &[u8]) -> Result<Inspection, Defect> {
     const WHAT: &str = "MANIFEST";
     let bytes = &bytes[..bytes.len().min(MANIFEST_BODY_MAX + SEGMENT_HEADER_LEN)];
-    let (generation, m) = match Manifest::decode(bytes) {
+    let (stage, generation, m) = match decode_any(bytes) {
         Ok(found) => found,
         Err(defect) if is_newer(defect) => return Err(defect),
         Err(defect) => return Ok(damaged(WHAT, vec![], defect)),
@@ -186,7 +191,12 @@ fn manifest(bytes: &[u8]) -> Result<Inspection, Defect> {
         None => "unclean, or still running".to_owned(),
     };
     facts.push(("last_stop", Fact::Text(stop)));
-    Ok(Inspection { what: WHAT, facts, soundness: Soundness::Whole })
+    let what = match stage {
+        Stage::Early => "MANIFEST of early version 1",
+        Stage::Installing => "MANIFEST of an unfinished migration from early version 1",
+        Stage::Installed | Stage::Current => WHAT,
+    };
+    Ok(Inspection { what, facts, soundness: Soundness::Whole })
 }
 
 fn salt_for(vfs: &Arc<dyn Vfs>, path: &Path, data_dir: Option<&Path>) -> Option<Salt> {
@@ -194,7 +204,7 @@ fn salt_for(vfs: &Arc<dyn Vfs>, path: &Path, data_dir: Option<&Path>) -> Option<
     let here = Path::new(".");
     let dir = data_dir.or(above.map(|dir| if dir.as_os_str().is_empty() { here } else { dir }))?;
     // Without a MANIFEST the file is reported as not checked.
-    let (store, _) = ManifestStore::load(vfs, dir).ok()??;
+    let (store, _) = ManifestStore::load_any(vfs, dir).ok()??;
     Some(Salt(store.current().salt))
 }
 

@@ -37,7 +37,7 @@ use crate::{
         manifest::Manifest,
     },
     lock::{Purpose, try_lock},
-    manifest::ManifestStore,
+    manifest::{ManifestStore, Stage},
     vfs::Vfs,
     wal::recover::Source,
 };
@@ -61,8 +61,8 @@ impl Directory {
     /// To find out, it takes the lock for a moment. A server that starts in this moment is refused.
     ///
     /// # Errors
-    /// `Unsupported` if this is not a data directory, or one of a newer version, `Corrupt` if its
-    /// MANIFEST is damaged or missing, `Io`.
+    /// `Unsupported` if this is not a data directory, is of a newer version or [`needs_migration`], `Corrupt` if
+    /// its MANIFEST is damaged or missing, `Io`.
     pub fn open(vfs: Arc<dyn Vfs>, path: &Path) -> Result<Directory> {
         let (manifest, warning) = load(&vfs, path)?;
         let in_use = try_lock(&*vfs, path, Purpose::Look)?.is_none();
@@ -103,6 +103,12 @@ impl Directory {
         let now = Directory::open(self.vfs.clone(), &self.path)?;
         Ok(now.manifest == self.manifest && now.in_use == self.in_use)
     }
+}
+
+/// Whether a directory has the format of the first release (early version 1), or its migration is unfinished. The
+/// tools refuse it until an engine has opened it. False if its MANIFEST cannot be read.
+pub fn needs_migration(vfs: &Arc<dyn Vfs>, path: &Path) -> bool {
+    matches!(ManifestStore::load_any(vfs, path), Ok(Some((store, _))) if store.stage() != Stage::Current)
 }
 
 fn load(vfs: &Arc<dyn Vfs>, path: &Path) -> Result<(Manifest, Option<String>)> {

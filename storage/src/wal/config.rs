@@ -4,7 +4,7 @@ use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use crate::{
     clock::{Clock, UnixMillis},
-    format::checksum::Salt,
+    format::{checksum::Salt, layout::Layout},
     halt::Halt,
     lsn::LogPosition,
     settings::{Fsync, Settings},
@@ -73,7 +73,7 @@ impl Config {
     /// Its segments on the disk.
     pub(crate) fn files(&self) -> LogFiles<'_> {
         let Config { vfs, data_dir, dataset_id, salt, .. } = self;
-        LogFiles { vfs: &**vfs, data_dir, dataset_id: *dataset_id, salt: *salt }
+        LogFiles { vfs: &**vfs, data_dir, dataset_id: *dataset_id, salt: *salt, layout: Layout::V1 }
     }
 }
 

@@ -14,11 +14,11 @@ use crate::{
     error::{ErrorKind, Result},
     format::{
         file_name,
+        frame::Frame,
         manifest::SnapshotMeta,
         payload::Payload,
         segment::{SEGMENT_HEADER_LEN, SegmentHeader},
     },
-    lsn::Lsn,
     wal::{
         read::{Chain, Segment},
         recover::{SegmentReader, Source},
@@ -104,7 +104,7 @@ fn nothing_of(segments: Vec<(u64, Option<Segment>)>, snapshot: Option<&SnapshotM
 }
 
 fn follow(source: Source<'_>, needed: &[(u64, Option<Segment>)]) -> Result<Prefix> {
-    let mut ignore = |_: Lsn, _: &Payload<'_>| {};
+    let mut ignore = |_: &Frame<'_>, _: &Payload<'_>| {};
     let first = needed[0].1.as_ref().expect("the first one verifies");
     let mut reader = SegmentReader::behind(source.manifest, first, &mut ignore)?;
     let mut joint = Joint { segment: first.header.prev_segment, end: first.header.prev_end };

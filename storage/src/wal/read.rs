@@ -18,6 +18,7 @@ use crate::{
         checksum::Salt,
         file_name::{self, WAL_DIR},
         frame::{self, Frame, HEADER_LEN, Kind},
+        layout::Layout,
         payload::{self, Mark, Payload},
         segment::{SEGMENT_HEADER_LEN, SegmentHeader},
     },
@@ -36,6 +37,8 @@ pub(crate) struct LogFiles<'a> {
     pub dataset_id: [u8; 16],
     /// Seed of the frame checksums.
     pub salt: Salt,
+    /// How they are decoded.
+    pub layout: Layout,
 }
 
 /// A segment whose header verified.
@@ -46,6 +49,7 @@ pub(crate) struct Segment {
     /// Length of the file when it was opened.
     pub len: u64,
     pub header: SegmentHeader,
+    pub layout: Layout,
 }
 
 impl LogFiles<'_> {
@@ -102,7 +106,7 @@ impl LogFiles<'_> {
         read_exact_at(&*file, 0, &mut bytes).map_err(failed)?;
         let corrupt = |what: String| Error::corrupt(&path, 0, what);
         // The header was durable before the segment got its name, so a bad one is never torn.
-        let header = SegmentHeader::decode(&bytes).map_err(|defect| match defect {
+        let header = self.layout.segment_header(&bytes).map_err(|defect| match defect {
             // All but the version are found behind a valid checksum: a newer version wrote this header.
             Defect::Version(_) | Defect::Features(_) | Defect::Unknown | Defect::Reserved => {
                 Error::new(ErrorKind::Unsupported, format!("log segment: {defect} file={}", path.display()))
@@ -116,7 +120,7 @@ impl LogFiles<'_> {
             let what = format!("log segment under a wrong name, first_lsn={}", header.first_lsn);
             return Err(corrupt(what));
         }
-        Ok(Segment { path, file, len, header })
+        Ok(Segment { path, file, len, header, layout: self.layout })
     }
 }
 
@@ -167,12 +171,18 @@ pub struct Scan<'a> {
     /// Where `bytes` begin in the file.
     begin: u64,
     chain: Chain,
+    layout: Layout,
 }
 
 impl<'a> Scan<'a> {
     /// Starts behind the header; `chain` is where the segment before ended.
     pub fn new(bytes: &'a [u8], header: SegmentHeader, chain: Chain) -> Self {
-        Scan { bytes, header, at: SEGMENT_HEADER_LEN.min(bytes.len()), begin: 0, chain }
+        Scan { bytes, header, at: SEGMENT_HEADER_LEN.min(bytes.len()), begin: 0, chain, layout: Layout::V1 }
+    }
+
+    /// Decodes the frames in this layout.
+    pub(crate) fn in_layout(self, layout: Layout) -> Self {
+        Scan { layout, ..self }
     }
 
     /// Frames that are in no segment, one behind the other; they continue `chain`.
@@ -194,7 +204,7 @@ impl<'a> Scan<'a> {
 
     /// Scans a part of a segment: `bytes` begin at the offset `begin`, with a frame.
     pub(crate) fn part(bytes: &'a [u8], header: SegmentHeader, begin: u64, chain: Chain) -> Self {
-        Scan { bytes, header, at: 0, begin, chain }
+        Scan { bytes, header, at: 0, begin, chain, layout: Layout::V1 }
     }
 
     /// Where the next frame is expected.
@@ -221,11 +231,11 @@ impl<'a> Scan<'a> {
     }
 
     fn check(&mut self, rest: &'a [u8]) -> Result<(Frame<'a>, Payload<'a>), Bad> {
-        let frame = frame::decode(rest, self.header.salt).map_err(|defect| match defect {
+        let frame = self.layout.frame(rest, self.header.salt).map_err(|defect| match defect {
             Defect::Unknown | Defect::Reserved => Bad::Unsupported(defect),
             defect => Bad::Defect(defect),
         })?;
-        let payload = payload::decode(&frame).map_err(Bad::Unsupported)?;
+        let payload = self.layout.payload(&frame).map_err(Bad::Unsupported)?;
         if !self.belongs(&frame, &payload) {
             return Err(Bad::Chain);
         }
@@ -266,6 +276,16 @@ pub(super) fn frame_len(part: &[u8]) -> usize {
 /// Searches behind the position `bad` for a Mark of this segment that names bytes beyond `bad` as
 /// durable. It proves that the bytes at `bad` were once valid, so they are not a torn tail.
 pub fn vouching_mark(bytes: &[u8], header: &SegmentHeader, bad: LogPosition) -> Option<Mark> {
+    vouching_mark_in(Layout::V1, bytes, header, bad)
+}
+
+/// As [`vouching_mark`], in any layout.
+pub(crate) fn vouching_mark_in(
+    layout: Layout,
+    bytes: &[u8],
+    header: &SegmentHeader,
+    bad: LogPosition,
+) -> Option<Mark> {
     let begin = bad.offset as usize;
     (begin..bytes.len()).step_by(frame::ALIGN).find_map(|at| {
         // The cheap check first: few offsets hold a Mark.
@@ -274,8 +294,8 @@ pub fn vouching_mark(bytes: &[u8], header: &SegmentHeader, bad: LogPosition) -> 
         if !looks_like_one {
             return None;
         }
-        let frame = frame::decode(&bytes[at..], header.salt).ok()?;
-        match payload::decode(&frame) {
+        let frame = layout.frame(&bytes[at..], header.salt).ok()?;
+        match layout.payload(&frame) {
             Ok(Payload::Mark(mark)) if mark.run_id == header.run_id && mark.durable > bad => Some(mark),
             _ => None,
         }

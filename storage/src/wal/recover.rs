@@ -29,7 +29,8 @@ use crate::{
     format::{
         checksum::Salt,
         file_name,
-        frame::HEADER_LEN,
+        frame::{Frame, HEADER_LEN},
+        layout::Layout,
         manifest::{Manifest, Run, SnapshotMeta},
         payload::Payload,
         segment::SegmentHeader,
@@ -39,7 +40,7 @@ use crate::{
     vfs::{File, Vfs, read_exact_at},
     wal::{
         config::Tail,
-        read::{Bad, Chain, LogFiles, Scan, Segment, vouching_mark},
+        read::{Bad, Chain, LogFiles, Scan, Segment, vouching_mark_in},
         run,
     },
 };
@@ -109,7 +110,13 @@ pub struct Source<'a> {
 impl<'a> Source<'a> {
     pub(crate) fn log(self) -> LogFiles<'a> {
         let Source { vfs, data_dir, manifest } = self;
-        LogFiles { vfs, data_dir, dataset_id: manifest.dataset_id, salt: Salt(manifest.salt) }
+        LogFiles {
+            vfs,
+            data_dir,
+            dataset_id: manifest.dataset_id,
+            salt: Salt(manifest.salt),
+            layout: Layout::V1,
+        }
     }
 }
 
@@ -123,7 +130,17 @@ pub fn recover(
     apply: &mut dyn FnMut(Lsn, &Payload<'_>),
     progress: &dyn Fn(u64, u64),
 ) -> Result<Found> {
-    let segments = needed_segments(source)?;
+    recover_frames(Layout::V1, source, &mut |frame, payload| apply(Lsn(frame.header.lsn), payload), progress)
+}
+
+/// As [`recover`], in any layout, and passes on whole frames.
+pub(crate) fn recover_frames(
+    layout: Layout,
+    source: Source<'_>,
+    apply: &mut dyn FnMut(&Frame<'_>, &Payload<'_>),
+    progress: &dyn Fn(u64, u64),
+) -> Result<Found> {
+    let segments = needed_segments(layout, source)?;
     let Some(first) = segments.first() else { return Ok(empty(source.manifest)) };
     let total = segments.iter().map(|s| s.len).sum();
     let mut reader = SegmentReader::behind(source.manifest, first, apply)?;
@@ -172,11 +189,16 @@ pub fn recover(
 /// # Errors
 /// `Unsupported` or `Io`.
 pub fn without_snapshot(source: Source<'_>) -> Result<Option<Manifest>> {
+    without_snapshot_in(Layout::V1, source)
+}
+
+/// As [`without_snapshot`], in any layout.
+pub(crate) fn without_snapshot_in(layout: Layout, source: Source<'_>) -> Result<Option<Manifest>> {
     let mut manifest = source.manifest.clone();
     let Some(snapshot) = &mut manifest.snapshot else { return Ok(None) };
     // As if the snapshot began before the first frame. The log must still reach its end.
     (snapshot.begin, snapshot.begin_crc) = (0, 0);
-    match recover(Source { manifest: &manifest, ..source }, &mut |_, _| {}, &|_, _| {}) {
+    match recover_frames(layout, Source { manifest: &manifest, ..source }, &mut |_, _| {}, &|_, _| {}) {
         Ok(found) if found.segments == 0 => Ok(None),
         Ok(_) => {
             manifest.snapshot = None;
@@ -193,10 +215,10 @@ pub fn without_snapshot(source: Source<'_>) -> Result<Option<Manifest>> {
 /// # Errors
 /// As [`recover`].
 pub fn check_sealed(source: Source<'_>, progress: &dyn Fn(u64, u64)) -> Result<(u64, u64, u64)> {
-    let segments = needed_segments(source)?;
+    let segments = needed_segments(Layout::V1, source)?;
     let Some(first) = segments.first() else { return Ok((0, 0, 0)) };
     let total = segments.iter().rev().skip(1).map(|s| s.len).sum();
-    let mut ignore = |_: Lsn, _: &Payload<'_>| {};
+    let mut ignore = |_: &Frame<'_>, _: &Payload<'_>| {};
     let mut reader = SegmentReader::behind(source.manifest, first, &mut ignore)?;
     let mut bytes = 0;
     reader.all_sealed(&segments, &mut |len| {
@@ -227,9 +249,9 @@ fn empty(manifest: &Manifest) -> Found {
 }
 
 /// The segments from the one that holds the first frame behind the snapshot, in order.
-fn needed_segments(source: Source<'_>) -> Result<Vec<Segment>> {
+fn needed_segments(layout: Layout, source: Source<'_>) -> Result<Vec<Segment>> {
     let begin = source.manifest.snapshot.as_ref().map_or(0, |s| s.begin);
-    let log = source.log();
+    let log = LogFiles { layout, ..source.log() };
     // A copied snapshot has replaced older segments, so they are ignored.
     let begins = log.list()?.last().is_some_and(|(newest, _)| *newest > source.manifest.log_after);
     let needed = if begins { log.behind(Lsn(begin), u64::MAX)? } else { Vec::new() };
@@ -271,7 +293,7 @@ pub(super) struct SegmentReader<'f> {
     pub(super) clock: UnixMillis,
     snapshot_at: Option<UnixMillis>,
     runs: Vec<Run>,
-    apply: &'f mut dyn FnMut(Lsn, &Payload<'_>),
+    apply: &'f mut dyn FnMut(&Frame<'_>, &Payload<'_>),
 }
 
 impl<'f> SegmentReader<'f> {
@@ -279,7 +301,7 @@ impl<'f> SegmentReader<'f> {
     pub(super) fn behind(
         manifest: &Manifest,
         first: &Segment,
-        apply: &'f mut dyn FnMut(Lsn, &Payload<'_>),
+        apply: &'f mut dyn FnMut(&Frame<'_>, &Payload<'_>),
     ) -> Result<Self> {
         let begin = manifest.snapshot.as_ref().map(|s| (s.begin, s.begin_crc)).unwrap_or_default();
         let chain = Chain::before(&first.header);
@@ -338,7 +360,7 @@ impl<'f> SegmentReader<'f> {
             Error::io(format!("cannot read a log segment file={}", segment.path.display()), e)
         })?;
         // These bytes may be written back (`rewrite_tail`), so the header must verify in this read too.
-        if SegmentHeader::decode(&content.bytes) != Ok(segment.header) {
+        if segment.layout.segment_header(&content.bytes) != Ok(segment.header) {
             let what = "log segment header: a second read returned other bytes";
             let first = segment.header.first_lsn;
             return Err(Error::corrupt(&segment.path, 0, what).with_lsns(first, u64::MAX));
@@ -348,7 +370,7 @@ impl<'f> SegmentReader<'f> {
     }
 
     fn frames(&mut self, segment: &Segment, bytes: &[u8]) -> Result<(u64, Option<Bad>)> {
-        let mut scan = Scan::new(bytes, segment.header, self.chain);
+        let mut scan = Scan::new(bytes, segment.header, self.chain).in_layout(segment.layout);
         let mut first = true;
         // The end is where the first bad frame begins, even if it verifies by itself.
         let (end, bad) = loop {
@@ -382,7 +404,7 @@ impl<'f> SegmentReader<'f> {
                             if let Payload::RunStart(start) = &payload {
                                 run::begin(&mut self.runs, start, frame.header.lsn);
                             }
-                            (self.apply)(Lsn(frame.header.lsn), &payload);
+                            (self.apply)(&frame, &payload);
                         }
                     } else if let Payload::Mark(mark) = payload {
                         self.clock = self.clock.max(mark.wall);
@@ -454,7 +476,7 @@ fn judge_end(
         Err(Error::corrupt(&last.path, end.offset, format!("{reason}: {what}"))
             .with_lsns(first, known_last.max(first)))
     };
-    if let Some(mark) = bad.and_then(|_| vouching_mark(touched, &last.header, end)) {
+    if let Some(mark) = bad.and_then(|_| vouching_mark_in(last.layout, touched, &last.header, end)) {
         return corrupt(format!("these bytes were durable, durable_to={}", mark.durable));
     }
     if let Some(meta) = manifest.segments.iter().find(|m| m.first_lsn == end.segment && m.end > end.offset) {

@@ -57,20 +57,24 @@ impl Found {
     /// # Errors
     /// `Io` or `DiskFull`: the segment under its name is whole, old or new.
     pub fn rewrite_tail(&mut self, vfs: &dyn Vfs, data_dir: &Path) -> Result<Option<Active>> {
+        self.keep_torn_tail(vfs, data_dir);
         let Some(last) = self.last.take() else { return Ok(None) };
         let end = self.tail.end.offset as usize;
-        if let Some(torn) = &mut self.torn {
-            let rest = &last.bytes[end..end + torn.bytes as usize];
-            match keep_lost(vfs, data_dir, torn.at, rest) {
-                Ok(path) => torn.copy = Some(path),
-                Err(e) => tracing::warn!(error = %e, "cannot keep a copy of the torn tail"),
-            }
-        }
         let rewritten = rewrite(vfs, &data_dir.join(WAL_DIR), &last.path, last.header, &last.bytes[..end])
             .map_err(|e| {
                 Error::io(format!("cannot rewrite the last log segment file={}", last.path.display()), e)
             })?;
         Ok(rewritten.map(|(file, capacity)| Active { file, capacity, run_id: last.header.run_id }))
+    }
+
+    /// Copies the torn tail, if there is one, to `lost/`. A failure is only logged.
+    pub(crate) fn keep_torn_tail(&mut self, vfs: &dyn Vfs, data_dir: &Path) {
+        let (Some(last), Some(torn)) = (&self.last, &mut self.torn) else { return };
+        let rest = &last.bytes[torn.at.offset as usize..][..torn.bytes as usize];
+        match keep_lost(vfs, data_dir, torn.at, rest) {
+            Ok(path) => torn.copy = Some(path),
+            Err(e) => tracing::warn!(error = %e, "cannot keep a copy of the torn tail"),
+        }
     }
 }
 

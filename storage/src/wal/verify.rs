@@ -28,7 +28,7 @@ pub(crate) fn verify_sealed(
     next: u64,
     pace: &mut dyn FnMut(u64) -> Result<()>,
 ) -> Result<()> {
-    let Segment { path, file, len, header } =
+    let Segment { path, file, len, header, .. } =
         log.open(first_lsn).map_err(|e| e.with_lsns(first_lsn, next))?;
     let next = log.open(next).map_err(|e| e.with_lsns(next, u64::MAX))?.header;
     if next.prev_segment != first_lsn {
