@@ -106,7 +106,8 @@ impl Driver {
         node.replication().set_complete(hello.has_data || founds.is_some());
         let runtime = tokio::runtime::Builder::new_multi_thread()
             // The tasks of one write wake each other about ten times. With two threads each wake-up is a system call, and a write
-            // of a single client takes a fifth longer.
+            // of a single client takes a fifth longer. More threads could also expose a race in this openraft release: the
+            // stream of a deposed leader can carry a later commit position.
             .worker_threads(1)
             .thread_name("raft")
             .enable_all()

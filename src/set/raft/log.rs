@@ -33,8 +33,9 @@ use tokio::{
 };
 
 use super::{
+    codec::{decode_entry, encode_entry, log_id, place},
     ledger::{self, Found, Ledger},
-    types::{Covered, Entry, LogId, State, Types, Vote, decode_entry, encode_entry, invalid, log_id, place},
+    types::{Covered, Entry, LogId, State, Types, Vote, invalid},
 };
 
 /// Limit for one message to a follower. A lost message is sent again, so it should take milliseconds only. A

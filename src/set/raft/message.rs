@@ -4,7 +4,7 @@
 //! u32 length of the head, little-endian   head: JSON without frames   frames of all groups in a row
 //! ```
 //!
-//! Frames are copied once when a message is made and once when it is read.
+//! `wire` defines the head. Frames are copied once when a message is made and once when it is read.
 //!
 //! Each message is checked before openraft gets it: openraft panics on entries that are not consecutive.
 
@@ -17,18 +17,19 @@ use openraft::{
         TransferLeaderResponse, VoteRequest, VoteResponse,
     },
 };
-use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use serde::{Serialize, de::DeserializeOwned};
 
 use super::{
     machine::Time,
     types::{Entry, Group, SnapshotMeta, Source, Types, Vote, from_json, invalid},
+    wire,
 };
 
 /// The highest term that an LSN has room for. With an election every second it is reached in twelve days.
 const TERM_MAX: u64 = (1 << 20) - 1;
 
 /// A request to another member.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug)]
 pub enum Request {
     /// Entries of the leader, or none: a heartbeat.
     Append(AppendEntriesRequest<Types>),
@@ -45,7 +46,7 @@ pub enum Request {
 }
 
 /// The answers, in the same order.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug)]
 pub enum Answer {
     Append(AppendEntriesResponse<Types>),
     PreVote(VoteResponse<Types>),
@@ -62,7 +63,7 @@ impl Request {
     pub fn encode(&self) -> Vec<u8> {
         let groups = || self.entries().iter().filter_map(group);
         let lens: Vec<usize> = groups().map(|group| group.frames.len()).collect();
-        let mut bytes = encode(&(&lens, self), lens.iter().sum());
+        let mut bytes = encode(&(&lens, self.head()), lens.iter().sum());
         groups().for_each(|group| bytes.extend_from_slice(&group.frames));
         bytes
     }
@@ -72,7 +73,8 @@ impl Request {
     /// # Errors
     /// `InvalidData` if it is malformed, or its terms or indexes are impossible.
     pub fn decode(bytes: &[u8]) -> io::Result<Request> {
-        let ((lens, mut request), mut frames): ((Vec<usize>, Request), _) = decode(bytes)?;
+        let ((lens, head), mut frames): ((Vec<usize>, _), _) = decode(bytes)?;
+        let mut request = Request::from_head(head)?;
         let mut lens = lens.into_iter();
         if let Request::Append(append) = &mut request {
             for entry in &mut append.entries {
@@ -90,6 +92,33 @@ impl Request {
             true => Ok(request),
             false => Err(invalid("the message has impossible terms or indexes")),
         }
+    }
+
+    fn head(&self) -> wire::Request {
+        match self {
+            Request::Append(request) => wire::Request::Append(request.into()),
+            Request::PreVote(request) => wire::Request::PreVote(request.into()),
+            Request::Vote(request) => wire::Request::Vote(request.into()),
+            Request::Snapshot(vote, meta, source) => {
+                wire::Request::Snapshot((*vote).into(), meta.into(), source.clone())
+            }
+            Request::Transfer(request) => wire::Request::Transfer(request.into()),
+            Request::Time => wire::Request::Time,
+        }
+    }
+
+    /// The groups of the result have no frames yet.
+    fn from_head(head: wire::Request) -> io::Result<Request> {
+        Ok(match head {
+            wire::Request::Append(request) => Request::Append(request.try_into()?),
+            wire::Request::PreVote(request) => Request::PreVote(request.into()),
+            wire::Request::Vote(request) => Request::Vote(request.into()),
+            wire::Request::Snapshot(vote, meta, source) => {
+                Request::Snapshot(vote.into(), meta.try_into()?, source)
+            }
+            wire::Request::Transfer(request) => Request::Transfer(request.into()),
+            wire::Request::Time => Request::Time,
+        })
     }
 
     /// Whether the terms are possible and the entries consecutive.
@@ -121,7 +150,16 @@ impl Request {
 impl Answer {
     /// Encodes the answer.
     pub fn encode(&self) -> Vec<u8> {
-        encode(self, 0)
+        let head = match self {
+            Answer::Append(answer) => wire::Answer::Append(answer.into()),
+            Answer::PreVote(answer) => wire::Answer::PreVote(answer.into()),
+            Answer::Vote(answer) => wire::Answer::Vote(answer.into()),
+            Answer::Snapshot(SnapshotResponse { vote }) => wire::Answer::Snapshot { vote: (*vote).into() },
+            Answer::Transfer(result) => wire::Answer::Transfer(result.clone().map_err(Into::into)),
+            Answer::Time(time) => wire::Answer::Time(*time),
+            Answer::Failed(why) => wire::Answer::Failed(why.clone()),
+        };
+        encode(&head, 0)
     }
 
     /// Decodes an answer.
@@ -129,7 +167,15 @@ impl Answer {
     /// # Errors
     /// `InvalidData` if it is malformed.
     pub fn decode(bytes: &[u8]) -> io::Result<Answer> {
-        Ok(decode(bytes)?.0)
+        Ok(match decode(bytes)?.0 {
+            wire::Answer::Append(answer) => Answer::Append(answer.into()),
+            wire::Answer::PreVote(answer) => Answer::PreVote(answer.into()),
+            wire::Answer::Vote(answer) => Answer::Vote(answer.into()),
+            wire::Answer::Snapshot { vote } => Answer::Snapshot(SnapshotResponse::new(vote.into())),
+            wire::Answer::Transfer(result) => Answer::Transfer(result.map_err(Into::into)),
+            wire::Answer::Time(time) => Answer::Time(time),
+            wire::Answer::Failed(why) => Answer::Failed(why),
+        })
     }
 }
 
@@ -189,6 +235,16 @@ mod tests {
         }
         bytes.push(0);
         assert!(Request::decode(&bytes).is_err());
+    }
+
+    #[test]
+    fn a_voter_without_an_address_is_refused() {
+        let (sent, nodes) =
+            (Request::Append(append()).encode(), serde_json::json!({"configs": [[1]], "nodes": {}}));
+        let (mut head, frames): (serde_json::Value, _) = decode(&sent).unwrap();
+        head[1]["Append"]["entries"][1]["payload"] = serde_json::json!({ "Membership": nodes });
+        let error = Request::decode(&[&encode(&head, 0), frames].concat()).unwrap_err();
+        assert!(error.to_string().contains("impossible membership"), "{error}");
     }
 
     /// openraft panics on them.

@@ -6,7 +6,9 @@
 //! [`Consensus`] is what the server drives. It needs a [`Ledger`](ledger::Ledger), the [`Data`], and a [`Transport`] for
 //! messages.
 
+mod codec;
 pub mod consensus;
+mod format;
 pub mod ledger;
 pub mod log;
 pub mod machine;
@@ -15,11 +17,13 @@ pub mod peer;
 #[cfg(test)]
 mod tests;
 pub mod types;
+mod wire;
 
 pub use self::{
+    codec::groups,
     consensus::{Consensus, Role, Roles, uid},
     log::Lag,
     machine::{Data, Time},
     peer::{Reply, Transport},
-    types::{Group, groups},
+    types::Group,
 };

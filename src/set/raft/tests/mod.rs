@@ -2,6 +2,7 @@
 
 mod cluster;
 mod cost;
+mod golden;
 mod suite;
 
 use std::{
@@ -67,6 +68,8 @@ struct Groups {
     others: Arc<Mutex<BTreeMap<String, Groups>>>,
     /// How often data were copied here.
     copies: Arc<Mutex<u64>>,
+    /// How often they were synced.
+    syncs: Arc<Mutex<u64>>,
 }
 
 impl Data for Groups {
@@ -93,6 +96,7 @@ impl Data for Groups {
     }
 
     fn sync(&self) -> std::result::Result<u64, String> {
+        *self.syncs.lock().unwrap() += 1;
         Ok(self.last())
     }
 
