@@ -1,133 +1,122 @@
-//! Measures how long a group takes to be committed and applied by openraft.
+//! The number of syncs that consensus needs, counted on real ledgers over simulated disks.
 
-use std::{collections::BTreeMap, io::IoSlice, path::Path, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    path::Path,
+    sync::{Arc, Mutex, mpsc},
+    time::Duration,
+};
 
 use emberkeep_storage::{
-    Result,
-    vfs::{File, OpenMode, Vfs, os::OsVfs},
+    ledger::{Found, Ledger},
+    sim::{disk::SimDisk, faults::Call},
+    vfs::Vfs,
 };
-use tokio::time::Instant;
+use openraft::{
+    EntryPayload,
+    async_runtime::watch::WatchReceiver,
+    storage::{IOFlushed, RaftLogStorage, RaftLogStorageExt},
+};
+use tokio::time::{sleep, timeout};
 
 use super::{Calls, From, Groups};
 use crate::set::raft::{
-    Consensus, Group, Role,
-    ledger::{Entry, Found, Ledger, Place},
-    types::Member,
+    Consensus, Data, Group,
+    log::Log,
+    types::{Entry, LogId, Member},
 };
 
-const FILE_BYTES: u64 = 4 << 20;
-const BLOCK: usize = 4096;
+const GROUPS: u64 = 20;
+const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Writes entries into a preallocated file, as into a ring, and never reads them.
-struct Ring {
-    file: Arc<dyn File>,
-    at: u64,
-    sync: bool,
-}
-
-impl Ring {
-    fn new(path: &Path, sync: bool) -> Ring {
-        let file = OsVfs.open(path, OpenMode::CreateNew).unwrap();
-        for at in (0..FILE_BYTES).step_by(1 << 20) {
-            file.write_at(at, &[IoSlice::new(&vec![1; 1 << 20])]).unwrap();
-        }
-        file.sync_data().unwrap();
-        Ring { file, at: 0, sync }
-    }
-
-    fn write(&mut self, len: usize) -> Result<()> {
-        let block = vec![2; len.next_multiple_of(BLOCK)];
-        self.file.write_at(self.at, &[IoSlice::new(&block)]).unwrap();
-        self.at = (self.at + block.len() as u64) % (FILE_BYTES / 2);
-        if self.sync {
-            self.file.sync_data().unwrap();
-        }
-        Ok(())
-    }
-}
-
-impl Ledger for Ring {
-    fn save_state(&mut self, state: &[u8]) -> Result<()> {
-        self.write(state.len())
-    }
-    fn append(&mut self, entries: &[Entry]) -> Result<()> {
-        self.write(entries.iter().map(|entry| entry.bytes.len() + 32).sum())
-    }
-    fn truncate_after(&mut self, _index: Option<u64>) -> Result<()> {
-        self.write(1)
-    }
-    fn purge(&mut self, _upto: Place) -> Result<()> {
-        self.write(1)
-    }
-}
-
-/// Median and p99 in milliseconds: a bare write with its sync, and a group that a set of three commits and applies. The two
-/// alternate, so that a loaded machine disturbs both alike.
-async fn measure(dir: &Path, sync: bool) -> [(f64, f64); 2] {
-    let mut bare = Ring::new(&dir.join(format!("{sync}")), true);
+#[tokio::test]
+async fn a_group_costs_each_member_one_sync_of_its_ledger_and_none_of_its_data() {
     let calls = Calls::default();
-    let mut members = BTreeMap::new();
+    let (mut members, mut stores) = (BTreeMap::new(), Vec::new());
     for id in 1..=3 {
         let me = Member { name: format!("n{id}"), ..Member::default() };
-        let ring = Ring::new(&dir.join(format!("{sync}{id}")), sync);
+        let (disk, data) = (SimDisk::new(), Arc::new(Groups::default()));
         let from = Arc::new(From { name: me.name.clone(), calls: calls.clone() });
-        let data = Arc::new(Groups::default());
-        let member = Consensus::start(id, me.clone(), (ring, Found::default()), data, from).await.unwrap();
+        let member = Consensus::start(id, me.clone(), open(&disk), data.clone(), from).await.unwrap();
+        // On a loaded machine an election could add the syncs of its votes.
+        member.raft.runtime_config().elect(id == 1);
         calls.members.lock().unwrap().insert(me.name.clone(), member);
         members.insert(id, me);
+        stores.push((disk, data));
     }
     let leader = calls.members.lock().unwrap()["n1"].clone();
     leader.form(members).await.unwrap();
-    let mut roles = leader.roles();
-    let mut role = roles.now();
-    let term = loop {
-        if let Role::Leader { term } = role {
-            break term;
+    let wait = leader.raft.wait(Some(TIMEOUT));
+    let term = wait.current_leader(1, "the election").await.unwrap().current_term;
+    // Returns when all members have synced and applied the group, so that no two groups share a sync.
+    let commit = async |last| {
+        leader.propose(term, group(last), || true).await.unwrap();
+        while stores.iter().any(|(_, data)| data.last() < last) || !is_durable_everywhere(&leader, last) {
+            sleep(Duration::from_millis(1)).await;
         }
-        role = roles.after(&role).await;
     };
-    tokio::time::sleep(Duration::from_millis(500)).await;
+    let counts = || [0, 1, 2].map(|member| syncs(&stores[member].0));
 
-    let frames: Arc<[u8]> = vec![7; 100].into();
-    let mut times = [vec![], vec![]];
-    for number in 1..=2000 {
-        let group = Group { last: term << 44 | number, frames: frames.clone() };
-        let start = Instant::now();
-        match number % 2 {
-            0 => bare.write(BLOCK).unwrap(),
-            _ => drop(leader.raft.client_write(group).await.unwrap()),
-        }
-        times[number as usize % 2].push(start.elapsed());
-        // The followers apply the group meanwhile.
-        tokio::time::sleep(Duration::from_millis(1)).await;
+    timeout(TIMEOUT, commit(1)).await.unwrap();
+    let before = counts();
+    for number in 1..=GROUPS {
+        timeout(TIMEOUT, commit(1 + number)).await.unwrap();
+        assert_eq!(counts(), before.map(|count| count + number));
     }
-    let members: Vec<_> = calls.members.lock().unwrap().values().cloned().collect();
-    for member in members {
+    assert!(stores.iter().all(|(_, data)| *data.syncs.lock().unwrap() == 0));
+
+    let members = std::mem::take(&mut *calls.members.lock().unwrap());
+    for member in members.values() {
         member.stop().await.unwrap();
     }
-    times.map(percentiles)
 }
 
-fn percentiles(mut times: Vec<Duration>) -> (f64, f64) {
-    times.sort_unstable();
-    let at = |part: f64| times[(times.len() as f64 * part) as usize].as_secs_f64() * 1e3;
-    (at(0.5), at(0.99))
-}
+#[tokio::test]
+async fn groups_that_arrive_during_a_sync_share_the_next_one() {
+    let disk = SimDisk::new();
+    let (ledger, found) = open(&disk);
+    let mut log = Log::new(ledger, found).unwrap();
+    let entry =
+        |index| [Entry { log_id: LogId::new(1.into(), index), payload: EntryPayload::Normal(group(index)) }];
+    // The first append also creates a file.
+    log.blocking_append(entry(0)).await.unwrap();
+    let before = syncs(&disk);
 
-/// `cargo test --release -- --ignored --nocapture a_group_costs`
-#[test]
-#[ignore = "a measurement"]
-fn a_group_costs_two_syncs_and_little_more() {
-    let dir = tempfile::tempdir().unwrap();
-    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
-    let [bare, applied] = runtime.block_on(measure(dir.path(), true));
-    let [_, applied_only] = runtime.block_on(measure(dir.path(), false));
-    println!("one group of 100 bytes at a time, 3 members     median ms   p99 ms");
-    for (what, (median, p99)) in [
-        ("write and fdatasync of 4 KiB", bare),
-        ("committed and applied, ledgers sync", applied),
-        ("committed and applied, ledgers do not sync", applied_only),
-    ] {
-        println!("{what:<45} {median:>11.3} {p99:>8.3}");
+    let ((begins, begun), (release, released)) = (mpsc::channel(), mpsc::channel::<()>());
+    let released = Mutex::new(released);
+    disk.on_sync(Box::new(move || {
+        begins.send(()).ok();
+        released.lock().unwrap().recv().ok();
+    }));
+    log.append(entry(1), IOFlushed::noop()).await.unwrap();
+    begun.recv_timeout(TIMEOUT).unwrap();
+    for index in 2..=GROUPS {
+        log.append(entry(index), IOFlushed::noop()).await.unwrap();
     }
+    drop(release);
+    log.close().await.unwrap();
+    assert_eq!(syncs(&disk) - before, 2);
+}
+
+/// Whether every member, the leader included, has reported the sync of this group.
+fn is_durable_everywhere(leader: &Consensus, last: u64) -> bool {
+    let now = leader.raft.metrics().borrow_watched().clone();
+    let matched = now.replication.unwrap();
+    matched.values().all(|other| *other == matched[&now.id])
+        && leader.progress().values().all(|progress| progress.is_some_and(|(lsn, _)| lsn.0 == last))
+}
+
+fn open(disk: &SimDisk) -> (Ledger, Found) {
+    let dir = Path::new("/data");
+    disk.create_dir(dir).unwrap();
+    // All groups fit into one file.
+    Ledger::open_with(Arc::new(disk.clone()), dir, 1 << 20, 1).unwrap()
+}
+
+fn syncs(disk: &SimDisk) -> u64 {
+    disk.calls(Call::Sync) + disk.calls(Call::SyncDir)
+}
+
+fn group(last: u64) -> Group {
+    Group { last, frames: [7; 100].into() }
 }
