@@ -11,6 +11,7 @@ mod http;
 mod import;
 mod memory;
 mod packages;
+mod releases;
 mod replication;
 mod resp;
 mod sight;

@@ -5,3 +5,4 @@ pub mod deadline;
 pub mod lan;
 pub mod place;
 pub mod process;
+pub mod wait;

@@ -1,0 +1,87 @@
+//! Unpacks what `record_data.py` wrote.
+//!
+//! The directories contain the addresses of their nodes, so the nodes run on their original ports. Each fixture has ports of its
+//! own. They are locked and reserved before any node starts.
+
+use std::{collections::BTreeMap, fs, net::TcpListener, path::Path, time::UNIX_EPOCH};
+
+use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
+use flate2::read::GzDecoder;
+use serde::{Deserialize, Deserializer, de::Error};
+
+use super::{node::Node, ports};
+use crate::support::place::Place;
+
+pub struct Fixture {
+    /// Dropped before the directory and the lock.
+    pub nodes: Vec<Node>,
+    /// Everything that the release acknowledged and did not delete.
+    pub entries: Vec<Entry>,
+    /// Secrets by name.
+    pub api_keys: BTreeMap<String, String>,
+    /// How far this machine's clock is behind the time at which the fixture was written. Usually 0.
+    pub clock_behind_ms: u64,
+    pub place: Place,
+    _lock: TcpListener,
+}
+
+#[derive(Deserialize)]
+pub struct Entry {
+    pub db: u16,
+    #[serde(deserialize_with = "from_base64")]
+    pub key: Vec<u8>,
+    #[serde(deserialize_with = "from_base64")]
+    pub value: Vec<u8>,
+    /// As the release stored it, in milliseconds since 1970.
+    pub deadline: Option<i64>,
+    /// Only HTTP shows the content type and the version, and only for database 0.
+    pub content_type: Option<String>,
+    pub version: Option<u64>,
+}
+
+#[derive(Deserialize)]
+struct Description {
+    written_at: u64,
+    lock_port: u16,
+    nodes: Vec<NodeDescription>,
+    api_keys: BTreeMap<String, String>,
+    entries: Vec<Entry>,
+}
+
+#[derive(Deserialize)]
+struct NodeDescription {
+    name: String,
+    ports: [u16; 2],
+    flags: Vec<String>,
+}
+
+impl Fixture {
+    pub fn unpack(release: &str, name: &str) -> Fixture {
+        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/releases").join(release).join(name);
+        let read = |extension| fs::read(path.with_extension(extension)).unwrap();
+        let Description { written_at, lock_port, nodes, api_keys, entries } =
+            serde_json::from_slice(&read("json")).unwrap();
+        let place = Place::new();
+        let dir = place.dir.path();
+        let packed = read("tar.gz");
+        let mut archive = tar::Archive::new(GzDecoder::new(&*packed));
+        // An upgraded node has its original files. Files that were modified before their creation would look like a clone.
+        archive.set_preserve_mtime(false);
+        archive.unpack(dir).unwrap();
+        let lock = ports::lock(lock_port);
+        let nodes = nodes.into_iter().map(|node| Node::new(dir, node.name, node.ports, node.flags)).collect();
+        let clock_behind_ms = written_at.saturating_sub(UNIX_EPOCH.elapsed().unwrap().as_millis() as u64);
+        Fixture { nodes, entries, api_keys, clock_behind_ms, place, _lock: lock }
+    }
+}
+
+impl Entry {
+    /// Its path in the HTTP API.
+    pub fn target(&self) -> String {
+        format!("/v1/keys64/{}", URL_SAFE_NO_PAD.encode(&self.key))
+    }
+}
+
+fn from_base64<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<u8>, D::Error> {
+    URL_SAFE_NO_PAD.decode(String::deserialize(from)?).map_err(D::Error::custom)
+}

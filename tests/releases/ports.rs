@@ -1,0 +1,35 @@
+//! Ports that stay with a test while its nodes stop and start, so that a node never meets the server of another test.
+
+use std::net::{SocketAddr, TcpListener};
+
+use tokio::net::TcpSocket;
+
+use crate::support::wait::wait_for;
+
+/// A port of the loopback address.
+pub struct Port {
+    pub address: SocketAddr,
+    /// Bound, but not listening. Linux then assigns the port to no other socket, yet lets a server listen on it. Other systems
+    /// would refuse that server.
+    _reservation: Option<TcpSocket>,
+}
+
+impl Port {
+    /// Reserves this port, or any for 0. Fails the test if another program listens there.
+    pub fn reserve(port: u16) -> Port {
+        let socket = TcpSocket::new_v4().unwrap();
+        socket.set_reuseaddr(true).unwrap();
+        socket
+            .bind(([127, 0, 0, 1], port).into())
+            .unwrap_or_else(|e| panic!("the test needs port {port}: {e}"));
+        Port {
+            address: socket.local_addr().unwrap(),
+            _reservation: cfg!(target_os = "linux").then_some(socket),
+        }
+    }
+}
+
+/// Waits until no other test on this machine holds this port. Unlike a lock file it works across checkouts and users.
+pub fn lock(port: u16) -> TcpListener {
+    wait_for(&format!("port {port}"), || TcpListener::bind(("127.0.0.1", port)))
+}

@@ -1,0 +1,298 @@
+#!/usr/bin/env python3
+"""Writes the data fixtures of a release with its real binary.
+
+    tests/releases/record_data.py BINARY tests/releases/COMMIT
+
+Each fixture is NAME.tar.gz with the directories, and NAME.json with the flags of its nodes and
+the acknowledged contents. Existing files are never replaced. Add COMMIT to `RELEASES` in data.rs.
+"""
+
+import base64
+import http.client
+import json
+import socket
+import subprocess
+import sys
+import tarfile
+import tempfile
+import time
+from collections.abc import Callable
+from contextlib import ExitStack, closing, suppress
+from pathlib import Path
+from typing import Any
+
+# As in node.rs.
+ADMIN_KEY = "admin-key-of-the-release-tests"
+ENVIRONMENT = {"EMBERKEEP_ADMIN_KEY": ADMIN_KEY, "EMBERKEEP_PEER_KEY": "peer-key-of-the-release-tests"}
+# Below the ports that systems assign by themselves.
+FIRST_PORT = 23800
+PORTS_PER_FIXTURE = 10
+# 2100-01-01, in milliseconds.
+DEADLINE = 4_102_444_800_000
+TIMEOUT = 60
+
+
+def wait_until(condition: Callable[[], object]) -> None:
+    deadline = time.monotonic() + TIMEOUT
+    while True:
+        with suppress(OSError, KeyError):
+            if condition():
+                return
+        if time.monotonic() > deadline:
+            raise TimeoutError(condition)
+        time.sleep(0.1)
+
+
+def encoded(data: bytes) -> str:
+    return base64.urlsafe_b64encode(data).decode().rstrip("=")
+
+
+class Node:
+    process: subprocess.Popen[bytes]
+
+    def __init__(self, name: str, port: int) -> None:
+        self.name, self.port, self.url = name, port, f"http://127.0.0.1:{port}"
+        self.flags: list[str] = []
+
+    def request(
+        self, method: str, target: str, body: bytes = b"", content_type: str = ""
+    ) -> tuple[str, bytes]:
+        """Returns the version and the body of a successful reply."""
+        headers = {"Authorization": f"Bearer {ADMIN_KEY}"}
+        if content_type:
+            headers["Content-Type"] = content_type
+        with closing(http.client.HTTPConnection("127.0.0.1", self.port, timeout=TIMEOUT)) as connection:
+            connection.request(method, target, body, headers)
+            reply = connection.getresponse()
+            if reply.status >= 300:
+                raise OSError(f"{method} {target}: {reply.status} {reply.read()!r}")
+            return reply.getheader("ETag", "").strip('"'), reply.read()
+
+    def redis(self, *commands: str) -> None:
+        """Runs commands whose replies are one line each."""
+        with socket.create_connection(("127.0.0.1", self.port + 1), TIMEOUT) as connection:
+            replies = connection.makefile("rb")
+            for command in (f"AUTH {ADMIN_KEY}", *commands):
+                connection.sendall(f"{command}\r\n".encode())
+                if (reply := replies.readline())[:1] not in (b"+", b":"):
+                    raise OSError(f"{command}: {reply!r}")
+
+    def status(self) -> dict[str, Any]:
+        return dict(json.loads(self.request("GET", "/cluster/status")[1]))
+
+    def wait_ready(self) -> None:
+        wait_until(lambda: self.request("GET", "/readyz"))
+
+    def stop(self) -> None:
+        self.process.terminate()
+        if self.process.wait(TIMEOUT) != 0:
+            raise OSError(f"{self.name} did not stop cleanly")
+
+    def kill(self) -> None:
+        self.process.kill()
+        self.process.wait()
+
+
+class Fixture(ExitStack):
+    """Nodes in a temporary directory, and what they have acknowledged."""
+
+    def __init__(self, binary: Path, lock_port: int) -> None:
+        super().__init__()
+        self.binary, self.lock_port = binary, lock_port
+        # The same lock as in ports.rs. Fails if any port belongs to another program.
+        self.enter_context(socket.create_server(("127.0.0.1", lock_port)))
+        for port in range(lock_port + 1, lock_port + PORTS_PER_FIXTURE):
+            socket.create_server(("127.0.0.1", port)).close()
+        self.dir = Path(self.enter_context(tempfile.TemporaryDirectory()))
+        self.nodes: list[Node] = []
+        self.entries: dict[tuple[int, bytes], dict[str, Any]] = {}
+        self.api_keys: dict[str, str] = {}
+
+    def node(self) -> Node:
+        number = len(self.nodes)
+        self.nodes.append(Node(f"node{number}", self.lock_port + 1 + 2 * number))
+        return self.nodes[-1]
+
+    def start(self, node: Node, *flags: str) -> None:
+        node.flags = list(flags)
+        own = [f"--data-dir={node.name}", f"--port={node.port}", f"--resp-port={node.port + 1}"]
+        node.process = subprocess.Popen([self.binary, *own, *flags], cwd=self.dir, env=ENVIRONMENT)
+        self.callback(node.kill)
+
+    def single(self, *flags: str) -> Node:
+        node = self.node()
+        self.start(node, *flags)
+        node.wait_ready()
+        return node
+
+    def form_set(self) -> Node:
+        """Starts three members, and returns the primary."""
+        while len(self.nodes) < 3:
+            self.node()
+        peers = ",".join(node.url for node in self.nodes)
+        for node in self.nodes:
+            self.start(node, f"--node-id={node.name}", f"--peers={peers}")
+        for node in self.nodes:
+            node.wait_ready()
+        # A transfer succeeds only to a voter.
+        self.transfer(self.nodes[2])
+        return self.transfer(self.nodes[1])
+
+    def transfer(self, node: Node) -> Node:
+        wait_until(lambda: node.request("POST", f"/cluster/primary?name={node.name}"))
+        wait_until(lambda: node.request("PUT", "/v1/keys/probe"))
+        node.request("DELETE", "/v1/keys/probe")
+        return node
+
+    def run(self, *arguments: str) -> None:
+        subprocess.run([self.binary, *arguments], cwd=self.dir, env=ENVIRONMENT, check=True)
+
+    def expect(self, db: int, key: bytes, value: bytes, **more: object) -> None:
+        self.entries[db, key] = {"db": db, "key": encoded(key), "value": encoded(value), **more}
+
+    def put(
+        self, node: Node, key: bytes, value: bytes, content_type: str = "", deadline: int | None = None
+    ) -> None:
+        query = f"?expires_at={deadline}" if deadline else ""
+        version, _ = node.request("PUT", f"/v1/keys64/{encoded(key)}{query}", value, content_type)
+        content_type = content_type or "application/octet-stream"
+        self.expect(0, key, value, deadline=deadline, content_type=content_type, version=int(version))
+
+    def write_other_databases(self, node: Node, phase: str) -> None:
+        node.redis("SELECT 3", f"MSET {phase}:a 41 {phase}:b one", f"INCR {phase}:a", f"APPEND {phase}:b two")
+        self.expect(3, f"{phase}:a".encode(), b"42")
+        self.expect(3, f"{phase}:b".encode(), b"onetwo")
+        node.redis("SELECT 15", f"SET {phase}:a last", f"PEXPIREAT {phase}:a {DEADLINE + 15}")
+        self.expect(15, f"{phase}:a".encode(), b"last", deadline=DEADLINE + 15)
+        node.redis("SELECT 7", "SET flushed 1", "FLUSHDB")
+
+    def write(self, node: Node, phase: str) -> None:
+        prefix = f"{phase}:".encode()
+        self.put(node, prefix + b"json", b'{"a":1}', "application/json", DEADLINE + 123)
+        self.put(node, prefix + b"empty", b"")
+        self.put(node, prefix + b"\x00\xff\r\n", b"\xfe\x00\r\n", "application/x-custom; v=2")
+        self.put(node, prefix + b"compressed", b"ember " * 180, "text/plain", DEADLINE)
+        self.put(node, b"overwritten", prefix)
+
+    def add_key(self, node: Node, name: str, **grant: object) -> None:
+        _, reply = node.request("POST", "/v1/api-keys", json.dumps({"name": name, **grant}).encode())
+        self.api_keys[name] = json.loads(reply)["key"]
+
+    def fill_snapshot(self, node: Node, *, databases: bool = True) -> None:
+        self.write(node, "snapshot")
+        if databases:
+            self.write_other_databases(node, "snapshot")
+        node.request("PUT", "/v1/keys/deleted", b"1")
+        self.add_key(node, "reader", role="read")
+        self.add_key(node, "revoked", role="admin")
+        node.request("POST", "/v1/snapshots?wait=true")
+
+    def fill_log(self, node: Node, *, databases: bool = True) -> None:
+        node.request("DELETE", "/v1/keys/deleted")
+        self.add_key(node, "shop", role="write", prefix="shop:", databases=[0])
+        node.request("DELETE", "/v1/api-keys/revoked")
+        if databases:
+            self.write_other_databases(node, "log")
+        self.write(node, "log")
+        wait_until(
+            lambda: all(each.request("GET", "/v1/keys/overwritten")[1] == b"log:" for each in self.nodes)
+        )
+
+    def read_deadlines(self, node: Node) -> None:
+        """A primary stores a deadline in the time of its set, which can differ a little from the request."""
+        dump = [str(self.binary), "wal", "dump", "--json", f"--data-dir={node.name}"]
+        for line in subprocess.check_output(dump, cwd=self.dir, env={}).splitlines():
+            for change in json.loads(line).get("changes", []):
+                if deadline := change.get("deadline_ms"):
+                    self.entries[change.get("namespace", 0), change["key"].encode()]["deadline"] = deadline
+
+    def save(self, path: Path, names: list[str]) -> None:
+        def anonymous(info: tarfile.TarInfo) -> tarfile.TarInfo:
+            info.uid, info.gid, info.uname, info.gname, info.mtime = 0, 0, "", "", 0
+            return info
+
+        with tarfile.open(path.with_suffix(".tar.gz"), "x:gz") as archive:
+            for name in names:
+                archive.add(self.dir / name, name, filter=anonymous)
+        description = {
+            "written_at": time.time_ns() // 1_000_000,
+            "lock_port": self.lock_port,
+            "nodes": [{"name": n.name, "ports": [n.port, n.port + 1], "flags": n.flags} for n in self.nodes],
+            "api_keys": self.api_keys,
+            "entries": list(self.entries.values()),
+        }
+        with path.with_suffix(".json").open("x") as file:
+            print(json.dumps(description, indent=1), file=file)
+
+
+def killed(fixture: Fixture) -> None:
+    node = fixture.single()
+    fixture.fill_snapshot(node)
+    fixture.fill_log(node)
+
+
+def stopped(fixture: Fixture) -> None:
+    node = fixture.single("--compress=gzip")
+    fixture.fill_snapshot(node)
+    fixture.fill_log(node)
+    node.stop()
+
+
+def replica(fixture: Fixture) -> None:
+    primary = fixture.single()
+    fixture.fill_snapshot(primary)
+    follower = fixture.single(f"--replica-of={primary.url}")
+    fixture.fill_log(primary)
+    follower.stop()
+
+
+def replica_set(fixture: Fixture) -> None:
+    # A set that grew from a single node has purged entries and membership changes in its ledgers.
+    founder = fixture.single()
+    fixture.fill_snapshot(founder)
+    founder.stop()
+    fixture.fill_log(fixture.form_set())
+    founder.stop()
+
+
+def cluster(fixture: Fixture) -> None:
+    def is_balanced(node: Node) -> bool:
+        status = node.status()["cluster"]
+        return (
+            bool(status) and not status["moves"] and [s["slots"] > 7000 for s in status["sets"]] == [True] * 2
+        )
+
+    primary = fixture.form_set()
+    fixture.fill_snapshot(primary, databases=False)
+    fixture.single("--node-id=node3", f"--join={primary.url}")
+    wait_until(lambda: all(map(is_balanced, fixture.nodes)))
+    fixture.fill_log(primary, databases=False)
+
+
+def backup(fixture: Fixture) -> None:
+    node = fixture.single()
+    fixture.fill_snapshot(node)
+    fixture.run("backup", node.url, "backup")
+    fixture.fill_log(node)
+    fixture.run("backup", node.url, "backup")
+    fixture.run("backup", node.url, "--file", "backup.ekb")
+
+
+def main() -> None:
+    if len(sys.argv) != 3:
+        sys.exit(__doc__)
+    binary, out = Path(sys.argv[1]).resolve(), Path(sys.argv[2])
+    out.mkdir(exist_ok=True)
+    for number, write in enumerate([stopped, killed, replica, replica_set, cluster, backup]):
+        with Fixture(binary, FIRST_PORT + number * PORTS_PER_FIXTURE) as fixture:
+            write(fixture)
+            for node in fixture.nodes:
+                node.kill()
+            for node in fixture.nodes:
+                fixture.read_deadlines(node)
+            names = ["backup", "backup.ekb"] if write is backup else [node.name for node in fixture.nodes]
+            fixture.save(out / write.__name__, names)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,212 @@
+//! Sets of three nodes under load, and what an operator does to them. Each step ends when all nodes replicate again.
+
+use std::{collections::BTreeSet, ffi::OsString, fs, path::Path};
+
+use serde_json::Value;
+
+use super::{
+    https::{Https, PRIVATE_KEY},
+    load::{Load, Written},
+};
+use crate::{
+    releases::node::{CERTIFICATE, Node},
+    support::{place::Place, wait::wait_for},
+};
+
+const SLOTS: u64 = 16_384;
+/// With `BULK_LEN`, well above the 16 MiB of entries that a leader keeps for a follower.
+const BULK_WRITES_PER_SET: usize = 100;
+const BULK_LEN: usize = 256 << 10;
+
+pub struct Deployment {
+    /// Dropped before the nodes.
+    load: Load,
+    nodes: Vec<Node>,
+    admin: Https,
+    /// The acknowledged writes besides those of the load.
+    written: Vec<Written>,
+    place: Place,
+}
+
+/// The nodes of a set, which is counted from 0.
+pub fn members(set: usize) -> [usize; 3] {
+    [0, 1, 2].map(|member| 3 * set + member)
+}
+
+impl Deployment {
+    /// Starts one or two sets.
+    pub fn start(sets: usize, binary: &Path) -> Deployment {
+        let place = Place::new();
+        let admin = Https::with_new_certificate(place.dir.path());
+        let nodes =
+            (0..3 * sets).map(|n| Node::new(place.dir.path(), format!("node{n}"), [0, 0], vec![])).collect();
+        let mut new = Deployment { load: Load::default(), nodes, admin, written: vec![], place };
+        for node in 0..3 * sets {
+            new.nodes[node].flags = new.flags(node);
+            new.nodes[node].start(binary);
+        }
+        new.nodes.iter_mut().for_each(Node::wait_listening);
+        if sets > 1 {
+            new.wait_for_slots(1);
+        }
+        new.settle();
+        let created = new.ask(0, "POST", "/v1/api-keys", br#"{"name":"load","role":"write"}"#).unwrap();
+        for node in &new.nodes {
+            new.load.add_writer(new.admin.with_key(created["key"].as_str().unwrap()), node.http.address);
+        }
+        new
+    }
+
+    fn flags(&self, node: usize) -> Vec<String> {
+        let mut flags = vec![
+            format!("--node-id=node{node}"),
+            format!("--peers={}", members(node / 3).map(|peer| self.url(peer)).join(",")),
+            format!("--tls-cert={CERTIFICATE}"),
+            format!("--tls-key={PRIVATE_KEY}"),
+        ];
+        // The log grows quickly, and snapshots prune it.
+        flags.extend(["--compress=none", "--segment-size=4MiB", "--replica-log=0"].map(String::from));
+        flags.extend((node >= 3).then(|| format!("--join={}", self.url(0))));
+        flags
+    }
+
+    /// Stops a node cleanly, and starts it with this binary.
+    pub fn restart(&mut self, node: usize, binary: &Path) {
+        println!("node{node} restarts as {}", binary.display());
+        self.nodes[node].stop();
+        self.load.wait_for_progress();
+        self.rejoin(node, binary);
+    }
+
+    pub fn transfer_to(&mut self, node: usize) {
+        self.make_leader(node);
+        self.settle();
+    }
+
+    /// Kills this node as the leader, and starts it again when another one has taken over.
+    pub fn kill_leader(&mut self, node: usize, binary: &Path) {
+        self.make_leader(node);
+        println!("node{node} is killed");
+        self.nodes[node].kill();
+        let other = members(node / 3)[(node + 1) % 3];
+        self.wait_for_status(other, "an election", |status| {
+            status["primary"].as_str().is_some_and(|name| name != format!("node{node}"))
+        });
+        self.load.wait_for_progress();
+        self.rejoin(node, binary);
+    }
+
+    /// Keeps a node down until neither the leader's ledger nor its log reaches back far enough.
+    pub fn catch_up_by_snapshot(&mut self, node: usize, binary: &Path, leader: usize) {
+        println!("node{node} falls behind node{leader}");
+        self.nodes[node].kill();
+        for _ in 0..BULK_WRITES_PER_SET * self.nodes.len() / 3 {
+            self.write(leader, "QUORUM", BULK_LEN);
+        }
+        // The log is kept from the older of two snapshots on.
+        for _ in 0..2 {
+            self.load.wait_for_progress();
+            wait_for("a snapshot", || self.ask(leader, "POST", "/v1/snapshots?wait=true", b""));
+        }
+        self.make_leader(leader);
+        let before = self.snapshots(node);
+        self.rejoin(node, binary);
+        let output = self.nodes[node].output();
+        assert!(output.contains(&format!("copies the data of {}", self.url(leader))), "it used the ledger");
+        assert!(!(&self.snapshots(node) - &before).is_disjoint(&self.snapshots(leader)), "it used the log");
+    }
+
+    /// The names of a node's snapshots. A copied snapshot keeps its name.
+    fn snapshots(&self, node: usize) -> BTreeSet<OsString> {
+        let dir = self.place.dir.path().join(&self.nodes[node].name).join("snap");
+        fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().file_name()).collect()
+    }
+
+    pub fn weigh_second_set(&mut self, weight: u64) {
+        println!("the second set gets weight {weight}");
+        wait_for("a new weight", || self.ask(0, "POST", &format!("/cluster/sets/2?weight={weight}"), b""));
+        self.wait_for_slots(weight);
+        self.settle();
+    }
+
+    /// Ends the load, and reads every acknowledged write from every node.
+    pub fn verify(mut self) {
+        self.written.extend(self.load.finish());
+        self.settle();
+        println!("verifying {} writes", self.written.len());
+        for node in &self.nodes {
+            for Written { target, value, version } in &self.written {
+                let what = format!("{target} on {}", node.name);
+                let read =
+                    wait_for(&what, || self.admin.request(node.http.address, "GET", target, "ONE", b""));
+                assert_eq!(read.version(), Some(*version), "{what}");
+                assert!(read.body == *value, "another value: {what}");
+            }
+        }
+    }
+
+    /// Does nothing if it leads already. A loaded machine can cause an election at any time.
+    fn make_leader(&mut self, node: usize) {
+        println!("node{node} leads");
+        wait_for("a transfer", || self.ask(node, "POST", &format!("/cluster/primary?name=node{node}"), b""));
+        self.wait_for_status(node, "the new leader", |status| status["primary"] == format!("node{node}"));
+    }
+
+    fn rejoin(&mut self, node: usize, binary: &Path) {
+        self.nodes[node].start(binary);
+        self.nodes[node].wait_listening();
+        self.settle();
+    }
+
+    fn settle(&mut self) {
+        for node in 0..self.nodes.len() {
+            self.wait_for_status(node, "all members", |status| {
+                let is_up = |member: &&Value| member["state"] == "ready" || member["state"] == "following";
+                status["nodes"].as_array().into_iter().flatten().filter(is_up).count() == 3
+            });
+            self.write(node, "ALL", 100);
+        }
+        self.load.wait_for_progress();
+    }
+
+    /// Waits until the second set has about the share of this weight, and no slot moves.
+    fn wait_for_slots(&mut self, weight: u64) {
+        let share = SLOTS * weight / (weight + 1);
+        for node in 0..self.nodes.len() {
+            self.wait_for_status(node, "the slots", |status| {
+                let cluster = &status["cluster"];
+                cluster["sets"][1]["slots"].as_u64().is_some_and(|slots| slots.abs_diff(share) < share / 10)
+                    && cluster["moves"].as_array().is_some_and(Vec::is_empty)
+            });
+        }
+    }
+
+    #[track_caller]
+    fn wait_for_status(&mut self, node: usize, what: &str, is_reached: impl Fn(&Value) -> bool) {
+        wait_for(what, || {
+            let status = self.ask(node, "GET", "/cluster/status", b"")?;
+            is_reached(&status).then_some(()).ok_or_else(|| format!("node{node} reports {status}"))
+        });
+    }
+
+    /// Retries with a new key each time: a failed attempt may still take effect.
+    fn write(&mut self, node: usize, level: &str, len: usize) {
+        let (number, mut attempt) = (self.written.len(), 0);
+        let written = wait_for("a write", || {
+            attempt += 1;
+            let (target, value) = (format!("/v1/keys/step-{number}-{attempt}"), vec![number as u8; len]);
+            let reply = self.admin.request(self.nodes[node].http.address, "PUT", &target, level, &value);
+            reply.map(|reply| Written { target, value, version: reply.version().unwrap() })
+        });
+        self.written.push(written);
+    }
+
+    fn ask(&mut self, node: usize, method: &str, target: &str, body: &[u8]) -> Result<Value, String> {
+        let reply = self.admin.request(self.nodes[node].http.address, method, target, "ONE", body)?;
+        Ok(serde_json::from_slice(&reply.body).unwrap())
+    }
+
+    fn url(&self, node: usize) -> String {
+        format!("https://{}", self.nodes[node].http.address)
+    }
+}
