@@ -6,6 +6,7 @@ use super::{
     backup, bench,
     cluster::ClusterFlags,
     config::ConfigFlags,
+    crash_explore::{self, CrashExploreFlags},
     crash_test::{self, ABOUT, CrashTestFlags},
     doctor::{self, DoctorFlags},
     export::{self, ExportFlags},
@@ -91,6 +92,9 @@ pub(super) enum Command {
     /// Kill a server on this disk repeatedly and check every acknowledged write.
     #[command(long_about = ABOUT, after_help = crash_test::EXIT_CODES)]
     CrashTest(CrashTestFlags),
+    /// Cut the power of simulated disks after every operation, and check what is recovered.
+    #[command(long_about = crash_explore::ABOUT)]
+    CrashExplore(CrashExploreFlags),
     /// Measure the throughput and latency of a server over HTTP or RESP.
     #[command(long_about = bench::ABOUT, after_help = bench::AFTER)]
     Bench(bench::BenchFlags),

@@ -6,6 +6,7 @@ mod backup;
 mod bench;
 mod cluster;
 mod config;
+mod crash_explore;
 mod crash_test;
 mod doctor;
 mod exit;
@@ -81,6 +82,7 @@ pub fn run(argv: impl IntoIterator<Item = OsString>) -> ExitCode {
         Some(Command::Import(flags)) => import::run(flags),
         Some(Command::Export(flags)) => export::run(flags),
         Some(Command::CrashTest(flags)) => crash_test::run(flags),
+        Some(Command::CrashExplore(flags)) => crash_explore::run(flags),
         Some(Command::Bench(flags)) => bench::run(flags),
         Some(Command::Backup(flags)) => backup::backup(flags),
         Some(Command::Restore(flags)) => backup::restore(flags),

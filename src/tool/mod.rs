@@ -3,6 +3,7 @@
 pub mod backup;
 pub mod bench;
 pub mod cluster;
+pub mod crash_explore;
 pub mod crash_test;
 pub mod doctor;
 pub mod export;

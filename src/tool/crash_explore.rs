@@ -117,7 +117,7 @@ pub fn run(options: Options, progress: &(dyn Fn(&Explored) + Sync)) -> Explored 
 
 /// Why a replay fails.
 #[derive(Debug)]
-pub enum ReplayError {
+pub(crate) enum ReplayError {
     /// The promise that it breaks.
     Broken(String),
     /// The text is not what a failure prints.
@@ -127,8 +127,13 @@ pub enum ReplayError {
 /// Repeats one power cut.
 ///
 /// # Errors
-/// As [`ReplayError`] says.
-pub fn replay(text: &str) -> Result<Tally, ReplayError> {
+/// The promise that it breaks, or that `text` is not what a failure prints.
+pub fn replay(text: &str) -> Result<Tally, String> {
+    try_replay(text).map_err(|(ReplayError::Broken(why) | ReplayError::NotOurs(why))| why)
+}
+
+/// As [`replay`], with the kind of the error.
+pub(crate) fn try_replay(text: &str) -> Result<Tally, ReplayError> {
     let wrong = || {
         ReplayError::NotOurs(format!(
             "not what a failure prints after `replay:`, such as: always small 17 @ 31 prefix:2; got: {text}"
