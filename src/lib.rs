@@ -12,7 +12,8 @@
 //! * [`observe`]: the log and the report at the start; [`metrics`]: the list of all metrics
 //! * [`system`]: facts from the operating system about memory and the machine; [`rdb`]: dump files of Redis
 //!
-//! [`tool`] is not part of the server: it examines a server, or its data, from outside.
+//! [`tool`] is not part of the server: it examines a server, or its data, from outside. `compat` keeps the names of
+//! earlier releases.
 //!
 //! Not here: how bytes reach a disk and come back. That is the engine's task.
 
@@ -20,6 +21,7 @@
 
 pub mod cli;
 pub mod cluster;
+mod compat;
 pub mod config;
 pub mod http;
 pub mod metrics;

@@ -1,6 +1,7 @@
 //! The one integration-test binary of the root package.
 
 mod access;
+mod api;
 mod bench;
 mod client;
 mod cluster;

@@ -13,6 +13,7 @@ use clap::Args as ClapArgs;
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::{
+    crash_explore,
     exit::Failed,
     serve_flags::{FsyncFlag, Limit, LimitFlags, by_flag},
 };
@@ -93,6 +94,9 @@ pub(super) struct CrashTestFlags {
     seed: Option<u64>,
     #[command(flatten)]
     limits: LimitFlags,
+    /// The same as `crash-explore --self-check`: plant known bugs on a simulated disk, and see that each is found
+    #[arg(long, conflicts_with_all = ["rounds", "seconds", "nodes"])]
+    self_check: bool,
     /// Print the verdict as JSON
     #[arg(long)]
     json: bool,
@@ -100,6 +104,9 @@ pub(super) struct CrashTestFlags {
 
 pub(super) fn run(flags: CrashTestFlags) -> Result<ExitCode, Failed> {
     let json = flags.json;
+    if flags.self_check {
+        return Ok(crash_explore::self_check(json));
+    }
     flags.validate().map_err(Failed::usage)?;
     let options = flags.into_options()?;
     let bar = Bar::new(&options);

@@ -6,20 +6,21 @@
 
 use std::time::Duration;
 
-use emberkeep_storage::{Expiry, UnixMillis, limits::DEADLINE_MAX};
+use emberkeep_storage::{Expiry as EngineExpiry, UnixMillis, limits::DEADLINE_MAX};
 
 use super::error::{Code, Error, Result};
+pub use crate::compat::expiry::*;
 
 /// Reads `ttl=`.
 ///
 /// # Errors
 /// `InvalidTtl`, with the valid forms.
-pub fn parse_ttl(text: &str) -> Result<Expiry> {
+pub fn parse_ttl(text: &str) -> Result<EngineExpiry> {
     if text == "none" {
-        return Ok(Expiry::Never);
+        return Ok(EngineExpiry::Never);
     }
     match millis(text) {
-        Some(ms) if ms > 0 && ms < DEADLINE_MAX => Ok(Expiry::In(Duration::from_millis(ms))),
+        Some(ms) if ms > 0 && ms < DEADLINE_MAX => Ok(EngineExpiry::In(Duration::from_millis(ms))),
         _ => Err(invalid(
             "ttl must be a positive number of seconds, a span such as 250ms 30s 5m 2h 7d, or none",
             text,
@@ -31,9 +32,9 @@ pub fn parse_ttl(text: &str) -> Result<Expiry> {
 ///
 /// # Errors
 /// `InvalidTtl` if it is not a number or not later than `now`.
-pub fn parse_expires_at(text: &str, now: UnixMillis) -> Result<Expiry> {
+pub fn parse_expires_at(text: &str, now: UnixMillis) -> Result<EngineExpiry> {
     match digits(text) {
-        Some(ms) if ms > now.0 && ms < DEADLINE_MAX => Ok(Expiry::At(UnixMillis(ms))),
+        Some(ms) if ms > now.0 && ms < DEADLINE_MAX => Ok(EngineExpiry::At(UnixMillis(ms))),
         _ => Err(invalid("expires_at must be a future instant in milliseconds since 1970", text)),
     }
 }
@@ -42,13 +43,13 @@ pub fn parse_expires_at(text: &str, now: UnixMillis) -> Result<Expiry> {
 ///
 /// # Errors
 /// `InvalidTtl` if it is too far in the future.
-pub fn resolved(expiry: Expiry, now: UnixMillis) -> Result<Expiry> {
-    let Expiry::In(span) = expiry else { return Ok(expiry) };
+pub fn resolved(expiry: EngineExpiry, now: UnixMillis) -> Result<EngineExpiry> {
+    let EngineExpiry::In(span) = expiry else { return Ok(expiry) };
     let at = now.after(span);
     if at.0 >= DEADLINE_MAX {
         return Err(invalid("ttl reaches too far into the future", &span.as_secs().to_string()));
     }
-    Ok(Expiry::At(at))
+    Ok(EngineExpiry::At(at))
 }
 
 fn invalid(right: &str, got: &str) -> Error {
@@ -98,7 +99,7 @@ mod tests {
 
     fn ms(text: &str) -> u64 {
         match parse_ttl(text) {
-            Ok(Expiry::In(span)) => span.as_millis() as u64,
+            Ok(EngineExpiry::In(span)) => span.as_millis() as u64,
             other => panic!("{text}: {other:?}"),
         }
     }
@@ -122,7 +123,7 @@ mod tests {
         for (text, expected) in table {
             assert_eq!(ms(text), expected, "{text}");
         }
-        assert_eq!(parse_ttl("none").unwrap(), Expiry::Never);
+        assert_eq!(parse_ttl("none").unwrap(), EngineExpiry::Never);
     }
 
     #[test]
@@ -161,7 +162,7 @@ mod tests {
     #[test]
     fn an_instant_must_lie_ahead() {
         let now = UnixMillis(1_000);
-        assert_eq!(parse_expires_at("1001", now).unwrap(), Expiry::At(UnixMillis(1_001)));
+        assert_eq!(parse_expires_at("1001", now).unwrap(), EngineExpiry::At(UnixMillis(1_001)));
         for text in ["1000", "0", "-5", "x", "", "281474976710655", "99999999999999999999"] {
             assert!(parse_expires_at(text, now).is_err(), "{text}");
         }
@@ -170,8 +171,8 @@ mod tests {
     #[test]
     fn a_deadline_beyond_the_end_of_time_is_refused() {
         let now = UnixMillis(DEADLINE_MAX - 10);
-        let within = |millis| resolved(Expiry::In(Duration::from_millis(millis)), now);
+        let within = |millis| resolved(EngineExpiry::In(Duration::from_millis(millis)), now);
         assert!(within(10).is_err());
-        assert_eq!(within(9).unwrap(), Expiry::At(UnixMillis(DEADLINE_MAX - 1)));
+        assert_eq!(within(9).unwrap(), EngineExpiry::At(UnixMillis(DEADLINE_MAX - 1)));
     }
 }

@@ -26,7 +26,7 @@ pub mod live;
 mod policy;
 pub mod replication;
 pub mod role;
-mod store;
+pub(crate) mod store;
 pub mod text;
 pub mod traffic;
 pub mod tx;
@@ -66,6 +66,7 @@ pub use self::{
     policy::{parse_policy, policy_name},
     store::{Put, Written},
 };
+pub use crate::compat::node::*;
 
 /// Databases that clients of Redis can select: the engine's namespaces from 0 on. HTTP uses the first.
 pub const DATABASES: u16 = 16;
@@ -77,7 +78,7 @@ const INLINE_MAX: usize = 64 << 10;
 /// The engine, with the state that all protocols share.
 pub struct Node {
     engine: Engine,
-    exports: Arc<Exports>,
+    pub(crate) exports: Arc<Exports>,
     clock: Arc<dyn Clock>,
     started: Duration,
     closing: AtomicBool,

@@ -126,7 +126,7 @@ impl Node {
             Box::pin(self.prepare_large(put)).await?
         };
         let (outcome, seq, barrier) = self
-            .write(bytes, || {
+            .submit(bytes, || {
                 self.engine.put_prepared(&prepared, for_engine(expiry, moment), put.condition, put.level)
             })
             .await?;
@@ -176,7 +176,7 @@ impl Node {
         level: Option<Level>,
     ) -> Result<Option<Written>> {
         let (outcome, seq, barrier) =
-            self.write(key.len(), || self.engine.delete(key, condition, level)).await?;
+            self.submit(key.len(), || self.engine.delete(key, condition, level)).await?;
         if outcome == DeleteOutcome::Deleted {
             let (level, barrier) = self.acknowledged_at(level, barrier).await?;
             return Ok(Some(Written { created: false, seq, level, deadline: None, barrier }));
@@ -202,14 +202,14 @@ impl Node {
     }
 
     /// Passes an op to the engine, and waits if there is no room. Returns its outcome and its LSN.
-    async fn write<T>(
+    async fn submit<T>(
         &self,
         bytes: usize,
         mut op: impl FnMut() -> emberkeep_storage::Result<Commit<T>>,
     ) -> Result<(T, u64, AckBarrier)> {
         let commit = match op() {
             Err(error) if error.kind() == ErrorKind::Overloaded => {
-                Box::pin(self.write_when_there_is_room(bytes, op)).await
+                Box::pin(self.submit_when_there_is_room(bytes, op)).await
             }
             done => done.map_err(Error::from_engine),
         }?;
@@ -217,7 +217,7 @@ impl Node {
         Ok((commit.defer(&mut barrier), lsn.0, barrier))
     }
 
-    async fn write_when_there_is_room<T>(
+    async fn submit_when_there_is_room<T>(
         &self,
         bytes: usize,
         mut op: impl FnMut() -> emberkeep_storage::Result<Commit<T>>,
@@ -297,7 +297,7 @@ impl Node {
 }
 
 /// Converts a deadline to the engine's clock, which does not jump when the system clock is set.
-fn for_engine(expiry: Expiry, moment: Moment) -> Expiry {
+pub(crate) fn for_engine(expiry: Expiry, moment: Moment) -> Expiry {
     match expiry {
         Expiry::At(at) => Expiry::At(moment.to_engine(at)),
         other => other,

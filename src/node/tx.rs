@@ -10,8 +10,8 @@
 //! [`put_only`](Tx::put_only) and [`add_only`](Tx::add_only) call the engine directly.
 
 use std::{
-    cell::OnceCell,
     collections::{BTreeMap, BTreeSet},
+    sync::OnceLock,
 };
 
 use emberkeep_storage::{
@@ -33,7 +33,7 @@ const SCAN_PAGE: usize = 1000;
 pub struct Tx<'n> {
     engine: &'n Engine,
     /// The time of the transaction. It is read from the clock on first use.
-    moment: OnceCell<Moment>,
+    moment: OnceLock<Moment>,
     keys: Vec<State>,
     places: BTreeMap<(u16, Vec<u8>), usize>,
     /// Namespaces to be emptied; `None` means all.
@@ -93,7 +93,7 @@ impl Node {
     pub fn tx(&self) -> Tx<'_> {
         Tx {
             engine: &self.engine,
-            moment: OnceCell::new(),
+            moment: OnceLock::new(),
             keys: Vec::new(),
             places: BTreeMap::new(),
             flushes: Vec::new(),

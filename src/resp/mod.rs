@@ -31,3 +31,4 @@ pub use self::{
     conn::{serve, serve_loading},
     wire::request,
 };
+pub use crate::compat::resp::*;

@@ -122,6 +122,17 @@ const ROUNDING_MS: i64 = 2;
 /// Attempts to read both clocks without being interrupted in between.
 const READ_ATTEMPTS: usize = 4;
 
+impl Clone for Timeline {
+    fn clone(&self) -> Self {
+        Timeline {
+            clock: self.clock.clone(),
+            start_wall: self.start_wall.load(Ordering::Relaxed).into(),
+            start_monotonic: self.start_monotonic,
+            ahead_ms: self.ahead_ms.load(Ordering::Relaxed).into(),
+        }
+    }
+}
+
 impl Timeline {
     /// Starts at the wall clock, or at `floor` if that is later: time never goes back behind the last
     /// time in the log.

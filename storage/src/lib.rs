@@ -9,6 +9,7 @@
 //! block on it. Imports point down:
 //!
 //! ```text
+//! compat                                names of earlier releases
 //! engine  offline                       the public handle; tools for a directory at rest
 //! ledger                                what a member of a replica set keeps besides its data
 //! wal  snapshot  manifest  lock | index  evict   the two halves do not know each other
@@ -21,33 +22,34 @@
 mod agreement;
 pub mod allocator;
 pub mod clock;
+mod compat;
 pub mod compress;
 pub mod engine;
 pub mod error;
 pub mod evict;
-mod format;
-mod halt;
+pub mod format;
+pub mod halt;
 pub mod histogram;
-mod index;
+pub mod index;
 #[cfg(any(test, feature = "sim"))]
 pub mod lab;
 pub mod ledger;
 pub mod limits;
 mod lock;
 pub mod lsn;
-mod manifest;
+pub mod manifest;
 pub mod offline;
-mod random;
+pub mod random;
 pub mod settings;
 #[cfg(any(test, feature = "sim"))]
 pub mod sim;
-mod snapshot;
+pub mod snapshot;
 mod sync;
 pub mod vfs;
-mod wal;
-mod watermark;
+pub mod wal;
+pub mod watermark;
 
-/// Inner parts, for tests, fuzzing and benchmarks.
+/// A second path to the inner parts, for tests, fuzzing and benchmarks.
 #[cfg(any(test, feature = "sim"))]
 pub mod inner {
     /// The layouts of all files.

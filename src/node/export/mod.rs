@@ -124,7 +124,7 @@ pub struct Record<'a> {
 type Visit<'v> = dyn FnMut(Record<'_>) -> Result<()> + 'v;
 
 /// The directory of exports.
-pub(super) struct Exports {
+pub(crate) struct Exports {
     vfs: Arc<dyn Vfs>,
     data_dir: PathBuf,
 }
@@ -139,7 +139,7 @@ impl Exports {
         &self.data_dir
     }
 
-    fn dir(&self) -> PathBuf {
+    pub(crate) fn dir(&self) -> PathBuf {
         self.data_dir.join("exports")
     }
 

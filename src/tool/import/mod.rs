@@ -46,6 +46,7 @@ use std::{path::PathBuf, thread, time::Duration};
 
 use self::{address::Address, connection::Trouble, copy::Copy, origin::Origin, state::State};
 pub use self::{report::Report, state::Counts};
+pub use crate::compat::import::*;
 use crate::node::error::{Code, Error, Result};
 
 /// The first pause after a connection was lost; each further one is twice as long.

@@ -35,9 +35,9 @@ const SHORT_SYNC: Duration = Duration::from_millis(1);
 #[must_use = "a reply may be sent only when its barrier is reached"]
 pub struct AckBarrier {
     /// Up to here the operating system must have the log.
-    os: Lsn,
+    pub(crate) os: Lsn,
     /// Up to here the disk must have it, in a replica set a majority of disks.
-    disk: Lsn,
+    pub(crate) disk: Lsn,
     /// The first frame that any of the answers needs on the disk. One behind it may be lost although `disk` is reached.
     first: Lsn,
     has_read: bool,

@@ -93,7 +93,7 @@ pub enum Role {
 /// ```
 #[derive(Clone, Debug)]
 pub struct Engine {
-    pub(super) core: Arc<Core>,
+    pub(crate) core: Arc<Core>,
     pub(super) running: Arc<Running>,
 }
 
@@ -114,7 +114,7 @@ pub(crate) struct Core {
     pub(super) switching: Mutex<()>,
     pub(super) vfs: Arc<dyn Vfs>,
     pub(super) index: Index,
-    pub(super) wal: Arc<Wal>,
+    pub(crate) wal: Arc<Wal>,
     pub(super) timeline: Timeline,
     /// For the ids of runs.
     pub(super) random: Mutex<Random>,

@@ -78,7 +78,9 @@ pub trait Vfs: Send + Sync + fmt::Debug {
     fn lock(&self, path: &Path) -> io::Result<Option<Box<dyn DirLock>>>;
     /// Takes the exclusive lock on an existing directory, which is independent of the locks on its
     /// files. `None`: another process has it. `Unsupported` if the file system cannot lock directories.
-    fn lock_dir(&self, dir: &Path) -> io::Result<Option<Box<dyn DirLock>>>;
+    fn lock_dir(&self, _dir: &Path) -> io::Result<Option<Box<dyn DirLock>>> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
     /// Bytes that can still be written on the file system of `path`.
     fn free_space(&self, path: &Path) -> io::Result<u64>;
 }

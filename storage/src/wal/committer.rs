@@ -5,7 +5,7 @@
 //! the next group gathers, so groups grow with the load.
 //!
 //! After a crash a group is whole, or `recover` truncates its torn part, which was never acknowledged as
-//! durable. A failed write or sync raises [`Halt`](crate::halt::Halt).
+//! durable. A failed write or sync raises [`Halt`].
 //!
 //! In `interval` mode the syncer thread calls `OnDisk::sync` on a timer while the committer keeps
 //! writing. The committer enforces the limit on un-synced data before it acknowledges more.

@@ -25,6 +25,7 @@ pub mod staging;
 pub(crate) mod verify;
 
 pub use self::config::{Config, Tail};
+pub use crate::compat::wal::*;
 
 use std::{
     sync::{Arc, OnceLock},

@@ -11,7 +11,7 @@
 
 mod admission;
 mod append;
-mod group;
+pub mod group;
 mod wakeup;
 
 use std::{sync::Arc, task::Waker, time::Duration};
@@ -22,6 +22,7 @@ pub(crate) use self::{
     group::{Group, Part, RUN_START_FRAME_LEN},
     wakeup::{Gather, Work},
 };
+pub use crate::compat::staging::*;
 
 use self::{
     append::Appender,
