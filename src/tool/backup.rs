@@ -7,6 +7,7 @@
 pub mod file;
 
 use std::{
+    ffi::OsString,
     fs, io,
     path::{Path, PathBuf},
     time::Duration,
@@ -37,6 +38,11 @@ const GATHER_LEN: usize = 8 << 20;
 
 /// A newer snapshot is copied when a restore would read more log than this, and more than the snapshot.
 const SNAPSHOT_AFTER: u64 = 64 << 20;
+
+/// Belongs to the file system, in the root of a volume.
+const LOST_AND_FOUND: &str = "lost+found";
+/// Where a restore works inside an existing directory. A server refuses a directory with this entry and no MANIFEST.
+const UNFINISHED: &str = "restore.unfinished";
 
 /// What a backup has done.
 #[derive(Clone, Debug)]
@@ -287,16 +293,23 @@ pub struct Restore {
 pub fn restore(restore: &Restore, progress: &dyn Fn(u64)) -> Result<(Position, UnixMillis)> {
     let failed =
         |e: io::Error| Error::new(Code::Io, format!("cannot write dir={}: {e}", restore.to.display()));
-    if fs::read_dir(&restore.to).is_ok_and(|mut entries| entries.next().is_some()) {
+    let exists = restore.to.is_dir();
+    if exists
+        && names_in(&restore.to)
+            .map_err(failed)?
+            .iter()
+            .any(|name| name != LOST_AND_FOUND && name != UNFINISHED)
+    {
         return Err(Error::invalid(format!(
             "the target of a restore must be a new or empty directory, dir={}",
             restore.to.display()
         )));
     }
     // The directory gets its name when it is complete: a start would accept a partial log.
-    let mut unfinished = restore.to.as_os_str().to_owned();
-    unfinished.push(".unfinished");
-    let unfinished = PathBuf::from(unfinished);
+    let mut sibling = restore.to.components().as_path().as_os_str().to_owned();
+    sibling.push(".unfinished");
+    // An existing directory may be a mount point, which no rename can replace or cross.
+    let unfinished = if exists { restore.to.join(UNFINISHED) } else { PathBuf::from(sibling) };
     let remove = || match fs::remove_dir_all(&unfinished) {
         Err(e) if e.kind() != io::ErrorKind::NotFound => Err(failed(e)),
         _ => Ok(()),
@@ -315,11 +328,32 @@ pub fn restore(restore: &Restore, progress: &dyn Fn(u64)) -> Result<(Position, U
         return restored;
     }
     let publish = || {
+        if exists {
+            return move_up(&unfinished, &restore.to);
+        }
         fs::rename(&unfinished, &restore.to)?;
         fs::File::open(dir_of(&restore.to))?.sync_all()
     };
     publish().map_err(failed)?;
     restored
+}
+
+/// Moves a complete data directory into its parent. The MANIFEST is a file and the data is in folders, so folders go first: after a
+/// power cut there is all data, or no MANIFEST.
+#[expect(clippy::disallowed_methods, reason = "a directory that the restore has made")]
+fn move_up(from: &Path, to: &Path) -> io::Result<()> {
+    let (folders, files): (Vec<_>, Vec<_>) =
+        names_in(from)?.into_iter().partition(|name| from.join(name).is_dir());
+    for names in [folders, files] {
+        names.iter().try_for_each(|name| fs::rename(from.join(name), to.join(name)))?;
+        fs::File::open(to)?.sync_all()?;
+    }
+    fs::remove_dir(from)
+}
+
+#[expect(clippy::disallowed_methods, reason = "a directory of the operator, not of the engine")]
+fn names_in(dir: &Path) -> io::Result<Vec<OsString>> {
+    fs::read_dir(dir)?.map(|entry| entry.map(|entry| entry.file_name())).collect()
 }
 
 fn restore_archive(restore: &Restore, progress: &dyn Fn(u64)) -> Result<(Position, UnixMillis)> {

@@ -66,6 +66,34 @@ fn a_backup_takes_what_is_new_and_any_moment_of_it_is_restored() {
     assert_eq!(Node::on(&backups, &[]).get("cart"), Some(b"2 19".to_vec()));
 }
 
+/// The root of a volume has `lost+found`, and cannot be replaced.
+#[test]
+fn a_restore_fills_an_existing_directory_and_leaves_lost_and_found_alone() {
+    let dir = tempfile::tempdir().unwrap();
+    let (file, archive) = (dir.path().join("shop.ekb"), dir.path().join("shop"));
+    let mut node = Node::start(&[]);
+    node.put("cart", b"1");
+    assert_eq!(run(&["backup", &node.url(), path(&archive)]).0, 0);
+    assert_eq!(run(&["backup", &node.url(), "--file", path(&file)]).0, 0);
+    for from in [&file, &archive] {
+        let volume = tempfile::tempdir().unwrap();
+        let (to, found) = (volume.path(), volume.path().join("lost+found/12"));
+        std::fs::create_dir_all(&found).unwrap();
+        // Left by a restore that was killed.
+        std::fs::create_dir_all(to.join("restore.unfinished/wal")).unwrap();
+        let restore = ["restore", path(from), "--to", path(to)];
+        assert_ne!(run(&[&restore[..], &["--at", "2001-01-01T00:00:00Z"]].concat()).0, 0);
+        assert_eq!(std::fs::read_dir(to).unwrap().count(), 1);
+        let (code, said) = run(&restore);
+        assert_eq!(code, 0, "{said}");
+        assert!(found.exists() && !to.join("restore.unfinished").exists());
+        assert_eq!(run(&restore).0, 2, "it is not empty any more");
+        let mut restored = Node::on(to, &[]);
+        assert_eq!(restored.get("cart"), Some(b"1".to_vec()));
+        assert!(!restored.health().contains("detached"), "it names no other node");
+    }
+}
+
 /// A value that does not compress in a snapshot.
 fn noise(seed: u8) -> Vec<u8> {
     let mut random = Random::from_seed([seed; 32]);
