@@ -44,7 +44,8 @@ Exit codes:
 
 pub(super) const RESTORE: &str = "\
 The original server may still be running. A server that starts in the new directory begins a new term, so the two
-never use one LSN for two different writes.
+never use one LSN for two different writes. A backup of a set in a cluster starts detached: it serves its own keys,
+and talks to no other node until you run `emberkeep cluster attach --data-dir DIR`.
 
 Examples:
   emberkeep restore /backups/shop --to restored                       the latest state

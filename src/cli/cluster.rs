@@ -1,14 +1,20 @@
 //! `cluster`: the members of a replica set, and the sets of a cluster.
 
-use std::{path::PathBuf, process::ExitCode};
+use std::{
+    path::{Path, PathBuf},
+    process::ExitCode,
+};
 
 use clap::{Args, Subcommand};
 use emberkeep_client::Address;
-use emberkeep_storage::{Components, Settings};
+use emberkeep_storage::{Components, Settings, holds_data, vfs::os::OsVfs};
 
 use super::{exit::Failed, node::print};
 use crate::{
-    node::error::{Code, Error, Result},
+    node::{
+        error::{Code, Error, Result},
+        role::origin::Origin,
+    },
     set,
     tool::cluster,
 };
@@ -31,6 +37,9 @@ Exit codes of status:
 If most nodes are lost for good, stop those that are left, and run on one of them
   emberkeep cluster recover --data-dir DIR --accept-data-loss
 Then start it alone, or with --peers and other nodes that have empty directories.
+
+A restored or copied directory is detached: its server talks to no other node. To replace a lost original with it, run
+  emberkeep cluster attach --data-dir DIR
 ";
 
 /// Exit code of `status` if there is no primary.
@@ -99,6 +108,18 @@ enum Cluster {
         #[arg(long, required = true)]
         accept_data_loss: bool,
     },
+    /// Let a restored or copied directory replace its original, from its next startup on. Stop the original first.
+    Attach {
+        /// Data directory of the copy
+        #[arg(long, value_name = "DIR")]
+        data_dir: PathBuf,
+    },
+    /// Mark a directory as a copy that talks to no other node, from its next startup on. Use it on disk snapshots.
+    Detach {
+        /// Data directory of the copy
+        #[arg(long, value_name = "DIR")]
+        data_dir: PathBuf,
+    },
     /// Remove a node from the replica set. To return, it needs an empty directory.
     Remove {
         /// Name of the node, as status shows it
@@ -124,11 +145,31 @@ pub(super) fn run(flags: ClusterFlags) -> Result<ExitCode, Failed> {
         Cluster::Weight { set, weight } => cluster::weigh(&url, set, weight),
         Cluster::Forget { set, .. } => cluster::forget(&url, set),
         Cluster::Recover { data_dir, .. } => recover(data_dir),
+        Cluster::Attach { data_dir } => mark(
+            &data_dir,
+            &Origin::Original,
+            "attached: at its next startup it takes the place of its original",
+        ),
+        Cluster::Detach { data_dir } => {
+            let origin = Origin::Detached("`cluster detach` was run on its directory".to_owned());
+            mark(&data_dir, &origin, "detached: from its next startup on it talks to no other node")
+        }
     })
+}
+
+/// Needs no lock: a server uses the mark only at startup.
+fn mark(data_dir: &Path, origin: &Origin, effect: &str) -> Result<String> {
+    if !holds_data(&OsVfs, data_dir).map_err(Error::from_engine)? {
+        return Err(Error::invalid(format!("this is not a data directory, dir={}", data_dir.display())));
+    }
+    origin.save(&OsVfs, data_dir, None)?;
+    Ok(format!("{} is {effect}\n", data_dir.display()))
 }
 
 fn recover(data_dir: PathBuf) -> Result<String> {
     let components = Components::os().map_err(|e| Error::new(Code::Io, e.to_string()))?;
+    // Marks a copy as one before its files change.
+    Origin::find(&components.vfs, &data_dir, None)?;
     // Without a memory limit, so that nothing is evicted.
     let settings = Settings { max_bytes: None, ..Settings::new(&data_dir) };
     let position = set::recover::recover(settings, components)?;

@@ -8,7 +8,7 @@ use std::{
 };
 
 use emberkeep_client::{Address, PeerKey};
-use emberkeep_storage::{Archive, Components, Fsync, Role, holds_data, vfs::Vfs};
+use emberkeep_storage::{Archive, Components, Fsync, holds_data, vfs::Vfs};
 
 use crate::{
     config::{PeerSettings, ServerSettings},
@@ -18,8 +18,7 @@ use crate::{
         Opening,
         error::{Code, Error, Result},
         replication::Names,
-        role::Decision,
-        role_name,
+        role::{Decision, origin::Origin},
     },
     repl::{
         follower::{Limits, Status, last_in_common},
@@ -133,7 +132,7 @@ pub(super) fn opening(
         let peer = Peer::new(left.clone(), key.clone());
         let status = runtime.block_on(async { tokio::time::timeout(ANSWER_DEADLINE, peer.status()).await });
         let Ok(Ok(status)) = status else { return false };
-        status.role == role_name(Role::Primary)
+        status.is_primary()
             && History::of(components.vfs.clone(), data_dir).is_some_and(|own| own.is_older_than(&status))
     };
     let primary = match flag.filter(|flag| decision.left.as_ref() == Some(flag)) {
@@ -195,6 +194,11 @@ fn discard_after(after: u64, primary: &Status, components: &Components, data_dir
         return Ok(false);
     }
     let aside = data.set_aside().map_err(Error::from_engine)?;
+    Origin::Detached("its data was discarded by --discard-after".to_owned()).save(
+        &*components.vfs,
+        &aside,
+        None,
+    )?;
     let aside = aside.display();
     tracing::warn!(
         "the old data was moved to {aside}; to look at it, run {} --data-dir {aside}",

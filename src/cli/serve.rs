@@ -11,6 +11,8 @@
 //! durable data, so that clients can move to another server. The exit code is 7, also if a signal ends the grace
 //! period.
 
+mod copies;
+
 use std::{
     io::{self, Write},
     net::{SocketAddr, TcpListener},
@@ -19,7 +21,7 @@ use std::{
 };
 
 use emberkeep_client::PeerKey;
-use emberkeep_storage::{Components, Fsync, Role};
+use emberkeep_storage::{Components, Fsync, Role, vfs::os::OsVfs};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use super::{exit::Failed, files, notify, peers, pressure, reload, replica_set};
@@ -33,7 +35,7 @@ use crate::{
         tls::{Files, Tls},
     },
     node::{
-        Node,
+        Node, Opening,
         error::{Code, Error, Result},
         replication::Names,
         traffic::History,
@@ -83,10 +85,20 @@ pub(super) fn run(mut settings: ServerSettings, reread: reload::Reread) -> Resul
         tls.as_ref(),
     )?;
     let names = peers::names(&settings.peers, &listener, resp_listener.as_ref(), tls.is_some())?;
-    let (node, seat) = open(&settings, &listener, key.clone(), &names, &loading)
+    let startup = copies::Startup {
+        settings: &settings,
+        http: &listener,
+        resp: resp_listener.as_ref(),
+        key: key.as_ref(),
+        vfs: Arc::new(OsVfs),
+    };
+    let (node, seat) = startup
+        .open(|opening| open(&settings, &listener, key.clone(), &names, &loading, opening))
         .map_err(|error| Failed::not_started(error, &settings.engine.data_dir))?;
+    // A detached copy starts nothing that calls other nodes.
+    let is_attached = !node.is_detached();
     let can_be_replaced =
-        seat.is_none() && settings.engine.fsync != Fsync::Off && node.role() == Role::Primary;
+        is_attached && seat.is_none() && settings.engine.fsync != Fsync::Off && node.role() == Role::Primary;
     // Meanwhile an operator may have promoted a replica, because this node did not answer.
     if can_be_replaced
         && node.uptime() > LONG_START
@@ -105,20 +117,24 @@ pub(super) fn run(mut settings: ServerSettings, reread: reload::Reread) -> Resul
     runtime.spawn(sample_traffic(node.clone()));
     runtime.spawn(reload::on_hangup(hangups, node.clone(), read, reread));
     node.set_names(names);
-    link::start(node.clone(), key.clone()).map_err(no_threads)?;
+    if is_attached {
+        link::start(node.clone(), key.clone()).map_err(no_threads)?;
+    }
     let member = seat.map(|seat| replica_set::take_part(&node, seat, key.clone(), &loading)).transpose()?;
     let (member, members) = member.unzip();
-    if settings.peers.join.is_some() {
+    if is_attached && settings.peers.join.is_some() {
         node.await_cluster();
     }
-    let cluster = cluster::start(
-        &node,
-        members.clone(),
-        key.clone(),
-        settings.peers.join.clone(),
-        settings.peers.replace_after,
-    );
-    let others = http::Others { members, cluster: Some(cluster.map_err(no_threads)?) };
+    let cluster = is_attached.then(|| {
+        cluster::start(
+            &node,
+            members.clone(),
+            key.clone(),
+            settings.peers.join.clone(),
+            settings.peers.replace_after,
+        )
+    });
+    let others = http::Others { members, cluster: cluster.transpose().map_err(no_threads)? };
     drop(stop(recovering));
     let fsync = settings.engine.fsync;
     let signals = runtime.block_on(async { Signals::new() }).map_err(no_threads)?;
@@ -318,19 +334,23 @@ fn listen_for_redis(settings: &ServerSettings) -> Result<(Option<TcpListener>, O
     }
 }
 
-/// Opens the data. Also returns what starts this node as a member of its replica set, if it is in one.
+/// Opens the data, in the role `opening` if one is given. Also returns what starts this node as a member of its replica
+/// set, if it is in one.
 fn open(
     settings: &ServerSettings,
     listener: &TcpListener,
     key: Option<PeerKey>,
     names: &Names,
     loading: &http::Loading,
+    opening: Option<Opening>,
 ) -> Result<(Node, Option<Start>)> {
     let components = Components::os().map_err(Error::from_engine)?;
-    let seated = replica_set::take_seat(settings, &components, key.as_ref(), names, loading)?;
-    let (opening, seat) = match seated {
-        Some((opening, seat)) => (opening, Some(seat)),
-        None => (peers::opening(settings, listener, &components, key, loading)?, None),
+    let (opening, seat) = match opening {
+        Some(opening) => (opening, None),
+        None => match replica_set::take_seat(settings, &components, key.as_ref(), names, loading)? {
+            Some((opening, seat)) => (opening, Some(seat)),
+            None => (peers::opening(settings, listener, &components, key, loading)?, None),
+        },
     };
     let clock = components.clock.clone();
     let start = clock.monotonic();

@@ -23,6 +23,7 @@ use tokio::{
 use super::{
     hints::{Hint, Hints},
     message::{ASK, GOSSIP, NEXT_PIECE, Named, NextPiece, Piece, Reply, Request, decode, encode},
+    rivals,
     sets::{Transport, ask},
 };
 use crate::{
@@ -33,7 +34,7 @@ use crate::{
         replication::{Advertised, show_id},
         run_blocking,
     },
-    placement::{FIRST, Map, Placement},
+    placement::{FIRST, Map, Placement, Set},
     set::{
         members::{Answering, Members, Respond, answer_all},
         message,
@@ -114,7 +115,7 @@ impl Cluster {
         host: String,
         open: impl FnOnce() -> io::Result<C> + Send + 'static,
     ) {
-        let visitor = Visitor { cluster: self.clone(), host };
+        let visitor = Visitor::new(self.clone(), host);
         self.runtime.spawn(async move {
             let Err(why) = async { answer_all(open()?, &visitor, &visitor.cluster.memory).await }.await;
             tracing::debug!("the connection of another replica set has ended: {why}");
@@ -244,7 +245,10 @@ impl Cluster {
                 }
                 Request::Freeze(id) => self.freeze(id).await,
                 Request::Spare => Ok(Reply::Spare(self.give_spare())),
-                Request::Learn(common) => self.take_over(common).await.map(|()| Reply::Nothing),
+                Request::Learn(common) => {
+                    self.check_map(&common.map).await?;
+                    self.take_over(common).await.map(|()| Reply::Nothing)
+                }
             }
         })
     }
@@ -335,10 +339,13 @@ impl Cluster {
     /// Handles the report of another set.
     async fn note(&self, number: u16, data_set: &str, nodes: Vec<Advertised>, epoch: u64) -> Result<Reply> {
         let placement = self.placement()?;
+        let known = placement.map.sets.get(&number).filter(|set| set.data_set == data_set);
+        if let Some(known) = known {
+            self.check_nodes((number, known), &nodes, self.is_heard(number)).await?;
+        }
         if epoch > placement.map.epoch {
             return Ok(Reply::Behind);
         }
-        let known = placement.map.sets.get(&number).filter(|set| set.data_set == data_set);
         if known.is_some() {
             self.heard.lock().unwrap_or_else(PoisonError::into_inner).insert(number, Instant::now());
         }
@@ -349,6 +356,24 @@ impl Cluster {
             true => Ok(Reply::Map(self.committed_map().await?)),
             false => Ok(Reply::Nothing),
         }
+    }
+
+    /// As [`rivals::check`], and reports a refusal to the operator.
+    async fn check_nodes(&self, known: (u16, &Set), nodes: &[Advertised], is_heard: bool) -> Result<()> {
+        rivals::check(&*self.transport, known, nodes, is_heard).await.inspect_err(|error| {
+            if error.code() == Code::Fork && self.node.note_conflict(error.detail()) {
+                tracing::warn!("{}", error.detail());
+            }
+        })
+    }
+
+    /// Refuses a newer map that replaces a set which still answers: it comes from a copy.
+    async fn check_map(&self, map: &Map) -> Result<()> {
+        let Some(own) = self.node.placement().filter(|own| own.map.epoch < map.epoch) else { return Ok(()) };
+        let checks = own.map.sets.iter().filter_map(|(number, known)| {
+            Some(self.check_nodes((*number, known), &map.sets.get(number)?.nodes, false))
+        });
+        join_all(checks).await.into_iter().collect()
     }
 
     pub(super) fn placement(&self) -> Result<Arc<Placement>> {
@@ -461,9 +486,37 @@ fn no_cluster() -> Error {
 
 /// Another node, whose requests are answered.
 pub(super) struct Visitor {
-    pub cluster: Arc<Cluster>,
+    cluster: Arc<Cluster>,
     /// The host that it calls from.
-    pub host: String,
+    host: String,
+    /// Why its last report was refused as that of a copy.
+    refusal: Mutex<Option<String>>,
+}
+
+impl Visitor {
+    pub fn new(cluster: Arc<Cluster>, host: String) -> Visitor {
+        Visitor { cluster, host, refusal: Mutex::default() }
+    }
+
+    /// Only a report names its sender. So a refused report bars the connection: a copy must not complete or cancel the moves of
+    /// its original.
+    async fn reply(&self, request: Request) -> Result<Reply> {
+        let refusal = || self.refusal.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_report = matches!(request, Request::Report { .. });
+        let barred = refusal().clone().filter(|_| !is_report);
+        if let Some(why) = barred {
+            return Err(Error::new(Code::Fork, why));
+        }
+        let reply = self.cluster.reply(request, &self.host).await;
+        match &reply {
+            Ok(_) => *refusal() = None,
+            Err(error) if is_report && matches!(error.code(), Code::Fork | Code::Behind) => {
+                *refusal() = Some(error.detail().to_owned());
+            }
+            Err(_) => {}
+        }
+        reply
+    }
 }
 
 impl Respond for Visitor {
@@ -471,7 +524,7 @@ impl Respond for Visitor {
         Box::pin(async move {
             let answer = match kind {
                 ASK => {
-                    let reply = self.cluster.reply(decode(&request)?, &self.host).await;
+                    let reply = self.reply(decode(&request)?).await;
                     reply.map(|reply| encode(&reply))
                 }
                 NEXT_PIECE => self.cluster.next_piece(NextPiece::decode(request)?).await,

@@ -30,7 +30,7 @@ use crate::{
     node::{
         Node,
         cluster::LEFT,
-        error::{Error, Result},
+        error::{Code, Error, Result},
         replication::Advertised,
     },
     placement::{FIRST, Placement, Slots},
@@ -80,6 +80,8 @@ pub(super) struct Memory {
     /// The epoch, the sets that answered, and the own nodes, when moves were planned last.
     planned_for: Option<(u64, Vec<u16>, Option<Vec<Advertised>>)>,
     reported_at: Option<Instant>,
+    /// The first set has refused this one as a copy.
+    is_refused: bool,
     /// The last error in the log, so that it is not repeated.
     told: String,
     taking: Option<JoinHandle<()>>,
@@ -171,7 +173,16 @@ impl Cluster {
         } else if memory.reported_at.is_none_or(|at| at.elapsed() >= REPORT_EVERY) {
             memory.reported_at = Some(Instant::now());
             let report = self.report(placement)?;
-            self.consult(placement, &report).await?;
+            let consulted = self.consult(placement, &report).await;
+            if let Some(refusal) = consulted.as_ref().err().filter(|error| error.code() == Code::Fork) {
+                self.node.note_conflict(refusal.detail());
+                memory.is_refused = true;
+            }
+            consulted?;
+            memory.is_refused = false;
+        }
+        if memory.is_refused {
+            return Ok(());
         }
         let Some(placement) = self.node.placement() else { return Ok(()) };
         if !placement.map.sets.contains_key(&placement.own) {

@@ -7,6 +7,7 @@
 //! | `message` | requests between sets |
 //! | `sets` | sends requests to the primary of another set |
 //! | `answers` | answers these requests |
+//! | `rivals` | refuses to replace a set that still answers |
 //! | `driver` | the background work of a primary: joins, reports, takes slots over, cleans up |
 //! | `taking` | takes over the slots of a move |
 //! | `hints`, `gossip` | which nodes answer, and their load |
@@ -20,6 +21,7 @@ mod driver;
 mod gossip;
 mod hints;
 mod message;
+mod rivals;
 mod sets;
 mod spares;
 mod taking;

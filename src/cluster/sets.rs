@@ -16,6 +16,7 @@ use crate::{
         error::{Code, Error, Result},
         replication::Advertised,
     },
+    repl::{follower::Status, peer::Peer},
     set::link::Link,
 };
 
@@ -23,6 +24,13 @@ use crate::{
 const ANSWER_MAX: Duration = Duration::from_secs(3);
 /// The most nodes that are asked for one answer.
 const ASKED_MAX: usize = 10;
+/// How long a node may take for its status. Less than [`ANSWER_MAX`], because an answer waits for it.
+const STATUS_MAX: Duration = Duration::from_secs(2);
+/// Begins the refusal of a copy. It is part of the protocol: refusals are texts, so that every release can log them.
+pub(super) const STILL_ANSWERS: &str = "the cluster does not replace a replica set that still answers";
+
+/// The status of a node, if it answers.
+pub(super) type Probed = Pin<Box<dyn Future<Output = Option<Status>> + Send>>;
 
 /// An answer, or why there is none.
 pub(super) type Answered = Pin<Box<dyn Future<Output = std::result::Result<Bytes, String>> + Send>>;
@@ -31,6 +39,9 @@ pub(super) type Answered = Pin<Box<dyn Future<Output = std::result::Result<Bytes
 pub(super) trait Transport: Send + Sync {
     /// Sends a request to a node, if it is in the cluster `of`; `None`: in any cluster, or in none.
     fn call(&self, to: &Address, of: Option<&str>, kind: u8, request: Vec<u8>, within: Duration) -> Answered;
+
+    /// Asks a node for its status.
+    fn status(&self, of: &Address) -> Probed;
 }
 
 /// Connections to other nodes.
@@ -54,13 +65,18 @@ impl Transport for Links {
         let link = link.or_insert_with(|| Link::new(to.clone(), route, self.key.clone())).clone();
         Box::pin(async move { link.call(kind, request, within).await.map_err(|why| why.to_string()) })
     }
+
+    fn status(&self, of: &Address) -> Probed {
+        let peer = Peer::new(of.clone(), self.key.clone());
+        Box::pin(async move { tokio::time::timeout(STATUS_MAX, peer.status()).await.ok()?.ok() })
+    }
 }
 
 /// Asks the nodes of a set, the primary first, and the nodes that they refer to. Returns the first answer, and the node that gave
 /// it.
 ///
 /// # Errors
-/// `Behind` with the last reason, if no node answers.
+/// `Behind` with the last reason, if no node answers; `Fork` if this set is refused as a copy.
 pub(super) async fn ask(
     transport: &dyn Transport,
     nodes: &[Advertised],
@@ -82,6 +98,7 @@ pub(super) async fn ask(
                 others.into_iter().rev().for_each(|other| waiting.push_front(other.http));
             }
             Ok(reply) => return Ok((reply, node)),
+            Err(why) if why.starts_with(STILL_ANSWERS) => return Err(Error::new(Code::Fork, why)),
             Err(why) => last = format!("{node}: {why}"),
         }
     }

@@ -32,7 +32,7 @@ use super::{
     driver::drive,
     hints::Hints,
     message::{ASK, Reply, Request, decode, encode},
-    sets::{Answered, Transport},
+    sets::{Answered, Probed, Transport},
 };
 use crate::{
     node::{Node, Opening, Put, error::Code, replication::Names},
@@ -216,6 +216,10 @@ struct Wire {
 }
 
 impl Transport for Wire {
+    fn status(&self, of: &Address) -> Probed {
+        panic!("no address changes here, so {of} must stay in the map")
+    }
+
     fn call(&self, to: &Address, of: Option<&str>, kind: u8, request: Vec<u8>, within: Duration) -> Answered {
         let (from, to, world, is_alive) =
             (self.from, number_of(to), self.world.clone(), self.is_alive.clone());
@@ -243,7 +247,7 @@ impl Transport for Wire {
             {
                 return Ok(encode(&Reply::Frozen(cluster.node.stats().durable.0)).into());
             }
-            let visitor = Visitor { cluster, host: "localhost".to_owned() };
+            let visitor = Visitor::new(cluster, "localhost".to_owned());
             // It is handled to the end, even if the caller has gone.
             let answer = tokio::spawn(async move { visitor.answer(kind, request.into()).await });
             let answer = timeout(within, answer).await.map_err(|_| "too late".to_owned())?.unwrap();

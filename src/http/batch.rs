@@ -36,6 +36,7 @@ use crate::{
     net::budget::{Budget, Share},
     node::{
         AckBarrier, Condition, Put,
+        cluster::NOT_IN_COPY,
         error::{Code, Error, Result as NodeResult},
         run_for,
     },
@@ -129,6 +130,9 @@ pub(super) async fn run(State(app): Shared, request: Request) -> Result<Response
                     None => one(&app, &parts, batch.ops[at].get(), &mut barrier, &room).await,
                 };
                 answers[at] = answer.unwrap_or_else(|error| {
+                    // No key ever arrives on a detached copy.
+                    let refusal = app.node.refuse_detached(NOT_IN_COPY).err();
+                    let error = refusal.filter(|_| error.code() == Code::Moving).unwrap_or(error);
                     moving.extend(slots[at].filter(|_| error.code() == Code::Moving));
                     failed(&error)
                 });

@@ -128,12 +128,23 @@ async fn target(app: &App, request: &mut Request, place: Place) -> Result<Target
             Ok(by_key(query.and_then(|query| query_key(&query)).ok()))
         }
         "/v1/keys" | "/v1/watch" => of_one_set(app, request, place),
-        "/v1/api-keys" | "/v1/api-keys/{name}" | "/cluster/sets/{number}" => Ok(Target::Set(FIRST)),
+        "/v1/api-keys" | "/v1/api-keys/{name}" | "/cluster/sets/{number}" => {
+            // A change would raise the epoch, and win over the live map if the copy is attached later.
+            if place.terms.does.changes_state() {
+                app.node.refuse_detached("the API keys and the sets of its cluster cannot change here")?;
+            }
+            Ok(first_set(app))
+        }
         "/load" => Err(Error::invalid(
             "the keys are spread over several replica sets, so an export cannot be loaded here: `emberkeep import` copies it",
         )),
         _ => Ok(Target::Any),
     }
+}
+
+/// A detached copy knows no set but its own.
+fn first_set(app: &App) -> Target {
+    if app.node.is_detached() { Target::Any } else { Target::Set(FIRST) }
 }
 
 /// Each replica set lists its own keys and reports its own changes.
@@ -143,7 +154,7 @@ fn of_one_set(app: &App, request: &Request, place: Place) -> Result<Target> {
     if place.path == "/v1/keys" {
         let query = Query::parse(query, &listing::PARAMETERS)?;
         let page = query.text("cursor")?.map(Page::parse).transpose()?;
-        return Ok(Target::Set(page.map_or(FIRST, |page| page.set)));
+        return Ok(page.map_or_else(|| first_set(app), |page| Target::Set(page.set)));
     }
     match Query::parse(query, &watch::PARAMETERS)?.text("set")?.map(str::parse) {
         Some(Ok(number)) => Ok(Target::Set(number)),

@@ -75,6 +75,18 @@ pub(super) fn is_for_primary(node: &Node, does: Does, consistency: Option<Consis
     needs_primary && node.role() == Role::Replica
 }
 
+/// Refuses the requests of other nodes on a detached copy. They mean the original; and a replica of the copy would receive the map
+/// of the live cluster.
+pub(super) fn refuse_on_copy(node: &Node, request: &Request<Body>, does: Does) -> Result<()> {
+    match node.is_detached() && (does == Does::Peer || request.headers().contains_key(FORWARDED_BY)) {
+        true => {
+            let what = "the server at this address is a detached copy, which serves no other node and no backup: see its /health";
+            Err(Error::new(Code::Behind, what))
+        }
+        false => Ok(()),
+    }
+}
+
 impl Forward {
     fn client(&self, to: &Address) -> Arc<Client> {
         let mut clients = self.clients.lock().unwrap_or_else(PoisonError::into_inner);
@@ -144,6 +156,7 @@ impl Forward {
     }
 
     async fn try_send(&self, node: &Node, request: Request<Body>, does: Does) -> Result<Response> {
+        node.refuse_detached("it is read-only, and this request needs a primary")?;
         let Some(upstream) = node.upstream() else {
             return Err(Error::new(Code::ReadOnly, "this node is a replica, and its primary is not known"));
         };

@@ -247,6 +247,9 @@ impl Service {
         consistency: Option<Consistency>,
         group_commit: &GroupCommit,
     ) -> Response {
+        if let Err(error) = forward::refuse_on_copy(&self.app.node, &request, place.terms.does) {
+            return Failure(error).into_response();
+        }
         if let Some(of) = request.headers().get(forward::CLUSTER)
             && self.app.node.placement().is_none_or(|placement| *of != *placement.map.cluster)
         {

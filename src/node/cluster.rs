@@ -7,7 +7,7 @@
 use std::{
     collections::BTreeMap,
     sync::{
-        Arc, PoisonError, RwLock,
+        Arc, OnceLock, PoisonError, RwLock,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
@@ -17,13 +17,16 @@ use emberkeep_client::Address;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    AckBarrier, Lsn, Node,
+    AckBarrier, Lsn, Node, Role,
     document::{Document, StoredKey},
     error::{Code, Error, Result},
     health::Status,
     replication::Advertised,
 };
-use crate::placement::{Map, Owner, Placement};
+use crate::{
+    name,
+    placement::{Map, Owner, Placement},
+};
 
 /// How long a request waits while no set serves its slot. Usually this takes a few milliseconds.
 const UNDECIDED_MAX: Duration = Duration::from_secs(5);
@@ -34,6 +37,10 @@ pub(crate) const LEFT: &str =
     "this replica set has left the cluster and can be stopped; to come back, it needs empty directories";
 /// How long a node that could not be reached is the last choice.
 const AVOIDED_FOR: Duration = Duration::from_secs(3);
+/// How long `/health` warns of a refused copy. A copy reports every second.
+const CONFLICT_FOR: Duration = Duration::from_secs(10);
+/// Why a detached copy refuses a key.
+pub(crate) const NOT_IN_COPY: &str = "this key belongs to another replica set, or was moving to one";
 
 /// The state of the cluster that every request needs.
 #[derive(Debug, Default)]
@@ -46,6 +53,18 @@ pub struct Known {
     is_receiving: AtomicBool,
     /// Nodes of other sets that could not be reached, and when.
     unreachable: RwLock<BTreeMap<String, Duration>>,
+    detached: OnceLock<Detached>,
+    /// When the map last refused to replace a set that still answers, and the message.
+    conflict: RwLock<Option<(Duration, String)>>,
+}
+
+/// A copy that stays away from other nodes.
+#[derive(Debug)]
+struct Detached {
+    /// What it is, and how to attach it.
+    notice: String,
+    /// Where it listens.
+    at: Option<Advertised>,
 }
 
 /// See [`Node::receives`].
@@ -81,6 +100,10 @@ impl Node {
         let config = self.engine.config();
         // `access` reports a configuration that cannot be read.
         let placement = Document::parse(&config.bytes).ok().and_then(|document| document.placement);
+        let placement = match self.cluster.detached.get() {
+            Some(detached) => placement.map(|placement| placement.detached(detached.at.clone())),
+            None => placement,
+        };
         let is_awaited = self.cluster.is_awaited.load(Ordering::Relaxed);
         let placement = placement.or_else(|| is_awaited.then(Placement::awaited)).map(Arc::new);
         *self.cluster.placement.write().unwrap_or_else(PoisonError::into_inner) =
@@ -92,6 +115,60 @@ impl Node {
     pub fn await_cluster(&self) {
         self.cluster.is_awaited.store(true, Ordering::Relaxed);
         *self.cluster.placement.write().unwrap_or_else(PoisonError::into_inner) = (Lsn(u64::MAX), None);
+    }
+
+    /// Makes this node a detached copy, whose [`placement`](Self::placement) names no node but itself, `at`. To be called before
+    /// clients are served.
+    ///
+    /// # Errors
+    /// The errors of a write.
+    pub(crate) fn detach(&self, why: &str, at: Option<Advertised>) -> Result<()> {
+        // No move ends here, so frozen keys would never be readable. This is the state just before the freeze.
+        if self.role() == Role::Primary && self.placement().is_some_and(|now| !now.frozen.is_empty()) {
+            let ((), _barrier) = self.change_placement(|placement| {
+                placement.iter_mut().for_each(|placement| placement.frozen.clear());
+                Ok(())
+            })?;
+        }
+        let notice = format!(
+            "this server is a detached copy, because {why}: it serves only its own keys, and talks to no other node. To replace \
+             the original, stop that for good, run `{} cluster attach --data-dir DIR`, and restart this server",
+            name::PRODUCT
+        );
+        tracing::warn!("{notice}, dir={}", self.data_dir().display());
+        self.cluster.detached.get_or_init(|| Detached { notice, at });
+        *self.cluster.placement.write().unwrap_or_else(PoisonError::into_inner) = (Lsn(u64::MAX), None);
+        Ok(())
+    }
+
+    /// Whether this node is a copy that stays away from other nodes.
+    pub(crate) fn is_detached(&self) -> bool {
+        self.cluster.detached.get().is_some()
+    }
+
+    /// # Errors
+    /// `NoMember` on a detached copy. `what` says what is refused.
+    pub(crate) fn refuse_detached(&self, what: &str) -> Result<()> {
+        match self.is_detached() {
+            true => Err(Error::new(
+                Code::NoMember,
+                format!("this server is a detached copy (see /health): {what}"),
+            )),
+            false => Ok(()),
+        }
+    }
+
+    /// Records that a copy of a set was refused. `/health` warns for a while. Returns false if it warns already.
+    pub(crate) fn note_conflict(&self, why: &str) -> bool {
+        let is_new = self.conflict().is_none();
+        *self.cluster.conflict.write().unwrap_or_else(PoisonError::into_inner) =
+            Some((self.monotonic(), why.to_owned()));
+        is_new
+    }
+
+    fn conflict(&self) -> Option<String> {
+        let conflict = self.cluster.conflict.read().unwrap_or_else(PoisonError::into_inner).clone();
+        conflict.filter(|(at, _)| self.uptime_since(*at) < CONFLICT_FOR).map(|(_, why)| why)
     }
 
     /// The LSN of the configuration. If it is unchanged, so is the [`placement`](Self::placement).
@@ -120,7 +197,7 @@ impl Node {
     /// Waits while no set serves a slot. Returns the placement that names its set.
     ///
     /// # Errors
-    /// `Moving` if that takes too long.
+    /// `Moving` if that takes too long; `NoMember` on a detached copy that does not have the slot.
     pub async fn wait_for_owner(&self, slot: u16) -> Result<Option<Arc<Placement>>> {
         let deadline = self.monotonic() + UNDECIDED_MAX;
         loop {
@@ -128,6 +205,7 @@ impl Node {
             if !placement.as_ref().is_some_and(|placement| self.owner(placement, slot) == Owner::Undecided) {
                 return Ok(placement);
             }
+            self.refuse_detached(NOT_IN_COPY)?;
             if self.monotonic() > deadline {
                 let what = match placement.is_some_and(|placement| placement.is_awaited()) {
                     true => "this replica set is not in a cluster yet, and nothing was done",
@@ -162,6 +240,9 @@ impl Node {
 
     /// For [`health`](Node::health). `None`: the node is in no cluster.
     pub(super) fn cluster_check(&self) -> Option<(&'static str, Status, String)> {
+        if let Some(detached) = self.cluster.detached.get() {
+            return Some(("detached", Status::Warn, detached.notice.clone()));
+        }
         let placement = self.placement()?;
         let silent = self.silent_sets();
         Some(if placement.is_awaited() {
@@ -172,6 +253,8 @@ impl Node {
             )
         } else if !placement.map.sets.contains_key(&placement.own) {
             ("cluster", Status::Warn, LEFT.to_owned())
+        } else if let Some(conflict) = self.conflict().filter(|_| silent.is_empty()) {
+            ("cluster", Status::Warn, conflict)
         } else if silent.is_empty() {
             ("cluster", Status::Ok, format!("set {} of {}", placement.own, placement.map.sets.len()))
         } else {

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use emberkeep_storage::{Fsync, ScrubStats};
+use emberkeep_storage::{Fsync, Role, ScrubStats};
 
 use super::{Node, error::Code, replication::Link};
 
@@ -66,7 +66,8 @@ impl Node {
         let follows = !matches!(link, Some(Link::Copying(..) | Link::Refused(_) | Link::OtherData(_)))
             && !self.is_incomplete()
             && !self.is_catching_up()
-            && !self.was_removed();
+            && !self.was_removed()
+            && (!self.is_detached() || self.role() == Role::Primary);
         readiness(self.health(), follows)
     }
 }
@@ -85,11 +86,11 @@ fn readiness(health: Health, follows: bool) -> Readiness {
     let mut refusal = None;
     let mut judge = |(name, status, text): (&'static str, Status, String)| {
         let why = match name {
-            "primary" | "cluster" => Code::Behind,
+            "primary" | "cluster" | "detached" => Code::Behind,
             "serving" => Code::ShuttingDown,
             _ => Code::WalWriteFailed,
         };
-        let passes = status != Status::Fail && (follows || name != "primary");
+        let passes = status != Status::Fail && (follows || !matches!(name, "primary" | "detached"));
         if !passes {
             refusal = Some(why);
         }

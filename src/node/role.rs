@@ -7,6 +7,8 @@
 //! it stops taking writes, and then the replica, before it begins its term. After a crash in between, the next start completes
 //! the change.
 
+pub(crate) mod origin;
+
 use std::{
     collections::BTreeMap,
     io::Write as _,
@@ -147,6 +149,17 @@ impl Decision {
         save().map(drop).map_err(failed)
     }
 
+    /// The id and the address of this node in its replica set, once that is formed.
+    pub(crate) fn member(&self) -> Option<(u64, Address)> {
+        let Membership { id, set, .. } = self.membership.as_ref()?;
+        Some((*id, set.as_ref()?.members.get(id)?.http.parse().ok()?))
+    }
+
+    /// Whether the directory is or was that of a replica, or is that of a member.
+    pub(crate) fn has_followed(&self) -> bool {
+        self.follows.is_some() || self.left.is_some() || self.member().is_some()
+    }
+
     /// The primary to follow. `flag` is the address in `--replica-of`.
     pub fn primary(&self, flag: Option<&Address>) -> Option<Address> {
         match (flag, &self.left) {
@@ -168,7 +181,7 @@ impl Node {
     /// # Errors
     /// `InvalidArgument` on a primary, which may have data of its own, and on a member of a replica set; `Io`.
     pub fn follow(&self, primary: Address) -> Result<()> {
-        self.refuse_member()?;
+        self.refuse_fixed_role()?;
         if self.role() == Role::Primary {
             let what = "this node is a primary: to make it a replica, restart it with --replica-of";
             return Err(Error::invalid(format!("{what} {primary}")));
@@ -187,8 +200,9 @@ impl Node {
     }
 
     /// # Errors
-    /// `InvalidArgument` for a member of a replica set.
-    fn refuse_member(&self) -> Result<()> {
+    /// `InvalidArgument` for a member of a replica set; `NoMember` for a detached copy.
+    fn refuse_fixed_role(&self) -> Result<()> {
+        self.refuse_detached("its role cannot change")?;
         match self.is_member() {
             true => Err(Error::invalid("this node is in a replica set, and its members elect the primary")),
             false => Ok(()),
@@ -265,7 +279,7 @@ impl Node {
     /// `InvalidArgument` if this node is a replica of a third node: only that one can hand over. `Io`: this node is still the
     /// primary. `WalWriteFailed`.
     pub fn hand_over(&self, successor: Address) -> Result<Position> {
-        self.refuse_member()?;
+        self.refuse_fixed_role()?;
         if self.role() == Role::Replica {
             let followed = self.upstream().map(|upstream| upstream.primary);
             if followed.as_ref() != Some(&successor) {
@@ -325,7 +339,7 @@ impl Node {
     }
 
     async fn promote_to_the_end(&self) -> Result<Promotion> {
-        self.refuse_member()?;
+        self.refuse_fixed_role()?;
         let _turn = self.promotion.lock().await;
         if self.role() == Role::Primary {
             return Err(Error::invalid("this node is a primary already"));

@@ -86,6 +86,17 @@ impl Placement {
         Placement { own: 0, map, frozen: BTreeSet::new() }
     }
 
+    /// The view of a detached copy at the address `at`: only its own set, so no request or client is sent to a live node.
+    pub(crate) fn detached(mut self, at: Option<Advertised>) -> Placement {
+        let slots = self.served();
+        let own = self.map.sets.remove(&self.own);
+        let own = own.map(|set| (self.own, Set { slots, nodes: at.into_iter().collect(), ..set }));
+        self.map.sets = own.into_iter().collect();
+        self.map.moves.clear();
+        self.frozen.clear();
+        self
+    }
+
     /// Whether this set still waits to join a cluster.
     pub fn is_awaited(&self) -> bool {
         self.own == 0

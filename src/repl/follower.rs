@@ -16,7 +16,7 @@
 use std::{str, time::Duration};
 
 use emberkeep_storage::{
-    DataSet, Engine, Error, ErrorKind, Lsn, Position, Settings, SnapshotCopy, UnixMillis,
+    DataSet, Engine, Error, ErrorKind, Lsn, Position, Role, Settings, SnapshotCopy, UnixMillis,
 };
 use serde::{Deserialize, Serialize};
 
@@ -172,6 +172,11 @@ impl Status {
             runs: runs.iter().rev().take(RUNS_MAX).map(|(id, last)| (show_id(*id), last.0)).collect(),
             was_promoted: false,
         })
+    }
+
+    /// Whether the node takes writes.
+    pub(crate) fn is_primary(&self) -> bool {
+        self.role == role_name(Role::Primary)
     }
 
     /// The data set of the node.

@@ -20,7 +20,7 @@ use tokio::{
 use super::{
     data::EngineData,
     form::{Hello, SIZE_MIN},
-    link::Link,
+    link::{Link, route_to},
     members::{Answer, Answering, Changing, Reporting, Respond},
     raft::{Consensus, Reply, Role, Transport, uid},
 };
@@ -360,11 +360,6 @@ impl Respond for Answers {
             Ok(self.consensus.answer(&request, time).await)
         })
     }
-}
-
-/// Names the id, not only the address: a node with an emptied disk has lost its votes, and must not count as the old member.
-pub(super) fn route_to(id: u64) -> String {
-    format!("/v1/set/link?to={id}")
 }
 
 /// Separate connections, so that short requests do not wait for long ones.

@@ -138,6 +138,11 @@ impl Link {
     }
 }
 
+/// Names the id, not only the address: a node with an emptied disk has lost its votes, and must not count as the old member.
+pub(crate) fn route_to(id: u64) -> String {
+    format!("/v1/set/link?to={id}")
+}
+
 /// The task of a connection.
 async fn run(
     peer: Peer,

@@ -19,10 +19,10 @@ use tokio::{
 };
 
 use super::{
-    answers::route_to,
     link::{
         Link,
         LinkError::{Lost, NotSent, Refused},
+        route_to,
     },
     members::{Answer, Answering, Members, Respond},
     message::{self, BODY_LEN_MAX, PROTOCOL},

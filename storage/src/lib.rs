@@ -97,7 +97,7 @@ pub use crate::{
     error::{Error, ErrorKind, Result},
     evict::PolicyFactory,
     format::{
-        file_name::ROLE_FILE,
+        file_name::{ORIGIN_FILE, ROLE_FILE},
         op::Key,
         payload::{Limit, Reason},
     },

@@ -163,7 +163,7 @@ fn a_set_joins_while_clients_write_and_any_node_answers_for_all_keys() {
 }
 
 /// The text of a reply to one line of the Redis protocol.
-fn redis(port: u16, line: &str) -> String {
+pub(super) fn redis(port: u16, line: &str) -> String {
     use std::io::{Read, Write};
     let mut stream = std::net::TcpStream::connect(("127.0.0.1", port)).unwrap();
     stream.write_all(format!("{line}\r\nQUIT\r\n").as_bytes()).unwrap();

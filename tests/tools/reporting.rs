@@ -164,7 +164,14 @@ fn every_file_of_a_directory_is_recognised() {
     let kinds: Vec<_> = kinds.iter().map(String::as_str).collect();
     assert_eq!(
         kinds,
-        ["MANIFEST", "export, JSON", "export, binary", "log segment", "prepared log segment, zeros only"]
+        [
+            "MANIFEST",
+            "ORIGIN",
+            "export, JSON",
+            "export, binary",
+            "log segment",
+            "prepared log segment, zeros only"
+        ]
     );
     let export = place.data_dir().join("exports/all.hfs");
     flip_a_bit(&export, 60);

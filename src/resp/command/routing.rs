@@ -4,7 +4,7 @@ use emberkeep_client::slot_of;
 
 use super::{control::Control, listing::keys_of, table::Command};
 use crate::{
-    node::{Role, replication::Advertised},
+    node::{Role, cluster::NOT_IN_COPY, replication::Advertised},
     placement::{Owner, Placement},
     resp::{
         fail::{Done, Fail},
@@ -33,9 +33,13 @@ pub fn check(control: &mut Control<'_>, placement: &Placement, command: &Command
     let Some(slot) = slot else { return Ok(()) };
     let node = &control.shared.node;
     match node.owner(placement, slot) {
-        Owner::Undecided => Err(Fail::Moving),
+        Owner::Undecided => match node.refuse_detached(NOT_IN_COPY) {
+            // Not CLUSTERDOWN, which clients retry.
+            Err(error) => Err(Fail::Text(format!("ERR {}", error.detail()).into())),
+            Ok(()) => Err(Fail::Moving),
+        },
         Owner::Other(_, set) => Err(moved(slot, set.nodes.first())),
-        Owner::Own if node.role() == Role::Primary => Ok(()),
+        Owner::Own if node.role() == Role::Primary || node.is_detached() => Ok(()),
         Owner::Own if session.reads_replica && command.reads_keys() => Ok(()),
         Owner::Own => {
             let primary = node.upstream().map(|up| Advertised { http: up.primary, resp: up.resp });

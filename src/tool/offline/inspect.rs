@@ -12,6 +12,7 @@ use super::{DAMAGED, SOUND, TORN, Tool, say};
 use crate::node::{
     error::{Code, Error, Result},
     export,
+    role::origin,
 };
 
 impl Tool<'_> {
@@ -22,10 +23,11 @@ impl Tool<'_> {
     pub fn inspect(&mut self, file: &Path, data_dir: Option<&Path>) -> Result<u8> {
         let found = match inspect(&self.vfs, file, data_dir) {
             Ok(found) => found,
-            // The engine does not know the formats of exports.
-            Err(e) if e.kind() == ErrorKind::Unsupported => {
-                self.export(file)?.ok_or_else(|| Error::from_engine(e))?
-            }
+            // The engine does not know the formats of exports and of `ORIGIN`.
+            Err(e) if e.kind() == ErrorKind::Unsupported => match origin::inspect(&*self.vfs, file)? {
+                Some(found) => found,
+                None => self.export(file)?.ok_or_else(|| Error::from_engine(e))?,
+            },
             Err(e) => return Err(Error::from_engine(e)),
         };
         let (word, why, code) = match &found.soundness {

@@ -209,7 +209,8 @@ fn refuse_foreign<'n>(data_dir: &Path, names: impl Iterator<Item = &'n str> + Cl
         return Ok(());
     }
     let ours = |name: &str| {
-        [LOCK, WAL_DIR, SNAP_DIR, LOST_DIR, EXPORT_DIR, ROLE_FILE].contains(&name) || name.ends_with(TMP)
+        [LOCK, WAL_DIR, SNAP_DIR, LOST_DIR, EXPORT_DIR, ROLE_FILE, file_name::ORIGIN_FILE].contains(&name)
+            || name.ends_with(TMP)
     };
     match names.clone().find(|name| !ours(name) && *name != LOST_AND_FOUND) {
         None => Ok(()),

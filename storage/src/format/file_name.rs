@@ -25,6 +25,8 @@ pub const LOCK: &str = "LOCK";
 pub const MANIFESTS: [&str; 2] = ["MANIFEST-0", "MANIFEST-1"];
 /// The role of the server. The engine does not read it.
 pub const ROLE_FILE: &str = "ROLE";
+/// Lets the server recognise a copy of the directory. The engine does not read it.
+pub const ORIGIN_FILE: &str = "ORIGIN";
 /// The directory of the log.
 pub const WAL_DIR: &str = "wal";
 /// In the directory of the log: where a migration writes the new one.

@@ -1,0 +1,187 @@
+//! Decides at startup whether this server is a *detached* copy, which neither calls other nodes nor answers them.
+//!
+//! | the directory | the server |
+//! |---|---|
+//! | was restored, or its files were copied | is detached, without a single connection |
+//! | the same, but it names no other node | is an ordinary server |
+//! | was copied, and is served at the address of its original | continues as that node |
+//! | looks like the original, as a disk snapshot does, or was attached | is detached if the original answers |
+//!
+//! The decision is stored before clients are served, and holds until `cluster attach`.
+
+use std::{net::TcpListener, sync::Arc, time::Duration};
+
+use emberkeep_client::{Address, PeerKey};
+use emberkeep_storage::{Fsync, Role, holds_data, ledger::Ledger, vfs::Vfs};
+use futures_util::future::join_all;
+use tokio::time::timeout;
+
+use crate::{
+    cli::peers::is_own,
+    config::ServerSettings,
+    node::{
+        Node, Opening,
+        error::{Error, Result},
+        replication::{Advertised, show_id},
+        role::{Decision, origin::Origin},
+    },
+    repl::peer::Peer,
+    set::{self, driver::Start},
+    tool,
+};
+
+/// How long startup waits for a node that may be the original.
+const ANSWER_DEADLINE: Duration = Duration::from_secs(2);
+
+/// A node, and what starts it as a member of its replica set.
+type Opened = (Node, Option<Start>);
+
+/// A server that listens, and has not opened its data yet.
+pub(super) struct Startup<'a> {
+    pub settings: &'a ServerSettings,
+    pub http: &'a TcpListener,
+    pub resp: Option<&'a TcpListener>,
+    pub key: Option<&'a PeerKey>,
+    pub vfs: Arc<dyn Vfs>,
+}
+
+impl Startup<'_> {
+    /// Opens the data, and detaches the node if it is a copy. `open` opens it in the given role; with `None` it finds the role,
+    /// for which it calls other nodes.
+    ///
+    /// # Errors
+    /// Those of `open`; `Io` if a copy cannot be marked.
+    pub(super) fn open(&self, open: impl Fn(Option<Opening>) -> Result<Opened>) -> Result<Opened> {
+        if self.settings.engine.fsync == Fsync::Off {
+            return open(None);
+        }
+        let (dir, peers) = (&self.settings.engine.data_dir, &self.settings.peers);
+        let decision = Decision::load(&*self.vfs, dir)?;
+        let origin = self.origin(&decision)?;
+        let follows = decision.follows.is_some()
+            || decision.member().is_some()
+            || Ledger::exists(&*self.vfs, dir).map_err(Error::from_engine)?;
+        let founds_set = !follows
+            && !peers.members.is_empty()
+            && holds_data(&*self.vfs, dir).map_err(Error::from_engine)?;
+        if origin == Origin::Original && !founds_set {
+            return self.unless_duplicate(open(None)?, &decision);
+        }
+        // Only the data says whether it belongs to a cluster. A follower stays read-only: a write would fork its log.
+        let (node, _) =
+            open(Some(if follows || founds_set { Opening::Member(None) } else { Opening::Primary }))?;
+        let has_peers = follows || decision.left.is_some() || !decision.replicas.is_empty();
+        let names_others = has_peers || node.placement().is_some() || peers.join.is_some();
+        let has_moved = || !follows && own_set(&node).iter().any(|at| is_own(at, self.http));
+        match &origin {
+            Origin::Detached(why) if names_others => return self.detach(node, why),
+            Origin::Copied if names_others && !has_moved() => {
+                return self.detach(node, "its directory was copied from that of another node");
+            }
+            _ if !has_peers && !founds_set => return self.unless_duplicate((node, None), &decision),
+            _ => {}
+        }
+        if let Some(original) = self.find_original(&node)? {
+            return self.detach(node, &still_answers(&original));
+        }
+        // It may call other nodes, and has to before it opens its data.
+        Origin::Original.save(&*self.vfs, dir, None)?;
+        node.engine().close().map_err(Error::from_engine)?;
+        drop(node);
+        self.unless_duplicate(open(None)?, &decision)
+    }
+
+    /// What can be known before the data is open.
+    fn origin(&self, decision: &Decision) -> Result<Origin> {
+        // This flag cannot have been copied with the directory: the operator seeds a new replica.
+        if self.settings.peers.replica_of.is_some() && !decision.has_followed() {
+            return Ok(Origin::Original);
+        }
+        let origin = Origin::find(&self.vfs, &self.settings.engine.data_dir, self.socket().as_deref())?;
+        Ok(match (origin, decision.member()) {
+            (Origin::Original | Origin::Copied, Some((_, at))) if is_own(&at, self.http) => Origin::Original,
+            (Origin::Original, Some((id, at))) if self.member_answers(id, &at)? => {
+                Origin::Detached(still_answers(&at))
+            }
+            (origin, _) => origin,
+        })
+    }
+
+    /// Marks the directory as an original, unless other nodes serve its part of the cluster.
+    fn unless_duplicate(&self, (node, seat): Opened, decision: &Decision) -> Result<Opened> {
+        // A promoted replica has to reach its old primary, so that it steps down.
+        let is_taking_over = decision.left.is_some() && !decision.left_knows;
+        if node.role() == Role::Primary
+            && !is_taking_over
+            && let Some(original) = self.find_original(&node)?
+        {
+            return self.detach(node, &still_answers(&original));
+        }
+        // A full disk must not prevent a restart.
+        if let Err(error) = Origin::Original.save(&*self.vfs, node.data_dir(), self.socket().as_deref()) {
+            tracing::warn!("a copy of this directory may not be recognised as one: {error}");
+        }
+        Ok((node, seat))
+    }
+
+    fn detach(&self, node: Node, why: &str) -> Result<Opened> {
+        Origin::Detached(why.to_owned()).save(&*self.vfs, node.data_dir(), None)?;
+        // Not `--advertise`: it may have been copied too.
+        let address = |listener: &TcpListener| {
+            listener.local_addr().ok().map(|at| Address::new(at.ip().to_string(), at.port()))
+        };
+        let scheme = if self.settings.tls.is_some() { "https" } else { "http" };
+        let http = address(self.http).and_then(|at| format!("{scheme}://{}", at.authority()).parse().ok());
+        node.detach(why, http.map(|http| Advertised { http, resp: self.resp.and_then(address) }))?;
+        Ok((node, None))
+    }
+
+    /// Whether the member with this id runs at this address. This process accepts no link yet.
+    fn member_answers(&self, id: u64, at: &Address) -> Result<bool> {
+        let (peer, route) = (Peer::new(at.clone(), self.key.cloned()), set::link::route_to(id));
+        let linked = peer.upgrade(&route, set::message::PROTOCOL);
+        run(async { matches!(timeout(ANSWER_DEADLINE, linked).await, Ok(Ok(_))) })
+    }
+
+    /// Another node that the cluster map lists for this set, and that still serves it.
+    fn find_original(&self, node: &Node) -> Result<Option<Address>> {
+        let others: Vec<_> = own_set(node).into_iter().filter(|at| !is_own(at, self.http)).collect();
+        if others.is_empty() {
+            return Ok(None);
+        }
+        let data_set = show_id(node.engine().data_set().map_err(Error::from_engine)?.id);
+        let serves = async |at: Address| {
+            let peer = Peer::new(at.clone(), self.key.cloned());
+            let status = timeout(ANSWER_DEADLINE, peer.status()).await.ok()?.ok()?;
+            (status.data_set == data_set && (status.is_primary() || !status.members.is_empty())).then_some(at)
+        };
+        Ok(run(join_all(others.into_iter().map(serves)))?.into_iter().flatten().next())
+    }
+
+    /// Names the HTTP socket so that no two running servers have the same name. The host name is not enough: clones of a machine
+    /// share it. `None` without the `/proc` of Linux.
+    fn socket(&self) -> Option<String> {
+        let boot = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
+        let network = std::fs::read_link("/proc/self/ns/net").ok()?;
+        let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
+        Some(format!("{host} {} {} {}", boot.trim(), network.display(), self.http.local_addr().ok()?))
+    }
+}
+
+/// The nodes that the cluster map lists for the set of this node.
+fn own_set(node: &Node) -> Vec<Address> {
+    let Some(placement) = node.placement() else { return vec![] };
+    placement.map.nodes(placement.own).iter().map(|listed| listed.http.clone()).collect()
+}
+
+fn still_answers(original: &Address) -> String {
+    format!("its original was still running at {original}")
+}
+
+fn run<T>(asking: impl Future<Output = T>) -> Result<T> {
+    let runtime = tool::runtime()?;
+    let answer = runtime.block_on(asking);
+    // The lookup of a host name may still run.
+    runtime.shutdown_background();
+    Ok(answer)
+}

@@ -1,0 +1,180 @@
+//! Whether a data directory is an original or a copy. A copy holds the addresses of live nodes, and must not use them.
+//!
+//! The file `ORIGIN` (JSON, see [`Stamp`]) records its own creation time and inode. Both survive a rename and a volume that is
+//! mounted elsewhere, but not a copy of the file. A directory without `ORIGIN` was restored, or written by an older release:
+//! its MANIFEST and its file times say which.
+//!
+//! Not here: what a server does with a copy (`cli::serve::copies`).
+
+use std::{
+    fs::{self, Metadata},
+    io::{self, Write as _},
+    os::unix::fs::MetadataExt,
+    path::Path,
+    sync::Arc,
+    time::SystemTime,
+};
+
+use emberkeep_storage::{
+    ORIGIN_FILE,
+    offline::Directory,
+    vfs::{OpenMode, Vfs, read_exact_at},
+};
+use serde::{Deserialize, Serialize};
+
+use super::Decision;
+use crate::node::{
+    error::{Code, Error, Result},
+    export::NewFile,
+};
+
+const TEMPORARY: &str = "ORIGIN.tmp";
+const VERSION: u16 = 1;
+/// Maximum length of the file. A longer one is invalid.
+const FILE_LEN_MAX: u64 = 4 << 10;
+
+/// What a data directory is.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Origin {
+    /// It is new, a server has used these very files, or an operator has attached it.
+    Original,
+    /// Its files were copied, and no server has started on the copy yet.
+    Copied,
+    /// It stays away from other nodes until an operator attaches it, for this reason.
+    Detached(String),
+}
+
+/// The content of `ORIGIN`.
+#[derive(Debug, Default, Serialize, Deserialize)]
+struct Stamp {
+    version: u16,
+    /// The file that this was written to. `None`: the directory is known to be a copy.
+    file: Option<FileId>,
+    /// The machine and the address on which the last server listened.
+    socket: Option<String>,
+    /// Why the directory is detached.
+    detached: Option<String>,
+}
+
+/// Identifies a file. The device is left out: its number changes when a volume moves.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+struct FileId {
+    inode: u64,
+    created: Option<SystemTime>,
+}
+
+impl Origin {
+    /// Examines a directory before it is opened. `socket` is where this server listens: a copy on the socket of its original has
+    /// replaced it, as after a move to a larger disk.
+    ///
+    /// # Errors
+    /// `Io`; `Unsupported` if `ROLE` cannot be read.
+    pub(crate) fn find(vfs: &Arc<dyn Vfs>, dir: &Path, socket: Option<&str>) -> Result<Origin> {
+        Ok(match Stamp::load(&**vfs, dir)? {
+            Some(Stamp { detached: Some(why), .. }) => Origin::Detached(why),
+            Some(stamp) if stamp.is_in_its_file(dir) => Origin::Original,
+            Some(stamp) if socket.is_some() && stamp.socket.as_deref() == socket => Origin::Original,
+            Some(_) => Origin::Copied,
+            None => {
+                let origin = Origin::infer(vfs, dir)?;
+                // Opening the directory destroys the evidence.
+                if origin != Origin::Original {
+                    origin.save(&**vfs, dir, None)?;
+                }
+                origin
+            }
+        })
+    }
+
+    /// For a directory without `ORIGIN`.
+    fn infer(vfs: &Arc<dyn Vfs>, dir: &Path) -> Result<Origin> {
+        // The engine reports a directory that is damaged or in use.
+        let Some(directory) = Directory::open(vfs.clone(), dir).ok().filter(|found| !found.in_use()) else {
+            return Ok(Origin::Original);
+        };
+        Ok(if directory.manifest().is_copy && !Decision::load(&**vfs, dir)?.has_followed() {
+            Origin::Detached("its directory was restored from a backup".to_owned())
+        } else if has_copied_times(&**vfs, dir) {
+            Origin::Copied
+        } else {
+            Origin::Original
+        })
+    }
+
+    /// Replaces `ORIGIN` atomically, unless it says this already. On `Ok` it survives a power failure.
+    ///
+    /// # Errors
+    /// `Io`.
+    pub(crate) fn save(&self, vfs: &dyn Vfs, dir: &Path, socket: Option<&str>) -> Result<()> {
+        let detached = if let Origin::Detached(why) = self { Some(why.clone()) } else { None };
+        let is_current = |old: Stamp| {
+            old.is_in_its_file(dir) && old.detached == detached && old.socket.as_deref() == socket
+        };
+        if Stamp::load(vfs, dir)?.is_some_and(is_current) {
+            return Ok(());
+        }
+        let save = || {
+            let mut new = NewFile::create(vfs, dir, ORIGIN_FILE, TEMPORARY)?;
+            let file = (*self != Origin::Copied).then_some(FileId::of(&dir.join(TEMPORARY))?);
+            let stamp = Stamp { version: VERSION, file, socket: socket.map(str::to_owned), detached };
+            serde_json::to_writer(&mut new, &stamp)?;
+            new.write_all(b"\n")?;
+            new.publish()
+        };
+        save().map(drop).map_err(|e| failed("write", dir, &e))
+    }
+}
+
+impl Stamp {
+    /// Content that cannot be parsed proves nothing, so it counts as the stamp of a copy.
+    fn load(vfs: &dyn Vfs, dir: &Path) -> Result<Option<Stamp>> {
+        let read = || {
+            let file = vfs.open(&dir.join(ORIGIN_FILE), OpenMode::Read)?;
+            let mut bytes = vec![0; file.len()?.min(FILE_LEN_MAX) as usize];
+            read_exact_at(&*file, 0, &mut bytes).map(|()| bytes)
+        };
+        match read() {
+            Err(e) if matches!(e.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => Ok(None),
+            Err(e) => Err(failed("read", dir, &e)),
+            Ok(bytes) => {
+                let stamp = serde_json::from_slice::<Stamp>(&bytes).ok();
+                Ok(Some(stamp.filter(|stamp| stamp.version == VERSION).unwrap_or_default()))
+            }
+        }
+    }
+
+    fn is_in_its_file(&self, dir: &Path) -> bool {
+        let (Some(then), Ok(now)) = (self.file, FileId::of(&dir.join(ORIGIN_FILE))) else { return false };
+        // Fresh volumes assign the same inodes, and some network file systems change them at each mount.
+        match then.created.zip(now.created) {
+            Some((then, now)) => then == now,
+            None => then.inode == now.inode,
+        }
+    }
+}
+
+impl FileId {
+    fn of(path: &Path) -> io::Result<FileId> {
+        fs::metadata(path).map(|file| FileId { inode: file.ino(), created: created(&file) })
+    }
+}
+
+/// Some file systems report zero instead of no time.
+fn created(file: &Metadata) -> Option<SystemTime> {
+    file.created().ok().filter(|at| *at > SystemTime::UNIX_EPOCH)
+}
+
+/// Whether the files were last modified before they were created, as `cp -a`, `rsync -a` and `tar` leave them.
+fn has_copied_times(vfs: &dyn Vfs, dir: &Path) -> bool {
+    let mut orders = Vec::new();
+    for dir in [dir.to_owned(), dir.join("wal"), dir.join("set")] {
+        let files = vfs.list(&dir).unwrap_or_default().into_iter().filter(|entry| !entry.is_dir);
+        let files = files.filter_map(|entry| fs::metadata(dir.join(entry.name)).ok());
+        orders.extend(files.filter_map(|file| Some(file.modified().ok()?.cmp(&created(&file)?))));
+    }
+    orders.iter().any(|order| order.is_lt()) && orders.iter().all(|order| order.is_le())
+}
+
+fn failed(verb: &str, dir: &Path, error: &io::Error) -> Error {
+    Error::new(Code::Io, format!("cannot {verb} file={}: {error}", dir.join(ORIGIN_FILE).display()))
+}

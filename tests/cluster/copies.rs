@@ -1,0 +1,427 @@
+//! Restored and cloned directories next to the live nodes that they name.
+//!
+//! Regression: a restore drill took the place of its original in the map, acknowledged writes were lost with it, and its deletes
+//! reached live keys.
+
+use std::{
+    fs, io,
+    net::TcpListener,
+    path::{Path, PathBuf},
+    process::Command,
+    time::Duration,
+};
+
+use emberkeep::set::link::Link;
+use emberkeep_storage::{Components, Engine, Settings};
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use super::{JSON, Set, ask, free_ports, sets::redis};
+use crate::{
+    grpc::{self, messages::GetRequest},
+    replication::fixture::eventually,
+    support::process::{Process, binary},
+};
+
+const REFUSED: &str = "does not replace a replica set that still answers";
+
+struct Server {
+    process: Process,
+    dir: PathBuf,
+    http: u16,
+    resp: u16,
+}
+
+impl Server {
+    fn start(dir: &Path, flags: &[&str]) -> Server {
+        let ports = free_ports(2);
+        Server::spawn(dir, (ports[0], ports[1]), flags).serving()
+    }
+
+    fn spawn(dir: &Path, (http, resp): (u16, u16), flags: &[&str]) -> Server {
+        let own = ["--port", &http.to_string(), "--resp-port", &resp.to_string(), "--data-dir", text(dir)];
+        Server { process: Process::run(&[&own, flags].concat()), dir: dir.to_owned(), http, resp }
+    }
+
+    fn serving(mut self) -> Server {
+        self.process.address().unwrap();
+        self
+    }
+
+    fn restart(&mut self) {
+        self.process.kill();
+        *self = Server::spawn(&self.dir, (self.http, self.resp), &[]).serving();
+    }
+
+    fn attach(&mut self) {
+        run(&["cluster", "attach", "--data-dir", text(&self.dir)]);
+        self.restart();
+    }
+
+    fn url(&self) -> String {
+        format!("http://127.0.0.1:{}", self.http)
+    }
+
+    fn ask(&self, method: &str, target: &str, body: &str) -> (u16, String) {
+        let reply = ask(self.http, method, target, &[JSON], body.as_bytes()).unwrap();
+        (reply.status, String::from_utf8(reply.body).unwrap())
+    }
+
+    fn put(&self, key: &str, value: &str) -> u16 {
+        self.ask("PUT", &format!("/v1/keys/{key}"), value).0
+    }
+
+    fn has(&self, key: &str, value: &str) -> bool {
+        self.ask("GET", &format!("/v1/keys/{key}"), "") == (200, value.to_owned())
+    }
+
+    fn health(&self) -> String {
+        self.ask("GET", "/health", "").1
+    }
+
+    fn map(&self) -> Value {
+        serde_json::from_str::<Value>(&self.ask("GET", "/cluster/status", "").1).unwrap()["cluster"].take()
+    }
+
+    #[track_caller]
+    fn assert_detached(&self, why: &str) {
+        let health = self.health();
+        assert!(health.contains(why) && health.contains("cluster attach"), "{health}");
+        eventually(|| self.process.output().contains("cluster attach"));
+    }
+}
+
+impl Drop for Server {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            eprintln!("{} said:\n{}", self.dir.display(), self.process.output());
+        }
+    }
+}
+
+/// Two sets of one node, and a key of each with the value `live`.
+struct Live {
+    sets: [Server; 2],
+    keys: [String; 2],
+    dir: TempDir,
+}
+
+impl Live {
+    fn start() -> Live {
+        let dir = tempfile::tempdir().unwrap();
+        let first = Server::start(&dir.path().join("first"), &[]);
+        let second = Server::start(&dir.path().join("second"), &["--join", &first.url()]);
+        let sets = [first, second];
+        eventually(|| sets.iter().all(|set| set.map()["sets"][1]["slots"] == 8192));
+        let keys = sets.each_ref().map(|set| {
+            let is_stored = |key: &String| redis(set.resp, &format!("SET {key} live")).starts_with("+OK");
+            (0..100).map(|n| format!("key{n}")).find(is_stored).unwrap()
+        });
+        Live { sets, keys, dir }
+    }
+
+    /// Backs a set up with these flags, and restores it.
+    fn restore(&self, set: usize, flags: &[&str]) -> PathBuf {
+        let [backup, to] = ["backup", "restored"].map(|name| self.dir.path().join(format!("{name}{set}")));
+        run(&[&["backup", &self.sets[set].url()], flags, &[text(&backup)]].concat());
+        run(&["restore", text(&backup), "--to", text(&to)]);
+        to
+    }
+}
+
+/// Listens at the address of a stopped node.
+struct Tripwire(TcpListener);
+
+impl Tripwire {
+    fn at(port: u16) -> Tripwire {
+        let listener = TcpListener::bind(("127.0.0.1", port)).unwrap();
+        listener.set_nonblocking(true).unwrap();
+        Tripwire(listener)
+    }
+
+    fn assert_untouched(self) {
+        assert_eq!(self.0.accept().expect_err("a copy has connected").kind(), io::ErrorKind::WouldBlock);
+    }
+}
+
+fn text(path: &Path) -> &str {
+    path.to_str().unwrap()
+}
+
+#[track_caller]
+fn run(arguments: &[&str]) {
+    let output = Command::new(binary()).args(arguments).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+}
+
+fn clone(dir: &Path, name: &str) -> PathBuf {
+    let to = dir.with_extension(name);
+    assert!(Command::new("cp").arg("-a").args([dir, &to]).status().unwrap().success());
+    to
+}
+
+/// A clone, and one as of a release that wrote no `ORIGIN`, if the file system has the times to recognise that.
+fn clones(dir: &Path) -> Vec<PathBuf> {
+    let mut clones = vec![clone(dir, "clone")];
+    if dir.metadata().unwrap().created().is_ok() && cfg!(target_os = "linux") {
+        clones.push(clone(dir, "old"));
+        fs::remove_file(clones[1].join("ORIGIN")).ok();
+    }
+    clones
+}
+
+fn block_on<T>(future: impl Future<Output = T>) -> T {
+    tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(future)
+}
+
+/// Works on a stopped server's data, and returns its configuration.
+fn configure(dir: &Path, change: impl FnOnce(&mut Value)) -> Value {
+    let engine = Engine::open(Settings::new(dir), Components::os().unwrap()).unwrap();
+    let mut config = serde_json::from_slice(&engine.config().bytes).unwrap();
+    change(&mut config);
+    engine.set_config(config.to_string().as_bytes(), None).unwrap().wait().unwrap();
+    engine.close().unwrap();
+    config
+}
+
+#[test]
+fn a_drill_serves_its_own_keys_and_leads_no_protocol_to_the_live_cluster() {
+    let live = Live::start();
+    let epoch = live.sets[0].map()["epoch"].take();
+    for (set, flags) in [(0, &["--file"][..]), (1, &[])] {
+        let (own, other) = (&live.keys[set], &live.keys[1 - set]);
+        let mut drill = Server::start(&live.restore(set, flags), &[]);
+        drill.restart();
+        let (status, said) = drill.ask("DELETE", &format!("/v1/keys/{other}"), "");
+        assert!(status == 409 && said.contains("detached copy"), "{status} {said}");
+        drill.assert_detached("restored from a backup");
+        assert!(drill.has(own, "live"));
+        assert!(drill.put(own, "drill") < 300);
+        assert!(drill.ask("GET", "/v1/keys", "").1.contains(own));
+        let batch = json!({ "ops": [{ "op": "get", "key": own }, { "op": "delete", "key": other }] });
+        let said = drill.ask("POST", "/v1/batch", &batch.to_string()).1;
+        assert!(said.contains("drill") && said.contains("detached copy"), "{said}");
+        assert_eq!(drill.ask("POST", "/cluster/sets/2?weight=0", "").0, 409);
+        assert_eq!(drill.ask("GET", "/v1/log/status", "").0, 503, "a replica would get the live map");
+
+        let refused = block_on(async {
+            let request = GetRequest { key: other.clone().into(), ..GetRequest::default() };
+            grpc::client(([127, 0, 0, 1], drill.http).into()).await.get(request).await.unwrap_err()
+        });
+        assert!(refused.code() as i32 == 9 && refused.message().contains("detached copy"), "{refused}");
+
+        assert!(redis(drill.resp, &format!("GET {own}")).contains("drill"));
+        assert!(
+            redis(drill.resp, &format!("DEL {other}")).starts_with("-ERR this server is a detached copy")
+        );
+        for command in ["CLUSTER SLOTS", "CLUSTER SHARDS", "CLUSTER NODES"] {
+            let said = redis(drill.resp, command);
+            let names = |server: &Server| said.contains(&format!(":{}", server.resp));
+            assert!(names(&drill) && !live.sets.iter().any(names), "{said}");
+        }
+        drill.attach();
+        drill.assert_detached("its original was still running");
+    }
+    assert!(live.keys.iter().all(|key| live.sets[0].has(key, "live")));
+    assert_eq!(live.sets[0].map()["epoch"], epoch);
+}
+
+#[test]
+fn a_restored_set_replaces_a_lost_one_once_it_is_attached() {
+    let mut live = Live::start();
+    let dirs = [0, 1].map(|set| live.restore(set, &[]));
+    // The first set, at its old address.
+    live.sets[0].dir.clone_from(&dirs[0]);
+    live.sets[0].restart();
+    assert_eq!(live.sets[1].put(&live.keys[0], "forwarded"), 503);
+    live.sets[1].process.kill();
+    live.sets[0].attach();
+    // The second one as three nodes, at new addresses.
+    let mut set = Set::of_three(&[]);
+    let founder = set.dir.path().join("0");
+    fs::rename(&dirs[1], &founder).unwrap();
+    set.begin(0);
+    set.says(0, "detached copy");
+    set.kill(0);
+    run(&["cluster", "attach", "--data-dir", text(&founder)]);
+    (0..3).for_each(|node| set.begin(node));
+    eventually(|| live.sets[0].map()["sets"][1]["nodes"].as_array().unwrap().len() == 3);
+    eventually(|| live.keys.iter().all(|key| live.sets[0].has(key, "live")));
+}
+
+#[test]
+fn clones_made_during_a_move_serve_their_keys_and_call_no_node() {
+    let mut live = Live::start();
+    for set in &mut live.sets {
+        set.process.kill();
+        configure(&set.dir, |config| {
+            let placement = &mut config["placement"];
+            let slots = placement["map"]["sets"]["2"]["slots"].clone();
+            placement["map"]["moves"] = json!({ "1": { "from": 2, "to": 1, "slots": slots } });
+            placement["frozen"] = if placement["own"] == 2 { json!([1]) } else { json!([]) };
+        });
+    }
+    let wires = live.sets.each_ref().map(|set| Tripwire::at(set.http));
+    for (set, original) in live.sets.iter().enumerate() {
+        for dir in clones(&original.dir) {
+            let copy = Server::start(&dir, &["--join", &live.sets[0].url(), "--advertise", &original.url()]);
+            copy.assert_detached("was copied");
+            assert!(copy.has(&live.keys[set], "live"));
+            assert_eq!(copy.put(&live.keys[1 - set], "copy"), 409);
+        }
+        // As on another machine. Only Linux has this address by default.
+        if cfg!(target_os = "linux") {
+            let (dir, ports) = (clone(&original.dir, "far"), (original.http, original.resp));
+            let copy = Server::spawn(&dir, ports, &["--bind", "127.0.0.2"]).serving();
+            eventually(|| copy.process.output().contains("detached copy"));
+        }
+    }
+    wires.into_iter().for_each(Tripwire::assert_untouched);
+}
+
+#[test]
+fn a_set_stays_attached_when_it_moves_is_upgraded_or_hands_over() {
+    let Live { sets: [mut first, mut second], keys, dir } = Live::start();
+    // Other files at the same address, and the same files at another one.
+    second.process.kill();
+    first.process.kill();
+    first.dir = clones(&first.dir).pop().unwrap();
+    first.restart();
+    let moved = dir.path().join("moved");
+    fs::rename(&second.dir, &moved).unwrap();
+    second = Server::start(&moved, &[]);
+    eventually(|| first.has(&keys[1], "live"));
+
+    fs::remove_file(moved.join("ORIGIN")).unwrap();
+    second.restart();
+    assert!(second.has(&keys[0], "live"));
+
+    let replica = Server::start(&dir.path().join("replica"), &["--replica-of", &second.url()]);
+    eventually(|| replica.has(&keys[1], "live"));
+    run(&["promote", &replica.url()]);
+    eventually(|| first.map()["sets"][1]["nodes"][0]["url"] == replica.url());
+    assert!(!first.health().contains(REFUSED));
+}
+
+#[test]
+fn the_map_keeps_a_set_that_answers_when_its_cut_off_replica_is_promoted() {
+    let live = Live::start();
+    let [first, second] = &live.sets;
+    let mut replica = Server::start(&live.dir.path().join("replica"), &["--replica-of", &second.url()]);
+    eventually(|| replica.has(&live.keys[1], "live"));
+    replica.process.kill();
+    let nowhere = format!("http://127.0.0.1:{}", replica.http);
+    replica = Server::start(&replica.dir, &["--replica-of", &nowhere]);
+    let epoch = first.map()["epoch"].take();
+    run(&["promote", &replica.url()]);
+    eventually(|| {
+        assert_eq!(first.map()["epoch"], epoch);
+        [first, &replica]
+            .iter()
+            .all(|at| at.health().contains(REFUSED) && at.process.output().contains(REFUSED))
+    });
+    assert!(first.put(&live.keys[1], "later") < 300);
+    assert!(second.has(&live.keys[1], "later"));
+}
+
+/// Sends what a copy sends under a release that does not detach it.
+#[test]
+fn the_map_ignores_the_requests_of_a_copy_that_runs_an_older_release() {
+    let live = Live::start();
+    let [first, second] = &live.sets;
+    let mut map = configure(&live.restore(1, &[]), |_| ())["placement"]["map"].take();
+    let epoch = map["epoch"].as_u64().unwrap();
+    let copy = format!("http://127.0.0.1:{}", free_ports(1)[0]);
+    let report = |http: &str, epoch| {
+        let nodes = json!([{ "http": http, "resp": null }]);
+        json!({ "Report": { "number": 2, "data_set": map["sets"]["2"]["data_set"], "nodes": nodes, "epoch": epoch } })
+    };
+    let of_second = vec![
+        report(&copy, epoch),
+        report(&copy, epoch + 1),
+        report(&second.url(), epoch),
+        json!({ "Complete": 1 }),
+    ];
+    map["epoch"] = json!(epoch + 1);
+    map["sets"]["1"]["nodes"][0]["http"] = json!(copy);
+    let of_first = vec![json!({ "Learn": { "map": map, "keys": [], "is_protected": false } })];
+    for (to, requests) in [(first, of_second), (second, of_first)] {
+        block_on(async {
+            let link = Link::new(to.url().parse().unwrap(), "/v1/cluster/link".to_owned(), None);
+            for request in requests {
+                let reply = link.call(1, request.to_string().into_bytes(), Duration::from_secs(60)).await;
+                assert!(reply.as_ref().is_err_and(|why| why.to_string().contains(REFUSED)), "{reply:?}");
+            }
+        });
+        assert_eq!(to.map()["epoch"], epoch);
+    }
+}
+
+#[test]
+fn a_clone_of_a_member_is_read_only_and_does_not_vote() {
+    let mut set = Set::start();
+    let member = set.primary();
+    assert!(set.put(member, "key", b"live"));
+    let mut stopped = set.nodes[member].take().unwrap();
+    stopped.signal("TERM");
+    stopped.wait();
+    set.nodes.fill_with(|| None);
+    let wires: Vec<_> = set.peers.iter().map(|port| Tripwire::at(*port)).collect();
+    let dirs = clones(&set.dir.path().join(member.to_string()));
+    let mut copies: Vec<_> = dirs.iter().map(|dir| Server::start(dir, &["--peers", &set.urls()])).collect();
+    for copy in &copies {
+        copy.assert_detached("was copied");
+        assert!(copy.has("key", "live"));
+        assert_eq!((copy.put("key", "copy"), copy.ask("GET", "/readyz", "").0), (409, 503));
+        assert!(redis(copy.resp, "SENTINEL GET-MASTER-ADDR-BY-NAME mymaster").starts_with("-ERR"));
+    }
+    wires.into_iter().for_each(Tripwire::assert_untouched);
+
+    (0..3).for_each(|node| set.begin(node));
+    set.primary();
+    let copy = &mut copies[0];
+    copy.attach();
+    copy.assert_detached("its original was still running");
+    copy.process.kill();
+    run(&["cluster", "recover", "--data-dir", text(&copy.dir), "--accept-data-loss"]);
+    copy.restart();
+    assert!(copy.put("key", "copy") < 300 && !copy.health().contains("detached"));
+}
+
+#[test]
+fn clones_of_a_primary_and_its_replica_call_neither_until_they_are_attached() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut primary = Server::start(&dir.path().join("primary"), &[]);
+    let follow = ["--replica-of", &primary.url()];
+    let mut replica = Server::start(&dir.path().join("replica"), &follow);
+    assert_eq!(primary.put("key", "live"), 201);
+    eventually(|| replica.has("key", "live") && primary.dir.join("ROLE").exists());
+    replica.process.kill();
+    primary.process.kill();
+    let wires = [primary.http, replica.http].map(Tripwire::at);
+    for dir in clones(&primary.dir) {
+        let copy = Server::start(&dir, &[]);
+        copy.assert_detached("was copied");
+        assert!(copy.has("key", "live") && copy.put("key", "copy") < 300);
+    }
+    let mut copies: Vec<_> = clones(&replica.dir).iter().map(|dir| Server::start(dir, &follow)).collect();
+    // Like a disk snapshot, these files look like the original.
+    run(&["cluster", "detach", "--data-dir", text(&replica.dir)]);
+    copies.push(Server::start(&replica.dir, &follow));
+    for copy in &copies {
+        copy.assert_detached("detached copy");
+        assert!(copy.has("key", "live"));
+        assert_eq!((copy.put("key", "copy"), copy.ask("POST", "/v1/promote", "").0), (409, 409));
+    }
+    wires.into_iter().for_each(Tripwire::assert_untouched);
+
+    let seed = clone(&primary.dir, "seed");
+    if cfg!(target_os = "linux") {
+        primary.dir = clone(&primary.dir, "larger-disk");
+    }
+    primary.restart();
+    let seeded = Server::start(&seed, &follow);
+    copies[0].attach();
+    assert!(primary.put("key", "later") < 300);
+    eventually(|| copies[0].has("key", "later") && seeded.has("key", "later"));
+}
