@@ -16,8 +16,11 @@ use std::{
 };
 
 use emberkeep_storage::{
-    ORIGIN_FILE,
-    offline::Directory,
+    ErrorKind, ORIGIN_FILE,
+    offline::{
+        Directory,
+        inspect::{Fact, Inspection, Soundness},
+    },
     vfs::{OpenMode, Vfs, read_exact_at},
 };
 use serde::{Deserialize, Serialize};
@@ -89,8 +92,13 @@ impl Origin {
     /// For a directory without `ORIGIN`.
     fn infer(vfs: &Arc<dyn Vfs>, dir: &Path) -> Result<Origin> {
         // The engine reports a directory that is damaged or in use.
-        let Some(directory) = Directory::open(vfs.clone(), dir).ok().filter(|found| !found.in_use()) else {
-            return Ok(Origin::Original);
+        let directory = match Directory::open(vfs.clone(), dir) {
+            Ok(directory) if !directory.in_use() => directory,
+            // A read that fails once must not attach a copy.
+            Err(error) if error.kind() == ErrorKind::Io && dir.is_dir() => {
+                return Err(Error::from_engine(error));
+            }
+            _ => return Ok(Origin::Original),
         };
         Ok(if directory.manifest().is_copy && !Decision::load(&**vfs, dir)?.has_followed() {
             Origin::Detached("its directory was restored from a backup".to_owned())
@@ -123,6 +131,25 @@ impl Origin {
         };
         save().map(drop).map_err(|e| failed("write", dir, &e))
     }
+}
+
+/// Describes a file for `inspect`. `None` if it is not called `ORIGIN`.
+///
+/// # Errors
+/// `Io`.
+pub(crate) fn inspect(vfs: &dyn Vfs, file: &Path) -> Result<Option<Inspection>> {
+    let Some(dir) = file.parent().filter(|_| file.ends_with(ORIGIN_FILE)) else { return Ok(None) };
+    let Some(stamp) = Stamp::load(vfs, dir)? else { return Ok(None) };
+    let state = match &stamp.detached {
+        Some(why) => format!("detached, because {why}"),
+        None if stamp.is_in_its_file(dir) => "original".to_owned(),
+        None => "copied".to_owned(),
+    };
+    let soundness = match stamp.version {
+        VERSION => Soundness::Whole,
+        _ => Soundness::Damaged("it is malformed, or of a newer version".to_owned()),
+    };
+    Ok(Some(Inspection { what: ORIGIN_FILE, facts: vec![("directory", Fact::Text(state))], soundness }))
 }
 
 impl Stamp {
