@@ -94,7 +94,7 @@ step_crates() { cargo package --workspace --exclude emberkeep-benches --locked -
 step_explore() {
   step_build
   "$built/examples/crash_explore" --images "${EXPLORE_IMAGES:-60000}" --seed "${EXPLORE_SEED:-1}"
-  "$built/examples/crash_explore" --self-check
+  some_tests "${server_tests[@]}" api::crash_explore -- --ignored
 }
 
 # Replica sets in one process, with power cuts, a bad network and injected bugs.

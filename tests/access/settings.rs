@@ -5,7 +5,7 @@ use std::{fs, process::Command, thread, time::Duration};
 use serde_json::Value;
 
 use super::{Server, run, said};
-use crate::support::deadline::Deadline;
+use crate::support::wait::Deadline;
 
 #[test]
 #[expect(clippy::disallowed_methods, reason = "a file of the operator")]

@@ -24,8 +24,8 @@ use tempfile::TempDir;
 
 use crate::support::{
     client::{Reply, connect},
-    deadline::Deadline,
     process::Process,
+    wait::Deadline,
 };
 
 const JSON: (&str, &str) = ("content-type", "application/json");

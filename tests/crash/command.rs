@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use crate::support::{deadline::Deadline, process::Process};
+use crate::support::{process::Process, wait::Deadline};
 
 /// Runs it over `dir/scratch`. Returns its exit code and its output.
 fn crash_test(dir: &std::path::Path, flags: &[&str]) -> (Option<i32>, String) {

@@ -10,9 +10,9 @@ use std::{
 };
 
 use crate::support::{
-    deadline::Deadline,
     place::Place,
     process::{Process, binary},
+    wait::Deadline,
 };
 
 impl Place {

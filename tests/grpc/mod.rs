@@ -22,9 +22,9 @@ use crate::{
     http::fixture::{Server, VALUE_MAX},
     support::{
         client::connect,
-        deadline::Deadline,
         place::Place,
         process::{Process, binary},
+        wait::Deadline,
     },
 };
 

@@ -17,7 +17,7 @@ use emberkeep_storage::{
 };
 
 use super::fixture::Server;
-use crate::support::deadline::Deadline;
+use crate::support::wait::Deadline;
 
 /// The real disk, except that writes to snapshots fail or wait.
 #[derive(Debug)]

@@ -9,7 +9,7 @@ use std::{
 use hyper::Method;
 use tempfile::TempDir;
 
-pub use crate::support::deadline::eventually;
+pub use crate::support::wait::eventually;
 use crate::support::{
     client::{Reply, connect, rest},
     process::Process,

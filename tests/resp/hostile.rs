@@ -12,7 +12,7 @@ use super::{
     fixture::{Local, Server, field_of, reserved, resident},
     wire::{Client, Value, ValueExt, request},
 };
-use crate::support::deadline::Deadline;
+use crate::support::wait::Deadline;
 
 const MIB: u64 = 1 << 20;
 

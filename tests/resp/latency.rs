@@ -5,7 +5,7 @@ use super::{
     fixture::Server,
     wire::{Client, Value, ValueExt},
 };
-use crate::support::deadline::Deadline;
+use crate::support::wait::Deadline;
 
 /// Enough work for a command to take a millisecond: all keys against a pattern that matches none.
 fn work(client: &mut Client) {

@@ -14,9 +14,9 @@ use super::{
     wire::{Client, ValueExt},
 };
 use crate::support::{
-    deadline::Deadline,
     place::Place,
     process::{Process, binary},
+    wait::Deadline,
 };
 
 /// Two ports that were free a moment ago.

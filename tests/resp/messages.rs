@@ -5,7 +5,7 @@ use super::{
     fixture::Server,
     wire::{Client, Value, ValueExt},
 };
-use crate::support::deadline::Deadline;
+use crate::support::wait::Deadline;
 
 #[track_caller]
 fn hears(client: &mut Client, expected: &[&str]) {

@@ -5,7 +5,7 @@ use super::{
     fixture::Server,
     wire::{Client, ValueExt},
 };
-use crate::support::deadline::Deadline;
+use crate::support::wait::Deadline;
 
 fn listening(server: &Server, classes: &str, channel: &str) -> (Client, Client) {
     let (mut listener, mut client) = (Client::connect3(server.address), server.connect());

@@ -4,7 +4,7 @@ use super::{
     fixture::{Server, field_of},
     wire::ValueExt,
 };
-use crate::support::deadline::Deadline;
+use crate::support::wait::Deadline;
 
 fn seconds(text: &str) -> u64 {
     text.parse().unwrap()

@@ -9,7 +9,7 @@ use emberkeep::{
 use tracing::{Level, enabled};
 
 use super::{log, logged, redis};
-use crate::support::{client::connect, deadline::Deadline, place::Place, process::Process};
+use crate::support::{client::connect, place::Place, process::Process, wait::Deadline};
 
 const TRACE: &str = "4bf92f3577b34da6a3ce929d0e0e4736";
 const PARENT: &str = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";

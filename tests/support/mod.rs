@@ -1,7 +1,6 @@
 //! Shared by the tests of the real binary: the process, and a client that waits.
 
 pub mod client;
-pub mod deadline;
 pub mod lan;
 pub mod place;
 pub mod process;

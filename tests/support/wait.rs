@@ -1,4 +1,4 @@
-//! Polling with a deadline.
+//! Bounds the loops in which a test waits, so that a regression fails instead of hanging.
 
 use std::{
     fmt::Display,
@@ -7,17 +7,41 @@ use std::{
 };
 
 /// Only a hang takes longer, even on a loaded machine.
-const TIMEOUT: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+pub struct Deadline(Instant);
+
+impl Deadline {
+    #[expect(clippy::disallowed_methods, reason = "waits for real processes")]
+    pub fn start() -> Deadline {
+        Deadline(Instant::now())
+    }
+
+    /// Fails the test if the deadline has passed.
+    #[track_caller]
+    pub fn check(&self) {
+        assert!(!self.has_passed(), "still waiting after {TIMEOUT:?}");
+    }
+
+    fn has_passed(&self) -> bool {
+        self.0.elapsed() >= TIMEOUT
+    }
+}
+
+/// Polls until `holds` is true.
+#[track_caller]
+pub fn eventually(mut holds: impl FnMut() -> bool) {
+    wait_for("a condition", || holds().then_some(()).ok_or("it is false"));
+}
 
 /// Retries until `attempt` succeeds. At the deadline it fails the test with the last error.
 #[track_caller]
-#[expect(clippy::disallowed_methods, reason = "waits for real processes")]
 pub fn wait_for<T, E: Display>(what: &str, mut attempt: impl FnMut() -> Result<T, E>) -> T {
-    let begun = Instant::now();
+    let deadline = Deadline::start();
     loop {
         match attempt() {
             Ok(found) => return found,
-            Err(error) => assert!(begun.elapsed() < TIMEOUT, "timed out waiting for {what}: {error}"),
+            Err(error) => assert!(!deadline.has_passed(), "timed out waiting for {what}: {error}"),
         }
         thread::sleep(Duration::from_millis(20));
     }

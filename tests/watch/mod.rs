@@ -23,8 +23,8 @@ use serde_json::Value;
 
 use crate::support::{
     client::{Connection, connect},
-    deadline::Deadline,
     process::Process,
+    wait::Deadline,
 };
 
 /// A client that follows the changes.

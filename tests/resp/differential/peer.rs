@@ -6,7 +6,7 @@ use std::{
 };
 
 use crate::resp::wire::Client;
-use crate::support::deadline::Deadline;
+use crate::support::wait::Deadline;
 
 /// Dropping it kills it.
 pub struct Redis {
