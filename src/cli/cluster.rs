@@ -150,10 +150,11 @@ pub(super) fn run(flags: ClusterFlags) -> Result<ExitCode, Failed> {
             &Origin::Original,
             "attached: at its next startup it takes the place of its original",
         ),
-        Cluster::Detach { data_dir } => {
-            let origin = Origin::Detached("`cluster detach` was run on its directory".to_owned());
-            mark(&data_dir, &origin, "detached: from its next startup on it talks to no other node")
-        }
+        Cluster::Detach { data_dir } => mark(
+            &data_dir,
+            &Origin::by_operator(),
+            "detached: from its next startup on it talks to no other node",
+        ),
     })
 }
 

@@ -80,8 +80,6 @@ pub(super) struct Memory {
     /// The epoch, the sets that answered, and the own nodes, when moves were planned last.
     planned_for: Option<(u64, Vec<u16>, Option<Vec<Advertised>>)>,
     reported_at: Option<Instant>,
-    /// The first set has refused this one as a copy.
-    is_refused: bool,
     /// The last error in the log, so that it is not repeated.
     told: String,
     taking: Option<JoinHandle<()>>,
@@ -114,6 +112,7 @@ pub(super) async fn drive(cluster: Arc<Cluster>, join: Option<Address>) {
             // Another primary continues the work.
             false => {
                 memory = Memory::default();
+                cluster.node.set_fenced(false);
                 cluster.forget_all_outgoing();
             }
         }
@@ -176,12 +175,12 @@ impl Cluster {
             let consulted = self.consult(placement, &report).await;
             if let Some(refusal) = consulted.as_ref().err().filter(|error| error.code() == Code::Fork) {
                 self.node.note_conflict(refusal.detail());
-                memory.is_refused = true;
+                self.node.set_fenced(true);
             }
             consulted?;
-            memory.is_refused = false;
+            self.node.set_fenced(false);
         }
-        if memory.is_refused {
+        if self.node.is_fenced() {
             return Ok(());
         }
         let Some(placement) = self.node.placement() else { return Ok(()) };

@@ -10,7 +10,7 @@ use super::sets::{STILL_ANSWERS, Transport};
 use crate::{
     node::error::{Code, Error, Result},
     placement::{Advertised, Set},
-    repl::follower::Status,
+    repl::{follower::Status, peer::NoReply},
 };
 
 /// Checks that `nodes`, the primary first, may replace the nodes of the set `known`. `is_heard`: the known nodes have reported
@@ -31,15 +31,24 @@ pub(super) async fn check(
     let claimant = &nodes.first().ok_or_else(|| Error::invalid("a replica set needs a node"))?.http;
     let asked = join_all(dropped.iter().map(|node| transport.status(&node.http)));
     let (statuses, claimed) = join(asked, transport.status(claimant)).await;
+    let replaces_all = dropped.len() == known.nodes.len();
     for (node, status) in dropped.iter().zip(&statuses) {
-        let status = status.as_ref().filter(|status| status.data_set == known.data_set);
-        if status.is_some_and(|status| still_serves(&node.http, status, nodes, claimed.as_ref())) {
+        let answers = match status {
+            Ok(status) => {
+                status.data_set == known.data_set
+                    && still_serves(&node.http, status, nodes, claimed.as_ref().ok())
+            }
+            // The original may be loading its data. If other members stay, this is a removed one that waits as a spare.
+            Err(NoReply::NotReady(_)) => replaces_all,
+            Err(_) => false,
+        };
+        if answers {
             let what = format!("{STILL_ANSWERS}: stop one of the two, set={number}");
             return Err(Error::new(Code::Fork, format!("{what} answers={} refused={claimant}", node.http)));
         }
     }
     // One missed answer does not prove that the set is gone.
-    if is_heard && dropped.len() == known.nodes.len() && statuses.iter().all(Option::is_none) {
+    if is_heard && replaces_all && statuses.iter().all(|status| status.is_err()) {
         let what =
             "this replica set has just reported from other addresses, which stay in the map for some seconds";
         return Err(Error::new(Code::Behind, format!("{what}, set={number}")));

@@ -16,7 +16,10 @@ use crate::{
         error::{Code, Error, Result},
         replication::Advertised,
     },
-    repl::{follower::Status, peer::Peer},
+    repl::{
+        follower::Status,
+        peer::{NoReply, Peer},
+    },
     set::link::Link,
 };
 
@@ -29,8 +32,8 @@ const STATUS_MAX: Duration = Duration::from_secs(2);
 /// Begins the refusal of a copy. It is part of the protocol: refusals are texts, so that every release can log them.
 pub(super) const STILL_ANSWERS: &str = "the cluster does not replace a replica set that still answers";
 
-/// The status of a node, if it answers.
-pub(super) type Probed = Pin<Box<dyn Future<Output = Option<Status>> + Send>>;
+/// The status of a node, or why there is none.
+pub(super) type Probed = Pin<Box<dyn Future<Output = std::result::Result<Status, NoReply>> + Send>>;
 
 /// An answer, or why there is none.
 pub(super) type Answered = Pin<Box<dyn Future<Output = std::result::Result<Bytes, String>> + Send>>;
@@ -68,7 +71,10 @@ impl Transport for Links {
 
     fn status(&self, of: &Address) -> Probed {
         let peer = Peer::new(of.clone(), self.key.clone());
-        Box::pin(async move { tokio::time::timeout(STATUS_MAX, peer.status()).await.ok()?.ok() })
+        Box::pin(async move {
+            let status = tokio::time::timeout(STATUS_MAX, peer.status()).await;
+            status.map_err(|late| NoReply::Lost(late.to_string()))?
+        })
     }
 }
 

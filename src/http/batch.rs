@@ -277,6 +277,7 @@ async fn one(
     barrier: &mut AckBarrier,
     room: &Room,
 ) -> NodeResult<Value> {
+    app.node.refuse_fenced()?;
     let op: Op<'_> =
         serde_json::from_str(text).map_err(|e| Error::invalid(format!("invalid operation: {e}")))?;
     let key = op.key()?;

@@ -17,7 +17,7 @@ use emberkeep_client::Address;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    AckBarrier, Lsn, Node, Role,
+    AckBarrier, Lsn, Node,
     document::{Document, StoredKey},
     error::{Code, Error, Result},
     health::Status,
@@ -39,6 +39,9 @@ pub(crate) const LEFT: &str =
 const AVOIDED_FOR: Duration = Duration::from_secs(3);
 /// How long `/health` warns of a refused copy. A copy reports every second.
 const CONFLICT_FOR: Duration = Duration::from_secs(10);
+/// Why a fenced set refuses a key.
+const FENCED: &str =
+    "the cluster refuses this replica set as a copy of one that still answers, so it serves no key";
 /// Why a detached copy refuses a key.
 pub(crate) const NOT_IN_COPY: &str = "this key belongs to another replica set, or was moving to one";
 
@@ -53,6 +56,8 @@ pub struct Known {
     is_receiving: AtomicBool,
     /// Nodes of other sets that could not be reached, and when.
     unreachable: RwLock<BTreeMap<String, Duration>>,
+    /// The map has refused this set as a copy, so a write here would be lost.
+    is_fenced: AtomicBool,
     detached: OnceLock<Detached>,
     /// When the map last refused to replace a set that still answers, and the message.
     conflict: RwLock<Option<(Duration, String)>>,
@@ -120,16 +125,8 @@ impl Node {
     /// Makes this node a detached copy, whose [`placement`](Self::placement) names no node but itself, `at`. To be called before
     /// clients are served.
     ///
-    /// # Errors
-    /// The errors of a write.
-    pub(crate) fn detach(&self, why: &str, at: Option<Advertised>) -> Result<()> {
-        // No move ends here, so frozen keys would never be readable. This is the state just before the freeze.
-        if self.role() == Role::Primary && self.placement().is_some_and(|now| !now.frozen.is_empty()) {
-            let ((), _barrier) = self.change_placement(|placement| {
-                placement.iter_mut().for_each(|placement| placement.frozen.clear());
-                Ok(())
-            })?;
-        }
+    /// Frozen slots stay frozen: the live cluster may have completed their move, and this copy may be attached later.
+    pub(crate) fn detach(&self, why: &str, at: Option<Advertised>) {
         let notice = format!(
             "this server is a detached copy, because {why}: it serves only its own keys, and talks to no other node. To replace \
              the original, stop that for good, run `{} cluster attach --data-dir DIR`, and restart this server",
@@ -138,7 +135,6 @@ impl Node {
         tracing::warn!("{notice}, dir={}", self.data_dir().display());
         self.cluster.detached.get_or_init(|| Detached { notice, at });
         *self.cluster.placement.write().unwrap_or_else(PoisonError::into_inner) = (Lsn(u64::MAX), None);
-        Ok(())
     }
 
     /// Whether this node is a copy that stays away from other nodes.
@@ -156,6 +152,21 @@ impl Node {
             )),
             false => Ok(()),
         }
+    }
+
+    /// Stops or resumes serving keys, as the map refuses or accepts the reports of this set.
+    pub(crate) fn set_fenced(&self, is_fenced: bool) {
+        self.cluster.is_fenced.store(is_fenced, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_fenced(&self) -> bool {
+        self.cluster.is_fenced.load(Ordering::Relaxed)
+    }
+
+    /// # Errors
+    /// `Moving` while this set is fenced. Clients retry that, which suits the short overlap during a promotion.
+    pub(crate) fn refuse_fenced(&self) -> Result<()> {
+        if self.is_fenced() { Err(Error::new(Code::Moving, FENCED)) } else { Ok(()) }
     }
 
     /// Records that a copy of a set was refused. `/health` warns for a while. Returns false if it warns already.
@@ -179,6 +190,7 @@ impl Node {
     /// The set that serves a slot. The old set of a move may learn of its completion a moment before this one, the new set.
     pub fn owner<'p>(&self, placement: &'p Placement, slot: u16) -> Owner<'p> {
         match placement.owner(slot) {
+            _ if self.is_fenced() => Owner::Undecided,
             Owner::Other(..)
                 if self.cluster.is_receiving.load(Ordering::Relaxed) && placement.is_coming(slot) =>
             {
@@ -197,7 +209,7 @@ impl Node {
     /// Waits while no set serves a slot. Returns the placement that names its set.
     ///
     /// # Errors
-    /// `Moving` if that takes too long; `NoMember` on a detached copy that does not have the slot.
+    /// `Moving` if that takes too long, or this set is fenced; `NoMember` on a detached copy that does not have the slot.
     pub async fn wait_for_owner(&self, slot: u16) -> Result<Option<Arc<Placement>>> {
         let deadline = self.monotonic() + UNDECIDED_MAX;
         loop {
@@ -206,6 +218,7 @@ impl Node {
                 return Ok(placement);
             }
             self.refuse_detached(NOT_IN_COPY)?;
+            self.refuse_fenced()?;
             if self.monotonic() > deadline {
                 let what = match placement.is_some_and(|placement| placement.is_awaited()) {
                     true => "this replica set is not in a cluster yet, and nothing was done",
@@ -251,6 +264,8 @@ impl Node {
                 Status::Fail,
                 "not in a cluster yet, so it serves no key: the log says why".to_owned(),
             )
+        } else if self.is_fenced() {
+            ("cluster", Status::Fail, self.conflict().unwrap_or_else(|| FENCED.to_owned()))
         } else if !placement.map.sets.contains_key(&placement.own) {
             ("cluster", Status::Warn, LEFT.to_owned())
         } else if let Some(conflict) = self.conflict().filter(|_| silent.is_empty()) {

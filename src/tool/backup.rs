@@ -16,6 +16,7 @@ use std::{
 use emberkeep_client::{Address, PeerKey};
 use emberkeep_storage::{
     Archive, Clock, Components, ErrorKind, Lsn, PointInTime, Position, Span, SystemClock, UnixMillis,
+    offline::LOST_AND_FOUND, vfs::os::OsVfs,
 };
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
@@ -23,7 +24,10 @@ use tokio::{io::AsyncReadExt, time::timeout};
 
 use super::dir_of;
 use crate::{
-    node::error::{Code, Error, Result},
+    node::{
+        error::{Code, Error, Result},
+        role::origin::Origin,
+    },
     repl::{
         follower::{Refusal, Status, last_in_common},
         peer::{NoReply, Peer, Records},
@@ -39,8 +43,6 @@ const GATHER_LEN: usize = 8 << 20;
 /// A newer snapshot is copied when a restore would read more log than this, and more than the snapshot.
 const SNAPSHOT_AFTER: u64 = 64 << 20;
 
-/// Belongs to the file system, in the root of a volume.
-const LOST_AND_FOUND: &str = "lost+found";
 /// Where a restore works inside an existing directory. A server refuses a directory with this entry and no MANIFEST.
 const UNFINISHED: &str = "restore.unfinished";
 
@@ -323,6 +325,7 @@ pub fn restore(restore: &Restore, progress: &dyn Fn(u64)) -> Result<(Position, U
         true => file::unpack(&beside, progress),
         false => restore_archive(&beside, progress),
     };
+    let restored = restored.and_then(|end| Origin::restored().save(&OsVfs, &unfinished, None).map(|()| end));
     if restored.is_err() {
         remove()?;
         return restored;

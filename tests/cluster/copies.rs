@@ -6,6 +6,7 @@
 use std::{
     fs, io,
     net::TcpListener,
+    os::unix::fs::{MetadataExt, chown},
     path::{Path, PathBuf},
     process::Command,
     time::Duration,
@@ -190,7 +191,12 @@ fn a_drill_serves_its_own_keys_and_leads_no_protocol_to_the_live_cluster() {
     let epoch = live.sets[0].map()["epoch"].take();
     for (set, flags) in [(0, &["--file"][..]), (1, &[])] {
         let (own, other) = (&live.keys[set], &live.keys[1 - set]);
-        let mut drill = Server::start(&live.restore(set, flags), &[]);
+        let restored = live.restore(set, flags);
+        if set == 1 {
+            // As an older release restores it.
+            fs::remove_file(restored.join("ORIGIN")).unwrap();
+        }
+        let mut drill = Server::start(&restored, &[]);
         drill.restart();
         let (status, said) = drill.ask("DELETE", &format!("/v1/keys/{other}"), "");
         assert!(status == 409 && said.contains("detached copy"), "{status} {said}");
@@ -250,7 +256,7 @@ fn a_restored_set_replaces_a_lost_one_once_it_is_attached() {
 }
 
 #[test]
-fn clones_made_during_a_move_serve_their_keys_and_call_no_node() {
+fn clones_made_during_a_move_keep_its_freeze_and_call_no_node() {
     let mut live = Live::start();
     for set in &mut live.sets {
         set.process.kill();
@@ -264,10 +270,13 @@ fn clones_made_during_a_move_serve_their_keys_and_call_no_node() {
     let wires = live.sets.each_ref().map(|set| Tripwire::at(set.http));
     for (set, original) in live.sets.iter().enumerate() {
         for dir in clones(&original.dir) {
-            let copy = Server::start(&dir, &["--join", &live.sets[0].url(), "--advertise", &original.url()]);
+            let mut copy =
+                Server::start(&dir, &["--join", &live.sets[0].url(), "--advertise", &original.url()]);
             copy.assert_detached("was copied");
-            assert!(copy.has(&live.keys[set], "live"));
+            assert_eq!(copy.has(&live.keys[set], "live"), set == 0, "the keys of the second set are frozen");
             assert_eq!(copy.put(&live.keys[1 - set], "copy"), 409);
+            copy.process.kill();
+            assert_eq!(configure(&dir, |_| ())["placement"]["frozen"] == json!([1]), set == 1);
         }
         // As on another machine. Only Linux has this address by default.
         if cfg!(target_os = "linux") {
@@ -305,8 +314,8 @@ fn a_set_stays_attached_when_it_moves_is_upgraded_or_hands_over() {
 
 #[test]
 fn the_map_keeps_a_set_that_answers_when_its_cut_off_replica_is_promoted() {
-    let live = Live::start();
-    let [first, second] = &live.sets;
+    let mut live = Live::start();
+    let [first, second] = &mut live.sets;
     let mut replica = Server::start(&live.dir.path().join("replica"), &["--replica-of", &second.url()]);
     eventually(|| replica.has(&live.keys[1], "live"));
     replica.process.kill();
@@ -316,12 +325,73 @@ fn the_map_keeps_a_set_that_answers_when_its_cut_off_replica_is_promoted() {
     run(&["promote", &replica.url()]);
     eventually(|| {
         assert_eq!(first.map()["epoch"], epoch);
-        [first, &replica]
+        [&*first, &replica]
             .iter()
             .all(|at| at.health().contains(REFUSED) && at.process.output().contains(REFUSED))
     });
     assert!(first.put(&live.keys[1], "later") < 300);
     assert!(second.has(&live.keys[1], "later"));
+
+    // A write that the refused node acknowledged would be lost.
+    assert_eq!(replica.ask("GET", "/readyz", "").0, 503);
+    for key in &live.keys {
+        assert_eq!(replica.put(key, "lost"), 503);
+        let batch = json!({ "ops": [{ "op": "delete", "key": key }] });
+        assert!(replica.ask("POST", "/v1/batch", &batch.to_string()).1.contains("serves no key"));
+    }
+    assert!(redis(replica.resp, &format!("SET {} lost", live.keys[1])).starts_with("-TRYAGAIN"));
+    second.process.kill();
+    eventually(|| replica.has(&live.keys[1], "live"));
+}
+
+#[test]
+fn the_map_keeps_a_set_that_is_starting() {
+    let mut live = Live::start();
+    let restored = live.restore(1, &[]);
+    let [first, second] = &mut live.sets;
+    let epoch = first.map()["epoch"].take();
+    second.process.kill();
+    // A node that waits for peers answers as one that loads its data does, for as long as the test needs.
+    let peers: Vec<_> = free_ports(2).iter().map(|port| format!("http://127.0.0.1:{port}")).collect();
+    let starting = Server::spawn(
+        &live.dir.path().join("waits"),
+        (second.http, second.resp),
+        &["--peers", &peers.join(",")],
+    );
+    eventually(|| ask(starting.http, "GET", "/readyz", &[], b"").is_some());
+    run(&["cluster", "attach", "--data-dir", text(&restored)]);
+    let copy = Server::start(&restored, &[]);
+    eventually(|| {
+        assert_eq!(first.map()["epoch"], epoch);
+        copy.health().contains(REFUSED)
+    });
+}
+
+#[test]
+fn a_restore_stays_detached_after_a_program_has_opened_it() {
+    let live = Live::start();
+    let restored = live.restore(1, &[]);
+    configure(&restored, |_| ());
+    Server::start(&restored, &[]).assert_detached("restored from a backup");
+}
+
+#[test]
+fn no_flag_overrides_cluster_detach_and_its_mark_belongs_to_the_owner_of_the_data() {
+    let dir = tempfile::tempdir().unwrap();
+    let data = dir.path().join("data");
+    assert_eq!(Server::start(&data, &[]).put("key", "own"), 201);
+    if rustix::process::geteuid().is_root() {
+        chown(&data, Some(65534), None).unwrap();
+    }
+    run(&["cluster", "detach", "--data-dir", text(&data)]);
+    assert_eq!(data.join("ORIGIN").metadata().unwrap().uid(), data.metadata().unwrap().uid());
+    let ports = free_ports(2);
+    let wires: Vec<_> = ports.iter().map(|port| Tripwire::at(*port)).collect();
+    let urls: Vec<_> = ports.iter().map(|port| format!("http://127.0.0.1:{port}")).collect();
+    for flags in [["--peers", &urls.join(",")], ["--replica-of", &urls[0]]] {
+        Server::start(&data, &flags).assert_detached("cluster detach");
+    }
+    wires.into_iter().for_each(Tripwire::assert_untouched);
 }
 
 /// Sends what a copy sends under a release that does not detach it.

@@ -74,7 +74,9 @@ impl Startup<'_> {
         let names_others = has_peers || node.placement().is_some() || peers.join.is_some();
         let has_moved = || !follows && own_set(&node).iter().any(|at| is_own(at, self.http));
         match &origin {
-            Origin::Detached(why) if names_others => return self.detach(node, why),
+            Origin::Detached(why) if names_others || origin == Origin::by_operator() => {
+                return self.detach(node, why);
+            }
             Origin::Copied if names_others && !has_moved() => {
                 return self.detach(node, "its directory was copied from that of another node");
             }
@@ -93,11 +95,14 @@ impl Startup<'_> {
 
     /// What can be known before the data is open.
     fn origin(&self, decision: &Decision) -> Result<Origin> {
+        let origin = Origin::find(&self.vfs, &self.settings.engine.data_dir, self.socket().as_deref())?;
         // This flag cannot have been copied with the directory: the operator seeds a new replica.
-        if self.settings.peers.replica_of.is_some() && !decision.has_followed() {
+        if self.settings.peers.replica_of.is_some()
+            && !decision.has_followed()
+            && origin != Origin::by_operator()
+        {
             return Ok(Origin::Original);
         }
-        let origin = Origin::find(&self.vfs, &self.settings.engine.data_dir, self.socket().as_deref())?;
         Ok(match (origin, decision.member()) {
             (Origin::Original | Origin::Copied, Some((_, at))) if is_own(&at, self.http) => Origin::Original,
             (Origin::Original, Some((id, at))) if self.member_answers(id, &at)? => {
@@ -132,7 +137,7 @@ impl Startup<'_> {
         };
         let scheme = if self.settings.tls.is_some() { "https" } else { "http" };
         let http = address(self.http).and_then(|at| format!("{scheme}://{}", at.authority()).parse().ok());
-        node.detach(why, http.map(|http| Advertised { http, resp: self.resp.and_then(address) }))?;
+        node.detach(why, http.map(|http| Advertised { http, resp: self.resp.and_then(address) }));
         Ok((node, None))
     }
 

@@ -1,7 +1,7 @@
 //! Whether a data directory is an original or a copy. A copy holds the addresses of live nodes, and must not use them.
 //!
 //! The file `ORIGIN` (JSON, see [`Stamp`]) records its own creation time and inode. Both survive a rename and a volume that is
-//! mounted elsewhere, but not a copy of the file. A directory without `ORIGIN` was restored, or written by an older release:
+//! mounted elsewhere, but not a copy of the file. A directory without `ORIGIN` was restored or written by an older release:
 //! its MANIFEST and its file times say which.
 //!
 //! Not here: what a server does with a copy (`cli::serve::copies`).
@@ -9,7 +9,7 @@
 use std::{
     fs::{self, Metadata},
     io::{self, Write as _},
-    os::unix::fs::MetadataExt,
+    os::unix::fs::{MetadataExt, lchown},
     path::Path,
     sync::Arc,
     time::SystemTime,
@@ -67,6 +67,16 @@ struct FileId {
 }
 
 impl Origin {
+    /// The mark of `restore`.
+    pub(crate) fn restored() -> Origin {
+        Origin::Detached("its directory was restored from a backup".to_owned())
+    }
+
+    /// The mark of `cluster detach`, which no flag overrides. Its text is stored, so it must not change.
+    pub(crate) fn by_operator() -> Origin {
+        Origin::Detached("`cluster detach` was run on its directory".to_owned())
+    }
+
     /// Examines a directory before it is opened. `socket` is where this server listens: a copy on the socket of its original has
     /// replaced it, as after a move to a larger disk.
     ///
@@ -101,7 +111,7 @@ impl Origin {
             _ => return Ok(Origin::Original),
         };
         Ok(if directory.manifest().is_copy && !Decision::load(&**vfs, dir)?.has_followed() {
-            Origin::Detached("its directory was restored from a backup".to_owned())
+            Origin::restored()
         } else if has_copied_times(&**vfs, dir) {
             Origin::Copied
         } else {
@@ -123,6 +133,13 @@ impl Origin {
         }
         let save = || {
             let mut new = NewFile::create(vfs, dir, ORIGIN_FILE, TEMPORARY)?;
+            // Under sudo the file would be root's, and the server could not read it.
+            let owner = fs::metadata(dir)?;
+            if rustix::process::geteuid().is_root() && fs::metadata(dir.join(TEMPORARY))?.uid() != owner.uid()
+            {
+                // Root without CAP_CHOWN, as in some containers, is the server itself.
+                lchown(dir.join(TEMPORARY), Some(owner.uid()), Some(owner.gid())).ok();
+            }
             let file = (*self != Origin::Copied).then_some(FileId::of(&dir.join(TEMPORARY))?);
             let stamp = Stamp { version: VERSION, file, socket: socket.map(str::to_owned), detached };
             serde_json::to_writer(&mut new, &stamp)?;
