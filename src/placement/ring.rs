@@ -30,10 +30,12 @@ pub fn target(weights: &BTreeMap<u16, u32>, now: &[u16]) -> Vec<u16> {
     let ring = Ring::new(weights);
     let mut target = now.to_vec();
     let (mut room, mut homeless) = (BTreeMap::new(), Vec::new());
-    for (set, mut slots) in held {
+    for (set, slots) in held {
         let fair = fair.get(&set).copied().unwrap_or(0);
         // A set keeps the slots that the ring gives it.
-        slots.sort_by_cached_key(|slot| (ring.behind(*slot).next() != Some(set), *slot));
+        let (mut slots, others): (Vec<u16>, Vec<u16>) =
+            slots.into_iter().partition(|slot| ring.behind(*slot).next() == Some(set));
+        slots.extend(others);
         homeless.extend(slots.split_off(fair.min(slots.len())));
         room.insert(set, fair - slots.len());
     }

@@ -122,7 +122,8 @@ pub(super) fn decode_with(
     }
     let header = fields(&mut r)?;
     let zeros = r.bytes(r.remaining())?;
-    if zeros.iter().any(|b| *b != 0) { Err(Defect::Reserved) } else { Ok(header) }
+    // Without an early exit the loop is vectorised.
+    if zeros.iter().fold(0, |bits, b| bits | b) != 0 { Err(Defect::Reserved) } else { Ok(header) }
 }
 
 #[cfg(test)]
