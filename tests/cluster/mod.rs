@@ -14,7 +14,6 @@ mod version;
 
 use std::{
     collections::BTreeMap,
-    net::TcpListener,
     thread,
     time::{Duration, Instant},
 };
@@ -24,6 +23,7 @@ use tempfile::TempDir;
 
 use crate::support::{
     client::{Reply, connect},
+    ports::free_ports,
     process::Process,
     wait::Deadline,
 };
@@ -39,12 +39,6 @@ pub struct Set {
     nodes: Vec<Option<Process>>,
     /// Flags of every node.
     flags: &'static [&'static str],
-}
-
-/// Ports that were free a moment ago: each node has to know those of the others before it starts.
-fn free_ports(count: usize) -> Vec<u16> {
-    let listeners: Vec<_> = (0..count).map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect();
-    listeners.iter().map(|listener| listener.local_addr().unwrap().port()).collect()
 }
 
 fn ask(port: u16, method: &str, target: &str, headers: &[(&str, &str)], body: &[u8]) -> Option<Reply> {

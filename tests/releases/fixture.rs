@@ -9,8 +9,8 @@ use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use flate2::read::GzDecoder;
 use serde::{Deserialize, Deserializer, de::Error};
 
-use super::{node::Node, ports};
-use crate::support::place::Place;
+use super::node::Node;
+use crate::support::{place::Place, ports};
 
 pub struct Fixture {
     /// Dropped before the directory and the lock.

@@ -9,5 +9,4 @@ mod data;
 mod fixture;
 mod interface;
 mod node;
-mod ports;
 mod rolling;

@@ -6,8 +6,7 @@ use std::{
     thread,
 };
 
-use super::ports::Port;
-use crate::support::{client::Reply, process::Process};
+use crate::support::{client::Reply, ports::Port, process::Process};
 
 /// As in `record_data.py`.
 pub const ADMIN_KEY: &str = "admin-key-of-the-release-tests";

@@ -3,5 +3,6 @@
 pub mod client;
 pub mod lan;
 pub mod place;
+pub mod ports;
 pub mod process;
 pub mod wait;

@@ -1,6 +1,9 @@
 //! Ports that stay with a test while its nodes stop and start, so that a node never meets the server of another test.
 
-use std::net::{SocketAddr, TcpListener};
+use std::{
+    cell::RefCell,
+    net::{SocketAddr, TcpListener},
+};
 
 use tokio::net::TcpSocket;
 
@@ -27,6 +30,15 @@ impl Port {
             _reservation: cfg!(target_os = "linux").then_some(socket),
         }
     }
+}
+
+/// Reserves ports until the test's thread ends, for nodes that must know each other's ports before they start.
+pub fn free_ports(count: usize) -> Vec<u16> {
+    thread_local!(static RESERVED: RefCell<Vec<Port>> = const { RefCell::new(Vec::new()) });
+    let ports: Vec<Port> = (0..count).map(|_| Port::reserve(0)).collect();
+    let numbers = ports.iter().map(|port| port.address.port()).collect();
+    RESERVED.with_borrow_mut(|reserved| reserved.extend(ports));
+    numbers
 }
 
 /// Waits until no other test on this machine holds this port. Unlike a lock file it works across checkouts and users.
