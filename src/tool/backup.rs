@@ -165,7 +165,9 @@ async fn follow(source: &Source, archive: &Archive, until: Lsn, copied: &mut dyn
 
 impl Source {
     async fn find(node: &Address, key: Option<PeerKey>) -> Result<Source> {
-        let peer = Peer::new(node.clone(), key).with_api_key(super::api_key());
+        // A node that accepts the API key skips the proof of the peer key, on which this side then insists.
+        let api_key = super::api_key().filter(|_| key.is_none());
+        let peer = Peer::new(node.clone(), key).with_api_key(api_key);
         let status = peer.status().await.map_err(|no_reply| error(node, no_reply))?;
         let until = last_frame(&status)?;
         Ok(Source { peer, status, until })

@@ -205,3 +205,17 @@ fn a_replica_can_be_exported() {
     assert_eq!(code, 0, "{said}");
     assert_eq!(std::fs::read_to_string(&file).unwrap().matches("\"k4").count(), 11);
 }
+
+#[test]
+fn a_backup_works_with_both_an_api_key_and_the_peer_key() {
+    const KEY: &str = "0123456789abcdef0123";
+    let dir = tempfile::tempdir().unwrap();
+    let [admin, peer, backups] = ["admin", "peer", "backups"].map(|name| dir.path().join(name));
+    std::fs::write(&admin, KEY).unwrap();
+    std::fs::write(&peer, "fedcba9876543210fedc").unwrap();
+    let node = Node::start(&["--admin-key-file", path(&admin), "--peer-key-file", path(&peer)]);
+    let mut backup = Command::new(binary());
+    backup.args(["backup", &node.url(), path(&backups), "--peer-key-file", path(&peer)]);
+    let output = backup.env("EMBERKEEP_KEY", KEY).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+}
