@@ -157,7 +157,8 @@ pub(super) fn restore(flags: RestoreFlags) -> Result<ExitCode, Failed> {
     let (position, last_at) = backup::restore(&restore, &progress("written"))?;
     let of = if last_at == UnixMillis::default() { String::new() } else { format!(" of {}", time(last_at)) };
     print(Ok(format!(
-        "restored in {}: the state after lsn {}{of}\nstart it with: {} --data-dir {}\n",
+        "restored in {}: the state after lsn {}{of}\nstart it with: {} --data-dir {}\n\
+         a set of a cluster starts detached; to replace a lost one, run `cluster attach` first\n",
         show_span(since(begun)),
         position.lsn,
         name::PRODUCT,

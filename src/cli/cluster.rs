@@ -147,7 +147,7 @@ pub(super) fn run(flags: ClusterFlags) -> Result<ExitCode, Failed> {
         Cluster::Recover { data_dir, .. } => recover(data_dir),
         Cluster::Attach { data_dir } => mark(
             &data_dir,
-            &Origin::Original,
+            &Origin::Attached,
             "attached: at its next startup it takes the place of its original",
         ),
         Cluster::Detach { data_dir } => mark(

@@ -172,10 +172,17 @@ impl Cluster {
         match self.ask_first(placement, request).await? {
             Reply::Map(common) => self.take_over(common).await,
             // The first set was restored from a backup, or most of its nodes were lost.
-            Reply::Behind => match self.node.common().await? {
-                Some(common) => self.ask_first(placement, &Request::Learn(common)).await.map(drop),
-                None => Ok(()),
-            },
+            Reply::Behind => {
+                if let Some(common) = self.node.common().await? {
+                    self.ask_first(placement, &Request::Learn(common)).await?;
+                }
+                match self.node.is_map_unconfirmed() {
+                    true => {
+                        Err(Error::new(Code::Behind, "the first set had an even older map than this one"))
+                    }
+                    false => Ok(()),
+                }
+            }
             _ => Ok(()),
         }
     }
@@ -348,6 +355,13 @@ impl Cluster {
         }
         if known.is_some() {
             self.heard.lock().unwrap_or_else(PoisonError::into_inner).insert(number, Instant::now());
+        }
+        // Any other answer would vouch for a map that may be stale.
+        if self.node.is_map_unconfirmed() {
+            return Err(Error::new(
+                Code::Behind,
+                "the first set was restored, and waits until all sets have reported",
+            ));
         }
         if known.is_some_and(|known| known.nodes != nodes) {
             return self.decide(|placement| placement.map.report(number, nodes)).await;

@@ -112,7 +112,7 @@ pub(super) async fn drive(cluster: Arc<Cluster>, join: Option<Address>) {
             // Another primary continues the work.
             false => {
                 memory = Memory::default();
-                cluster.node.set_fenced(false);
+                cluster.node.set_refused(false);
                 cluster.forget_all_outgoing();
             }
         }
@@ -175,12 +175,13 @@ impl Cluster {
             let consulted = self.consult(placement, &report).await;
             if let Some(refusal) = consulted.as_ref().err().filter(|error| error.code() == Code::Fork) {
                 self.node.note_conflict(refusal.detail());
-                self.node.set_fenced(true);
+                self.node.set_refused(true);
             }
             consulted?;
-            self.node.set_fenced(false);
+            self.node.set_refused(false);
+            self.confirm_map().await?;
         }
-        if self.node.is_fenced() {
+        if self.node.fence().is_some() {
             return Ok(());
         }
         let Some(placement) = self.node.placement() else { return Ok(()) };
@@ -199,7 +200,13 @@ impl Cluster {
         let is_heard = |set| self.is_heard(set);
         // A new primary waits until all sets have reported. One of them may know a newer map.
         let since = *memory.leads_since.get_or_insert_with(Instant::now);
-        if since.elapsed() < SILENCE_MAX && !placement.map.sets.keys().copied().all(is_heard) {
+        let (has_waited, all_heard) =
+            (since.elapsed() >= SILENCE_MAX, placement.map.sets.keys().copied().all(is_heard));
+        // An old map may lack whole sets, so a restored one waits in any case.
+        if self.node.is_map_unconfirmed() {
+            return if has_waited && all_heard { self.confirm_map().await } else { Ok(()) };
+        }
+        if !has_waited && !all_heard {
             return Ok(());
         }
         let able: Vec<u16> = placement.map.sets.keys().copied().filter(|set| is_heard(*set)).collect();
@@ -238,11 +245,24 @@ impl Cluster {
         Ok(())
     }
 
+    /// Ends the wait of an attached copy, whose map is now known to be current.
+    async fn confirm_map(&self) -> Result<()> {
+        if self.node.is_map_unconfirmed() {
+            self.node.wait_for(self.node.set_map_unconfirmed(false)?).await?;
+            tracing::info!(
+                "the cluster has confirmed the map of this replica set, which now serves its keys"
+            );
+        }
+        Ok(())
+    }
+
     /// The addresses of this set's nodes, if all of them know their host.
     fn own_nodes(&self) -> Option<Vec<Advertised>> {
-        let names = self.own_names();
-        let is_whole = !names.iter().any(|name| name.http.starts_with(':'));
-        is_whole.then(|| names.iter().filter_map(|name| name.seen_from("")).collect())
+        // A name that is only a port does not parse. A Redis port without a host is on the host of HTTP.
+        self.own_names()
+            .iter()
+            .map(|name| name.seen_from(name.http.parse::<Address>().ok()?.host()))
+            .collect()
     }
 
     /// Asks the first set to cancel moves whose slots stay frozen: the new set has failed, or its answer was lost.

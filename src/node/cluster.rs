@@ -39,8 +39,11 @@ pub(crate) const LEFT: &str =
 const AVOIDED_FOR: Duration = Duration::from_secs(3);
 /// How long `/health` warns of a refused copy. A copy reports every second.
 const CONFLICT_FOR: Duration = Duration::from_secs(10);
-/// Why a fenced set refuses a key.
-const FENCED: &str =
+/// Why an attached copy refuses a key at first.
+const UNCONFIRMED: &str = "this replica set began from a copy, and serves no key until the cluster confirms its map: start the other \
+                           sets, or remove lost ones with `cluster forget`";
+/// Why a refused copy refuses a key.
+const REFUSED: &str =
     "the cluster refuses this replica set as a copy of one that still answers, so it serves no key";
 /// Why a detached copy refuses a key.
 pub(crate) const NOT_IN_COPY: &str = "this key belongs to another replica set, or was moving to one";
@@ -57,7 +60,9 @@ pub struct Known {
     /// Nodes of other sets that could not be reached, and when.
     unreachable: RwLock<BTreeMap<String, Duration>>,
     /// The map has refused this set as a copy, so a write here would be lost.
-    is_fenced: AtomicBool,
+    is_refused: AtomicBool,
+    /// As in the configuration that `placement` was read from.
+    is_map_unconfirmed: AtomicBool,
     detached: OnceLock<Detached>,
     /// When the map last refused to replace a set that still answers, and the message.
     conflict: RwLock<Option<(Duration, String)>>,
@@ -104,15 +109,17 @@ impl Node {
         drop(known);
         let config = self.engine.config();
         // `access` reports a configuration that cannot be read.
-        let placement = Document::parse(&config.bytes).ok().and_then(|document| document.placement);
+        let Document { placement, is_map_unconfirmed, .. } =
+            Document::parse(&config.bytes).unwrap_or_default();
         let placement = match self.cluster.detached.get() {
             Some(detached) => placement.map(|placement| placement.detached(detached.at.clone())),
             None => placement,
         };
         let is_awaited = self.cluster.is_awaited.load(Ordering::Relaxed);
         let placement = placement.or_else(|| is_awaited.then(Placement::awaited)).map(Arc::new);
-        *self.cluster.placement.write().unwrap_or_else(PoisonError::into_inner) =
-            (config.lsn, placement.clone());
+        let mut known = self.cluster.placement.write().unwrap_or_else(PoisonError::into_inner);
+        self.cluster.is_map_unconfirmed.store(is_map_unconfirmed && !self.is_detached(), Ordering::Relaxed);
+        *known = (config.lsn, placement.clone());
         placement
     }
 
@@ -155,18 +162,39 @@ impl Node {
     }
 
     /// Stops or resumes serving keys, as the map refuses or accepts the reports of this set.
-    pub(crate) fn set_fenced(&self, is_fenced: bool) {
-        self.cluster.is_fenced.store(is_fenced, Ordering::Relaxed);
+    pub(crate) fn set_refused(&self, is_refused: bool) {
+        self.cluster.is_refused.store(is_refused, Ordering::Relaxed);
     }
 
-    pub(crate) fn is_fenced(&self) -> bool {
-        self.cluster.is_fenced.load(Ordering::Relaxed)
+    /// Stops or resumes serving keys on all nodes of the set, also across restarts.
+    ///
+    /// # Errors
+    /// The errors of a write.
+    pub(crate) fn set_map_unconfirmed(&self, is_unconfirmed: bool) -> Result<AckBarrier> {
+        let ((), barrier) = self.change_document(|document| {
+            document.is_map_unconfirmed = is_unconfirmed;
+            Ok(())
+        })?;
+        Ok(barrier)
+    }
+
+    /// As of the last call of [`placement`](Self::placement).
+    pub(crate) fn is_map_unconfirmed(&self) -> bool {
+        self.cluster.is_map_unconfirmed.load(Ordering::Relaxed)
+    }
+
+    /// Why this set serves no key although its map gives it slots.
+    pub(crate) fn fence(&self) -> Option<&'static str> {
+        match self.cluster.is_refused.load(Ordering::Relaxed) {
+            true => Some(REFUSED),
+            false => self.is_map_unconfirmed().then_some(UNCONFIRMED),
+        }
     }
 
     /// # Errors
     /// `Moving` while this set is fenced. Clients retry that, which suits the short overlap during a promotion.
     pub(crate) fn refuse_fenced(&self) -> Result<()> {
-        if self.is_fenced() { Err(Error::new(Code::Moving, FENCED)) } else { Ok(()) }
+        self.fence().map_or(Ok(()), |why| Err(Error::new(Code::Moving, why)))
     }
 
     /// Records that a copy of a set was refused. `/health` warns for a while. Returns false if it warns already.
@@ -190,7 +218,7 @@ impl Node {
     /// The set that serves a slot. The old set of a move may learn of its completion a moment before this one, the new set.
     pub fn owner<'p>(&self, placement: &'p Placement, slot: u16) -> Owner<'p> {
         match placement.owner(slot) {
-            _ if self.is_fenced() => Owner::Undecided,
+            _ if self.fence().is_some() => Owner::Undecided,
             Owner::Other(..)
                 if self.cluster.is_receiving.load(Ordering::Relaxed) && placement.is_coming(slot) =>
             {
@@ -264,8 +292,8 @@ impl Node {
                 Status::Fail,
                 "not in a cluster yet, so it serves no key: the log says why".to_owned(),
             )
-        } else if self.is_fenced() {
-            ("cluster", Status::Fail, self.conflict().unwrap_or_else(|| FENCED.to_owned()))
+        } else if let Some(why) = self.fence() {
+            ("cluster", Status::Fail, self.conflict().unwrap_or_else(|| why.to_owned()))
         } else if !placement.map.sets.contains_key(&placement.own) {
             ("cluster", Status::Warn, LEFT.to_owned())
         } else if let Some(conflict) = self.conflict().filter(|_| silent.is_empty()) {

@@ -28,6 +28,9 @@ pub(super) struct Document {
     /// The minimum that a replica set adds to its vote terms to get the terms of LSNs.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub term_base: u64,
+    /// The set began from a copy, and slots may have moved since that was made. It serves no key until it knows.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_map_unconfirmed: bool,
 }
 
 /// The key of a client.
@@ -55,10 +58,19 @@ impl Document {
         if bytes.is_empty() {
             return Ok(Document::default());
         }
-        serde_json::from_slice(bytes).map_err(|e| {
+        serde_json::from_slice(bytes).or_else(|e| Document::with_missing_hosts(bytes).ok_or(e)).map_err(|e| {
             let what = "the configuration of the data set was written by a newer release, or is damaged";
             Error::new(Code::Unsupported, format!("{what}: {e}"))
         })
+    }
+
+    /// Release 84258ad could store an address of the first set without its host, as `http://:6379`. The set corrects the
+    /// placeholder when it starts with `--advertise`.
+    fn with_missing_hosts(bytes: &[u8]) -> Option<Document> {
+        let mut document: serde_json::Value = serde_json::from_slice(bytes).ok()?;
+        let nodes = document.pointer_mut("/placement/map/sets/1/nodes")?;
+        *nodes = serde_json::from_str(&nodes.to_string().replace("://:", "://localhost:")).ok()?;
+        serde_json::from_value(document).ok()
     }
 }
 
@@ -109,6 +121,10 @@ impl Node {
         let bytes = serde_json::to_vec(&document).expect("names and numbers are valid JSON");
         let mut barrier = AckBarrier::new(self.engine.config_lsn(), Level::Disk);
         if bytes != *before {
+            // An unreadable document would lock out every client, also after a restart.
+            serde_json::from_slice::<Document>(&bytes).map_err(|e| {
+                Error::invalid(format!("the new configuration of the data set is invalid: {e}"))
+            })?;
             // The placement of keys must survive a power failure, even if this server rarely syncs.
             let level = (self.settings().fsync != Fsync::Off).then_some(Level::Disk);
             self.engine.set_config(&bytes, level).map_err(Error::from_engine)?.defer(&mut barrier);

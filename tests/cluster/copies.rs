@@ -255,6 +255,50 @@ fn a_restored_set_replaces_a_lost_one_once_it_is_attached() {
     eventually(|| live.keys.iter().all(|key| live.sets[0].has(key, "live")));
 }
 
+/// Regression: it acknowledged writes for slots that had moved since its backup.
+#[test]
+fn an_attached_set_serves_no_key_until_its_old_map_is_confirmed() {
+    for (lost, other) in [(0, 1), (1, 0)] {
+        let mut live = Live::start();
+        let restored = live.restore(lost, &[]);
+        let weigh = format!("/cluster/sets/{}?weight=3", other + 1);
+        assert_eq!(live.sets[0].ask("POST", &weigh, "").0, 200);
+        eventually(|| live.sets.iter().all(|set| set.map()["sets"][lost]["slots"] == 4096));
+        live.sets[other].process.kill();
+        live.sets[lost].dir = restored;
+        live.sets[lost].attach();
+        live.sets[lost].restart();
+        assert_eq!(live.sets[lost].put(&live.keys[lost], "early"), 503);
+        assert!(live.sets[lost].health().contains("confirms its map"));
+
+        live.sets[other].restart();
+        eventually(|| live.sets[lost].ask("GET", "/readyz", "").0 == 200);
+        assert_eq!(live.sets[lost].map()["sets"][lost]["slots"], 4096);
+        eventually(|| live.keys.iter().all(|key| live.sets[lost].has(key, "live")));
+    }
+}
+
+/// Regression: the map got a Redis address without a host, could not be read again, and every client was refused.
+#[test]
+fn a_first_set_that_advertises_only_http_keeps_a_readable_map() {
+    let Live { sets: [mut first, second], keys, dir: _dir } = Live::start();
+    let (ports, advertised) = ((first.http, first.resp), first.url());
+    for was_damaged in [false, true] {
+        first.process.kill();
+        // No Redis address, or the one that release 84258ad stored.
+        let resp = was_damaged.then(|| format!("http://:{}", first.resp));
+        configure(&first.dir, |config| {
+            config["placement"]["map"]["sets"]["1"]["nodes"][0]["resp"] = json!(resp)
+        });
+        first = Server::spawn(&first.dir, ports, &["--advertise", &advertised]).serving();
+        eventually(|| {
+            assert!(first.has(&keys[0], "live"));
+            redis(first.resp, "CLUSTER NODES").contains(&format!("127.0.0.1:{}", first.resp))
+        });
+        eventually(|| second.has(&keys[0], "live"));
+    }
+}
+
 #[test]
 fn clones_made_during_a_move_keep_its_freeze_and_call_no_node() {
     let mut live = Live::start();

@@ -68,8 +68,8 @@ impl Startup<'_> {
             return self.unless_duplicate(open(None)?, &decision);
         }
         // Only the data says whether it belongs to a cluster. A follower stays read-only: a write would fork its log.
-        let (node, _) =
-            open(Some(if follows || founds_set { Opening::Member(None) } else { Opening::Primary }))?;
+        let is_read_only = follows || (founds_set && origin != Origin::Attached);
+        let (node, _) = open(Some(if is_read_only { Opening::Member(None) } else { Opening::Primary }))?;
         let has_peers = follows || decision.left.is_some() || !decision.replicas.is_empty();
         let names_others = has_peers || node.placement().is_some() || peers.join.is_some();
         let has_moved = || !follows && own_set(&node).iter().any(|at| is_own(at, self.http));
@@ -80,8 +80,14 @@ impl Startup<'_> {
             Origin::Copied if names_others && !has_moved() => {
                 return self.detach(node, "its directory was copied from that of another node");
             }
-            _ if !has_peers && !founds_set => return self.unless_duplicate((node, None), &decision),
             _ => {}
+        }
+        if !is_read_only && node.placement().is_some() {
+            run(node.wait_for(node.set_map_unconfirmed(true)?))??;
+            tracing::info!("this directory is a copy: it serves keys once the cluster has confirmed its map");
+        }
+        if !has_peers && !founds_set {
+            return self.unless_duplicate((node, None), &decision);
         }
         if let Some(original) = self.find_original(&node)? {
             return self.detach(node, &still_answers(&original));
@@ -103,6 +109,9 @@ impl Startup<'_> {
         {
             return Ok(Origin::Original);
         }
+        // A follower gets the current map from the log of its set.
+        let follows = decision.follows.is_some() || decision.member().is_some();
+        let origin = if follows && origin == Origin::Attached { Origin::Original } else { origin };
         Ok(match (origin, decision.member()) {
             (Origin::Original | Origin::Copied, Some((_, at))) if is_own(&at, self.http) => Origin::Original,
             (Origin::Original, Some((id, at))) if self.member_answers(id, &at)? => {

@@ -39,8 +39,10 @@ const FILE_LEN_MAX: u64 = 4 << 10;
 /// What a data directory is.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Origin {
-    /// It is new, a server has used these very files, or an operator has attached it.
+    /// It is new, or a server has used these very files.
     Original,
+    /// An operator has attached it, and no server has started on it since.
+    Attached,
     /// Its files were copied, and no server has started on the copy yet.
     Copied,
     /// It stays away from other nodes until an operator attaches it, for this reason.
@@ -57,6 +59,9 @@ struct Stamp {
     socket: Option<String>,
     /// Why the directory is detached.
     detached: Option<String>,
+    /// See [`Origin::Attached`].
+    #[serde(default)]
+    attached: bool,
 }
 
 /// Identifies a file. The device is left out: its number changes when a volume moves.
@@ -85,6 +90,7 @@ impl Origin {
     pub(crate) fn find(vfs: &Arc<dyn Vfs>, dir: &Path, socket: Option<&str>) -> Result<Origin> {
         Ok(match Stamp::load(&**vfs, dir)? {
             Some(Stamp { detached: Some(why), .. }) => Origin::Detached(why),
+            Some(stamp) if stamp.attached && stamp.is_in_its_file(dir) => Origin::Attached,
             Some(stamp) if stamp.is_in_its_file(dir) => Origin::Original,
             Some(stamp) if socket.is_some() && stamp.socket.as_deref() == socket => Origin::Original,
             Some(_) => Origin::Copied,
@@ -125,8 +131,12 @@ impl Origin {
     /// `Io`.
     pub(crate) fn save(&self, vfs: &dyn Vfs, dir: &Path, socket: Option<&str>) -> Result<()> {
         let detached = if let Origin::Detached(why) = self { Some(why.clone()) } else { None };
+        let attached = *self == Origin::Attached;
         let is_current = |old: Stamp| {
-            old.is_in_its_file(dir) && old.detached == detached && old.socket.as_deref() == socket
+            old.is_in_its_file(dir)
+                && old.detached == detached
+                && old.attached == attached
+                && old.socket.as_deref() == socket
         };
         if Stamp::load(vfs, dir)?.is_some_and(is_current) {
             return Ok(());
@@ -141,7 +151,8 @@ impl Origin {
                 lchown(dir.join(TEMPORARY), Some(owner.uid()), Some(owner.gid())).ok();
             }
             let file = (*self != Origin::Copied).then_some(FileId::of(&dir.join(TEMPORARY))?);
-            let stamp = Stamp { version: VERSION, file, socket: socket.map(str::to_owned), detached };
+            let stamp =
+                Stamp { version: VERSION, file, socket: socket.map(str::to_owned), detached, attached };
             serde_json::to_writer(&mut new, &stamp)?;
             new.write_all(b"\n")?;
             new.publish()
