@@ -1,7 +1,7 @@
 //! Answers the requests of other replica sets.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     future::Future,
     io,
     pin::Pin,
@@ -59,6 +59,8 @@ pub struct Cluster {
     outgoing: Mutex<BTreeMap<u64, Arc<Mutex<Outgoing>>>>,
     /// On the first set: when each other set last reported.
     pub(super) heard: Mutex<BTreeMap<u16, Instant>>,
+    /// On a fenced first set: the sets that an operator has given up, and that it does not wait for.
+    lost: Mutex<BTreeSet<u16>>,
     memory: Arc<Semaphore>,
     /// Counts the attempts to take slots over. Work for an earlier one may still run in another thread.
     pub(super) attempts: Arc<Mutex<u64>>,
@@ -97,6 +99,7 @@ impl Cluster {
             news,
             outgoing,
             heard,
+            lost: Mutex::default(),
             memory: message::memory(),
             attempts,
             hints,
@@ -176,7 +179,7 @@ impl Cluster {
                 if let Some(common) = self.node.common().await? {
                     self.ask_first(placement, &Request::Learn(common)).await?;
                 }
-                match self.node.is_map_unconfirmed() {
+                match self.node.is_fenced() {
                     true => {
                         Err(Error::new(Code::Behind, "the first set had an even older map than this one"))
                     }
@@ -329,6 +332,11 @@ impl Cluster {
             return Err(Error::invalid(format!("{what}, number={number}")));
         }
         let placement = self.placement()?;
+        if self.node.is_fenced() {
+            self.lost.lock().unwrap_or_else(PoisonError::into_inner).insert(number);
+            let what = "the restored first set no longer waits for this set: to remove it, repeat the command once the first set is ready";
+            return Err(Error::new(Code::Behind, format!("{what}, number={number}")));
+        }
         // Entries may be left here from the time before these slots moved away.
         if let Some(lost) = placement.map.sets.get(&number) {
             let slots = lost.slots.clone();
@@ -341,6 +349,10 @@ impl Cluster {
     pub(super) fn is_heard(&self, set: u16) -> bool {
         let heard = self.heard.lock().unwrap_or_else(PoisonError::into_inner);
         set == FIRST || heard.get(&set).is_some_and(|at| at.elapsed() < SILENCE_MAX)
+    }
+
+    pub(super) fn is_lost(&self, set: u16) -> bool {
+        self.lost.lock().unwrap_or_else(PoisonError::into_inner).contains(&set)
     }
 
     /// Handles the report of another set.
@@ -357,7 +369,7 @@ impl Cluster {
             self.heard.lock().unwrap_or_else(PoisonError::into_inner).insert(number, Instant::now());
         }
         // Any other answer would vouch for a map that may be stale.
-        if self.node.is_map_unconfirmed() {
+        if self.node.is_fenced() {
             return Err(Error::new(
                 Code::Behind,
                 "the first set was restored, and waits until all sets have reported",
@@ -374,6 +386,10 @@ impl Cluster {
 
     /// As [`rivals::check`], and reports a refusal to the operator.
     async fn check_nodes(&self, known: (u16, &Set), nodes: &[Advertised], is_heard: bool) -> Result<()> {
+        // The addresses in a stale map prove nothing.
+        if self.node.is_fenced() {
+            return Ok(());
+        }
         rivals::check(&*self.transport, known, nodes, is_heard).await.inspect_err(|error| {
             if error.code() == Code::Fork && self.node.note_conflict(error.detail()) {
                 tracing::warn!("{}", error.detail());

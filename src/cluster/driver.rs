@@ -112,7 +112,6 @@ pub(super) async fn drive(cluster: Arc<Cluster>, join: Option<Address>) {
             // Another primary continues the work.
             false => {
                 memory = Memory::default();
-                cluster.node.set_refused(false);
                 cluster.forget_all_outgoing();
             }
         }
@@ -175,16 +174,12 @@ impl Cluster {
             let consulted = self.consult(placement, &report).await;
             if let Some(refusal) = consulted.as_ref().err().filter(|error| error.code() == Code::Fork) {
                 self.node.note_conflict(refusal.detail());
-                self.node.set_refused(true);
+                self.node.wait_for(self.node.set_fenced(true)?).await?;
             }
             consulted?;
-            self.node.set_refused(false);
             self.confirm_map().await?;
         }
-        if self.node.fence().is_some() {
-            return Ok(());
-        }
-        let Some(placement) = self.node.placement() else { return Ok(()) };
+        let Some(placement) = self.node.placement().filter(|_| !self.node.is_fenced()) else { return Ok(()) };
         if !placement.map.sets.contains_key(&placement.own) {
             return Err(Error::invalid(LEFT));
         }
@@ -200,13 +195,14 @@ impl Cluster {
         let is_heard = |set| self.is_heard(set);
         // A new primary waits until all sets have reported. One of them may know a newer map.
         let since = *memory.leads_since.get_or_insert_with(Instant::now);
-        let (has_waited, all_heard) =
-            (since.elapsed() >= SILENCE_MAX, placement.map.sets.keys().copied().all(is_heard));
+        let has_waited = since.elapsed() >= SILENCE_MAX;
+        let mut sets = placement.map.sets.keys().copied();
         // An old map may lack whole sets, so a restored one waits in any case.
-        if self.node.is_map_unconfirmed() {
-            return if has_waited && all_heard { self.confirm_map().await } else { Ok(()) };
+        if self.node.is_fenced() {
+            let is_current = has_waited && sets.all(|set| is_heard(set) || self.is_lost(set));
+            return if is_current { self.confirm_map().await } else { Ok(()) };
         }
-        if !has_waited && !all_heard {
+        if !has_waited && !sets.all(is_heard) {
             return Ok(());
         }
         let able: Vec<u16> = placement.map.sets.keys().copied().filter(|set| is_heard(*set)).collect();
@@ -245,10 +241,10 @@ impl Cluster {
         Ok(())
     }
 
-    /// Ends the wait of an attached copy, whose map is now known to be current.
+    /// Lifts the fence of a copy, whose map is now known to be current.
     async fn confirm_map(&self) -> Result<()> {
-        if self.node.is_map_unconfirmed() {
-            self.node.wait_for(self.node.set_map_unconfirmed(false)?).await?;
+        if self.node.is_fenced() {
+            self.node.wait_for(self.node.set_fenced(false)?).await?;
             tracing::info!(
                 "the cluster has confirmed the map of this replica set, which now serves its keys"
             );

@@ -149,6 +149,7 @@ fn first_set(app: &App) -> Target {
 
 /// Each replica set lists its own keys and reports its own changes.
 fn of_one_set(app: &App, request: &Request, place: Place) -> Result<Target> {
+    app.node.refuse_fenced()?;
     let sets = app.node.placement().map_or(0, |placement| placement.map.sets.len());
     let query = request.uri().query();
     if place.path == "/v1/keys" {

@@ -18,14 +18,14 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     AckBarrier, Lsn, Node,
-    document::{Document, StoredKey},
+    document::{Document, FENCED, StoredKey, refuse_if_fenced},
     error::{Code, Error, Result},
     health::Status,
     replication::Advertised,
 };
 use crate::{
     name,
-    placement::{Map, Owner, Placement},
+    placement::{FIRST, Map, Owner, Placement},
 };
 
 /// How long a request waits while no set serves its slot. Usually this takes a few milliseconds.
@@ -39,12 +39,6 @@ pub(crate) const LEFT: &str =
 const AVOIDED_FOR: Duration = Duration::from_secs(3);
 /// How long `/health` warns of a refused copy. A copy reports every second.
 const CONFLICT_FOR: Duration = Duration::from_secs(10);
-/// Why an attached copy refuses a key at first.
-const UNCONFIRMED: &str = "this replica set began from a copy, and serves no key until the cluster confirms its map: start the other \
-                           sets, or remove lost ones with `cluster forget`";
-/// Why a refused copy refuses a key.
-const REFUSED: &str =
-    "the cluster refuses this replica set as a copy of one that still answers, so it serves no key";
 /// Why a detached copy refuses a key.
 pub(crate) const NOT_IN_COPY: &str = "this key belongs to another replica set, or was moving to one";
 
@@ -59,10 +53,8 @@ pub struct Known {
     is_receiving: AtomicBool,
     /// Nodes of other sets that could not be reached, and when.
     unreachable: RwLock<BTreeMap<String, Duration>>,
-    /// The map has refused this set as a copy, so a write here would be lost.
-    is_refused: AtomicBool,
     /// As in the configuration that `placement` was read from.
-    is_map_unconfirmed: AtomicBool,
+    is_fenced: AtomicBool,
     detached: OnceLock<Detached>,
     /// When the map last refused to replace a set that still answers, and the message.
     conflict: RwLock<Option<(Duration, String)>>,
@@ -109,8 +101,7 @@ impl Node {
         drop(known);
         let config = self.engine.config();
         // `access` reports a configuration that cannot be read.
-        let Document { placement, is_map_unconfirmed, .. } =
-            Document::parse(&config.bytes).unwrap_or_default();
+        let Document { placement, is_fenced, .. } = Document::parse(&config.bytes).unwrap_or_default();
         let placement = match self.cluster.detached.get() {
             Some(detached) => placement.map(|placement| placement.detached(detached.at.clone())),
             None => placement,
@@ -118,7 +109,7 @@ impl Node {
         let is_awaited = self.cluster.is_awaited.load(Ordering::Relaxed);
         let placement = placement.or_else(|| is_awaited.then(Placement::awaited)).map(Arc::new);
         let mut known = self.cluster.placement.write().unwrap_or_else(PoisonError::into_inner);
-        self.cluster.is_map_unconfirmed.store(is_map_unconfirmed && !self.is_detached(), Ordering::Relaxed);
+        self.cluster.is_fenced.store(is_fenced && !self.is_detached(), Ordering::Relaxed);
         *known = (config.lsn, placement.clone());
         placement
     }
@@ -161,40 +152,31 @@ impl Node {
         }
     }
 
-    /// Stops or resumes serving keys, as the map refuses or accepts the reports of this set.
-    pub(crate) fn set_refused(&self, is_refused: bool) {
-        self.cluster.is_refused.store(is_refused, Ordering::Relaxed);
-    }
-
     /// Stops or resumes serving keys on all nodes of the set, also across restarts.
     ///
     /// # Errors
     /// The errors of a write.
-    pub(crate) fn set_map_unconfirmed(&self, is_unconfirmed: bool) -> Result<AckBarrier> {
+    pub(crate) fn set_fenced(&self, is_fenced: bool) -> Result<AckBarrier> {
         let ((), barrier) = self.change_document(|document| {
-            document.is_map_unconfirmed = is_unconfirmed;
+            let is_lifted = std::mem::replace(&mut document.is_fenced, is_fenced) && !is_fenced;
+            // Publishes what changed behind the fence, such as `is_protected`.
+            if let Some(placement) = document.placement.as_mut().filter(|placement| placement.own == FIRST) {
+                placement.map.epoch += u64::from(is_lifted);
+            }
             Ok(())
         })?;
         Ok(barrier)
     }
 
     /// As of the last call of [`placement`](Self::placement).
-    pub(crate) fn is_map_unconfirmed(&self) -> bool {
-        self.cluster.is_map_unconfirmed.load(Ordering::Relaxed)
-    }
-
-    /// Why this set serves no key although its map gives it slots.
-    pub(crate) fn fence(&self) -> Option<&'static str> {
-        match self.cluster.is_refused.load(Ordering::Relaxed) {
-            true => Some(REFUSED),
-            false => self.is_map_unconfirmed().then_some(UNCONFIRMED),
-        }
+    pub(crate) fn is_fenced(&self) -> bool {
+        self.cluster.is_fenced.load(Ordering::Relaxed)
     }
 
     /// # Errors
-    /// `Moving` while this set is fenced. Clients retry that, which suits the short overlap during a promotion.
+    /// As [`refuse_if_fenced`].
     pub(crate) fn refuse_fenced(&self) -> Result<()> {
-        self.fence().map_or(Ok(()), |why| Err(Error::new(Code::Moving, why)))
+        refuse_if_fenced(self.is_fenced())
     }
 
     /// Records that a copy of a set was refused. `/health` warns for a while. Returns false if it warns already.
@@ -218,7 +200,7 @@ impl Node {
     /// The set that serves a slot. The old set of a move may learn of its completion a moment before this one, the new set.
     pub fn owner<'p>(&self, placement: &'p Placement, slot: u16) -> Owner<'p> {
         match placement.owner(slot) {
-            _ if self.fence().is_some() => Owner::Undecided,
+            _ if self.is_fenced() => Owner::Undecided,
             Owner::Other(..)
                 if self.cluster.is_receiving.load(Ordering::Relaxed) && placement.is_coming(slot) =>
             {
@@ -292,8 +274,8 @@ impl Node {
                 Status::Fail,
                 "not in a cluster yet, so it serves no key: the log says why".to_owned(),
             )
-        } else if let Some(why) = self.fence() {
-            ("cluster", Status::Fail, self.conflict().unwrap_or_else(|| why.to_owned()))
+        } else if self.is_fenced() {
+            ("cluster", Status::Fail, self.conflict().unwrap_or_else(|| FENCED.to_owned()))
         } else if !placement.map.sets.contains_key(&placement.own) {
             ("cluster", Status::Warn, LEFT.to_owned())
         } else if let Some(conflict) = self.conflict().filter(|_| silent.is_empty()) {
@@ -323,7 +305,11 @@ impl Node {
         &self,
         change: impl FnOnce(&mut Option<Placement>) -> Result<T>,
     ) -> Result<(T, AckBarrier)> {
-        self.change_document(|document| change(&mut document.placement))
+        self.change_document(|document| {
+            // A stale map with a raised epoch could win over the current one.
+            refuse_if_fenced(document.is_fenced)?;
+            change(&mut document.placement)
+        })
     }
 
     /// The decisions that the first set sends to the others, once they are committed. `None`: there is no cluster.

@@ -28,9 +28,9 @@ pub(super) struct Document {
     /// The minimum that a replica set adds to its vote terms to get the terms of LSNs.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub term_base: u64,
-    /// The set began from a copy, and slots may have moved since that was made. It serves no key until it knows.
+    /// The set began from a copy, or was refused as one. It serves no key until the cluster confirms its map.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub is_map_unconfirmed: bool,
+    pub is_fenced: bool,
 }
 
 /// The key of a client.
@@ -51,6 +51,16 @@ pub struct StoredKey {
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
 fn is_zero(number: &u64) -> bool {
     *number == 0
+}
+
+/// Why a fenced set refuses a request.
+pub(super) const FENCED: &str = "this replica set is a copy, and serves no key until the cluster confirms its map: stop its \
+                                 original, start the other sets, and remove lost ones with `cluster forget`";
+
+/// # Errors
+/// `Moving`. Clients retry that, which suits the short overlap during a promotion.
+pub(super) fn refuse_if_fenced(is_fenced: bool) -> Result<()> {
+    if is_fenced { Err(Error::new(Code::Moving, FENCED)) } else { Ok(()) }
 }
 
 impl Document {

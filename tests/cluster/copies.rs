@@ -300,6 +300,32 @@ fn a_first_set_that_advertises_only_http_keeps_a_readable_map() {
 }
 
 #[test]
+fn a_stale_first_set_changes_nothing_until_a_silent_set_is_given_up() {
+    let Live { sets: [mut first, mut second], keys, dir: _dir } = Live::start();
+    second.process.kill();
+    first.process.kill();
+    // An old copy is put back at the same address, without `cluster attach`.
+    first.dir = clone(&first.dir, "old");
+    first.restart();
+    let epoch = first.map()["epoch"].take();
+    assert_eq!(first.ask("POST", "/cluster/sets/2?weight=3", "").0, 503);
+    assert_eq!(first.ask("POST", "/v1/api-keys", r#"{"name":"new","role":"admin"}"#).0, 503);
+    assert_eq!(first.ask("GET", "/v1/keys", "").0, 503);
+    // Each waits five seconds for an owner, so together they outlast the wait of every new first set.
+    for command in ["FLUSHALL", "SCAN 0"] {
+        assert!(redis(first.resp, command).starts_with("-TRYAGAIN"), "{command}");
+    }
+    assert_eq!(first.map()["epoch"], epoch);
+
+    let forget = ["cluster", "forget", "2", "--accept-data-loss", "--url", &first.url()];
+    let early = Command::new(binary()).args(forget).output().unwrap();
+    assert!(String::from_utf8_lossy(&early.stderr).contains("no longer waits"), "{early:?}");
+    eventually(|| first.has(&keys[0], "live"));
+    run(&forget);
+    assert_eq!(first.put(&keys[1], "new"), 201);
+}
+
+#[test]
 fn clones_made_during_a_move_keep_its_freeze_and_call_no_node() {
     let mut live = Live::start();
     for set in &mut live.sets {
@@ -317,7 +343,14 @@ fn clones_made_during_a_move_keep_its_freeze_and_call_no_node() {
             let mut copy =
                 Server::start(&dir, &["--join", &live.sets[0].url(), "--advertise", &original.url()]);
             copy.assert_detached("was copied");
-            assert_eq!(copy.has(&live.keys[set], "live"), set == 0, "the keys of the second set are frozen");
+            match set {
+                0 => assert!(copy.has(&live.keys[0], "live")),
+                _ => assert_eq!(
+                    copy.ask("GET", &format!("/v1/keys/{}", live.keys[1]), "").0,
+                    409,
+                    "it is frozen"
+                ),
+            }
             assert_eq!(copy.put(&live.keys[1 - set], "copy"), 409);
             copy.process.kill();
             assert_eq!(configure(&dir, |_| ())["placement"]["frozen"] == json!([1]), set == 1);

@@ -83,8 +83,12 @@ impl Startup<'_> {
             _ => {}
         }
         if !is_read_only && node.placement().is_some() {
-            run(node.wait_for(node.set_map_unconfirmed(true)?))??;
+            run(node.wait_for(node.set_fenced(true)?))??;
             tracing::info!("this directory is a copy: it serves keys once the cluster has confirmed its map");
+        } else if origin == Origin::Attached && !has_peers {
+            tracing::warn!(
+                "this copy has no cluster map, and serves all keys: it cannot replace a set of a cluster"
+            );
         }
         if !has_peers && !founds_set {
             return self.unless_duplicate((node, None), &decision);

@@ -14,7 +14,7 @@ use super::{Grant, Right, hash};
 use crate::{
     node::{
         AckBarrier, DATABASES, Node,
-        document::StoredKey,
+        document::{StoredKey, refuse_if_fenced},
         error::{Code, Error, Result},
         text::{decode64, encode64},
     },
@@ -79,7 +79,7 @@ impl Node {
         let ((), barrier) = self.change_document(|document| {
             let is_new = !std::mem::replace(&mut document.is_protected, true);
             if let Some(placement) = document.placement.as_mut().filter(|placement| placement.own == FIRST) {
-                placement.map.epoch += u64::from(is_new);
+                placement.map.epoch += u64::from(is_new && !document.is_fenced);
             }
             Ok(())
         })?;
@@ -156,6 +156,7 @@ impl Node {
     /// Changes the keys. Refuses a change that would leave no key with the right to change them again.
     fn change_keys(&self, change: impl FnOnce(&mut Vec<StoredKey>) -> Result<()>) -> Result<AckBarrier> {
         let ((), barrier) = self.change_document(|document| {
+            refuse_if_fenced(document.is_fenced)?;
             change(&mut document.keys)?;
             let has_admin = document.keys.iter().any(|key| key.role == Right::Admin.name());
             if !has_admin && self.access.rules().operator.is_none() {

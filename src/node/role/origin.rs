@@ -41,7 +41,7 @@ const FILE_LEN_MAX: u64 = 4 << 10;
 pub(crate) enum Origin {
     /// It is new, or a server has used these very files.
     Original,
-    /// An operator has attached it, and no server has started on it since.
+    /// A copy that takes the place of its original: an operator has attached it, or starts it on the same socket.
     Attached,
     /// Its files were copied, and no server has started on the copy yet.
     Copied,
@@ -92,7 +92,7 @@ impl Origin {
             Some(Stamp { detached: Some(why), .. }) => Origin::Detached(why),
             Some(stamp) if stamp.attached && stamp.is_in_its_file(dir) => Origin::Attached,
             Some(stamp) if stamp.is_in_its_file(dir) => Origin::Original,
-            Some(stamp) if socket.is_some() && stamp.socket.as_deref() == socket => Origin::Original,
+            Some(stamp) if socket.is_some() && stamp.socket.as_deref() == socket => Origin::Attached,
             Some(_) => Origin::Copied,
             None => {
                 let origin = Origin::infer(vfs, dir)?;

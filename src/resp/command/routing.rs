@@ -30,8 +30,12 @@ pub fn check(control: &mut Control<'_>, placement: &Placement, command: &Command
         },
         (Some(slot), None) => Some(slot),
     };
-    let Some(slot) = slot else { return Ok(()) };
     let node = &control.shared.node;
+    let Some(slot) = slot else {
+        // FLUSHALL and SCAN use keys without naming one.
+        let is_refused = node.is_fenced() && (command.reads_keys() || command.writes());
+        return if is_refused { Err(Fail::Moving) } else { Ok(()) };
+    };
     match node.owner(placement, slot) {
         Owner::Undecided => match node.refuse_detached(NOT_IN_COPY) {
             // Not CLUSTERDOWN, which clients retry.
