@@ -4,7 +4,7 @@ use std::{
     io::{self, IoSlice},
     path::Path,
     sync::{
-        Arc,
+        Arc, OnceLock,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
@@ -29,8 +29,10 @@ struct Switches {
     exports_full: AtomicBool,
     /// The thread that writes the log panics.
     log_panics: AtomicBool,
-    /// The next request that asks for the time panics.
+    /// The next request of the first connection that asks for the time panics.
     clock_panics: AtomicBool,
+    /// The task of that connection. The commit loop of its thread reads the clock too, sometimes after the reply.
+    connection: OnceLock<tokio::task::Id>,
 }
 
 /// The real clocks, until the switch is thrown.
@@ -44,7 +46,9 @@ impl Clock for PanickingClock {
 
     fn monotonic(&self) -> Duration {
         let serves = std::thread::current().name().is_some_and(|name| name.starts_with("http"));
-        if serves && self.0.clock_panics.swap(false, Ordering::SeqCst) {
+        let task = tokio::task::try_id().filter(|_| serves);
+        let is_request = task.is_some_and(|task| *self.0.connection.get_or_init(|| task) == task);
+        if is_request && self.0.clock_panics.swap(false, Ordering::SeqCst) {
             panic!("injected");
         }
         SystemClock.monotonic()
