@@ -10,6 +10,8 @@
 
 use std::path::{Path, PathBuf};
 
+use emberkeep_storage::format::{file_name, manifest::Manifest};
+
 use super::trace::Call;
 
 const WRITES: [&str; 5] = ["pwrite64", "pwritev", "pwritev2", "ftruncate", "fallocate"];
@@ -159,8 +161,11 @@ impl<'c> Run<'c> {
             let manifest = self.data_dir.join(name);
             let manifest = manifest.to_str().expect("plain names");
             let written = |c: &&Call| c.is(&WRITES) && c.end < call.begin && c.file() == Some(manifest);
-            let written = self.calls.iter().rfind(written).map_or(0, |c| c.end);
-            if written < published || !self.synced(manifest, written, call.begin) {
+            let write = self.calls.iter().rfind(written);
+            let is_listed =
+                write.is_some_and(|write| lists(write, if in_snapshot { parent(gone) } else { gone }));
+            let written = write.map_or(0, |c| c.end);
+            if is_listed || written < published || !self.synced(manifest, written, call.begin) {
                 self.wrong.push(format!("{gone} was deleted before {name} without it was synced"));
             }
         }
@@ -189,12 +194,23 @@ fn relies_on(call: &Call, name: &str) -> bool {
         return false;
     }
     if parent(name).ends_with("/snap") {
-        return call.is(&WRITES) && call.file().is_some_and(|file| file.contains("/MANIFEST-"));
+        // A rotation of the log writes a MANIFEST at any time, which still lists the previous snapshot.
+        return call.is(&WRITES)
+            && call.file().is_some_and(|file| file.contains("/MANIFEST-"))
+            && lists(call, name);
     }
     if parent(name).ends_with("/exports") {
         return is_reply(call);
     }
     is_ready(call) || call.is(&RENAMES)
+}
+
+/// Whether the MANIFEST that this call writes lists a segment or a snapshot.
+fn lists(write: &Call, path: &str) -> bool {
+    let (_, manifest) = Manifest::decode(&write.bytes()).expect("the trace has the whole MANIFEST");
+    let segments = manifest.segments.iter().map(|segment| file_name::segment(segment.first_lsn));
+    let snapshot = manifest.snapshot.as_ref().map(|snapshot| file_name::snapshot(snapshot.begin));
+    segments.chain(snapshot).any(|name| Path::new(path).ends_with(name))
 }
 
 fn is_segment(path: &str) -> bool {
@@ -222,4 +238,63 @@ fn acknowledges(call: &Call) -> Option<&str> {
 
 fn parent(path: &str) -> &str {
     path.rsplit_once('/').map_or("", |(parent, _)| parent)
+}
+
+mod tests {
+    use emberkeep_storage::format::manifest::{ConfigMeta, SnapshotMeta};
+
+    use super::*;
+
+    const SNAPSHOT: &str = "/d/snap/00000000000000000007";
+
+    /// Writes and syncs both MANIFESTs.
+    fn commit(begin: u64) -> Vec<(&'static str, String)> {
+        let snapshot = Some(SnapshotMeta {
+            begin,
+            begin_crc: 0,
+            end: begin,
+            end_crc: 0,
+            end_ms: 0,
+            runs: vec![],
+            groups: vec![],
+            seen: vec![],
+            config: ConfigMeta::default(),
+        });
+        let bytes = Manifest { snapshot, ..Manifest::default() }.encode(1);
+        let text: String = bytes.iter().map(|byte| format!("\\{byte:o}")).collect();
+        let files = ["3</d/MANIFEST-0>", "3</d/MANIFEST-1>"].into_iter();
+        files
+            .flat_map(|file| [("pwrite64", format!("{file}, \"{text}\"")), ("fdatasync", file.into())])
+            .collect()
+    }
+
+    fn wrong(steps: &[Vec<(&str, String)>]) -> Vec<String> {
+        let call = |(line, (name, arguments)): (usize, (&str, String))| Call {
+            begin: line,
+            end: line,
+            name: name.into(),
+            arguments,
+            ok: true,
+        };
+        let calls: Vec<_> = (1..).zip(steps.concat()).map(call).collect();
+        let mut run = Run::new(&calls, Path::new("/d"));
+        run.check_names();
+        run.wrong
+    }
+
+    #[test]
+    fn only_a_manifest_that_lists_a_snapshot_relies_on_its_name() {
+        let rename = || vec![("rename", format!("\"{SNAPSHOT}.tmp\", \"{SNAPSHOT}\""))];
+        let sync = || vec![("fsync", "4</d/snap>".to_owned())];
+        assert_eq!(wrong(&[rename(), commit(3), sync(), commit(7)]), [""; 0]);
+        let early = wrong(&[rename(), commit(3), commit(7), sync()]);
+        assert_eq!(early, [format!("{SNAPSHOT} is used before /d/snap was synced")]);
+    }
+
+    #[test]
+    fn a_snapshot_is_not_pruned_while_a_manifest_lists_it() {
+        let prune = || vec![("unlink", format!("\"{SNAPSHOT}/000.snap\""))];
+        assert_eq!(wrong(&[commit(9), prune()]), [""; 0]);
+        assert_eq!(wrong(&[commit(7), prune()]).len(), 2);
+    }
 }

@@ -3,7 +3,7 @@
 //! Where threads overlap, the tracer writes a call in two lines, with others between them. Only the order counts: "b after a"
 //! means that b began after a had ended. The line numbers of the trace serve as the clock.
 
-use std::{collections::HashMap, fs, path::Path};
+use std::{collections::HashMap, fs, iter, path::Path};
 
 /// One system call.
 #[derive(Clone, Debug)]
@@ -76,6 +76,28 @@ impl Call {
     /// The paths that are given by name.
     pub fn names(&self) -> Vec<&str> {
         self.arguments.split('"').skip(1).step_by(2).collect()
+    }
+
+    /// The bytes of the first string, without the tracer's escapes.
+    pub fn bytes(&self) -> Vec<u8> {
+        let (_, text) = self.arguments.split_once('"').expect("the call has a string");
+        let (mut text, mut bytes) = (text.bytes().peekable(), Vec::new());
+        while let Some(byte) = text.next_if(|byte| *byte != b'"') {
+            bytes.push(match (byte == b'\\').then(|| text.next().expect("an escape is complete")) {
+                None => byte,
+                Some(first @ b'0'..=b'7') => {
+                    let digits = iter::from_fn(|| text.next_if(|digit| matches!(digit, b'0'..=b'7')));
+                    digits.take(2).fold(first - b'0', |value, digit| value * 8 + (digit - b'0'))
+                }
+                Some(b't') => 9,
+                Some(b'n') => 10,
+                Some(b'v') => 11,
+                Some(b'f') => 12,
+                Some(b'r') => 13,
+                Some(quoted) => quoted,
+            });
+        }
+        bytes
     }
 
     /// The last number, which for a write is its offset.
