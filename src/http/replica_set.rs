@@ -24,6 +24,7 @@ use crate::{
         access::Pass,
         error::{Code, Error},
     },
+    placement::Placement,
     set::{members::Members, message::PROTOCOL},
 };
 
@@ -77,11 +78,26 @@ pub(super) async fn status(State(app): Shared, request: Request) -> Result<Respo
         (None, None) => members(&app).map(|_| Value::Null)?,
     };
     if let Some(placement) = app.node.placement() {
+        let placement = as_reached(&app, &request, Arc::unwrap_or_clone(placement));
         status["cluster"] = cluster::describe(&placement, app.cluster.as_deref());
     }
     let spares = app.cluster.as_ref().map(|cluster| cluster.spares()).unwrap_or_default();
     status["spares"] = spares.iter().map(Address::to_string).collect();
     Ok(json_reply(status))
+}
+
+/// Names a detached copy as the client has named it. Behind a published port, its own address may be that of a live node.
+fn as_reached(app: &App, request: &Request, mut placement: Placement) -> Placement {
+    let host = request.headers().get(header::HOST).and_then(|host| host.to_str().ok());
+    let asked = host.or(request.uri().authority().map(|authority| authority.as_str()));
+    if app.node.is_detached()
+        && let Some(asked) = asked.and_then(|asked| asked.parse::<Address>().ok())
+    {
+        for node in placement.map.sets.values_mut().flat_map(|set| &mut set.nodes) {
+            node.http = asked.clone().encrypted(node.http.is_encrypted());
+        }
+    }
+    placement
 }
 
 pub(super) async fn add(State(app): Shared, request: Request) -> Result<Response> {

@@ -16,6 +16,8 @@ use tokio::sync::Notify;
 pub struct Client {
     pub id: u64,
     pub peer: SocketAddr,
+    /// The address of this server that it connected to.
+    pub local: SocketAddr,
     pub connected: Duration,
     pub killed: Notify,
     is_killed: AtomicBool,
@@ -49,11 +51,12 @@ impl About {
 
 impl Client {
     /// `connected` is the uptime of the server when the client connected.
-    pub fn new(id: u64, peer: SocketAddr, connected: Duration) -> Client {
+    pub fn new(id: u64, peer: SocketAddr, local: SocketAddr, connected: Duration) -> Client {
         let about = About { last_used: connected, command: "NULL", ..About::default() };
         Client {
             id,
             peer,
+            local,
             connected,
             killed: Notify::new(),
             is_killed: AtomicBool::new(false),

@@ -98,7 +98,7 @@ impl Shared {
     }
 
     /// Registers a connection; `None` if the limit is reached.
-    pub fn connect(&self, peer: SocketAddr) -> Option<Arc<Client>> {
+    pub fn connect(&self, peer: SocketAddr, local: SocketAddr) -> Option<Arc<Client>> {
         let mut clients = self.lock();
         if clients.len() >= self.settings.connections_max {
             self.counters.refused.fetch_add(1, Ordering::Relaxed);
@@ -107,7 +107,7 @@ impl Shared {
         self.counters.connections.fetch_add(1, Ordering::Relaxed);
         self.counters.connected.fetch_add(1, Ordering::Relaxed);
         let id = self.next_id.fetch_add(1, Ordering::Relaxed);
-        let client = Arc::new(Client::new(id, peer, self.node.uptime()));
+        let client = Arc::new(Client::new(id, peer, local, self.node.uptime()));
         clients.insert(id, client.clone());
         Some(client)
     }

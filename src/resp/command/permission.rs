@@ -147,7 +147,8 @@ mod tests {
     fn may_with(prefix: &str, line: &str, database: u16) -> bool {
         let grant =
             Grant { name: "shop".into(), right: Right::Writer, prefix: prefix.into(), databases: vec![0, 3] };
-        let client = Client::new(1, ([127, 0, 0, 1], 1).into(), std::time::Duration::ZERO);
+        let client =
+            Client::new(1, ([127, 0, 0, 1], 1).into(), ([127, 0, 0, 1], 2).into(), std::time::Duration::ZERO);
         let mut session = Session::new(Arc::new(client));
         session.namespace = database;
         let (mut parser, line) = (Parser::new(100), format!("{line}\r\n"));

@@ -93,7 +93,8 @@ impl Protocol for Redis {
     }
 
     async fn serve(thread: Rc<Thread>, stream: Stream, client: SocketAddr, stop: Stop) {
-        let Some(client) = thread.redis.shared.connect(client) else {
+        let local = stream.socket().local_addr().unwrap_or(thread.redis.shared.address);
+        let Some(client) = thread.redis.shared.connect(client, local) else {
             return connection::turn_away(stream).await;
         };
         let _counted = thread.group_commit.connect();

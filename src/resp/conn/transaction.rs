@@ -225,7 +225,7 @@ mod tests {
     /// ran at once, outside of the transaction.
     #[test]
     fn a_refused_command_breaks_its_transaction_and_only_exec_ends_it() {
-        let client = Client::new(1, ([127, 0, 0, 1], 1).into(), Duration::ZERO);
+        let client = Client::new(1, ([127, 0, 0, 1], 1).into(), ([127, 0, 0, 1], 2).into(), Duration::ZERO);
         let mut session = Session::new(Arc::new(client));
         session.queue = Some(Queue::default());
         let mut refuse = |line: &[u8]| {

@@ -324,7 +324,7 @@ fn line(client: &Client, control: &Control<'_>) -> String {
          cmd={} user=default resp={} lib-name={} lib-ver={}\n",
         client.id,
         client.peer,
-        control.shared.address,
+        client.local,
         about.name,
         now.saturating_sub(client.connected).as_secs(),
         now.saturating_sub(about.last_used).as_secs(),

@@ -3,7 +3,7 @@
 //! With a single replica set it works only with `--redis-cluster`, because some clients take every server that answers it for a
 //! cluster.
 
-use std::{collections::BTreeMap, fmt::Write as _, sync::Arc};
+use std::{collections::BTreeMap, fmt::Write as _, net::IpAddr, sync::Arc};
 
 use emberkeep_client::{Address, SLOTS, slot_of};
 
@@ -38,6 +38,7 @@ fn of_one_set(shared: &Shared) -> Placement {
 pub fn cluster(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let shared = control.shared;
     let placement = seen(shared).ok_or(Fail::text("ERR This instance has cluster support disabled"))?;
+    let placement = reached_at(Arc::unwrap_or_clone(placement), control.session.client.local.ip());
     let sets = &placement.map.sets;
     match (&args[1], args.len()) {
         (w, 2) if is(w, "SLOTS") => {
@@ -71,6 +72,18 @@ pub fn cluster(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>)
         _ => return other_subcommand("CLUSTER", args, reply),
     }
     Ok(())
+}
+
+/// Names a port that listens on all addresses by the one that the client has used. `0.0.0.0` would lead the client to its own
+/// machine, where another server may have that port.
+fn reached_at(mut placement: Placement, local: IpAddr) -> Placement {
+    let nodes = placement.map.sets.values_mut().flat_map(|set| &mut set.nodes);
+    for address in nodes.filter_map(|node| node.resp.as_mut()) {
+        if address.host().parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified()) {
+            *address = Address::new(local.to_canonical().to_string(), address.port());
+        }
+    }
+    placement
 }
 
 /// The Redis ports of a set, that of the primary first.
@@ -167,4 +180,19 @@ fn info(placement: &Placement, silent: &[u16]) -> String {
         ("cluster_my_epoch", map.epoch.to_string()),
     ]);
     fields.iter().map(|(field, value)| format!("{field}:{value}\r\n")).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_port_on_all_addresses_is_named_by_the_one_that_the_client_used() {
+        let node = |host| Advertised { http: Address::new(host, 8080), resp: Some(Address::new(host, 6379)) };
+        let map = Map::of_one(String::new(), ["0.0.0.0", "::", "other"].map(node).into());
+        let reached =
+            reached_at(Placement { own: 1, map, frozen: [].into() }, "::ffff:127.0.0.7".parse().unwrap());
+        let named: Vec<_> = redis_ports(&reached.map.sets[&1]).into_iter().map(Address::authority).collect();
+        assert_eq!(named, ["127.0.0.7:6379", "127.0.0.7:6379", "other:6379"]);
+    }
 }
