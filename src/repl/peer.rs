@@ -13,7 +13,10 @@ use super::{
     follower::{Refusal, Status},
     record::PROTOCOL,
 };
-use crate::node::replication::{Names, show_id};
+use crate::node::{
+    error::Code,
+    replication::{Names, show_id},
+};
 
 /// Timeout for the head of a reply, and again for its body.
 const REPLY_DEADLINE: Duration = Duration::from_secs(10);
@@ -189,7 +192,12 @@ impl Peer {
         Err(match status {
             StatusCode::CONFLICT => Refused(Refusal::Fork(detail)),
             StatusCode::GONE => Refused(Refusal::TooOld),
-            StatusCode::SERVICE_UNAVAILABLE => NotReady(detail),
+            // Not the 503 of a proxy without a backend, nor that of a detached copy or a removed member: these may last.
+            StatusCode::SERVICE_UNAVAILABLE
+                if problem["code"].as_str().is_some_and(|code| code != Code::Behind.as_str()) =>
+            {
+                NotReady(detail)
+            }
             status if status.is_server_error() => Lost(detail),
             _ => Refused(Refusal::Other(detail)),
         })
