@@ -23,6 +23,7 @@ use super::{
     gossip::gossip,
     hints::Hints,
     message::{Reply, Request},
+    rivals,
     sets::{Links, ask},
     spares::Losses,
 };
@@ -34,6 +35,7 @@ use crate::{
         replication::Advertised,
     },
     placement::{FIRST, Placement, Slots},
+    repl::follower::Status,
     set::members::Members,
 };
 
@@ -80,6 +82,8 @@ pub(super) struct Memory {
     /// The epoch, the sets that answered, and the own nodes, when moves were planned last.
     planned_for: Option<(u64, Vec<u16>, Option<Vec<Advertised>>)>,
     reported_at: Option<Instant>,
+    /// No other node serves the first set.
+    has_no_rival: bool,
     /// The last error in the log, so that it is not repeated.
     told: String,
     taking: Option<JoinHandle<()>>,
@@ -100,14 +104,19 @@ impl Drop for Memory {
 
 pub(super) async fn drive(cluster: Arc<Cluster>, join: Option<Address>) {
     let mut memory = Memory::default();
-    let mut sampled_at = Instant::now();
+    let (mut sampled_at, mut copy_target) = (Instant::now(), None);
     loop {
         // In a replica set, `set::driver` does this.
         if cluster.members.is_none() && sampled_at.elapsed() >= SAMPLE_EVERY {
             sampled_at = Instant::now();
             cluster.node.sample_reads();
         }
-        match cluster.leads() {
+        if cluster.node.distrusts_map()
+            && let Err(error) = cluster.settle_copy(&mut copy_target).await
+        {
+            tracing::debug!("this copy still distrusts its map: {error}");
+        }
+        match cluster.leads() && !cluster.node.distrusts_map() {
             true => cluster.clone().look_after(&mut memory, join.as_ref()).await,
             // Another primary continues the work.
             false => {
@@ -171,12 +180,7 @@ impl Cluster {
         } else if memory.reported_at.is_none_or(|at| at.elapsed() >= REPORT_EVERY) {
             memory.reported_at = Some(Instant::now());
             let report = self.report(placement)?;
-            let consulted = self.consult(placement, &report).await;
-            if let Some(refusal) = consulted.as_ref().err().filter(|error| error.code() == Code::Fork) {
-                self.node.note_conflict(refusal.detail());
-                self.node.wait_for(self.node.set_fenced(true)?).await?;
-            }
-            consulted?;
+            self.fence_if_refused(self.consult(placement, &report).await).await?;
             self.confirm_map().await?;
         }
         let Some(placement) = self.node.placement().filter(|_| !self.node.is_fenced()) else { return Ok(()) };
@@ -198,9 +202,16 @@ impl Cluster {
         let has_waited = since.elapsed() >= SILENCE_MAX;
         let mut sets = placement.map.sets.keys().copied();
         // An old map may lack whole sets, so a restored one waits in any case.
-        if self.node.is_fenced() {
-            let is_current = has_waited && sets.all(|set| is_heard(set) || self.is_lost(set));
-            return if is_current { self.confirm_map().await } else { Ok(()) };
+        let is_fenced = self.node.is_fenced();
+        if is_fenced && !(has_waited && sets.clone().all(|set| is_heard(set) || self.is_lost(set))) {
+            return Ok(());
+        }
+        if !memory.has_no_rival {
+            self.fence_if_refused(self.check_own_nodes(placement).await).await?;
+            memory.has_no_rival = true;
+        }
+        if is_fenced {
+            return self.confirm_map().await;
         }
         if !has_waited && !sets.all(is_heard) {
             return Ok(());
@@ -239,6 +250,30 @@ impl Cluster {
         }
         memory.planned_for = planned_for;
         Ok(())
+    }
+
+    /// No other set checks the addresses of the first one, so a promoted replica checks them itself. A member needs no check:
+    /// its set has elected it.
+    async fn check_own_nodes(&self, placement: &Placement) -> Result<()> {
+        let own = self.own_nodes().unwrap_or_default();
+        let others =
+            placement.map.nodes(FIRST).iter().filter(|node| own.iter().all(|own| own.http != node.http));
+        let others: Vec<_> = others.map(|node| &node.http).collect();
+        if self.members.is_some() || others.is_empty() {
+            return Ok(());
+        }
+        let engine = self.node.engine();
+        let position = engine.position().await.map_err(Error::from_engine)?;
+        let status = Status::of(engine, position).map_err(Error::from_engine)?;
+        rivals::check_first(&*self.transport, &others, &status).await
+    }
+
+    async fn fence_if_refused(&self, outcome: Result<()>) -> Result<()> {
+        if let Some(refusal) = outcome.as_ref().err().filter(|error| error.code() == Code::Fork) {
+            self.node.note_conflict(refusal.detail());
+            self.node.wait_for(self.node.set_fenced(true)?).await?;
+        }
+        outcome
     }
 
     /// Lifts the fence of a copy, whose map is now known to be current.

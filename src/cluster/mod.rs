@@ -8,6 +8,7 @@
 //! | `sets` | sends requests to the primary of another set |
 //! | `answers` | answers these requests |
 //! | `rivals` | refuses to replace a set that still answers |
+//! | `copies` | decides when a node that began from a copy may trust its map |
 //! | `driver` | the background work of a primary: joins, reports, takes slots over, cleans up |
 //! | `taking` | takes over the slots of a move |
 //! | `hints`, `gossip` | which nodes answer, and their load |
@@ -17,6 +18,7 @@
 //! one has stopped. An interrupted move is cancelled, and planned again.
 
 mod answers;
+mod copies;
 mod driver;
 mod gossip;
 mod hints;

@@ -3,13 +3,15 @@
 //! A copy has the number and the data set of its original, so its report looks like a change of address. Before a node is dropped
 //! from the map it is asked for its status, which every release answers. If it still serves the set, the change is refused.
 
+use std::fmt::Display;
+
 use emberkeep_client::Address;
 use futures_util::future::{join, join_all};
 
 use super::sets::{STILL_ANSWERS, Transport};
 use crate::{
     node::error::{Code, Error, Result},
-    placement::{Advertised, Set},
+    placement::{Advertised, FIRST, Set},
     repl::{follower::Status, peer::NoReply},
 };
 
@@ -43,8 +45,7 @@ pub(super) async fn check(
             Err(_) => false,
         };
         if answers {
-            let what = format!("{STILL_ANSWERS}: stop one of the two, set={number}");
-            return Err(Error::new(Code::Fork, format!("{what} answers={} refused={claimant}", node.http)));
+            return Err(refusal(number, &node.http, claimant));
         }
     }
     // One missed answer does not prove that the set is gone.
@@ -54,6 +55,29 @@ pub(super) async fn check(
         return Err(Error::new(Code::Behind, format!("{what}, set={number}")));
     }
     Ok(())
+}
+
+/// Checks that none of the `listed` nodes serves the first set beside this one, which has the status `own`.
+///
+/// # Errors
+/// `Fork`.
+pub(super) async fn check_first(transport: &dyn Transport, listed: &[&Address], own: &Status) -> Result<()> {
+    let statuses = join_all(listed.iter().map(|at| transport.status(at))).await;
+    let is_rival =
+        |at, status: &Status| status.data_set == own.data_set && still_serves(at, status, &[], Some(own));
+    match listed
+        .iter()
+        .zip(statuses)
+        .find(|(at, status)| status.as_ref().is_ok_and(|status| is_rival(at, status)))
+    {
+        Some((at, _)) => Err(refusal(FIRST, at, "this node")),
+        None => Ok(()),
+    }
+}
+
+fn refusal(set: u16, answers: &Address, refused: impl Display) -> Error {
+    let what = format!("{STILL_ANSWERS}: stop one of the two");
+    Error::new(Code::Fork, format!("{what}, set={set} answers={answers} refused={refused}"))
 }
 
 /// Whether the node `at` serves the set apart from `nodes`, whose primary has the status `claimed`.

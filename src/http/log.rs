@@ -54,7 +54,16 @@ pub(super) async fn status(State(app): Shared) -> Result<Response> {
     if app.node.was_removed() {
         return Err(Error::new(Code::Behind, REMOVED).into());
     }
+    let distrusts_map = app.node.distrusts_map();
     let status = app.source.status().await?;
+    // A follower that reaches the position in this status trusts the map there.
+    if distrusts_map && status.is_primary() {
+        return Err(Error::new(
+            Code::Recovering,
+            "this primary began from a copy, and has not fenced its set yet",
+        )
+        .into());
+    }
     Ok(json_reply(serde_json::to_value(status).expect("a status is JSON")))
 }
 

@@ -55,6 +55,8 @@ pub struct Known {
     unreachable: RwLock<BTreeMap<String, Duration>>,
     /// As in the configuration that `placement` was read from.
     is_fenced: AtomicBool,
+    /// See [`Node::distrust_map`].
+    distrusts_map: AtomicBool,
     detached: OnceLock<Detached>,
     /// When the map last refused to replace a set that still answers, and the message.
     conflict: RwLock<Option<(Duration, String)>>,
@@ -168,9 +170,27 @@ impl Node {
         Ok(barrier)
     }
 
+    /// Fences this node alone: it began from a copy, whose map may be stale, and it may be unable to write the fence of its set.
+    /// To be called before clients are served.
+    pub(crate) fn distrust_map(&self) {
+        self.cluster.distrusts_map.store(true, Ordering::SeqCst);
+    }
+
+    /// Whether [`distrust_map`](Self::distrust_map) is in effect.
+    pub(crate) fn distrusts_map(&self) -> bool {
+        self.cluster.distrusts_map.load(Ordering::SeqCst)
+    }
+
+    /// Ends it, because the log now has either a current map or the fence.
+    pub(crate) fn trust_map(&self) {
+        // Reads that fence, so that no request passes between the two.
+        self.placement();
+        self.cluster.distrusts_map.store(false, Ordering::SeqCst);
+    }
+
     /// As of the last call of [`placement`](Self::placement).
     pub(crate) fn is_fenced(&self) -> bool {
-        self.cluster.is_fenced.load(Ordering::Relaxed)
+        self.distrusts_map() || self.cluster.is_fenced.load(Ordering::Relaxed)
     }
 
     /// # Errors
@@ -307,7 +327,7 @@ impl Node {
     ) -> Result<(T, AckBarrier)> {
         self.change_document(|document| {
             // A stale map with a raised epoch could win over the current one.
-            refuse_if_fenced(document.is_fenced)?;
+            refuse_if_fenced(document.is_fenced || self.distrusts_map())?;
             change(&mut document.placement)
         })
     }

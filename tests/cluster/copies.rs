@@ -421,6 +421,107 @@ fn the_map_keeps_a_set_that_answers_when_its_cut_off_replica_is_promoted() {
     eventually(|| replica.has(&live.keys[1], "live"));
 }
 
+/// Regression: no other set checks the first one, so it acknowledged writes beside its original.
+#[test]
+fn a_cut_off_replica_of_the_first_set_is_fenced_when_it_is_promoted() {
+    let live = Live::start();
+    let first = &live.sets[0];
+    let mut replica = Server::start(&live.dir.path().join("replica"), &["--replica-of", &first.url()]);
+    eventually(|| replica.has(&live.keys[0], "live"));
+    replica.process.kill();
+    let nowhere = format!("http://127.0.0.1:{}", replica.http);
+    replica = Server::start(&replica.dir, &["--replica-of", &nowhere]);
+    run(&["promote", &replica.url()]);
+    eventually(|| replica.health().contains(REFUSED) && replica.ask("GET", "/readyz", "").0 == 503);
+    assert!(live.keys.iter().all(|key| replica.put(key, "lost") == 503 && first.has(key, "live")));
+}
+
+/// Regression: the 503 of a drill at the old address counted as an original that is starting.
+#[test]
+fn a_drill_at_the_address_of_a_lost_set_does_not_block_its_replacement() {
+    let mut live = Live::start();
+    let restored = live.restore(1, &[]);
+    live.sets[1].dir = clone(&restored, "drill");
+    live.sets[1].restart();
+    live.sets[1].assert_detached("restored from a backup");
+    run(&["cluster", "attach", "--data-dir", text(&restored)]);
+    let _replacement = Server::start(&restored, &[]);
+    eventually(|| live.sets[0].has(&live.keys[1], "live"));
+}
+
+/// Regression: only single nodes were fenced. A copy that founded a set, and a set of copies, served their old maps.
+#[test]
+fn a_set_that_begins_from_copies_serves_no_key_until_its_map_is_confirmed() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut first = Server::start(&dir.path().join("first"), &[]);
+    let mut set = Set::of_three(&[]);
+    let dirs = [0, 1, 2].map(|node| set.dir.path().join(node.to_string()));
+    let replace_by_copy = |dir: &Path| {
+        let copy = clone(dir, "copy");
+        fs::remove_dir_all(dir).unwrap();
+        fs::rename(copy, dir).unwrap();
+    };
+    let mut founder = Server::spawn(&dirs[0], set.ports[0], &["--join", &first.url()]).serving();
+    eventually(|| [&first, &founder].iter().all(|node| node.map()["sets"][1]["slots"] == 8192));
+    let is_stored = |key: &String| redis(founder.resp, &format!("SET {key} live")).starts_with("+OK");
+    let key = (0..100).map(|n| format!("key{n}")).find(is_stored).unwrap();
+    founder.process.kill();
+    // As after a reboot, the socket does not tell that the copy has replaced its original.
+    let origin = fs::read_to_string(dirs[0].join("ORIGIN")).unwrap();
+    fs::write(dirs[0].join("ORIGIN"), origin.replace("127.0.0.1", "elsewhere")).unwrap();
+    for copies in [&dirs[..1], &dirs] {
+        first.process.kill();
+        copies.iter().for_each(|dir| replace_by_copy(dir));
+        (0..3).for_each(|node| set.begin(node));
+        eventually(|| (0..3).all(|node| set.status(node)["primary"].is_string()));
+        let has_fence = |node| {
+            let refused = set.ask(node, "PUT", &format!("/v1/keys/{key}"), &[], b"early").unwrap();
+            assert_eq!(refused.status, 503);
+            String::from_utf8_lossy(&refused.body).contains("confirms its map")
+        };
+        let is_settled =
+            |dir: &PathBuf| !fs::read_to_string(dir.join("ORIGIN")).unwrap().contains(r#""attached":true"#);
+        eventually(|| dirs.iter().all(is_settled) && (0..3).all(has_fence));
+        first.restart();
+        set.expect(&[(key.clone(), b"live".to_vec())].into());
+        // Every member votes, and has a ledger, before it is copied.
+        eventually(|| first.map()["sets"][1]["nodes"].as_array().unwrap().len() == 3);
+        (0..3).for_each(|node| set.kill(node));
+    }
+
+    // A single copy among originals takes their map, and needs no first set.
+    first.process.kill();
+    (0..2).for_each(|node| set.begin(node));
+    eventually(|| set.put(0, &key, b"later"));
+    replace_by_copy(&dirs[2]);
+    set.begin(2);
+    set.expect(&[(key, b"later".to_vec())].into());
+}
+
+/// Regression: it named the port that it listens on, which outside its container may be that of a live node.
+#[test]
+fn a_drill_names_the_address_that_its_client_has_used() {
+    let live = Live::start();
+    let drill = Server::start(&live.restore(1, &[]), &[]);
+    let published = ask(drill.http, "GET", "/cluster/status", &[("host", "localhost:7000")], b"").unwrap();
+    let status: Value = serde_json::from_slice(&published.body).unwrap();
+    assert_eq!(status["cluster"]["sets"][0]["nodes"][0]["url"], "http://localhost:7000");
+}
+
+/// Regression: with a raised epoch its old map could replace a newer one.
+#[test]
+fn a_drill_of_the_first_set_with_a_key_keeps_the_epoch() {
+    let live = Live::start();
+    let (restored, key) = (live.restore(0, &[]), live.dir.path().join("key"));
+    fs::write(&key, "a-key-that-is-long-enough").unwrap();
+    let mut drill = Server::start(&restored, &["--admin-key-file", text(&key)]);
+    drill.process.signal("TERM");
+    drill.process.wait();
+    let config = configure(&restored, |_| ());
+    assert_eq!(config["is_protected"], true);
+    assert_eq!(config["placement"]["map"]["epoch"], live.sets[0].map()["epoch"]);
+}
+
 #[test]
 fn the_map_keeps_a_set_that_is_starting() {
     let mut live = Live::start();

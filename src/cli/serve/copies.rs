@@ -7,7 +7,8 @@
 //! | was copied, and is served at the address of its original | continues as that node |
 //! | looks like the original, as a disk snapshot does, or was attached | is detached if the original answers |
 //!
-//! The decision is stored before clients are served, and holds until `cluster attach`.
+//! The decision is stored before clients are served, and holds until `cluster attach`. A copy that is not detached distrusts its
+//! cluster map at first (`cluster::copies`).
 
 use std::{net::TcpListener, sync::Arc, time::Duration};
 
@@ -57,7 +58,9 @@ impl Startup<'_> {
         }
         let (dir, peers) = (&self.settings.engine.data_dir, &self.settings.peers);
         let decision = Decision::load(&*self.vfs, dir)?;
-        let origin = self.origin(&decision)?;
+        let found = Origin::find(&self.vfs, dir, self.socket().as_deref())?;
+        let is_copy = found != Origin::Original;
+        let origin = self.origin(found, &decision)?;
         let follows = decision.follows.is_some()
             || decision.member().is_some()
             || Ledger::exists(&*self.vfs, dir).map_err(Error::from_engine)?;
@@ -65,10 +68,10 @@ impl Startup<'_> {
             && !peers.members.is_empty()
             && holds_data(&*self.vfs, dir).map_err(Error::from_engine)?;
         if origin == Origin::Original && !founds_set {
-            return self.unless_duplicate(open(None)?, &decision);
+            return self.unless_duplicate(open(None)?, &decision, is_copy);
         }
         // Only the data says whether it belongs to a cluster. A follower stays read-only: a write would fork its log.
-        let is_read_only = follows || (founds_set && origin != Origin::Attached);
+        let is_read_only = follows || founds_set;
         let (node, _) = open(Some(if is_read_only { Opening::Member(None) } else { Opening::Primary }))?;
         let has_peers = follows || decision.left.is_some() || !decision.replicas.is_empty();
         let names_others = has_peers || node.placement().is_some() || peers.join.is_some();
@@ -82,30 +85,26 @@ impl Startup<'_> {
             }
             _ => {}
         }
-        if !is_read_only && node.placement().is_some() {
-            run(node.wait_for(node.set_fenced(true)?))??;
-            tracing::info!("this directory is a copy: it serves keys once the cluster has confirmed its map");
-        } else if origin == Origin::Attached && !has_peers {
+        if origin == Origin::Attached && !has_peers && node.placement().is_none() {
             tracing::warn!(
                 "this copy has no cluster map, and serves all keys: it cannot replace a set of a cluster"
             );
         }
         if !has_peers && !founds_set {
-            return self.unless_duplicate((node, None), &decision);
+            return self.unless_duplicate((node, None), &decision, is_copy);
         }
         if let Some(original) = self.find_original(&node)? {
             return self.detach(node, &still_answers(&original));
         }
         // It may call other nodes, and has to before it opens its data.
-        Origin::Original.save(&*self.vfs, dir, None)?;
+        if is_copy { Origin::Attached } else { Origin::Original }.save(&*self.vfs, dir, None)?;
         node.engine().close().map_err(Error::from_engine)?;
         drop(node);
-        self.unless_duplicate(open(None)?, &decision)
+        self.unless_duplicate(open(None)?, &decision, is_copy)
     }
 
     /// What can be known before the data is open.
-    fn origin(&self, decision: &Decision) -> Result<Origin> {
-        let origin = Origin::find(&self.vfs, &self.settings.engine.data_dir, self.socket().as_deref())?;
+    fn origin(&self, origin: Origin, decision: &Decision) -> Result<Origin> {
         // This flag cannot have been copied with the directory: the operator seeds a new replica.
         if self.settings.peers.replica_of.is_some()
             && !decision.has_followed()
@@ -113,7 +112,6 @@ impl Startup<'_> {
         {
             return Ok(Origin::Original);
         }
-        // A follower gets the current map from the log of its set.
         let follows = decision.follows.is_some() || decision.member().is_some();
         let origin = if follows && origin == Origin::Attached { Origin::Original } else { origin };
         Ok(match (origin, decision.member()) {
@@ -125,8 +123,8 @@ impl Startup<'_> {
         })
     }
 
-    /// Marks the directory as an original, unless other nodes serve its part of the cluster.
-    fn unless_duplicate(&self, (node, seat): Opened, decision: &Decision) -> Result<Opened> {
+    /// Puts the directory into service, unless other nodes serve its part of the cluster.
+    fn unless_duplicate(&self, (node, seat): Opened, decision: &Decision, is_copy: bool) -> Result<Opened> {
         // A promoted replica has to reach its old primary, so that it steps down.
         let is_taking_over = decision.left.is_some() && !decision.left_knows;
         if node.role() == Role::Primary
@@ -135,8 +133,14 @@ impl Startup<'_> {
         {
             return self.detach(node, &still_answers(&original));
         }
+        let mut origin = Origin::Original;
+        if is_copy && node.placement().is_some() {
+            tracing::info!("this directory is a copy: it serves keys once the cluster has confirmed its map");
+            node.distrust_map();
+            origin = Origin::Attached;
+        }
         // A full disk must not prevent a restart.
-        if let Err(error) = Origin::Original.save(&*self.vfs, node.data_dir(), self.socket().as_deref()) {
+        if let Err(error) = origin.save(&*self.vfs, node.data_dir(), self.socket().as_deref()) {
             tracing::warn!("a copy of this directory may not be recognised as one: {error}");
         }
         Ok((node, seat))

@@ -78,8 +78,10 @@ impl Node {
     pub fn mark_protected(&self) -> Result<()> {
         let ((), barrier) = self.change_document(|document| {
             let is_new = !std::mem::replace(&mut document.is_protected, true);
+            // A stale map with a raised epoch could win over the current one. The end of the fence raises it.
+            let may_be_stale = document.is_fenced || self.distrusts_map() || self.is_detached();
             if let Some(placement) = document.placement.as_mut().filter(|placement| placement.own == FIRST) {
-                placement.map.epoch += u64::from(is_new && !document.is_fenced);
+                placement.map.epoch += u64::from(is_new && !may_be_stale);
             }
             Ok(())
         })?;
@@ -156,7 +158,7 @@ impl Node {
     /// Changes the keys. Refuses a change that would leave no key with the right to change them again.
     fn change_keys(&self, change: impl FnOnce(&mut Vec<StoredKey>) -> Result<()>) -> Result<AckBarrier> {
         let ((), barrier) = self.change_document(|document| {
-            refuse_if_fenced(document.is_fenced)?;
+            refuse_if_fenced(document.is_fenced || self.distrusts_map())?;
             change(&mut document.keys)?;
             let has_admin = document.keys.iter().any(|key| key.role == Right::Admin.name());
             if !has_admin && self.access.rules().operator.is_none() {

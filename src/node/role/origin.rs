@@ -41,7 +41,8 @@ const FILE_LEN_MAX: u64 = 4 << 10;
 pub(crate) enum Origin {
     /// It is new, or a server has used these very files.
     Original,
-    /// A copy that takes the place of its original: an operator has attached it, or starts it on the same socket.
+    /// A copy that takes the place of its original: an operator has attached it, or starts it on the same socket. In a cluster
+    /// it keeps this mark while it distrusts its map.
     Attached,
     /// Its files were copied, and no server has started on the copy yet.
     Copied,
@@ -123,6 +124,15 @@ impl Origin {
         } else {
             Origin::Original
         })
+    }
+
+    /// Marks an attached directory as an original.
+    ///
+    /// # Errors
+    /// `Io`.
+    pub(crate) fn settle(vfs: &dyn Vfs, dir: &Path) -> Result<()> {
+        let socket = Stamp::load(vfs, dir)?.and_then(|stamp| stamp.socket);
+        Origin::Original.save(vfs, dir, socket.as_deref())
     }
 
     /// Replaces `ORIGIN` atomically, unless it says this already. On `Ok` it survives a power failure.
