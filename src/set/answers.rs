@@ -147,6 +147,14 @@ impl Answers {
             base: self.consensus.base(),
         };
         let members = self.consensus.members();
+        // The set would keep calling the old address.
+        if let Some(known) = members.get(&hello.id).filter(|known| known.http != member.http)
+            && self.is_gone(hello.id).await
+        {
+            let what = "has the directory of a member, which cannot change its address: start it at the old one, or with an \
+                        empty directory";
+            return Err(Error::invalid(format!("{address} {what}, old={}", known.http)));
+        }
         let mut old = match &replaces {
             Some(name) => BTreeSet::from([find(&members, name)?]),
             // The same name or address: that was this node, before its directory was emptied.
