@@ -44,7 +44,7 @@ const GATHER_LEN: usize = 8 << 20;
 const SNAPSHOT_AFTER: u64 = 64 << 20;
 
 /// Where a restore works inside an existing directory. A server refuses a directory with this entry and no MANIFEST.
-const UNFINISHED: &str = "restore.unfinished";
+pub(crate) const UNFINISHED: &str = "restore.unfinished";
 
 /// What a backup has done.
 #[derive(Clone, Debug)]
