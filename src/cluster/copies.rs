@@ -6,41 +6,58 @@
 //! | the node | then |
 //! |---|---|
 //! | leads | it fences the whole set, until the cluster confirms the map (`driver`) |
-//! | has caught up with the node that it follows | its log has a current map, or that fence |
+//! | has caught up with a primary | its log has a current map, or that fence: a primary has no status before it wrote it |
 
-use emberkeep_storage::Lsn;
+use futures_util::future::join_all;
 
 use super::answers::Cluster;
-use crate::node::{error::Result, role::origin::Origin, run_blocking};
+use crate::{
+    node::{error::Result, replication::show_id, role::origin::Origin, run_blocking},
+    repl::follower::Status,
+};
+
+/// A position in the history of a primary: a run, and an LSN in it.
+pub(super) type Target = (String, u64);
 
 impl Cluster {
-    /// Ends the distrust if it can. `target` keeps the LSN that a follower has to reach.
+    /// Ends the distrust if it can. `target` keeps the position that a follower has to reach.
     ///
     /// # Errors
     /// The errors of a write.
-    pub(super) async fn settle_copy(&self, target: &mut Option<Lsn>) -> Result<()> {
+    pub(super) async fn settle_copy(&self, target: &mut Option<Target>) -> Result<()> {
         let node = self.node.clone();
         if self.leads() {
             node.wait_for(node.set_fenced(true)?).await?;
-        } else {
-            if target.is_none() {
-                *target = self.upstream_lsn().await;
-            }
-            if target.is_none_or(|target| node.stats().durable < target) {
-                return Ok(());
-            }
+        } else if !self.has_caught_up(target).await {
+            return Ok(());
         }
         node.trust_map();
         // If this fails, the next startup distrusts the map again.
         run_blocking(move || Origin::settle(&*node.vfs(), node.data_dir())).await
     }
 
-    /// The end of the log of the node that this one follows.
-    async fn upstream_lsn(&self) -> Option<Lsn> {
-        let status = self.transport.status(&self.node.upstream()?.primary).await.ok()?;
-        // An elected member that is not the primary yet may be a copy that still has to write the fence.
-        let is_settled = status.is_primary() || status.members.is_empty();
-        let (_, last) = status.runs.first().filter(|_| is_settled)?;
-        Some(Lsn(*last))
+    /// Compares runs, because a higher LSN may belong to another history, such as that of a drill.
+    async fn has_caught_up(&self, target: &mut Option<Target>) -> bool {
+        if target.is_none() {
+            *target = self.primary_status().await.and_then(|status| status.runs.into_iter().next());
+        }
+        let Some((run, lsn)) = target.take() else { return false };
+        let runs = self.node.engine().runs();
+        let Some(at) = runs.iter().position(|(id, _)| show_id(*id) == run) else { return false };
+        // Under load a follower would never reach a target that moves on.
+        *target = Some((run, lsn));
+        // A failover may have ended the run before that LSN.
+        runs[at].1.0 >= lsn || at + 1 < runs.len()
+    }
+
+    /// The status of the node that takes the writes. A replica may follow any member of a set.
+    async fn primary_status(&self) -> Option<Status> {
+        let status = self.transport.status(self.node.upstream()?.takes_writes()).await.ok()?;
+        if status.is_primary() {
+            return Some(status);
+        }
+        let members =
+            status.members.iter().filter_map(|member| Some(self.transport.status(&member.parse().ok()?)));
+        join_all(members).await.into_iter().flatten().find(Status::is_primary)
     }
 }

@@ -81,7 +81,8 @@ pub(super) struct Memory {
     leads_since: Option<Instant>,
     /// The epoch, the sets that answered, and the own nodes, when moves were planned last.
     planned_for: Option<(u64, Vec<u16>, Option<Vec<Advertised>>)>,
-    reported_at: Option<Instant>,
+    /// When this set last reported, or the first one last looked for a rival.
+    round_at: Option<Instant>,
     /// No other node serves the first set.
     has_no_rival: bool,
     /// The last error in the log, so that it is not repeated.
@@ -93,6 +94,17 @@ pub(super) struct Memory {
     kept: Option<Slots>,
     sweeping: Option<JoinHandle<bool>>,
     losses: Losses,
+}
+
+impl Memory {
+    /// True once in each [`REPORT_EVERY`].
+    fn begins_round(&mut self) -> bool {
+        let is_due = self.round_at.is_none_or(|at| at.elapsed() >= REPORT_EVERY);
+        if is_due {
+            self.round_at = Some(Instant::now());
+        }
+        is_due
+    }
 }
 
 impl Drop for Memory {
@@ -177,8 +189,7 @@ impl Cluster {
     async fn work(self: Arc<Self>, memory: &mut Memory, placement: &Placement) -> Result<()> {
         if placement.own == FIRST {
             self.plan(memory, placement).await?;
-        } else if memory.reported_at.is_none_or(|at| at.elapsed() >= REPORT_EVERY) {
-            memory.reported_at = Some(Instant::now());
+        } else if memory.begins_round() {
             let report = self.report(placement)?;
             self.fence_if_refused(self.consult(placement, &report).await).await?;
             self.confirm_map().await?;
@@ -200,20 +211,20 @@ impl Cluster {
         // A new primary waits until all sets have reported. One of them may know a newer map.
         let since = *memory.leads_since.get_or_insert_with(Instant::now);
         let has_waited = since.elapsed() >= SILENCE_MAX;
-        let mut sets = placement.map.sets.keys().copied();
+        let sets = || placement.map.sets.keys().copied();
+        let (is_fenced, all_reported) =
+            (self.node.is_fenced(), sets().all(|set| is_heard(set) || self.is_lost(set)));
         // An old map may lack whole sets, so a restored one waits in any case.
-        let is_fenced = self.node.is_fenced();
-        if is_fenced && !(has_waited && sets.clone().all(|set| is_heard(set) || self.is_lost(set))) {
-            return Ok(());
-        }
-        if !memory.has_no_rival {
+        let is_confirmed = is_fenced && has_waited && all_reported;
+        if is_confirmed || !memory.has_no_rival && memory.begins_round() {
             self.fence_if_refused(self.check_own_nodes(placement).await).await?;
-            memory.has_no_rival = true;
+            // A silent set may be reporting to a rival that has missed this check.
+            memory.has_no_rival = all_reported;
         }
         if is_fenced {
-            return self.confirm_map().await;
+            return if is_confirmed { self.confirm_map().await } else { Ok(()) };
         }
-        if !has_waited && !sets.all(is_heard) {
+        if !has_waited && !sets().all(is_heard) {
             return Ok(());
         }
         let able: Vec<u16> = placement.map.sets.keys().copied().filter(|set| is_heard(*set)).collect();

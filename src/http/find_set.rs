@@ -95,7 +95,9 @@ impl Copy {
     /// Copies a short request while slots move.
     pub(super) async fn of(app: &App, request: &mut Request) -> Result<Option<Copy>> {
         let is_short = request.body().size_hint().exact().is_some_and(|len| len <= COPIED_MAX);
-        if !is_short || !app.node.placement().is_some_and(|placement| placement.is_changing()) {
+        let is_changing = app.node.placement().is_some_and(|placement| placement.is_changing());
+        // A fenced set refuses with the same code, and its move cannot end: the request would be repeated for ever.
+        if !is_short || !is_changing || app.node.is_fenced() {
             return Ok(None);
         }
         let (mut parts, body) = std::mem::take(request).into_parts();

@@ -55,7 +55,8 @@ fn is_zero(number: &u64) -> bool {
 
 /// Why a fenced set refuses a request.
 pub(super) const FENCED: &str = "this replica set is a copy, and serves no key until the cluster confirms its map: stop its \
-                                 original, start the other sets, and remove lost ones with `cluster forget`";
+                                 original, start the other sets, and remove lost ones with `cluster forget`; the first set \
+                                 needs one of its old addresses";
 
 /// # Errors
 /// `Moving`. Clients retry that, which suits the short overlap during a promotion.

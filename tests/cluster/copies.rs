@@ -325,6 +325,34 @@ fn a_stale_first_set_changes_nothing_until_a_silent_set_is_given_up() {
     assert_eq!(first.put(&keys[1], "new"), 201);
 }
 
+/// Regression: the refusal counted as a key that had just moved, so the request was repeated for ever.
+#[test]
+fn a_fenced_first_set_refuses_changes_also_during_a_move() {
+    let Live { sets: [mut first, mut second], dir: _dir, .. } = Live::start();
+    second.process.kill();
+    first.process.kill();
+    first.dir = clone(&first.dir, "old");
+    configure(&first.dir, |config| {
+        let map = &mut config["placement"]["map"];
+        map["moves"] = json!({ "1": { "from": 2, "to": 1, "slots": map["sets"]["2"]["slots"] } });
+    });
+    first.attach();
+    assert_eq!(first.ask("POST", "/cluster/sets/2?weight=3", "").0, 503);
+}
+
+/// Regression: a higher LSN of its own history counted as having caught up.
+#[test]
+fn a_copy_that_cannot_follow_its_primary_keeps_distrusting_its_map() {
+    let live = Live::start();
+    let restored = live.restore(1, &[]);
+    let stranger = Server::start(&live.dir.path().join("stranger"), &[]);
+    let mut copy = Server::start(&restored, &["--replica-of", &stranger.url()]);
+    // It waits five seconds for an owner, which outlasts many checks.
+    assert!(redis(copy.resp, "SCAN 0").starts_with("-TRYAGAIN"));
+    copy.process.kill();
+    assert!(fs::read_to_string(restored.join("ORIGIN")).unwrap().contains(r#""attached":true"#));
+}
+
 #[test]
 fn clones_made_during_a_move_keep_its_freeze_and_call_no_node() {
     let mut live = Live::start();
@@ -495,7 +523,16 @@ fn a_set_that_begins_from_copies_serves_no_key_until_its_map_is_confirmed() {
     eventually(|| set.put(0, &key, b"later"));
     replace_by_copy(&dirs[2]);
     set.begin(2);
-    set.expect(&[(key, b"later".to_vec())].into());
+    set.expect(&[(key.clone(), b"later".to_vec())].into());
+
+    // So does a replica that is seeded from a backup, even if it follows a member that does not lead.
+    let leads = |node: &usize| set.status(*node)["primary"] == format!("node{node}");
+    let follower = format!("http://127.0.0.1:{}", set.ports[(0..3).find(|node| !leads(node)).unwrap()].0);
+    let [backup, seed] = ["backup", "seed"].map(|name| dir.path().join(name));
+    run(&["backup", &follower, text(&backup)]);
+    run(&["restore", text(&backup), "--to", text(&seed)]);
+    let replica = Server::start(&seed, &["--replica-of", &follower]);
+    eventually(|| replica.has(&key, "later"));
 }
 
 /// Regression: it named the port that it listens on, which outside its container may be that of a live node.
@@ -634,6 +671,33 @@ fn a_clone_of_a_member_is_read_only_and_does_not_vote() {
     run(&["cluster", "recover", "--data-dir", text(&copy.dir), "--accept-data-loss"]);
     copy.restart();
     assert!(copy.put("key", "copy") < 300 && !copy.health().contains("detached"));
+}
+
+/// Regression: `cluster add` reported that it votes, but the set kept calling its old address.
+#[test]
+fn a_member_at_another_address_is_not_added() {
+    let mut set = Set::start();
+    let primary = set.primary();
+    let moved = (primary + 1) % 3;
+    set.kill(moved);
+    let ports = free_ports(2);
+    set.ports[moved] = (ports[0], ports[1]);
+    set.begin(moved);
+    set.says(moved, "listening on");
+    let url = format!("/cluster/nodes?url=http://localhost:{}", ports[0]);
+    eventually(|| {
+        let reply = set.ask(primary, "POST", &url, &[], b"").unwrap();
+        assert_ne!(reply.status, 200);
+        String::from_utf8_lossy(&reply.body).contains("cannot change its address")
+    });
+}
+
+#[test]
+fn a_server_names_an_interrupted_restore() {
+    let dir = tempfile::tempdir().unwrap();
+    fs::create_dir(dir.path().join("restore.unfinished")).unwrap();
+    let said = Process::serve(dir.path(), &[]).address().unwrap_err();
+    assert!(said.contains("restore into this directory was interrupted"), "{said}");
 }
 
 #[test]

@@ -126,13 +126,15 @@ impl Origin {
         })
     }
 
-    /// Marks an attached directory as an original.
+    /// Marks an attached directory as an original. Keeps a mark that `cluster detach` has written meanwhile.
     ///
     /// # Errors
     /// `Io`.
     pub(crate) fn settle(vfs: &dyn Vfs, dir: &Path) -> Result<()> {
-        let socket = Stamp::load(vfs, dir)?.and_then(|stamp| stamp.socket);
-        Origin::Original.save(vfs, dir, socket.as_deref())
+        match Stamp::load(vfs, dir)? {
+            Some(Stamp { attached: true, socket, .. }) => Origin::Original.save(vfs, dir, socket.as_deref()),
+            _ => Ok(()),
+        }
     }
 
     /// Replaces `ORIGIN` atomically, unless it says this already. On `Ok` it survives a power failure.
