@@ -273,14 +273,17 @@ impl Wal {
     /// # Errors
     /// `DiskFull`, `Overloaded`, `Halted`, `Closed`.
     pub(crate) fn admit_inline(&self, frame: u64, urgency: Urgency) -> Result<Permit<'_>> {
-        let mut was_full = false;
+        // With nothing to do here, another thread may just have made the room: in the buffer, by longer segments, or by a spare.
+        const IDLE_ROUNDS_MAX: u32 = 3;
+        let (mut was_full, mut idle_rounds) = (false, 0);
         loop {
             match self.staging.admit(frame, 0, urgency) {
                 Err(e) if e.kind() == ErrorKind::Overloaded => {
-                    let has_written = self.commit_step()?;
-                    if !self.prepare_step()? && !has_written {
+                    if idle_rounds == IDLE_ROUNDS_MAX {
                         return Err(e);
                     }
+                    let has_written = self.commit_step()?;
+                    idle_rounds = if self.prepare_step()? || has_written { 0 } else { idle_rounds + 1 };
                 }
                 // The disk may have space again that no thread has noticed yet.
                 Err(e) if e.kind() == ErrorKind::DiskFull && !was_full => {
