@@ -410,3 +410,44 @@ impl State {
         gathers
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        settings::Settings,
+        sim::{clock::SimClock, disk::SimDisk},
+    };
+
+    const SHORT: u64 = 64 << 10;
+
+    /// A log without an active segment, whose spares may grow.
+    fn staging() -> Staging {
+        let (disk, clock) = (Arc::new(SimDisk::new()), Arc::new(SimClock::new()));
+        let config = Config::new(&Settings::new("/data"), disk, clock, [0; 16], true, &Halt::default());
+        Staging::new(&config, Tail::default(), None, SPARES, SHORT)
+    }
+
+    /// Regression: the committer of a member panicked after it had lost the group that began a segment.
+    #[test]
+    fn no_mark_follows_a_lost_group_where_there_is_no_room() {
+        let staging = staging();
+        let body = Body::copied(b"frame");
+        let mut permit = staging.admit(body.frame_len(), 0, Urgency::Write).unwrap();
+        staging.append(&mut permit, Kind::Remove, body, UnixMillis(1));
+        staging.forget(staging.take().unwrap(), &Losses::default());
+        assert!(!staging.append_mark());
+    }
+
+    /// Regression: a replica prepares spares in two threads, and a late short one was counted as a long one.
+    #[test]
+    fn a_spare_of_the_previous_length_is_not_counted() {
+        staging().admission(|room| {
+            room.grow(0);
+            for _ in 0..SPARES {
+                room.spare_ready(4 * SHORT);
+            }
+            assert_eq!((room.spare_ready(SHORT), room.spares), ((SHORT, 1), SPARES));
+        });
+    }
+}

@@ -279,7 +279,11 @@ impl Admission {
             self.own_wanted = 0;
             return self.own_ready.replace(capacity).map_or((0, 0), |unneeded| (unneeded, 1));
         }
-        let is_longer = capacity > self.segment_bytes;
+        let is_longer = self.growth.as_ref().is_some_and(|growth| growth.segment_bytes == capacity);
+        // A replica prepares spares in two threads, so the length may have changed meanwhile.
+        if !is_longer && capacity != self.segment_bytes {
+            return (capacity, 1);
+        }
         self.spares += usize::from(!is_longer);
         if let Some(growth) = &mut self.growth {
             growth.ready += usize::from(is_longer);

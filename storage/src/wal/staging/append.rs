@@ -103,7 +103,9 @@ impl Appender {
         let End { position, capacity, ts, log_bytes, .. } = behind;
         (self.last, self.last_crc, self.next_lsn) = (behind.last, behind.last_crc, behind.last.0 + 1);
         (self.position, self.capacity, self.ts, self.log_bytes) = (position, capacity, ts, log_bytes);
-        (self.in_flight, self.synced_next, self.mark_due) = (0, None, self.marks_when_idle);
+        (self.in_flight, self.synced_next) = (0, None);
+        // There may be no segment yet, or its last Mark may be written already.
+        self.mark_due = self.marks_when_idle && position.offset + MARK_FRAME_LEN <= capacity;
         self.group = Group { last: self.last, behind, ..Group::default() };
         (begun, last)
     }
