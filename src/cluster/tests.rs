@@ -217,7 +217,17 @@ struct Wire {
 
 impl Transport for Wire {
     fn status(&self, of: &Address) -> Probed {
-        panic!("no address changes here, so {of} must stay in the map")
+        // Only the first set asks, for a rival at its own address.
+        assert_eq!(
+            (self.from, number_of(of)),
+            (0, 0),
+            "no address changes here, so {of} must stay in the map"
+        );
+        let (cluster, _) = self.world.running(0).expect("it asks");
+        Box::pin(async move {
+            let engine = cluster.node.engine();
+            Ok(crate::repl::follower::Status::of(engine, engine.position().await.unwrap()).unwrap())
+        })
     }
 
     fn call(&self, to: &Address, of: Option<&str>, kind: u8, request: Vec<u8>, within: Duration) -> Answered {
