@@ -25,7 +25,7 @@ use crate::support::{
     client::{Reply, connect},
     ports::free_ports,
     process::Process,
-    wait::Deadline,
+    wait::{Deadline, eventually},
 };
 
 const JSON: (&str, &str) = ("content-type", "application/json");
@@ -62,6 +62,10 @@ impl Set {
         let mut set = Set::of_three(flags);
         (0..3).for_each(|node| set.begin(node));
         set.primary();
+        // A follower refuses reads until it has caught up once.
+        let is_ready =
+            |node| set.ask(node, "GET", "/readyz", &[], b"").is_some_and(|reply| reply.status == 200);
+        eventually(|| (0..3).all(is_ready));
         set
     }
 
