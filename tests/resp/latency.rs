@@ -47,6 +47,8 @@ fn what_took_long_is_kept_and_forgotten() {
         &mut client,
         &[
             ("LATENCY DOCTOR", "\"command: spikes in…"),
+            // Otherwise a slow `LATENCY RESET` would be the next sample.
+            ("CONFIG SET latency-monitor-threshold 0", "+OK"),
             ("LATENCY HISTORY none", "[]"),
             ("LATENCY RESET none", ":0"),
             ("LATENCY RESET none command", ":1"),
@@ -55,7 +57,6 @@ fn what_took_long_is_kept_and_forgotten() {
             ("LATENCY HISTORY", "-ERR wrong number of arguments for 'latency|history' command"),
             ("LATENCY LATEST x", "-ERR wrong number of arguments for 'latency|latest' command"),
             ("LATENCY NOPE", "-ERR unknown subcommand 'NOPE'. Try LATENCY HELP."),
-            ("CONFIG SET latency-monitor-threshold 0", "+OK"),
             ("LATENCY RESET", ":…"),
         ],
     );
