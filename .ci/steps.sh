@@ -174,6 +174,12 @@ step_packages() {
   "${isolated[@]}" .ci/packages "$server"
 }
 
+# The replica set of the Kubernetes manifest, as processes in network namespaces.
+step_kubernetes() {
+  need_namespaces "kubernetes"
+  check_server kubernetes
+}
+
 step_alerts() {
   install_for alerts
   .ci/alerts

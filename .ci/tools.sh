@@ -14,6 +14,7 @@ declare -A packages_of=(
   [full]='mkfs.ext4:e2fsprogs'
   [fuzz]='c++:g++'
   [grpc]='openssl:openssl protobuf-compiler protobuf-compiler-grpc python3-grpcio python3-protobuf'
+  [kubernetes]='ip:iproute2 strip:binutils python3-yaml'
   [metrics]='curl:curl promtool:prometheus'
   [network]='ip:iproute2 nft:nftables'
   [packages]='buildah:buildah docker-compose:docker-compose ip:iproute2 man:man-db strace:strace systemd python3-yaml'

@@ -1,0 +1,166 @@
+# A replica set of three Emberkeep nodes, each with its data on a persistent volume. One of them may fail.
+#
+# First create the key that clients have to show, and the key that the nodes show each other. They are not in this file, so that
+# they do not end up in a repository:
+#
+#   kubectl create secret generic emberkeep-set \
+#     --from-literal=admin-key="$(openssl rand -hex 32)" --from-literal=peer-key="$(openssl rand -hex 32)"
+#   kubectl apply -f replica-set.yaml
+#
+# deploy/README.md covers Redis clients, updates, lost volumes and TLS.
+
+# For HTTP clients: any node takes any request. It has no Redis port, because there only the primary takes writes.
+apiVersion: v1
+kind: Service
+metadata:
+  name: emberkeep-set
+  labels: &labels
+    app.kubernetes.io/name: emberkeep-set
+spec:
+  selector: *labels
+  ports:
+    - { name: http, port: 8080, targetPort: http }
+---
+# Gives each pod a DNS name that outlives its IP address, for the other nodes and for Redis clients.
+apiVersion: v1
+kind: Service
+metadata:
+  name: emberkeep-nodes
+  labels: &labels
+    app.kubernetes.io/name: emberkeep-set
+spec:
+  clusterIP: None
+  # A node becomes ready only after the others have reached it.
+  publishNotReadyAddresses: true
+  selector: *labels
+  ports:
+    - { name: http, port: 8080, targetPort: http }
+    - { name: redis, port: 6379, targetPort: redis }
+---
+# Writes need two of the three nodes.
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: emberkeep-set
+  labels: &labels
+    app.kubernetes.io/name: emberkeep-set
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: *labels
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: emberkeep-set
+  labels: &labels
+    app.kubernetes.io/name: emberkeep-set
+spec:
+  # As many as --peers names. `kubectl scale` does not change the members of the set.
+  replicas: 3
+  serviceName: emberkeep-nodes
+  # The nodes of a new set wait for each other, so the first one would never become ready alone.
+  podManagementPolicy: Parallel
+  # A restarted node is ready before the others have found its new address, which DNS may cache for 30 seconds. An update must
+  # not stop the next node until then.
+  minReadySeconds: 45
+  selector:
+    matchLabels: *labels
+  template:
+    metadata:
+      labels: *labels
+    spec:
+      automountServiceAccountToken: false
+      # Kubernetes would set variables that begin with EMBERKEEP_ for the services, and the server reads its settings from there.
+      enableServiceLinks: false
+      # 5 seconds for preStop, and 5 for clients. The rest is for a slow disk, which has to sync the end of the log.
+      terminationGracePeriodSeconds: 60
+      # Two nodes on one machine would fail together. Remove `affinity` to try the set on fewer than three machines.
+      affinity:
+        podAntiAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - topologyKey: kubernetes.io/hostname
+              labelSelector: { matchLabels: *labels }
+      topologySpreadConstraints:
+        - topologyKey: topology.kubernetes.io/zone
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector: { matchLabels: *labels }
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 65532
+        runAsGroup: 65532
+        fsGroup: 65532
+        # Without this Kubernetes changes the owner of every file at each start.
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: { type: RuntimeDefault }
+      containers:
+        - name: emberkeep
+          # Build it with the Dockerfile, and push it to a registry that your nodes can reach.
+          image: emberkeep:0.1.0
+          args:
+            - --node-id=$(POD)
+            - --advertise=$(SCHEME)://$(POD).$(DOMAIN):8080
+            - --advertise-resp=$(POD).$(DOMAIN):6379
+            - --peers=$(SCHEME)://emberkeep-set-0.$(DOMAIN):8080
+            - --peers=$(SCHEME)://emberkeep-set-1.$(DOMAIN):8080
+            - --peers=$(SCHEME)://emberkeep-set-2.$(DOMAIN):8080
+          env:
+            - name: POD
+              valueFrom:
+                fieldRef: { fieldPath: metadata.name }
+            - name: NAMESPACE
+              valueFrom:
+                fieldRef: { fieldPath: metadata.namespace }
+            # Resolves in every namespace, whatever the domain of the cluster is.
+            - { name: DOMAIN, value: emberkeep-nodes.$(NAMESPACE).svc }
+            - { name: SCHEME, value: http }
+            - name: EMBERKEEP_ADMIN_KEY
+              valueFrom:
+                secretKeyRef: { name: emberkeep-set, key: admin-key }
+            - name: EMBERKEEP_PEER_KEY
+              valueFrom:
+                secretKeyRef: { name: emberkeep-set, key: peer-key }
+            # For the tools in `kubectl exec`: the image has no shell that could set it.
+            - { name: EMBERKEEP_KEY, value: $(EMBERKEEP_ADMIN_KEY) }
+            # A share of the limit below. The rest is for connections and snapshots.
+            - { name: EMBERKEEP_MAX_MEMORY, value: "70%" }
+          ports:
+            - { name: http, containerPort: 8080 }
+            - { name: redis, containerPort: 6379 }
+          resources:
+            requests: { cpu: 500m, memory: 2Gi }
+            limits: { memory: 2Gi }
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: { drop: [ALL] }
+          lifecycle:
+            # The service stops sending clients here before the server gets SIGTERM. Needs Kubernetes 1.30.
+            preStop:
+              sleep: { seconds: 5 }
+          # Not /readyz: a restart does not help a node that waits for the others, or copies their data.
+          startupProbe:
+            httpGet: { path: /livez, port: http }
+            periodSeconds: 2
+            failureThreshold: 60
+          livenessProbe:
+            httpGet: { path: /livez, port: http }
+            periodSeconds: 10
+            timeoutSeconds: 5
+            failureThreshold: 6
+          readinessProbe:
+            httpGet: { path: /readyz, port: http }
+            periodSeconds: 5
+            timeoutSeconds: 3
+          volumeMounts:
+            - { name: data, mountPath: /data }
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources:
+          requests:
+            # 2.3 times the data, and up to 1.5 GiB of log.
+            storage: 10Gi
