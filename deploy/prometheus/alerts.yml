@@ -1,4 +1,4 @@
-# Alerts for Prometheus. Each says what has happened and what to do next, and names the section of docs/production.md
+# Alerts for Prometheus. Each says what has happened and what to do next, and names the section of the manual
 # that says more.
 #
 #   severity critical   wakes somebody: clients are affected or data is at risk, and no program will repair it
@@ -7,6 +7,23 @@
 # The rules expect the job name `emberkeep`, as in docs/metrics.md. If there are several replica sets, give the targets
 # of each a label `set` of its own.
 groups:
+  - name: emberkeep-writes
+    interval: 1s
+    rules:
+      # Fires within 10 s if the nodes are scraped every 2 s, and otherwise 4 s after the second scrape. One sample is not
+      # enough (idelta): at a long interval it may have met a failover. A node that is cut off or has just started wakes
+      # nobody while another node of its set commits.
+      - alert: EmberkeepWritesBlocked
+        expr: |
+          count by (job, set) (emberkeep_replica_set_writable == 0 and idelta(emberkeep_replica_set_writable[5m]) == 0)
+          unless on (job, set) emberkeep_replica_set_writable == 1
+        for: 3s
+        labels: { severity: critical }
+        annotations:
+          summary: "A replica set cannot commit writes"
+          action: "Run `emberkeep cluster status`. It names the cause: silent nodes, full or stalled disks, or bad links."
+          runbook: docs/production.md#emberkeepnoprimary-a-replica-set-takes-no-writes
+
   - name: emberkeep-service
     rules:
       # One silent node of a replica set wakes nobody while another node of the set knows a primary.
@@ -49,6 +66,15 @@ groups:
           summary: "A replica set misses {{ $value }} of its nodes"
           action: "Run `emberkeep cluster status`. Start the silent node again, or replace it."
           runbook: docs/production.md#emberkeepnodemissing-a-node-of-a-replica-set-is-silent
+
+      - alert: EmberkeepNodeBroken
+        expr: max without (instance) (emberkeep_replica_set_nodes{state="broken"}) > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "In a replica set {{ $value }} of the nodes answer, but cannot do their part"
+          action: "Run `emberkeep cluster status`. It names the node and its problem. Repair or replace that node."
+          runbook: docs/cluster.md#change-the-nodes
 
       - alert: EmberkeepErrors
         expr: |
@@ -115,7 +141,7 @@ groups:
           runbook: docs/production.md#emberkeepdiskfull-writes-are-refused
 
       # A server with `--fsync never` syncs only for snapshots, and a replica set keeps unsynced writes in its ledger:
-      # neither is at risk.
+      # neither is at risk. EmberkeepNodeDiskSlow watches the disks of a replica set.
       - alert: EmberkeepUnsyncedData
         expr: |
           emberkeep_wal_unsynced_bytes > 0
@@ -128,6 +154,16 @@ groups:
           summary: "{{ $labels.instance }} has {{ $value | humanize1024 }}B that it could not sync for minutes"
           action: The disk hangs. Check it with `dmesg`, and promote a replica if there is one.
           runbook: docs/production.md#emberkeepunsynceddata-the-disk-hangs
+
+      # The other nodes hide one slow disk from clients, until one of them fails. The median ignores single slow writes.
+      - alert: EmberkeepNodeDiskSlow
+        expr: quantile_over_time(0.5, emberkeep_replica_set_disk_delay_seconds[3m]) > 0.1
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "The disk of {{ $labels.instance }} is slow or has stalled: a write takes {{ $value | humanizeDuration }}"
+          action: Check the disk with `dmesg`, and look for other programs that write to it. Replace the node if it stays slow.
+          runbook: docs/production.md#emberkeepslowsyncs-the-disk-is-slow
 
       - alert: EmberkeepDamagedData
         expr: emberkeep_scrub_damaged_total > emberkeep_scrub_repaired_total

@@ -113,6 +113,44 @@ tests:
         expr: count by (alertname, set) (last_over_time(ALERTS{alertstate="firing"}[8h]))
         exp_samples: [{ labels: '{alertname="EmberkeepNodeMissing", set="1"}', value: 1 }]
 
+  # alerts_timing_test.yml has its seconds.
+  - name: EmberkeepWritesBlocked
+    interval: 1m
+    input_series:
+      - { series: 'emberkeep_replica_set_writable{job="emberkeep", set="stalled", instance="a"}', values: '1x10 0x20' }
+      - { series: 'emberkeep_replica_set_writable{job="emberkeep", set="stalled", instance="b"}', values: '1x10 0x20' }
+      - { series: 'emberkeep_replica_set_writable{job="emberkeep", set="one is cut off", instance="c"}', values: '1x10 0x20' }
+      - { series: 'emberkeep_replica_set_writable{job="emberkeep", set="one is cut off", instance="d"}', values: '1x30' }
+      - { series: 'emberkeep_replica_set_writable{job="emberkeep", set="failover", instance="e"}', values: '1x10 0 1x20' }
+    promql_expr_test:
+      - <<: *firing
+        expr: count by (alertname, set) (last_over_time(ALERTS{alertstate="firing"}[8h]))
+        exp_samples: [{ labels: '{alertname="EmberkeepWritesBlocked", set="stalled"}', value: 1 }]
+
+  - name: EmberkeepNodeBroken
+    interval: 1m
+    input_series:
+      - { series: 'emberkeep_replica_set_nodes{job="emberkeep", set="1", instance="a", state="broken"}', values: '0 1x30' }
+      - { series: 'emberkeep_replica_set_nodes{job="emberkeep", set="1", instance="b", state="broken"}', values: '0 1x30' }
+      - { series: 'emberkeep_replica_set_nodes{job="emberkeep", set="2", instance="c", state="broken"}', values: '0x10 1 0x20' }
+    promql_expr_test:
+      - <<: *firing
+        expr: count by (alertname, set) (last_over_time(ALERTS{alertstate="firing"}[8h]))
+        exp_samples: [{ labels: '{alertname="EmberkeepNodeBroken", set="1"}', value: 1 }]
+
+  - name: EmberkeepNodeDiskSlow
+    interval: 15s
+    input_series:
+      - { series: 'emberkeep_replica_set_disk_delay_seconds{job="emberkeep", instance="stalled"}', values: '0x40 5+15x80' }
+      - { series: 'emberkeep_replica_set_disk_delay_seconds{job="emberkeep", instance="slow"}', values: '0x40 0.3x80' }
+      - { series: 'emberkeep_replica_set_disk_delay_seconds{job="emberkeep", instance="one hiccup"}', values: '0x40 9 24 0x80' }
+      - { series: 'emberkeep_replica_set_disk_delay_seconds{job="emberkeep", instance="hard disk"}', values: '0.02x120' }
+    promql_expr_test:
+      - <<: *firing
+        exp_samples:
+          - { labels: '{alertname="EmberkeepNodeDiskSlow", instance="stalled"}', value: 1 }
+          - { labels: '{alertname="EmberkeepNodeDiskSlow", instance="slow"}', value: 1 }
+
   - name: EmberkeepErrors
     interval: 1m
     input_series:
