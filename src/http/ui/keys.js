@@ -16,18 +16,31 @@ const HEX_MAX = 64 << 10;
 
 let listed = { prefix: null, keys: [], cursor: null };
 let itemsBefore = null;
+/** The prefix that the API key is limited to. */
+let allowed = '';
 /** The open key: `key` or `key64`, `version`, `type`, `bytes`, `isWhole`, `isText`. */
 let entry = null;
 
-/** Lists the keys when the page is opened, and when the first key appears. `items`: number of keys. */
-export function showItems(items, isPart) {
-  say(at('keys-note'), `${count(items)}${isPart ? ' in this replica set' : ''}`);
-  if (listed.prefix === null || (itemsBefore === 0 && items > 0)) find(listed.prefix ?? '', null);
+/**
+ * Lists the keys when the page is opened, when the first key appears, and when the limit of the API key changes. `items`: number
+ * of keys. `prefix`: that limit.
+ */
+export function showItems(items, isPart, prefix) {
+  const limit = prefix ? `; your API key covers those that begin with ${prefix}` : '';
+  say(at('keys-note'), `${count(items)}${isPart ? ' in this replica set' : ''}${limit}`);
+  if (prefix !== allowed) {
+    at('prefix').value = allowed = prefix;
+    find(prefix, null);
+  } else if (listed.prefix === null || (itemsBefore === 0 && items > 0)) {
+    find(listed.prefix ?? '', null);
+  }
   itemsBefore = items;
 }
 
 at('find').addEventListener('submit', event => {
   event.preventDefault();
+  // A search that is wider than the API key would be refused.
+  if (allowed.startsWith(at('prefix').value)) at('prefix').value = allowed;
   find(at('prefix').value, null);
 });
 at('first').addEventListener('click', () => find(listed.prefix, null));

@@ -4,7 +4,7 @@ import { Refused, Silent, hasSecret, read, setSecret } from './api.js';
 import { showHistory } from './charts.js';
 import { showItems } from './keys.js';
 import { showHot, showSlow } from './load.js';
-import { showNodes } from './nodes.js';
+import { byName, showNodes, showScope } from './nodes.js';
 import { at, say } from './page.js';
 import { hideFacts, showFacts, showVerdict } from './safety.js';
 import { clock, span } from './units.js';
@@ -47,19 +47,28 @@ async function lookOnce() {
     read('v1/durability'), read('v1/history'), read('v1/hotkeys'), slowRequests(),
   ]);
   const isMember = stats.server.acks !== null || health.checks.cluster;
-  const set = isMember ? await read('cluster/status') : null;
+  const set = isMember ? asSet(await read('cluster/status')) : null;
   const facts = { health, stats, durability, set, lost: isMember ? [] : lost(stats.replication), here: location.origin };
   showVerdict(judge(facts));
   at('unlock').hidden = true;
   at('forget').hidden = !hasSecret();
   at('rest').hidden = false;
+  say(at('name'), health.node_id);
   say(at('server'), `${health.role}, version ${health.version}, up for ${span(health.uptime_seconds * 1000)}`);
   showFacts(facts);
   showNodes(facts);
+  showScope(facts);
   showHistory(history, stats.entries.max_bytes);
   showHot(hot);
   showSlow(slow);
-  showItems(stats.entries.items, Boolean(set?.cluster));
+  showItems(stats.entries.items, Boolean(set?.cluster), stats.server.key_prefix ?? '');
+}
+
+/** A node outside of a replica set lists itself, but has no members. It may still be part of a cluster. */
+function asSet(status) {
+  const { replica_set: isSet, nodes, cluster, spares } = status;
+  if (isSet === false || !nodes) return cluster ? { cluster, spares } : null;
+  return { ...status, nodes: byName(nodes) };
 }
 
 async function slowRequests() {

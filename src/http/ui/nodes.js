@@ -16,6 +16,7 @@ const STATES = {
   connecting: ['!', 'warn', 'cannot reach its primary'],
   refused: ['×', 'bad', 'does not follow its primary'],
   halted: ['×', 'bad', 'refuses writes'],
+  broken: ['×', 'bad', 'broken'],
   silent: ['×', 'bad', 'does not answer'],
   unknown: ['', 'none', 'unknown'],
 };
@@ -35,6 +36,28 @@ export function showNodes({ stats, set }) {
   showRing(set?.cluster);
 }
 
+/** Sorts `node2` before `node10`. A node without a name goes by its address. */
+export function byName(nodes) {
+  return [...nodes].sort((one, other) => (one.id ?? one.url).localeCompare(other.id ?? other.url, 'en', { numeric: true }));
+}
+
+/** Other nodes report their addresses. Only a web address may become a link. */
+const dashboardOf = url => (/^https?:/.test(url) ? `${url}/ui` : null);
+
+/** On a replica, says that traffic and backups are its own, and points to the primary. */
+export function showScope({ stats: { replication }, set }) {
+  const isReplica = replication.role === 'replica';
+  document.querySelectorAll('.own').forEach(label => say(label, isReplica ? ' of this node' : ''));
+  const primary = set?.nodes ? set.nodes.find(({ role }) => role === 'primary') : replication.primary;
+  at('scope').hidden = !isReplica || !primary;
+  if (at('scope').hidden) return;
+  const link = at('scope-primary');
+  const href = dashboardOf(primary.url);
+  say(link, primary.id ?? primary.url);
+  if (href) link.href = href;
+  else link.removeAttribute('href');
+}
+
 function note({ replication }, set, groups) {
   if (groups.some(({ nodes }) => nodes.length === 1)) {
     const what = set ? 'A set of one node has no copy' : 'This node is alone';
@@ -44,16 +67,19 @@ function note({ replication }, set, groups) {
   return replication.role === 'replica' && set?.nodes ? 'The dashboard of the primary shows the state of the other nodes.' : '';
 }
 
-function row({ id, url, role, state, lag }) {
+function row({ id, url, role, state, lag, problem }) {
   const [sign, level, meaning] = STATES[state ?? 'unknown'] ?? ['', 'none', state];
   const address = url.replace(/^https?:\/\//, '');
   const name = id && id !== address ? `${id} (${address})` : address;
   const behind = role !== 'primary' && lag?.ms ? `, ${span(lag.ms)} behind` : '';
+  const href = address === location.host ? null : dashboardOf(url);
+  const text = `${meaning}${behind}${problem ? `: ${problem}` : ''}`;
   return [
-    // Other nodes report their addresses. Only a web address may become a link.
-    address === location.host || !/^https?:/.test(url) ? name : { tag: 'a', href: `${url}/ui`, text: name },
+    href ? { tag: 'a', href, text: name } : name,
     role ?? 'unknown',
-    { tag: 'span', className: level, text: `${sign} ${meaning}${behind}` },
+    problem && level !== 'bad'
+      ? { tag: 'span', className: 'warn', text: `! ${text}` }
+      : { tag: 'span', className: level, text: `${sign} ${text}` },
   ];
 }
 
@@ -63,7 +89,7 @@ function withoutSet({ log, replication: { role, primary, replicas, staleness_ms:
   return [
     ...(primary ? [{ url: primary.url, role: 'primary', state: primary.state === 'connecting' ? 'silent' : 'up' }] : []),
     { url: location.origin, role, state, lag: { ms } },
-    ...replicas.map(({ url, lag }) => ({ url, role: 'replica', state: 'following', lag })),
+    ...byName(replicas).map(({ url, lag }) => ({ url, role: 'replica', state: 'following', lag })),
   ];
 }
 
@@ -73,7 +99,7 @@ function groupsOf({ nodes, cluster }) {
   return cluster.sets.map(({ number, slots, nodes: known }) => ({
     title: `Set ${number}, with ${percent(slots / SLOTS)} of the keys`,
     colour: colour(number),
-    nodes: number === cluster.own ? ownSet(nodes, known) : known.map(ofOtherSet),
+    nodes: number === cluster.own ? ownSet(nodes, known) : byName(known.map(ofOtherSet)),
   }));
 }
 

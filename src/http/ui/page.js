@@ -41,7 +41,7 @@ export function fill(body, rows) {
     cells.forEach((cell, column) => {
       const own = row.cells[column] ?? row.appendChild(newCell(body, column));
       if (cells.length === 1) own.colSpan = 99;
-      if (typeof cell === 'string') return say(own, cell);
+      if (typeof cell === 'string') return own.firstElementChild ? own.replaceChildren(cell) : say(own, cell);
       const { tag, ...properties } = cell;
       const inner = own.firstElementChild;
       if (inner?.localName === tag) change(inner, properties);

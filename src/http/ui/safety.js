@@ -7,20 +7,25 @@ import { NONE, bytes, span } from './units.js';
 const SIGNS = { ok: '✓', note: 'i', warn: '!', bad: '×', none: '…' };
 
 /** Shows verdicts, the first one large. The level `none` means that the state of the data is unknown. */
-export function showVerdict([{ level, sentence, next, run }, ...also]) {
+export function showVerdict([{ level, sentence, reason, next, run }, ...also]) {
   at('safety').dataset.level = level;
   say(at('sign'), SIGNS[level]);
   say(at('verdict'), sentence);
-  // Error messages of the server begin with a lower-case letter.
-  sayOrHide(at('next'), next && next[0].toUpperCase() + next.slice(1));
+  sayOrHide(at('reason'), asSentence(reason));
+  sayOrHide(at('next'), capital(next));
   sayOrHide(at('run'), run);
-  const lines = also.map(other => [other.sentence, other.next, other.run].filter(Boolean).join(' '));
+  const lines = also.map(other => [other.sentence, asSentence(other.reason), other.next, other.run].filter(Boolean).join(' '));
   if (lines.join() !== [...at('also').children].map(line => line.textContent).join()) {
     at('also').replaceChildren(...lines.map(text => make('li', { text })));
   }
   at('also').hidden = !lines.length;
   document.title = `${SIGNS[level]} ${sentence} · emberkeep`;
 }
+
+/** Messages of the server begin with a lower-case letter. */
+const capital = text => text && text[0].toUpperCase() + text.slice(1);
+/** A reason may begin with the name of a node, so it keeps its case. */
+const asSentence = reason => reason && `The reason: ${reason.replace(/\.?$/, '.')}`;
 
 const CONFIRMED = {
   always: 'when it is on the disk',
@@ -51,6 +56,7 @@ function showLag({ role, staleness_ms: staleness, replicas }, set) {
   if (isReplica) return say(at('lag'), staleness == null ? 'can have data of any age' : behind(staleness));
   const others = set?.nodes?.filter(node => node.role !== 'primary') ?? replicas;
   if (!others.length) return say(at('lag'), 'none');
+  if (others.some(({ state }) => state === 'broken')) return say(at('lag'), 'not all are working');
   const worst = Math.max(...others.map(({ state, lag }) => (state === 'silent' ? Infinity : (lag?.ms ?? Infinity))));
   say(at('lag'), worst === Infinity ? 'not all are connected' : behind(worst));
 }

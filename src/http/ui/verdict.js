@@ -1,8 +1,8 @@
 // Is data safe? Returns one sentence and the next step. Pure functions of what the server reports.
 //
 // A verdict has a `level`: `ok`; `note`, a risk that was configured; `warn`, needs attention today; `bad`, needs attention
-// now. `next` is the next step, `run` a command for it. A sentence contains no value that changes all the time, because a screen
-// reader announces each new sentence.
+// now. `reason` is the cause in the words of the server, `next` the next step, `run` a command for it. A sentence contains no value
+// that changes all the time, because a screen reader announces each new sentence.
 
 const LEVELS = ['ok', 'note', 'warn', 'bad'];
 
@@ -14,9 +14,10 @@ const LEVELS = ['ok', 'note', 'warn', 'bad'];
  */
 export function judge({ health, stats, set, lost, here }) {
   const found = [
-    ...ofLog(stats.log),
+    ...ofWrites(set),
+    ...ofLog(stats.log, set),
     ...ofFiles(stats.scrub),
-    ...ofSet(set, here),
+    ...ofMembers(set, here),
     ...ofCluster(set?.cluster, set?.nodes ?? []),
     ...ofReplica(stats.replication, set, here),
     ...lost.map(ofLost),
@@ -37,7 +38,7 @@ function safe({ replication, server }, set) {
   return { level: 'ok', sentence: 'Safe: every confirmed write is on the disk.' };
 }
 
-function ofLog({ halted, disk_full: isFull, fsync }) {
+function ofLog({ halted, disk_full: isFull, fsync }, set) {
   if (halted) {
     const kept = fsync === 'always' ? 'All confirmed writes are on the disk.' : 'The last writes before the error may be lost.';
     return [{
@@ -46,7 +47,9 @@ function ofLog({ halted, disk_full: isFull, fsync }) {
       next: `${kept} Check the disk, then restart the server. The error: ${halted}`,
     }];
   }
-  if (!isFull) return [];
+  // The other members commit without this one, and `ofMembers` reports it.
+  const isCovered = set?.writable && set.nodes.some(({ id, problem }) => id === set.self && problem);
+  if (!isFull || isCovered) return [];
   return [{
     level: 'bad',
     sentence: 'Writes are refused: the disk is full. Confirmed writes are safe.',
@@ -70,36 +73,62 @@ function ofFiles({ damaged, repaired, last_damage: damage }) {
   }];
 }
 
-/** Of the replica set that this node is in. */
-function ofSet(set, here) {
-  if (!set?.nodes) return [];
-  const silent = set.nodes.filter(node => node.state === 'silent').map(node => node.id);
-  const answering = set.nodes.length - silent.length;
-  const needed = Math.floor(set.nodes.length / 2) + 1;
-  const few = `only ${answering} of ${set.nodes.length} nodes ${answering === 1 ? 'answers' : 'answer'}`;
-  if (!set.primary && answering < needed) {
+const majority = nodes => Math.floor(nodes.length / 2) + 1;
+const canCommit = set => Boolean(set.primary) && set.writable !== false;
+const isTroubled = ({ state, problem }) => state === 'broken' || (state !== 'silent' && Boolean(problem));
+
+/** Of a replica set that cannot commit writes. */
+function ofWrites(set) {
+  if (!set?.nodes || canCommit(set)) return [];
+  const { nodes, primary, problem: reason } = set;
+  const silent = nodes.filter(node => node.state === 'silent').map(node => node.id);
+  const answering = nodes.length - silent.length;
+  if (!primary && answering < majority(nodes)) {
+    const few = `only ${answering} of ${nodes.length} nodes ${answering === 1 ? 'answers' : 'answer'}`;
     return [{
       level: 'bad',
       sentence: `Writes are refused: ${few}. Confirmed writes are safe.`,
-      next: `${needed} nodes are needed. Start ${list(silent)}.`,
+      reason,
+      next: `${majority(nodes)} nodes are needed. Start ${list(silent)}.`,
     }];
   }
-  if (!set.primary) {
+  if (!primary && !nodes.some(isTroubled)) {
     return [{
       level: 'warn',
       sentence: 'Writes wait: the nodes are electing a new primary. Confirmed writes are safe.',
-      next: 'That takes one or two seconds.',
+      reason,
+      next: 'That takes one or two seconds. If it takes longer, check the network between the nodes.',
     }];
   }
-  if (!silent.length) return [];
-  const rest = answering > needed ? 'Writes also survive the loss of another node.' : 'If another node fails, writes stop.';
+  return [{
+    level: 'bad',
+    sentence: 'Writes cannot commit. Confirmed writes are safe.',
+    reason,
+    next: `${majority(nodes)} nodes with working disks must reach each other. The table of nodes shows the problem of each.`,
+  }];
+}
+
+/** Of the members that are silent or have a problem, while the others commit writes. */
+function ofMembers(set, here) {
+  if (!set?.nodes || !canCommit(set)) return [];
+  const silent = set.nodes.filter(node => node.state === 'silent').map(node => node.id);
+  const working = set.nodes.filter(({ state }) => state !== 'silent' && state !== 'broken').length;
+  const hasSpare = working > majority(set.nodes);
+  const rest = hasSpare ? 'Writes also survive the loss of another node.' : 'If another node fails, writes stop.';
+  const replace = name => `emberkeep cluster replace ${name} http://NEW-NODE:8080 --url ${here}`;
+  const troubled = set.nodes.filter(isTroubled).map(({ id, state, problem: reason }) => {
+    if (state !== 'broken') return { level: 'warn', sentence: `Safe, but ${id} has a problem.`, reason, next: 'Writes work.' };
+    const next = `Writes work. ${rest} Repair the node, or start a new one and replace it:`;
+    return { level: 'warn', sentence: `Safe, but ${id} is broken.`, reason, next, run: replace(id) };
+  });
+  if (!silent.length) return troubled;
   const it = silent.length > 1 ? 'them' : 'it';
   return [{
     level: 'warn',
     sentence: `Safe, but ${doNotAnswer(silent)}.`,
     next: `Reads and writes work. ${rest} Start ${it} again. If a node is lost for good, start a new one and replace it:`,
-    run: `emberkeep cluster replace ${silent[0]} http://NEW-NODE:8080 --url ${here}`,
-  }];
+    run: replace(silent[0]),
+  }, ...troubled];
 }
 
 /** Of the other replica sets. */
@@ -153,7 +182,7 @@ function ofLost(name) {
 
 /** Of the failed checks that no other verdict covers. */
 function ofHealth(checks, isExplained) {
-  const isNews = ([name, { status }]) => status !== 'ok' && (!isExplained || name === 'serving' || name === 'snapshot');
+  const isNews = ([name, { status }]) => status !== 'ok' && (!isExplained || ['serving', 'snapshot', 'settings'].includes(name));
   return Object.entries(checks).filter(isNews).map(([name, { status, output }]) => {
     if (name === 'serving') return { level: 'note', sentence: 'The server is shutting down. It completes its writes first.' };
     if (name === 'snapshot') {
