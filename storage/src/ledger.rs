@@ -78,7 +78,7 @@ pub struct Found {
 /// The ledger of an open data directory. The caller holds the lock of the directory.
 ///
 /// After the first error of a write or a sync every call fails with that cause: what the disk holds is then
-/// unknown until the next start.
+/// unknown until the next start. `DiskFull` is not final: nothing was written, and the call may be repeated.
 #[derive(Debug)]
 pub struct Ledger {
     vfs: Arc<dyn Vfs>,
@@ -224,14 +224,14 @@ impl Ledger {
         }
         self.state.content = state.to_vec();
         let saved = self.save();
-        self.halt_on_error(saved)
+        self.halt_unless_full(saved)
     }
 
     /// Appends entries. They continue behind the last one, or behind the purged ones. The first index ever
     /// is 0 or 1. All are durable when it returns; a power cut before leaves all or none.
     ///
     /// # Errors
-    /// `Invalid` if an index does not continue or an entry is longer than 1 GiB; `Halted`.
+    /// `Invalid` if an index does not continue or an entry is longer than 1 GiB; `DiskFull`; `Halted`.
     pub fn append(&mut self, entries: &[Entry]) -> Result<()> {
         self.halt.check()?;
         let Some(first) = entries.first().map(|entry| entry.place.index) else { return Ok(()) };
@@ -244,23 +244,21 @@ impl Ledger {
         if let Some(entry) = entries.iter().find(|entry| entry.bytes.len() > ENTRY_LEN_MAX) {
             return Err(Error::invalid(format!("an entry is too long len={}", entry.bytes.len())));
         }
-        let written = self.write(first, entries);
-        self.halt_on_error(written)
+        self.write(first, entries)
     }
 
     /// Removes all entries behind this index, or all if there is none. Durable when it returns; a power cut
     /// before leaves all or removes all of them.
     ///
     /// # Errors
-    /// `Halted`.
+    /// `DiskFull`; `Halted`.
     pub fn truncate_after(&mut self, index: Option<u64>) -> Result<()> {
         self.halt.check()?;
         let index = index.max(self.purged());
         if index >= self.last {
             return Ok(());
         }
-        let written = self.write(index.map_or(0, |index| index + 1), &[]);
-        self.halt_on_error(written)
+        self.write(index.map_or(0, |index| index + 1), &[])
     }
 
     /// Drops the entries up to this place. It may be beyond the last entry; then the ledger is empty and
@@ -276,11 +274,19 @@ impl Ledger {
         self.state.purged = Some(upto);
         self.last = self.last.max(self.purged());
         let pruned = self.prune();
-        self.halt_on_error(pruned)
+        self.halt_unless_full(pruned)
     }
 
     fn purged(&self) -> Option<u64> {
         self.state.purged.map(|purged| purged.index)
+    }
+
+    /// On a copy-on-write file system even an overwrite needs space. The state is always written whole, so it may be repeated.
+    fn halt_unless_full(&self, outcome: Result<()>) -> Result<()> {
+        match outcome {
+            Err(e) if e.kind() == ErrorKind::DiskFull => Err(e),
+            outcome => self.halt_on_error(outcome),
+        }
     }
 
     fn halt_on_error(&self, outcome: Result<()>) -> Result<()> {
@@ -299,14 +305,24 @@ impl Ledger {
 
     /// Writes one record, which replaces all entries from `first` on.
     fn write(&mut self, first: u64, entries: &[Entry]) -> Result<()> {
-        let (salt, len) = (self.state.salt, record_len(entries));
+        let len = record_len(entries);
         let room =
             self.segments.back().map_or(0, |segment| segment.len.saturating_sub(self.state.end.offset));
-        let active = self.active.clone().filter(|_| len <= room);
-        let (file, at, mut bytes, begun) = match active {
-            Some(file) => (file, self.state.end, Vec::new(), None),
-            None => {
-                let spare = self.take_spare(LEDGER_HEADER_LEN as u64 + len)?;
+        let needs_segment = self.active.is_none() || len > room;
+        let written = match needs_segment.then(|| self.take_spare(LEDGER_HEADER_LEN as u64 + len)).transpose()
+        {
+            Err(e) if e.kind() == ErrorKind::DiskFull => return Err(e),
+            spare => spare.and_then(|spare| self.write_to(spare, first, entries)),
+        };
+        self.halt_on_error(written)
+    }
+
+    /// Writes the record to a new segment, else to the active one.
+    fn write_to(&mut self, spare: Option<Spare>, first: u64, entries: &[Entry]) -> Result<()> {
+        let (salt, len) = (self.state.salt, record_len(entries));
+        let (file, at, mut bytes, begun) = match spare {
+            None => (self.active.clone().expect("it has room"), self.state.end, Vec::new(), None),
+            Some(spare) => {
                 let header = LedgerHeader { number: self.next_number(), len: spare.capacity };
                 let at = LogPosition { segment: header.number, offset: LEDGER_HEADER_LEN as u64 };
                 (spare.file.clone(), at, header.encode(salt), Some(spare))
@@ -357,6 +373,7 @@ impl Ledger {
             write_generation(&*self.vfs, &self.dir, SET_STATES[slot], &bytes).map_err(|e| {
                 Error::io(format!("cannot save the state of the ledger dir={}", self.dir.display()), e)
             })?;
+            self.newest = slot;
         }
         Ok(())
     }
@@ -368,7 +385,7 @@ impl Ledger {
         let sealed = self.segments.len().saturating_sub(1);
         let unneeded = self.segments.iter().take(sealed).take_while(|segment| segment.last <= purged).count();
         self.state.first_segment += unneeded as u64;
-        self.save()?;
+        self.save().inspect_err(|_| self.state.first_segment -= unneeded as u64)?;
         for segment in self.segments.drain(..unneeded).collect::<Vec<_>>() {
             self.retire(self.path(segment.number), segment.len)?;
         }
