@@ -9,7 +9,7 @@
 
 #![cfg_attr(
     all(target_os = "linux", target_env = "gnu"),
-    expect(unsafe_code, reason = "mallopt has no safe wrapper")
+    expect(unsafe_code, reason = "mallopt and malloc_trim have no safe wrapper")
 )]
 
 /// An allocation of at least this many bytes gets a mapping of its own, in whole pages. A lower
@@ -32,5 +32,15 @@ pub fn tune() {
             libc::mallopt(libc::M_MMAP_THRESHOLD, MAPPED_MIN as i32);
             libc::mallopt(libc::M_MMAP_MAX, MAPPINGS_MAX);
         }
+    }
+}
+
+/// Returns free pages of the heap to the system. glibc keeps them for the thread that allocated them, so memory that one thread
+/// frees and another one needs would count twice. Takes some 50 ms for each GiB of free memory, and blocks allocations meanwhile.
+pub fn trim() {
+    #[cfg(all(target_os = "linux", target_env = "gnu"))]
+    {
+        // SAFETY: malloc_trim takes a number, locks the heap itself, and changes no allocation that is in use.
+        unsafe { libc::malloc_trim(0) };
     }
 }

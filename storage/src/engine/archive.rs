@@ -90,7 +90,7 @@ impl Archive {
             scrub_bytes_per_sec: 0,
             ..Settings::new(data_dir)
         };
-        let purpose = Purpose { role: Role::Replica, of, is_archive: true };
+        let purpose = Purpose { role: Role::Replica, of, is_archive: true, is_member: false };
         Engine::open_copy(settings, components, purpose, &|_| {}).map(Archive)
     }
 

@@ -46,11 +46,33 @@ impl Engine {
         components: Components,
         progress: &dyn Fn(Progress),
     ) -> Result<Engine> {
+        Self::open_revised(settings, components, progress, &|_, _| {})
+    }
+
+    /// As [`open_with`](Self::open_with), and lets the configuration of the data set change the memory limit and the eviction policy
+    /// before anything is evicted. If it does, the data is loaded a second time.
+    ///
+    /// # Errors
+    /// As [`open`](Self::open).
+    pub fn open_revised(
+        settings: Settings,
+        components: Components,
+        progress: &dyn Fn(Progress),
+        revise: &dyn Fn(&[u8], &mut Settings),
+    ) -> Result<Engine> {
         let core = match settings.fsync {
             Fsync::Off => memory_only::open(settings, components)?,
             _ => {
-                let purpose = Purpose { role: Role::Primary, of: None, is_archive: false };
-                let (mut core, first) = open::open(settings, components, purpose, progress)?;
+                let purpose = Purpose { role: Role::Primary, of: None, is_archive: false, is_member: false };
+                let (mut core, mut first) =
+                    open::open(settings.clone(), components.clone(), purpose, progress)?;
+                let mut revised = settings.clone();
+                revise(&core.config.get().bytes, &mut revised);
+                if (revised.max_bytes, revised.eviction) != (settings.max_bytes, settings.eviction) {
+                    // Evictions reach the log only when the run begins.
+                    drop(core);
+                    (core, first) = open::open(revised, components, purpose, progress)?;
+                }
                 let begun = core.begin_run(first);
                 begun.map_err(|e| core.wal.halt().cause().cloned().unwrap_or(e))?;
                 core.report.run = first;
@@ -77,15 +99,35 @@ impl Engine {
         of: Option<DataSet>,
         progress: &dyn Fn(Progress),
     ) -> Result<Engine> {
+        Self::open_follower(settings, components, of, false, progress)
+    }
+
+    /// As [`open_replica`](Self::open_replica), for a member of a replica set. Loads all data even if it exceeds the memory
+    /// limit: the set may have a higher one, and only its primary evicts.
+    ///
+    /// # Errors
+    /// As [`open_replica`](Self::open_replica).
+    pub fn open_member(
+        settings: Settings,
+        components: Components,
+        of: Option<DataSet>,
+        progress: &dyn Fn(Progress),
+    ) -> Result<Engine> {
+        Self::open_follower(settings, components, of, true, progress)
+    }
+
+    fn open_follower(
+        settings: Settings,
+        components: Components,
+        of: Option<DataSet>,
+        is_member: bool,
+        progress: &dyn Fn(Progress),
+    ) -> Result<Engine> {
         if settings.fsync == Fsync::Off {
             return Err(Error::invalid("a replica needs a log, and this engine keeps nothing on a disk"));
         }
-        Self::open_copy(
-            settings,
-            components,
-            Purpose { role: Role::Replica, of, is_archive: false },
-            progress,
-        )
+        let purpose = Purpose { role: Role::Replica, of, is_archive: false, is_member };
+        Self::open_copy(settings, components, purpose, progress)
     }
 
     /// Opens a replica or an archive.
@@ -158,7 +200,8 @@ impl Engine {
         Ok(())
     }
 
-    /// Changes the limit of memory, until the engine is closed, and evicts down to it. Writes continue meanwhile.
+    /// Changes the limit of memory, until the engine is closed, and evicts down to it. Writes continue meanwhile. A replica
+    /// evicts nothing.
     ///
     /// # Errors
     /// `Invalid` below 64 KiB, and if the engine was opened without a limit. Then nothing was changed. `CacheFull`: the
@@ -173,6 +216,9 @@ impl Engine {
             ));
         }
         core.index.budget().set_max_bytes(max);
+        if core.role() == Role::Replica {
+            return Ok(());
+        }
         loop {
             match core.evict_excess() {
                 // The removals are not durable yet.

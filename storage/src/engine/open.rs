@@ -68,6 +68,8 @@ pub(super) struct Purpose {
     pub of: Option<DataSet>,
     /// Only the files matter: nothing is loaded into the index.
     pub is_archive: bool,
+    /// It is in a replica set, whose memory limit may be above that of the settings.
+    pub is_member: bool,
 }
 
 /// Opens the directory and recovers its content in the role of a replica: writes no frame, and changes nothing
@@ -78,7 +80,7 @@ pub(super) fn open(
     purpose: Purpose,
     progress: &dyn Fn(Progress),
 ) -> Result<(Core, Lsn)> {
-    let Purpose { role, of, is_archive } = purpose;
+    let Purpose { role, of, is_archive, is_member } = purpose;
     settings.validate()?;
     check_policy(settings.eviction, components.policy.is_some())?;
     let Components { vfs, clock, seed, background, policy } = components;
@@ -110,6 +112,7 @@ pub(super) fn open(
         role,
         background,
         is_archive,
+        is_member,
         is_wanted: &|| Ok(()),
     };
     let (recovered, active) = recovery.run(store.current(), progress, |found| {

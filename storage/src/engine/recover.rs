@@ -38,6 +38,8 @@ pub(super) struct Recovery<'a> {
     pub background: Background,
     /// Only judge the log, and load nothing.
     pub is_archive: bool,
+    /// Keep all data, whatever the memory limit: the primary of the replica set evicts.
+    pub is_member: bool,
     /// Called often while the snapshot is loaded. An error stops the load.
     pub is_wanted: &'a (dyn Fn() -> Result<()> + Sync),
 }
@@ -65,7 +67,8 @@ impl Recovery<'_> {
         progress: &dyn Fn(Progress),
         judged: impl FnOnce(&mut Found) -> Result<T>,
     ) -> Result<(Recovered, T)> {
-        let Recovery { vfs, clock, index, settings, role, background, is_archive, is_wanted } = *self;
+        let Recovery { vfs, clock, index, settings, role, background, is_archive, is_member, is_wanted } =
+            *self;
         let cores = super::threads::cores();
         let threads = if background == Background::Manual { 1 } else { cores };
         let mut report = RecoveryReport::default();
@@ -110,7 +113,9 @@ impl Recovery<'_> {
             let value = judged(&mut found)?;
             Ok::<_, Error>((found, value))
         })?;
-        report.warnings.extend(eviction.check(settings)?);
+        if !is_member {
+            report.warnings.extend(eviction.check(settings)?);
+        }
         let torn = found.torn.take();
         let report = RecoveryReport {
             clean: found.clean,

@@ -9,6 +9,7 @@
 use std::time::Duration;
 
 use crate::{
+    allocator,
     clock::UnixMillis,
     engine::{
         ack::loading,
@@ -173,6 +174,8 @@ impl Core {
         following.complete_at = Lsn::ZERO;
         self.index.set_loading(true);
         self.index.reset(self.settings.eviction);
+        // Other threads allocate the new entries, and would not reuse this memory.
+        allocator::trim();
         let recovery = Recovery {
             vfs: &*self.vfs,
             clock: &*self.wal.config.clock,
@@ -181,6 +184,7 @@ impl Core {
             role: Role::Replica,
             background: self.background,
             is_archive: false,
+            is_member: self.wal.is_member(),
             is_wanted: &|| self.check_open(),
         };
         let (recovered, ()) = recovery.run(store.current(), progress, |_| Ok(()))?;
