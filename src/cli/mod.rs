@@ -140,9 +140,10 @@ fn settings_of(argv: Vec<OsString>) -> Result<ServerSettings, Error> {
 
 fn serve(flags: ServeFlags, as_given: Vec<OsString>) -> Result<ExitCode, exit::Failed> {
     allocator::tune();
+    let member = flags.member_settings();
     let settings = flags.into_settings().map_err(usage)?;
     observe::init_log(&settings.log).map_err(usage)?;
-    serve::run(settings, Box::new(move || settings_of(as_given.clone())))?;
+    serve::run(settings, member, Box::new(move || settings_of(as_given.clone())))?;
     Ok(ExitCode::SUCCESS)
 }
 

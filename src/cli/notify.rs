@@ -4,7 +4,8 @@
 //! nothing is sent. A manager that does not read delays the server by one second at most per report.
 //!
 //! A long load and a slow disk at the end of the log extend the manager's time limits, so that it does not kill a
-//! server that works. Not here: whether the node is healthy. The watchdog only learns that the process still runs.
+//! server that works. A node that waits for other nodes counts as started, because a restart would not help. The watchdog only
+//! learns that the process still runs.
 
 use std::{
     env,
@@ -14,13 +15,25 @@ use std::{
         ffi::OsStrExt,
         net::{SocketAddr, UnixDatagram},
     },
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
+
+use crate::node::{Node, role_name};
 
 /// How much time a report of progress adds. One step, such as a large file of a snapshot, takes far less.
 const EXTENSION: Duration = Duration::from_secs(300);
 /// Longest time that a report may take.
 const PATIENCE: Duration = Duration::from_secs(1);
+
+/// How often the state of a replica set is checked.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+
+/// The manager watches the process from the moment that it has learnt this.
+static IS_STARTED: AtomicBool = AtomicBool::new(false);
 
 /// The data is being read. Call it again while that lasts.
 pub(super) fn loading(progress: &str) {
@@ -29,7 +42,33 @@ pub(super) fn loading(progress: &str) {
 
 /// Requests are served from now on.
 pub(super) fn ready() {
-    send("READY=1\nSTATUS=serving");
+    started("serving");
+}
+
+/// The node waits for other nodes, perhaps for ever.
+pub(super) fn started(status: &str) {
+    send(&format!("READY=1\nSTATUS={}", one_line(status)));
+    IS_STARTED.store(true, Ordering::Relaxed);
+}
+
+/// Keeps the status of a member of a replica set current.
+pub(super) async fn follow_set(node: Arc<Node>) {
+    let mut shown = String::new();
+    while node.is_member() && env::var_os("NOTIFY_SOCKET").is_some() {
+        tokio::time::sleep(LOOK_EVERY).await;
+        let view = node.set_view();
+        let problem = view.trouble.as_ref().map(|trouble| &trouble.why).or(view.unready.as_ref());
+        let status = problem.cloned().unwrap_or_else(|| format!("serving as {}", role_name(node.role())));
+        if status != shown {
+            send(&format!("STATUS={}", one_line(&status)));
+            shown = status;
+        }
+    }
+}
+
+/// A line break would begin another variable of the report.
+fn one_line(text: &str) -> String {
+    text.replace(['\r', '\n'], " ")
 }
 
 /// No new requests are served. Call it again while the stop lasts.
@@ -43,7 +82,9 @@ pub(super) async fn watchdog() {
     let mut due = tokio::time::interval(period / 2);
     loop {
         due.tick().await;
-        send("WATCHDOG=1");
+        if IS_STARTED.load(Ordering::Relaxed) {
+            send("WATCHDOG=1");
+        }
     }
 }
 

@@ -10,6 +10,7 @@ use std::{
 use emberkeep_client::{Address, PeerKey};
 use emberkeep_storage::{Archive, Components, Fsync, holds_data, vfs::Vfs};
 
+use super::notify;
 use crate::{
     config::{PeerSettings, ServerSettings},
     http::Loading,
@@ -148,7 +149,9 @@ pub(super) fn opening(
     };
     let waiting = |why: &str| {
         tracing::warn!("waiting for the primary (--replica-of): {why}");
-        loading.set(format!("{WAITS_FOR_PRIMARY}: {why}"));
+        let status = format!("{WAITS_FOR_PRIMARY}: {why}");
+        notify::started(&status);
+        loading.set(status);
     };
     let first_contact =
         || runtime.block_on(link::first_contact(std::slice::from_ref(&primary), key.as_ref(), waiting));

@@ -35,10 +35,12 @@ async fn apply(
     now: &ServerSettings,
     next: &ServerSettings,
 ) -> Result<()> {
-    let change = difference(now, next);
-    if !change.is_empty() {
-        node.change(change.clone(), "SIGHUP").await?;
-    }
+    let mut change = difference(now, next);
+    node.check_change(&change)?;
+    // A replica set takes new flags when all its members have them.
+    let shared = node.is_member().then(|| change.take_shared());
+    node.change_here(change, "SIGHUP").await?;
+    shared.into_iter().for_each(|flags| node.change_flags(flags));
     if needs_restart(started, next) {
         tracing::warn!("the settings were read again; some changes need a restart");
     } else {

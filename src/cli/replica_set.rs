@@ -1,10 +1,11 @@
 //! At its start, a node of a replica set finds the other nodes and joins them.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, io, path::Path, sync::Arc};
 
 use emberkeep_client::PeerKey;
-use emberkeep_storage::{Components, Fsync, holds_data, ledger::Ledger};
+use emberkeep_storage::{Components, Fsync, holds_data, ledger::Ledger, vfs::Vfs};
 
+use super::notify;
 use crate::{
     config::ServerSettings,
     http, name,
@@ -16,7 +17,7 @@ use crate::{
     },
     repl::{follower::Limits, link},
     set::{
-        driver::{Driver, Start},
+        driver::{Driver, Options, Start},
         form::{Hello, form},
         members::Members,
     },
@@ -52,8 +53,13 @@ pub(super) fn take_seat(
             return Err(Error::invalid(format!("{what}, dir={}", data_dir.display())));
         }
         None => {
-            refuse_data_above(settings, components)?;
-            make_dir(data_dir)?;
+            warn_of_data_above(vfs, data_dir);
+            make_dir(vfs, data_dir).map_err(|e| {
+                Error::new(
+                    Code::Io,
+                    format!("cannot create the data directory dir={}: {e}", data_dir.display()),
+                )
+            })?;
             let membership = Membership { id: random_id(components), ..Membership::default() };
             // Saved before the other nodes learn the id, so that the node keeps it after a crash.
             Decision { membership: Some(membership.clone()), ..decision.clone() }.save(vfs, data_dir)?;
@@ -82,7 +88,9 @@ pub(super) fn take_seat(
     greeting.set(&hello);
     let waiting = |why: &str| {
         tracing::warn!("waiting for the other members of the replica set: {why}");
-        loading.set(format!("waits for the other members of the replica set: {why}"));
+        let status = format!("waits for the other members of the replica set: {why}");
+        notify::started(&status);
+        loading.set(status);
     };
     let runtime = tool::runtime()?;
     let set = match membership.set {
@@ -129,41 +137,42 @@ pub(super) fn take_seat(
 /// `Io` if the votes of this node cannot be read, or do not fit its data.
 pub(super) fn take_part(
     node: &Arc<Node>,
-    start: Start,
+    (start, options): (Start, Options),
     key: Option<PeerKey>,
     loading: &http::Loading,
 ) -> Result<(Driver, Arc<Members>)> {
-    let failed =
-        |e: std::io::Error| Error::new(Code::Io, format!("cannot take part in the replica set: {e}"));
+    let failed = |e: io::Error| Error::new(Code::Io, format!("cannot take part in the replica set: {e}"));
     node.greeting().copy(&loading.greeting);
-    let driver = Driver::start(node, key, start).map_err(failed)?;
+    let driver = Driver::start_with(node, key, start, options).map_err(failed)?;
     let members = Members::start(driver.answers()).map_err(failed)?;
     Ok((driver, Arc::new(members)))
 }
 
-/// With `--peers` the default directory of a node is below that of a single node. Refuses if that one has data, which
-/// would otherwise be ignored silently.
-fn refuse_data_above(settings: &ServerSettings, components: &Components) -> Result<()> {
-    let data_dir = &settings.engine.data_dir;
+/// With `--peers` the default directory of a node is below that of a single node, whose data would be ignored silently.
+fn warn_of_data_above(vfs: &dyn Vfs, data_dir: &Path) {
     let above = data_dir.parent().filter(|dir| dir.ends_with(name::DATA_DIR.trim_start_matches("./")));
-    match above {
-        Some(above) if holds_data(&*components.vfs, above).map_err(Error::from_engine)? => {
-            let what = "the default directory has the data of a single node; to use it in the replica set, name it \
-                        with --data-dir, else name another directory";
-            Err(Error::invalid(format!("{what}, dir={}", above.display())))
-        }
-        _ => Ok(()),
+    if let Some(above) = above.filter(|above| holds_data(vfs, above).unwrap_or(false)) {
+        tracing::warn!(
+            "this replica set does not use the data of the single node in {0}; to begin a set with it, empty the \
+             directories of the nodes, and start one of them with --data-dir {0}",
+            above.display()
+        );
     }
 }
 
-#[expect(
-    clippy::disallowed_methods,
-    reason = "the engine makes the directory itself, but not those above it"
-)]
-fn make_dir(dir: &std::path::Path) -> Result<()> {
-    std::fs::create_dir_all(dir).map_err(|e| {
-        Error::new(Code::Io, format!("cannot create the data directory dir={}: {e}", dir.display()))
-    })
+/// Creates a directory and those above it, each with a durable name.
+fn make_dir(vfs: &dyn Vfs, dir: &Path) -> io::Result<()> {
+    let parent = dir.parent().filter(|parent| !parent.as_os_str().is_empty());
+    let created = match (vfs.create_dir(dir), parent) {
+        (Err(e), Some(parent)) if e.kind() == io::ErrorKind::NotFound => {
+            make_dir(vfs, parent).and_then(|()| vfs.create_dir(dir))
+        }
+        (created, _) => created,
+    };
+    match created {
+        Err(e) if e.kind() == io::ErrorKind::AlreadyExists => Ok(()),
+        created => created.and_then(|()| vfs.sync_dir(parent.unwrap_or(Path::new(".")))),
+    }
 }
 
 /// Never zero.

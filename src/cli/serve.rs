@@ -24,7 +24,7 @@ use emberkeep_client::PeerKey;
 use emberkeep_storage::{Components, Fsync, Role, vfs::os::OsVfs};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-use super::{exit::Failed, files, notify, peers, pressure, reload, replica_set};
+use super::{exit::Failed, files, notify, peers, pressure, reload, replica_set, serve_flags::MemberSettings};
 use crate::{
     cluster,
     config::{ServerSettings, TlsFiles},
@@ -43,7 +43,7 @@ use crate::{
     observe::{self, startup},
     repl::link,
     resp,
-    set::driver::{Driver, Start},
+    set::driver::{Driver, Options, Start},
 };
 
 /// Time between two progress reports of a recovery, and before the first.
@@ -55,11 +55,17 @@ const CLOSING_EVERY: Duration = Duration::from_secs(2);
 /// How long a stop waits for jobs that no client waits for any more, such as an export. The log is closed by then.
 const JOBS_DEADLINE: Duration = Duration::from_secs(1);
 
-pub(super) fn run(mut settings: ServerSettings, reread: reload::Reread) -> Result<(), Failed> {
+pub(super) fn run(
+    mut settings: ServerSettings,
+    as_member: MemberSettings,
+    reread: reload::Reread,
+) -> Result<(), Failed> {
     let read = settings.clone();
     files::fit(&mut settings);
     let listener = listen(settings.listen, "--port")?;
     let (resp_listener, resp_refusal) = listen_for_redis(&settings)?;
+    let listen_as_sentinel = |port| listen(SocketAddr::new(settings.listen.ip(), port), "--sentinel-port");
+    let sentinel = as_member.sentinel_port.map(listen_as_sentinel).transpose()?;
     peers::refuse_itself(&settings.peers, &listener)?;
     let key = peers::key(&settings.peers)?;
     let operator_key = settings.access.operator_key()?;
@@ -76,6 +82,7 @@ pub(super) fn run(mut settings: ServerSettings, reread: reload::Reread) -> Resul
     let stopped_early = runtime.spawn(exit_at_once(stopped_early));
     // From here on SIGHUP does not end the process.
     let hangups = runtime.block_on(async { signal(SignalKind::hangup()) }).map_err(no_threads)?;
+    runtime.spawn(notify::watchdog());
     let loading = Arc::<http::Loading>::default();
     let recovering = answer_while_recovering(
         &listener,
@@ -117,10 +124,17 @@ pub(super) fn run(mut settings: ServerSettings, reread: reload::Reread) -> Resul
     runtime.spawn(sample_traffic(node.clone()));
     runtime.spawn(reload::on_hangup(hangups, node.clone(), read, reread));
     node.set_names(names);
+    settings.peers.node_id.iter().for_each(|name| node.set_name(name));
     if is_attached {
         link::start(node.clone(), key.clone()).map_err(no_threads)?;
     }
-    let member = seat.map(|seat| replica_set::take_part(&node, seat, key.clone(), &loading)).transpose()?;
+    let options = Options {
+        timing: as_member.timing,
+        peers: settings.peers.members.clone(),
+        sentinel: sentinel.as_ref().and_then(|listener| listener.local_addr().ok()).map(|at| at.port()),
+    };
+    let member =
+        seat.map(|seat| replica_set::take_part(&node, (seat, options), key.clone(), &loading)).transpose()?;
     let (member, members) = member.unzip();
     if is_attached && settings.peers.join.is_some() {
         node.await_cluster();
@@ -139,7 +153,7 @@ pub(super) fn run(mut settings: ServerSettings, reread: reload::Reread) -> Resul
     let fsync = settings.engine.fsync;
     let signals = runtime.block_on(async { Signals::new() }).map_err(no_threads)?;
     stopped_early.abort();
-    let redis = Redis { listener: resp_listener, refusal: resp_refusal };
+    let redis = Redis { listener: resp_listener, refusal: resp_refusal, sentinel };
     let jobs = runtime.block_on(serve(
         listener,
         redis,
@@ -228,6 +242,9 @@ async fn serve(
     if let (Some(listener), Some(settings)) = (redis.listener, settings.resp.clone()) {
         ports.push(resp::serve(listener, node.clone(), requests.clone(), settings, tls.clone())?);
     }
+    if let (Some(listener), Some(settings)) = (redis.sentinel, settings.resp.clone()) {
+        ports.push(resp::serve_sentinel(listener, node.clone(), requests.clone(), settings, tls.clone())?);
+    }
     ports.push(http::serve(listener, node.clone(), requests, settings.http.clone(), key, tls, others)?);
     let block = startup::block(
         node,
@@ -241,12 +258,13 @@ async fn serve(
     io::stdout().write_all(block.as_bytes()).ok();
     io::stdout().flush().ok();
     notify::ready();
-    tokio::spawn(notify::watchdog());
+    let status = tokio::spawn(notify::follow_set(node.clone()));
     let why = tokio::select! {
         signal = signals.next() => signal,
         _ = node.halted(settings.halt_grace) => "the log has stopped",
     };
     tracing::info!("stopping: running requests finish, a second signal exits at once because={why}");
+    status.abort();
     notify::stopping("finishing running requests");
     tokio::spawn(async move {
         signals.next().await;
@@ -299,6 +317,8 @@ fn listen(address: SocketAddr, flag: &str) -> Result<TcpListener> {
 struct Redis {
     listener: Option<TcpListener>,
     refusal: Option<String>,
+    /// The port of `--sentinel-port`.
+    sentinel: Option<TcpListener>,
 }
 
 impl Redis {

@@ -19,6 +19,7 @@ use crate::{
         error::{Error, Result},
         parse_policy,
     },
+    set::timing::Timing,
 };
 
 /// The engine accepts less, but with the longest keys that the server accepts, such a segment could be too small for
@@ -159,6 +160,14 @@ struct PeerFlags {
     /// [default: mymaster]
     #[arg(long, value_name = "NAME")]
     sentinel_name: Option<String>,
+    /// A port that answers only as Redis Sentinel, usually 26379. StackExchange.Redis needs it; other clients also take
+    /// the Redis port as a sentinel
+    #[arg(long, value_name = "PORT")]
+    sentinel_port: Option<u16>,
+    /// How long the nodes of a replica set wait for a silent primary before they elect another one, from 500ms to 60s.
+    /// At least twice the round trip between them, and three times a sync of their disks [default: 1500ms]
+    #[arg(long, value_name = "SPAN", value_parser = parse_election_timeout)]
+    election_timeout: Option<Duration>,
     /// Answer Redis Cluster clients even while there is a single replica set. Use it to switch clients to that mode
     /// before another set joins
     #[arg(long)]
@@ -270,7 +279,27 @@ struct Grace(Option<Duration>);
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Limit(pub(super) Option<u64>);
 
+/// The settings of a member of a replica set that [`ServerSettings`] lacks: programs of earlier releases name all its fields.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct MemberSettings {
+    pub timing: Timing,
+    pub sentinel_port: Option<u16>,
+}
+
+fn parse_election_timeout(text: &str) -> Result<Duration> {
+    let span = units::parse_span(text)?;
+    match (Timing::ELECTION_MIN..=Timing::ELECTION_MAX).contains(&span) {
+        true => Ok(span),
+        false => Err(Error::invalid(format!("an election timeout is from 500ms to 60s, got={text:?}"))),
+    }
+}
+
 impl ServeFlags {
+    pub(super) fn member_settings(&self) -> MemberSettings {
+        let timing = self.peers.election_timeout.map_or_else(Timing::default, |election| Timing { election });
+        MemberSettings { timing, sentinel_port: self.peers.sentinel_port }
+    }
+
     /// The defaults, overridden by what was given, and validated.
     pub(super) fn into_settings(self) -> Result<ServerSettings> {
         let mut settings = ServerSettings::default();
@@ -288,6 +317,9 @@ impl ServeFlags {
         if let Some(threads) = self.resp_threads {
             let off = || Error::invalid("--resp-threads has no meaning with --resp-port off: leave out one");
             settings.resp.as_mut().ok_or_else(off)?.threads = threads.into();
+        }
+        if self.peers.sentinel_port.is_some() && settings.resp.is_none() {
+            return Err(Error::invalid("--sentinel-port has no meaning with --resp-port off: leave out one"));
         }
         if let (Some(resp), Some(name)) = (&mut settings.resp, self.peers.sentinel_name) {
             resp.sentinel_name = name;

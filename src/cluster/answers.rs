@@ -231,7 +231,8 @@ impl Cluster {
                     self.check_limits(max_key, max_value)?;
                     self.join(&data_set, nodes, &asked).await
                 }
-                Request::Report { number, data_set, nodes, epoch } => {
+                Request::Report { number, data_set, nodes, epoch, shortage } => {
+                    self.node.hear_shortage(number, shortage);
                     let nodes = nodes.iter().filter_map(|node| node.seen_from(host)).collect();
                     self.note(number, &data_set, nodes, epoch).await
                 }
@@ -463,8 +464,8 @@ impl Cluster {
     }
 
     pub(super) fn report(&self, placement: &Placement) -> Result<Request> {
-        let (data_set, nodes) = (self.data_set()?, self.own_names());
-        Ok(Request::Report { number: placement.own, data_set, nodes, epoch: placement.map.epoch })
+        let (data_set, nodes, shortage) = (self.data_set()?, self.own_names(), self.node.shortage());
+        Ok(Request::Report { number: placement.own, data_set, nodes, epoch: placement.map.epoch, shortage })
     }
 
     /// The next entries of a move from this set.

@@ -45,10 +45,12 @@ const TICK: Duration = Duration::from_millis(250);
 const REPORT_EVERY: Duration = Duration::from_secs(1);
 /// How often the keys of recent reads are sampled.
 const SAMPLE_EVERY: Duration = Duration::from_secs(1);
-/// If slots are frozen for this time, the new set has probably failed.
-pub(super) const FROZEN_MAX: Duration = Duration::from_secs(3);
+/// If slots are frozen for this time, the new set has probably failed. The last steps of a move take some ten round trips.
+pub(super) const FROZEN_MAX: Duration = Duration::from_secs(4);
 /// Pause between a failed move and the next one.
 const PAUSE: Duration = Duration::from_secs(2);
+/// The same if it failed for lack of memory.
+const SHORTAGE_PAUSE: Duration = Duration::from_secs(20);
 
 /// Starts the thread. `join`: any node of the cluster that this set is to join. `replace_after`: how long a member of this set
 /// may be silent before a spare replaces it; `None`: for ever.
@@ -347,10 +349,24 @@ impl Cluster {
                     );
                     cluster.end_coming().await;
                     tokio::time::sleep(PAUSE).await;
+                    if error.code() == Code::CacheFull {
+                        timeout(SHORTAGE_PAUSE, cluster.until_resized(&placement)).await.ok();
+                    }
                 }
             }
             cluster.news.notify_one();
         }));
+    }
+
+    /// Waits for another memory limit, or other weights.
+    async fn until_resized(&self, placement: &Placement) {
+        let weights =
+            |placement: &Placement| placement.map.sets.values().map(|set| set.weight).collect::<Vec<_>>();
+        let (max, before) = (self.node.stats().max_bytes, Some(weights(placement)));
+        while self.node.stats().max_bytes == max && self.node.placement().as_deref().map(weights) == before {
+            tokio::time::sleep(TICK).await;
+        }
+        self.node.note_shortage(None);
     }
 
     /// Cancels the move to this set, so that the old one serves its slots again. If this fails, the old set asks for it.

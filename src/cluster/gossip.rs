@@ -32,8 +32,8 @@ use super::{
 const PUBLISH_EVERY: Duration = Duration::from_secs(2);
 /// Longer messages are refused.
 const MESSAGE_MAX: usize = 64 << 10;
-/// Timeout for the delivery of a message.
-const DELIVERY_MAX: Duration = Duration::from_secs(1);
+/// Timeout for the delivery of a message, which may need a new connection: five round trips.
+const DELIVERY_MAX: Duration = Duration::from_secs(2);
 /// The most nodes whose hints are kept.
 const HINTS_MAX: usize = 1000;
 

@@ -40,7 +40,15 @@ pub(super) enum Request {
     /// Asks the first set to let this one join. `asked` is the address at which the caller reaches the cluster.
     Join { data_set: String, nodes: Vec<Named>, asked: Address, max_key: u64, max_value: u64 },
     /// Reports the nodes of a set to the first one, and asks for a map that is newer than `epoch`.
-    Report { number: u16, data_set: String, nodes: Vec<Named>, epoch: u64 },
+    Report {
+        number: u16,
+        data_set: String,
+        nodes: Vec<Named>,
+        epoch: u64,
+        /// Why the set is too small for its share.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        shortage: Option<String>,
+    },
     /// Asks the first set for a new number of a move. Attempts with the old number can't complete it any more.
     Restart(u64),
     /// Asks the first set to complete a move.

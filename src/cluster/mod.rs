@@ -24,6 +24,7 @@ mod gossip;
 mod hints;
 mod message;
 mod rivals;
+mod room;
 mod sets;
 mod spares;
 mod taking;

@@ -62,10 +62,18 @@ impl Cluster {
         let slots = listed.slots.clone();
         let chosen: Chosen = Arc::new(move |key| slots.has(slot_of(key)));
         let attempt = self.begin_attempt();
-        self.drop_keys(attempt, chosen).await?;
+        self.drop_keys(attempt, chosen.clone()).await?;
+        self.check_share(placement, listed)?;
         let old = placement.map.nodes(listed.from);
         let mut taken = Taken { attempt, ..Taken::default() };
-        let source = self.copy(placement, id, old, &mut taken).await?;
+        let source = match self.copy(placement, id, old, &mut taken).await {
+            Err(error) if error.code() == Code::CacheFull => {
+                // The entries would take the room of those that this set serves.
+                self.drop_keys(attempt, chosen).await?;
+                return Err(error);
+            }
+            copied => copied?,
+        };
         let begun = Instant::now();
         self.receive(placement, id, listed, &source, &mut taken).await?;
         taken.frozen = begun.elapsed();
@@ -134,6 +142,9 @@ impl Cluster {
                 piece = self.copy_piece(placement, &node.http, id, false, taken).await;
             }
             last = piece.expect_err("it has ended with an error");
+            if last.code() == Code::CacheFull {
+                break;
+            }
         }
         Err(last)
     }
@@ -155,6 +166,7 @@ impl Cluster {
             .map_err(|why| Error::new(Code::Behind, format!("{from} does not send the entries: {why}")))?;
         let len = entries.len();
         taken.bytes += len;
+        self.check_piece(placement, len)?;
         self.take_in(taken.attempt, entries).await?;
         Ok((reached, len))
     }

@@ -1,5 +1,5 @@
-//! `/v1/config`: shows the settings that matter to a client, and changes some of them while the server runs. A change lasts
-//! until the next restart. Then the flags, the environment and the configuration file apply again.
+//! `/v1/config`: shows the settings that matter to a client, and changes some of them while the server runs. `node::live` says
+//! how long a change lasts.
 
 use axum::{
     extract::{Extension, Request, State},

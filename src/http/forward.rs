@@ -19,11 +19,15 @@ use axum::{
 use emberkeep_client::{Address, Client};
 use http_body_util::BodyExt;
 
-use super::{error::Failure, headers::Consistency, routes::Does};
+use super::{
+    error::Failure,
+    headers::{Consistency, SEQ},
+    routes::Does,
+};
 use crate::{
     name,
     node::{
-        Node, Role,
+        Lsn, Node, Role,
         error::{Code, Error, Result},
         replication::{Advertised, Link},
     },
@@ -32,6 +36,8 @@ use crate::{
 const NO_FORWARD: HeaderName = HeaderName::from_static(name::header::NO_FORWARD);
 const FORWARDED_BY: HeaderName = HeaderName::from_static(name::header::FORWARDED_BY);
 pub(super) const CLUSTER: HeaderName = HeaderName::from_static(name::header::CLUSTER);
+/// In the reply to a write that a member has forwarded: an LSN that covers everything that the reply rests on.
+const COVERED_BY: HeaderName = HeaderName::from_static("emberkeep-covered-by");
 /// A member of a replica set has forwarded the request.
 const MEMBER: HeaderValue = HeaderValue::from_static("member");
 /// A replica that is in no replica set has forwarded the request.
@@ -85,6 +91,22 @@ pub(super) fn refuse_on_copy(node: &Node, request: &Request<Body>, does: Does) -
         }
         false => Ok(()),
     }
+}
+
+/// Whether another member has forwarded this request.
+pub(super) fn is_from_member(request: &Request<Body>) -> bool {
+    request.headers().get(FORWARDED_BY).is_some_and(|by| by == MEMBER)
+}
+
+/// Tells that member what it must have before it passes the reply on, so that its client reads its own write there.
+pub(super) fn cover(node: &Node, reply: &mut Response) {
+    reply.headers_mut().insert(COVERED_BY, HeaderValue::from(node.stats().durable.0));
+}
+
+/// Reads `LSN` or `LSN.SET`. `None` for another set, to which the primary has passed the write on.
+fn own_lsn(text: &str, own_set: Option<u16>) -> Option<Lsn> {
+    let (lsn, set) = text.split_once('.').map_or((text, None), |(lsn, set)| (lsn, Some(set)));
+    lsn.parse().ok().filter(|_| set.is_none_or(|set| set.parse() == Ok(own_set.unwrap_or(1)))).map(Lsn)
 }
 
 impl Forward {
@@ -185,6 +207,19 @@ impl Forward {
                 Err((true, format!("{primary} has not answered, and is no longer the primary")))
             }
         };
+        let sent = match sent {
+            Ok(mut reply) if node.is_member() && does.changes_state() => {
+                // A primary of release 84258ad sends only the LSN of a single write.
+                let lsn =
+                    reply.headers_mut().remove(COVERED_BY).or_else(|| reply.headers().get(SEQ).cloned());
+                let own_set = node.placement().map(|placement| placement.own);
+                if let Some(lsn) = lsn.and_then(|lsn| own_lsn(lsn.to_str().ok()?, own_set)) {
+                    node.wait_for_forwarded(lsn).await;
+                }
+                Ok(reply)
+            }
+            sent => sent,
+        };
         sent.map_err(|(may_have_arrived, why)| match may_have_arrived && does.changes_state() {
             true => Error::new(Code::OutcomeUnknown, format!("the write was sent to the primary: {why}")),
             false => {
@@ -202,4 +237,17 @@ fn misdirected(to: &Address, request: &Request<Body>) -> Response {
     let location = HeaderValue::try_from(format!("{to}{target}"));
     response.headers_mut().extend(location.ok().map(|location| (header::LOCATION, location)));
     response
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_lsn_of_another_set_is_not_awaited() {
+        assert_eq!(
+            ["7", "7.1", "7.2"].map(|text| own_lsn(text, Some(1))),
+            [Some(Lsn(7)), Some(Lsn(7)), None]
+        );
+    }
 }

@@ -90,9 +90,9 @@ impl Answers for Recovering {
             if place.terms.does == Does::Peer {
                 self.check_peer(&request, caller, &mut response);
                 // A node that has passed the check may want to form a replica set with this one.
-                let from = replica_set::caller(request.uri(), &caller.address.to_canonical().to_string());
-                if let (Ok(from), true) = (from, response.status().is_success()) {
-                    self.loading.greeting.note(from);
+                if response.status().is_success() {
+                    let host = caller.address.to_canonical().to_string();
+                    replica_set::note_caller(&self.loading.greeting, request.uri(), &host).ok();
                 }
             }
             response.headers_mut().insert(header::SERVER, HeaderValue::from_static(name::SERVER));

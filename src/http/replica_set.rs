@@ -20,9 +20,10 @@ use super::{
 };
 use crate::{
     node::{
-        Greeting,
+        Greeting, Role, Status,
         access::Pass,
         error::{Code, Error},
+        role_name,
     },
     placement::Placement,
     set::{members::Members, message::PROTOCOL},
@@ -47,16 +48,21 @@ pub(super) async fn link(State(app): Shared, mut request: Request) -> Result<Res
 }
 
 pub(super) async fn hello(State(app): Shared, request: Request) -> Result<Response> {
-    let host = remote_host(&request);
-    app.node.greeting().note(caller(request.uri(), &host)?);
+    note_caller(app.node.greeting(), request.uri(), &remote_host(&request))?;
     greet(app.node.greeting())
 }
 
-/// The address of the node that sends a greeting. `host`: the source address of its connection.
-pub(super) fn caller(uri: &Uri, host: &str) -> Result<Address> {
-    let query = Query::parse(uri.query(), &["from"])?;
+/// Records the address of the node that sends a greeting. `host`: the source address of its connection.
+pub(super) fn note_caller(greeting: &Greeting, uri: &Uri, host: &str) -> Result<()> {
+    let query = Query::parse(uri.query(), &["from", "member"])?;
     let from = query.text("from")?.ok_or_else(|| Error::invalid("the parameter from is missing"))?;
-    Ok(Address::named(from, host).map_err(Error::invalid)?)
+    let caller = Address::named(from, host).map_err(Error::invalid)?;
+    if query.flag("member")? {
+        greeting.searchers().note(caller)
+    } else {
+        greeting.note(caller)
+    }
+    Ok(())
 }
 
 /// Describes this node to nodes that want to form a replica set with it.
@@ -75,23 +81,57 @@ pub(super) async fn status(State(app): Shared, request: Request) -> Result<Respo
     let mut status = match (&app.members, app.node.placement()) {
         (Some(members), _) => members.own().status().await,
         (None, Some(_)) => json!({}),
-        (None, None) => members(&app).map(|_| Value::Null)?,
+        (None, None) if expects_refusal(&request) => members(&app).map(|_| Value::Null)?,
+        (None, None) => alone(&app, &request),
     };
+    (status["self"], status["replica_set"]) = (app.node.name().into(), app.members.is_some().into());
     if let Some(placement) = app.node.placement() {
         let placement = as_reached(&app, &request, Arc::unwrap_or_clone(placement));
         status["cluster"] = cluster::describe(&placement, app.cluster.as_deref());
+        status["cluster"]["problem"] = app.node.shortage().into();
     }
     let spares = app.cluster.as_ref().map(|cluster| cluster.spares()).unwrap_or_default();
     status["spares"] = spares.iter().map(Address::to_string).collect();
     Ok(json_reply(status))
 }
 
+/// The Rust client takes the refusal as the sign to keep the address that it was given, which may be that of a proxy. Unlike other
+/// programs it sends neither of these headers, and proxies do not add them.
+fn expects_refusal(request: &Request) -> bool {
+    ![header::ACCEPT, header::USER_AGENT].iter().any(|name| request.headers().contains_key(name))
+}
+
+/// The status of a node that is in no replica set.
+fn alone(app: &App, request: &Request) -> Value {
+    let (node, role) = (&app.node, app.node.role());
+    let own =
+        Address::named(&node.names().http, asked_at(request).as_ref().map_or("localhost", Address::host))
+            .ok();
+    let checks = node.health().checks.into_iter();
+    let problem =
+        checks.filter(|(name, status, _)| ["log", "disk", "primary"].contains(name) && *status != Status::Ok);
+    let problem = problem.map(|(name, _, text)| format!("{name}: {text}")).next();
+    let primary = node.upstream().map_or_else(|| node.name(), |upstream| upstream.takes_writes().to_string());
+    let state = if role == Role::Primary { "ready" } else { "following" };
+    json!({
+        "primary": primary,
+        "term": node.stats().term,
+        "nodes": [{ "id": node.name(), "url": own.map(|own| own.to_string()), "role": role_name(role), "state": state }],
+        "writable": problem.is_none(),
+        "problem": problem,
+    })
+}
+
+/// The address by which the client has named this node.
+fn asked_at(request: &Request) -> Option<Address> {
+    let host = request.headers().get(header::HOST).and_then(|host| host.to_str().ok());
+    host.or(request.uri().authority().map(|authority| authority.as_str()))?.parse().ok()
+}
+
 /// Names a detached copy as the client has named it. Behind a published port, its own address may be that of a live node.
 fn as_reached(app: &App, request: &Request, mut placement: Placement) -> Placement {
-    let host = request.headers().get(header::HOST).and_then(|host| host.to_str().ok());
-    let asked = host.or(request.uri().authority().map(|authority| authority.as_str()));
     if app.node.is_detached()
-        && let Some(asked) = asked.and_then(|asked| asked.parse::<Address>().ok())
+        && let Some(asked) = asked_at(request)
     {
         for node in placement.map.sets.values_mut().flat_map(|set| &mut set.nodes) {
             node.http = asked.clone().encrypted(node.http.is_encrypted());

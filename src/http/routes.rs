@@ -142,7 +142,7 @@ routes! {
     GET "/ui/{file}", Report Anyone Problem Request ui::get, "Its files." "";
     GET "/health", Report Anyone Compat Request status::health, "Whether data is safe and served; 503 if not." "curl localhost:8080/health";
     GET "/livez", Report Anyone Problem Request probes::livez, "200 while the process is alive, even while it loads data." "curl localhost:8080/livez";
-    GET "/readyz", Report Anyone Problem Request probes::readyz, "200 if this node can serve clients; 503 while it loads data or shuts down, or if its log has stopped. `?verbose` lists the reasons." "curl localhost:8080/readyz?verbose";
+    GET "/readyz", Report Anyone Problem Request probes::readyz, "200 if this node can serve clients; 503 while it loads data or shuts down, if its log has stopped, or if it is [cut off from its replica set](cluster.md#status). `?verbose` lists the reasons." "curl localhost:8080/readyz?verbose";
     GET "/stats", Report Reader Compat Request status::stats, "Counters, in one list." "curl localhost:8080/stats";
     GET "/v1/stats", Report Reader Problem Request stats::stats, "Counters in groups, and the use of memory." "curl localhost:8080/v1/stats";
     GET "/metrics", Report Reader Compat Request metrics::text, "All metrics, for Prometheus; [what they mean](metrics.md)." "curl localhost:8080/metrics";
@@ -151,7 +151,7 @@ routes! {
     GET "/v1/history", Report Reader Problem Request history::history, "Statistics for each of the last 900 seconds, oldest first: requests, errors, latencies, hits, evictions, memory." "curl localhost:8080/v1/history";
     GET "/v1/slow", Report Admin Problem Request history::slow, "Requests of both ports that took longer than 10 ms, the newest first." "curl localhost:8080/v1/slow";
     GET "/v1/config", Report Reader Problem Request config::get, "The settings." "curl localhost:8080/v1/config";
-    PATCH "/v1/config", Operate Admin Problem Request config::patch, "Changes settings until the next restart, all or none: `eviction`, `max_memory`, `fsync_interval`, `rate_limit`, `log_level`." "curl -X PATCH -d '{\"eviction\":\"lru\"}' localhost:8080/v1/config";
+    PATCH "/v1/config", Operate Admin Problem Request config::patch, "Changes settings until the next restart, all or none: `eviction`, `max_memory`, `fsync_interval`, `rate_limit`, `log_level`. A replica set [keeps the first two](cluster.md#settings-of-the-set) for all its nodes." "curl -X PATCH -d '{\"eviction\":\"lru\"}' localhost:8080/v1/config";
     GET "/v1/durability", Report Reader Problem Request durability::durability, "What is on the disk, and what a crash now would lose." "curl localhost:8080/v1/durability";
     POST "/v1/snapshots", Operate Admin Problem Export snapshots::create, "Takes a snapshot, and replies when it is verified. `?wait=true` is required." "curl -X POST localhost:8080/v1/snapshots?wait=true";
     GET "/v1/replication", Report Reader Problem Request replication::get, "The role of this node, its primary, its replicas, and their lag." "curl localhost:8080/v1/replication";
@@ -165,7 +165,7 @@ routes! {
     GET "/v1/log/snapshot", Peer Admin Problem Request log::snapshot, "The description of a snapshot." "";
     GET "/v1/log/snapshot/{begin}/{file}", Peer Admin Problem Request log::file, "A file of a snapshot." "";
     POST "/v1/log/successor", Peer Admin Problem Request log::successor, "Another node was promoted, so this one stops taking writes." "";
-    GET "/cluster/status", Report Reader Compat Request replica_set::status, "The members of the replica set, its primary, and the lag of each member." "";
+    GET "/cluster/status", Report Reader Compat Request replica_set::status, "The members of the replica set with state and lag, its primary, and whether writes can commit. A single node lists itself." "";
     POST "/cluster/nodes", Arrange Admin Problem Export replica_set::add, "Adds the node at `?url=` to the replica set. It replaces the node `&replaces=`, or else the one with the same name or address. Replies when the new node has the data and votes." "";
     DELETE "/cluster/nodes/{name}", Arrange Admin Problem Export replica_set::remove, "Removes a node from the replica set, by its name." "";
     POST "/cluster/primary", Arrange Admin Problem Request replica_set::transfer, "Makes the node `?name=` the primary of the replica set, without losing writes. Replies when that is done." "";

@@ -313,11 +313,15 @@ impl Service {
             Ok(promise) => promise,
             Err(refused) => return Failure(refused).into_response(),
         };
+        let is_from_member = writes && forward::is_from_member(&request);
         let mut response = self.run(request, place, group_commit).await;
         if let Some(promise) = promise
             && let Err(broken) = Box::pin(promise.keep(&response)).await
         {
             return Failure(broken).into_response();
+        }
+        if is_from_member && !response.status().is_server_error() {
+            forward::cover(node, &mut response);
         }
         if let Some(staleness) = staleness {
             response

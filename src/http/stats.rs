@@ -10,7 +10,10 @@ use axum::{
 use serde_json::{Map, Value, json};
 
 use super::{App, Shared, compat::json_reply, error::Result, query::Query, replication, status::stats_json};
-use crate::system::{self, Allowed, Heap, Resident};
+use crate::{
+    node::access::Pass,
+    system::{self, Allowed, Heap, Resident},
+};
 
 /// The fields of each group. All other fields belong to the group `server`.
 const GROUPS: [(&str, &[&str]); 4] = [
@@ -41,6 +44,8 @@ pub(super) async fn stats(State(app): Shared, request: Request) -> Result<Respon
     Query::parse(request.uri().query(), &[])?;
     let Value::Object(flat) = stats_json(&app) else { unreachable!("it is an object") };
     let mut groups = grouped(flat);
+    let prefix = request.extensions().get::<Pass>().map(|pass| String::from_utf8_lossy(&pass.grant().prefix));
+    groups["server"]["key_prefix"] = prefix.filter(|prefix| !prefix.is_empty()).into();
     groups.insert("memory".to_owned(), memory(&app));
     groups.insert("replication".to_owned(), replication::report(&app.node));
     Ok(json_reply(Value::Object(groups)))

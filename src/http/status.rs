@@ -57,7 +57,7 @@ pub(super) async fn health(State(app): Shared, request: Request) -> Result<Respo
         .collect();
     let mut response = json_reply(json!({
         "status": status_name(health.status),
-        "node_id": "local",
+        "node_id": app.node.name(),
         "role": role_name(app.node.role()),
         "uptime_seconds": app.node.uptime().as_secs(),
         "version": name::VERSION,

@@ -176,7 +176,7 @@ impl Feed {
     }
 
     /// # Errors
-    /// `ShuttingDown`, or `Unauthenticated` if the client's key was revoked.
+    /// `ShuttingDown`; `Behind` on a member that is not ready; `Unauthenticated` if the client's key was revoked.
     fn check(&self) -> NodeResult<()> {
         let node = &self.app.node;
         if node.settings().fsync == Fsync::Never {
@@ -188,6 +188,10 @@ impl Feed {
                 Code::ShuttingDown,
                 "this server is shutting down: continue on another node",
             ));
+        }
+        // Otherwise the client could not tell a node that hears of no change from a quiet cache.
+        if let Some(why) = &node.set_view().unready {
+            return Err(Error::new(Code::Behind, format!("{why}; continue on another node, or later")));
         }
         let sets = node.placement().map_or(0, |placement| placement.map.sets.len());
         if self.of_all_sets && sets > 1 {

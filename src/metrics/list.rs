@@ -85,15 +85,23 @@ metrics! {
             out.with([&replica.at.http.to_string()], behind.as_secs_f64());
         }
     };
-    Gauge "replica_set_nodes" ["state"] "In a replica set: the nodes that answer its primary, and those that do not.", |from, out| {
+    Gauge "replica_set_nodes" ["state"] "In a replica set: the nodes that answer its primary, those that do not, and those that answer but cannot do their part.", |from, out| {
         let set = from.node.replica_set();
         if from.node.is_member() {
-            out.with(["answering"], (set.members.len() - set.silent.len()) as u64);
+            let broken = from.node.set_view().broken.len();
+            out.with(["answering"], set.members.len().saturating_sub(set.silent.len() + broken) as u64);
+            out.with(["broken"], broken as u64);
             out.with(["silent"], set.silent.len() as u64);
         }
     };
     Gauge "replica_set_has_primary" [] "In a replica set: 1 if this node knows or is the primary. At 0 this node takes no writes.", |from, out| {
         if from.node.is_member() { out.put(u64::from(from.node.replica_set().primary.is_some())) }
+    };
+    Gauge "replica_set_writable" [] "In a replica set: 1 if writes can commit. At 0 `/health` says why they cannot.", |from, out| {
+        if from.node.is_member() { out.put(u64::from(from.node.set_view().trouble.is_none())) }
+    };
+    Gauge "replica_set_disk_delay_seconds" [] "In a replica set: how long the disk of this node takes for a write that a commit needs, or has taken so far.", |from, out| {
+        if from.node.is_member() { out.put(from.node.set_view().disk_delay.as_secs_f64()) }
     };
     Gauge "replica_staleness_seconds" [] "On a replica: how old its data can be.", |from, out| if let Some(staleness) = from.node.staleness() { out.put(staleness.as_secs_f64()) };
 

@@ -45,11 +45,15 @@ impl Node {
     /// Waits for room for a write of this many bytes, after one was refused as overloaded.
     ///
     /// # Errors
-    /// `StorageFull`, `WalWriteFailed`, `ShuttingDown`; `Overloaded` if there is still no room after some seconds.
+    /// `StorageFull`, `WalWriteFailed`, `ShuttingDown`; `Overloaded` if there is still no room after some seconds in
+    /// which no long write was being replicated.
     pub async fn room(&self, bytes: usize) -> Result<()> {
-        match tokio::time::timeout(super::READY_WAIT, self.engine.ready(bytes)).await {
-            Ok(room) => room.map_err(Error::from_engine)?,
-            Err(_) => return Err(Error::new(Code::Overloaded, "the log is still full, try again")),
+        loop {
+            match tokio::time::timeout(super::READY_WAIT, self.engine.ready(bytes)).await {
+                Ok(room) => break room.map_err(Error::from_engine)?,
+                Err(_) if self.is_replicating() => {}
+                Err(_) => return Err(Error::new(Code::Overloaded, "the log is still full, try again")),
+            }
         }
         // The write may lack room in the cache, which the next sync frees: let it run.
         tokio::task::yield_now().await;

@@ -39,6 +39,8 @@ pub(crate) const LEFT: &str =
 const AVOIDED_FOR: Duration = Duration::from_secs(3);
 /// How long `/health` warns of a refused copy. A copy reports every second.
 const CONFLICT_FOR: Duration = Duration::from_secs(10);
+/// How long it warns of a set that is too small. Such a set tries again within this time.
+const SHORTAGE_FOR: Duration = Duration::from_secs(30);
 /// Why a detached copy refuses a key.
 pub(crate) const NOT_IN_COPY: &str = "this key belongs to another replica set, or was moving to one";
 
@@ -60,6 +62,8 @@ pub struct Known {
     detached: OnceLock<Detached>,
     /// When the map last refused to replace a set that still answers, and the message.
     conflict: RwLock<Option<(Duration, String)>>,
+    /// When and why sets were too small for their share: this one under `None`, and on the first set the others.
+    shortages: RwLock<BTreeMap<Option<u16>, (Duration, String)>>,
 }
 
 /// A copy that stays away from other nodes.
@@ -207,6 +211,30 @@ impl Node {
         is_new
     }
 
+    /// Records whether this set is too small for its share. Returns false if that was known.
+    pub(crate) fn note_shortage(&self, why: Option<&str>) -> bool {
+        let is_new = self.shortage().is_none();
+        self.set_shortage(None, why.map(str::to_owned));
+        is_new
+    }
+
+    /// The same for another set.
+    pub(crate) fn hear_shortage(&self, set: u16, why: Option<String>) {
+        self.set_shortage(Some(set), why);
+    }
+
+    fn set_shortage(&self, set: Option<u16>, why: Option<String>) {
+        let mut shortages = self.cluster.shortages.write().unwrap_or_else(PoisonError::into_inner);
+        shortages.retain(|of, (at, _)| *of != set && self.uptime_since(*at) < SHORTAGE_FOR);
+        shortages.extend(why.map(|why| (set, (self.monotonic(), why))));
+    }
+
+    /// Why a set of the cluster is too small for its share, as far as this node knows.
+    pub(crate) fn shortage(&self) -> Option<String> {
+        let shortages = self.cluster.shortages.read().unwrap_or_else(PoisonError::into_inner);
+        shortages.values().find(|(at, _)| self.uptime_since(*at) < SHORTAGE_FOR).map(|(_, why)| why.clone())
+    }
+
     fn conflict(&self) -> Option<String> {
         let conflict = self.cluster.conflict.read().unwrap_or_else(PoisonError::into_inner).clone();
         conflict.filter(|(at, _)| self.uptime_since(*at) < CONFLICT_FOR).map(|(_, why)| why)
@@ -267,7 +295,8 @@ impl Node {
         nodes.iter().min_by_key(|node| self.is_avoided(node)).cloned()
     }
 
-    fn is_avoided(&self, node: &Advertised) -> bool {
+    /// Whether a node of another set has not answered lately.
+    pub(crate) fn is_avoided(&self, node: &Advertised) -> bool {
         let unreachable = self.cluster.unreachable.read().unwrap_or_else(PoisonError::into_inner);
         let since = unreachable.get(&node.http.to_string());
         since.is_some_and(|since| self.monotonic().saturating_sub(*since) < AVOIDED_FOR)
@@ -298,7 +327,7 @@ impl Node {
             ("cluster", Status::Fail, self.conflict().unwrap_or_else(|| FENCED.to_owned()))
         } else if !placement.map.sets.contains_key(&placement.own) {
             ("cluster", Status::Warn, LEFT.to_owned())
-        } else if let Some(conflict) = self.conflict().filter(|_| silent.is_empty()) {
+        } else if let Some(conflict) = self.conflict().or(self.shortage()).filter(|_| silent.is_empty()) {
             ("cluster", Status::Warn, conflict)
         } else if silent.is_empty() {
             ("cluster", Status::Ok, format!("set {} of {}", placement.own, placement.map.sets.len()))

@@ -1,4 +1,4 @@
-//! The configuration of the data set: the keys of clients, and the place of the replica set in a cluster.
+//! The configuration of the data set: the keys of clients, the settings of a replica set, and its place in a cluster.
 //!
 //! It is in the log, so it is the same in all copies of the data set. Each change replaces the whole document with one frame.
 
@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     AckBarrier, Fsync, Node,
     error::{Code, Error, Result},
+    set_settings::Stored,
 };
 use crate::placement::{Placement, Slots};
 
@@ -31,6 +32,9 @@ pub(super) struct Document {
     /// The set began from a copy, or was refused as one. It serves no key until the cluster confirms its map.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_fenced: bool,
+    /// Those of the replica set that has, or had, this data.
+    #[serde(default, skip_serializing_if = "Stored::is_empty")]
+    pub settings: Stored,
 }
 
 /// The key of a client.

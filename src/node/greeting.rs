@@ -11,7 +11,7 @@ use serde::Serialize;
 use tokio::time::Instant;
 
 /// A node that waits for a set asks again within this time.
-const ASKED_WITHIN: Duration = Duration::from_secs(3);
+const ASKED_WITHIN: Duration = Duration::from_secs(5);
 /// Maximum number of callers. The oldest are forgotten.
 const CALLERS_MAX: usize = 100;
 
@@ -19,7 +19,8 @@ const CALLERS_MAX: usize = 100;
 #[derive(Debug, Default)]
 pub struct Greeting {
     text: Mutex<String>,
-    callers: Mutex<BTreeMap<String, (Address, Instant)>>,
+    callers: Callers,
+    searchers: Callers,
 }
 
 impl Greeting {
@@ -41,7 +42,27 @@ impl Greeting {
 
     /// Records that the node at this address has asked.
     pub fn note(&self, caller: Address) {
-        let mut callers = self.callers();
+        self.callers.note(caller);
+    }
+
+    /// The nodes that have asked within the last seconds.
+    pub fn asked_by(&self) -> Vec<Address> {
+        self.callers.recent()
+    }
+
+    /// The same for members that look for the others of their set. They are no spares.
+    pub(crate) fn searchers(&self) -> &Callers {
+        &self.searchers
+    }
+}
+
+/// Nodes that have asked, and when.
+#[derive(Debug, Default)]
+pub(crate) struct Callers(Mutex<BTreeMap<String, (Address, Instant)>>);
+
+impl Callers {
+    pub fn note(&self, caller: Address) {
+        let mut callers = self.lock();
         callers.insert(caller.to_string(), (caller, Instant::now()));
         if callers.len() > CALLERS_MAX
             && let Some(first) = callers.iter().min_by_key(|(_, (_, at))| *at).map(|(name, _)| name.clone())
@@ -50,14 +71,13 @@ impl Greeting {
         }
     }
 
-    /// The nodes that have asked within the last seconds.
-    pub fn asked_by(&self) -> Vec<Address> {
-        let mut callers = self.callers();
+    pub fn recent(&self) -> Vec<Address> {
+        let mut callers = self.lock();
         callers.retain(|_, (_, at)| at.elapsed() < ASKED_WITHIN);
         callers.values().map(|(caller, _)| caller.clone()).collect()
     }
 
-    fn callers(&self) -> MutexGuard<'_, BTreeMap<String, (Address, Instant)>> {
-        self.callers.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, (Address, Instant)>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

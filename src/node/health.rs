@@ -36,9 +36,13 @@ impl Node {
             None if !keeps_log => ("log", Status::Ok, "off: nothing survives this process".to_owned()),
             None => ("log", Status::Ok, "writing".to_owned()),
         };
-        let disk = match stats.disk_full {
-            true => ("disk", Status::Warn, "full: writes are refused, deletes work".to_owned()),
-            false => ("disk", Status::Ok, "has room".to_owned()),
+        let view = self.set_view();
+        let disk = match &view.disk {
+            Some(problem) => ("disk", Status::Warn, format!("the disk {problem}")),
+            None if stats.disk_full => {
+                ("disk", Status::Warn, "full: writes are refused, deletes work".to_owned())
+            }
+            None => ("disk", Status::Ok, "has room".to_owned()),
         };
         let serving = match self.closing.load(Ordering::Relaxed) {
             true => ("serving", Status::Fail, "shutting down".to_owned()),
@@ -53,6 +57,7 @@ impl Node {
         };
         let mut checks = vec![log, disk, snapshot, scrub(&stats.scrub), serving];
         checks.extend(self.following());
+        checks.extend(view.checks());
         checks.extend(self.cluster_check());
         let status = checks.iter().map(|check| check.1).max_by_key(|c| *c as u8).unwrap_or(Status::Ok);
         Health { status, checks }
@@ -68,12 +73,19 @@ impl Node {
             && !self.is_catching_up()
             && !self.was_removed()
             && (!self.is_detached() || self.role() == Role::Primary);
-        readiness(self.health(), follows)
+        let mut readiness = readiness(self.health(), follows);
+        if let Some(why) = &self.set_view().unready {
+            readiness.refusal.get_or_insert(Code::Behind);
+            readiness.checks.retain(|(name, ..)| *name != "writes");
+            readiness.checks.insert(0, ("writes", false, why.clone()));
+        }
+        readiness
     }
 }
 
 /// Whether a node can fulfil its role: a primary takes writes, a replica has data that is kept up to date. A node stays ready
-/// with a full disk or an unreachable primary: reads still work, and otherwise all nodes would become unready at once.
+/// with a full disk, and a plain replica with an unreachable primary: reads still work. A member of a replica set is not ready
+/// if nothing has committed for longer than a failover takes, or if it is that far behind.
 #[derive(Clone, Debug)]
 pub struct Readiness {
     /// The reason as a code. `None`: the node is ready.

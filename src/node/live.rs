@@ -1,6 +1,7 @@
 //! Changes settings while the server runs: all requested ones, or none.
 //!
-//! Changes last until the next restart. Then the flags, the environment and the configuration file apply again.
+//! Changes last until the next restart. Then the flags, the environment and the configuration file apply again. The exception
+//! are the settings of a replica set (`set_settings`).
 
 use std::time::Duration;
 
@@ -9,9 +10,10 @@ use tracing::level_filters::LevelFilter;
 
 use super::{
     Node, Settings,
-    error::{Error, Result},
+    error::{Code, Error, Result},
     policy::policy_name,
     run_blocking,
+    set_settings::Values,
 };
 
 /// The settings to change. `None` leaves a setting unchanged.
@@ -34,6 +36,12 @@ impl Change {
     pub fn is_empty(&self) -> bool {
         *self == Change::default()
     }
+
+    /// Takes out the settings that belong to a replica set.
+    pub(crate) fn take_shared(&mut self) -> Values {
+        let eviction = self.eviction.take().map(|eviction| policy_name(eviction).to_owned());
+        Values { max_bytes: self.max_bytes.take(), eviction, notifications: None }
+    }
 }
 
 /// Sets the level of the log.
@@ -51,7 +59,45 @@ impl Node {
     /// `InvalidArgument`: nothing has changed. `CacheFull`: all settings have changed, but the policy evicts nothing, so the
     /// cache stays above its new memory limit until entries are deleted.
     pub async fn change(&self, change: Change, by: &str) -> Result<()> {
+        self.change_with(change, None, by).await
+    }
+
+    /// The same, with new letters of `notify-keyspace-events`.
+    pub(crate) async fn change_with(
+        &self,
+        change: Change,
+        notifications: Option<String>,
+        by: &str,
+    ) -> Result<()> {
         self.check_change(&change)?;
+        let mut rest = change.clone();
+        let shared = Values { notifications: notifications.clone(), ..rest.take_shared() };
+        // A member syncs every write, so this change is refused below.
+        let stored =
+            if change.fsync_interval.is_some() { Ok(false) } else { self.change_set(shared.clone()).await };
+        match stored {
+            Ok(false) => {
+                let changed = self.change_here(change, by).await;
+                if changed.as_ref().err().is_none_or(|error| error.code() == Code::CacheFull) {
+                    notifications.into_iter().for_each(|letters| self.set_notifications(letters));
+                }
+                changed
+            }
+            Err(error) if error.code() != Code::CacheFull => Err(error),
+            stored => {
+                let Values { max_bytes, eviction: policy, notifications } = shared;
+                tracing::info!(target: "audit", policy, max_bytes, notifications, "settings of the set were changed by={by}");
+                self.change_here(rest, by).await.and(stored.map(drop))
+            }
+        }
+    }
+
+    /// As [`change`](Self::change), but on this node only.
+    pub(crate) async fn change_here(&self, change: Change, by: &str) -> Result<()> {
+        self.check_change(&change)?;
+        if change.is_empty() {
+            return Ok(());
+        }
         let Change { eviction, max_bytes, fsync_interval, rate_limit, log_level } = change;
         if let Some(interval) = fsync_interval {
             // First, because it can be refused.
@@ -76,7 +122,7 @@ impl Node {
         Ok(())
     }
 
-    fn check_change(&self, change: &Change) -> Result<()> {
+    pub(crate) fn check_change(&self, change: &Change) -> Result<()> {
         if change.eviction == Some(Eviction::Custom) {
             return Err(Error::invalid(
                 "the eviction policy custom is only for programs that embed the engine",

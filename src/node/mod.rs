@@ -19,13 +19,14 @@ pub mod error;
 pub mod expiry;
 mod explain;
 pub mod export;
-mod greeting;
+pub(crate) mod greeting;
 pub mod group_commit;
 mod health;
 pub mod live;
 mod policy;
 pub mod replication;
 pub mod role;
+pub(crate) mod set_settings;
 pub(crate) mod store;
 pub mod text;
 pub mod traffic;
@@ -104,6 +105,7 @@ pub struct Node {
     set_log_level: OnceLock<live::SetLogLevel>,
     traffic: Traffic,
     greeting: Greeting,
+    set_settings: set_settings::SetSettings,
 }
 
 /// How a data directory is opened.
@@ -139,11 +141,11 @@ impl Node {
         let exports = Arc::new(Exports::new(components.vfs.clone(), settings.data_dir.clone()));
         let (clock, vfs) = (components.clock.clone(), components.vfs.clone());
         let started = clock.monotonic();
+        let set_settings = set_settings::SetSettings::new(&settings);
         let engine = match &opening {
-            Opening::Primary => Engine::open_with(settings, components, progress),
-            Opening::Replica(_, of) | Opening::Member(of) => {
-                Engine::open_replica(settings, components, *of, progress)
-            }
+            Opening::Primary => Engine::open_revised(settings, components, progress, &set_settings::inherit),
+            Opening::Replica(_, of) => Engine::open_replica(settings, components, *of, progress),
+            Opening::Member(of) => Engine::open_member(settings, components, *of, progress),
         };
         let engine = engine.map_err(Error::from_engine)?;
         engine.share_keys(document::share_of);
@@ -170,6 +172,7 @@ impl Node {
             set_log_level: OnceLock::new(),
             traffic: Traffic::default(),
             greeting: Greeting::default(),
+            set_settings,
         };
         match opening {
             Opening::Replica(primary, _) => {

@@ -3,12 +3,14 @@
 //! `repl`, which transfers the frames, updates this state.
 
 mod replicas;
+pub(crate) mod tenure;
 mod upstream;
+pub(crate) mod view;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{
-        Mutex, PoisonError, RwLock, RwLockReadGuard,
+        Arc, Mutex, OnceLock, PoisonError, RwLock, RwLockReadGuard,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
@@ -18,11 +20,12 @@ use emberkeep_client::Address;
 use emberkeep_storage::{Lsn, Role, UnixMillis};
 use tokio::sync::watch;
 
-use self::replicas::Replicas;
+pub(crate) use self::upstream::NOT_TRIED;
 pub use self::{
     replicas::Replica,
     upstream::{AGE_UNKNOWN, HandOver, Link, Order, Upstream},
 };
+use self::{replicas::Replicas, tenure::Tenure, view::SetView};
 use super::Node;
 pub use crate::placement::Advertised;
 
@@ -39,6 +42,13 @@ pub struct Replication {
     /// The result of a hand-over, once it is known.
     released: watch::Sender<Option<HandOver>>,
     set: RwLock<ReplicaSet>,
+    view: RwLock<Arc<SetView>>,
+    tenure: Arc<Tenure>,
+    name: OnceLock<String>,
+    /// Counts the reads from the node that this one follows.
+    received: AtomicU64,
+    /// The last write that was forwarded, and confirmed before this node had it.
+    owed: AtomicU64,
     /// The replica set of the node that this one follows.
     alternatives: Mutex<Vec<Address>>,
     /// The last primary of this node's replica set.
@@ -64,6 +74,11 @@ impl Default for Replication {
             applied,
             released,
             set,
+            view: RwLock::default(),
+            tenure: Arc::default(),
+            name: OnceLock::new(),
+            received: AtomicU64::new(0),
+            owed: AtomicU64::new(0),
             alternatives: Mutex::default(),
             last_primary: Mutex::default(),
             is_incomplete: AtomicBool::new(false),
@@ -139,6 +154,20 @@ impl Replication {
         self.set.read().unwrap_or_else(PoisonError::into_inner)
     }
 
+    pub(crate) fn tenure(&self) -> &Arc<Tenure> {
+        &self.tenure
+    }
+
+    /// Notes that something has arrived from the node that this one follows.
+    pub(crate) fn note_received(&self) {
+        self.received.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// A number that changes whenever that happens.
+    pub(crate) fn received(&self) -> u64 {
+        self.received.load(Ordering::Relaxed)
+    }
+
     /// Sets whether this member of a replica set has completed its first copy of the data.
     pub(crate) fn set_complete(&self, is_complete: bool) {
         self.is_incomplete.store(!is_complete, Ordering::Relaxed);
@@ -191,9 +220,20 @@ impl Node {
         }
     }
 
+    /// The name of this node: in its replica set, else that of `--node-id`, else `local`.
+    pub(crate) fn name(&self) -> String {
+        let in_set = Some(self.set_view().name.clone()).filter(|name| !name.is_empty());
+        in_set.or_else(|| self.replication.name.get().cloned()).unwrap_or_else(|| "local".to_owned())
+    }
+
+    /// Sets the name of `--node-id`, once.
+    pub(crate) fn set_name(&self, name: &str) {
+        self.replication.name.get_or_init(|| name.to_owned());
+    }
+
     /// Whether it takes writes or follows another node.
     pub fn role(&self) -> Role {
-        self.engine.role()
+        if self.replication.tenure.is_over() { Role::Replica } else { self.engine.role() }
     }
 
     /// Whether this node is in a replica set.
@@ -224,6 +264,8 @@ impl Node {
     /// Whether this member of a replica set still has to copy the data of the others. Its readers would miss entries.
     pub fn is_incomplete(&self) -> bool {
         self.role() == Role::Replica
-            && (self.replication.is_incomplete.load(Ordering::Relaxed) || self.was_removed())
+            && (self.replication.is_incomplete.load(Ordering::Relaxed)
+                || self.was_removed()
+                || self.lacks_forwarded())
     }
 }

@@ -236,6 +236,23 @@ impl Node {
         decision.save(&*self.vfs, self.data_dir())
     }
 
+    /// Stores the current addresses of the members that the file names.
+    ///
+    /// # Errors
+    /// `Io`.
+    pub(crate) fn remember_addresses(&self, current: &BTreeMap<u64, Member>) -> Result<()> {
+        let _turn = self.deciding.lock().unwrap_or_else(PoisonError::into_inner);
+        let before = Decision::load(&*self.vfs, self.data_dir())?;
+        let mut decision = before.clone();
+        let set = decision.membership.as_mut().and_then(|membership| membership.set.as_mut());
+        for (id, member) in set.into_iter().flat_map(|set| &mut set.members) {
+            if let Some(Member { http, resp, .. }) = current.get(id).cloned() {
+                (member.http, member.resp) = (http, resp);
+            }
+        }
+        if decision == before { Ok(()) } else { decision.save(&*self.vfs, self.data_dir()) }
+    }
+
     /// Whether an operator has promoted this node since its data were copied or restored. Reads a file.
     ///
     /// # Errors

@@ -222,9 +222,12 @@ impl Node {
         bytes: usize,
         mut op: impl FnMut() -> emberkeep_storage::Result<Commit<T>>,
     ) -> Result<Commit<T>> {
-        let give_up = Instant::now() + READY_WAIT;
+        let mut give_up = None;
         loop {
             self.room(bytes).await?;
+            // The wait for a long write on a slow link does not count.
+            give_up.take_if(|_| self.is_replicating());
+            let give_up = *give_up.get_or_insert_with(|| Instant::now() + READY_WAIT);
             match op() {
                 Err(error) if error.kind() == ErrorKind::Overloaded && Instant::now() < give_up => {}
                 done => return done.map_err(Error::from_engine),

@@ -22,8 +22,9 @@ use serde::{Deserialize, Serialize};
 
 use super::record::Record;
 use crate::node::{
-    replication::{Link, show_id},
+    replication::{Link, NOT_TRIED, show_id},
     role_name,
+    set_settings::is_nearly,
 };
 
 /// Pause after the first failure in a row; it doubles with each …
@@ -122,11 +123,20 @@ impl Limits {
         }
     }
 
+    /// The same after a change of the memory limit.
+    fn in_force(engine: &Engine) -> Limits {
+        Limits { max_memory: engine.stats().max_bytes, ..Limits::of(engine.settings()) }
+    }
+
     /// Why a replica with these limits cannot follow a primary with those. `None` if it can.
     pub fn refusal(self, primary: Limits) -> Option<String> {
         let is_lower =
             |own: Option<u64>, its: Option<u64>| own.is_some_and(|own| its.is_none_or(|its| its > own));
-        let lower = self.first(primary, is_lower)?;
+        // A share of the memory varies by some pages even between equal machines. A start tolerates an excess of a 32nd.
+        let max_memory = self.max_memory.map(|own| own.saturating_add(own / 50));
+        let is_enough = !is_lower(max_memory, primary.max_memory);
+        let own = if is_enough { Limits { max_memory: primary.max_memory, ..self } } else { self };
+        let lower = own.first(primary, is_lower)?;
         Some(format!(
             "a replica must be able to hold what its primary holds: {lower}; start this node with at least the limit of its \
              primary"
@@ -136,6 +146,12 @@ impl Limits {
     /// The first limit that differs, with both values.
     pub fn difference(self, other: Limits) -> Option<String> {
         self.first(other, |own, its| own != its)
+    }
+
+    /// The same for two members of a replica set, whose memory may differ slightly: the set uses the lowest limit.
+    pub(crate) fn mismatch(self, other: Limits) -> Option<String> {
+        let is_close = self.max_memory.zip(other.max_memory).is_some_and(|(own, its)| is_nearly(own, its));
+        if is_close { Limits { max_memory: other.max_memory, ..self } } else { self }.difference(other)
     }
 
     fn first(self, other: Limits, is_meant: impl Fn(Option<u64>, Option<u64>) -> bool) -> Option<String> {
@@ -167,7 +183,7 @@ impl Status {
             position: position.to_string(),
             primary: None,
             resp: None,
-            limits: Limits::of(engine.settings()),
+            limits: Limits::in_force(engine),
             members: Vec::new(),
             runs: runs.iter().rev().take(RUNS_MAX).map(|(id, last)| (show_id(*id), last.0)).collect(),
             was_promoted: false,
@@ -253,7 +269,7 @@ impl Follower {
             step: Step::Meet,
             failures: 0,
             damaged: 0,
-            link: Link::Connecting("not tried yet".to_owned()),
+            link: Link::Connecting(NOT_TRIED.to_owned()),
             runs: Vec::new(),
             taken_bytes: 0,
             reported: None,
@@ -309,7 +325,14 @@ impl Follower {
             (Ok(its), Ok(own)) if its != own => {
                 return Err(Refusal::OtherData(self.other_data_set(status, its, own)));
             }
-            _ => Limits::of(self.engine.settings()).refusal(status.limits),
+            // A member gets the limit of its set with the data.
+            _ if self.engine.is_member() => None,
+            _ => {
+                // The pressure of a container may have lowered its limit, but a replica evicts nothing.
+                let own = Limits::in_force(&self.engine);
+                Limits { max_memory: own.max_memory.max(self.engine.settings().max_bytes), ..own }
+                    .refusal(status.limits)
+            }
         };
         self.runs.clone_from(&status.runs);
         match refusal {

@@ -27,7 +27,7 @@ use super::{
 use crate::node::{
     Node,
     error::{Error, Result},
-    replication::{HandOver, Link, Order},
+    replication::{HandOver, Link, NOT_TRIED, Order},
 };
 
 /// The primary sends something every 100 ms.
@@ -204,6 +204,7 @@ impl<'a> Connection<'a> {
                     Link::Refused(why) | Link::OtherData(why) => {
                         tracing::error!("this replica does not follow {}: {why}", self.primary)
                     }
+                    Link::Connecting(why) if why == NOT_TRIED => {}
                     Link::Connecting(why) => {
                         tracing::warn!("this replica cannot reach {}: {why}", self.primary)
                     }
@@ -265,6 +266,7 @@ impl<'a> Connection<'a> {
             };
             let part = part.map_err(|e| Lost(format!("the file is not whole: {e}")))?;
             is_empty = false;
+            self.node.replication().note_received();
             if let Ok(bytes) = part.into_data()
                 && !self.follower.received(&bytes)
             {
@@ -307,7 +309,7 @@ impl<'a> Connection<'a> {
                     Err(_) => return Err(Lost("the primary has sent nothing for some seconds".to_owned())),
                     Ok(Err(e)) => return Err(Lost(e.to_string())),
                     Ok(Ok(0)) => return Err(Lost("the primary has closed the connection".to_owned())),
-                    Ok(Ok(_)) => {}
+                    Ok(Ok(_)) => self.node.replication().note_received(),
                 },
                 _ = self.orders.changed() => {
                     if !self.is_wanted() { return Ok(()) }

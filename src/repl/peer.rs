@@ -91,7 +91,17 @@ impl Peer {
     /// # Errors
     /// [`NoReply`].
     pub async fn hello<T: serde::de::DeserializeOwned>(&self, own: &str) -> Result<T, NoReply> {
-        let body = self.whole(self.ask(&format!("/v1/set/hello?from={own}"), &[]).await?).await?;
+        self.greet(own, false).await
+    }
+
+    /// The same. `is_member`: the caller looks for the other members of its set, and must not be taken for a spare.
+    pub(crate) async fn greet<T: serde::de::DeserializeOwned>(
+        &self,
+        own: &str,
+        is_member: bool,
+    ) -> Result<T, NoReply> {
+        let member = if is_member { "&member=true" } else { "" };
+        let body = self.whole(self.ask(&format!("/v1/set/hello?from={own}{member}"), &[]).await?).await?;
         serde_json::from_slice(&body).map_err(|e| self.unexpected(&e.to_string()))
     }
 

@@ -21,6 +21,8 @@ pub struct Client {
     pub connected: Duration,
     pub killed: Notify,
     is_killed: AtomicBool,
+    /// It was connected while this node was the primary of a replica set.
+    pub expects_primary: AtomicBool,
     about: Mutex<About>,
 }
 
@@ -60,6 +62,7 @@ impl Client {
             connected,
             killed: Notify::new(),
             is_killed: AtomicBool::new(false),
+            expects_primary: AtomicBool::new(false),
             about: Mutex::new(about),
         }
     }

@@ -23,10 +23,12 @@ mod conn;
 mod events;
 mod fail;
 pub mod glob;
+mod sentinel_port;
 mod session;
 mod shared;
 mod wire;
 
+pub(crate) use self::conn::serve_sentinel;
 pub use self::{
     conn::{serve, serve_loading},
     wire::request,

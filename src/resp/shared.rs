@@ -30,6 +30,8 @@ pub struct Shared {
     pub requests: Arc<Budget>,
     pub settings: RespSettings,
     pub address: SocketAddr,
+    /// This is the port of `--sentinel-port`.
+    pub is_sentinel: bool,
     pub hub: Hub,
     pub refusals: Refusals,
     pub notifications: Notifications,
@@ -46,7 +48,7 @@ impl Shared {
         node: Arc<Node>,
         requests: Arc<Budget>,
         settings: RespSettings,
-        address: SocketAddr,
+        (address, is_sentinel): (SocketAddr, bool),
         notifications: Notifications,
         counters: Arc<Counters>,
     ) -> Shared {
@@ -57,6 +59,7 @@ impl Shared {
             started,
             settings,
             address,
+            is_sentinel,
             hub: Hub::default(),
             refusals: Refusals::default(),
             notifications,
@@ -76,6 +79,24 @@ impl Shared {
         self.refusals.note(fail, client);
         reply.truncate(begin);
         reply.error(&fail.to_string());
+    }
+
+    /// Publishes the keyspace notifications that the node is set to.
+    pub fn take_notifications(&self) {
+        // The letters cannot change meanwhile, so of two threads the later one sets the later letters.
+        let letters = self.node.notifications();
+        let letters = letters.borrow();
+        self.notifications.set_letters(&letters);
+        self.node.on_removal(self.notifications.listener());
+    }
+
+    /// Does that whenever they change, also through another member of the replica set.
+    pub async fn follow_notifications(&self) {
+        let mut letters = self.node.notifications();
+        self.take_notifications();
+        while letters.changed().await.is_ok() {
+            self.take_notifications();
+        }
     }
 
     /// Reports to `LATENCY` that replies have waited for the disk since `began`.

@@ -1,7 +1,8 @@
 //! The engine of this node as the state machine of its replica set.
 //!
 //! Applies committed groups, and changes the role of the engine. The engine itself writes the groups that it has proposed; all
-//! others are appended here. An error while a group is applied stops this member, because its data would lack the group.
+//! others are appended here. On a full disk it waits for room. Any other error while a group is applied stops this member,
+//! because its data would lack the group.
 
 use std::{
     sync::{
@@ -13,11 +14,14 @@ use std::{
 };
 
 use emberkeep_client::Address;
-use emberkeep_storage::{Error, ErrorKind, Lsn, Settings, UnixMillis};
+use emberkeep_storage::{Error, ErrorKind, Lsn, UnixMillis};
+use tokio::time::{Instant, sleep};
 
 use super::{
+    disk::{Disk, Meter, excess_ms},
     raft::{Data, Group, Time},
     seat::Seat,
+    timing::HEARTBEAT,
 };
 use crate::node::{self, Node, replication::Order, role::Member, run_blocking};
 
@@ -36,6 +40,15 @@ pub(super) struct EngineData {
     changing: Mutex<()>,
     /// The engine has received the time of a primary.
     knows_time: AtomicBool,
+    /// Times the groups of other members.
+    applying: Meter,
+    /// The log of the primary has no room for a write.
+    lacks_room: AtomicBool,
+    /// Since when the log of the primary has been waiting for its disk, and where it ended then.
+    stalled: Mutex<Option<(Instant, Lsn)>>,
+    is_copying: AtomicBool,
+    is_resigning: AtomicBool,
+    is_stopping: AtomicBool,
     /// A planted bug, which `set::tests::simulation` must find: lost writes stay in the index.
     #[cfg(test)]
     pub(super) keeps_index: AtomicBool,
@@ -48,14 +61,64 @@ impl EngineData {
             seat,
             changing: Mutex::default(),
             knows_time: AtomicBool::new(false),
+            applying: Meter::default(),
+            lacks_room: AtomicBool::new(false),
+            stalled: Mutex::default(),
+            is_resigning: AtomicBool::new(false),
+            is_copying: AtomicBool::new(false),
+            is_stopping: AtomicBool::new(false),
             #[cfg(test)]
             keeps_index: Default::default(),
         }
     }
 
-    /// The settings of this member.
-    pub(super) fn settings(&self) -> &Settings {
-        self.node.settings()
+    /// The state of the disk under the engine's log.
+    pub(super) fn disk(&self) -> Disk {
+        let stats = self.node.stats();
+        let is_blocked = self.seat.leads().is_some()
+            && (stats.durable < self.seat.last_agreed()
+                || self.lacks_room.load(Ordering::Relaxed) && self.seat.waiting().is_none());
+        let mut stalled = self.stalled.lock().unwrap_or_else(PoisonError::into_inner);
+        // A write that hangs still does when this member has stepped down.
+        stalled.take_if(|(_, at)| *at != stats.durable || !is_blocked && *at >= self.seat.last_agreed());
+        if is_blocked {
+            stalled.get_or_insert((Instant::now(), stats.durable));
+        }
+        let pending_ms = stalled.map_or(0, |(since, _)| excess_ms(since.elapsed(), self.seat.last_len()));
+        self.applying.read().and(Disk { pending_ms, is_full: stats.disk_full, ..Disk::default() })
+    }
+
+    /// Notices when the log has no room: then no write reaches the disk that could be timed.
+    pub(super) async fn watch_room(self: Arc<Self>) {
+        loop {
+            sleep(HEARTBEAT).await;
+            if self.seat.leads().is_some() {
+                self.lacks_room.store(true, Ordering::Relaxed);
+                // An error is reported otherwise.
+                self.node.engine().ready(0).await.ok();
+                self.lacks_room.store(false, Ordering::Relaxed);
+            }
+        }
+    }
+
+    /// As [`Seat::waiting`].
+    pub(super) fn waiting(&self) -> Option<(Duration, usize)> {
+        self.seat.waiting()
+    }
+
+    /// As [`Seat::since_leading`].
+    pub(super) fn since_leading(&self) -> Option<Duration> {
+        self.seat.since_leading()
+    }
+
+    /// Whether this member copies the data of another one.
+    pub(super) fn is_copying(&self) -> bool {
+        self.is_copying.load(Ordering::Relaxed)
+    }
+
+    /// From now on a full disk is an error, so that the member can stop.
+    pub(super) fn stop_waiting(&self) {
+        self.is_stopping.store(true, Ordering::Relaxed);
     }
 
     /// Lets the eviction policy know what was read on the primary.
@@ -70,6 +133,8 @@ impl EngineData {
     /// `Unconfirmed` if another member takes over. After any other error the engine cannot lead.
     pub(super) fn lead(&self, term: u64, base: u64) -> Result<(), Error> {
         let _changing = self.changing.lock().unwrap_or_else(PoisonError::into_inner);
+        // It must not evict by a limit or a policy that the set has replaced.
+        self.node.apply_set_settings().ok();
         self.seat.take(term);
         self.node.engine().lead(base.max(self.node.term_base()) + term).inspect_err(|_| self.seat.leave())
     }
@@ -128,7 +193,15 @@ impl EngineData {
             self.node.engine().demote().ok();
             return Ok(());
         }
-        self.node.engine().resign(&|_| {}).map_err(|error| error.to_string())
+        self.is_resigning.store(true, Ordering::Relaxed);
+        let resigned = self.node.engine().resign(&|_| {});
+        self.is_resigning.store(false, Ordering::Relaxed);
+        resigned.map_err(|error| error.to_string())
+    }
+
+    /// Whether [`resign`](Self::resign) is running.
+    pub(super) fn is_resigning(&self) -> bool {
+        self.is_resigning.load(Ordering::Relaxed)
     }
 }
 
@@ -143,7 +216,10 @@ impl Data for EngineData {
         }
         // Another member leads. This one may not have noticed.
         self.resign()?;
-        self.node.engine().follow(&group.frames).map_err(|error| error.to_string())?;
+        let follow = || self.node.engine().follow(&group.frames).map(drop);
+        self.applying
+            .write(group.frames.len(), &self.is_stopping, follow)
+            .map_err(|error| error.to_string())?;
         self.node.replication().applied(Lsn(group.last));
         Ok(())
     }
@@ -175,35 +251,37 @@ impl Data for EngineData {
 
     fn catch_up(&self, from: &Member, upto: u64) -> Result<(), String> {
         self.resign()?;
-        let replication = self.node.replication();
-        let primary: Address = from.http.parse()?;
-        let mut follows = false;
-        let progress = || (self.last(), self.node.upstream().map(|upstream| upstream.link));
+        if self.reaches(upto)? {
+            return Ok(());
+        }
+        let (replication, primary): (_, Address) = (self.node.replication(), from.http.parse()?);
+        tracing::info!("this member is far behind, and copies the data of {primary}");
+        self.is_copying.store(true, Ordering::Relaxed);
+        // The thread in `repl::link` copies.
+        replication.order(Order::Follow(primary.clone()));
+        let copied = self.wait_for_copy(&primary, upto);
+        replication.order(Order::Idle);
+        self.is_copying.store(false, Ordering::Relaxed);
+        copied.inspect(|()| tracing::info!("this member has caught up with {primary}"))
+    }
+}
+
+impl EngineData {
+    fn wait_for_copy(&self, primary: &Address, upto: u64) -> Result<(), String> {
+        let progress = || (self.last(), self.node.replication().received());
         let (mut seen, mut seen_at) = (progress(), self.node.monotonic());
         while !self.reaches(upto)? {
             if progress() != seen {
                 (seen, seen_at) = (progress(), self.node.monotonic());
             }
-            if self.node.uptime_since(seen_at) > STALLED_AFTER {
-                replication.order(Order::Idle);
+            if self.node.uptime_since(seen_at) > STALLED_AFTER || self.is_stopping.load(Ordering::Relaxed) {
                 return Err(format!("{primary} does not send the missing data"));
-            }
-            if !std::mem::replace(&mut follows, true) {
-                tracing::info!("this member is far behind, and copies the data of {primary}");
-                // The thread in `repl::link` copies.
-                replication.order(Order::Follow(primary.clone()));
             }
             thread::sleep(AGAIN);
         }
-        if follows {
-            replication.order(Order::Idle);
-            tracing::info!("this member has caught up with {primary}");
-        }
         Ok(())
     }
-}
 
-impl EngineData {
     /// Whether this member has everything up to this frame, and can serve it: a copied snapshot is complete only with the log
     /// after it.
     fn reaches(&self, last: u64) -> Result<bool, String> {

@@ -1,67 +1,47 @@
-//! Drives this node as a member of a replica set: applies each election to the engine.
+//! Starts and stops this node as a member of a replica set.
 //!
-//! ```text
-//! this member is elected   it applies all committed groups, then its engine begins a term and accepts writes
-//! another member leads     the engine follows, and writes are forwarded to the leader
-//! no majority answers      the engine accepts no writes, and reads are as old as the last contact
-//! ```
-//!
-//! All of it runs in separate threads, so that client load cannot cause an election.
+//! All its tasks run in separate threads, so that client load cannot cause an election.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    io,
-    sync::Arc,
-    time::Duration,
-};
+use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
 
-use emberkeep_client::PeerKey;
+use emberkeep_client::{Address, PeerKey};
 use emberkeep_storage::{
-    ErrorKind, Lsn,
+    Lsn,
     ledger::{Found, Ledger},
+    random::{Random, os_seed},
 };
 use tokio::{
     runtime::Runtime,
     sync::mpsc::UnboundedReceiver,
     task::{JoinHandle, spawn_blocking},
-    time::{Instant, sleep, timeout},
+    time::sleep,
 };
 
 use super::{
-    answers::{Answers, Links},
+    addresses,
+    answers::Answers,
     data::EngineData,
+    elections,
     form::Hello,
+    links::{Links, Network, Sockets},
     members::Answer,
-    raft::{Consensus, Group, Lag, Role, Roles, Transport, uid},
+    publish::{self, Publisher},
+    raft::{Consensus, Group},
+    report,
     seat::Seat,
+    settings,
+    timing::Timing,
 };
 use crate::node::{
     Node,
     error::{Code, Error, Result},
-    replication::{Advertised, REMOVED, Replica, ReplicaSet},
-    role::{Decision, Formed, Member, Membership},
+    role::{Decision, Member, Membership},
 };
 
-/// How often the age of this node's data is updated.
-const TICK: Duration = Duration::from_millis(100);
-/// How often the list of members is refreshed.
+/// How often the leader looks after new members.
 const GREET_EVERY: Duration = Duration::from_millis(500);
 /// How often the followers receive the keys that were read.
 const SHARE_EVERY: Duration = Duration::from_secs(1);
-/// How often a follower asks the leader which members are silent.
-const ASK_EVERY: Duration = Duration::from_secs(3);
-/// Longer than any election, if a majority is there.
-const NO_LEADER_MAX: Duration = Duration::from_secs(5);
-/// A primary steps down after this time without an answer of a majority: two election time-outs.
-const MAJORITY_SILENCE_MAX: Duration = Duration::from_secs(2);
-/// A leader may be dead if a follower has not heard it for this time: three heartbeats are missing.
-const SILENCE_MAX: Duration = Duration::from_millis(350);
-/// Another member takes over within this time, or not at all.
-const HANDED_OVER_MAX: Duration = Duration::from_secs(3);
-/// Pause before a member whose engine cannot lead hands over: the number of terms is limited.
-const CANNOT_LEAD_PAUSE: Duration = Duration::from_secs(1);
-/// Pause before a new leader asks the members again.
-const AGAIN: Duration = Duration::from_millis(20);
 
 /// A running member. Dropping it stops it as if the process were killed.
 pub struct Driver {
@@ -83,23 +63,43 @@ pub struct Start {
     pub founds: Option<BTreeMap<u64, Member>>,
 }
 
+/// What the flags add to a [`Start`].
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Options {
+    pub timing: Timing,
+    /// Where to look for members that do not answer.
+    pub peers: Vec<Address>,
+    /// The port of `--sentinel-port`.
+    pub sentinel: Option<u16>,
+}
+
 impl Driver {
     /// Starts the member. Its engine was opened as a replica, and has not followed a primary yet.
     ///
     /// # Errors
     /// If the ledger cannot be read, or does not fit the data.
     pub fn start(node: &Arc<Node>, key: Option<PeerKey>, start: Start) -> io::Result<Driver> {
-        let ledger = open_ledger(node).map_err(|error| io::Error::other(error.detail().to_owned()))?;
-        Driver::start_with(node, key, start, ledger, |links| links)
+        Driver::start_with(node, key, start, Options::default())
     }
 
-    /// The same with an open ledger, and with another transport for the messages of openraft.
-    pub(super) fn start_with(
+    /// The same with other options than the defaults.
+    pub(crate) fn start_with(
         node: &Arc<Node>,
         key: Option<PeerKey>,
         start: Start,
+        options: Options,
+    ) -> io::Result<Driver> {
+        let ledger = open_ledger(node).map_err(|error| io::Error::other(error.detail().to_owned()))?;
+        Driver::start_on(node, start, options, ledger, Arc::new(Sockets::new(key)))
+    }
+
+    /// The same with an open ledger, on any network.
+    pub(super) fn start_on(
+        node: &Arc<Node>,
+        start: Start,
+        Options { timing, peers, sentinel }: Options,
         ledger: (Ledger, Found),
-        transport: impl FnOnce(Arc<Links>) -> Arc<dyn Transport>,
+        network: Arc<dyn Network>,
     ) -> io::Result<Driver> {
         let Start { hello, me, founds } = start;
         // An empty directory is incomplete until it has copied the data.
@@ -112,11 +112,11 @@ impl Driver {
             .thread_name("raft")
             .enable_all()
             .build()?;
-        let (seat, proposed) = Seat::new();
+        let (seat, proposed) = Seat::new(node.replication().tenure().clone());
         let seat = Arc::new(seat);
         node.engine().join(seat.clone());
         let data = Arc::new(EngineData::new(node.clone(), seat.clone()));
-        let links = Arc::new(Links::new(key, data.clone()));
+        let links = Arc::new(Links::new(network, data.clone(), timing));
         let mut founded = founds.unwrap_or_default();
         // The terms of Raft begin with 1, but the data may already have LSNs of higher terms.
         let base = node.stats().term;
@@ -126,27 +126,48 @@ impl Driver {
             true => founded.extract_if(.., |id, _| *id != hello.id).collect(),
             false => BTreeMap::new(),
         };
-        let consensus = runtime.block_on(async {
+        let run = Random::from_seed(os_seed()?).next_u64();
+        let answers = runtime.block_on(async {
             let consensus =
-                Consensus::start(hello.id, me, ledger, data.clone(), transport(links.clone())).await?;
+                Consensus::start((hello.id, me), timing, ledger, data.clone(), links.clone()).await?;
             if !founded.is_empty() {
                 consensus.form(founded).await?;
             }
-            Ok::<_, io::Error>(consensus)
+            Ok::<_, io::Error>(Arc::new(Answers::new(
+                node.clone(),
+                consensus,
+                data.clone(),
+                links,
+                run,
+                sentinel,
+            )))
         })?;
+        node.share_settings(Arc::<Answers>::downgrade(&answers));
+        if let Err(error) = node.apply_set_settings() {
+            tracing::warn!("this member does not use the settings of its set: {error}");
+        }
+        // Before clients are served.
+        Publisher::new(answers.clone(), hello.clone()).publish();
+        let consensus = &answers.consensus;
         runtime.spawn(welcome(consensus.clone(), invited));
         runtime.spawn(propose(consensus.clone(), seat, proposed));
-        let conductor = runtime.spawn(follow_elections(consensus.clone(), data.clone(), node.clone()));
-        let answers = Arc::new(Answers { consensus, data, links });
-        runtime.spawn(publish_members(answers.clone(), node.clone(), hello));
+        runtime.spawn(data.watch_room());
+        runtime.spawn(report::collect(answers.clone()));
+        runtime.spawn(publish::publish(answers.clone(), hello));
+        runtime.spawn(publish::notice_removal(answers.clone()));
+        runtime.spawn(elections::give_way(answers.clone()));
+        runtime.spawn(addresses::search(answers.clone(), peers));
+        runtime.spawn(addresses::adopt(answers.clone()));
+        runtime.spawn(settings::keep(answers.clone()));
         runtime.spawn(share_hits(answers.clone(), node.clone()));
+        let conductor = runtime.spawn(elections::follow(answers.clone()));
         Ok(Driver { answers, conductor, runtime: Some(runtime) })
     }
 
-    /// For tests that change the members.
+    /// For tests that look inside.
     #[cfg(test)]
-    pub(super) fn consensus(&self) -> &Consensus {
-        &self.answers.consensus
+    pub(super) fn inner(&self) -> &Answers {
+        &self.answers
     }
 
     /// Answers the requests of other members and operators.
@@ -172,6 +193,7 @@ impl Driver {
             sleep(Duration::from_millis(1)).await;
         }
         let data = self.answers.data.clone();
+        data.stop_waiting();
         let resigned = spawn_blocking(move || data.resign()).await;
         if let Ok(Err(error)) = resigned {
             tracing::warn!("this member did not step down cleanly: {error}");
@@ -184,6 +206,8 @@ impl Driver {
 
 impl Drop for Driver {
     fn drop(&mut self) {
+        self.answers.data.leave();
+        self.answers.data.stop_waiting();
         if let Some(runtime) = self.runtime.take() {
             runtime.shutdown_background();
         }
@@ -228,64 +252,6 @@ async fn propose(consensus: Consensus, seat: Arc<Seat>, mut proposed: UnboundedR
     }
 }
 
-/// Publishes the members, for clients and for nodes that join this set.
-async fn publish_members(answers: Arc<Answers>, node: Arc<Node>, hello: Hello) {
-    let (mut told, mut silent, mut roles) = (BTreeMap::new(), BTreeSet::new(), answers.consensus.roles());
-    let (mut asked_at, mut had_leader_at, mut is_removed) = (Instant::now(), Instant::now(), false);
-    let (mut last_role, mut elected_at) = (roles.now(), Instant::now());
-    loop {
-        let (role, members) = (roles.now(), answers.consensus.members());
-        let known: BTreeMap<u64, Advertised> =
-            members.iter().filter_map(|(id, member)| Some((*id, advertised(member)?))).collect();
-        let replica = |(id, progress): (u64, Option<(Lsn, Lag)>)| {
-            let (lsn, lag) = progress?;
-            Some(Replica {
-                at: known.get(&id)?.clone(),
-                lsn: if lag.frames == 0 { node.stats().durable } else { lsn },
-                behind_frames: lag.frames,
-                behind_bytes: lag.bytes,
-                behind: Some(Duration::from_millis(lag.ms)),
-            })
-        };
-        let replicas = answers.consensus.progress().into_iter().filter_map(replica).collect();
-        let voters = answers.consensus.voters().len();
-        node.replication().set_members(ReplicaSet {
-            voters,
-            members: known,
-            replicas,
-            own: hello.id,
-            silent: silent.clone(),
-            is_removed,
-            ..ReplicaSet::default()
-        });
-        if members != told && !members.is_empty() {
-            told.clone_from(&members);
-            // Named as the founder, because a new node can copy the data from any member.
-            let set = Some(Formed { members, founder: hello.id });
-            node.greeting().set(&Hello { set, ..hello.clone() });
-        }
-        if matches!(role, Role::Stopped { .. }) {
-            return;
-        }
-        if answers.consensus.has_leader() {
-            (had_leader_at, is_removed) = (Instant::now(), false);
-        } else if had_leader_at.elapsed() > NO_LEADER_MAX {
-            had_leader_at = Instant::now();
-            is_removed = ask_why_nobody_leads(&answers, &told).await;
-        }
-        if role != last_role {
-            (last_role, elected_at) = (role.clone(), Instant::now());
-        }
-        // A follower has to ask the leader for the silent members. After an election clients need them at once.
-        let is_due = asked_at.elapsed() > ASK_EVERY || elected_at.elapsed() < ASK_EVERY;
-        if is_due || matches!(role, Role::Leader { .. }) {
-            (silent, asked_at) = (answers.silent_members().await, Instant::now());
-        }
-        let pause = if silent.is_empty() { GREET_EVERY } else { TICK };
-        timeout(pause, roles.after(&role)).await.ok();
-    }
-}
-
 /// Sends the followers the keys that were read, so that the next primary evicts the right entries.
 async fn share_hits(answers: Arc<Answers>, node: Arc<Node>) {
     loop {
@@ -295,31 +261,6 @@ async fn share_hits(answers: Arc<Answers>, node: Arc<Node>) {
             answers.share_hits(&keys).await;
         }
     }
-}
-
-/// Logs why no leader is known. Returns whether this member was removed: it is not notified of that.
-async fn ask_why_nobody_leads(answers: &Answers, members: &BTreeMap<u64, Member>) -> bool {
-    let (own, said) = (answers.consensus.id(), answers.ask_all().await);
-    let has_other_members = |status: &serde_json::Value| {
-        let nodes = status["nodes"].as_array();
-        !status["primary"].is_null()
-            && nodes.is_some_and(|nodes| nodes.iter().all(|node| node["uid"] != uid(own)))
-    };
-    if said.values().any(has_other_members) {
-        tracing::warn!("{REMOVED}");
-        return true;
-    }
-    let listed = members.iter().map(|(id, member)| {
-        let state = if *id == own || said.contains_key(id) { "answers" } else { "silent" };
-        format!("{} at {} {state}", member.name, member.http)
-    });
-    let (size, listed) = (members.len(), listed.collect::<Vec<_>>().join(", "));
-    tracing::warn!(
-        "nothing can be written, because this replica set has no primary: {} of its {size} nodes answer, {} are needed; {listed}",
-        said.len() + 1,
-        size / 2 + 1,
-    );
-    false
 }
 
 /// Invites the other members, and makes added members voters when they have the data. The primary that added them may be dead.
@@ -342,158 +283,4 @@ async fn welcome(consensus: Consensus, invited: BTreeMap<u64, Member>) {
         }
         sleep(GREET_EVERY).await;
     }
-}
-
-async fn follow_elections(consensus: Consensus, data: Arc<EngineData>, node: Arc<Node>) {
-    let mut roles = consensus.roles();
-    loop {
-        let role = roles.now();
-        match &role {
-            Role::Leader { term } => {
-                node.replication().elected(None);
-                lead(&consensus, &data, *term, role.clone(), &mut roles).await;
-                resign(&data).await;
-            }
-            Role::Follower { leader } => {
-                resign(&data).await;
-                let primary = leader.as_ref().and_then(|(_, member)| advertised(member));
-                if let Some(primary) = &primary {
-                    tracing::info!("this member follows {}", primary.http);
-                }
-                tokio::select! {
-                    _ = roles.after(&role) => {}
-                    () = follow(&consensus, &node, primary) => {}
-                    () = consensus.follow_time(leader.as_ref()) => {}
-                }
-            }
-            Role::Stopped { cause } => {
-                // A failed write is final: the server stops, and reports the cause.
-                node.run_thread(|| panic!("this member of the replica set has stopped: {cause}"));
-                return;
-            }
-        }
-    }
-}
-
-/// Leads until another member does, or no majority answers. Returns early if it cannot begin.
-async fn lead(consensus: &Consensus, data: &Arc<EngineData>, term: u64, role: Role, roles: &mut Roles) {
-    // When an entry of this term is committed, everything that was committed before is applied.
-    let is_settled = tokio::select! {
-        settled = consensus.commit_barrier() => settled.is_ok(),
-        _ = roles.after(&role) => false,
-    };
-    if !is_settled || roles.now() != role {
-        return sleep(AGAIN).await;
-    }
-    consensus.agree_on_time().await;
-    let (leads, base) = (data.clone(), consensus.base());
-    let mut leading = spawn_blocking(move || leads.lead(term, base));
-    let begun = tokio::select! {
-        begun = &mut leading => begun,
-        () = is_over(consensus, &role, roles) => {
-            data.leave();
-            leading.await
-        }
-    };
-    match begun {
-        Ok(Ok(())) => tracing::info!("this member is the primary now, term={term}"),
-        Ok(Err(error)) => {
-            tracing::warn!("this member does not become the primary, term={term}: {error}");
-            // Its engine cannot lead, perhaps for a long time. Another member can.
-            if error.kind() != ErrorKind::Unconfirmed {
-                sleep(CANNOT_LEAD_PAUSE).await;
-                if let Some(successor) = consensus.successor()
-                    && let Err(error) = consensus.hand_over(successor).await
-                {
-                    tracing::warn!("this member cannot hand over either: {error}");
-                }
-            }
-            return sleep(AGAIN).await;
-        }
-        Err(panic) => tracing::error!("this member does not become the primary: {panic}"),
-    }
-    leads_until_it_is_over(consensus, data, &role, roles).await;
-    // At once: it must not answer reads any more, and its index may hold lost writes.
-    resign(data).await;
-    if roles.now() == role && is_alone(consensus) {
-        tracing::warn!(
-            "most members do not answer this primary: it takes no writes until they do, term={term}"
-        );
-        while roles.now() == role && is_alone(consensus) {
-            sleep(TICK).await;
-        }
-    }
-}
-
-/// Waits until this member no longer leads, or has not heard a majority for [`MAJORITY_SILENCE_MAX`].
-async fn is_over(consensus: &Consensus, role: &Role, roles: &mut Roles) {
-    loop {
-        tokio::select! {
-            _ = roles.after(role) => return,
-            () = sleep(TICK) => if is_alone(consensus) { return },
-        }
-    }
-}
-
-/// The same for a member that accepts writes. Also returns if a hand-over ended its run and no other member took over: then it
-/// has to begin again.
-async fn leads_until_it_is_over(
-    consensus: &Consensus,
-    data: &Arc<EngineData>,
-    role: &Role,
-    roles: &mut Roles,
-) {
-    let idle = async {
-        let mut idle = Duration::ZERO;
-        while idle < HANDED_OVER_MAX {
-            sleep(TICK).await;
-            idle = if data.leads().is_some() { Duration::ZERO } else { idle + TICK };
-        }
-    };
-    tokio::select! {
-        () = is_over(consensus, role, roles) => {}
-        () = idle => {}
-    }
-}
-
-/// Whether this leader has lost its majority. openraft continues to lead then, but the others may have elected another leader.
-fn is_alone(consensus: &Consensus) -> bool {
-    consensus.since_quorum().is_some_and(|silence| silence > MAJORITY_SILENCE_MAX)
-}
-
-async fn resign(data: &Arc<EngineData>) {
-    let data = data.clone();
-    if let Ok(Err(error)) = spawn_blocking(move || data.resign()).await {
-        tracing::error!("this member cannot follow: {error}");
-    }
-}
-
-/// Reports to the node who leads, and how old its data is. A silent leader counts as none, so that requests wait for the next
-/// one.
-async fn follow(consensus: &Consensus, node: &Node, primary: Option<Advertised>) {
-    let replication = node.replication();
-    loop {
-        let silence = consensus.since_leader();
-        let primary = primary.as_ref().filter(|_| silence.is_some_and(|silence| silence < SILENCE_MAX));
-        if node.upstream().map(|upstream| upstream.primary) != primary.map(|primary| primary.http.clone()) {
-            replication.elected(primary.cloned());
-        }
-        let since_current = consensus.since_current();
-        if since_current.is_some() {
-            replication.set_complete(true);
-        }
-        if let (Some(primary), Some(silence)) = (primary, silence) {
-            let at = |since| node.monotonic().saturating_sub(since);
-            let (heard_at, current_at) = (Some(at(silence)), since_current.map(at));
-            replication.report(&primary.http, |upstream| {
-                (upstream.heard_at, upstream.current_at) = (heard_at, current_at);
-            });
-        }
-        sleep(TICK).await;
-    }
-}
-
-fn advertised(member: &Member) -> Option<Advertised> {
-    let resp = member.resp.as_ref().and_then(|resp| resp.parse().ok());
-    Some(Advertised { http: member.http.parse().ok()?, resp })
 }

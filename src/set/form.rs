@@ -17,6 +17,7 @@ use std::{
 };
 
 use emberkeep_client::{Address, PeerKey};
+use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 
@@ -32,8 +33,8 @@ use crate::{
     },
 };
 
-/// How long a node may take to answer.
-const ANSWER_DEADLINE: Duration = Duration::from_secs(1);
+/// How long a node may take to answer. With TLS and a peer key that takes four round trips.
+pub(super) const ANSWER_DEADLINE: Duration = Duration::from_secs(3);
 /// Pause between two rounds of questions.
 const AGAIN: Duration = Duration::from_millis(200);
 /// With two members, neither could continue without the other.
@@ -50,7 +51,7 @@ pub struct Hello {
     pub resp: Option<String>,
     /// An engine has opened its directory before. There may still be no entries.
     pub has_data: bool,
-    /// Each member may become the primary, which evicts by its own limits. So all need the same.
+    /// Each member may become the primary, so all need the same. The memory may differ slightly.
     #[serde(default)]
     pub limits: Limits,
     /// The other nodes that answer it, and their addresses.
@@ -62,7 +63,7 @@ pub struct Hello {
 impl Hello {
     /// Why this node and the one at this address cannot be in the same set, if their limits differ.
     pub(super) fn refusal(&self, other: &Hello, address: &Address) -> Option<String> {
-        let difference = self.limits.difference(other.limits)?;
+        let difference = self.limits.mismatch(other.limits)?;
         Some(format!("all nodes of a replica set need the same limits: {difference}, there={address}"))
     }
 }
@@ -91,10 +92,11 @@ pub async fn form(
     let mut told = String::new();
     let mut own = own;
     loop {
-        let mut answers = Vec::new();
-        for address in peers {
-            answers.push((address.clone(), ask(address).await.map_err(|why| why.to_string())));
-        }
+        let hellos = join_all(peers.iter().map(&ask))
+            .await
+            .into_iter()
+            .map(|hello| hello.map_err(|why| why.to_string()));
+        let answers: Vec<_> = peers.iter().cloned().zip(hellos).collect();
         own.sees = answers
             .iter()
             .filter_map(|(address, hello)| Some((hello.as_ref().ok()?.id, address.clone())))

@@ -21,14 +21,15 @@ use emberkeep_client::{Address, PeerKey};
 use tokio::{
     io::{AsyncRead, AsyncWrite, BufReader},
     sync::{mpsc, oneshot},
+    task::AbortHandle,
     time::{Instant, timeout_at},
 };
 
 use super::message::{self, ANSWERED, BODY_LEN_MAX, Message, PROTOCOL};
 use crate::repl::peer::Peer;
 
-/// How long a member may take to accept a connection.
-const CONNECT_DEADLINE: Duration = Duration::from_secs(1);
+/// How long a member may take to accept a connection. Short, because TCP waits ever longer between its own attempts.
+const CONNECT_DEADLINE: Duration = Duration::from_secs(2);
 
 /// Why a call has no answer.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -71,6 +72,9 @@ struct Connection {
     requests: mpsc::Sender<Request>,
     /// Why it has ended. Set before its calls fail.
     end: Arc<OnceLock<String>>,
+    /// When a part of a long answer last arrived.
+    progress: Arc<Mutex<Instant>>,
+    task: AbortHandle,
 }
 
 /// A request on its way to the task.
@@ -92,7 +96,7 @@ impl Link {
     }
 
     /// Sends a request and waits for the answer. Calls may overlap; the other side handles them in the order in which they
-    /// were sent.
+    /// were sent. `within` begins anew with each part of a long answer, so a slow link is no error.
     ///
     /// Must be called in a runtime of `tokio`. The runtime of the call that connects also drives the connection.
     ///
@@ -102,22 +106,42 @@ impl Link {
         if request.len() > BODY_LEN_MAX {
             return Err(NotSent(message::too_long(request.len())));
         }
-        let deadline = Instant::now() + within;
+        let mut deadline = Instant::now() + within;
         let too_late = || format!("{} has not answered in time, within={within:?}", self.0.address);
-        let Connection { requests, end } = self.connection();
+        let Connection { requests, end, progress, .. } = self.connection();
         let why =
             || end.get().cloned().unwrap_or_else(|| "the runtime of the connection has ended".to_owned());
-        let (answer, answered) = oneshot::channel();
+        let (answer, mut answered) = oneshot::channel();
         match timeout_at(deadline, requests.send(Request { kind, body: request, answer })).await {
             Ok(Ok(())) => {}
             Ok(Err(_)) => return Err(NotSent(why())),
             Err(_) => return Err(NotSent(too_late())),
         }
-        match timeout_at(deadline, answered).await {
-            Ok(Ok(Message { tag: ANSWERED, body, .. })) => Ok(body),
-            Ok(Ok(Message { body, .. })) => Err(Refused(String::from_utf8_lossy(&body).into_owned())),
-            Ok(Err(_)) => Err(Lost(why())),
-            Err(_) => Err(Lost(too_late())),
+        loop {
+            match timeout_at(deadline, &mut answered).await {
+                Ok(Ok(Message { tag: ANSWERED, body, .. })) => return Ok(body),
+                Ok(Ok(Message { body, .. })) => {
+                    return Err(Refused(String::from_utf8_lossy(&body).into_owned()));
+                }
+                Ok(Err(_)) => return Err(Lost(why())),
+                Err(_) => deadline = *progress.lock().unwrap_or_else(PoisonError::into_inner) + within,
+            }
+            if deadline <= Instant::now() {
+                return Err(Lost(too_late()));
+            }
+        }
+    }
+
+    /// Connects, unless there is a connection.
+    pub(super) fn connect(&self) {
+        self.connection();
+    }
+
+    /// Closes the connection. Its calls fail.
+    pub(super) fn reset(&self) {
+        if let Some(connection) = self.0.connection.lock().unwrap_or_else(PoisonError::into_inner).take() {
+            connection.end.get_or_init(|| format!("the connection to {} was stuck", self.0.address));
+            connection.task.abort();
         }
     }
 
@@ -133,8 +157,10 @@ impl Link {
         let end = Arc::<OnceLock<String>>::default();
         let peer = Peer::new(self.0.address.clone(), self.0.peer_key.clone())
             .with_connect_deadline(CONNECT_DEADLINE);
-        tokio::spawn(run(peer, self.0.route.clone(), connected, queue, end.clone()));
-        connection.insert(Connection { requests, end }).clone()
+        let progress = Arc::new(Mutex::new(Instant::now()));
+        let task =
+            tokio::spawn(run(peer, self.0.route.clone(), connected, queue, end.clone(), progress.clone()));
+        connection.insert(Connection { requests, end, progress, task: task.abort_handle() }).clone()
     }
 }
 
@@ -150,6 +176,7 @@ async fn run(
     connected: mpsc::OwnedPermit<Request>,
     mut queue: mpsc::Receiver<Request>,
     end: Arc<OnceLock<String>>,
+    progress: Arc<Mutex<Instant>>,
 ) {
     let waiting = Waiting::default();
     let why = match peer.upgrade(&route, PROTOCOL).await {
@@ -158,13 +185,13 @@ async fn run(
             let (from, to) = tokio::io::split(io);
             let why = tokio::select! {
                 why = send_requests(to, &mut queue, &waiting) => why,
-                why = take_answers(from, &waiting) => why,
+                why = take_answers(from, &waiting, &progress) => why,
             };
             format!("the connection to {} was lost: {why}", peer.address())
         }
         Err(no_reply) => no_reply.to_string(),
     };
-    end.set(why).expect("only this task sets it");
+    end.get_or_init(|| why);
     // All calls that are left fail when `queue` and `waiting` are dropped here.
 }
 
@@ -188,10 +215,11 @@ async fn send_requests(
 }
 
 /// Returns why it has ended.
-async fn take_answers(from: impl AsyncRead + Unpin, waiting: &Waiting) -> String {
+async fn take_answers(from: impl AsyncRead + Unpin, waiting: &Waiting, progress: &Mutex<Instant>) -> String {
     let mut from = BufReader::new(from);
+    let receiving = |_| *progress.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
     loop {
-        let answer = match message::receive(&mut from, None).await {
+        let answer = match message::receive(&mut from, None, receiving).await {
             Ok(answer) => answer,
             Err(error) => return error.to_string(),
         };

@@ -36,6 +36,9 @@ pub trait Respond: Send + Sync + 'static {
     ///
     /// Connections share threads, so this must not block.
     fn answer(&self, kind: u8, request: Bytes) -> Answering<'_>;
+
+    /// A part of a long request of this kind has arrived.
+    fn receiving(&self, _kind: u8) {}
 }
 
 /// The requests that a member answers: those of other members, and those of this node.
@@ -161,7 +164,7 @@ pub async fn answer_all(
     let mut io = BufReader::new(io);
     loop {
         let Message { tag: kind, number, body, memory: _memory } =
-            message::receive(&mut io, Some(memory)).await?;
+            message::receive(&mut io, Some(memory), |kind| answer.receiving(kind)).await?;
         let (status, body) = match answer.answer(kind, body).await {
             Ok(body) => (ANSWERED, body),
             Err(why) => (REFUSED, why.into_bytes()),

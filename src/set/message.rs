@@ -75,7 +75,8 @@ pub(super) async fn send(
     to.flush().await
 }
 
-/// Waits for the next message. A long one waits until `memory` has room for it.
+/// Waits for the next message. A long one waits until `memory` has room for it. `receiving` is called with the tag whenever a
+/// part has arrived that is not the last.
 ///
 /// # Errors
 /// `UnexpectedEof` if the connection was closed; `InvalidData` if the body would be too long; `TimedOut` if its rest does not
@@ -83,6 +84,7 @@ pub(super) async fn send(
 pub(super) async fn receive(
     from: &mut (impl AsyncRead + Unpin),
     memory: Option<&Arc<Semaphore>>,
+    receiving: impl Fn(u8),
 ) -> io::Result<Message> {
     let mut head = [0; HEAD_LEN];
     from.read_exact(&mut head)
@@ -106,6 +108,9 @@ pub(super) async fn receive(
         let left = len - body.len();
         if timeout(SILENCE_MAX, from.read_buf(&mut (&mut body).limit(left))).await?? == 0 {
             return Err(closed());
+        }
+        if body.len() < len {
+            receiving(tag);
         }
     }
     Ok(Message { tag, number, body: body.into(), memory })

@@ -9,26 +9,42 @@
 //! | file | holds |
 //! |---|---|
 //! | `form` | how nodes that were started with `--peers` find each other |
-//! | `driver` | applies elections to the engine: it leads or follows |
+//! | `driver` | starts and stops the tasks of a member |
+//! | `elections` | applies elections to the engine: it leads, follows, or gives way |
+//! | `report`, `disk` | what members tell each other about themselves |
+//! | `view`, `publish` | the one view of the set that follows from that, and its way to the node |
+//! | `standing` | keeps an old copy or a clone from voting |
+//! | `addresses`, `settings` | adopt new addresses and settings |
 //! | `recover` | lets one node continue alone, when most members are lost for good |
 //! | `seat` | the group that the engine of the primary waits for |
-//! | `answers` | answers requests of other members and operators |
+//! | `answers`, `changes` | answer requests of other members, and commands of operators |
 //! | `data` | the engine as the state machine of Raft |
-//! | `raft` | consensus, by openraft |
-//! | `message`, `link`, `members` | the connections: encoding, client side, server side |
+//! | `raft`, `timing` | consensus, by openraft, and its timeouts |
+//! | `message`, `link`, `links`, `members` | the connections: encoding, client side, their use, server side |
 //!
 //! A connection begins as `GET /v1/set/link` on the HTTP port (`http::replica_set`), so it has the same proof of the peer
 //! key and the same TLS as replication.
 
+mod addresses;
 mod answers;
+mod changes;
 mod data;
+mod disk;
 pub mod driver;
+mod elections;
 pub mod form;
 pub mod link;
+mod links;
 pub mod members;
 pub mod message;
+mod publish;
 mod raft;
 pub mod recover;
+mod report;
 mod seat;
+mod settings;
+mod standing;
 #[cfg(test)]
 mod tests;
+pub(crate) mod timing;
+mod view;

@@ -6,12 +6,19 @@
 //! A group may be proposed twice, because Raft sometimes refuses an entry and keeps it nevertheless. This is harmless: frames
 //! that are already in the log are skipped.
 
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+use std::{
+    sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
 
 use emberkeep_storage::{Agree, Lsn, Result, unconfirmed};
-use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+use tokio::{
+    sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel},
+    time::Instant,
+};
 
 use super::raft::Group;
+use crate::node::replication::tenure::Tenure;
 
 /// Shared by the engine, the state machine, and the task that follows the elections.
 #[derive(Debug)]
@@ -19,6 +26,7 @@ pub(super) struct Seat {
     state: Mutex<State>,
     decided: Condvar,
     proposals: UnboundedSender<(u64, Group)>,
+    tenure: Arc<Tenure>,
 }
 
 #[derive(Debug, Default)]
@@ -31,13 +39,17 @@ struct State {
     is_agreed: bool,
     /// The last group that the engine writes itself.
     last_agreed: Lsn,
+    /// When the last group was proposed, and its length.
+    proposed: Option<(Instant, usize)>,
+    /// When this member last stopped leading.
+    left_at: Option<Instant>,
 }
 
 impl Seat {
     /// Also returns the receiver of proposals: a group, and the term in which it may be proposed.
-    pub(super) fn new() -> (Seat, UnboundedReceiver<(u64, Group)>) {
+    pub(super) fn new(tenure: Arc<Tenure>) -> (Seat, UnboundedReceiver<(u64, Group)>) {
         let (proposals, proposed) = unbounded_channel();
-        (Seat { state: Mutex::default(), decided: Condvar::new(), proposals }, proposed)
+        (Seat { state: Mutex::default(), decided: Condvar::new(), proposals, tenure }, proposed)
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
@@ -56,13 +68,35 @@ impl Seat {
 
     /// This member leads: from now on the engine's groups are proposed in this term.
     pub(super) fn take(&self, term: u64) {
-        self.lock().leads = Some(term);
+        let mut state = self.lock();
+        state.leads = Some(term);
+        self.tenure.begin();
     }
 
     /// This member no longer leads: the engine stops waiting.
     pub(super) fn leave(&self) {
-        self.lock().leads = None;
-        self.decided.notify_all();
+        let mut state = self.lock();
+        if state.leads.take().is_some() {
+            state.left_at = Some(Instant::now());
+            self.tenure.end();
+            self.decided.notify_all();
+        }
+    }
+
+    /// The time since this member last led.
+    pub(super) fn since_leading(&self) -> Option<Duration> {
+        self.lock().left_at.map(|at| at.elapsed())
+    }
+
+    /// For how long the engine has been waiting for a quorum, and the length of its group.
+    pub(super) fn waiting(&self) -> Option<(Duration, usize)> {
+        let state = self.lock();
+        state.waits_for.filter(|_| !state.is_agreed).and(state.proposed).map(|(at, len)| (at.elapsed(), len))
+    }
+
+    /// The length of the last group that was proposed.
+    pub(super) fn last_len(&self) -> usize {
+        self.lock().proposed.map_or(0, |(_, len)| len)
     }
 
     /// Notes that this group is committed. Returns whether the engine of this member writes it itself. It does not write a group
@@ -91,6 +125,7 @@ impl Agree for Seat {
         let mut state = self.lock();
         let Some(term) = state.leads else { return Err(unconfirmed()) };
         (state.waits_for, state.is_agreed) = (Some(last), false);
+        state.proposed = Some((Instant::now(), frames.len()));
         // Without a receiver the server is stopping, and will call `leave`.
         self.proposals.send((term, Group { last: last.0, frames: frames.into() })).ok();
         while !state.is_agreed && state.leads == Some(term) {
@@ -104,13 +139,13 @@ impl Agree for Seat {
 
 #[cfg(test)]
 mod tests {
-    use std::{sync::Arc, thread};
+    use std::thread;
 
     use super::*;
 
     #[test]
     fn the_engine_waits_until_its_group_is_agreed_or_another_member_leads() {
-        let (seat, mut proposed) = Seat::new();
+        let (seat, mut proposed) = Seat::new(Arc::default());
         let seat = Arc::new(seat);
         assert!(seat.agree(Lsn(1), vec![1]).is_err(), "it does not lead");
         let agree = |last| {

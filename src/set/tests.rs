@@ -336,6 +336,9 @@ impl AsyncRead for Liar {
 #[tokio::test]
 async fn a_length_alone_takes_no_memory() {
     let mut liar = Liar::default();
-    assert_eq!(message::receive(&mut liar, None).await.unwrap_err().kind(), io::ErrorKind::UnexpectedEof);
+    assert_eq!(
+        message::receive(&mut liar, None, drop).await.unwrap_err().kind(),
+        io::ErrorKind::UnexpectedEof
+    );
     assert!(liar.sent >= 100_000 && liar.room_max <= 100_000, "{}", liar.room_max);
 }

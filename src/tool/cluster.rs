@@ -12,7 +12,7 @@ use crate::{
     node::error::{Error, Result},
 };
 
-/// The members of a node's replica set, as a table or as JSON, and whether the set has a primary.
+/// The members of a node's replica set, as a table or as JSON, and whether the set takes writes.
 ///
 /// # Errors
 /// `Io` if the node does not answer; `InvalidArgument` with its reply if it refuses.
@@ -20,8 +20,9 @@ pub fn status(node: &Address, as_json: bool) -> Result<(String, bool)> {
     let reply = ask(node, Method::GET, "/cluster/status", None)?;
     // A set of one node has no election.
     let has_primary = !reply["primary"].is_null() || reply["nodes"].is_null();
+    let is_writable = has_primary && reply["writable"] != false;
     if as_json {
-        return Ok((format!("{reply:#}\n"), has_primary));
+        return Ok((format!("{reply:#}\n"), is_writable));
     }
     if reply["nodes"].is_null() {
         return Ok((sets(&reply["cluster"]), has_primary));
@@ -41,6 +42,14 @@ pub fn status(node: &Address, as_json: bool) -> Result<(String, bool)> {
         writeln!(out, "{name:<20}  {role:<8}  {state:<9}  {url:<32}  {behind}")
             .expect("writing to a string does not fail");
     }
+    for node in reply["nodes"].as_array().into_iter().flatten() {
+        if let (Some(name), Some(problem)) = (node["id"].as_str(), node["problem"].as_str()) {
+            writeln!(out, "{name}: {problem}").expect("writing to a string does not fail");
+        }
+    }
+    if let Some(problem) = reply["problem"].as_str().filter(|_| has_primary) {
+        writeln!(out, "\nWRITES DO NOT COMMIT: {problem}").expect("writing to a string does not fail");
+    }
     if !has_primary {
         let nodes: Vec<_> = reply["nodes"].as_array().into_iter().flatten().collect();
         let answering = nodes.iter().filter(|node| node["state"] != "silent").count();
@@ -56,7 +65,7 @@ pub fn status(node: &Address, as_json: bool) -> Result<(String, bool)> {
         writeln!(out, "spare: {spare} replaces a node that fails")
             .expect("writing to a string does not fail");
     }
-    Ok((out, has_primary))
+    Ok((out, is_writable))
 }
 
 /// The replica sets of a cluster, and the slots that are moving.
@@ -94,6 +103,9 @@ fn sets(cluster: &Value) -> String {
     for listed in all(cluster, "moves") {
         let (slots, from, to) = (&listed["slots"], &listed["from"], &listed["to"]);
         line(&mut out, format_args!("moving {slots} slots from set {from} to set {to}"));
+    }
+    if let Some(problem) = cluster["problem"].as_str() {
+        line(&mut out, format_args!("WARNING: {problem}"));
     }
     out
 }

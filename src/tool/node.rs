@@ -4,7 +4,7 @@ use std::fmt::Write;
 
 use emberkeep_client::{Address, Client, empty, full};
 use http_body_util::{BodyExt, Limited};
-use hyper::{Method, Request};
+use hyper::{Method, Request, header};
 use serde_json::Value;
 
 use crate::{
@@ -77,7 +77,8 @@ pub fn replication(node: &Address, as_json: bool) -> Result<String> {
 pub(super) fn ask(node: &Address, method: Method, target: &str, body: Option<&Value>) -> Result<Value> {
     let failed = |why: String| Error::new(Code::Io, why);
     let body = body.map_or_else(empty, |body| full(body.to_string()));
-    let request = Request::builder().method(method).uri(target).body(body).expect("a valid request");
+    let request = Request::builder().method(method).uri(target).header(header::ACCEPT, "application/json");
+    let request = request.body(body).expect("a valid request");
     super::runtime()?.block_on(async {
         let response = Client::new(node.clone(), None)
             .with_api_key(super::api_key())

@@ -1,7 +1,7 @@
 //! The primary that this node follows, and how far this node is behind it.
 
 use std::{
-    sync::{MutexGuard, PoisonError},
+    sync::{MutexGuard, PoisonError, atomic::Ordering},
     time::Duration,
 };
 
@@ -21,6 +21,10 @@ const ELECTION_MAX: Duration = Duration::from_secs(5);
 const ELECTION_POLL: Duration = Duration::from_millis(10);
 /// Polling interval for the replacement of a primary that has not answered.
 const REPLACED_POLL: Duration = Duration::from_millis(100);
+/// How long a reply to a forwarded write waits until this node has the write.
+const FORWARDED_WAIT: Duration = Duration::from_secs(2);
+/// Why a replica is not connected, before its first attempt.
+pub(crate) const NOT_TRIED: &str = "not tried yet";
 /// More than 100 years: the data of a node can be of any age.
 pub const AGE_UNKNOWN: Duration = Duration::from_secs(u32::MAX as u64);
 
@@ -106,7 +110,7 @@ impl Replication {
                 primary: primary.clone(),
                 resp: None,
                 follows: None,
-                link: Link::Connecting("not tried yet".to_owned()),
+                link: Link::Connecting(NOT_TRIED.to_owned()),
                 heard_at: None,
                 current_at: None,
             }),
@@ -200,14 +204,15 @@ impl Node {
             return Some(("primary", Status::Warn, what));
         }
         let Some(upstream) = self.upstream() else {
-            let what = "there is no primary, so nothing can be written: no majority of the set is connected";
             let has_none = self.is_member() && self.role() == Role::Replica;
-            return has_none.then(|| ("primary", Status::Warn, what.to_owned()));
+            return has_none
+                .then(|| ("primary", Status::Warn, "there is no primary at the moment".to_owned()));
         };
         let primary = &upstream.primary;
         let (condition, text) = match upstream.link {
             Link::Following => (Status::Ok, format!("follows {primary}")),
             Link::Copying(done, total) => (Status::Ok, format!("copies {primary}, bytes={done} of={total}")),
+            Link::Connecting(why) if why == NOT_TRIED => (Status::Warn, format!("connects to {primary}")),
             Link::Connecting(why) => (Status::Warn, format!("cannot reach {primary}: {why}")),
             Link::Refused(why) | Link::OtherData(why) => {
                 (Status::Warn, format!("does not follow {primary}: {why}"))
@@ -259,6 +264,21 @@ impl Node {
             None if last == UnixMillis(0) => AGE_UNKNOWN,
             None => self.engine.now().since(last),
         })
+    }
+
+    /// Waits until this member has a write that it has forwarded, so that its client reads it here. If that takes too long, this
+    /// node serves no reads until it has it.
+    pub(crate) async fn wait_for_forwarded(&self, lsn: Lsn) {
+        let mut applied = self.replication.applied.subscribe();
+        let reached = applied.wait_for(|applied| *applied >= lsn || self.role() == Role::Primary);
+        if self.lacks_forwarded() || timeout(FORWARDED_WAIT, reached).await.is_err() {
+            self.replication.owed.fetch_max(lsn.0, Ordering::SeqCst);
+        }
+    }
+
+    pub(super) fn lacks_forwarded(&self) -> bool {
+        let owed = Lsn(self.replication.owed.load(Ordering::SeqCst));
+        owed > Lsn::ZERO && *self.replication.applied.borrow() < owed
     }
 
     /// Waits until this node has the frame `seq`, which a client has seen on another node, so that it reads its own write.

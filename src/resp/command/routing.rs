@@ -8,6 +8,7 @@ use crate::{
     placement::{Owner, Placement},
     resp::{
         fail::{Done, Fail},
+        shared::Shared,
         wire::request::Args,
     },
 };
@@ -42,19 +43,30 @@ pub fn check(control: &mut Control<'_>, placement: &Placement, command: &Command
             Err(error) => Err(Fail::Text(format!("ERR {}", error.detail()).into())),
             Ok(()) => Err(Fail::Moving),
         },
-        Owner::Other(_, set) => Err(moved(slot, set.nodes.first())),
+        Owner::Other(_, set) => Err(moved(slot, node.way_to(&set.nodes).as_ref())),
         Owner::Own if node.role() == Role::Primary || node.is_detached() => Ok(()),
         Owner::Own if session.reads_replica && command.reads_keys() => Ok(()),
-        Owner::Own => {
-            let primary = node.upstream().map(|up| Advertised { http: up.primary, resp: up.resp });
-            Err(moved(slot, primary.as_ref()))
-        }
+        Owner::Own => Err(moved_to_primary(slot, control.shared)),
     }
+}
+
+/// Refuses a command that needs the primary. Only `MOVED` makes a client of Redis Cluster look for it.
+pub fn to_primary(shared: &Shared, command: &Command, args: Args<'_>) -> Fail {
+    let is_cluster = shared.settings.redis_cluster && shared.node.is_member() && !shared.node.is_detached();
+    match keys_of(command, args).first().filter(|_| is_cluster) {
+        Some(key) => moved_to_primary(slot_of(key), shared),
+        None => Fail::READ_ONLY,
+    }
+}
+
+fn moved_to_primary(slot: u16, shared: &Shared) -> Fail {
+    moved(slot, shared.node.upstream().map(|up| Advertised { http: up.primary, resp: up.resp }).as_ref())
 }
 
 fn moved(slot: u16, to: Option<&Advertised>) -> Fail {
     match to.and_then(|node| node.resp.as_ref()) {
-        Some(address) => Fail::Text(format!("MOVED {slot} {}", address.authority()).into()),
+        // Clients split at the last colon, and would take the brackets of an IPv6 address for a part of a name.
+        Some(address) => Fail::Text(format!("MOVED {slot} {}:{}", address.host(), address.port()).into()),
         None => Fail::text("CLUSTERDOWN no node with a Redis port is known for this key, try again"),
     }
 }

@@ -142,6 +142,8 @@ pub async fn run(
     group_commit: Rc<GroupCommit>,
     mut stop: Stop,
 ) {
+    let is_primary = !shared.is_sentinel && shared.node.replication().tenure().is_running();
+    client.expects_primary.store(is_primary, Ordering::Relaxed);
     let arg_len_max = shared.node.settings().max_value_bytes + ARG_SLACK;
     let mut connection = Connection {
         stream,
@@ -252,6 +254,7 @@ impl Connection {
 
     /// Runs all complete requests, and sends the replies.
     async fn work(&mut self) -> Result<(), End> {
+        self.check_lease().await?;
         loop {
             match self.batch() {
                 Pause::NeedsMore => {
@@ -284,6 +287,21 @@ impl Connection {
                 }
             }
         }
+    }
+
+    /// Holds back the requests that have arrived, while this node may have been replaced as the primary without knowing it.
+    async fn check_lease(&mut self) -> Result<(), End> {
+        let node = &self.shared.node;
+        if !self.shared.is_sentinel && node.replication().tenure().is_running() {
+            self.session.client.expects_primary.store(true, Ordering::Relaxed);
+            if !node.has_lease() {
+                tokio::select! {
+                    () = node.wait_for_lease() => {}
+                    () = self.session.client.killed.notified() => return Err(End::Done),
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Runs commands until there is a reason to stop.
@@ -369,8 +387,13 @@ impl Connection {
 
     /// Waits until the current command can run again, or refuses it if that takes too long.
     async fn wait_for_room(&mut self, bytes: usize) {
+        let room = self.shared.node.room(bytes).await;
+        // The wait for a long write on a slow link does not count.
+        if self.shared.node.is_replicating() {
+            self.no_room_since = None;
+        }
         let since = *self.no_room_since.get_or_insert_with(Instant::now);
-        let refusal = match self.shared.node.room(bytes).await {
+        let refusal = match room {
             Err(error) => Some(error.into()),
             // The log has room, but the cache has none.
             Ok(()) if since.elapsed() >= READY_WAIT => {

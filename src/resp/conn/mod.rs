@@ -9,4 +9,5 @@ mod run;
 mod serve;
 mod transaction;
 
+pub(crate) use self::serve::serve_sentinel;
 pub use self::{loading::serve_loading, serve::serve};

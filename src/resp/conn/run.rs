@@ -4,6 +4,8 @@
 //! Nothing here blocks. The writes that a reply depends on are added to the barrier of the [`Outbox`]. A partial reply is
 //! removed before a retry.
 
+use std::sync::atomic::Ordering;
+
 use super::{outbox::Outbox, transaction};
 use crate::{
     name::REDIS_MANUAL_PATH,
@@ -21,6 +23,7 @@ use crate::{
         },
         events::{failover::is_of_sentinel, visible::Visible},
         fail::{Done, Fail},
+        sentinel_port,
         session::{Replies, Session},
         shared::Shared,
         wire::{
@@ -143,6 +146,11 @@ fn check(control: &mut Control<'_>, command: &Command, args: Args<'_>) -> Done {
     if !command.takes(args.len()) {
         return Err(Fail::arity(command.name));
     }
+    if control.shared.is_sentinel && !sentinel_port::has(command) {
+        return Err(Fail::Text(
+            format!("ERR unknown command '{}': this port is a sentinel", command.name).into(),
+        ));
+    }
     permission::check(control, command, args)?;
     if control.session.listens_only() && !may_listen(command) {
         return Err(only_listens(command.name));
@@ -150,10 +158,10 @@ fn check(control: &mut Control<'_>, command: &Command, args: Args<'_>) -> Done {
     if let Some(placement) = control.session.placement(control.shared) {
         routing::check(control, &placement, command, args)?;
     }
-    if control.shared.node.role() == Role::Primary {
+    if control.shared.node.role() == Role::Primary || control.shared.is_sentinel {
         Ok(())
     } else {
-        check_on_replica(control.shared, command, args)
+        check_on_replica(control, command, args)
     }
 }
 
@@ -163,9 +171,19 @@ fn may_listen(command: &Command) -> bool {
 }
 
 /// Refuses commands that only a primary runs, even if they would change nothing.
-fn check_on_replica(shared: &Shared, command: &Command, args: Args<'_>) -> Done {
-    if command.writes() {
-        return Err(Fail::READ_ONLY);
+fn check_on_replica(control: &Control<'_>, command: &Command, args: Args<'_>) -> Done {
+    let (shared, session) = (control.shared, &*control.session);
+    // Its client would take old values for those of the primary.
+    let is_deposed = || !session.reads_replica && session.client.expects_primary.load(Ordering::Relaxed);
+    if command.writes() || (command.reads_keys() || command.name == "exec") && is_deposed() {
+        return Err(routing::to_primary(shared, command, args));
+    }
+    // A client of Redis Cluster that only reads would never look for the new primary.
+    let is_cut_off = || {
+        shared.settings.redis_cluster && !session.reads_replica && shared.node.set_view().unready.is_some()
+    };
+    if command.reads_keys() && is_cut_off() {
+        return Err(routing::to_primary(shared, command, args));
     }
     if command.reads_keys() && shared.node.is_incomplete() {
         return Err(Fail::text("LOADING this node still copies the data of its replica set"));

@@ -52,6 +52,31 @@ pub fn serve(
     settings: RespSettings,
     tls: Option<Arc<Tls>>,
 ) -> Result<Port> {
+    serve_as(false, listener, node, requests, settings, tls)
+}
+
+/// The same for the port of `--sentinel-port`.
+///
+/// # Errors
+/// `Io` if no thread can be started.
+pub(crate) fn serve_sentinel(
+    listener: TcpListener,
+    node: Arc<Node>,
+    requests: Arc<Budget>,
+    settings: RespSettings,
+    tls: Option<Arc<Tls>>,
+) -> Result<Port> {
+    serve_as(true, listener, node, requests, RespSettings { threads: 1, ..settings }, tls)
+}
+
+fn serve_as(
+    is_sentinel: bool,
+    listener: TcpListener,
+    node: Arc<Node>,
+    requests: Arc<Budget>,
+    settings: RespSettings,
+    tls: Option<Arc<Tls>>,
+) -> Result<Port> {
     let failed = |e: io::Error| Error::new(Code::Io, format!("cannot serve the Redis protocol: {e}"));
     let address = listener.local_addr().map_err(failed)?;
     let limits = Limits {
@@ -61,7 +86,8 @@ pub fn serve(
     };
     let (notifications, removed) = Notifications::new();
     let counters = node.traffic().serve_redis(|| TABLE.iter().map(|command| command.name).collect());
-    let shared = Arc::new(Shared::new(node, requests, settings, address, notifications, counters));
+    let shared =
+        Arc::new(Shared::new(node, requests, settings, (address, is_sentinel), notifications, counters));
     let redis = Redis { shared, removed: Mutex::new(Some(removed)), tls };
     Port::serve("resp", listener, &Arc::new(redis), limits).map_err(failed)
 }
@@ -108,9 +134,13 @@ impl Protocol for Redis {
         let shared = &thread.redis.shared;
         let publish = async {
             match removed {
+                Some(_) if shared.is_sentinel => {
+                    publish_primaries(shared).await;
+                    std::future::pending().await
+                }
                 Some(removed) => {
                     let removed = shared.notifications.publish_removed(&shared.hub, removed);
-                    tokio::join!(removed, publish_primaries(shared));
+                    tokio::join!(removed, publish_primaries(shared), shared.follow_notifications());
                 }
                 None => std::future::pending().await,
             }
@@ -129,7 +159,9 @@ impl Protocol for Redis {
 impl Drop for Thread {
     fn drop(&mut self) {
         // The port stops, so removed keys are no longer published.
-        self.redis.shared.node.on_removal(None);
+        if !self.redis.shared.is_sentinel {
+            self.redis.shared.node.on_removal(None);
+        }
     }
 }
 

@@ -44,16 +44,15 @@ pub fn is_of_sentinel(name: &[u8]) -> bool {
 
 /// Publishes each new primary. Returns if this node is in no replica set.
 pub async fn publish_primaries(shared: &Shared) {
-    let (mut last, mut was_primary) = (None, false);
+    let (tenure, mut last, mut ended) = (shared.node.replication().tenure(), None, 0);
     while shared.node.is_member() {
         let set = shared.node.replica_set();
-        let is_primary = set.primary == Some(set.own);
-        if was_primary && !is_primary {
+        let has_stepped_down = std::mem::replace(&mut ended, tenure.ended()) != ended;
+        if has_stepped_down && !shared.is_sentinel {
             // Disconnects all clients, as Sentinel does at an old primary. A client without a subscription would keep sending its
             // writes here.
             shared.clients().iter().for_each(|client| client.kill());
         }
-        was_primary = is_primary;
         if let Some(new) = set.primary.and_then(|id| set.members[&id].resp.clone())
             && let Some(old) = last.replace(new.clone()).filter(|old| *old != new)
         {

@@ -4,8 +4,11 @@
 //! that term is over. A new leader first commits a barrier, an entry of its own term: then it knows what was committed before,
 //! and may change the members.
 
+mod intake;
 mod membership;
+mod purge;
 mod time;
+mod timers;
 
 use std::{
     collections::BTreeMap,
@@ -20,34 +23,27 @@ use openraft::{
     errors::{ClientWriteError, ForwardReason},
     impls::ProgressResponder,
     metrics::RaftMetrics,
-    raft::{ClientWriteResult, SnapshotResponse},
-    type_config::alias::WatchReceiverOf,
+    raft::ClientWriteResult,
+    type_config::alias::{InstantOf, StoredMembershipOf, WatchReceiverOf},
 };
 use tokio::{
     sync::Mutex,
     time::{Instant, sleep},
 };
 
-pub use self::membership::uid;
+pub use self::{
+    membership::{Progress, uid},
+    timers::Ballot,
+};
 use super::{
     ledger::{Found, Ledger},
     log::{Appended, Log},
     machine::{Data, Machine, Shared},
-    message::{Answer, Request},
     peer::{Peers, Transport},
-    types::{Group, LogId, Member, SnapshotMeta, Source, Types, Vote, config},
+    types::{Group, LogId, Member, Types, config},
 };
+use crate::set::{disk::Disk, timing::Timing};
 
-/// The ledger is purged when its entries use more memory than this.
-const KEPT_BYTES_MAX: u64 = 16 << 20;
-/// Kept by a purge, so that a follower that was away briefly does not need to copy the data.
-const KEPT_BYTES_AFTER: u64 = 8 << 20;
-/// How often the size is checked. At 100 MB/s the log grows by 10 MB in between.
-const PURGE_INTERVAL: Duration = Duration::from_millis(100);
-/// How long a purge waits for the sync of the data before it gives up until the next check.
-const SNAPSHOT_TIME_MAX: Duration = Duration::from_secs(10);
-/// A member that has not answered its leader for this time is silent: ten heartbeats are missing.
-const SILENCE_MAX: Duration = Duration::from_secs(1);
 /// Pause before a refused proposal is retried: a tenth of a heartbeat, because a heartbeat renews the lease.
 const REFUSED_PAUSE: Duration = Duration::from_millis(10);
 
@@ -58,6 +54,11 @@ pub struct Consensus {
     log: Log,
     data: Shared,
     transport: Arc<dyn Transport>,
+    timing: Timing,
+    started: Instant,
+    /// It has taken part before this start.
+    has_history: bool,
+    ballot: Arc<std::sync::Mutex<Ballot>>,
     /// Held while a group is proposed, so that groups are appended in the order of their LSNs.
     proposing: Arc<Mutex<()>>,
     heard: Arc<std::sync::Mutex<Heard>>,
@@ -78,6 +79,22 @@ struct Heard {
     committed: Option<(Instant, Option<LogId>)>,
     /// When this member last had everything that was committed.
     current_at: Option<Instant>,
+    /// When entries, or a part of them, last arrived or waited for room.
+    entries_at: Option<Instant>,
+    /// Since the last message of a leader: when this member first campaigned, and first granted a pre-vote.
+    campaigned_at: Option<Instant>,
+    deferred_at: Option<Instant>,
+}
+
+/// When a leader sent the last message that a quorum has acknowledged.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Lease(InstantOf<Types>);
+
+impl Lease {
+    /// The time since then.
+    pub fn age(self) -> Duration {
+        self.0.elapsed()
+    }
 }
 
 /// The role of a member.
@@ -119,17 +136,18 @@ impl Consensus {
     ///
     /// # Errors
     /// `InvalidData` if ledger and data do not fit together.
-    pub async fn start(
-        id: u64,
-        me: Member,
+    pub(crate) async fn start(
+        (id, me): (u64, Member),
+        timing: Timing,
         (ledger, found): (impl Ledger, Found),
         data: Arc<dyn Data>,
         transport: Arc<dyn Transport>,
     ) -> io::Result<Consensus> {
+        let has_history = !found.state.is_empty();
         let log = Log::new(ledger, found)?;
         let data = Shared::new(data);
         let machine = Machine::new(data.clone(), log.clone(), me)?;
-        let raft = Raft::new(id, config(), Peers(transport.clone()), log.clone(), machine)
+        let raft = Raft::new(id, config(timing), Peers(transport.clone(), log.clone()), log.clone(), machine)
             .await
             .map_err(io::Error::other)?;
         let member = Consensus {
@@ -137,6 +155,10 @@ impl Consensus {
             log,
             data,
             transport,
+            timing,
+            started: Instant::now(),
+            has_history,
+            ballot: Arc::default(),
             proposing: Arc::default(),
             heard: Arc::default(),
             led: Arc::new(std::sync::Mutex::new((0, Instant::now()))),
@@ -144,6 +166,8 @@ impl Consensus {
             changing: Arc::default(),
         };
         tokio::spawn(member.clone().keep_small());
+        tokio::spawn(member.clone().send_heartbeats());
+        tokio::spawn(member.clone().campaign_when_due());
         Ok(member)
     }
 
@@ -210,11 +234,24 @@ impl Consensus {
     }
 
     /// Asks a quorum whether this member still leads in this term (ReadIndex). If so, an answer that was
-    /// computed from committed data before the call is linearizable. Uses no lease: a restarted voter forgets
-    /// the lease that it granted.
+    /// computed from committed data before the call is linearizable, whatever the clocks do.
     pub async fn confirm(&self, term: u64) -> bool {
         let confirmed = self.raft.ensure_linearizable(ReadPolicy::ReadIndex).await.is_ok();
         confirmed && self.roles().now() == Role::Leader { term }
+    }
+
+    /// The lease of this member, if it leads in this term.
+    pub fn lease(&self, term: u64) -> Option<Lease> {
+        let metrics = self.raft.metrics();
+        let now = metrics.borrow_watched();
+        if now.state != ServerState::Leader || now.current_term != term {
+            return None;
+        }
+        let is_alone = |config: &StoredMembershipOf<Types>| config.voter_ids().eq([now.id]);
+        match is_alone(&now.membership_config) && is_alone(&now.committed_membership_config) {
+            true => Some(Lease(InstantOf::<Types>::now())),
+            false => now.last_quorum_acked.map(|at| Lease(at.into_inner())),
+        }
     }
 
     /// The time since a quorum answered this leader. `None` if it does not lead, or is the only one that votes.
@@ -270,12 +307,43 @@ impl Consensus {
     pub fn has_leader(&self) -> bool {
         let now = self.raft.metrics().borrow_watched().clone();
         match now.state {
-            ServerState::Leader => self.since_quorum().is_none_or(|silence| silence < SILENCE_MAX),
+            ServerState::Leader => self.since_quorum().is_none_or(|silence| silence < self.timing.election),
             _ => {
                 now.current_leader.is_some()
-                    && self.since_leader().is_some_and(|silence| silence < SILENCE_MAX)
+                    && self.since_leader().is_some_and(|silence| silence < self.timing.election)
             }
         }
+    }
+
+    /// Whether this member has taken part before this start.
+    pub fn has_history(&self) -> bool {
+        self.has_history
+    }
+
+    /// The current term.
+    pub fn term(&self) -> u64 {
+        self.raft.metrics().borrow_watched().current_term
+    }
+
+    /// The election timeout, and what follows from it.
+    pub(crate) fn timing(&self) -> Timing {
+        self.timing
+    }
+
+    /// The state of the disk under the ledger.
+    pub(crate) fn disk(&self) -> Disk {
+        self.log.activity().disk()
+    }
+
+    /// The last entry that is committed and on this disk. It never decreases, unless the disk is restored from a copy.
+    pub fn durable_index(&self) -> u64 {
+        let flushed = self.raft.watch_log_progress().get().and_then(|flushed| flushed.last_log_id);
+        let applied = self.raft.metrics().borrow_watched().last_applied;
+        flushed.zip(applied).map_or(0, |(flushed, applied)| flushed.index.min(applied.index))
+    }
+
+    fn is_running(&self) -> bool {
+        self.raft.metrics().borrow_watched().running_state.is_ok()
     }
 
     /// The last entry of this member's log.
@@ -292,116 +360,14 @@ impl Consensus {
         wait.applied_index_at_least(Some(index), "an entry").await.map(drop).map_err(|e| e.to_string())
     }
 
-    /// Answers a message of another member, which came with this time. The caller has checked that the sender is a peer.
-    pub async fn answer(&self, request: &[u8], time: Option<u64>) -> Vec<u8> {
-        let answer = match Request::decode(request) {
-            Ok(request) => self.answer_request(request, time).await,
-            Err(error) => Err(error.to_string()),
-        };
-        answer.unwrap_or_else(Answer::Failed).encode()
-    }
-
-    async fn answer_request(&self, request: Request, time: Option<u64>) -> Result<Answer, String> {
-        let raft = &self.raft;
-        match request {
-            Request::Append(request) => {
-                // A leader that was frozen may not know yet that it was replaced.
-                if request.vote >= raft.metrics().borrow_watched().vote {
-                    let (now, mut heard) = (Instant::now(), self.heard());
-                    heard.at = Some(now);
-                    // A new leader does not know yet what was committed before it.
-                    let is_known = |at: &LogId| at.leader_id.term == request.vote.leader_id.term;
-                    if request.leader_commit.as_ref().is_some_and(is_known) {
-                        heard.committed.get_or_insert((now, request.leader_commit));
-                    }
-                    time.into_iter().for_each(|time| self.hear_time(time));
-                }
-                raft.append_entries(request).await.map(Answer::Append)
-            }
-            Request::PreVote(request) => raft.pre_vote(request).await.map(Answer::PreVote),
-            Request::Vote(request) => raft.vote(request).await.map(Answer::Vote),
-            Request::Time => return Ok(Answer::Time(self.data.time())),
-            Request::Snapshot(vote, meta, source) => {
-                // In a separate task, because the caller drops this future when the connection breaks. The
-                // copy then continues, and the retry of the leader waits for it.
-                let copy = tokio::spawn(self.clone().copy(vote, meta, source));
-                return copy.await.map_err(|e| e.to_string())?.map(Answer::Snapshot);
-            }
-            Request::Transfer(request) => {
-                return raft
-                    .handle_transfer_leader(request)
-                    .await
-                    .map(Answer::Transfer)
-                    .map_err(|e| e.to_string());
-            }
-        }
-        .map_err(|e| e.to_string())
-    }
-
-    /// Copies the data before openraft installs the snapshot. During an installation openraft neither votes
-    /// nor appends, and an error would stop the member.
-    async fn copy(
-        self,
-        vote: Vote,
-        meta: SnapshotMeta,
-        source: Source,
-    ) -> Result<SnapshotResponse<Types>, String> {
-        let _turn = self.copying.lock().await;
-        let mine = self.raft.metrics().borrow_watched().vote;
-        if mine > vote {
-            return Ok(SnapshotResponse::new(mine));
-        }
-        self.data.catch_up(source.clone()).await.map_err(|e| e.to_string())?;
-        let snapshot = openraft::Snapshot { meta, snapshot: source };
-        self.raft.install_full_snapshot(vote, snapshot).await.map_err(|e| e.to_string())
-    }
-
-    /// Syncs the data and purges old entries, if the entries use too much memory.
-    ///
-    /// # Errors
-    /// If this member has stopped.
-    pub async fn purge_if_large(&self) -> io::Result<()> {
-        if self.log.bytes() <= KEPT_BYTES_MAX {
-            return Ok(());
-        }
-        let Some(upto) = self.log.index_before(KEPT_BYTES_AFTER) else { return Ok(()) };
-        let (applied, covered) = {
-            let metrics = self.raft.metrics();
-            let now = metrics.borrow_watched();
-            (now.last_applied, now.snapshot)
-        };
-        // Without a quorum nothing new is applied, and another sync would not help.
-        if covered < applied && self.checkpoint().await.is_err() {
-            return Ok(());
-        }
-        // openraft purges no more than the snapshot covers.
-        self.raft.trigger().purge_log(upto).await.map_err(io::Error::other)
-    }
-
-    /// Syncs the data, so that the entries up to here are not needed any more.
-    async fn checkpoint(&self) -> io::Result<()> {
-        let applied = self.raft.metrics().borrow_watched().last_applied;
-        self.raft.trigger().snapshot().await.map_err(io::Error::other)?;
-        let wait = self.raft.wait(Some(SNAPSHOT_TIME_MAX));
-        wait.metrics(|now| now.snapshot >= applied, "a snapshot").await.map(drop).map_err(io::Error::other)
-    }
-
     /// Stops taking part and closes the ledger.
     ///
     /// # Errors
     /// If openraft has panicked, or the ledger is closed already.
     pub async fn stop(&self) -> io::Result<()> {
+        self.log.activity().stop_waiting();
         self.raft.shutdown().await?;
         self.log.close().await
-    }
-
-    async fn keep_small(self) {
-        while self.raft.metrics().borrow_watched().running_state.is_ok() {
-            if let Err(error) = self.purge_if_large().await {
-                tracing::debug!(%error, "the ledger is no longer purged");
-            }
-            sleep(PURGE_INTERVAL).await;
-        }
     }
 }
 

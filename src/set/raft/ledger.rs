@@ -3,7 +3,8 @@
 pub use emberkeep_storage::ledger::{Entry, Found, Place};
 use emberkeep_storage::{Result, ledger};
 
-/// A ledger. All calls block, and their effect is durable when they return. After an error every later call fails.
+/// A ledger. All calls block, and their effect is durable when they return. After an error other than `DiskFull`
+/// every later call fails.
 pub trait Ledger: Send + 'static {
     /// Replaces the state.
     ///

@@ -1,16 +1,12 @@
 //! The Raft log and the vote: openraft's `RaftLogStorage`.
 //!
-//! All entries that are not purged are kept in memory, and reads are served from there. One thread owns the
-//! ledger and executes commands in order. It writes all waiting appends with one sync, so a batch grows with
-//! the load.
+//! All entries that are not purged are kept in memory, and reads are served from there.
 //!
 //! An entry is readable when [`append`](RaftLogStorage::append) returns, and durable when its callback is
 //! called. When `save_vote` returns, the vote and all earlier appends are durable: a vote is granted on the
 //! strength of the local log, so a power cut must not shorten that log afterwards.
 //!
-//! An error of the ledger is final. It is reported to openraft, which stops the member. A restart recovers.
-//!
-//! Not here: the files (`emberkeep_storage::ledger`).
+//! Not here: the thread that writes (`writer`), and the files (`emberkeep_storage::ledger`).
 
 use std::{
     collections::VecDeque,
@@ -18,7 +14,6 @@ use std::{
     io,
     ops::{Bound, RangeBounds},
     sync::{Arc, Mutex, MutexGuard, mpsc},
-    thread,
 };
 
 use emberkeep_storage::Lsn;
@@ -26,16 +21,17 @@ use openraft::{
     EntryPayload, LogState, OptionalSend, RaftLogReader,
     storage::{IOFlushed, RaftLogStorage},
 };
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use tokio::{
     sync::{oneshot, watch},
     time::Instant,
 };
 
 use super::{
-    codec::{decode_entry, encode_entry, log_id, place},
-    ledger::{self, Found, Ledger},
+    codec::{decode_entry, log_id, place},
+    ledger::{Found, Ledger},
     types::{Covered, Entry, LogId, State, Types, Vote, invalid},
+    writer::{self, Activity, Command, Done, newer},
 };
 
 /// Limit for one message to a follower. A lost message is sent again, so it should take milliseconds only. A
@@ -48,6 +44,7 @@ pub struct Log {
     kept: Arc<Mutex<Kept>>,
     commands: mpsc::Sender<Command>,
     appended: Arc<watch::Sender<Appended>>,
+    activity: Arc<Activity>,
 }
 
 /// Reads the log.
@@ -66,7 +63,7 @@ pub struct Appended {
 }
 
 /// What a member lacks that this one has.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lag {
     /// How many changes.
     pub frames: u64,
@@ -84,18 +81,15 @@ struct Kept {
     bytes: u64,
     /// When entries were appended, by the last index of each append.
     times: VecDeque<(u64, Instant)>,
+    /// The entries up to this index are to be purged, even if a follower lacks them.
+    given_up: Option<u64>,
 }
 
-enum Command {
-    Append(Vec<Entry>, IOFlushed<Types>),
-    Vote(Vote, Done),
-    Covered(Box<Covered>, Done),
-    Truncate(Option<u64>, Done),
-    Purge(ledger::Place, Done),
-    Close(Done),
+impl Kept {
+    fn last(&self) -> Option<LogId> {
+        self.entries.back().map(|entry| entry.log_id).or(self.purged)
+    }
 }
-
-type Done = oneshot::Sender<io::Result<()>>;
 
 impl Log {
     /// Takes an open ledger and what it held.
@@ -112,15 +106,44 @@ impl Log {
         }
         let entries = found.entries.iter().map(decode_entry).collect::<io::Result<VecDeque<_>>>()?;
         let bytes = entries.iter().map(len).sum();
-        Self::start(ledger, Kept { state, purged, entries, bytes, times: VecDeque::new() })
+        Self::start(ledger, Kept { state, purged, entries, bytes, ..Kept::default() })
     }
 
     fn start(ledger: impl Ledger, kept: Kept) -> io::Result<Log> {
-        let (commands, taken) = mpsc::channel();
-        let state = kept.state.clone();
-        thread::Builder::new().name("ledger".into()).spawn(move || run(ledger, state, &taken))?;
+        let (commands, activity) = writer::start(ledger, kept.state.clone())?;
         let kept = Arc::new(Mutex::new(kept));
-        Ok(Log { kept, commands, appended: Arc::new(watch::Sender::default()) })
+        Ok(Log { kept, commands, appended: Arc::new(watch::Sender::default()), activity })
+    }
+
+    /// What the disk is doing.
+    pub(super) fn activity(&self) -> &Activity {
+        &self.activity
+    }
+
+    /// The last entry, also if it was purged.
+    pub(super) fn last(&self) -> Option<LogId> {
+        self.kept().last()
+    }
+
+    /// Ends the replication of the entries up to this index. openraft purges no entry that it is sending, so a slow follower
+    /// would let the log grow without a limit.
+    pub(super) fn give_up(&self, index: u64) {
+        let mut kept = self.kept();
+        kept.given_up = kept.given_up.max(Some(index));
+    }
+
+    /// Whether a follower whose log ends here has to copy the data.
+    pub(super) fn has_given_up(&self, last: Option<LogId>) -> bool {
+        let kept = self.kept();
+        kept.given_up > last.map(|last| last.index) && kept.given_up > kept.purged.map(|purged| purged.index)
+    }
+
+    /// Entries before this term, the last one first, at distances that double.
+    pub(super) fn recent_before(&self, term: u64) -> Vec<LogId> {
+        let kept = self.kept();
+        let end = kept.entries.partition_point(|entry| entry.log_id.leader_id.term < term);
+        let distances = std::iter::successors(Some(1usize), |distance| distance.checked_mul(2));
+        distances.map_while(|distance| end.checked_sub(distance)).map(|at| kept.entries[at].log_id).collect()
     }
 
     /// Bytes of the entries that are kept in memory.
@@ -194,6 +217,7 @@ impl Log {
     /// # Errors
     /// `BrokenPipe` if it is closed already.
     pub async fn close(&self) -> io::Result<()> {
+        self.activity.stop_waiting();
         self.ask(Command::Close).await
     }
 
@@ -212,76 +236,12 @@ impl Log {
     }
 }
 
-/// The thread that owns the ledger.
-fn run(mut ledger: impl Ledger, mut state: State, commands: &mpsc::Receiver<Command>) {
-    let mut next = None;
-    while let Some(command) = next.take().or_else(|| commands.recv().ok()) {
-        let (result, done) = match command {
-            Command::Append(entries, done) => {
-                next = append(&mut ledger, entries, done, commands);
-                continue;
-            }
-            Command::Vote(vote, done) => {
-                state.vote = Some(vote);
-                (ledger.save_state(&state.encode()), done)
-            }
-            Command::Covered(covered, done) => {
-                newer(&mut state.covered, *covered);
-                (ledger.save_state(&state.encode()), done)
-            }
-            Command::Truncate(index, done) => (ledger.truncate_after(index), done),
-            Command::Purge(upto, done) => (ledger.purge(upto), done),
-            Command::Close(done) => {
-                drop(ledger);
-                done.send(Ok(())).ok();
-                return;
-            }
-        };
-        // Fails only if the caller no longer waits.
-        done.send(result.map_err(io::Error::other)).ok();
-    }
-}
-
-/// Writes these entries and all waiting appends with one sync. Returns the next command of another kind.
-fn append(
-    ledger: &mut impl Ledger,
-    mut entries: Vec<Entry>,
-    done: IOFlushed<Types>,
-    commands: &mpsc::Receiver<Command>,
-) -> Option<Command> {
-    let mut waiting = vec![done];
-    let next = loop {
-        match commands.try_recv() {
-            Ok(Command::Append(more, done)) => {
-                entries.extend(more);
-                waiting.push(done);
-            }
-            other => break other.ok(),
-        }
-    };
-    let encoded: Vec<_> = entries.iter().map(encode_entry).collect();
-    let failure = ledger.append(&encoded).err().map(|error| error.to_string());
-    for done in waiting {
-        done.io_completed(failure.clone().map_or(Ok(()), |error| Err(io::Error::other(error))));
-    }
-    next
-}
-
-/// Snapshots may end in another order than they began. An older position must not replace a newer one, up to
-/// which entries may be purged already.
-fn newer(covered: &mut Option<Covered>, new: Covered) {
-    if covered.as_ref().is_none_or(|old| old.meta.last_log_id < new.meta.last_log_id) {
-        *covered = Some(new);
-    }
-}
-
 impl RaftLogStorage<Types> for Log {
     type LogReader = Reader;
 
     async fn get_log_state(&mut self) -> io::Result<LogState<Types>> {
         let kept = self.kept();
-        let last_log_id = kept.entries.back().map(|entry| entry.log_id).or(kept.purged);
-        Ok(LogState { last_purged_log_id: kept.purged, last_log_id })
+        Ok(LogState { last_purged_log_id: kept.purged, last_log_id: kept.last() })
     }
 
     async fn get_log_reader(&mut self) -> Reader {
@@ -341,7 +301,8 @@ impl RaftLogStorage<Types> for Log {
             kept.times.retain(|(appended, _)| *appended > upto.index);
             kept.purged = kept.purged.max(Some(upto));
         }
-        self.ask(|done| Command::Purge(place(&upto), done)).await
+        // Does not wait: openraft would send no heartbeat meanwhile. After a crash the entries are purged again.
+        self.send(Command::Purge(place(&upto)))
     }
 }
 

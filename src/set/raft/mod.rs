@@ -18,12 +18,13 @@ pub mod peer;
 mod tests;
 pub mod types;
 mod wire;
+mod writer;
 
 pub use self::{
     codec::groups,
-    consensus::{Consensus, Role, Roles, uid},
+    consensus::{Ballot, Consensus, Progress, Role, Roles, uid},
     log::Lag,
     machine::{Data, Time},
-    peer::{Reply, Transport},
+    peer::{Cargo, Reply, Transport},
     types::Group,
 };

@@ -6,6 +6,7 @@ use openraft::{Config, SnapshotPolicy};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 pub use crate::node::role::Member;
+use crate::set::timing::Timing;
 
 /// The frames of one commit group: what one Raft entry carries.
 #[derive(Clone, Default, PartialEq, Eq)]
@@ -60,21 +61,24 @@ pub type Membership = openraft::Membership<u64, Member>;
 /// The position and the members that a snapshot covers.
 pub type SnapshotMeta = openraft::type_config::alias::SnapshotMetaOf<Types>;
 
-/// Heartbeat interval of the leader. An idle set of three members sends 20 small messages per second.
-const HEARTBEAT_MS: u64 = 100;
-/// A follower starts an election after this time without a heartbeat. Tolerates four lost heartbeats, or a
-/// sync that takes almost half a second.
-const ELECTION_MS_MIN: u64 = 500;
-/// The timeout is random up to this value, so that two followers rarely start an election together.
-const ELECTION_MS_MAX: u64 = 1000;
-
 /// The settings of openraft.
-pub fn config() -> Arc<Config> {
+///
+/// Its timers are off, and `consensus::timers` triggers heartbeats and elections instead. openraft uses one number both as the
+/// interval of heartbeats and as their timeout, so frequent heartbeats would limit the round trip to their interval.
+pub(crate) fn config(timing: Timing) -> Arc<Config> {
+    let election_ms = timing.election.as_millis() as u64;
     let config = Config {
         cluster_name: "emberkeep".into(),
-        heartbeat_interval: HEARTBEAT_MS,
-        election_timeout_min: ELECTION_MS_MIN,
-        election_timeout_max: ELECTION_MS_MAX,
+        enable_heartbeat: false,
+        enable_elect: false,
+        // These three are now the timeout of a heartbeat, that of a vote, and the lease. They must differ.
+        heartbeat_interval: election_ms - 2,
+        election_timeout_min: election_ms - 1,
+        election_timeout_max: election_ms,
+        // A leader that is heard, but hears no majority, pauses its heartbeats. Otherwise no follower would campaign.
+        quorum_loss_probe_interval: Some(2 * election_ms),
+        // A member that was restored from an old copy gets the log again. Until it has it, it does not vote (`set::standing`).
+        allow_log_reversion: Some(true),
         // Without pre-vote a member that returns from a partition would depose a healthy leader.
         enable_pre_vote: Some(true),
         // By default a restarted leader resumes its term. If the crash cost it unsynced entries that a
@@ -87,7 +91,7 @@ pub fn config() -> Arc<Config> {
         max_in_snapshot_log_to_keep: u64::MAX,
         ..Config::default()
     };
-    Arc::new(config.validate().expect("the settings are constants"))
+    Arc::new(config.validate().expect("the election timeout was validated"))
 }
 
 /// What the ledger keeps besides entries.

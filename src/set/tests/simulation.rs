@@ -1,6 +1,7 @@
 //! Whole replica sets in one process, over simulated disks and a simulated network. Members are killed, lose their power,
-//! and are cut off; messages are lost or late; disks are slow; wall clocks jump; leaders hand over; a disk is lost, and a new member
-//! takes the place of the old one. Meanwhile clients write, delete and read at QUORUM.
+//! and are cut off; messages are lost, late or slow; disks are slow, hang or are full; wall clocks jump; leaders hand over; members
+//! move; the memory limit changes; a disk is lost, and a new member takes the place of the old one. Meanwhile clients write, delete
+//! and read, at QUORUM and by the lease.
 //!
 //! What must hold, whatever happens:
 //!
@@ -9,9 +10,12 @@
 //! * When the faults have ended, all members have the same log and the same entries. The position of a log has the checksum
 //!   of its last frame, which covers all before it.
 //!
+//! `availability` also checks that writes resume, and that health is true.
+//!
 //! Everything except disks and network is real: the engine and its threads, the ledger, the driver, openraft, and time. So a
 //! seed repeats the faults and the operations, not the scheduling, and a failure may need several runs to reproduce.
 
+mod availability;
 mod clients;
 mod member;
 mod network;
@@ -23,17 +27,18 @@ use std::{
     time::Duration,
 };
 
+use emberkeep_client::Address;
 use emberkeep_storage::{
     Clock, Cursor, DataSet, Engine, Key, SystemClock, inner::random::Random, sim::choice::Choice,
 };
 
 use self::{
     clients::Clients,
-    member::{Death, Member, Running},
+    member::{Death, LIMIT, Member, Running},
     network::{Network, id},
 };
 use crate::{
-    node::role,
+    node::{live::Change, role},
     set::{driver::Start, form::Hello},
 };
 
@@ -77,12 +82,28 @@ struct Set {
 
 /// Runs one set under the faults of this seed. Returns the number of operations.
 fn run(seed: u64, bug: Option<Bug>) -> Result<usize, String> {
+    run_with(seed, bug, |set| {
+        let end = SystemClock.monotonic() + LOAD;
+        while SystemClock.monotonic() < end {
+            set.fault()?;
+            set.check()?;
+        }
+        Ok(())
+    })
+}
+
+/// The same with other faults.
+fn run_with(
+    seed: u64,
+    bug: Option<Bug>,
+    disturb: impl FnOnce(&mut Set) -> Result<(), String>,
+) -> Result<usize, String> {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
     let mut random = Random::from_seed(std::array::from_fn(|at| (seed >> (at % 8 * 8)) as u8));
     let network = Arc::new(Network::new(fork(&mut random), runtime.handle().clone(), bug));
     let clients = Arc::new(Clients::new(network.clone()));
     let mut set = Set::found(random, network);
-    let outcome = set.test(&clients);
+    let outcome = set.test(&clients, disturb);
     clients.are_done.store(true, Ordering::Relaxed);
     let ended = set.end();
     outcome?;
@@ -114,7 +135,11 @@ impl Set {
     }
 
     /// Starts all members, lets faults happen, and reads all keys when they have ended.
-    fn test(&mut self, clients: &Arc<Clients>) -> Result<(), String> {
+    fn test(
+        &mut self,
+        clients: &Arc<Clients>,
+        disturb: impl FnOnce(&mut Set) -> Result<(), String>,
+    ) -> Result<(), String> {
         self.heal()?;
         self.settle()?;
         for client in 0..CLIENTS {
@@ -122,11 +147,7 @@ impl Set {
             let writes = client % 2 == 0;
             self.network.courier.spawn(clients.clone().work(fork(&mut self.random), writes));
         }
-        let end = SystemClock.monotonic() + LOAD;
-        while SystemClock.monotonic() < end {
-            self.fault()?;
-            self.check()?;
-        }
+        disturb(self)?;
         self.heal()?;
         clients.are_done.store(true, Ordering::Relaxed);
         self.settle()?;
@@ -137,7 +158,8 @@ impl Set {
 
     fn start(&mut self, at: usize) -> Result<(), String> {
         let of = self.data_set.filter(|_| self.members[at].start.founds.is_none());
-        let started = self.members[at].start(of, self.random.next_u64(), &self.network);
+        let peers = self.members.iter().map(|member| member.start.me.http.parse().unwrap()).collect();
+        let started = self.members[at].start(of, self.random.next_u64(), peers, &self.network);
         let running = started.map_err(|error| format!("member {at} does not start: {error}"))?;
         if self.data_set.is_none() {
             self.data_set = Some(running.node.engine().data_set().map_err(|error| error.to_string())?);
@@ -180,7 +202,8 @@ impl Set {
         let kind = match self.network.bug {
             // This bug needs power cuts and elections. Other faults only take time.
             Some(Bug::VoteForgotten) => 1 + self.random.below(5),
-            _ => self.random.below(13),
+            Some(_) => self.random.below(13),
+            None => self.random.below(19),
         };
         match kind {
             0 => self.end_member(at, &Death::Killed),
@@ -211,6 +234,15 @@ impl Set {
                 }
             }
             11 if self.lost.is_none() => self.lose_disk(at),
+            13 => {
+                self.members[at].is_stalled.store(true, Ordering::Relaxed);
+                pause += 1500;
+            }
+            14 => self.members[at].fill_disk(),
+            15 => self.network.wires().latency = Duration::from_millis(self.random.below(101)),
+            16 => self.network.wires().bytes_per_tick = Some(100 + self.random.below(2000) as usize),
+            17 if self.lost.is_none() => self.move_member(at),
+            18 => drop(self.resize(any)),
             _ => self.heal()?,
         }
         thread::sleep(Duration::from_millis(pause));
@@ -224,9 +256,29 @@ impl Set {
         }
         if self.random.below(2) == 0 {
             self.network.wires().cut.clear();
+            self.members.iter().for_each(Member::heal_disk);
         }
         self.replace_lost();
         Ok(())
+    }
+
+    /// The next start of this member is at another address.
+    fn move_member(&mut self, at: usize) {
+        self.end_member(at, &Death::Killed);
+        let me = &mut self.members[at].start.me;
+        let port = me.http.parse::<Address>().unwrap().port();
+        me.http = format!("http://localhost:{}", port + 10);
+    }
+
+    /// Asks a member for another memory limit, which evicts nothing. Returns it if the change was confirmed.
+    fn resize(&mut self, at: usize) -> Option<u64> {
+        let max = LIMIT / 2 + self.random.below(LIMIT);
+        let member = self.network.wires().running.get(&at).cloned()?;
+        let changed =
+            member.node.change(Change { max_bytes: Some(max), ..Change::default() }, "the simulation");
+        let changed =
+            self.network.courier.block_on(async { tokio::time::timeout(REPLACE_MAX, changed).await });
+        matches!(changed, Ok(Ok(()))).then_some(max)
     }
 
     /// The next start there is a new member with an empty disk.
@@ -243,7 +295,8 @@ impl Set {
         let Some((at, old)) = self.lost else { return };
         let leader = self.network.leaders().into_iter().next();
         let (Some(leader), true) = (leader, self.network.wires().running.contains_key(&at)) else { return };
-        let (consensus, Start { hello, me, .. }) = (leader.driver.consensus(), &self.members[at].start);
+        let (consensus, Start { hello, me, .. }) =
+            (&leader.driver.inner().consensus, &self.members[at].start);
         let replaced = async {
             if !consensus.voters().contains(&hello.id) {
                 consensus.add(hello.id, me.clone()).await?;
@@ -264,10 +317,11 @@ impl Set {
         {
             let mut wires = self.network.wires();
             wires.cut.clear();
-            wires.faulty = 0;
+            (wires.faulty, wires.latency, wires.bytes_per_tick, wires.loses_entries) = Default::default();
         }
         for at in 0..self.members.len() {
             self.members[at].sync_micros.store(0, Ordering::Relaxed);
+            self.members[at].heal_disk();
             if !self.network.wires().running.contains_key(&at) {
                 self.start(at)?;
             }
@@ -298,7 +352,7 @@ impl Set {
         Ok(())
     }
 
-    /// Waits until all members have the same data, and one leads.
+    /// Waits until all members have the same data, memory limit and addresses, and one leads.
     fn settle(&self) -> Result<(), String> {
         let running: Vec<_> = self.network.wires().running.values().cloned().collect();
         let end = SystemClock.monotonic() + SETTLE_MAX;
@@ -306,7 +360,8 @@ impl Set {
             self.check()?;
             let content = |member: &Arc<Running>| {
                 let engine = member.node.engine();
-                Some((engine.position().wait().ok()?, entries(engine)?))
+                let members = member.driver.inner().consensus.members();
+                Some((engine.position().wait().ok()?, (entries(engine)?, engine.stats().max_bytes, members)))
             };
             let contents: Vec<_> = running.iter().map(content).collect();
             let is_same = contents[0].is_some() && contents.iter().all(|content| *content == contents[0]);

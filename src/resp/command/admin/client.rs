@@ -130,7 +130,11 @@ pub fn hello(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) -
     }
     control.session.proto = proto;
     let node = &control.shared.node;
-    let mode = if node.placement().is_some() { "cluster" } else { "standalone" };
+    let mode = match node.placement() {
+        _ if control.shared.is_sentinel => "sentinel",
+        Some(_) => "cluster",
+        None => "standalone",
+    };
     write_hello(proto, control.session.client.id, (mode, node.role()), reply);
     Ok(())
 }

@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, fmt::Write as _, net::IpAddr, sync::Arc};
 use emberkeep_client::{Address, SLOTS, slot_of};
 
 use crate::{
-    node::replication::Advertised,
+    node::replication::{Advertised, ReplicaSet, view::Cause},
     placement::{Map, Placement, Set},
     resp::{
         command::{control::Control, subcommand::other_subcommand},
@@ -27,18 +27,57 @@ pub fn seen(shared: &Shared) -> Option<Arc<Placement>> {
 }
 
 fn of_one_set(shared: &Shared) -> Placement {
-    let mut nodes: Vec<Advertised> = shared.node.replica_set().nodes().into_iter().cloned().collect();
+    let mut nodes = own_nodes(shared);
     if nodes.is_empty() {
-        let at = Address::new(shared.address.ip().to_string(), shared.address.port());
+        let at = advertised_port(shared);
         nodes.push(Advertised { http: at.clone(), resp: Some(at) });
     }
     Placement { own: 1, map: Map::of_one(shared.run_id(), nodes), frozen: [].into() }
 }
 
+/// The members of this node's set. The primary is first, and during an election the last one.
+fn own_nodes(shared: &Shared) -> Vec<Advertised> {
+    let set = shared.node.replica_set();
+    ReplicaSet { primary: set.last_primary, ..set }.nodes().into_iter().cloned().collect()
+}
+
+/// The Redis port of a node that is in no replica set.
+fn advertised_port(shared: &Shared) -> Address {
+    let bound = Address::new(shared.address.ip().to_string(), shared.address.port());
+    let named = shared.node.names().resp.as_ref().filter(|_| !shared.node.is_detached());
+    named.and_then(|name| Address::named(name, bound.host()).ok()).unwrap_or(bound)
+}
+
+/// The Redis ports that clients should not use: those of members that the primary reports as silent or broken, of a primary that
+/// cannot commit, and of nodes of other sets that do not answer.
+fn failed_ports(shared: &Shared, placement: &Placement) -> Vec<Address> {
+    let (set, view) = (shared.node.replica_set(), shared.node.set_view());
+    let is_out = view.trouble.as_ref().is_some_and(|trouble| trouble.cause == Cause::Outage);
+    let is_failed = |id: &u64| {
+        set.silent.contains(id) || view.broken.contains(id) || is_out && set.last_primary == Some(*id)
+    };
+    let own = set.members.iter().filter(|(id, _)| is_failed(id)).map(|(_, node)| node);
+    let others = placement
+        .map
+        .sets
+        .iter()
+        .filter(|(number, _)| **number != placement.own)
+        .flat_map(|(_, set)| &set.nodes);
+    own.chain(others.filter(|node| shared.node.is_avoided(node)))
+        .filter_map(|node| node.resp.clone())
+        .collect()
+}
+
 pub fn cluster(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let shared = control.shared;
     let placement = seen(shared).ok_or(Fail::text("ERR This instance has cluster support disabled"))?;
-    let placement = reached_at(Arc::unwrap_or_clone(placement), control.session.client.local.ip());
+    let (mut placement, members) = (Arc::unwrap_or_clone(placement), own_nodes(shared));
+    // The map learns of a new primary only through the first set, which may have none itself.
+    if let Some(own) = placement.map.sets.get_mut(&placement.own).filter(|_| !members.is_empty()) {
+        own.nodes = members;
+    }
+    let failed = failed_ports(shared, &placement);
+    let placement = reached_at(placement, control.session.client.local.ip());
     let sets = &placement.map.sets;
     match (&args[1], args.len()) {
         (w, 2) if is(w, "SLOTS") => {
@@ -47,7 +86,10 @@ pub fn cluster(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>)
             reply.array(reachable().map(|set| set.slots.ranges().len()).sum());
             for set in reachable() {
                 for (first, last) in set.slots.ranges() {
-                    let nodes = redis_ports(set);
+                    // As in Redis Cluster, a failed primary stays until it is replaced.
+                    let mut nodes = redis_ports(set);
+                    let primary = nodes[0];
+                    nodes.retain(|address| *address == primary || !failed.contains(address));
                     reply.array(2 + nodes.len());
                     reply.int(first.into());
                     reply.int(last.into());
@@ -63,10 +105,16 @@ pub fn cluster(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>)
         }
         (w, 2) if is(w, "SHARDS") => {
             reply.array(sets.len());
-            sets.values().for_each(|set| write_shard(set, reply));
+            sets.values().for_each(|set| write_shard(set, &failed, reply));
         }
-        (w, 2) if is(w, "NODES") => reply.verbatim(&nodes(shared, &placement)),
-        (w, 2) if is(w, "INFO") => reply.verbatim(&info(&placement, &shared.node.silent_sets())),
+        (w, 2) if is(w, "NODES") => reply.verbatim(&nodes(shared, &placement, &failed)),
+        (w, 2) if is(w, "INFO") => {
+            let is_out =
+                shared.node.set_view().trouble.as_ref().is_some_and(|trouble| trouble.cause == Cause::Outage);
+            let down: Vec<u16> =
+                shared.node.silent_sets().into_iter().chain(is_out.then_some(placement.own)).collect();
+            reply.verbatim(&info(&placement, &down));
+        }
         (w, 2) if is(w, "MYID") => reply.bulk(id_of(&own_port(shared, &placement)).as_bytes()),
         (w, 3) if is(w, "KEYSLOT") => reply.int(slot_of(&args[2]).into()),
         _ => return other_subcommand("CLUSTER", args, reply),
@@ -103,13 +151,13 @@ fn own_port(shared: &Shared, placement: &Placement) -> Address {
     if let Some(own) = members.members.get(&members.own).and_then(|own| own.resp.clone()) {
         return own;
     }
-    let port = shared.address.port();
+    let advertised = advertised_port(shared);
     let own = placement.map.sets.get(&placement.own).into_iter().flat_map(redis_ports);
-    let own = own.into_iter().find(|address| address.port() == port).cloned();
-    own.unwrap_or_else(|| Address::new(shared.address.ip().to_string(), port))
+    let own = own.into_iter().find(|address| address.port() == advertised.port()).cloned();
+    own.unwrap_or(advertised)
 }
 
-fn write_shard(set: &Set, reply: &mut Reply<'_>) {
+fn write_shard(set: &Set, failed: &[Address], reply: &mut Reply<'_>) {
     reply.map(2);
     reply.bulk(b"slots");
     let ranges = set.slots.ranges();
@@ -125,7 +173,7 @@ fn write_shard(set: &Set, reply: &mut Reply<'_>) {
             ("ip", address.host()),
             ("endpoint", address.host()),
             ("role", role),
-            ("health", "online"),
+            ("health", if failed.contains(address) { "fail" } else { "online" }),
         ];
         reply.map(texts.len() + 2);
         for (name, text) in texts {
@@ -140,7 +188,7 @@ fn write_shard(set: &Set, reply: &mut Reply<'_>) {
 }
 
 /// A line for each node: id, address, flags, primary, times, epoch, state, slots.
-fn nodes(shared: &Shared, placement: &Placement) -> String {
+fn nodes(shared: &Shared, placement: &Placement, failed: &[Address]) -> String {
     let (own, mut text) = (own_port(shared, placement), String::new());
     for set in placement.map.sets.values() {
         let ports = redis_ports(set);
@@ -150,16 +198,20 @@ fn nodes(shared: &Shared, placement: &Placement) -> String {
                 0 => ("master", "-".to_owned(), set.slots.to_string().replace(',', " ")),
                 _ => ("slave", id_of(ports[0]), String::new()),
             };
-            let (id, at, bus) = (id_of(address), address.authority(), address.port());
+            let (id, host, port) = (id_of(address), address.host(), address.port());
+            let (fail, link) =
+                if failed.contains(address) { (",fail", "disconnected") } else { ("", "connected") };
             let epoch = placement.map.epoch;
-            let line = format!("{id} {at}@{bus} {myself}{role} {primary} 0 0 {epoch} connected {slots}");
+            let line = format!(
+                "{id} {host}:{port}@{port} {myself}{role}{fail} {primary} 0 0 {epoch} {link} {slots}"
+            );
             writeln!(text, "{}", line.trim_end()).expect("writing to a string does not fail");
         }
     }
     text
 }
 
-/// `silent`: the sets that do not answer.
+/// `silent`: the sets that take no writes.
 fn info(placement: &Placement, silent: &[u16]) -> String {
     let map = &placement.map;
     let assigned: usize = map.sets.values().map(|set| set.slots.len()).sum();

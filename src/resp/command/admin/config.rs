@@ -35,8 +35,11 @@ pub async fn config(shared: &Shared, args: Args<'_>, reply: &mut Reply<'_>) -> D
             let pairs = (2..args.len()).step_by(2);
             let parse = |n| parse(shared, &args[n], &args[n + 1], &mut change).transpose();
             let own = pairs.filter_map(parse).collect::<Result<Vec<_>, _>>()?;
-            let changed =
-                if change.is_empty() { Ok(()) } else { shared.node.change(change, "CONFIG SET").await };
+            let letters = own.iter().find_map(|parameter| match parameter {
+                Parameter::Notifications(letters) => Some(letters.clone()),
+                _ => None,
+            });
+            let changed = shared.node.change_with(change, letters, "CONFIG SET").await;
             // This error does not undo the change: the cache is full, and has its new limit.
             if changed.as_ref().err().is_none_or(|error| error.code() == Code::CacheFull) {
                 own.into_iter().for_each(|parameter| set(shared, parameter));
@@ -115,10 +118,7 @@ enum Parameter {
 fn set(shared: &Shared, parameter: Parameter) {
     match parameter {
         Parameter::LatencyThreshold(millis) => shared.latency.set_threshold_millis(millis),
-        Parameter::Notifications(letters) => {
-            shared.notifications.set_letters(&letters);
-            shared.node.on_removal(shared.notifications.listener());
-        }
+        Parameter::Notifications(_) => shared.take_notifications(),
         Parameter::SlowFrom(micros) => {
             shared.node.traffic().slow_log.from_micros.store(micros, Ordering::Relaxed)
         }

@@ -17,7 +17,7 @@ use crate::{
         DATABASES, Fsync, Role, policy_name,
         replication::{Advertised, Link, Upstream},
     },
-    resp::{client::Client, shared::Shared},
+    resp::{client::Client, sentinel_port, shared::Shared},
     system,
 };
 
@@ -38,6 +38,9 @@ const SECTIONS: [Section; 9] = [
     ("Keyspace", keyspace),
 ];
 
+const OF_SENTINEL: [Section; 3] =
+    [("Server", server), ("Clients", clients), ("Sentinel", sentinel_port::info)];
+
 /// Also part of `INFO all`.
 const COMMANDS: Section = ("Commandstats", command_stats);
 /// Only part of the reply if the client names it: it repeats most other sections.
@@ -47,9 +50,16 @@ const METRICS: Section = ("Metrics", |shared, out| out.push_str(&metrics::info(&
 pub fn text(shared: &Shared, asked: &[String]) -> String {
     let has = |words: &[&str]| asked.iter().any(|word| words.contains(&&**word));
     let (all, usual) = (has(&["all", "everything"]), asked.is_empty() || has(&["default"]));
-    let sections = SECTIONS.map(|section| (all || usual, section));
+    let sections: Vec<_> = match shared.is_sentinel {
+        true => OF_SENTINEL.map(|section| (all || usual, section)).into(),
+        false => SECTIONS
+            .map(|section| (all || usual, section))
+            .into_iter()
+            .chain([(all, COMMANDS), (false, METRICS)])
+            .collect(),
+    };
     let mut out = String::new();
-    for (is_asked, (title, write)) in sections.into_iter().chain([(all, COMMANDS), (false, METRICS)]) {
+    for (is_asked, (title, write)) in sections {
         if is_asked || asked.iter().any(|word| word.eq_ignore_ascii_case(title)) {
             if !out.is_empty() {
                 out.push_str("\r\n");
@@ -89,7 +99,12 @@ fn server(shared: &Shared, out: &mut String) {
     line(out, "redis_version", REDIS_VERSION);
     line(out, "server_name", name::PRODUCT);
     line(out, "emberkeep_version", name::VERSION);
-    line(out, "redis_mode", if seen(shared).is_some() { "cluster" } else { "standalone" });
+    let mode = match seen(shared) {
+        _ if shared.is_sentinel => "sentinel",
+        Some(_) => "cluster",
+        None => "standalone",
+    };
+    line(out, "redis_mode", mode);
     line(out, "os", std::env::consts::OS);
     line(out, "arch_bits", usize::BITS);
     line(out, "process_id", std::process::id());

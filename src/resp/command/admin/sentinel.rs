@@ -7,7 +7,10 @@
 use emberkeep_client::Address;
 
 use crate::{
-    node::replication::ReplicaSet,
+    node::replication::{
+        ReplicaSet,
+        view::{Cause, SetView},
+    },
     resp::{
         command::{control::Control, subcommand::other_subcommand},
         fail::{Done, Fail},
@@ -26,22 +29,42 @@ pub fn sentinel(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>
             "ERR this node is in no replica set, so it cannot answer for Redis Sentinel: connect to it directly",
         ));
     }
-    answer(&control.shared.node.replica_set(), &control.shared.settings.sentinel_name, args, reply)
+    let shared = control.shared;
+    let (set, view) = (shared.node.replica_set(), shared.node.set_view());
+    answer(
+        &Seen {
+            set: &set,
+            view: &view,
+            name: &shared.settings.sentinel_name,
+            is_own_port: shared.is_sentinel,
+        },
+        args,
+        reply,
+    )
 }
 
-fn answer(set: &ReplicaSet, name: &str, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+/// The set, as one port describes it.
+struct Seen<'a> {
+    set: &'a ReplicaSet,
+    view: &'a SetView,
+    name: &'a str,
+    /// It is the port of `--sentinel-port`, so the other sentinels are those ports too.
+    is_own_port: bool,
+}
+
+fn answer(seen: &Seen<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+    let Seen { set, view, name, is_own_port } = *seen;
     let is_known = args.get(2).is_some_and(|asked| asked == name.as_bytes());
     let ports = set.ports();
     let primary = set.primary.and_then(|id| Some((id, *ports.get(&id)?)));
     let without = |left_out: Option<u64>| ports.iter().filter(move |(id, _)| Some(**id) != left_out);
     // Clients do not connect to a node that is down.
-    let flags =
-        |kind: &str, id| if set.silent.contains(&id) { format!("{kind},s_down") } else { kind.to_owned() };
+    let flags = |kind: &str, is_down| if is_down { format!("{kind},s_down") } else { kind.to_owned() };
     match (&args[1], args.len()) {
         (w, 2) if is(w, "MYID") => reply.bulk(run_id(set.own).as_bytes()),
         (w, 2) if is(w, "MASTERS") => {
             reply.array(primary.iter().len());
-            primary.iter().for_each(|(id, port)| write_master(set, name, *id, port, reply));
+            primary.iter().for_each(|(id, port)| write_master(seen, *id, port, reply));
         }
         // During an election this is the old primary, as with Sentinel: clients fail to connect and try again. ioredis fails for
         // good if it gets no address for a while and then the message about the new primary.
@@ -60,28 +83,52 @@ fn answer(set: &ReplicaSet, name: &str, args: Args<'_>, reply: &mut Reply<'_>) -
         (w, 3) if is(w, "MASTER") => {
             let (id, port) =
                 primary.ok_or(Fail::text("ERR no primary is elected at the moment, try again"))?;
-            write_master(set, name, id, port, reply);
+            write_master(seen, id, port, reply);
         }
         (w, 3) if is(w, "REPLICAS") || is(w, "SLAVES") => {
             reply.array(without(set.primary).count());
-            without(set.primary).for_each(|(id, port)| {
-                write_node(&port.authority(), *id, port, flags("slave", *id), &[], reply)
-            });
+            for (id, port) in without(set.primary) {
+                let is_down = set.silent.contains(id) || view.broken.contains(id);
+                let link = if is_down || set.primary.is_none() { "err" } else { "ok" };
+                let mut more =
+                    vec![("master-link-status", link.to_owned()), ("slave-priority", "100".to_owned())];
+                if let Some((_, primary)) = primary {
+                    more.extend([
+                        ("master-host", primary.host().to_owned()),
+                        ("master-port", primary.port().to_string()),
+                    ]);
+                }
+                write_node(&port.authority(), *id, port, flags("slave", is_down), &more, reply);
+            }
         }
         (w, 3) if is(w, "SENTINELS") => {
-            reply.array(without(Some(set.own)).count());
-            without(Some(set.own)).for_each(|(id, port)| {
-                write_node(&run_id(*id), *id, port, flags("sentinel", *id), &[], reply)
-            });
+            let sentinel = |(id, port): (&u64, &&Address)| {
+                Some((
+                    *id,
+                    Address::new(
+                        port.host(),
+                        if is_own_port { *view.sentinels.get(id)? } else { port.port() },
+                    ),
+                ))
+            };
+            let others: Vec<_> = without(Some(set.own)).filter_map(sentinel).collect();
+            reply.array(others.len());
+            for (id, port) in others {
+                write_node(&run_id(id), id, &port, flags("sentinel", set.silent.contains(&id)), &[], reply);
+            }
         }
-        // A primary exists only while a majority answers it.
-        (w, 3) if is(w, "CKQUORUM") && primary.is_some() => {
-            let what = "usable Sentinels. Quorum and failover authorization can be reached";
-            reply.simple(&format!("OK {} {what}", set.voters));
-        }
-        (w, 3) if is(w, "CKQUORUM") => {
-            return Err(Fail::text("NOQUORUM no primary is elected at the moment"));
-        }
+        (w, 3) if is(w, "CKQUORUM") => match (&view.trouble, primary) {
+            (Some(trouble), _) => {
+                return Err(Fail::Text(
+                    format!("NOQUORUM {}", trouble.why.replace(['\r', '\n'], " ")).into(),
+                ));
+            }
+            (None, None) => return Err(Fail::text("NOQUORUM no primary is elected at the moment")),
+            (None, Some(_)) => {
+                let what = "usable Sentinels. Quorum and failover authorization can be reached";
+                reply.simple(&format!("OK {} {what}", set.voters.saturating_sub(set.silent.len())));
+            }
+        },
         _ => return other_subcommand("SENTINEL", args, reply),
     }
     Ok(())
@@ -92,10 +139,20 @@ fn run_id(id: u64) -> String {
     format!("{id:040x}")
 }
 
-fn write_master(set: &ReplicaSet, name: &str, id: u64, port: &Address, reply: &mut Reply<'_>) {
-    let others = set.ports().len() - 1;
-    let counts = [("num-slaves", others), ("num-other-sentinels", others), ("quorum", set.voters / 2 + 1)];
-    write_node(name, id, port, "master".to_owned(), &counts, reply);
+fn write_master(seen: &Seen<'_>, id: u64, port: &Address, reply: &mut Reply<'_>) {
+    let others = seen.set.ports().len() - 1;
+    let counts =
+        [("num-slaves", others), ("num-other-sentinels", others), ("quorum", seen.set.voters / 2 + 1)];
+    let is_down = seen.view.trouble.as_ref().is_some_and(|trouble| trouble.cause == Cause::Outage);
+    let flags = if is_down { "master,s_down" } else { "master" };
+    write_node(
+        seen.name,
+        id,
+        port,
+        flags.to_owned(),
+        &counts.map(|(field, count)| (field, count.to_string())),
+        reply,
+    );
 }
 
 /// Writes the fields that clients read.
@@ -104,20 +161,16 @@ fn write_node(
     id: u64,
     port: &Address,
     flags: String,
-    counts: &[(&str, usize)],
+    more: &[(&str, String)],
     reply: &mut Reply<'_>,
 ) {
     let (run_id, number) = (run_id(id), port.port().to_string());
     let fields =
         [("name", name), ("ip", port.host()), ("port", &number), ("runid", &run_id), ("flags", &flags)];
-    reply.map(fields.len() + counts.len());
-    for (field, value) in fields {
+    reply.map(fields.len() + more.len());
+    for (field, value) in fields.into_iter().chain(more.iter().map(|(field, value)| (*field, &**value))) {
         reply.bulk(field.as_bytes());
         reply.bulk(value.as_bytes());
-    }
-    for (field, count) in counts {
-        reply.bulk(field.as_bytes());
-        reply.bulk(count.to_string().as_bytes());
     }
 }
 
@@ -140,7 +193,8 @@ mod tests {
         let (mut parser, line) = (Parser::new(100), format!("SENTINEL {line}\r\n"));
         parser.next(line.as_bytes()).unwrap().unwrap();
         let mut out = Vec::new();
-        match answer(&set, "mymaster", parser.args(line.as_bytes()), &mut Reply::new(&mut out, Proto::Two)) {
+        let seen = Seen { set: &set, view: &SetView::default(), name: "mymaster", is_own_port: false };
+        match answer(&seen, parser.args(line.as_bytes()), &mut Reply::new(&mut out, Proto::Two)) {
             Ok(()) => String::from_utf8(out).unwrap().replace("\r\n", " "),
             Err(fail) => fail.to_string(),
         }
@@ -153,7 +207,7 @@ mod tests {
         assert_eq!(ask(None, address), "*2 $5 cache $4 6381 ");
         assert_eq!(ask(None, "MASTERS"), "*0 ");
         assert!(ask(None, "MASTER mymaster").starts_with("ERR no primary"));
-        assert!(ask(Some(3), "CKQUORUM mymaster").starts_with("+OK 3 usable"));
+        assert!(ask(Some(3), "CKQUORUM mymaster").starts_with("+OK 2 usable"));
         assert!(ask(None, "CKQUORUM mymaster").starts_with("NOQUORUM"));
         let master = ask(Some(3), "MASTER mymaster");
         assert!(master.contains("$4 port $4 6383") && master.contains("$5 flags $6 master"), "{master}");
@@ -165,7 +219,8 @@ mod tests {
     fn replicas_are_all_but_the_primary_and_sentinels_all_but_the_one_that_answers() {
         let names = |reply: &str, ports: [&str; 2]| ports.iter().all(|port| reply.contains(port));
         let (replicas, sentinels) = (ask(Some(3), "REPLICAS mymaster"), ask(Some(3), "SENTINELS mymaster"));
-        assert!(names(&replicas, ["6381", "6382"]) && !replicas.contains("6383"), "{replicas}");
+        assert!(names(&replicas, ["6381", "6382"]) && !replicas.contains("$4 port $4 6383"), "{replicas}");
+        assert_eq!(replicas.matches("master-port $4 6383").count(), 2, "{replicas}");
         assert!(names(&sentinels, ["6381", "6383"]) && !sentinels.contains("6382"), "{sentinels}");
         assert_eq!(ask(Some(3), "SLAVES mymaster"), replicas);
         // The first node does not answer.

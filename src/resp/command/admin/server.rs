@@ -42,6 +42,13 @@ pub fn lastsave(control: &mut Control<'_>, _: Args<'_>, reply: &mut Reply<'_>) -
 /// The offset of a replica is that of its primary minus the number of frames that it lacks, because LSNs have gaps.
 pub fn role(control: &mut Control<'_>, _: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let node = &control.shared.node;
+    if control.shared.is_sentinel {
+        reply.array(2);
+        reply.bulk(b"sentinel");
+        reply.array(1);
+        reply.bulk(control.shared.settings.sentinel_name.as_bytes());
+        return Ok(());
+    }
     let appended = node.stats().appended.0 as i64;
     if node.role() == Role::Primary {
         let replicas = node.replicas();

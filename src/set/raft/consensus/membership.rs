@@ -9,16 +9,29 @@ use std::{
 
 use emberkeep_storage::Lsn;
 use openraft::{ChangeMembers, Instant as _, async_runtime::watch::WatchReceiver};
-use serde_json::json;
 use tokio::time::{Instant, sleep};
 
-use super::{Consensus, REFUSED_PAUSE, Role, SILENCE_MAX, SNAPSHOT_TIME_MAX};
-use crate::set::raft::{log::Lag, types::Member};
+use super::{Consensus, REFUSED_PAUSE, Role, purge::SNAPSHOT_TIME_MAX};
+use crate::set::raft::{
+    log::Lag,
+    types::{LogId, Member},
+};
 
 /// A new member becomes a voter when it lacks at most this many entries: a moment of load.
 const NEARLY: u64 = 1000;
 /// How long a new member may take to answer for the first time.
 const FIRST_ANSWER_MAX: Duration = Duration::from_secs(10);
+
+/// What a leader knows of another member.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Progress {
+    /// It has answered a recent heartbeat.
+    pub answers: bool,
+    /// The last entry on its disk.
+    pub index: Option<u64>,
+    /// The last frame on its disk, and what it lacks. `None`: that is not known yet, or it has to copy the data.
+    pub behind: Option<(Lsn, Lag)>,
+}
 
 impl Consensus {
     /// Invites the other members to a set that this one has formed alone, because it had data before. They copy that data first,
@@ -133,68 +146,39 @@ impl Consensus {
         self.raft.voter_ids().collect()
     }
 
-    /// The other voter that answers and has most of the log, to hand over to. `None` if this member does not lead, or alone.
-    pub fn successor(&self) -> Option<u64> {
-        let (voters, silent) = (self.voters(), self.silent()?);
-        let known = self.raft.metrics().borrow_watched().replication.clone()?;
-        let could = |id: &u64| *id != self.id() && voters.contains(id) && !silent.contains(id);
-        known.into_iter().filter(|(id, _)| could(id)).max_by_key(|(_, matched)| *matched).map(|(id, _)| id)
+    /// Gives members other addresses. A connection names the id of its member, so a wrong address cannot count twice.
+    ///
+    /// # Errors
+    /// If this member does not lead.
+    pub async fn readdress(&self, members: BTreeMap<u64, Member>) -> io::Result<()> {
+        self.commit_barrier().await?;
+        let _turn = self.changing.lock().await;
+        // One of them may have been removed meanwhile, and would come back.
+        let known = self.members();
+        let members: BTreeMap<_, _> = members.into_iter().filter(|(id, _)| known.contains_key(id)).collect();
+        self.raft
+            .change_membership(ChangeMembers::SetNodes(members), true)
+            .await
+            .map(drop)
+            .map_err(io::Error::other)
     }
 
-    /// If this member leads: the last frame on the disk of each other member, and how far that member is behind, by its id. `None`
-    /// for a member that this leader has not heard yet, or that has to copy the data.
-    pub fn progress(&self) -> BTreeMap<u64, Option<(Lsn, Lag)>> {
+    /// If this member leads: how far each other member has come, by its id.
+    pub fn progress(&self) -> BTreeMap<u64, Progress> {
         let now = self.raft.metrics().borrow_watched().clone();
         let others = now.replication.unwrap_or_default().into_iter().filter(|(id, _)| *id != now.id);
-        others
-            .map(|(id, matched)| (id, matched.and_then(|matched| self.log.lag_behind(matched.index))))
-            .collect()
-    }
-
-    /// The members of the set, as far as this one knows. Only the leader knows the state of the others. Without a leader,
-    /// `answering` are the members that this one has reached.
-    pub fn status(&self, answering: &BTreeSet<u64>) -> serde_json::Value {
-        let now = self.raft.metrics().borrow_watched().clone();
-        let (leader, progress) = (now.current_leader.filter(|_| self.has_leader()), self.progress());
-        let nodes = now.membership_config.nodes().map(|(id, member)| {
-            let lag = progress.get(id).copied().flatten().map(|(_, lag)| lag);
-            let is_primary = leader == Some(*id);
-            let state = match leader {
-                _ if is_primary => "ready",
-                None if *id == now.id || answering.contains(id) => "waiting",
-                None => "silent",
-                Some(leader) if leader != now.id => "unknown",
-                _ if !self.has_heard(*id) || self.is_silent(*id) => "silent",
-                _ if lag.is_some() => "following",
-                _ => "copying",
-            };
-            json!({
-                "id": member.name,
-                "uid": uid(*id),
-                "url": member.http,
-                "role": if is_primary { "primary" } else { "replica" },
-                "state": state,
-                "lag": if is_primary { Some(Lag::default()) } else { lag },
-            })
-        });
-        let nodes: Vec<_> = nodes.collect();
-        let members = now.membership_config.membership();
-        let primary = leader.and_then(|id| Some(&members.get_node(&id)?.name));
-        json!({ "primary": primary, "term": now.current_term, "nodes": nodes })
+        let progress = |(id, matched): (u64, Option<LogId>)| {
+            let index = matched.map(|matched| matched.index);
+            let behind = index.and_then(|index| self.log.lag_behind(index));
+            (id, Progress { answers: self.has_heard(id) && !self.is_silent(id), index, behind })
+        };
+        others.map(progress).collect()
     }
 
     /// The other voters that have not answered this leader for a while. `None` if this member does not lead.
     pub fn silent(&self) -> Option<BTreeSet<u64>> {
         self.raft.metrics().borrow_watched().heartbeat.as_ref()?;
         Some(self.voters().into_iter().filter(|id| self.is_silent(*id)).collect())
-    }
-
-    /// The other members that clients should not be sent to: they have not answered this leader for a while, or not at all since it was
-    /// elected. `None` if this member does not lead.
-    pub fn unreachable(&self) -> Option<BTreeSet<u64>> {
-        self.raft.metrics().borrow_watched().heartbeat.as_ref()?;
-        let is_unreachable = |id: &u64| !self.has_heard(*id) || self.is_silent(*id);
-        Some(self.others().into_keys().filter(is_unreachable).collect())
     }
 
     /// Whether another member has not answered this leader for a while. A new leader waits that long first.
@@ -206,7 +190,7 @@ impl Consensus {
         if led.0 != now.current_term {
             *led = (now.current_term, Instant::now());
         }
-        id != now.id && heard.map_or_else(|| led.1.elapsed(), |at| at.elapsed()) > SILENCE_MAX
+        id != now.id && heard.map_or_else(|| led.1.elapsed(), |at| at.elapsed()) > self.timing.election
     }
 
     /// Whether another member has answered this leader at all.

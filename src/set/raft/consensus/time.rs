@@ -9,18 +9,19 @@ use std::time::Duration;
 
 use tokio::{
     task::JoinSet,
-    time::{Instant, sleep},
+    time::{Instant, sleep, timeout},
 };
 
 use super::Consensus;
 use crate::set::raft::{
     machine::Time,
     message::{Answer, Request},
+    peer::Cargo,
     types::Member,
 };
 
-/// How long a member waits for the time of another one.
-const ANSWER_MAX: Duration = Duration::from_millis(200);
+/// How long a new leader waits for further answers once a majority has answered, and the pause before a follower asks again.
+const GRACE: Duration = Duration::from_millis(200);
 /// How often a follower asks its leader. Even bad clocks drift apart by only a few milliseconds in between.
 const ASK_EVERY: Duration = Duration::from_secs(3);
 
@@ -55,7 +56,7 @@ impl Consensus {
                     self.adopt(&reading);
                     sleep(ASK_EVERY).await;
                 }
-                _ => sleep(ANSWER_MAX).await,
+                _ => sleep(GRACE).await,
             }
         }
     }
@@ -67,8 +68,14 @@ impl Consensus {
         if self.data.time().is_agreed {
             return;
         }
-        let asked: JoinSet<_> = self.others().iter().map(|(id, member)| self.ask_time(*id, member)).collect();
-        let mut readings: Vec<Reading> = asked.join_all().await.into_iter().flatten().collect();
+        let others = self.others();
+        let mut asked: JoinSet<_> = others.iter().map(|(id, member)| self.ask_time(*id, member)).collect();
+        let mut readings: Vec<Reading> = Vec::new();
+        loop {
+            let within = if 2 * readings.len() >= others.len() { GRACE } else { self.timing.election };
+            let Ok(Some(reading)) = timeout(within, asked.join_next()).await else { break };
+            readings.extend(reading.ok().flatten());
+        }
         readings.push(Reading {
             asked_at: Instant::now(),
             time: self.data.time(),
@@ -85,7 +92,8 @@ impl Consensus {
     /// `None` if the member does not answer in time.
     fn ask_time(&self, id: u64, member: &Member) -> impl Future<Output = Option<Reading>> + use<> {
         let asked_at = Instant::now();
-        let reply = self.transport.send((id, member), Request::Time.encode(), ANSWER_MAX);
+        let reply =
+            self.transport.send((id, member), Request::Time.encode(), Cargo::Signal(self.timing.election));
         async move {
             let Ok(Answer::Time(time)) = Answer::decode(&reply.await.ok()?) else { return None };
             Some(Reading { time, asked_at, answered_at: Instant::now() })

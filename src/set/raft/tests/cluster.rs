@@ -5,7 +5,10 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use super::{Calls, From, Groups, Memory};
 use crate::{
     node::role::Member,
-    set::raft::{Consensus, Data, Group, Role},
+    set::{
+        raft::{Consensus, Data, Group, Role},
+        timing::Timing,
+    },
 };
 
 /// Longer than any election takes on a loaded machine.
@@ -45,7 +48,9 @@ impl Cluster {
         let from = Arc::new(From { name: node.me.name.clone(), calls: self.calls.clone() });
         let data = Arc::new(node.data.clone());
         let member =
-            Consensus::start(node.id, node.me.clone(), node.ledger.open(), data, from).await.unwrap();
+            Consensus::start((node.id, node.me.clone()), Timing::default(), node.ledger.open(), data, from)
+                .await
+                .unwrap();
         self.calls.members.lock().unwrap().insert(node.me.name.clone(), member);
     }
 
@@ -156,10 +161,11 @@ async fn a_member_that_was_away_too_long_copies_the_data() {
     let (leader, term) = cluster.leader(0).await;
     let away = cluster.nodes.iter().find(|node| node.id != leader.id).unwrap();
     cluster.cut(away);
-    let before = leader.ledger.open().1.purged;
+    let behind = cluster.member(leader).last_index();
     cluster.write((leader, term), 1..40, 1 << 20).await;
     tokio::time::timeout(PATIENCE, async {
-        while leader.ledger.open().1.purged == before {
+        // The leader keeps its entries until it has been silent for a while.
+        while leader.ledger.open().1.purged.is_none_or(|purged| purged.index <= behind) {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     })

@@ -25,6 +25,7 @@ use crate::set::raft::{
     log::Log,
     types::{Entry, LogId, Member},
 };
+use crate::set::{raft::Ballot, timing::Timing};
 
 const GROUPS: u64 = 20;
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -37,9 +38,11 @@ async fn a_group_costs_each_member_one_sync_of_its_ledger_and_none_of_its_data()
         let me = Member { name: format!("n{id}"), ..Member::default() };
         let (disk, data) = (SimDisk::new(), Arc::new(Groups::default()));
         let from = Arc::new(From { name: me.name.clone(), calls: calls.clone() });
-        let member = Consensus::start(id, me.clone(), open(&disk), data.clone(), from).await.unwrap();
+        let member = Consensus::start((id, me.clone()), Timing::default(), open(&disk), data.clone(), from)
+            .await
+            .unwrap();
         // On a loaded machine an election could add the syncs of its votes.
-        member.raft.runtime_config().elect(id == 1);
+        member.set_ballot(Ballot { is_reluctant: id != 1, ..Ballot::default() });
         calls.members.lock().unwrap().insert(me.name.clone(), member);
         members.insert(id, me);
         stores.push((disk, data));
@@ -103,7 +106,7 @@ fn is_durable_everywhere(leader: &Consensus, last: u64) -> bool {
     let now = leader.raft.metrics().borrow_watched().clone();
     let matched = now.replication.unwrap();
     matched.values().all(|other| *other == matched[&now.id])
-        && leader.progress().values().all(|progress| progress.is_some_and(|(lsn, _)| lsn.0 == last))
+        && leader.progress().values().all(|progress| progress.behind.is_some_and(|(lsn, _)| lsn.0 == last))
 }
 
 fn open(disk: &SimDisk) -> (Ledger, Found) {

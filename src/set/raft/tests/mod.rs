@@ -15,7 +15,7 @@ use std::{
 use emberkeep_storage::Result;
 
 use super::{
-    Consensus, Data, Group, Reply, Time, Transport,
+    Cargo, Consensus, Data, Group, Reply, Time, Transport,
     ledger::{Entry, Found, Ledger, Place},
     types::Member,
 };
@@ -125,7 +125,8 @@ struct From {
 }
 
 impl Transport for From {
-    fn send(&self, (_, to): (u64, &Member), request: Vec<u8>, within: Duration) -> Reply {
+    fn send(&self, (_, to): (u64, &Member), request: Vec<u8>, cargo: Cargo) -> Reply {
+        let within = if let Cargo::Signal(within) = cargo { within } else { Duration::from_secs(3600) };
         let (from, to, calls) = (self.name.clone(), to.name.clone(), self.calls.clone());
         let lost = || io::Error::new(io::ErrorKind::ConnectionReset, "cut off");
         Box::pin(async move {

@@ -1,4 +1,4 @@
-//! Clients that write, delete and read at QUORUM, and the check of their answers.
+//! Clients that write, delete, read at QUORUM and read as the Redis port does, and the check of their answers.
 
 use std::{
     collections::BTreeMap,
@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use emberkeep_storage::{Condition, DeleteOutcome, Expiry, Write, inner::random::Random};
+use emberkeep_storage::{Condition, DeleteOutcome, Entry, Expiry, Role, Write, inner::random::Random};
 use tokio::time::{sleep, timeout};
 
 use super::{member::Running, network::Network};
@@ -62,7 +62,8 @@ impl Clients {
                 (self.clock.now() - self.started) / KEYS_LIVE.as_micros() as u64 * KEYS + random.below(KEYS);
             match random.below(if writes { 10 } else { 5 }) {
                 0 => self.read(random.below(newest + 1) as KeyId, member).await,
-                1..5 => self.read(newest as KeyId, member).await,
+                1 | 2 => self.read(newest as KeyId, member).await,
+                3 | 4 => self.read_by_lease(newest as KeyId, member).await,
                 5 => self.delete(newest as KeyId, member).await,
                 6 | 7 => self.put(newest as KeyId, member, Some(LONG_LIFE)).await,
                 _ => self.put(newest as KeyId, member, None).await,
@@ -115,9 +116,23 @@ impl Clients {
         let (asked, term) = (self.clock.now(), member.answers.leads());
         let read = timeout(PATIENCE, member.node.engine().get(key_of(key).as_str()));
         let Ok(Ok(entry)) = read.await else { return false };
-        if !self.is_newest(member, term).await {
-            return false;
-        }
+        self.is_newest(member, term).await && self.note_read(key, entry, asked)
+    }
+
+    /// Reads as the Redis port does on a connection to the primary: without asking the others, if the lease is valid.
+    async fn read_by_lease(&self, key: KeyId, member: &Running) -> bool {
+        let (asked, node) = (self.clock.now(), &member.node);
+        let read = async {
+            node.replication().tenure().is_running().then_some(())?;
+            node.wait_for_lease().await;
+            (node.role() == Role::Primary).then_some(())?;
+            node.engine().get(key_of(key).as_str()).await.ok()
+        };
+        let Ok(Some(entry)) = timeout(PATIENCE, read).await else { return false };
+        member.is_alive() && self.note_read(key, entry, asked)
+    }
+
+    fn note_read(&self, key: KeyId, entry: Option<Entry>, asked: u64) -> bool {
         let outcome = entry.map_or(Outcome::Absent, |entry| {
             let value = String::from_utf8(entry.value().unwrap().to_vec()).unwrap();
             let write = value.split(' ').next().unwrap().parse().unwrap();

@@ -11,6 +11,7 @@ use std::{
     time::Duration,
 };
 
+use emberkeep_client::Address;
 use emberkeep_storage::{
     Background, Clock, Components, DataSet, Fsync, Settings, SystemClock, UnixMillis,
     ledger::Ledger,
@@ -27,16 +28,17 @@ use super::{
     network::{Network, Wire},
 };
 use crate::{
-    node::{Node, Opening},
+    node::{Node, Opening, replication::Names},
     set::{
-        answers::Links,
-        driver::{Driver, Start},
+        driver::{Driver, Options, Start},
         members::Answer,
     },
 };
 
 /// So short that logs and ledgers often begin a new segment.
 const SEGMENT_BYTES: u64 = 64 << 10;
+/// The flag of every member. The clients write far less.
+pub const LIMIT: u64 = 64 << 20;
 const DIR: &str = "/data";
 
 /// The parts of a member that outlive its process.
@@ -47,6 +49,8 @@ pub struct Member {
     pub clock: Arc<Wall>,
     /// How long each sync takes.
     pub sync_micros: Arc<AtomicU64>,
+    /// No sync ends.
+    pub is_stalled: Arc<AtomicBool>,
     /// The state of the ledger at the last start, for [`Bug::VoteForgotten`].
     old_votes: Vec<(String, Vec<u8>)>,
 }
@@ -80,19 +84,27 @@ pub enum Death {
 
 impl Member {
     pub fn new(at: usize, start: Start) -> Member {
-        let (disk, clock, sync_micros, old_votes) = Default::default();
-        Member { at, start, disk, clock, sync_micros, old_votes }
+        let (disk, clock, sync_micros, is_stalled, old_votes) = Default::default();
+        Member { at, start, disk, clock, sync_micros, is_stalled, old_votes }
     }
 
-    /// Starts the process. `of`: the data set of the founder, for the others.
+    /// Starts the process. `of`: the data set of the founder, for the others. `peers`: as `--peers`.
     pub fn start(
         &mut self,
         of: Option<DataSet>,
         seed: u64,
+        peers: Vec<Address>,
         network: &Arc<Network>,
     ) -> Result<Arc<Running>, String> {
-        let sync_micros = self.sync_micros.clone();
+        // A process cannot start on a disk that hangs or has no room at all.
+        self.heal_disk();
+        let life = Arc::new(Life { is_alive: AtomicBool::new(true) });
+        let (sync_micros, is_stalled, own) =
+            (self.sync_micros.clone(), self.is_stalled.clone(), life.clone());
         self.disk.on_sync(Box::new(move || {
+            while is_stalled.load(Ordering::Relaxed) && own.is_alive.load(Ordering::SeqCst) {
+                thread::sleep(Duration::from_millis(5));
+            }
             thread::sleep(Duration::from_micros(sync_micros.load(Ordering::Relaxed)));
         }));
         let disk = Arc::new(self.disk.clone());
@@ -110,7 +122,7 @@ impl Member {
             staging_bytes: 16 << 10,
             max_key_bytes: 64,
             max_value_bytes: 8 << 10,
-            max_bytes: None,
+            max_bytes: Some(LIMIT),
             stripes: Some(4),
             compress: None,
             ..Settings::new(DIR)
@@ -118,20 +130,28 @@ impl Member {
         let node =
             Node::open(settings, components, Opening::Member(of), &|_| {}).map_err(|e| e.to_string())?;
         let node = Arc::new(node);
+        node.set_names(Names { http: self.start.me.http.clone(), resp: None });
         let ledger =
             Ledger::open_with(node.vfs(), Path::new(DIR), SEGMENT_BYTES, seed).map_err(|e| e.to_string())?;
         self.old_votes = self.votes();
-        let life = Arc::new(Life { is_alive: AtomicBool::new(true) });
-        let wire = |links: Arc<Links>| {
-            let data = links.data.clone();
-            data.keeps_index.store(network.bug == Some(Bug::IndexKept), Ordering::Relaxed);
-            let (life, network) = (life.clone(), network.clone());
-            Arc::new(Wire { from: self.at, life, data, network }) as _
-        };
+        let wire = Arc::new(Wire { from: self.at, life: life.clone(), network: network.clone() });
+        let options = Options { peers, ..Options::default() };
         let driver =
-            Driver::start_with(&node, None, self.start.clone(), ledger, wire).map_err(|e| e.to_string())?;
+            Driver::start_on(&node, self.start.clone(), options, ledger, wire).map_err(|e| e.to_string())?;
+        driver.inner().data.keeps_index.store(network.bug == Some(Bug::IndexKept), Ordering::Relaxed);
         let answers = driver.answers();
         Ok(Arc::new(Running { node, driver, answers, life }))
+    }
+
+    /// Leaves no room for another file.
+    pub fn fill_disk(&self) {
+        self.disk.set_capacity(Some(self.disk.tree().iter().map(|(_, len)| len).sum()));
+    }
+
+    /// Ends a stall, and gives the disk room.
+    pub fn heal_disk(&self) {
+        self.is_stalled.store(false, Ordering::Relaxed);
+        self.disk.set_capacity(None);
     }
 
     /// Ends the process. Its threads continue for a moment, on a disk that is not read any more. Then they shut down cleanly,

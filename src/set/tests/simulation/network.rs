@@ -1,28 +1,33 @@
-//! The network between the members: function calls that are late, lost, or cut in one direction or both.
+//! The network between the members: function calls that are late, slow, lost, or cut in one direction or both.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    io,
     sync::{Arc, Mutex, MutexGuard, atomic::Ordering},
     time::Duration,
 };
 
+use bytes::Bytes;
+use emberkeep_client::Address;
 use emberkeep_storage::inner::random::Random;
-use tokio::{runtime::Handle, time::sleep};
+use tokio::{
+    runtime::Handle,
+    time::{sleep, timeout},
+};
 
 use super::{
     Bug,
     member::{Life, Running},
 };
-use crate::node::role::Member;
 use crate::set::{
-    answers::{MESSAGE, with_time},
-    data::EngineData,
-    raft::{
-        Reply, Transport,
-        message::{Answer, Request},
-    },
+    answers::{MESSAGE, MESSAGE_WITH_TIME},
+    form::Hello,
+    link::LinkError,
+    links::{self, Called, Lane},
+    raft::message::{Answer, Request},
 };
+
+/// The step of a slow transfer.
+const TICK: Duration = Duration::from_millis(10);
 
 pub struct Network {
     pub bug: Option<Bug>,
@@ -39,6 +44,12 @@ pub struct Wires {
     pub cut: BTreeSet<(usize, usize)>,
     /// Of 100 messages, this number is lost, and the same number is late.
     pub faulty: u64,
+    /// Every message takes this much longer.
+    pub latency: Duration,
+    /// The speed of each transfer. `None`: no limit.
+    pub bytes_per_tick: Option<usize>,
+    /// Requests of this member with entries are lost, as long packets are on a link with a wrong MTU.
+    pub loses_entries: Option<usize>,
     /// The leader of each term.
     leaders: BTreeMap<u64, usize>,
     /// The first promise that was broken.
@@ -47,8 +58,10 @@ pub struct Wires {
 
 impl Network {
     pub fn new(random: Random, courier: Handle, bug: Option<Bug>) -> Network {
-        let (running, cut, faulty, leaders, broken) = Default::default();
-        let wires = Wires { random, running, cut, faulty, leaders, broken };
+        let (running, cut, faulty, latency, bytes_per_tick, loses_entries, leaders, broken) =
+            Default::default();
+        let wires =
+            Wires { random, running, cut, faulty, latency, bytes_per_tick, loses_entries, leaders, broken };
         Network { bug, courier, wires: Mutex::new(wires) }
     }
 
@@ -62,6 +75,16 @@ impl Network {
         self.wires().running.values().filter(leads).cloned().collect()
     }
 
+    /// The member that listens at this address.
+    fn at(&self, http: &str) -> Option<usize> {
+        self.wires().running.iter().find(|(_, member)| member.node.names().http == http).map(|(at, _)| *at)
+    }
+
+    async fn travel(&self, from: usize, to: usize) -> Option<()> {
+        sleep(self.delay(from, to)?).await;
+        Some(())
+    }
+
     /// How long a message takes, or `None` if it is lost.
     fn delay(&self, from: usize, to: usize) -> Option<Duration> {
         let mut wires = self.wires();
@@ -71,7 +94,7 @@ impl Network {
         let (fate, faulty) = (wires.random.below(100), wires.faulty);
         let is_late = (faulty..2 * faulty).contains(&fate);
         let delay = wires.random.below(if is_late { 600_000 } else { 400 });
-        (fate >= faulty).then_some(Duration::from_micros(delay))
+        (fate >= faulty).then_some(wires.latency + Duration::from_micros(delay))
     }
 
     /// Only the leader of a term sends entries.
@@ -87,66 +110,98 @@ impl Network {
     }
 }
 
-/// The transport of one member.
+/// The connections of one member.
 pub struct Wire {
     pub from: usize,
     pub life: Arc<Life>,
-    pub data: Arc<EngineData>,
     pub network: Arc<Network>,
 }
 
-impl Transport for Wire {
-    fn send(&self, (id, to): (u64, &Member), mut request: Vec<u8>, within: Duration) -> Reply {
-        let (from, to, network) = (self.from, number(to), self.network.clone());
-        let lost = |why: &'static str| io::Error::new(io::ErrorKind::ConnectionReset, why);
-        if !self.life.is_alive.load(Ordering::SeqCst) {
-            return Box::pin(async move { Err(lost("this member is dead")) });
-        }
-        let mut decoded = Request::decode(&request).unwrap();
-        if network.bug == Some(Bug::OwnClock) && matches!(decoded, Request::Time) {
-            return Box::pin(async move { Err(lost("no member reports its time")) });
-        }
-        network.check_leader(from, &decoded);
-        if network.bug == Some(Bug::GroupsOvertake) && swap_groups(&mut decoded) {
-            request = decoded.encode();
-        }
-        let (kind, bytes) = match network.bug {
-            Some(Bug::OwnClock) => (MESSAGE, request),
-            _ => with_time(&self.data, request),
+impl Wire {
+    /// Checks a message of Raft, and plants the bugs. Returns it as it is sent, and decoded.
+    fn inspect(&self, kind: u8, bytes: Vec<u8>) -> Option<(u8, Vec<u8>, Option<Request>)> {
+        let (time, message) = match kind {
+            MESSAGE => bytes.split_at(0),
+            MESSAGE_WITH_TIME => bytes.split_at(8),
+            _ => return Some((kind, bytes, None)),
         };
-        let is_vote = matches!(decoded, Request::Vote(_) | Request::PreVote(_));
-        let answer = network.clone().courier.spawn(async move {
-            sleep(network.delay(from, to)?).await;
+        let mut request = Request::decode(message).unwrap();
+        self.network.check_leader(self.from, &request);
+        let (kind, bytes) = match self.network.bug {
+            Some(Bug::OwnClock) if matches!(request, Request::Time) => return None,
+            Some(Bug::OwnClock) => (MESSAGE, message.to_vec()),
+            Some(Bug::GroupsOvertake) if swap_groups(&mut request) => {
+                (kind, [time, &request.encode()].concat())
+            }
+            _ => (kind, bytes),
+        };
+        Some((kind, bytes, Some(request)))
+    }
+}
+
+impl links::Network for Wire {
+    fn call(
+        &self,
+        (id, http): (u64, &str),
+        lane: Lane,
+        kind: u8,
+        request: Vec<u8>,
+        within: Duration,
+    ) -> Called<Bytes> {
+        let (from, to, network) = (self.from, self.network.at(http), self.network.clone());
+        let sent = self.life.is_alive.load(Ordering::SeqCst).then(|| self.inspect(kind, request)).flatten();
+        if lane == Lane::Entries && network.wires().loses_entries == Some(from) {
+            return Box::pin(std::future::pending());
+        }
+        let answer = self.network.courier.spawn(async move {
+            let (to, (kind, bytes, decoded)) = (to?, sent?);
+            network.travel(from, to).await?;
             let receiver = network.wires().running.get(&to).cloned()?;
             // As `/v1/set/link` does: a new member may have the address of the old one.
             let receiver = Some(receiver).filter(|receiver| receiver.answers.id() == id)?;
-            let answer = receiver.answers.answer(kind, bytes.into()).await.ok()?;
-            sleep(network.delay(to, from)?).await;
-            let answer = if network.bug == Some(Bug::TwoLeaders) && is_vote {
-                grant(&answer, &decoded)
-            } else {
-                answer
+            let rate = network.wires().bytes_per_tick;
+            for _ in 0..rate.map_or(0, |rate| bytes.len() / rate) {
+                receiver.answers.receiving(kind);
+                sleep(TICK).await;
+            }
+            let answer = receiver.answers.answer(kind, bytes.into()).await;
+            network.travel(to, from).await?;
+            let answer = match decoded {
+                Some(vote @ (Request::Vote(_) | Request::PreVote(_)))
+                    if network.bug == Some(Bug::TwoLeaders) =>
+                {
+                    answer.map(|answer| grant(&answer, &vote))
+                }
+                _ => answer,
             };
             // The disk of a dead member may lack what it has confirmed.
             receiver.is_alive().then_some(answer)
         });
         Box::pin(async move {
-            match tokio::time::timeout(within, answer).await? {
-                Ok(Some(answer)) => Ok(answer),
-                _ => Err(lost("no answer")),
+            match timeout(within, answer).await {
+                Ok(Ok(Some(answer))) => answer.map(Bytes::from).map_err(LinkError::Refused),
+                _ => Err(LinkError::Lost("no answer".to_owned())),
             }
         })
+    }
+
+    fn hello(&self, at: &Address, own: &str, _: bool) -> Called<Hello> {
+        let (from, to, network) = (self.from, self.network.at(&at.to_string()), self.network.clone());
+        let own: Address = own.parse().unwrap();
+        let hello = async move {
+            network.travel(from, to?).await?;
+            let receiver = network.wires().running.get(&to?).cloned()?;
+            receiver.node.greeting().searchers().note(own);
+            network.travel(to?, from).await?;
+            Some(Hello { id: receiver.answers.id(), ..Hello::default() })
+        };
+        Box::pin(async move { hello.await.ok_or_else(|| LinkError::NotSent("no answer".to_owned())) })
     }
 }
 
 /// The id of a member with this number.
 pub fn id(number: usize) -> u64 {
     1 + number as u64
-}
-
-/// Members are named by their numbers.
-fn number(member: &Member) -> usize {
-    member.name.parse().unwrap()
 }
 
 /// A planted bug: the last two groups of a message change places.

@@ -1,0 +1,65 @@
+//! Whether this set has the memory for the slots that it is to take.
+//!
+//! A move must not be what makes a set evict: its users would lose keys that the cluster has kept so far. So a set that has never
+//! evicted takes no slots that do not fit. One that evicts anyway, or takes the keys of a set that leaves, only warns.
+
+use emberkeep_client::SLOTS;
+
+use super::answers::Cluster;
+use crate::{
+    node::error::{Code, Error, Result},
+    placement::{Move, Placement},
+};
+
+/// An entry takes at most this many times its length in a piece, because of the index. Only the last piece is estimated so.
+const CHARGE: u64 = 2;
+
+impl Cluster {
+    /// Checks the whole share of this set, by the size of the set that gives slots.
+    ///
+    /// # Errors
+    /// `CacheFull`.
+    pub(super) fn check_share(&self, placement: &Placement, listed: &Move) -> Result<()> {
+        let sets = &placement.map.sets;
+        let (Some(own), Some(from)) = (sets.get(&listed.to), sets.get(&listed.from)) else { return Ok(()) };
+        let is_of_giver = |url: &String| from.nodes.iter().any(|node| node.http.to_string() == *url);
+        let bytes =
+            self.hints().into_iter().filter(|hint| is_of_giver(&hint.node)).map(|hint| hint.bytes).max();
+        let weights: u64 = sets.values().map(|set| u64::from(set.weight)).sum();
+        let share = u64::from(SLOTS) * u64::from(own.weight) / weights.max(1);
+        let missing = share.saturating_sub(own.slots.len() as u64).min(from.slots.len() as u64);
+        self.check_room(
+            placement,
+            listed,
+            bytes.unwrap_or(0).saturating_mul(missing) / from.slots.len().max(1) as u64,
+        )
+    }
+
+    /// Checks the next piece of a move, of this length.
+    ///
+    /// # Errors
+    /// `CacheFull`.
+    pub(super) fn check_piece(&self, placement: &Placement, len: usize) -> Result<()> {
+        placement
+            .coming()
+            .map_or(Ok(()), |(_, listed)| self.check_room(placement, listed, CHARGE * len as u64))
+    }
+
+    fn check_room(&self, placement: &Placement, listed: &Move, more: u64) -> Result<()> {
+        let stats = self.node.stats();
+        let needed = stats.bytes.saturating_add(more);
+        let Some(max) = stats.max_bytes.filter(|max| needed > *max) else { return Ok(()) };
+        let is_leaving = placement.map.sets.get(&listed.from).is_none_or(|from| from.weight == 0);
+        let refuses = stats.evictions == 0 && !is_leaving;
+        let why = format!(
+            "set {} has too little memory for its share of the keys, so it {}: raise its memory limit, or lower its weight \
+             with `cluster weight`, limit_bytes={max} needed_bytes={needed}",
+            placement.own,
+            if refuses { "takes no more slots" } else { "evicts keys" },
+        );
+        if self.node.note_shortage(Some(&why)) && !refuses {
+            tracing::warn!("{why}");
+        }
+        if refuses { Err(Error::new(Code::CacheFull, why)) } else { Ok(()) }
+    }
+}

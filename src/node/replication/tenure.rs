@@ -1,0 +1,116 @@
+//! Whether this member of a replica set is the primary, and how long it may assume so without asking the others.
+//!
+//! A frozen or cut-off primary does not know that it was replaced. So it runs a request of the Redis port only if its lease was
+//! valid when the request had arrived. Then it has every write that was confirmed before the request was sent.
+
+use std::{
+    sync::atomic::{AtomicU64, Ordering},
+    time::Duration,
+};
+
+use tokio::sync::watch;
+
+use crate::node::Node;
+
+/// The time in which a member is the primary.
+#[derive(Debug)]
+pub(crate) struct Tenure {
+    /// Counts the beginnings and the ends, so it is odd on a primary.
+    changes: AtomicU64,
+    /// The end of the lease, in nanoseconds of the node's monotonic clock.
+    lease_end: AtomicU64,
+    changed: watch::Sender<()>,
+}
+
+impl Default for Tenure {
+    fn default() -> Tenure {
+        Tenure { changes: AtomicU64::new(0), lease_end: AtomicU64::new(0), changed: watch::Sender::new(()) }
+    }
+}
+
+impl Tenure {
+    /// To be called before the engine leads.
+    pub fn begin(&self) {
+        self.lease_end.store(0, Ordering::SeqCst);
+        self.changes.fetch_or(1, Ordering::SeqCst);
+    }
+
+    /// To be called before another member may be elected. The engine may take long to step down, if its disk hangs.
+    pub fn end(&self) {
+        let next = |changes: u64| (changes % 2 == 1).then_some(changes + 1);
+        if self.changes.fetch_update(Ordering::SeqCst, Ordering::SeqCst, next).is_ok() {
+            self.changed.send_replace(());
+        }
+    }
+
+    /// No other member is elected before this instant.
+    pub fn renew(&self, until: Duration) {
+        self.lease_end.fetch_max(until.as_nanos() as u64, Ordering::SeqCst);
+        self.changed.send_replace(());
+    }
+
+    /// Whether this node was the primary of a replica set, and is not any more.
+    pub fn is_over(&self) -> bool {
+        let changes = self.changes.load(Ordering::SeqCst);
+        changes > 0 && changes.is_multiple_of(2)
+    }
+
+    /// How many tenures have ended.
+    pub fn ended(&self) -> u64 {
+        self.changes.load(Ordering::SeqCst) / 2
+    }
+
+    /// Whether this node is the primary of a replica set, or is about to become it.
+    pub fn is_running(&self) -> bool {
+        self.changes.load(Ordering::SeqCst) % 2 == 1
+    }
+
+    fn covers(&self, at: Duration) -> bool {
+        (at.as_nanos() as u64) < self.lease_end.load(Ordering::SeqCst)
+    }
+}
+
+impl Node {
+    /// Whether requests that have arrived may run: this node has a valid lease, or does not answer as the primary of a set.
+    pub(crate) fn has_lease(&self) -> bool {
+        let tenure = self.replication.tenure();
+        !tenure.is_running() || tenure.covers(self.monotonic())
+    }
+
+    /// Waits until the requests that have arrived may run: a quorum has confirmed this primary, or it has stepped down.
+    pub(crate) async fn wait_for_lease(&self) {
+        let (tenure, arrived) = (self.replication.tenure(), self.monotonic());
+        // The sender lives in the node.
+        tenure.changed.subscribe().wait_for(|()| !tenure.is_running() || tenure.covers(arrived)).await.ok();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+
+    use super::*;
+    use crate::node::Role;
+
+    #[tokio::test]
+    async fn a_primary_waits_for_a_lease_of_its_own_tenure_or_for_its_end() {
+        let node = Node::simulated();
+        let (tenure, later) = (node.replication.tenure(), node.monotonic() + Duration::from_secs(1));
+        assert!(node.has_lease(), "it is in no set");
+        for ends in [false, true] {
+            tenure.begin();
+            let mut waiting = Box::pin(node.wait_for_lease());
+            tenure.renew(node.monotonic());
+            assert!(!node.has_lease() && (&mut waiting).now_or_never().is_none());
+            if ends {
+                tenure.end()
+            } else {
+                tenure.renew(later)
+            }
+            assert!(node.has_lease() && waiting.now_or_never().is_some());
+            assert_eq!(node.role(), if ends { Role::Replica } else { Role::Primary });
+            tenure.end();
+        }
+        assert_eq!(tenure.ended(), 2);
+    }
+}

@@ -1,0 +1,90 @@
+//! The state of this node's replica set, as every protocol and probe reports it. `set::view` derives it.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::{Arc, PoisonError},
+    time::Duration,
+};
+
+use serde::{Deserialize, Serialize};
+
+use super::Replication;
+use crate::node::{Node, Status};
+
+/// Why writes cannot commit.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Trouble {
+    pub cause: Cause,
+    /// A sentence for the operator.
+    pub why: String,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Cause {
+    /// They wait for a long write that is still making progress.
+    Transfer,
+    /// The disks are full. Reads and deletes work, as on a single node.
+    Full,
+    /// Nothing commits. Also any cause of a later release.
+    #[serde(other)]
+    Outage,
+}
+
+/// What a member knows about its set, beside the [`ReplicaSet`](super::ReplicaSet). Empty on other nodes.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct SetView {
+    /// The name of this member.
+    pub name: String,
+    pub trouble: Option<Trouble>,
+    /// Why clients should use another node. It has lasted longer than a failover.
+    pub unready: Option<String>,
+    /// The members that answer, but cannot do their part.
+    pub broken: BTreeSet<u64>,
+    /// The ports of `--sentinel-port`, by member.
+    pub sentinels: BTreeMap<u64, u16>,
+    /// The health check of the members.
+    pub members: Option<(Status, String)>,
+    /// The health check of the settings.
+    pub settings: Option<(Status, String)>,
+    /// What is wrong with the disk of this member.
+    pub disk: Option<String>,
+    pub disk_delay: Duration,
+}
+
+impl Replication {
+    pub(crate) fn set_view(&self, view: SetView) {
+        *self.view.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(view);
+    }
+}
+
+impl Node {
+    pub(crate) fn set_view(&self) -> Arc<SetView> {
+        self.replication.view.read().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Whether writes wait for a long one that is still being replicated.
+    pub(crate) fn is_replicating(&self) -> bool {
+        self.set_view().trouble.as_ref().is_some_and(|trouble| trouble.cause == Cause::Transfer)
+    }
+}
+
+impl SetView {
+    /// The health checks of a member.
+    pub(in crate::node) fn checks(&self) -> Vec<(&'static str, Status, String)> {
+        let Some(members) = &self.members else { return vec![] };
+        let writes = match (&self.trouble, &self.unready) {
+            (Some(Trouble { why, .. }), _) | (None, Some(why)) => (Status::Warn, why.clone()),
+            (None, None) => (Status::Ok, "can be committed".to_owned()),
+        };
+        let checks = [
+            ("writes", Some(writes)),
+            ("members", Some(members.clone())),
+            ("settings", self.settings.clone()),
+        ];
+        checks
+            .into_iter()
+            .filter_map(|(name, check)| check.map(|(status, text)| (name, status, text)))
+            .collect()
+    }
+}

@@ -1,0 +1,201 @@
+//! How the disk of a member is doing, measured on the writes that a commit needs.
+
+use std::{
+    sync::{
+        Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, Ordering},
+    },
+    thread,
+    time::Duration,
+};
+
+use emberkeep_storage::{ErrorKind, Result};
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+use super::timing::Timing;
+
+/// A write may take one millisecond longer for this many bytes: 20 MB/s is not a fault.
+const BYTES_PER_MS: usize = 20_000;
+/// A disk is slow if several writes in a row take this long.
+const SLOW_MS: u64 = 300;
+/// How long a measurement counts.
+const REMEMBERED: Duration = Duration::from_secs(10);
+/// Pause between two attempts to write to a full disk.
+const FULL_PAUSE: Duration = Duration::from_millis(250);
+
+/// The state of a disk. Times are without the allowance for the length of a write.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Disk {
+    /// A write is running.
+    pub is_busy: bool,
+    /// How long it has taken so far.
+    pub pending_ms: u64,
+    /// The longest and the shortest of the last three writes.
+    pub worst_ms: u64,
+    pub usual_ms: u64,
+    /// It has room for deletes at most.
+    pub is_full: bool,
+    /// A write waits for room.
+    pub awaits_room: bool,
+}
+
+impl Disk {
+    /// The worse of two parts of the same disk.
+    pub fn and(self, other: Disk) -> Disk {
+        Disk {
+            is_busy: self.is_busy || other.is_busy,
+            pending_ms: self.pending_ms.max(other.pending_ms),
+            worst_ms: self.worst_ms.max(other.worst_ms),
+            usual_ms: self.usual_ms.max(other.usual_ms),
+            is_full: self.is_full || other.is_full,
+            awaits_room: self.awaits_room || other.awaits_room,
+        }
+    }
+
+    pub fn pending(self) -> Duration {
+        Duration::from_millis(self.pending_ms)
+    }
+
+    /// How long a write takes at least.
+    pub fn delay(self) -> Duration {
+        Duration::from_millis(self.pending_ms.max(self.usual_ms))
+    }
+
+    pub fn is_slow(self) -> bool {
+        self.usual_ms >= SLOW_MS
+    }
+
+    /// Whether it stores nothing at the moment.
+    pub fn is_blocked(self, timing: Timing) -> bool {
+        self.awaits_room || self.pending() >= timing.patience()
+    }
+
+    /// What is wrong with it, to follow "the disk".
+    pub fn problem(self, timing: Timing) -> Option<String> {
+        if self.is_full {
+            Some("is full".to_owned())
+        } else if self.pending() >= timing.election {
+            Some(format!("has not completed a write for {} s", self.pending_ms.div_ceil(1000)))
+        } else {
+            self.is_slow().then(|| format!("is slow, {} ms for a write", self.usual_ms))
+        }
+    }
+}
+
+/// The milliseconds of a write of this length that a working disk would not have needed.
+pub(super) fn excess_ms(took: Duration, bytes: usize) -> u64 {
+    (took.as_millis() as u64).saturating_sub((bytes / BYTES_PER_MS) as u64)
+}
+
+/// Times the writes of one thread.
+#[derive(Debug, Default)]
+pub(crate) struct Meter(Mutex<Writes>);
+
+#[derive(Debug, Default)]
+struct Writes {
+    /// The start and the length of the running one.
+    running: Option<(Instant, usize)>,
+    awaits_room: bool,
+    last_ms: [u64; 3],
+    ended: Option<Instant>,
+}
+
+impl Meter {
+    /// Runs a write of this length. On a full disk it repeats the write until there is room, or `is_stopping`.
+    ///
+    /// # Errors
+    /// Those of `write`.
+    pub fn write(
+        &self,
+        bytes: usize,
+        is_stopping: &AtomicBool,
+        mut write: impl FnMut() -> Result<()>,
+    ) -> Result<()> {
+        self.lock().running = Some((Instant::now(), bytes));
+        loop {
+            let begun = Instant::now();
+            let written = write();
+            let awaits_room = written.as_ref().is_err_and(|error| error.kind() == ErrorKind::DiskFull);
+            let mut writes = self.lock();
+            writes.awaits_room = awaits_room;
+            if !awaits_room || is_stopping.load(Ordering::Relaxed) {
+                let now = Instant::now();
+                let [_, before, last] = writes.recent();
+                writes.last_ms = [before, last, excess_ms(now - begun, bytes)];
+                (writes.running, writes.ended) = (None, Some(now));
+                return written;
+            }
+            drop(writes);
+            thread::sleep(FULL_PAUSE);
+        }
+    }
+
+    pub fn read(&self) -> Disk {
+        let writes = self.lock();
+        let recent = writes.recent();
+        Disk {
+            is_busy: writes.running.is_some(),
+            pending_ms: writes.running.map_or(0, |(begun, bytes)| excess_ms(begun.elapsed(), bytes)),
+            worst_ms: recent.into_iter().max().unwrap_or(0),
+            usual_ms: recent.into_iter().min().unwrap_or(0),
+            is_full: writes.awaits_room,
+            awaits_room: writes.awaits_room,
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Writes> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Writes {
+    fn recent(&self) -> [u64; 3] {
+        if self.ended.is_some_and(|at| at.elapsed() < REMEMBERED) { self.last_ms } else { [0; 3] }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{path::Path, sync::Arc};
+
+    use emberkeep_storage::{
+        ledger::{Entry, Ledger, Place},
+        sim::disk::SimDisk,
+        vfs::Vfs as _,
+    };
+
+    use super::*;
+
+    #[test]
+    fn a_write_to_a_full_disk_is_repeated_and_reported_until_there_is_room_or_the_member_stops() {
+        let (disk, dir, meter) = (SimDisk::new(), Path::new("/data"), Meter::default());
+        disk.create_dir(dir).unwrap();
+        let open = || Ledger::open_with(Arc::new(disk.clone()), dir, 4096, 1).unwrap();
+        let (mut ledger, _) = open();
+        let entries = [Entry { place: Place { term: 1, index: 1 }, bytes: vec![7; 10_000].into() }];
+        disk.set_capacity(Some(0));
+        let stopped = meter.write(1, &AtomicBool::new(true), || ledger.append(&entries));
+        assert_eq!(stopped.unwrap_err().kind(), ErrorKind::DiskFull);
+        let mut attempts = 0;
+        let written = meter.write(1, &AtomicBool::new(false), || {
+            attempts += 1;
+            if attempts == 3 {
+                assert_eq!(meter.read().problem(Timing::default()).unwrap(), "is full");
+                disk.set_capacity(None);
+            }
+            ledger.append(&entries)
+        });
+        written.unwrap();
+        assert_eq!((attempts, meter.read().problem(Timing::default())), (3, None));
+        drop(ledger);
+        assert_eq!(open().1.entries, entries);
+    }
+
+    #[test]
+    fn a_long_write_may_take_longer() {
+        assert_eq!(excess_ms(Duration::from_secs(2), 100), 2000);
+        assert_eq!(excess_ms(Duration::from_secs(2), 100 << 20), 0);
+    }
+}

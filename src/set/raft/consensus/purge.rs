@@ -1,0 +1,77 @@
+//! Keeps the Raft log small. Its entries are in memory.
+
+use std::{io, time::Duration};
+
+use openraft::async_runtime::watch::WatchReceiver;
+use tokio::time::sleep;
+
+use super::Consensus;
+
+/// The ledger is purged when its entries use more memory than this.
+const KEPT_BYTES_MAX: u64 = 16 << 20;
+/// Kept by a purge, so that a follower that was away briefly does not need to copy the data.
+const KEPT_BYTES_AFTER: u64 = 8 << 20;
+/// The leader keeps up to this much for a follower that answers: two values of the default maximum, and some more.
+const LAG_BYTES_MAX: u64 = 40 << 20;
+/// A follower takes no entries while it holds this much, and could purge.
+const BACKLOG_BYTES_MAX: u64 = 48 << 20;
+/// How often the size is checked. At 100 MB/s the log grows by 10 MB in between.
+const PURGE_INTERVAL: Duration = Duration::from_millis(100);
+/// How long a purge waits for the sync of the data before it gives up until the next check.
+pub(super) const SNAPSHOT_TIME_MAX: Duration = Duration::from_secs(10);
+
+impl Consensus {
+    /// Syncs the data and purges old entries, if the entries use too much memory.
+    ///
+    /// # Errors
+    /// If this member has stopped.
+    pub async fn purge_if_large(&self) -> io::Result<()> {
+        if self.log.bytes() <= KEPT_BYTES_MAX {
+            return Ok(());
+        }
+        let Some(upto) = self.log.index_before(KEPT_BYTES_AFTER) else { return Ok(()) };
+        let (applied, covered) = {
+            let metrics = self.raft.metrics();
+            let now = metrics.borrow_watched();
+            (now.last_applied, now.snapshot)
+        };
+        // Without a quorum nothing new is applied, and another sync would not help.
+        let is_covered = covered >= applied || covered.is_some_and(|covered| covered.index >= upto);
+        if !is_covered && self.checkpoint().await.is_err() {
+            return Ok(());
+        }
+        let Some(covered) = self.raft.metrics().borrow_watched().snapshot else { return Ok(()) };
+        let near = self.progress().into_values().filter(|member| {
+            member.answers && member.behind.is_some_and(|(_, lag)| lag.bytes <= LAG_BYTES_MAX)
+        });
+        let upto = near.filter_map(|member| member.index).fold(upto.min(covered.index), u64::min);
+        self.log.give_up(upto);
+        self.raft.trigger().purge_log(upto).await.map_err(io::Error::other)
+    }
+
+    /// Whether the data, or their sync, are so far behind that more entries would only fill the memory.
+    pub(super) fn has_backlog(&self) -> bool {
+        self.log.bytes() > BACKLOG_BYTES_MAX && {
+            let metrics = self.raft.metrics();
+            let now = metrics.borrow_watched();
+            now.snapshot < now.local_committed
+        }
+    }
+
+    /// Syncs the data, so that the entries up to here are not needed any more.
+    pub(super) async fn checkpoint(&self) -> io::Result<()> {
+        let applied = self.raft.metrics().borrow_watched().last_applied;
+        self.raft.trigger().snapshot().await.map_err(io::Error::other)?;
+        let wait = self.raft.wait(Some(SNAPSHOT_TIME_MAX));
+        wait.metrics(|now| now.snapshot >= applied, "a snapshot").await.map(drop).map_err(io::Error::other)
+    }
+
+    pub(super) async fn keep_small(self) {
+        while self.is_running() {
+            if let Err(error) = self.purge_if_large().await {
+                tracing::debug!(%error, "the ledger is no longer purged");
+            }
+            sleep(PURGE_INTERVAL).await;
+        }
+    }
+}

@@ -1,0 +1,216 @@
+//! What members report about themselves. Each asks all others four times a second.
+//!
+//! A report needs neither Raft nor a disk, so it also comes from a member whose disk hangs. Reports decide no election and no
+//! commit. They say when to give up the lead, where a member is, and what to tell the operator.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use serde::{Deserialize, Serialize};
+use tokio::{
+    task::{AbortHandle, JoinSet},
+    time::{Instant, sleep, sleep_until},
+};
+
+use super::{
+    answers::{Answers, REPORT},
+    disk::Disk,
+    link::LinkError,
+    links::Lane,
+    timing::{HEARTBEAT, Timing},
+    view::Verdict,
+};
+use crate::node::set_settings::Values;
+
+const ASK_EVERY: Duration = Duration::from_millis(250);
+
+/// The state of a member. Unknown fields are ignored, and missing ones have their default.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Report {
+    /// Random, and new at each start.
+    pub run: u64,
+    /// The address of its `--advertise`.
+    pub advertise: Option<String>,
+    /// Its Redis port, as in `Names`.
+    pub resp: Option<String>,
+    /// Its port of `--sentinel-port`.
+    pub sentinel: Option<u16>,
+    pub disk: Disk,
+    /// The time since it last received or stored entries.
+    pub idle_ms: u64,
+    /// As `Consensus::durable_index`.
+    pub durable: u64,
+    pub flags: Values,
+    /// Why it must not vote.
+    pub fault: Option<String>,
+    /// It has been the leader for an election timeout without taking writes.
+    pub is_unable: bool,
+    /// Its engine is stepping down, which may reload all data.
+    pub is_resigning: bool,
+    /// What it knows of the other members.
+    pub sees: BTreeMap<u64, Seen>,
+    /// On the primary: its term, and how it judges the set.
+    pub primary: Option<(u64, Verdict)>,
+}
+
+/// What one member knows of another.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Seen {
+    /// Where it last answered, and which process.
+    pub http: String,
+    pub run: u64,
+    /// The time since that request was sent.
+    pub age_ms: u64,
+    /// The highest `durable` that it has reported.
+    pub durable: u64,
+}
+
+/// The last answer of a member.
+#[derive(Clone, Debug)]
+pub(super) struct Answered {
+    /// `None`: it runs a release without reports.
+    pub report: Option<Report>,
+    pub http: String,
+    pub asked_at: Instant,
+    pub round_trip: Duration,
+    durable_max: u64,
+}
+
+impl Answered {
+    /// The time since it arrived.
+    pub fn age(&self) -> Duration {
+        self.asked_at.elapsed().saturating_sub(self.round_trip)
+    }
+}
+
+#[derive(Clone, Debug, Default)]
+struct Known {
+    answered: Option<Answered>,
+    /// Why the last request failed, if it did.
+    error: Option<String>,
+}
+
+/// The last reports of the other members.
+#[derive(Debug)]
+pub(super) struct Reports {
+    timing: Timing,
+    known: Mutex<BTreeMap<u64, Known>>,
+}
+
+impl Reports {
+    pub fn new(timing: Timing) -> Reports {
+        Reports { timing, known: Mutex::default() }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, Known>> {
+        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The last answer of each member, however old.
+    pub fn all(&self) -> BTreeMap<u64, Answered> {
+        self.lock().iter().filter_map(|(id, known)| Some((*id, known.answered.clone()?))).collect()
+    }
+
+    /// The members that answer.
+    pub fn fresh(&self) -> BTreeMap<u64, Answered> {
+        let is_fresh = |answered: &&Answered| answered.age() < self.timing.election + ASK_EVERY;
+        let known = self.lock();
+        let answering = known.iter().filter(|(_, known)| known.error.is_none());
+        answering
+            .filter_map(|(id, known)| Some((*id, known.answered.as_ref().filter(is_fresh)?.clone())))
+            .collect()
+    }
+
+    /// Why a member did not answer the last time.
+    pub fn error(&self, id: u64) -> Option<String> {
+        self.lock().get(&id)?.error.clone()
+    }
+
+    /// How long a working member can be expected to be quiet.
+    pub fn patience(&self, id: u64) -> Duration {
+        let round_trip = self.lock().get(&id).and_then(|known| Some(known.answered.as_ref()?.round_trip));
+        // Three heartbeats are missing.
+        (HEARTBEAT * 7 / 2 + 3 * round_trip.unwrap_or_default()).min(self.timing.election)
+    }
+
+    /// Whether a member has reported that it has been idle for this time, all of it after `since`.
+    pub fn is_idle(&self, id: u64, since: Instant, time: Duration) -> bool {
+        let known = self.lock();
+        known.get(&id).and_then(|known| known.answered.as_ref()).is_some_and(|answered| {
+            let is_idle = |report: &Report| u128::from(report.idle_ms) >= time.as_millis();
+            answered.asked_at >= since + time && answered.report.as_ref().is_some_and(is_idle)
+        })
+    }
+
+    /// For the report of this member.
+    pub fn seen(&self) -> BTreeMap<u64, Seen> {
+        let seen = |(id, answered): (u64, Answered)| {
+            let (run, age_ms) = (answered.report?.run, answered.asked_at.elapsed().as_millis() as u64);
+            Some((id, Seen { http: answered.http, run, age_ms, durable: answered.durable_max }))
+        };
+        self.all().into_iter().filter_map(seen).collect()
+    }
+
+    fn note(&self, id: u64, http: String, asked_at: Instant, answer: Result<Option<Report>, String>) {
+        let mut all = self.lock();
+        let known = all.entry(id).or_default();
+        known.error = answer.as_ref().err().cloned();
+        if let Ok(report) = answer {
+            let before = known.answered.as_ref().map_or(0, |answered| answered.durable_max);
+            let durable_max = before.max(report.as_ref().map_or(0, |report| report.durable));
+            known.answered =
+                Some(Answered { report, http, asked_at, round_trip: asked_at.elapsed(), durable_max });
+        }
+    }
+}
+
+/// Asks all other members for their reports, each at its own pace.
+pub(super) async fn collect(answers: Arc<Answers>) {
+    let (mut tasks, mut asking) = (JoinSet::new(), BTreeMap::<u64, AbortHandle>::new());
+    loop {
+        let others = answers.consensus.others();
+        asking.extract_if(.., |id, _| !others.contains_key(id)).for_each(|(_, task)| task.abort());
+        answers.links.reports.lock().retain(|id, _| others.contains_key(id));
+        while tasks.try_join_next().is_some() {}
+        for id in others.into_keys() {
+            asking.entry(id).or_insert_with(|| tasks.spawn(ask(answers.clone(), id)));
+        }
+        sleep(HEARTBEAT).await;
+    }
+}
+
+async fn ask(answers: Arc<Answers>, id: u64) {
+    let (links, within) = (&answers.links, answers.consensus.timing().election);
+    loop {
+        let asked_at = Instant::now();
+        if let Some(member) = answers.consensus.members().remove(&id) {
+            let http = links.address(id, &member);
+            let answer = match links.call((id, &member), Lane::Reports, REPORT, vec![], within).await {
+                Ok(bytes) => serde_json::from_slice(&bytes).map(Some).map_err(|error| error.to_string()),
+                Err(LinkError::Refused(_)) => Ok(None),
+                Err(error) => Err(error.to_string()),
+            };
+            if answer.is_ok() {
+                // A connection takes up to five round trips, which an election has no time for.
+                [Lane::Signals, Lane::Entries]
+                    .into_iter()
+                    .for_each(|lane| links.network.connect((id, &http), lane));
+            }
+            links.reports.note(id, http, asked_at, answer);
+        }
+        sleep_until(asked_at + ASK_EVERY).await;
+    }
+}
+
+#[cfg(test)]
+impl Answered {
+    pub fn now(report: Report) -> Answered {
+        let (http, round_trip, durable_max) = Default::default();
+        Answered { report: Some(report), http, asked_at: Instant::now(), round_trip, durable_max }
+    }
+}

@@ -1,0 +1,217 @@
+//! One fault at a time, on a set that works:
+//!
+//! * While a healthy majority exists, writes resume within 5 s.
+//! * While they do not, no member is healthy.
+//! * A fault that all members share changes no primary.
+
+use std::{sync::atomic::Ordering, thread, time::Duration};
+
+use emberkeep_storage::{Clock, SystemClock, Write};
+use tokio::time::timeout;
+
+use super::{Set, member::Death, number, run_with};
+use crate::node::Status;
+
+const RESUME_MAX: Duration = Duration::from_secs(5);
+const TELL_MAX: Duration = Duration::from_secs(10);
+/// Longer than any timeout of a member, so that a false alarm would show.
+const WATCHED: Duration = Duration::from_secs(6);
+const POLL: Duration = Duration::from_millis(20);
+
+#[derive(Clone, Copy, Debug)]
+enum Fault {
+    // The primary gives way.
+    Stall,
+    Slowness,
+    FullDisk,
+    Deafness,
+    LostEntries,
+    // All members are restarted at other addresses.
+    Move,
+    // The primary stays.
+    AllSlow,
+    FarAndNarrow,
+    Resize,
+    // No majority is left.
+    MostStall,
+    MostFull,
+    AllCut,
+    // A vote takes longer than an election timeout.
+    DeathWhileAllSlow,
+}
+use Fault::*;
+
+const FAULTS: [Fault; 13] = [
+    Stall,
+    AllSlow,
+    MostStall,
+    Slowness,
+    FarAndNarrow,
+    MostFull,
+    FullDisk,
+    Resize,
+    AllCut,
+    Deafness,
+    LostEntries,
+    Move,
+    DeathWhileAllSlow,
+];
+
+impl Set {
+    fn suffer(&mut self, fault: Fault) -> Result<(), String> {
+        self.until(RESUME_MAX + TELL_MAX, "the set is not healthy", |set| {
+            set.is_healthy() && set.write(None)
+        })?;
+        let (old, size) = (self.leader().ok_or("no member leads")?, self.members.len());
+        let most = || (0..size).filter(move |at| *at != old).take(size.div_ceil(2));
+        let term = self.term();
+        match fault {
+            Stall => self.members[old].is_stalled.store(true, Ordering::Relaxed),
+            Slowness => self.members[old].sync_micros.store(800_000, Ordering::Relaxed),
+            FullDisk => self.members[old].fill_disk(),
+            Deafness => self.network.wires().cut.extend((0..size).map(|other| (other, old))),
+            LostEntries => self.network.wires().loses_entries = Some(old),
+            Move => {
+                (0..size).for_each(|at| self.end_member(at, &Death::Killed));
+                (0..size).for_each(|at| self.move_member(at));
+                self.heal()?;
+            }
+            AllSlow => {
+                self.members.iter().for_each(|member| member.sync_micros.store(1_700_000, Ordering::Relaxed))
+            }
+            DeathWhileAllSlow => {
+                self.members.iter().for_each(|member| member.sync_micros.store(900_000, Ordering::Relaxed));
+                self.end_member(old, &Death::Killed);
+            }
+            FarAndNarrow => {
+                let mut wires = self.network.wires();
+                (wires.latency, wires.bytes_per_tick) = (Duration::from_millis(100), Some(200));
+            }
+            Resize => {
+                let max = Some(self.resize((old + 1) % size).ok_or("a follower does not change the limit")?);
+                let has_it = |set: &Set| {
+                    set.network.wires().running.values().all(|member| member.node.stats().max_bytes == max)
+                };
+                self.until(RESUME_MAX, "a member keeps its limit", has_it)?;
+            }
+            MostStall => most().for_each(|at| self.members[at].is_stalled.store(true, Ordering::Relaxed)),
+            MostFull => most().for_each(|at| self.members[at].fill_disk()),
+            AllCut => self
+                .network
+                .wires()
+                .cut
+                .extend((0..size).flat_map(|from| (0..size).map(move |to| (from, to)))),
+        }
+        if matches!(fault, FullDisk | MostFull) {
+            // The log has room that it has prepared before.
+            self.until(RESUME_MAX + TELL_MAX, "a full disk takes all writes", |set| {
+                !set.write(None) || set.term() > term
+            })?;
+        }
+        match fault {
+            Stall | Slowness | FullDisk | Deafness | LostEntries => {
+                self.until(RESUME_MAX, "no other member takes writes", |set| set.write(Some(old)))?;
+            }
+            Move => self.until(RESUME_MAX, "no member takes writes", |set| set.write(None))?,
+            DeathWhileAllSlow => {
+                self.until(4 * TELL_MAX, "no member is elected", |set| set.write_within(None, TELL_MAX))?;
+            }
+            AllSlow | FarAndNarrow | Resize => {
+                thread::sleep(WATCHED);
+                self.until(TELL_MAX, "no write commits", |set| set.write_within(None, TELL_MAX))?;
+                if self.term() != term || self.leader() != Some(old) {
+                    return Err(format!("the primary has changed, term={term} now={}", self.term()));
+                }
+            }
+            MostStall | MostFull | AllCut => {
+                let tells = |set: &Set| {
+                    let running = set.network.wires().running.clone();
+                    running.values().all(|member| {
+                        member.node.set_view().trouble.is_some() && member.node.health().status != Status::Ok
+                    })
+                };
+                self.until(TELL_MAX, "a member is healthy while nothing commits", tells)?;
+                self.heal()?;
+                self.until(RESUME_MAX, "writes do not resume", |set| set.write(None))?;
+            }
+        }
+        self.heal()
+    }
+
+    /// Waits until `holds`.
+    fn until(&self, within: Duration, otherwise: &str, holds: impl Fn(&Set) -> bool) -> Result<(), String> {
+        let end = SystemClock.monotonic() + within;
+        loop {
+            self.check()?;
+            let has_held = holds(self);
+            if SystemClock.monotonic() > end {
+                let running = self.network.wires().running.clone();
+                let views: Vec<_> = running.values().map(|member| member.node.set_view()).collect();
+                return Err(format!("{otherwise} after {within:?}: {views:#?}"));
+            }
+            if has_held {
+                return Ok(());
+            }
+            thread::sleep(POLL);
+        }
+    }
+
+    fn term(&self) -> u64 {
+        self.network
+            .wires()
+            .running
+            .values()
+            .map(|member| member.driver.inner().consensus.term())
+            .max()
+            .unwrap_or(0)
+    }
+
+    fn is_healthy(&self) -> bool {
+        let running = self.network.wires().running.clone();
+        running.values().all(|member| {
+            member.node.health().status == Status::Ok && member.node.readiness().refusal.is_none()
+        })
+    }
+
+    /// Whether a member other than `except` commits a write at once.
+    fn write(&self, except: Option<usize>) -> bool {
+        self.write_within(except, Duration::from_secs(1))
+    }
+
+    fn write_within(&self, except: Option<usize>, within: Duration) -> bool {
+        let running = self.network.wires().running.clone();
+        let leaders =
+            running.iter().filter(|(at, member)| Some(**at) != except && member.answers.leads().is_some());
+        leaders.into_iter().any(|(_, member)| {
+            let Ok(put) = member.node.engine().put("probe", Write::new(&[7; 4000])) else { return false };
+            matches!(self.network.courier.block_on(async { timeout(within, put).await }), Ok(Ok(_)))
+        })
+    }
+}
+
+/// Timed, so it needs a machine that is not overloaded.
+#[test]
+#[ignore = "needs an idle machine: .ci/run availability"]
+fn writes_resume_while_a_majority_is_healthy_and_otherwise_health_says_so() {
+    let (first, seconds) =
+        (number("EMBERKEEP_SEED").unwrap_or(1), number("EMBERKEEP_SET_SECONDS").unwrap_or(0));
+    let end = SystemClock.monotonic() + Duration::from_secs(seconds / 2);
+    let lane = |lane: usize, faults: &[Fault]| {
+        for seed in (first + lane as u64..).step_by(FAULTS.len()) {
+            let suffer = |set: &mut Set| {
+                faults
+                    .iter()
+                    .try_for_each(|fault| set.suffer(*fault).map_err(|why| format!("{fault:?}: {why}")))
+            };
+            let operations =
+                run_with(seed, None, suffer).unwrap_or_else(|broken| panic!("seed={seed} {broken}"));
+            println!("seed={seed} {faults:?}: {operations} operations");
+            if SystemClock.monotonic() >= end {
+                return;
+            }
+        }
+    };
+    thread::scope(|scope| {
+        FAULTS.chunks(3).enumerate().for_each(|(at, faults)| drop(scope.spawn(move || lane(at, faults))))
+    });
+}

@@ -1,0 +1,48 @@
+//! The times by which members judge each other. All but two follow from the election timeout.
+
+use std::time::Duration;
+
+/// Interval of the leader's heartbeats. On a longer round trip, each is sent when the one before is answered.
+pub(crate) const HEARTBEAT: Duration = Duration::from_millis(100);
+
+/// After a quorum has acknowledged a message that was sent at some instant, no other member is elected for this long.
+///
+/// It is a constant because members may have different election timeouts. The shortest is a quarter longer, which leaves room for
+/// clocks that run at different speeds.
+pub(crate) const LEASE: Duration = Duration::from_millis(400);
+
+/// The election timeout of a member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Timing {
+    /// A follower that has not heard its leader for this time grants votes, and soon campaigns. Also the timeout of a heartbeat
+    /// and of a vote.
+    pub election: Duration,
+}
+
+impl Timing {
+    /// The range of `--election-timeout`.
+    pub const ELECTION_MIN: Duration = Duration::from_millis(500);
+    pub const ELECTION_MAX: Duration = Duration::from_secs(60);
+
+    /// A follower waits a random part of this in addition, so that two rarely campaign together.
+    pub fn jitter(self) -> Duration {
+        self.election / 3
+    }
+
+    /// By this time every follower of a silent leader has campaigned.
+    pub fn silence(self) -> Duration {
+        self.election + self.jitter()
+    }
+
+    /// What has made no progress for this time is stuck.
+    pub fn patience(self) -> Duration {
+        2 * self.election
+    }
+}
+
+impl Default for Timing {
+    /// Tolerates a round trip of 700 ms, queues included, and replaces a dead primary in two seconds.
+    fn default() -> Timing {
+        Timing { election: Duration::from_millis(1500) }
+    }
+}

@@ -1,0 +1,398 @@
+//! Judges the set from what one member knows: who leads, how each member is, and why writes cannot commit.
+//!
+//! The primary judges for all, and the others take its verdict from its report. Without a primary each member judges alone.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::{
+    disk::Disk,
+    raft::{Lag, Progress, uid},
+    report::Report,
+    timing::Timing,
+};
+use crate::node::{
+    Status,
+    replication::view::{Cause, Trouble},
+    role::Member,
+};
+
+/// A member is fit to take over if its disk is this many times faster.
+const FASTER: u32 = 4;
+
+/// The state of a member, as `cluster status` shows it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum State {
+    /// It is the primary.
+    Ready,
+    Following,
+    Copying,
+    /// It answers, and there is no primary.
+    Waiting,
+    Silent,
+    /// It answers, but cannot do its part.
+    Broken,
+    #[default]
+    #[serde(other)]
+    Unknown,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Condition {
+    pub state: State,
+    pub problem: Option<String>,
+    pub lag: Option<Lag>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Verdict {
+    pub members: BTreeMap<u64, Condition>,
+    pub trouble: Option<Trouble>,
+}
+
+/// What one member knows at one moment.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Facts {
+    pub own: u64,
+    pub timing: Timing,
+    pub term: u64,
+    pub members: BTreeMap<u64, Member>,
+    pub voters: BTreeSet<u64>,
+    /// The member that takes writes, if it has been heard within an election timeout.
+    pub primary: Option<u64>,
+    /// Of the members that answer, this one included. `None`: it runs a release without reports.
+    pub reports: BTreeMap<u64, Option<Report>>,
+    /// Why the others do not answer.
+    pub errors: BTreeMap<u64, String>,
+    /// On the leader: the progress of the others.
+    pub progress: BTreeMap<u64, Progress>,
+    /// On the primary: for how long a write has been waiting for a quorum, and its length.
+    pub waiting: Option<(Duration, usize)>,
+}
+
+/// Why a leader gives way.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Handicap {
+    pub why: String,
+    /// Writes still commit.
+    pub is_slow_only: bool,
+    /// The write that it is waiting for will not commit.
+    pub is_stuck: bool,
+    pub successor: u64,
+}
+
+impl Facts {
+    fn report(&self, id: u64) -> Option<&Report> {
+        self.reports.get(&id)?.as_ref()
+    }
+
+    pub fn disk(&self, id: u64) -> Disk {
+        self.report(id).map(|report| report.disk).unwrap_or_default()
+    }
+
+    fn name(&self, id: u64) -> &str {
+        self.members.get(&id).map_or("a former member", |member| &member.name)
+    }
+
+    fn quorum(&self) -> usize {
+        self.voters.len() / 2 + 1
+    }
+
+    /// What is wrong with a member that answers.
+    pub fn problem(&self, id: u64) -> Option<String> {
+        let report = self.report(id)?;
+        report.fault.clone().or_else(|| Some(format!("its disk {}", report.disk.problem(self.timing)?)))
+    }
+
+    fn is_broken(&self, id: u64) -> bool {
+        self.report(id).is_some_and(|report| report.fault.is_some() || report.disk.is_blocked(self.timing))
+    }
+
+    fn is_idle(&self, id: u64, time: Duration) -> bool {
+        self.report(id).is_some_and(|report| u128::from(report.idle_ms) >= time.as_millis())
+    }
+
+    pub fn verdict(&self) -> Verdict {
+        let told = self.primary.and_then(|primary| self.report(primary)?.primary.as_ref());
+        let mut verdict = match told.filter(|_| self.primary != Some(self.own)) {
+            Some((_, verdict)) => verdict.clone(),
+            None => {
+                let members = self.members.keys().map(|id| (*id, self.condition(*id))).collect();
+                let trouble = self.trouble(&members);
+                Verdict { members, trouble }
+            }
+        };
+        // The primary may be hearing a clone of this member.
+        if self.is_broken(self.own) && self.primary != Some(self.own) {
+            verdict.members.insert(self.own, self.condition(self.own));
+        }
+        verdict
+    }
+
+    fn condition(&self, id: u64) -> Condition {
+        let (progress, answers) = (self.progress.get(&id), self.reports.contains_key(&id));
+        let lag = progress.and_then(|progress| progress.behind).map(|(_, lag)| lag);
+        let state = match self.primary {
+            Some(primary) if primary == id => State::Ready,
+            _ if self.is_broken(id) => State::Broken,
+            None if answers => State::Waiting,
+            Some(primary) if primary != self.own && answers => State::Unknown,
+            _ if self.primary != Some(self.own) || !progress.is_some_and(|progress| progress.answers) => {
+                State::Silent
+            }
+            _ if lag.is_some() => State::Following,
+            _ => State::Copying,
+        };
+        let error = || self.errors.get(&id).filter(|_| state == State::Silent).cloned();
+        let lag = if state == State::Ready { Some(Lag::default()) } else { lag };
+        Condition { state, problem: self.problem(id).or_else(error), lag }
+    }
+
+    fn trouble(&self, members: &BTreeMap<u64, Condition>) -> Option<Trouble> {
+        let trouble = |cause, why: String| Some(Trouble { cause, why });
+        let (size, needed, listed) = (self.voters.len(), self.quorum(), || self.list(members));
+        let state = |id: &u64| members.get(id).map(|member| member.state);
+        let Some(primary) = self.primary else {
+            let answering = self.voters.iter().filter(|id| state(id) != Some(State::Silent)).count();
+            return trouble(
+                Cause::Outage,
+                match size {
+                    0 => "this member waits until the primary of its replica set reaches it".to_owned(),
+                    _ => format!(
+                        "nothing can be written, because this replica set has no primary: {answering} of its {size} nodes \
+                     answer, {needed} are needed; {}",
+                        listed()
+                    ),
+                },
+            );
+        };
+        if primary != self.own {
+            return None;
+        }
+        let (disk, name) = (self.disk(primary), self.name(primary));
+        let is_able =
+            |id: &&u64| state(id) != Some(State::Silent) && !self.disk(**id).is_blocked(self.timing);
+        // A new primary has not heard every member yet.
+        let is_known = |id: &&u64| self.reports.contains_key(id) && !self.disk(**id).is_blocked(self.timing);
+        let able = self.voters.iter().filter(|id| is_able(id) || is_known(id)).count();
+        if able < needed {
+            let what = format!("only {able} of the {size} nodes can store writes, {needed} are needed");
+            return trouble(Cause::Outage, format!("nothing can be written, because {what}; {}", listed()));
+        }
+        if disk.is_blocked(self.timing) || disk.is_full {
+            let cause = if disk.is_blocked(self.timing) { Cause::Outage } else { Cause::Full };
+            let what =
+                format!("the disk of the primary {name} {}", disk.problem(self.timing).unwrap_or_default());
+            return trouble(
+                cause,
+                format!(
+                    "nothing can be written, because {what}, and no other node can take over; {}",
+                    listed()
+                ),
+            );
+        }
+        let (waited, bytes) = self.waiting.filter(|(waited, _)| *waited >= self.timing.patience())?;
+        let works = |id: &&u64| **id == primary || is_able(id) && !self.is_idle(**id, self.timing.patience());
+        let what = format!("a write of {bytes} bytes has waited {} s for a majority", waited.as_secs());
+        match self.voters.iter().filter(works).count() >= needed {
+            true => trouble(
+                Cause::Transfer,
+                format!("writes wait: {what}, which is still receiving or syncing it; {}", listed()),
+            ),
+            false => trouble(
+                Cause::Outage,
+                format!("nothing can be written: {what}, and does not reach it; {}", listed()),
+            ),
+        }
+    }
+
+    fn list(&self, members: &BTreeMap<u64, Condition>) -> String {
+        let mut lines: Vec<String> =
+            members.iter().filter_map(|(id, condition)| self.describe(*id, condition)).collect();
+        lines.sort();
+        lines.join(", ")
+    }
+
+    fn describe(&self, id: u64, condition: &Condition) -> Option<String> {
+        let Member { name, http, .. } = self.members.get(&id)?;
+        let state = if condition.state == State::Silent { "silent" } else { "answers" };
+        let problem = condition.problem.as_ref().map(|problem| format!(" ({problem})")).unwrap_or_default();
+        Some(format!("{name} at {http} {state}{problem}"))
+    }
+
+    /// The health check of the members. A silent one is only named: the set is made for that.
+    pub fn members_check(&self, verdict: &Verdict) -> (Status, String) {
+        let mut unwell = verdict.members.clone();
+        unwell.retain(|_, member| member.problem.is_some() || member.state == State::Silent);
+        let has_port = |id: &u64| self.members.get(id).is_some_and(|member| member.resp.is_some());
+        match self.primary {
+            _ if unwell.values().any(|member| member.state != State::Silent) => {
+                (Status::Warn, self.list(&unwell))
+            }
+            Some(primary) if !has_port(&primary) && self.members.keys().any(has_port) => {
+                let what = "has no Redis port, so Redis clients cannot write: give each node a --resp-port of its own";
+                (Status::Warn, format!("the primary {} {what}", self.name(primary)))
+            }
+            _ if unwell.is_empty() => (Status::Ok, format!("all {} answer", self.members.len())),
+            _ => (Status::Ok, self.list(&unwell)),
+        }
+    }
+
+    /// The members that could take over from this leader, the best one first.
+    pub fn successors(&self) -> Vec<u64> {
+        let is_current =
+            |id: &u64| self.progress.get(id).is_some_and(|known| known.answers && known.behind.is_some());
+        let mut able: Vec<u64> =
+            self.voters.iter().copied().filter(|id| is_current(id) && !self.is_broken(*id)).collect();
+        able.sort_by_key(|id| (self.problem(*id).is_some(), std::cmp::Reverse(self.progress[id].index)));
+        able
+    }
+
+    /// Why this leader should give way. Only if a majority without it would do better: trouble that all share is no reason.
+    pub fn handicap(&self) -> Option<Handicap> {
+        let (own, timing) = (self.disk(self.own), self.timing);
+        let is_stuck = self.waiting.is_some_and(|(waited, _)| waited >= timing.silence());
+        let is_stalled = own.is_full || own.pending() >= timing.election;
+        let is_loading = self.report(self.own).is_some_and(|report| report.is_unable && report.is_resigning);
+        let is_fit = |id: &u64| {
+            let (disk, report) = (self.disk(*id), self.report(*id));
+            let delay = disk.pending().max(Duration::from_millis(disk.worst_ms));
+            self.reports.contains_key(id)
+                && !disk.is_full
+                && match own.problem(timing) {
+                    _ if is_loading => {
+                        self.problem(*id).is_none() && !report.is_some_and(|report| report.is_resigning)
+                    }
+                    // The disk of an earlier release is unknown, and may be just as slow.
+                    Some(_) if report.is_none() => !own.is_full && own.is_blocked(timing),
+                    Some(_) if own.is_full => disk.pending() < timing.election,
+                    Some(_) if FASTER * delay <= own.delay() => true,
+                    _ => is_stuck && self.is_idle(*id, timing.silence()),
+                }
+        };
+        let fit: Vec<u64> = self.successors().into_iter().filter(is_fit).collect();
+        let why = match own.problem(timing) {
+            Some(what) => format!("its disk {what}"),
+            None if is_loading => "it is reloading its data".to_owned(),
+            None => "its writes do not reach the others".to_owned(),
+        };
+        (fit.len() >= self.quorum()).then(|| Handicap {
+            why,
+            is_slow_only: !is_stalled && !is_stuck && !is_loading,
+            is_stuck: is_stuck || is_loading,
+            successor: fit[0],
+        })
+    }
+
+    /// The reply to `GET /cluster/status`.
+    pub fn status(&self) -> Value {
+        let Verdict { mut members, trouble } = self.verdict();
+        let mut sorted: Vec<_> = self.members.iter().collect();
+        sorted.sort_by_key(|(_, member)| &member.name);
+        let node = |(id, member): (&u64, &Member)| {
+            let Condition { state, problem, lag } = members.remove(id).unwrap_or_default();
+            json!({
+                "id": member.name,
+                "uid": uid(*id),
+                "url": member.http,
+                "redis": member.resp,
+                "role": if self.primary == Some(*id) { "primary" } else { "replica" },
+                "state": state,
+                "problem": problem,
+                "lag": lag,
+            })
+        };
+        json!({
+            "primary": self.primary.map(|id| self.name(id)),
+            "term": self.term,
+            "nodes": sorted.into_iter().map(node).collect::<Vec<_>>(),
+            "writable": trouble.is_none(),
+            "problem": trouble.map(|trouble| trouble.why),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const WELL: Disk =
+        Disk { is_busy: false, pending_ms: 0, worst_ms: 2, usual_ms: 1, is_full: false, awaits_room: false };
+    const HUNG: Disk = Disk { is_busy: true, pending_ms: 4000, ..WELL };
+    const SLOW: Disk = Disk { worst_ms: 900, usual_ms: 800, ..WELL };
+    const FULL: Disk = Disk { is_full: true, ..WELL };
+
+    /// What member 1 knows as the primary of three members with these disks.
+    fn of(disks: [Disk; 3]) -> Facts {
+        let progress = Progress { answers: true, index: Some(9), behind: Some(Default::default()) };
+        let member = |id| (id, Member { name: format!("n{id}"), ..Member::default() });
+        Facts {
+            own: 1,
+            members: [1, 2, 3].map(member).into(),
+            voters: [1, 2, 3].into(),
+            primary: Some(1),
+            reports: (1..).zip(disks.map(|disk| Some(Report { disk, ..Report::default() }))).collect(),
+            progress: [(2, progress), (3, progress)].into(),
+            ..Facts::default()
+        }
+    }
+
+    #[test]
+    fn a_leader_gives_way_only_to_a_majority_that_does_better() {
+        for bad in [HUNG, SLOW, FULL] {
+            assert_eq!(of([bad, WELL, WELL]).handicap().unwrap().is_slow_only, bad == SLOW);
+            for disks in [[bad; 3], [bad, bad, WELL], [WELL, bad, bad]] {
+                assert_eq!(of(disks).handicap(), None, "{disks:?}");
+            }
+        }
+        let mut one_dead = of([HUNG, WELL, WELL]);
+        one_dead.reports.remove(&3);
+        assert_eq!(one_dead.handicap(), None);
+    }
+
+    #[test]
+    fn members_of_an_earlier_release_take_over_only_from_a_hung_disk() {
+        for bad in [HUNG, SLOW, FULL] {
+            let mut facts = of([bad, WELL, WELL]);
+            facts.reports.extend([(2, None), (3, None)]);
+            assert_eq!(facts.handicap().is_some(), bad == HUNG, "{bad:?}");
+        }
+    }
+
+    #[test]
+    fn a_leader_that_reloads_its_data_gives_way() {
+        let mut facts = of([WELL; 3]);
+        facts.reports.insert(1, Some(Report { is_unable: true, is_resigning: true, ..Report::default() }));
+        assert!(facts.handicap().unwrap().is_stuck);
+    }
+
+    #[test]
+    fn a_long_write_is_a_reason_only_if_it_makes_no_progress() {
+        let mut facts = Facts { waiting: Some((Duration::from_secs(20), 16 << 20)), ..of([WELL; 3]) };
+        assert_eq!((facts.handicap(), facts.verdict().trouble.unwrap().cause), (None, Cause::Transfer));
+        facts.reports.values_mut().flatten().for_each(|report| report.idle_ms = 20_000);
+        assert!(facts.handicap().unwrap().why.contains("do not reach"));
+        assert_eq!(facts.verdict().trouble.unwrap().cause, Cause::Outage);
+    }
+
+    #[test]
+    fn the_verdict_names_what_stops_writes() {
+        let why = |disks| of(disks).verdict().trouble.map(|trouble| (trouble.cause, trouble.why));
+        assert_eq!([why([WELL; 3]), why([WELL, HUNG, WELL]), why([SLOW; 3])], [None, None, None]);
+        assert_eq!(of([WELL, HUNG, WELL]).verdict().members[&2].state, State::Broken);
+        let (cause, text) = why([WELL, HUNG, Disk { awaits_room: true, ..FULL }]).unwrap();
+        assert!(
+            cause == Cause::Outage && text.contains("a write for 4 s") && text.contains("is full"),
+            "{text}"
+        );
+        assert_eq!(why([FULL; 3]).unwrap().0, Cause::Full);
+    }
+}
