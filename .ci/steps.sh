@@ -100,7 +100,23 @@ step_explore() {
 # Replica sets in one process, with power cuts, a bad network and injected bugs.
 step_sets() {
   EMBERKEEP_SET_SECONDS=${SET_SECONDS:-30} EMBERKEEP_SEED=${EXPLORE_SEED:-1} \
-    some_tests "${unit_tests[@]}" set::tests::simulation -- --include-ignored --nocapture --test-threads 1
+    some_tests "${unit_tests[@]}" set::tests::simulation -- --include-ignored --skip availability --nocapture --test-threads 1
+}
+
+# The same with one fault at a time: writes resume within 5 s, or health says why not.
+step_availability() {
+  EMBERKEEP_SET_SECONDS=${SET_SECONDS:-0} EMBERKEEP_SEED=${EXPLORE_SEED:-1} \
+    some_tests "${unit_tests[@]}" simulation::availability -- --ignored --nocapture
+}
+
+# The same promises with real processes: frozen and full disks, slow links, new addresses and limits.
+step_nemesis() {
+  need_namespaces "the nemesis"
+  prepare nemesis
+  [ -c /dev/net/tun ] || skip "the nemesis: delays need /dev/net/tun"
+  unshare --mount .ci/small-disk ext4 true || skip "the nemesis: ext4 cannot be mounted"
+  EMBERKEEP_NETWORK=private some_tests "${isolated[@]}" bash -euc 'mount -t tmpfs none /run; "$@"; exit' nemesis \
+    "${server_tests[@]}" nemesis:: -- --ignored --nocapture --test-threads "${NEMESIS_AT_ONCE:-3}"
 }
 
 # The simulation of slot moves finds injected bugs.

@@ -17,6 +17,7 @@ declare -A packages_of=(
   [kubernetes]='ip:iproute2 strip:binutils python3-yaml'
   [metrics]='curl:curl promtool:prometheus'
   [network]='ip:iproute2 nft:nftables'
+  [nemesis]='ip:iproute2 nft:nftables mkfs.ext4:e2fsprogs vde_switch:vde-switch wirefilter:vde-wirefilter'
   [packages]='buildah:buildah docker-compose:docker-compose ip:iproute2 man:man-db strace:strace systemd python3-yaml'
   [readme]='curl:curl'
   [scripts]='shellcheck:shellcheck python3-venv'

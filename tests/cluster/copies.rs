@@ -673,25 +673,6 @@ fn a_clone_of_a_member_is_read_only_and_does_not_vote() {
     assert!(copy.put("key", "copy") < 300 && !copy.health().contains("detached"));
 }
 
-/// Regression: `cluster add` reported that it votes, but the set kept calling its old address.
-#[test]
-fn a_member_at_another_address_is_not_added() {
-    let mut set = Set::start();
-    let primary = set.primary();
-    let moved = (primary + 1) % 3;
-    set.kill(moved);
-    let ports = free_ports(2);
-    set.ports[moved] = (ports[0], ports[1]);
-    set.begin(moved);
-    set.says(moved, "listening on");
-    let url = format!("/cluster/nodes?url=http://localhost:{}", ports[0]);
-    eventually(|| {
-        let reply = set.ask(primary, "POST", &url, &[], b"").unwrap();
-        assert_ne!(reply.status, 200);
-        String::from_utf8_lossy(&reply.body).contains("cannot change its address")
-    });
-}
-
 #[test]
 fn a_server_names_an_interrupted_restore() {
     let dir = tempfile::tempdir().unwrap();

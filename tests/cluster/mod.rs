@@ -5,10 +5,15 @@
     reason = "these tests look at real processes from outside, in real time"
 )]
 
+mod addresses;
 mod copies;
+mod lease;
+mod nemesis;
 mod network;
 mod sentinel;
 pub mod sets;
+mod settings;
+mod status;
 mod time;
 mod version;
 
@@ -61,15 +66,39 @@ impl Set {
     fn start_with(flags: &'static [&'static str]) -> Set {
         let mut set = Set::of_three(flags);
         (0..3).for_each(|node| set.begin(node));
-        set.primary();
-        // A follower refuses reads until it has caught up once.
-        let is_ready =
-            |node| set.ask(node, "GET", "/readyz", &[], b"").is_some_and(|reply| reply.status == 200);
-        eventually(|| (0..3).all(is_ready));
+        set.settle();
         set
     }
 
+    /// Waits until all running nodes are ready. Returns the primary.
+    fn settle(&self) -> usize {
+        self.primary();
+        // A follower refuses reads until it has caught up once.
+        eventually(|| self.running().all(|node| self.is_ready(node)));
+        self.primary()
+    }
+
+    fn is_ready(&self, node: usize) -> bool {
+        self.ask(node, "GET", "/readyz", &[], b"").is_some_and(|reply| reply.status == 200)
+    }
+
+    fn json(&self, node: usize, target: &str) -> Value {
+        let reply = self.ask(node, "GET", target, &[], b"");
+        reply.and_then(|reply| serde_json::from_slice(&reply.body).ok()).unwrap_or_default()
+    }
+
+    fn transfer(&self, to: usize) {
+        let target = format!("/cluster/primary?name=node{to}");
+        eventually(|| self.ask(to, "POST", &target, &[], b"").is_some_and(|reply| reply.status == 200));
+        assert_eq!(self.primary(), to);
+    }
+
     pub fn begin(&mut self, node: usize) {
+        self.begin_with(node, self.flags);
+    }
+
+    /// Starts a node with other flags than those of the set.
+    fn begin_with(&mut self, node: usize, flags: &[&str]) {
         let peers: Vec<String> = self.peers.iter().map(|port| format!("localhost:{port}")).collect();
         let (http, resp) = self.ports[node];
         let data_dir = self.dir.path().join(node.to_string());
@@ -85,7 +114,7 @@ impl Set {
             "--node-id",
             &format!("node{node}"),
         ];
-        self.nodes[node] = Some(Process::run(&[&own, self.flags].concat()));
+        self.nodes[node] = Some(Process::run(&[&own, flags].concat()));
     }
 
     /// Starts one more node, which waits to be added.
@@ -139,8 +168,7 @@ impl Set {
     }
 
     fn status(&self, node: usize) -> Value {
-        let reply = self.ask(node, "GET", "/cluster/status", &[], b"");
-        reply.and_then(|reply| serde_json::from_slice(&reply.body).ok()).unwrap_or_default()
+        self.json(node, "/cluster/status")
     }
 
     /// Where clients find the nodes.

@@ -14,12 +14,12 @@ use crate::resp::{
 const ADDRESS: &str = "SENTINEL GET-MASTER-ADDR-BY-NAME mymaster";
 
 impl Set {
-    fn redis(&self, node: usize) -> Client {
+    pub(super) fn redis(&self, node: usize) -> Client {
         Client::connect(([127, 0, 0, 1], self.ports[node].1).into())
     }
 
     /// Waits until all running nodes name this one.
-    fn all_name(&self, primary: usize) {
+    pub(super) fn all_name(&self, primary: usize) {
         let right = format!("[\"localhost\", \"{}\"]", self.ports[primary].1);
         let begun = Instant::now();
         while self.running().any(|node| self.redis(node).say(ADDRESS).to_string() != right) {

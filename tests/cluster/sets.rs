@@ -332,3 +332,27 @@ fn a_node_that_waits_takes_the_place_of_a_dead_one_in_any_set() {
         thread::sleep(Duration::from_millis(50));
     }
 }
+
+/// Regression: it joined, and evicted a sixth of the keys without a warning.
+#[test]
+fn a_set_that_is_too_small_for_its_share_takes_no_slots_that_do_not_fit_and_says_so() {
+    let mut cluster = Cluster::of_one();
+    let value = |n: usize| format!("{n:0>500}");
+    let written: BTreeMap<_, _> = (0..600).map(|n| (format!("key{n}"), value(n))).collect();
+    written.iter().for_each(|(key, value)| cluster.put(0, key, value));
+    let small = cluster.add(free_ports(2), &["--join", &cluster.url(0), "--max-memory", "100KiB"]);
+    cluster.begin(small);
+    for node in [small, 0] {
+        let health = || ask(cluster.ports[node].0, "GET", "/health", &[], b"").unwrap().body;
+        crate::support::wait::eventually(|| {
+            String::from_utf8_lossy(&health()).contains("set 2 has too little memory")
+        });
+    }
+    assert!(cluster.status(0)["cluster"]["problem"].is_string());
+    let raised = ask(cluster.ports[small].0, "PATCH", "/v1/config", &[], br#"{"max_memory":"10MiB"}"#);
+    assert_eq!(raised.unwrap().status, 200);
+    crate::support::wait::eventually(|| {
+        cluster.status(0)["cluster"]["sets"][1]["slots"].as_u64() > Some(7000)
+    });
+    cluster.expect(&written);
+}

@@ -126,3 +126,21 @@ fn each_command_has_a_manual_page() {
         assert!(fs::read_to_string(dir.path().join(page)).unwrap().contains(".SH OPTIONS"), "{page}");
     }
 }
+
+/// Regression: it reported nothing, so systemd killed it after 90 s, again and again.
+#[test]
+fn a_node_that_waits_for_others_counts_as_started_and_is_shown_to_run() {
+    let (place, name) = (Place::new(), format!("emberkeep-waiting-{}", std::process::id()));
+    let manager = Manager::at(&SocketAddr::from_abstract_name(&name).unwrap());
+    let peers = crate::support::ports::free_ports(2)
+        .iter()
+        .map(|port| format!("localhost:{port}"))
+        .collect::<Vec<_>>();
+    let mut command = server(&place, &format!("@{name}"));
+    let _server = Process::start(command.args(["--peers", &peers.join(",")]).env("WATCHDOG_USEC", "20000"));
+    let ready = manager.next();
+    assert!(ready.starts_with("READY=1\nSTATUS=waits for the other members"), "{ready}");
+    assert_eq!(manager.next(), "WATCHDOG=1");
+    let mode = std::os::unix::fs::MetadataExt::mode(&fs::metadata(place.data_dir()).unwrap());
+    assert_eq!(mode & 0o777, 0o700, "only the server reads the data of a member");
+}

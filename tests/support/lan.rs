@@ -1,20 +1,24 @@
-//! Hosts on a network that loses packets and can be cut.
+//! Hosts on a network that loses packets, is slow and can be cut.
 //!
-//! A host is a network namespace with one interface on a bridge. This process is on the same bridge, and faults do not affect
-//! its own connections: a test can always reach every node.
+//! A host is a network namespace with one interface on a bridge. This process is on the same bridge, and lost packets do not
+//! affect its own connections: a test can always reach every node.
 //!
 //! `.ci/run network` runs the tests in namespaces of their own, so the names here need not be unique on the machine, and
 //! nothing is left behind, however a test ends.
 
 use std::{
     net::SocketAddr,
-    process::Command,
+    path::Path,
+    process::{Child, Command, Stdio},
     sync::atomic::{AtomicU8, Ordering},
 };
 
 use tempfile::TempDir;
 
-use super::process::{Process, binary};
+use super::{
+    process::{Process, binary},
+    wait::eventually,
+};
 
 /// Tests run at the same time, each on a network of its own.
 static LANS: AtomicU8 = AtomicU8::new(1);
@@ -28,13 +32,14 @@ pub struct Lan {
 #[derive(Debug)]
 pub struct Host {
     name: String,
+    lan: u8,
     ip: String,
     dir: TempDir,
 }
 
 /// Runs a command of the system, which must succeed.
 #[track_caller]
-fn run(command: &str) {
+pub fn run(command: &str) {
     let mut words = command.split_whitespace();
     let output = Command::new(words.next().unwrap()).args(words).output().unwrap();
     assert!(output.status.success(), "{command}: {}", String::from_utf8_lossy(&output.stderr));
@@ -58,7 +63,7 @@ impl Lan {
         run(&format!("ip netns add {name}"));
         run(&format!("ip link add {name} type veth peer name eth0 netns {name}"));
         run(&format!("ip link set {name} master lan{lan} up"));
-        let host = Host { name, ip, dir: tempfile::tempdir().unwrap() };
+        let host = Host { name, lan, ip, dir: tempfile::tempdir().unwrap() };
         host.run("ip link set lo up");
         host.run(&format!("ip address add {}/24 dev eth0", host.ip));
         host.run("ip link set eth0 up");
@@ -96,7 +101,65 @@ impl Host {
         self.run(&format!("nft add rule ip faults input ip saddr {} {fault}", from.ip));
     }
 
-    /// Ends all faults of this host.
+    /// Limits what this host sends, behind a queue of 400 ms. `None` ends the limit.
+    pub fn limit(&self, megabits: Option<u32>) {
+        match megabits {
+            Some(rate) => self
+                .run(&format!("tc qdisc replace dev eth0 root tbf rate {rate}mbit burst 32kb latency 400ms")),
+            None => self.run("tc qdisc replace dev eth0 root pfifo"),
+        }
+    }
+
+    /// Delays the packets of this host in both directions, until the returned value is dropped. Not every kernel has netem.
+    pub fn delay(&self, millis: u32) -> Delay {
+        let (name, lan, dir) = (&self.name, self.lan, tempfile::tempdir().unwrap());
+        for command in [
+            format!("ip link add b{name} type bridge"),
+            format!("ip tuntap add mode tap name i{name}"),
+            format!("ip tuntap add mode tap name o{name}"),
+            format!("ip link set i{name} master b{name} up"),
+            format!("ip link set o{name} master lan{lan} up"),
+            format!("ip link set b{name} up"),
+        ] {
+            run(&command);
+        }
+        let socket = dir.path().join("hub").display().to_string();
+        // Both end when their input does.
+        let start = |program: &str, arguments: &[&str]| {
+            Command::new(program)
+                .args(arguments)
+                .stdin(Stdio::piped())
+                .stdout(Stdio::null())
+                .stderr(Stdio::null())
+                .spawn()
+                .unwrap()
+        };
+        let hub = start("vde_switch", &["--hub", "--tap", &format!("i{name}"), "--sock", &socket]);
+        eventually(|| Path::new(&socket).join("ctl").exists());
+        let filter =
+            start("wirefilter", &["-v", &format!("{socket}:tap://o{name}"), "-d", &millis.to_string()]);
+        let is_open =
+            || Command::new("ip").args(["link", "show", &format!("o{name}")]).output().unwrap().stdout;
+        eventually(|| String::from_utf8_lossy(&is_open()).contains("LOWER_UP"));
+        run(&format!("ip link set {name} master b{name}"));
+        Delay { name: name.clone(), lan, programs: [filter, hub], _dir: dir }
+    }
+
+    /// Gives this host another address.
+    pub fn renumber(&mut self) {
+        let (network, number) = self.ip.rsplit_once('.').unwrap();
+        let new = format!("{network}.{}", (number.parse::<u8>().unwrap() - 2 + 10) % 240 + 2);
+        self.run("ip address flush dev eth0");
+        self.run(&format!("ip address add {new}/24 dev eth0"));
+        self.ip = new;
+    }
+
+    /// The directory above the data.
+    pub fn dir(&self) -> &Path {
+        self.dir.path()
+    }
+
+    /// Ends all losses of this host.
     pub fn hears_all(&self) {
         self.run("nft flush chain ip faults input");
     }
@@ -126,6 +189,25 @@ impl Host {
     pub fn has_snapshot(&self) -> bool {
         std::fs::read_dir(self.dir.path().join("data/snap"))
             .is_ok_and(|mut snapshots| snapshots.next().is_some())
+    }
+}
+
+/// See [`Host::delay`].
+pub struct Delay {
+    name: String,
+    lan: u8,
+    programs: [Child; 2],
+    _dir: TempDir,
+}
+
+impl Drop for Delay {
+    fn drop(&mut self) {
+        let name = &self.name;
+        run(&format!("ip link set {name} master lan{}", self.lan));
+        for program in &mut self.programs {
+            program.kill().and_then(|()| program.wait()).unwrap();
+        }
+        ["i", "o", "b"].into_iter().for_each(|kind| run(&format!("ip link delete {kind}{name}")));
     }
 }
 

@@ -1,0 +1,188 @@
+//! Replica sets of real processes on bad disks and slow links, and under ordinary operations. One fault at a time:
+//!
+//! * The replies of the Redis port are linearizable.
+//! * While a healthy majority exists, writes resume within 5 s.
+//! * While they do not, no node is healthy after 10 s.
+//!
+//! `EMBERKEEP_NEMESIS_MEGABYTES` fills each set first, and `EMBERKEEP_NEMESIS_ROUNDS` repeats the faults.
+
+mod counter;
+mod disk;
+mod hosts;
+
+use std::{thread, time::Duration};
+
+use emberkeep::tool::crash_test::random::Random;
+
+use self::hosts::{Hosts, PATIENCE, noise};
+
+const RESUME_MAX: Duration = Duration::from_secs(5);
+const TELL_MAX: Duration = Duration::from_secs(10);
+/// What the documentation plans beside the memory limit.
+const PLANNED_BYTES: u64 = 200 << 20;
+const ALL: [usize; 3] = [0, 1, 2];
+
+fn number(name: &str) -> Option<u64> {
+    std::env::var(name).ok().map(|text| text.parse().expect("a number"))
+}
+
+fn others(node: usize) -> [usize; 2] {
+    [(node + 1) % 3, (node + 2) % 3]
+}
+
+/// Each fault gets the set when it is healthy, and its primary.
+fn suffer(faults: &[fn(&mut Hosts, usize)]) {
+    let mut set = Hosts::start();
+    for fault in
+        faults.iter().cycle().take(faults.len() * number("EMBERKEEP_NEMESIS_ROUNDS").unwrap_or(1) as usize)
+    {
+        let primary = set.settle();
+        fault(&mut set, primary);
+    }
+    set.finish();
+}
+
+#[test]
+#[ignore = "needs namespaces and an idle machine: .ci/run nemesis"]
+fn a_set_survives_frozen_and_full_disks() {
+    suffer(&[the_disk_of_the_primary_hangs, most_disks_hang, the_disk_of_the_primary_is_full]);
+}
+
+#[test]
+#[ignore = "needs namespaces and an idle machine: .ci/run nemesis"]
+fn a_set_survives_long_and_narrow_links() {
+    suffer(&[all_links_are_long_and_narrow, the_primary_hears_nobody]);
+}
+
+#[test]
+#[ignore = "needs namespaces and an idle machine: .ci/run nemesis"]
+fn a_set_survives_pauses_new_addresses_and_new_limits() {
+    suffer(&[
+        the_primary_is_paused,
+        all_addresses_change,
+        the_limit_changes,
+        the_primary_steps_down_again_and_again,
+    ]);
+}
+
+impl Hosts {
+    fn tells(&self, nodes: &[usize], why: &str) {
+        let tells = |node: &usize| {
+            let health = self.json(*node, "/health");
+            health["status"] == "warn" && health.to_string().contains(why)
+        };
+        self.within(TELL_MAX, &format!("health says {why:?}"), || nodes.iter().all(tells).then_some(()));
+    }
+}
+
+fn the_disk_of_the_primary_hangs(set: &mut Hosts, primary: usize) {
+    let _frozen = set.disks[primary].freeze();
+    set.writer(RESUME_MAX, "writes resume beside a frozen disk", &others(primary));
+    set.tells(&ALL, "has not completed a write");
+    set.within(TELL_MAX, "it names the new primary", || {
+        set.health(primary).contains("\"follows ").then_some(())
+    });
+}
+
+fn most_disks_hang(set: &mut Hosts, primary: usize) {
+    let frozen = others(primary).map(|node| set.disks[node].freeze());
+    set.tells(&ALL, "only 1 of the 3 nodes can store writes");
+    drop(frozen);
+    set.writer(RESUME_MAX, "writes resume after a thaw", &ALL);
+}
+
+fn the_disk_of_the_primary_is_full(set: &mut Hosts, primary: usize) {
+    let mut random = Random::new(2);
+    let mut put = |node| {
+        // A snapshot may have freed some.
+        set.disks[primary].fill();
+        set.put(node, &noise(&mut random, 256 << 10), RESUME_MAX)
+    };
+    while put(primary) {}
+    let next = set.writer(RESUME_MAX, "writes resume beside a full disk", &others(primary));
+    // Until the old primary, a follower now, has used up the room that it keeps for deletes.
+    while set.json(next, "/cluster/status")["nodes"][primary]["state"] != "broken" {
+        (0..8).for_each(|_| assert!(put(next), "{}", set.said()));
+    }
+    set.tells(&ALL, "disk is full");
+    // More than the others keep for it.
+    (0..180).for_each(|_| assert!(put(next), "{}", set.said()));
+    set.disks[primary].free();
+}
+
+fn all_links_are_long_and_narrow(set: &mut Hosts, primary: usize) {
+    let term = set.term(primary);
+    // Each packet passes two of them.
+    let delays: Vec<_> = set.hosts.iter().map(|host| host.delay(50)).collect();
+    set.hosts.iter().for_each(|host| host.limit(Some(10)));
+    thread::sleep(Duration::from_secs(3));
+    set.within(RESUME_MAX, "a write at 200 ms", || set.put(primary, b"", RESUME_MAX).then_some(()));
+    // The maximum takes half a minute.
+    let value = noise(&mut Random::new(3), if set.megabytes > 0 { 16 << 20 } else { 4 << 20 });
+    assert!(set.put(primary, &value, PATIENCE), "{}", set.said());
+    set.within(RESUME_MAX, "a write after a long one at 10 Mbit/s", || {
+        set.put(primary, b"", RESUME_MAX).then_some(())
+    });
+    assert_eq!(set.term(primary), term, "{}", set.said());
+    set.settle();
+    set.signal(primary, "STOP");
+    set.writer(RESUME_MAX, "a failover at 200 ms", &others(primary));
+    set.signal(primary, "CONT");
+    set.hosts.iter().for_each(|host| host.limit(None));
+    drop(delays);
+}
+
+fn the_primary_hears_nobody(set: &mut Hosts, primary: usize) {
+    // Without the acknowledgements of TCP it is soon not heard either.
+    others(primary).into_iter().for_each(|node| set.hosts[primary].is_deaf_to(&set.hosts[node]));
+    set.writer(RESUME_MAX, "writes resume beside a deaf primary", &others(primary));
+    set.tells(&[primary], "1 of its 3 nodes answer");
+    set.hosts[primary].hears_all();
+}
+
+fn the_primary_is_paused(set: &mut Hosts, primary: usize) {
+    set.signal(primary, "STOP");
+    set.writer(RESUME_MAX, "writes resume beside a paused primary", &others(primary));
+    // The counter grows meanwhile.
+    thread::sleep(Duration::from_millis(500));
+    set.signal(primary, "CONT");
+}
+
+fn all_addresses_change(set: &mut Hosts, _: usize) {
+    set.kill_all();
+    set.hosts.iter_mut().for_each(|host| host.renumber());
+    set.start_all();
+    let is_loaded = |node| set.json(node, "/stats")["items"].is_u64();
+    set.within(PATIENCE, "all nodes have loaded their data", || (0..3).all(is_loaded).then_some(()));
+    set.writer(RESUME_MAX, "writes resume at new addresses", &ALL);
+}
+
+fn the_limit_changes(set: &mut Hosts, primary: usize) {
+    for max in [2 * set.limit, set.limit] {
+        let body = format!(r#"{{"max_memory":"{max}"}}"#);
+        assert_eq!(
+            set.ask(others(primary)[0], "PATCH", "/v1/config", body.as_bytes(), PATIENCE).unwrap().status,
+            200
+        );
+        let has_it = |node| set.json(node, "/v1/config")["max_bytes"] == max;
+        set.within(RESUME_MAX, "all nodes have the new limit", || (0..3).all(has_it).then_some(()));
+    }
+}
+
+/// Each time it loses a write, and loads its data again.
+fn the_primary_steps_down_again_and_again(set: &mut Hosts, _: usize) {
+    for _ in 0..if set.megabytes > 0 { 4 } else { 1 } {
+        let primary = set.settle();
+        others(primary).into_iter().for_each(|node| set.signal(node, "STOP"));
+        assert!(!set.put(primary, b"lost", RESUME_MAX));
+        set.tells(&[primary], "nothing can be written");
+        others(primary).into_iter().for_each(|node| set.signal(node, "CONT"));
+        set.writer(RESUME_MAX, "writes resume when the majority is back", &ALL);
+        set.settle();
+        for node in ALL {
+            let (resident, data) = (set.resident(node), set.json(node, "/stats")["bytes"].as_u64().unwrap());
+            println!("node{node} uses {} MiB for {} MiB of data", resident >> 20, data >> 20);
+            assert!(resident <= data + PLANNED_BYTES && data >= set.megabytes << 20);
+        }
+    }
+}
