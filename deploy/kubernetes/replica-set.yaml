@@ -61,8 +61,7 @@ spec:
   serviceName: emberkeep-nodes
   # The nodes of a new set wait for each other, so the first one would never become ready alone.
   podManagementPolicy: Parallel
-  # A restarted node is ready before the others have found its new address, which DNS may cache for 30 seconds. An update must
-  # not stop the next node until then.
+  # Clients may cache the old address of a restarted node for 30 seconds. An update must not stop the next node until then.
   minReadySeconds: 45
   selector:
     matchLabels: *labels

@@ -22,7 +22,7 @@ groups:
         annotations:
           summary: "A replica set cannot commit writes"
           action: "Run `emberkeep cluster status`. It names the cause: silent nodes, full or stalled disks, or bad links."
-          runbook: docs/production.md#emberkeepnoprimary-a-replica-set-takes-no-writes
+          runbook: docs/production.md#emberkeepwritesblocked-a-replica-set-cannot-commit
 
   - name: emberkeep-service
     rules:
@@ -74,7 +74,7 @@ groups:
         annotations:
           summary: "In a replica set {{ $value }} of the nodes answer, but cannot do their part"
           action: "Run `emberkeep cluster status`. It names the node and its problem. Repair or replace that node."
-          runbook: docs/cluster.md#change-the-nodes
+          runbook: docs/production.md#emberkeepnodebroken-a-node-of-a-replica-set-cannot-do-its-part
 
       - alert: EmberkeepErrors
         expr: |
@@ -163,7 +163,7 @@ groups:
         annotations:
           summary: "The disk of {{ $labels.instance }} is slow or has stalled: a write takes {{ $value | humanizeDuration }}"
           action: Check the disk with `dmesg`, and look for other programs that write to it. Replace the node if it stays slow.
-          runbook: docs/production.md#emberkeepslowsyncs-the-disk-is-slow
+          runbook: docs/production.md#emberkeepnodediskslow-one-node-of-a-replica-set-has-a-slow-disk
 
       - alert: EmberkeepDamagedData
         expr: emberkeep_scrub_damaged_total > emberkeep_scrub_repaired_total
