@@ -89,7 +89,17 @@ impl Cluster {
     /// Nodes that wait to be taken into a replica set.
     pub fn spares(&self) -> Vec<Address> {
         let told = self.hints.list().into_iter().flat_map(|hint| hint.spares);
+        let (set, placement) = (self.node.replica_set(), self.node.placement());
+        let listed =
+            placement.iter().flat_map(|placement| placement.map.sets.values()).flat_map(|set| &set.nodes);
+        let is_working = |id: &u64| !set.silent.contains(id);
+        // The address of a silent member may be that of its successor, which has an empty disk.
+        let members: Vec<_> =
+            set.members.iter().filter(|(id, _)| is_working(id)).map(|(_, member)| member).collect();
+        let listed: Vec<_> =
+            listed.filter(|node| self.is_up(&node.http) == Some(true)).chain(members).collect();
         let all = self.node.greeting().asked_by().into_iter().chain(told);
+        let all = all.filter(|spare| listed.iter().all(|node| node.http != *spare));
         all.map(|spare| (spare.to_string(), spare)).collect::<BTreeMap<_, _>>().into_values().collect()
     }
 

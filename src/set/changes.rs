@@ -14,6 +14,7 @@ use tokio::{
 use super::{
     answers::Answers,
     form::{Hello, SIZE_MIN},
+    link::LinkError,
     raft::{Role, uid},
     view::State,
 };
@@ -55,7 +56,9 @@ impl Answers {
             _ if self.consensus.silent().is_none_or(|silent| silent.contains(&successor)) => {
                 "does not answer, so it cannot lead".to_owned()
             }
-            Some(problem) if condition.state == State::Broken => format!("cannot lead: {problem}"),
+            Some(problem) if condition.state == State::Broken || facts.disk(successor).is_full => {
+                format!("cannot lead: {problem}")
+            }
             _ if condition.lag.is_none() => "is too far behind to lead".to_owned(),
             _ => return self.hand_over_to(successor).await,
         };
@@ -111,7 +114,13 @@ impl Answers {
         let own = self.consensus.members().remove(&self.consensus.id());
         let own =
             own.and_then(|own| own.http.parse().ok()).map_or_else(String::new, |own: Address| own.to_name());
-        let hello = self.links.network.hello(&address, &own, false).await;
+        // As a member, or the other node would take this one for a spare. Release 84258ad refuses that.
+        let hello = match self.links.network.hello(&address, &own, true).await {
+            Err(LinkError::NotSent(why)) if why.contains("member") => {
+                self.links.network.hello(&address, &own, false).await
+            }
+            hello => hello,
+        };
         let hello: Hello = hello.map_err(|e| unable(format!("cannot identify the new node: {e}")))?;
         // An earlier attempt to add it may have been interrupted.
         let is_known = self.consensus.members().contains_key(&hello.id);
@@ -144,7 +153,18 @@ impl Answers {
                 members.iter().filter(|(_, old)| is_same(old)).map(|(id, _)| *id).collect()
             }
         };
-        old.remove(&hello.id);
+        let voters = self.consensus.voters();
+        let is_itself = old.remove(&hello.id) && replaces.is_some();
+        // After an interrupted replacement the set has one voter too many.
+        if is_itself
+            || voters.contains(&hello.id)
+                && !old.is_empty()
+                && voters.iter().filter(|id| !old.contains(id)).count() < SIZE_MIN
+        {
+            let what =
+                "is in the set already, so it cannot replace a node: start a new one with an empty directory";
+            return Err(Error::invalid(format!("{address} {what}, name={}", members[&hello.id].name)));
+        }
         if old.contains(&self.consensus.id()) {
             return Err(Error::invalid(format!("{} {IS_PRIMARY}", members[&self.consensus.id()].name)));
         }

@@ -99,6 +99,7 @@ impl Answers {
             own,
             timing,
             term: consensus.term(),
+            is_removed: self.is_removed(),
             voters: consensus.voters(),
             primary: match self.data.leads() {
                 Some(_) => consensus.has_leader().then_some(own),
@@ -279,6 +280,12 @@ impl Publisher {
                 .members
                 .iter()
                 .filter(|(_, member)| member.state == State::Broken)
+                .map(|(id, _)| *id)
+                .collect(),
+            copying: verdict
+                .members
+                .iter()
+                .filter(|(_, member)| member.state == State::Copying)
                 .map(|(id, _)| *id)
                 .collect(),
             sentinels: sentinels.chain(self.answers.sentinel.map(|port| (facts.own, port))).collect(),

@@ -18,7 +18,10 @@ use super::{
 };
 use crate::node::{
     Status,
-    replication::view::{Cause, Trouble},
+    replication::{
+        REMOVED,
+        view::{Cause, Trouble},
+    },
     role::Member,
 };
 
@@ -64,6 +67,8 @@ pub(super) struct Facts {
     pub own: u64,
     pub timing: Timing,
     pub term: u64,
+    /// The others have removed this member.
+    pub is_removed: bool,
     pub members: BTreeMap<u64, Member>,
     pub voters: BTreeSet<u64>,
     /// The member that takes writes, if it has been heard within an election timeout.
@@ -158,6 +163,9 @@ impl Facts {
 
     fn trouble(&self, members: &BTreeMap<u64, Condition>) -> Option<Trouble> {
         let trouble = |cause, why: String| Some(Trouble { cause, why });
+        if self.is_removed {
+            return trouble(Cause::Outage, REMOVED.to_owned());
+        }
         let (size, needed, listed) = (self.voters.len(), self.quorum(), || self.list(members));
         let state = |id: &u64| members.get(id).map(|member| member.state);
         let Some(primary) = self.primary else {
@@ -314,6 +322,7 @@ impl Facts {
             "primary": self.primary.map(|id| self.name(id)),
             "term": self.term,
             "nodes": sorted.into_iter().map(node).collect::<Vec<_>>(),
+            "removed": self.is_removed,
             "writable": trouble.is_none(),
             "problem": trouble.map(|trouble| trouble.why),
         })

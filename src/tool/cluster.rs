@@ -24,6 +24,9 @@ pub fn status(node: &Address, as_json: bool) -> Result<(String, bool)> {
     if as_json {
         return Ok((format!("{reply:#}\n"), is_writable));
     }
+    if let Some(problem) = reply["problem"].as_str().filter(|_| reply["removed"] == true) {
+        return Ok((format!("{problem}\n"), false));
+    }
     if reply["nodes"].is_null() {
         return Ok((sets(&reply["cluster"]), has_primary));
     }

@@ -93,3 +93,19 @@ fn a_member_from_an_old_copy_does_not_lead_and_gets_what_it_lacks() {
     set.primary();
     set.expect(&written);
 }
+
+/// Regression: the set shrank to two nodes, and the primary became its own spare.
+#[test]
+fn a_member_replaces_no_other_one_and_is_no_spare() {
+    let mut set = Set::start();
+    let primary = set.primary();
+    let (one, other) = ((primary + 1) % 3, (primary + 2) % 3);
+    for old in [other, one, primary] {
+        let target = format!("/cluster/nodes?url=http://localhost:{}&replaces=node{old}", set.ports[one].0);
+        assert_eq!(set.ask(primary, "POST", &target, &[], b"").unwrap().status, 400, "{target}");
+    }
+    for node in 0..3 {
+        let status = set.status(node);
+        assert!(status["nodes"][2].is_object() && status["spares"][0].is_null(), "{status}");
+    }
+}

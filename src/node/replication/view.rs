@@ -41,6 +41,8 @@ pub(crate) struct SetView {
     pub unready: Option<String>,
     /// The members that answer, but cannot do their part.
     pub broken: BTreeSet<u64>,
+    /// The members that copy all data, and answer no reads meanwhile.
+    pub copying: BTreeSet<u64>,
     /// The ports of `--sentinel-port`, by member.
     pub sentinels: BTreeMap<u64, u16>,
     /// The health check of the members.

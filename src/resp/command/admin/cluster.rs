@@ -48,13 +48,16 @@ fn advertised_port(shared: &Shared) -> Address {
     named.and_then(|name| Address::named(name, bound.host()).ok()).unwrap_or(bound)
 }
 
-/// The Redis ports that clients should not use: those of members that the primary reports as silent or broken, of a primary that
+/// The Redis ports that clients should not use: those of members that the primary reports as silent, broken or copying, of a primary that
 /// cannot commit, and of nodes of other sets that do not answer.
 fn failed_ports(shared: &Shared, placement: &Placement) -> Vec<Address> {
     let (set, view) = (shared.node.replica_set(), shared.node.set_view());
     let is_out = view.trouble.as_ref().is_some_and(|trouble| trouble.cause == Cause::Outage);
     let is_failed = |id: &u64| {
-        set.silent.contains(id) || view.broken.contains(id) || is_out && set.last_primary == Some(*id)
+        set.silent.contains(id)
+            || view.broken.contains(id)
+            || view.copying.contains(id)
+            || is_out && set.last_primary == Some(*id)
     };
     let own = set.members.iter().filter(|(id, _)| is_failed(id)).map(|(_, node)| node);
     let others = placement

@@ -88,7 +88,8 @@ fn answer(seen: &Seen<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
         (w, 3) if is(w, "REPLICAS") || is(w, "SLAVES") => {
             reply.array(without(set.primary).count());
             for (id, port) in without(set.primary) {
-                let is_down = set.silent.contains(id) || view.broken.contains(id);
+                let is_down =
+                    set.silent.contains(id) || view.broken.contains(id) || view.copying.contains(id);
                 let link = if is_down || set.primary.is_none() { "err" } else { "ok" };
                 let mut more =
                     vec![("master-link-status", link.to_owned()), ("slave-priority", "100".to_owned())];

@@ -128,8 +128,13 @@ impl Consensus {
         let without_sync = async {
             sleep(SYNC_WAIT).await;
             // openraft handles this after the heartbeat, so it has renewed the lease of this vote.
-            let follows = self.raft.with_raft_state(move |state| *state.vote_ref() == vote).await;
-            matches!(follows, Ok(true)) && self.has_durably(vote, prev)
+            // In a task, because it logs an error if the question is dropped.
+            let raft = self.raft.clone();
+            let follows =
+                tokio::spawn(
+                    async move { raft.with_raft_state(move |state| *state.vote_ref() == vote).await },
+                );
+            matches!(follows.await, Ok(Ok(true))) && self.has_durably(vote, prev)
         };
         tokio::select! {
             biased;
