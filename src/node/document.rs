@@ -5,13 +5,14 @@
 use std::sync::{Arc, PoisonError};
 
 use emberkeep_client::slot_of;
-use emberkeep_storage::{Level, Share};
+use emberkeep_storage::{Level, Settings, Share};
 use serde::{Deserialize, Serialize};
 
 use super::{
     AckBarrier, Fsync, Node,
     error::{Code, Error, Result},
-    set_settings::Stored,
+    parse_policy, policy_name,
+    set_settings::{Chosen, Stored, is_nearly},
 };
 use crate::placement::{Placement, Slots};
 
@@ -114,6 +115,22 @@ pub(super) fn share_of(config: &[u8]) -> Option<Arc<dyn Share>> {
         Err(_) => (Slots::default(), true),
     };
     Some(Arc::new(Served { slots, is_changing }))
+}
+
+/// Replaces the flags that a set had overridden, on a node that continues alone with its data: they would evict it.
+pub(super) fn inherit(config: &[u8], settings: &mut Settings) {
+    let Ok(Document { settings: stored, .. }) = Document::parse(config) else { return };
+    if let Some(Chosen { value, flag }) = stored.max_bytes
+        && value != flag
+        && settings.max_bytes.is_some_and(|own| is_nearly(own, flag))
+    {
+        settings.max_bytes = Some(value);
+    }
+    if let Some(Chosen { value, flag }) = stored.eviction
+        && flag == policy_name(settings.eviction)
+    {
+        settings.eviction = parse_policy(&value).unwrap_or(settings.eviction);
+    }
 }
 
 impl Node {

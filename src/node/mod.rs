@@ -143,7 +143,7 @@ impl Node {
         let started = clock.monotonic();
         let set_settings = set_settings::SetSettings::new(&settings);
         let engine = match &opening {
-            Opening::Primary => Engine::open_revised(settings, components, progress, &set_settings::inherit),
+            Opening::Primary => Engine::open_revised(settings, components, progress, &document::inherit),
             Opening::Replica(_, of) => Engine::open_replica(settings, components, *of, progress),
             Opening::Member(of) => Engine::open_member(settings, components, *of, progress),
         };

@@ -16,7 +16,6 @@ use tokio::sync::watch;
 
 use super::{
     Node,
-    document::Document,
     error::{Error, Result},
     parse_policy, policy_name,
 };
@@ -139,22 +138,6 @@ impl Stored {
         choose(&mut self.eviction, change.eviction, flags.eviction);
         self.notifications =
             change.notifications.or(self.notifications.take()).filter(|letters| !letters.is_empty());
-    }
-}
-
-/// Replaces the flags that a set had overridden, on a node that continues alone with its data: they would evict it.
-pub(super) fn inherit(config: &[u8], settings: &mut Settings) {
-    let Ok(Document { settings: stored, .. }) = Document::parse(config) else { return };
-    if let Some(Chosen { value, flag }) = stored.max_bytes
-        && value != flag
-        && settings.max_bytes.is_some_and(|own| is_nearly(own, flag))
-    {
-        settings.max_bytes = Some(value);
-    }
-    if let Some(Chosen { value, flag }) = stored.eviction
-        && flag == policy_name(settings.eviction)
-    {
-        settings.eviction = parse_policy(&value).unwrap_or(settings.eviction);
     }
 }
 

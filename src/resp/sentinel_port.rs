@@ -4,7 +4,7 @@
 
 use std::fmt::Write as _;
 
-use super::{command::table::Command, shared::Shared};
+use super::shared::Shared;
 
 /// The commands of a sentinel.
 const COMMANDS: [&str; 15] = [
@@ -25,8 +25,9 @@ const COMMANDS: [&str; 15] = [
     "unsubscribe",
 ];
 
-pub fn has(command: &Command) -> bool {
-    COMMANDS.contains(&command.name)
+/// Whether a sentinel has the command of this name.
+pub fn has(command: &str) -> bool {
+    COMMANDS.contains(&command)
 }
 
 /// The section `Sentinel` of `INFO`.

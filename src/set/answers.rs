@@ -18,9 +18,9 @@ use serde_json::Value;
 use tokio::{sync::Notify, time::Instant};
 
 use super::{
-    changes::unable,
     data::EngineData,
     disk::Disk,
+    kinds::{CHANGE, HITS, MESSAGE, MESSAGE_WITH_TIME, REPORT, STATUS, WAIT},
     links::{Lane, Links},
     members::{Answer, Answering, Changing, Reporting, Respond},
     raft::{Consensus, Role},
@@ -28,28 +28,18 @@ use super::{
 };
 use crate::node::{
     Node,
-    error::{Error, Result},
+    error::{Code, Error, Result},
     role::Member,
 };
-
-/// A request of openraft, decoded by `raft::message`.
-pub(super) const MESSAGE: u8 = 1;
-/// The same, after the time of the primary that sends it: milliseconds since 1970, u64, little-endian.
-pub(super) const MESSAGE_WITH_TIME: u8 = 2;
-/// Asks for the reply to `GET /cluster/status`.
-const STATUS: u8 = 3;
-/// Waits until the entries up to an index are applied: u64, little-endian.
-const WAIT: u8 = 4;
-/// Keys that were read on the primary, as `Engine::take_hits` returns them.
-const HITS: u8 = 5;
-/// Asks for a `Report`, in JSON. Release 84258ad refuses this and the next one.
-pub(super) const REPORT: u8 = 6;
-/// Asks the primary to change settings: `Values`, answered with an `Outcome`, both in JSON.
-pub(super) const CHANGE: u8 = 7;
 
 /// How long a write or read at the level ALL waits for a member that makes no progress, and for one that does.
 const ALL_MAX: Duration = Duration::from_secs(5);
 const ALL_WITH_PROGRESS_MAX: Duration = Duration::from_secs(60);
+
+/// The request is valid, but the set cannot carry it out now.
+pub(super) fn unable(why: impl ToString) -> Error {
+    Error::new(Code::Behind, why.to_string())
+}
 
 /// This member, as others see it.
 pub(super) struct Answers {

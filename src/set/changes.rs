@@ -12,11 +12,11 @@ use tokio::{
 };
 
 use super::{
-    answers::Answers,
+    answers::{Answers, unable},
     form::{Hello, SIZE_MIN},
     link::LinkError,
     raft::{Role, uid},
-    view::State,
+    report::State,
 };
 use crate::{
     node::{
@@ -240,9 +240,4 @@ fn find(members: &BTreeMap<u64, Member>, name: &str) -> Result<u64> {
             Err(Error::invalid(format!("{what}, name={name}")))
         }
     }
-}
-
-/// The request is valid, but the set cannot carry it out now.
-pub(super) fn unable(why: impl ToString) -> Error {
-    Error::new(Code::Behind, why.to_string())
 }

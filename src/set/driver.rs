@@ -25,9 +25,9 @@ use super::{
     form::Hello,
     links::{Links, Network, Sockets},
     members::Answer,
+    polling,
     publish::{self, Publisher},
     raft::{Consensus, Group},
-    report,
     seat::Seat,
     settings,
     timing::Timing,
@@ -152,7 +152,7 @@ impl Driver {
         runtime.spawn(welcome(consensus.clone(), invited));
         runtime.spawn(propose(consensus.clone(), seat, proposed));
         runtime.spawn(data.watch_room());
-        runtime.spawn(report::collect(answers.clone()));
+        runtime.spawn(polling::collect(answers.clone()));
         runtime.spawn(publish::publish(answers.clone(), hello));
         runtime.spawn(publish::notice_removal(answers.clone()));
         runtime.spawn(elections::give_way(answers.clone()));

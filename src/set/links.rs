@@ -16,9 +16,9 @@ use emberkeep_client::{Address, PeerKey};
 use tokio::time::{Instant, sleep};
 
 use super::{
-    answers::{MESSAGE, MESSAGE_WITH_TIME},
     data::EngineData,
     form::Hello,
+    kinds::{MESSAGE, MESSAGE_WITH_TIME},
     link::{Link, LinkError, route_to},
     raft::{Cargo, Reply, Transport},
     report::Reports,

@@ -11,9 +11,9 @@ use super::{
     answers::Answers,
     form::Hello,
     raft::{Ballot, Role, uid},
-    report::Report,
+    report::{Report, State, Verdict},
     timing::HEARTBEAT,
-    view::{Facts, State, Verdict},
+    view::Facts,
 };
 use crate::node::{
     self, Status,

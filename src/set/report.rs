@@ -5,27 +5,21 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
 use serde::{Deserialize, Serialize};
-use tokio::{
-    task::{AbortHandle, JoinSet},
-    time::{Instant, sleep, sleep_until},
-};
+use tokio::time::Instant;
 
 use super::{
-    answers::{Answers, REPORT},
     disk::Disk,
-    link::LinkError,
-    links::Lane,
+    raft::Lag,
     timing::{HEARTBEAT, Timing},
-    view::Verdict,
 };
-use crate::node::set_settings::Values;
+use crate::node::{replication::view::Trouble, set_settings::Values};
 
-const ASK_EVERY: Duration = Duration::from_millis(250);
+pub(super) const ASK_EVERY: Duration = Duration::from_millis(250);
 
 /// The state of a member. Unknown fields are ignored, and missing ones have their default.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -55,6 +49,39 @@ pub(super) struct Report {
     pub sees: BTreeMap<u64, Seen>,
     /// On the primary: its term, and how it judges the set.
     pub primary: Option<(u64, Verdict)>,
+}
+
+/// The state of a member, as `cluster status` shows it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum State {
+    /// It is the primary.
+    Ready,
+    Following,
+    Copying,
+    /// It answers, and there is no primary.
+    Waiting,
+    Silent,
+    /// It answers, but cannot do its part.
+    Broken,
+    #[default]
+    #[serde(other)]
+    Unknown,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Condition {
+    pub state: State,
+    pub problem: Option<String>,
+    pub lag: Option<Lag>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Verdict {
+    pub members: BTreeMap<u64, Condition>,
+    pub trouble: Option<Trouble>,
 }
 
 /// What one member knows of another.
@@ -156,7 +183,13 @@ impl Reports {
         self.all().into_iter().filter_map(seen).collect()
     }
 
-    fn note(&self, id: u64, http: String, asked_at: Instant, answer: Result<Option<Report>, String>) {
+    /// Forgets all but these members.
+    pub fn retain(&self, is_member: impl Fn(&u64) -> bool) {
+        self.lock().retain(|id, _| is_member(id));
+    }
+
+    /// Records the outcome of a request.
+    pub fn note(&self, id: u64, http: String, asked_at: Instant, answer: Result<Option<Report>, String>) {
         let mut all = self.lock();
         let known = all.entry(id).or_default();
         known.error = answer.as_ref().err().cloned();
@@ -166,44 +199,6 @@ impl Reports {
             known.answered =
                 Some(Answered { report, http, asked_at, round_trip: asked_at.elapsed(), durable_max });
         }
-    }
-}
-
-/// Asks all other members for their reports, each at its own pace.
-pub(super) async fn collect(answers: Arc<Answers>) {
-    let (mut tasks, mut asking) = (JoinSet::new(), BTreeMap::<u64, AbortHandle>::new());
-    loop {
-        let others = answers.consensus.others();
-        asking.extract_if(.., |id, _| !others.contains_key(id)).for_each(|(_, task)| task.abort());
-        answers.links.reports.lock().retain(|id, _| others.contains_key(id));
-        while tasks.try_join_next().is_some() {}
-        for id in others.into_keys() {
-            asking.entry(id).or_insert_with(|| tasks.spawn(ask(answers.clone(), id)));
-        }
-        sleep(HEARTBEAT).await;
-    }
-}
-
-async fn ask(answers: Arc<Answers>, id: u64) {
-    let (links, within) = (&answers.links, answers.consensus.timing().election);
-    loop {
-        let asked_at = Instant::now();
-        if let Some(member) = answers.consensus.members().remove(&id) {
-            let http = links.address(id, &member);
-            let answer = match links.call((id, &member), Lane::Reports, REPORT, vec![], within).await {
-                Ok(bytes) => serde_json::from_slice(&bytes).map(Some).map_err(|error| error.to_string()),
-                Err(LinkError::Refused(_)) => Ok(None),
-                Err(error) => Err(error.to_string()),
-            };
-            if answer.is_ok() {
-                // A connection takes up to five round trips, which an election has no time for.
-                [Lane::Signals, Lane::Entries]
-                    .into_iter()
-                    .for_each(|lane| links.network.connect((id, &http), lane));
-            }
-            links.reports.note(id, http, asked_at, answer);
-        }
-        sleep_until(asked_at + ASK_EVERY).await;
     }
 }
 

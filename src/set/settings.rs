@@ -6,12 +6,7 @@ use emberkeep_storage::Lsn;
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
-use super::{
-    answers::{Answers, CHANGE},
-    links::Lane,
-    raft::Role,
-    timing::HEARTBEAT,
-};
+use super::{answers::Answers, kinds::CHANGE, links::Lane, raft::Role, timing::HEARTBEAT};
 use crate::node::{
     Status,
     error::{Code, Error, Result},

@@ -7,13 +7,12 @@ use std::{
     time::Duration,
 };
 
-use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::{
     disk::Disk,
     raft::{Lag, Progress, uid},
-    report::Report,
+    report::{Condition, Report, State, Verdict},
     timing::Timing,
 };
 use crate::node::{
@@ -27,39 +26,6 @@ use crate::node::{
 
 /// A member is fit to take over if its disk is this many times faster.
 const FASTER: u32 = 4;
-
-/// The state of a member, as `cluster status` shows it.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub(super) enum State {
-    /// It is the primary.
-    Ready,
-    Following,
-    Copying,
-    /// It answers, and there is no primary.
-    Waiting,
-    Silent,
-    /// It answers, but cannot do its part.
-    Broken,
-    #[default]
-    #[serde(other)]
-    Unknown,
-}
-
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub(super) struct Condition {
-    pub state: State,
-    pub problem: Option<String>,
-    pub lag: Option<Lag>,
-}
-
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub(super) struct Verdict {
-    pub members: BTreeMap<u64, Condition>,
-    pub trouble: Option<Trouble>,
-}
 
 /// What one member knows at one moment.
 #[derive(Clone, Debug, Default)]

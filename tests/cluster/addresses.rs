@@ -97,7 +97,7 @@ fn a_member_from_an_old_copy_does_not_lead_and_gets_what_it_lacks() {
 /// Regression: the set shrank to two nodes, and the primary became its own spare.
 #[test]
 fn a_member_replaces_no_other_one_and_is_no_spare() {
-    let mut set = Set::start();
+    let set = Set::start();
     let primary = set.primary();
     let (one, other) = ((primary + 1) % 3, (primary + 2) % 3);
     for old in [other, one, primary] {

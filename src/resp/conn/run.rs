@@ -146,7 +146,7 @@ fn check(control: &mut Control<'_>, command: &Command, args: Args<'_>) -> Done {
     if !command.takes(args.len()) {
         return Err(Fail::arity(command.name));
     }
-    if control.shared.is_sentinel && !sentinel_port::has(command) {
+    if control.shared.is_sentinel && !sentinel_port::has(command.name) {
         return Err(Fail::Text(
             format!("ERR unknown command '{}': this port is a sentinel", command.name).into(),
         ));

@@ -19,8 +19,8 @@ use super::{
     member::{Life, Running},
 };
 use crate::set::{
-    answers::{MESSAGE, MESSAGE_WITH_TIME},
     form::Hello,
+    kinds::{MESSAGE, MESSAGE_WITH_TIME},
     link::LinkError,
     links::{self, Called, Lane},
     raft::message::{Answer, Request},

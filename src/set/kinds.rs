@@ -1,0 +1,16 @@
+//! The kinds of requests between members.
+
+/// A request of openraft, decoded by `raft::message`.
+pub(super) const MESSAGE: u8 = 1;
+/// The same, after the time of the primary that sends it: milliseconds since 1970, u64, little-endian.
+pub(super) const MESSAGE_WITH_TIME: u8 = 2;
+/// Asks for the reply to `GET /cluster/status`.
+pub(super) const STATUS: u8 = 3;
+/// Waits until the entries up to an index are applied: u64, little-endian.
+pub(super) const WAIT: u8 = 4;
+/// Keys that were read on the primary, as `Engine::take_hits` returns them.
+pub(super) const HITS: u8 = 5;
+/// Asks for a `Report`, in JSON. Release 84258ad refuses this and the next one.
+pub(super) const REPORT: u8 = 6;
+/// Asks the primary to change settings: `Values`, answered with an `Outcome`, both in JSON.
+pub(super) const CHANGE: u8 = 7;
