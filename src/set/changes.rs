@@ -14,7 +14,6 @@ use tokio::{
 use super::{
     answers::{Answers, unable},
     form::{Hello, SIZE_MIN},
-    link::LinkError,
     raft::{Role, uid},
     report::State,
 };
@@ -114,13 +113,8 @@ impl Answers {
         let own = self.consensus.members().remove(&self.consensus.id());
         let own =
             own.and_then(|own| own.http.parse().ok()).map_or_else(String::new, |own: Address| own.to_name());
-        // As a member, or the other node would take this one for a spare. Release 84258ad refuses that.
-        let hello = match self.links.network.hello(&address, &own, true).await {
-            Err(LinkError::NotSent(why)) if why.contains("member") => {
-                self.links.network.hello(&address, &own, false).await
-            }
-            hello => hello,
-        };
+        // A waiting node learns from this greeting whom to ask about its set.
+        let hello = self.links.network.hello(&address, &own, false).await;
         let hello: Hello = hello.map_err(|e| unable(format!("cannot identify the new node: {e}")))?;
         // An earlier attempt to add it may have been interrupted.
         let is_known = self.consensus.members().contains_key(&hello.id);
