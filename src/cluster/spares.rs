@@ -99,7 +99,7 @@ impl Cluster {
         let listed: Vec<_> =
             listed.filter(|node| self.is_up(&node.http) == Some(true)).chain(members).collect();
         let all = self.node.greeting().asked_by().into_iter().chain(told);
-        let all = all.filter(|spare| listed.iter().all(|node| node.http != *spare));
+        let all = all.filter(|spare| listed.iter().all(|node| node.http.to_name() != spare.to_name()));
         all.map(|spare| (spare.to_string(), spare)).collect::<BTreeMap<_, _>>().into_values().collect()
     }
 
