@@ -324,8 +324,9 @@ fn a_node_that_waits_takes_the_place_of_a_dead_one_in_any_set() {
     loop {
         let status = cluster.status(0);
         let nodes = status["cluster"]["sets"][1]["nodes"].as_array().unwrap();
-        if nodes.len() == 3 && nodes.iter().all(|node| node["state"] == "up") {
-            assert!(nodes.iter().any(|node| node["url"].as_str().unwrap().ends_with(&spare)), "{status}");
+        // The first set hears of the death and of the replacement some seconds later.
+        let has_spare = nodes.iter().any(|node| node["url"].as_str().unwrap().ends_with(&spare));
+        if has_spare && nodes.len() == 3 && nodes.iter().all(|node| node["state"] == "up") {
             return;
         }
         assert!(begun.elapsed() < Duration::from_secs(60), "{status}");
