@@ -202,8 +202,10 @@ impl Set {
         let kind = match self.network.bug {
             // This bug needs power cuts and elections. Other faults only take time.
             Some(Bug::VoteForgotten) => 1 + self.random.below(5),
+            // This one needs two candidates in one term, which members that hear each other avoid.
+            Some(Bug::TwoLeaders) => 19,
             Some(_) => self.random.below(13),
-            None => self.random.below(19),
+            None => self.random.below(20),
         };
         match kind {
             0 => self.end_member(at, &Death::Killed),
@@ -228,11 +230,7 @@ impl Set {
             7 => self.network.wires().faulty = self.random.below(20),
             8 => self.members[at].sync_micros.store(self.random.below(30_000), Ordering::Relaxed),
             9 => self.jump_wall(at),
-            10 => {
-                for member in self.network.leaders() {
-                    self.network.courier.block_on(member.driver.hand_over());
-                }
-            }
+            10 => self.hand_over(),
             11 if self.lost.is_none() => self.lose_disk(at),
             13 => {
                 self.members[at].is_stalled.store(true, Ordering::Relaxed);
@@ -243,6 +241,11 @@ impl Set {
             16 => self.network.wires().bytes_per_tick = Some(100 + self.random.below(2000) as usize),
             17 if self.lost.is_none() => self.move_member(at),
             18 => drop(self.resize(any)),
+            19 => {
+                self.split_followers(self.leader().unwrap_or(any));
+                self.hand_over();
+                pause += 3000;
+            }
             _ => self.heal()?,
         }
         thread::sleep(Duration::from_millis(pause));
@@ -260,6 +263,21 @@ impl Set {
         }
         self.replace_lost();
         Ok(())
+    }
+
+    /// The followers are split in two halves that both hear the leader. After a hand-over, one half knows nothing of the new term.
+    fn split_followers(&self, leader: usize) {
+        let others: Vec<_> = (0..self.members.len()).filter(|at| *at != leader).collect();
+        let (left, right) = others.split_at(others.len() / 2);
+        let pairs =
+            left.iter().flat_map(|one| right.iter().flat_map(|other| [(*one, *other), (*other, *one)]));
+        self.network.wires().cut.extend(pairs);
+    }
+
+    fn hand_over(&self) {
+        for member in self.network.leaders() {
+            self.network.courier.block_on(member.driver.hand_over());
+        }
     }
 
     /// The next start of this member is at another address.

@@ -9,6 +9,7 @@ use std::{
 use bytes::Bytes;
 use emberkeep_client::Address;
 use emberkeep_storage::inner::random::Random;
+use openraft::raft::{VoteRequest, VoteResponse};
 use tokio::{
     runtime::Handle,
     time::{sleep, timeout},
@@ -23,7 +24,10 @@ use crate::set::{
     kinds::{MESSAGE, MESSAGE_WITH_TIME},
     link::LinkError,
     links::{self, Called, Lane},
-    raft::message::{Answer, Request},
+    raft::{
+        message::{Answer, Request},
+        types::Types,
+    },
 };
 
 /// The step of a slow transfer.
@@ -166,14 +170,8 @@ impl links::Network for Wire {
             }
             let answer = receiver.answers.answer(kind, bytes.into()).await;
             network.travel(to, from).await?;
-            let answer = match decoded {
-                Some(vote @ (Request::Vote(_) | Request::PreVote(_)))
-                    if network.bug == Some(Bug::TwoLeaders) =>
-                {
-                    answer.map(|answer| grant(&answer, &vote))
-                }
-                _ => answer,
-            };
+            let planted = decoded.as_ref().filter(|_| network.bug == Some(Bug::TwoLeaders)).and_then(grant);
+            let answer = planted.map_or(answer, Ok);
             // The disk of a dead member may lack what it has confirmed.
             receiver.is_alive().then_some(answer)
         });
@@ -216,13 +214,12 @@ fn swap_groups(request: &mut Request) -> bool {
     }
 }
 
-/// A planted bug: a member grants every vote.
-fn grant(answer: &[u8], request: &Request) -> Vec<u8> {
-    let mut answer = Answer::decode(answer).unwrap();
-    if let (Answer::Vote(answer) | Answer::PreVote(answer), Request::Vote(asked) | Request::PreVote(asked)) =
-        (&mut answer, request)
-    {
-        (answer.vote, answer.vote_granted) = (asked.vote, true);
+/// A planted bug: a member grants every vote, however it has refused.
+fn grant(request: &Request) -> Option<Vec<u8>> {
+    let granted = |asked: &VoteRequest<Types>| VoteResponse::new(asked.vote, asked.last_log_id, true);
+    match request {
+        Request::Vote(asked) => Some(Answer::Vote(granted(asked)).encode()),
+        Request::PreVote(asked) => Some(Answer::PreVote(granted(asked)).encode()),
+        _ => None,
     }
-    answer.encode()
 }
