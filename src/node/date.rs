@@ -1,5 +1,6 @@
 //! Instants as text: date and time in UTC (RFC 3339).
 
+use chrono::{DateTime, SecondsFormat, Utc};
 use emberkeep_storage::UnixMillis;
 
 /// `2026-11-21T13:45:00.123Z`.
@@ -8,48 +9,33 @@ pub fn time(at: UnixMillis) -> String {
         // The beginning of a new data set has no time.
         return format!("{:<24}", "-");
     }
-    let (days, ms) = (at.0 / 86_400_000, at.0 % 86_400_000);
-    let (year, month, day) = civil(days);
-    let (hour, minute, second) = (ms / 3_600_000, ms / 60_000 % 60, ms / 1_000 % 60);
-    format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{:03}Z", ms % 1_000)
+    let at = i64::try_from(at.0)
+        .ok()
+        .and_then(DateTime::from_timestamp_millis)
+        .unwrap_or(DateTime::<Utc>::MAX_UTC);
+    at.to_rfc3339_opts(SecondsFormat::Millis, true)
 }
 
-/// Parses the format of [`time`]. Fractions of a second are optional.
+/// Parses any time of RFC 3339 from 1970 on, such as `2026-11-21T14:45:00+01:00`.
 pub fn parse_time(text: &str) -> Option<UnixMillis> {
-    let (date, clock) = text.strip_suffix('Z')?.split_once('T')?;
-    let (clock, fraction) = clock.split_once('.').unwrap_or((clock, "0"));
-    let numbers = |text: &str, by: char| -> Option<[u64; 3]> {
-        let parts: Option<Vec<u64>> = text.split(by).map(|part| part.parse().ok()).collect();
-        parts?.try_into().ok()
-    };
-    let ([year, month, day], [hour, minute, second]) = (numbers(date, '-')?, numbers(clock, ':')?);
-    let ms = format!("{fraction:0<3}").get(..3)?.parse::<u64>().ok()?;
-    if hour > 23 || minute > 59 || second > 59 || !(1..=12).contains(&month) || !(1970..=9999).contains(&year)
-    {
-        return None;
-    }
-    // Start from a lower bound: every year has at least 365 days, and every month at least 28. Then search for the day.
-    let first = (year - 1970) * 365 + (month.checked_sub(1)?) * 28;
-    let days = (first..first + 3000).find(|days| civil(*days) == (year, month, day))?;
-    Some(UnixMillis(((days * 24 + hour) * 60 + minute) * 60_000 + second * 1000 + ms))
-}
-
-/// Year, month and day of a day since 1970, counted in years that begin in March.
-fn civil(days: u64) -> (u64, u64, u64) {
-    const DAYS_IN_400_YEARS: u64 = 146_097;
-    let since_year_0 = days.saturating_add(719_468);
-    let (era, day) = (since_year_0 / DAYS_IN_400_YEARS, since_year_0 % DAYS_IN_400_YEARS);
-    let year = (day - day / 1_460 + day / 36_524 - day / 146_096) / 365;
-    let day = day - (365 * year + year / 4 - year / 100);
-    let month = (5 * day + 2) / 153;
-    let day = day - (153 * month + 2) / 5 + 1;
-    let month = if month < 10 { month + 3 } else { month - 9 };
-    (era * 400 + year + u64::from(month <= 2), month, day)
+    DateTime::parse_from_rfc3339(text).ok()?.timestamp_millis().try_into().ok().map(UnixMillis)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn any_offset_is_read() {
+        for text in
+            ["2023-11-14T22:13:20.123Z", "2023-11-14t22:13:20.123456z", "2023-11-14 23:43:20.123+01:30"]
+        {
+            assert_eq!(parse_time(text), Some(UnixMillis(1_700_000_000_123)), "{text}");
+        }
+        for text in ["2023-11-14T22:13:20", "2023-02-30T00:00:00Z", "1969-12-31T23:59:59Z"] {
+            assert_eq!(parse_time(text), None, "{text}");
+        }
+    }
 
     #[test]
     fn times_are_those_of_the_calendar() {
