@@ -3,7 +3,7 @@
 //! # Where to look
 //!
 //! * [`Cache`] is the client for applications. Its methods return an [`Entry`], a [`Written`], or an [`Error`].
-//! * [`transport`] is for servers and tools: connections to one node, and the codecs of both ports.
+//! * [`transport`] is for servers and tools: connections to one node, and the codecs of both ports. [`input`] reads their files.
 
 #![forbid(unsafe_code)]
 
@@ -18,6 +18,7 @@ mod error;
 mod explain;
 mod follower;
 mod headers;
+pub mod input;
 mod keys;
 mod latency;
 mod levels;

@@ -70,12 +70,11 @@ impl AccessSettings {
     /// `InvalidArgument` if it cannot be read, or can be guessed.
     pub fn operator_key(&self) -> Result<Option<String>> {
         let key = match &self.admin_key_file {
-            Some(path) => Some(std::fs::read_to_string(path).map_err(|e| {
+            Some(path) => Some(emberkeep_client::input::read_text(path).map_err(|e| {
                 Error::invalid(format!("cannot read --admin-key-file {}: {e}", path.display()))
             })?),
             // A key that is not UTF-8 must not count as absent: the server would be open.
-            None => std::env::var_os(name::ENV_ADMIN_KEY)
-                .filter(|key| !key.is_empty())
+            None => emberkeep_client::input::variable(name::ENV_ADMIN_KEY)
                 .map(|key| key.into_string())
                 .transpose()
                 .map_err(|_| Error::invalid(format!("{} is not UTF-8", name::ENV_ADMIN_KEY)))?,

@@ -6,11 +6,12 @@
 
 use std::{
     io,
-    path::{Path, PathBuf},
+    path::PathBuf,
     sync::{Arc, Mutex, PoisonError},
     time::{Duration, SystemTime},
 };
 
+use emberkeep_client::transport::pem::{self, certificates};
 use tokio::{
     io::AsyncWriteExt,
     net::TcpStream,
@@ -21,7 +22,6 @@ use tokio_rustls::{
     rustls::{
         RootCertStore, ServerConfig,
         crypto::aws_lc_rs,
-        pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject},
         server::{NoClientAuth, WebPkiClientVerifier, danger::ClientCertVerifier},
     },
 };
@@ -54,6 +54,7 @@ pub struct Tls {
 
 struct Current {
     config: Arc<ServerConfig>,
+    expiry: Option<u64>,
     /// The modification times of the files.
     changed: Vec<Option<SystemTime>>,
     looked_at: Instant,
@@ -71,8 +72,8 @@ impl Tls {
     /// # Errors
     /// The file and what is wrong with it.
     pub fn load(files: Files) -> Result<Arc<Tls>, String> {
-        let (changed, config) = (files.changed(), files.read()?);
-        let current = Mutex::new(Current { config, changed, looked_at: Instant::now() });
+        let (changed, (config, expiry)) = (files.changed(), files.read()?);
+        let current = Mutex::new(Current { config, expiry, changed, looked_at: Instant::now() });
         Ok(Arc::new(Tls { files, current }))
     }
 
@@ -93,6 +94,12 @@ impl Tls {
         timeout(HANDSHAKE_DEADLINE, accept).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
     }
 
+    /// When the certificate in use expires, in seconds since 1970.
+    pub(crate) fn expiry(&self) -> Option<u64> {
+        self.config();
+        self.current.lock().unwrap_or_else(PoisonError::into_inner).expiry
+    }
+
     fn config(&self) -> Arc<ServerConfig> {
         let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
         if current.looked_at.elapsed() >= LOOK_EVERY {
@@ -101,12 +108,12 @@ impl Tls {
             if changed != current.changed {
                 current.changed = changed;
                 match self.files.read() {
-                    Ok(config) => {
+                    Ok(read) => {
                         tracing::info!(
                             "the new TLS certificate is in use file={}",
                             self.files.cert.display()
                         );
-                        current.config = config;
+                        (current.config, current.expiry) = read;
                     }
                     Err(error) => tracing::error!("the old TLS certificate stays in use: {error}"),
                 }
@@ -123,7 +130,8 @@ impl Files {
         files.into_iter().flatten().map(changed).collect()
     }
 
-    fn read(&self) -> Result<Arc<ServerConfig>, String> {
+    /// Also returns the expiry of the certificate.
+    fn read(&self) -> Result<(Arc<ServerConfig>, Option<u64>), String> {
         let provider = Arc::new(aws_lc_rs::default_provider());
         let clients: Arc<dyn ClientCertVerifier> = match &self.client_ca {
             None => Arc::new(NoClientAuth),
@@ -136,25 +144,19 @@ impl Files {
                 verifier.build().map_err(|e| format!("{}: {e}", path.display()))?
             }
         };
-        let key = PrivateKeyDer::from_pem_file(&self.key)
-            .map_err(|e| format!("no private key in PEM in {}: {e}", self.key.display()))?;
+        let key = pem::private_key(&self.key)?;
+        let chain = certificates(&self.cert)?;
+        let expiry = pem::expiry(&chain[0]);
         let config = ServerConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .expect("the provider has the usual versions")
             .with_client_cert_verifier(clients)
-            .with_single_cert(certificates(&self.cert)?, key);
+            .with_single_cert(chain, key);
         let mut config = config.map_err(|e| {
             format!("cannot use certificate {} with key {}: {e}", self.cert.display(), self.key.display())
         })?;
         // For HTTP. Clients of Redis name no protocol.
         config.alpn_protocols = [&b"h2"[..], b"http/1.1"].map(<[u8]>::to_vec).into();
-        Ok(Arc::new(config))
+        Ok((Arc::new(config), expiry))
     }
-}
-
-fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
-    let failed = |why: String| format!("no certificate in PEM in {}: {why}", path.display());
-    let found = CertificateDer::pem_file_iter(path).and_then(Iterator::collect::<Result<Vec<_>, _>>);
-    let found = found.map_err(|e| failed(e.to_string()))?;
-    if found.is_empty() { Err(failed("the file has none".to_owned())) } else { Ok(found) }
 }

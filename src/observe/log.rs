@@ -46,10 +46,10 @@ static SET_LEVEL: OnceLock<SetLevel> = OnceLock::new();
 /// # Errors
 /// `InvalidArgument` if a level is not known.
 pub fn init_log(settings: &LogSettings) -> Result<()> {
-    let level = match (&settings.level, std::env::var(name::ENV_LOG)) {
+    let level = match (&settings.level, emberkeep_client::input::variable(name::ENV_LOG)) {
         (Some(level), _) => parse_level("the log level", level)?,
-        (None, Ok(level)) => parse_level(name::ENV_LOG, &level)?,
-        (None, Err(_)) => LevelFilter::INFO,
+        (None, Some(level)) => parse_level(name::ENV_LOG, &level.to_string_lossy())?,
+        (None, None) => LevelFilter::INFO,
     };
     let is_terminal = io::stderr().is_terminal();
     let as_json = match settings.format {

@@ -244,7 +244,7 @@ impl Client {
         let name = tls::name_of(self.address.host()).map_err(|e| failed(&e))?;
         let connector = TlsConnector::from(tls::config().map_err(|e| failed(&e))?);
         let stream = timeout(CONNECT_DEADLINE, connector.connect(name, stream)).await;
-        let stream = stream.map_err(|_| failed(&"no answer"))?.map_err(|e| failed(&e))?;
+        let stream = stream.map_err(|_| failed(&"no answer"))?.map_err(|e| failed(&tls::explained(e)))?;
         speak(stream).await.map_err(|e| failed(&e))
     }
 
@@ -275,6 +275,9 @@ impl Client {
     }
 
     fn lost(&self, error: &hyper::Error) -> Error {
+        if let Some(why) = tls::explain(error) {
+            return Error::sent(format!("cannot connect to {}: {why}", self.address));
+        }
         if error.is_parse() {
             let what = "does not answer in HTTP: is this its port for Redis clients?";
             return Error::sent(format!("{} {what} ({error})", self.address));

@@ -90,7 +90,7 @@ impl Connection {
         let name = tls::name_of(host).map_err(io::Error::other)?;
         let mut tls = ClientConnection::new(config, name).map_err(io::Error::other)?;
         while tls.is_handshaking() {
-            tls.complete_io(&mut self.stream)?;
+            tls.complete_io(&mut self.stream).map_err(tls::explained)?;
         }
         Ok(Connection { tls: Some(Mutex::new(tls)), ..self })
     }
@@ -229,7 +229,7 @@ impl Connection {
                 None => self.stream.read(free),
                 Some(tls) => {
                     let tls = tls.get_mut().unwrap_or_else(PoisonError::into_inner);
-                    rustls::Stream::new(tls, &mut self.stream).read(free)
+                    rustls::Stream::new(tls, &mut self.stream).read(free).map_err(tls::explained)
                 }
             };
             match read {

@@ -5,9 +5,11 @@
 //! * [`Connection`]: one blocking connection to either port.
 //! * [`PeerKey`]: the key that nodes share, and its proof.
 //! * [`resp`] and [`http1`]: the codecs of both ports, without I/O. [`events`]: the codec of `/v1/watch`.
+//! * [`pem`] reads certificates, and [`present_certificate`] names that of this client.
 //! * [`info()`]: what a Redis-compatible server reports about itself.
+//! * [`Shards`]: which Redis port of a cluster has a slot.
 //!
-//! Not here: which node has a key, retries.
+//! Not here: retries.
 
 mod client;
 mod connection;
@@ -15,7 +17,9 @@ pub mod events;
 pub mod http1;
 mod info;
 pub mod peer;
+pub mod pem;
 pub mod resp;
+mod shards;
 mod tls;
 
 pub(crate) use self::client::IDLE_MAX;
@@ -24,4 +28,6 @@ pub use self::{
     connection::Connection,
     info::info,
     peer::PeerKey,
+    shards::Shards,
+    tls::present_certificate,
 };
