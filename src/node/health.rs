@@ -51,6 +51,14 @@ impl Node {
         let restart = self.restart();
         let behind = format!("log_bytes_behind={} due_at={}", restart.log_bytes, restart.due_at_log_bytes);
         let snapshot = match restart.snapshot_overdue() {
+            is_overdue if let Some(why) = self.engine.checkpoint_failure() => {
+                let overdue = if is_overdue { "overdue, " } else { "" };
+                (
+                    "snapshot",
+                    Status::Warn,
+                    format!("{overdue}the last one failed, the log is kept: {why}, {behind}"),
+                )
+            }
             true => ("snapshot", Status::Warn, format!("overdue: no snapshot succeeded, {behind}")),
             false if !keeps_log => ("snapshot", Status::Ok, "off".to_owned()),
             false => ("snapshot", Status::Ok, format!("recent enough, {behind}")),

@@ -72,6 +72,24 @@ pub struct CheckpointReport {
 
 impl Core {
     pub(crate) fn checkpoint(&self) -> Result<CheckpointReport> {
+        let taken = self.take_checkpoint();
+        let failure = match &taken {
+            Ok(_) => None,
+            Err(e) if matches!(e.kind(), ErrorKind::Io | ErrorKind::DiskFull | ErrorKind::Corrupt) => {
+                self.checkpointer.failures.fetch_add(1, Ordering::Relaxed);
+                Some(
+                    std::error::Error::source(e)
+                        .map_or_else(|| e.to_string(), |cause| format!("{e}: {cause}")),
+                )
+            }
+            // It was not attempted, or the engine has stopped.
+            Err(_) => return taken,
+        };
+        *self.checkpointer.failure.lock().expect("no panic with the lock") = failure;
+        taken
+    }
+
+    fn take_checkpoint(&self) -> Result<CheckpointReport> {
         if !self.has_log() {
             return Err(Error::invalid("this engine keeps nothing on a disk, so there are no snapshots"));
         }

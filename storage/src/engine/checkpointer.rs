@@ -1,5 +1,7 @@
 //! State of the last snapshot, and the lock that allows only one at a time.
 
+use std::sync::Mutex;
+
 use crate::{
     clock::UnixMillis,
     format::manifest::{Manifest, SnapshotMeta},
@@ -15,7 +17,7 @@ pub(crate) struct Checkpointer {
     pub(super) written: AtomicU64,
     /// The LSN at which the last snapshot begins; 0 if there is none.
     pub(super) last: AtomicU64,
-    /// When that was, in milliseconds since 1970.
+    /// When that was, in milliseconds since 1970; without a snapshot, when the engine was opened.
     pub(super) last_at: AtomicU64,
     pub(super) log_bytes_then: AtomicU64,
     pub(super) replayed_bytes: u64,
@@ -24,10 +26,15 @@ pub(crate) struct Checkpointer {
     damaged: AtomicU64,
     /// The first LSN of the newest sealed segment that was found damaged; 0 if none was.
     damaged_log: AtomicU64,
+    /// The longest time between two snapshots of changed data, in milliseconds; 0 for no limit.
+    pub(super) interval_ms: AtomicU64,
+    /// Why the last snapshot has failed, until one succeeds.
+    pub(super) failure: Mutex<Option<String>>,
+    pub(super) failures: AtomicU64,
 }
 
 impl Checkpointer {
-    /// `at` is the time of the snapshot in the MANIFEST, `replayed_bytes` the length of the log behind it.
+    /// `at` is the time of the snapshot in the MANIFEST, or else the present; `replayed_bytes` the length of the log behind it.
     pub(crate) fn new(manifest: &Manifest, at: UnixMillis, replayed_bytes: u64) -> Checkpointer {
         let snapshot = manifest.snapshot.as_ref();
         Checkpointer {
@@ -40,6 +47,9 @@ impl Checkpointer {
             snapshot_bytes: AtomicU64::new(snapshot.map_or(0, SnapshotMeta::bytes)),
             damaged: AtomicU64::new(0),
             damaged_log: AtomicU64::new(0),
+            interval_ms: AtomicU64::new(0),
+            failure: Mutex::default(),
+            failures: AtomicU64::new(0),
         }
     }
 

@@ -20,6 +20,7 @@ use std::{
 };
 
 use crate::{
+    clock::UnixMillis,
     engine::{
         core::{Core, Engine, Following, Role},
         report::Progress,
@@ -30,6 +31,7 @@ use crate::{
         file_name::{self, COPY, SNAP_DIR},
         frame,
         manifest::{Manifest, SnapshotMeta},
+        payload::{self, Payload},
     },
     lsn::Lsn,
     manifest::ManifestStore,
@@ -53,6 +55,30 @@ pub struct DataSet {
     pub salt: u64,
 }
 
+/// A snapshot of an archive.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ArchivedSnapshot {
+    /// The LSN at which it begins, which names it.
+    pub begin: Lsn,
+    /// The earliest frame to which the data can be restored with it.
+    pub end: Lsn,
+    /// The time of that frame.
+    pub end_at: UnixMillis,
+    /// Bytes of its files.
+    pub bytes: u64,
+}
+
+impl ArchivedSnapshot {
+    pub(super) fn of(meta: &SnapshotMeta) -> ArchivedSnapshot {
+        ArchivedSnapshot {
+            begin: Lsn(meta.begin),
+            end: Lsn(meta.end),
+            end_at: UnixMillis(meta.end_ms),
+            bytes: meta.bytes(),
+        }
+    }
+}
+
 impl DataSet {
     pub(super) fn new(random: &mut Random) -> DataSet {
         DataSet { id: random.next_id(), salt: random.next_u64() }
@@ -73,6 +99,38 @@ impl DataSet {
             at += frame.disk_len();
         }
         Ok(last)
+    }
+
+    /// Checks the frames up to `until`, which must continue at `after`. Returns their length in bytes, the position behind them, and
+    /// the time of the last one.
+    ///
+    /// # Errors
+    /// `Corrupt`.
+    pub fn advance(
+        &self,
+        mut after: Position,
+        frames: &[u8],
+        until: Lsn,
+    ) -> Result<(usize, Position, UnixMillis)> {
+        let damaged = |why: &dyn fmt::Display| {
+            Error::new(ErrorKind::Corrupt, format!("a frame has arrived damaged: {why}"))
+        };
+        let (mut len, mut time) = (0, UnixMillis::default());
+        while len < frames.len() {
+            let frame = frame::decode(&frames[len..], Salt(self.salt)).map_err(|defect| damaged(&defect))?;
+            if frame.header.lsn > until.0 {
+                break;
+            }
+            if frame.header.prev != after.crc || frame.header.lsn <= after.lsn.0 {
+                return Err(damaged(&format_args!("it does not continue the log, lsn={}", frame.header.lsn)));
+            }
+            if let Payload::RunStart(start) = payload::decode(&frame).map_err(|defect| damaged(&defect))? {
+                after.run = start.run_id;
+            }
+            (after.lsn, after.crc, time) = (Lsn(frame.header.lsn), frame.header_crc, frame.header.ts);
+            len += frame.disk_len();
+        }
+        Ok((len, after, time))
     }
 }
 
@@ -177,6 +235,19 @@ impl Engine {
         self.core.open_snapshot(meta, log).map(Some)
     }
 
+    /// Reads the files of that snapshot, and checks every byte. If one is damaged, the next checkpoint replaces the snapshot, even
+    /// if nothing was written since.
+    ///
+    /// # Errors
+    /// `Corrupt`; `Io`, also if it was pruned meanwhile; `Halted`; `Closed`.
+    pub fn verify_snapshot(&self, source: &SnapshotSource) -> Result<()> {
+        let (core, meta) = (&self.core, &source.meta);
+        let dir = snapshot::path(&core.settings.data_dir, meta.begin);
+        (0..meta.groups.len())
+            .try_for_each(|group| core.verify_group(&dir, meta, group, &mut |_| core.check_open()))
+            .inspect_err(|_| core.checkpointer.note_damaged(meta.begin))
+    }
+
     /// Begins to copy a snapshot of the primary, or continues a copy of the same one. Until
     /// [`SnapshotCopy::finish`] the replica keeps what it has, and serves it.
     ///
@@ -250,6 +321,15 @@ impl SnapshotCopy {
     pub fn begin_and_files(description: &[u8]) -> Result<(Position, usize)> {
         let meta = described(description)?;
         Ok((position_of(&meta), meta.groups.len()))
+    }
+
+    /// What a description says about its snapshot, and the length of each of its files.
+    ///
+    /// # Errors
+    /// `Corrupt`.
+    pub fn describe(description: &[u8]) -> Result<(ArchivedSnapshot, Vec<u64>)> {
+        let meta = described(description)?;
+        Ok((ArchivedSnapshot::of(&meta), meta.groups.iter().map(|group| group.len).collect()))
     }
 
     /// The LSN at which the snapshot begins.

@@ -302,6 +302,29 @@ impl Engine {
         self.core.checkpoint()
     }
 
+    /// Makes a snapshot due this long after the last one, if anything has changed since. The default is `None`: only the size of
+    /// the log counts.
+    pub fn set_checkpoint_interval(&self, interval: Option<std::time::Duration>) {
+        let ms =
+            interval.map_or(0, |interval| u64::try_from(interval.as_millis()).unwrap_or(u64::MAX).max(1));
+        self.core.checkpointer.interval_ms.store(ms, Ordering::Relaxed);
+    }
+
+    /// Why the last snapshot has failed. `None` if it has succeeded, or none was attempted since the start.
+    pub fn checkpoint_failure(&self) -> Option<String> {
+        self.core.checkpointer.failure.lock().expect("no panic with the lock").clone()
+    }
+
+    /// The number of snapshots that have failed since the start.
+    pub fn checkpoint_failures(&self) -> u64 {
+        self.core.checkpointer.failures.load(Ordering::Relaxed)
+    }
+
+    /// The bytes that the running snapshot has written.
+    pub fn checkpoint_progress(&self) -> u64 {
+        self.core.checkpointer.written.load(Ordering::Relaxed)
+    }
+
     /// As [`checkpoint`](Self::checkpoint), but only if one is due; else `None`. A thread of the engine
     /// checks this ten times a second; with [`Background::Manual`](crate::Background::Manual) the caller does.
     ///

@@ -64,11 +64,11 @@ mod write;
 
 pub use self::{
     ack::{AckBarrier, Commit, Committed, Gate, MaySync},
-    archive::{Archive, ArchivedSnapshot, Span},
+    archive::{Archive, Span},
     changes::{Change, ChangePlace, ChangeReader, NewValue, What},
     checkpoint::CheckpointReport,
     config::Config,
-    copy::{DataSet, SnapshotCopy, SnapshotSource},
+    copy::{ArchivedSnapshot, DataSet, SnapshotCopy, SnapshotSource},
     core::{Background, Components, Engine, Role},
     explain::Explanation,
     hits::hit_keys,

@@ -152,6 +152,7 @@ pub(super) fn open(
 
     // If the log has no frames, the MANIFEST was written with the snapshot, or soon after it.
     let snapshot_at = found.snapshot_at.unwrap_or(UnixMillis(store.current().clock_floor_ms));
+    let snapshot_at = if snapshot.is_some() { snapshot_at } else { timeline.now() };
     let took = timeline.monotonic().saturating_sub(begun);
     let counters = Counters::default();
     counters.evictions.add(settings.eviction, Limit::AtStart, report.evicted);

@@ -63,15 +63,24 @@ impl Core {
         Restart { snapshot_bytes, log_bytes, due_at_log_bytes, took, measured }
     }
 
-    /// Whether a snapshot is due: replaying the log would take long, or this start had to evict. In the
-    /// latter case the next start without a snapshot would read and evict the same entries again.
+    /// Whether a snapshot is due: replaying the log would take long, the interval is over, or this start had to evict. In the
+    /// last case the next start without a snapshot would read and evict the same entries again.
     pub(crate) fn checkpoint_due(&self) -> bool {
         if self.is_archive {
             return false;
         }
         let restart = self.restart();
         let has_evicted = self.report.evicted > 0 && self.counters.checkpoints.load(Ordering::Relaxed) == 0;
-        restart.log_bytes >= restart.due_at_log_bytes || has_evicted
+        restart.log_bytes >= restart.due_at_log_bytes || has_evicted || self.is_interval_over()
+    }
+
+    fn is_interval_over(&self) -> bool {
+        let c = &self.checkpointer;
+        let (interval, last_at) = (c.interval_ms.load(Ordering::Relaxed), c.last_at.load(Ordering::Relaxed));
+        interval > 0
+            && self.has_log()
+            && self.timeline.now().0.saturating_sub(last_at) >= interval
+            && self.wal.last_change().0.0 > c.last.load(Ordering::Relaxed)
     }
 
     /// Whether a snapshot and two segments hardly fit on the disk any more. Then a snapshot should be
