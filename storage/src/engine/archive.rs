@@ -17,7 +17,7 @@ use std::{
 use crate::{
     clock::UnixMillis,
     engine::{
-        copy::{DataSet, SnapshotCopy, SnapshotSource, position_of},
+        copy::{ArchivedSnapshot, DataSet, SnapshotCopy, SnapshotSource, position_of},
         core::{Components, Core, Engine, Role},
         open::Purpose,
         set_aside::set_aside,
@@ -46,19 +46,6 @@ const META_LEN_MAX: u64 = 1 << 20;
 /// A copy of a data set with its history.
 #[derive(Debug)]
 pub struct Archive(Engine);
-
-/// A snapshot of an archive.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ArchivedSnapshot {
-    /// The LSN at which it begins, which names it.
-    pub begin: Lsn,
-    /// The earliest frame to which the data can be restored with it.
-    pub end: Lsn,
-    /// The time of that frame.
-    pub end_at: UnixMillis,
-    /// Bytes of its files.
-    pub bytes: u64,
-}
 
 /// A part of the history that can be restored, to any frame in it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -163,13 +150,7 @@ impl Archive {
     /// # Errors
     /// `Corrupt` or `Io`.
     pub fn snapshots(&self) -> Result<Vec<ArchivedSnapshot>> {
-        let describe = |meta: &SnapshotMeta| ArchivedSnapshot {
-            begin: Lsn(meta.begin),
-            end: Lsn(meta.end),
-            end_at: UnixMillis(meta.end_ms),
-            bytes: meta.bytes(),
-        };
-        Ok(self.0.core.archived()?.iter().map(describe).collect())
+        Ok(self.0.core.archived()?.iter().map(ArchivedSnapshot::of).collect())
     }
 
     /// What can be restored: the parts of the history without a gap, oldest first.
@@ -203,6 +184,14 @@ impl Archive {
                 spans.push(Span { first: Lsn(first), from, last: Lsn(last.lsn), to: last.ts });
             }
         }
+        // A snapshot during which nothing was written needs no log.
+        for snapshot in snapshots.iter().filter(|snapshot| snapshot.begin == snapshot.end) {
+            let (lsn, at) = (snapshot.end, snapshot.end_at);
+            if !spans.iter().any(|span| (span.first..=span.last).contains(&lsn)) {
+                spans.push(Span { first: lsn, from: at, last: lsn, to: at });
+            }
+        }
+        spans.sort_by_key(|span| span.first);
         // No frame was written between the last one and the last copy, so the span lasts until then.
         let copied_at = UnixMillis(core.lock_manifest()?.current().clock_floor_ms);
         if let Some(last) = spans.last_mut().filter(|span| span.last == core.wal.appended()) {

@@ -110,10 +110,14 @@ impl Archive {
             copy.finish(&|_| {})?;
             from = position;
         }
-        let at = copy_log(self.read_log(from)?, &target, moment, span.last, &mut |bytes| {
-            written += bytes;
-            progress(written);
-        })?;
+        let at = match usable.filter(|_| from.lsn == span.last) {
+            // There may be no log behind it.
+            Some(snapshot) => snapshot.end_at,
+            None => copy_log(self.read_log(from)?, &target, moment, span.last, &mut |bytes| {
+                written += bytes;
+                progress(written);
+            })?,
+        };
         let position = target.position()?;
         target.close()?;
         Ok((position, at))
