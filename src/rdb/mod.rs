@@ -9,10 +9,14 @@
 //!   f9 u8 | f8 length            the access count or the idle time of the next key
 //!   fa string string             a property of the file
 //!   f7, f5, f4                   data of modules, functions, slots
+//!   f3                           Redis: data of modules about the next key. Valkey: an unfinished slot migration
 //!   u8 string value              a type, a key, and its value; type 0 is a string
 //! ff
 //! u64                            CRC-64 of all bytes before it, or 0 for no checksum; from version 5 on
+//! 40 hexadecimal digits          only from `redis-cli --rdb -`: the end mark of the transfer
 //! ```
+//!
+//! From type 22 on, Redis and Valkey number their types differently.
 //!
 //! Integers are little-endian; [`string`] has the layout of lengths and strings.
 //!
@@ -30,6 +34,7 @@ mod skip;
 pub mod string;
 mod writer;
 
+pub(crate) use self::reader::{APPEND_ONLY, TOO_LONG};
 pub use self::{
     reader::{Entry, Reader, Value},
     writer::Writer,
@@ -39,6 +44,7 @@ pub use self::{
 pub const STRING: u8 = 0;
 
 // Opcodes, in the place of a type.
+const KEY_META: u8 = 0xf3;
 const SLOT_INFO: u8 = 0xf4;
 const FUNCTION: u8 = 0xf5;
 const MODULE_AUX: u8 = 0xf7;

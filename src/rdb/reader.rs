@@ -3,8 +3,8 @@
 use std::io::{self, Read};
 
 use super::{
-    AUX, END, EXPIRES_MS, EXPIRES_SECONDS, FREQUENCY, FUNCTION, IDLE, MODULE_AUX, RESIZE_DB, SELECT_DB,
-    SLOT_INFO, STRING,
+    AUX, END, EXPIRES_MS, EXPIRES_SECONDS, FREQUENCY, FUNCTION, IDLE, KEY_META, MODULE_AUX, RESIZE_DB,
+    SELECT_DB, SLOT_INFO, STRING,
     checksum::Summed,
     skip,
     string::{self, array, read_length, wrong},
@@ -12,12 +12,24 @@ use super::{
 
 /// The first version with a checksum.
 const SUMMED_SINCE: u32 = 5;
+/// The length of the mark behind a file that was piped from a server.
+const MARK_LEN: usize = 40;
+/// The type of a string that was skipped because of its length.
+pub(crate) const TOO_LONG: &str = "long string";
+/// Why no part of an append-only file is read.
+pub(crate) const APPEND_ONLY: &str = "it belongs to an append-only file of Redis, whose commands hold the latest writes: start \
+                                      the server on it, and import from that server";
 
 /// A dump file that is being read.
 #[derive(Debug)]
 pub struct Reader<R> {
     input: Summed<R>,
     version: u32,
+    is_valkey: bool,
+    /// Longer values are skipped.
+    value_len_max: u64,
+    /// The length of the last one that was skipped.
+    skipped_len: u64,
     db: u32,
     /// The end is read and verified.
     is_over: bool,
@@ -56,7 +68,26 @@ impl<R: Read> Reader<R> {
         let digits = header.strip_prefix(b"REDIS").or(header.strip_prefix(b"VALKEY"));
         let version = digits.and_then(|digits| std::str::from_utf8(digits).ok()?.parse().ok());
         let version = version.ok_or_else(|| wrong("it is not a dump file of Redis"))?;
-        Ok(Reader { input, version, db: 0, is_over: false })
+        let is_valkey = header.starts_with(b"VALKEY");
+        Ok(Reader {
+            input,
+            version,
+            is_valkey,
+            value_len_max: string::LEN_MAX,
+            skipped_len: 0,
+            db: 0,
+            is_over: false,
+        })
+    }
+
+    /// Skips longer strings instead of reading them, and gives them the type [`TOO_LONG`].
+    pub(crate) fn limit_values(&mut self, len_max: u64) {
+        self.value_len_max = len_max;
+    }
+
+    /// The length of the last string that was too long.
+    pub(crate) fn skipped_len(&self) -> u64 {
+        self.skipped_len
     }
 
     /// The next entry. `None` at the end, after the checksum is verified.
@@ -89,7 +120,19 @@ impl<R: Read> Reader<R> {
             [SLOT_INFO] => skip::lengths(input, 3)?,
             [IDLE] => skip::lengths(input, 1)?,
             [FREQUENCY] => string::skip_bytes(input, 1)?,
-            [AUX] => string::skip(input).and_then(|()| string::skip(input))?,
+            [AUX] => {
+                let mut short = || string::read_or_skip(input, 64, u64::MAX).map(Result::unwrap_or_default);
+                let (name, value) = (short()?, short()?);
+                if matches!(&*name, b"aof-base" | b"aof-preamble") && value != b"0" {
+                    return Err(unsupported(APPEND_ONLY));
+                }
+            }
+            [KEY_META] if self.is_valkey => {
+                return Err(unsupported(
+                    "it was saved during a slot migration, and holds only a part of those slots",
+                ));
+            }
+            [KEY_META] => skip::key_metadata(input)?,
             [FUNCTION] => string::skip(input)?,
             [MODULE_AUX] => skip::lengths(input, 3).and_then(|()| skip::module(input))?,
             [END] => self.end()?,
@@ -99,12 +142,22 @@ impl<R: Read> Reader<R> {
     }
 
     fn entry(&mut self, kind: u8, expires: Option<u64>) -> io::Result<Entry> {
-        let other = if kind == STRING { None } else { Some(skip::name(kind).ok_or_else(|| unknown(kind))?) };
+        let other = if kind == STRING {
+            None
+        } else {
+            Some(skip::name(kind, self.is_valkey).ok_or_else(|| unknown(kind))?)
+        };
         let input = &mut self.input;
-        let key = string::read(input, string::LEN_MAX)?;
+        let key = string::read(input, self.value_len_max)?;
         let value = match other {
-            None => Value::Text(string::read(input, string::LEN_MAX)?),
-            Some(name) => skip::value(kind, input).map(|()| Value::Other(name))?,
+            None => match string::read_or_skip(input, self.value_len_max, string::LEN_MAX)? {
+                Ok(value) => Value::Text(value),
+                Err(len) => {
+                    self.skipped_len = len;
+                    Value::Other(TOO_LONG)
+                }
+            },
+            Some(name) => skip::value(kind, self.is_valkey, input).map(|()| Value::Other(name))?,
         };
         Ok(Entry { db: self.db, key, value, expires })
     }
@@ -118,19 +171,23 @@ impl<R: Read> Reader<R> {
                 return Err(wrong(format!("the checksum is wrong, stored={stored:x} computed={computed:x}")));
             }
         }
-        match self.input.read(&mut [0])? {
-            0 => {
-                self.is_over = true;
-                Ok(())
-            }
-            _ => Err(wrong("data follows its end, such as the commands of an append-only file")),
+        let mut rest = Vec::new();
+        (&mut self.input).take(MARK_LEN as u64 + 1).read_to_end(&mut rest)?;
+        self.is_over = rest.is_empty() || rest.len() == MARK_LEN && rest.iter().all(u8::is_ascii_hexdigit);
+        if self.is_over {
+            Ok(())
+        } else {
+            Err(wrong("data follows its end, such as the commands of an append-only file"))
         }
     }
 }
 
 fn unknown(kind: u8) -> io::Error {
-    let text = format!("an entry has a type that this release does not know, type={kind}");
-    io::Error::new(io::ErrorKind::Unsupported, text)
+    unsupported(&format!("an entry has a type that this release does not know, type={kind}"))
+}
+
+fn unsupported(why: &str) -> io::Error {
+    io::Error::new(io::ErrorKind::Unsupported, why)
 }
 
 /// Adds the offset of the item that was being read.
@@ -234,6 +291,14 @@ mod tests {
     }
 
     #[test]
+    fn data_of_modules_about_a_key_and_the_mark_of_a_pipe_are_skipped() {
+        let items = [KEY_META, 1, b'n', b'a', b'm', b'e', 2, 5, 0, STRING, 1, b'a', 1, b'1'];
+        assert_eq!(read(&[file(&items), vec![b'f'; 40]].concat()).unwrap(), [text(0, b"a", b"1", None)]);
+        let base = file(&[&[AUX, 8][..], b"aof-base", &[0xc0, 1]].concat());
+        assert!(read(&base).unwrap_err().to_string().contains("append-only"));
+    }
+
+    #[test]
     fn other_files_are_refused_with_the_reason_and_the_place() {
         let whole = file(&[STRING, 1, b'a', 1, b'1']);
         let mut unsummed = whole.clone();
@@ -243,7 +308,7 @@ mod tests {
             (b"{\"key\":1}".to_vec(), "not a dump file"),
             (b"REDIS00x1".to_vec(), "not a dump file"),
             ([&whole[..], b"*1\r\n"].concat(), "append-only file"),
-            (file(&[STRING, 1, b'a', 1, b'1', 24, 1, b'b']), "type=24, offset=14"),
+            (file(&[STRING, 1, b'a', 1, b'1', 99, 1, b'b']), "type=99, offset=14"),
             (file(&[SELECT_DB, 0x81, 1, 0, 0, 0, 0, 0, 0, 0]), "db=72057594037927936, offset=9"),
             (file(&[STRING, 1, b'a', 0x80, 0x20, 0, 0, 1]), "len=536870913, offset=9"),
         ] {
@@ -273,7 +338,7 @@ mod tests {
 
         #[test]
         fn no_input_panics(items in prop::collection::vec(
-            prop_oneof![any::<u8>(), 0u8..24, 0xf4u8.., Just(0x80u8), Just(0xc3u8)], 0..80,
+            prop_oneof![any::<u8>(), 0u8..30, 0xf3u8.., Just(0x80u8), Just(0xc3u8)], 0..80,
         )) {
             drop(read(&file(&items)));
         }

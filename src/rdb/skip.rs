@@ -5,20 +5,22 @@ use std::io::{self, Read};
 use super::string::{array, read_length, skip as string, skip_bytes, wrong};
 
 /// The name of a type as `TYPE` returns it; `None` if the type is unknown.
-pub(super) fn name(kind: u8) -> Option<&'static str> {
+pub(super) fn name(kind: u8, is_valkey: bool) -> Option<&'static str> {
     match kind {
+        23.. if is_valkey => None,
         1 | 10 | 14 | 18 => Some("list"),
         2 | 11 | 20 => Some("set"),
         3 | 5 | 12 | 17 => Some("zset"),
-        4 | 9 | 13 | 16 => Some("hash"),
+        4 | 9 | 13 | 16 | 22..=25 => Some("hash"),
         7 => Some("module"),
-        15 | 19 | 21 => Some("stream"),
+        15 | 19 | 21 | 26 | 27 => Some("stream"),
+        28 => Some("array"),
         _ => None,
     }
 }
 
 /// Skips a value of a type that has a name.
-pub(super) fn value(kind: u8, input: &mut impl Read) -> io::Result<()> {
+pub(super) fn value(kind: u8, is_valkey: bool, input: &mut impl Read) -> io::Result<()> {
     match kind {
         // Members, or nodes of one string each.
         1 | 2 | 14 => each(input, string),
@@ -30,9 +32,40 @@ pub(super) fn value(kind: u8, input: &mut impl Read) -> io::Result<()> {
         15 => stream(input, 1),
         19 => stream(input, 2),
         21 => stream(input, 3),
+        // Hashes whose fields expire. From 24 on, the earliest expiry comes first.
+        22 if is_valkey => each(input, |input| {
+            string(input).and_then(|()| string(input)).and_then(|()| skip_bytes(input, 8))
+        }),
+        22 => {
+            each(input, |input| lengths(input, 1).and_then(|()| string(input)).and_then(|()| string(input)))
+        }
+        24 | 25 => skip_bytes(input, 8).and_then(|()| value(kind - 2, false, input)),
+        26 => stream(input, 4),
+        27 => stream(input, 5),
+        28 => sparse_array(input),
         // A small collection is one string.
         _ => string(input),
     }
+}
+
+/// The number of elements, the place of the next insertion if there is one, and each element with its index.
+fn sparse_array(input: &mut impl Read) -> io::Result<()> {
+    let count = read_length(input)?;
+    let has_cursor = read_length(input)? != 0;
+    lengths(input, has_cursor.into())?;
+    (0..count).try_for_each(|_| {
+        read_length(input)?;
+        match read_length(input)? {
+            0 | 3 => string(input),
+            1 | 2 => skip_bytes(input, 8),
+            other => Err(wrong(format!("an element of an array has an unknown type, type={other}"))),
+        }
+    })
+}
+
+/// What modules have attached to a key: for each a name of 4 bytes, and its data.
+pub(super) fn key_metadata(input: &mut impl Read) -> io::Result<()> {
+    each(input, |input| skip_bytes(input, 4).and_then(|()| module(input)))
 }
 
 /// A number of items, then the items. Each takes at least one byte, so a wrong number fails at the end of the input.
@@ -82,6 +115,17 @@ fn stream(input: &mut impl Read, version: u8) -> io::Result<()> {
             string(input)?;
             skip_bytes(input, TIME * (1 + since(3, 1) as u64))?;
             each(input, |input| skip_bytes(input, ID))
-        })
-    })
+        })?;
+        // Entries that were given back with `XNACK`.
+        if version >= 5 { each(input, |input| skip_bytes(input, ID)) } else { Ok(()) }
+    })?;
+    if version < 4 {
+        return Ok(());
+    }
+    // Idempotent producers: two settings, the ids of each producer, and two counters.
+    lengths(input, 2)?;
+    each(input, |input| {
+        string(input).and_then(|()| each(input, |input| string(input).and_then(|()| lengths(input, 2))))
+    })?;
+    lengths(input, 2)
 }

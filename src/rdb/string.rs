@@ -25,20 +25,34 @@ enum Length {
 /// # Errors
 /// `InvalidData` if it is invalid or too long, `UnexpectedEof` if it is incomplete, and the errors of `input`.
 pub fn read(input: &mut impl Read, len_max: u64) -> io::Result<Vec<u8>> {
+    read_or_skip(input, len_max, len_max).map(|read| read.expect("none is skipped"))
+}
+
+/// The same, and skips a string that is longer than `wanted_max`. Then it returns the length.
+pub(super) fn read_or_skip(
+    input: &mut impl Read,
+    wanted_max: u64,
+    len_max: u64,
+) -> io::Result<Result<Vec<u8>, u64>> {
     let within =
         |len| if len <= len_max { Ok(len) } else { Err(wrong(format!("a string is too long, len={len}"))) };
-    match read_any_length(input)? {
-        Length::Plain(len) => bytes(input, within(len)?),
+    let read = match read_any_length(input)? {
+        Length::Plain(len) if within(len)? > wanted_max => return skip_bytes(input, len).map(|()| Err(len)),
+        Length::Plain(len) => bytes(input, len),
         Length::Special(0) => Ok(i8::from_le_bytes(array(input)?).to_string().into_bytes()),
         Length::Special(1) => Ok(i16::from_le_bytes(array(input)?).to_string().into_bytes()),
         Length::Special(2) => Ok(i32::from_le_bytes(array(input)?).to_string().into_bytes()),
         Length::Special(3) => {
             let (stored_len, len) = (within(read_length(input)?)?, within(read_length(input)?)?);
+            if len.max(stored_len) > wanted_max {
+                return skip_bytes(input, stored_len).map(|()| Err(len));
+            }
             inflate(&bytes(input, stored_len)?, len as usize)
                 .ok_or_else(|| wrong("a compressed string is damaged"))
         }
         Length::Special(other) => Err(wrong(format!("a string has an unknown form, form={other}"))),
-    }
+    };
+    read.map(Ok)
 }
 
 /// Skips a string of any length.

@@ -15,6 +15,11 @@ const FOOTER_LEN: usize = 10;
 const WRONG: &str = "ERR DUMP payload version or checksum are wrong";
 const BAD: &str = "ERR Bad data format";
 
+/// The versions of Redis up to 8.10 and of Valkey up to 9.2, whose strings all have this layout.
+fn is_known(version: u16) -> bool {
+    matches!(version, 0..=15 | 80..=81)
+}
+
 /// The payload of a value.
 pub fn encode(value: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(value.len() + 16);
@@ -33,7 +38,7 @@ pub fn decode(bytes: &[u8], len_max: usize) -> Result<Vec<u8>, &'static str> {
     let crc = u64::from_le_bytes(footer[2..].try_into().expect("eight bytes"));
     let summed = &bytes[..bytes.len() - 8];
     // Zero means that there is no checksum.
-    if version > VERSION || (crc != 0 && crc != crc64(0, summed)) {
+    if !is_known(version) || (crc != 0 && crc != crc64(0, summed)) {
         return Err(WRONG);
     }
     let (&kind, mut rest) = body.split_first().ok_or(BAD)?;
