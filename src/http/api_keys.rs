@@ -38,7 +38,7 @@ pub(super) async fn list(State(app): Shared) -> Result<Response> {
 pub(super) async fn add(State(app): Shared, by: Extension<Pass>, request: Request) -> Result<Response> {
     let (parts, body) = request.into_parts();
     let received = app.bodies.read(&parts, body, BODY_MAX, app.settings.body_deadline).await?;
-    let wanted: Wanted = serde_json::from_slice(&received.bytes).map_err(|e| {
+    let wanted: Wanted = serde_json::from_slice(super::compat::json_bytes(&received.bytes)?).map_err(|e| {
         Error::invalid(format!(
             "the body must be JSON of this form: {{\"name\":\"shop\",\"role\":\"write\",\"prefix\":\"app:\",\"databases\":[0]}}: {e}"
         ))

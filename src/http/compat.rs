@@ -12,6 +12,7 @@ use axum::{
     http::{HeaderValue, Method, StatusCode, header},
     response::Response,
 };
+use emberkeep_client::input;
 use serde::{Deserialize, Deserializer};
 use serde_json::{Map, Value, json, value::RawValue};
 use tokio::time::Instant;
@@ -145,9 +146,14 @@ pub(super) async fn delete(State(app): Shared, request: Request) -> Result<Respo
 pub(super) async fn save(State(app): Shared, request: Request) -> Result<Response> {
     let (name, start) = (export_name(&app, request).await?, Instant::now());
     let saved = app.node.save(name.clone()).await?;
+    let part = app.node.placement().map(|placement| (placement.own, placement.map.sets.len()));
+    let message = part.filter(|(_, sets)| *sets > 1).map_or_else(
+        || "saved".to_owned(),
+        |(own, sets)| format!("saved only set {own} of {sets}: `emberkeep export` copies the whole cluster"),
+    );
     Ok(json_reply(json!({
         "status": "ok",
-        "message": "saved",
+        "message": message,
         "file": name.as_str(),
         "keys": saved.keys,
         "bytes": saved.bytes,
@@ -277,8 +283,17 @@ pub(super) fn body_len_max(node: &Node) -> u64 {
     2 * node.value_len_max() + JSON_OVERHEAD
 }
 
+/// A body that is to be JSON, without its byte order mark.
+pub(super) fn json_bytes(bytes: &[u8]) -> NodeResult<&[u8]> {
+    match input::kind_of(bytes) {
+        Some(kind) => Err(Error::invalid(format!("the body must be a JSON object, and it is {kind}"))),
+        None => Ok(input::without_bom(bytes)),
+    }
+}
+
 /// A JSON object. serde would also accept an array of the fields in order, so that is refused first.
 pub(super) fn object<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> NodeResult<T> {
+    let bytes = json_bytes(bytes)?;
     if bytes.trim_ascii_start().first() != Some(&b'{') {
         return Err(Error::invalid("the body must be a JSON object"));
     }

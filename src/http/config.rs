@@ -50,6 +50,8 @@ fn config(app: &App) -> Value {
         "eviction_at_start": policy_name(settings.eviction),
         "max_bytes": app.node.stats().max_bytes,
         "max_items": settings.max_items,
+        "max_key_bytes": settings.max_key_bytes,
+        "max_value_bytes": settings.max_value_bytes,
         "rate_limit": app.node.rate_limit(),
         "fsync": settings.fsync,
         "fsync_interval_ms": app.node.fsync_interval().map(|interval| interval.as_millis()),
@@ -57,7 +59,8 @@ fn config(app: &App) -> Value {
 }
 
 fn parse(body: &[u8]) -> Result<Change, Error> {
-    let wanted: Wanted = serde_json::from_slice(body).map_err(|e| Error::invalid(format!("{FORM}: {e}")))?;
+    let wanted: Wanted = serde_json::from_slice(super::compat::json_bytes(body)?)
+        .map_err(|e| Error::invalid(format!("{FORM}: {e}")))?;
     let Wanted { eviction, max_memory, fsync_interval, rate_limit, log_level } = wanted;
     let max_bytes = match max_memory {
         None => None,

@@ -184,7 +184,7 @@ async fn key_in_body(app: &App, request: &mut Request) -> Result<Option<Vec<u8>>
     let (mut parts, body) = std::mem::take(request).into_parts();
     let (limit, within) = (body_len_max(&app.node), app.settings.body_deadline);
     let received = app.bodies.read(&parts, body, limit, within).await?;
-    let body = serde_json::from_slice(&received.bytes);
+    let body = serde_json::from_slice(emberkeep_client::input::without_bom(&received.bytes));
     let key = body.ok().and_then(|body: AnyBody<'_>| body_key(body.key, body.key64).ok());
     let body = received.again(&mut parts.extensions);
     *request = Request::from_parts(parts, Body::from(body));

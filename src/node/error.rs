@@ -221,10 +221,19 @@ pub struct Error {
 /// The result type of the server.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
+const DETAIL_LEN_MAX: usize = 16 << 10;
+
 impl Error {
     /// An error of our own.
     pub fn new(code: Code, detail: impl Into<String>) -> Self {
-        Error { code, detail: detail.into(), current: None, source: None }
+        let mut detail = detail.into();
+        // The errors of parsers quote their input, of any length. Its place is at their end.
+        if detail.len() > DETAIL_LEN_MAX {
+            let (head, tail) =
+                (detail.floor_char_boundary(400), detail.ceil_char_boundary(detail.len() - 400));
+            detail = format!("{}…{}", &detail[..head], &detail[tail..]);
+        }
+        Error { code, detail, current: None, source: None }
     }
 
     /// The request is wrong.

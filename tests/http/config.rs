@@ -15,7 +15,7 @@ fn the_settings_in_force_are_told() {
     let expected = serde_json::json!({
         "eviction": "s3fifo", "eviction_at_start": "s3fifo",
         "max_bytes": 1 << 30, "max_items": 100, "rate_limit": null, "fsync": "always",
-        "fsync_interval_ms": null,
+        "fsync_interval_ms": null, "max_key_bytes": 1024, "max_value_bytes": 256 << 10,
     });
     assert_eq!(config, expected);
 }

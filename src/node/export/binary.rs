@@ -49,7 +49,7 @@ pub(super) fn write(out: &mut impl Write, entries: impl FnOnce(&mut Visit<'_>) -
 }
 
 /// Passes every verified record to `visit`, and verifies the trailer at the end.
-pub(super) fn read(source: &mut Source, visit: &mut Visit<'_>) -> Result<()> {
+pub(super) fn read(source: &mut Source, len_max: u64, visit: &mut Visit<'_>) -> Result<()> {
     let mut whole = Hasher::new();
     let head: [u8; 16] = take(source)?;
     check_header(&head)?;
@@ -64,6 +64,12 @@ pub(super) fn read(source: &mut Source, visit: &mut Visit<'_>) -> Result<()> {
         if u64::from(len) > source.remaining() {
             return Err(damaged(format!(
                 "a record extends beyond the end of the file, record={}",
+                count + 1
+            )));
+        }
+        if u64::from(len) > len_max {
+            return Err(damaged(format!(
+                "a record is too large, record={} len={len} max={len_max}",
                 count + 1
             )));
         }

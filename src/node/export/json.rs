@@ -13,10 +13,12 @@
 
 use std::{
     borrow::Cow,
+    cell::Cell,
     fmt,
     io::{self, Read, Write},
 };
 
+use emberkeep_client::input;
 use emberkeep_storage::UnixMillis;
 use serde::{
     Deserialize, Deserializer, Serialize,
@@ -82,8 +84,24 @@ pub fn read_line(line: &[u8]) -> Result<Record<'_>> {
     parsed.into_record().map_err(|what| Error::new(Code::CorruptExport, what))
 }
 
-/// Passes every record to `visit`.
-pub(super) fn read(source: &mut impl Read, visit: &mut Visit<'_>) -> Result<()> {
+/// Passes every record to `visit`. Refuses one of more than `len_max` bytes, with an escape counted as one.
+pub(super) fn read(source: &mut impl Read, len_max: u64, visit: &mut Visit<'_>) -> Result<()> {
+    let mut start = Vec::new();
+    source.take(8).read_to_end(&mut start).map_err(|e| unread(&e))?;
+    if let Some(kind) = input::kind_of(&start) {
+        return Err(damaged(format!("it is {kind}")));
+    }
+    let len = Cell::new(0);
+    let source = Bounded {
+        source: input::without_bom(&start).chain(source),
+        len: &len,
+        len_max,
+        escape: Escape::None,
+    };
+    let visit = &mut |record: Record<'_>| {
+        len.set(0);
+        visit(record)
+    };
     // serde's error type cannot carry an error of the visitor, so it is stored here.
     let mut stopped = None;
     let mut json = serde_json::Deserializer::from_reader(source);
@@ -91,8 +109,45 @@ pub(super) fn read(source: &mut impl Read, visit: &mut Visit<'_>) -> Result<()> 
     match (stopped, result) {
         (Some(error), _) => Err(error),
         (None, Ok(())) => Ok(()),
+        (None, Err(_)) if len.get() > len_max => {
+            Err(damaged(format!("a record is too large, max={len_max}")))
+        }
         (None, Err(error)) if error.is_io() => Err(unread(&error)),
         (None, Err(error)) => Err(damaged(error)),
+    }
+}
+
+/// Fails within a long record, before the parser has collected it.
+struct Bounded<'a, R> {
+    source: R,
+    /// The length of the current record.
+    len: &'a Cell<u64>,
+    len_max: u64,
+    escape: Escape,
+}
+
+enum Escape {
+    None,
+    Begun,
+    /// This many digits of `\uXXXX` follow.
+    Digits(u8),
+}
+
+impl<R: Read> Read for Bounded<'_, R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let read = self.source.read(buffer)?;
+        for byte in &buffer[..read] {
+            self.escape = match (&self.escape, byte) {
+                (Escape::Begun, b'u') => Escape::Digits(4),
+                (Escape::Begun | Escape::Digits(1), _) => Escape::None,
+                (Escape::Digits(left), _) => Escape::Digits(left - 1),
+                (Escape::None, _) => {
+                    self.len.set(self.len.get() + 1);
+                    if *byte == b'\\' { Escape::Begun } else { Escape::None }
+                }
+            };
+        }
+        if self.len.get() > self.len_max { Err(io::ErrorKind::InvalidData.into()) } else { Ok(read) }
     }
 }
 
@@ -170,6 +225,6 @@ fn unwritten(error: io::Error) -> Error {
     super::failed("write", std::path::Path::new(""), error)
 }
 
-fn unread(error: &serde_json::Error) -> Error {
+fn unread(error: &dyn fmt::Display) -> Error {
     Error::new(Code::Io, format!("cannot read the export: {error}"))
 }

@@ -23,7 +23,9 @@ use std::{
 };
 
 use emberkeep_storage::{
-    Commit, Condition, Cursor, Engine, ErrorKind, Expiry, Key, PutOutcome, UnixMillis, Write, vfs::Vfs,
+    Commit, Condition, Cursor, Engine, ErrorKind, Expiry, Key, PutOutcome, UnixMillis, Write,
+    limits::{KEY_LEN_MAX, VALUE_LEN_MAX},
+    vfs::Vfs,
 };
 
 use self::file::Source;
@@ -40,6 +42,8 @@ use crate::name::EXPORT_MAGIC;
 /// The default file of `/save` and `/load`.
 pub const NAME_DEFAULT: &str = "cache.json";
 const NAME_LEN_MAX: usize = 128;
+/// What a record may hold beside its key and its value.
+const RECORD_OVERHEAD: u64 = 64 << 10;
 /// Entries per page of the scan. They are shared with the cache, not copied.
 const PAGE: usize = 64;
 
@@ -163,11 +167,13 @@ impl Exports {
         let dir = self.dir();
         check_kind(&*self.vfs, &dir, name)?;
         let path = dir.join(&name.name);
+        let settings = engine.settings();
+        let len_max = record_len_max(settings.max_key_bytes, settings.max_value_bytes);
         let read = |visit: &mut Visit<'_>| -> Result<()> {
             let mut source = Source::open(&*self.vfs, &path).map_err(|e| failed("open", &path, e))?;
             match name.format {
-                Format::Json => json::read(&mut source, visit),
-                Format::Binary => binary::read(&mut source, visit),
+                Format::Json => json::read(&mut source, len_max, visit),
+                Format::Binary => binary::read(&mut source, len_max, visit),
             }
         };
         let mut number = 0u64;
@@ -202,6 +208,11 @@ fn check_kind(vfs: &dyn Vfs, dir: &Path, name: &ExportName) -> Result<()> {
     }
 }
 
+/// The longest record for these limits. Base64 takes a third more.
+fn record_len_max(key_len_max: usize, value_len_max: usize) -> u64 {
+    (key_len_max + value_len_max) as u64 * 4 / 3 + RECORD_OVERHEAD
+}
+
 /// Verifies a file at any path. Returns its format and its number of records, or `None` if it is not an export. Holds one
 /// record in memory.
 ///
@@ -216,11 +227,12 @@ pub fn check(vfs: &dyn Vfs, path: &Path) -> Result<Option<(&'static str, u64)>> 
         records += 1;
         Ok(())
     };
+    let len_max = record_len_max(KEY_LEN_MAX, VALUE_LEN_MAX);
     let what = if start == EXPORT_MAGIC {
-        binary::read(&mut open()?, &mut count)?;
+        binary::read(&mut open()?, len_max, &mut count)?;
         "export, binary"
     } else if path.extension().is_some_and(|e| e == "json") {
-        json::read(&mut open()?, &mut count)?;
+        json::read(&mut open()?, len_max, &mut count)?;
         "export, JSON"
     } else {
         return Ok(None);
