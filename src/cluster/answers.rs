@@ -284,10 +284,16 @@ impl Cluster {
             let what = "this node has the data of the cluster already: a set that joins begins with empty directories";
             return Err(Error::invalid(what));
         }
-        let own_nodes = self.own_names().iter().filter_map(|node| node.seen_from(asked.host())).collect();
+        let own_nodes: Vec<_> =
+            self.own_names().iter().filter_map(|node| node.seen_from(asked.host())).collect();
         let (number, barrier) = self.node.change_placement(|placement| {
-            let found = || Placement { own: FIRST, map: Map::of_one(own, own_nodes), frozen: [].into() };
+            let found =
+                || Placement { own: FIRST, map: Map::of_one(own, own_nodes.clone()), frozen: [].into() };
             let map = &mut placement.get_or_insert_with(found).map;
+            // A set that is listed has found this one at another address.
+            if map.sets.values().any(|set| set.data_set == data_set) {
+                map.report(FIRST, own_nodes.clone());
+            }
             map.join(data_set, 1, nodes).map_err(Error::invalid)
         })?;
         self.node.wait_for(barrier).await?;

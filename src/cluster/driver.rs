@@ -152,7 +152,7 @@ impl Cluster {
         let done = match (placement, join) {
             (None, None) => return,
             (None, Some(join)) => self.join_at(join).await,
-            (Some(placement), _) => self.clone().work(memory, &placement).await,
+            (Some(placement), _) => self.clone().work(memory, &placement, join).await,
         };
         // Another primary may have been elected meanwhile.
         if let Err(error) = done
@@ -170,14 +170,7 @@ impl Cluster {
                         copy the data with `import`";
             return Err(Error::invalid(what));
         }
-        let settings = node.settings();
-        let request = Request::Join {
-            data_set: self.data_set()?,
-            nodes: self.own_names(),
-            asked: asked.clone(),
-            max_key: settings.max_key_bytes as u64,
-            max_value: settings.max_value_bytes as u64,
-        };
+        let request = self.join_request(asked)?;
         let asked = Advertised { http: asked.clone(), resp: None };
         let (reply, _) = ask(&*self.transport, &[asked], None, &request).await?;
         if let Reply::Joined(number, common) = reply {
@@ -188,12 +181,72 @@ impl Cluster {
         Ok(())
     }
 
-    async fn work(self: Arc<Self>, memory: &mut Memory, placement: &Placement) -> Result<()> {
+    fn join_request(&self, asked: &Address) -> Result<Request> {
+        let settings = self.node.settings();
+        Ok(Request::Join {
+            data_set: self.data_set()?,
+            nodes: self.own_names(),
+            asked: asked.clone(),
+            max_key: settings.max_key_bytes as u64,
+            max_value: settings.max_value_bytes as u64,
+        })
+    }
+
+    /// Reports by way of `--join`, because the first set has not answered at its known addresses, with the error `silence`. If it
+    /// answers at another one, it is told that: a set of one node does not know its own.
+    async fn find_first(
+        &self,
+        placement: &Placement,
+        join: Option<&Address>,
+        report: &Request,
+        silence: Error,
+    ) -> Result<()> {
+        let known = placement.map.nodes(FIRST);
+        let is_new = |at: &Address| known.iter().all(|node| node.http != *at);
+        let Some(join) = join.filter(|join| is_new(join)) else {
+            let what =
+                "the first set of this restored cluster is unknown: restart with --join and its address";
+            return Err(if known.is_empty() { Error::new(Code::Behind, what) } else { silence });
+        };
+        let by_way_of = |http: &Address| {
+            let mut placement = placement.clone();
+            placement
+                .map
+                .sets
+                .entry(FIRST)
+                .and_modify(|first| first.nodes = vec![Advertised { http: http.clone(), resp: None }]);
+            placement
+        };
+        let (_, first) =
+            ask(&*self.transport, by_way_of(join).map.nodes(FIRST), Some(&placement.map.cluster), report)
+                .await?;
+        let placement = by_way_of(&first);
+        self.consult(&placement, report).await?;
+        if is_new(&first)
+            && let Reply::Joined(_, common) = self.ask_first(&placement, &self.join_request(&first)?).await?
+        {
+            self.take_over(common).await?;
+        }
+        Ok(())
+    }
+
+    async fn work(
+        self: Arc<Self>,
+        memory: &mut Memory,
+        placement: &Placement,
+        join: Option<&Address>,
+    ) -> Result<()> {
         if placement.own == FIRST {
             self.plan(memory, placement).await?;
         } else if memory.begins_round() {
             let report = self.report(placement)?;
-            self.fence_if_refused(self.consult(placement, &report).await).await?;
+            let reported = match self.consult(placement, &report).await {
+                Err(error) if error.code() == Code::Behind => {
+                    self.find_first(placement, join, &report, error).await
+                }
+                reported => reported,
+            };
+            self.fence_if_refused(reported).await?;
             self.confirm_map().await?;
         }
         let Some(placement) = self.node.placement().filter(|_| !self.node.is_fenced()) else { return Ok(()) };

@@ -21,8 +21,7 @@ pub(super) async fn durability(State(app): Shared, request: Request) -> Result<R
         "unsynced_bytes": stats.unsynced_bytes,
         "last_snapshot_seq": stats.last_checkpoint.map(|lsn| lsn.to_string()),
         "last_snapshot_at": stats.last_checkpoint_at.map(|at| at.0),
-        // Since this server started.
-        "last_backup_at": app.node.replication().last_backup_at().map(|at| at.0),
+        "last_backup_at": app.node.last_backup().map(|at| at.0),
         "replay_estimate": {
             "bytes": restart.bytes(),
             "ms": restart.took.as_millis() as u64,

@@ -2,8 +2,10 @@
 //!
 //! | request | reply |
 //! |---|---|
-//! | `GET /v1/log/status` | the data set, the position and the primary of this node |
+//! | `GET /v1/log/status` | the data set, the position and the primary of this node; with `?backup=true` also its map and its staleness |
+//! | `POST /v1/log/backup?age_ms=N` | a backup is complete |
 //! | `GET /v1/log/snapshot?after=LSN` | the description of a snapshot that is newer than this LSN; 204 if there is none |
+//! | the same with `Prefer: respond-async` | that of a verified snapshot; 202 until it is ready |
 //! | `GET /v1/log/snapshot/{lsn}/{file}` with `Range: bytes=N-` | 206: the rest of the file |
 //! | `GET /v1/log?after=POSITION[&http=ADDRESS][&resp=ADDRESS]` with `Upgrade` | 101, then `repl::record`; 409 if the histories differ, 410 if the log after the position was pruned |
 //! | `POST /v1/log/successor?http=ADDRESS&data_set=ID&term=N` | another node was promoted: this one takes no more writes |
@@ -14,6 +16,7 @@ use std::{
     pin::Pin,
     sync::Arc,
     task::{Context, Poll, ready},
+    time::Duration,
 };
 
 use axum::{
@@ -50,12 +53,17 @@ const PIECE_LEN: usize = 1 << 20;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Remote(pub IpAddr);
 
-pub(super) async fn status(State(app): Shared) -> Result<Response> {
+pub(super) async fn status(State(app): Shared, request: Request) -> Result<Response> {
     if app.node.was_removed() {
         return Err(Error::new(Code::Behind, REMOVED).into());
     }
     let distrusts_map = app.node.distrusts_map();
-    let status = app.source.status().await?;
+    let (status, more) = match request.uri().query() {
+        Some("backup=true") => {
+            app.source.status_for_backup().await.map(|(status, more)| (status, Some(more)))?
+        }
+        _ => (app.source.status().await?, None),
+    };
     // A follower that reaches the position in this status trusts the map there.
     if distrusts_map && status.is_primary() {
         return Err(Error::new(
@@ -64,17 +72,43 @@ pub(super) async fn status(State(app): Shared) -> Result<Response> {
         )
         .into());
     }
-    Ok(json_reply(serde_json::to_value(status).expect("a status is JSON")))
+    #[derive(serde::Serialize)]
+    struct Both<A, B> {
+        #[serde(flatten)]
+        status: A,
+        #[serde(flatten)]
+        more: B,
+    }
+    Ok(json_reply(serde_json::to_value(Both { status, more }).expect("a status is JSON")))
+}
+
+pub(super) async fn backup(State(app): Shared, request: Request) -> Result<Response> {
+    let query = Query::parse(request.uri().query(), &["age_ms"])?;
+    let age = query
+        .text("age_ms")?
+        .and_then(|age| age.parse().ok())
+        .ok_or_else(|| Error::invalid("age_ms must be a number"))?;
+    let node = app.node.clone();
+    run_blocking(move || node.note_backup(Duration::from_millis(age))).await?;
+    Ok(reply(StatusCode::NO_CONTENT, Body::empty()))
 }
 
 pub(super) async fn snapshot(State(app): Shared, request: Request) -> Result<Response> {
     let query = Query::parse(request.uri().query(), &["after"])?;
     let after = query.text("after")?.map_or(Some(0), |after| after.parse().ok());
     let after = Lsn(after.ok_or_else(|| Error::invalid("after must be a log sequence number"))?);
-    let source = app.source.clone();
-    let description = run_blocking(move || source.snapshot(after)).await?;
-    let source = app.source.clone();
-    tokio::spawn(async move { source.forget_snapshots().await });
+    let description = if request.headers().get("prefer").is_some_and(|prefer| prefer == "respond-async") {
+        let Poll::Ready(description) = app.source.verified_snapshot(after).await else {
+            return Ok(reply(StatusCode::ACCEPTED, Body::empty()));
+        };
+        description?
+    } else {
+        let source = app.source.clone();
+        let description = run_blocking(move || source.snapshot(after)).await?;
+        let source = app.source.clone();
+        tokio::spawn(async move { source.forget_snapshots().await });
+        description
+    };
     Ok(match description {
         Some(bytes) => reply(StatusCode::OK, Body::from(bytes)),
         None => reply(StatusCode::NO_CONTENT, Body::empty()),

@@ -164,6 +164,7 @@ routes! {
     GET "/v1/log/status", Peer Admin Problem Request log::status, "The data set and the log position of this node." "";
     GET "/v1/log/snapshot", Peer Admin Problem Request log::snapshot, "The description of a snapshot." "";
     GET "/v1/log/snapshot/{begin}/{file}", Peer Admin Problem Request log::file, "A file of a snapshot." "";
+    POST "/v1/log/backup", Peer Admin Problem Request log::backup, "A backup is complete. The node keeps its time, for the metric." "";
     POST "/v1/log/successor", Peer Admin Problem Request log::successor, "Another node was promoted, so this one stops taking writes." "";
     GET "/cluster/status", Report Reader Compat Request replica_set::status, "The members of the replica set with state and lag, its primary, and whether writes can commit. A single node lists itself." "";
     POST "/cluster/nodes", Arrange Admin Problem Export replica_set::add, "Adds the node at `?url=` to the replica set. It replaces the node `&replaces=`, or else the one with the same name or address. Replies when the new node has the data and votes." "";

@@ -39,6 +39,10 @@ metrics! {
     Gauge "recovery_replay_bytes" [] "Bytes of snapshot and log that a restart would read.", |from, out| out.put(from.node.restart().bytes());
     Counter "snapshots_total" [] "Snapshots taken.", |from, out| out.put(from.stats.checkpoints);
     Gauge "snapshot_last_success_timestamp_seconds" [] "Time of the last snapshot, in seconds since 1970.", |from, out| if let Some(at) = from.stats.last_checkpoint_at { out.put(at.0 as f64 / 1000.0) };
+    Counter "snapshot_failures_total" [] "Snapshots that have failed.", |from, out| out.put(from.node.engine().checkpoint_failures());
+    Gauge "snapshot_last_failed" [] "1 if the last snapshot has failed. `/health` says why.", |from, out| out.put(from.node.engine().checkpoint_failure().is_some());
+    Gauge "backup_last_success_timestamp_seconds" [] "The moment that the last complete backup holds, in seconds since 1970. It survives restarts.", |from, out| if let Some(at) = from.node.last_backup() { out.put(at.0 as f64 / 1000.0) };
+    Gauge "tls_certificate_expiry_timestamp_seconds" [] "When the certificate of this server expires, in seconds since 1970.", |from, out| if let Some(at) = from.node.certificate_expiry() { out.put(at) };
     Counter "scrub_damaged_total" [] "Damaged places that scrubbing has found.", |from, out| out.put(from.stats.scrub.damaged);
     Counter "scrub_repaired_total" [] "Damaged places that scrubbing has repaired.", |from, out| out.put(from.stats.scrub.repaired);
 

@@ -14,7 +14,8 @@ use crate::node::{Node, traffic::Distribution};
 pub const TEXT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 const NANOS: f64 = 1e9;
 /// The quantiles that JSON and `INFO` show in place of the buckets of a histogram.
-const QUANTILES: [(&str, f64); 4] = [("p50", 0.5), ("p90", 0.9), ("p99", 0.99), ("p999", 0.999)];
+const QUANTILES: [(&str, f64); 5] =
+    [("p50", 0.5), ("p90", 0.9), ("p95", 0.95), ("p99", 0.99), ("p999", 0.999)];
 
 /// The metrics that currently have values.
 fn samples(node: &Node) -> impl Iterator<Item = (&'static Metric, Samples)> {

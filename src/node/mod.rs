@@ -22,6 +22,7 @@ pub mod export;
 pub(crate) mod greeting;
 pub mod group_commit;
 mod health;
+mod last_backup;
 pub mod live;
 mod policy;
 pub mod replication;
@@ -85,6 +86,9 @@ pub struct Node {
     closing: AtomicBool,
     /// Each requested snapshot holds a clone until it ends.
     snapshots: Arc<()>,
+    certificate: CertificateExpiry,
+    /// `None` until it is read from its file.
+    last_backup: Mutex<Option<Option<emberkeep_storage::UnixMillis>>>,
     /// Held during an export or a load. Only one runs at a time, because they use the same directory.
     export_turn: Arc<tokio::sync::Mutex<()>>,
     /// Held while the log is searched for a key.
@@ -122,6 +126,16 @@ pub enum Opening {
 impl std::fmt::Debug for Node {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Node").field("engine", &self.engine).finish_non_exhaustive()
+    }
+}
+
+/// Reads when the TLS certificate expires.
+#[derive(Default)]
+struct CertificateExpiry(OnceLock<Box<dyn Fn() -> Option<u64> + Send + Sync>>);
+
+impl std::fmt::Debug for CertificateExpiry {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("CertificateExpiry")
     }
 }
 
@@ -170,6 +184,8 @@ impl Node {
             cluster: cluster::Known::default(),
             access,
             set_log_level: OnceLock::new(),
+            certificate: CertificateExpiry::default(),
+            last_backup: Mutex::default(),
             traffic: Traffic::default(),
             greeting: Greeting::default(),
             set_settings,
@@ -312,6 +328,16 @@ impl Node {
                 _ => Error::from_engine(e),
             })
         })
+    }
+
+    /// Sets the source of [`certificate_expiry`](Self::certificate_expiry), once.
+    pub(crate) fn on_certificate_expiry(&self, read: impl Fn() -> Option<u64> + Send + Sync + 'static) {
+        self.certificate.0.get_or_init(|| Box::new(read));
+    }
+
+    /// When the TLS certificate of this node expires, in seconds since 1970.
+    pub(crate) fn certificate_expiry(&self) -> Option<u64> {
+        self.certificate.0.get()?()
     }
 
     /// Whether a snapshot is being taken, also by the server itself, or was requested and is about to begin.

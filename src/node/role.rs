@@ -8,6 +8,7 @@
 //! the change.
 
 pub(crate) mod origin;
+pub(crate) mod restored;
 
 use std::{
     collections::BTreeMap,

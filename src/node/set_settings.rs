@@ -44,7 +44,7 @@ pub(crate) struct Stored {
 #[serde(deny_unknown_fields)]
 pub(crate) struct Chosen<T> {
     pub value: T,
-    /// What the flags of the members said at that time.
+    /// The value of the members' flags at that time.
     pub flag: T,
 }
 
@@ -56,7 +56,7 @@ pub(crate) trait ChangeSet: Send + Sync {
     /// Stores a change, and returns when this node has it. While a member runs a release that could not read it, this node holds it.
     fn change(&self, change: Values) -> Changed<'_>;
 
-    /// What the flags of the members say together.
+    /// The values that the members' flags have in common.
     fn common_flags(&self) -> Values;
 }
 

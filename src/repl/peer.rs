@@ -1,6 +1,6 @@
 //! Requests to another node (`http::log`).
 
-use std::{fmt, time::Duration};
+use std::{fmt, task::Poll, time::Duration};
 
 use emberkeep_client::{Address, Client, PeerKey};
 use emberkeep_storage::{DataSet, Lsn, Position};
@@ -85,6 +85,20 @@ impl Peer {
         serde_json::from_slice(&body).map_err(|e| self.unexpected(&e.to_string()))
     }
 
+    /// The same, with what a backup needs.
+    pub(crate) async fn status_for_backup<T: serde::de::DeserializeOwned>(
+        &self,
+    ) -> Result<(Status, T), NoReply> {
+        let body = self.whole(self.ask("/v1/log/status?backup=true", &[]).await?).await?;
+        let parse = || Ok((serde_json::from_slice(&body)?, serde_json::from_slice(&body)?));
+        parse().map_err(|e: serde_json::Error| self.unexpected(&e.to_string()))
+    }
+
+    /// Informs it that a backup holds every write up to this long ago.
+    pub(crate) async fn note_backup(&self, age: Duration) -> Result<(), NoReply> {
+        self.send(Request::post(format!("/v1/log/backup?age_ms={}", age.as_millis()))).await.map(drop)
+    }
+
     /// What it reports to nodes that form a replica set with it. `own` is the address of the caller, as in
     /// [`Names::http`].
     ///
@@ -113,6 +127,17 @@ impl Peer {
         match self.ask(&format!("/v1/log/snapshot?after={after}"), &[]).await? {
             response if response.status() == StatusCode::NO_CONTENT => Ok(None),
             response => self.whole(response).await.map(Some),
+        }
+    }
+
+    /// The same for a snapshot that it has verified. `Pending` while it works on that.
+    pub(crate) async fn verified_snapshot(&self, after: Lsn) -> Result<Poll<Option<Vec<u8>>>, NoReply> {
+        let prefer = (header::HeaderName::from_static("prefer"), "respond-async");
+        let response = self.ask(&format!("/v1/log/snapshot?after={after}"), &[prefer]).await?;
+        match response.status() {
+            StatusCode::ACCEPTED => Ok(Poll::Pending),
+            StatusCode::NO_CONTENT => Ok(Poll::Ready(None)),
+            _ => self.whole(response).await.map(|description| Poll::Ready(Some(description))),
         }
     }
 
@@ -195,8 +220,14 @@ impl Peer {
         }
         let body = self.whole(response).await?;
         let problem: serde_json::Value = serde_json::from_slice(&body).unwrap_or_default();
+        // A port with TLS says so in a line of text.
+        let hint = std::str::from_utf8(&body)
+            .ok()
+            .filter(|text| text.len() < 200 && text.contains("https://"))
+            .map(str::trim);
         let detail = problem["detail"]
             .as_str()
+            .or(hint)
             .map_or_else(|| format!("it answers with status {status}"), str::to_owned);
         let detail = format!("{}: {detail}", self.0.address());
         Err(match status {

@@ -5,6 +5,8 @@
 //!
 //! A replica answers too: others may follow it.
 
+mod for_backup;
+
 use std::{
     io,
     sync::{Arc, Mutex, PoisonError},
@@ -19,6 +21,7 @@ use tokio::{
     time::{Instant, MissedTickBehavior, interval},
 };
 
+pub(crate) use self::for_backup::ForBackup;
 use super::{
     follower::Status,
     record::{self, Record},
@@ -50,6 +53,7 @@ const SNAPSHOTS_MAX: usize = 4;
 pub struct Source {
     node: Arc<Node>,
     fetched: Mutex<Vec<Fetched>>,
+    preparing: for_backup::Preparing,
     /// Places for replicas.
     places: Arc<Semaphore>,
 }
@@ -73,7 +77,12 @@ struct Fetched {
 impl Source {
     /// Answers for this node.
     pub fn new(node: Arc<Node>) -> Source {
-        Source { node, fetched: Mutex::default(), places: Arc::new(Semaphore::new(REPLICAS_MAX)) }
+        Source {
+            node,
+            fetched: Mutex::default(),
+            preparing: Default::default(),
+            places: Arc::new(Semaphore::new(REPLICAS_MAX)),
+        }
     }
 
     fn engine(&self) -> &Engine {
@@ -108,12 +117,16 @@ impl Source {
     /// `Recovering` on a replica that is not complete itself; `Io`; the errors of taking a snapshot.
     pub fn snapshot(&self, after: Lsn) -> Result<Option<Vec<u8>>> {
         let snapshot = newer_snapshot(self.engine(), after).map_err(Error::from_engine)?;
-        let Some(snapshot) = snapshot else { return Ok(None) };
+        Ok(snapshot.map(|snapshot| self.keep(snapshot)))
+    }
+
+    /// Returns its description.
+    fn keep(&self, snapshot: SnapshotSource) -> Vec<u8> {
         let description = snapshot.description();
         let mut fetched = self.fetched.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(known) = fetched.iter_mut().find(|known| known.snapshot.begin() == snapshot.begin()) {
             known.at = Instant::now();
-            return Ok(Some(description));
+            return description;
         }
         if fetched.len() == SNAPSHOTS_MAX {
             let oldest =
@@ -121,7 +134,7 @@ impl Source {
             fetched.remove(oldest);
         }
         fetched.push(Fetched { snapshot: Arc::new(snapshot), at: Instant::now() });
-        Ok(Some(description))
+        description
     }
 
     /// A snapshot that was described before, to read from.

@@ -24,7 +24,7 @@ use crate::{
         Node, Opening,
         error::{Error, Result},
         replication::{Advertised, show_id},
-        role::{Decision, origin::Origin},
+        role::{Decision, origin::Origin, restored},
     },
     repl::peer::Peer,
     set::{self, driver::Start},
@@ -57,6 +57,7 @@ impl Startup<'_> {
             return open(None);
         }
         let (dir, peers) = (&self.settings.engine.data_dir, &self.settings.peers);
+        self.apply_restored(&open)?;
         let decision = Decision::load(&*self.vfs, dir)?;
         let found = Origin::find(&self.vfs, dir, self.socket().as_deref())?;
         let is_copy = found != Origin::Original;
@@ -101,6 +102,20 @@ impl Startup<'_> {
         node.engine().close().map_err(Error::from_engine)?;
         drop(node);
         self.unless_duplicate(open(None)?, &decision, is_copy)
+    }
+
+    /// Makes the directory of a restored cluster a set of the new cluster. That names no live node, so it needs no `attach`.
+    fn apply_restored(&self, open: &impl Fn(Option<Opening>) -> Result<Opened>) -> Result<()> {
+        let dir = &self.settings.engine.data_dir;
+        let Some(placement) = restored::load(&*self.vfs, dir)? else { return Ok(()) };
+        if self.settings.peers.replica_of.is_none() {
+            tracing::info!("this directory becomes set {} of a restored cluster", placement.own);
+            open(Some(Opening::Primary))?.0.become_restored(placement)?;
+            if Origin::find(&self.vfs, dir, None)? != Origin::by_operator() {
+                Origin::Original.save(&*self.vfs, dir, None)?;
+            }
+        }
+        restored::remove(&*self.vfs, dir)
     }
 
     /// What can be known before the data is open.

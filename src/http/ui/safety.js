@@ -63,7 +63,7 @@ function showLag({ role, staleness_ms: staleness, replicas }, set) {
 
 const behind = ms => (ms ? `${span(ms)} behind` : 'up to date');
 
-const ago = instant => (instant ? `${span(Math.max(now() - instant, 0))} ago` : 'none since the start');
+const ago = instant => (instant ? `${span(Math.max(now() - instant, 0))} ago` : 'none so far');
 
 /** Removes the facts: they were true earlier, and may be wrong now. */
 export function hideFacts() {
