@@ -1,7 +1,6 @@
 //! The flags of `backup` and `restore`.
 
 use std::{
-    cell::Cell,
     io::{self, Write},
     path::PathBuf,
     process::ExitCode,
@@ -12,7 +11,7 @@ use clap::Args;
 use emberkeep_client::Address;
 use emberkeep_storage::{Clock, Lsn, PointInTime, SystemClock, UnixMillis};
 
-use super::{exit::Failed, node::print, peers};
+use super::{exit::Failed, node::print, peers, progress::Bar};
 use crate::{
     config::{
         PeerSettings,
@@ -25,27 +24,33 @@ use crate::{
     },
     tool::{
         self,
-        backup::{self, Restore},
+        backup::{self, Event, Job, Outcome, Place, Progress, Restored, restore_from},
     },
 };
 
 pub(super) const BACKUP: &str = "\
-A backup in a directory is incremental: each run copies only what is new. Any moment of the last --keep can be
-restored from it. With --file the current data is written into one compressed file.
+A backup in a directory or in S3 is incremental: each run copies only what is new, and continues an interrupted one. Any moment
+of the last --keep can be restored from it, and of a cluster the moment of each run. With --file the current data is written into
+one compressed file. From any node of a cluster the whole cluster is copied.
+
+S3 takes AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_REGION, and for other stores AWS_ENDPOINT_URL.
 
 Examples:
   emberkeep backup http://localhost:8080 /backups/shop
+  emberkeep backup http://localhost:8080 s3://backups/shop
   emberkeep backup http://localhost:8080 --file shop.ekb
 
 Exit codes:
-  0 done   2 wrong usage, or the node refuses   3 the node does not answer
-  5 the backup is of another data set, or cannot be written   6 damage found
+  0 done   1 copied, but not current, or only a part of a cluster
+  2 wrong usage, key or directory   3 a node, the store or the disk has failed
+  5 the backup is of other data, ahead of the node or in use, or a disk is full   6 damage found
 ";
 
 pub(super) const RESTORE: &str = "\
 The original server may still be running. A server that starts in the new directory begins a new term, so the two
-never use one LSN for two different writes. A backup of a set in a cluster starts detached: it serves its own keys,
-and talks to no other node until you run `emberkeep cluster attach --data-dir DIR`.
+never use one LSN for two different writes. A whole cluster is restored as a new one, with a directory for each set.
+One set of a cluster starts detached: it serves its own keys, and talks to no other node until you run
+`emberkeep cluster attach --data-dir DIR`.
 
 Examples:
   emberkeep restore /backups/shop --to restored                       the latest state
@@ -53,11 +58,8 @@ Examples:
   emberkeep restore shop.ekb --to restored && emberkeep --data-dir restored
 
 Exit codes:
-  0 done   2 wrong usage   5 the backup does not cover that moment   6 damage found
+  0 done   2 wrong usage   5 the backup does not cover that moment, or input or output has failed   6 damage found
 ";
-
-/// Time between two progress lines.
-const PROGRESS_EVERY: Duration = Duration::from_secs(1);
 
 /// What to copy, and where to.
 #[derive(Debug, Args)]
@@ -65,12 +67,15 @@ pub(super) struct BackupFlags {
     /// Address of the node, such as http://localhost:8080
     #[arg(value_name = "URL")]
     node: Address,
-    /// Directory of the backup; created if it does not exist
+    /// Directory of the backup, which is created if it does not exist; or s3://BUCKET/PREFIX
     #[arg(value_name = "DIR", required_unless_present = "file", conflicts_with = "file")]
-    dir: Option<PathBuf>,
+    place: Option<Place>,
     /// Write the current data into this compressed file, instead of a directory
     #[arg(long, value_name = "FILE")]
-    file: Option<PathBuf>,
+    file: Option<Place>,
+    /// In a cluster, copy only the replica set of this node
+    #[arg(long)]
+    one_set: bool,
     /// How far back any moment can be restored, such as 12h; older data is deleted from the backup
     #[arg(long, value_name = "SPAN", default_value = "7d", value_parser = units::parse_span)]
     keep: Duration,
@@ -85,16 +90,19 @@ pub(super) struct BackupFlags {
 /// What to restore, and where to.
 #[derive(Debug, Args)]
 pub(super) struct RestoreFlags {
-    /// Directory or file that `backup` wrote
+    /// Directory, file or s3://BUCKET/PREFIX that `backup` wrote
     #[arg(value_name = "BACKUP")]
-    from: PathBuf,
+    from: Place,
     /// Data directory to create; it must be missing or empty
     #[arg(long, value_name = "DIR")]
     to: PathBuf,
-    /// Moment to restore: a time in UTC such as 2026-12-17T14:03:07Z, or an LSN, the Emberkeep-Seq of a reply
+    /// Moment to restore: a time such as 2026-12-17T14:03:07Z or 2026-12-17T15:03:07+01:00, or an LSN, the Emberkeep-Seq of a reply
     /// [default: the latest]
     #[arg(long, value_name = "TIME|LSN", value_parser = parse_moment)]
     at: Option<PointInTime>,
+    /// From the backup of a cluster, restore only the set with this number, to replace a lost one
+    #[arg(long, value_name = "NUMBER")]
+    set: Option<u16>,
 }
 
 fn parse_moment(text: &str) -> Result<PointInTime> {
@@ -102,81 +110,107 @@ fn parse_moment(text: &str) -> Result<PointInTime> {
     let moment = frame.or_else(|| parse_time(text).map(PointInTime::Time));
     moment.ok_or_else(|| {
         Error::invalid(
-            "a moment is a time in UTC such as 2026-12-17T14:03:07Z, or an LSN (the \
+            "a moment is a time with its offset such as 2026-12-17T14:03:07Z, or an LSN (the \
                                        Emberkeep-Seq of a reply)",
         )
     })
 }
 
 pub(super) fn backup(flags: BackupFlags) -> Result<ExitCode, Failed> {
-    let peers = PeerSettings { key_file: flags.peer_key_file, ..PeerSettings::default() };
-    let key = peers::key(&peers)?;
-    let begun = SystemClock.monotonic();
-    let progress = progress("copied");
-    let shown = |bytes| {
-        if !flags.quiet {
-            progress(bytes);
-        }
-    };
-    let text = tool::runtime()?.block_on(async {
-        match (&flags.file, &flags.dir) {
-            (Some(file), _) => {
-                let len = backup::file::pack(&flags.node, key, file, &shown).await?;
-                Ok(format!(
-                    "{} written in {}: {}\n",
-                    show_bytes(len),
-                    show_span(since(begun)),
-                    file.display()
+    let key = peers::key(&PeerSettings { key_file: flags.peer_key_file, ..PeerSettings::default() })?;
+    let (job, begun) =
+        (Job { node: flags.node, key, keep: flags.keep, one_set: flags.one_set }, SystemClock.monotonic());
+    let bar = Bar::new(flags.quiet);
+    let done = tool::runtime()?.block_on(async {
+        let show = |event: Event<'_>| bar.show(event);
+        let progress = Progress::new(&show);
+        match (&flags.file, &flags.place) {
+            (Some(Place::Path(file)), _) => {
+                let (outcome, len) = job.to_file(file, &progress).await?;
+                Ok((
+                    format!(
+                        "{} written in {}: {}\n",
+                        show_bytes(len),
+                        show_span(since(begun)),
+                        file.display()
+                    ),
+                    outcome,
                 ))
             }
-            (None, Some(dir)) => {
-                let done = backup::back_up(&flags.node, key, dir, flags.keep, &shown).await?;
-                if done.has_gap {
-                    // Also with --quiet.
-                    let what = "the server pruned a part of its log that was not copied yet, so the backup has a \
-                                gap: back up more often, or start the server with a larger --replica-log";
-                    writeln!(io::stderr(), "{}: {what}", name::PRODUCT).ok();
-                }
-                let mut text =
-                    format!("{} copied in {}\n", show_bytes(done.copied_bytes), show_span(since(begun)));
-                for span in &done.spans {
-                    text += &format!("any moment can be restored from {}\n", backup::show_span(span));
-                }
-                Ok(text)
+            (None, Some(place)) => {
+                let outcome = job.to(place, &progress).await?;
+                Ok((
+                    format!("{} copied in {}\n", show_bytes(progress.bytes()), show_span(since(begun))),
+                    outcome,
+                ))
             }
-            (None, None) => Err(Error::invalid("name a directory for the backup, or a file with --file")),
+            _ => Err(Error::invalid("--file needs a path; a backup in s3:// takes no --file")),
         }
     });
-    print(if flags.quiet { text.map(|_| String::new()) } else { text })
+    drop(bar);
+    let (mut text, Outcome { spans, points, sets, part, has_gap, is_of_earlier_release, doubt }) = match done
+    {
+        Ok(done) => done,
+        Err(error) => return print(Err(error)).map_err(Failed::of_tool),
+    };
+    if let Some((own, of)) = part {
+        text += &format!("this is only set {own} of {of} of its cluster\n");
+    }
+    for span in &spans {
+        text += &format!("any moment can be restored from {}\n", backup::show_span(span));
+    }
+    if sets > 0 {
+        text += &format!("all {sets} sets of the cluster are in it\n");
+    }
+    if let (Some(first), Some(last)) = (points.first(), points.last()) {
+        text +=
+            &format!("{} backups can be restored, from {} to {}\n", points.len(), time(*first), time(*last));
+    }
+    print(Ok(if flags.quiet { String::new() } else { text }))?;
+    let gap = "the server pruned a part of its log that was not copied yet, so the backup has a gap: back up more often, or start \
+               the server with a larger --replica-log";
+    let earlier = "the server runs an earlier release, which does not say whether it is current; of a cluster only its own set is copied";
+    // Also with --quiet.
+    for warning in [has_gap.then_some(gap), is_of_earlier_release.then_some(earlier), doubt.as_deref()]
+        .into_iter()
+        .flatten()
+    {
+        writeln!(io::stderr(), "{}: {warning}", name::PRODUCT).ok();
+    }
+    Ok(if doubt.is_some() { ExitCode::FAILURE } else { ExitCode::SUCCESS })
 }
 
 pub(super) fn restore(flags: RestoreFlags) -> Result<ExitCode, Failed> {
-    let RestoreFlags { from, to, at } = flags;
-    let restore = Restore { from, to, at: at.unwrap_or(PointInTime::Last) };
-    let begun = SystemClock.monotonic();
-    let (position, last_at) = backup::restore(&restore, &progress("written"))?;
-    let of = if last_at == UnixMillis::default() { String::new() } else { format!(" of {}", time(last_at)) };
-    print(Ok(format!(
-        "restored in {}: the state after lsn {}{of}\nstart it with: {} --data-dir {}\n\
-         a set of a cluster starts detached; to replace a lost one, run `cluster attach` first\n",
-        show_span(since(begun)),
-        position.lsn,
-        name::PRODUCT,
-        restore.to.display()
-    )))
+    let RestoreFlags { from, to, at, set } = flags;
+    let (begun, bar, program) = (SystemClock.monotonic(), Bar::new(false), name::PRODUCT);
+    let restored = restore_from(
+        &from,
+        &to,
+        at.unwrap_or(PointInTime::Last),
+        set,
+        &Progress::new(&|event| bar.show(event)),
+    );
+    drop(bar);
+    let Restored { position, at, sets } = restored?;
+    let took = show_span(since(begun));
+    let Some((first, others)) = sets.split_first() else {
+        let of = if at == UnixMillis::default() { String::new() } else { format!(" of {}", time(at)) };
+        return print(Ok(format!(
+            "restored in {took}: the state after lsn {}{of}\nstart it with: {program} --data-dir {}\n\
+             if this is one set of a cluster, it starts detached; to replace a lost one, run `cluster attach` first\n",
+            position.lsn,
+            to.display()
+        )));
+    };
+    let mut text = format!("restored in {took}: a new cluster with the state of {}\n", time(at));
+    text +=
+        &format!("start each set on its own machine or ports:\n  {program} --data-dir {}\n", first.display());
+    others.iter().for_each(|dir| {
+        text += &format!("  {program} --data-dir {} --join URL-OF-THE-FIRST-SET\n", dir.display())
+    });
+    print(Ok(text))
 }
 
 fn since(instant: Duration) -> Duration {
     SystemClock.monotonic().saturating_sub(instant)
-}
-
-fn progress(done: &'static str) -> impl Fn(u64) {
-    let shown_at = Cell::new(SystemClock.monotonic());
-    move |bytes| {
-        if since(shown_at.get()) >= PROGRESS_EVERY {
-            shown_at.set(SystemClock.monotonic());
-            // A closed stderr must not stop the copy.
-            writeln!(io::stderr(), "{} {done}", show_bytes(bytes)).ok();
-        }
-    }
 }

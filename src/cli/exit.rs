@@ -78,6 +78,11 @@ impl Failed {
         self.code
     }
 
+    /// Without the advice, which is for a server.
+    pub(super) fn of_tool(self) -> Failed {
+        Failed { advice: None, ..self }
+    }
+
     /// The error, its causes, and the advice.
     pub(super) fn text(&self) -> String {
         let mut text = self.error.detail().to_owned();

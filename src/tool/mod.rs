@@ -12,12 +12,13 @@ pub mod import;
 pub mod keys;
 pub mod node;
 pub mod offline;
+mod output;
 pub mod svg;
-
-use std::path::Path;
 
 use tokio::runtime::{Builder, Runtime};
 
+pub(crate) use self::output::dir_of;
+use self::output::new_file;
 use crate::{
     name,
     node::error::{Code, Error, Result},
@@ -34,16 +35,11 @@ pub fn runtime() -> Result<Runtime> {
 
 /// The API key of tools, from the environment: on the command line other users could read it.
 pub fn api_key() -> Option<String> {
-    std::env::var(name::ENV_KEY).ok().filter(|key| !key.is_empty())
+    emberkeep_client::input::variable(name::ENV_KEY)?.into_string().ok()
 }
 
 /// The headers of a request to this host, with that key if there is one.
 pub fn headers(host: &str) -> Vec<(&'static str, String)> {
     let key = api_key().map(|key| ("authorization", format!("Bearer {key}")));
     [("host", host.to_owned())].into_iter().chain(key).collect()
-}
-
-/// The directory that a path is in.
-fn dir_of(path: &Path) -> &Path {
-    path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }

@@ -124,7 +124,7 @@ impl Live {
     /// Backs a set up with these flags, and restores it.
     fn restore(&self, set: usize, flags: &[&str]) -> PathBuf {
         let [backup, to] = ["backup", "restored"].map(|name| self.dir.path().join(format!("{name}{set}")));
-        run(&[&["backup", &self.sets[set].url()], flags, &[text(&backup)]].concat());
+        run(&[&["backup", "--one-set", &self.sets[set].url()], flags, &[text(&backup)]].concat());
         run(&["restore", text(&backup), "--to", text(&to)]);
         to
     }
@@ -529,7 +529,7 @@ fn a_set_that_begins_from_copies_serves_no_key_until_its_map_is_confirmed() {
     let leads = |node: &usize| set.status(*node)["primary"] == format!("node{node}");
     let follower = format!("http://127.0.0.1:{}", set.ports[(0..3).find(|node| !leads(node)).unwrap()].0);
     let [backup, seed] = ["backup", "seed"].map(|name| dir.path().join(name));
-    run(&["backup", &follower, text(&backup)]);
+    run(&["backup", "--one-set", &follower, text(&backup)]);
     run(&["restore", text(&backup), "--to", text(&seed)]);
     let replica = Server::start(&seed, &["--replica-of", &follower]);
     eventually(|| replica.has(&key, "later"));

@@ -1,13 +1,15 @@
-//! A backup in one file, for another machine or an object store.
+//! A backup in one file, for another machine.
 //!
 //! ```text
-//! [8] magic "EMBRKBAK"   u16 version (1)
+//! [8] magic "EMBRKBAK"   u16 version: 1, or 2 for a cluster
 //! then, compressed with zstd as one stream, parts: u8 type, u32 length, bytes
 //!    1 data set     id [16], salt u64
 //!    2 snapshot     its description
-//! 3 piece the next bytes of the snapshot's files, one after the other
+//!    3 piece        the next bytes of the snapshot's files, one after the other
 //!    4 frames       of the log
-//! 5 end empty: the file is complete
+//!    5 end          empty: the file is complete
+//!    6 set          version 2, u16: the next parts belong to this replica set
+//!    7 point        version 2, before the end: u64 time, then the map in JSON
 //! ```
 //!
 //! Numbers are little-endian. The snapshot and each frame carry checksums of their own, which a restore checks. The
@@ -16,24 +18,37 @@
 #![expect(clippy::disallowed_methods, reason = "a file of the operator, not of the engine")]
 
 use std::{
-    fs::File,
+    collections::BTreeMap,
+    fs::{self, File},
     io::{self, Read, Write},
     path::Path,
+    time::Duration,
 };
 
-use emberkeep_client::{Address, PeerKey};
+use emberkeep_client::{Address, PeerKey, input};
 use emberkeep_storage::{
-    Archive, Components, DataSet, Lsn, PointInTime, Position, SnapshotCopy, UnixMillis, limits::VALUE_LEN_MAX,
+    DataSet, Lsn, PointInTime, Position, SnapshotCopy, UnixMillis, limits::VALUE_LEN_MAX,
 };
 
-use super::{super::dir_of, Restore, Source, take_file, take_frames};
-use crate::node::{
-    error::{Code, Error, Result},
-    export::NewFile,
+use super::{
+    catalog::Point,
+    copy::{Destination, Job, Outcome},
+    progress::{Progress, only_bytes},
+    source::Source,
+    writer::{Writer, Written, no_cluster, set_dir},
+};
+use crate::{
+    node::{
+        error::{Code, Error, Result},
+        export::NewFile,
+    },
+    placement::{FIRST, Map},
+    tool::new_file,
 };
 
 const MAGIC: &[u8; 8] = b"EMBRKBAK";
 const VERSION: u16 = 1;
+const VERSION_OF_CLUSTER: u16 = 2;
 /// The longest value, and the frames that were gathered with it.
 const PART_LEN_MAX: usize = VALUE_LEN_MAX + (16 << 20);
 /// Files of the snapshot are cut into parts of this length.
@@ -44,6 +59,8 @@ const SNAPSHOT: u8 = 2;
 const PIECE: u8 = 3;
 const FRAMES: u8 = 4;
 const END: u8 = 5;
+const SET: u8 = 6;
+const POINT: u8 = 7;
 
 /// Writes the data of a node, as it is now, into one new file. Returns its length.
 ///
@@ -51,130 +68,183 @@ const END: u8 = 5;
 /// As [`back_up`](super::back_up); `Io` if the file cannot be written. Then a file of that name does not exist, or is
 /// unchanged.
 pub async fn pack(node: &Address, key: Option<PeerKey>, path: &Path, progress: &dyn Fn(u64)) -> Result<u64> {
-    let failed =
-        |e: io::Error| Error::new(Code::Io, format!("cannot write the backup file={}: {e}", path.display()));
-    let source = Source::find(node, key).await?;
-    let vfs = Components::os().map_err(Error::from_engine)?.vfs;
-    let name = path.file_name();
-    let name = name.ok_or_else(|| Error::invalid(format!("{} is not the name of a file", path.display())))?;
-    let mut temporary = name.to_owned();
-    temporary.push(".tmp");
-    let mut file = NewFile::create(&*vfs, dir_of(path), name, &temporary).map_err(failed)?;
-    file.write_all(MAGIC).and_then(|()| file.write_all(&VERSION.to_le_bytes())).map_err(failed)?;
-    let mut zstd = zstd::Encoder::new(file, 3).map_err(failed)?;
-    // For the parts that have no checksum of their own.
-    zstd.include_checksum(true).map_err(failed)?;
-    let mut packer = Packer { zstd, written: 0, progress };
-    fill(&source, &mut packer).await?;
-    packer.zstd.finish().and_then(NewFile::publish).map_err(failed)
+    let job = Job { node: node.clone(), key, keep: Duration::ZERO, one_set: true };
+    let (outcome, len) = job.to_file(path, &Progress::new(&only_bytes(progress))).await?;
+    outcome.doubt.map_or(Ok(len), |why| Err(Error::new(Code::Behind, why)))
 }
 
-async fn fill(source: &Source, packer: &mut Packer<'_>) -> Result<()> {
-    let data_set = source.status.data_set().map_err(Error::invalid)?;
-    packer.part(DATA_SET, &[&data_set.id[..], &data_set.salt.to_le_bytes()].concat())?;
-    let snapshot = source.snapshot(Lsn::ZERO).await?;
-    let (description, until) = snapshot.ok_or_else(|| Error::new(Code::Io, "the node has no snapshot"))?;
-    packer.part(SNAPSHOT, &description)?;
-    let (from, files) = SnapshotCopy::begin_and_files(&description).map_err(Error::from_engine)?;
-    for file in 0..files {
-        let body = source.peer.file(from.lsn, file, 0).await.map_err(|e| source.failed(e))?;
-        take_file(body, &mut |bytes| packer.pieces(bytes)).await?;
+impl Job {
+    /// Backs up into one new file. Also returns its length.
+    pub(crate) async fn to_file(&self, path: &Path, progress: &Progress<'_>) -> Result<(Outcome, u64)> {
+        let source = self.find_current().await?;
+        let is_cluster = self.cluster_of(&source).is_some();
+        let mut file = new_file(path)?;
+        let version = if is_cluster { VERSION_OF_CLUSTER } else { VERSION };
+        file.write_all(MAGIC).and_then(|()| file.write_all(&version.to_le_bytes())).map_err(unwritten)?;
+        let mut zstd = zstd::Encoder::new(file, 3).map_err(unwritten)?;
+        // For the parts that have no checksum of their own.
+        zstd.include_checksum(true).map_err(unwritten)?;
+        let mut packer = Packer { zstd: Some(zstd), is_cluster, ends: BTreeMap::new(), len: 0 };
+        let outcome = self.run(&mut packer, source, None, progress).await?;
+        Ok((outcome, packer.len))
     }
-    let records = source.peer.log(from, None).await.map_err(|e| source.failed(e))?;
-    take_frames(records, until, from.lsn, &mut |frames| {
-        let last = data_set.check(frames).map_err(Error::from_engine)?;
-        packer.part(FRAMES, frames)?;
-        Ok(last)
-    })
-    .await?;
-    packer.part(END, &[])
 }
 
 struct Packer<'a> {
-    zstd: zstd::Encoder<'static, NewFile<'a>>,
-    written: u64,
-    progress: &'a dyn Fn(u64),
+    /// `None` when the file is complete.
+    zstd: Option<zstd::Encoder<'static, NewFile<'a>>>,
+    is_cluster: bool,
+    /// Where the log of each set ends.
+    ends: BTreeMap<u16, Position>,
+    /// The length of the complete file.
+    len: u64,
+}
+
+fn unwritten(error: io::Error) -> Error {
+    let code = if error.kind() == io::ErrorKind::StorageFull { Code::StorageFull } else { Code::Io };
+    Error::new(code, format!("cannot write the backup: {error}"))
 }
 
 impl Packer<'_> {
     fn part(&mut self, kind: u8, bytes: &[u8]) -> Result<()> {
         let len = u32::try_from(bytes.len()).expect("a part is shorter than 4 GiB").to_le_bytes();
-        let head = [kind, len[0], len[1], len[2], len[3]];
-        let written = self.zstd.write_all(&head).and_then(|()| self.zstd.write_all(bytes));
-        written.map_err(|e| Error::new(Code::Io, format!("cannot write the backup: {e}")))?;
-        self.written += bytes.len() as u64;
-        (self.progress)(self.written);
-        Ok(())
+        let zstd = self.zstd.as_mut().expect("nothing follows the commit");
+        zstd.write_all(&[kind, len[0], len[1], len[2], len[3]])
+            .and_then(|()| zstd.write_all(bytes))
+            .map_err(unwritten)
     }
 
-    fn pieces(&mut self, bytes: &[u8]) -> Result<()> {
-        bytes.chunks(PIECE_LEN).try_for_each(|piece| self.part(PIECE, piece))
+    fn select(&mut self, set: u16) -> Result<()> {
+        if self.is_cluster { self.part(SET, &set.to_le_bytes()) } else { Ok(()) }
+    }
+
+    async fn log(&mut self, set: u16, source: &Source, until: Lsn, progress: &Progress<'_>) -> Result<bool> {
+        let Some(mut log) = source.log(self.ends[&set]).await? else { return Ok(false) };
+        progress.stage(&format!("copying the log of {}", source.address()), None);
+        while let Some(frames) = log.next(until).await? {
+            self.part(FRAMES, frames.bytes)?;
+            self.ends.insert(set, frames.end.0);
+            progress.add(frames.bytes.len() as u64);
+        }
+        Ok(true)
     }
 }
 
-/// As [`restore`](super::restore), from a file.
-pub(super) fn unpack(restore: &Restore, progress: &dyn Fn(u64)) -> Result<(Position, UnixMillis)> {
-    let components = Components::os().map_err(Error::from_engine)?;
-    let Restore { from: path, to, at } = restore;
+impl Destination for Packer<'_> {
+    const CAN_RESUME: bool = false;
+
+    async fn catch_up(&mut self, set: u16, source: &Source, progress: &Progress<'_>) -> Result<()> {
+        let data_set = source.data_set()?;
+        self.select(set)?;
+        self.part(DATA_SET, &[&data_set.id[..], &data_set.salt.to_le_bytes()].concat())?;
+        let snapshot = source.snapshot(Lsn::ZERO, progress).await?;
+        let (description, until) =
+            snapshot.ok_or_else(|| Error::new(Code::Io, "the node has no snapshot"))?;
+        self.part(SNAPSHOT, &description)?;
+        let (from, files) = SnapshotCopy::begin_and_files(&description).map_err(Error::from_engine)?;
+        let (described, _) = SnapshotCopy::describe(&description).map_err(Error::from_engine)?;
+        progress.stage(&format!("copying a snapshot of {}", source.address()), Some(described.bytes));
+        for file in 0..files {
+            let mut parts = source.file(from.lsn, file, 0).await?;
+            while let Some(bytes) = parts.next().await? {
+                bytes.chunks(PIECE_LEN).try_for_each(|piece| self.part(PIECE, piece))?;
+                progress.add(bytes.len() as u64);
+            }
+        }
+        self.ends.insert(set, from);
+        if self.log(set, source, until, progress).await? { Ok(()) } else { Err(source.too_late()) }
+    }
+
+    async fn follow(&mut self, set: u16, source: &Source, progress: &Progress<'_>) -> Result<bool> {
+        source.check_history(self.ends[&set], &[])?;
+        self.select(set)?;
+        self.log(set, source, source.until, progress).await
+    }
+
+    async fn commit(
+        &mut self,
+        at: UnixMillis,
+        point: Option<(Point, Map)>,
+        _: UnixMillis,
+    ) -> Result<Outcome> {
+        if let Some((_, map)) = point {
+            let map = serde_json::to_vec(&map).expect("names and numbers are valid JSON");
+            self.part(POINT, &[&at.0.to_le_bytes(), &*map].concat())?;
+        }
+        self.part(END, &[])?;
+        let zstd = self.zstd.take().expect("there is one commit");
+        self.len = zstd.finish().and_then(NewFile::publish).map_err(unwritten)?;
+        Ok(Outcome::default())
+    }
+}
+
+/// Restores a file into `to`. `only`: one set of a cluster.
+pub(super) fn unpack(path: &Path, to: &Path, only: Option<u16>, progress: &Progress<'_>) -> Result<Written> {
     let damaged = |why: &str| {
         Error::new(Code::CorruptRecord, format!("the backup is damaged file={}: {why}", path.display()))
     };
-    let mut parts = Parts::open(path)?;
-    let mut next = || parts.next().map_err(|e| damaged(&e.to_string()));
-    let Some(of) = next()?.data_set() else { return Err(damaged("it does not begin with the data set")) };
-    let archive = Archive::open(to, components, Some(of)).map_err(Error::from_engine)?;
-    let (mut copy, mut written) = (None::<SnapshotCopy>, 0);
+    let (mut parts, is_cluster) = Parts::open(path)?;
+    if only.is_some() && !is_cluster {
+        return Err(no_cluster());
+    }
+    let is_whole_cluster = is_cluster && only.is_none();
+    let (mut writers, mut set, mut point) = (BTreeMap::new(), FIRST, None);
+    progress.stage(&format!("restoring {}", path.display()), None);
     loop {
-        let Part { kind, bytes } = next()?;
-        written += bytes.len() as u64;
-        progress(written);
-        match (kind, &mut copy) {
-            (SNAPSHOT, None) => copy = Some(archive.copy_snapshot(&bytes).map_err(Error::from_engine)?),
-            (PIECE, Some(copy)) => write_across_files(copy, &bytes)?,
-            (FRAMES | END, _) => {
-                if let Some(copy) = copy.take() {
-                    if copy.missing().is_some() {
-                        return Err(damaged("its snapshot is incomplete"));
-                    }
-                    copy.finish(&|_| {}).map_err(Error::from_engine)?;
-                }
-                if kind == END || !archive.follow_until(&bytes, *at).map_err(Error::from_engine)? {
-                    break;
-                }
+        let part = parts.next().map_err(|e| damaged(&e.to_string()))?;
+        let bytes = &*part.bytes;
+        match (part.kind, writers.get_mut(&set)) {
+            (END, _) => break,
+            (SET, _) if is_cluster => {
+                set = bytes.try_into().map(u16::from_le_bytes).map_err(|_| damaged("a set has no number"))?
             }
+            (POINT, _) if is_cluster => {
+                let (at, map) = bytes.split_first_chunk().ok_or_else(|| damaged("it has no time"))?;
+                let map = serde_json::from_slice(map)
+                    .ok()
+                    .filter(Map::is_sound)
+                    .ok_or_else(|| damaged("it has no map"))?;
+                point = Some((UnixMillis(u64::from_le_bytes(*at)), map));
+            }
+            _ if only.is_some_and(|only| only != set) => {}
+            (DATA_SET, None) => {
+                let of = part.data_set().ok_or_else(|| damaged("it does not begin with the data set"))?;
+                writers.insert(
+                    set,
+                    Writer::new(
+                        &if is_whole_cluster { set_dir(to, set) } else { to.to_owned() },
+                        of,
+                        progress,
+                    )?,
+                );
+            }
+            (SNAPSHOT, Some(writer)) => writer.snapshot(bytes)?,
+            (PIECE, Some(writer)) => writer.piece(bytes)?,
+            (FRAMES, Some(writer)) => drop(writer.frames(bytes, PointInTime::Last)?),
             _ => return Err(damaged("its parts are out of order")),
         }
     }
     parts.verify().map_err(|e| damaged(&e.to_string()))?;
-    check_moment(&archive, *at)?;
-    let (position, last_at) = (archive.position().map_err(Error::from_engine)?, archive.last_frame_at());
-    archive.close().map_err(Error::from_engine)?;
-    Ok((position, last_at))
-}
-
-/// Refuses a moment before the end of the snapshot.
-fn check_moment(archive: &Archive, at: PointInTime) -> Result<()> {
-    let snapshots = archive.snapshots().map_err(Error::from_engine)?;
-    let last = archive.position().map_err(Error::from_engine)?.lsn;
-    match snapshots.first().filter(|snapshot| snapshot.end > last) {
-        Some(first) => {
-            let what = "the backup does not cover that moment: it begins at";
-            Err(Error::new(Code::TooOld, format!("{what} seq={} asked={at:?}", first.end)))
-        }
-        None => Ok(()),
+    let ends = writers
+        .into_iter()
+        .map(|(set, writer)| Ok((set, writer.finish()?)))
+        .collect::<Result<BTreeMap<_, _>>>()?;
+    let Some(&(position, last_at)) = ends.values().next() else {
+        return Err(only.map_or_else(
+            || damaged("it is empty"),
+            |set| Error::invalid(format!("the backup has no set {set}")),
+        ));
+    };
+    if !is_whole_cluster {
+        return Ok((position, last_at, None));
     }
-}
-
-fn write_across_files(copy: &mut SnapshotCopy, mut bytes: &[u8]) -> Result<()> {
-    while !bytes.is_empty() {
-        let Some((.., left)) = copy.missing() else {
-            return Err(Error::new(Code::CorruptRecord, "the snapshot in the backup is too long"));
-        };
-        let (now, rest) = bytes.split_at(bytes.len().min(usize::try_from(left).unwrap_or(usize::MAX)));
-        copy.write(now).map_err(Error::from_engine)?;
-        bytes = rest;
+    let is_complete = |(_, map): &(_, Map)| map.sets.keys().all(|set| ends.contains_key(set));
+    let (at, map) = point.filter(is_complete).ok_or_else(|| damaged("it lacks a set"))?;
+    // A set may have left during the backup.
+    for set in ends.keys().filter(|set| !map.sets.contains_key(set)) {
+        fs::remove_dir_all(set_dir(to, *set)).map_err(unwritten)?;
     }
-    Ok(())
+    Ok((position, at, Some(map)))
 }
 
 struct Part {
@@ -193,19 +263,22 @@ impl Part {
 struct Parts(zstd::Decoder<'static, io::BufReader<File>>);
 
 impl Parts {
-    fn open(path: &Path) -> Result<Parts> {
+    /// Also returns whether it is of a cluster.
+    fn open(path: &Path) -> Result<(Parts, bool)> {
         let failed = |e: io::Error| Error::new(Code::Io, format!("cannot read file={}: {e}", path.display()));
         let mut file = File::open(path).map_err(failed)?;
         let mut head = [0; 10];
         let is_whole = file.read_exact(&mut head).is_ok();
         if !is_whole || head[..8] != *MAGIC {
-            return Err(Error::invalid(format!("this file is not a backup file={}", path.display())));
+            let kind = input::kind_of(&head).map_or_else(String::new, |kind| format!(": it is {kind}"));
+            return Err(Error::invalid(format!("this file is not a backup{kind}, file={}", path.display())));
         }
-        if head[8..] != VERSION.to_le_bytes() {
+        let is_cluster = head[8..] == VERSION_OF_CLUSTER.to_le_bytes();
+        if head[8..] != VERSION.to_le_bytes() && !is_cluster {
             let what = format!("the backup is of a newer version file={}", path.display());
             return Err(Error::new(Code::Unsupported, what));
         }
-        zstd::Decoder::new(file).map(Parts).map_err(failed)
+        zstd::Decoder::new(file).map(|zstd| (Parts(zstd), is_cluster)).map_err(failed)
     }
 
     /// Reads to the end of the file, where the checksum is.

@@ -1,0 +1,145 @@
+//! The objects below a prefix in S3 or a compatible store. Paths are relative to that prefix.
+
+use std::io::Read as _;
+
+use bytes::Bytes;
+use emberkeep_storage::{UnixMillis, limits::VALUE_LEN_MAX};
+use futures_util::TryStreamExt as _;
+pub(super) use object_store::UpdateVersion as Version;
+use object_store::{
+    ClientConfigKey, ObjectMeta, ObjectStore, ObjectStoreExt as _, PutMode, RetryConfig,
+    aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey as Key},
+    path::Path as Name,
+};
+
+use crate::node::error::{Code, Error, Result};
+
+/// The longest value, and the frames that were gathered with it.
+const OBJECT_LEN_MAX: u64 = VALUE_LEN_MAX as u64 + (16 << 20);
+
+pub(super) struct Store {
+    pub url: String,
+    s3: AmazonS3,
+    prefix: Name,
+}
+
+impl Store {
+    /// Endpoint, region and credentials come from the variables of AWS.
+    pub fn open(url: &str) -> Result<Store> {
+        let rest = url.strip_prefix("s3://").unwrap_or(url);
+        let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
+        let invalid = |why: &dyn std::fmt::Display| Error::invalid(format!("cannot use {url}: {why}"));
+        let builder = AmazonS3Builder::from_env();
+        let endpoint = builder.get_config_value(&Key::Endpoint);
+        let sources = [
+            Key::AccessKeyId,
+            Key::WebIdentityTokenFile,
+            Key::ContainerCredentialsFullUri,
+            Key::ContainerCredentialsRelativeUri,
+        ];
+        // Only on AWS itself may a machine have credentials of its own.
+        if endpoint.is_some() && sources.iter().all(|key| builder.get_config_value(key).is_none()) {
+            return Err(invalid(&"set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"));
+        }
+        let s3 = builder
+            .with_bucket_name(bucket)
+            .with_allow_http(endpoint.is_some_and(|endpoint| endpoint.starts_with("http://")))
+            // Enough for the longest object at 1 Mbit/s.
+            .with_config(Key::Client(ClientConfigKey::Timeout), "300s")
+            .with_retry(RetryConfig { max_retries: 4, ..RetryConfig::default() })
+            .build();
+        let (s3, prefix) = (s3.map_err(|e| invalid(&e))?, Name::parse(prefix).map_err(|e| invalid(&e))?);
+        Ok(Store { url: url.to_owned(), s3, prefix })
+    }
+
+    fn name(&self, path: &str) -> Name {
+        self.prefix.parts().chain(Name::from(path).parts()).collect()
+    }
+
+    fn failed(&self, error: object_store::Error) -> Error {
+        use object_store::Error::*;
+        let url = &self.url;
+        match error {
+            Precondition { .. } | AlreadyExists { .. } => Error::new(
+                Code::Behind,
+                format!("another backup has written to {url} meanwhile: run one at a time"),
+            ),
+            PermissionDenied { .. } | Unauthenticated { .. } => {
+                Error::invalid(format!("{url} refuses these credentials: {error}"))
+            }
+            _ if matches!(error, NotFound { .. }) || error.to_string().contains("NoSuchBucket") => {
+                Error::invalid(format!("the bucket of {url} does not exist"))
+            }
+            _ => Error::new(Code::Io, format!("cannot reach {url}: {error}")),
+        }
+    }
+
+    pub fn damaged(&self, path: &str, why: &str) -> Error {
+        Error::new(Code::CorruptRecord, format!("the backup is damaged, object={}/{path}: {why}", self.url))
+    }
+
+    /// An object as it is stored.
+    pub async fn get(&self, path: &str, len_max: u64) -> Result<Option<(Bytes, Version)>> {
+        let found = match self.s3.get(&self.name(path)).await {
+            Err(object_store::Error::NotFound { .. }) => return Ok(None),
+            found => found.map_err(|e| self.failed(e))?,
+        };
+        let meta = found.meta.clone();
+        if meta.size > len_max {
+            return Err(self.damaged(path, "it is too long"));
+        }
+        Ok(Some((
+            found.bytes().await.map_err(|e| self.failed(e))?,
+            Version { e_tag: meta.e_tag, version: meta.version },
+        )))
+    }
+
+    /// An object that [`write`](Self::write) has stored.
+    pub async fn read(&self, path: &str) -> Result<Vec<u8>> {
+        let (packed, _) =
+            self.get(path, 2 * OBJECT_LEN_MAX).await?.ok_or_else(|| self.damaged(path, "it is missing"))?;
+        let mut bytes = Vec::new();
+        let read = zstd::Decoder::with_buffer(&*packed)
+            .and_then(|zstd| zstd.take(OBJECT_LEN_MAX).read_to_end(&mut bytes));
+        read.map(|_| bytes).map_err(|e| self.damaged(path, &e.to_string()))
+    }
+
+    /// Stores an object, compressed and with a checksum.
+    pub async fn write(&self, path: &str, bytes: &[u8]) -> Result<()> {
+        let compress = || {
+            let mut zstd = zstd::bulk::Compressor::new(1)?;
+            zstd.include_checksum(true)?;
+            zstd.compress(bytes)
+        };
+        let packed = compress().map_err(|e| Error::new(Code::Io, format!("cannot compress {path}: {e}")))?;
+        self.s3.put(&self.name(path), packed.into()).await.map(drop).map_err(|e| self.failed(e))
+    }
+
+    /// Stores an object as it is, unless it has changed since it had the version `read`, or was missing.
+    pub async fn replace(&self, path: &str, bytes: Vec<u8>, read: Option<Version>) -> Result<Version> {
+        let (name, bytes, mode) =
+            (self.name(path), Bytes::from(bytes), read.map_or(PutMode::Create, PutMode::Update));
+        let stored = match self.s3.put_opts(&name, bytes.clone().into(), mode.into()).await {
+            // AWS_CONDITIONAL_PUT=disabled, for a store that lacks conditions.
+            Err(object_store::Error::NotImplemented { .. }) => self.s3.put(&name, bytes.into()).await,
+            stored => stored,
+        };
+        stored.map(Version::from).map_err(|e| self.failed(e))
+    }
+
+    /// The paths below a folder, and when they were written.
+    pub async fn list(&self, folder: &str) -> Result<Vec<(String, UnixMillis)>> {
+        let listed = |object: ObjectMeta| {
+            let path: Name = object.location.parts().skip(self.prefix.parts().count()).collect();
+            (
+                path.to_string(),
+                UnixMillis(object.last_modified.timestamp_millis().try_into().unwrap_or_default()),
+            )
+        };
+        self.s3.list(Some(&self.name(folder))).map_ok(listed).try_collect().await.map_err(|e| self.failed(e))
+    }
+
+    pub async fn delete(&self, path: &str) -> Result<()> {
+        self.s3.delete(&self.name(path)).await.map_err(|e| self.failed(e))
+    }
+}

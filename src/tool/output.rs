@@ -1,0 +1,33 @@
+//! The file that a tool writes.
+
+use std::{ffi::OsString, fs, path::Path, process};
+
+use emberkeep_storage::vfs::os::OsVfs;
+
+use crate::node::{
+    error::{Code, Error, Result},
+    export::NewFile,
+};
+
+/// The directory that holds this path.
+pub(crate) fn dir_of(path: &Path) -> &Path {
+    path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
+}
+
+/// Begins a file that replaces the one at `path`, or behind that link, when it is complete.
+pub(super) fn new_file(path: &Path) -> Result<NewFile<'static>> {
+    // A device or a pipe would be replaced by a file.
+    if fs::metadata(path).is_ok_and(|old| !old.is_file()) {
+        return Err(Error::new(
+            Code::Io,
+            format!("{} is not a regular file; only an export can go to stdout, with -", path.display()),
+        ));
+    }
+    let real = fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
+    let name = real.file_name().filter(|_| path != Path::new("-"));
+    let name = name.ok_or_else(|| Error::invalid(format!("{} is not the name of a file", path.display())))?;
+    // Another process may write to the same name at this moment.
+    let temporary = OsString::from_iter([".".as_ref(), name, format!(".{}.tmp", process::id()).as_ref()]);
+    NewFile::create(&OsVfs, dir_of(&real), name, temporary)
+        .map_err(|e| Error::new(Code::Io, format!("cannot write {}: {e}", path.display())))
+}
