@@ -27,12 +27,13 @@ use crate::{
 pub(super) const EXIT_CODES: &str = "\
 Exit codes:
   0 everything is in the file
+  1 the file was written, but keys may be missing: the source is a replica without a primary, or a part of a cluster
   2 wrong usage
   5 the server cannot be reached or is not emberkeep, or the file cannot be written: an existing file is unchanged
 ";
 
 pub(super) const ABOUT: &str = "\
-Copies all keys of all databases of a running emberkeep into a file, with their values and expiries.
+Copies all keys of all databases of a running emberkeep into a file, with their values and expiries. From any node of a cluster it copies the whole cluster.
 
 redis-server and valkey-server load an .rdb file as their dump.rdb. An .ndjson file has one JSON object per line. \
 `emberkeep import` reads both.
@@ -52,6 +53,9 @@ pub(super) struct ExportFlags {
     /// Format of the file [default: by its extension, .rdb or .ndjson]
     #[arg(long, value_enum)]
     format: Option<FormatFlag>,
+    /// In a cluster, copy only the keys of the node's own replica set
+    #[arg(long)]
+    one_set: bool,
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
@@ -63,11 +67,15 @@ enum FormatFlag {
 }
 
 pub(super) fn run(flags: ExportFlags) -> Result<ExitCode, Failed> {
-    let Exported { keys, bytes, elapsed } = export::run(&flags.into_options(password()?)?)?;
+    let one_set = flags.one_set;
+    let (Exported { keys, bytes, elapsed }, doubt) =
+        export::run_on(&flags.into_options(password()?)?, one_set)?;
     let took = show_span(Duration::from_millis(elapsed.as_millis() as u64));
     // Stdout may be the export itself.
     writeln!(io::stderr(), "{}: exported {keys} keys, {}, in {took}", name::PRODUCT, show_bytes(bytes)).ok();
-    Ok(ExitCode::SUCCESS)
+    let Some(doubt) = doubt else { return Ok(ExitCode::SUCCESS) };
+    writeln!(io::stderr(), "{}: the export may be incomplete: {doubt}", name::PRODUCT).ok();
+    Ok(ExitCode::FAILURE)
 }
 
 impl ExportFlags {

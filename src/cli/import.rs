@@ -2,7 +2,6 @@
 //! exit code.
 
 use std::{
-    env,
     io::{self, Write},
     path::PathBuf,
     process::ExitCode,
@@ -28,7 +27,8 @@ const PARTLY: u8 = 1;
 pub(super) const EXIT_CODES: &str = "\
 Exit codes:
   0 everything that can be copied was copied
-  1 incomplete: the target refused some keys, or evicted some during the import; see the report
+  1 incomplete: the target refused some keys, or evicted some during the import; or the source is a
+    replica without a primary, or serves only some slots
   2 wrong usage, or the state file belongs to another import
   5 a server cannot be reached or refuses: the same command continues from the state file;
     or the target is not emberkeep: nothing was written; or the file cannot be read to its end
@@ -43,8 +43,10 @@ Both servers can be in use during the import. A key that is in the source from t
 that the target has already is not changed, unless --overwrite is given. If the import is interrupted, the same command \
 continues where it stopped.
 
-A file is an RDB file of Redis or Valkey, or has one JSON object per line, as `emberkeep export` writes them. It is \
-checked before the first key is copied: a damaged file, or one with types that are newer than Redis 7.2, changes nothing. \
+Either side may be any node of a cluster or of a replica set.
+
+A file is an RDB file of Redis or Valkey, or has one JSON object per line, as `emberkeep export` writes them. It may be \
+compressed with gzip or zstd. It is checked before the first key is copied: a damaged file changes nothing. \
 Input from a pipe is copied as it arrives.";
 
 /// The environment variable with the password of the source, as for redis-cli.
@@ -86,22 +88,23 @@ pub(super) struct ImportFlags {
 
 pub(super) fn run(flags: ImportFlags) -> Result<ExitCode, Failed> {
     let json = flags.json;
-    let report = import::run(&flags.into_options(password()?)?)?;
+    let (report, doubt) = import::run_with_doubt(&flags.into_options(password()?)?)?;
     let text = if json { format!("{}\n", report.json()) } else { report.text() };
     // A closed stdout does not change the exit code.
     io::stdout().write_all(text.as_bytes()).ok();
-    Ok(if report.is_whole() { ExitCode::SUCCESS } else { ExitCode::from(PARTLY) })
+    if report.counts.keys() == 0 {
+        writeln!(io::stderr(), "{}: the source has no keys to copy", crate::name::PRODUCT).ok();
+    }
+    if let Some(why) = &doubt {
+        writeln!(io::stderr(), "{}: the import may be incomplete: {why}", crate::name::PRODUCT).ok();
+    }
+    Ok(if report.is_whole() && doubt.is_none() { ExitCode::SUCCESS } else { ExitCode::from(PARTLY) })
 }
 
 /// The password of the source, if the environment has one.
 pub(super) fn password() -> Result<Option<String>> {
-    match env::var(PASSWORD_VARIABLE) {
-        Ok(password) => Ok(Some(password)),
-        Err(env::VarError::NotPresent) => Ok(None),
-        Err(env::VarError::NotUnicode(_)) => {
-            Err(Error::invalid(format!("{PASSWORD_VARIABLE} must be UTF-8")))
-        }
-    }
+    let password = emberkeep_client::input::variable(PASSWORD_VARIABLE).map(std::ffi::OsString::into_string);
+    password.transpose().map_err(|_| Error::invalid(format!("{PASSWORD_VARIABLE} must be UTF-8")))
 }
 
 impl ImportFlags {

@@ -14,7 +14,7 @@ use crate::node::{
 const SILENCE_MAX: Duration = Duration::from_secs(5);
 
 /// The beginning of the hint with which an encrypted port answers an unencrypted request.
-const ENCRYPTED: &[u8] = b"This port is encrypted";
+pub(super) const ENCRYPTED: &[u8] = b"This port is encrypted";
 
 /// The health of a server.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -88,6 +88,9 @@ pub(super) fn ask(node: &Address, method: Method, target: &str, body: Option<&Va
         let status = response.status();
         let body = Limited::new(response.into_body(), REPLY_LEN_MAX).collect().await;
         let body = body.map_err(|e| failed(format!("the reply is incomplete: {e}")))?.to_bytes();
+        if body.starts_with(super::health::ENCRYPTED) {
+            return Err(failed(format!("{node} uses TLS: use https://{}", node.authority())));
+        }
         let reply: Value = serde_json::from_slice(&body)
             .map_err(|_| failed(format!("{node} is not emberkeep: it answered with status {status}")))?;
         if status == 401 {

@@ -136,7 +136,8 @@ fn a_file_that_cannot_be_read_to_its_end_changes_nothing() {
         (format!("{line}{{\"key\":\"d\"}}\n").as_bytes(), 6, "value64 (base64url without padding), line=4"),
         (format!("{line}{{\"key\":\"d\",\"value\":\"v\",\"database\":16}}\n").as_bytes(), 5, "database 16"),
         (b"[\n{}\n]\n", 5, "/load"),
-        (b"\x1f\x8b", 5, "neither"),
+        (b"\x1f\x8b", 6, "unexpected end"),
+        (b"key,value\n", 5, "neither"),
     ] {
         fs::write(dir.join("damaged"), bytes).unwrap();
         let said = run(dir, &["damaged", "--to", &target.address.to_string()]);

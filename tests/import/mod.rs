@@ -390,3 +390,14 @@ fn the_report_comes_as_data_too() {
     let json: serde_json::Value = serde_json::from_str(said.is(0, &[]).text.trim()).unwrap();
     assert_eq!((json["copied"].as_u64(), json["whole"].as_bool()), (Some(1200), Some(true)));
 }
+
+#[test]
+fn an_import_starts_over_if_the_target_was_emptied_meanwhile() {
+    let place = Place::filled();
+    (place.target.lock().cut_after, place.target.lock().stays_down) = (Some(900), true);
+    place.import(&["--retries", "0"]).is(5, &["continues from"]);
+    assert!(!std::mem::take(&mut place.target.lock().dbs).is_empty());
+    place.target.lock().is_down = false;
+    place.import(&[]).is(0, &["starting over", "copied         1200 keys"]);
+    assert_eq!(place.target.lock().dbs[&0].len(), 1200);
+}

@@ -301,7 +301,7 @@ fn the_server_tells_about_itself() {
         ("CONFIG SET maxmemory-policy allkeys-lru", "+OK"),
         ("CONFIG GET maxmemory-policy", "[\"maxmemory-policy\", \"allkeys-lru\"]"),
         ("CONFIG SET maxmemory-policy nonsense", "-ERR CONFIG SET failed…"),
-        ("CONFIG REWRITE", "-ERR The server is running without a config file"),
+        ("CONFIG REWRITE", "-ERR this server never rewrites its config file: edit the file, and send SIGHUP"),
         ("CONFIG RESETSTAT", "+OK"),
         ("COMMAND INFO get nothing", "[[\"get\", :2, [+readonly, +fast], :1, :1, :1, […"),
         ("COMMAND GETKEYS MSET a 1 b 2", "[\"a\", \"b\"]"),

@@ -158,7 +158,11 @@ pub static MISSING: &[(&str, &[&str])] = &[
     ),
     (
         "it has no counterpart in this server, where all values are strings and there are no modules",
-        &["sort", "sort_ro", "migrate", "module", "psync", "sync", "failover", "debug", "shutdown"],
+        &["sort", "sort_ro", "migrate", "module", "failover", "debug", "shutdown"],
+    ),
+    (
+        "this server does not replicate as Redis does: `emberkeep export FILE.rdb` writes a dump file",
+        &["psync", "sync", "replconf"],
     ),
 ];
 

@@ -76,6 +76,13 @@ fn check_pass(control: &mut Control<'_>, command: &Command, args: Args<'_>) -> D
     if grant.is_limited() { check_part(grant, session, command, args) } else { Ok(()) }
 }
 
+/// The database and the key of a channel such as `__keyspace@0__:shop:1`, whose messages are only about that key.
+fn keyspace_of(channel: &[u8]) -> Option<(u16, &[u8])> {
+    let rest = channel.strip_prefix(b"__keyspace@")?;
+    let (database, rest) = rest.split_at(rest.iter().position(|byte| !byte.is_ascii_digit())?);
+    Some((std::str::from_utf8(database).ok()?.parse().ok()?, rest.strip_prefix(b"__:")?))
+}
+
 fn check_part(grant: &Grant, session: &Session, command: &Command, args: Args<'_>) -> Done {
     let here = || grant.check_database(session.namespace);
     let pattern = |pattern: &[u8]| grant.check_name(glob::literal_prefix(pattern));
@@ -90,7 +97,9 @@ fn check_part(grant: &Grant, session: &Session, command: &Command, args: Args<'_
         // Notifications on these channels name the changed keys of each database.
         let (begin, own) = (glob::literal_prefix(name), NOTIFICATIONS);
         let may_be_own = begin.starts_with(own) || begin.len() < name.len() && own.starts_with(begin);
-        if may_be_own && !grant.databases.is_empty() {
+        if let Some((database, key)) = keyspace_of(begin).filter(|_| command.name != "publish") {
+            Ok(grant.check_database(database).and_then(|()| grant.check_name(key))?)
+        } else if may_be_own && !grant.databases.is_empty() {
             Err(elsewhere())
         } else {
             Ok(grant.check_name(begin)?)
@@ -211,6 +220,18 @@ mod tests {
             assert!(!may(line, 0), "{line}");
         }
         assert!(!may("GET app:1", 1) && !may("SCAN 0 MATCH app:*", 1) && may("PING", 1));
+    }
+
+    #[test]
+    fn a_key_hears_the_keyspace_channels_of_its_own_keys() {
+        assert!(may("PSUBSCRIBE __keyspace@0__:app:*", 0));
+        for line in [
+            "PSUBSCRIBE __keyspace@0__:*",
+            "PSUBSCRIBE __keyspace@1__:app:*",
+            "PSUBSCRIBE __keyspace@*__:app:*",
+        ] {
+            assert!(!may(line, 0), "{line}");
+        }
     }
 
     /// Notifications name the keys of all databases.

@@ -9,9 +9,10 @@ use super::{Load, Subject, Tally};
 use crate::config::units::show_span;
 
 /// The percentiles of all reports, with the names they have in JSON.
-pub(super) const PERCENTILES: [(&str, &str, f64); 6] = [
+pub(super) const PERCENTILES: [(&str, &str, f64); 7] = [
     ("p50", "p50", 0.5),
     ("p90", "p90", 0.9),
+    ("p95", "p95", 0.95),
     ("p99", "p99", 0.99),
     ("p99.9", "p99_9", 0.999),
     ("p99.99", "p99_99", 0.9999),
@@ -196,7 +197,7 @@ mod tests {
         for words in [
             "http://h:80  emberkeep 1.2.3, durability: always",
             "2 connections on 1 threads, pipeline 1, 50 keys, values of 10 bytes, 80 % reads, closed loop",
-            "requests/s       p50       p90       p99     p99.9    p99.99       max  us",
+            "requests/s       p50       p90       p95       p99     p99.9    p99.99       max  us",
             "all             1000       500",
             "reads            900",
             "writes           100",

@@ -1,6 +1,6 @@
 //! Copies all keys of a running emberkeep into a file in an open format.
 //!
-//! [`run`] goes through each database with SCAN, page by page. A key that exists from the beginning to the end is in
+//! [`run`] goes through each database of each replica set with SCAN, page by page. A key that exists from the beginning to the end is in
 //! the file. A key that is created, deleted or changed during the export may be in it or not, but never in part.
 //! Memory holds one batch of values, and the names of the keys in one part of the server's index.
 //!
@@ -12,34 +12,31 @@
 #![expect(clippy::disallowed_methods, reason = "it talks to a real server, in real time")]
 
 mod output;
+mod written;
 
 use std::{
     collections::HashSet,
-    fs,
     io::{self, BufWriter, Write},
-    path::{Path, PathBuf},
-    process,
+    path::PathBuf,
     time::{Duration, Instant},
 };
 
-use emberkeep_storage::{Components, Cursor};
+use emberkeep_storage::Cursor;
 
-use self::output::Output;
+use self::{output::Output, written::Written};
 use super::{
-    dir_of,
     import::{
         address::Address,
         connection::Trouble,
         progress::Progress,
-        source::{About, Kind, Lifetime, PAGE_KEYS, Source, Value, batches},
+        source::{Kind, Lifetime, PAGE_KEYS, Source, Value, batches},
+        tour::{Tour, Visit},
     },
+    new_file,
 };
 use crate::{
     name,
-    node::{
-        error::{Code, Error, Result},
-        export::NewFile,
-    },
+    node::error::{Code, Error, Result},
 };
 
 /// The format of a file.
@@ -76,38 +73,34 @@ pub struct Exported {
 /// Copies all databases. On `Ok` the file is complete and survives a power failure.
 ///
 /// # Errors
-/// `Io`: there is no new file, and an older one is unchanged. Stdout may have received a part.
+/// `Io`: there is no new file, and an older one is unchanged. Stdout may have received a part. `Behind`: keys may be
+/// missing, so the file is only written if there was none.
 pub fn run(options: &Options) -> Result<Exported> {
+    let (exported, doubt) = run_on(options, false)?;
+    doubt.map_or(Ok(exported), |why| {
+        Err(Error::new(Code::Behind, format!("the export may be incomplete: {why}")))
+    })
+}
+
+/// The same. `one_set`: only the keys of the node that is named. Also returns why keys may be missing.
+pub(crate) fn run_on(options: &Options, one_set: bool) -> Result<(Exported, Option<String>)> {
     let begun = Instant::now();
-    let mut export = Export::open(options).map_err(failed)?;
+    let mut export = Export::open(options, one_set).map_err(failed)?;
     match &options.file {
         None => {
             let mut out = export.copy(options.format, BufWriter::new(io::stdout().lock())).map_err(failed)?;
             out.flush().map_err(|e| unwritten(&e))?;
         }
         Some(path) => {
-            // A device or a pipe would be replaced by a file.
-            if fs::metadata(path).is_ok_and(|old| !old.is_file()) {
-                let text = format!("{} is not a regular file: use - and redirect stdout", path.display());
-                return Err(Error::new(Code::Io, text));
+            let file = export.copy(options.format, new_file(path)?).map_err(failed)?;
+            if let Some(why) = export.doubt.as_ref().filter(|_| path.exists()) {
+                let what = "is kept, because the export may be incomplete; name a new file to export anyway";
+                return Err(Error::new(Code::Behind, format!("{} {what}: {why}", path.display())));
             }
-            let vfs = Components::os().map_err(Error::from_engine)?.vfs;
-            let (dir, name) = place(path)?;
-            // Another export may write to the same name at this moment.
-            let temporary = format!(".{name}.{}.tmp", process::id());
-            let file = NewFile::create(&*vfs, dir, name, &temporary).map_err(|e| unwritten(&e))?;
-            let file = export.copy(options.format, file).map_err(failed)?;
             file.publish().map_err(|e| unwritten(&e))?;
         }
     }
-    Ok(Exported { elapsed: begun.elapsed(), ..export.exported })
-}
-
-/// The directory of a file, and its name there.
-fn place(path: &Path) -> Result<(&Path, &str)> {
-    let name = path.file_name().and_then(|name| name.to_str());
-    let name = name.ok_or_else(|| Error::invalid(format!("{} is not the name of a file", path.display())))?;
-    Ok((dir_of(path), name))
+    Ok((Exported { elapsed: begun.elapsed(), ..export.exported }, export.doubt))
 }
 
 fn failed(trouble: Trouble) -> Error {
@@ -121,51 +114,118 @@ fn unwritten(error: &io::Error) -> Error {
     Error::new(Code::Io, format!("cannot write the export: {error}"))
 }
 
-/// A running export.
-struct Export {
-    source: Source,
-    about: About,
-    progress: Progress,
-    exported: Exported,
+fn no_scratch(error: io::Error) -> Trouble {
+    Trouble::fatal(format!("cannot use a temporary file in {}: {error}", std::env::temp_dir().display()))
 }
 
-impl Export {
+/// A running export.
+struct Export<'o> {
+    seed: &'o Address,
+    /// The node that was named, until it is read.
+    named: Option<Visit>,
+    /// `None`: only that node is read.
+    tour: Option<Tour>,
+    /// `None`: there is only one visit.
+    written: Option<Written>,
+    progress: Progress,
+    exported: Exported,
+    /// Why keys may be missing.
+    doubt: Option<String>,
+}
+
+impl Export<'_> {
     /// Connects, and makes sure that this is emberkeep: other servers may return a key in any two pages.
-    fn open(options: &Options) -> Result<Export, Trouble> {
-        let mut source = Source::open(&options.source)?;
-        let mut about = source.about()?;
+    fn open(options: &Options, one_set: bool) -> Result<Export<'_>, Trouble> {
+        let seed = &options.source;
+        let mut source = Source::open(seed)?;
+        let about = source.about()?;
         if about.server_name != name::PRODUCT {
             return Err(Trouble::fatal(format!(
-                "{} is not emberkeep; redis-cli --rdb FILE exports a Redis server",
-                options.source
+                "{seed} is not emberkeep; redis-cli --rdb FILE exports a Redis server"
             )));
         }
-        about.keys.retain(|db, _| options.source.db.is_none_or(|only| only == *db));
-        let mut progress = Progress::new(0);
-        progress.expect(Some(about.keys.values().map(|keys| keys.all).sum()));
-        Ok(Export { source, about, progress, exported: Exported::default() })
+        let doubt = about.doubt(seed).filter(|_| one_set);
+        if one_set && about.is_cluster {
+            source.read_here()?;
+        }
+        Ok(Export {
+            seed,
+            written: (about.is_cluster && !one_set).then(Written::default),
+            named: one_set.then_some(Visit { source, about, is_one_of_many: false }),
+            tour: (!one_set).then(Tour::default),
+            progress: Progress::new(0),
+            exported: Exported::default(),
+            doubt,
+        })
     }
 
     /// Writes all databases, and returns `out`.
     fn copy<W: Write>(&mut self, format: Format, out: W) -> Result<W, Trouble> {
         let unwritten = |e: io::Error| Trouble::Fatal(unwritten(&e));
         let mut output = Output::new(format, out).map_err(unwritten)?;
-        for (db, keys) in std::mem::take(&mut self.about.keys) {
-            output.database(db, keys).map_err(unwritten)?;
-            self.database(db, &mut output)?;
+        while let Some(mut visit) = self.next()? {
+            let visible = visit.source.visible_slots()?;
+            let mut databases = std::mem::take(&mut visit.about.keys);
+            databases.retain(|db, _| self.seed.db.is_none_or(|only| only == *db));
+            self.progress
+                .expect((!visit.is_one_of_many).then(|| databases.values().map(|keys| keys.all).sum()));
+            for (db, keys) in databases {
+                output.database(db, keys).map_err(unwritten)?;
+                self.database(&mut visit, db, &mut output)?;
+            }
+            if let Some(tour) = &mut self.tour {
+                tour.watch(&mut visit)?;
+                tour.finish();
+            } else if visible.is_none()
+                || visible != visit.source.visible_slots()?
+                || !visit.source.take_redirected().is_empty()
+            {
+                self.doubt =
+                    Some(format!("{} has keys that it does not serve, because slots are moving", self.seed));
+            }
         }
+        self.doubt = self.doubt.take().or_else(|| self.tour.as_ref()?.doubt(self.seed));
         output.finish().map_err(unwritten)
     }
 
-    fn database<W: Write>(&mut self, db: u32, output: &mut Output<W>) -> Result<(), Trouble> {
+    fn next(&mut self) -> Result<Option<Visit>, Trouble> {
+        let Some(tour) = &mut self.tour else { return Ok(self.named.take()) };
+        let visit = tour.next(self.seed).map_err(|trouble| match trouble {
+            Trouble::Lost(why) => {
+                Trouble::Lost(format!("{why}\nif a set is lost, export each of the others with --one-set"))
+            }
+            fatal => fatal,
+        })?;
+        match &mut self.written {
+            Some(written) => written.recall(|slot| tour.has(slot)).map_err(no_scratch)?,
+            None if visit.is_some() && self.exported.keys > 0 => {
+                return Err(Trouble::Lost(format!("another replica set has joined {}", self.seed)));
+            }
+            None => {}
+        }
+        Ok(visit)
+    }
+
+    fn database<W: Write>(
+        &mut self,
+        visit: &mut Visit,
+        db: u32,
+        output: &mut Output<W>,
+    ) -> Result<(), Trouble> {
         // A key that is deleted and written again during the scan can come twice, and Redis refuses a file with
         // the same key twice. Both times it is in the same part of the index.
         let mut seen: HashSet<Vec<u8>> = HashSet::new();
         let mut cursor = Cursor::START;
         loop {
-            let mut page = self.source.scan(db, cursor.0, None, PAGE_KEYS)?;
-            page.keys.retain(|key| seen.insert(key.clone()));
-            self.page(db, &page.keys, output)?;
+            let mut page = visit.source.scan(db, cursor.0, None, PAGE_KEYS)?;
+            let is_new = |key: &[u8]| !self.written.as_ref().is_some_and(|written| written.has(db, key));
+            page.keys.retain(|key| {
+                self.tour.as_ref().is_none_or(|tour| tour.wants(key))
+                    && is_new(key)
+                    && seen.insert(key.clone())
+            });
+            self.page(&mut visit.source, db, &page.keys, output)?;
+            self.tour.iter_mut().try_for_each(|tour| tour.watch(visit))?;
             let next = Cursor(page.cursor);
             if next == Cursor::START {
                 return Ok(());
@@ -178,18 +238,27 @@ impl Export {
         }
     }
 
-    fn page<W: Write>(&mut self, db: u32, keys: &[Vec<u8>], output: &mut Output<W>) -> Result<(), Trouble> {
-        let kinds = self.source.kinds(keys)?;
+    fn page<W: Write>(
+        &mut self,
+        source: &mut Source,
+        db: u32,
+        keys: &[Vec<u8>],
+        output: &mut Output<W>,
+    ) -> Result<(), Trouble> {
+        let kinds = source.kinds(keys)?;
         let texts = keys.iter().zip(kinds).filter_map(|(key, kind)| match kind {
             Kind::Text(len) => Some((&key[..], len)),
-            Kind::Gone | Kind::Other(_) => None,
+            Kind::Gone | Kind::Moved | Kind::Other(_) => None,
         });
         for batch in batches(texts) {
-            let values = self.source.values(&batch, Lifetime::End)?;
+            let values = source.values(&batch, Lifetime::End)?;
             for (key, value) in batch.into_iter().zip(values) {
                 // An entry that has expired meanwhile is left out.
                 if let Value::Text(value, expires) = value {
                     output.entry(db, key, &value, expires).map_err(|e| Trouble::Fatal(unwritten(&e)))?;
+                    if let Some(written) = &mut self.written {
+                        written.add(db, key).map_err(no_scratch)?;
+                    }
                     self.exported.keys += 1;
                     self.exported.bytes += value.len() as u64;
                 }

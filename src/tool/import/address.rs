@@ -54,6 +54,11 @@ impl Address {
         emberkeep_client::Address::new(&*self.host, self.port).encrypted(self.is_encrypted)
     }
 
+    /// The same login at another node.
+    pub(crate) fn at(&self, node: &emberkeep_client::Address) -> Address {
+        Address { host: node.host().to_owned(), port: node.port(), ..self.clone() }
+    }
+
     /// Uses this password, unless the address has one.
     pub fn add_password(&mut self, password: Option<String>) {
         let Some(password) = password else { return };

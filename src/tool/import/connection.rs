@@ -5,6 +5,7 @@ use std::{io, time::Duration};
 use emberkeep_client::{
     self as client,
     resp::{Value as Reply, write_command},
+    transport::Shards,
 };
 
 use super::address::Address;
@@ -13,7 +14,7 @@ use crate::node::error::{Code, Error};
 /// A server that is silent for this long counts as lost.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 /// Temporary refusals: a retry can help.
-const PASSING: [&str; 4] = ["LOADING", "BUSY", "MASTERDOWN", "TRYAGAIN"];
+const PASSING: [&str; 5] = ["LOADING", "BUSY", "MASTERDOWN", "TRYAGAIN", "CLUSTERDOWN"];
 
 /// Why a request failed.
 #[derive(Debug)]
@@ -36,6 +37,7 @@ impl Trouble {
 pub struct Connection {
     /// The name of the server in messages: its role and its address.
     name: String,
+    place: client::Address,
     socket: client::Connection,
     /// The next pipeline, and the number of its commands.
     staged: Vec<u8>,
@@ -49,9 +51,9 @@ impl Connection {
     /// `Lost` if there is no connection, `Fatal` if the login is refused.
     pub fn open(role: &str, address: &Address) -> Result<Connection, Trouble> {
         let name = format!("{role} {address}");
-        let socket = client::Connection::to(&address.place(), SILENCE_MAX)
-            .map_err(|e| Trouble::Lost(format!("{name}: {e}")))?;
-        let mut connection = Connection { name, socket, staged: Vec::new(), count: 0 };
+        let socket = client::Connection::to(&address.place(), SILENCE_MAX).map_err(|e| lost(&name, &e))?;
+        let mut connection =
+            Connection { name, place: address.place(), socket, staged: Vec::new(), count: 0 };
         match &address.login {
             Some((user, password)) if user.is_empty() => connection.ask(&[b"AUTH", password.as_bytes()])?,
             Some((user, password)) => connection.ask(&[b"AUTH", user.as_bytes(), password.as_bytes()])?,
@@ -91,6 +93,25 @@ impl Connection {
         }
     }
 
+    /// The primaries of its cluster.
+    ///
+    /// # Errors
+    /// `Lost` or `Fatal`.
+    pub fn shards(&mut self) -> Result<Shards, Trouble> {
+        let reply = self.ask(&[b"CLUSTER", b"SLOTS"])?;
+        Shards::parse(&reply, &self.place).ok_or_else(|| self.unexpected("CLUSTER SLOTS", &reply))
+    }
+
+    /// Sends a command that replies with text.
+    ///
+    /// # Errors
+    /// `Lost` or `Fatal`.
+    pub fn text(&mut self, command: &str, section: &str) -> Result<String, Trouble> {
+        let reply = self.ask(&[command.as_bytes(), section.as_bytes()])?;
+        let Reply::Bulk(text) = &reply else { return Err(self.unexpected(command, &reply)) };
+        Ok(String::from_utf8_lossy(text).into_owned())
+    }
+
     /// A refusal that concerns more than one key.
     pub fn refused(&self, text: &str) -> Trouble {
         let first = text.split(' ').next().unwrap_or_default();
@@ -100,6 +121,9 @@ impl Connection {
             "NOAUTH" | "WRONGPASS" => Trouble::fatal(format!(
                 "{told}\ngive a user and a password: redis://user:password@host:port, or set the password of the \
                  source in REDISCLI_AUTH"
+            )),
+            "NOPERM" if self.name.starts_with("source") => Trouble::fatal(format!(
+                "{told}\na user of Redis needs +@read +@connection +info +multi +exec, and in a cluster +cluster|slots +cluster|nodes"
             )),
             _ => Trouble::fatal(told),
         }
@@ -118,10 +142,16 @@ impl Connection {
         let name = &self.name;
         match error.kind() {
             io::ErrorKind::InvalidData => Trouble::fatal(format!("{name}: {error}")),
-            io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut => {
-                Trouble::Lost(format!("{name}: no answer within {} s", SILENCE_MAX.as_secs()))
-            }
-            _ => Trouble::Lost(format!("{name}: {error}")),
+            _ => lost(name, error),
         }
     }
+}
+
+fn lost(name: &str, error: &io::Error) -> Trouble {
+    Trouble::Lost(match error.kind() {
+        io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut => {
+            format!("{name}: no answer within {} s", SILENCE_MAX.as_secs())
+        }
+        _ => format!("{name}: {error}"),
+    })
 }

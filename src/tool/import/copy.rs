@@ -18,11 +18,15 @@ use super::{
     source::{About, BATCH_BYTES, Kind, Lifetime, PAGE_KEYS, Page, Source, Value, batches},
     state::{Counts, State},
     target::{Entry, Stored, Target},
+    tour::Visit,
 };
 use crate::{node::error::Error, rdb};
 
 /// The check of a file with more bytes takes long, so it is announced.
 const LONG: u64 = 256 << 20;
+
+/// The run of a state whose last visit is complete.
+const BETWEEN_VISITS: &str = "-";
 
 /// A running import.
 pub(super) struct Copy<'o> {
@@ -51,6 +55,8 @@ struct Reading {
     read: u64,
     /// Those of them that the target has not acknowledged yet.
     page: Vec<rdb::Entry>,
+    /// The lengths of the values among them that were too long to read.
+    too_long: Vec<u64>,
 }
 
 impl<'o> Copy<'o> {
@@ -75,29 +81,64 @@ impl<'o> Copy<'o> {
 
     /// Connects, and copies everything that is left.
     pub(super) fn go_on(&mut self) -> Result<(), Trouble> {
+        self.check_target()?;
         match &self.options.source {
             Origin::Server(address) => self.copy_server(address),
             Origin::File(_) | Origin::Stdin => self.copy_file(),
         }
     }
 
+    /// Starts over if the target was emptied during an interruption.
+    fn check_target(&mut self) -> Result<(), Trouble> {
+        let witnesses = &self.state.witnesses;
+        if witnesses.is_empty() || !Target::open(self.options, &About::default())?.has_lost(witnesses)? {
+            return Ok(());
+        }
+        let what = "keys that were copied are no longer in the target";
+        if !self.keeps_state {
+            return Err(Trouble::fatal(format!(
+                "{what}, and a pipe cannot be read again: run the import again"
+            )));
+        }
+        self.progress.say(&format!("{what}: starting over"));
+        (self.state, self.file, self.progress) = (State::new(self.options), None, Progress::new(0));
+        Ok(())
+    }
+
     fn copy_server(&mut self, address: &Address) -> Result<(), Trouble> {
-        let mut source = Source::open(address)?;
-        let about = source.about()?;
-        let mut target = Target::open(self.options, &about)?;
-        let evicted = target.evicted()?;
-        self.was_connected = true;
-        self.begin(&about, evicted);
-        let databases = self.options.db.map_or_else(|| about.keys.keys().copied().collect(), |db| vec![db]);
-        for db in databases {
-            if db > self.state.db {
-                (self.state.db, self.state.cursor) = (db, 0);
+        loop {
+            let tour = self.state.tour.clone();
+            let Some(mut visit) = self.state.tour.next(address)? else { break };
+            if !self.state.tour.continues(&tour) {
+                (self.state.db, self.state.cursor) = (0, 0);
             }
-            if db == self.state.db {
-                self.database(&mut source, &mut target)?;
+            let mut target = Target::open(self.options, &visit.about)?;
+            let evicted = target.evicted()?;
+            self.was_connected = true;
+            self.begin(&visit.about, evicted);
+            if visit.is_one_of_many {
+                self.progress.expect(None);
             }
+            let databases =
+                self.options.db.map_or_else(|| visit.about.keys.keys().copied().collect(), |db| vec![db]);
+            for db in databases {
+                if db > self.state.db {
+                    (self.state.db, self.state.cursor) = (db, 0);
+                }
+                if db == self.state.db {
+                    self.database(&mut visit, &mut target)?;
+                }
+            }
+            self.state.tour.watch(&mut visit)?;
+            self.state.tour.finish();
+            self.state.run_id = BETWEEN_VISITS.to_owned();
         }
         Ok(())
+    }
+
+    /// At the end: why keys may be missing.
+    pub(super) fn doubt(&self) -> Option<String> {
+        if let Origin::Server(address) = &self.options.source { self.state.tour.doubt(address) } else { None }
     }
 
     /// Pages that were done by this process.
@@ -127,13 +168,21 @@ impl<'o> Copy<'o> {
     fn begin(&mut self, about: &About, evicted: u64) {
         let keys = self.state.counts.keys();
         let is_resumed = std::mem::take(&mut self.is_resumed);
-        if self.state.run_id != about.run_id {
+        if self.state.run_id == BETWEEN_VISITS
+            || self.state.run_id != about.run_id && !self.state.tour.is_at_start()
+        {
+            // Only the scan of this node begins again.
+            (self.state.db, self.state.cursor) = (0, 0);
+            self.state.run_id.clone_from(&about.run_id);
+        } else if self.state.run_id != about.run_id {
             if keys > 0 {
                 self.progress.say(
                     "the source was restarted or has changed: starting over; the keys that were copied stay in the target",
                 );
             }
+            let tour = std::mem::take(&mut self.state.tour);
             self.state = State::new(self.options);
+            self.state.tour = tour;
             self.state.run_id.clone_from(&about.run_id);
             self.state.evicted_seen = evicted;
         } else if is_resumed {
@@ -147,12 +196,18 @@ impl<'o> Copy<'o> {
     }
 
     /// The pages of the current database, from its cursor to the end.
-    fn database(&mut self, source: &mut Source, target: &mut Target) -> Result<(), Trouble> {
+    fn database(&mut self, visit: &mut Visit, target: &mut Target) -> Result<(), Trouble> {
         let db = self.state.db;
-        while self.state.db == db {
-            let page =
-                source.scan(db, self.state.cursor, self.options.pattern.as_deref(), self.page_keys())?;
-            let counts = self.page(source, target, &page)?;
+        while self.state.db == db && self.state.tour.is_visiting() {
+            let mut page = visit.source.scan(
+                db,
+                self.state.cursor,
+                self.options.pattern.as_deref(),
+                self.page_keys(),
+            )?;
+            page.keys.retain(|key| self.state.tour.wants(key));
+            let counts = self.page(&mut visit.source, target, &page)?;
+            self.state.tour.watch(visit)?;
             let next = if page.cursor == 0 { (db + 1, 0) } else { (db, page.cursor) };
             self.done(target, counts, next, page.keys.len())?;
         }
@@ -175,6 +230,9 @@ impl<'o> Copy<'o> {
     ) -> Result<(), Trouble> {
         let evicted = target.evicted()?;
         self.state.counts = counts;
+        if !target.witnesses.is_empty() {
+            self.state.witnesses.clone_from(&target.witnesses);
+        }
         self.state.count_evicted(evicted);
         self.state.elapsed_ms = self.elapsed().as_millis() as u64;
         (self.state.db, self.state.cursor) = next;
@@ -199,6 +257,7 @@ impl<'o> Copy<'o> {
                     None => texts.push((&key[..], len)),
                 },
                 Kind::Gone => counts.expired += 1,
+                Kind::Moved => {}
                 Kind::Other(kind) => counts.skip(self.state.db, key, &kind),
             }
         }
@@ -227,6 +286,7 @@ impl<'o> Copy<'o> {
                     entries.push(Entry { key, value: Cow::Owned(value), expires });
                 }
                 Value::Gone => counts.expired += 1,
+                Value::Moved => {}
                 Value::Changed => counts.skip(db, key, "changed its type"),
             }
         }
@@ -238,13 +298,13 @@ impl<'o> Copy<'o> {
         let origin = &self.options.source;
         if self.file.is_none() {
             // A wrong address is reported before a long file is read.
-            Target::open(self.options, &About::default())?;
+            let len_max = Target::open(self.options, &About::default())?.bulk_len_max();
             if origin.file_len().is_some_and(|len| len >= LONG) {
                 self.progress.say(&format!("checking {origin} before the first key is copied"));
             }
-            let about = input::check(origin, self.options.db).map_err(|e| self.unreadable(&e))?;
-            let input = Input::open(origin).map_err(|e| self.unreadable(&e))?;
-            self.file = Some(Reading { about, input, read: 0, page: Vec::new() });
+            let about = input::check(origin, self.options.db, len_max).map_err(|e| self.unreadable(&e))?;
+            let input = Input::open(origin, len_max).map_err(|e| self.unreadable(&e))?;
+            self.file = Some(Reading { about, input, read: 0, page: Vec::new(), too_long: Vec::new() });
             // The displayed rate is that of copying, without the check.
             self.progress = Progress::new(self.state.counts.keys());
         }
@@ -271,6 +331,7 @@ impl<'o> Copy<'o> {
     fn entries(&self, target: &mut Target) -> Result<Counts, Trouble> {
         let mut counts = self.state.counts.clone();
         let page = self.file.iter().flat_map(|file| file.page.chunk_by(|a, b| a.db == b.db));
+        let mut too_long = self.file.iter().flat_map(|file| &file.too_long);
         for of_db in page {
             let db = of_db[0].db;
             let mut entries = Vec::with_capacity(of_db.len());
@@ -280,6 +341,10 @@ impl<'o> Copy<'o> {
                         Some(why) => counts.refuse(db, key, &why),
                         None => entries.push(Entry { key, value: Cow::Borrowed(value), expires: *expires }),
                     },
+                    rdb::Value::Other(rdb::TOO_LONG) => {
+                        let why = too_long.next().and_then(|len| target.too_long(key, *len));
+                        counts.refuse(db, key, why.as_deref().unwrap_or(rdb::TOO_LONG));
+                    }
                     rdb::Value::Other(kind) => counts.skip(db, key, kind),
                 }
             }
@@ -331,6 +396,7 @@ impl Reading {
             return Ok(());
         }
         let mut bytes = 0;
+        self.too_long.clear();
         while bytes < BATCH_BYTES && (self.page.len() as u64) < page_keys {
             let Some(entry) = self.input.next_entry()? else { break };
             self.read += 1;
@@ -338,6 +404,10 @@ impl Reading {
                 if let rdb::Value::Text(value) = &entry.value {
                     bytes += value.len() as u64;
                 }
+                if entry.value == rdb::Value::Other(rdb::TOO_LONG) {
+                    self.too_long.push(self.input.skipped_len());
+                }
+                bytes += entry.key.len() as u64;
                 self.page.push(entry);
             }
         }

@@ -1,4 +1,4 @@
-//! An input file: an RDB file, or one JSON object per line. The first byte shows which.
+//! An input file: an RDB file, or one JSON object per line, perhaps compressed. The first bytes show which.
 //!
 //! Its content is not trusted: lengths are limited, and memory is allocated as bytes arrive.
 
@@ -7,6 +7,8 @@ use std::{
     io::{self, BufRead, BufReader, Read},
     time::UNIX_EPOCH,
 };
+
+use emberkeep_client::input;
 
 use super::{origin::Origin, source::About};
 use crate::{
@@ -19,8 +21,8 @@ use crate::{
 };
 
 const BUFFER: usize = 256 << 10;
-/// A value of 512 MiB, the longest in Redis, in base64, and space for the other fields.
-const LINE_MAX: u64 = 1 << 30;
+/// A line may hold the longest value with every byte escaped in six, and this much beside it.
+const LINE_OVERHEAD: u64 = 4 << 20;
 
 type Source = BufReader<Box<dyn Read>>;
 
@@ -29,6 +31,7 @@ pub struct Input {
     /// Its name in messages.
     name: String,
     format: Format,
+    line_max: u64,
 }
 
 enum Format {
@@ -38,13 +41,30 @@ enum Format {
 }
 
 impl Input {
-    /// Opens it and finds out its format.
+    /// Opens it and finds out its format. Values of an RDB file above `len_max` are skipped.
     ///
     /// # Errors
     /// `Io` if it cannot be read, `Unsupported` if the format is another one.
-    pub fn open(origin: &Origin) -> Result<Input> {
+    pub fn open(origin: &Origin, len_max: u64) -> Result<Input> {
         let name = origin.to_string();
+        let unsupported =
+            |why: &str| Error::new(Code::Unsupported, format!("{name} cannot be imported: {why}"));
         let source: Box<dyn Read> = match origin {
+            Origin::File(path) if path.is_dir() => {
+                let mut files = path.read_dir().into_iter().flatten().flatten();
+                let is_aof = files.any(|file| file.file_name().to_string_lossy().contains(".aof"));
+                return Err(unsupported(if is_aof {
+                    rdb::APPEND_ONLY
+                } else {
+                    "it is a directory; for a backup, run `restore`"
+                }));
+            }
+            // The base that a replica has received does not say what it is.
+            Origin::File(path)
+                if path.file_name().is_some_and(|name| name.to_string_lossy().contains(".base.rdb")) =>
+            {
+                return Err(unsupported(rdb::APPEND_ONLY));
+            }
             Origin::File(path) => Box::new(File::open(path).map_err(|e| {
                 Error::new(
                     Code::Io,
@@ -53,11 +73,20 @@ impl Input {
             })?),
             _ => Box::new(io::stdin()),
         };
-        let mut source = BufReader::with_capacity(BUFFER, source);
-        let first = source.fill_buf().map_err(|e| failed(&name, &e))?.first().copied();
-        let format = match first {
+        let (start, source) = unpacked(source).map_err(|e| failed(&name, &e))?;
+        let source: Source = BufReader::with_capacity(BUFFER, source);
+        let format = match start.first() {
             Some(b'R' | b'V') => {
-                Format::Rdb(Box::new(rdb::Reader::new(source).map_err(|e| failed(&name, &e))?))
+                let mut reader = rdb::Reader::new(source).map_err(|e| failed(&name, &e))?;
+                reader.limit_values(len_max);
+                Format::Rdb(Box::new(reader))
+            }
+            _ if let Some(kind) = input::kind_of(&start) => {
+                return Err(unsupported(&format!("it is {kind}")));
+            }
+            // Commands, a note between them, or the manifest.
+            _ if [&b"*"[..], b"#TS:", b"file "].iter().any(|magic| start.starts_with(magic)) => {
+                return Err(unsupported(rdb::APPEND_ONLY));
             }
             None | Some(b'{' | b' ' | b'\t' | b'\r' | b'\n') => Format::Ndjson(source, 0),
             Some(b'[' | b'E') => {
@@ -70,7 +99,12 @@ impl Input {
                 return Err(Error::new(Code::Unsupported, text));
             }
         };
-        Ok(Input { name, format })
+        Ok(Input { name, format, line_max: len_max.saturating_mul(6).saturating_add(LINE_OVERHEAD) })
+    }
+
+    /// The length of the last value that was skipped.
+    pub fn skipped_len(&self) -> u64 {
+        if let Format::Rdb(reader) = &self.format { reader.skipped_len() } else { 0 }
     }
 
     /// The next entry; `None` at the end, after all checks.
@@ -78,18 +112,21 @@ impl Input {
     /// # Errors
     /// `CorruptExport` if the file is damaged, `Unsupported` if the rest cannot be read, `Io`.
     pub fn next_entry(&mut self) -> Result<Option<Entry>> {
-        let name = &self.name;
+        let (name, line_max) = (&self.name, self.line_max);
         match &mut self.format {
             Format::Rdb(reader) => reader.next_entry().map_err(|e| failed(name, &e)),
             Format::Ndjson(source, number) => loop {
                 let mut line = Vec::new();
-                let len = source.take(LINE_MAX).read_until(b'\n', &mut line).map_err(|e| failed(name, &e))?;
+                let len = source.take(line_max).read_until(b'\n', &mut line).map_err(|e| failed(name, &e))?;
                 *number += 1;
                 if len == 0 {
                     return Ok(None);
                 }
-                if len as u64 == LINE_MAX {
-                    return Err(damaged(name, &format!("a line is longer than 1 GiB, line={number}")));
+                if len as u64 == line_max {
+                    return Err(damaged(
+                        name,
+                        &format!("a line is longer than {} MiB, line={number}", line_max >> 20),
+                    ));
                 }
                 if !line.trim_ascii().is_empty() {
                     let entry =
@@ -98,6 +135,33 @@ impl Input {
                 }
             },
         }
+    }
+}
+
+/// The first bytes of the content, and all of it: decompressed, and without a byte order mark.
+fn unpacked(source: Box<dyn Read>) -> io::Result<(Vec<u8>, Box<dyn Read>)> {
+    fn peek(mut source: Box<dyn Read>) -> io::Result<(Vec<u8>, Box<dyn Read>)> {
+        let mut start = Vec::new();
+        (&mut source).take(16).read_to_end(&mut start)?;
+        let start = input::without_bom(&start).to_vec();
+        Ok((start.clone(), Box::new(io::Cursor::new(start).chain(source))))
+    }
+    let (start, source) = peek(source)?;
+    match start[..] {
+        [0x1f, 0x8b, ..] => peek(Box::new(Damage(flate2::read::MultiGzDecoder::new(source)))),
+        [0x28, 0xb5, 0x2f, 0xfd, ..] => peek(Box::new(Damage(zstd::Decoder::new(source)?))),
+        _ => Ok((start, source)),
+    }
+}
+
+/// Reports the errors of a decoder as damage. They have many kinds, and no code of the system.
+struct Damage<R>(R);
+
+impl<R: Read> Read for Damage<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.0.read(buffer).map_err(|e| {
+            if e.raw_os_error().is_some() { e } else { io::Error::new(io::ErrorKind::InvalidData, e) }
+        })
     }
 }
 
@@ -116,13 +180,13 @@ fn entry(line: &[u8]) -> Result<Entry> {
 ///
 /// # Errors
 /// As [`Input::open`] and [`Input::next_entry`]; `Unsupported` also if emberkeep has no such database.
-pub fn check(origin: &Origin, db: Option<u32>) -> Result<About> {
+pub fn check(origin: &Origin, db: Option<u32>, len_max: u64) -> Result<About> {
     let mut about = About { run_id: "a pipe".into(), ..About::default() };
     let Origin::File(path) = origin else { return Ok(about) };
     if !origin.is_repeatable() {
         return Ok(about);
     }
-    let mut input = Input::open(origin)?;
+    let mut input = Input::open(origin, len_max)?;
     let file = path.metadata().map_err(|e| failed(&input.name, &e))?;
     let changed =
         file.modified().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok()).unwrap_or_default();
@@ -148,6 +212,9 @@ pub fn check(origin: &Origin, db: Option<u32>) -> Result<About> {
 fn failed(name: &str, error: &io::Error) -> Error {
     match error.kind() {
         io::ErrorKind::InvalidData => damaged(name, &error.to_string()),
+        io::ErrorKind::Unsupported if error.to_string().starts_with(rdb::APPEND_ONLY) => {
+            Error::new(Code::Unsupported, format!("{name} cannot be imported: {}", rdb::APPEND_ONLY))
+        }
         io::ErrorKind::Unsupported => Error::new(
             Code::Unsupported,
             format!(

@@ -17,7 +17,8 @@
 //! |---|---|
 //! | `copy` | the pages of one connection to each server, or of a file |
 //! | `origin`, `input` | a server or a file; the formats of files |
-//! | `source`, `target` | the requests to each server |
+//! | `source`, `target` | the requests to each side |
+//! | `tour` | the primaries of a source that is a cluster |
 //! | `connection`, `address` | pipelines over one blocking connection; addresses |
 //! | `state`, `report`, `progress` | the progress: saved for the next run, at the end, on stderr |
 //!
@@ -41,6 +42,7 @@ mod report;
 pub(super) mod source;
 mod state;
 mod target;
+pub(super) mod tour;
 
 use std::{path::PathBuf, thread, time::Duration};
 
@@ -80,6 +82,14 @@ pub struct Options {
 /// `InvalidArgument` if the state is of another import; else `Io`: the state is kept, and another call continues from
 /// there.
 pub fn run(options: &Options) -> Result<Report> {
+    let (report, doubt) = run_with_doubt(options)?;
+    doubt.map_or(Ok(report), |why| {
+        Err(Error::new(Code::Behind, format!("the import may be incomplete: {why}")))
+    })
+}
+
+/// The same. Also returns why keys may be missing.
+pub(crate) fn run_with_doubt(options: &Options) -> Result<(Report, Option<String>)> {
     let keeps_state = options.source.is_repeatable();
     let earlier = if keeps_state { State::load(options)? } else { None };
     let mut copy = Copy::new(options, keeps_state, earlier);
@@ -113,7 +123,8 @@ pub fn run(options: &Options) -> Result<Report> {
     if keeps_state {
         State::remove(&options.state)?;
     }
-    Ok(copy.report())
+    let doubt = copy.doubt();
+    Ok((copy.report(), doubt))
 }
 
 fn pause(tries: u32) -> Duration {

@@ -17,15 +17,18 @@ pub enum Origin {
 }
 
 impl Origin {
-    /// Parses `-`, an address with a colon or a login, or else a path. A path with `:` or `@` must begin with `.` or
-    /// `/`.
+    /// Parses `-`, an address with a colon or a login, or else a path. A path with `:` or `@` must exist, or begin
+    /// with `.` or `/`.
     ///
     /// # Errors
     /// `InvalidArgument` if an address is malformed.
     pub fn parse(text: &str) -> Result<Origin> {
         match text {
             "-" => Ok(Origin::Stdin),
-            _ if text.contains([':', '@']) && !text.starts_with(['.', '/']) => {
+            _ if text.contains([':', '@'])
+                && !text.starts_with(['.', '/'])
+                && fs::metadata(text).is_err() =>
+            {
                 Address::parse(text).map(Origin::Server)
             }
             _ => Ok(Origin::File(text.into())),

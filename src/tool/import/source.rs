@@ -2,18 +2,23 @@
 
 use std::collections::BTreeMap;
 
-use emberkeep_client::resp::Value as Reply;
+use emberkeep_client::{resp::Value as Reply, slot_of, transport::Shards};
 
 use super::{
     address::Address,
     connection::{Connection, Trouble},
 };
+use crate::placement::Slots;
 
 /// The server that is copied from.
 #[derive(Debug)]
 pub struct Source {
     connection: Connection,
     db: Option<u32>,
+    /// A transaction may have keys of one slot only.
+    is_cluster: bool,
+    /// Slots of keys that were not read, because the server has sent the request elsewhere.
+    redirected: Slots,
 }
 
 /// Keys that one SCAN requests.
@@ -32,6 +37,13 @@ pub struct About {
     pub evicted: u64,
     /// Databases that have keys.
     pub keys: BTreeMap<u32, Keys>,
+    /// It answers as a node of Redis Cluster.
+    pub is_cluster: bool,
+    /// It is a replica, and this is the Redis port of its primary, if that is known.
+    pub is_replica: bool,
+    pub primary: (String, u16),
+    /// A replica is connected to its primary.
+    pub follows: bool,
 }
 
 /// How many keys a database has.
@@ -59,6 +71,8 @@ pub enum Kind {
     Text(u64),
     /// The key does not exist any more.
     Gone,
+    /// Another node has it.
+    Moved,
     /// A type that is not copied.
     Other(String),
 }
@@ -70,6 +84,8 @@ pub enum Value {
     Text(Vec<u8>, Option<u64>),
     /// It has expired or was deleted meanwhile.
     Gone,
+    /// Another node has it now.
+    Moved,
     /// It has become another type meanwhile.
     Changed,
 }
@@ -104,7 +120,12 @@ impl Source {
     /// # Errors
     /// See [`Connection::open`].
     pub fn open(address: &Address) -> Result<Source, Trouble> {
-        Ok(Source { connection: Connection::open("source", address)?, db: None })
+        Ok(Source {
+            connection: Connection::open("source", address)?,
+            db: None,
+            is_cluster: false,
+            redirected: Slots::default(),
+        })
     }
 
     /// The identity of the server, and its numbers of keys.
@@ -112,7 +133,43 @@ impl Source {
     /// # Errors
     /// `Lost` or `Fatal`.
     pub fn about(&mut self) -> Result<About, Trouble> {
-        about(&mut self.connection, &["server", "keyspace"])
+        let about = about(&mut self.connection, &["server", "keyspace", "replication"])?;
+        self.is_cluster = about.is_cluster;
+        Ok(about)
+    }
+
+    /// As [`Connection::shards`].
+    pub fn shards(&mut self) -> Result<Shards, Trouble> {
+        self.connection.shards()
+    }
+
+    /// Lets a replica in a cluster answer reads itself.
+    pub fn read_here(&mut self) -> Result<(), Trouble> {
+        self.connection.ask(&[b"READONLY"]).map(drop)
+    }
+
+    /// The slots that this server has as a primary, without those that are moving.
+    pub fn settled_slots(&mut self) -> Result<Slots, Trouble> {
+        let settled = settled_slots(&mut self.connection)?;
+        self.is_cluster = settled.is_some();
+        Ok(settled.unwrap_or_else(Slots::all))
+    }
+
+    /// As [`is_only_primary`].
+    pub fn is_only_primary(&mut self, shards: &Shards) -> Result<bool, Trouble> {
+        is_only_primary(&mut self.connection, shards)
+    }
+
+    /// The slots of the set of an Emberkeep, as text. `None` if it hides the keys of some of them.
+    pub fn visible_slots(&mut self) -> Result<Option<String>, Trouble> {
+        let info = self.connection.text("INFO", "cluster")?;
+        let is_whole = field(&info, "emberkeep_withheld_slots").is_none_or(|count| count == "0");
+        Ok(is_whole.then(|| field(&info, "emberkeep_own_slots").unwrap_or_default().to_owned()))
+    }
+
+    /// The slots of the keys that were reported as moved since the last call.
+    pub fn take_redirected(&mut self) -> Slots {
+        std::mem::take(&mut self.redirected)
     }
 
     /// A page of keys of a database, about `count` of them.
@@ -149,13 +206,17 @@ impl Source {
             [Reply::Simple(name), Reply::Int(len)] if name == "string" => Ok(Kind::Text(len.unsigned_abs())),
             [Reply::Simple(name), Reply::Error(_)] if name == "string" => Ok(Kind::Text(0)),
             [Reply::Simple(name), _] => Ok(Kind::Other(name.clone())),
+            [Reply::Error(text), _] if Shards::is_redirect(text) => Ok(Kind::Moved),
             [Reply::Error(text), _] => Err(self.connection.refused(text)),
             _ => Err(self.connection.unexpected("TYPE", &pair[0])),
         };
-        replies.chunks(2).map(kind).collect()
+        let kinds = replies.chunks(2).map(kind).collect::<Result<Vec<_>, _>>()?;
+        let moved = keys.iter().zip(&kinds).filter(|(_, kind)| **kind == Kind::Moved);
+        self.redirected.add(&moved.map(|(key, _)| slot_of(key)).collect());
+        Ok(kinds)
     }
 
-    /// The values of these keys. Read in one transaction, so that each lifetime belongs to its value even if other
+    /// The values of these keys. Read in transactions, so that each lifetime belongs to its value even if other
     /// clients write.
     ///
     /// # Errors
@@ -165,25 +226,41 @@ impl Source {
             Lifetime::Left => "PTTL",
             Lifetime::End => "PEXPIRETIME",
         };
-        self.connection.stage(&[b"MULTI"]);
-        for key in keys {
-            self.connection.stage(&[b"GET", key]);
-            self.connection.stage(&[command.as_bytes(), key]);
-        }
-        self.connection.stage(&[b"EXEC"]);
-        let reply = self.connection.send()?.pop().unwrap_or(Reply::Nil);
-        match reply {
-            Reply::Array(replies) if replies.len() == 2 * keys.len() => {
-                let mut values = Vec::with_capacity(keys.len());
-                let mut replies = replies.into_iter();
-                while let (Some(value), Some(lifetime)) = (replies.next(), replies.next()) {
-                    values.push(self.value(value, command, &lifetime)?);
-                }
-                Ok(values)
+        let groups: Vec<&[&[u8]]> =
+            keys.chunks(if self.is_cluster { 1 } else { keys.len().max(1) }).collect();
+        for group in &groups {
+            self.connection.stage(&[b"MULTI"]);
+            for key in *group {
+                self.connection.stage(&[b"GET", key]);
+                self.connection.stage(&[command.as_bytes(), key]);
             }
-            Reply::Error(text) => Err(self.connection.refused(&text)),
-            reply => Err(self.connection.unexpected("EXEC", &reply)),
+            self.connection.stage(&[b"EXEC"]);
         }
+        let (mut replies, mut values) = (self.connection.send()?.into_iter(), Vec::with_capacity(keys.len()));
+        for group in groups {
+            let mut replies: Vec<Reply> = replies.by_ref().take(2 * group.len() + 2).collect();
+            // `EXEC` only says that there was one.
+            let error = replies
+                .iter()
+                .find_map(|reply| if let Reply::Error(text) = reply { Some(text.clone()) } else { None });
+            match (error, replies.pop().unwrap_or(Reply::Nil)) {
+                // The second: another set has just joined a single server.
+                (Some(text), _) if Shards::is_redirect(&text) || text.starts_with("CROSSSLOT") => {
+                    values.extend(group.iter().map(|_| Value::Moved));
+                }
+                (Some(text), _) => return Err(self.connection.refused(&text)),
+                (None, Reply::Array(replies)) if replies.len() == 2 * group.len() => {
+                    let mut replies = replies.into_iter();
+                    while let (Some(value), Some(lifetime)) = (replies.next(), replies.next()) {
+                        values.push(self.value(value, command, &lifetime)?);
+                    }
+                }
+                (None, reply) => return Err(self.connection.unexpected("EXEC", &reply)),
+            }
+        }
+        let moved = keys.iter().zip(&values).filter(|(_, value)| **value == Value::Moved);
+        self.redirected.add(&moved.map(|(key, _)| slot_of(key)).collect());
+        Ok(values)
     }
 
     fn value(&self, value: Reply, command: &str, lifetime: &Reply) -> Result<Value, Trouble> {
@@ -193,6 +270,7 @@ impl Source {
                 Ok(Value::Text(bytes, Some(ms.unsigned_abs())))
             }
             (Reply::Bulk(_), Reply::Int(0 | -2)) | (Reply::Nil, _) => Ok(Value::Gone),
+            (Reply::Error(text), _) if Shards::is_redirect(&text) => Ok(Value::Moved),
             (Reply::Error(text), _) if text.starts_with("WRONGTYPE") => Ok(Value::Changed),
             (Reply::Error(text), _) => Err(self.connection.refused(&text)),
             (_, lifetime) => Err(self.connection.unexpected(command, lifetime)),
@@ -207,14 +285,18 @@ impl Source {
 pub fn about(connection: &mut Connection, sections: &[&str]) -> Result<About, Trouble> {
     let mut about = About::default();
     for section in sections {
-        let reply = connection.ask(&[b"INFO", section.as_bytes()])?;
-        let Reply::Bulk(text) = &reply else { return Err(connection.unexpected("INFO", &reply)) };
-        about.add(&String::from_utf8_lossy(text));
+        about.add(&connection.text("INFO", section)?);
     }
     Ok(about)
 }
 
 impl About {
+    /// Why this server may lack writes.
+    pub fn doubt(&self, server: &Address) -> Option<String> {
+        let what = "is a replica without contact to a primary, so it may lack the latest writes";
+        (self.is_replica && !self.follows).then(|| format!("{server} {what}"))
+    }
+
     /// Reads the known fields from lines such as `run_id:…` and `db0:keys=12,expires=3`.
     fn add(&mut self, text: &str) {
         for (name, value) in text.lines().filter_map(|line| line.trim_end().split_once(':')) {
@@ -222,6 +304,11 @@ impl About {
                 "run_id" => value.clone_into(&mut self.run_id),
                 "server_name" => value.clone_into(&mut self.server_name),
                 "evicted_keys" => self.evicted = value.parse().unwrap_or(0),
+                "redis_mode" | "server_mode" => self.is_cluster = value == "cluster",
+                "role" => self.is_replica = value == "slave",
+                "master_host" => value.clone_into(&mut self.primary.0),
+                "master_port" => self.primary.1 = value.parse().unwrap_or(0),
+                "master_link_status" => self.follows = value == "up",
                 _ => {}
             }
             let db = name.strip_prefix("db").and_then(|db| db.parse().ok());
@@ -231,6 +318,42 @@ impl About {
             }
         }
     }
+}
+
+fn field<'a>(info: &'a str, name: &str) -> Option<&'a str> {
+    info.lines().find_map(|line| line.trim_end().strip_prefix(name)?.strip_prefix(':'))
+}
+
+/// `None` outside a cluster.
+fn settled_slots(connection: &mut Connection) -> Result<Option<Slots>, Trouble> {
+    let info = connection.text("INFO", "cluster")?;
+    match field(&info, "emberkeep_settled_slots") {
+        Some(slots) => slots.parse().map(Some).map_err(Trouble::fatal),
+        None if field(&info, "cluster_enabled") == Some("1") => {
+            Ok(Some(own_slots(&connection.text("CLUSTER", "NODES")?)))
+        }
+        None => Ok(None),
+    }
+}
+
+/// Whether this server is the only primary of its cluster. It may know itself by an address that does not work from here.
+pub fn is_only_primary(connection: &mut Connection, shards: &Shards) -> Result<bool, Trouble> {
+    Ok(shards.nodes().len() == 1 && settled_slots(connection)?.is_none_or(|slots| !slots.is_empty()))
+}
+
+/// Reads the line of `CLUSTER NODES` about the node itself. A slot that it gives away is also listed as `[7->-ID]`.
+fn own_slots(nodes: &str) -> Slots {
+    let is_own = |line: &&str| line.split(' ').nth(2).is_some_and(|flags| flags.contains("myself"));
+    let fields = || nodes.lines().filter(is_own).flat_map(|line| line.split_whitespace().skip(8));
+    let mut slots = Slots::default();
+    fields().filter_map(|range| range.parse().ok()).for_each(|range| slots.add(&range));
+    slots.remove(
+        &fields()
+            .filter_map(|field| field.strip_prefix('[')?.split_once("->-")?.0.parse().ok())
+            .filter(|slot| *slot < emberkeep_client::SLOTS)
+            .collect(),
+    );
+    slots
 }
 
 fn page(reply: &Reply) -> Option<Page> {
@@ -255,7 +378,22 @@ mod tests {
         about.add("# Stats\r\nexpired_keys:1\r\nevicted_keys:7\r\n");
         about.add("# Keyspace\r\ndb0:keys=12,expires=3,avg_ttl=0\r\ndb11:keys=1,expires=0\r\ndbx:keys=1\r\ndb3:k=1\r\n");
         let keys = [(0, Keys { all: 12, timed: 3 }), (11, Keys { all: 1, timed: 0 })].into();
-        assert_eq!(about, About { run_id: "abc".into(), server_name: "valkey".into(), evicted: 7, keys });
+        assert_eq!(
+            about,
+            About {
+                run_id: "abc".into(),
+                server_name: "valkey".into(),
+                evicted: 7,
+                keys,
+                ..About::default()
+            }
+        );
+    }
+
+    #[test]
+    fn a_slot_that_is_migrating_is_not_settled() {
+        let nodes = "a h:1@2 master - 0 0 1 connected 20-30\nb h:3@4 myself,master - 0 0 2 connected 0-9 12 [5->-a] [20-<-a]\n";
+        assert_eq!(own_slots(nodes).to_string(), "0-4,6-9,12");
     }
 
     #[test]

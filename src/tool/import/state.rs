@@ -9,13 +9,14 @@
 use std::{
     collections::BTreeMap,
     fs::{self, File},
-    io::{self, Write},
+    io::{self, Read, Write},
     path::Path,
 };
 
+use emberkeep_client::input::FILE_LEN_MAX;
 use serde::{Deserialize, Serialize};
 
-use super::Options;
+use super::{Options, target::Witness, tour::Tour};
 use crate::node::error::{Code, Error, Result};
 
 const VERSION: u32 = 1;
@@ -32,12 +33,18 @@ pub struct State {
     job: Job,
     /// The run of the source that the cursor belongs to; for a file, its length and its time.
     pub run_id: String,
+    /// The slots that are done, and those of that run.
+    #[serde(default)]
+    pub tour: Tour,
     /// The database that is being copied; smaller ones are done.
     pub db: u32,
     /// Where its next page begins; 0 at its start.
     pub cursor: u64,
     /// The target's counter of evicted keys when it was last read.
     pub evicted_seen: u64,
+    /// Some of the last keys that the target has acknowledged.
+    #[serde(default)]
+    pub witnesses: Vec<Witness>,
     /// The results for the keys so far.
     pub counts: Counts,
     /// Time that all runs took together.
@@ -121,9 +128,11 @@ impl State {
             version: VERSION,
             job: Job::of(options),
             run_id: String::new(),
+            tour: Tour::default(),
             db: 0,
             cursor: 0,
             evicted_seen: 0,
+            witnesses: Vec::new(),
             counts: Counts::default(),
             elapsed_ms: 0,
         }
@@ -143,11 +152,12 @@ impl State {
     pub fn load(options: &Options) -> Result<Option<State>> {
         let path = &options.state;
         let shown = path.display();
-        let bytes = match fs::read(path) {
-            Ok(bytes) => bytes,
+        let mut bytes = Vec::new();
+        match File::open(path).and_then(|file| file.take(FILE_LEN_MAX).read_to_end(&mut bytes)) {
+            Ok(_) => {}
             Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(e) => return Err(Error::new(Code::Io, format!("cannot read {shown}: {e}"))),
-        };
+        }
         let state: State = serde_json::from_slice(&bytes).map_err(|e| {
             Error::invalid(format!(
                 "{shown} is not a complete state file of an import ({e}); remove it to start over"
@@ -173,7 +183,9 @@ impl State {
     /// # Errors
     /// `Io`.
     pub fn save(&self, path: &Path) -> Result<()> {
-        let failed = |e: io::Error| Error::new(Code::Io, format!("cannot write {}: {e}", path.display()));
+        let failed = |e: io::Error| {
+            Error::new(Code::Io, format!("cannot write {}: {e}; --state names another place", path.display()))
+        };
         let mut bytes = serde_json::to_vec_pretty(self).map_err(|e| failed(e.into()))?;
         bytes.push(b'\n');
         let mut new = path.as_os_str().to_owned();

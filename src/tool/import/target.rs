@@ -1,11 +1,20 @@
-//! The emberkeep server that is written to.
+//! The emberkeep that is written to: a server, or the primaries of its replica set or its cluster.
 
-use std::{borrow::Cow, time::Instant};
+use std::{
+    borrow::Cow,
+    collections::{HashMap, HashSet},
+    thread,
+    time::{Duration, Instant},
+};
 
-use emberkeep_client::resp::Value as Reply;
+use emberkeep_client::{Address as Place, resp::Value as Reply, slot_of, transport::Shards};
+
+use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
+use serde::{Deserialize, Serialize};
 
 use super::{
     Options,
+    address::Address,
     connection::{Connection, Trouble},
     origin::Origin,
     source::{self, About},
@@ -13,18 +22,43 @@ use super::{
 use crate::name;
 
 /// Refusals that are not about one key: every other key would meet them too.
-const FOR_ALL: [&str; 8] =
-    ["OOM", "READONLY", "MISCONF", "NOAUTH", "NOPERM", "LOADING", "MASTERDOWN", "BUSY"];
+const FOR_ALL: [&str; 7] = ["OOM", "MISCONF", "NOAUTH", "NOPERM", "LOADING", "MASTERDOWN", "BUSY"];
+/// How long entries are sent again while no node takes them, and the pause in between.
+const REDIRECTED_MAX: Duration = Duration::from_secs(10);
+const REDIRECTED_PAUSE: Duration = Duration::from_millis(50);
+
+/// Enough to meet several sets of a cluster.
+const WITNESSES: usize = 8;
 
 /// The server that is copied to.
 #[derive(Debug)]
 pub struct Target {
-    connection: Connection,
-    db: Option<u32>,
+    /// The node that was named.
+    seed: Address,
+    shards: Shards,
+    nodes: HashMap<Place, Node>,
+    /// The evictions of the primaries when they were last asked, and the sum of the increases.
+    evicted: (HashMap<Place, u64>, u64),
+    /// Of the last entries that it has stored.
+    pub witnesses: Vec<Witness>,
     /// Its clock when the connection was made, in milliseconds since 1970, and ours then.
     clock: (u64, Instant),
     /// The longest key or value that it reads, in bytes.
     bulk_len_max: u64,
+}
+
+/// A key that the target had. If it is gone after an interruption, so may be the others.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Witness {
+    db: u32,
+    key64: String,
+    expires: Option<u64>,
+}
+
+#[derive(Debug)]
+struct Node {
+    connection: Connection,
+    db: Option<u32>,
 }
 
 /// An entry to store.
@@ -56,21 +90,66 @@ impl Target {
     /// See [`Connection::open`]; `Fatal` also if this is not emberkeep, or is the source itself.
     pub fn open(options: &Options, source: &About) -> Result<Target, Trouble> {
         let mut connection = Connection::open("target", &options.target)?;
-        check(options, source, &source::about(&mut connection, &["server"])?)?;
+        let about = source::about(&mut connection, &["server", "replication"])?;
+        check(options, source, &about)?;
         let reply = connection.ask(&[b"TIME"])?;
         let time = millis(&reply).ok_or_else(|| connection.unexpected("TIME", &reply))?;
         let clock = (time, Instant::now());
         let reply = connection.ask(&[b"CONFIG", b"GET", b"proto-max-bulk-len"])?;
         let bulk_len_max = parameter(&reply).ok_or_else(|| connection.unexpected("CONFIG GET", &reply))?;
-        Ok(Target { connection, db: None, clock, bulk_len_max })
+        let seed = options.target.clone();
+        let shards = shards(&mut connection, &seed, &about)?;
+        let nodes = [(seed.place(), Node { connection, db: None })].into();
+        let mut target = Target {
+            seed,
+            shards,
+            nodes,
+            evicted: Default::default(),
+            witnesses: Vec::new(),
+            clock,
+            bulk_len_max,
+        };
+        // The source may be one of the primaries that take the writes.
+        for place in target.shards.nodes().to_vec().iter().filter(|place| **place != options.target.place()) {
+            check(options, source, &source::about(&mut target.node(place)?.connection, &["server"])?)?;
+        }
+        Ok(target)
     }
 
-    /// Keys that it has evicted since its start.
+    fn node(&mut self, place: &Place) -> Result<&mut Node, Trouble> {
+        if !self.nodes.contains_key(place) {
+            let connection = Connection::open("target", &self.seed.at(place))?;
+            self.nodes.insert(place.clone(), Node { connection, db: None });
+        }
+        Ok(self.nodes.get_mut(place).expect("it was just added"))
+    }
+
+    /// Asks again which node takes which key.
+    fn refresh(&mut self) -> Result<(), Trouble> {
+        let seed = self.seed.clone();
+        let connection = &mut self.node(&seed.place())?.connection;
+        let about = source::about(connection, &["server", "replication"])?;
+        self.shards = shards(connection, &seed, &about)?;
+        Ok(())
+    }
+
+    /// The longest key or value that it takes.
+    pub fn bulk_len_max(&self) -> u64 {
+        self.bulk_len_max
+    }
+
+    /// Keys that its primaries have evicted since their start. One that is met later counts from then on.
     ///
     /// # Errors
     /// `Lost` or `Fatal`.
     pub fn evicted(&mut self) -> Result<u64, Trouble> {
-        Ok(source::about(&mut self.connection, &["stats"])?.evicted)
+        let is_first = self.evicted.0.is_empty();
+        for place in self.shards.nodes().to_vec() {
+            let now = source::about(&mut self.node(&place)?.connection, &["stats"])?.evicted;
+            let before = self.evicted.0.insert(place, now).unwrap_or(if is_first { 0 } else { now });
+            self.evicted.1 += now.saturating_sub(before);
+        }
+        Ok(self.evicted.1)
     }
 
     /// Why an entry of this size must not be sent, if it is too long: the target would close the connection.
@@ -93,10 +172,122 @@ impl Target {
     /// # Errors
     /// `Lost`: each may be stored or not. `Fatal` if the target refuses every entry.
     pub fn store(&mut self, db: u32, entries: &[Entry<'_>], overwrite: bool) -> Result<Vec<Stored>, Trouble> {
+        let (mut results, begun): (Vec<_>, _) = (entries.iter().map(|_| None).collect(), Instant::now());
+        let mut why = "no node has the slot of a key".to_owned();
+        loop {
+            let mut by_node = HashMap::<Place, Vec<usize>>::new();
+            for at in (0..entries.len()).filter(|at| results[*at].is_none()) {
+                self.shards
+                    .owner(slot_of(entries[at].key))
+                    .into_iter()
+                    .for_each(|node| by_node.entry(node.clone()).or_default().push(at));
+            }
+            for (place, places) in by_node {
+                let (node, mut redirected) = (self.node(&place)?, HashSet::new());
+                let replies = node.set(db, places.iter().map(|at| &entries[*at]), overwrite)?;
+                for (at, reply) in places.into_iter().zip(replies) {
+                    match reply {
+                        Reply::Error(text) if Shards::is_redirect(&text) || text.starts_with("TIMEOUT") => {
+                            redirected.insert(entries[at].key);
+                            why = format!("target {} refuses: {text}", place.authority());
+                        }
+                        // A later value of the same key must stay the last one.
+                        _ if overwrite && redirected.contains(entries[at].key) => {}
+                        reply => results[at] = Some(node.stored(reply)?),
+                    }
+                }
+            }
+            if results.iter().all(Option::is_some) {
+                let results: Vec<_> = results.into_iter().flatten().collect();
+                self.note_witnesses(db, entries, &results);
+                return Ok(results);
+            }
+            if begun.elapsed() > REDIRECTED_MAX {
+                return Err(Trouble::Lost(why));
+            }
+            thread::sleep(REDIRECTED_PAUSE);
+            self.refresh()?;
+        }
+    }
+
+    fn note_witnesses(&mut self, db: u32, entries: &[Entry<'_>], results: &[Stored]) {
+        let is_there = |(_, stored): &(_, &Stored)| !matches!(stored, Stored::Refused(_));
+        let mut stored: Vec<_> =
+            entries.iter().zip(results).filter(is_there).map(|(entry, _)| entry).collect();
+        // Those that live longest.
+        stored.sort_by_key(|entry| entry.expires.unwrap_or(u64::MAX));
+        let witness = |entry: &Entry<'_>| Witness {
+            db,
+            key64: URL_SAFE_NO_PAD.encode(entry.key),
+            expires: entry.expires,
+        };
+        self.witnesses.splice(..0, stored.into_iter().rev().take(WITNESSES).map(witness));
+        self.witnesses.truncate(WITNESSES);
+    }
+
+    /// Whether one of these keys is gone, although it has not expired.
+    ///
+    /// # Errors
+    /// `Lost` or `Fatal`.
+    pub fn has_lost(&mut self, witnesses: &[Witness]) -> Result<bool, Trouble> {
+        for Witness { db, key64, expires } in witnesses {
+            let key = URL_SAFE_NO_PAD.decode(key64).unwrap_or_default();
+            let owner = self.shards.owner(slot_of(&key)).cloned();
+            let node = self
+                .node(&owner.ok_or_else(|| {
+                    Trouble::Lost("no node of the target has the slot of a key".to_owned())
+                })?)?;
+            node.select(*db)?;
+            node.connection.stage(&[b"TYPE", &key]);
+            match node.connection.send()?.pop() {
+                Some(Reply::Error(text)) if !Shards::is_redirect(&text) => {
+                    return Err(node.connection.refused(&text));
+                }
+                Some(Reply::Simple(kind)) if kind == "none" && expires.is_none_or(|at| at > self.now()) => {
+                    return Ok(true);
+                }
+                _ => {}
+            }
+        }
+        Ok(false)
+    }
+}
+
+/// The nodes that take the writes for the server `seed`.
+fn shards(connection: &mut Connection, seed: &Address, about: &About) -> Result<Shards, Trouble> {
+    if about.is_cluster {
+        let shards = connection.shards()?;
+        if !source::is_only_primary(connection, &shards)? {
+            return Ok(shards);
+        }
+    }
+    Ok(Shards::of_one(match &about.primary {
+        (host, port @ 1..) if about.is_replica => Place::new(host, *port).encrypted(seed.is_encrypted),
+        _ => seed.place(),
+    }))
+}
+
+impl Node {
+    fn select(&mut self, db: u32) -> Result<(), Trouble> {
+        if db >= crate::node::DATABASES.into() {
+            return Err(Trouble::fatal(format!(
+                "the source has keys in database {db}, which emberkeep lacks: copy the others with --db"
+            )));
+        }
         if self.db != Some(db) {
             self.connection.ask(&[b"SELECT", db.to_string().as_bytes()])?;
             self.db = Some(db);
         }
+        Ok(())
+    }
+
+    fn set<'e>(
+        &mut self,
+        db: u32,
+        entries: impl Iterator<Item = &'e Entry<'e>>,
+        overwrite: bool,
+    ) -> Result<Vec<Reply>, Trouble> {
+        self.select(db)?;
         for entry in entries {
             let end = entry.expires.map(|ms| ms.to_string());
             let mut words = vec![&b"SET"[..], entry.key, &entry.value];
@@ -108,8 +299,7 @@ impl Target {
             }
             self.connection.stage(&words);
         }
-        let replies = self.connection.send()?;
-        replies.into_iter().map(|reply| self.stored(reply)).collect()
+        self.connection.send()
     }
 
     fn stored(&self, reply: Reply) -> Result<Stored, Trouble> {

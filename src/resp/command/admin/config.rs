@@ -52,7 +52,9 @@ pub async fn config(shared: &Shared, args: Args<'_>, reply: &mut Reply<'_>) -> D
             reply.ok();
         }
         (w, 2) if is(w, "REWRITE") => {
-            return Err(Fail::text("ERR The server is running without a config file"));
+            return Err(Fail::text(
+                "ERR this server never rewrites its config file: edit the file, and send SIGHUP",
+            ));
         }
         _ => return other_subcommand("CONFIG", args, reply),
     }

@@ -147,14 +147,21 @@ fn persistence(shared: &Shared, out: &mut String) {
     let logs = fsync != Fsync::Off;
     // A snapshot replaces the log, so `BGSAVE` and `BGREWRITEAOF` both start one.
     let saves = u8::from(shared.node.is_snapshot_running());
+    let engine = shared.node.engine();
+    let status = if engine.checkpoint_failure().is_some() { "err" } else { "ok" };
     line(out, "loading", 0);
-    line(out, "rdb_changes_since_last_save", 0);
+    // Writes are not counted, but monitors mostly compare this with 0.
+    line(
+        out,
+        "rdb_changes_since_last_save",
+        u8::from(logs && engine.last_change().0 > stats.last_checkpoint.unwrap_or_default()),
+    );
     line(out, "rdb_bgsave_in_progress", saves);
     line(out, "rdb_last_save_time", last_save(shared));
-    line(out, "rdb_last_bgsave_status", "ok");
+    line(out, "rdb_last_bgsave_status", status);
     line(out, "aof_enabled", u8::from(logs));
     line(out, "aof_rewrite_in_progress", saves);
-    line(out, "aof_last_bgrewrite_status", "ok");
+    line(out, "aof_last_bgrewrite_status", status);
     line(out, "aof_last_write_status", if stats.halted.is_some() { "err" } else { "ok" });
     line(out, "emberkeep_appendfsync", append_fsync(fsync));
     line(out, "emberkeep_durability", fsync.as_str());
@@ -238,6 +245,19 @@ fn cpu(_: &Shared, out: &mut String) {
 
 fn cluster(shared: &Shared, out: &mut String) {
     line(out, "cluster_enabled", u8::from(seen(shared).is_some()));
+    // For tools that scan: these slots are served here, and no move concerns them.
+    if let Some(placement) = shared.node.placement() {
+        let serves =
+            (shared.node.role() == Role::Primary || shared.node.is_detached()) && !shared.node.is_fenced();
+        let mut settled = if serves { placement.served() } else { Default::default() };
+        placement.map.moves.values().for_each(|listed| settled.remove(&listed.slots));
+        line(out, "emberkeep_settled_slots", settled);
+        // Its set has these, and hides the keys of so many of them.
+        let own = placement.map.sets.get(&placement.own).map(|set| set.slots.clone()).unwrap_or_default();
+        let served = if shared.node.is_fenced() { 0 } else { placement.served().len() };
+        line(out, "emberkeep_withheld_slots", own.len() - served);
+        line(out, "emberkeep_own_slots", own);
+    }
 }
 
 fn keyspace(shared: &Shared, out: &mut String) {

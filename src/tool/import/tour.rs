@@ -1,0 +1,193 @@
+//! Reads each slot of a source once, from the primary that has it. A single server is a cluster with one primary.
+//!
+//! A *visit* scans one primary. A slot is done only if it has stayed there from the beginning of the scan to its end. One that has
+//! moved is read again at its new primary, so a key that exists all the time is never missed, but may come twice.
+
+use std::{
+    thread,
+    time::{Duration, Instant},
+};
+
+use emberkeep_client::{SLOTS, slot_of};
+use serde::{Deserialize, Serialize};
+
+use super::{
+    address::Address,
+    connection::Trouble,
+    source::{About, Source},
+};
+use crate::{name, placement::Slots};
+
+/// How long it waits while all remaining slots are moving, and how often it looks.
+const MOVING_MAX: Duration = Duration::from_secs(120);
+const MOVING_POLL: Duration = Duration::from_millis(200);
+/// Visits in a row that complete no slot.
+const FRUITLESS_MAX: u32 = 20;
+
+/// Which slots were read.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Tour {
+    done: Slots,
+    /// The slots of the current visit that have not moved so far.
+    visiting: Slots,
+    /// Slots that had no primary at the last look. The next run looks again.
+    #[serde(skip)]
+    uncovered: Slots,
+    /// Why a node that was read may lack writes.
+    stale: Option<String>,
+    fruitless: u32,
+}
+
+/// The primary of a visit.
+pub struct Visit {
+    pub source: Source,
+    pub about: About,
+    /// Other primaries have keys too.
+    pub is_one_of_many: bool,
+}
+
+impl Tour {
+    /// Begins the next visit, or continues an interrupted one. `None`: all slots are done.
+    pub fn next(&mut self, seed: &Address) -> Result<Option<Visit>, Trouble> {
+        let begun = Instant::now();
+        self.uncovered = Slots::default();
+        while self.left() > 0 {
+            if self.fruitless >= FRUITLESS_MAX || begun.elapsed() > MOVING_MAX {
+                self.fruitless = 0;
+                let left = self.left();
+                return Err(Trouble::fatal(format!(
+                    "{left} slots of {seed} keep moving, or are not served: try again later"
+                )));
+            }
+            if let Some(visit) = self.try_next(seed)? {
+                return Ok(Some(visit));
+            }
+            if self.left() > 0 {
+                thread::sleep(MOVING_POLL);
+            }
+        }
+        Ok(None)
+    }
+
+    fn left(&self) -> usize {
+        usize::from(SLOTS) - self.done.len() - self.uncovered.len()
+    }
+
+    /// After the last visit: why keys may be missing.
+    pub fn doubt(&self, seed: &Address) -> Option<String> {
+        let count = self.uncovered.len();
+        (count > 0)
+            .then(|| format!("no node that {seed} knows serves {count} of the slots"))
+            .or_else(|| self.stale.clone())
+    }
+
+    fn try_next(&mut self, seed: &Address) -> Result<Option<Visit>, Trouble> {
+        let mut source = Source::open(seed)?;
+        let about = source.about()?;
+        if !about.is_cluster {
+            self.uncovered = Slots::default();
+            self.visit(Slots::all());
+            self.stale = self.stale.take().or(about.doubt(seed));
+            return Ok(Some(Visit { source, about, is_one_of_many: false }));
+        }
+        let shards = source.shards()?;
+        self.uncovered =
+            (0..SLOTS).filter(|slot| !self.done.has(*slot) && shards.owner(*slot).is_none()).collect();
+        let mut nodes: Vec<_> = shards.nodes().iter().collect();
+        let resumed = self.visiting.iter().next().and_then(|slot| shards.owner(slot));
+        nodes.sort_by_key(|node| Some(*node) != resumed);
+        let is_needed =
+            |node| (0..SLOTS).any(|slot| !self.done.has(slot) && shards.owner(slot) == Some(node));
+        nodes.retain(|node| is_needed(*node));
+        let (is_one_of_many, is_seed) = (shards.nodes().len() > 1, source.is_only_primary(&shards)?);
+        for node in nodes {
+            let address = if is_seed { seed.clone() } else { seed.at(node) };
+            let mut source = Source::open(&address)?;
+            let about = source.about()?;
+            if self.visit(source.settled_slots()?) {
+                self.stale = self.stale.take().or(about.doubt(&address));
+                return Ok(Some(Visit { source, about, is_one_of_many }));
+            }
+        }
+        Ok(None)
+    }
+
+    /// False if none of these slots is left to read.
+    fn visit(&mut self, mut settled: Slots) -> bool {
+        settled.remove(&self.done);
+        // A cursor is valid only for the slots with which its scan began.
+        if self.visiting.is_empty() {
+            self.visiting = settled
+        } else {
+            self.keep(&settled)
+        }
+        !self.visiting.is_empty()
+    }
+
+    fn keep(&mut self, settled: &Slots) {
+        self.visiting = self.visiting.iter().filter(|slot| settled.has(*slot)).collect();
+    }
+
+    /// Whether a visit is under way, and has slots left.
+    pub fn is_visiting(&self) -> bool {
+        !self.visiting.is_empty()
+    }
+
+    /// Whether the current visit is the one that was under way `before`, so that its cursor still counts. A state of release 84258ad
+    /// has a cursor, and no slots.
+    pub fn continues(&self, before: &Tour) -> bool {
+        self.visiting.iter().all(|slot| before.visiting.has(slot))
+            || *before == Tour::default() && self.visiting == Slots::all()
+    }
+
+    /// Whether no slot is done.
+    pub fn is_at_start(&self) -> bool {
+        self.done.is_empty()
+    }
+
+    /// Whether this visit reads the key.
+    pub fn wants(&self, key: &[u8]) -> bool {
+        self.has(slot_of(key))
+    }
+
+    /// Whether this visit reads the slot.
+    pub fn has(&self, slot: u16) -> bool {
+        self.visiting.has(slot)
+    }
+
+    /// Gives up the slots that have moved, or are moving. To be called after each page.
+    pub fn watch(&mut self, visit: &mut Visit) -> Result<(), Trouble> {
+        // Another set may join a single Emberkeep at any time.
+        if visit.about.is_cluster || visit.about.server_name == name::PRODUCT {
+            let settled = visit.source.settled_slots()?;
+            if settled.len() < SLOTS.into() {
+                self.keep(&settled);
+            }
+        }
+        self.visiting.remove(&visit.source.take_redirected());
+        Ok(())
+    }
+
+    /// Ends a visit whose scan is complete.
+    pub fn finish(&mut self) {
+        self.fruitless = if self.visiting.is_empty() { self.fruitless + 1 } else { 0 };
+        self.done.add(&std::mem::take(&mut self.visiting));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cursor_counts_only_for_the_slots_with_which_its_scan_began() {
+        let mut tour = Tour::default();
+        assert!(tour.visit("0-9".parse().unwrap()));
+        let before = tour.clone();
+        assert!(tour.visit("5-20".parse().unwrap()) && tour.continues(&before) && !tour.has(20));
+        // The node has served nothing for a moment.
+        assert!(!tour.visit(Slots::default()));
+        assert!(tour.visit("5-20".parse().unwrap()) && !tour.continues(&before));
+    }
+}
