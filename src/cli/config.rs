@@ -8,6 +8,7 @@ use std::{
 use clap::{Arg, ArgAction, Args, Subcommand};
 
 use super::{exit::Failed, serve::load_tls, serve_flags::ServeFlags, sources};
+use crate::node::error::Error;
 
 const FORMAT: &str = "\
 The settings file has one line for each flag of `serve`, without the leading dashes:
@@ -50,6 +51,9 @@ struct ShowFlags {
 pub(super) fn run(flags: ConfigFlags, given: &[sources::Given]) -> Result<ExitCode, Failed> {
     let text = match flags.command {
         Config::Check(serve) => {
+            if let Some(why) = sources::repeated(given).next() {
+                return Err(Failed::usage(Error::invalid(why)));
+            }
             let settings = serve.into_settings().map_err(Failed::usage)?;
             settings.tls.as_ref().map(load_tls).transpose().map_err(Failed::usage)?;
             "the settings are valid\n".to_owned()
@@ -106,16 +110,21 @@ fn commented() -> String {
 
 /// A line of the settings file.
 fn line(arg: &Arg, name: &str, value: &str) -> String {
-    let is_plain = matches!(value, "true" | "false") || value.parse::<u64>().is_ok();
+    let is_plain = matches!(value, "true" | "false")
+        || value.parse::<i64>().is_ok_and(|number| number.to_string() == value);
     match arg.get_action() {
         ArgAction::Append => {
-            let values: Vec<String> =
-                value.split(',').filter(|v| !v.is_empty()).map(|v| format!("{v:?}")).collect();
+            let values: Vec<String> = value.split(',').filter(|v| !v.is_empty()).map(quoted).collect();
             format!("{name} = [{}]", values.join(", "))
         }
         _ if is_plain => format!("{name} = {value}"),
-        _ => format!("{name} = {value:?}"),
+        _ => format!("{name} = {}", quoted(value)),
     }
+}
+
+/// A string of TOML. Its escapes are those of JSON, but DEL needs one too.
+fn quoted(text: &str) -> String {
+    serde_json::Value::from(text).to_string().replace('\x7f', "\\u007f")
 }
 
 /// The default that the help of a flag names, if it is a value.

@@ -15,7 +15,8 @@ use tokio::signal::unix::{SignalKind, signal};
 use super::{
     crash_explore,
     exit::Failed,
-    serve_flags::{FsyncFlag, Limit, LimitFlags, by_flag},
+    flag_values::Limit,
+    serve_flags::{FsyncFlag, LimitFlags, by_flag},
 };
 use crate::{
     config::{ServerSettings, units},

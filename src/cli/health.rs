@@ -1,7 +1,6 @@
 //! The flags of `health`.
 
 use std::{
-    env,
     io::{self, Write},
     net::IpAddr,
     process::ExitCode,
@@ -10,7 +9,7 @@ use std::{
 use clap::Args;
 use emberkeep_client::Address;
 
-use super::{exit::Failed, serve_flags::parse_port};
+use super::{exit::Failed, flag_values::parse_port};
 use crate::{
     config::ServerSettings,
     name,
@@ -33,7 +32,7 @@ pub(super) struct HealthFlags {
     /// healthy
     #[arg(long)]
     ready: bool,
-    /// Address of the server [default: this machine, with the port in EMBERKEEP_PORT, else 8080]
+    /// Address of the server [default: this machine, with the port in EMBERKEEP_PORT or CACHE_PORT, else 8080]
     #[arg(long, value_name = "URL")]
     url: Option<Address>,
     /// Print JSON
@@ -44,7 +43,16 @@ pub(super) struct HealthFlags {
 pub(super) fn run(flags: HealthFlags) -> Result<ExitCode, Failed> {
     let server = match flags.url {
         Some(server) => server,
-        None => local(env::var(name::ENV_BIND).ok(), env::var(name::ENV_PORT).ok()).map_err(Failed::usage)?,
+        None => {
+            let variable = |name: &str| {
+                emberkeep_client::input::variable(name)?
+                    .into_string()
+                    .ok()
+                    .filter(|value| !value.starts_with("tcp://"))
+            };
+            local(variable(name::ENV_BIND), variable(name::ENV_PORT).or_else(|| variable("CACHE_PORT")))
+                .map_err(Failed::usage)?
+        }
     };
     let answer = health::ask(&server, flags.ready).map_err(Failed::unreachable)?;
     let text = if flags.json { format!("{}\n", answer.json()) } else { answer.text() };

@@ -12,6 +12,7 @@ mod doctor;
 mod exit;
 mod export;
 mod files;
+mod flag_values;
 mod generated;
 mod health;
 mod import;
@@ -21,6 +22,7 @@ mod node;
 mod notify;
 mod peers;
 mod pressure;
+mod progress;
 mod reload;
 mod replica_set;
 mod serve;
@@ -39,7 +41,7 @@ use emberkeep_storage::allocator;
 
 use self::{
     args::{Args, Command},
-    serve_flags::ServeFlags,
+    serve_flags::{MoreSettings, ServeFlags},
 };
 use crate::{
     config::{ServerSettings, log::LogSettings},
@@ -74,8 +76,8 @@ pub fn run(argv: impl IntoIterator<Item = OsString>) -> ExitCode {
         Some(_) => observe::init_log(&LogSettings::of_a_tool()),
     };
     let result = log.map_err(usage).and_then(|()| match args.command {
-        Some(Command::Serve(flags)) => serve(flags, as_given),
-        None => serve(args.serve, as_given),
+        Some(Command::Serve(flags)) => serve(flags, as_given, &given),
+        None => serve(args.serve, as_given, &given),
         Some(Command::Config(flags)) => config::run(flags, &given),
         Some(Command::Key(flags)) => key::run(flags),
         Some(Command::Cluster(flags)) => cluster::run(flags),
@@ -123,27 +125,31 @@ fn with_sources(mut argv: Vec<OsString>) -> Result<(Vec<OsString>, Vec<sources::
         },
         Some(_) => return Ok((argv, Vec::new())),
     };
-    let given = sources::given(of_serve, &|name| std::env::var_os(name))?;
+    let given = sources::given(of_serve, &emberkeep_client::input::variable)?;
     argv.extend(sources::arguments(&given));
     Ok((argv, given))
 }
 
 /// The settings that the arguments, the environment and the file have now.
-fn settings_of(argv: Vec<OsString>) -> Result<ServerSettings, Error> {
+fn settings_of(argv: Vec<OsString>) -> Result<(ServerSettings, MoreSettings), Error> {
     let (argv, _) = with_sources(argv)?;
     let args = Args::try_parse_from(argv).map_err(|e| Error::invalid(e.to_string()))?;
-    match args.command {
-        Some(Command::Serve(flags)) => flags.into_settings(),
-        _ => args.serve.into_settings(),
-    }
+    let flags = if let Some(Command::Serve(flags)) = args.command { flags } else { args.serve };
+    let more = flags.more_settings();
+    Ok((flags.into_settings()?, more))
 }
 
-fn serve(flags: ServeFlags, as_given: Vec<OsString>) -> Result<ExitCode, exit::Failed> {
+fn serve(
+    flags: ServeFlags,
+    as_given: Vec<OsString>,
+    given: &[sources::Given],
+) -> Result<ExitCode, exit::Failed> {
     allocator::tune();
-    let member = flags.member_settings();
+    let more = flags.more_settings();
     let settings = flags.into_settings().map_err(usage)?;
     observe::init_log(&settings.log).map_err(usage)?;
-    serve::run(settings, member, Box::new(move || settings_of(as_given.clone())))?;
+    sources::repeated(given).for_each(|why| tracing::warn!("{why}"));
+    serve::run(settings, more, Box::new(move || settings_of(as_given.clone())))?;
     Ok(ExitCode::SUCCESS)
 }
 

@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use emberkeep_client::{Address, PeerKey};
+use emberkeep_client::{Address, PeerKey, input};
 use emberkeep_storage::{Archive, Components, Fsync, holds_data, vfs::Vfs};
 
 use super::notify;
@@ -37,13 +37,12 @@ const ANSWER_DEADLINE: Duration = Duration::from_secs(3);
 ///
 /// # Errors
 /// `InvalidArgument` if it cannot be read or is too short.
-#[expect(clippy::disallowed_methods, reason = "a file of the operator, not of the engine")]
 pub(super) fn key(settings: &PeerSettings) -> Result<Option<PeerKey>> {
     let key = match &settings.key_file {
-        Some(path) => std::fs::read(path)
+        Some(path) => input::read_bytes(path)
             .map_err(|e| Error::invalid(format!("cannot read --peer-key-file {}: {e}", path.display())))?,
         None => match std::env::var_os(name::ENV_PEER_KEY) {
-            Some(key) => key.into_encoded_bytes(),
+            Some(key) => input::without_bom(key.as_encoded_bytes()).to_vec(),
             None => return Ok(None),
         },
     };

@@ -6,20 +6,36 @@ use std::sync::Arc;
 
 use tokio::signal::unix::Signal;
 
+use super::serve_flags::MoreSettings;
 use crate::{
     config::ServerSettings,
     node::{Fsync, Node, error::Result, live::Change},
 };
 
 /// Reads the settings again, from the same sources as the start.
-pub(super) type Reread = Box<dyn Fn() -> Result<ServerSettings> + Send + Sync>;
+pub(super) type Reread = Box<dyn Fn() -> Result<(ServerSettings, MoreSettings)> + Send + Sync>;
 
 /// Handles SIGHUP while the server runs. `started`: the settings of the start.
-pub(super) async fn on_hangup(mut hangups: Signal, node: Arc<Node>, started: ServerSettings, reread: Reread) {
+pub(super) async fn on_hangup(
+    mut hangups: Signal,
+    node: Arc<Node>,
+    (started, more): (ServerSettings, MoreSettings),
+    reread: Reread,
+) {
     let mut now = started.clone();
     while hangups.recv().await.is_some() {
         let changed = match reread() {
-            Ok(next) => apply(&node, &started, &now, &next).await.map(|()| next),
+            Ok((next, next_more)) => apply(&node, &now, &next).await.map(|()| {
+                node.engine().set_checkpoint_interval(next_more.checkpoint_interval);
+                if needs_restart(&started, &next)
+                    || more != (MoreSettings { checkpoint_interval: more.checkpoint_interval, ..next_more })
+                {
+                    tracing::warn!("the settings were read again; some changes need a restart");
+                } else {
+                    tracing::info!("the settings were read again");
+                }
+                next
+            }),
             Err(error) => Err(error),
         };
         match changed {
@@ -29,23 +45,13 @@ pub(super) async fn on_hangup(mut hangups: Signal, node: Arc<Node>, started: Ser
     }
 }
 
-async fn apply(
-    node: &Node,
-    started: &ServerSettings,
-    now: &ServerSettings,
-    next: &ServerSettings,
-) -> Result<()> {
+async fn apply(node: &Node, now: &ServerSettings, next: &ServerSettings) -> Result<()> {
     let mut change = difference(now, next);
     node.check_change(&change)?;
     // A replica set takes new flags when all its members have them.
     let shared = node.is_member().then(|| change.take_shared());
     node.change_here(change, "SIGHUP").await?;
     shared.into_iter().for_each(|flags| node.change_flags(flags));
-    if needs_restart(started, next) {
-        tracing::warn!("the settings were read again; some changes need a restart");
-    } else {
-        tracing::info!("the settings were read again");
-    }
     Ok(())
 }
 

@@ -171,7 +171,7 @@ fn make_dir(vfs: &dyn Vfs, dir: &Path) -> io::Result<()> {
     };
     match created {
         Err(e) if e.kind() == io::ErrorKind::AlreadyExists => Ok(()),
-        created => created.and_then(|()| vfs.sync_dir(parent.unwrap_or(Path::new(".")))),
+        created => created.and_then(|()| vfs.sync_dir(crate::tool::dir_of(dir))),
     }
 }
 

@@ -24,7 +24,7 @@ use emberkeep_client::PeerKey;
 use emberkeep_storage::{Components, Fsync, Role, vfs::os::OsVfs};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-use super::{exit::Failed, files, notify, peers, pressure, reload, replica_set, serve_flags::MemberSettings};
+use super::{exit::Failed, files, notify, peers, pressure, reload, replica_set, serve_flags::MoreSettings};
 use crate::{
     cluster,
     config::{ServerSettings, TlsFiles},
@@ -57,7 +57,7 @@ const JOBS_DEADLINE: Duration = Duration::from_secs(1);
 
 pub(super) fn run(
     mut settings: ServerSettings,
-    as_member: MemberSettings,
+    more: MoreSettings,
     reread: reload::Reread,
 ) -> Result<(), Failed> {
     let read = settings.clone();
@@ -65,7 +65,7 @@ pub(super) fn run(
     let listener = listen(settings.listen, "--port")?;
     let (resp_listener, resp_refusal) = listen_for_redis(&settings)?;
     let listen_as_sentinel = |port| listen(SocketAddr::new(settings.listen.ip(), port), "--sentinel-port");
-    let sentinel = as_member.sentinel_port.map(listen_as_sentinel).transpose()?;
+    let sentinel = more.sentinel_port.map(listen_as_sentinel).transpose()?;
     peers::refuse_itself(&settings.peers, &listener)?;
     let key = peers::key(&settings.peers)?;
     let operator_key = settings.access.operator_key()?;
@@ -119,17 +119,21 @@ pub(super) fn run(
         node.mark_protected()?;
     }
     node.on_log_level(observe::set_log_level);
+    if let Some(tls) = tls.clone() {
+        node.on_certificate_expiry(move || tls.expiry());
+    }
+    node.engine().set_checkpoint_interval(more.checkpoint_interval);
     let node = Arc::new(node);
     runtime.spawn(pressure::watch(node.clone()));
     runtime.spawn(sample_traffic(node.clone()));
-    runtime.spawn(reload::on_hangup(hangups, node.clone(), read, reread));
+    runtime.spawn(reload::on_hangup(hangups, node.clone(), (read, more), reread));
     node.set_names(names);
     settings.peers.node_id.iter().for_each(|name| node.set_name(name));
     if is_attached {
         link::start(node.clone(), key.clone()).map_err(no_threads)?;
     }
     let options = Options {
-        timing: as_member.timing,
+        timing: more.timing,
         peers: settings.peers.members.clone(),
         sentinel: sentinel.as_ref().and_then(|listener| listener.local_addr().ok()).map(|at| at.port()),
     };
@@ -293,6 +297,8 @@ async fn close(node: &Node) -> Result<()> {
 
 pub(super) fn load_tls(files: &TlsFiles) -> Result<Arc<Tls>> {
     let TlsFiles { cert, key, client_ca } = files.clone();
+    // Other nodes may require a client certificate.
+    emberkeep_client::transport::present_certificate(cert.clone(), key.clone());
     Tls::load(Files { cert, key, client_ca }).map_err(Error::invalid)
 }
 

@@ -9,7 +9,13 @@ use std::{
 use clap::{Args as ClapArgs, ValueEnum};
 use emberkeep_client::Address;
 
-use super::log_flags::LogFlags;
+use super::{
+    flag_values::{
+        Limit, ListedPeer, RespPort, SpanOrNone, parse_count, parse_election_timeout, parse_fsync_interval,
+        parse_interval, parse_origin, parse_port, parse_resp_port, parse_segment, parse_span_or_none,
+    },
+    log_flags::LogFlags,
+};
 use crate::{
     config::{
         AccessSettings, PeerSettings, RespSettings, ServerSettings, TlsFiles, memory::MemoryLimit, units,
@@ -22,14 +28,7 @@ use crate::{
     set::timing::Timing,
 };
 
-/// The engine accepts less, but with the longest keys that the server accepts, such a segment could be too small for
-/// a write and the removals that it causes.
-const SEGMENT_LEN_MIN: u64 = 64 << 10;
-/// The maximum of the engine.
-const SEGMENT_LEN_MAX: u64 = 1 << 30;
-
-/// The maximum of the engine.
-const FSYNC_INTERVAL_MAX: Duration = Duration::from_secs(60);
+const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(3600);
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
 pub(super) enum FsyncFlag {
@@ -95,15 +94,15 @@ pub(super) struct ServeFlags {
     #[arg(long, value_enum, ignore_case = true)]
     fsync: Option<FsyncFlag>,
     /// Keep no log and no snapshots: all data is lost when the process ends. /save still writes to --data-dir
-    #[arg(long, conflicts_with_all = ["fsync", "fsync_interval", "segment_size", "checkpoint_size", "max_replay", "checkpoint_rate", "scrub_rate"])]
+    #[arg(long, conflicts_with_all = ["fsync", "fsync_interval", "segment_size", "checkpoint_size", "checkpoint_interval", "max_replay", "checkpoint_rate", "scrub_rate"])]
     memory_only: bool,
     /// Time between syncs with --fsync interval, such as 100ms; a bare number is seconds [default: 100ms]
     #[arg(long, value_name = "SPAN", value_parser = parse_fsync_interval)]
     fsync_interval: Option<Duration>,
     /// How long reads are still served after the log has stopped (usually because the disk failed), before the process
     /// exits with code 7; 0 exits at once, none waits for a signal [default: 5s]
-    #[arg(long, value_name = "SPAN", value_parser = parse_grace)]
-    halt_grace: Option<Grace>,
+    #[arg(long, value_name = "SPAN", value_parser = parse_span_or_none)]
+    halt_grace: Option<SpanOrNone>,
     /// Maximum size of a log file. Four are allocated at a time; the first ones have 4MiB, later ones grow with the
     /// log [default: 64MiB]
     #[arg(long, value_name = "SIZE", value_parser = parse_segment)]
@@ -114,6 +113,9 @@ pub(super) struct ServeFlags {
     /// least --segment-size [default: 256MiB]
     #[arg(long, value_name = "SIZE", value_parser = units::parse_bytes)]
     checkpoint_size: Option<u64>,
+    /// Also take a snapshot this long after the last one, if anything has changed; none disables it [default: 1h]
+    #[arg(long, value_name = "SPAN", value_parser = parse_interval)]
+    checkpoint_interval: Option<SpanOrNone>,
     /// Take a snapshot after this many bytes of log at the latest, even if the last one is larger. Bounds the time of
     /// a restart [default: 2GiB]
     #[arg(long, value_name = "SIZE", value_parser = units::parse_bytes)]
@@ -143,7 +145,7 @@ struct PeerFlags {
     /// Addresses of the other nodes of a replica set of three or more, separated by commas. The nodes elect a
     /// primary. A write is acknowledged when a majority has it on disk. Any node accepts any request
     #[arg(long, value_name = "URL", value_delimiter = ',', conflicts_with_all = ["memory_only", "replica_of"])]
-    peers: Vec<Address>,
+    peers: Vec<ListedPeer>,
     /// Address of any node of the cluster that this replica set joins, such as http://localhost:8080. The keys are
     /// then spread over all sets of the cluster. Without --peers this node is a set of its own, and its keys have no
     /// copies
@@ -151,8 +153,8 @@ struct PeerFlags {
     join: Option<Address>,
     /// How long a node of the replica set may be silent before a spare replaces it, such as 10m; none disables it. A
     /// spare is a node that was started with --peers and belongs to no set yet [default: 5m]
-    #[arg(long, value_name = "SPAN", value_parser = parse_grace)]
-    replace_after: Option<Grace>,
+    #[arg(long, value_name = "SPAN", value_parser = parse_span_or_none)]
+    replace_after: Option<SpanOrNone>,
     /// Name of this node in its replica set [default: its host and port]
     #[arg(long, value_name = "NAME")]
     node_id: Option<String>,
@@ -175,7 +177,7 @@ struct PeerFlags {
     /// Give up the writes after this LSN, which only this node has, so that it can follow another one. Needed when an
     /// old primary comes back; the error message of the refusal names the LSN. The data is moved to lost/, not
     /// deleted
-    #[arg(long, value_name = "LSN", requires = "replica_of")]
+    #[arg(long, value_name = "LSN")]
     discard_after: Option<u64>,
     /// File with the peer key, which all nodes share, at least 16 characters; or set EMBERKEEP_PEER_KEY. Without a
     /// peer key only nodes on the same machine can follow each other
@@ -227,13 +229,14 @@ struct AccessFlags {
 struct TlsFlags {
     /// File with the certificate chain of this server, in PEM. Both ports then use TLS. A changed file is loaded
     /// within seconds
-    #[arg(long, value_name = "FILE", requires = "tls_key")]
+    #[arg(long, value_name = "FILE")]
     tls_cert: Option<PathBuf>,
     /// File with the private key of --tls-cert, in PEM
-    #[arg(long, value_name = "FILE", requires = "tls_cert")]
+    #[arg(long, value_name = "FILE")]
     tls_key: Option<PathBuf>,
-    /// File with CA certificates, in PEM. Every client must then present a certificate that one of them has signed
-    #[arg(long, value_name = "FILE", requires = "tls_cert")]
+    /// File with CA certificates, in PEM. Every client must then present a certificate that one of them has signed.
+    /// Nodes present their --tls-cert, and tools EMBERKEEP_CLIENT_CERT with EMBERKEEP_CLIENT_KEY
+    #[arg(long, value_name = "FILE")]
     tls_client_ca: Option<PathBuf>,
 }
 
@@ -267,37 +270,20 @@ pub(super) struct LimitFlags {
     pub(super) eviction: Option<Eviction>,
 }
 
-/// A port or off.
-#[derive(Clone, Copy, Debug)]
-struct RespPort(Option<u16>);
-
-/// A span or none.
-#[derive(Clone, Copy, Debug)]
-struct Grace(Option<Duration>);
-
-/// A number or none.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Limit(pub(super) Option<u64>);
-
-/// The settings of a member of a replica set that [`ServerSettings`] lacks: programs of earlier releases name all its fields.
+/// The settings that [`ServerSettings`] lacks: programs of earlier releases name all its fields.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct MemberSettings {
+pub(super) struct MoreSettings {
     pub timing: Timing,
     pub sentinel_port: Option<u16>,
-}
-
-fn parse_election_timeout(text: &str) -> Result<Duration> {
-    let span = units::parse_span(text)?;
-    match (Timing::ELECTION_MIN..=Timing::ELECTION_MAX).contains(&span) {
-        true => Ok(span),
-        false => Err(Error::invalid(format!("an election timeout is from 500ms to 60s, got={text:?}"))),
-    }
+    pub checkpoint_interval: Option<Duration>,
 }
 
 impl ServeFlags {
-    pub(super) fn member_settings(&self) -> MemberSettings {
+    pub(super) fn more_settings(&self) -> MoreSettings {
         let timing = self.peers.election_timeout.map_or_else(Timing::default, |election| Timing { election });
-        MemberSettings { timing, sentinel_port: self.peers.sentinel_port }
+        let checkpoint_interval =
+            self.checkpoint_interval.map_or(Some(CHECKPOINT_INTERVAL), |SpanOrNone(span)| span);
+        MoreSettings { timing, sentinel_port: self.peers.sentinel_port, checkpoint_interval }
     }
 
     /// The defaults, overridden by what was given, and validated.
@@ -317,6 +303,9 @@ impl ServeFlags {
         if let Some(threads) = self.resp_threads {
             let off = || Error::invalid("--resp-threads has no meaning with --resp-port off: leave out one");
             settings.resp.as_mut().ok_or_else(off)?.threads = threads.into();
+        }
+        if self.peers.discard_after.is_some() && self.peers.replica_of.is_none() {
+            return Err(Error::invalid("--discard-after needs --replica-of"));
         }
         if self.peers.sentinel_port.is_some() && settings.resp.is_none() {
             return Err(Error::invalid("--sentinel-port has no meaning with --resp-port off: leave out one"));
@@ -363,6 +352,7 @@ impl ServeFlags {
             advertise_resp,
             ..
         } = self.peers;
+        let members: Vec<_> = members.into_iter().filter_map(|ListedPeer(peer)| peer).collect();
         if !has_data_dir && (!members.is_empty() || join.is_some()) {
             // Nodes that start in the same working directory need data directories of their own.
             let own = node_id.clone().unwrap_or_else(|| settings.listen.port().to_string());
@@ -372,7 +362,7 @@ impl ServeFlags {
             replica_of,
             members,
             join,
-            replace_after: replace_after.map_or(settings.peers.replace_after, |Grace(span)| span),
+            replace_after: replace_after.map_or(settings.peers.replace_after, |SpanOrNone(span)| span),
             node_id,
             discard_after,
             key_file,
@@ -397,6 +387,9 @@ impl TlsFlags {
     fn into_settings(self) -> Result<Option<TlsFiles>> {
         match (self.tls_cert, self.tls_key) {
             (Some(cert), Some(key)) => Ok(Some(TlsFiles { cert, key, client_ca: self.tls_client_ca })),
+            (None, None) if self.tls_client_ca.is_some() => {
+                Err(Error::invalid("--tls-client-ca needs --tls-cert and --tls-key"))
+            }
             (None, None) => Ok(None),
             _ => Err(Error::invalid("--tls-cert and --tls-key belong together")),
         }
@@ -456,62 +449,6 @@ pub(super) fn by_flag(error: Error) -> Error {
 fn replace<T>(place: &mut T, given: Option<T>) {
     if let Some(value) = given {
         *place = value;
-    }
-}
-
-pub(super) fn parse_port(text: &str) -> Result<u16> {
-    let digits = text.strip_prefix(':').unwrap_or(text);
-    digits.parse().map_err(|_| Error::invalid("a port is a number from 0 to 65535, such as 8080 or :8080"))
-}
-
-fn parse_resp_port(text: &str) -> Result<RespPort> {
-    if text == "off" { Ok(RespPort(None)) } else { parse_port(text).map(|port| RespPort(Some(port))) }
-}
-
-fn parse_fsync_interval(text: &str) -> Result<Duration> {
-    match units::parse_span(text)? {
-        span if span <= FSYNC_INTERVAL_MAX => Ok(span),
-        _ if text.bytes().all(|b| b.is_ascii_digit()) => Err(Error::invalid(format!(
-            "a number without a unit means seconds: write {text}ms for milliseconds"
-        ))),
-        _ => Err(Error::invalid("the longest interval is 60s")),
-    }
-}
-
-fn parse_grace(text: &str) -> Result<Grace> {
-    match text {
-        "none" => Ok(Grace(None)),
-        // `parse_span` refuses zero.
-        "0" | "0s" | "0ms" => Ok(Grace(Some(Duration::ZERO))),
-        _ => match units::parse_span(text) {
-            Ok(span) => Ok(Grace(Some(span))),
-            Err(e) => Err(Error::invalid(format!("none, 0, or {}", e.detail()))),
-        },
-    }
-}
-
-fn parse_segment(text: &str) -> Result<u64> {
-    match units::parse_bytes(text)? {
-        bytes @ SEGMENT_LEN_MIN..=SEGMENT_LEN_MAX => Ok(bytes),
-        _ => Err(Error::invalid("a log file has at least 64KiB and at most 1GiB")),
-    }
-}
-
-fn parse_origin(text: &str) -> Result<String> {
-    let host = text.strip_prefix("https://").or_else(|| text.strip_prefix("http://"));
-    match host {
-        Some(host) if !host.is_empty() && !host.contains(['/', ' ', '*', '@']) => Ok(text.to_owned()),
-        _ => Err(Error::invalid(format!(
-            "an origin is a scheme and a host, such as https://app.example, got={text:?}"
-        ))),
-    }
-}
-
-fn parse_count(text: &str) -> Result<Limit> {
-    match (text, text.parse()) {
-        ("none", _) => Ok(Limit(None)),
-        (_, Ok(count)) => Ok(Limit(Some(count))),
-        _ => Err(Error::invalid("a count is a whole number above zero, or none")),
     }
 }
 

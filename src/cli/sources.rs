@@ -8,6 +8,7 @@
 use std::{collections::BTreeMap, ffi::OsString, fmt, path::Path};
 
 use clap::{Arg, ArgAction, ArgMatches, Args as _, Command, error::ErrorKind, parser::ValueSource};
+use emberkeep_client::input;
 use toml::de::{DeTable, DeValue};
 
 use super::serve_flags::ServeFlags;
@@ -17,7 +18,23 @@ use crate::{
 };
 
 /// Other environment variables that are read, and their flags.
-const OTHER_NAMES: [(&str, &str); 1] = [("CACHE_PORT", "port")];
+const OTHER_NAMES: [(&str, &str); 2] = [("CACHE_PORT", "port"), ("CACHE_PEERS", "peers")];
+/// Other names in a file, and their flags.
+const ALIASES: [(&str, &str); 2] = [("max-size-bytes", "max-memory"), ("capacity", "max-items")];
+/// The most characters of a line, or of a value, that an error repeats.
+const SHOWN_MAX: usize = 200;
+/// Settings of Redis, by which its file is recognised.
+const OF_REDIS: [&str; 9] = [
+    "maxmemory",
+    "maxmemory-policy",
+    "appendonly",
+    "save",
+    "requirepass",
+    "daemonize",
+    "protected-mode",
+    "dir",
+    "port",
+];
 
 /// A setting that was given, and where.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -27,6 +44,8 @@ pub(super) struct Given {
     /// As it was written.
     pub(super) value: String,
     pub(super) from: Source,
+    /// The file names it more than once. The last one counts.
+    pub(super) is_repeated: bool,
 }
 
 /// Where a setting was given.
@@ -77,7 +96,7 @@ pub(super) fn given(
     let mut found = BTreeMap::new();
     if let Some(path) = config_file(matches, environment) {
         for given in in_file(Path::new(&path), &all)? {
-            found.insert(given.name.clone(), given);
+            found.insert(given.name.clone(), Given { is_repeated: found.contains_key(&given.name), ..given });
         }
     }
     for given in in_environment(&all, environment)? {
@@ -89,10 +108,38 @@ pub(super) fn given(
             let raw = matches.get_raw(id).into_iter().flatten();
             let value = raw.map(|value| value.to_string_lossy()).collect::<Vec<_>>().join(",");
             let name = name_of(arg).to_owned();
-            found.insert(name.clone(), Given { name, value, from: Source::Flag });
+            found.insert(name.clone(), Given { name, value, from: Source::Flag, is_repeated: false });
         }
     }
     Ok(found.into_values().collect())
+}
+
+/// A message for each setting that the file names twice.
+pub(super) fn repeated(given: &[Given]) -> impl Iterator<Item = String> {
+    let repeated = given.iter().filter(|given| given.is_repeated);
+    repeated.map(|Given { name, value, from, .. }| {
+        format!("{from}: {name} is set more than once, and {value:?} counts")
+    })
+}
+
+/// A list without empty entries, or white space around them. Other values stay as they are.
+fn tidied(arg: &Arg, value: String) -> String {
+    match arg.get_action() {
+        ArgAction::Append => {
+            value.split(',').map(str::trim).filter(|item| !item.is_empty()).collect::<Vec<_>>().join(",")
+        }
+        _ => value,
+    }
+}
+
+fn is_empty_list(name: &str, value: &str) -> bool {
+    value.is_empty()
+        && all().iter().any(|arg| name_of(arg) == name && matches!(arg.get_action(), ArgAction::Append))
+}
+
+fn shortened(text: &str) -> String {
+    let end = text.char_indices().nth(SHOWN_MAX).map(|(at, _)| at);
+    end.map_or_else(|| text.to_owned(), |end| format!("{}…", &text[..end]))
 }
 
 /// The settings that were not on the command line, as arguments.
@@ -107,6 +154,7 @@ fn argument(name: &str, value: &str) -> Option<String> {
         all().iter().any(|arg| name_of(arg) == name && matches!(arg.get_action(), ArgAction::SetTrue));
     match (is_switch, value) {
         (true, "false") => None,
+        _ if is_empty_list(name, value) => None,
         (true, _) => Some(format!("--{name}")),
         (false, value) => Some(format!("--{name}={value}")),
     }
@@ -129,13 +177,13 @@ fn in_environment(all: &[Arg], environment: &dyn Fn(&str) -> Option<OsString>) -
             OTHER_NAMES.iter().filter(|(_, flag)| *flag == name_of(arg)).map(|(name, _)| (*name).to_owned());
         for variable in std::iter::once(own).chain(other) {
             let Some(value) = environment(&variable) else { continue };
-            let value = value.to_string_lossy().into_owned();
+            let value = tidied(arg, value.to_string_lossy().into_owned());
             // Kubernetes and Docker set EMBERKEEP_PORT to this for a service of that name.
             if value.is_empty() || value.starts_with("tcp://") {
                 continue;
             }
-            let given =
-                Given { name: name_of(arg).to_owned(), value, from: Source::Environment(variable.clone()) };
+            let from = Source::Environment(variable.clone());
+            let given = Given { name: name_of(arg).to_owned(), value, from, is_repeated: false };
             check(arg, &given.value).map_err(|why| Error::invalid(format!("{variable}: {why}")))?;
             found.push(given);
             break;
@@ -146,15 +194,22 @@ fn in_environment(all: &[Arg], environment: &dyn Fn(&str) -> Option<OsString>) -
 
 fn in_file(path: &Path, all: &[Arg]) -> Result<Vec<Given>> {
     let shown = path.display().to_string();
-    let text = std::fs::read_to_string(path)
+    let text = input::read_text(path)
         .map_err(|e| Error::invalid(format!("cannot read the settings in {shown}: {e}")))?;
     let entries = if text.trim_start().starts_with('{') { of_json(&text) } else { of_toml(&text) };
-    let entries = entries.map_err(|e| e.at(&shown, &text))?;
+    let mut entries = entries.map_err(|e| e.at(&shown, &text))?;
+    entries.sort_by_key(|entry| entry.name_at);
     let mut found = Vec::new();
     for Entry { name, name_at, value, value_at } in entries {
         let place = |(from, to)| Place::of(&shown, &text, from, to);
         let flag = name.replace('_', "-");
+        let flag =
+            ALIASES.iter().find(|(alias, _)| *alias == flag).map_or(flag, |(_, flag)| (*flag).to_owned());
         let Some(arg) = all.iter().find(|arg| name_of(arg) == flag && flag != "config") else {
+            if value == Err(NO_SECTIONS) {
+                return Err(place(name_at).error(NO_SECTIONS));
+            }
+            let (name, flag) = (shortened(&name), shortened(&flag));
             let nearest = all
                 .iter()
                 .map(name_of)
@@ -162,9 +217,9 @@ fn in_file(path: &Path, all: &[Arg]) -> Result<Vec<Given>> {
             let hint = nearest.map_or_else(String::new, |nearest| format!(", did you mean {nearest}?"));
             return Err(place(name_at).error(&format!("there is no setting {name:?}{hint}")));
         };
-        let value = value.map_err(|why| place(value_at).error(why))?;
+        let value = tidied(arg, value.map_err(|why| place(value_at).error(why))?);
         check(arg, &value).map_err(|why| place(value_at).error(&why))?;
-        found.push(Given { name: flag, value, from: Source::File(place(value_at)) });
+        found.push(Given { name: flag, value, from: Source::File(place(value_at)), is_repeated: false });
     }
     Ok(found)
 }
@@ -176,6 +231,9 @@ fn check(arg: &Arg, value: &str) -> Result<(), String> {
             "true" | "false" => Ok(()),
             _ => Err(format!("{} is true or false, got={value:?}", name_of(arg))),
         };
+    }
+    if is_empty_list(name_of(arg), value) {
+        return Ok(());
     }
     let command = ServeFlags::augment_args(Command::new(name::PRODUCT));
     let one = [name::PRODUCT.to_owned(), format!("--{}={value}", name_of(arg))];
@@ -211,7 +269,14 @@ struct Unreadable {
 
 impl Unreadable {
     fn at(&self, file: &str, text: &str) -> Error {
-        Place::of(file, text, self.at, self.at + 1).error(&self.why)
+        let is_of_redis = |line: &str| {
+            !line.contains('=') && line.split_once(' ').is_some_and(|(name, _)| OF_REDIS.contains(&name))
+        };
+        let why = match text.lines().any(is_of_redis) {
+            true => "this looks like a redis.conf, not TOML; docs/from-redis.md translates its settings",
+            false => &self.why,
+        };
+        Place::of(file, text, self.at, self.at + 1).error(why)
     }
 }
 
@@ -244,6 +309,30 @@ fn text_of(value: &DeValue<'_>) -> Result<String, &'static str> {
     }
 }
 
+/// The members of a JSON object in their order. A map would hide a name that is there twice.
+struct Members(Vec<(String, serde_json::Value)>);
+
+impl<'de> serde::Deserialize<'de> for Members {
+    fn deserialize<D: serde::Deserializer<'de>>(json: D) -> Result<Members, D::Error> {
+        json.deserialize_map(Members(Vec::new()))
+    }
+}
+
+impl<'de> serde::de::Visitor<'de> for Members {
+    type Value = Members;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an object")
+    }
+
+    fn visit_map<A: serde::de::MapAccess<'de>>(mut self, mut map: A) -> Result<Members, A::Error> {
+        while let Some(member) = map.next_entry()? {
+            self.0.push(member);
+        }
+        Ok(self)
+    }
+}
+
 fn of_json(text: &str) -> Result<Vec<Entry>, Unreadable> {
     use serde_json::Value;
 
@@ -256,12 +345,12 @@ fn of_json(text: &str) -> Result<Vec<Entry>, Unreadable> {
             Value::Object(_) => Err(NO_SECTIONS),
         }
     }
-    let table: serde_json::Map<String, Value> = serde_json::from_str(text).map_err(|e| {
+    let Members(table) = serde_json::from_str(text).map_err(|e| {
         let line_begins =
             text.split_inclusive('\n').take(e.line().saturating_sub(1)).map(str::len).sum::<usize>();
         Unreadable { why: e.to_string(), at: line_begins + e.column().saturating_sub(1) }
     })?;
-    let entry = |(name, value): (&String, &Value)| {
+    let entry = |(name, value): &(String, Value)| {
         // The parser reports no positions. The name is searched in the text: no known name needs an escape.
         let quoted = format!("\"{name}\"");
         let at = text.find(&quoted).unwrap_or_default();
@@ -280,9 +369,9 @@ impl Place {
         Place {
             file: file.to_owned(),
             line: text[..from].matches('\n').count() + 1,
-            text: text[begin..end].to_owned(),
-            before: text[begin..from].chars().count(),
-            len: text[from..to.clamp(from, end)].chars().count().max(1),
+            text: shortened(text[begin..end].trim_end_matches('\r')),
+            before: text[begin..from].chars().take(SHOWN_MAX).count(),
+            len: text[from..to.clamp(from, end)].chars().take(SHOWN_MAX).count().max(1),
         }
     }
 
@@ -290,6 +379,7 @@ impl Place {
         let Place { file, line, text, before, len } = self;
         let (number, gap) = (line.to_string(), " ".repeat(line.to_string().len()));
         let caret = " ".repeat(*before) + &"^".repeat(*len);
+        let why = if why.len() > 3 * SHOWN_MAX { &shortened(why) } else { why };
         Error::invalid(format!("{file}, line {line}: {why}\n{gap} |\n{number} | {text}\n{gap} | {caret}"))
     }
 }
@@ -367,6 +457,39 @@ mod tests {
         let error =
             given(&matches(&[]), &|name| (name == "EMBERKEEP_FSYNC").then(|| "x".into())).unwrap_err();
         assert!(error.detail().contains("EMBERKEEP_FSYNC") && error.detail().contains("always"), "{error}");
+    }
+
+    #[test]
+    fn a_file_is_read_as_editors_save_it() {
+        let read =
+            |text: &str| given(&matches(&["--config", file(text).path().to_str().unwrap()]), &|_| None);
+        for text in [
+            "\u{feff}{\"max_size_bytes\": 1048576,\r\n\"peers\": []}",
+            "\u{feff}max-memory = 1048576\r\npeers = []\r\n",
+        ] {
+            let added: Vec<_> = arguments(&read(text).unwrap()).collect();
+            assert_eq!(added, ["--max-memory=1048576"]);
+        }
+        let twice = read("max_memory = '64MiB'\nmax-memory = '4GiB'").unwrap();
+        assert!(
+            repeated(&twice)
+                .next()
+                .unwrap()
+                .ends_with(":2: max-memory is set more than once, and \"4GiB\" counts")
+        );
+        assert_eq!(repeated(&read(r#"{"port": 1, "port": 2}"#).unwrap()).count(), 1);
+        let deep = format!("{{\"port\":{}{}}}", "[".repeat(200_000), "]".repeat(200_000));
+        for (text, told) in [
+            (&*deep, "recursion"),
+            ("maxmemory 2gb", "redis.conf"),
+            (&" ".repeat(5 << 20), "longer than 4 MiB"),
+        ] {
+            let error = read(text).unwrap_err().to_string();
+            assert!(error.contains(told) && error.len() < 1000, "{error}");
+        }
+        let peers =
+            given(&matches(&[]), &|name| (name == "CACHE_PEERS").then(|| "a:1, b:2,".into())).unwrap();
+        assert_eq!(arguments(&peers).collect::<Vec<_>>(), ["--peers=a:1,b:2"]);
     }
 
     #[test]
