@@ -164,6 +164,41 @@ step_differential() {
   some_tests "${server_tests[@]}" differential -- --ignored
 }
 
+# Every tool on two sets while slots move. `cargo test` has the other topologies.
+step_clusters() { some_tests "${server_tests[@]}" -- --ignored topologies::every_tool topologies::backups; }
+
+with_s3=("${isolated[@]}" .ci/with-s3)
+
+need_s3() {
+  need_namespaces "object storage"
+  install_for s3
+  command -v micromamba >/dev/null || skip "object storage: SeaweedFS needs micromamba"
+  conda_tools s3 seaweedfs=4.18
+}
+
+# Backups in a real S3-compatible server.
+step_s3() {
+  step_build
+  need_s3
+  some_tests "${with_s3[@]}" "${server_tests[@]}" topologies::bucket -- --ignored
+}
+
+# Dumps and clusters of the current Redis and Valkey.
+step_foreign() {
+  command -v micromamba >/dev/null || skip "Redis 8 and Valkey 9 need micromamba"
+  conda_tools redis8 redis-server=8.8.0
+  conda_tools valkey9 valkey-server=9.1.0
+  # Valkey's package also has the names of Redis.
+  PATH=$tools/redis8/bin:$PATH some_tests "${server_tests[@]}" topologies::foreign -- --ignored
+}
+
+# The commands of the pages on backups, clusters and production.
+step_manual() {
+  prepare manual
+  need_s3
+  "${with_s3[@]}" .ci/manual "$server"
+}
+
 # Races of the engine's threads, under a scheduler that explores interleavings.
 step_shuttle() {
   # A directory of its own, or this build would lock out the steps beside it.

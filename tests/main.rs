@@ -19,4 +19,5 @@ mod sight;
 mod support;
 mod syscalls;
 mod tools;
+mod topologies;
 mod watch;

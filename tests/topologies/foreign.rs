@@ -1,0 +1,154 @@
+//! What current releases of Redis and Valkey write and serve. `.ci/run foreign` installs them.
+
+use std::{fs, process::Command};
+
+use emberkeep_client::resp::Value;
+
+use super::{
+    Deployment, Security, Site, Topology,
+    contents::{self, compare},
+};
+use crate::support::{
+    client::{Connection, connect},
+    ports::free_ports,
+    process::Process,
+    wait::{eventually, wait_for},
+};
+
+const PRODUCTS: [&str; 2] = ["redis", "valkey"];
+
+/// Types and encodings that are newer than Redis 7.2.
+const OF_BOTH: &str = "HSET h1 f v g w | HPEXPIREAT h1 4102444800000 FIELDS 1 f | CONFIG SET hash-max-listpack-entries 0
+    HSET h2 f v g w | HPEXPIREAT h2 4102444800000 FIELDS 1 f | XADD s 1-1 f v | XADD s 2-1 f v | XGROUP CREATE s g 0
+    XREADGROUP GROUP g c COUNT 2 STREAMS s > | RPUSH l a | SADD set a | ZADD z 1 a";
+const OF_REDIS: &str =
+    "XNACK s g FAIL IDS 1 1-1 | XADD s IDMP producer id * f v | ARSET array 5 a 7 1.5 | ARINSERT array b";
+
+struct Foreign {
+    port: u16,
+    _process: Process,
+}
+
+impl Foreign {
+    fn start(site: &Site, product: &str, flags: &str) -> Foreign {
+        let ports = free_ports(2);
+        let mut command = Command::new(format!("{product}-server"));
+        command.args(
+            format!(
+                "--bind 127.0.0.1 --port {0} --cluster-port {1} --cluster-config-file {0}.conf {flags}",
+                ports[0], ports[1]
+            )
+            .split_whitespace(),
+        );
+        let server = Foreign { port: ports[0], _process: Process::start(command.current_dir(site.path(""))) };
+        wait_for(product, || connect(([127, 0, 0, 1], server.port).into())?.command(&["PING"]));
+        server
+    }
+
+    fn connect(&self) -> Connection {
+        connect(([127, 0, 0, 1], self.port).into()).unwrap()
+    }
+
+    fn run(&self, script: &str) -> String {
+        let (mut connection, mut last) = (self.connect(), String::new());
+        for line in script.split(['|', '\n']) {
+            let reply = connection.command(&line.split_whitespace().collect::<Vec<_>>()).unwrap();
+            assert!(!matches!(reply, Value::Error(_)), "{line}: {reply}");
+            last = reply.to_string();
+        }
+        last
+    }
+}
+
+#[test]
+#[ignore = "needs Redis 8 and Valkey 9: .ci/run foreign"]
+fn their_dumps_are_imported_from_a_file_and_from_a_pipe_and_they_load_ours() {
+    for product in PRODUCTS {
+        let site = Site::new(Security::Plain);
+        let server = Foreign::start(&site, product, "--repl-diskless-sync-delay 0");
+        let filled = contents::fill(&mut server.connect(), 5);
+        // Valkey pipes an old format, which lacks the new types.
+        let piped = Command::new(format!("{product}-cli"))
+            .args(["-p", &server.port.to_string(), "--rdb", "-"])
+            .output();
+        fs::write(site.path("piped.rdb"), piped.unwrap().stdout).unwrap();
+        server.run(OF_BOTH);
+        server.run(if product == "redis" { OF_REDIS } else { "PING" });
+        eventually(|| server.run("INFO persistence").contains("rdb_bgsave_in_progress:0"));
+        server.run("SAVE");
+        for source in [&*format!("redis://127.0.0.1:{}", server.port), "dump.rdb", "piped.rdb"] {
+            let node = site.start("a", &["--memory-only"]);
+            site.run(&format!("import {source} --to {}", node.at.redis_url()))
+                .is(0, if source == "piped.rdb" { &[] } else { &["2 of type hash", "1 of type stream"] });
+            let found = contents::read([node.at.redis()]);
+            compare(
+                source,
+                if source.contains(':') { contents::without_drift(found, &filled) } else { found },
+                &filled,
+                0,
+            );
+            site.run(&format!("export ours.rdb --from {}", node.at.redis_url())).is(0, &[]);
+        }
+        let loaded = Foreign::start(&site, product, "--dbfilename ours.rdb");
+        eventually(|| matches!(loaded.connect().command(&["DBSIZE"]), Ok(Value::Int(_))));
+        compare("our export", contents::read([loaded.connect()]), &filled, 0);
+
+        let Value::Bulk(payload) = server.connect().command(&["DUMP", "bulk:1"]).unwrap() else { panic!() };
+        let node = site.start("a", &["--memory-only"]);
+        assert_eq!(
+            node.at.redis().command(&[b"RESTORE", &b"a"[..], b"0", &payload]).unwrap().to_string(),
+            "+OK"
+        );
+        assert_eq!(
+            node.at.redis().command(&["GET", "a"]).unwrap(),
+            server.connect().command(&["GET", "bulk:1"]).unwrap()
+        );
+    }
+}
+
+#[test]
+#[ignore = "needs Redis 8 and Valkey 9: .ci/run foreign"]
+fn no_part_of_an_append_only_file_is_imported() {
+    for product in PRODUCTS {
+        let site = Site::new(Security::Plain);
+        let (server, node) =
+            (Foreign::start(&site, product, "--appendonly yes --appendfsync always"), site.start("a", &[]));
+        server.run("SET a old | BGREWRITEAOF");
+        eventually(|| server.run("INFO persistence").contains("aof_rewrite_in_progress:0"));
+        server.run("SET a new");
+        let files = fs::read_dir(site.path("appendonlydir")).unwrap().map(|file| file.unwrap().path());
+        for path in files.chain([site.path("appendonlydir")]) {
+            site.run(&format!("import {} --to {}", path.display(), node.at.redis_url()))
+                .is(5, &["append-only"]);
+        }
+        assert!(contents::read([node.at.redis()]).is_empty());
+    }
+}
+
+#[test]
+#[ignore = "needs Redis 8 and Valkey 9: .ci/run foreign"]
+fn their_clusters_are_imported_into_ours() {
+    for product in PRODUCTS {
+        let site = Site::new(Security::Plain);
+        let servers = [(); 3].map(|()| Foreign::start(&site, product, "--cluster-enabled yes"));
+        let addresses = servers.each_ref().map(|server| format!("127.0.0.1:{}", server.port));
+        let created = Command::new(format!("{product}-cli"))
+            .args(["--cluster-yes", "--cluster", "create"])
+            .args(&addresses)
+            .output();
+        assert!(created.as_ref().unwrap().status.success(), "{created:?}");
+        eventually(|| servers.iter().all(|server| server.run("CLUSTER INFO").contains("cluster_state:ok")));
+        let mut filled = contents::Contents::new();
+        for mut connection in servers.iter().map(Foreign::connect) {
+            for key in (0..1500).map(|n| format!("key:{n}")) {
+                // The others answer MOVED.
+                connection.command(&["SET", &key, &key]).unwrap();
+                filled.insert((0, key.clone().into_bytes()), (crc32fast::hash(key.as_bytes()), -1));
+            }
+        }
+        let ours = Deployment::start(&site, Topology::TwoSets);
+        site.run(&format!("import redis://{} --to {}", addresses[1], ours.entry().redis_url()))
+            .is(0, &["1500 keys"]);
+        compare(product, ours.contents(), &filled, 0);
+    }
+}

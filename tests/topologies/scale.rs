@@ -1,0 +1,45 @@
+//! The same with much data and the shipped binary. It prints the time and the memory of each tool, and the latency of writes beside it.
+
+use std::{env, thread, time::Duration};
+
+use super::{Measured, Security, Site, TOOLS, Topology, Trial, contents::BULK_LEN};
+
+const TOOL_KIB_MAX: u64 = 200 << 10;
+const BASELINE: Duration = Duration::from_secs(10);
+
+/// `EMBERKEEP_SCALE` lists the runs, such as `Node:500,Set:500`, each with its megabytes.
+#[test]
+#[ignore = "takes half an hour: .ci/deep scale"]
+fn every_tool_with_much_data() {
+    println!("topology,megabytes,tool,seconds,peak_mib,p99_ms,p99_ms_without_it");
+    for run in env::var("EMBERKEEP_SCALE").unwrap().split(',') {
+        let (name, megabytes) = run.split_once(':').unwrap();
+        let all = [Topology::Node, Topology::Replica, Topology::Set, Topology::TwoSets];
+        let topology = all.into_iter().find(|topology| format!("{topology:?}") == name).unwrap();
+        let mut site = Site::new(Security::TlsAndKeys);
+        site.binary = env::var_os("EMBERKEEP_SCALE_BINARY").unwrap().into();
+        site.flags = vec!["--max-memory", "8GiB"];
+        let mut trial =
+            Trial::begin(site, topology, megabytes.parse::<usize>().unwrap() * 1_000_000 / BULK_LEN);
+        let baseline = trial.live.busy(&trial.load, || {
+            trial.load.take_p99();
+            thread::sleep(BASELINE);
+            trial.load.take_p99()
+        });
+        TOOLS.iter().for_each(|tool| trial.check(tool));
+        let ms = |latency: Duration| format!("{:.1}", latency.as_secs_f64() * 1000.0);
+        let measured = trial.end();
+        for Measured { name: tool, run, p99 } in &measured {
+            let latencies = p99.map_or_else(|| ",".to_owned(), |p99| format!("{},{}", ms(p99), ms(baseline)));
+            println!(
+                "{name},{megabytes},\"{tool}\",{:.1},{},{latencies}",
+                run.took.as_secs_f64(),
+                run.peak_kib >> 10
+            );
+        }
+        assert!(
+            measured.iter().all(|one| (1..TOOL_KIB_MAX).contains(&one.run.peak_kib)),
+            "a tool needs too much memory"
+        );
+    }
+}

@@ -1,0 +1,65 @@
+//! Snapshots by time, and what a failed one shows.
+
+use std::{fs, process::Command, thread, time::Duration};
+
+use super::{Deployment, Security, Site, Topology};
+use crate::support::wait::eventually;
+
+#[test]
+fn every_node_takes_a_snapshot_after_the_interval_if_something_has_changed() {
+    for topology in [Topology::Node, Topology::Set] {
+        let mut site = Site::new(Security::Plain);
+        site.flags = vec!["--checkpoint-interval", "200ms"];
+        let live = Deployment::start(&site, topology);
+        let counts =
+            || live.nodes.iter().map(|node| node.at.metric("snapshots_total").unwrap()).collect::<Vec<_>>();
+        // Ends when none is taken for five intervals.
+        let rest = || {
+            eventually(|| {
+                let before = counts();
+                thread::sleep(Duration::from_secs(1));
+                counts() == before
+            });
+        };
+        rest();
+        let before = counts();
+        live.entry().http()("PUT", "/v1/keys/a", b"1").unwrap();
+        eventually(|| counts().iter().zip(&before).all(|(now, before)| now > before));
+        rest();
+    }
+}
+
+#[test]
+fn the_interval_is_read_again_on_sighup() {
+    let site = Site::new(Security::Plain);
+    fs::write(site.path("e.toml"), "checkpoint-interval = 'none'").unwrap();
+    let node = site.start("a", &["--config", "e.toml"]);
+    node.at.http()("PUT", "/v1/keys/a", b"1").unwrap();
+    assert_eq!(node.at.metric("snapshots_total"), Some(0.0));
+    fs::write(site.path("e.toml"), "checkpoint-interval = '1ms'").unwrap();
+    assert!(Command::new("kill").args(["-HUP", &node.process.id().to_string()]).status().unwrap().success());
+    eventually(|| node.at.metric("snapshots_total") == Some(1.0));
+}
+
+#[test]
+fn a_failed_snapshot_shows_until_one_succeeds() {
+    let site = Site::new(Security::Plain);
+    let node = site.start("a", &["--checkpoint-interval", "200ms"]);
+    let shown = || {
+        let info = node.at.redis().command(&["INFO", "persistence"]).unwrap().to_string();
+        [
+            node.at.get("/health").unwrap().contains("the last one failed"),
+            info.contains("rdb_last_bgsave_status:err"),
+            node.at.metric("snapshot_last_failed") == Some(1.0),
+        ]
+    };
+    assert_eq!(shown(), [false; 3]);
+    fs::rename(site.path("a/snap"), site.path("snap")).unwrap();
+    fs::write(site.path("a/snap"), "not a directory").unwrap();
+    node.at.http()("PUT", "/v1/keys/a", b"1").unwrap();
+    eventually(|| shown() == [true; 3]);
+    site.remove("a/snap");
+    fs::rename(site.path("snap"), site.path("a/snap")).unwrap();
+    eventually(|| shown() == [false; 3]);
+    assert!(node.at.metric("snapshot_failures_total") >= Some(1.0));
+}
