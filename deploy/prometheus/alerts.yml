@@ -192,6 +192,34 @@ groups:
           action: "Search its log for `no snapshot`. The line names the cause."
           runbook: docs/production.md#emberkeepsnapshotoverdue-there-is-no-recent-snapshot
 
+      - alert: EmberkeepSnapshotFailing
+        expr: emberkeep_snapshot_last_failed == 1
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} cannot take a snapshot, so its log keeps growing"
+          action: "Run `emberkeep health` there. The check `snapshot` names the cause."
+          runbook: docs/production.md#emberkeepsnapshotfailing-the-last-snapshot-has-failed
+
+      # For a backup every five minutes. A node that was never backed up has no such metric.
+      - alert: EmberkeepBackupOld
+        expr: time() - emberkeep_backup_last_success_timestamp_seconds > 3600
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "The last complete backup of {{ $labels.instance }} is {{ $value | humanizeDuration }} old"
+          action: "Run the backup command by hand. It names the cause."
+          runbook: docs/production.md#emberkeepbackupold-there-is-no-recent-backup
+
+      - alert: EmberkeepCertificateExpiring
+        expr: emberkeep_tls_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "The certificate of {{ $labels.instance }} has {{ $value | humanizeDuration }} left"
+          action: "Replace the files of --tls-cert and --tls-key. No restart is needed."
+          runbook: docs/production.md#emberkeepcertificateexpiring-the-tls-certificate-ends-soon
+
       - alert: EmberkeepReplicaBehind
         expr: emberkeep_replica_staleness_seconds > 60
         for: 10m

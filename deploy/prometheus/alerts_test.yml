@@ -273,6 +273,23 @@ tests:
         eval_time: 80m
         exp_samples: [{ labels: '{alertname="EmberkeepSnapshotOverdue", instance="no snapshots"}', value: 1 }]
 
+  - name: EmberkeepSnapshotFailing, EmberkeepBackupOld and EmberkeepCertificateExpiring
+    interval: 1m
+    input_series:
+      - { series: 'emberkeep_snapshot_last_failed{job="emberkeep", instance="no room"}', values: '0x10 1x80' }
+      - { series: 'emberkeep_snapshot_last_failed{job="emberkeep", instance="failed once"}', values: '0x10 1 1 0x80' }
+      - { series: 'emberkeep_backup_last_success_timestamp_seconds{job="emberkeep", instance="cron is off"}', values: '0x90' }
+      - { series: 'emberkeep_backup_last_success_timestamp_seconds{job="emberkeep", instance="hourly"}', values: '0x62 3600x30' }
+      - { series: 'emberkeep_tls_certificate_expiry_timestamp_seconds{job="emberkeep", instance="a week left"}', values: '604800x90' }
+      - { series: 'emberkeep_tls_certificate_expiry_timestamp_seconds{job="emberkeep", instance="a month left"}', values: '2592000x90' }
+    promql_expr_test:
+      - <<: *firing
+        eval_time: 85m
+        exp_samples:
+          - { labels: '{alertname="EmberkeepSnapshotFailing", instance="no room"}', value: 1 }
+          - { labels: '{alertname="EmberkeepBackupOld", instance="cron is off"}', value: 1 }
+          - { labels: '{alertname="EmberkeepCertificateExpiring", instance="a week left"}', value: 1 }
+
   - name: EmberkeepReplicaBehind
     interval: 1m
     input_series:
