@@ -30,14 +30,18 @@ struct Tool {
 }
 
 const TOOLS: [Tool; 6] = [
-    Tool { name: "backup", out: "backup URL backups", back: "restore backups --to copy" },
-    Tool { name: "next backup", out: "backup URL backups", back: "restore backups --to copy" },
-    Tool { name: "backup --file", out: "backup URL --file all", back: "restore all --to copy" },
-    Tool { name: "export RDB", out: "export all --format rdb --from REDIS", back: "import all --to TARGET" },
+    Tool { name: "backup", out: "backup URL out/backups", back: "restore out/backups --to copy" },
+    Tool { name: "next backup", out: "backup URL out/backups", back: "restore out/backups --to copy" },
+    Tool { name: "backup --file", out: "backup URL --file out/all", back: "restore out/all --to copy" },
+    Tool {
+        name: "export RDB",
+        out: "export out/all --format rdb --from REDIS",
+        back: "import out/all --to TARGET",
+    },
     Tool {
         name: "export NDJSON",
-        out: "export all --format ndjson --from REDIS",
-        back: "import all --to TARGET",
+        out: "export out/all --format ndjson --from REDIS",
+        back: "import out/all --to TARGET",
     },
     Tool { name: "import from it", out: "import REDIS --to TARGET", back: "" },
 ];
@@ -123,7 +127,7 @@ impl Trial {
         };
         let is_exact = live.topology == Topology::Node && !tool.back.is_empty();
         compare(tool.name, if is_exact { found } else { without_drift(found, filled) }, filled, written);
-        ["copy", "all"]
+        ["copy", "out/all"]
             .into_iter()
             .filter(|name| site.path(name).exists())
             .for_each(|name| site.remove(name));

@@ -7,7 +7,8 @@ use super::{Measured, Security, Site, TOOLS, Topology, Trial, contents::BULK_LEN
 const TOOL_KIB_MAX: u64 = 200 << 10;
 const BASELINE: Duration = Duration::from_secs(10);
 
-/// `EMBERKEEP_SCALE` lists the runs, such as `Node:500,Set:500`, each with its megabytes.
+/// `EMBERKEEP_SCALE` lists the runs, such as `Node:500,Set:500`, each with its megabytes. `EMBERKEEP_SCALE_OUT` puts the
+/// backups and exports on another file system than the servers.
 #[test]
 #[ignore = "takes half an hour: .ci/deep scale"]
 fn every_tool_with_much_data() {
@@ -19,6 +20,11 @@ fn every_tool_with_much_data() {
         let mut site = Site::new(Security::TlsAndKeys);
         site.binary = env::var_os("EMBERKEEP_SCALE_BINARY").unwrap().into();
         site.flags = vec!["--max-memory", "8GiB"];
+        let elsewhere = env::var_os("EMBERKEEP_SCALE_OUT").map(|dir| tempfile::tempdir_in(dir).unwrap());
+        if let Some(elsewhere) = &elsewhere {
+            site.remove("out");
+            std::os::unix::fs::symlink(elsewhere.path(), site.path("out")).unwrap();
+        }
         let mut trial =
             Trial::begin(site, topology, megabytes.parse::<usize>().unwrap() * 1_000_000 / BULK_LEN);
         let baseline = trial.live.busy(&trial.load, || {

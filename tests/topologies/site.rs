@@ -85,6 +85,7 @@ impl Site {
     pub fn new(security: Security) -> Site {
         let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
         write_pem(dir.path(), certificate());
+        fs::create_dir(dir.path().join("out")).unwrap();
         Site { dir, security, binary: binary().to_owned(), flags: Vec::new() }
     }
 
