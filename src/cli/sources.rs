@@ -440,7 +440,7 @@ mod tests {
                 &["line 2", "max_memroy", "did you mean max-memory?", "2 | max_memroy = 1", "^^^^^^^^^^"][..],
             ),
             ("max-memory = \"lots\"", &["line 1", "such as 60%", "^^^^^^"]),
-            ("[server]\nport = 1", &["there is no setting \"server\""]),
+            ("[server]\nport = 1", &["without sections"]),
             ("memory-only = 'maybe'", &["true or false"]),
             ("port = ", &["line 1"]),
             ("{\"port\": 1,\n}", &["line 2"]),
