@@ -73,7 +73,12 @@ impl Server {
     /// Its output, if it does not serve.
     pub fn address(&mut self) -> Result<SocketAddr, String> {
         if self.address.is_none() {
-            self.address = self.listening.recv_timeout(PATIENCE).ok();
+            match self.listening.recv_timeout(PATIENCE) {
+                Ok(address) => self.address = Some(address),
+                // It has closed stdout, and its reason may still be on the way through stderr.
+                Err(mpsc::RecvTimeoutError::Disconnected) => drop(self.wait()),
+                Err(mpsc::RecvTimeoutError::Timeout) => {}
+            }
         }
         self.address.ok_or_else(|| self.silent())
     }
