@@ -33,7 +33,7 @@ pub fn variable(name: &str) -> Option<OsString> {
     Some(tidy.unwrap_or(value)).filter(|value: &OsString| !value.is_empty())
 }
 
-/// What input that begins with these bytes is, if it is known not to be UTF-8 text. The result follows "it is".
+/// Names the file type that these first bytes show, such as "compressed with gzip". `None` if they may be UTF-8 text.
 pub fn kind_of(start: &[u8]) -> Option<&'static str> {
     // Random bytes, which make a good secret, hardly ever look like this.
     let is_utf16 = matches!(start, [0xff, 0xfe, _, 0, _, 0, ..] | [0xfe, 0xff, 0, _, 0, _, ..])

@@ -63,7 +63,7 @@ fn sparse_array(input: &mut impl Read) -> io::Result<()> {
     })
 }
 
-/// What modules have attached to a key: for each a name of 4 bytes, and its data.
+/// Skips the metadata of a key. Each module has written a name of 4 bytes, and then its data.
 pub(super) fn key_metadata(input: &mut impl Read) -> io::Result<()> {
     each(input, |input| skip_bytes(input, 4).and_then(|()| module(input)))
 }

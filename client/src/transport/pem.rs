@@ -39,7 +39,7 @@ pub fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, String> {
     PrivateKeyDer::from_pem_slice(&bytes).map_err(|e| failed(instead(&bytes, &e.to_string())))
 }
 
-/// What a file holds that lacks the wanted item.
+/// Describes a file that lacks the wanted PEM item, for an error message.
 fn instead(bytes: &[u8], otherwise: &str) -> String {
     let text = String::from_utf8_lossy(bytes);
     let label = text.split_once("-----BEGIN ").and_then(|(_, rest)| rest.split_once("-----"));

@@ -120,7 +120,7 @@ pub(crate) fn config() -> Result<Arc<ClientConfig>, String> {
     CONFIG.get_or_init(|| Trusted::read().map(|trusted| config_with(Some(trusted)))).clone()
 }
 
-/// What may vouch for a server.
+/// The certificates against which this client verifies servers.
 #[derive(Debug)]
 struct Trusted {
     roots: RootCertStore,

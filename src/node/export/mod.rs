@@ -42,7 +42,7 @@ use crate::name::EXPORT_MAGIC;
 /// The default file of `/save` and `/load`.
 pub const NAME_DEFAULT: &str = "cache.json";
 const NAME_LEN_MAX: usize = 128;
-/// What a record may hold beside its key and its value.
+/// Bytes that a record may have in addition to its key and its value.
 const RECORD_OVERHEAD: u64 = 64 << 10;
 /// Entries per page of the scan. They are shared with the cache, not copied.
 const PAGE: usize = 64;

@@ -1,4 +1,4 @@
-//! What only a backup asks for: whether this node is current, and a snapshot that was just verified.
+//! Answers the requests of `backup`: the staleness and the map of this node, and a verified snapshot.
 
 use std::{sync::Arc, task::Poll, thread, time::Duration};
 
