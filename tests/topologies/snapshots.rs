@@ -42,9 +42,9 @@ fn the_interval_is_read_again_on_sighup() {
 }
 
 #[test]
-fn a_failed_snapshot_shows_until_one_succeeds() {
+fn a_failed_snapshot_shows_and_is_retried_although_none_is_due() {
     let site = Site::new(Security::Plain);
-    let node = site.start("a", &["--checkpoint-interval", "200ms"]);
+    let node = site.start("a", &["--checkpoint-interval", "none"]);
     let shown = || {
         let info = node.at.redis().command(&["INFO", "persistence"]).unwrap().to_string();
         [
@@ -57,7 +57,8 @@ fn a_failed_snapshot_shows_until_one_succeeds() {
     fs::rename(site.path("a/snap"), site.path("snap")).unwrap();
     fs::write(site.path("a/snap"), "not a directory").unwrap();
     node.at.http()("PUT", "/v1/keys/a", b"1").unwrap();
-    eventually(|| shown() == [true; 3]);
+    node.at.http()("POST", "/v1/snapshots?wait=true", b"").unwrap_err();
+    assert_eq!(shown(), [true; 3]);
     site.remove("a/snap");
     fs::rename(site.path("snap"), site.path("a/snap")).unwrap();
     eventually(|| shown() == [false; 3]);

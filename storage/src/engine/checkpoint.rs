@@ -85,7 +85,7 @@ impl Core {
             // It was not attempted, or the engine has stopped.
             Err(_) => return taken,
         };
-        *self.checkpointer.failure.lock().expect("no panic with the lock") = failure;
+        self.checkpointer.set_failure(failure);
         taken
     }
 

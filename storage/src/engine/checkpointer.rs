@@ -29,7 +29,7 @@ pub(crate) struct Checkpointer {
     /// The longest time between two snapshots of changed data, in milliseconds; 0 for no limit.
     pub(super) interval_ms: AtomicU64,
     /// Why the last snapshot has failed, until one succeeds.
-    pub(super) failure: Mutex<Option<String>>,
+    failure: Mutex<Option<String>>,
     pub(super) failures: AtomicU64,
 }
 
@@ -59,6 +59,15 @@ impl Checkpointer {
         self.last_at.store(at.0, Ordering::Relaxed);
         self.snapshot_bytes.store(meta.bytes(), Ordering::Relaxed);
         self.log_bytes_then.store(self.replayed_bytes + log_bytes, Ordering::Relaxed);
+        self.set_failure(None);
+    }
+
+    pub(super) fn failure(&self) -> Option<String> {
+        self.failure.lock().expect("no panic with the lock").clone()
+    }
+
+    pub(super) fn set_failure(&self, why: Option<String>) {
+        *self.failure.lock().expect("no panic with the lock") = why;
     }
 
     /// A file of this snapshot is damaged: the next one replaces it, even if nothing was written since.

@@ -312,7 +312,7 @@ impl Engine {
 
     /// Why the last snapshot has failed. `None` if it has succeeded, or none was attempted since the start.
     pub fn checkpoint_failure(&self) -> Option<String> {
-        self.core.checkpointer.failure.lock().expect("no panic with the lock").clone()
+        self.core.checkpointer.failure()
     }
 
     /// The number of snapshots that have failed since the start.

@@ -63,15 +63,16 @@ impl Core {
         Restart { snapshot_bytes, log_bytes, due_at_log_bytes, took, measured }
     }
 
-    /// Whether a snapshot is due: replaying the log would take long, the interval is over, or this start had to evict. In the
-    /// last case the next start without a snapshot would read and evict the same entries again.
+    /// Whether a snapshot is due: replaying the log would take long, the interval is over, the last one has failed, or this
+    /// start had to evict. In the last case the next start without a snapshot would read and evict the same entries again.
     pub(crate) fn checkpoint_due(&self) -> bool {
         if self.is_archive {
             return false;
         }
         let restart = self.restart();
         let has_evicted = self.report.evicted > 0 && self.counters.checkpoints.load(Ordering::Relaxed) == 0;
-        restart.log_bytes >= restart.due_at_log_bytes || has_evicted || self.is_interval_over()
+        let has_failed = self.checkpointer.failure().is_some();
+        restart.log_bytes >= restart.due_at_log_bytes || has_evicted || has_failed || self.is_interval_over()
     }
 
     fn is_interval_over(&self) -> bool {

@@ -158,14 +158,23 @@ impl Hosts {
         loop {
             let found = attempt();
             let took = begun.elapsed();
-            let health = || (0..3).map(|node| self.health(node) + "\n").collect::<String>();
-            assert!(took <= limit, "not within {limit:?}: {what}\n{}{}", health(), self.said());
+            assert!(took <= limit, "not within {limit:?}: {what}\n{}\n{}", self.troubles(), self.said());
             if let Some(found) = found {
                 println!("{what}: {took:.2?}");
                 return found;
             }
             thread::sleep(POLL);
         }
+    }
+
+    /// The health checks of each node that do not pass, in one line.
+    fn troubles(&self) -> String {
+        let of = |node| {
+            let ready = self.ask(node, "GET", "/readyz?verbose", b"", Duration::from_secs(5));
+            let lines = ready.map_or("no answer".into(), |reply| String::from_utf8(reply.body).unwrap());
+            format!("node{node}: {:?}", lines.lines().filter(|line| !line.ends_with(" ok")).collect::<Vec<_>>())
+        };
+        (0..3).map(of).collect::<Vec<_>>().join(" ")
     }
 
     pub fn said(&self) -> String {
