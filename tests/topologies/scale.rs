@@ -5,7 +5,7 @@ use std::{env, thread, time::Duration};
 use super::{Measured, Security, Site, TOOLS, Topology, Trial, contents::BULK_LEN};
 
 const TOOL_KIB_MAX: u64 = 200 << 10;
-const BASELINE: Duration = Duration::from_secs(10);
+const BASELINE: Duration = Duration::from_secs(4);
 
 /// `EMBERKEEP_SCALE` lists the runs, such as `Node:500,Set:500`, each with its megabytes. `EMBERKEEP_SCALE_OUT` puts the
 /// backups and exports on another file system than the servers.
@@ -27,12 +27,18 @@ fn every_tool_with_much_data() {
         }
         let mut trial =
             Trial::begin(site, topology, megabytes.parse::<usize>().unwrap() * 1_000_000 / BULK_LEN);
-        let baseline = trial.live.busy(&trial.load, || {
-            trial.load.take_p99();
-            thread::sleep(BASELINE);
-            trial.load.take_p99()
+        // Measured before each tool, because the disk of a shared machine changes its speed.
+        let mut baselines = TOOLS.each_ref().map(|tool| {
+            let p99 = trial.live.busy(&trial.load, || {
+                trial.load.take_p99();
+                thread::sleep(BASELINE);
+                trial.load.take_p99()
+            });
+            trial.check(tool);
+            p99
         });
-        TOOLS.iter().for_each(|tool| trial.check(tool));
+        baselines.sort();
+        let baseline = baselines[baselines.len() / 2];
         let ms = |latency: Duration| format!("{:.1}", latency.as_secs_f64() * 1000.0);
         let measured = trial.end();
         for Measured { name: tool, run, p99 } in &measured {

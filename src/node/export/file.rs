@@ -22,6 +22,9 @@ pub struct NewFile<'v> {
     target: PathBuf,
     buffer: Vec<u8>,
     written: u64,
+    synced: u64,
+    /// A later sync could succeed although bytes are lost.
+    sync_failed: bool,
     published: bool,
 }
 
@@ -54,6 +57,8 @@ impl<'v> NewFile<'v> {
             target,
             buffer,
             written: 0,
+            synced: 0,
+            sync_failed: false,
             published: false,
         })
     }
@@ -61,7 +66,7 @@ impl<'v> NewFile<'v> {
     /// Renames the file to its final name, and returns its length. On `Ok` it survives a power failure.
     pub fn publish(mut self) -> io::Result<u64> {
         self.flush()?;
-        self.file.sync_data()?;
+        self.sync()?;
         self.vfs.rename(&self.temporary, &self.target)?;
         self.published = true;
         self.vfs.sync_dir(&self.dir)?;
@@ -71,7 +76,15 @@ impl<'v> NewFile<'v> {
     fn write_out(&mut self, bytes: &[u8]) -> io::Result<()> {
         write_all_at(&*self.file, self.written, &mut [IoSlice::new(bytes)])?;
         self.written += bytes.len() as u64;
-        Ok(())
+        if self.written - self.synced >= self.file.sync_step() { self.sync() } else { Ok(()) }
+    }
+
+    fn sync(&mut self) -> io::Result<()> {
+        if self.sync_failed {
+            return Err(io::Error::other("an earlier sync of this file has failed"));
+        }
+        self.synced = self.written;
+        self.file.sync_data().inspect_err(|_| self.sync_failed = true)
     }
 }
 

@@ -371,11 +371,12 @@ impl SnapshotCopy {
                 None => vfs.open(&path, OpenMode::ReadWrite)?,
             };
             write_all_at(&*open, offset, &mut [IoSlice::new(bytes)])?;
-            if bytes.len() as u64 == left {
+            let is_complete = bytes.len() as u64 == left;
+            let step = open.sync_step();
+            if is_complete || offset % step + bytes.len() as u64 >= step {
                 open.sync_data()?;
-            } else {
-                self.open = Some(open);
             }
+            self.open = Some(open).filter(|_| !is_complete);
             Ok(())
         };
         write().map_err(|e| Error::io(format!("cannot copy a snapshot file={}", path.display()), e))?;

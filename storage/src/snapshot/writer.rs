@@ -22,9 +22,6 @@ use crate::{
     vfs::{File, OpenMode, Vfs, write_all_at},
 };
 
-/// The file is synced each time this many bytes were written.
-const SYNC_EVERY: u64 = 4 << 20;
-
 /// A snapshot file that is being written.
 #[derive(Debug)]
 pub struct GroupWriter {
@@ -114,7 +111,7 @@ impl GroupWriter {
         self.raw.shrink_to(2 * BLOCK_TARGET_LEN);
         self.in_block = 0;
         self.blocks += 1;
-        if self.offset - self.synced >= SYNC_EVERY {
+        if self.offset - self.synced >= self.file.sync_step() {
             self.file.sync_data().map_err(|e| self.failed(e))?;
             self.synced = self.offset;
         }

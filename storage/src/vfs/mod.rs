@@ -85,6 +85,9 @@ pub trait Vfs: Send + Sync + fmt::Debug {
     fn free_space(&self, path: &Path) -> io::Result<u64>;
 }
 
+/// The largest [`File::sync_step`].
+const SYNC_STEP_MAX: u64 = 4 << 20;
+
 /// An open file. All methods take an offset: there is no cursor.
 pub trait File: Send + Sync + fmt::Debug {
     /// Reads up to `buf.len()` bytes; 0 at the end of the file. May be short.
@@ -99,6 +102,10 @@ pub trait File: Send + Sync + fmt::Debug {
     }
     /// Makes all that was written, and the length, durable (fdatasync).
     fn sync_data(&self) -> io::Result<()>;
+    /// How many bytes of a long file to write between two syncs. The log on the same disk waits for each of them.
+    fn sync_step(&self) -> u64 {
+        SYNC_STEP_MAX
+    }
     /// Reserves blocks for the first `len` bytes and extends the file to it. False if this file system cannot reserve:
     /// then only the length has changed.
     fn allocate(&self, len: u64) -> io::Result<bool>;

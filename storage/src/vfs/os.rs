@@ -20,7 +20,11 @@ use std::{
     io::{self, IoSlice},
     os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt},
     path::Path,
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::{Duration, Instant},
 };
 
 use rustix::{
@@ -50,7 +54,7 @@ impl Vfs for OsVfs {
             OpenMode::CreateNew => options.read(true).write(true).create_new(true).mode(0o600),
         };
         // The standard library opens everything with O_CLOEXEC.
-        Ok(Arc::new(OsFile(options.open(path)?)))
+        Ok(Arc::new(OsFile(options.open(path)?, AtomicU64::new(SYNC_STEP_MIN))))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
@@ -144,8 +148,16 @@ struct OsLock {
 
 impl DirLock for OsLock {}
 
+/// A file, and its [`File::sync_step`].
 #[derive(Debug)]
-struct OsFile(fs::File);
+struct OsFile(fs::File, AtomicU64);
+
+const SYNC_STEP_MIN: u64 = 256 << 10;
+
+/// Small steps on a fast disk. Where each sync is slow, larger ones that still allow 64 MB/s.
+fn step_after(sync: Duration) -> u64 {
+    (sync.as_micros() as u64).saturating_mul(64).clamp(SYNC_STEP_MIN, super::SYNC_STEP_MAX)
+}
 
 impl File for OsFile {
     fn read_at(&self, offset: u64, buf: &mut [u8]) -> io::Result<usize> {
@@ -165,7 +177,12 @@ impl File for OsFile {
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        self.0.sync_data()
+        let begun = Instant::now();
+        self.0.sync_data().map(|()| self.1.store(step_after(begun.elapsed()), Ordering::Relaxed))
+    }
+
+    fn sync_step(&self) -> u64 {
+        self.1.load(Ordering::Relaxed)
     }
 
     fn allocate(&self, len: u64) -> io::Result<bool> {
@@ -195,5 +212,16 @@ impl File for OsFile {
         // Dirty pages stay in the cache, so they are written first.
         self.0.sync_data()?;
         platform::drop_cache(&self.0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_sync_step_grows_with_the_time_of_a_sync() {
+        let steps = [0, 4, 10, 1000].map(|ms| step_after(Duration::from_millis(ms)));
+        assert_eq!(steps, [256 << 10, 256 << 10, 640_000, 4 << 20]);
     }
 }
