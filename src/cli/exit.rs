@@ -6,7 +6,7 @@ use std::{path::Path, sync::Arc};
 
 use emberkeep_storage::{
     offline::needs_migration,
-    vfs::{DirEntry, Vfs, os::OsVfs},
+    vfs::{Vfs, os::OsVfs},
 };
 
 use crate::{
@@ -15,7 +15,7 @@ use crate::{
         Fsync,
         error::{Code, Error},
     },
-    tool::{backup::UNFINISHED, offline::BEYOND_REPAIR},
+    tool::offline::BEYOND_REPAIR,
 };
 
 /// Why the program ends, and with which code.
@@ -51,11 +51,6 @@ impl Failed {
         if error.code() == Code::CorruptRecord && needs_migration(&vfs, data_dir) {
             // The tools of this release refuse such a directory. The error has its own advice.
             return Failed::from(error);
-        }
-        let is_unfinished = |entries: Vec<DirEntry>| entries.iter().any(|entry| entry.name == UNFINISHED);
-        if error.code() == Code::Unsupported && vfs.list(data_dir).is_ok_and(is_unfinished) {
-            let advice = "a restore into this directory was interrupted: run it again".to_owned();
-            return Failed { advice: Some(advice), ..Failed::from(error) };
         }
         let (program, dir) = (name::PRODUCT, data_dir.display());
         Failed::from(error).if_damaged(format!(

@@ -83,6 +83,9 @@ pub(super) fn run(
     // From here on SIGHUP does not end the process.
     let hangups = runtime.block_on(async { signal(SignalKind::hangup()) }).map_err(no_threads)?;
     runtime.spawn(notify::watchdog());
+    if settings.engine.fsync != Fsync::Off {
+        crate::tool::backup::check_restored(&settings.engine.data_dir)?;
+    }
     let loading = Arc::<http::Loading>::default();
     let recovering = answer_while_recovering(
         &listener,

@@ -38,7 +38,7 @@ pub(crate) use self::{
     copy::{Job, Outcome},
     place::Place,
     progress::{Event, Progress},
-    restore::{Restored, UNFINISHED, restore_from},
+    restore::{Restored, check_restored, restore_from},
 };
 use crate::node::error::{Code, Error, Result};
 

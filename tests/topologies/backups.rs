@@ -52,6 +52,28 @@ fn a_killed_backup_is_continued_and_only_a_complete_one_is_counted() {
 }
 
 #[test]
+fn no_server_starts_where_a_restore_was_killed() {
+    let site = Site::new(Security::Plain);
+    let node = site.start("a", &[]);
+    let filled = contents::fill(&mut node.at.redis(), 4000);
+    site.run(&format!("backup {} --file all", node.at.url())).is(0, &[]);
+    eventually(|| {
+        fs::remove_dir_all(site.path("copy")).ok();
+        let mut restore = Process::start(&mut site.tool("restore all --to copy"));
+        while size_of(&site.path("copy")) == 0 && restore.output().is_empty() {
+            thread::sleep(Duration::from_millis(1));
+        }
+        restore.kill();
+        !["copy/MANIFEST-0", "copy/MANIFEST-1"].iter().any(|name| site.path(name).exists())
+    });
+    for dir in ["copy", "copy/set-2"] {
+        site.run(&format!("--port 0 --resp-port 0 --data-dir {dir}")).is(5, &["was interrupted"]);
+    }
+    site.run("restore all --to copy").is(0, &[]);
+    compare("restore", Deployment::restored(&site, "copy").contents(), &filled, 0);
+}
+
+#[test]
 fn a_copy_of_a_replica_without_its_primary_is_no_success() {
     let Trial { site, mut live, .. } = Trial::begin(Site::new(Security::Plain), Topology::Replica, 0);
     let replica = live.entry();

@@ -8,7 +8,10 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use emberkeep_storage::{Lsn, PointInTime, Position, UnixMillis, offline::LOST_AND_FOUND, vfs::os::OsVfs};
+use emberkeep_storage::{
+    Lsn, PointInTime, Position, UnixMillis, format::file_name::MANIFESTS, offline::LOST_AND_FOUND,
+    vfs::os::OsVfs,
+};
 
 use super::{
     bucket,
@@ -27,8 +30,20 @@ use crate::{
     tool::dir_of,
 };
 
-/// Where a restore works inside an existing directory. A server refuses a directory with this entry and no MANIFEST.
-pub(crate) const UNFINISHED: &str = "restore.unfinished";
+/// Where a restore works, inside its target.
+const UNFINISHED: &str = "restore.unfinished";
+
+/// Refuses a data directory that an interrupted restore has not completed, also as `set-N` of a cluster.
+pub(crate) fn check_restored(dir: &Path) -> Result<()> {
+    let is_complete = MANIFESTS.iter().any(|name| dir.join(name).exists());
+    let is_of_cluster = dir.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"set-"));
+    let target = if is_of_cluster && !dir.exists() { dir_of(dir) } else { dir };
+    if is_complete || !target.join(UNFINISHED).exists() {
+        return Ok(());
+    }
+    let what = "a restore into this directory was interrupted: run it again";
+    Err(Error::new(Code::Unsupported, format!("{what}, dir={}", target.display())))
+}
 
 /// What a restore has made.
 #[derive(Debug)]
@@ -58,11 +73,9 @@ pub(crate) fn restore_from(
             to.display()
         )));
     }
-    // The directory gets its name when it is complete: a start would accept a partial log.
-    let mut sibling = to.components().as_path().as_os_str().to_owned();
-    sibling.push(".unfinished");
-    // An existing directory may be a mount point, which no rename can replace or cross.
-    let unfinished = if exists { to.join(UNFINISHED) } else { PathBuf::from(sibling) };
+    // Not in `to` itself, where a server would accept a partial log. Not beside it: `to` may be a mount point, and a server would
+    // start empty there after an interruption.
+    let unfinished = to.join(UNFINISHED);
     let remove = || match fs::remove_dir_all(&unfinished) {
         Err(e) if e.kind() != io::ErrorKind::NotFound => Err(failed(e)),
         _ => Ok(()),
@@ -77,16 +90,15 @@ pub(crate) fn restore_from(
     });
     let (position, at, map) = match written {
         Ok(written) => written,
-        Err(error) => return remove().and(Err(error)),
-    };
-    let publish = || {
-        if exists {
-            return move_up(&unfinished, to);
+        Err(error) => {
+            remove()?;
+            if !exists {
+                fs::remove_dir(to).map_err(failed)?;
+            }
+            return Err(error);
         }
-        fs::rename(&unfinished, to)?;
-        fs::File::open(dir_of(to))?.sync_all()
     };
-    publish().map_err(failed)?;
+    move_up(&unfinished, to).and_then(|()| fs::File::open(dir_of(to))?.sync_all()).map_err(failed)?;
     Ok(Restored {
         position,
         at,
@@ -156,12 +168,11 @@ fn take(
     Ok((ends[0], UnixMillis(point.at), Some(map)))
 }
 
-/// Moves a complete data directory into its parent. The MANIFEST is a file and the data is in folders, so folders go first: after a
-/// power cut there is all data, or no MANIFEST.
+/// Moves a complete data directory into its parent. The MANIFEST goes last: after a power cut there is all data, or no MANIFEST.
 fn move_up(from: &Path, to: &Path) -> io::Result<()> {
-    let (folders, files): (Vec<_>, Vec<_>) =
-        names_in(from)?.into_iter().partition(|name| from.join(name).is_dir());
-    for names in [folders, files] {
+    let (manifests, others): (Vec<_>, Vec<_>) =
+        names_in(from)?.into_iter().partition(|name| MANIFESTS.iter().any(|manifest| name == manifest));
+    for names in [others, manifests] {
         names.iter().try_for_each(|name| fs::rename(from.join(name), to.join(name)))?;
         fs::File::open(to)?.sync_all()?;
     }

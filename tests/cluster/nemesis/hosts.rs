@@ -172,7 +172,10 @@ impl Hosts {
         let of = |node| {
             let ready = self.ask(node, "GET", "/readyz?verbose", b"", Duration::from_secs(5));
             let lines = ready.map_or("no answer".into(), |reply| String::from_utf8(reply.body).unwrap());
-            format!("node{node}: {:?}", lines.lines().filter(|line| !line.ends_with(" ok")).collect::<Vec<_>>())
+            format!(
+                "node{node}: {:?}",
+                lines.lines().filter(|line| !line.ends_with(" ok")).collect::<Vec<_>>()
+            )
         };
         (0..3).map(of).collect::<Vec<_>>().join(" ")
     }
