@@ -135,16 +135,14 @@ impl Bucket {
         Ok(())
     }
 
-    /// Copies a snapshot that is newer than `after`. Returns the frame up to which it needs the log.
+    /// Copies the described snapshot.
     async fn begin_generation(
         &mut self,
         set: u16,
         source: &Source,
-        after: Lsn,
+        description: Vec<u8>,
         progress: &Progress<'_>,
-    ) -> Result<Lsn> {
-        let (description, until) =
-            source.snapshot(after, progress).await?.ok_or_else(|| source.too_late())?;
+    ) -> Result<()> {
         let (snapshot, lens) = SnapshotCopy::describe(&description).map_err(Error::from_engine)?;
         let folder = format!("set-{set}/{}-{:08x}", snapshot.begin, crc32fast::hash(&description));
         let there: BTreeSet<_> = self.store.list(&folder).await?.into_iter().map(|(path, _)| path).collect();
@@ -184,7 +182,7 @@ impl Bucket {
             chunks: Vec::new(),
             position: position.to_string(),
         });
-        self.save().await.map(|()| until)
+        self.save().await
     }
 
     /// What a set can be restored to, for each generation that is complete.
@@ -260,12 +258,14 @@ impl Destination for Bucket {
             None => 0,
         };
         self.has_gap |= last.is_some() && !follows;
+        let Some((description, until)) = source.snapshot(Lsn(after), progress).await? else {
+            return if follows { Ok(()) } else { Err(source.too_late()) };
+        };
         if follows {
             // Closes the gap up to the first moment of the next generation.
-            let Some((_, until)) = source.snapshot(Lsn(after), progress).await? else { return Ok(()) };
             self.follow_to(set, source, until, progress).await?;
         }
-        let until = self.begin_generation(set, source, Lsn(after), progress).await?;
+        self.begin_generation(set, source, description, progress).await?;
         if self.follow_to(set, source, until, progress).await? {
             self.save().await
         } else {

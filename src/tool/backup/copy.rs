@@ -15,11 +15,14 @@ use emberkeep_storage::{Clock, Span, SystemClock, UnixMillis};
 use futures_util::future::{join_all, select_ok, try_join_all};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{catalog::Point, progress::Progress, source::Source};
+use super::{
+    catalog::Point,
+    progress::Progress,
+    source::{Source, peer},
+};
 use crate::{
     node::error::{Code, Error, Result},
     placement::{FIRST, Map},
-    repl::peer::Peer,
 };
 
 /// A newer snapshot is copied when a restore would read more log than this, and more than the snapshot.
@@ -287,8 +290,7 @@ impl Job {
         nodes.sort_by_key(Address::to_string);
         nodes.dedup();
         let tell = async |node| {
-            let peer = Peer::new(node, self.key.clone())
-                .with_api_key(crate::tool::api_key().filter(|_| self.key.is_none()));
+            let peer = peer(node, self.key.as_ref());
             timeout(NOTE_MAX, peer.note_backup(SystemClock.wall().since(at))).await
         };
         join_all(nodes.into_iter().map(tell)).await;

@@ -41,12 +41,15 @@ pub(super) struct Source {
     pub current_at: UnixMillis,
 }
 
+/// A node, asked with the peer key or else with the API key.
+pub(super) fn peer(node: Address, key: Option<&PeerKey>) -> Peer {
+    // A node that accepts the API key skips the proof of the peer key, on which this side then insists.
+    Peer::new(node, key.cloned()).with_api_key(crate::tool::api_key().filter(|_| key.is_none()))
+}
+
 impl Source {
     pub async fn find(node: &Address, key: Option<&PeerKey>) -> Result<Source> {
-        // A node that accepts the API key skips the proof of the peer key, on which this side then insists.
-        let api_key = crate::tool::api_key().filter(|_| key.is_none());
-        let (peer, asked_at) =
-            (Peer::new(node.clone(), key.cloned()).with_api_key(api_key), SystemClock.wall());
+        let (peer, asked_at) = (peer(node.clone(), key), SystemClock.wall());
         let (status, more) =
             peer.status_for_backup::<ForBackup>().await.map_err(|no_reply| error(node, no_reply))?;
         let (until, current_at) =
