@@ -7,8 +7,12 @@ use std::{fmt, sync::Arc};
 use crate::{
     clock::{Clock, SystemClock, Timeline},
     engine::{
-        checkpointer::Checkpointer, config::ConfigCell, counters::Counters, hits::Hits, removal::Removals,
-        report::RecoveryReport, scrubber::Scrubber, threads::Threads,
+        config::ConfigCell,
+        counters::Counters,
+        maintenance::{checkpointer::Checkpointer, scrubber::Scrubber, threads::Threads},
+        ops::hits::Hits,
+        removal::Removals,
+        report::RecoveryReport,
     },
     error::{Error, ErrorKind, Result},
     evict::PolicyFactory,

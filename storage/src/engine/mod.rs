@@ -8,6 +8,13 @@
 //! After a crash, [`Engine::open`] finds exactly the state after some frame of the log, at least
 //! as late as everything that was acknowledged or observed at the level `disk`.
 //!
+//! | folder | job |
+//! |---|---|
+//! | `ops` | reads and writes |
+//! | `recovery` | startup |
+//! | `maintenance` | snapshots, scrubbing, expiry, eviction |
+//! | `replication` | replicas, replica sets, slot moves, backups, the change stream |
+//!
 //! Lock order, outermost first: the round of the scrubber, the turn of the checkpointer, MANIFEST, eviction policy,
 //! following, the state of `StartEviction`, stripes in ascending order, the configuration, committer, sync turn, on-disk
 //! state, staging.
@@ -15,72 +22,40 @@
 //! waiters are leaves: nothing else is locked under them. No I/O and no waiting happens under a stripe, the on-disk
 //! state, staging or a leaf.
 
-mod ack;
-mod apply;
-mod archive;
-mod background;
-mod batch;
-mod changes;
-mod checkpoint;
-mod checkpointer;
 mod config;
-mod configure;
-mod copy;
 mod core;
 mod counters;
-mod eviction;
-mod expiry;
-mod explain;
-mod follow;
-mod hits;
 mod lifecycle;
-mod load;
-mod manifest;
-mod member;
-mod memory_only;
-mod migrate;
-mod moving;
-mod open;
-mod pace;
-mod prepare;
-mod read;
-mod ready;
-mod recover;
+mod maintenance;
+mod ops;
+mod recovery;
 mod removal;
-mod replay;
+mod replication;
 mod report;
-mod resolve;
-mod restart;
-mod restore;
-mod role;
-mod scrub;
-mod scrubber;
-mod set_aside;
-mod start_eviction;
 mod stats;
-mod threads;
 mod value;
-mod write;
 
 pub use self::{
-    ack::{AckBarrier, Commit, Committed, Gate, MaySync},
-    archive::{Archive, Span},
-    changes::{Change, ChangePlace, ChangeReader, NewValue, What},
-    checkpoint::CheckpointReport,
     config::Config,
-    copy::{ArchivedSnapshot, DataSet, SnapshotCopy, SnapshotSource},
     core::{Background, Components, Engine, Role},
-    explain::Explanation,
-    hits::hit_keys,
-    moving::{Chosen, Outgoing},
-    prepare::Prepared,
-    read::About,
-    ready::Ready,
+    maintenance::{checkpoint::CheckpointReport, restart::Restart, scrubber::ScrubStats},
+    ops::{
+        ack::{AckBarrier, Commit, Committed, Gate, MaySync},
+        explain::Explanation,
+        hits::hit_keys,
+        prepare::Prepared,
+        read::About,
+        ready::Ready,
+    },
     removal::OnRemoval,
+    replication::{
+        archive::{Archive, Span},
+        changes::{Change, ChangePlace, ChangeReader, NewValue, What},
+        copy::{ArchivedSnapshot, DataSet, SnapshotCopy, SnapshotSource},
+        moving::{Chosen, Outgoing},
+        restore::PointInTime,
+    },
     report::{Progress, RecoveryReport},
-    restart::Restart,
-    restore::PointInTime,
-    scrubber::ScrubStats,
     stats::Stats,
     value::{
         Action, ActionOutcome, BatchOp, BatchOutcome, Condition, Cursor, DeleteOutcome, Entry, Expiry, Incr,

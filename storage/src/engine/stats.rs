@@ -5,7 +5,7 @@ use crate::{
     compress::CompressionStats,
     engine::{
         core::{Core, Engine},
-        scrubber::ScrubStats,
+        maintenance::scrubber::ScrubStats,
     },
     format::payload::Limit,
     histogram::Distribution,

@@ -1,0 +1,178 @@
+//! Eviction: makes room for writes. The removal is logged under the same lock that removes the entries.
+//!
+//! A removal of one key is a frame of which two thirds are header. So under a limit of bytes, a write
+//! that finds the cache full evicts a few victims at once, and the next writes find room. A limit of
+//! items is exact: each new entry evicts one.
+
+use crate::{
+    clock::UnixMillis,
+    engine::{core::Core, maintenance::expiry::Backlog, ops::apply::REMOVAL_KEY_OVERHEAD},
+    error::{Error, ErrorKind, Result},
+    format::{
+        frame,
+        payload::{Limit, Reason},
+    },
+    index::{blob::Blob, stripe::Stripe},
+    settings::Level,
+    wal::staging::{Permit, Urgency},
+};
+
+/// How often a write makes room in other stripes before it gives up.
+pub(crate) const ROOM_ATTEMPTS: usize = 16;
+/// A removal frame takes no further key once its keys have this many bytes.
+const REMOVAL_KEYS_MAX: usize = 512;
+/// Maximum number of victims that are evicted ahead of need, so that they share a frame.
+const VICTIMS_AHEAD_MAX: usize = 8;
+/// A stripe evicts ahead of need only if it holds at least its share, less one part in this many. Otherwise
+/// small stripes would keep shrinking.
+const SHARE_TOLERANCE: u64 = 16;
+
+/// What a write adds.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Need {
+    pub bytes: u64,
+    pub items: u64,
+}
+
+impl Core {
+    /// Log bytes of the removals that a write may cause under its own lock: of one expired entry and
+    /// of one batch of victims.
+    pub(crate) fn removal_allowance(&self) -> u64 {
+        let one = self.settings.max_key_bytes + REMOVAL_KEYS_MAX + 2 * REMOVAL_KEY_OVERHEAD;
+        // The batch takes two frames if some of it are copies of entries that another data set serves. The part for the expired
+        // entry has room for the second header.
+        const { assert!(REMOVAL_KEYS_MAX > 2 * frame::HEADER_LEN, "a header fits beside one key") };
+        2 * frame::disk_len(one) as u64
+    }
+
+    /// Evicts from this stripe until there is room, or one batch of victims is gone, or nothing
+    /// is left. The values go to `freed`. True if there is room.
+    pub(crate) fn evict_here(
+        &self,
+        stripe: &mut Stripe,
+        permit: &mut Permit<'_>,
+        need: Need,
+        now: UnixMillis,
+        freed: &mut Vec<Blob>,
+    ) -> bool {
+        let budget = self.index.budget();
+        let ahead = self.ahead(stripe, need);
+        let mut victims = Vec::new();
+        let mut key_bytes = 0;
+        let mut limit = Limit::Bytes;
+        while key_bytes < REMOVAL_KEYS_MAX {
+            let must = budget.over(need.bytes, need.items);
+            let may = victims.len() < VICTIMS_AHEAD_MAX
+                && ahead > 0
+                && budget.over_bytes(need.bytes.saturating_add(ahead));
+            if !must && !may {
+                break;
+            }
+            if victims.is_empty() && !budget.over_bytes(need.bytes) {
+                limit = Limit::Items;
+            }
+            let Some(slot) = stripe.take_victim() else { break };
+            victims.push(slot);
+            key_bytes += stripe.view(slot).blob.key().bytes.len() + REMOVAL_KEY_OVERHEAD;
+        }
+        if !victims.is_empty() {
+            freed.append(&mut self.remove(stripe, permit, Reason::Evicted(limit), &victims, now).1);
+            self.counters.evictions.add(stripe.eviction(), limit, victims.len() as u64);
+        }
+        !budget.over(need.bytes, need.items)
+    }
+
+    /// Bytes to free beyond what this write needs, so that the next writes find room. Zero unless the limit
+    /// of bytes is exceeded.
+    fn ahead(&self, stripe: &Stripe, need: Need) -> u64 {
+        let budget = self.index.budget();
+        if !budget.over_bytes(need.bytes) {
+            return 0;
+        }
+        let share = budget.used().bytes / self.index.stripe_count() as u64;
+        if stripe.used().bytes < share - share / SHARE_TOLERANCE { 0 } else { budget.ahead(need.bytes) }
+    }
+
+    /// Refuses a write that would not fit into an empty cache, so that nothing is evicted for it.
+    ///
+    /// # Errors
+    /// `TooLarge`.
+    pub(crate) fn check_fits(&self, need: Need) -> Result<()> {
+        if self.index.budget().holds(need.bytes, need.items) {
+            return Ok(());
+        }
+        let Need { bytes, items } = need;
+        Err(Error::new(
+            ErrorKind::TooLarge,
+            format!(
+                "the write is larger than the cache, bytes={bytes} items={items} {}",
+                self.index.budget().limits()
+            ),
+        ))
+    }
+
+    /// Evicts a batch from each stripe in turn, this one last, until there is room. No stripe may be
+    /// locked. With the policy `noeviction` only expired entries make room.
+    ///
+    /// # Errors
+    /// `TooLarge`; `CacheFull` with the policy `noeviction`; `DiskFull`; `Halted`; `Closed`; else `Overloaded`:
+    /// retry after the next sync.
+    pub(crate) fn evict_elsewhere(&self, own: usize, need: Need) -> Result<()> {
+        self.check_fits(need)?;
+        if self.index.lock(own).never_evicts() {
+            return self.expire_for_room(need);
+        }
+        let count = self.index.stripe_count();
+        let mut evicted = true;
+        // A batch from each in turn, so that a large entry does not empty whole stripes.
+        while std::mem::take(&mut evicted) {
+            for other in (1..=count).map(|i| (own + i) % count) {
+                let mut permit = self.wal.admit(0, self.removal_allowance(), Urgency::Write)?;
+                let mut freed = Vec::new();
+                let mut stripe = self.index.lock(other);
+                stripe.reap(self.committed());
+                let before = stripe.len();
+                if self.evict_here(&mut stripe, &mut permit, need, self.timeline.now(), &mut freed) {
+                    return Ok(());
+                }
+                evicted |= stripe.len() < before;
+            }
+        }
+        // Tombstones take up room until their removals are durable, or other writers used the freed space.
+        self.wal.ask(self.wal.appended(), Level::Disk);
+        Err(Error::new(ErrorKind::Overloaded, "the cache has no room until the next sync"))
+    }
+
+    /// Evicts entries until the cache is within its limits.
+    ///
+    /// # Errors
+    /// As [`evict_elsewhere`](Self::evict_elsewhere).
+    pub(crate) fn evict_excess(&self) -> Result<()> {
+        if self.index.budget().over(0, 0) { self.evict_elsewhere(0, Need::default()) } else { Ok(()) }
+    }
+
+    /// Removes expired entries until there is room: this policy evicts nothing.
+    fn expire_for_room(&self, need: Need) -> Result<()> {
+        let budget = self.index.budget();
+        for stripe in 0..self.index.stripe_count() {
+            while budget.over(need.bytes, need.items) && matches!(self.expire_portion(stripe)?, Backlog::More)
+            {
+            }
+        }
+        if !budget.over(need.bytes, need.items) {
+            return Ok(());
+        }
+        if budget.over_without_tombstones(need.bytes, need.items) {
+            let what = "the cache is full and its eviction policy is noeviction: delete entries, raise its \
+                        limits, or choose a policy that evicts";
+            return Err(Error::new(ErrorKind::CacheFull, what));
+        }
+        self.wal.ask(self.wal.appended(), Level::Disk);
+        Err(Error::new(ErrorKind::Overloaded, "the cache has no room until the next sync"))
+    }
+}
+
+/// Concurrent writes used the freed space [`ROOM_ATTEMPTS`] times in a row.
+pub(crate) fn outrun() -> Error {
+    Error::new(ErrorKind::Overloaded, "other writers filled the space that was freed for this write")
+}

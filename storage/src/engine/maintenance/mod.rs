@@ -1,0 +1,13 @@
+//! Work beside the requests: snapshots, scrubbing, expiry and eviction.
+
+pub(super) mod background;
+pub(super) mod checkpoint;
+pub(super) mod checkpointer;
+pub(super) mod eviction;
+pub(super) mod expiry;
+pub(super) mod manifest;
+pub(super) mod pace;
+pub(super) mod restart;
+pub(super) mod scrub;
+pub(super) mod scrubber;
+pub(super) mod threads;

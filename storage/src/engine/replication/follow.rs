@@ -1,0 +1,185 @@
+//! Following a primary: its frames are appended as they are, synced, and only then applied.
+//!
+//! So a reader of this node never sees what a power cut here could undo, and sees each transaction whole or
+//! not at all. After a crash the log has a prefix of what was followed, at least up to the last position that was
+//! returned; the next frames are those behind [`Engine::position`].
+//!
+//! Not here: how the frames arrive.
+
+use std::{collections::BTreeMap, panic::resume_unwind, thread};
+
+use crate::{
+    engine::{
+        config::Config,
+        core::{Background, Core, Engine, Following, Role},
+        recovery::replay::records,
+    },
+    error::{Error, ErrorKind, Result},
+    format::{frame, payload::Payload},
+    index::rebuild::Record,
+    lsn::Lsn,
+    settings::Level,
+    sync::MutexGuard,
+    wal::{read::Bad, reader::Position},
+};
+
+/// A replica that receives at least this many bytes of frames at once is catching up. Then index entries are prepared
+/// while the frames are synced: both take about as long.
+const BULK_LEN: usize = 1 << 20;
+
+/// What a frame changes in each stripe.
+type Changes = BTreeMap<usize, Vec<Record>>;
+
+impl Engine {
+    /// Appends frames of the primary, as [`LogReader::read`](crate::LogReader::read) returns them. They must continue
+    /// this log; a member of a replica set skips those that it already has. When this returns, they are durable here and
+    /// visible to readers. Returns the new position.
+    ///
+    /// # Errors
+    /// `Conflict` if a frame does not continue this log; `Corrupt` if one is damaged: request it again. `DiskFull`:
+    /// free some space. The frames before it were appended. `Invalid` on a primary; `Loading`; `Halted`; `Closed`.
+    pub fn follow(&self, frames: &[u8]) -> Result<Position> {
+        self.core.start_threads(&self.running.threads)?;
+        self.core.note_copy()?;
+        self.core.follow(frames)?;
+        self.core.note_rotation()?;
+        Ok(self.core.wal.last_position())
+    }
+}
+
+impl Core {
+    /// Records, before the first frame of another node arrives, that a primary here needs a new term.
+    fn note_copy(&self) -> Result<()> {
+        let mut store = self.lock_manifest()?;
+        if store.current().is_copy || self.role() == Role::Primary {
+            return Ok(());
+        }
+        self.record(&mut store, |manifest| manifest.is_copy = true)
+    }
+
+    fn follow(&self, frames: &[u8]) -> Result<()> {
+        let mut following = self.lock_following();
+        self.check_open()?;
+        if following.complete_at == Lsn::ZERO {
+            self.check_loaded()?;
+        }
+        if self.role() == Role::Primary {
+            return Err(Error::invalid("this node is a primary: it cannot follow another node"));
+        }
+        let frames = if self.wal.is_member() { self.unknown(frames)? } else { frames };
+        let is_bulk = frames.len() >= BULK_LEN;
+        self.wal.expect_bulk(is_bulk);
+        let mut scan = self.wal.scan_next(frames);
+        let (mut taken, mut outcome) = (Vec::new(), Ok(()));
+        while let Some(next) = scan.next() {
+            match next.map_err(refusal).and_then(|(frame, payload)| {
+                if !frame.header.kind.is_replicated() {
+                    return Err(refusal(Bad::Chain));
+                }
+                self.wal.follow(&frame, &payload)?;
+                Ok((Lsn(frame.header.lsn), payload))
+            }) {
+                Ok(frame) => taken.push(frame),
+                Err(e) => {
+                    outcome = Err(e);
+                    break;
+                }
+            }
+        }
+        if let Some((last, _)) = taken.last() {
+            let sync = || self.wal.drive_until(Level::Disk, *last);
+            let in_parallel = is_bulk && self.background == Background::Threads && !self.is_archive;
+            let (synced, prepared) =
+                if in_parallel { apart(sync, || self.first_changes(&taken)) } else { (sync(), Vec::new()) };
+            synced?;
+            for (lsn, payload) in &taken {
+                if let Payload::Config(bytes) = payload {
+                    self.take_config(Config { lsn: *lsn, bytes: (*bytes).into() });
+                }
+            }
+            if !self.is_archive {
+                let rest = &taken[prepared.len()..];
+                prepared.into_iter().for_each(|changes| self.apply_followed(changes));
+                rest.iter().for_each(|(lsn, payload)| self.apply_followed(self.changes(*lsn, payload)));
+            }
+        }
+        if following.complete_at > Lsn::ZERO && self.wal.appended() >= following.complete_at {
+            following.complete_at = Lsn::ZERO;
+            self.index.set_loading(false);
+        }
+        outcome
+    }
+
+    /// Skips the first frames that are already in the log.
+    fn unknown<'f>(&self, mut frames: &'f [u8]) -> Result<&'f [u8]> {
+        let last = self.wal.appended();
+        while !frames.is_empty() {
+            let next = frame::decode(frames, self.wal.config.salt);
+            let next = next.map_err(|defect| refusal(Bad::Defect(defect)))?;
+            if next.header.lsn > last.0 {
+                break;
+            }
+            frames = &frames[next.disk_len()..];
+        }
+        Ok(frames)
+    }
+
+    /// The changes of the first frames, up to one that changes every stripe: many of those would take much memory.
+    fn first_changes(&self, frames: &[(Lsn, Payload<'_>)]) -> Vec<Changes> {
+        let is_small =
+            |payload: &Payload<'_>| !matches!(payload, Payload::Flush(_) | Payload::EvictBefore(_));
+        let first = frames.iter().take_while(|(_, payload)| is_small(payload));
+        first.map(|(lsn, payload)| self.changes(*lsn, payload)).collect()
+    }
+
+    /// What a frame changes, by stripe.
+    fn changes(&self, lsn: Lsn, payload: &Payload<'_>) -> Changes {
+        let mut changes = Changes::new();
+        records(
+            &self.index,
+            lsn,
+            payload,
+            |_| true,
+            |stripe, record| {
+                changes.entry(stripe).or_default().push(record);
+            },
+        );
+        changes
+    }
+
+    /// Applies a frame. All its stripes are locked, so that readers see it whole.
+    fn apply_followed(&self, mut changes: Changes) {
+        let mut stripes: Vec<_> = changes.keys().map(|stripe| self.index.lock(*stripe)).collect();
+        stripes.iter_mut().zip(changes.values_mut()).for_each(|(stripe, records)| stripe.replay(records));
+    }
+
+    pub(crate) fn lock_following(&self) -> MutexGuard<'_, Following> {
+        self.following.lock().unwrap_or_else(|poisoned| self.wal.halt().take_poisoned(poisoned))
+    }
+
+    /// The last frame that the index holds, and its checksum.
+    pub(crate) fn applied(&self) -> (Lsn, u32) {
+        let _following = self.lock_following();
+        self.wal.chain()
+    }
+}
+
+/// Runs both at the same time, if the system permits another thread.
+fn apart<A: Send, B>(sync: impl Fn() -> A + Sync, prepare: impl FnOnce() -> B) -> (A, B) {
+    thread::scope(|scope| match thread::Builder::new().spawn_scoped(scope, &sync) {
+        Ok(syncing) => {
+            let prepared = prepare();
+            (syncing.join().unwrap_or_else(|panic| resume_unwind(panic)), prepared)
+        }
+        Err(_) => (sync(), prepare()),
+    })
+}
+
+fn refusal(bad: Bad) -> Error {
+    let (kind, what) = match bad {
+        Bad::Chain => (ErrorKind::Conflict, "a frame does not continue the log of this node".to_owned()),
+        Bad::Defect(defect) => (ErrorKind::Corrupt, format!("a frame has arrived damaged: {defect}")),
+        Bad::Unsupported(defect) => (ErrorKind::Unsupported, format!("a frame of a newer version: {defect}")),
+    };
+    Error::new(kind, what)
+}

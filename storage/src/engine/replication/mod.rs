@@ -1,0 +1,10 @@
+//! The same data elsewhere: replicas, replica sets, slot moves, backups and the change stream.
+
+pub(super) mod archive;
+pub(super) mod changes;
+pub(super) mod copy;
+pub(super) mod follow;
+pub(super) mod member;
+pub(super) mod moving;
+pub(super) mod restore;
+pub(super) mod role;
