@@ -100,7 +100,7 @@ step_explore() {
 # Replica sets in one process, with power cuts, a bad network and injected bugs.
 step_sets() {
   EMBERKEEP_SET_SECONDS=${SET_SECONDS:-30} EMBERKEEP_SEED=${EXPLORE_SEED:-1} \
-    some_tests "${unit_tests[@]}" set::tests::simulation -- --include-ignored --skip availability --nocapture --test-threads 1
+    some_tests "${unit_tests[@]}" replica_set::tests::simulation -- --include-ignored --skip availability --nocapture --test-threads 1
 }
 
 # The same with one fault at a time: writes resume within 5 s, or health says why not.

@@ -6,7 +6,7 @@
 //!
 //! Beside them:
 //! * [`net`]: what both ports share, such as threads, limits and stopping
-//! * [`repl`]: replication from a primary to its replicas; [`set`]: replica sets, which elect their primary
+//! * [`replication`]: replication from a primary to its replicas; [`replica_set`]: replica sets, which elect their primary
 //! * [`cluster`]: several replica sets that share the keys; [`placement`]: which set has which key
 //! * [`config`]: settings; [`name`]: everything that a rename of the product changes
 //! * [`observe`]: the log and the report at the start; [`metrics`]: the list of all metrics
@@ -31,8 +31,11 @@ pub mod node;
 pub mod observe;
 pub mod placement;
 pub mod rdb;
-pub mod repl;
+pub mod replica_set;
+pub mod replication;
 pub mod resp;
-pub mod set;
 pub mod system;
 pub mod tool;
+
+// The names of earlier releases.
+pub use self::{replica_set as set, replication as repl};

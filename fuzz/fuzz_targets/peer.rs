@@ -1,7 +1,7 @@
 //! Messages of another node: records, positions, the description of a snapshot. What is decoded encodes to the same bytes.
 #![no_main]
 
-use emberkeep::repl::record;
+use emberkeep::replication::record;
 use emberkeep_storage::{Position, SnapshotCopy, inner::format::manifest::SnapshotMeta};
 use libfuzzer_sys::fuzz_target;
 

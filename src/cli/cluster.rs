@@ -15,7 +15,7 @@ use crate::{
         error::{Code, Error, Result},
         role::origin::Origin,
     },
-    set,
+    replica_set,
     tool::cluster,
 };
 
@@ -173,7 +173,7 @@ fn recover(data_dir: PathBuf) -> Result<String> {
     Origin::find(&components.vfs, &data_dir, None)?;
     // Without a memory limit, so that nothing is evicted.
     let settings = Settings { max_bytes: None, ..Settings::new(&data_dir) };
-    let position = set::recover::recover(settings, components)?;
+    let position = replica_set::recover::recover(settings, components)?;
     Ok(format!(
         "{} does not belong to a replica set any more, and has all writes up to lsn {}\n",
         data_dir.display(),

@@ -7,7 +7,7 @@ use emberkeep_client::Address;
 use crate::{
     config::units,
     node::error::{Error, Result},
-    set::timing::Timing,
+    replica_set::timing::Timing,
 };
 
 /// The engine accepts less, but with the longest keys that the server accepts, such a segment could be too small for

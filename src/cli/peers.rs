@@ -21,11 +21,11 @@ use crate::{
         replication::Names,
         role::{Decision, origin::Origin},
     },
-    repl::{
+    replication::{
+        failover::{self, History, WAITS_FOR_PRIMARY, is_same},
         follower::{Limits, Status, last_in_common},
         link,
         peer::Peer,
-        succession::{self, History, WAITS_FOR_PRIMARY, is_same},
     },
     tool,
 };
@@ -169,7 +169,7 @@ pub(super) fn opening(
     Ok(Opening::Replica(primary, Some(data_set)))
 }
 
-/// As [`succession::find_successor`], for the server with these settings.
+/// As [`failover::find_successor`], for the server with these settings.
 pub(super) fn find_successor(
     settings: &ServerSettings,
     http: &TcpListener,
@@ -179,7 +179,7 @@ pub(super) fn find_successor(
     // Others may know this node by the address that it announces.
     let announced = settings.peers.advertise.as_ref().map(Address::authority);
     let is_own = |address: &Address| is_own(address, http) || announced == Some(address.authority());
-    succession::find_successor(vfs, &settings.engine.data_dir, key, is_own)
+    failover::find_successor(vfs, &settings.engine.data_dir, key, is_own)
 }
 
 /// Moves the data to `lost/` if `after` is the last frame in common with the primary, and this node has later ones.

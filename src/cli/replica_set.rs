@@ -15,12 +15,12 @@ use crate::{
         replication::Names,
         role::{Decision, Formed, Membership},
     },
-    repl::{follower::Limits, link},
-    set::{
+    replica_set::{
+        bootstrap::{Hello, form},
         driver::{Driver, Options, Start},
-        form::{Hello, form},
         members::Members,
     },
+    replication::{follower::Limits, link},
     tool,
 };
 

@@ -41,9 +41,9 @@ use crate::{
         traffic::History,
     },
     observe::{self, startup},
-    repl::link,
+    replica_set::driver::{Driver, Options, Start},
+    replication::link,
     resp,
-    set::driver::{Driver, Options, Start},
 };
 
 /// Time between two progress reports of a recovery, and before the first.

@@ -25,7 +25,7 @@ use crate::{
         error::{Error, Result},
         parse_policy,
     },
-    set::timing::Timing,
+    replica_set::timing::Timing,
 };
 
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(3600);

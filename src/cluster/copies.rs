@@ -10,10 +10,10 @@
 
 use futures_util::future::join_all;
 
-use super::answers::Cluster;
+use super::handlers::Cluster;
 use crate::{
     node::{error::Result, replication::show_id, role::origin::Origin, run_blocking},
-    repl::follower::Status,
+    replication::follower::Status,
 };
 
 /// A position in the history of a primary: a run, and an LSN in it.

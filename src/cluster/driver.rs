@@ -19,8 +19,8 @@ use tokio::{
 };
 
 use super::{
-    answers::{Cluster, SILENCE_MAX},
     gossip::gossip,
+    handlers::{Cluster, SILENCE_MAX},
     hints::Hints,
     message::{Reply, Request},
     rivals,
@@ -35,8 +35,8 @@ use crate::{
         replication::Advertised,
     },
     placement::{FIRST, Placement, Slots},
-    repl::follower::Status,
-    set::members::Members,
+    replica_set::members::Members,
+    replication::follower::Status,
 };
 
 /// The driver checks for work at least this often.
@@ -120,7 +120,7 @@ pub(super) async fn drive(cluster: Arc<Cluster>, join: Option<Address>) {
     let mut memory = Memory::default();
     let (mut sampled_at, mut copy_target) = (Instant::now(), None);
     loop {
-        // In a replica set, `set::driver` does this.
+        // In a replica set, `replica_set::driver` does this.
         if cluster.members.is_none() && sampled_at.elapsed() >= SAMPLE_EVERY {
             sampled_at = Instant::now();
             cluster.node.sample_reads();

@@ -23,7 +23,7 @@ use tokio::{
 };
 
 use super::{
-    answers::Cluster,
+    handlers::Cluster,
     hints::{Heard, Hint},
     message::GOSSIP,
 };

@@ -1,4 +1,4 @@
-//! Requests between the primaries of a cluster, over the connections of `set::link`.
+//! Requests between the primaries of a cluster, over the connections of `replica_set::link`.
 //!
 //! Every request may be repeated safely.
 
@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use crate::node::{cluster::Common, replication::Advertised};
 
 /// The protocol is the same as within a replica set.
-pub use crate::set::message::PROTOCOL;
+pub use crate::replica_set::message::PROTOCOL;
 
 /// The kind of a [`Request`], in JSON.
 pub(super) const ASK: u8 = 1;

@@ -6,29 +6,29 @@
 //! |---|---|
 //! | `message` | requests between sets |
 //! | `sets` | sends requests to the primary of another set |
-//! | `answers` | answers these requests |
+//! | `handlers` | answers these requests |
 //! | `rivals` | refuses to replace a set that still answers |
 //! | `copies` | decides when a node that began from a copy may trust its map |
 //! | `driver` | the background work of a primary: joins, reports, takes slots over, cleans up |
-//! | `taking` | takes over the slots of a move |
+//! | `slot_import` | takes over the slots of a move |
 //! | `hints`, `gossip` | which nodes answer, and their load |
 //! | `spares` | replaces a dead node with one that waits |
 //!
 //! Only primaries do this work, except for gossip. Their decisions are in their logs, so a new primary continues where the last
 //! one has stopped. An interrupted move is cancelled, and planned again.
 
-mod answers;
 mod copies;
 mod driver;
 mod gossip;
+mod handlers;
 mod hints;
 mod message;
 mod rivals;
 mod room;
 mod sets;
+mod slot_import;
 mod spares;
-mod taking;
 #[cfg(test)]
 mod tests;
 
-pub use self::{answers::Cluster, driver::start, hints::Hint, message::PROTOCOL};
+pub use self::{driver::start, handlers::Cluster, hints::Hint, message::PROTOCOL};

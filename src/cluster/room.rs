@@ -5,7 +5,7 @@
 
 use emberkeep_client::SLOTS;
 
-use super::answers::Cluster;
+use super::handlers::Cluster;
 use crate::{
     node::error::{Code, Error, Result},
     placement::{Move, Placement},

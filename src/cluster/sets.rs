@@ -16,11 +16,11 @@ use crate::{
         error::{Code, Error, Result},
         replication::Advertised,
     },
-    repl::{
+    replica_set::link::Link,
+    replication::{
         follower::Status,
         peer::{NoReply, Peer},
     },
-    set::link::Link,
 };
 
 /// How long one node may take for an answer.

@@ -14,7 +14,7 @@ use emberkeep_client::Address;
 use tokio::{task::JoinHandle, time::Instant};
 
 use super::{
-    answers::Cluster,
+    handlers::Cluster,
     message::{Reply, Request},
 };
 use crate::{node::error::Result, placement::FIRST};

@@ -4,7 +4,7 @@
 //! What must hold, whatever fails: for each key there is one order of all operations that explains every answer, and no version
 //! names two writes. In the end every slot has an owner, and the slots are spread evenly.
 //!
-//! The sets have one node each: how several nodes of a set agree is tested in `set::tests::simulation`.
+//! The sets have one node each: how several nodes of a set agree is tested in `replica_set::tests::simulation`.
 
 use std::{
     collections::BTreeMap,
@@ -28,8 +28,8 @@ use tokio::{
 };
 
 use super::{
-    answers::{Cluster, Visitor},
     driver::drive,
+    handlers::{Cluster, Visitor},
     hints::Hints,
     message::{ASK, Reply, Request, decode, encode},
     sets::{Answered, Probed, Transport},
@@ -37,7 +37,7 @@ use super::{
 use crate::{
     node::{Node, Opening, Put, error::Code, replication::Names},
     placement::Owner,
-    set::members::Respond,
+    replica_set::members::Respond,
     tool::crash_test::{
         clock::Clock,
         history::{Ask, Call, Condition as Asked, KeyId, Lifetime, Outcome},
@@ -226,7 +226,7 @@ impl Transport for Wire {
         let (cluster, _) = self.world.running(0).expect("it asks");
         Box::pin(async move {
             let engine = cluster.node.engine();
-            Ok(crate::repl::follower::Status::of(engine, engine.position().await.unwrap()).unwrap())
+            Ok(crate::replication::follower::Status::of(engine, engine.position().await.unwrap()).unwrap())
         })
     }
 

@@ -16,7 +16,7 @@ use super::{
 };
 use crate::{
     node::error::{Code, Error, Result},
-    set::members::Members,
+    replica_set::members::Members,
 };
 
 /// The confirmations that a reply has to wait for.

@@ -7,7 +7,7 @@
 //! | `GET /v1/log/snapshot?after=LSN` | the description of a snapshot that is newer than this LSN; 204 if there is none |
 //! | the same with `Prefer: respond-async` | that of a verified snapshot; 202 until it is ready |
 //! | `GET /v1/log/snapshot/{lsn}/{file}` with `Range: bytes=N-` | 206: the rest of the file |
-//! | `GET /v1/log?after=POSITION[&http=ADDRESS][&resp=ADDRESS]` with `Upgrade` | 101, then `repl::record`; 409 if the histories differ, 410 if the log after the position was pruned |
+//! | `GET /v1/log?after=POSITION[&http=ADDRESS][&resp=ADDRESS]` with `Upgrade` | 101, then `replication::record`; 409 if the histories differ, 410 if the log after the position was pruned |
 //! | `POST /v1/log/successor?http=ADDRESS&data_set=ID&term=N` | another node was promoted: this one takes no more writes |
 
 use std::{
@@ -40,7 +40,7 @@ use crate::{
         replication::{Advertised, REMOVED},
         run_blocking,
     },
-    repl::{
+    replication::{
         record::PROTOCOL,
         source::{self, Reader},
     },

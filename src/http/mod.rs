@@ -91,8 +91,8 @@ use tokio::sync::Semaphore;
 use self::{body::Bodies, forward::Forward, headers::RequestIds, representation::Inflating};
 pub use self::{probes::Loading, recovering::serve_recovering, server::serve};
 use crate::{
-    cluster::Cluster, config::HttpSettings, net::budget::Budget, node::Node, repl::source::Source,
-    set::members::Members,
+    cluster::Cluster, config::HttpSettings, net::budget::Budget, node::Node, replica_set::members::Members,
+    replication::source::Source,
 };
 
 /// The state that all requests share.

@@ -26,7 +26,7 @@ use crate::{
         role_name,
     },
     placement::Placement,
-    set::{members::Members, message::PROTOCOL},
+    replica_set::{members::Members, message::PROTOCOL},
 };
 
 pub(super) async fn link(State(app): Shared, mut request: Request) -> Result<Response> {

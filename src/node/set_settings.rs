@@ -2,7 +2,7 @@
 //!
 //! They are in the configuration of the data set, so they survive a failover and a restart. As long as nothing was changed and
 //! all members have the same flags, nothing is stored, and each member uses its flags. A stored value remembers the flag that it
-//! overrides: when all members have another one, the operator has changed it, and it applies. `set::settings` decides that.
+//! overrides: when all members have another one, the operator has changed it, and it applies. `replica_set::settings` decides that.
 
 use std::{
     fmt,

@@ -86,7 +86,7 @@ pub fn set_log_level(level: &str) -> Result<()> {
     }
 }
 
-/// Audit events are logged at every level. openraft logs each failed heartbeat, which `set::driver` sums up.
+/// Audit events are logged at every level. openraft logs each failed heartbeat, which `replica_set::driver` sums up.
 fn filter_of(level: LevelFilter) -> Targets {
     let openraft = if level <= LevelFilter::INFO { level.min(LevelFilter::ERROR) } else { level };
     Targets::new()

@@ -1,6 +1,6 @@
 //! API keys: what they allow, that they survive a crash, and that a revoked one stops working at once.
 
-use emberkeep::repl::record::PROTOCOL;
+use emberkeep::replication::record::PROTOCOL;
 use emberkeep_client::resp::Value;
 
 use super::{OPERATOR_KEY, Server, ask, run, said};

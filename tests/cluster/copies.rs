@@ -12,7 +12,7 @@ use std::{
     time::Duration,
 };
 
-use emberkeep::set::link::Link;
+use emberkeep::replica_set::link::Link;
 use emberkeep_storage::{Components, Engine, Settings};
 use serde_json::{Value, json};
 use tempfile::TempDir;

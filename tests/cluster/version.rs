@@ -20,7 +20,7 @@ use super::*;
 
 const NOW: &str = "upgrade: emberkeep-set/1";
 const NEXT: &str = "upgrade: emberkeep-set/2, emberkeep-set/1";
-/// The layout of `set::message`.
+/// The layout of `replica_set::message`.
 const HEAD_LEN: usize = 13;
 const MESSAGE: u8 = 1;
 const MESSAGE_WITH_TIME: u8 = 2;
@@ -124,7 +124,7 @@ fn write_message(to: &mut TcpStream, tag: u8, number: u64, body: &[u8]) -> io::R
     to.write_all(&bytes)
 }
 
-/// Adds a field to the JSON of a message that begins at `at` (`set::raft::message`).
+/// Adds a field to the JSON of a message that begins at `at` (`replica_set::raft::message`).
 fn with_field(body: &[u8], at: usize, next: &Next) -> Vec<u8> {
     let json = || {
         let len = u32::from_le_bytes(body.get(at..at + 4)?.try_into().ok()?) as usize;

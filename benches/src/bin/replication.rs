@@ -20,7 +20,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use emberkeep::repl::peer::{Peer, Records};
+use emberkeep::replication::peer::{Peer, Records};
 use emberkeep_benches::{
     draw, key,
     peer::{Kind, Server, emberkeep},

@@ -26,8 +26,8 @@ use crate::{
         replication::{Advertised, show_id},
         role::{Decision, origin::Origin, restored},
     },
-    repl::peer::Peer,
-    set::{self, driver::Start},
+    replica_set::{self, driver::Start},
+    replication::peer::Peer,
     tool,
 };
 
@@ -175,8 +175,8 @@ impl Startup<'_> {
 
     /// Whether the member with this id runs at this address. This process accepts no link yet.
     fn member_answers(&self, id: u64, at: &Address) -> Result<bool> {
-        let (peer, route) = (Peer::new(at.clone(), self.key.cloned()), set::link::route_to(id));
-        let linked = peer.upgrade(&route, set::message::PROTOCOL);
+        let (peer, route) = (Peer::new(at.clone(), self.key.cloned()), replica_set::link::route_to(id));
+        let linked = peer.upgrade(&route, replica_set::message::PROTOCOL);
         run(async { matches!(timeout(ANSWER_DEADLINE, linked).await, Ok(Ok(_))) })
     }
 

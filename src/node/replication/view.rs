@@ -1,4 +1,4 @@
-//! The state of this node's replica set, as every protocol and probe reports it. `set::view` derives it.
+//! The state of this node's replica set, as every protocol and probe reports it. `replica_set::view` derives it.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -15,7 +15,7 @@ use tokio::{
 use super::progress::Progress;
 use crate::{
     node::error::{Code, Error, Result},
-    repl::{
+    replication::{
         follower::{Refusal, Status, last_in_common},
         peer::{NoReply, Peer, Records},
         record::{self, Record},

@@ -1,0 +1,575 @@
+//! Answers the requests of other replica sets.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    future::Future,
+    io,
+    pin::Pin,
+    sync::{Arc, Mutex, PoisonError},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use emberkeep_client::{Address, slot_of};
+use emberkeep_storage::{Outgoing, Role};
+use futures_util::future::join_all;
+use tokio::{
+    io::{AsyncRead, AsyncWrite},
+    runtime::Handle,
+    sync::{Notify, Semaphore},
+    time::Instant,
+};
+
+use super::{
+    hints::{Hint, Hints},
+    message::{ASK, GOSSIP, NEXT_PIECE, Named, NextPiece, Piece, Reply, Request, decode, encode},
+    rivals,
+    sets::{Transport, ask},
+};
+use crate::{
+    node::{
+        Fsync, Node,
+        cluster::Common,
+        error::{Code, Error, Result},
+        replication::{Advertised, show_id},
+        run_blocking,
+    },
+    placement::{FIRST, Map, Placement, Set},
+    replica_set::{
+        members::{Answering, Members, Respond, answer_all},
+        message,
+    },
+};
+
+/// Bytes of entries that are sent at once.
+const PIECE_LEN: usize = 256 << 10;
+/// A set that has been silent for this time takes part in no new move.
+pub(super) const SILENCE_MAX: Duration = Duration::from_secs(5);
+
+/// This node as a part of a cluster, or before it joins one.
+pub struct Cluster {
+    pub(super) node: Arc<Node>,
+    pub(super) members: Option<Arc<Members>>,
+    pub(super) transport: Arc<dyn Transport>,
+    /// The runtime of `driver`.
+    pub(super) runtime: Handle,
+    /// Wakes the driver.
+    pub(super) news: Notify,
+    /// Moves from this set, whose entries are being read.
+    outgoing: Mutex<BTreeMap<u64, Arc<Mutex<Outgoing>>>>,
+    /// On the first set: when each other set last reported.
+    pub(super) heard: Mutex<BTreeMap<u16, Instant>>,
+    /// On a fenced first set: the sets that an operator has given up, and that it does not wait for.
+    lost: Mutex<BTreeSet<u16>>,
+    memory: Arc<Semaphore>,
+    /// Counts the attempts to take slots over. Work for an earlier one may still run in another thread.
+    pub(super) attempts: Arc<Mutex<u64>>,
+    pub(super) hints: Hints,
+    /// Spares that were given to replica sets.
+    pub(super) given: Mutex<BTreeMap<String, Instant>>,
+    /// After this time a spare takes the place of a node that does not answer. `None`: never.
+    pub(super) replace_after: Option<Duration>,
+    /// Planted bugs, which the simulation must find.
+    #[cfg(test)]
+    pub(super) drops_nothing: bool,
+    #[cfg(test)]
+    pub(super) numbers_nothing: bool,
+}
+
+impl std::fmt::Debug for Cluster {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Cluster")
+    }
+}
+
+impl Cluster {
+    pub(super) fn new(
+        transport: Arc<dyn Transport>,
+        hints: Hints,
+        node: Arc<Node>,
+        members: Option<Arc<Members>>,
+        runtime: Handle,
+    ) -> Cluster {
+        let (news, outgoing, heard, attempts) = Default::default();
+        Cluster {
+            node,
+            members,
+            transport,
+            runtime,
+            news,
+            outgoing,
+            heard,
+            lost: Mutex::default(),
+            memory: message::memory(),
+            attempts,
+            hints,
+            given: Mutex::default(),
+            replace_after: None,
+            #[cfg(test)]
+            drops_nothing: false,
+            #[cfg(test)]
+            numbers_nothing: false,
+        }
+    }
+
+    /// Serves a connection of another node, which is at `host`. `open` is called in the runtime that then drives it.
+    pub fn serve<C: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
+        self: &Arc<Self>,
+        host: String,
+        open: impl FnOnce() -> io::Result<C> + Send + 'static,
+    ) {
+        let visitor = Visitor::new(self.clone(), host);
+        self.runtime.spawn(async move {
+            let Err(why) = async { answer_all(open()?, &visitor, &visitor.cluster.memory).await }.await;
+            tracing::debug!("the connection of another replica set has ended: {why}");
+        });
+    }
+
+    /// The latest hints of all nodes.
+    pub fn hints(&self) -> Vec<Hint> {
+        self.hints.list()
+    }
+
+    /// Whether a node of the cluster answers the others. `None`: this one has not heard from any other node yet.
+    pub fn is_up(&self, node: &Address) -> Option<bool> {
+        self.hints.is_up(node)
+    }
+
+    /// Whether this node is the primary of its set.
+    pub(super) fn leads(&self) -> bool {
+        self.node.role() == Role::Primary
+    }
+
+    /// The nodes of this set as they name themselves, the primary first.
+    pub(super) fn own_names(&self) -> Vec<Named> {
+        let named = |node: &Advertised| Named {
+            http: node.http.to_string(),
+            resp: node.resp.as_ref().map(Address::to_string),
+        };
+        let nodes: Vec<Named> = self.node.replica_set().nodes().into_iter().map(named).collect();
+        let names = self.node.names();
+        if nodes.is_empty() {
+            vec![Named { http: names.http.clone(), resp: names.resp.clone() }]
+        } else {
+            nodes
+        }
+    }
+
+    pub(super) fn data_set(&self) -> Result<String> {
+        let data_set = self.node.engine().data_set().map_err(Error::from_engine)?;
+        Ok(show_id(data_set.id))
+    }
+
+    /// Asks the set that keeps the map.
+    pub(super) async fn ask_first(&self, placement: &Placement, request: &Request) -> Result<Reply> {
+        if placement.own == FIRST {
+            return self.reply(decode(&encode(request)).map_err(Error::invalid)?, "localhost").await;
+        }
+        let nodes = placement.map.nodes(FIRST);
+        let (reply, _) = ask(&*self.transport, nodes, Some(&placement.map.cluster), request).await?;
+        Ok(reply)
+    }
+
+    /// Asks the first set, and adopts its decisions.
+    pub(super) async fn consult(&self, placement: &Placement, request: &Request) -> Result<()> {
+        match self.ask_first(placement, request).await? {
+            Reply::Map(common) => self.take_over(common).await,
+            // The first set was restored from a backup, or most of its nodes were lost.
+            Reply::Behind => {
+                if let Some(common) = self.node.common().await? {
+                    self.ask_first(placement, &Request::Learn(common)).await?;
+                }
+                match self.node.is_fenced() {
+                    true => {
+                        Err(Error::new(Code::Behind, "the first set had an even older map than this one"))
+                    }
+                    false => Ok(()),
+                }
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Adopts the decisions of the first set. Returns when they are in the log of this one.
+    pub(super) async fn take_over(&self, common: Common) -> Result<()> {
+        let learnt = self.node.learn(common, None)?;
+        self.node.wait_for(learnt).await?;
+        self.news.notify_one();
+        Ok(())
+    }
+
+    /// `host`: where the caller is.
+    pub(super) fn reply<'a>(
+        &'a self,
+        request: Request,
+        host: &'a str,
+    ) -> Pin<Box<dyn Future<Output = Result<Reply>> + Send + 'a>> {
+        // In a box, because this may recurse: the first set also asks itself.
+        Box::pin(async move {
+            if !self.leads() {
+                return Ok(Reply::Ask(
+                    self.node
+                        .upstream()
+                        .map(|up| Advertised { http: up.primary, resp: up.resp })
+                        .into_iter()
+                        .collect(),
+                ));
+            }
+            let placement = self.node.placement();
+            if placement.as_ref().is_some_and(|placement| placement.is_awaited()) {
+                return Err(Error::new(Code::Behind, "this replica set waits to join a cluster itself"));
+            }
+            let is_for_first = !matches!(request, Request::Freeze(_) | Request::Learn(_));
+            if let Some(placement) =
+                placement.as_ref().filter(|placement| is_for_first && placement.own != FIRST)
+            {
+                return Ok(Reply::Ask(placement.map.nodes(FIRST).to_vec()));
+            }
+            match request {
+                Request::Join { data_set, nodes, asked, max_key, max_value } => {
+                    let nodes = nodes.iter().filter_map(|node| node.seen_from(host)).collect();
+                    self.check_limits(max_key, max_value)?;
+                    self.join(&data_set, nodes, &asked).await
+                }
+                Request::Report { number, data_set, nodes, epoch, shortage } => {
+                    self.node.hear_shortage(number, shortage);
+                    let nodes = nodes.iter().filter_map(|node| node.seen_from(host)).collect();
+                    self.note(number, &data_set, nodes, epoch).await
+                }
+                Request::Restart(id) => self.decide(|placement| placement.map.restart(id)).await,
+                Request::Complete(id) => {
+                    self.decide(|placement| {
+                        let listed = placement.map.moves.get(&id);
+                        // The first set must not give its own slots away before it has frozen them.
+                        if listed.is_some_and(|listed| listed.from != FIRST) || placement.frozen.contains(&id)
+                        {
+                            placement.map.complete(id);
+                        }
+                    })
+                    .await
+                }
+                Request::End(id) => {
+                    self.decide(|placement| {
+                        placement.map.end(id);
+                    })
+                    .await
+                }
+                Request::Freeze(id) => self.freeze(id).await,
+                Request::Spare => Ok(Reply::Spare(self.give_spare())),
+                Request::Learn(common) => {
+                    self.check_map(&common.map).await?;
+                    self.take_over(common).await.map(|()| Reply::Nothing)
+                }
+            }
+        })
+    }
+
+    fn check_limits(&self, max_key: u64, max_value: u64) -> Result<()> {
+        let own = self.node.settings();
+        let (own_key, own_value) = (own.max_key_bytes as u64, own.max_value_bytes as u64);
+        if (max_key, max_value) == (own_key, own_value) {
+            return Ok(());
+        }
+        let what = "all replica sets of a cluster need the same longest key and value";
+        Err(Error::invalid(format!("{what}, here={own_key},{own_value} there={max_key},{max_value}")))
+    }
+
+    async fn join(&self, data_set: &str, nodes: Vec<Advertised>, asked: &Address) -> Result<Reply> {
+        if self.node.settings().fsync == Fsync::Off {
+            let what = "the first set of a cluster keeps its map on disks: start it without --memory-only";
+            return Err(Error::invalid(what));
+        }
+        let own = self.data_set()?;
+        if own == data_set {
+            let what = "this node has the data of the cluster already: a set that joins begins with empty directories";
+            return Err(Error::invalid(what));
+        }
+        let own_nodes: Vec<_> =
+            self.own_names().iter().filter_map(|node| node.seen_from(asked.host())).collect();
+        let (number, barrier) = self.node.change_placement(|placement| {
+            let found =
+                || Placement { own: FIRST, map: Map::of_one(own, own_nodes.clone()), frozen: [].into() };
+            let map = &mut placement.get_or_insert_with(found).map;
+            // A set that is listed has found this one at another address.
+            if map.sets.values().any(|set| set.data_set == data_set) {
+                map.report(FIRST, own_nodes.clone());
+            }
+            map.join(data_set, 1, nodes).map_err(Error::invalid)
+        })?;
+        self.node.wait_for(barrier).await?;
+        self.news.notify_one();
+        Ok(Reply::Joined(number, self.committed_map().await?))
+    }
+
+    /// Changes the weight of a set, and so its share of the slots. Only the first set can.
+    ///
+    /// # Errors
+    /// `InvalidArgument` for an unknown set or an invalid weight; `Behind` if a set that is to leave does not answer; the errors
+    /// of a write.
+    pub async fn weigh(&self, number: u16, weight: u32) -> Result<()> {
+        if weight == 0 && self.placement()?.map.sets.contains_key(&number) && !self.is_heard(number) {
+            let what = "this replica set does not answer, so its keys cannot move: start it; if it is lost for good, run `cluster forget`";
+            return Err(Error::new(Code::Behind, format!("{what}, number={number}")));
+        }
+        self.change(|placement| placement.map.weigh(number, weight).map_err(Error::invalid)).await
+    }
+
+    /// Sends the decisions of this set, the first, to all sets that answer. Without this they would ask within a second.
+    pub async fn tell_all(&self) {
+        let (Some(placement), Ok(Some(common))) = (self.node.placement(), self.node.common().await) else {
+            return;
+        };
+        let map = &placement.map;
+        let others = map.sets.iter().filter(|(number, _)| **number != FIRST && self.is_heard(**number));
+        let told = others.map(|(_, set)| {
+            let request = Request::Learn(common.clone());
+            async move { ask(&*self.transport, &set.nodes, Some(&map.cluster), &request).await.ok() }
+        });
+        join_all(told).await;
+    }
+
+    /// Removes a set that is lost for good, with all entries that only it had. Only the first set can.
+    ///
+    /// # Errors
+    /// `InvalidArgument` if the set answers, or cannot be removed; the errors of a write.
+    pub async fn forget(&self, number: u16) -> Result<()> {
+        if self.is_heard(number) {
+            let what =
+                "this replica set answers: give it the weight 0, and stop it when it has no slots any more";
+            return Err(Error::invalid(format!("{what}, number={number}")));
+        }
+        let placement = self.placement()?;
+        if self.node.is_fenced() {
+            self.lost.lock().unwrap_or_else(PoisonError::into_inner).insert(number);
+            let what = "the restored first set no longer waits for this set: to remove it, repeat the command once the first set is ready";
+            return Err(Error::new(Code::Behind, format!("{what}, number={number}")));
+        }
+        // Entries may be left here from the time before these slots moved away.
+        if let Some(lost) = placement.map.sets.get(&number) {
+            let slots = lost.slots.clone();
+            self.drop_keys(self.attempt(), Arc::new(move |key| slots.has(slot_of(key)))).await?;
+        }
+        self.change(|placement| placement.map.forget(number).map_err(Error::invalid)).await
+    }
+
+    /// Whether another set has reported to this one, the first, recently.
+    pub(super) fn is_heard(&self, set: u16) -> bool {
+        let heard = self.heard.lock().unwrap_or_else(PoisonError::into_inner);
+        set == FIRST || heard.get(&set).is_some_and(|at| at.elapsed() < SILENCE_MAX)
+    }
+
+    pub(super) fn is_lost(&self, set: u16) -> bool {
+        self.lost.lock().unwrap_or_else(PoisonError::into_inner).contains(&set)
+    }
+
+    /// Handles the report of another set.
+    async fn note(&self, number: u16, data_set: &str, nodes: Vec<Advertised>, epoch: u64) -> Result<Reply> {
+        let placement = self.placement()?;
+        let known = placement.map.sets.get(&number).filter(|set| set.data_set == data_set);
+        if let Some(known) = known {
+            self.check_nodes((number, known), &nodes, self.is_heard(number)).await?;
+        }
+        if epoch > placement.map.epoch {
+            return Ok(Reply::Behind);
+        }
+        if known.is_some() {
+            self.heard.lock().unwrap_or_else(PoisonError::into_inner).insert(number, Instant::now());
+        }
+        // Any other answer would vouch for a map that may be stale.
+        if self.node.is_fenced() {
+            return Err(Error::new(
+                Code::Behind,
+                "the first set was restored, and waits until all sets have reported",
+            ));
+        }
+        if known.is_some_and(|known| known.nodes != nodes) {
+            return self.decide(|placement| placement.map.report(number, nodes)).await;
+        }
+        match placement.map.epoch > epoch {
+            true => Ok(Reply::Map(self.committed_map().await?)),
+            false => Ok(Reply::Nothing),
+        }
+    }
+
+    /// As [`rivals::check`], and reports a refusal to the operator.
+    async fn check_nodes(&self, known: (u16, &Set), nodes: &[Advertised], is_heard: bool) -> Result<()> {
+        // The addresses in a stale map prove nothing.
+        if self.node.is_fenced() {
+            return Ok(());
+        }
+        rivals::check(&*self.transport, known, nodes, is_heard).await.inspect_err(|error| {
+            if error.code() == Code::Fork && self.node.note_conflict(error.detail()) {
+                tracing::warn!("{}", error.detail());
+            }
+        })
+    }
+
+    /// Refuses a newer map that replaces a set which still answers: it comes from a copy.
+    async fn check_map(&self, map: &Map) -> Result<()> {
+        let Some(own) = self.node.placement().filter(|own| own.map.epoch < map.epoch) else { return Ok(()) };
+        let checks = own.map.sets.iter().filter_map(|(number, known)| {
+            Some(self.check_nodes((*number, known), &map.sets.get(number)?.nodes, false))
+        });
+        join_all(checks).await.into_iter().collect()
+    }
+
+    pub(super) fn placement(&self) -> Result<Arc<Placement>> {
+        self.node.placement().ok_or_else(no_cluster)
+    }
+
+    /// Changes the placement on the first set. Returns when the change is committed.
+    async fn change(&self, change: impl FnOnce(&mut Placement) -> Result<()>) -> Result<()> {
+        let ((), barrier) = self.node.change_placement(|placement| {
+            let placement = placement.as_mut().ok_or_else(no_cluster)?;
+            change(placement)?;
+            placement.frozen.retain(|id| placement.map.moves.contains_key(id));
+            Ok(())
+        })?;
+        self.node.wait_for(barrier).await?;
+        self.news.notify_one();
+        Ok(())
+    }
+
+    /// The same, and returns the new map.
+    pub(super) async fn decide(&self, change: impl FnOnce(&mut Placement)) -> Result<Reply> {
+        self.change(|placement| {
+            change(placement);
+            Ok(())
+        })
+        .await?;
+        Ok(Reply::Map(self.committed_map().await?))
+    }
+
+    async fn committed_map(&self) -> Result<Common> {
+        self.node.common().await?.ok_or_else(no_cluster)
+    }
+
+    /// Stops serving the slots of a move.
+    async fn freeze(&self, id: u64) -> Result<Reply> {
+        self.hear_of(id).await?;
+        let (is_frozen, barrier) = self
+            .node
+            .change_placement(|placement| Ok(placement.as_mut().ok_or_else(no_cluster)?.freeze(id)))?;
+        if !is_frozen {
+            return Err(Error::invalid("that move is not under way, or not from this replica set"));
+        }
+        // After a crash before this commit the slots are served again, and the new set gets no answer.
+        self.node.wait_for(barrier).await?;
+        Ok(Reply::Frozen(self.node.placement_lsn().0))
+    }
+
+    /// Makes sure that this set knows a move: the new set may know it earlier.
+    async fn hear_of(&self, id: u64) -> Result<()> {
+        let placement = self.placement()?;
+        // The first set knows all.
+        if placement.own == FIRST || placement.map.moves.contains_key(&id) {
+            return Ok(());
+        }
+        let request = self.report(&placement)?;
+        self.consult(&placement, &request).await
+    }
+
+    pub(super) fn report(&self, placement: &Placement) -> Result<Request> {
+        let (data_set, nodes, shortage) = (self.data_set()?, self.own_names(), self.node.shortage());
+        Ok(Request::Report { number: placement.own, data_set, nodes, epoch: placement.map.epoch, shortage })
+    }
+
+    /// The next entries of a move from this set.
+    async fn next_piece(&self, NextPiece { id, begins }: NextPiece) -> Result<Vec<u8>> {
+        if !self.leads() {
+            return Err(Error::new(Code::Behind, "this node does not lead its replica set"));
+        }
+        if begins {
+            self.hear_of(id).await?;
+            let placement = self.placement()?;
+            let listed = placement.map.moves.get(&id).filter(|listed| listed.from == placement.own);
+            let slots =
+                listed.ok_or_else(|| Error::invalid("that move is not from this replica set"))?.slots.clone();
+            let engine = self.node.engine().clone();
+            let read_out = move || engine.read_out(Arc::new(move |key| slots.has(slot_of(key))));
+            let outgoing = run_blocking(move || read_out().map_err(Error::from_engine)).await?;
+            let mut all = self.outgoing.lock().unwrap_or_else(PoisonError::into_inner);
+            // Readers of finished moves would keep old log files on the disk.
+            all.retain(|id, _| placement.map.moves.contains_key(id));
+            all.insert(id, Arc::new(Mutex::new(outgoing)));
+        }
+        let outgoing = self.outgoing.lock().unwrap_or_else(PoisonError::into_inner).get(&id).cloned();
+        let outgoing = outgoing.ok_or_else(|| {
+            Error::new(Code::Behind, "this primary has not begun to send these entries: begin again")
+        })?;
+        run_blocking(move || {
+            let mut outgoing = outgoing.lock().unwrap_or_else(PoisonError::into_inner);
+            let entries = outgoing.next(PIECE_LEN).map_err(Error::from_engine)?;
+            Ok(Piece::encode(outgoing.reached().map(|lsn| lsn.0), &entries))
+        })
+        .await
+    }
+
+    /// Drops the readers of all moves, because this node no longer leads.
+    pub(super) fn forget_all_outgoing(&self) {
+        self.outgoing.lock().unwrap_or_else(PoisonError::into_inner).clear();
+    }
+
+    /// Drops the readers of finished moves.
+    pub(super) fn forget_outgoing(&self, placement: &Placement) {
+        let mut outgoing = self.outgoing.lock().unwrap_or_else(PoisonError::into_inner);
+        outgoing.retain(|id, _| placement.map.moves.contains_key(id));
+    }
+}
+
+fn no_cluster() -> Error {
+    Error::new(Code::NoMember, "this node is in no cluster")
+}
+
+/// Another node, whose requests are answered.
+pub(super) struct Visitor {
+    cluster: Arc<Cluster>,
+    /// The host that it calls from.
+    host: String,
+    /// Why its last report was refused as that of a copy.
+    refusal: Mutex<Option<String>>,
+}
+
+impl Visitor {
+    pub fn new(cluster: Arc<Cluster>, host: String) -> Visitor {
+        Visitor { cluster, host, refusal: Mutex::default() }
+    }
+
+    /// Only a report names its sender. So a refused report bars the connection: a copy must not complete or cancel the moves of
+    /// its original.
+    async fn reply(&self, request: Request) -> Result<Reply> {
+        let refusal = || self.refusal.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_report = matches!(request, Request::Report { .. });
+        let barred = refusal().clone().filter(|_| !is_report);
+        if let Some(why) = barred {
+            return Err(Error::new(Code::Fork, why));
+        }
+        let reply = self.cluster.reply(request, &self.host).await;
+        match &reply {
+            Ok(_) => *refusal() = None,
+            Err(error) if is_report && matches!(error.code(), Code::Fork | Code::Behind) => {
+                *refusal() = Some(error.detail().to_owned());
+            }
+            Err(_) => {}
+        }
+        reply
+    }
+}
+
+impl Respond for Visitor {
+    fn answer(&self, kind: u8, request: Bytes) -> Answering<'_> {
+        Box::pin(async move {
+            let answer = match kind {
+                ASK => {
+                    let reply = self.reply(decode(&request)?).await;
+                    reply.map(|reply| encode(&reply))
+                }
+                NEXT_PIECE => self.cluster.next_piece(NextPiece::decode(request)?).await,
+                GOSSIP => return self.cluster.hints.receive(request).map(|()| vec![]),
+                // A newer release may have more requests.
+                _ => return Err(format!("this release does not support this request, kind={kind}")),
+            };
+            answer.map_err(|error| error.detail().to_owned())
+        })
+    }
+}

@@ -1,0 +1,274 @@
+//! Forming a replica set of nodes that were started with `--peers`.
+//!
+//! Before it opens its data, each node asks all others for a [`Hello`]. A set is formed only when every listed node answers, all
+//! see the same nodes and have the same limits, no two names are equal, and at most one node has data. Until then all nodes wait,
+//! without a timeout, and report the reason. Then all choose the same *founder*: the node with data, else the one with the
+//! smallest name. The founder alone forms the set, and the others copy its data set.
+//!
+//! A node is identified by a random number in its data directory, not by its address. So a node recognises itself in the list,
+//! and a node with an emptied disk is a new one.
+//!
+//! If the others are in a set already, this node joins it if that set lists its number. Otherwise it waits, and never forms a
+//! second set. While it waits it is a spare: any set of the cluster may replace a dead member with it.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use emberkeep_client::{Address, PeerKey};
+use futures_util::future::join_all;
+use serde::{Deserialize, Serialize};
+use tokio::time::{sleep, timeout};
+
+use crate::{
+    node::{
+        Greeting,
+        error::{Error, Result},
+        role::{Formed, Member, TWO_ARE_NO_SET},
+    },
+    replication::{
+        follower::Limits,
+        peer::{NoReply, Peer},
+    },
+};
+
+/// How long a node may take to answer. With TLS and a peer key that takes four round trips.
+pub(super) const ANSWER_DEADLINE: Duration = Duration::from_secs(3);
+/// Pause between two rounds of questions.
+const AGAIN: Duration = Duration::from_millis(200);
+/// With two members, neither could continue without the other.
+pub(super) const SIZE_MIN: usize = 3;
+
+/// What a node reports about itself to nodes that form a set with it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Hello {
+    /// Random, chosen when the data directory is created.
+    pub id: u64,
+    /// Given by the operator, else its host and port.
+    pub name: String,
+    /// Its Redis port: `host:port`, or `:port` at the same host.
+    pub resp: Option<String>,
+    /// An engine has opened its directory before. There may still be no entries.
+    pub has_data: bool,
+    /// Each member may become the primary, so all need the same. The memory may differ slightly.
+    #[serde(default)]
+    pub limits: Limits,
+    /// The other nodes that answer it, and their addresses.
+    pub sees: BTreeMap<u64, Address>,
+    /// The set that it is in.
+    pub set: Option<Formed>,
+}
+
+impl Hello {
+    /// Why this node and the one at this address cannot be in the same set, if their limits differ.
+    pub(super) fn refusal(&self, other: &Hello, address: &Address) -> Option<String> {
+        let difference = self.limits.mismatch(other.limits)?;
+        Some(format!("all nodes of a replica set need the same limits: {difference}, there={address}"))
+    }
+}
+
+/// What is missing.
+type Missing = String;
+
+/// Asks the nodes at `peers` until this node is in a set. `http` is its own address, as in `Names::http`. `greeting` answers
+/// other nodes meanwhile. `waiting` is called with each new reason for the wait.
+///
+/// # Errors
+/// `InvalidArgument` for fewer than three nodes.
+pub async fn form(
+    own: Hello,
+    http: &str,
+    peers: &[Address],
+    key: Option<&PeerKey>,
+    greeting: &Greeting,
+    waiting: impl Fn(&str),
+) -> Result<Formed> {
+    let ask = async |address: &Address| {
+        let peer = Peer::new(address.clone(), key.cloned());
+        let hello = timeout(ANSWER_DEADLINE, peer.hello::<Hello>(http)).await;
+        hello.unwrap_or_else(|_| Err(NoReply::Lost("timed out".to_owned())))
+    };
+    let mut told = String::new();
+    let mut own = own;
+    loop {
+        let hellos = join_all(peers.iter().map(&ask))
+            .await
+            .into_iter()
+            .map(|hello| hello.map_err(|why| why.to_string()));
+        let answers: Vec<_> = peers.iter().cloned().zip(hellos).collect();
+        own.sees = answers
+            .iter()
+            .filter_map(|(address, hello)| Some((hello.as_ref().ok()?.id, address.clone())))
+            .filter(|(id, _)| *id != own.id)
+            .collect();
+        greeting.set(&own);
+        // A set that adds this node asks for its hello first. It may be a set that is not listed in `peers`.
+        for caller in greeting.asked_by() {
+            let set = ask(&caller).await.ok().and_then(|hello| hello.set);
+            if let Some(set) = set.filter(|set| set.members.contains_key(&own.id)) {
+                return Ok(set);
+            }
+        }
+        match judge(&own, &answers)? {
+            Ok(formed) => return Ok(formed),
+            Err(missing) if missing != told => {
+                waiting(&missing);
+                told = missing;
+            }
+            Err(_) => {}
+        }
+        sleep(AGAIN).await;
+    }
+}
+
+/// The set of this node according to these answers, or the reason to wait.
+fn judge(own: &Hello, answers: &[(Address, Result<Hello, String>)]) -> Result<Result<Formed, Missing>> {
+    let others: BTreeMap<u64, (&Address, &Hello)> = answers
+        .iter()
+        .filter_map(|(address, hello)| Some((address, hello.as_ref().ok()?)))
+        .filter(|(_, hello)| hello.id != own.id)
+        .map(|(address, hello)| (hello.id, (address, hello)))
+        .collect();
+    let sets = || others.values().filter_map(|(address, hello)| Some((address, hello.set.as_ref()?)));
+    let knows_this_node = |(_, set): &(_, &Formed)| set.members.contains_key(&own.id);
+    if let Some((address, set)) = sets().find(knows_this_node).or_else(|| sets().next()) {
+        return Ok(match set.members.contains_key(&own.id) {
+            true => Ok(set.clone()),
+            false => Err(format!(
+                "{address} is in a replica set that does not know this node, so it waits to \
+                 replace a dead one; to add it at once, run: cluster add URL-OF-THIS-NODE"
+            )),
+        });
+    }
+    let why = |(address, hello): &(Address, Result<Hello, String>)| {
+        hello.as_ref().err().map(|why| format!("no answer from {address} ({why})"))
+    };
+    let silent: Vec<String> = answers.iter().filter_map(why).collect();
+    if !silent.is_empty() {
+        return Ok(Err(silent.join(", ")));
+    }
+    if others.len() + 1 < SIZE_MIN {
+        let is_own = |(_, hello): &&(Address, Result<Hello, String>)| {
+            hello.as_ref().is_ok_and(|hello| hello.id == own.id)
+        };
+        if answers.iter().filter(is_own).count() > 1 {
+            let what = "several addresses in --peers lead to the same node, or two nodes use the same directory: give each a --node-id \
+                        of its own";
+            return Err(Error::invalid(what));
+        }
+        return Err(Error::invalid(format!("{TWO_ARE_NO_SET}, nodes={}", others.len() + 1)));
+    }
+    let all: BTreeSet<u64> = others.keys().copied().chain([own.id]).collect();
+    let sees_all =
+        |hello: &Hello| hello.sees.keys().copied().chain([hello.id]).collect::<BTreeSet<_>>() == all;
+    if let Some((address, _)) = others.values().find(|(_, hello)| !sees_all(hello)) {
+        return Ok(Err(format!(
+            "{address} does not see the same nodes yet: all need the same nodes in --peers"
+        )));
+    }
+    let hellos = || others.values().map(|(_, hello)| *hello).chain([own]);
+    let names: BTreeSet<&str> = hellos().map(|hello| hello.name.as_str()).collect();
+    if names.len() < all.len() {
+        return Ok(Err("two nodes have the same name: give each a --node-id of its own".to_owned()));
+    }
+    if let Some(differs) = others.values().find_map(|(address, hello)| own.refusal(hello, address)) {
+        return Ok(Err(differs));
+    }
+    if hellos().filter(|hello| hello.has_data).count() > 1 {
+        let what = "more than one node was in use before, and only one can keep its data: empty the data directories of the others";
+        return Ok(Err(what.to_owned()));
+    }
+    let founder = hellos().min_by_key(|hello| (!hello.has_data, &hello.name)).expect("it has this node").id;
+    // Where the others reach this node.
+    let own_address = others.values().find_map(|(_, hello)| hello.sees.get(&own.id)).expect("they see it");
+    let member = |hello: &Hello, http: &Address| {
+        let resp = hello.resp.as_ref().and_then(|resp| Address::named(resp, http.host()).ok());
+        let resp = resp.map(|resp| resp.authority());
+        (hello.id, Member { name: hello.name.clone(), http: http.to_string(), resp, base: 0 })
+    };
+    let members = others.values().map(|(address, hello)| member(hello, address));
+    let members = members.chain([member(own, own_address)]).collect();
+    Ok(Ok(Formed { members, founder }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn address(id: u64) -> Address {
+        Address::new("localhost", 8000 + id as u16)
+    }
+
+    /// A node that sees these.
+    fn hello(id: u64, sees: &[u64]) -> Hello {
+        let sees = sees.iter().filter(|other| **other != id).map(|other| (*other, address(*other))).collect();
+        Hello { id, name: format!("node{id}"), sees, ..Hello::default() }
+    }
+
+    fn answers(hellos: &[Hello]) -> Vec<(Address, Result<Hello, String>)> {
+        hellos.iter().map(|hello| (address(hello.id), Ok(hello.clone()))).collect()
+    }
+
+    const ALL: [u64; 3] = [1, 2, 3];
+
+    #[test]
+    fn all_choose_the_same_founder_whether_they_list_themselves_or_not() {
+        let hellos = ALL.map(|id| hello(id, &ALL));
+        for own in &hellos {
+            let formed = judge(own, &answers(&hellos)).unwrap().unwrap();
+            assert_eq!(formed.founder, 1);
+            assert_eq!(formed.members.keys().copied().collect::<Vec<_>>(), ALL);
+            assert_eq!(formed.members[&2].http, address(2).to_string());
+            let others: Vec<Hello> = hellos.iter().filter(|hello| hello.id != own.id).cloned().collect();
+            assert_eq!(judge(own, &answers(&others)).unwrap().unwrap(), formed);
+        }
+    }
+
+    #[test]
+    fn the_one_with_data_is_the_founder_and_two_with_data_wait() {
+        let mut hellos = ALL.map(|id| hello(id, &ALL));
+        hellos[2].has_data = true;
+        assert_eq!(judge(&hellos[0], &answers(&hellos)).unwrap().unwrap().founder, 3);
+        hellos[0].has_data = true;
+        assert!(
+            judge(&hellos[0], &answers(&hellos))
+                .unwrap()
+                .unwrap_err()
+                .contains("more than one node was in use")
+        );
+    }
+
+    #[test]
+    fn whoever_is_missing_or_sees_others_is_named() {
+        let hellos = ALL.map(|id| hello(id, &ALL));
+        let mut slow = answers(&hellos);
+        slow[2].1 = Err("refused".to_owned());
+        assert!(
+            judge(&hellos[0], &slow).unwrap().unwrap_err().contains("no answer from http://localhost:8003")
+        );
+        let mut differs = hellos.clone();
+        differs[1] = hello(2, &[1, 2, 3, 4]);
+        assert!(
+            judge(&hellos[0], &answers(&differs))
+                .unwrap()
+                .unwrap_err()
+                .contains("8002 does not see the same")
+        );
+        let mut same_name = hellos.clone();
+        same_name[1].name = "node1".to_owned();
+        assert!(judge(&hellos[0], &answers(&same_name)).unwrap().unwrap_err().contains("--node-id"));
+        assert!(judge(&hellos[0], &answers(&hellos[..2])).is_err(), "two nodes are no set");
+    }
+
+    /// Two new disks and one old: the old one is in the set, and the new ones must not form another.
+    #[test]
+    fn a_set_that_exists_is_joined_only_by_those_that_it_knows() {
+        let mut hellos = ALL.map(|id| hello(id, &ALL));
+        let formed = judge(&hellos[0], &answers(&hellos)).unwrap().unwrap();
+        hellos[2].set = Some(formed.clone());
+        assert_eq!(judge(&hellos[0], &answers(&hellos)).unwrap().unwrap(), formed);
+        let new = hello(9, &ALL);
+        assert!(judge(&new, &answers(&hellos)).unwrap().unwrap_err().contains("does not know this node"));
+    }
+}

@@ -1,0 +1,290 @@
+//! Starts and stops this node as a member of a replica set.
+//!
+//! All its tasks run in separate threads, so that client load cannot cause an election.
+
+use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
+
+use emberkeep_client::{Address, PeerKey};
+use emberkeep_storage::{
+    Lsn,
+    ledger::{Found, Ledger},
+    random::{Random, os_seed},
+};
+use tokio::{
+    runtime::Runtime,
+    sync::mpsc::UnboundedReceiver,
+    task::{JoinHandle, spawn_blocking},
+    time::sleep,
+};
+
+use super::{
+    addresses,
+    bootstrap::Hello,
+    elections,
+    handlers::Answers,
+    links::{Links, Network, Sockets},
+    members::Answer,
+    polling,
+    proposer::Proposer,
+    publish::{self, Publisher},
+    raft::{Consensus, Group},
+    settings,
+    state_machine::EngineData,
+    timing::Timing,
+};
+use crate::node::{
+    Node,
+    error::{Code, Error, Result},
+    role::{Decision, Member, Membership},
+};
+
+/// How often the leader looks after new members.
+const GREET_EVERY: Duration = Duration::from_millis(500);
+/// How often the followers receive the keys that were read.
+const SHARE_EVERY: Duration = Duration::from_secs(1);
+
+/// A running member. Dropping it stops it as if the process were killed.
+pub struct Driver {
+    answers: Arc<Answers>,
+    /// The task that follows the elections.
+    conductor: JoinHandle<()>,
+    /// `None` only while it is dropped.
+    runtime: Option<Runtime>,
+}
+
+/// How this node takes part in its set.
+#[derive(Clone, Debug)]
+pub struct Start {
+    /// What it reports about itself.
+    pub hello: Hello,
+    /// This node, as the others know it.
+    pub me: Member,
+    /// The members, if this node founds the set.
+    pub founds: Option<BTreeMap<u64, Member>>,
+}
+
+/// What the flags add to a [`Start`].
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Options {
+    pub timing: Timing,
+    /// Where to look for members that do not answer.
+    pub peers: Vec<Address>,
+    /// The port of `--sentinel-port`.
+    pub sentinel: Option<u16>,
+}
+
+impl Driver {
+    /// Starts the member. Its engine was opened as a replica, and has not followed a primary yet.
+    ///
+    /// # Errors
+    /// If the ledger cannot be read, or does not fit the data.
+    pub fn start(node: &Arc<Node>, key: Option<PeerKey>, start: Start) -> io::Result<Driver> {
+        Driver::start_with(node, key, start, Options::default())
+    }
+
+    /// The same with other options than the defaults.
+    pub(crate) fn start_with(
+        node: &Arc<Node>,
+        key: Option<PeerKey>,
+        start: Start,
+        options: Options,
+    ) -> io::Result<Driver> {
+        let ledger = open_ledger(node).map_err(|error| io::Error::other(error.detail().to_owned()))?;
+        Driver::start_on(node, start, options, ledger, Arc::new(Sockets::new(key)))
+    }
+
+    /// The same with an open ledger, on any network.
+    pub(super) fn start_on(
+        node: &Arc<Node>,
+        start: Start,
+        Options { timing, peers, sentinel }: Options,
+        ledger: (Ledger, Found),
+        network: Arc<dyn Network>,
+    ) -> io::Result<Driver> {
+        let Start { hello, me, founds } = start;
+        // An empty directory is incomplete until it has copied the data.
+        node.replication().set_complete(hello.has_data || founds.is_some());
+        let runtime = tokio::runtime::Builder::new_multi_thread()
+            // The tasks of one write wake each other about ten times. With two threads each wake-up is a system call, and a write
+            // of a single client takes a fifth longer. More threads could also expose a race in this openraft release: the
+            // stream of a deposed leader can carry a later commit position.
+            .worker_threads(1)
+            .thread_name("raft")
+            .enable_all()
+            .build()?;
+        let (proposer, proposed) = Proposer::new(node.replication().tenure().clone());
+        let proposer = Arc::new(proposer);
+        node.engine().join(proposer.clone());
+        let data = Arc::new(EngineData::new(node.clone(), proposer.clone()));
+        let links = Arc::new(Links::new(network, data.clone(), timing));
+        let mut founded = founds.unwrap_or_default();
+        // The terms of Raft begin with 1, but the data may already have LSNs of higher terms.
+        let base = node.stats().term;
+        founded.values_mut().for_each(|member| member.base = base);
+        // A founder with data begins alone. The Raft log does not contain that data, so the others have to copy it first.
+        let invited = match hello.has_data {
+            true => founded.extract_if(.., |id, _| *id != hello.id).collect(),
+            false => BTreeMap::new(),
+        };
+        let run = Random::from_seed(os_seed()?).next_u64();
+        let answers = runtime.block_on(async {
+            let consensus =
+                Consensus::start((hello.id, me), timing, ledger, data.clone(), links.clone()).await?;
+            if !founded.is_empty() {
+                consensus.form(founded).await?;
+            }
+            Ok::<_, io::Error>(Arc::new(Answers::new(
+                node.clone(),
+                consensus,
+                data.clone(),
+                links,
+                run,
+                sentinel,
+            )))
+        })?;
+        node.share_settings(Arc::<Answers>::downgrade(&answers));
+        if let Err(error) = node.apply_set_settings() {
+            tracing::warn!("this member does not use the settings of its set: {error}");
+        }
+        // Before clients are served.
+        Publisher::new(answers.clone(), hello.clone()).publish();
+        let consensus = &answers.consensus;
+        runtime.spawn(welcome(consensus.clone(), invited));
+        runtime.spawn(propose(consensus.clone(), proposer, proposed));
+        runtime.spawn(data.watch_room());
+        runtime.spawn(polling::collect(answers.clone()));
+        runtime.spawn(publish::publish(answers.clone(), hello));
+        runtime.spawn(publish::notice_removal(answers.clone()));
+        runtime.spawn(elections::give_way(answers.clone()));
+        runtime.spawn(addresses::search(answers.clone(), peers));
+        runtime.spawn(addresses::adopt(answers.clone()));
+        runtime.spawn(settings::keep(answers.clone()));
+        runtime.spawn(share_hits(answers.clone(), node.clone()));
+        let conductor = runtime.spawn(elections::follow(answers.clone()));
+        Ok(Driver { answers, conductor, runtime: Some(runtime) })
+    }
+
+    /// For tests that look inside.
+    #[cfg(test)]
+    pub(super) fn inner(&self) -> &Answers {
+        &self.answers
+    }
+
+    /// Answers the requests of other members and operators.
+    pub fn answers(&self) -> Arc<dyn Answer> {
+        self.answers.clone()
+    }
+
+    /// Before a clean stop: hands the leadership to another member, if this one leads. No confirmed write is lost, and no write
+    /// that waits for a majority.
+    pub async fn hand_over(&self) {
+        if self.answers.leads().is_some()
+            && let Err(why) = self.answers.hand_over(None).await
+        {
+            tracing::warn!("this primary has not handed over: {why}");
+        }
+    }
+
+    /// Stops taking part. The engine writes all committed groups, and can be closed afterwards.
+    pub async fn stop(&self) {
+        self.conductor.abort();
+        // A running conductor would take the end of openraft for a failure, and halt the log.
+        while !self.conductor.is_finished() {
+            sleep(Duration::from_millis(1)).await;
+        }
+        let data = self.answers.data.clone();
+        data.stop_waiting();
+        let resigned = spawn_blocking(move || data.resign()).await;
+        if let Ok(Err(error)) = resigned {
+            tracing::warn!("this member did not step down cleanly: {error}");
+        }
+        if let Err(error) = self.answers.consensus.stop().await {
+            tracing::warn!("this member has not closed its ledger: {error}");
+        }
+    }
+}
+
+impl Drop for Driver {
+    fn drop(&mut self) {
+        self.answers.data.leave();
+        self.answers.data.stop_waiting();
+        if let Some(runtime) = self.runtime.take() {
+            runtime.shutdown_background();
+        }
+    }
+}
+
+impl std::fmt::Debug for Driver {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Driver")
+    }
+}
+
+/// Opens the ledger of this member, and creates it the first time. A ledger that is missing later is an error: the member would
+/// have forgotten its votes, and could lead without confirmed writes.
+fn open_ledger(node: &Node) -> Result<(Ledger, Found)> {
+    let (vfs, data_dir) = (node.vfs(), node.data_dir());
+    let decision = Decision::load(&*vfs, data_dir)?;
+    let membership = decision.membership.clone().unwrap_or_default();
+    if membership.has_ledger && !Ledger::exists(&*vfs, data_dir).map_err(Error::from_engine)? {
+        let what = "this member has lost its votes and latest writes, because the folder `set` is \
+                    missing: restore it; or empty the whole directory and put the node in its old place with \
+                    `cluster add`; or, if it is the last one, run `cluster recover`";
+        return Err(Error::new(Code::CorruptRecord, format!("{what}, dir={}", data_dir.display())));
+    }
+    let opened = Ledger::open(vfs.clone(), data_dir).map_err(Error::from_engine)?;
+    if !membership.has_ledger {
+        // On disk before this member votes or confirms a write.
+        Decision { membership: Some(Membership { has_ledger: true, ..membership }), ..decision }
+            .save(&*vfs, data_dir)?;
+    }
+    Ok(opened)
+}
+
+/// Proposes the engine's groups. [`EngineData`] reports to the proposer when one is committed.
+async fn propose(
+    consensus: Consensus,
+    proposer: Arc<Proposer>,
+    mut proposed: UnboundedReceiver<(u64, Group)>,
+) {
+    while let Some((term, group)) = proposed.recv().await {
+        let last = Lsn(group.last);
+        let is_wanted = || proposer.wants(term, last);
+        if consensus.propose(term, group, is_wanted).await.is_err() && is_wanted() {
+            proposer.leave();
+        }
+    }
+}
+
+/// Sends the followers the keys that were read, so that the next primary evicts the right entries.
+async fn share_hits(answers: Arc<Answers>, node: Arc<Node>) {
+    loop {
+        sleep(SHARE_EVERY).await;
+        let keys = node.sample_reads();
+        if !keys.is_empty() && answers.leads().is_some() {
+            answers.share_hits(&keys).await;
+        }
+    }
+}
+
+/// Invites the other members, and makes added members voters when they have the data. The primary that added them may be dead.
+async fn welcome(consensus: Consensus, invited: BTreeMap<u64, Member>) {
+    let mut told = String::new();
+    while !invited.is_empty()
+        && let Err(error) = consensus.invite(invited.clone()).await
+    {
+        // Just after the start it is normal that this member does not lead yet.
+        let why = error.to_string();
+        if !told.is_empty() && why != told {
+            tracing::warn!("the other members cannot copy the data yet: {why}");
+        }
+        told = why;
+        sleep(GREET_EVERY).await;
+    }
+    loop {
+        if let Err(error) = consensus.promote_learners().await {
+            tracing::debug!("a new member does not vote yet: {error}");
+        }
+        sleep(GREET_EVERY).await;
+    }
+}

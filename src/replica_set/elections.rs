@@ -1,0 +1,218 @@
+//! Applies each election to the engine.
+//!
+//! ```text
+//! this member is elected   it applies all committed groups, then its engine begins a term and accepts writes
+//! another member leads     the engine follows, and writes are forwarded to the leader
+//! no majority answers      the engine accepts no writes, and reads are as old as the last contact
+//! it cannot commit         it hands over, if a majority without it can
+//! ```
+
+use std::{sync::Arc, time::Duration};
+
+use emberkeep_storage::ErrorKind;
+use tokio::{
+    task::spawn_blocking,
+    time::{Instant, sleep},
+};
+
+use super::{
+    handlers::Answers,
+    raft::{Consensus, Role, Roles},
+    timing::{HEARTBEAT, LEASE},
+};
+
+/// Pause before a member whose engine cannot lead hands over: the number of terms is limited.
+const CANNOT_LEAD_PAUSE: Duration = Duration::from_secs(1);
+/// Pause before a new leader asks the members again, and between two renewals of the lease.
+const AGAIN: Duration = Duration::from_millis(20);
+/// A member gives way for mere slowness at most once in this time, so that disks that are slow in turn cause no storm.
+const SLOW_PAUSE: Duration = Duration::from_secs(30);
+
+pub(super) async fn follow(answers: Arc<Answers>) {
+    let mut roles = answers.consensus.roles();
+    loop {
+        let role = roles.now();
+        match &role {
+            Role::Leader { term } => {
+                lead(&answers, *term, role.clone(), &mut roles).await;
+                resign(&answers).await;
+            }
+            Role::Follower { leader } => {
+                resign(&answers).await;
+                if let Some((id, leader)) = leader {
+                    tracing::info!("this member follows {}", answers.links.address(*id, leader));
+                }
+                tokio::select! {
+                    _ = roles.after(&role) => {}
+                    () = answers.consensus.follow_time(leader.as_ref()) => {}
+                }
+            }
+            Role::Stopped { cause } => {
+                // A failed write is final: the server stops, and reports the cause.
+                answers.node.run_thread(|| panic!("this member of the replica set has stopped: {cause}"));
+                return;
+            }
+        }
+    }
+}
+
+/// Hands over whenever this member leads and the others would do better. A task of its own, because the others may hang on the disk.
+pub(super) async fn give_way(answers: Arc<Answers>) {
+    let (roles, mut gave_way) = (answers.consensus.roles(), None::<(u64, Instant)>);
+    loop {
+        sleep(HEARTBEAT).await;
+        let Role::Leader { term } = roles.now() else { continue };
+        let facts = answers.facts();
+        let Some(handicap) = facts.handicap() else { continue };
+        if gave_way
+            .is_some_and(|(before, at)| before == term || handicap.is_slow_only && at.elapsed() < SLOW_PAUSE)
+        {
+            continue;
+        }
+        gave_way = Some((term, Instant::now()));
+        let successor = &facts.members[&handicap.successor].name;
+        tracing::warn!("this primary hands over to {successor}, because {}, term={term}", handicap.why);
+        if let Err(error) = answers.hand_over_to(handicap.successor).await {
+            tracing::warn!("{successor} has not taken over, so the members elect a primary: {error}");
+        }
+    }
+}
+
+/// Leads until another member does, or no majority answers. Returns early if it cannot begin.
+async fn lead(answers: &Answers, term: u64, role: Role, roles: &mut Roles) {
+    let Answers { consensus, data, .. } = answers;
+    // When an entry of this term is committed, everything that was committed before is applied.
+    let is_settled = tokio::select! {
+        settled = consensus.commit_barrier() => settled.is_ok(),
+        _ = roles.after(&role) => false,
+    };
+    if !is_settled || roles.now() != role {
+        return sleep(AGAIN).await;
+    }
+    consensus.agree_on_time().await;
+    let (leads, base) = (data.clone(), consensus.base());
+    let mut leading = spawn_blocking(move || leads.lead(term, base));
+    let begun = tokio::select! {
+        begun = &mut leading => begun,
+        () = is_over(consensus, &role, roles) => {
+            data.leave();
+            leading.await
+        }
+    };
+    match begun {
+        Ok(Ok(())) => tracing::info!("this member is the primary now, term={term}"),
+        Ok(Err(error)) => {
+            tracing::warn!("this member does not become the primary, term={term}: {error}");
+            // Its engine cannot lead, perhaps for a long time. Another member can.
+            if error.kind() != ErrorKind::Unconfirmed {
+                sleep(CANNOT_LEAD_PAUSE).await;
+                let facts = answers.facts();
+                if let Some(successor) = facts.successors().first().filter(|id| facts.problem(**id).is_none())
+                    && let Err(error) = consensus.hand_over(*successor).await
+                {
+                    tracing::warn!("this member cannot hand over either: {error}");
+                }
+            }
+            return sleep(AGAIN).await;
+        }
+        Err(panic) => tracing::error!("this member does not become the primary: {panic}"),
+    }
+    answers.news.notify_one();
+    tokio::select! {
+        () = is_over(consensus, &role, roles) => {}
+        () = renew_lease(answers, term) => {}
+    }
+    // At once: it must not answer reads any more, and its index may hold lost writes.
+    resign(answers).await;
+    if roles.now() == role && is_alone(consensus) {
+        tracing::warn!(
+            "most members do not answer this primary: it takes no writes until they do, term={term}"
+        );
+        while roles.now() == role && is_alone(consensus) {
+            sleep(HEARTBEAT).await;
+        }
+    }
+}
+
+/// Passes the lease of openraft on to the node. Returns if a hand-over has ended the run and no other member took over: then this
+/// one has to begin again.
+async fn renew_lease(answers: &Answers, term: u64) {
+    let (node, mut renewed, mut led_at) = (&answers.node, None, Instant::now());
+    let mut suspends = Suspends::new(node.monotonic());
+    while led_at.elapsed() < answers.consensus.timing().patience() {
+        // The clock of the node also runs while the machine is suspended. Read first, so that a pause shortens the lease.
+        let now = node.monotonic();
+        let awake = suspends.awake_for(now);
+        if let Some(lease) = answers.consensus.lease(term)
+            && renewed.replace(lease) != Some(lease)
+            && awake.is_none_or(|awake| lease.age() < awake)
+        {
+            node.replication().tenure().renew((now + LEASE).saturating_sub(lease.age()));
+        }
+        if answers.data.leads().is_some() {
+            led_at = Instant::now();
+        }
+        sleep(AGAIN).await;
+    }
+}
+
+/// Notices a suspend of the machine. The clock of openraft stops meanwhile, so its lease from before would look fresh.
+struct Suspends {
+    /// The clock of the node, and that of openraft.
+    last: (Duration, Instant),
+    woke_at: Option<Instant>,
+}
+
+impl Suspends {
+    fn new(now: Duration) -> Suspends {
+        Suspends { last: (now, Instant::now()), woke_at: None }
+    }
+
+    /// The time since the last suspend, if there was one. `now`: the clock of the node, just read.
+    fn awake_for(&mut self, now: Duration) -> Option<Duration> {
+        let (before, at) = std::mem::replace(&mut self.last, (now, Instant::now()));
+        if now.saturating_sub(before) > self.last.1 - at + AGAIN {
+            self.woke_at = Some(self.last.1);
+        }
+        self.woke_at.map(|at| at.elapsed())
+    }
+}
+
+/// Waits until this member no longer leads, or has lost its majority.
+async fn is_over(consensus: &Consensus, role: &Role, roles: &mut Roles) {
+    loop {
+        tokio::select! {
+            _ = roles.after(role) => return,
+            () = sleep(HEARTBEAT) => if is_alone(consensus) { return },
+        }
+    }
+}
+
+/// Whether this leader has lost its majority. openraft continues to lead then, but the others may have elected another leader.
+fn is_alone(consensus: &Consensus) -> bool {
+    consensus.since_quorum().is_some_and(|silence| silence > consensus.timing().silence())
+}
+
+async fn resign(answers: &Answers) {
+    let data = answers.data.clone();
+    data.leave();
+    answers.news.notify_one();
+    if let Ok(Err(error)) = spawn_blocking(move || data.resign()).await {
+        tracing::error!("this member cannot follow: {error}");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_suspend_is_noticed_and_a_pause_of_the_process_is_none() {
+        let (mut suspends, second) = (Suspends::new(Duration::ZERO), Duration::from_secs(1));
+        tokio::time::advance(second).await;
+        assert_eq!(suspends.awake_for(second), None);
+        assert_eq!(suspends.awake_for(3 * second), Some(Duration::ZERO));
+        tokio::time::advance(second).await;
+        assert_eq!(suspends.awake_for(4 * second), Some(second));
+    }
+}

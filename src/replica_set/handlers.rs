@@ -1,0 +1,246 @@
+//! Answers the messages of openraft, requests of other members, and commands of operators.
+
+use std::{
+    collections::BTreeMap,
+    pin::Pin,
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+
+use bytes::{Buf, Bytes};
+use emberkeep_client::Address;
+use emberkeep_storage::Lsn;
+use futures_util::future::join_all;
+use serde_json::Value;
+use tokio::{sync::Notify, time::Instant};
+
+use super::{
+    disk::Disk,
+    kinds::{CHANGE, HITS, MESSAGE, MESSAGE_WITH_TIME, REPORT, STATUS, WAIT},
+    links::{Lane, Links},
+    members::{Answer, Answering, Changing, Reporting, Respond},
+    raft::{Consensus, Role},
+    standing::Standing,
+    state_machine::EngineData,
+};
+use crate::node::{
+    Node,
+    error::{Code, Error, Result},
+    role::Member,
+};
+
+/// How long a write or read at the level ALL waits for a member that makes no progress, and for one that does.
+const ALL_MAX: Duration = Duration::from_secs(5);
+const ALL_WITH_PROGRESS_MAX: Duration = Duration::from_secs(60);
+
+/// The request is valid, but the set cannot carry it out now.
+pub(super) fn unable(why: impl ToString) -> Error {
+    Error::new(Code::Behind, why.to_string())
+}
+
+/// This member, as others see it.
+pub(super) struct Answers {
+    pub(super) node: Arc<Node>,
+    pub(super) consensus: Consensus,
+    pub(super) data: Arc<EngineData>,
+    pub(super) links: Arc<Links>,
+    /// The port of `--sentinel-port`.
+    pub(super) sentinel: Option<u16>,
+    /// Has the view published at once.
+    pub(super) news: Notify,
+    standing: Mutex<Standing>,
+    is_removed: AtomicBool,
+}
+
+impl Answers {
+    /// `run` names this process.
+    pub(super) fn new(
+        node: Arc<Node>,
+        consensus: Consensus,
+        data: Arc<EngineData>,
+        links: Arc<Links>,
+        run: u64,
+        sentinel: Option<u16>,
+    ) -> Answers {
+        let standing = Standing::new(consensus.id(), run, consensus.timing(), consensus.has_history());
+        consensus.set_ballot(standing.ballot());
+        let (news, is_removed) = Default::default();
+        Answers { node, consensus, data, links, sentinel, news, standing: Mutex::new(standing), is_removed }
+    }
+
+    pub(super) fn standing(&self) -> MutexGuard<'_, Standing> {
+        self.standing.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn is_removed(&self) -> bool {
+        self.is_removed.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn set_removed(&self, is_removed: bool) {
+        self.is_removed.store(is_removed, Ordering::Relaxed);
+    }
+
+    /// The disk of this member, under the ledger and under the engine.
+    pub(super) fn disk(&self) -> Disk {
+        self.consensus.disk().and(self.data.disk())
+    }
+
+    /// Waits until a member has applied the entries up to this index.
+    async fn reach(&self, to: (u64, &Member), index: u64) -> Result<()> {
+        let begun = Instant::now();
+        loop {
+            let asked = Instant::now();
+            let Err(why) =
+                self.links.call(to, Lane::Waits, WAIT, index.to_le_bytes().to_vec(), ALL_MAX).await
+            else {
+                return Ok(());
+            };
+            let timing = self.consensus.timing();
+            let report = self.links.reports.fresh().remove(&to.0).and_then(|answered| answered.report);
+            let is_working = report.is_some_and(|report| {
+                u128::from(report.idle_ms) < timing.election.as_millis() && !report.disk.is_blocked(timing)
+            });
+            if !is_working || asked.elapsed() < ALL_MAX || begun.elapsed() > ALL_WITH_PROGRESS_MAX {
+                return Err(unable(format!("{}: {why}", to.1.name)));
+            }
+        }
+    }
+
+    /// Sends a question to all other members at once. Returns the answers that come in time, by the ids of the members.
+    async fn call_others(&self, kind: u8, request: &[u8]) -> BTreeMap<u64, Bytes> {
+        let (others, within) = (self.consensus.others(), self.consensus.timing().election);
+        let call = |(id, member): (&u64, &Member)| {
+            self.links.call((*id, member), Lane::Questions, kind, request.to_vec(), within)
+        };
+        let answers = join_all(others.iter().map(call)).await;
+        others.into_keys().zip(answers).filter_map(|(id, answer)| Some((id, answer.ok()?))).collect()
+    }
+
+    /// Sends the other members the keys that were read here. A member that does not answer misses them.
+    pub(super) async fn share_hits(&self, keys: &[u8]) {
+        self.call_others(HITS, keys).await;
+    }
+
+    /// Asks the other members for their status. Those that do not answer are left out.
+    pub(super) async fn ask_all(&self) -> BTreeMap<u64, Value> {
+        let answers = self.call_others(STATUS, &[]).await.into_iter();
+        answers.filter_map(|(id, answer)| Some((id, serde_json::from_slice(&answer).ok()?))).collect()
+    }
+
+    /// The status from the leader, which is newer than its last report.
+    async fn ask_leader(&self) -> Option<Value> {
+        let Role::Follower { leader: Some((id, leader)) } = self.consensus.roles().now() else { return None };
+        if !self.consensus.has_leader() || self.standing().fault.is_some() {
+            return None;
+        }
+        let answer = self
+            .links
+            .call((id, &leader), Lane::Questions, STATUS, vec![], self.links.reports.patience(id))
+            .await;
+        serde_json::from_slice(&answer.ok()?).ok()
+    }
+}
+
+impl Answer for Answers {
+    fn id(&self) -> u64 {
+        self.consensus.id()
+    }
+
+    fn status(&self) -> Reporting<'_> {
+        Box::pin(async {
+            let told = self.ask_leader().await;
+            let mut status = self.facts().status();
+            // A primary of release 84258ad leaves out some fields.
+            for (name, value) in told.iter().filter_map(Value::as_object).flatten() {
+                status[name] = value.clone();
+            }
+            status
+        })
+    }
+
+    fn add(&self, node: Address, replaces: Option<String>) -> Changing<'_> {
+        Box::pin(self.add_node(node, replaces))
+    }
+
+    fn remove(&self, name: String) -> Changing<'_> {
+        Box::pin(self.remove_node(name))
+    }
+
+    fn transfer(&self, name: String) -> Changing<'_> {
+        Box::pin(async move { self.hand_over(Some(&name)).await })
+    }
+
+    fn leads(&self) -> Option<u64> {
+        // Not the term of the last election: the engine may not lead in it yet.
+        self.data.leads()
+    }
+
+    fn confirm(&self, term: u64) -> Pin<Box<dyn Future<Output = bool> + Send + '_>> {
+        Box::pin(self.consensus.confirm(term))
+    }
+
+    fn silent(&self) -> Vec<String> {
+        let silent = self.consensus.silent().unwrap_or_default();
+        let members = self.consensus.members().into_iter();
+        members.filter(|(id, _)| silent.contains(id)).map(|(_, member)| member.name).collect()
+    }
+
+    fn reach_all(&self) -> Changing<'_> {
+        Box::pin(async {
+            let last = self.consensus.last_index();
+            let (others, voters) = (self.consensus.others(), self.consensus.voters());
+            let voters = others.iter().filter(|(id, _)| voters.contains(id));
+            join_all(voters.map(|(id, member)| self.reach((*id, member), last))).await.into_iter().collect()
+        })
+    }
+
+    fn number_above(&self, lsn: Lsn) -> Changing<'_> {
+        Box::pin(async move {
+            let term = self.data.leads().ok_or_else(|| Error::invalid("this member does not lead"))?;
+            self.data.number_above(term, self.consensus.base(), lsn).await
+        })
+    }
+}
+
+impl Respond for Answers {
+    fn answer(&self, kind: u8, mut request: Bytes) -> Answering<'_> {
+        Box::pin(async move {
+            let cut = |_| "the message is cut off".to_owned();
+            let time = match kind {
+                HITS => {
+                    self.data.note_hits(&request);
+                    return Ok(vec![]);
+                }
+                STATUS => return Ok(self.facts().status().to_string().into_bytes()),
+                REPORT => return serde_json::to_vec(&self.report()).map_err(|error| error.to_string()),
+                CHANGE => {
+                    let change = serde_json::from_slice(&request).map_err(|error| error.to_string())?;
+                    let outcome =
+                        self.store_change(change).await.map_err(|error| error.detail().to_owned())?;
+                    return serde_json::to_vec(&outcome).map_err(|error| error.to_string());
+                }
+                WAIT => {
+                    let index = request.try_get_u64_le().map_err(cut)?;
+                    return self.consensus.wait_for(index, ALL_MAX).await.map(|()| vec![]);
+                }
+                MESSAGE_WITH_TIME => Some(request.try_get_u64_le().map_err(cut)?),
+                MESSAGE => None,
+                // A newer release may have more requests.
+                _ => return Err(format!("this release does not support this request, kind={kind}")),
+            };
+            if self.links.is_fenced() {
+                return Err(crate::replica_set::links::FENCED.to_owned());
+            }
+            Ok(self.consensus.answer(&request, time).await)
+        })
+    }
+
+    fn receiving(&self, kind: u8) {
+        if matches!(kind, MESSAGE | MESSAGE_WITH_TIME) {
+            self.consensus.note_entries();
+        }
+    }
+}

@@ -1,0 +1,241 @@
+//! The connections to the other members: which request takes which one, where each member is, and when a connection is stuck.
+
+use std::{
+    collections::BTreeMap,
+    io,
+    pin::Pin,
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+
+use bytes::Bytes;
+use emberkeep_client::{Address, PeerKey};
+use tokio::time::{Instant, sleep};
+
+use super::{
+    bootstrap::Hello,
+    kinds::{MESSAGE, MESSAGE_WITH_TIME},
+    link::{Link, LinkError, route_to},
+    raft::{Cargo, Reply, Transport},
+    report::Reports,
+    state_machine::EngineData,
+    timing::{HEARTBEAT, Timing},
+};
+use crate::{node::role::Member, replication::peer::Peer};
+
+pub(super) const FENCED: &str = "this member runs twice";
+/// Only shorter messages carry the time of the primary.
+const SHORT: usize = 16 << 10;
+/// How often entries check whether a silent member is back.
+const BACK_POLL: Duration = Duration::from_millis(20);
+/// In effect no timeout. The system closes a connection whose data are not acknowledged.
+const UNTIL_ANSWERED: Duration = Duration::from_secs(24 * 3600);
+
+/// The requests of one connection are answered in order. So each kind has its own, and none waits for a slower kind.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Lane {
+    /// Heartbeats and votes.
+    Signals,
+    Entries,
+    /// The order to copy the data.
+    Copy,
+    /// Reports, which never wait for a disk.
+    Reports,
+    /// Requests that are not urgent.
+    Questions,
+    /// Requests that wait for a commit.
+    Waits,
+}
+
+/// A future with an answer.
+pub(super) type Called<T> = Pin<Box<dyn Future<Output = Result<T, LinkError>> + Send>>;
+
+/// The network: sockets, or a simulation. A member is named by its id and its address.
+pub(super) trait Network: Send + Sync + 'static {
+    /// As [`Link::call`].
+    fn call(
+        &self,
+        to: (u64, &str),
+        lane: Lane,
+        kind: u8,
+        request: Vec<u8>,
+        within: Duration,
+    ) -> Called<Bytes>;
+
+    /// Connects ahead of need.
+    fn connect(&self, _to: (u64, &str), _lane: Lane) {}
+
+    /// Closes a connection. Its calls fail, and the next one connects again.
+    fn reset(&self, _id: u64, _lane: Lane) {}
+
+    /// Asks who has this address. `own` is that of the caller, and `searches` says that it looks for members.
+    fn hello(&self, at: &Address, own: &str, searches: bool) -> Called<Hello>;
+}
+
+/// The real network.
+pub(super) struct Sockets {
+    key: Option<PeerKey>,
+    links: Mutex<BTreeMap<(u64, Lane), (String, Link)>>,
+}
+
+impl Sockets {
+    pub fn new(key: Option<PeerKey>) -> Sockets {
+        Sockets { key, links: Mutex::default() }
+    }
+
+    fn link(&self, (id, http): (u64, &str), lane: Lane) -> Result<Link, LinkError> {
+        let mut links = lock(&self.links);
+        if let Some((_, link)) = links.get(&(id, lane)).filter(|(known, _)| known == http) {
+            return Ok(link.clone());
+        }
+        let link = Link::new(http.parse().map_err(LinkError::NotSent)?, route_to(id), self.key.clone());
+        if let Some((_, old)) = links.insert((id, lane), (http.to_owned(), link.clone())) {
+            old.reset();
+        }
+        Ok(link)
+    }
+}
+
+impl Network for Sockets {
+    fn call(
+        &self,
+        to: (u64, &str),
+        lane: Lane,
+        kind: u8,
+        request: Vec<u8>,
+        within: Duration,
+    ) -> Called<Bytes> {
+        let link = self.link(to, lane);
+        Box::pin(async move { link?.call(kind, request, within).await })
+    }
+
+    fn connect(&self, to: (u64, &str), lane: Lane) {
+        self.link(to, lane).iter().for_each(Link::connect);
+    }
+
+    fn reset(&self, id: u64, lane: Lane) {
+        lock(&self.links).get(&(id, lane)).iter().for_each(|(_, link)| link.reset());
+    }
+
+    fn hello(&self, at: &Address, own: &str, searches: bool) -> Called<Hello> {
+        let (peer, own) = (Peer::new(at.clone(), self.key.clone()), own.to_owned());
+        Box::pin(async move {
+            peer.greet(&own, searches).await.map_err(|why| LinkError::NotSent(why.to_string()))
+        })
+    }
+}
+
+/// Reaches the other members.
+pub(super) struct Links {
+    pub network: Arc<dyn Network>,
+    pub reports: Arc<Reports>,
+    data: Arc<EngineData>,
+    timing: Timing,
+    /// Where members were found that did not answer at their address in the membership.
+    found: Mutex<BTreeMap<u64, String>>,
+    is_fenced: AtomicBool,
+}
+
+impl Links {
+    pub fn new(network: Arc<dyn Network>, data: Arc<EngineData>, timing: Timing) -> Links {
+        let (found, is_fenced) = Default::default();
+        Links { network, reports: Arc::new(Reports::new(timing)), data, timing, found, is_fenced }
+    }
+
+    /// Ends all messages of Raft from and to this process.
+    pub fn fence(&self) {
+        self.is_fenced.store(true, Ordering::Relaxed);
+    }
+
+    pub fn is_fenced(&self) -> bool {
+        self.is_fenced.load(Ordering::Relaxed)
+    }
+
+    /// The address at which a member is called.
+    pub fn address(&self, id: u64, member: &Member) -> String {
+        lock(&self.found).get(&id).unwrap_or(&member.http).clone()
+    }
+
+    /// Calls a member at this address from now on.
+    pub fn found(&self, id: u64, at: &Address) {
+        lock(&self.found).insert(id, at.to_string());
+    }
+
+    /// Sends a request. After a timeout the connection is replaced: TCP waits ever longer before it sends lost data again, and
+    /// would still be waiting when the network is back.
+    pub fn call(
+        &self,
+        (id, to): (u64, &Member),
+        lane: Lane,
+        kind: u8,
+        request: Vec<u8>,
+        within: Duration,
+    ) -> Called<Bytes> {
+        let (network, begun) = (self.network.clone(), Instant::now());
+        let answer = network.call((id, &self.address(id, to)), lane, kind, request, within);
+        let is_patient = lane != Lane::Waits && within > self.timing.election / 2;
+        Box::pin(async move {
+            let answer = answer.await;
+            if matches!(answer, Err(LinkError::Lost(_))) && is_patient && begun.elapsed() >= within {
+                network.reset(id, lane);
+            }
+            answer
+        })
+    }
+
+    /// Sends entries. Fails only if the member reports that it has received and stored nothing for a while.
+    fn send_entries(&self, (id, to): (u64, &Member), kind: u8, request: Vec<u8>) -> Called<Bytes> {
+        let (network, reports, mut http) = (self.network.clone(), self.reports.clone(), self.address(id, to));
+        let patience = self.timing.patience();
+        Box::pin(async move {
+            // A member that cannot answer may still receive. Entries would keep it from replacing this leader.
+            while reports.error(id).is_some() {
+                sleep(BACK_POLL).await;
+                http = reports.all().remove(&id).map_or(http, |answered| answered.http);
+            }
+            let (answer, begun) =
+                (network.call((id, &http), Lane::Entries, kind, request, UNTIL_ANSWERED), Instant::now());
+            let stuck = async {
+                while !reports.is_idle(id, begun, patience) {
+                    sleep(HEARTBEAT).await;
+                }
+                network.reset(id, Lane::Entries);
+            };
+            tokio::select! {
+                biased;
+                answer = answer => answer,
+                () = stuck => Err(LinkError::Lost("the member answers, but the entries do not reach it".to_owned())),
+            }
+        })
+    }
+}
+
+impl Transport for Links {
+    fn send(&self, to: (u64, &Member), request: Vec<u8>, cargo: Cargo) -> Reply {
+        if self.is_fenced() {
+            return Box::pin(std::future::ready(Err(io::Error::other(FENCED))));
+        }
+        // Heartbeats are short, so the followers get the time often enough.
+        let (kind, request) = match self.data.time_of_primary().filter(|_| request.len() <= SHORT) {
+            Some(now) => (MESSAGE_WITH_TIME, [&now.to_le_bytes(), &*request].concat()),
+            None => (MESSAGE, request),
+        };
+        let answer = match cargo {
+            Cargo::Signal(within) => self.call(to, Lane::Signals, kind, request, within),
+            Cargo::Entries => self.send_entries(to, kind, request),
+            Cargo::Copy => self.call(to, Lane::Copy, kind, request, UNTIL_ANSWERED),
+        };
+        Box::pin(async move { answer.await.map(|bytes| bytes.to_vec()).map_err(io::Error::other) })
+    }
+
+    fn locate(&self, (id, member): (u64, &Member)) -> Member {
+        Member { http: self.address(id, member), ..member.clone() }
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

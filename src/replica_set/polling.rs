@@ -1,0 +1,50 @@
+//! Asks the other members for their reports.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use tokio::{
+    task::{AbortHandle, JoinSet},
+    time::{Instant, sleep, sleep_until},
+};
+
+use super::{
+    handlers::Answers, kinds::REPORT, link::LinkError, links::Lane, report::ASK_EVERY, timing::HEARTBEAT,
+};
+
+/// Asks all other members for their reports, each at its own pace.
+pub(super) async fn collect(answers: Arc<Answers>) {
+    let (mut tasks, mut asking) = (JoinSet::new(), BTreeMap::<u64, AbortHandle>::new());
+    loop {
+        let others = answers.consensus.others();
+        asking.extract_if(.., |id, _| !others.contains_key(id)).for_each(|(_, task)| task.abort());
+        answers.links.reports.retain(|id| others.contains_key(id));
+        while tasks.try_join_next().is_some() {}
+        for id in others.into_keys() {
+            asking.entry(id).or_insert_with(|| tasks.spawn(ask(answers.clone(), id)));
+        }
+        sleep(HEARTBEAT).await;
+    }
+}
+
+async fn ask(answers: Arc<Answers>, id: u64) {
+    let (links, within) = (&answers.links, answers.consensus.timing().election);
+    loop {
+        let asked_at = Instant::now();
+        if let Some(member) = answers.consensus.members().remove(&id) {
+            let http = links.address(id, &member);
+            let answer = match links.call((id, &member), Lane::Reports, REPORT, vec![], within).await {
+                Ok(bytes) => serde_json::from_slice(&bytes).map(Some).map_err(|error| error.to_string()),
+                Err(LinkError::Refused(_)) => Ok(None),
+                Err(error) => Err(error.to_string()),
+            };
+            if answer.is_ok() {
+                // A connection takes up to five round trips, which an election has no time for.
+                [Lane::Signals, Lane::Entries]
+                    .into_iter()
+                    .for_each(|lane| links.network.connect((id, &http), lane));
+            }
+            links.reports.note(id, http, asked_at, answer);
+        }
+        sleep_until(asked_at + ASK_EVERY).await;
+    }
+}

@@ -1,0 +1,358 @@
+//! Publishes this member's view of its set to the node, ten times a second and at each election.
+//!
+//! It waits for no disk and no other member, so the view stays true while they hang.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use emberkeep_storage::Lsn;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::{
+    bootstrap::Hello,
+    handlers::Answers,
+    raft::{Ballot, Role, uid},
+    report::{Report, State, Verdict},
+    timing::HEARTBEAT,
+    view::Facts,
+};
+use crate::node::{
+    self, Status,
+    replication::{
+        Advertised, REMOVED, Replica, ReplicaSet,
+        view::{Cause, SetView},
+    },
+    role::{Formed, Member},
+    set_settings::Stored,
+};
+
+/// An outage that lasts longer than this, and than any failover, makes the node unready. So do data of this age.
+const UNREADY_AFTER: Duration = Duration::from_secs(5);
+const STARTING: &str = "this member has not caught up with a primary since its start";
+const RELOADING: &str = "this member has lost the lead, and reloads its data";
+/// The least time between two warnings in the log.
+const WARN_EVERY: Duration = Duration::from_secs(5);
+
+impl Answers {
+    /// Whether this member takes writes.
+    pub(super) fn is_primary(&self) -> bool {
+        self.node.role() == node::Role::Primary
+    }
+
+    /// The other member that takes writes. One that has been quiet for longer than `patience` counts as none.
+    fn other_primary(&self, patience: impl Fn(u64) -> Duration) -> Option<u64> {
+        if let Role::Follower { leader: Some((id, _)) } = self.consensus.roles().now()
+            && self.consensus.since_leader().is_some_and(|silence| silence < patience(id))
+        {
+            return Some(id);
+        }
+        // Raft learns nothing while the disk hangs, and a clone is sent nothing.
+        if self.disk().pending() < HEARTBEAT && self.standing().fault.is_none() {
+            return None;
+        }
+        let claims =
+            self.links.reports.fresh().into_iter().filter(|(id, answered)| answered.age() < patience(*id));
+        claims.filter_map(|(id, answered)| Some((answered.report?.primary?.0, id))).max().map(|(_, id)| id)
+    }
+
+    /// The report of this member, without its verdict.
+    fn own_report(&self) -> Report {
+        let (run, fault, unable_since) = {
+            let standing = self.standing();
+            (standing.run, standing.fault.clone(), standing.unable_since)
+        };
+        let http = &self.node.names().http;
+        Report {
+            run,
+            // Without `--advertise` it has no host.
+            advertise: Some(http.clone())
+                .filter(|http| !http.trim_start_matches("https://").starts_with(':')),
+            is_unable: unable_since.is_some_and(|since| since.elapsed() >= self.consensus.timing().election),
+            is_resigning: self.data.is_resigning(),
+            resp: self.node.names().resp.clone(),
+            sentinel: self.sentinel,
+            disk: self.disk(),
+            idle_ms: self.consensus.idle().as_millis() as u64,
+            durable: self.consensus.durable_index(),
+            flags: self.node.flags(),
+            fault,
+            sees: self.links.reports.seen(),
+            primary: None,
+        }
+    }
+
+    /// The answer to a request for a report.
+    pub(super) fn report(&self) -> Report {
+        Report { primary: self.data.leads().map(|term| (term, self.facts().verdict())), ..self.own_report() }
+    }
+
+    pub(super) fn facts(&self) -> Facts {
+        let (consensus, reports) = (&self.consensus, &self.links.reports);
+        let (own, timing) = (consensus.id(), consensus.timing());
+        let locate =
+            |(id, member): (u64, Member)| (id, Member { http: self.links.address(id, &member), ..member });
+        let members: BTreeMap<u64, Member> = consensus.members().into_iter().map(locate).collect();
+        let others: BTreeMap<_, _> =
+            reports.fresh().into_iter().map(|(id, answered)| (id, answered.report)).collect();
+        let is_able =
+            |id: &u64| !others.get(id).and_then(Option::as_ref).is_some_and(|report| report.is_unable);
+        Facts {
+            own,
+            timing,
+            term: consensus.term(),
+            is_removed: self.is_removed(),
+            voters: consensus.voters(),
+            primary: match self.data.leads() {
+                Some(_) => consensus.has_leader().then_some(own),
+                None => self.other_primary(|_| timing.election).filter(is_able),
+            },
+            reports: others.into_iter().chain([(own, Some(self.own_report()))]).collect(),
+            errors: members.keys().filter_map(|id| Some((*id, reports.error(*id)?))).collect(),
+            members,
+            progress: consensus.progress(),
+            waiting: self.data.waiting(),
+        }
+    }
+}
+
+/// Publishes until the member stops.
+pub(super) async fn publish(answers: Arc<Answers>, hello: Hello) {
+    let (consensus, mut roles) = (&answers.consensus, answers.consensus.roles());
+    let mut publisher = Publisher::new(answers.clone(), hello);
+    loop {
+        let role = roles.now();
+        if matches!(role, Role::Stopped { .. }) {
+            return;
+        }
+        let is_reluctant =
+            answers.disk().problem(consensus.timing()).is_some() || answers.data.is_resigning();
+        let is_unable = matches!(role, Role::Leader { .. }) && answers.data.leads().is_none();
+        {
+            let mut standing = answers.standing();
+            standing.update(&answers.links.reports.fresh(), consensus.voters().len(), consensus.last_index());
+            consensus.set_ballot(Ballot { is_reluctant, ..standing.ballot() });
+            standing.unable_since = is_unable.then(|| standing.unable_since.unwrap_or_else(Instant::now));
+            if standing.is_twin() {
+                answers.links.fence();
+            }
+        }
+        publisher.publish();
+        tokio::select! {
+            _ = timeout(HEARTBEAT, roles.after(&role)) => {}
+            () = answers.news.notified() => {}
+        }
+    }
+}
+
+/// What was published before.
+pub(super) struct Publisher {
+    answers: Arc<Answers>,
+    hello: Hello,
+    members: BTreeMap<u64, Member>,
+    /// The stored settings, and the LSN of the configuration that they are from.
+    stored: Option<(Lsn, Stored)>,
+    outage_since: Option<Instant>,
+    resigning_since: Option<Instant>,
+    has_been_current: bool,
+    /// The last warning, and its time.
+    warned: Option<(String, Instant)>,
+}
+
+impl Publisher {
+    pub fn new(answers: Arc<Answers>, hello: Hello) -> Publisher {
+        let (members, stored, outage_since, resigning_since, has_been_current, warned) = Default::default();
+        Publisher { answers, hello, members, stored, outage_since, resigning_since, has_been_current, warned }
+    }
+
+    pub fn publish(&mut self) {
+        let facts = self.answers.facts();
+        let verdict = facts.verdict();
+        self.publish_primary(&facts);
+        self.publish_members(&facts, &verdict);
+        let view = self.view(&facts, verdict);
+        self.warn(&view);
+        self.answers.node.replication().set_view(view);
+    }
+
+    /// Tells the node who leads, and how old its data is. A quiet leader counts as none, so that requests wait for the next one.
+    fn publish_primary(&mut self, facts: &Facts) {
+        let Answers { node, consensus, links, .. } = &*self.answers;
+        let replication = node.replication();
+        let primary = facts.primary.filter(|id| *id != facts.own);
+        let primary = primary.and_then(|_| self.answers.other_primary(|id| links.reports.patience(id)));
+        let primary = primary.and_then(|id| advertised(facts.members.get(&id)?));
+        let known =
+            node.upstream().map(|upstream| Advertised { http: upstream.primary, resp: upstream.resp });
+        // While it copies, the thread that copies describes the primary.
+        if known != primary && !self.answers.data.is_copying() {
+            replication.elected(primary.clone());
+        }
+        let since_current = consensus.since_current();
+        if self.answers.standing().fault.is_some() {
+            // Its readers would see values of long ago.
+            self.has_been_current = false;
+            replication.set_complete(false);
+        } else if facts.primary == Some(facts.own)
+            || since_current.is_some_and(|age| self.has_been_current || age < facts.timing.election)
+        {
+            self.has_been_current = true;
+            replication.set_complete(true);
+        }
+        if let Some(primary) = primary {
+            let at = |since| node.monotonic().saturating_sub(since);
+            let (heard_at, current_at) = (consensus.since_leader().map(at), since_current.map(at));
+            replication.report(&primary.http, |upstream| {
+                (upstream.heard_at, upstream.current_at) = (heard_at, current_at)
+            });
+        }
+    }
+
+    /// Publishes the members, for clients and for nodes that join this set.
+    fn publish_members(&mut self, facts: &Facts, verdict: &Verdict) {
+        let node = &self.answers.node;
+        let known: BTreeMap<u64, Advertised> =
+            facts.members.iter().filter_map(|(id, member)| Some((*id, advertised(member)?))).collect();
+        let replicas = facts.progress.iter().filter_map(|(id, progress)| {
+            let (lsn, lag) = progress.behind?;
+            Some(Replica {
+                at: known.get(id)?.clone(),
+                lsn: if lag.frames == 0 { node.stats().durable } else { lsn },
+                behind_frames: lag.frames,
+                behind_bytes: lag.bytes,
+                behind: Some(Duration::from_millis(lag.ms)),
+            })
+        });
+        let silent = verdict
+            .members
+            .iter()
+            .filter(|(id, member)| member.state == State::Silent && known.contains_key(id));
+        node.replication().set_members(ReplicaSet {
+            voters: facts.voters.len(),
+            replicas: replicas.collect(),
+            own: facts.own,
+            silent: silent.map(|(id, _)| *id).collect(),
+            is_removed: self.answers.is_removed(),
+            members: known,
+            ..ReplicaSet::default()
+        });
+        if facts.members != self.members && !facts.members.is_empty() {
+            self.members.clone_from(&facts.members);
+            // Named as the founder, because a new node can copy the data from any member.
+            let set = Some(Formed { members: facts.members.clone(), founder: facts.own });
+            node.greeting().set(&Hello { set, ..self.hello.clone() });
+        }
+    }
+
+    fn view(&mut self, facts: &Facts, verdict: Verdict) -> SetView {
+        let Answers { node, consensus, .. } = &*self.answers;
+        let outage = verdict.trouble.as_ref().filter(|trouble| trouble.cause == Cause::Outage);
+        self.outage_since = outage.map(|_| self.outage_since.unwrap_or_else(Instant::now));
+        let is_resigning = self.answers.data.is_resigning();
+        self.resigning_since = is_resigning.then(|| self.resigning_since.unwrap_or_else(Instant::now));
+        let long = UNREADY_AFTER.max(facts.timing.patience());
+        let own = verdict.members.get(&facts.own).filter(|own| own.state == State::Broken);
+        // An old primary was current until a moment ago.
+        let age =
+            consensus.since_current().filter(|_| facts.primary.is_some_and(|primary| primary != facts.own));
+        let age = age.map(|age| age.min(self.answers.data.since_leading().unwrap_or(age)));
+        let unready = match (outage, own.and_then(|own| own.problem.as_ref())) {
+            (Some(outage), _) if self.outage_since.is_some_and(|since| since.elapsed() > long) => {
+                Some(outage.why.clone())
+            }
+            (_, Some(problem)) => Some(format!("this member does not follow its primary: {problem}")),
+            _ if self.resigning_since.is_some_and(|since| since.elapsed() > HEARTBEAT) => {
+                Some(RELOADING.to_owned())
+            }
+            _ if !self.has_been_current => Some(STARTING.to_owned()),
+            _ => age
+                .filter(|age| *age > long)
+                .map(|age| format!("this member is {} s behind its primary", age.as_secs())),
+        };
+        let lsn = node.engine().config_lsn();
+        self.stored.take_if(|(known, _)| *known != lsn);
+        let (_, stored) = self.stored.get_or_insert_with(|| (lsn, node.stored_settings()));
+        let disk = facts.disk(facts.own);
+        let reports = self.answers.links.reports.all().into_iter();
+        let sentinels = reports.filter_map(|(id, answered)| Some((id, answered.report?.sentinel?)));
+        SetView {
+            name: facts.members.get(&facts.own).map_or(&self.hello.name, |own| &own.name).clone(),
+            unready,
+            broken: verdict
+                .members
+                .iter()
+                .filter(|(_, member)| member.state == State::Broken)
+                .map(|(id, _)| *id)
+                .collect(),
+            copying: verdict
+                .members
+                .iter()
+                .filter(|(_, member)| member.state == State::Copying)
+                .map(|(id, _)| *id)
+                .collect(),
+            sentinels: sentinels.chain(self.answers.sentinel.map(|port| (facts.own, port))).collect(),
+            members: Some(facts.members_check(&verdict)),
+            settings: Some(self.answers.settings_check(stored)),
+            disk: disk.problem(facts.timing),
+            disk_delay: disk.delay(),
+            trouble: verdict.trouble,
+        }
+    }
+
+    /// Logs the worst finding when it changes. A failover is not one.
+    fn warn(&mut self, view: &SetView) {
+        let trouble = view
+            .trouble
+            .as_ref()
+            .filter(|trouble| trouble.cause != Cause::Outage)
+            .map(|trouble| &trouble.why);
+        let checks = [&view.members, &view.settings].into_iter().flatten();
+        let check = checks.filter(|(status, _)| *status != Status::Ok).map(|(_, text)| text).next();
+        let finding = view
+            .unready
+            .as_ref()
+            .filter(|why| ![STARTING, RELOADING].contains(&why.as_str()))
+            .or(trouble)
+            .or(check)
+            .filter(|_| !self.answers.is_removed());
+        if self.warned.as_ref().is_some_and(|(text, at)| Some(text) == finding || at.elapsed() < WARN_EVERY) {
+            return;
+        }
+        match finding {
+            Some(finding) => {
+                tracing::warn!("{finding}");
+                self.warned = Some((finding.clone(), Instant::now()));
+            }
+            None if view.trouble.is_none() && self.warned.take().is_some() => {
+                tracing::info!("the replica set works again");
+            }
+            None => {}
+        }
+    }
+}
+
+/// Finds out whether this member was removed: it is not notified of that.
+pub(super) async fn notice_removal(answers: Arc<Answers>) {
+    let (own, mut had_leader_at) = (uid(answers.consensus.id()), Instant::now());
+    let has_other_members = |status: &serde_json::Value| {
+        let nodes = status["nodes"].as_array();
+        !status["primary"].is_null() && nodes.is_some_and(|nodes| nodes.iter().all(|node| node["uid"] != own))
+    };
+    loop {
+        sleep(HEARTBEAT).await;
+        if answers.consensus.has_leader() {
+            had_leader_at = Instant::now();
+            answers.set_removed(false);
+        } else if had_leader_at.elapsed() > UNREADY_AFTER {
+            had_leader_at = Instant::now();
+            let is_removed = answers.ask_all().await.values().any(has_other_members);
+            if is_removed {
+                tracing::warn!("{REMOVED}");
+            }
+            answers.set_removed(is_removed);
+        }
+    }
+}
+
+fn advertised(member: &Member) -> Option<Advertised> {
+    let resp = member.resp.as_ref().and_then(|resp| resp.parse().ok());
+    Some(Advertised { http: member.http.parse().ok()?, resp })
+}

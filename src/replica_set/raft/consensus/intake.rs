@@ -1,0 +1,205 @@
+//! Answers the messages of other members.
+
+use std::time::Duration;
+
+use openraft::{
+    async_runtime::watch::WatchReceiver,
+    raft::{
+        AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
+        TransferLeaderResponse,
+    },
+};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::Consensus;
+use crate::replica_set::raft::{
+    message::{Answer, Request},
+    types::{LogId, SnapshotMeta, Source, Types, Vote},
+};
+
+/// A heartbeat that waits for the disk for this time is answered without it.
+const SYNC_WAIT: Duration = Duration::from_millis(30);
+/// Heartbeats are refused when the disk has hung or been full for this time, because openraft keeps each of them in memory.
+const HUNG_MAX: Duration = Duration::from_secs(60);
+/// How long entries wait for room before they are refused. The leader may have given them up, and sent them again.
+const ROOM_WAIT: Duration = Duration::from_secs(5);
+/// Entries that were sent before a hand-over begin to arrive within this time after it.
+const ENTRIES_WAIT: Duration = Duration::from_millis(300);
+const ROOM_POLL: Duration = Duration::from_millis(10);
+const WAITS: &str = "this member waits for its disk";
+
+impl Consensus {
+    /// Answers a message of another member, which came with this time. The caller has checked that the sender is a peer.
+    pub async fn answer(&self, request: &[u8], time: Option<u64>) -> Vec<u8> {
+        let answer = match Request::decode(request) {
+            Ok(Request::Append(request)) if !request.entries.is_empty() => {
+                self.take_entries(request, time).await
+            }
+            Ok(Request::Snapshot(vote, meta, source)) => {
+                // In a separate task, because the caller drops this future when the connection breaks. The
+                // copy then continues, and the retry of the leader waits for it.
+                let copy = tokio::spawn(self.clone().copy(vote, meta, source));
+                copy.await.map_err(text).and_then(|copied| copied.map(Answer::Snapshot))
+            }
+            // The sender has given up by then, and has closed the connection.
+            Ok(signal) => match timeout(self.timing.election, self.answer_signal(signal, time)).await {
+                Ok(answer) => answer,
+                Err(_) => Err(WAITS.to_owned()),
+            },
+            Err(error) => Err(error.to_string()),
+        };
+        answer.unwrap_or_else(Answer::Failed).encode()
+    }
+
+    /// Notes that entries are arriving.
+    pub fn note_entries(&self) {
+        self.heard().entries_at = Some(Instant::now());
+    }
+
+    /// The time since this member last received or stored entries.
+    pub fn idle(&self) -> Duration {
+        match self.disk().is_busy {
+            true => Duration::ZERO,
+            false => self.heard().entries_at.unwrap_or(self.started).elapsed(),
+        }
+    }
+
+    async fn answer_signal(&self, request: Request, time: Option<u64>) -> Result<Answer, String> {
+        let raft = &self.raft;
+        match request {
+            Request::PreVote(request) | Request::Vote(request) if !self.supports(request.last_log_id) => {
+                Err("this member does not vote at the moment".to_owned())
+            }
+            Request::Transfer(request) if *request.to_node_id() == self.id() && !self.may_lead() => {
+                Err("this member cannot lead at the moment".to_owned())
+            }
+            Request::Append(heartbeat) => self.take_heartbeat(heartbeat, time).await.map(Answer::Append),
+            Request::PreVote(request) => self.pre_vote(request).await.map(Answer::PreVote),
+            Request::Vote(request) => raft.vote(request).await.map(Answer::Vote).map_err(text),
+            Request::Transfer(request) => self.take_over(request).await.map(Answer::Transfer),
+            Request::Time => Ok(Answer::Time(self.data.time())),
+            Request::Snapshot(..) => unreachable!("the caller handles it"),
+        }
+    }
+
+    /// A successor first waits for the leader's last entries. If they do not reach it, it campaigns with what it has.
+    async fn take_over(
+        &self,
+        request: TransferLeaderRequest<Types>,
+    ) -> Result<TransferLeaderResponse<Types>, String> {
+        let at_once = TransferLeaderRequest::new(*request.from_leader(), *request.to_node_id(), None);
+        let is_cut_off = async {
+            sleep(ENTRIES_WAIT).await;
+            self.idle() >= self.timing.silence()
+        };
+        tokio::select! {
+            biased;
+            answer = self.raft.handle_transfer_leader(request) => answer.map_err(text),
+            true = is_cut_off => self.raft.handle_transfer_leader(at_once).await.map_err(text),
+        }
+    }
+
+    fn hear(&self, request: &AppendEntriesRequest<Types>, time: Option<u64>) {
+        // A leader that was frozen may not know yet that it was replaced.
+        if request.vote >= self.raft.metrics().borrow_watched().vote {
+            let (now, mut heard) = (Instant::now(), self.heard());
+            (heard.at, heard.campaigned_at, heard.deferred_at) = (Some(now), None, None);
+            // A new leader does not know yet what was committed before it.
+            let is_known = |at: &LogId| at.leader_id.term == request.vote.leader_id.term;
+            if request.leader_commit.as_ref().is_some_and(is_known) {
+                heard.committed.get_or_insert((now, request.leader_commit));
+            }
+            time.into_iter().for_each(|time| self.hear_time(time));
+        }
+    }
+
+    /// openraft answers a heartbeat only when all earlier entries are synced. Then slow disks on all members would cost the
+    /// leader its lease, although the answer promises nothing about those entries.
+    async fn take_heartbeat(
+        &self,
+        heartbeat: AppendEntriesRequest<Types>,
+        time: Option<u64>,
+    ) -> Result<AppendEntriesResponse<Types>, String> {
+        self.hear(&heartbeat, time);
+        if self.disk().pending() >= HUNG_MAX {
+            return Err(WAITS.to_owned());
+        }
+        let (vote, prev) = (heartbeat.vote, heartbeat.prev_log_id);
+        let without_sync = async {
+            sleep(SYNC_WAIT).await;
+            // openraft handles this after the heartbeat, so it has renewed the lease of this vote.
+            // In a task, because it logs an error if the question is dropped.
+            let raft = self.raft.clone();
+            let follows =
+                tokio::spawn(
+                    async move { raft.with_raft_state(move |state| *state.vote_ref() == vote).await },
+                );
+            matches!(follows.await, Ok(Ok(true))) && self.has_durably(vote, prev)
+        };
+        tokio::select! {
+            biased;
+            answer = self.raft.append_entries(heartbeat) => answer.map_err(text),
+            true = without_sync => Ok(AppendEntriesResponse::Success),
+        }
+    }
+
+    /// Whether this vote and this entry are on the disk.
+    fn has_durably(&self, vote: Vote, entry: Option<LogId>) -> bool {
+        let Some(flushed) = self.raft.watch_log_progress().get() else { return false };
+        // A log that has an entry of some term also has the earlier ones of that term.
+        let has = |entry: LogId| {
+            flushed
+                .last_log_id
+                .is_some_and(|last| last.leader_id == entry.leader_id && last.index >= entry.index)
+        };
+        flushed.vote == vote && entry.is_none_or(has)
+    }
+
+    async fn take_entries(
+        &self,
+        request: AppendEntriesRequest<Types>,
+        time: Option<u64>,
+    ) -> Result<Answer, String> {
+        self.hear(&request, time);
+        let begun = Instant::now();
+        loop {
+            self.note_entries();
+            if !self.has_backlog() && !self.disk().is_blocked(self.timing) {
+                break;
+            }
+            if begun.elapsed() > ROOM_WAIT {
+                return Err("this member has no room for entries".to_owned());
+            }
+            sleep(ROOM_POLL).await;
+        }
+        let answer = self.raft.append_entries(request).await;
+        self.note_entries();
+        answer.map(Answer::Append).map_err(text)
+    }
+
+    /// Copies the data before openraft installs the snapshot. During an installation openraft neither votes
+    /// nor appends, and an error would stop the member.
+    async fn copy(
+        self,
+        vote: Vote,
+        meta: SnapshotMeta,
+        mut source: Source,
+    ) -> Result<SnapshotResponse<Types>, String> {
+        let _turn = self.copying.lock().await;
+        let mine = self.raft.metrics().borrow_watched().vote;
+        if mine > vote {
+            return Ok(SnapshotResponse::new(mine));
+        }
+        // The leader names the address that it had at its start.
+        let leader = vote.leader_id.voted_for;
+        let known = self.members().remove(&leader).or(meta.last_membership.get_node(&leader).cloned());
+        source.member = self.transport.locate((leader, &known.unwrap_or(source.member)));
+        self.data.catch_up(source.clone()).await.map_err(text)?;
+        let snapshot = openraft::Snapshot { meta, snapshot: source };
+        self.raft.install_full_snapshot(vote, snapshot).await.map_err(text)
+    }
+}
+
+fn text(error: impl ToString) -> String {
+    error.to_string()
+}

@@ -1,0 +1,222 @@
+//! Membership of a replica set: its changes, and which members answer.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io,
+    sync::PoisonError,
+    time::Duration,
+};
+
+use emberkeep_storage::Lsn;
+use openraft::{ChangeMembers, Instant as _, async_runtime::watch::WatchReceiver};
+use tokio::time::{Instant, sleep};
+
+use super::{Consensus, REFUSED_PAUSE, Role, purge::SNAPSHOT_TIME_MAX};
+use crate::replica_set::raft::{
+    log::Lag,
+    types::{LogId, Member},
+};
+
+/// A new member becomes a voter when it lacks at most this many entries: a moment of load.
+const NEARLY: u64 = 1000;
+/// How long a new member may take to answer for the first time.
+const FIRST_ANSWER_MAX: Duration = Duration::from_secs(10);
+
+/// What a leader knows of another member.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Progress {
+    /// It has answered a recent heartbeat.
+    pub answers: bool,
+    /// The last entry on its disk.
+    pub index: Option<u64>,
+    /// The last frame on its disk, and what it lacks. `None`: that is not known yet, or it has to copy the data.
+    pub behind: Option<(Lsn, Lag)>,
+}
+
+impl Consensus {
+    /// Invites the other members to a set that this one has formed alone, because it had data before. They copy that data first,
+    /// because the Raft log does not contain it. [`promote_learners`](Self::promote_learners) then makes them voters.
+    ///
+    /// # Errors
+    /// If this member does not lead yet.
+    pub async fn invite(&self, others: BTreeMap<u64, Member>) -> io::Result<()> {
+        let is_invited = {
+            let metrics = self.raft.metrics();
+            let now = metrics.borrow_watched();
+            // Forming the set wrote the first entry. A later change means that they were invited, and perhaps removed since.
+            now.membership_config.voter_ids().count() > 1
+                || now.membership_config.log_id().is_some_and(|changed| changed.index > 0)
+        };
+        if is_invited {
+            return Ok(());
+        }
+        self.commit_barrier().await?;
+        // Purges the first entry. Then the log alone is not enough for a new member, and it copies the data.
+        let applied = self.last_index();
+        self.wait_for(applied, SNAPSHOT_TIME_MAX).await.map_err(io::Error::other)?;
+        self.checkpoint().await?;
+        self.raft.trigger().purge_log(0).await.map_err(io::Error::other)?;
+        let wait = self.raft.wait(Some(SNAPSHOT_TIME_MAX));
+        wait.metrics(|now| now.purged.is_some(), "a purge").await.map_err(io::Error::other)?;
+        self.change(ChangeMembers::AddNodes(others)).await
+    }
+
+    /// If this member leads, makes voters of the learners that have nearly all entries.
+    ///
+    /// # Errors
+    /// If this member does not lead any more.
+    pub async fn promote_learners(&self) -> io::Result<()> {
+        let now = self.raft.metrics().borrow_watched().clone();
+        let (Some(known), Some(last)) = (now.replication, now.last_log_index) else { return Ok(()) };
+        for id in now.membership_config.membership().learner_ids() {
+            let matched = known.get(&id).copied().flatten();
+            if matched.is_some_and(|matched| matched.index + NEARLY >= last) {
+                self.change(ChangeMembers::AddVoterIds(BTreeSet::from([id]))).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds a voter. Returns when it has the data and votes.
+    ///
+    /// # Errors
+    /// If this member does not lead, or another change is under way.
+    pub async fn add(&self, id: u64, member: Member) -> io::Result<()> {
+        self.commit_barrier().await?;
+        self.raft.add_learner(id, member, false).await.map_err(io::Error::other)?;
+        let (begun, mut has_answered) = (Instant::now(), false);
+        while !self.voters().contains(&id) {
+            if !matches!(self.roles().now(), Role::Leader { .. }) {
+                return Err(io::Error::other("another node leads now: ask again"));
+            }
+            has_answered |= self.has_heard(id);
+            if !has_answered && begun.elapsed() > FIRST_ANSWER_MAX {
+                self.change(ChangeMembers::RemoveNodes(BTreeSet::from([id]))).await?;
+                return Err(io::Error::other("the new node does not answer this one, so it was not added"));
+            }
+            sleep(REFUSED_PAUSE).await;
+            self.promote_learners().await?;
+        }
+        Ok(())
+    }
+
+    /// Removes a member. Its id must not be used again.
+    ///
+    /// # Errors
+    /// If this member does not lead, or is to be removed itself: it has to hand over first. If too few others answer: without the
+    /// removed member they would be no quorum.
+    pub async fn remove(&self, id: u64) -> io::Result<()> {
+        // If the member with the newest log leaves, the others may be unable to elect a leader (openraft
+        // #2091).
+        if id == self.id() {
+            return Err(io::Error::other("the leader cannot remove itself: hand over first"));
+        }
+        let mut voters = self.voters();
+        let is_voter = voters.remove(&id);
+        let answering = voters.iter().filter(|id| !self.is_silent(**id)).count();
+        if is_voter && answering <= voters.len() / 2 {
+            let what = format!("only {answering} of the other {} nodes answer, no majority", voters.len());
+            return Err(io::Error::other(format!("{what}: first bring back those that do not answer")));
+        }
+        self.commit_barrier().await?;
+        let id_only = BTreeSet::from([id]);
+        self.change(match is_voter {
+            true => ChangeMembers::RemoveVoters(id_only),
+            // It does not vote yet.
+            false => ChangeMembers::RemoveNodes(id_only),
+        })
+        .await
+    }
+
+    /// The other members, by their ids.
+    pub fn others(&self) -> BTreeMap<u64, Member> {
+        let mut members = self.members();
+        members.remove(&self.id());
+        members
+    }
+
+    /// All members, by their ids.
+    pub fn members(&self) -> BTreeMap<u64, Member> {
+        let now = self.raft.metrics().borrow_watched().membership_config.clone();
+        now.nodes().map(|(id, member)| (*id, member.clone())).collect()
+    }
+
+    /// The members that vote. The others are still copying the data.
+    pub fn voters(&self) -> BTreeSet<u64> {
+        self.raft.voter_ids().collect()
+    }
+
+    /// Gives members other addresses. A connection names the id of its member, so a wrong address cannot count twice.
+    ///
+    /// # Errors
+    /// If this member does not lead.
+    pub async fn readdress(&self, members: BTreeMap<u64, Member>) -> io::Result<()> {
+        self.commit_barrier().await?;
+        let _turn = self.changing.lock().await;
+        // One of them may have been removed meanwhile, and would come back.
+        let known = self.members();
+        let members: BTreeMap<_, _> = members.into_iter().filter(|(id, _)| known.contains_key(id)).collect();
+        self.raft
+            .change_membership(ChangeMembers::SetNodes(members), true)
+            .await
+            .map(drop)
+            .map_err(io::Error::other)
+    }
+
+    /// If this member leads: how far each other member has come, by its id.
+    pub fn progress(&self) -> BTreeMap<u64, Progress> {
+        let now = self.raft.metrics().borrow_watched().clone();
+        let others = now.replication.unwrap_or_default().into_iter().filter(|(id, _)| *id != now.id);
+        let progress = |(id, matched): (u64, Option<LogId>)| {
+            let index = matched.map(|matched| matched.index);
+            let behind = index.and_then(|index| self.log.lag_behind(index));
+            (id, Progress { answers: self.has_heard(id) && !self.is_silent(id), index, behind })
+        };
+        others.map(progress).collect()
+    }
+
+    /// The other voters that have not answered this leader for a while. `None` if this member does not lead.
+    pub fn silent(&self) -> Option<BTreeSet<u64>> {
+        self.raft.metrics().borrow_watched().heartbeat.as_ref()?;
+        Some(self.voters().into_iter().filter(|id| self.is_silent(*id)).collect())
+    }
+
+    /// Whether another member has not answered this leader for a while. A new leader waits that long first.
+    fn is_silent(&self, id: u64) -> bool {
+        let metrics = self.raft.metrics();
+        let now = metrics.borrow_watched();
+        let heard = now.heartbeat.as_ref().and_then(|heard| heard.get(&id)?.as_ref());
+        let mut led = self.led.lock().unwrap_or_else(PoisonError::into_inner);
+        if led.0 != now.current_term {
+            *led = (now.current_term, Instant::now());
+        }
+        id != now.id && heard.map_or_else(|| led.1.elapsed(), |at| at.elapsed()) > self.timing.election
+    }
+
+    /// Whether another member has answered this leader at all.
+    fn has_heard(&self, id: u64) -> bool {
+        let metrics = self.raft.metrics();
+        let now = metrics.borrow_watched();
+        now.heartbeat.as_ref().is_some_and(|heard| heard.get(&id).is_some_and(Option::is_some))
+    }
+
+    /// Commits an entry of this term, after all groups that were proposed. Until then a membership change of the previous
+    /// leader may still be committed, and both changes together could allow two disjoint quorums.
+    ///
+    /// # Errors
+    /// If this member does not lead.
+    pub async fn commit_barrier(&self) -> io::Result<()> {
+        let _turn = self.proposing.lock().await;
+        self.raft.write_blank().await.map(drop).map_err(io::Error::other)
+    }
+
+    async fn change(&self, change: ChangeMembers<u64, Member>) -> io::Result<()> {
+        let _turn = self.changing.lock().await;
+        self.raft.change_membership(change, false).await.map(drop).map_err(io::Error::other)
+    }
+}
+
+/// The id of a member as text. JSON has no integers of this size.
+pub fn uid(id: u64) -> String {
+    format!("{id:016x}")
+}

@@ -1,0 +1,106 @@
+//! The time of a replica set, which deadlines are compared with. Followers keep the time of the primary, and the next primary
+//! continues it. So a wrong system clock expires nothing.
+//!
+//! A heartbeat may have waited for seconds, in the network or in the socket of a frozen process. It proves only that the time is
+//! at least the one it carries, so all heartbeats but the first only move the time forward. The round trip bounds the age of an
+//! answer, so an answer can also move the time back (Cristian, "Probabilistic clock synchronization", 1989).
+
+use std::time::Duration;
+
+use tokio::{
+    task::JoinSet,
+    time::{Instant, sleep, timeout},
+};
+
+use super::Consensus;
+use crate::replica_set::raft::{
+    machine::Time,
+    message::{Answer, Request},
+    peer::Cargo,
+    types::Member,
+};
+
+/// How long a new leader waits for further answers once a majority has answered, and the pause before a follower asks again.
+const GRACE: Duration = Duration::from_millis(200);
+/// How often a follower asks its leader. Even bad clocks drift apart by only a few milliseconds in between.
+const ASK_EVERY: Duration = Duration::from_secs(3);
+
+/// The time of a member, read between `asked_at` and `answered_at`.
+struct Reading {
+    time: Time,
+    asked_at: Instant,
+    answered_at: Instant,
+}
+
+impl Reading {
+    /// The earliest time that the member can have at this instant.
+    fn earliest(&self, at: Instant) -> u64 {
+        self.time.now.saturating_add((at - self.answered_at).as_millis() as u64)
+    }
+}
+
+impl Consensus {
+    /// Takes the time that came with a message of the primary.
+    pub(super) fn hear_time(&self, sent_at: u64) {
+        // The first message replaces the system clock: it may be seconds late, but the clock may be hours fast.
+        let age_max = if self.data.time().is_agreed { Duration::MAX } else { Duration::ZERO };
+        self.data.set_time(sent_at, age_max);
+    }
+
+    /// Keeps the time of this follower from running ahead of its leader's. Never returns.
+    pub async fn follow_time(&self, leader: Option<&(u64, Member)>) {
+        let Some((id, leader)) = leader else { return std::future::pending().await };
+        loop {
+            match self.ask_time(*id, leader).await {
+                Some(reading) if reading.time.is_agreed => {
+                    self.adopt(&reading);
+                    sleep(ASK_EVERY).await;
+                }
+                _ => sleep(GRACE).await,
+            }
+        }
+    }
+
+    /// Decides which time a new leader continues. If no member has heard a primary since its start, the leader takes the median
+    /// of their clocks, so that a single wrong clock has no effect. Of two clocks it takes the earlier one, because too late a
+    /// time would expire everything.
+    pub async fn agree_on_time(&self) {
+        if self.data.time().is_agreed {
+            return;
+        }
+        let others = self.others();
+        let mut asked: JoinSet<_> = others.iter().map(|(id, member)| self.ask_time(*id, member)).collect();
+        let mut readings: Vec<Reading> = Vec::new();
+        loop {
+            let within = if 2 * readings.len() >= others.len() { GRACE } else { self.timing.election };
+            let Ok(Some(reading)) = timeout(within, asked.join_next()).await else { break };
+            readings.extend(reading.ok().flatten());
+        }
+        readings.push(Reading {
+            asked_at: Instant::now(),
+            time: self.data.time(),
+            answered_at: Instant::now(),
+        });
+        if readings.iter().any(|reading| reading.time.is_agreed) {
+            readings.retain(|reading| reading.time.is_agreed);
+        }
+        let now = Instant::now();
+        readings.sort_by_key(|reading| reading.earliest(now));
+        self.adopt(&readings[(readings.len() - 1) / 2]);
+    }
+
+    /// `None` if the member does not answer in time.
+    fn ask_time(&self, id: u64, member: &Member) -> impl Future<Output = Option<Reading>> + use<> {
+        let asked_at = Instant::now();
+        let reply =
+            self.transport.send((id, member), Request::Time.encode(), Cargo::Signal(self.timing.election));
+        async move {
+            let Ok(Answer::Time(time)) = Answer::decode(&reply.await.ok()?) else { return None };
+            Some(Reading { time, asked_at, answered_at: Instant::now() })
+        }
+    }
+
+    fn adopt(&self, reading: &Reading) {
+        self.data.set_time(reading.earliest(Instant::now()), reading.answered_at - reading.asked_at);
+    }
+}

@@ -1,0 +1,169 @@
+//! When the leader sends heartbeats, and when a follower campaigns. openraft carries out both, and decides every vote.
+
+use std::{future::ready, sync::PoisonError, time::Duration};
+
+use emberkeep_storage::random::Random;
+use futures_util::{StreamExt as _, stream::FuturesUnordered};
+use openraft::{
+    ServerState,
+    async_runtime::watch::WatchReceiver,
+    raft::{VoteRequest, VoteResponse},
+};
+use tokio::time::{Instant, sleep};
+
+use super::Consensus;
+use crate::replica_set::{
+    raft::{
+        message::{Answer, Request},
+        peer::Cargo,
+        types::{LogId, Member, Types, Vote},
+    },
+    timing::{HEARTBEAT, Timing},
+};
+
+/// Resolution of the election timer.
+const POLL: Duration = Duration::from_millis(20);
+/// After each lost term a candidate waits twice as long, up to this many times: slow disks and links need longer for a vote.
+const DOUBLINGS_MAX: u32 = 2;
+/// The longest that a disk is expected to need for a vote.
+const VOTE_MAX: Duration = Duration::from_secs(8);
+
+/// How a member takes part in elections.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Ballot {
+    /// It neither votes nor campaigns.
+    pub abstains: bool,
+    /// It once had the entries up to this index, so it supports no log that lacks them, not even its own.
+    pub index_min: u64,
+    /// It lets the others campaign first.
+    pub is_reluctant: bool,
+}
+
+impl Consensus {
+    /// Sets how this member takes part in elections.
+    pub fn set_ballot(&self, ballot: Ballot) {
+        *self.ballot.lock().unwrap_or_else(PoisonError::into_inner) = ballot;
+    }
+
+    fn ballot(&self) -> Ballot {
+        *self.ballot.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Whether this member may support a candidate whose log ends here.
+    pub(super) fn supports(&self, last: Option<LogId>) -> bool {
+        self.supports_index(last.map_or(0, |last| last.index))
+    }
+
+    /// Whether this member may become the leader.
+    pub(super) fn may_lead(&self) -> bool {
+        self.supports_index(self.last_index())
+    }
+
+    fn supports_index(&self, index: u64) -> bool {
+        let ballot = self.ballot();
+        // openraft forgets at a restart which lease it has granted. That lease is over by then.
+        let is_free = !self.has_history || self.started.elapsed() >= Timing::ELECTION_MIN;
+        is_free && !ballot.abstains && index >= ballot.index_min
+    }
+
+    pub(super) async fn send_heartbeats(self) {
+        loop {
+            sleep(HEARTBEAT).await;
+            let leads = self.raft.metrics().borrow_watched().state == ServerState::Leader;
+            if !self.is_running() || leads && self.raft.trigger().heartbeat().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    pub(super) async fn campaign_when_due(self) {
+        let (timing, seed) = (self.timing, self.id().to_le_bytes());
+        let mut random = Random::from_seed(std::array::from_fn(|at| seed[at % 8]));
+        let mut jitter = || Duration::from_micros(random.below(timing.jitter().as_micros() as u64));
+        // The timer runs for `wait` from `since`.
+        let (mut since, mut wait, mut lost_terms) = (self.started, timing.jitter() + jitter(), 0);
+        let (mut term, mut heard_at) = (self.term(), None);
+        while self.is_running() {
+            sleep(POLL).await;
+            let (state, current_term) = {
+                let metrics = self.raft.metrics();
+                let now = metrics.borrow_watched();
+                (now.state, now.current_term)
+            };
+            let (now, heard) = (Instant::now(), self.heard().at);
+            let is_new_term = std::mem::replace(&mut term, current_term) != current_term;
+            if state == ServerState::Leader || std::mem::replace(&mut heard_at, heard) != heard {
+                let at = heard.filter(|_| state != ServerState::Leader).unwrap_or(now);
+                (since, wait, lost_terms) = (at, timing.election + jitter(), 0);
+            } else if is_new_term && state == ServerState::Candidate {
+                (since, wait) = (now, (timing.jitter() + jitter()) * 2u32.pow(lost_terms));
+                lost_terms = DOUBLINGS_MAX.min(lost_terms + 1);
+            } else if is_new_term {
+                // It has voted for another member, whose disk may be as slow, and which saves two votes before its first heartbeat.
+                let vote_takes = Duration::from_millis(self.disk().worst_ms).min(VOTE_MAX);
+                (since, wait) = (now, timing.election + jitter() + 3 * vote_takes);
+            }
+            // While its vote is being saved, it hears nobody.
+            if self.disk().is_busy {
+                since = now;
+            }
+            let reluctance = if self.ballot().is_reluctant { 2 * timing.jitter() } else { Duration::ZERO };
+            let is_deferred = self.heard().deferred_at.is_some_and(|at| now < at + timing.jitter());
+            if now >= since + wait + reluctance && !is_deferred && self.may_lead() {
+                self.heard().campaigned_at.get_or_insert(now);
+                let may_be_slow = lost_terms == DOUBLINGS_MAX
+                    || Duration::from_millis(self.disk().worst_ms) > timing.jitter();
+                let has_votes = state == ServerState::Candidate && may_be_slow && self.ask_ahead().await;
+                // Otherwise with a pre-vote, which disturbs no leader that the others still hear.
+                if has_votes || self.term() == term {
+                    self.raft.trigger().elect(!has_votes).await.ok();
+                }
+                (since, wait) = (Instant::now(), timing.jitter() + jitter());
+            }
+        }
+    }
+
+    /// Lets a majority save its votes for the next term before this member campaigns in it. openraft waits for a vote only for an
+    /// election timeout, which slow disks would always miss. The answers count for nothing: openraft asks again.
+    async fn ask_ahead(&self) -> bool {
+        let (term, heard_at, begun) = (self.term(), self.heard().at, Instant::now());
+        let last = self.log.last();
+        let voters = self.voters();
+        let ask = |(id, member): (u64, Member)| async move {
+            let request = || Request::Vote(VoteRequest::new(Vote::new(term + 1, self.id()), last)).encode();
+            while begun.elapsed() < VOTE_MAX && self.term() == term && self.heard().at == heard_at {
+                let asked_at = Instant::now();
+                let reply =
+                    self.transport.send((id, &member), request(), Cargo::Signal(self.timing.election)).await;
+                match reply.and_then(|bytes| Answer::decode(&bytes)) {
+                    Ok(Answer::Vote(answer)) => return answer.vote_granted,
+                    // Only a timeout may mean a slow disk.
+                    _ if asked_at.elapsed() < self.timing.election / 2 => return false,
+                    _ => {}
+                }
+            }
+            false
+        };
+        let asked: FuturesUnordered<_> =
+            self.others().into_iter().filter(|(id, _)| voters.contains(id)).map(ask).collect();
+        let needed = voters.len() / 2;
+        asked.filter(|is_granted| ready(*is_granted)).take(needed).count().await == needed
+            && self.term() == term
+    }
+
+    /// Answers a pre-vote. On a long link the first campaigns of two followers often cross, and would split the vote. So one that
+    /// has granted a pre-vote waits a moment, and of two that have asked, the one with the lower id refuses. Each does that once, so
+    /// neither can block an election.
+    pub(super) async fn pre_vote(&self, request: VoteRequest<Types>) -> Result<VoteResponse<Types>, String> {
+        let is_asking = self.heard().campaigned_at.is_some_and(|at| at.elapsed() < self.timing.jitter());
+        let is_as_long = request.last_log_id.map_or(0, |last| last.index) == self.last_index();
+        if is_asking && is_as_long && self.id() < request.vote.leader_id.voted_for {
+            return Err("this member campaigns itself".to_owned());
+        }
+        let answer = self.raft.pre_vote(request).await.map_err(|error| error.to_string())?;
+        if answer.vote_granted {
+            self.heard().deferred_at.get_or_insert_with(Instant::now);
+        }
+        Ok(answer)
+    }
+}

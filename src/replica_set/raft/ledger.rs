@@ -1,0 +1,47 @@
+//! What [`Log`](crate::replica_set::raft::log::Log) needs from the disk.
+
+pub use emberkeep_storage::ledger::{Entry, Found, Place};
+use emberkeep_storage::{Result, ledger};
+
+/// A ledger. All calls block, and their effect is durable when they return. After an error other than `DiskFull`
+/// every later call fails.
+pub trait Ledger: Send + 'static {
+    /// Replaces the state.
+    ///
+    /// # Errors
+    /// Of the disk.
+    fn save_state(&mut self, state: &[u8]) -> Result<()>;
+    /// Appends entries with one sync.
+    ///
+    /// # Errors
+    /// Of the disk.
+    fn append(&mut self, entries: &[Entry]) -> Result<()>;
+    /// Removes the entries after this index, all for `None`.
+    ///
+    /// # Errors
+    /// Of the disk.
+    fn truncate_after(&mut self, index: Option<u64>) -> Result<()>;
+    /// Removes the entries up to this position, which may be beyond the end.
+    ///
+    /// # Errors
+    /// Of the disk.
+    fn purge(&mut self, upto: Place) -> Result<()>;
+}
+
+impl Ledger for ledger::Ledger {
+    fn save_state(&mut self, state: &[u8]) -> Result<()> {
+        self.save_state(state)
+    }
+
+    fn append(&mut self, entries: &[Entry]) -> Result<()> {
+        self.append(entries)
+    }
+
+    fn truncate_after(&mut self, index: Option<u64>) -> Result<()> {
+        self.truncate_after(index)
+    }
+
+    fn purge(&mut self, upto: Place) -> Result<()> {
+        self.purge(upto)
+    }
+}

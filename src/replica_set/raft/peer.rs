@@ -1,0 +1,244 @@
+//! Sends the messages of openraft to the other members.
+
+use std::{future::Future, io, pin::Pin, sync::Arc, time::Duration};
+
+use futures_util::future::join_all;
+use openraft::{
+    RaftNetworkFactory, RaftNetworkV2,
+    errors::{RPCError, ReplicationClosed, StreamingError, Unreachable},
+    network::RPCOption,
+    raft::{
+        AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
+        TransferLeaderResponse, VoteRequest, VoteResponse,
+    },
+    type_config::alias::SmSnapshotOf,
+};
+
+use tokio::time::sleep;
+
+use super::{
+    log::Log,
+    machine::Machine,
+    message::{Answer, Request},
+    types::{LogId, Member, Source, Types, Vote},
+};
+
+/// A message times out this much before openraft would drop it, so that the transport learns of the timeout.
+const MARGIN: Duration = Duration::from_millis(20);
+/// How often a message with entries checks whether they are still wanted.
+const WANTED_POLL: Duration = Duration::from_millis(100);
+
+/// What a message carries. Messages of one kind never wait for those of another.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Cargo {
+    /// A heartbeat, a vote or a question, which fails after this time.
+    Signal(Duration),
+    /// Entries. They take as long as the link and the disk need, and fail only for lack of progress.
+    Entries,
+    /// The order to copy the data, which is answered when the copy is complete.
+    Copy,
+}
+
+type Append = AppendEntriesRequest<Types>;
+type Appended = AppendEntriesResponse<Types>;
+
+/// A future with the answer.
+pub type Reply = Pin<Box<dyn Future<Output = io::Result<Vec<u8>>> + Send>>;
+
+/// Sends requests to other members and returns their answers.
+pub trait Transport: Send + Sync + 'static {
+    /// Sends a request to the member with this id and address, where [`Consensus::answer`](crate::replica_set::raft::Consensus::answer)
+    /// handles it.
+    fn send(&self, to: (u64, &Member), request: Vec<u8>, cargo: Cargo) -> Reply;
+
+    /// A member with its current address, if that is newer than the one in the membership.
+    fn locate(&self, (_, member): (u64, &Member)) -> Member {
+        member.clone()
+    }
+}
+
+/// Makes the [`Peer`]s.
+pub struct Peers(pub Arc<dyn Transport>, pub Log);
+
+/// One other member.
+pub struct Peer {
+    transport: Arc<dyn Transport>,
+    log: Log,
+    id: u64,
+    member: Member,
+    /// An entry that the member had when this leader first asked. `None`: not asked yet.
+    found: Option<Option<LogId>>,
+}
+
+impl RaftNetworkFactory<Types> for Peers {
+    type Network = Peer;
+
+    async fn new_client(&mut self, id: u64, member: &Member) -> Peer {
+        Peer { transport: self.0.clone(), log: self.1.clone(), id, member: member.clone(), found: None }
+    }
+}
+
+impl Peer {
+    /// Reports every failure as unreachable: then openraft backs off before it retries.
+    async fn ask<T>(
+        &self,
+        request: Request,
+        cargo: Cargo,
+        expected: impl FnOnce(Answer) -> Option<T>,
+    ) -> Result<T, Unreachable<Types>> {
+        let reply = self.transport.send((self.id, &self.member), request.encode(), cargo);
+        // The message has a copy of the frames. Holding them until the answer would keep purged entries
+        // alive.
+        drop(request);
+        let answer =
+            reply.await.and_then(|bytes| Answer::decode(&bytes)).map_err(|e| Unreachable::new(&e))?;
+        if let Answer::Failed(why) = answer {
+            return Err(Unreachable::from_string(why));
+        }
+        expected(answer).ok_or_else(|| Unreachable::from_string("the answer belongs to another request"))
+    }
+}
+
+fn signal(option: &RPCOption) -> Cargo {
+    Cargo::Signal(option.hard_ttl() - MARGIN)
+}
+
+/// Extracts the expected kind of answer.
+macro_rules! only {
+    ($kind:ident) => {
+        |answer| if let Answer::$kind(answer) = answer { Some(answer) } else { None }
+    };
+}
+
+impl Peer {
+    async fn append(&self, request: Append, option: &RPCOption) -> Result<Appended, Unreachable<Types>> {
+        let cargo = if request.entries.is_empty() { signal(option) } else { Cargo::Entries };
+        self.ask(Request::Append(request), cargo, only!(Append)).await
+    }
+
+    /// Leaves out the entries that the member has.
+    ///
+    /// A new leader finds the end of a follower's log by bisection, and sends entries with each step. On a long and narrow link
+    /// that would delay the first commit by many seconds.
+    async fn append_missing(
+        &mut self,
+        request: Append,
+        option: &RPCOption,
+    ) -> Result<Appended, Unreachable<Types>> {
+        let is_search =
+            request.entries.iter().any(|entry| entry.log_id.leader_id.term < request.vote.leader_id.term);
+        if self.found.is_none() && is_search {
+            self.found = Some(self.find_end(&request, option).await?);
+        }
+        let found = self.found.flatten();
+        let had = request
+            .entries
+            .iter()
+            .take_while(|entry| found.is_some_and(|found| entry.log_id.index <= found.index));
+        let Some((count, last)) = had.enumerate().last().map(|(at, entry)| (at + 1, entry.log_id)) else {
+            return self.append(request, option).await;
+        };
+        // openraft counts an answer for its lease. That is harmless only before the first commit of the term: the lease is used
+        // after it, when a quorum has answered later messages.
+        let has_committed =
+            request.leader_commit.is_some_and(|at| at.leader_id.term == request.vote.leader_id.term);
+        if count == request.entries.len() && !has_committed {
+            return Ok(Appended::Success);
+        }
+        let rest = Append { prev_log_id: Some(last), entries: request.entries[count..].to_vec(), ..request };
+        match self.append(rest, option).await? {
+            // It has lost them since.
+            Appended::Conflict => {
+                self.found = Some(None);
+                self.append(request, option).await
+            }
+            answer => Ok(answer),
+        }
+    }
+
+    /// Finds a recent entry that the member has, in one round trip.
+    async fn find_end(
+        &self,
+        request: &Append,
+        option: &RPCOption,
+    ) -> Result<Option<LogId>, Unreachable<Types>> {
+        let candidates = self.log.recent_before(request.vote.leader_id.term);
+        let has = |id: &LogId| {
+            self.append(
+                Append { vote: request.vote, prev_log_id: Some(*id), entries: vec![], leader_commit: None },
+                option,
+            )
+        };
+        for (answer, id) in join_all(candidates.iter().map(has)).await.into_iter().zip(&candidates) {
+            if matches!(answer?, Appended::Success) {
+                return Ok(Some(*id));
+            }
+        }
+        Ok(None)
+    }
+}
+
+impl RaftNetworkV2<Types> for Peer {
+    type SnapshotData = Source;
+
+    async fn append_entries(
+        &mut self,
+        request: AppendEntriesRequest<Types>,
+        option: RPCOption,
+    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
+        if request.entries.is_empty() {
+            return Ok(self.append(request, &option).await?);
+        }
+        let (log, last) = (self.log.clone(), request.prev_log_id);
+        let given_up = async {
+            while !log.has_given_up(last) {
+                sleep(WANTED_POLL).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = given_up => Err(Unreachable::from_string("the member is too far behind").into()),
+            answer = self.append_missing(request, &option) => Ok(answer?),
+        }
+    }
+
+    async fn vote(
+        &mut self,
+        request: VoteRequest<Types>,
+        option: RPCOption,
+    ) -> Result<VoteResponse<Types>, RPCError<Types>> {
+        Ok(self.ask(Request::Vote(request), signal(&option), only!(Vote)).await?)
+    }
+
+    // The default implementation grants every pre-vote without a message.
+    async fn pre_vote(
+        &mut self,
+        request: VoteRequest<Types>,
+        option: RPCOption,
+    ) -> Result<VoteResponse<Types>, RPCError<Types>> {
+        Ok(self.ask(Request::PreVote(request), signal(&option), only!(PreVote)).await?)
+    }
+
+    async fn full_snapshot(
+        &mut self,
+        vote: Vote,
+        snapshot: SmSnapshotOf<Types, Machine>,
+        cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
+        _option: RPCOption,
+    ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
+        let request = Request::Snapshot(vote, snapshot.meta, snapshot.snapshot);
+        tokio::select! {
+            closed = cancel => Err(closed.into()),
+            answer = self.ask(request, Cargo::Copy, only!(Snapshot)) => Ok(answer?),
+        }
+    }
+
+    // The default implementation always fails.
+    async fn transfer_leader(
+        &mut self,
+        request: TransferLeaderRequest<Types>,
+        option: RPCOption,
+    ) -> Result<TransferLeaderResponse<Types>, RPCError<Types>> {
+        Ok(self.ask(Request::Transfer(request), signal(&option), only!(Transfer)).await?)
+    }
+}

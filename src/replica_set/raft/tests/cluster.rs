@@ -1,0 +1,223 @@
+//! Three members in one process replicate, lose a leader, and catch up.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use super::{Calls, From, Groups, Memory};
+use crate::{
+    node::role::Member,
+    replica_set::{
+        raft::{Consensus, Data, Group, Role},
+        timing::Timing,
+    },
+};
+
+/// Longer than any election takes on a loaded machine.
+const PATIENCE: Duration = Duration::from_secs(30);
+
+struct Cluster {
+    calls: Calls,
+    nodes: Vec<Node>,
+}
+
+struct Node {
+    id: u64,
+    me: Member,
+    ledger: Memory,
+    data: Groups,
+}
+
+impl Cluster {
+    async fn of(count: u64) -> Cluster {
+        let others = Groups::default().others;
+        let nodes = (1..=count).map(|id| {
+            let me = Member { name: format!("n{id}"), ..Member::default() };
+            let data = Groups { others: others.clone(), ..Groups::default() };
+            others.lock().unwrap().insert(me.name.clone(), data.clone());
+            Node { id, me, ledger: Memory::default(), data }
+        });
+        let cluster = Cluster { calls: Calls::default(), nodes: nodes.collect() };
+        for node in &cluster.nodes {
+            cluster.start(node).await;
+        }
+        let members: BTreeMap<_, _> = cluster.nodes.iter().map(|node| (node.id, node.me.clone())).collect();
+        cluster.member(&cluster.nodes[0]).form(members).await.unwrap();
+        cluster
+    }
+
+    async fn start(&self, node: &Node) {
+        let from = Arc::new(From { name: node.me.name.clone(), calls: self.calls.clone() });
+        let data = Arc::new(node.data.clone());
+        let member =
+            Consensus::start((node.id, node.me.clone()), Timing::default(), node.ledger.open(), data, from)
+                .await
+                .unwrap();
+        self.calls.members.lock().unwrap().insert(node.me.name.clone(), member);
+    }
+
+    async fn stop(&self, node: &Node) {
+        let member = self.calls.members.lock().unwrap().remove(&node.me.name).unwrap();
+        member.stop().await.unwrap();
+    }
+
+    fn cut(&self, node: &Node) {
+        self.calls.cut.lock().unwrap().insert(node.me.name.clone());
+    }
+
+    fn heal(&self) {
+        self.calls.cut.lock().unwrap().clear();
+    }
+
+    fn member(&self, node: &Node) -> Consensus {
+        self.calls.members.lock().unwrap()[&node.me.name].clone()
+    }
+
+    /// The member that leads in a term above this one.
+    async fn leader(&self, above: u64) -> (&Node, u64) {
+        let found = tokio::time::timeout(PATIENCE, async {
+            loop {
+                for node in &self.nodes {
+                    let member = self.calls.members.lock().unwrap().get(&node.me.name).cloned();
+                    if let Some(Role::Leader { term }) = member.map(|member| member.roles().now())
+                        && term > above
+                    {
+                        return (node, term);
+                    }
+                }
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
+        });
+        found.await.expect("no leader")
+    }
+
+    async fn propose(&self, (leader, term): (&Node, u64), number: u64, bytes: usize) {
+        self.member(leader).propose(term, group(term, number, bytes), || true).await.unwrap();
+    }
+
+    /// Proposes groups and waits until they are committed.
+    async fn write(&self, (leader, term): (&Node, u64), numbers: std::ops::Range<u64>, bytes: usize) {
+        for number in numbers {
+            self.propose((leader, term), number, bytes).await;
+            let last = group(term, number, 0).last;
+            while !leader.data.applied.lock().unwrap().contains_key(&last) {
+                tokio::time::sleep(Duration::from_millis(1)).await;
+            }
+        }
+    }
+
+    /// Waits until all running members have the same data, up to this group.
+    async fn same(&self, term: u64, number: u64) {
+        let last = group(term, number, 0).last;
+        let all = tokio::time::timeout(PATIENCE, async {
+            let running = |node: &&Node| self.calls.members.lock().unwrap().contains_key(&node.me.name);
+            for node in self.nodes.iter().filter(running) {
+                while node.data.last() != last {
+                    tokio::time::sleep(Duration::from_millis(10)).await;
+                }
+            }
+            let mut data =
+                self.nodes.iter().filter(running).map(|node| node.data.applied.lock().unwrap().clone());
+            let first = data.next().unwrap();
+            assert!(data.all(|other| other == first));
+        });
+        all.await.expect("a member does not catch up");
+    }
+}
+
+fn group(term: u64, number: u64, bytes: usize) -> Group {
+    Group { last: term << 44 | number, frames: vec![number as u8; bytes].into() }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn another_member_takes_over_when_the_leader_stops() {
+    let cluster = Cluster::of(3).await;
+    let (leader, term) = cluster.leader(0).await;
+    cluster.write((leader, term), 1..20, 100).await;
+    cluster.same(term, 19).await;
+
+    cluster.stop(leader).await;
+    let (next, later) = cluster.leader(term).await;
+    cluster.write((next, later), 1..5, 100).await;
+    assert!(cluster.member(next).confirm(later).await);
+
+    cluster.start(leader).await;
+    cluster.same(later, 4).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_that_was_away_gets_the_log() {
+    let cluster = Cluster::of(3).await;
+    let (leader, term) = cluster.leader(0).await;
+    let away = cluster.nodes.iter().find(|node| node.id != leader.id).unwrap();
+    cluster.cut(away);
+    cluster.write((leader, term), 1..20, 100).await;
+    cluster.heal();
+    cluster.same(term, 19).await;
+    assert_eq!(*away.data.copies.lock().unwrap(), 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_that_was_away_too_long_copies_the_data() {
+    let cluster = Cluster::of(3).await;
+    let (leader, term) = cluster.leader(0).await;
+    let away = cluster.nodes.iter().find(|node| node.id != leader.id).unwrap();
+    cluster.cut(away);
+    let behind = cluster.member(leader).last_index();
+    cluster.write((leader, term), 1..40, 1 << 20).await;
+    tokio::time::timeout(PATIENCE, async {
+        // The leader keeps its entries until it has been silent for a while.
+        while leader.ledger.open().1.purged.is_none_or(|purged| purged.index <= behind) {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    })
+    .await
+    .expect("the ledger is never purged");
+
+    cluster.heal();
+    cluster.write((leader, term), 40..42, 100).await;
+    cluster.same(term, 41).await;
+    assert!(*away.data.copies.lock().unwrap() > 0);
+
+    // A restart begins at what was copied.
+    cluster.stop(away).await;
+    cluster.start(away).await;
+    cluster.write((leader, term), 42..44, 100).await;
+    cluster.same(term, 43).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_uncommitted_group_never_reaches_the_data() {
+    let cluster = Cluster::of(3).await;
+    let (old, term) = cluster.leader(0).await;
+    cluster.write((old, term), 1..3, 100).await;
+    cluster.same(term, 2).await;
+
+    cluster.cut(old);
+    cluster.propose((old, term), 3, 100).await;
+    let (new, later) = cluster.leader(term).await;
+    cluster.write((new, later), 1..3, 100).await;
+    cluster.heal();
+
+    cluster.same(later, 2).await;
+    let lost = group(term, 3, 100).last;
+    assert!(cluster.nodes.iter().all(|node| !node.data.applied.lock().unwrap().contains_key(&lost)));
+}
+
+/// The data have passed the LSN of an entry that was never committed: they were copied from another member
+/// just before a power cut.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_entry_does_not_count_as_applied_because_of_its_number() {
+    let cluster = Cluster::of(3).await;
+    let (old, term) = cluster.leader(0).await;
+    cluster.write((old, term), 1..3, 100).await;
+    cluster.cut(old);
+    cluster.propose((old, term), 3, 100).await;
+    let (new, later) = cluster.leader(term).await;
+    cluster.write((new, later), 1..3, 100).await;
+
+    cluster.stop(old).await;
+    old.data.catch_up(&new.me, group(later, 2, 0).last).unwrap();
+    cluster.heal();
+    cluster.start(old).await;
+    cluster.write((new, later), 3..5, 100).await;
+    cluster.same(later, 4).await;
+}

@@ -1,0 +1,121 @@
+//! The types and settings for openraft.
+
+use std::{io, sync::Arc};
+
+use openraft::{Config, SnapshotPolicy};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+
+pub use crate::node::role::Member;
+use crate::replica_set::timing::Timing;
+
+/// The frames of one commit group: what one Raft entry carries.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub struct Group {
+    /// The LSN of the last frame.
+    pub last: u64,
+    /// The frames, as the engine of the primary has encoded them.
+    pub frames: Arc<[u8]>,
+}
+
+impl std::fmt::Debug for Group {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "Group(last={}, bytes={})", self.last, self.frames.len())
+    }
+}
+
+impl std::fmt::Display for Group {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        std::fmt::Debug::fmt(self, f)
+    }
+}
+
+/// The content of a snapshot: no data, only which member has them.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Source {
+    /// The LSN up to which the data of `member` are durable.
+    pub last: u64,
+    /// The member that has the data.
+    pub member: Member,
+}
+
+openraft::declare_raft_types!(
+    /// The types of a replica set.
+    pub Types:
+        D = Group,
+        R = (),
+        NodeId = u64,
+        Node = Member,
+        // One leader per term. openraft's default allows several, and two primaries of one term would use the
+        // same LSNs for different frames.
+        LeaderId = openraft::impls::leader_id_std::LeaderId<u64, u64>,
+);
+
+/// The position of an entry: term and index.
+pub type LogId = openraft::type_config::alias::LogIdOf<Types>;
+/// An entry of the Raft log.
+pub type Entry = openraft::type_config::alias::EntryOf<Types>;
+/// A vote in an election.
+pub type Vote = openraft::type_config::alias::VoteOf<Types>;
+/// The voters and the learners.
+pub type Membership = openraft::Membership<u64, Member>;
+/// The position and the members that a snapshot covers.
+pub type SnapshotMeta = openraft::type_config::alias::SnapshotMetaOf<Types>;
+
+/// The settings of openraft.
+///
+/// Its timers are off, and `consensus::timers` triggers heartbeats and elections instead. openraft uses one number both as the
+/// interval of heartbeats and as their timeout, so frequent heartbeats would limit the round trip to their interval.
+pub(crate) fn config(timing: Timing) -> Arc<Config> {
+    let election_ms = timing.election.as_millis() as u64;
+    let config = Config {
+        cluster_name: "emberkeep".into(),
+        enable_heartbeat: false,
+        enable_elect: false,
+        // These three are now the timeout of a heartbeat, that of a vote, and the lease. They must differ.
+        heartbeat_interval: election_ms - 2,
+        election_timeout_min: election_ms - 1,
+        election_timeout_max: election_ms,
+        // A leader that is heard, but hears no majority, pauses its heartbeats. Otherwise no follower would campaign.
+        quorum_loss_probe_interval: Some(2 * election_ms),
+        // A member that was restored from an old copy gets the log again. Until it has it, it does not vote (`replica_set::standing`).
+        allow_log_reversion: Some(true),
+        // Without pre-vote a member that returns from a partition would depose a healthy leader.
+        enable_pre_vote: Some(true),
+        // By default a restarted leader resumes its term. If the crash cost it unsynced entries that a
+        // follower has, it would reuse their positions for other entries (openraft #2167).
+        enable_leader_restore: Some(false),
+        // Sends entries to the followers as soon as they are readable, while the leader's own sync runs.
+        broadcast_submitted_on_append: Some(true),
+        // `purge_if_large` purges by bytes. openraft can only count entries.
+        snapshot_policy: SnapshotPolicy::Never,
+        max_in_snapshot_log_to_keep: u64::MAX,
+        ..Config::default()
+    };
+    Arc::new(config.validate().expect("the election timeout was validated"))
+}
+
+/// What the ledger keeps besides entries.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct State {
+    /// The last vote.
+    pub vote: Option<Vote>,
+    /// The position up to which the data are known to be durable.
+    pub covered: Option<Covered>,
+}
+
+/// A position in the Raft log up to which the data are durable in the engine's log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Covered {
+    /// The position, and the members at that position.
+    pub meta: SnapshotMeta,
+    /// The last durable frame at that time. At a start the engine's log must reach at least up to here.
+    pub last: u64,
+}
+
+pub(super) fn from_json<T: DeserializeOwned>(bytes: &[u8]) -> io::Result<T> {
+    serde_json::from_slice(bytes).map_err(invalid)
+}
+
+pub(super) fn invalid(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, error)
+}

@@ -1,0 +1,134 @@
+//! The thread that owns the ledger.
+//!
+//! It executes commands in order, and writes all waiting appends with one sync, so a batch grows with the load. On a full disk it
+//! retries until there is room. Any other error is final: the ledger repeats it, and openraft stops the member.
+
+use std::{
+    io,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+        mpsc::{self, Receiver, Sender},
+    },
+    thread,
+};
+
+use emberkeep_storage::Result;
+use openraft::storage::IOFlushed;
+use tokio::sync::oneshot;
+
+use super::{
+    codec::encode_entry,
+    ledger::{Ledger, Place},
+    types::{Covered, Entry, State, Types, Vote},
+};
+use crate::replica_set::disk::{Disk, Meter};
+
+pub(super) enum Command {
+    Append(Vec<Entry>, IOFlushed<Types>),
+    Vote(Vote, Done),
+    Covered(Box<Covered>, Done),
+    Truncate(Option<u64>, Done),
+    Purge(Place),
+    Close(Done),
+}
+
+pub(super) type Done = oneshot::Sender<io::Result<()>>;
+
+/// What other threads see of this one.
+#[derive(Debug, Default)]
+pub(super) struct Activity {
+    meter: Meter,
+    is_stopping: AtomicBool,
+}
+
+impl Activity {
+    pub(super) fn disk(&self) -> Disk {
+        self.meter.read()
+    }
+
+    /// From now on a full disk is an error, so that the member can stop.
+    pub(super) fn stop_waiting(&self) {
+        self.is_stopping.store(true, Ordering::Relaxed);
+    }
+
+    fn write(&self, bytes: usize, write: impl FnMut() -> Result<()>) -> Result<()> {
+        self.meter.write(bytes, &self.is_stopping, write)
+    }
+}
+
+/// Starts the thread. `state` is what the ledger holds.
+pub(super) fn start(ledger: impl Ledger, state: State) -> io::Result<(Sender<Command>, Arc<Activity>)> {
+    let ((commands, taken), activity) = (mpsc::channel(), Arc::<Activity>::default());
+    let own = activity.clone();
+    thread::Builder::new().name("ledger".into()).spawn(move || run(ledger, state, &taken, &own))?;
+    Ok((commands, activity))
+}
+
+fn run(mut ledger: impl Ledger, mut state: State, commands: &Receiver<Command>, activity: &Activity) {
+    let mut next = None;
+    while let Some(command) = next.take().or_else(|| commands.recv().ok()) {
+        let (result, done) = match command {
+            Command::Append(entries, done) => {
+                next = append(&mut ledger, entries, done, commands, activity);
+                continue;
+            }
+            Command::Vote(vote, done) => {
+                state.vote = Some(vote);
+                (activity.write(0, || ledger.save_state(&state.encode())), done)
+            }
+            Command::Covered(covered, done) => {
+                newer(&mut state.covered, *covered);
+                (activity.write(0, || ledger.save_state(&state.encode())), done)
+            }
+            Command::Truncate(index, done) => (activity.write(0, || ledger.truncate_after(index)), done),
+            Command::Purge(upto) => {
+                // The next command fails with the same error.
+                activity.write(0, || ledger.purge(upto)).ok();
+                continue;
+            }
+            Command::Close(done) => {
+                drop(ledger);
+                done.send(Ok(())).ok();
+                return;
+            }
+        };
+        // Fails only if the caller no longer waits.
+        done.send(result.map_err(io::Error::other)).ok();
+    }
+}
+
+/// Writes these entries and all waiting appends with one sync. Returns the next command of another kind.
+fn append(
+    ledger: &mut impl Ledger,
+    mut entries: Vec<Entry>,
+    done: IOFlushed<Types>,
+    commands: &Receiver<Command>,
+    activity: &Activity,
+) -> Option<Command> {
+    let mut waiting = vec![done];
+    let next = loop {
+        match commands.try_recv() {
+            Ok(Command::Append(more, done)) => {
+                entries.extend(more);
+                waiting.push(done);
+            }
+            other => break other.ok(),
+        }
+    };
+    let encoded: Vec<_> = entries.iter().map(encode_entry).collect();
+    let bytes = encoded.iter().map(|entry| entry.bytes.len()).sum();
+    let failure = activity.write(bytes, || ledger.append(&encoded)).err().map(|error| error.to_string());
+    for done in waiting {
+        done.io_completed(failure.clone().map_or(Ok(()), |error| Err(io::Error::other(error))));
+    }
+    next
+}
+
+/// Snapshots may end in another order than they began. An older position must not replace a newer one, up to
+/// which entries may be purged already.
+pub(super) fn newer(covered: &mut Option<Covered>, new: Covered) {
+    if covered.as_ref().is_none_or(|old| old.meta.last_log_id < new.meta.last_log_id) {
+        *covered = Some(new);
+    }
+}

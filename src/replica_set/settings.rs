@@ -1,0 +1,307 @@
+//! Keeps the settings of a set the same on all members (`node::set_settings`).
+
+use std::{sync::Arc, time::Duration};
+
+use emberkeep_storage::Lsn;
+use serde::{Deserialize, Serialize};
+use tokio::time::sleep;
+
+use super::{handlers::Answers, kinds::CHANGE, links::Lane, raft::Role, timing::HEARTBEAT};
+use crate::node::{
+    Status,
+    error::{Code, Error, Result},
+    run_blocking,
+    set_settings::{ChangeSet, Changed, Chosen, Stored, Values, is_nearly},
+};
+
+/// How long a follower waits for the primary to store a change and to evict, and then for its own copy of the change.
+const CHANGE_MAX: Duration = Duration::from_secs(50);
+const ARRIVAL_MAX: Duration = Duration::from_secs(5);
+
+/// The answer of the primary to a change.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) enum Outcome {
+    /// With the LSN of the configuration, and why the data still exceeds the new limit.
+    Stored(u64, Option<String>),
+    /// A member runs a release that could not read it.
+    NotYet,
+}
+
+/// Applies the settings of the set whenever they change. On the primary it also follows the flags of the members.
+pub(super) async fn keep(answers: Arc<Answers>) {
+    let (node, mut applied, mut decided) = (&answers.node, None, None);
+    loop {
+        sleep(HEARTBEAT).await;
+        let is_primary = answers.is_primary();
+        let held = node.held_settings().clone();
+        if held != Values::default() && answers.all_can_read().unwrap_or(false) {
+            answers.change(held).await.ok();
+        }
+        let state = (node.engine().config_lsn(), answers.common_flags(), is_primary);
+        if applied.replace(state.clone()).as_ref() != Some(&state) {
+            let node = node.clone();
+            let apply = move || {
+                node.apply_set_settings()?;
+                // The limit may have been lowered while this member could not evict.
+                let max = node.stats().max_bytes.filter(|_| is_primary);
+                max.map_or(Ok(()), |max| node.engine().set_max_bytes(max).map_err(Error::from_engine))
+            };
+            if let Err(error) = run_blocking(apply).await {
+                tracing::debug!("the data exceeds the memory limit of the set: {error}");
+            }
+        }
+        let Some(flags) = answers.all_flags().filter(|_| is_primary) else { continue };
+        let facts = Some((state.0, flags.clone()));
+        if facts != decided
+            && node.store_settings(|stored| follow_flags(stored, &flags)).map(|b| node.request(b)).is_ok()
+        {
+            decided = facts;
+        }
+    }
+}
+
+/// Stores a value if the flags differ, and replaces it if all members have new flags.
+fn follow_flags(stored: &mut Stored, flags: &[Values]) {
+    let limits: Option<Vec<u64>> = flags.iter().map(|flags| flags.max_bytes).collect();
+    if let Some(limits) = limits {
+        follow(&mut stored.max_bytes, limits, |one, other| is_nearly(*one, *other));
+    } else if flags.iter().all(|flags| flags.max_bytes.is_none()) {
+        stored.max_bytes = None;
+    }
+    follow(
+        &mut stored.eviction,
+        flags.iter().filter_map(|flags| flags.eviction.clone()).collect(),
+        String::eq,
+    );
+}
+
+fn follow<T: Clone + Ord>(
+    stored: &mut Option<Chosen<T>>,
+    mut flags: Vec<T>,
+    is_alike: impl Fn(&T, &T) -> bool,
+) {
+    flags.sort();
+    let (Some(lowest), Some(highest)) = (flags.first(), flags.last()) else { return };
+    let are_alike = is_alike(lowest, highest);
+    let is_kept = match stored {
+        // A machine with slightly different memory must not undo what an operator has chosen.
+        Some(Chosen { value, flag }) => !are_alike || value != flag && is_alike(flag, lowest),
+        None => false,
+    };
+    if !is_kept {
+        // Equal flags need no entry, which an earlier release could not read.
+        let new = common(flags.clone(), is_alike).filter(|_| lowest != highest);
+        *stored = new.map(|new| Chosen { value: new.clone(), flag: new });
+    }
+}
+
+/// The lowest of values that are alike, else the median. Of two, that is the higher limit, which evicts nothing.
+fn common<T: Ord>(mut flags: Vec<T>, is_alike: impl Fn(&T, &T) -> bool) -> Option<T> {
+    flags.sort();
+    let at = if is_alike(flags.first()?, flags.last()?) { 0 } else { flags.len() / 2 };
+    Some(flags.swap_remove(at))
+}
+
+/// What applies while nothing is stored. One member does not decide, also not while another one is down.
+fn common_flags(flags: &[Values]) -> Values {
+    let limits = flags.iter().filter_map(|flags| flags.max_bytes).collect();
+    // Of two policies, the one that loses no data.
+    let policies =
+        flags.iter().filter_map(|flags| flags.eviction.clone()).map(|name| (name == "noeviction", name));
+    Values {
+        max_bytes: common(limits, |one, other| is_nearly(*one, *other)),
+        eviction: common(policies.collect(), PartialEq::eq).map(|(_, name)| name),
+        notifications: None,
+    }
+}
+
+impl Answers {
+    /// The flags of all members, if all have reported them.
+    fn all_flags(&self) -> Option<Vec<Values>> {
+        let mut fresh = self.links.reports.fresh();
+        let others = self.consensus.others().into_keys().map(|id| Some(fresh.remove(&id)?.report?.flags));
+        others.chain([Some(self.node.flags())]).collect::<Option<Vec<_>>>().filter(|flags| flags.len() > 1)
+    }
+
+    /// Whether all members run a release that can read stored settings.
+    ///
+    /// # Errors
+    /// `Behind` if no running member has heard one of them.
+    fn all_can_read(&self) -> Result<bool> {
+        let answers = self.links.reports.all();
+        let Some(reports) =
+            answers.values().map(|answered| answered.report.as_ref()).collect::<Option<Vec<_>>>()
+        else {
+            return Ok(false);
+        };
+        let is_known =
+            |id: &u64| answers.contains_key(id) || reports.iter().any(|report| report.sees.contains_key(id));
+        match self.consensus.others().into_iter().find(|(id, _)| !is_known(id)) {
+            Some((_, member)) if self.node.stored_settings().is_empty() => {
+                let what = "has not answered since the other members started, and may run a release that cannot read the \
+                            settings of a set: start or replace it first";
+                Err(Error::new(Code::Behind, format!("{} {what}", member.name)))
+            }
+            _ => Ok(true),
+        }
+    }
+
+    /// Stores a change on the primary, and applies it.
+    pub(super) async fn store_change(&self, change: Values) -> Result<Outcome> {
+        if !self.all_can_read()? {
+            return Ok(Outcome::NotYet);
+        }
+        let (node, flags) = (self.node.clone(), self.common_flags());
+        node.wait_for_lease().await;
+        if !self.is_primary() {
+            return Err(Error::new(Code::Behind, "the primary has changed, and nothing was done: try again"));
+        }
+        node.wait_for(node.store_settings(|stored| stored.change(change, flags))?).await?;
+        let lsn = node.engine().config_lsn().0;
+        match run_blocking(move || node.apply_set_settings()).await {
+            Err(error) if error.code() == Code::CacheFull => {
+                Ok(Outcome::Stored(lsn, Some(error.detail().to_owned())))
+            }
+            // The next primary evicts the rest.
+            _ => Ok(Outcome::Stored(lsn, None)),
+        }
+    }
+
+    async fn ask_to_change(&self, change: Values) -> Result<Outcome> {
+        let (Role::Follower { leader: Some((id, leader)) }, Some(_)) =
+            (self.consensus.roles().now(), self.node.upstream())
+        else {
+            return Err(Error::new(
+                Code::Behind,
+                "this setting belongs to the replica set, which has no primary: try again",
+            ));
+        };
+        if !self.all_can_read()? {
+            return Ok(Outcome::NotYet);
+        }
+        let request = serde_json::to_vec(&change).expect("names and numbers are valid JSON");
+        let answer = self.links.call((id, &leader), Lane::Waits, CHANGE, request, CHANGE_MAX).await;
+        let unknown = |why: &dyn std::fmt::Display| {
+            Error::new(Code::OutcomeUnknown, format!("the primary has not confirmed the change: {why}"))
+        };
+        serde_json::from_slice(&answer.map_err(|why| unknown(&why))?).map_err(|why| unknown(&why))
+    }
+
+    /// The health check of the settings.
+    pub(super) fn settings_check(&self, stored: &Stored) -> (Status, String) {
+        let (own, members) = (self.node.flags(), self.consensus.members());
+        let show = |values: &Values| {
+            let memory = values.max_bytes.map_or_else(|| "none".to_owned(), |max| max.to_string());
+            format!("--max-memory {memory} --eviction {}", values.eviction.as_deref().unwrap_or_default())
+        };
+        let in_force = self.node.held_settings().clone().or(stored.values()).or(self.common_flags());
+        let is_alike = |other: &Values| {
+            own.eviction == other.eviction
+                && own
+                    .max_bytes
+                    .zip(other.max_bytes)
+                    .map_or(own.max_bytes == other.max_bytes, |(a, b)| is_nearly(a, b))
+        };
+        let differs = self.links.reports.fresh().into_iter().find_map(|(id, answered)| {
+            Some((&members.get(&id)?.name, answered.report?.flags)).filter(|(_, flags)| !is_alike(flags))
+        });
+        let (set, here) = (show(&in_force), show(&own));
+        match differs {
+            Some((name, flags)) => (
+                Status::Warn,
+                format!(
+                    "the set uses {set}, but its members have different flags: {here} here, {} on {name}",
+                    show(&flags)
+                ),
+            ),
+            None if is_alike(&in_force) => (Status::Ok, format!("the set uses {set}")),
+            None => (Status::Ok, format!("the set uses {set}, which overrides the flags {here}")),
+        }
+    }
+}
+
+impl ChangeSet for Answers {
+    fn change(&self, change: Values) -> Changed<'_> {
+        Box::pin(async move {
+            self.node.wait_for_election().await;
+            let outcome = match self.is_primary() {
+                true => self.store_change(change.clone()).await?,
+                false => self.ask_to_change(change.clone()).await?,
+            };
+            let node = self.node.clone();
+            let excess = match outcome {
+                Outcome::Stored(lsn, excess) => {
+                    if node.engine().config_lsn() < Lsn(lsn) {
+                        // The set has the change in any case, and this member applies it when it arrives.
+                        node.wait_for_seq(lsn, ARRIVAL_MAX).await.ok();
+                    }
+                    node.held_settings().forget(&change);
+                    excess
+                }
+                Outcome::NotYet => {
+                    tracing::warn!(
+                        "a member runs an earlier release, so the others get this setting only after its upgrade"
+                    );
+                    let mut held = node.held_settings();
+                    *held = change.or(held.clone());
+                    None
+                }
+            };
+            run_blocking(move || node.apply_set_settings()).await?;
+            excess.map_or(Ok(()), |why| Err(Error::new(Code::CacheFull, why)))
+        })
+    }
+
+    fn common_flags(&self) -> Values {
+        let others =
+            self.links.reports.all().into_values().filter_map(|answered| Some(answered.report?.flags));
+        common_flags(&others.chain([self.node.flags()]).collect::<Vec<_>>())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The value and its flag after the members have reported these limits.
+    fn after(stored: Option<(u64, u64)>, limits: [u64; 3]) -> Option<(u64, u64)> {
+        let mut stored =
+            Stored { max_bytes: stored.map(|(value, flag)| Chosen { value, flag }), ..Stored::default() };
+        follow_flags(&mut stored, &limits.map(|max| Values { max_bytes: Some(max), ..Values::default() }));
+        stored.max_bytes.map(|chosen| (chosen.value, chosen.flag))
+    }
+
+    #[test]
+    fn equal_flags_store_nothing_so_that_an_earlier_release_can_read_the_data() {
+        assert_eq!(after(None, [100; 3]), None);
+    }
+
+    #[test]
+    fn the_limit_follows_the_flags_when_all_members_have_new_ones() {
+        assert_eq!(after(None, [101, 100, 103]), Some((100, 100)), "the smallest machine decides");
+        assert_eq!(after(None, [100, 50, 100]), Some((100, 100)), "one member does not decide");
+        assert_eq!(after(Some((100, 100)), [50, 50, 100]), Some((100, 100)));
+        assert_eq!(after(Some((100, 100)), [50; 3]), None);
+        assert_eq!(after(Some((100, 100)), [105, 106, 105]), Some((105, 105)));
+    }
+
+    #[test]
+    fn one_member_does_not_decide_while_nothing_is_stored() {
+        let flags = |max, name: &str| Values {
+            max_bytes: Some(max),
+            eviction: Some(name.to_owned()),
+            notifications: None,
+        };
+        let (old, new) = (flags(100, "noeviction"), flags(10, "s3fifo"));
+        assert_eq!(common_flags(&[new.clone(), old.clone(), old.clone()]), old);
+        assert_eq!(common_flags(&[new, old.clone()]), old, "the third one is down");
+    }
+
+    #[test]
+    fn a_live_change_outlasts_old_flags_and_slightly_different_machines() {
+        for limits in [[100; 3], [97, 100, 101], [200, 100, 100]] {
+            assert_eq!(after(Some((400, 100)), limits), Some((400, 100)), "{limits:?}");
+        }
+        assert_eq!(after(Some((400, 100)), [200; 3]), None);
+    }
+}

@@ -1,0 +1,293 @@
+//! The engine of this node as the state machine of its replica set.
+//!
+//! Applies committed groups, and changes the role of the engine. The engine itself writes the groups that it has proposed; all
+//! others are appended here. On a full disk it waits for room. Any other error while a group is applied stops this member,
+//! because its data would lack the group.
+
+use std::{
+    sync::{
+        Arc, Mutex, PoisonError, TryLockError,
+        atomic::{AtomicBool, Ordering},
+    },
+    thread,
+    time::Duration,
+};
+
+use emberkeep_client::Address;
+use emberkeep_storage::{Error, ErrorKind, Lsn, UnixMillis};
+use tokio::time::{Instant, sleep};
+
+use super::{
+    disk::{Disk, Meter, excess_ms},
+    proposer::Proposer,
+    raft::{Data, Group, Time},
+    timing::HEARTBEAT,
+};
+use crate::node::{self, Node, replication::Order, role::Member, run_blocking};
+
+/// Pause between two attempts to take a lock.
+const SHORTLY: Duration = Duration::from_millis(1);
+/// A copy without progress for this time is abandoned. It is retried, perhaps from another member.
+const STALLED_AFTER: Duration = Duration::from_secs(10);
+/// How often the progress of another thread is checked.
+const AGAIN: Duration = Duration::from_millis(10);
+
+/// The data of this node.
+pub(super) struct EngineData {
+    node: Arc<Node>,
+    proposer: Arc<Proposer>,
+    /// Held while the role of the engine changes.
+    changing: Mutex<()>,
+    /// The engine has received the time of a primary.
+    knows_time: AtomicBool,
+    /// Times the groups of other members.
+    applying: Meter,
+    /// The log of the primary has no room for a write.
+    lacks_room: AtomicBool,
+    /// Since when the log of the primary has been waiting for its disk, and where it ended then.
+    stalled: Mutex<Option<(Instant, Lsn)>>,
+    is_copying: AtomicBool,
+    is_resigning: AtomicBool,
+    is_stopping: AtomicBool,
+    /// A planted bug, which `replica_set::tests::simulation` must find: lost writes stay in the index.
+    #[cfg(test)]
+    pub(super) keeps_index: AtomicBool,
+}
+
+impl EngineData {
+    pub(super) fn new(node: Arc<Node>, proposer: Arc<Proposer>) -> EngineData {
+        EngineData {
+            node,
+            proposer,
+            changing: Mutex::default(),
+            knows_time: AtomicBool::new(false),
+            applying: Meter::default(),
+            lacks_room: AtomicBool::new(false),
+            stalled: Mutex::default(),
+            is_resigning: AtomicBool::new(false),
+            is_copying: AtomicBool::new(false),
+            is_stopping: AtomicBool::new(false),
+            #[cfg(test)]
+            keeps_index: Default::default(),
+        }
+    }
+
+    /// The state of the disk under the engine's log.
+    pub(super) fn disk(&self) -> Disk {
+        let stats = self.node.stats();
+        let is_blocked = self.proposer.leads().is_some()
+            && (stats.durable < self.proposer.last_agreed()
+                || self.lacks_room.load(Ordering::Relaxed) && self.proposer.waiting().is_none());
+        let mut stalled = self.stalled.lock().unwrap_or_else(PoisonError::into_inner);
+        // A write that hangs still does when this member has stepped down.
+        stalled.take_if(|(_, at)| *at != stats.durable || !is_blocked && *at >= self.proposer.last_agreed());
+        if is_blocked {
+            stalled.get_or_insert((Instant::now(), stats.durable));
+        }
+        let pending_ms = stalled.map_or(0, |(since, _)| excess_ms(since.elapsed(), self.proposer.last_len()));
+        self.applying.read().and(Disk { pending_ms, is_full: stats.disk_full, ..Disk::default() })
+    }
+
+    /// Notices when the log has no room: then no write reaches the disk that could be timed.
+    pub(super) async fn watch_room(self: Arc<Self>) {
+        loop {
+            sleep(HEARTBEAT).await;
+            if self.proposer.leads().is_some() {
+                self.lacks_room.store(true, Ordering::Relaxed);
+                // An error is reported otherwise.
+                self.node.engine().ready(0).await.ok();
+                self.lacks_room.store(false, Ordering::Relaxed);
+            }
+        }
+    }
+
+    /// As [`Proposer::waiting`].
+    pub(super) fn waiting(&self) -> Option<(Duration, usize)> {
+        self.proposer.waiting()
+    }
+
+    /// As [`Proposer::since_leading`].
+    pub(super) fn since_leading(&self) -> Option<Duration> {
+        self.proposer.since_leading()
+    }
+
+    /// Whether this member copies the data of another one.
+    pub(super) fn is_copying(&self) -> bool {
+        self.is_copying.load(Ordering::Relaxed)
+    }
+
+    /// From now on a full disk is an error, so that the member can stop.
+    pub(super) fn stop_waiting(&self) {
+        self.is_stopping.store(true, Ordering::Relaxed);
+    }
+
+    /// Lets the eviction policy know what was read on the primary.
+    pub(super) fn note_hits(&self, keys: &[u8]) {
+        self.node.engine().note_hits(keys);
+    }
+
+    /// Begins to lead in this term of Raft. The term of new LSNs is this one plus `base`. Blocks until a majority has the first
+    /// frame.
+    ///
+    /// # Errors
+    /// `Unconfirmed` if another member takes over. After any other error the engine cannot lead.
+    pub(super) fn lead(&self, term: u64, base: u64) -> Result<(), Error> {
+        let _changing = self.changing.lock().unwrap_or_else(PoisonError::into_inner);
+        // It must not evict by a limit or a policy that the set has replaced.
+        self.node.apply_set_settings().ok();
+        self.proposer.take(term);
+        self.node.engine().lead(base.max(self.node.term_base()) + term).inspect_err(|_| self.proposer.leave())
+    }
+
+    /// Makes the LSNs of all later writes greater than `lsn`, which is of another data set; `term` and `base` as for
+    /// [`lead`](Self::lead).
+    pub(super) async fn number_above(&self, term: u64, base: u64, lsn: Lsn) -> node::error::Result<()> {
+        let node = &self.node;
+        if node.stats().appended > lsn {
+            return Ok(());
+        }
+        let base = base.max(node.term_base()).max((lsn.term() + 1).saturating_sub(term));
+        // A majority has the base on disk before an LSN of that term is used, so no later primary uses the same term.
+        node.wait_for(node.raise_term_base(base)?).await?;
+        let engine = node.engine().clone();
+        let above = move || engine.number_above(lsn, base + term).map_err(node::error::Error::from_engine);
+        run_blocking(above).await?.await.map(drop).map_err(node::error::Error::from_commit)
+    }
+
+    /// The term of Raft in which the engine leads.
+    pub(super) fn leads(&self) -> Option<u64> {
+        self.proposer.leads()
+    }
+
+    /// The time of the whole set, if this member is the primary.
+    pub(super) fn time_of_primary(&self) -> Option<u64> {
+        self.proposer.leads().map(|_| self.node.engine().now().0)
+    }
+
+    /// Stops the engine from waiting for a majority.
+    pub(super) fn leave(&self) {
+        self.proposer.leave();
+    }
+
+    /// Steps down when a majority has every accepted write on disk.
+    pub(super) fn end_in_order(&self) -> Result<(), String> {
+        let _changing = self.changing.lock().unwrap_or_else(PoisonError::into_inner);
+        let ended = self.node.engine().resign(&|_| {}).map_err(|error| error.to_string());
+        self.proposer.leave();
+        ended
+    }
+
+    /// Steps down at once. Discards writes that a majority may not have.
+    pub(super) fn resign(&self) -> Result<(), String> {
+        // `lead` may hold the lock while its engine waits for a majority: `leave` ends that wait.
+        let _changing = loop {
+            self.proposer.leave();
+            match self.changing.try_lock() {
+                Ok(changing) => break changing,
+                Err(TryLockError::Poisoned(poisoned)) => break poisoned.into_inner(),
+                Err(TryLockError::WouldBlock) => thread::sleep(SHORTLY),
+            }
+        };
+        #[cfg(test)]
+        if self.keeps_index.load(Ordering::Relaxed) {
+            self.node.engine().demote().ok();
+            return Ok(());
+        }
+        self.is_resigning.store(true, Ordering::Relaxed);
+        let resigned = self.node.engine().resign(&|_| {});
+        self.is_resigning.store(false, Ordering::Relaxed);
+        resigned.map_err(|error| error.to_string())
+    }
+
+    /// Whether [`resign`](Self::resign) is running.
+    pub(super) fn is_resigning(&self) -> bool {
+        self.is_resigning.load(Ordering::Relaxed)
+    }
+}
+
+impl Data for EngineData {
+    fn writes_itself(&self, term: u64, group: &Group) -> bool {
+        self.proposer.agreed(term, Lsn(group.last))
+    }
+
+    fn apply(&self, term: u64, group: &Group) -> Result<(), String> {
+        if self.writes_itself(term, group) {
+            return Ok(());
+        }
+        // Another member leads. This one may not have noticed.
+        self.resign()?;
+        let follow = || self.node.engine().follow(&group.frames).map(drop);
+        self.applying
+            .write(group.frames.len(), &self.is_stopping, follow)
+            .map_err(|error| error.to_string())?;
+        self.node.replication().applied(Lsn(group.last));
+        Ok(())
+    }
+
+    fn time(&self) -> Time {
+        Time { now: self.node.engine().now().0, is_agreed: self.knows_time.load(Ordering::Relaxed) }
+    }
+
+    /// Deadlines are compared with this time, also after this member becomes the primary: a wrong clock would expire everything.
+    fn set_time(&self, reported: u64, age_max: Duration) {
+        // A primary keeps its own time: another one that still sends its time was replaced.
+        if self.node.engine().set_time(UnixMillis(reported), age_max).is_ok() {
+            self.knows_time.store(true, Ordering::Relaxed);
+        }
+    }
+
+    fn last(&self) -> u64 {
+        self.node.stats().durable.0
+    }
+
+    fn sync(&self) -> Result<u64, String> {
+        // The engine of a leader writes a group only after it is committed, so it may still be writing.
+        while self.node.stats().durable < self.proposer.last_agreed() {
+            self.node.engine().sync_log().map_err(|error| error.to_string())?;
+            thread::sleep(AGAIN);
+        }
+        self.node.engine().sync_log().map(|last| last.0).map_err(|error| error.to_string())
+    }
+
+    fn catch_up(&self, from: &Member, upto: u64) -> Result<(), String> {
+        self.resign()?;
+        if self.reaches(upto)? {
+            return Ok(());
+        }
+        let (replication, primary): (_, Address) = (self.node.replication(), from.http.parse()?);
+        tracing::info!("this member is far behind, and copies the data of {primary}");
+        self.is_copying.store(true, Ordering::Relaxed);
+        // The thread in `replication::link` copies.
+        replication.order(Order::Follow(primary.clone()));
+        let copied = self.wait_for_copy(&primary, upto);
+        replication.order(Order::Idle);
+        self.is_copying.store(false, Ordering::Relaxed);
+        copied.inspect(|()| tracing::info!("this member has caught up with {primary}"))
+    }
+}
+
+impl EngineData {
+    fn wait_for_copy(&self, primary: &Address, upto: u64) -> Result<(), String> {
+        let progress = || (self.last(), self.node.replication().received());
+        let (mut seen, mut seen_at) = (progress(), self.node.monotonic());
+        while !self.reaches(upto)? {
+            if progress() != seen {
+                (seen, seen_at) = (progress(), self.node.monotonic());
+            }
+            if self.node.uptime_since(seen_at) > STALLED_AFTER || self.is_stopping.load(Ordering::Relaxed) {
+                return Err(format!("{primary} does not send the missing data"));
+            }
+            thread::sleep(AGAIN);
+        }
+        Ok(())
+    }
+
+    /// Whether this member has everything up to this frame, and can serve it: a copied snapshot is complete only with the log
+    /// after it.
+    fn reaches(&self, last: u64) -> Result<bool, String> {
+        match self.node.engine().count(0) {
+            Err(error) if error.kind() == ErrorKind::Loading => Ok(false),
+            counted => counted.map(|_| self.last() >= last).map_err(|error| error.to_string()),
+        }
+    }
+}

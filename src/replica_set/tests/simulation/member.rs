@@ -1,0 +1,214 @@
+//! One member: the real engine, ledger and driver, over a disk and a wall clock of its own.
+
+use std::{
+    io,
+    path::Path,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering},
+    },
+    thread::{self, JoinHandle},
+    time::Duration,
+};
+
+use emberkeep_client::Address;
+use emberkeep_storage::{
+    Background, Clock, Components, DataSet, Fsync, Settings, SystemClock, UnixMillis,
+    ledger::Ledger,
+    sim::{
+        around::{Around, wrap},
+        choice::Choice,
+        disk::SimDisk,
+    },
+    vfs::File,
+};
+
+use super::{
+    Bug,
+    network::{Network, Wire},
+};
+use crate::{
+    node::{Node, Opening, replication::Names},
+    replica_set::{
+        driver::{Driver, Options, Start},
+        members::Answer,
+    },
+};
+
+/// So short that logs and ledgers often begin a new segment.
+const SEGMENT_BYTES: u64 = 64 << 10;
+/// The flag of every member. The clients write far less.
+pub const LIMIT: u64 = 64 << 20;
+const DIR: &str = "/data";
+
+/// The parts of a member that outlive its process.
+pub struct Member {
+    pub at: usize,
+    pub start: Start,
+    pub disk: SimDisk,
+    pub clock: Arc<Wall>,
+    /// How long each sync takes.
+    pub sync_micros: Arc<AtomicU64>,
+    /// No sync ends.
+    pub is_stalled: Arc<AtomicBool>,
+    /// The state of the ledger at the last start, for [`Bug::VoteForgotten`].
+    old_votes: Vec<(String, Vec<u8>)>,
+}
+
+/// The process of a member.
+pub struct Running {
+    pub node: Arc<Node>,
+    pub driver: Driver,
+    pub answers: Arc<dyn Answer>,
+    pub life: Arc<Life>,
+}
+
+/// The state of a process.
+#[derive(Debug)]
+pub struct Life {
+    pub is_alive: AtomicBool,
+}
+
+impl Running {
+    /// An answer counts only if this is still true when it arrives: else the disk may lack the data behind it.
+    pub fn is_alive(&self) -> bool {
+        self.life.is_alive.load(Ordering::SeqCst)
+    }
+}
+
+/// Why a process ends.
+pub enum Death {
+    Killed,
+    PowerCut(Choice),
+}
+
+impl Member {
+    pub fn new(at: usize, start: Start) -> Member {
+        let (disk, clock, sync_micros, is_stalled, old_votes) = Default::default();
+        Member { at, start, disk, clock, sync_micros, is_stalled, old_votes }
+    }
+
+    /// Starts the process. `of`: the data set of the founder, for the others. `peers`: as `--peers`.
+    pub fn start(
+        &mut self,
+        of: Option<DataSet>,
+        seed: u64,
+        peers: Vec<Address>,
+        network: &Arc<Network>,
+    ) -> Result<Arc<Running>, String> {
+        // A process cannot start on a disk that hangs or has no room at all.
+        self.heal_disk();
+        let life = Arc::new(Life { is_alive: AtomicBool::new(true) });
+        let (sync_micros, is_stalled, own) =
+            (self.sync_micros.clone(), self.is_stalled.clone(), life.clone());
+        self.disk.on_sync(Box::new(move || {
+            while is_stalled.load(Ordering::Relaxed) && own.is_alive.load(Ordering::SeqCst) {
+                thread::sleep(Duration::from_millis(5));
+            }
+            thread::sleep(Duration::from_micros(sync_micros.load(Ordering::Relaxed)));
+        }));
+        let disk = Arc::new(self.disk.clone());
+        let components = Components {
+            vfs: if network.bug == Some(Bug::EarlyCallback) { wrap(disk, NoLedgerSync) } else { disk },
+            clock: self.clock.clone(),
+            seed: [seed as u8; 32],
+            background: Background::Threads,
+            policy: None,
+        };
+        let settings = Settings {
+            fsync: Fsync::Always,
+            segment_bytes: SEGMENT_BYTES,
+            first_segment_bytes: SEGMENT_BYTES,
+            staging_bytes: 16 << 10,
+            max_key_bytes: 64,
+            max_value_bytes: 8 << 10,
+            max_bytes: Some(LIMIT),
+            stripes: Some(4),
+            compress: None,
+            ..Settings::new(DIR)
+        };
+        let node =
+            Node::open(settings, components, Opening::Member(of), &|_| {}).map_err(|e| e.to_string())?;
+        let node = Arc::new(node);
+        node.set_names(Names { http: self.start.me.http.clone(), resp: None });
+        let ledger =
+            Ledger::open_with(node.vfs(), Path::new(DIR), SEGMENT_BYTES, seed).map_err(|e| e.to_string())?;
+        self.old_votes = self.votes();
+        let wire = Arc::new(Wire { from: self.at, life: life.clone(), network: network.clone() });
+        let options = Options { peers, ..Options::default() };
+        let driver =
+            Driver::start_on(&node, self.start.clone(), options, ledger, wire).map_err(|e| e.to_string())?;
+        driver.inner().data.keeps_index.store(network.bug == Some(Bug::IndexKept), Ordering::Relaxed);
+        let answers = driver.answers();
+        Ok(Arc::new(Running { node, driver, answers, life }))
+    }
+
+    /// Leaves no room for another file.
+    pub fn fill_disk(&self) {
+        self.disk.set_capacity(Some(self.disk.tree().iter().map(|(_, len)| len).sum()));
+    }
+
+    /// Ends a stall, and gives the disk room.
+    pub fn heal_disk(&self) {
+        self.is_stalled.store(false, Ordering::Relaxed);
+        self.disk.set_capacity(None);
+    }
+
+    /// Ends the process. Its threads continue for a moment, on a disk that is not read any more. Then they shut down cleanly,
+    /// which must not fail.
+    pub fn end(
+        &mut self,
+        running: Arc<Running>,
+        death: &Death,
+        network: &Network,
+    ) -> JoinHandle<Result<(), String>> {
+        running.life.is_alive.store(false, Ordering::SeqCst);
+        self.disk = match death {
+            Death::Killed => self.disk.after_kill(),
+            Death::PowerCut(choice) => self.disk.image(self.disk.op_count(), choice),
+        };
+        if let (Death::PowerCut(_), Some(Bug::VoteForgotten)) = (death, network.bug) {
+            self.old_votes.iter().for_each(|(path, bytes)| self.disk.write_file(path, bytes));
+        }
+        let courier = network.courier.clone();
+        thread::spawn(move || {
+            courier.block_on(running.driver.stop());
+            running
+                .node
+                .stats()
+                .halted
+                .map_or(Ok(()), |cause| Err(format!("a clean stop has failed: {cause}")))
+        })
+    }
+
+    fn votes(&self) -> Vec<(String, Vec<u8>)> {
+        let paths = ["STATE-0", "STATE-1"].map(|name| format!("{DIR}/set/{name}"));
+        paths.into_iter().filter_map(|path| Some((path.clone(), self.disk.read_file(&path)?))).collect()
+    }
+}
+
+/// The clocks of the system, with a wall clock that is wrong by some milliseconds.
+#[derive(Debug, Default)]
+pub struct Wall(pub AtomicI64);
+
+impl Clock for Wall {
+    fn wall(&self) -> UnixMillis {
+        UnixMillis(SystemClock.wall().0.saturating_add_signed(self.0.load(Ordering::Relaxed)))
+    }
+
+    fn monotonic(&self) -> Duration {
+        SystemClock.monotonic()
+    }
+}
+
+/// A planted bug: entries of the ledger count as durable before they are.
+#[derive(Debug)]
+struct NoLedgerSync;
+
+impl Around for NoLedgerSync {
+    fn sync_data(&self, path: &Path, inner: &dyn File) -> io::Result<()> {
+        let is_entries = path.parent().is_some_and(|dir| dir.ends_with("set"))
+            && !path.to_string_lossy().contains("STATE");
+        if is_entries { Ok(()) } else { inner.sync_data() }
+    }
+}

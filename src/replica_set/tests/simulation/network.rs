@@ -1,0 +1,225 @@
+//! The network between the members: function calls that are late, slow, lost, or cut in one direction or both.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::{Arc, Mutex, MutexGuard, atomic::Ordering},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use emberkeep_client::Address;
+use emberkeep_storage::inner::random::Random;
+use openraft::raft::{VoteRequest, VoteResponse};
+use tokio::{
+    runtime::Handle,
+    time::{sleep, timeout},
+};
+
+use super::{
+    Bug,
+    member::{Life, Running},
+};
+use crate::replica_set::{
+    bootstrap::Hello,
+    kinds::{MESSAGE, MESSAGE_WITH_TIME},
+    link::LinkError,
+    links::{self, Called, Lane},
+    raft::{
+        message::{Answer, Request},
+        types::Types,
+    },
+};
+
+/// The step of a slow transfer.
+const TICK: Duration = Duration::from_millis(10);
+
+pub struct Network {
+    pub bug: Option<Bug>,
+    /// Delivers messages, also if the sender has died since.
+    pub courier: Handle,
+    wires: Mutex<Wires>,
+}
+
+pub struct Wires {
+    random: Random,
+    /// The members that run, by number.
+    pub running: BTreeMap<usize, Arc<Running>>,
+    /// Messages from the first member to the second are lost.
+    pub cut: BTreeSet<(usize, usize)>,
+    /// Of 100 messages, this number is lost, and the same number is late.
+    pub faulty: u64,
+    /// Every message takes this much longer.
+    pub latency: Duration,
+    /// The speed of each transfer. `None`: no limit.
+    pub bytes_per_tick: Option<usize>,
+    /// Requests of this member with entries are lost, as long packets are on a link with a wrong MTU.
+    pub loses_entries: Option<usize>,
+    /// The leader of each term.
+    leaders: BTreeMap<u64, usize>,
+    /// The first promise that was broken.
+    pub broken: Option<String>,
+}
+
+impl Network {
+    pub fn new(random: Random, courier: Handle, bug: Option<Bug>) -> Network {
+        let (running, cut, faulty, latency, bytes_per_tick, loses_entries, leaders, broken) =
+            Default::default();
+        let wires =
+            Wires { random, running, cut, faulty, latency, bytes_per_tick, loses_entries, leaders, broken };
+        Network { bug, courier, wires: Mutex::new(wires) }
+    }
+
+    pub fn wires(&self) -> MutexGuard<'_, Wires> {
+        self.wires.lock().unwrap()
+    }
+
+    /// The members that believe that they lead.
+    pub fn leaders(&self) -> Vec<Arc<Running>> {
+        let leads = |member: &&Arc<Running>| member.answers.leads().is_some();
+        self.wires().running.values().filter(leads).cloned().collect()
+    }
+
+    /// The member that listens at this address.
+    fn at(&self, http: &str) -> Option<usize> {
+        self.wires().running.iter().find(|(_, member)| member.node.names().http == http).map(|(at, _)| *at)
+    }
+
+    async fn travel(&self, from: usize, to: usize) -> Option<()> {
+        sleep(self.delay(from, to)?).await;
+        Some(())
+    }
+
+    /// How long a message takes, or `None` if it is lost.
+    fn delay(&self, from: usize, to: usize) -> Option<Duration> {
+        let mut wires = self.wires();
+        if wires.cut.contains(&(from, to)) {
+            return None;
+        }
+        let (fate, faulty) = (wires.random.below(100), wires.faulty);
+        let is_late = (faulty..2 * faulty).contains(&fate);
+        let delay = wires.random.below(if is_late { 600_000 } else { 400 });
+        (fate >= faulty).then_some(wires.latency + Duration::from_micros(delay))
+    }
+
+    /// Only the leader of a term sends entries.
+    fn check_leader(&self, from: usize, request: &Request) {
+        if let Request::Append(append) = request {
+            let mut wires = self.wires();
+            let term = append.vote.leader_id.term;
+            let leader = *wires.leaders.entry(term).or_insert(from);
+            if leader != from {
+                wires.broken.get_or_insert(format!("members {leader} and {from} lead in term {term}"));
+            }
+        }
+    }
+}
+
+/// The connections of one member.
+pub struct Wire {
+    pub from: usize,
+    pub life: Arc<Life>,
+    pub network: Arc<Network>,
+}
+
+impl Wire {
+    /// Checks a message of Raft, and plants the bugs. Returns it as it is sent, and decoded.
+    fn inspect(&self, kind: u8, bytes: Vec<u8>) -> Option<(u8, Vec<u8>, Option<Request>)> {
+        let (time, message) = match kind {
+            MESSAGE => bytes.split_at(0),
+            MESSAGE_WITH_TIME => bytes.split_at(8),
+            _ => return Some((kind, bytes, None)),
+        };
+        let mut request = Request::decode(message).unwrap();
+        self.network.check_leader(self.from, &request);
+        let (kind, bytes) = match self.network.bug {
+            Some(Bug::OwnClock) if matches!(request, Request::Time) => return None,
+            Some(Bug::OwnClock) => (MESSAGE, message.to_vec()),
+            Some(Bug::GroupsOvertake) if swap_groups(&mut request) => {
+                (kind, [time, &request.encode()].concat())
+            }
+            _ => (kind, bytes),
+        };
+        Some((kind, bytes, Some(request)))
+    }
+}
+
+impl links::Network for Wire {
+    fn call(
+        &self,
+        (id, http): (u64, &str),
+        lane: Lane,
+        kind: u8,
+        request: Vec<u8>,
+        within: Duration,
+    ) -> Called<Bytes> {
+        let (from, to, network) = (self.from, self.network.at(http), self.network.clone());
+        let sent = self.life.is_alive.load(Ordering::SeqCst).then(|| self.inspect(kind, request)).flatten();
+        if lane == Lane::Entries && network.wires().loses_entries == Some(from) {
+            return Box::pin(std::future::pending());
+        }
+        let answer = self.network.courier.spawn(async move {
+            let (to, (kind, bytes, decoded)) = (to?, sent?);
+            network.travel(from, to).await?;
+            let receiver = network.wires().running.get(&to).cloned()?;
+            // As `/v1/set/link` does: a new member may have the address of the old one.
+            let receiver = Some(receiver).filter(|receiver| receiver.answers.id() == id)?;
+            let rate = network.wires().bytes_per_tick;
+            for _ in 0..rate.map_or(0, |rate| bytes.len() / rate) {
+                receiver.answers.receiving(kind);
+                sleep(TICK).await;
+            }
+            let answer = receiver.answers.answer(kind, bytes.into()).await;
+            network.travel(to, from).await?;
+            let planted = decoded.as_ref().filter(|_| network.bug == Some(Bug::TwoLeaders)).and_then(grant);
+            let answer = planted.map_or(answer, Ok);
+            // The disk of a dead member may lack what it has confirmed.
+            receiver.is_alive().then_some(answer)
+        });
+        Box::pin(async move {
+            match timeout(within, answer).await {
+                Ok(Ok(Some(answer))) => answer.map(Bytes::from).map_err(LinkError::Refused),
+                _ => Err(LinkError::Lost("no answer".to_owned())),
+            }
+        })
+    }
+
+    fn hello(&self, at: &Address, own: &str, _: bool) -> Called<Hello> {
+        let (from, to, network) = (self.from, self.network.at(&at.to_string()), self.network.clone());
+        let own: Address = own.parse().unwrap();
+        let hello = async move {
+            network.travel(from, to?).await?;
+            let receiver = network.wires().running.get(&to?).cloned()?;
+            receiver.node.greeting().searchers().note(own);
+            network.travel(to?, from).await?;
+            Some(Hello { id: receiver.answers.id(), ..Hello::default() })
+        };
+        Box::pin(async move { hello.await.ok_or_else(|| LinkError::NotSent("no answer".to_owned())) })
+    }
+}
+
+/// The id of a member with this number.
+pub fn id(number: usize) -> u64 {
+    1 + number as u64
+}
+
+/// A planted bug: the last two groups of a message change places.
+fn swap_groups(request: &mut Request) -> bool {
+    let Request::Append(append) = request else { return false };
+    match &mut append.entries[..] {
+        [.., one, other] => {
+            std::mem::swap(&mut one.payload, &mut other.payload);
+            true
+        }
+        _ => false,
+    }
+}
+
+/// A planted bug: a member grants every vote, however it has refused.
+fn grant(request: &Request) -> Option<Vec<u8>> {
+    let granted = |asked: &VoteRequest<Types>| VoteResponse::new(asked.vote, asked.last_log_id, true);
+    match request {
+        Request::Vote(asked) => Some(Answer::Vote(granted(asked)).encode()),
+        Request::PreVote(asked) => Some(Answer::PreVote(granted(asked)).encode()),
+        _ => None,
+    }
+}

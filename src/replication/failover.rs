@@ -1,0 +1,221 @@
+//! After a promotion by hand: the old primary and the new one find each other, so that only one of them takes writes.
+//!
+//! The new primary informs the old one until it steps down. An old primary that starts again also asks its replicas, before it
+//! opens its data: a write that it confirmed until it was informed would be lost.
+
+use std::{net::ToSocketAddrs, path::Path, sync::Arc, time::Duration};
+
+use emberkeep_client::{Address, PeerKey};
+use emberkeep_storage::{
+    Lsn, Position,
+    offline::{Directory, segments::log_files},
+    vfs::Vfs,
+};
+use tokio::{
+    task::JoinSet,
+    time::{Instant, sleep},
+};
+
+use super::{
+    follower::{Refusal, Status},
+    peer::{
+        NoReply::{Lost, NotReady, Refused},
+        Peer,
+    },
+};
+use crate::node::{
+    Node,
+    error::{Code, Error, Result},
+    replication::show_id,
+    role::Decision,
+};
+
+/// Pause between two attempts to inform an old primary.
+const AGAIN: Duration = Duration::from_secs(2);
+/// A replica that accepts no connection for this time may be gone for good. Every start of its primary waits that long.
+const GONE_AFTER: Duration = Duration::from_secs(1);
+/// How long the start of a primary waits for a replica that is starting too, as after a power failure.
+const STARTS_WITHIN: Duration = Duration::from_secs(10);
+/// The progress of a replica that waits for its primary. It has no data that could be newer.
+pub const WAITS_FOR_PRIMARY: &str = "waits for its primary";
+/// Pause before a replica is asked again.
+const POLL: Duration = Duration::from_millis(50);
+
+/// Informs the old primary that this node is its successor. Retries until that one steps down: it may come back much later, and
+/// accept writes.
+pub async fn tell_old_primary(node: &Node, left: &Address, key: Option<PeerKey>) {
+    let peer = Peer::new(left.clone(), key);
+    let Ok(data_set) = node.engine().data_set() else { return };
+    let mut told = String::new();
+    loop {
+        let refused = match peer.succeed(node.names(), data_set, node.stats().appended.term()).await {
+            Ok(()) => {
+                tracing::info!("{left} knows that this node is its successor");
+                if let Err(error) = node.old_primary_knows() {
+                    tracing::warn!("{left} will be informed again after a restart: {error}");
+                }
+                return;
+            }
+            Err(Refused(Refusal::Fork(why))) => {
+                node.note_rival(&why);
+                why
+            }
+            // Another server may have this address until the old primary returns.
+            Err(Refused(Refusal::Other(why))) => why,
+            Err(_) => String::new(),
+        };
+        if !refused.is_empty() && refused != told {
+            tracing::error!("the old primary does not step down: {refused}");
+            told = refused;
+        }
+        sleep(AGAIN).await;
+    }
+}
+
+/// The data of a directory that is not open.
+#[derive(Clone, Copy, Debug)]
+pub struct History {
+    data_set: [u8; 16],
+    /// The term of the last frame.
+    term: u64,
+}
+
+impl History {
+    /// `None` if the directory has no log, or one that cannot be read.
+    pub fn of(vfs: Arc<dyn Vfs>, data_dir: &Path) -> Option<History> {
+        let directory = Directory::open(vfs, data_dir).ok()?;
+        let last = log_files(&directory).ok()?.into_iter().filter_map(|file| Some(file.lsns?.1)).max()?;
+        Some(History { data_set: directory.manifest().dataset_id, term: Lsn(last).term() })
+    }
+
+    /// Whether a node has the same data, and was promoted later.
+    pub fn is_older_than(&self, status: &Status) -> bool {
+        let position = status.position.parse::<Position>();
+        status.data_set == show_id(self.data_set)
+            && position.is_ok_and(|position| position.lsn.term() > self.term)
+    }
+}
+
+/// Asks the replicas of this primary whether one of them was promoted while it was down, or while it loaded its data. Returns the
+/// node to follow. `is_own` recognises the addresses of this node.
+///
+/// # Errors
+/// `Io` or `Unsupported` if the file `ROLE` cannot be read.
+pub fn find_successor(
+    vfs: &Arc<dyn Vfs>,
+    data_dir: &Path,
+    key: Option<&PeerKey>,
+    is_own: impl Fn(&Address) -> bool,
+) -> Result<Option<Address>> {
+    let Decision { mut replicas, left, left_knows, .. } = Decision::load(&**vfs, data_dir)?;
+    if let Some(left) = left.filter(|_| !left_knows) {
+        // Both would wait for each other.
+        replicas.retain(|replica| !is_same(replica, &left));
+    }
+    if replicas.is_empty() {
+        return Ok(None);
+    }
+    let Some(own) = History::of(vfs.clone(), data_dir) else { return Ok(None) };
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .map_err(|e| Error::new(Code::Io, format!("cannot start a runtime: {e}")))?;
+    let found = runtime.block_on(ask_all(own, replicas, key, is_own));
+    // The look-up of a host name may still run.
+    runtime.shutdown_background();
+    if let Some(found) = &found {
+        tracing::warn!("{found} was promoted in place of this server, so this server follows it now");
+    }
+    Ok(found)
+}
+
+/// Whether two addresses are the same, also if one has a host name and the other an IP address.
+pub fn is_same(a: &Address, b: &Address) -> bool {
+    let resolved = |address: &Address| {
+        (address.host(), address.port()).to_socket_addrs().into_iter().flatten().collect::<Vec<_>>()
+    };
+    a == b
+        || a.port() == b.port() && {
+            let a = resolved(a);
+            resolved(b).iter().any(|b| a.contains(b))
+        }
+}
+
+async fn ask_all(
+    own: History,
+    replicas: Vec<Address>,
+    key: Option<&PeerKey>,
+    is_own: impl Fn(&Address) -> bool,
+) -> Option<Address> {
+    let mut answers = JoinSet::new();
+    for replica in replicas {
+        answers.spawn(ask(replica, key.cloned()));
+    }
+    while let Some(answer) = answers.join_next().await {
+        if let Ok(Some((replica, status))) = answer
+            && own.is_older_than(&status)
+            && let Some(successor) = successor(replica, &status)
+            // That replica was told to follow this node, and cannot.
+            && !is_own(&successor)
+        {
+            return Some(successor);
+        }
+    }
+    None
+}
+
+async fn ask(replica: Address, key: Option<PeerKey>) -> Option<(Address, Status)> {
+    let peer = Peer::new(replica.clone(), key).with_connect_deadline(GONE_AFTER);
+    let begun = Instant::now();
+    loop {
+        let patience = match peer.status().await {
+            Ok(status) => return Some((replica, status)),
+            Err(NotReady(why)) if why.contains(WAITS_FOR_PRIMARY) => return None,
+            Err(NotReady(_)) => STARTS_WITHIN,
+            Err(Lost(_)) => GONE_AFTER,
+            Err(Refused(_)) => return None,
+        };
+        if begun.elapsed() >= patience {
+            return None;
+        }
+        sleep(POLL).await;
+    }
+}
+
+/// The node that takes the writes, according to a node with a later history. A restored backup has a later history too, but
+/// replaces no primary.
+fn successor(replica: Address, status: &Status) -> Option<Address> {
+    match &status.primary {
+        Some(name) => Address::named(name, replica.host()).ok(),
+        None => status.was_promoted.then_some(replica),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::replication::follower::Limits;
+
+    #[test]
+    fn a_successor_was_promoted_later_and_is_named_by_those_that_follow_it() {
+        let replica: Address = "b:1".parse().unwrap();
+        let status = |primary: Option<&str>, was_promoted| Status {
+            data_set: show_id([1; 16]),
+            salt: String::new(),
+            role: String::new(),
+            position: Position { lsn: Lsn(3 << 44 | 7), crc: 0, run: [0; 16] }.to_string(),
+            primary: primary.map(str::to_owned),
+            resp: None,
+            limits: Limits::default(),
+            members: Vec::new(),
+            runs: Vec::new(),
+            was_promoted,
+        };
+        let promoted = status(None, true);
+        assert_eq!(successor(replica.clone(), &promoted), Some(replica.clone()));
+        assert_eq!(successor(replica.clone(), &status(None, false)), None, "a restored backup");
+        assert_eq!(successor(replica, &status(Some(":2"), false)), Some("b:2".parse().unwrap()));
+        let older = |data_set, term| History { data_set, term }.is_older_than(&promoted);
+        assert_eq!([older([1; 16], 2), older([1; 16], 3), older([2; 16], 2)], [true, false, false]);
+    }
+}

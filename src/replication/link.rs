@@ -1,0 +1,389 @@
+//! The thread of a replica: moves bytes between its primary and the [`Follower`], which decides.
+//!
+//! It has a runtime of its own, and calls the blocking engine in it. While the disk is busy, the next frames wait in the
+//! buffers of the connection. This backpressure keeps the primary from sending faster than this node can store.
+
+use std::{future::poll_fn, io, pin::pin, sync::Arc, task::Poll, time::Duration};
+
+use emberkeep_client::{Address, PeerKey};
+use emberkeep_storage::Lsn;
+use http_body_util::BodyExt;
+use hyper::body::Incoming;
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    sync::watch,
+    time::{Instant, sleep, timeout},
+};
+
+use super::{
+    failover::tell_old_primary,
+    follower::{Follower, Next, Refusal, Request, Status, Taken},
+    peer::{
+        NoReply::{self, Lost, NotReady, Refused},
+        Peer, Records,
+    },
+    record::{self, Record},
+};
+use crate::node::{
+    Node,
+    error::{Error, Result},
+    replication::{HandOver, Link, NOT_TRIED, Order},
+};
+
+/// The primary sends something every 100 ms.
+const SILENCE_MAX: Duration = Duration::from_secs(5);
+/// A replica that cannot reach its member of a replica set for this time follows another member.
+const LOST_MAX: Duration = Duration::from_secs(3);
+/// Bytes that are read from the connection at once.
+const READ_LEN: usize = 256 << 10;
+/// Frames are collected up to this length before they are appended, so that many share one sync.
+const GATHER_LEN: usize = 8 << 20;
+/// Connections that may be lost while the primary hands over. It is asked again after each, if it can be reached.
+const HAND_OVER_RETRIES: u32 = 3;
+/// A hand-over has failed if the primary sends no frame for this time.
+const HAND_OVER_MAX: Duration = Duration::from_secs(10);
+/// Pause between two attempts to reach a primary for the first time.
+const AGAIN: Duration = Duration::from_secs(2);
+
+/// Starts the thread. It follows [`Order`]s until the process ends.
+///
+/// # Errors
+/// `Io` if the system refuses a thread.
+pub fn start(node: Arc<Node>, key: Option<PeerKey>) -> io::Result<()> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let run = move || node.clone().run_thread(|| runtime.block_on(run(&node, key.as_ref())));
+    std::thread::Builder::new().name("replica".to_owned()).spawn(run).map(drop)
+}
+
+/// Asks a primary for its status until it answers: a new directory becomes a copy of its data. If several nodes have the same
+/// data, the first answer counts. `waiting` is called with each failure of the first node.
+///
+/// # Errors
+/// If a node refuses, for example because it does not know this one.
+pub async fn first_contact(
+    primaries: &[Address],
+    key: Option<&PeerKey>,
+    waiting: impl Fn(&str),
+) -> Result<Status> {
+    loop {
+        for (at, primary) in primaries.iter().enumerate() {
+            match Peer::new(primary.clone(), key.cloned()).status().await {
+                Ok(status) => return Ok(status),
+                Err(Refused(Refusal::Fork(what) | Refusal::Other(what) | Refusal::OtherData(what))) => {
+                    return Err(Error::invalid(what));
+                }
+                Err(Refused(Refusal::TooOld)) => return Err(Error::invalid("the primary has no log")),
+                // The other nodes may still be waiting too.
+                Err(Lost(why) | NotReady(why)) if at == 0 => waiting(&why),
+                Err(Lost(_) | NotReady(_)) => {}
+            }
+        }
+        sleep(AGAIN).await;
+    }
+}
+
+async fn run(node: &Node, key: Option<&PeerKey>) {
+    let mut orders = node.replication().orders();
+    loop {
+        let order = orders.borrow_and_update().clone();
+        match &order {
+            Order::Follow(primary) | Order::TakeOver(primary) => {
+                Connection::new(node, primary.clone(), key.cloned(), orders.clone()).follow().await;
+            }
+            Order::Lead(Some(left)) => {
+                tokio::select! {
+                    () = tell_old_primary(node, left, key.cloned()) => {}
+                    _ = orders.changed() => continue,
+                }
+            }
+            Order::Idle | Order::Lead(None) => {}
+        }
+        // Waits for the event, not for a different order: it may have been changed and changed back meanwhile.
+        if orders.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+/// The connection to one primary, for as long as this node is to follow it.
+struct Connection<'a> {
+    node: &'a Node,
+    primary: Address,
+    peer: Peer,
+    orders: watch::Receiver<Order>,
+    follower: Follower,
+    /// Frames of consecutive records, appended together. Reused, because allocating costs more than copying.
+    frames: Vec<u8>,
+}
+
+impl<'a> Connection<'a> {
+    fn new(node: &'a Node, primary: Address, key: Option<PeerKey>, orders: watch::Receiver<Order>) -> Self {
+        let peer = Peer::new(primary.clone(), key);
+        let follower = Follower::new(node.engine().clone());
+        Connection { node, primary, peer, orders, follower, frames: Vec::new() }
+    }
+
+    fn is_wanted(&self) -> bool {
+        matches!(&*self.orders.borrow(), Order::Follow(a) | Order::TakeOver(a) if *a == self.primary)
+    }
+
+    /// Whether an operator promotes this node.
+    fn takes_over(&self) -> bool {
+        matches!(&*self.orders.borrow(), Order::TakeOver(_))
+    }
+
+    async fn follow(mut self) {
+        let (mut connections_lost, mut lost_at) = (0, None::<Instant>);
+        while self.is_wanted() {
+            // Whether the primary can still hand over, if this node takes over; if not, why.
+            let (mut can_hand_over, mut outcome) = (false, HandOver::NoAnswer);
+            let pause = match self.follower.what_next() {
+                Next::Ask(request) => match self.ask(request).await {
+                    Ok(()) => {
+                        lost_at = None;
+                        can_hand_over = matches!(request, Request::Status | Request::Log(_));
+                        Duration::ZERO
+                    }
+                    Err(no_reply) => {
+                        if self.takes_over()
+                            && matches!((request, &no_reply), (Request::Log(_), Lost(_) | NotReady(_)))
+                        {
+                            // It may have handed over already, and the rest of its log was lost with the connection.
+                            connections_lost += 1;
+                            can_hand_over = connections_lost <= HAND_OVER_RETRIES;
+                        }
+                        if matches!(no_reply, Refused(Refusal::Fork(_) | Refusal::TooOld)) {
+                            outcome = HandOver::Refused;
+                        }
+                        match no_reply {
+                            Lost(why) | NotReady(why) => {
+                                self.follower.lost(&why);
+                                if lost_at.get_or_insert_with(Instant::now).elapsed() > LOST_MAX {
+                                    self.try_another_member();
+                                }
+                            }
+                            Refused(refusal) => self.follower.refused(refusal),
+                        }
+                        self.follower.pause()
+                    }
+                },
+                Next::Pause(pause) => pause,
+                Next::Stop => Duration::MAX,
+            };
+            self.report();
+            if self.takes_over() && !can_hand_over {
+                self.node.replication().released(outcome);
+            }
+            if !pause.is_zero() {
+                tokio::select! {
+                    () = sleep(pause) => {}
+                    _ = self.orders.changed() => {}
+                }
+            }
+        }
+    }
+
+    /// A replica of a replica set may follow any member, so it survives the failure of the one that it follows.
+    fn try_another_member(&self) {
+        if self.takes_over() || self.node.is_member() {
+            return;
+        }
+        if let Some(next) = self.node.replication().alternative(&self.primary) {
+            tracing::warn!("this replica cannot reach {}, and follows {next} now", self.primary);
+            if let Err(error) = self.node.follow_another(next) {
+                tracing::warn!("this replica keeps its old primary: {error}");
+            }
+        }
+    }
+
+    fn report(&self) {
+        let link = self.follower.link().clone();
+        self.node.replication().report(&self.primary, |upstream| {
+            if upstream.link != link && !matches!(link, Link::Copying(..)) {
+                match &link {
+                    Link::Refused(why) | Link::OtherData(why) => {
+                        tracing::error!("this replica does not follow {}: {why}", self.primary)
+                    }
+                    Link::Connecting(why) if why == NOT_TRIED => {}
+                    Link::Connecting(why) => {
+                        tracing::warn!("this replica cannot reach {}: {why}", self.primary)
+                    }
+                    _ => tracing::info!("this replica follows {}", self.primary),
+                }
+            }
+            upstream.link = link;
+        });
+    }
+
+    async fn ask(&mut self, request: Request) -> Result<(), NoReply> {
+        match request {
+            Request::Status => {
+                let status = self.peer.status().await;
+                if status.is_err() {
+                    self.node.replication().report(&self.primary, |upstream| upstream.follows = None);
+                }
+                let status = status?;
+                let seen_from_here =
+                    |name: &Option<String>| Address::named(name.as_ref()?, self.primary.host()).ok();
+                let (resp, follows) = (seen_from_here(&status.resp), seen_from_here(&status.primary));
+                self.node.replication().report(&self.primary, |upstream| {
+                    (upstream.resp, upstream.follows) = (resp, follows);
+                });
+                let members = status.members.iter().filter_map(|member| member.parse().ok()).collect();
+                self.node.replication().set_alternatives(members);
+                self.follower.met(&status).map_err(Refused)?;
+            }
+            Request::Snapshot(after) => {
+                let description = self.peer.snapshot(after).await?;
+                self.follower.described(description.as_deref());
+            }
+            Request::File(snapshot, file, from) => {
+                let body = self.peer.file(snapshot, file, from).await?;
+                self.copy(body).await?;
+            }
+            Request::Log(after) => {
+                let records = self.peer.log(after, Some(self.node.names())).await?;
+                self.stream(records).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Receives the rest of a file.
+    async fn copy(&mut self, mut body: Incoming) -> Result<(), NoReply> {
+        let mut is_empty = true;
+        loop {
+            let next = timeout(SILENCE_MAX, body.frame())
+                .await
+                .map_err(|_| Lost("the file transfer has stalled".to_owned()))?;
+            let Some(part) = next else {
+                // An empty reply is an error: else the same request would be repeated without a pause.
+                return if is_empty {
+                    Err(Lost("the file is shorter than announced".to_owned()))
+                } else {
+                    Ok(())
+                };
+            };
+            let part = part.map_err(|e| Lost(format!("the file is not whole: {e}")))?;
+            is_empty = false;
+            self.node.replication().note_received();
+            if let Ok(bytes) = part.into_data()
+                && !self.follower.received(&bytes)
+            {
+                return Ok(());
+            }
+            self.report();
+            if !self.is_wanted() || self.takes_over() {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Receives records until the connection ends.
+    async fn stream(&mut self, mut io: Records) -> Result<(), NoReply> {
+        let (mut buffer, mut out) = (Vec::new(), Vec::new());
+        // When the hand-over last made progress (the request, or frames after it), and the last frame then.
+        let mut hand_over: Option<(Instant, Lsn)> = None;
+        loop {
+            if self.takes_over() {
+                let last = self.node.stats().appended;
+                match hand_over {
+                    None => Record::TakeOver.encode(&mut out),
+                    Some((at, before)) if before == last && at.elapsed() > HAND_OVER_MAX => {
+                        return Err(Lost("the primary does not hand over".to_owned()));
+                    }
+                    _ => {}
+                }
+                if hand_over.is_none_or(|(_, before)| before != last) {
+                    hand_over = Some((Instant::now(), last));
+                }
+            }
+            if !out.is_empty() {
+                let written = timeout(SILENCE_MAX, io.write_all(&out)).await;
+                written.map_err(|_| Lost("it reads nothing".to_owned()))?.map_err(|e| Lost(e.to_string()))?;
+                out.clear();
+            }
+            buffer.reserve(READ_LEN);
+            tokio::select! {
+                read = timeout(SILENCE_MAX, io.read_buf(&mut buffer)) => match read {
+                    Err(_) => return Err(Lost("the primary has sent nothing for some seconds".to_owned())),
+                    Ok(Err(e)) => return Err(Lost(e.to_string())),
+                    Ok(Ok(0)) => return Err(Lost("the primary has closed the connection".to_owned())),
+                    Ok(Ok(_)) => self.node.replication().note_received(),
+                },
+                _ = self.orders.changed() => {
+                    if !self.is_wanted() { return Ok(()) }
+                    continue;
+                }
+            }
+            // More has arrived while the disk was busy: one sync covers all of it.
+            while buffer.len() < GATHER_LEN
+                && let Some(Ok(read)) = now(io.read_buf(&mut buffer)).await
+                && read > 0
+            {
+                buffer.reserve(READ_LEN);
+            }
+            let taken = self.take(&buffer, &mut out)?;
+            buffer.drain(..taken);
+            if buffer.is_empty() && buffer.capacity() > 2 * READ_LEN && taken < READ_LEN {
+                // This node has caught up, and releases the memory.
+                (buffer, self.frames) = Default::default();
+            }
+        }
+    }
+
+    /// Handles the complete records at the start of `buffer`, and appends the replies to `out`. Returns the handled length.
+    fn take(&mut self, buffer: &[u8], out: &mut Vec<u8>) -> Result<usize, NoReply> {
+        let mut frames = std::mem::take(&mut self.frames);
+        let mut at = 0;
+        loop {
+            let next = record::decode(&buffer[at..]);
+            let next = next.map_err(|_| Lost("the primary sent an invalid record".to_owned()))?;
+            if let Some((Record::Frames(more), len)) = next {
+                frames.extend_from_slice(more);
+                at += len;
+                continue;
+            }
+            if !frames.is_empty() {
+                self.take_one(Record::Frames(&frames), out)?;
+                frames.clear();
+            }
+            let Some((record, len)) = next else {
+                self.frames = frames;
+                return Ok(at);
+            };
+            self.take_one(record, out)?;
+            at += len;
+        }
+    }
+
+    fn take_one(&mut self, record: Record<'_>, out: &mut Vec<u8>) -> Result<(), NoReply> {
+        let replication = self.node.replication();
+        let now = self.node.monotonic();
+        match self.follower.take(record).map_err(Lost)? {
+            Taken::Frames(lsn, bytes) => {
+                Record::Applied(lsn, bytes).encode(out);
+            }
+            Taken::Current(age) => replication.report(&self.primary, |upstream| {
+                upstream.current_at = Some(now.saturating_sub(age));
+            }),
+            Taken::Released => replication.released(HandOver::Done),
+            Taken::Nothing => {}
+        }
+        replication.report(&self.primary, |upstream| upstream.heard_at = Some(now));
+        // This thread both appends and applies, so all appended frames are applied.
+        replication.applied(self.node.stats().appended);
+        self.report();
+        Ok(())
+    }
+}
+
+/// Polls a future once. `None` if it is not ready.
+async fn now<T>(future: impl Future<Output = T>) -> Option<T> {
+    let mut future = pin!(future);
+    poll_fn(|cx| match future.as_mut().poll(cx) {
+        Poll::Ready(output) => Poll::Ready(Some(output)),
+        Poll::Pending => Poll::Ready(None),
+    })
+    .await
+}

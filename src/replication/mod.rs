@@ -1,0 +1,27 @@
+//! Replication: a replica follows the log of its primary.
+//!
+//! | file | holds |
+//! |---|---|
+//! | `record` | the protocol between the two |
+//! | `source` | the primary's side: answers requests, and sends frames |
+//! | `follower` | the replica's side: decides what comes next, without I/O |
+//! | `peer` | requests to another node |
+//! | `link` | the thread that moves the bytes for the follower |
+//! | `failover` | how the old and the new primary find each other after a promotion by hand |
+//!
+//! The replica asks, and the primary answers. For each replica the primary keeps only one buffer and a hold on the log.
+//! A replica has all of its frames on disk, so after any interruption it continues after the last one.
+//!
+//! Not here: how frames are appended and applied (the engine), the routes (`http::log`).
+
+pub mod failover;
+pub mod follower;
+pub mod link;
+pub mod peer;
+pub mod record;
+#[cfg(test)]
+mod simulation;
+pub mod source;
+
+/// The earlier name of [`failover`].
+pub use self::failover as succession;
