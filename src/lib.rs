@@ -5,6 +5,7 @@
 //! of [`node`], which has the use cases; `node` owns the engine (`emberkeep_storage`).
 //!
 //! Beside them:
+//! * `service`: under HTTP and gRPC; decides which node answers a request, and when its reply may leave
 //! * [`net`]: what both ports share, such as threads, limits and stopping
 //! * [`replication`]: replication from a primary to its replicas; [`replica_set`]: replica sets, which elect their primary
 //! * [`cluster`]: several replica sets that share the keys; [`placement`]: which set has which key
@@ -34,6 +35,7 @@ pub mod rdb;
 pub mod replica_set;
 pub mod replication;
 pub mod resp;
+mod service;
 pub mod system;
 pub mod tool;
 

@@ -41,6 +41,8 @@ pub mod header {
     pub const SEQ: &str = "emberkeep-seq";
     /// The durability level that a request asks for, or that its write reached.
     pub const DURABILITY: &str = "emberkeep-durability";
+    /// The consistency level that a request asks for.
+    pub(crate) const CONSISTENCY: &str = "x-consistency-level";
     /// The remaining lifetime of an entry in milliseconds.
     pub const TTL_MS: &str = "emberkeep-ttl-ms";
     /// How old the data of a replica can be.

@@ -103,6 +103,13 @@ pub(super) fn parse_interval(text: &str) -> Result<SpanOrNone> {
     parse_span_or_none(text).map(|SpanOrNone(span)| SpanOrNone(span.filter(|span| !span.is_zero())))
 }
 
+pub(super) fn parse_idle_timeout(text: &str) -> Result<Duration> {
+    match units::parse_span(text)? {
+        span if (1..=86_400).contains(&span.as_secs()) => Ok(span),
+        _ => Err(Error::invalid(format!("an idle timeout is from 1s to 1d, got={text:?}"))),
+    }
+}
+
 pub(super) fn parse_election_timeout(text: &str) -> Result<Duration> {
     let span = units::parse_span(text)?;
     match (Timing::ELECTION_MIN..=Timing::ELECTION_MAX).contains(&span) {

@@ -165,7 +165,7 @@ pub(super) fn run(
         listener,
         redis,
         &node,
-        settings,
+        (settings, more.idle_timeout),
         (key, others, member.as_ref()),
         tls,
         signals,
@@ -235,7 +235,7 @@ async fn serve(
     listener: TcpListener,
     redis: Redis,
     node: &Arc<Node>,
-    settings: ServerSettings,
+    (settings, idle_timeout): (ServerSettings, Duration),
     (key, others, member): (Option<PeerKey>, http::Others, Option<&Driver>),
     tls: Option<Arc<Tls>>,
     mut signals: Signals,
@@ -252,7 +252,15 @@ async fn serve(
     if let (Some(listener), Some(settings)) = (redis.sentinel, settings.resp.clone()) {
         ports.push(resp::serve_sentinel(listener, node.clone(), requests.clone(), settings, tls.clone())?);
     }
-    ports.push(http::serve(listener, node.clone(), requests, settings.http.clone(), key, tls, others)?);
+    ports.push(http::serve_with(
+        listener,
+        node.clone(),
+        requests,
+        (settings.http.clone(), idle_timeout),
+        key,
+        tls,
+        others,
+    )?);
     let block = startup::block(
         node,
         address,

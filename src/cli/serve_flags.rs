@@ -12,7 +12,8 @@ use emberkeep_client::Address;
 use super::{
     flag_values::{
         Limit, ListedPeer, RespPort, SpanOrNone, parse_count, parse_election_timeout, parse_fsync_interval,
-        parse_interval, parse_origin, parse_port, parse_resp_port, parse_segment, parse_span_or_none,
+        parse_idle_timeout, parse_interval, parse_origin, parse_port, parse_resp_port, parse_segment,
+        parse_span_or_none,
     },
     log_flags::LogFlags,
 };
@@ -29,6 +30,8 @@ use crate::{
 };
 
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(3600);
+/// Above the 60 s of common load balancers.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(75);
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
 pub(super) enum FsyncFlag {
@@ -87,6 +90,10 @@ pub(super) struct ServeFlags {
     /// could otherwise read the cache by DNS rebinding
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     allow_host: Vec<String>,
+    /// How long an HTTP or gRPC connection may be idle. Keep it above the idle timeout of a load balancer in front of
+    /// the server [default: 75s]
+    #[arg(long, value_name = "SPAN", value_parser = parse_idle_timeout)]
+    idle_timeout: Option<Duration>,
     /// Directory of the log and the snapshots [default: ./emberkeep-data]
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
@@ -276,6 +283,7 @@ pub(super) struct MoreSettings {
     pub timing: Timing,
     pub sentinel_port: Option<u16>,
     pub checkpoint_interval: Option<Duration>,
+    pub idle_timeout: Duration,
 }
 
 impl ServeFlags {
@@ -283,7 +291,8 @@ impl ServeFlags {
         let timing = self.peers.election_timeout.map_or_else(Timing::default, |election| Timing { election });
         let checkpoint_interval =
             self.checkpoint_interval.map_or(Some(CHECKPOINT_INTERVAL), |SpanOrNone(span)| span);
-        MoreSettings { timing, sentinel_port: self.peers.sentinel_port, checkpoint_interval }
+        let idle_timeout = self.idle_timeout.unwrap_or(IDLE_TIMEOUT);
+        MoreSettings { timing, sentinel_port: self.peers.sentinel_port, checkpoint_interval, idle_timeout }
     }
 
     /// The defaults, overridden by what was given, and validated.

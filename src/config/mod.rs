@@ -184,7 +184,7 @@ pub struct HttpSettings {
     /// Threads that serve connections, at least 1. Default: one per core.
     pub threads: usize,
     /// From a connection's start, or the end of a reply, until the next request's headers are
-    /// complete; then the connection is closed. Default 10 s.
+    /// complete; then the connection is closed. After a reply the binary uses `--idle-timeout`. Default 10 s.
     pub header_deadline: Duration,
     /// Until a request's body is complete; then 408. Default 30 s.
     pub body_deadline: Duration,

@@ -1,116 +1,92 @@
-//! HTTP: translates requests into calls of [`Node`], and results into replies. Makes no decisions about data.
+//! HTTP and gRPC: translates requests into calls of the service and of [`Node`], and results into replies.
 //!
-//! | file | holds |
+//! A request passes `server`, then the `router`, then the `layers`, and reaches the handler that its row in `routes` names.
+//!
+//! | folder | holds |
 //! |---|---|
-//! | `server`, `connection`, `http2`, `guarded` | connections and their deadlines |
-//! | `grpc` | calls of gRPC, translated to requests of this API |
-//! | `access_log` | the log of requests |
-//! | `recovering` | replies while the data is loaded |
-//! | `routes` | all endpoints, one row each |
-//! | `service` | the steps that all requests share: id, checks of host and origin, deadline, error bodies |
-//! | `origin` | refuses requests that pages of other sites send through a browser |
-//! | `values` | `/v1/keys`, `/v1/keys64`: raw bytes in, raw bytes out |
-//! | `compat` | the endpoints of the wire-compatible API: `/set`, `/get`, `/delete`, `/save`, `/load` |
-//! | `batch` | `/v1/batch`: many keys at once |
-//! | `listing` | `GET /v1/keys`: lists the keys |
-//! | `explain` | `/v1/explain`: why a key is gone |
-//! | `watch` | `/v1/watch`: changes as they happen |
-//! | `hot_keys` | `/v1/hotkeys` |
-//! | `history` | `/v1/history`, `/v1/slow`: recent load and slow requests |
-//! | `status` | `/`, `/health`, `/stats` |
-//! | `ui` | `/ui`: the dashboard |
-//! | `probes` | `/livez`, `/readyz` |
-//! | `stats` | `/v1/stats`: the counters in groups, and the use of memory |
-//! | `metrics` | `/metrics` |
-//! | `config` | `/v1/config` |
-//! | `api_keys` | `/v1/api-keys` |
-//! | `caller` | authenticates the client of a connection |
-//! | `representation` | which form of a value a client gets: Accept-Encoding, ETags |
-//! | `forward` | forwards requests to the primary, or to another replica set |
-//! | `log` | `/v1/log`: for replicas and backups |
-//! | `replica_set` | `/cluster`, and `/v1/set` for other members of a replica set |
-//! | `find_set` | finds the replica set of a cluster that has the key of a request |
-//! | `cluster` | `/cluster/sets`, and connections between replica sets |
-//! | `levels` | holds back replies until their consistency level is reached |
-//! | `cors` | pages of other sites that the operator has allowed |
-//! | `upgrade` | connections that change their protocol, for `log`, `replica_set` and `cluster` |
-//! | `replication` | `/v1/replication`, `/v1/promote` |
-//! | `durability`, `snapshots` | `/v1/durability`, `/v1/snapshots` |
-//! | `key`, `query`, `conditional`, `headers`, `body` | pure translation of one part of a request |
-//! | `error` | the only place that maps a [`Code`](crate::node::error::Code) to a status |
+//! | `api` | the handlers of the cache API |
+//! | `admin`, `ui` | the handlers for operators and monitoring; the dashboard |
+//! | `peer` | the handlers for other nodes |
+//! | `grpc` | the calls of gRPC, behind the same layers |
+//! | `layers` | the checks and steps that all routes share |
+//! | `message` | headers, queries, bodies and errors |
+//! | `server` | connections |
+//!
+//! `openapi` describes the rows of `routes`.
 
-mod access_log;
-mod api_keys;
-mod batch;
-mod body;
-mod caller;
-mod cluster;
-mod compat;
-mod conditional;
-mod config;
-mod connection;
-mod cors;
-mod durability;
-mod error;
-mod explain;
-mod find_set;
-mod forward;
+mod admin;
+mod api;
+mod endpoint;
 mod grpc;
-mod guarded;
-mod headers;
-mod history;
-mod hot_keys;
-mod http2;
-pub mod key;
-mod levels;
-mod listing;
-mod log;
-mod metrics;
-mod origin;
-mod probes;
-mod query;
-mod recovering;
-mod replica_set;
-mod replication;
-mod representation;
+mod layers;
+mod message;
+mod openapi;
+mod peer;
+mod router;
 mod routes;
 mod server;
-mod service;
-mod snapshots;
-mod stats;
-mod status;
 mod ui;
-mod upgrade;
-mod values;
-mod watch;
 
-use std::sync::{Arc, atomic::AtomicUsize};
+use std::{net::TcpListener, sync::Arc, time::Duration};
 
+use emberkeep_client::PeerKey;
+use futures_util::FutureExt;
 use tokio::sync::Semaphore;
+use tower::{ServiceBuilder, service_fn};
 
-use self::{body::Bodies, forward::Forward, headers::RequestIds, representation::Inflating};
-pub use self::{probes::Loading, recovering::serve_recovering, server::serve};
+#[doc(hidden)]
+pub use self::grpc::read_calls;
+pub use self::{admin::probes::Loading, api::key, server::recovering::serve_recovering};
+use self::{
+    endpoint::{Endpoint, Handler},
+    layers::{
+        Next, access_log, admit, dispatch,
+        envelope::{self, Edge},
+        layer, metrics,
+        origin::Hosts,
+    },
+    message::body::Bodies,
+    server::{Http, Routers},
+};
 use crate::{
-    cluster::Cluster, config::HttpSettings, net::budget::Budget, node::Node, replica_set::members::Members,
+    cluster::Cluster,
+    config::HttpSettings,
+    net::{budget::Budget, port::Port, tls::Tls},
+    node::{
+        Node,
+        error::{Code, Error, Result},
+        traffic::Requests,
+    },
+    replica_set::members::Members,
     replication::source::Source,
+    service::Service,
 };
 
 /// The state that all requests share.
 pub(crate) struct App {
     node: Arc<Node>,
+    service: Service,
     settings: HttpSettings,
+    edge: Arc<Edge>,
+    hosts: Hosts,
     bodies: Bodies,
-    inflating: Inflating,
-    ids: RequestIds,
+    requests: Arc<Requests>,
     source: Arc<Source>,
-    forward: Forward,
     /// `None`: this node is not in a replica set.
     members: Option<Arc<Members>>,
     cluster: Option<Arc<Cluster>>,
-    /// Limits the number of watching clients.
-    watches: Arc<Semaphore>,
-    /// Counts up, to spread the reads of a hot key over the nodes of another replica set.
-    next_node: AtomicUsize,
+    /// Limits the streams of gRPC that need no key.
+    open_streams: Arc<Semaphore>,
+}
+
+type Shared = axum::extract::State<Arc<App>>;
+
+impl App {
+    fn members(&self) -> Result<Arc<Members>> {
+        self.members
+            .clone()
+            .ok_or_else(|| Error::new(Code::NoMember, "this node is not a member of a replica set"))
+    }
 }
 
 /// The parts that answer other nodes.
@@ -122,29 +98,76 @@ pub struct Others {
     pub cluster: Option<Arc<Cluster>>,
 }
 
-type Shared = axum::extract::State<Arc<App>>;
+/// Serves HTTP on `listener` until [`Port::stop`]. `requests` is the memory budget for large requests. Other nodes prove that
+/// they have `peer_key`, and `others` answers them.
+///
+/// # Errors
+/// `Io` if no thread can be started.
+pub fn serve(
+    listener: TcpListener,
+    node: Arc<Node>,
+    requests: Arc<Budget>,
+    settings: HttpSettings,
+    peer_key: Option<PeerKey>,
+    tls: Option<Arc<Tls>>,
+    others: Others,
+) -> Result<Port> {
+    let idle_timeout = settings.header_deadline;
+    serve_with(listener, node, requests, (settings, idle_timeout), peer_key, tls, others)
+}
 
-impl App {
-    fn new(
-        node: Arc<Node>,
-        requests: Arc<Budget>,
-        settings: HttpSettings,
-        Others { members, cluster }: Others,
-    ) -> Arc<App> {
-        let inflating = Inflating(Budget::new(settings.inflated_bytes_max));
-        let source = Arc::new(Source::new(node.clone()));
-        Arc::new(App {
-            node,
-            settings,
-            bodies: Bodies(requests),
-            inflating,
-            ids: RequestIds::new(),
-            source,
-            forward: Forward::default(),
-            members,
-            cluster,
-            watches: Arc::new(Semaphore::new(watch::WATCHES_MAX)),
-            next_node: AtomicUsize::new(0),
-        })
+/// The same, with another time than `header_deadline` between two requests of a connection.
+pub(crate) fn serve_with(
+    listener: TcpListener,
+    node: Arc<Node>,
+    requests: Arc<Budget>,
+    (settings, idle_timeout): (HttpSettings, Duration),
+    peer_key: Option<PeerKey>,
+    tls: Option<Arc<Tls>>,
+    Others { members, cluster }: Others,
+) -> Result<Port> {
+    let failed = |e| Error::new(Code::Io, format!("cannot serve HTTP: {e}"));
+    let budgets = (requests.clone(), Budget::new(settings.inflated_bytes_max));
+    let app = Arc::new(App {
+        service: Service::new(node.clone(), members.clone(), budgets, settings.request_deadline),
+        edge: Edge::new(&settings, peer_key),
+        hosts: Hosts::new(&settings.allow_hosts, listener.local_addr().map_err(failed)?.ip()),
+        bodies: Bodies(requests),
+        requests: node.traffic().serve_http(routes::endpoints),
+        source: Arc::new(Source::new(node.clone())),
+        open_streams: Arc::new(Semaphore::new(grpc::OPEN_STREAMS_MAX)),
+        settings: settings.clone(),
+        node,
+        members,
+        cluster,
+    });
+    Http { app: Some(app.clone()), routers: Box::new(move || routers(&app)), settings, idle_timeout, tls }
+        .serve(listener)
+        .map_err(failed)
+}
+
+fn routers(app: &Arc<App>) -> Routers {
+    let handler = |run: Handler| {
+        // The router clones this for each request: a count of this thread, not the shared one.
+        let app = Arc::new(app.clone());
+        service_fn(move |request| run(request, Arc::clone(&*app)).map(Ok))
+    };
+    Routers {
+        http: router::of(|endpoint, run| {
+            let dispatched = ServiceBuilder::new().layer(layer(app, endpoint, dispatch::dispatch));
+            checked(app, endpoint, dispatched.service(handler(run)))
+        }),
+        // Its handlers call the service themselves.
+        grpc: grpc::router(|endpoint, run| checked(app, endpoint, handler(run))),
     }
+}
+
+/// The layers that HTTP and gRPC share.
+fn checked<S: Next>(app: &Arc<App>, endpoint: Endpoint, inner: S) -> impl Next + use<S> {
+    ServiceBuilder::new()
+        .layer(layer(&app.edge, endpoint, access_log::log))
+        .layer(layer(app, endpoint, metrics::count))
+        .layer(layer(&app.edge, endpoint, envelope::complete))
+        .layer(layer(app, endpoint, admit::admit))
+        .service(inner)
 }

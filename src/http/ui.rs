@@ -10,10 +10,10 @@ use axum::{
     response::Response,
 };
 
-use super::{
+use super::message::{
     error::{self, Result},
     query::Query,
-    values::reply,
+    reply,
 };
 
 const POLICY: HeaderValue = HeaderValue::from_static(

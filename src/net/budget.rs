@@ -9,6 +9,7 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// The longest message that is not counted. Shares are multiples of this size.
@@ -76,6 +77,20 @@ impl Share {
     /// Whether the message holds nothing.
     pub fn is_empty(&self) -> bool {
         self.0.is_none()
+    }
+
+    /// The bytes of a message, which keep this share until their last copy is dropped.
+    pub(crate) fn hold(self, bytes: impl AsRef<[u8]> + Send + 'static) -> Bytes {
+        struct Held<B> {
+            bytes: B,
+            _share: Share,
+        }
+        impl<B: AsRef<[u8]>> AsRef<[u8]> for Held<B> {
+            fn as_ref(&self) -> &[u8] {
+                self.bytes.as_ref()
+            }
+        }
+        Bytes::from_owner(Held { bytes, _share: self })
     }
 }
 

@@ -1,6 +1,6 @@
 //! The error type of the server. Clients distinguish errors by their [`Code`], in every protocol.
 //!
-//! Only the protocols map a [`Code`] to an HTTP status or an exit code (`http::error`, `cli::exit`).
+//! Only the protocols map a [`Code`] to an HTTP status or an exit code (`http::message::error`, `cli::exit`).
 
 use std::fmt;
 
@@ -239,6 +239,11 @@ impl Error {
     /// The request is wrong.
     pub fn invalid(detail: impl Into<String>) -> Self {
         Self::new(Code::InvalidArgument, detail)
+    }
+
+    /// The budget for large requests has no room.
+    pub(crate) fn no_room() -> Self {
+        Self::new(Code::Overloaded, "the memory for large requests is used up, try again")
     }
 
     /// There is no such key.

@@ -11,6 +11,8 @@ use emberkeep_storage::{Expiry as EngineExpiry, UnixMillis, limits::DEADLINE_MAX
 use super::error::{Code, Error, Result};
 pub use crate::compat::expiry::*;
 
+const NO_DEADLINE: &str = "expires_at must be a future instant in milliseconds since 1970";
+
 /// Reads `ttl=`.
 ///
 /// # Errors
@@ -19,12 +21,23 @@ pub fn parse_ttl(text: &str) -> Result<EngineExpiry> {
     if text == "none" {
         return Ok(EngineExpiry::Never);
     }
-    match millis(text) {
-        Some(ms) if ms > 0 && ms < DEADLINE_MAX => Ok(EngineExpiry::In(Duration::from_millis(ms))),
-        _ => Err(invalid(
-            "ttl must be a positive number of seconds, a span such as 250ms 30s 5m 2h 7d, or none",
-            text,
-        )),
+    let right = "ttl must be a positive number of seconds, a span such as 250ms 30s 5m 2h 7d, or none";
+    millis(text).and_then(|ms| ttl_of(ms).ok()).ok_or_else(|| invalid(right, text))
+}
+
+/// A TTL in milliseconds. `InvalidTtl` if it is zero or too long.
+pub(crate) fn ttl_of(ms: u64) -> Result<EngineExpiry> {
+    match ms > 0 && ms < DEADLINE_MAX {
+        true => Ok(EngineExpiry::In(Duration::from_millis(ms))),
+        false => Err(invalid("ttl_ms must be positive, and end before the year 10889", &ms.to_string())),
+    }
+}
+
+/// A deadline in milliseconds since 1970. `InvalidTtl` unless it is later than `now`.
+pub(crate) fn deadline_of(ms: u64, now: UnixMillis) -> Result<EngineExpiry> {
+    match ms > now.0 && ms < DEADLINE_MAX {
+        true => Ok(EngineExpiry::At(UnixMillis(ms))),
+        false => Err(invalid(NO_DEADLINE, &ms.to_string())),
     }
 }
 
@@ -33,10 +46,7 @@ pub fn parse_ttl(text: &str) -> Result<EngineExpiry> {
 /// # Errors
 /// `InvalidTtl` if it is not a number or not later than `now`.
 pub fn parse_expires_at(text: &str, now: UnixMillis) -> Result<EngineExpiry> {
-    match digits(text) {
-        Some(ms) if ms > now.0 && ms < DEADLINE_MAX => Ok(EngineExpiry::At(UnixMillis(ms))),
-        _ => Err(invalid("expires_at must be a future instant in milliseconds since 1970", text)),
-    }
+    deadline_of(digits(text).ok_or_else(|| invalid(NO_DEADLINE, text))?, now)
 }
 
 /// Turns a span into a deadline, so that the reply shows the deadline that is stored.

@@ -22,6 +22,20 @@ use super::{AckBarrier, MaySync, Node, error::Result};
 /// A thread whose connections have read nothing for this long serves writers only.
 const NO_READS_FOR: Duration = Duration::from_secs(1);
 
+thread_local!(static OF_THREAD: Rc<GroupCommit> = Rc::new(GroupCommit::never_inline()));
+
+/// Hands the waker of this task to `register`, and waits for the next poll.
+fn until_woken(register: impl FnOnce(&Waker)) -> impl Future<Output = ()> {
+    let mut register = Some(register);
+    poll_fn(move |cx| match register.take() {
+        Some(register) => {
+            register(cx.waker());
+            Poll::Pending
+        }
+        None => Poll::Ready(()),
+    })
+}
+
 /// The connections of one thread that wait.
 #[derive(Debug, Default)]
 pub struct GroupCommit {
@@ -82,23 +96,32 @@ impl GroupCommit {
 
     /// Waits until the commit loop has waited for this barrier.
     async fn join(&self, node: &Node, barrier: AckBarrier) {
-        let mut has_joined = false;
-        poll_fn(|cx| {
-            if std::mem::replace(&mut has_joined, true) {
-                return Poll::Ready(());
-            }
-            let mut waiting = self.waiting.borrow_mut();
-            if waiting.wakers.is_empty() {
-                waiting.since = node.monotonic();
-            }
-            waiting.barrier.and(barrier);
-            waiting.wakers.push(cx.waker().clone());
-            if let Some(commit_loop) = waiting.commit_loop.take() {
-                commit_loop.wake();
-            }
-            Poll::Pending
-        })
-        .await;
+        until_woken(|waker| self.add(node, barrier, waker)).await;
+    }
+
+    fn add(&self, node: &Node, barrier: AckBarrier, waker: &Waker) {
+        let mut waiting = self.waiting.borrow_mut();
+        if waiting.wakers.is_empty() {
+            waiting.since = node.monotonic();
+        }
+        waiting.barrier.and(barrier);
+        waiting.wakers.push(waker.clone());
+        if let Some(commit_loop) = waiting.commit_loop.take() {
+            commit_loop.wake();
+        }
+    }
+
+    /// As [`wait_for`](Self::wait_for), for a future that must be `Send`. Its thread must run [`Self::run_on_this_thread`].
+    pub(crate) async fn wait_on_this_thread(node: &Node, barrier: AckBarrier) -> Result<()> {
+        while !node.is_reached(barrier) {
+            until_woken(|waker| OF_THREAD.with(|own| own.add(node, barrier, waker))).await;
+        }
+        node.wait_for(barrier).await
+    }
+
+    /// The commit loop for those futures. It never waits for the disk itself: a disk that hangs must not delay `/health`.
+    pub(crate) async fn run_on_this_thread(node: &Node) {
+        OF_THREAD.with(Rc::clone).run(node).await;
     }
 
     /// The commit loop of the thread. It ends with the thread.

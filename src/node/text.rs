@@ -1,6 +1,9 @@
 //! Bytes in JSON: a string if they are UTF-8, else base64url without padding in a field whose name ends in `64`.
 
+use std::borrow::Cow;
+
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
+use percent_encoding::percent_decode_str;
 
 /// Bytes as base64url without padding.
 pub fn encode64(bytes: &[u8]) -> String {
@@ -10,6 +13,14 @@ pub fn encode64(bytes: &[u8]) -> String {
 /// The bytes of base64url without padding, in its one canonical spelling; `None` for any other.
 pub fn decode64(text: impl AsRef<[u8]>) -> Option<Vec<u8>> {
     URL_SAFE_NO_PAD.decode(text).ok()
+}
+
+/// Decodes a part of a URL; `None` if a `%` has no two hexadecimal digits after it.
+pub(crate) fn percent_decoded(text: &str) -> Option<Vec<u8>> {
+    let is_escape =
+        |rest: &str| rest.as_bytes().get(..2).is_some_and(|two| two.iter().all(u8::is_ascii_hexdigit));
+    // The library leaves a broken escape as it is, which would name another key.
+    text.split('%').skip(1).all(is_escape).then(|| Cow::from(percent_decode_str(text)).into_owned())
 }
 
 /// The form of bytes in JSON.

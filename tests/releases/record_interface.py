@@ -61,7 +61,7 @@ def routes(source: Path) -> Iterator[str]:
     for path, handlers in re.findall(r'\.route\("(.*?)", (.*)', router):
         for method in re.findall(r"\b(get|head|put|post|patch|delete)\(", handlers):
             yield f"http {method.upper()} {path}"
-    for path in re.findall(r'"(/\S+)" => Call::', read(source, "src/http/grpc/mod.rs")):
+    for path in re.findall(r'"(/\S+)" => \w+::', read(source, "src/http/grpc/mod.rs")):
         yield f"grpc {path}"
 
 

@@ -1,156 +1,87 @@
-//! `Get`, `Put` and `Delete`, by `/v1/keys64/`.
+//! `Get`, `Put` and `Delete`.
 
-use axum::{
-    body::Bytes,
-    http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header},
-    response::Response,
-};
+use std::sync::Arc;
+
+use axum::{extract::Request, response::Response};
+use bytes::Bytes;
 
 use super::{
     messages::{
         DeleteRequest, DeleteResponse, Durability, GetRequest, GetResponse, PutRequest, PutResponse,
-        put_request::{Condition, Lifetime},
+        put_request::{self, Lifetime},
     },
-    request::{Ask, put_consistency, put_levels, put_text},
-    wire::{reply, reply_with_body, version_in},
+    request::{read, with_levels},
+    wire::{SHORT_MAX, decode, framed, framed_before, reply},
 };
 use crate::{
-    http::headers::{BYTES, DURABILITY, EXPIRES_AT, MIN_SEQ, SEQ, STALENESS_MS},
-    node::{Node, error::Result, text::encode64},
+    http::App,
+    node::{
+        Condition, Expiry, Level, Put,
+        error::{Error, Result},
+        expiry::{deadline_of, ttl_of},
+    },
+    service::call::{BYTES, Found, Guard, Receipt, Seq},
 };
 
-const PATH: &str = "/v1/keys64/";
-/// Maximum length of a message without its value.
-const REST_MAX: u64 = 64 << 10;
-
-impl Ask for GetRequest {
-    const METHOD: Method = Method::GET;
-    const PATH: &'static str = PATH;
-
-    fn len_max(_: &Node) -> u64 {
-        REST_MAX
+pub(super) async fn get(app: Arc<App>, request: Request) -> Result<Response> {
+    let (call, message) = read(&app, request, SHORT_MAX).await?;
+    let GetRequest { key, consistency, min_seq } = decode(message)?;
+    let mut call = with_levels(call, 0, consistency)?;
+    if !min_seq.is_empty() {
+        let wrong = || Error::invalid(format!("min_seq must be the seq of a write, got={min_seq:?}"));
+        call.min_seq = Some(Seq::parse(&min_seq).ok_or_else(wrong)?);
     }
-
-    fn ask(self, headers: &mut HeaderMap) -> Result<(String, Bytes)> {
-        put_consistency(headers, self.consistency)?;
-        if !self.min_seq.is_empty() {
-            put_text(headers, MIN_SEQ, &self.min_seq)?;
-        }
-        Ok((path(&self.key), Bytes::new()))
-    }
-}
-
-impl Ask for PutRequest {
-    const METHOD: Method = Method::PUT;
-    const PATH: &'static str = PATH;
-
-    fn len_max(node: &Node) -> u64 {
-        node.value_len_max() + REST_MAX
-    }
-
-    fn ask(self, headers: &mut HeaderMap) -> Result<(String, Bytes)> {
-        put_levels(headers, self.durability, self.consistency)?;
-        match self.condition {
-            Some(Condition::IfVersion(version)) => put_version(headers, version),
-            Some(Condition::IfAbsent(true)) => put_any(headers, header::IF_NONE_MATCH),
-            Some(Condition::IfPresent(true)) => put_any(headers, header::IF_MATCH),
-            Some(Condition::IfAbsent(false) | Condition::IfPresent(false)) | None => {}
-        }
-        let content_type = if self.content_type.is_empty() { BYTES } else { &self.content_type };
-        put_text(headers, header::CONTENT_TYPE, content_type)?;
-        let mut target = path(&self.key);
-        match self.lifetime {
-            Some(Lifetime::TtlMs(ms)) => target.push_str(&format!("?ttl={ms}ms")),
-            Some(Lifetime::ExpiresAtMs(at)) => target.push_str(&format!("?expires_at={at}")),
-            Some(Lifetime::KeepTtl(keep)) => target.push_str(&format!("?keepttl={keep}")),
-            None => {}
-        }
-        Ok((target, self.value))
-    }
-}
-
-impl Ask for DeleteRequest {
-    const METHOD: Method = Method::DELETE;
-    const PATH: &'static str = PATH;
-
-    fn len_max(_: &Node) -> u64 {
-        REST_MAX
-    }
-
-    fn ask(self, headers: &mut HeaderMap) -> Result<(String, Bytes)> {
-        put_levels(headers, self.durability, self.consistency)?;
-        if let Some(version) = self.if_version {
-            put_version(headers, version);
-        }
-        Ok((path(&self.key), Bytes::new()))
-    }
-}
-
-fn path(key: &[u8]) -> String {
-    [PATH, &encode64(key)].concat()
-}
-
-fn put_version(headers: &mut HeaderMap, version: u64) {
-    let tag = HeaderValue::try_from(format!("\"{version}\"")).expect("digits in quotes are a valid header");
-    headers.insert(header::IF_MATCH, tag);
-}
-
-fn put_any(headers: &mut HeaderMap, condition: HeaderName) {
-    headers.insert(condition, HeaderValue::from_static("*"));
-}
-
-/// The reply to `Get`.
-pub(super) fn got(response: Response) -> Response {
-    let map = response.headers();
-    let message = GetResponse {
-        // `reply_with_body` adds it.
+    let Found { value, version, content_type, expires_at, staleness } = app.service.get(&call, &key).await?;
+    let rest = GetResponse {
         value: Bytes::new(),
-        version: version_of(map),
-        content_type: text(map, &header::CONTENT_TYPE),
-        expires_at_ms: number(map, &EXPIRES_AT),
-        staleness_ms: number(map, &STALENESS_MS),
+        version,
+        content_type,
+        expires_at_ms: expires_at,
+        staleness_ms: staleness,
     };
-    reply_with_body(response, &message)
+    Ok(reply([framed_before(&rest, value.len()), value]))
 }
 
-/// The reply to `Put`.
-pub(super) fn put(response: &Response) -> Response {
-    let map = response.headers();
-    let message = PutResponse {
-        version: version_of(map),
-        created: response.status() == StatusCode::CREATED,
-        seq: text(map, &SEQ),
-        durability: durability(map),
-        expires_at_ms: number(map, &EXPIRES_AT),
+pub(super) async fn put(app: Arc<App>, request: Request) -> Result<Response> {
+    let (call, message) = read(&app, request, app.node.value_len_max() + SHORT_MAX).await?;
+    let PutRequest { key, value, content_type, lifetime, condition, durability, consistency } =
+        decode(message)?;
+    let call = with_levels(call, durability, consistency)?;
+    let expiry = match lifetime {
+        Some(Lifetime::TtlMs(ms)) => ttl_of(ms)?,
+        Some(Lifetime::ExpiresAtMs(at)) => deadline_of(at, app.node.now())?,
+        Some(Lifetime::KeepTtl(true)) => Expiry::Keep,
+        Some(Lifetime::KeepTtl(false)) | None => Expiry::Never,
     };
-    reply(response, &message)
-}
-
-/// The reply to `Delete`.
-pub(super) fn deleted(response: &Response) -> Response {
-    let map = response.headers();
-    reply(response, &DeleteResponse { seq: text(map, &SEQ), durability: durability(map) })
-}
-
-fn version_of(map: &HeaderMap) -> u64 {
-    map.get(header::ETAG).and_then(version_in).unwrap_or_default()
-}
-
-fn text(map: &HeaderMap, name: &HeaderName) -> String {
-    map.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default().to_owned()
-}
-
-fn number(map: &HeaderMap, name: &HeaderName) -> Option<u64> {
-    map.get(name)?.to_str().ok()?.parse().ok()
-}
-
-/// The durability that was reached.
-fn durability(map: &HeaderMap) -> i32 {
-    let level = match map.get(&DURABILITY).map(HeaderValue::as_bytes) {
-        Some(b"memory") => Durability::Memory,
-        Some(b"os") => Durability::Os,
-        Some(b"disk") => Durability::Disk,
-        _ => Durability::Unspecified,
+    let condition = match &condition {
+        Some(put_request::Condition::IfVersion(version)) => {
+            Condition::VersionIn(std::slice::from_ref(version))
+        }
+        Some(put_request::Condition::IfAbsent(true)) => Condition::Absent,
+        Some(put_request::Condition::IfPresent(true)) => Condition::Present,
+        _ => Condition::Always,
     };
-    level.into()
+    let content_type = Some(if content_type.is_empty() { BYTES } else { &content_type });
+    let put = Put { key: &key, value, content_type, expiry, condition, level: None };
+    let Receipt { seq, created, durability, expires_at } = app.service.put(&call, put).await?;
+    let (version, seq, durability) = (seq.lsn, seq.to_string(), number_of(durability));
+    Ok(reply([framed(&PutResponse { version, created, seq, durability, expires_at_ms: expires_at })]))
+}
+
+pub(super) async fn delete(app: Arc<App>, request: Request) -> Result<Response> {
+    let (call, message) = read(&app, request, SHORT_MAX).await?;
+    let DeleteRequest { key, if_version, durability, consistency } = decode(message)?;
+    let (call, guard) =
+        (with_levels(call, durability, consistency)?, if_version.map_or(Guard::Always, Guard::Version));
+    let Receipt { seq, durability, .. } = app.service.delete(&call, &key, guard.condition()).await?;
+    Ok(reply([framed(&DeleteResponse { seq: seq.to_string(), durability: number_of(durability) })]))
+}
+
+fn number_of(level: Option<Level>) -> i32 {
+    i32::from(match level {
+        Some(Level::Memory) => Durability::Memory,
+        Some(Level::Os) => Durability::Os,
+        Some(Level::Disk) => Durability::Disk,
+        None => Durability::Unspecified,
+    })
 }

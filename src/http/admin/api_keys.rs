@@ -1,0 +1,93 @@
+//! `/v1/api-keys`: the API keys of clients. The reply to a change waits until the change is as durable as a write.
+
+use axum::{
+    extract::{Extension, Request, State},
+    http::StatusCode,
+    response::Response,
+};
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use crate::{
+    http::{
+        App, Shared,
+        message::{error::Result, json::json_reply},
+    },
+    node::{
+        AckBarrier,
+        access::{Grant, KeyInfo, NewKey, Pass, Right},
+        error::Error,
+        text::percent_decoded,
+    },
+};
+
+/// Far more than a name and a prefix need.
+const BODY_MAX: u64 = 16 << 10;
+
+/// The body of `POST`.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Wanted {
+    name: String,
+    role: String,
+    #[serde(default)]
+    prefix: String,
+    #[serde(default)]
+    databases: Vec<u16>,
+}
+
+pub(crate) async fn list(State(app): Shared) -> Result<Response> {
+    let keys: Vec<Value> = app.node.list_keys()?.iter().map(shown).collect();
+    Ok(json_reply(json!({ "keys": keys })))
+}
+
+pub(crate) async fn add(State(app): Shared, by: Extension<Pass>, request: Request) -> Result<Response> {
+    let (parts, body) = request.into_parts();
+    let received = app.bodies.read(&parts, body, BODY_MAX, app.settings.body_deadline).await?;
+    let wanted: Wanted = serde_json::from_slice(crate::http::message::json::json_bytes(&received.bytes)?).map_err(|e| {
+        Error::invalid(format!(
+            "the body must be JSON of this form: {{\"name\":\"shop\",\"role\":\"write\",\"prefix\":\"app:\",\"databases\":[0]}}: {e}"
+        ))
+    })?;
+    let Wanted { name, role, prefix, databases } = wanted;
+    let right = Right::parse(&role)?;
+    let new = NewKey { name: name.clone(), right, prefix: prefix.into_bytes(), databases };
+    let (key, barrier) = app.node.add_key(new, &by.grant().name)?;
+    share(&app, &barrier).await?;
+    let mut response = json_reply(json!({ "name": name, "role": role, "key": key }));
+    *response.status_mut() = StatusCode::CREATED;
+    response.extensions_mut().insert(barrier);
+    Ok(response)
+}
+
+pub(crate) async fn revoke(State(app): Shared, by: Extension<Pass>, request: Request) -> Result<Response> {
+    let name = request.uri().path().strip_prefix("/v1/api-keys/").unwrap_or_default();
+    let name = percent_decoded(name).and_then(|name| String::from_utf8(name).ok());
+    let name = name.ok_or_else(|| Error::invalid("the name of a key must be percent-encoded UTF-8"))?;
+    let barrier = app.node.revoke_key(&name, &by.grant().name)?;
+    share(&app, &barrier).await?;
+    let mut response = json_reply(json!({ "revoked": name }));
+    response.extensions_mut().insert(barrier);
+    Ok(response)
+}
+
+/// Sends the changed keys to the other replica sets of the cluster. A set that does not answer asks for them later.
+async fn share(app: &App, barrier: &AckBarrier) -> Result<()> {
+    if let Some(cluster) = app.cluster.as_ref().filter(|_| app.node.placement().is_some()) {
+        app.node.wait_for(*barrier).await?;
+        cluster.tell_all().await;
+    }
+    Ok(())
+}
+
+fn shown(key: &KeyInfo) -> Value {
+    let Grant { name, right, prefix, databases } = &key.grant;
+    json!({
+        "id": key.id,
+        "name": name,
+        "role": right.name(),
+        "prefix": String::from_utf8_lossy(prefix),
+        "databases": databases,
+        "created_ms": key.created_ms,
+    })
+}

@@ -1,0 +1,79 @@
+//! `/cluster/sets`: the replica sets of a cluster.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use axum::{
+    extract::{Request, State},
+    response::Response,
+};
+use emberkeep_client::Address;
+use serde_json::{Value, json};
+
+use crate::{
+    cluster::{Cluster, Hint},
+    http::{
+        App, Shared,
+        message::{error::Result, json::json_reply, query::Query},
+    },
+    node::error::{Code, Error},
+    placement::{Advertised, Move, Placement, Set},
+};
+
+/// The cluster as this node knows it.
+pub(crate) fn describe(placement: &Placement, cluster: Option<&Cluster>) -> Value {
+    let hints: BTreeMap<String, Hint> =
+        cluster.iter().flat_map(|cluster| cluster.hints()).map(|hint| (hint.node.clone(), hint)).collect();
+    let node = |node: &Advertised| {
+        let url = node.http.to_string();
+        let is_up = cluster.and_then(|cluster| cluster.is_up(&node.http));
+        let hint = hints.get(&url);
+        json!({
+            "url": url,
+            "redis": node.resp.as_ref().map(Address::authority),
+            "state": is_up.map(|is_up| if is_up { "up" } else { "silent" }),
+            "epoch": hint.map(|hint| hint.epoch),
+            "reads_per_second": hint.map(|hint| hint.reads),
+            "bytes": hint.map(|hint| hint.bytes),
+        })
+    };
+    let set = |(number, set): (&u16, &Set)| {
+        let nodes: Vec<Value> = set.nodes.iter().map(node).collect();
+        json!({ "number": number, "weight": set.weight, "slots": set.slots.len(), "ranges": set.slots.to_string(), "nodes": nodes })
+    };
+    let listed = |listed: &Move| json!({ "from": listed.from, "to": listed.to, "slots": listed.slots.len() });
+    let map = &placement.map;
+    json!({
+        "own": placement.own,
+        "epoch": map.epoch,
+        "sets": map.sets.iter().map(set).collect::<Vec<_>>(),
+        "moves": map.moves.values().map(listed).collect::<Vec<_>>(),
+    })
+}
+
+/// Changes the weight of a set, which determines its share of the slots.
+pub(crate) async fn weigh(State(app): Shared, request: Request) -> Result<Response> {
+    let query = Query::parse(request.uri().query(), &["weight"])?;
+    let (cluster, number) = set_of(&app, &request)?;
+    let weight = query.text("weight")?.and_then(|weight| weight.parse().ok());
+    let weight = weight.ok_or_else(|| Error::invalid("the parameter weight must be a number"))?;
+    cluster.weigh(number, weight).await?;
+    Ok(json_reply(json!({ "set": number, "weight": weight })))
+}
+
+/// Removes a set that is lost for good.
+pub(crate) async fn forget(State(app): Shared, request: Request) -> Result<Response> {
+    Query::parse(request.uri().query(), &[])?;
+    let (cluster, number) = set_of(&app, &request)?;
+    cluster.forget(number).await?;
+    Ok(json_reply(json!({ "forgotten": number })))
+}
+
+fn set_of(app: &App, request: &Request) -> Result<(Arc<Cluster>, u16)> {
+    let number = request.uri().path().strip_prefix("/cluster/sets/").and_then(|number| number.parse().ok());
+    let number = number.ok_or_else(|| {
+        Error::invalid("a replica set is named by its number, as `cluster status` shows it")
+    })?;
+    let cluster =
+        app.cluster.clone().ok_or_else(|| Error::new(Code::NoMember, "this node is not in a cluster"))?;
+    Ok((cluster, number))
+}

@@ -1,0 +1,79 @@
+//! `/save` and `/load`: export files in the data directory.
+
+use std::borrow::Cow;
+
+use axum::{
+    extract::{Request, State},
+    http::Method,
+    response::Response,
+};
+use serde::Deserialize;
+use serde_json::json;
+use tokio::time::Instant;
+
+use crate::{
+    http::{
+        App, Shared,
+        message::{
+            error::Result,
+            json::{JSON_OVERHEAD, json_reply, object},
+            query::Query,
+        },
+    },
+    node::{
+        error::Result as NodeResult,
+        export::{ExportName, NAME_DEFAULT},
+    },
+};
+
+/// The body of `POST /save` and `POST /load`.
+#[derive(Default, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct FileBody<'a> {
+    #[serde(borrow, default)]
+    file: Option<Cow<'a, str>>,
+}
+
+pub(crate) async fn save(State(app): Shared, request: Request) -> Result<Response> {
+    let (name, start) = (export_name(&app, request).await?, Instant::now());
+    let saved = app.node.save(name.clone()).await?;
+    let part = app.node.placement().map(|placement| (placement.own, placement.map.sets.len()));
+    let message = part.filter(|(_, sets)| *sets > 1).map_or_else(
+        || "saved".to_owned(),
+        |(own, sets)| format!("saved only set {own} of {sets}: `emberkeep export` copies the whole cluster"),
+    );
+    Ok(json_reply(json!({
+        "status": "ok",
+        "message": message,
+        "file": name.as_str(),
+        "keys": saved.keys,
+        "bytes": saved.bytes,
+        "took_ms": start.elapsed().as_millis() as u64,
+    })))
+}
+
+pub(crate) async fn load(State(app): Shared, request: Request) -> Result<Response> {
+    let name = export_name(&app, request).await?;
+    let loaded = app.node.load(name).await?;
+    Ok(json_reply(json!({
+        "status": "ok",
+        "message": "loaded",
+        "keys": loaded.keys,
+        "expired_skipped": loaded.expired_skipped,
+    })))
+}
+
+async fn export_name(app: &App, request: Request) -> NodeResult<ExportName> {
+    let (parts, body) = request.into_parts();
+    let query = Query::parse(parts.uri.query(), &["file"])?;
+    if let Some(name) = query.text("file")? {
+        return ExportName::parse(name);
+    }
+    if parts.method != Method::POST {
+        return ExportName::parse(NAME_DEFAULT);
+    }
+    let received = app.bodies.read(&parts, body, JSON_OVERHEAD, app.settings.body_deadline).await?;
+    let body: FileBody<'_> =
+        if received.bytes.is_empty() { FileBody::default() } else { object(&received.bytes)? };
+    ExportName::parse(body.file.as_deref().unwrap_or(NAME_DEFAULT))
+}

@@ -1,0 +1,40 @@
+//! `GET /v1/hotkeys`: the keys that are read most on this node.
+
+use axum::{
+    extract::{Request, State},
+    response::Response,
+};
+use serde_json::{Map, Value, json};
+
+use crate::http::{
+    Shared,
+    layers::caller::check_key,
+    message::{
+        error::Result,
+        json::{json_reply, put_text},
+        query::Query,
+    },
+};
+
+/// Maximum number of keys in a reply.
+const LISTED_MAX: usize = 50;
+
+pub(crate) async fn list(State(app): Shared, request: Request) -> Result<Response> {
+    Query::parse(request.uri().query(), &[])?;
+    let (keys, sample) = app.node.hot_keys();
+    let may_see = |key: &&crate::node::traffic::HotKey| {
+        key.namespace == 0 && check_key(request.extensions(), &key.key).is_ok()
+    };
+    let shown = keys.iter().filter(may_see).take(LISTED_MAX).map(|hot| {
+        let mut fields = Map::new();
+        put_text(&mut fields, "key", &hot.key);
+        fields.insert("share".into(), rounded(hot.share));
+        fields.insert("error".into(), rounded(hot.error));
+        Value::Object(fields)
+    });
+    Ok(json_reply(json!({ "sample": sample, "keys": shown.collect::<Vec<_>>() })))
+}
+
+fn rounded(share: f64) -> Value {
+    ((share * 1e4).round() / 1e4).into()
+}

@@ -1,0 +1,136 @@
+//! `GET /v1/keys`: lists the keys, one page per request.
+//!
+//! A key that exists from the first page to the last is listed at least once. A key that is added or removed meanwhile may or
+//! may not be listed. In a cluster, the pages cover one replica set after the other, so a key that moves between two sets
+//! meanwhile can be missing.
+
+use axum::{
+    extract::{Request, State},
+    response::Response,
+};
+use serde_json::{Map, Value, json};
+
+use crate::{
+    http::{
+        App, Shared,
+        layers::caller::check_key,
+        message::{
+            error::Result,
+            json::{json_reply, put_text},
+            query::Query,
+        },
+    },
+    node::{
+        AckBarrier, Cursor, Entry, Key,
+        error::{Error, Result as NodeResult},
+        text::decode64,
+    },
+};
+
+/// Default number of keys in a page.
+const LIMIT: usize = 100;
+const LIMIT_MAX: usize = 1000;
+pub(crate) const PARAMETERS: [&str; 4] = ["prefix", "prefix64", "limit", "cursor"];
+
+/// Where the next page begins. As text: `SET-RUN-PLACE`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Page<'a> {
+    /// The replica set; 0 without a cluster.
+    pub(crate) set: u16,
+    /// The process that returned the cursor: another process has its entries in other places. Empty at the start of a set.
+    run: &'a str,
+    place: u64,
+}
+
+impl<'a> Page<'a> {
+    /// # Errors
+    /// `InvalidArgument` if the text is not a cursor.
+    pub(crate) fn parse(text: &'a str) -> NodeResult<Page<'a>> {
+        let parse = || {
+            let mut parts = text.split('-');
+            let page = Page {
+                set: parts.next()?.parse().ok()?,
+                run: parts.next()?,
+                place: parts.next()?.parse().ok()?,
+            };
+            parts.next().is_none().then_some(page)
+        };
+        parse().ok_or_else(|| {
+            Error::invalid(format!("the cursor must be that of the previous reply, got={text:?}"))
+        })
+    }
+}
+
+pub(crate) async fn list(State(app): Shared, request: Request) -> Result<Response> {
+    let query = Query::parse(request.uri().query(), &PARAMETERS)?;
+    let prefix = prefix_of(&query)?;
+    check_key(request.extensions(), &prefix)?;
+    let limit = query.text("limit")?.map_or(Some(LIMIT), |limit| limit.parse().ok());
+    let limit = limit.filter(|limit| (1..=LIMIT_MAX).contains(limit));
+    let limit =
+        limit.ok_or_else(|| Error::invalid(format!("limit must be a number from 1 to {LIMIT_MAX}")))?;
+    let page = query.text("cursor")?.map(Page::parse).transpose()?;
+    let run = app.edge.ids.run();
+    let cursor = match page {
+        Some(page) if !page.run.is_empty() && page.run != run => {
+            let what =
+                "this cursor comes from another node, or from before a restart: begin again without it";
+            return Err(Error::invalid(what).into());
+        }
+        Some(page) => Cursor(page.place),
+        None => Cursor::START,
+    };
+    let mut barrier = AckBarrier::default();
+    let found = app.node.scan(cursor, Key { namespace: 0, bytes: &prefix }, limit, &mut barrier);
+    let own = app.node.placement().map_or(0, |placement| placement.own);
+    let next = match found.next {
+        Some(Cursor(place)) => Some(format!("{own}-{run}-{place}")),
+        None => set_behind(&app, own).map(|set| format!("{set}--0")),
+    };
+    let keys: Vec<Value> = found.entries.into_iter().map(|entry| about(&app.node.shown(entry))).collect();
+    let mut response = json_reply(json!({ "keys": keys, "cursor": next }));
+    response.extensions_mut().insert(barrier);
+    Ok(response)
+}
+
+/// The key prefix in a request.
+///
+/// # Errors
+/// `InvalidArgument`.
+pub(crate) fn prefix_of(query: &Query) -> NodeResult<Vec<u8>> {
+    match (query.bytes("prefix"), query.bytes("prefix64")) {
+        (Some(_), Some(_)) => Err(Error::invalid("only one of prefix and prefix64 may be given")),
+        (None, Some(text)) => {
+            decode64(text).ok_or_else(|| Error::invalid("prefix64 must be base64url without padding"))
+        }
+        (plain, None) => Ok(plain.unwrap_or_default().to_vec()),
+    }
+}
+
+fn set_behind(app: &App, own: u16) -> Option<u16> {
+    app.node.placement()?.map.sets.keys().copied().find(|set| *set > own)
+}
+
+fn about(entry: &Entry) -> Value {
+    let mut fields = Map::new();
+    put_text(&mut fields, "key", entry.key().bytes);
+    fields.insert("bytes".into(), entry.value_len().into());
+    fields.insert("version".into(), entry.version().to_string().into());
+    fields.insert("expires_at".into(), entry.deadline().map(|at| at.0).into());
+    fields.insert("content_type".into(), entry.content_type().into());
+    Value::Object(fields)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cursor_names_its_set_its_process_and_its_place() {
+        assert_eq!(Page::parse("2-0badcafe-77").unwrap(), Page { set: 2, run: "0badcafe", place: 77 });
+        assert_eq!(Page::parse("2--0").unwrap().run, "");
+        for wrong in ["", "7", "1-a", "1-a-b", "1-a-2-3", "70000-a-1"] {
+            assert!(Page::parse(wrong).is_err(), "{wrong}");
+        }
+    }
+}

@@ -1,0 +1,185 @@
+//! `/v1/keys/{key}` and `/v1/keys64/{key}`: one value, raw bytes in, raw bytes out.
+//!
+//! A `201` or `204` to a PUT means that the value has reached the level in
+//! `Emberkeep-Durability`. All headers are checked before the body is read, so that a client with `Expect: 100-continue` learns
+//! of an error before it sends the body. A body that ends early stores nothing.
+//!
+//! A reply shares the bytes in the cache without a copy, unless the client needs the value decompressed (`representation`).
+
+use axum::{
+    body::{Body, Bytes},
+    extract::{Request, State},
+    http::{HeaderMap, HeaderValue, StatusCode, header, request::Parts},
+    response::Response,
+};
+
+use super::{
+    conditional::{self, Verdict},
+    key,
+};
+use crate::{
+    http::{
+        App, Shared,
+        layers::caller::check_key,
+        message::{
+            error::Result,
+            headers,
+            query::Query,
+            representation::{self, Form},
+        },
+    },
+    node::{
+        Entry, Expiry, Put, UnixMillis, Written,
+        error::{Error, Result as NodeResult},
+        expiry::{parse_expires_at, parse_ttl},
+    },
+};
+
+#[expect(
+    clippy::manual_async_fn,
+    reason = "an async fn has its arguments twice, and beyond 1 KiB its allocation is not cached"
+)]
+pub(crate) fn get(State(app): Shared, request: Request) -> impl Future<Output = Result<Response>> + Send {
+    async move {
+        let key = reading_key(&request)?;
+        let found = app.node.get(&key).await?;
+        answer(&app, request.headers(), found).await
+    }
+}
+
+/// Returns the headers of `get`. Does not count as an access and decompresses nothing.
+pub(crate) async fn head(State(app): Shared, request: Request) -> Result<Response> {
+    let key = reading_key(&request)?;
+    let found = app.node.peek(&key).await?;
+    let Judged { mut response, to_send } = judged(&app, request.headers(), found)?;
+    if let Some((entry, form)) = to_send {
+        let len = representation::len(&entry, form);
+        response.headers_mut().insert(header::CONTENT_LENGTH, HeaderValue::from(len));
+    }
+    Ok(response)
+}
+
+#[expect(clippy::manual_async_fn, reason = "as for `get`")]
+pub(crate) fn put(State(app): Shared, request: Request) -> impl Future<Output = Result<Response>> + Send {
+    async move {
+        let key = key_of(&request)?;
+        let (parts, body) = request.into_parts();
+        store(&app, key, &parts, body).await
+    }
+}
+
+async fn store(app: &App, key: Vec<u8>, parts: &Parts, body: Body) -> Result<Response> {
+    let (query, request) =
+        (Query::parse(parts.uri.query(), &["ttl", "expires_at", "keepttl"])?, &parts.headers);
+    let mut versions = Vec::new();
+    let put = Put {
+        key: &key,
+        value: Bytes::new(),
+        content_type: headers::content_type(request)?,
+        expiry: expiry(&query, app.node.now())?,
+        condition: conditional::of_write(request, &mut versions)?,
+        level: headers::durability(request)?,
+    };
+    refuse_partial(request)?;
+    app.node.check(&put)?;
+    let within = app.settings.body_deadline;
+    let received = app.bodies.read(parts, body, app.node.value_len_max(), within).await?;
+    let written = app.node.put(&Put { value: received.bytes.clone(), ..put }).await?;
+    let status = if written.created { StatusCode::CREATED } else { StatusCode::NO_CONTENT };
+    Ok(put_reply(app, status, &written, Body::empty()))
+}
+
+pub(crate) async fn delete(State(app): Shared, request: Request) -> Result<Response> {
+    let key = reading_key(&request)?;
+    let (map, mut versions) = (request.headers(), Vec::new());
+    let (condition, level) = (conditional::of_write(map, &mut versions)?, headers::durability(map)?);
+    let Some(written) = app.node.delete(&key, condition, level).await? else {
+        return Err(Error::key_not_found().into());
+    };
+    let mut response = reply(StatusCode::NO_CONTENT, Body::empty());
+    headers::put_written(&mut response, &written, &app.node);
+    Ok(response)
+}
+
+/// The reply to a read of `found`: evaluates the conditions of the request, and uses a form that the client accepts.
+pub(crate) async fn answer(app: &App, request: &HeaderMap, found: Option<Entry>) -> Result<Response> {
+    let Judged { mut response, to_send } = judged(app, request, found)?;
+    if let Some((entry, form)) = to_send {
+        *response.body_mut() = match form.is_some() || entry.encoding().is_none() {
+            true => Body::from(Bytes::from_owner(entry.stored())),
+            false => Body::from(Box::pin(app.service.value(&entry)).await?),
+        };
+    }
+    Ok(response)
+}
+
+/// An answer without its body.
+struct Judged {
+    response: Response,
+    /// The entry for the body, and its form.
+    to_send: Option<(Entry, Form)>,
+}
+
+fn judged(app: &App, request: &HeaderMap, found: Option<Entry>) -> Result<Judged> {
+    let version = found.as_ref().map(Entry::version);
+    let verdict = conditional::judge_read(request, version)?;
+    if verdict == Verdict::Failed {
+        return Err(Error::precondition_failed(version).into());
+    }
+    let entry = found.ok_or_else(Error::key_not_found)?;
+    let form = representation::choose(request, entry.codec())?;
+    if verdict == Verdict::NotModified {
+        let mut response = reply(StatusCode::NOT_MODIFIED, Body::empty());
+        headers::put_version(response.headers_mut(), &entry, form, &app.node);
+        representation::put_vary(response.headers_mut());
+        return Ok(Judged { response, to_send: None });
+    }
+    let mut response = reply(StatusCode::OK, Body::empty());
+    let map = response.headers_mut();
+    headers::put_entry(map, &entry, form, &app.node);
+    representation::put_vary(map);
+    if let Some(codec) = form {
+        map.insert(header::CONTENT_ENCODING, HeaderValue::from_static(codec.as_str()));
+    }
+    Ok(Judged { response, to_send: Some((entry, form)) })
+}
+
+/// The reply to a write, with its version and durability.
+pub(crate) fn put_reply(app: &App, status: StatusCode, written: &Written, body: Body) -> Response {
+    let mut response = reply(status, body);
+    response.headers_mut().insert(header::ETAG, representation::etag(written.seq, None));
+    headers::put_written(&mut response, written, &app.node);
+    response
+}
+
+/// The key in the path of a request that allows no query parameters.
+pub(crate) fn reading_key(request: &Request) -> NodeResult<Vec<u8>> {
+    Query::parse(request.uri().query(), &[])?;
+    key_of(request)
+}
+
+/// The key that the path names, if the client may use it.
+fn key_of(request: &Request) -> NodeResult<Vec<u8>> {
+    let key = key::of_path(request.uri().path())?;
+    check_key(request.extensions(), &key).map(|()| key)
+}
+
+/// At most one of `ttl`, `expires_at` and `keepttl`.
+fn expiry(query: &Query, now: UnixMillis) -> NodeResult<Expiry> {
+    let keep = query.flag("keepttl")?;
+    match (query.text("ttl")?, query.text("expires_at")?, keep) {
+        (None, None, true) => Ok(Expiry::Keep),
+        (None, None, false) => Ok(Expiry::Never),
+        (Some(ttl), None, false) => parse_ttl(ttl),
+        (None, Some(at), false) => parse_expires_at(at, now),
+        _ => Err(Error::invalid("only one of ttl, expires_at and keepttl=true may be given")),
+    }
+}
+
+/// A part of a value must not replace the whole (RFC 9110, section 14.5).
+fn refuse_partial(request: &HeaderMap) -> NodeResult<()> {
+    match request.contains_key(header::CONTENT_RANGE) {
+        true => Err(Error::invalid("content-range is not supported on a write")),
+        false => Ok(()),
+    }
+}

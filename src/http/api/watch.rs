@@ -1,0 +1,124 @@
+//! `GET /v1/watch`: the events of `service::watch` as server-sent events (WHATWG HTML, section 9.2).
+
+use std::convert::Infallible;
+
+use axum::{
+    body::Body,
+    extract::{Request, State},
+    http::{HeaderName, HeaderValue, StatusCode, header},
+    response::Response,
+};
+use futures_util::StreamExt;
+use serde_json::{Map, Value, json};
+
+use super::listing::prefix_of;
+use crate::{
+    http::{
+        Shared,
+        message::{error::Result, headers, json::put_text, query::Query, reply},
+    },
+    node::error::{Error, Result as NodeResult},
+    service::{
+        call::Call,
+        event::{Event, EventKind, Subscription, parse_since},
+    },
+};
+
+pub(crate) const MEDIA_TYPE: &str = "text/event-stream";
+pub(crate) const PARAMETERS: [&str; 6] = ["prefix", "prefix64", "since", "events", "values", "set"];
+const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
+/// The pause of a client before it reconnects.
+const RETRY: &str = "retry: 1000\n";
+
+pub(crate) async fn watch(State(app): Shared, mut request: Request) -> Result<Response> {
+    let query = Query::parse(request.uri().query(), &PARAMETERS)?;
+    // An EventSource reconnects to the same URL, so the header is newer than the parameter.
+    let last = headers::single(request.headers(), &LAST_EVENT_ID)?.filter(|id| !id.is_empty());
+    let wanted = Subscription {
+        prefix: prefix_of(&query)?,
+        since: last.or(query.text("since")?).map(parse_since).transpose()?,
+        kinds: kinds_of(query.text("events")?)?,
+        values: query.flag("values")?,
+        set: set_of(&query)?,
+    };
+    let call = Call { pass: request.extensions_mut().remove(), ..Call::default() };
+    let mut first = RETRY;
+    let pieces = app.service.watch_here(&call, &wanted).await?.map(move |events| {
+        let mut piece = std::mem::take(&mut first).to_owned();
+        match events {
+            Ok(events) => piece.extend(events.into_iter().map(shown)),
+            Err(error) => piece.push_str(&end(&error)),
+        }
+        Ok::<_, Infallible>(piece)
+    });
+    Ok(stream(Body::from_stream(pieces)))
+}
+
+/// The reply to an EventSource that has to try again later. It would give up at any status but 200.
+pub(crate) fn try_again(error: &Error) -> Response {
+    stream(Body::from([RETRY, &end(error)].concat()))
+}
+
+/// The replica set that a request names.
+pub(crate) fn set_of(query: &Query) -> NodeResult<Option<u16>> {
+    let wrong = |_| Error::invalid("set must be the number of a replica set, as `cluster status` shows it");
+    query.text("set")?.map(|number| number.parse().map_err(wrong)).transpose()
+}
+
+fn kinds_of(text: Option<&str>) -> NodeResult<Vec<EventKind>> {
+    let Some(text) = text else { return Ok(EventKind::ALL.to_vec()) };
+    let wrong = |name| {
+        Error::invalid(format!(
+            "events are {}, got={name:?}",
+            EventKind::ALL.map(EventKind::as_str).join(",")
+        ))
+    };
+    text.split(',').map(|name| EventKind::parse(name).ok_or_else(|| wrong(name))).collect()
+}
+
+fn stream(body: Body) -> Response {
+    let mut response = reply(StatusCode::OK, body);
+    let map = response.headers_mut();
+    map.insert(header::CONTENT_TYPE, HeaderValue::from_static(MEDIA_TYPE));
+    map.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    // Otherwise nginx holds the events back.
+    map.insert("x-accel-buffering", HeaderValue::from_static("no"));
+    response
+}
+
+fn end(error: &Error) -> String {
+    format!("event: end\ndata: {}\n\n", json!({ "code": error.code().as_str(), "detail": error.detail() }))
+}
+
+fn shown(event: Event) -> String {
+    let id = event.position.map_or_else(|| ":".to_owned(), |position| format!("id: {position}"));
+    let Some(kind) = event.kind else { return id + "\n\n" };
+    let mut fields = Map::new();
+    if let Some(key) = &event.key {
+        put_text(&mut fields, "key", key);
+    }
+    if let Some(put) = event.put {
+        fields.insert("version".into(), put.version.to_string().into());
+        fields.insert("bytes".into(), put.len.into());
+        fields.insert("expires_at".into(), event.expires_at.into());
+        fields.insert("content_type".into(), put.content_type.into());
+        put.value.iter().for_each(|value| put_text(&mut fields, "value", value));
+    } else if kind == EventKind::Touch {
+        fields.insert("expires_at".into(), event.expires_at.into());
+    }
+    fields.extend(event.written_before.map(|lsn| ("written_before".to_owned(), lsn.to_string().into())));
+    fields.insert("at".into(), event.at.into());
+    format!("{id}\nevent: {}\ndata: {}\n\n", kind.as_str(), Value::Object(fields))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_event_that_does_not_exist_is_named() {
+        assert_eq!(kinds_of(Some("put,evict")).unwrap(), [EventKind::Put, EventKind::Evict]);
+        assert_eq!(kinds_of(None).unwrap(), EventKind::ALL);
+        assert!(kinds_of(Some("put,set")).unwrap_err().detail().contains("\"set\""));
+    }
+}

@@ -1,0 +1,62 @@
+//! The types of the table of routes.
+
+use std::sync::Arc;
+
+use axum::{extract::Request, http::Method, response::Response};
+use futures_util::future::BoxFuture;
+
+use super::{App, message::error::Dialect};
+use crate::{node::access::Right, service::call::Kind};
+
+/// A handler of axum. Its future does nothing before it is polled.
+pub(super) type Handler = fn(Request, Arc<App>) -> BoxFuture<'static, Response>;
+
+/// A row of the table.
+pub(super) struct Route {
+    pub method: Method,
+    /// The handler parses the path from the first brace on.
+    pub path: &'static str,
+    pub policy: Policy,
+    pub handler: Handler,
+    /// Names in `openapi.json`: of parameters, of the body if there is one, and of the replies that are no errors.
+    pub parameters: &'static [&'static str],
+    pub body: &'static str,
+    pub replies: &'static [(u16, &'static str)],
+    /// Empty: as the same method of an earlier row.
+    pub summary: &'static str,
+    /// A command that works on a new server after the commands of the earlier rows. May be empty.
+    #[cfg_attr(not(test), expect(dead_code, reason = "for docs/http.md, which a test writes"))]
+    pub example: &'static str,
+}
+
+/// What the layers know about a row, or about its absence.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Endpoint {
+    /// Its index, by which requests are counted; the number of rows if no row matches.
+    pub row: usize,
+    /// The path in the row; `none` if no row has it.
+    pub path: &'static str,
+    pub policy: Policy,
+}
+
+/// What applies to a request before its handler runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Policy {
+    pub kind: Kind,
+    /// The right that the client's key must have.
+    pub needs: Right,
+    /// The format of errors.
+    pub errors: Dialect,
+    pub timeout: Timeout,
+}
+
+/// The time for the reply.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Timeout {
+    /// That of a request.
+    Request,
+    /// That of an export, which continues if the client disconnects.
+    Export,
+    /// That of a request for the beginning of the reply, which then has no end.
+    Stream,
+}

@@ -1,0 +1,104 @@
+//! Decides whether a request may run: its API key or peer key, its host, and the web page that sends it.
+
+use std::{future::ready, sync::Arc};
+
+use axum::{extract::Request, response::IntoResponse};
+use futures_util::{TryFutureExt, future::Either};
+
+use super::{Next, Reply, Scope, caller::Caller, cors::Cors, origin};
+use crate::{
+    http::{
+        App,
+        endpoint::Timeout,
+        message::{error::Failure, headers},
+    },
+    net::peers::Verdict,
+    node::{
+        access::{Pass, Right},
+        error::{Code, Error, Result},
+    },
+    service::call::Kind,
+};
+
+pub(crate) fn admit<S: Next>(
+    scope: &Arc<Scope<App>>,
+    mut request: Request,
+    next: &mut S,
+) -> impl Future<Output = Reply> + use<S> {
+    let edge = &scope.state.edge;
+    let is_for_peers = scope.endpoint.policy.kind == Kind::Peer;
+    let peer = is_for_peers.then(|| edge.peers.judge_request(&request, Caller::of(&request).address));
+    let is_allowed_page = edge.cors.origin(request.headers()).is_some();
+    let admitted =
+        match is_allowed_page.then(|| Cors::preflight(request.method(), request.headers())).flatten() {
+            Some(preflight) => Err(preflight),
+            None => check(scope, &request, peer.as_ref(), is_allowed_page)
+                .map_err(|error| Failure(error).into_response()),
+        };
+    let reply = match admitted {
+        Ok(pass) => {
+            if let Some(pass) = pass {
+                request.extensions_mut().insert(pass);
+            }
+            Either::Left(next.call(request))
+        }
+        Err(reply) => Either::Right(ready(Ok(reply))),
+    };
+    reply.map_ok(move |mut response| {
+        if let Some((name, value)) = peer.and_then(Verdict::into_header) {
+            response.headers_mut().insert(name, value);
+        }
+        response
+    })
+}
+
+/// Returns the client's pass if the handler needs it. `is_allowed_page`: the operator has allowed the origin of the request.
+fn check(
+    scope: &Scope<App>,
+    request: &Request,
+    peer: Option<&Verdict>,
+    is_allowed_page: bool,
+) -> Result<Option<Pass>> {
+    let (app, policy, caller, map) =
+        (&scope.state, scope.endpoint.policy, Caller::of(request), request.headers());
+    let node = &app.node;
+    let changes_state = policy.kind.changes_state() || !request.method().is_safe() && peer.is_none();
+    headers::check_message(request.version(), map)?;
+    match peer {
+        // No web page has the peer key, and nodes may connect by any host name. So the checks below are not needed.
+        Some(Verdict::Proven(_)) => return Ok(None),
+        // An admin's key is accepted too, for backups.
+        Some(Verdict::Challenged(_)) => {
+            let Ok((true, pass)) = caller.admit(node, map, Right::Admin, false) else {
+                let what = "this route needs the same --peer-key-file on both nodes, or an admin's key";
+                return Err(Error::new(Code::NoPeer, what));
+            };
+            return Ok(pass);
+        }
+        Some(Verdict::Foreign) => {
+            let what = "without --peer-key-file, only nodes on the same machine can use this route";
+            return Err(Error::new(Code::NoPeer, what));
+        }
+        Some(Verdict::Local) => origin::refuse_foreign_write(map)?,
+        None => {}
+    }
+    let (has_key, pass) = match policy.needs {
+            Right::Anyone => (false, None),
+            needs => caller.admit(node, map, needs, policy.timeout == Timeout::Stream).map_err(|e| match (peer, e.code()) {
+                (Some(_), Code::Unauthenticated) => {
+                    let what = "this server requires API keys, so replicas need the same --peer-key-file on both sides; for a backup an \
+                                admin's key in EMBERKEEP_KEY is enough";
+                    Error::new(Code::Unauthenticated, what)
+                }
+                _ => e,
+            })?,
+        };
+    if !has_key {
+        // A page that reaches this server by DNS rebinding has no key.
+        app.hosts.check(map, request.uri())?;
+    }
+    if changes_state && !is_allowed_page {
+        origin::refuse_foreign_write(map)?;
+    }
+    Ok(pass)
+}

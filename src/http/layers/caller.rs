@@ -1,0 +1,118 @@
+//! Authenticates the client of a connection.
+//!
+//! Each request carries an API key. The connection caches the last key with its [`Pass`], so that it is not looked up for
+//! every request.
+
+use std::{
+    net::IpAddr,
+    sync::{Arc, Mutex, PoisonError},
+};
+
+use axum::{
+    extract::Request,
+    http::{Extensions, HeaderMap, HeaderName, HeaderValue, header},
+};
+
+use crate::node::{
+    Key, Node,
+    access::{Pass, Right},
+    error::Result,
+};
+
+pub(crate) const API_KEY: HeaderName = HeaderName::from_static("x-api-key");
+
+/// The client at the other end of a connection.
+#[derive(Debug)]
+pub(crate) struct Caller {
+    pub(crate) address: IpAddr,
+    known: Mutex<Option<Known>>,
+}
+
+/// The last key and its pass.
+#[derive(Debug)]
+struct Known {
+    /// The key itself, because either of two headers can carry it.
+    key: Option<Box<[u8]>>,
+    pass: Pass,
+}
+
+impl Caller {
+    pub(crate) fn new(address: IpAddr) -> Caller {
+        Caller { address, known: Mutex::default() }
+    }
+
+    /// The client of a request.
+    pub(crate) fn of(request: &Request) -> &Caller {
+        request.extensions().get::<Arc<Caller>>().expect("the connection adds it")
+    }
+
+    /// Admits a request that needs this right, and counts it. Returns whether the client sent a key, and its pass if the
+    /// handler needs it. A stream always does: it must end when the key is revoked.
+    ///
+    /// # Errors
+    /// As [`Node::pass`] and [`Node::count_request`]; `PermissionDenied`.
+    pub(crate) fn admit(
+        &self,
+        node: &Node,
+        request: &HeaderMap,
+        needs: Right,
+        is_stream: bool,
+    ) -> Result<(bool, Option<Pass>)> {
+        let shown = secret_of(request);
+        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let holds = |known: &&Known| known.key.as_deref() == shown && node.is_current(&known.pass);
+        if known.as_ref().filter(holds).is_none() {
+            *known = None;
+            *known = Some(Known { key: shown.map(Box::from), pass: node.pass(shown, self.address)? });
+        }
+        let Known { pass, .. } = known.as_ref().expect("it was just set");
+        let grant = pass.grant();
+        grant.check(needs)?;
+        node.count_request(pass, self.address)?;
+        let is_asked_for =
+            grant.is_limited() || grant.right < Right::Writer || needs == Right::Admin || is_stream;
+        Ok((pass.has_key(), is_asked_for.then(|| pass.clone())))
+    }
+}
+
+/// The key in `Authorization: Bearer KEY` or `X-API-Key: KEY`. Never in a URL: proxies and browsers store URLs.
+fn secret_of(request: &HeaderMap) -> Option<&[u8]> {
+    const SCHEME: &[u8] = b"bearer ";
+    let in_authorization = request.get(header::AUTHORIZATION).and_then(|value| {
+        let (scheme, key) = value.as_bytes().split_at_checked(SCHEME.len())?;
+        scheme.eq_ignore_ascii_case(SCHEME).then_some(key)
+    });
+    in_authorization.or_else(|| request.get(API_KEY).map(HeaderValue::as_bytes)).map(<[u8]>::trim_ascii)
+}
+
+/// Checks that the client's API key covers this key of the cache. Every handler that takes a key or a key prefix from a request
+/// must call this.
+///
+/// # Errors
+/// `PermissionDenied`.
+pub(crate) fn check_key(request: &Extensions, key: &[u8]) -> Result<()> {
+    match request.get::<Pass>() {
+        Some(limited) => limited.grant().check_key(Key { namespace: 0, bytes: key }),
+        None => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_key_comes_in_one_of_two_headers() {
+        let secret = |headers: &[(HeaderName, &str)]| {
+            let map: HeaderMap =
+                headers.iter().map(|(name, value)| (name.clone(), value.parse().unwrap())).collect();
+            secret_of(&map).map(|key| String::from_utf8(key.to_vec()).unwrap())
+        };
+        assert_eq!(secret(&[]), None);
+        assert_eq!(secret(&[(header::AUTHORIZATION, "Bearer k1")]).unwrap(), "k1");
+        assert_eq!(secret(&[(header::AUTHORIZATION, "bearer  k1 ")]).unwrap(), "k1");
+        assert_eq!(secret(&[(header::AUTHORIZATION, "Basic eDp5")]), None);
+        assert_eq!(secret(&[(header::AUTHORIZATION, "Bear")]), None);
+        assert_eq!(secret(&[(API_KEY, "k2")]).unwrap(), "k2");
+    }
+}

@@ -1,0 +1,89 @@
+//! How nodes find each other (`/v1/set/hello`), and their connections within a replica set and between sets.
+
+use axum::{
+    extract::{Request, State},
+    http::Uri,
+    response::Response,
+};
+use emberkeep_client::Address;
+
+use super::{log::remote_host, upgrade};
+use crate::{
+    cluster,
+    http::{
+        Shared,
+        message::{error::Result, json::json_text, query::Query},
+        server::guarded::take_over,
+    },
+    node::{
+        Greeting,
+        access::Pass,
+        error::{Code, Error},
+    },
+    replica_set::message::PROTOCOL,
+};
+
+pub(crate) async fn set_link(State(app): Shared, mut request: Request) -> Result<Response> {
+    let query = Query::parse(request.uri().query(), &["to"])?;
+    refuse_api_key(&request, "the members of a replica set")?;
+    let members = app.members()?;
+    // A node with an emptied disk has lost the votes of the old member at this address, and must not count as that member. The
+    // proof of the peer key covers the target too, so it cannot be replayed to another member.
+    if query.text("to")? != Some(&*members.own().id().to_string()) {
+        return Err(Error::new(Code::NoMember, "another node has this address now").into());
+    }
+    upgrade::check(&request, PROTOCOL)?;
+    Ok(upgrade::switch(&mut request, PROTOCOL, move |io| members.serve(move || take_over(io))))
+}
+
+pub(crate) async fn hello(State(app): Shared, request: Request) -> Result<Response> {
+    note_caller(app.node.greeting(), request.uri(), &remote_host(&request))?;
+    greet(app.node.greeting())
+}
+
+/// Records the address of the node that sends a greeting. `host`: the source address of its connection.
+pub(crate) fn note_caller(greeting: &Greeting, uri: &Uri, host: &str) -> Result<()> {
+    let query = Query::parse(uri.query(), &["from", "member"])?;
+    let from = query.text("from")?.ok_or_else(|| Error::invalid("the parameter from is missing"))?;
+    let caller = Address::named(from, host).map_err(Error::invalid)?;
+    if query.flag("member")? {
+        greeting.searchers().note(caller)
+    } else {
+        greeting.note(caller)
+    }
+    Ok(())
+}
+
+/// Describes this node to nodes that want to form a replica set with it.
+pub(crate) fn greet(greeting: &Greeting) -> Result<Response> {
+    let text = greeting.text();
+    if text.is_empty() {
+        return Err(Error::new(Code::NoMember, "this node was not started with --peers").into());
+    }
+    Ok(json_text(text))
+}
+
+/// A connection for requests between replica sets.
+pub(crate) async fn cluster_link(State(app): Shared, mut request: Request) -> Result<Response> {
+    let query = Query::parse(request.uri().query(), &["of"])?;
+    refuse_api_key(&request, "the nodes of a cluster")?;
+    if let Some(of) = query.text("of")?
+        && app.node.placement().is_none_or(|placement| placement.map.cluster != of)
+    {
+        return Err(Error::new(Code::NoMember, "a node of another cluster has this address now").into());
+    }
+    let cluster =
+        app.cluster.clone().ok_or_else(|| Error::new(Code::NoMember, "this node cannot be in a cluster"))?;
+    let host = remote_host(&request);
+    upgrade::check(&request, cluster::PROTOCOL)?;
+    Ok(upgrade::switch(&mut request, cluster::PROTOCOL, move |io| cluster.serve(host, move || take_over(io))))
+}
+
+/// An admin's key is enough to read the log, but not for a link: it votes and writes, and would outlive the revocation of the key.
+fn refuse_api_key(request: &Request, who: &str) -> Result<()> {
+    if request.extensions().get::<Pass>().is_some_and(Pass::has_key) {
+        let what = format!("{who} need the same --peer-key-file, a client's key is not enough");
+        return Err(Error::new(Code::NoPeer, what).into());
+    }
+    Ok(())
+}

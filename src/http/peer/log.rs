@@ -1,0 +1,213 @@
+//! `/v1/log`: the requests of replicas, backups and tools. Only peers and admins may send them (`net::peers`).
+//!
+//! | request | reply |
+//! |---|---|
+//! | `GET /v1/log/status` | the data set, the position and the primary of this node; with `?backup=true` also its map and its staleness |
+//! | `POST /v1/log/backup?age_ms=N` | a backup is complete |
+//! | `GET /v1/log/snapshot?after=LSN` | the description of a snapshot that is newer than this LSN; 204 if there is none |
+//! | the same with `Prefer: respond-async` | that of a verified snapshot; 202 until it is ready |
+//! | `GET /v1/log/snapshot/{lsn}/{file}` with `Range: bytes=N-` | 206: the rest of the file |
+//! | `GET /v1/log?after=POSITION[&http=ADDRESS][&resp=ADDRESS]` with `Upgrade` | 101, then `replication::record`; 409 if the histories differ, 410 if the log after the position was pruned |
+//! | `POST /v1/log/successor?http=ADDRESS&data_set=ID&term=N` | another node was promoted: this one takes no more writes |
+
+use std::{
+    io,
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll, ready},
+    time::Duration,
+};
+
+use axum::{
+    body::{Body, Bytes},
+    extract::{Request, State},
+    http::{HeaderValue, StatusCode, header},
+    response::Response,
+};
+use emberkeep_client::Address;
+use http_body::{Frame, SizeHint};
+use tokio::task::{JoinHandle, spawn_blocking};
+
+use super::upgrade;
+use crate::{
+    http::layers::caller::Caller,
+    http::{
+        Shared,
+        message::{error::Result, json::json_reply, query::Query, reply},
+        server::guarded::take_over,
+    },
+    node::{
+        Lsn, SnapshotSource,
+        access::Pass,
+        error::{Code, Error},
+        replication::{Advertised, REMOVED},
+        run_blocking,
+    },
+    replication::{
+        record::PROTOCOL,
+        source::{self, Reader},
+    },
+};
+
+/// Bytes of a file per read.
+const PIECE_LEN: usize = 1 << 20;
+
+pub(crate) async fn status(State(app): Shared, request: Request) -> Result<Response> {
+    if app.node.was_removed() {
+        return Err(Error::new(Code::Behind, REMOVED).into());
+    }
+    let distrusts_map = app.node.distrusts_map();
+    let (status, more) = match request.uri().query() {
+        Some("backup=true") => {
+            app.source.status_for_backup().await.map(|(status, more)| (status, Some(more)))?
+        }
+        _ => (app.source.status().await?, None),
+    };
+    // A follower that reaches the position in this status trusts the map there.
+    if distrusts_map && status.is_primary() {
+        return Err(Error::new(
+            Code::Recovering,
+            "this primary began from a copy, and has not fenced its set yet",
+        )
+        .into());
+    }
+    #[derive(serde::Serialize)]
+    struct Both<A, B> {
+        #[serde(flatten)]
+        status: A,
+        #[serde(flatten)]
+        more: B,
+    }
+    Ok(json_reply(serde_json::to_value(Both { status, more }).expect("a status is JSON")))
+}
+
+pub(crate) async fn backup(State(app): Shared, request: Request) -> Result<Response> {
+    let query = Query::parse(request.uri().query(), &["age_ms"])?;
+    let age = query
+        .text("age_ms")?
+        .and_then(|age| age.parse().ok())
+        .ok_or_else(|| Error::invalid("age_ms must be a number"))?;
+    let node = app.node.clone();
+    run_blocking(move || node.note_backup(Duration::from_millis(age))).await?;
+    Ok(reply(StatusCode::NO_CONTENT, Body::empty()))
+}
+
+pub(crate) async fn snapshot(State(app): Shared, request: Request) -> Result<Response> {
+    let query = Query::parse(request.uri().query(), &["after"])?;
+    let after = query.text("after")?.map_or(Some(0), |after| after.parse().ok());
+    let after = Lsn(after.ok_or_else(|| Error::invalid("after must be a log sequence number"))?);
+    let description = if request.headers().get("prefer").is_some_and(|prefer| prefer == "respond-async") {
+        let Poll::Ready(description) = app.source.verified_snapshot(after).await else {
+            return Ok(reply(StatusCode::ACCEPTED, Body::empty()));
+        };
+        description?
+    } else {
+        let source = app.source.clone();
+        let description = run_blocking(move || source.snapshot(after)).await?;
+        let source = app.source.clone();
+        tokio::spawn(async move { source.forget_snapshots().await });
+        description
+    };
+    Ok(match description {
+        Some(bytes) => reply(StatusCode::OK, Body::from(bytes)),
+        None => reply(StatusCode::NO_CONTENT, Body::empty()),
+    })
+}
+
+pub(crate) async fn file(State(app): Shared, request: Request) -> Result<Response> {
+    let named = request.uri().path().strip_prefix("/v1/log/snapshot/").and_then(|rest| rest.split_once('/'));
+    let named = named.and_then(|(begin, file)| Some((begin.parse().ok()?, file.parse().ok()?)));
+    let (begin, file) = named.ok_or_else(|| Error::invalid("a file is named by two numbers"))?;
+    let range =
+        request.headers().get(header::RANGE).and_then(|range| range.to_str().ok()).unwrap_or("bytes=0-");
+    let from = range
+        .strip_prefix("bytes=")
+        .and_then(|range| range.strip_suffix('-'))
+        .and_then(|from| from.parse().ok());
+    let from: u64 =
+        from.ok_or_else(|| Error::invalid(format!("a range must be bytes=FROM-, got={range:?}")))?;
+    let snapshot = app.source.fetch(Lsn(begin))?;
+    let len = snapshot
+        .file_len(file)
+        .ok_or_else(|| Error::invalid(format!("there is no such file, file={file}")))?;
+    let body = FileBody { snapshot, file, offset: from, len, next: None };
+    let mut response = reply(StatusCode::PARTIAL_CONTENT, Body::new(body));
+    let range = format!("bytes {from}-{}/{len}", len.saturating_sub(1));
+    response.headers_mut().insert(header::CONTENT_RANGE, HeaderValue::try_from(range).expect("digits"));
+    Ok(response)
+}
+
+pub(crate) async fn log(State(app): Shared, mut request: Request) -> Result<Response> {
+    let query = Query::parse(request.uri().query(), &["after", "http", "resp"])?;
+    let after = query.text("after")?.unwrap_or("0,0,0").parse().map_err(Error::from_engine)?;
+    let host = remote_host(&request);
+    let address = |name| match query.text(name)? {
+        None => Ok(None),
+        Some(text) => Address::named(text, &host).map(Some).map_err(Error::invalid),
+    };
+    let resp = address("resp")?;
+    let replica = address("http")?.map(|http| Advertised { http, resp });
+    upgrade::check(&request, PROTOCOL)?;
+    let (source, place) = (app.source.clone(), app.source.place()?);
+    let log = run_blocking(move || source.log(after)).await?;
+    let reader = Reader { replica, pass: request.extensions().get::<Pass>().cloned() };
+    let source = app.source.clone();
+    Ok(upgrade::switch(&mut request, PROTOCOL, move |io| {
+        let open = move || take_over(io);
+        if let Err(error) = source::ship_in_thread(source, open, log, reader, place) {
+            tracing::warn!("a replica cannot be served: {error}");
+        }
+    }))
+}
+
+pub(crate) async fn successor(State(app): Shared, request: Request) -> Result<Response> {
+    let query = Query::parse(request.uri().query(), &["http", "data_set", "term"])?;
+    let name = query.text("http")?.unwrap_or_default();
+    let address = Address::named(name, &remote_host(&request)).map_err(Error::invalid)?;
+    let term = query.text("term")?.and_then(|term| term.parse().ok());
+    let term = term.ok_or_else(|| Error::invalid("term must be a number"))?;
+    let data_set = query.text("data_set")?.unwrap_or_default().to_owned();
+    let node = app.node.clone();
+    run_blocking(move || node.succeeded_by(address, &data_set, term)).await?;
+    Ok(reply(StatusCode::NO_CONTENT, Body::empty()))
+}
+
+pub(crate) fn remote_host(request: &Request) -> String {
+    Caller::of(request).address.to_canonical().to_string()
+}
+
+/// A file of a snapshot, read piece by piece as the client receives it.
+struct FileBody {
+    snapshot: Arc<SnapshotSource>,
+    file: usize,
+    offset: u64,
+    len: u64,
+    next: Option<JoinHandle<io::Result<Vec<u8>>>>,
+}
+
+impl http_body::Body for FileBody {
+    type Data = Bytes;
+    type Error = io::Error;
+
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<io::Result<Frame<Bytes>>>> {
+        if self.offset >= self.len {
+            return Poll::Ready(None);
+        }
+        let (snapshot, file, offset) = (self.snapshot.clone(), self.file, self.offset);
+        let read = move || {
+            let mut piece = Vec::new();
+            snapshot.read(file, offset, PIECE_LEN, &mut piece).map_err(io::Error::other).map(|()| piece)
+        };
+        let next = self.next.get_or_insert_with(|| spawn_blocking(read));
+        let piece = ready!(Pin::new(next).poll(cx)).map_err(io::Error::other).flatten();
+        self.next = None;
+        Poll::Ready(Some(piece.map(|piece| {
+            self.offset += piece.len() as u64;
+            Frame::data(piece.into())
+        })))
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        SizeHint::with_exact(self.len.saturating_sub(self.offset))
+    }
+}

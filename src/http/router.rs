@@ -1,0 +1,89 @@
+//! Builds the axum `Router` from the table of routes.
+
+use std::collections::BTreeMap;
+
+use axum::{
+    Router,
+    extract::Request,
+    handler::Handler as _,
+    routing::{MethodFilter, MethodRouter},
+};
+
+use super::{
+    endpoint::{Endpoint, Handler, Policy, Timeout},
+    layers::Next,
+    message::error::{self, Dialect, Failure},
+    routes::ROUTES,
+};
+use crate::{node::access::Right, service::call::Kind};
+
+/// `stack` puts the layers around a handler.
+pub(super) fn of<S: Next>(stack: impl Fn(Endpoint, Handler) -> S) -> Router {
+    let mut paths = BTreeMap::<_, MethodRouter>::new();
+    for (row, route) in ROUTES.iter().enumerate() {
+        let methods = paths.remove(route.path).unwrap_or_else(|| {
+            let refuse: Handler = |request, app| no_method.call(request, app);
+            MethodRouter::new().fallback_service(stack(unmatched(route.path, route.policy.errors), refuse))
+        });
+        let method = MethodFilter::try_from(route.method.clone()).expect("a standard method");
+        let endpoint = Endpoint { row, path: route.path, policy: route.policy };
+        paths.insert(route.path, methods.on_service(method, stack(endpoint, route.handler)));
+    }
+    let refuse: Handler = |request, app| no_route.call(request, app);
+    let router = Router::new().fallback_service(stack(unmatched("none", Dialect::Problem), refuse));
+    paths.into_iter().fold(router, |router, (path, methods)| match path.split_once('{') {
+        // The handler reads the rest of the path: a key is any bytes, and an empty one gets an error of its own.
+        Some((prefix, _)) => {
+            router.route(prefix, methods.clone()).route(&format!("{prefix}{{*rest}}"), methods)
+        }
+        None => router.route(path, methods),
+    })
+}
+
+/// The endpoint of a request that matches no row.
+pub(super) fn unmatched(path: &'static str, errors: Dialect) -> Endpoint {
+    let policy = Policy { kind: Kind::Report, needs: Right::Reader, errors, timeout: Timeout::Request };
+    Endpoint { row: ROUTES.len(), path, policy }
+}
+
+async fn no_route(request: Request) -> Failure {
+    error::no_route(request.uri())
+}
+
+async fn no_method(request: Request) -> Failure {
+    error::no_method(request.method())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::ready;
+
+    use axum::{body::Body, response::Response};
+    use tower::{ServiceExt, service_fn};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn each_request_reaches_its_row() {
+        let router = of(|endpoint, _| {
+            service_fn(move |_| {
+                ready(Ok(Response::builder().extension(endpoint).body(Body::empty()).unwrap()))
+            })
+        });
+        for (request, row, errors) in [
+            ("GET /v1/keys/a/%ff", "GET /v1/keys/{*key}", Dialect::Problem),
+            ("PUT /v1/keys/", "PUT /v1/keys/{*key}", Dialect::Problem),
+            ("HEAD /v1/keys/a", "HEAD /v1/keys/{*key}", Dialect::Problem),
+            ("HEAD /set", "GET /set", Dialect::Compat),
+            ("GET /v1/log/snapshot/7/0", "GET /v1/log/snapshot/{begin}/{file}", Dialect::Problem),
+            ("PUT /stats", "- /stats", Dialect::Compat),
+            ("POST /nonsense", "- none", Dialect::Problem),
+        ] {
+            let (method, path) = request.split_once(' ').unwrap();
+            let request = Request::builder().method(method).uri(path).body(Body::empty()).unwrap();
+            let found: Endpoint = *router.clone().oneshot(request).await.unwrap().extensions().get().unwrap();
+            let method = ROUTES.get(found.row).map_or("-", |route| route.method.as_str());
+            assert_eq!((format!("{method} {}", found.path), found.policy.errors), (row.to_owned(), errors));
+        }
+    }
+}

@@ -1,0 +1,143 @@
+//! Serves the HTTP port: connections and their deadlines. Each request goes to a router.
+//!
+//! | file | holds |
+//! |---|---|
+//! | `http1`, `http2` | one connection |
+//! | `guarded` | its stream |
+//! | `recovering` | the replies while the data is loaded |
+
+pub(super) mod guarded;
+mod http1;
+mod http2;
+pub(super) mod recovering;
+
+use std::{
+    io,
+    net::{SocketAddr, TcpListener},
+    rc::Rc,
+    sync::Arc,
+    time::Duration,
+};
+
+use axum::{
+    Router,
+    extract::Request,
+    http::{StatusCode, header},
+};
+use futures_util::TryFutureExt;
+use tokio::sync::Semaphore;
+use tower::Service as _;
+
+use super::{
+    App,
+    layers::{Reply, caller::Caller},
+};
+use crate::{
+    config::HttpSettings,
+    net::{
+        port::{Limits, Port, Protocol, Stop},
+        stream::Stream,
+        tls::Tls,
+    },
+    node::group_commit::GroupCommit,
+};
+
+/// The largest header block. The longest key fits, even with every byte escaped.
+const HEADER_BYTES_MAX: usize = 64 << 10;
+
+/// The routes of a port.
+pub(super) struct Routers {
+    pub http: Router,
+    pub grpc: Router,
+}
+
+/// The HTTP protocol.
+pub(super) struct Http {
+    /// Builds them for a thread.
+    pub routers: Box<dyn Fn() -> Routers + Send + Sync>,
+    /// `None` while the data is loaded.
+    pub app: Option<Arc<App>>,
+    pub settings: HttpSettings,
+    /// Closes a connection that has no next request for this long.
+    pub idle_timeout: Duration,
+    pub tls: Option<Arc<Tls>>,
+}
+
+/// The same while it serves, with one permit for each request over HTTP/2. Over HTTP/1.1 a connection has one at a time.
+struct Serving(Http, Arc<Semaphore>);
+
+/// The state that the connections of a thread share.
+struct Thread {
+    port: Arc<Serving>,
+    routers: Routers,
+}
+
+impl Http {
+    pub(super) fn serve(self, listener: TcpListener) -> io::Result<Port> {
+        let HttpSettings { threads, connections_max, drain_deadline, .. } = self.settings;
+        let serving = Arc::new(Serving(self, Arc::new(Semaphore::new(connections_max))));
+        Port::serve("http", listener, &serving, Limits { threads, connections_max, drain_deadline })
+    }
+}
+
+/// Passes a request of this client to a router.
+fn answer(
+    router: &Router,
+    mut request: Request,
+    caller: &Arc<Caller>,
+) -> impl Future<Output = Reply> + use<> {
+    request.extensions_mut().insert(caller.clone());
+    router.clone().call(request).map_ok(|mut response| {
+        // The router adds it to every reply.
+        if matches!(response.status(), StatusCode::NO_CONTENT | StatusCode::NOT_MODIFIED) {
+            response.headers_mut().remove(header::CONTENT_LENGTH);
+        }
+        response
+    })
+}
+
+impl Protocol for Serving {
+    type Thread = Thread;
+
+    const WANTS_TLS: &'static [u8] =
+        b"HTTP/1.1 400 Bad Request\r\ncontent-type: text/plain\r\ncontent-length: 47\r\n\
+        connection: close\r\n\r\nThis port is encrypted: use https:// in the URL\n";
+
+    fn tls(&self) -> Option<&Tls> {
+        self.0.tls.as_deref()
+    }
+
+    fn begin_thread(self: Arc<Self>) -> Thread {
+        Thread { routers: (self.0.routers)(), port: self }
+    }
+
+    async fn serve(thread: Rc<Thread>, stream: Stream, client: SocketAddr, mut stop: Stop) {
+        let http = &thread.port.0;
+        let _counted = http.app.as_ref().map(|app| app.requests.connect());
+        let is_http2 = tokio::select! {
+            biased;
+            is_http2 = http2::is_spoken(&stream, http.settings.header_deadline) => is_http2,
+            () = stop.begun() => return,
+        };
+        let caller = Arc::new(Caller::new(client.ip()));
+        match is_http2 {
+            Some(true) => http2::run(stream, caller, thread, stop).await,
+            Some(false) => http1::run(stream, &caller, &thread, stop).await,
+            None => {}
+        }
+    }
+
+    async fn background(thread: Rc<Thread>) {
+        match &thread.port.0.app {
+            Some(app) => GroupCommit::run_on_this_thread(&app.node).await,
+            None => std::future::pending().await,
+        }
+    }
+
+    fn run_thread(&self, run: impl FnOnce()) {
+        match &self.0.app {
+            Some(app) => app.node.run_thread(run),
+            None => run(),
+        }
+    }
+}

@@ -1,0 +1,100 @@
+//! Replies while the data is loaded: 503 with the code `recovering`, except to probes and to nodes that form a replica set.
+
+use std::{future::ready, io, net::TcpListener, sync::Arc, time::Duration};
+
+use axum::{
+    body::Body,
+    extract::Request,
+    http::{HeaderValue, StatusCode, header},
+    response::{IntoResponse, Response},
+};
+use emberkeep_client::PeerKey;
+use tower::{ServiceBuilder, service_fn};
+
+use super::{Http, Routers};
+use crate::{
+    config::HttpSettings,
+    http::{
+        admin::probes::Loading,
+        endpoint::{Endpoint, Handler},
+        grpc,
+        layers::{
+            access_log,
+            caller::Caller,
+            cors::Cors,
+            envelope::{self, Edge},
+            layer,
+        },
+        message::error::Failure,
+        peer::links,
+        router, ui,
+    },
+    net::{peers::Verdict, port::Port, tls::Tls},
+    node::error::{Code, Error},
+    service::call::Kind,
+};
+
+/// How long open connections may delay the hand-over to the server that is ready.
+const HAND_OVER: Duration = Duration::from_millis(100);
+
+/// Replies that the server is not ready, until [`Port::stop`]. `loading` holds the progress.
+///
+/// # Errors
+/// If the system refuses a thread.
+pub fn serve_recovering(
+    listener: TcpListener,
+    settings: HttpSettings,
+    loading: Arc<Loading>,
+    peer_key: Option<PeerKey>,
+    tls: Option<Arc<Tls>>,
+) -> io::Result<Port> {
+    let edge = Edge::new(&settings, peer_key);
+    let stack = move |endpoint: Endpoint, _: Handler| {
+        let state = (edge.clone(), loading.clone());
+        ServiceBuilder::new()
+            .layer(layer(&edge, endpoint, access_log::log))
+            .layer(layer(&edge, endpoint, envelope::complete))
+            .service(service_fn(move |request| ready(Ok(answer(&state.0, &state.1, endpoint, &request)))))
+    };
+    let routers = Box::new(move || Routers { http: router::of(&stack), grpc: grpc::router(&stack) });
+    let settings = HttpSettings { threads: 1, drain_deadline: HAND_OVER, ..settings };
+    Http { routers, app: None, idle_timeout: settings.header_deadline, settings, tls }.serve(listener)
+}
+
+fn answer(edge: &Edge, loading: &Loading, endpoint: Endpoint, request: &Request) -> Response {
+    if let Some(mut response) = loading.answer(request) {
+        if endpoint.policy.kind == Kind::Peer {
+            check_peer(edge, loading, request, &mut response);
+        }
+        return response;
+    }
+    // An EventSource of another origin asks first before it sends its last id.
+    let preflight = edge
+        .cors
+        .origin(request.headers())
+        .and_then(|_| Cors::preflight(request.method(), request.headers()));
+    if let Some(mut response) = preflight.or_else(|| ui::file(request.uri().path())) {
+        // The server that is ready takes the next connection.
+        response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+        return response;
+    }
+    let what = format!("this node does not serve its data yet: {}", loading.progress());
+    Failure(Error::new(Code::Recovering, what)).into_response()
+}
+
+/// Nodes prove the peer key to each other before they form a replica set. A node without it would become a member that cannot
+/// reach the others.
+fn check_peer(edge: &Edge, loading: &Loading, request: &Request, response: &mut Response) {
+    let address = Caller::of(request).address;
+    let verdict = edge.peers.judge_request(request, address);
+    if matches!(verdict, Verdict::Challenged(_)) {
+        *response = Response::new(Body::empty());
+        *response.status_mut() = StatusCode::UNAUTHORIZED;
+        response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+    }
+    response.headers_mut().extend(verdict.into_header());
+    // A node that has passed the check may want to form a replica set with this one.
+    if response.status().is_success() {
+        links::note_caller(&loading.greeting, request.uri(), &address.to_canonical().to_string()).ok();
+    }
+}

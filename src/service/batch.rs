@@ -1,0 +1,229 @@
+//! Reads and writes many keys, with a result for each operation.
+//!
+//! A batch is not a transaction: each operation runs as if it were a separate request, and needs its own permission. In a
+//! cluster, the replica sets run their parts of the batch in parallel. The results are in the order of the operations.
+
+use std::{
+    collections::{BTreeMap, HashMap, HashSet},
+    sync::{Mutex, PoisonError},
+};
+
+use bytes::Bytes;
+use emberkeep_client::slot_of;
+use futures_util::future::{join, join_all};
+use tokio::task::yield_now;
+
+use super::{
+    Service,
+    call::{Action, Call, Kind, Op, Outcome},
+    forward::{FORWARDED_BY, Hop},
+    local::{Effect, Pending},
+    routing::Target,
+};
+use crate::{
+    net::budget::{Budget, Share},
+    node::{
+        AckBarrier, Put,
+        access::Right,
+        cluster::NOT_IN_COPY,
+        error::{Code, Error, Result},
+    },
+    placement::Owner,
+};
+
+/// Maximum number of operations in a batch.
+pub(crate) const OPS_MAX: usize = 10_000;
+/// Maximum total length of the values in one reply. Reads beyond it return an error.
+const REPLY_LEN_MAX: u64 = 16 << 20;
+/// Maximum number of attempts for an operation whose key is moving to another replica set.
+const ATTEMPTS: usize = 5;
+
+const IS_MOVING: &str =
+    "the key is moving to another replica set, and nothing was done: repeat the operation";
+
+/// The results of a batch.
+pub(crate) struct Outcomes {
+    pub results: Vec<Result<Outcome>>,
+    /// The total length of their values.
+    pub len: usize,
+    /// Their memory. To be held until the reply is sent.
+    pub share: Share,
+}
+
+/// # Errors
+/// `InvalidArgument` for a batch of more than [`OPS_MAX`] operations.
+pub(crate) fn check_len(count: usize) -> Result<()> {
+    match count {
+        ..=OPS_MAX => Ok(()),
+        _ => Err(Error::invalid(format!("a batch has at most {OPS_MAX} operations, got={count}"))),
+    }
+}
+
+impl Service {
+    /// Runs a batch on the primary. An operation that is an error already keeps it as its result.
+    pub(crate) async fn batch(&self, call: &Call, ops: &[Result<Op>]) -> Result<Outcomes> {
+        let remote = |hop| async move {
+            let (room, all) = (Room::new(&self.requests), Vec::from_iter(ops.iter().flatten()));
+            let mut theirs = self.ask(call, &hop, &all, &room).await?.into_iter();
+            let result = |op: &Result<Op>| {
+                op.as_ref().map_err(Error::clone).and_then(|_| theirs.next().expect("one each"))
+            };
+            Ok(room.with(ops.iter().map(result).collect()))
+        };
+        let local = || async { Ok(self.batch_here(call, ops).await) };
+        self.execute((call, Kind::Write, Target::Any), local, remote).await
+    }
+
+    /// The same for a request that is inside [`Service::run_local`].
+    pub(crate) async fn batch_here(&self, call: &Call, ops: &[Result<Op>]) -> Pending<Outcomes> {
+        let (node, room, mut barrier) = (&self.node, Room::new(&self.requests), AckBarrier::default());
+        let moving = || Error::new(Code::Moving, IS_MOVING);
+        let mut results: Vec<_> =
+            ops.iter().map(|op| op.as_ref().map(|_| Outcome::Deleted).map_err(Error::clone)).collect();
+        let valid = ops.iter().enumerate().filter_map(|(at, op)| Some((at, op.as_ref().ok()?)));
+        let mut left: Vec<(usize, &Op, u16)> = valid.map(|(at, op)| (at, op, slot_of(&op.key))).collect();
+        // Only the node that the client has asked retries. Otherwise every node on the way would.
+        let attempts = if call.headers.contains_key(FORWARDED_BY) { 1 } else { ATTEMPTS };
+        for attempt in 1..=attempts {
+            // Each slot's owner is looked up once, so that all operations on the slot run on one set, in their order.
+            let (mut owners, mut by_set) = (HashMap::new(), BTreeMap::<_, Vec<_>>::new());
+            for part in &left {
+                by_set
+                    .entry(*owners.entry(part.2).or_insert_with(|| self.other_owner(part.2)))
+                    .or_default()
+                    .push(*part);
+            }
+            let here = by_set.remove(&None).unwrap_or_default();
+            let mut asked = Vec::new();
+            for (set, parts) in &by_set {
+                asked.push(self.ask_set(
+                    call,
+                    set.expect("the others"),
+                    parts.iter().map(|part| part.1).collect(),
+                    &room,
+                ));
+            }
+            let own = async {
+                let mut moved = HashSet::new();
+                for (at, op, slot) in here {
+                    let result = match moved.contains(&slot) {
+                        // An earlier operation on this slot has to be retried first.
+                        true => Err(moving()),
+                        false => self.apply(call, op, &mut barrier, &room).await,
+                    };
+                    results[at] = result.map_err(|error| match error.code() {
+                        // No key ever arrives on a detached copy.
+                        Code::Moving => node.refuse_detached(NOT_IN_COPY).err().unwrap_or_else(|| {
+                            moved.insert(slot);
+                            error
+                        }),
+                        _ => error,
+                    });
+                    // Lets other requests of this thread run.
+                    yield_now().await;
+                }
+            };
+            let ((), theirs) = join(Box::pin(own), join_all(asked)).await;
+            for (part, result) in by_set.values().flatten().zip(theirs.into_iter().flatten()) {
+                results[part.0] = result;
+            }
+            // A key may have moved while the batch ran.
+            left.retain(|part| results[part.0].as_ref().is_err_and(|error| error.code() == Code::Moving));
+            let Some(&(.., slot)) = left.first().filter(|_| attempt < attempts) else { break };
+            node.wait_for_owner(slot).await.ok();
+        }
+        let only_reads = ops.iter().flatten().all(|op| matches!(op.action, Action::Get));
+        let effect = if only_reads { Effect::Read } else { Effect::Mixed };
+        Pending { reply: room.with(results), effect, barrier: Some(barrier) }
+    }
+
+    /// The other replica set that serves a slot. `None` if it is this one, or not decided yet.
+    fn other_owner(&self, slot: u16) -> Option<u16> {
+        match self.node.owner(&*self.node.placement()?, slot) {
+            Owner::Other(set, _) => Some(set),
+            Owner::Own | Owner::Undecided => None,
+        }
+    }
+
+    /// Sends operations to another set. If the request fails, each operation gets its error.
+    async fn ask_set(&self, call: &Call, set: u16, ops: Vec<&Op>, room: &Room<'_>) -> Vec<Result<Outcome>> {
+        let placement = self.node.placement();
+        let nodes = placement.as_ref().map(|placement| placement.map.nodes(set)).unwrap_or_default();
+        let asked =
+            async { self.ask(call, &Hop::to_set(&self.node, nodes, &call.headers)?, &ops, room).await };
+        asked.await.unwrap_or_else(|error| vec![Err(error); ops.len()])
+    }
+
+    async fn ask(
+        &self,
+        call: &Call,
+        hop: &Hop,
+        ops: &[&Op],
+        room: &Room<'_>,
+    ) -> Result<Vec<Result<Outcome>>> {
+        // Writes are done, whatever the values of the reads need.
+        let fitting = |result: Result<Outcome>| match &result {
+            Ok(Outcome::Found { value, .. }) => room.take(value.len()).and(result),
+            _ => result,
+        };
+        Ok(self.remote_batch(call, hop, ops, REPLY_LEN_MAX).await?.into_iter().map(fitting).collect())
+    }
+
+    async fn apply(
+        &self,
+        call: &Call,
+        op: &Op,
+        barrier: &mut AckBarrier,
+        room: &Room<'_>,
+    ) -> Result<Outcome> {
+        let (node, key, condition, level) = (&self.node, &*op.key, op.guard.condition(), call.durability);
+        node.refuse_fenced()?;
+        call.check(if matches!(op.action, Action::Get) { Right::Reader } else { Right::Writer }, key)?;
+        match &op.action {
+            Action::Get => {
+                let entry = node.get(key).await?.ok_or_else(Error::key_not_found)?;
+                room.take(entry.value_len())?;
+                let value = Bytes::from_owner(node.value(&entry).await?);
+                let ttl_ms = entry.deadline().map(|at| at.0.saturating_sub(node.now().0));
+                Ok(Outcome::Found { value, version: entry.version(), ttl_ms })
+            }
+            Action::Put { value, content_type, expiry } => {
+                let (value, content_type) = (value.clone(), Some(*content_type));
+                let written =
+                    node.put(&Put { key, value, content_type, expiry: *expiry, condition, level }).await?;
+                barrier.and(written.barrier);
+                Ok(Outcome::Stored { version: written.seq, created: written.created })
+            }
+            Action::Delete => {
+                barrier
+                    .and(node.delete(key, condition, level).await?.ok_or_else(Error::key_not_found)?.barrier);
+                Ok(Outcome::Deleted)
+            }
+        }
+    }
+}
+
+/// The memory for the values in a reply, and their total length. It comes out of the budget for requests.
+struct Room<'b>(&'b Budget, Mutex<(Share, u64)>);
+
+impl Room<'_> {
+    fn new(budget: &Budget) -> Room<'_> {
+        Room(budget, Mutex::default())
+    }
+
+    fn take(&self, bytes: usize) -> Result<()> {
+        let (share, len) = &mut *self.1.lock().unwrap_or_else(PoisonError::into_inner);
+        *len += bytes as u64;
+        if *len > REPLY_LEN_MAX {
+            let what = format!("the values in the reply exceed the limit of a batch, max={REPLY_LEN_MAX}");
+            return Err(Error::new(Code::ValueTooLarge, what));
+        }
+        // Each value is in memory twice: by itself, and in the encoded reply.
+        if self.0.extend(share, 2 * *len) { Ok(()) } else { Err(Error::no_room()) }
+    }
+
+    fn with(self, results: Vec<Result<Outcome>>) -> Outcomes {
+        let (share, len) = self.1.into_inner().unwrap_or_else(PoisonError::into_inner);
+        Outcomes { results, len: len as usize, share }
+    }
+}

@@ -1,0 +1,199 @@
+//! The types of requests and replies.
+
+use std::{fmt, time::Duration};
+
+use axum::http::HeaderMap;
+use bytes::Bytes;
+
+use crate::node::{
+    Condition, Expiry, Key, Level, Node,
+    access::{Pass, Right},
+    error::{Code, Error, Result},
+};
+
+/// The content type of a value that was stored without one.
+pub(crate) const BYTES: &str = "application/octet-stream";
+/// The content types of a string in JSON, and of any other JSON value.
+pub(crate) const TEXT: &str = "text/plain; charset=utf-8";
+pub(crate) const JSON: &str = "application/json";
+
+/// What a request does. This determines which node answers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Kind {
+    /// Reads entries. Any node answers, but with the consistency level QUORUM or ALL only the primary does.
+    Read,
+    /// Changes entries: only the primary does.
+    Write,
+    /// Changes the members of the replica set, its primary, or the sets of the cluster: only the primary does.
+    Arrange,
+    /// Reports on this node.
+    Report,
+    /// Changes this node, or writes to its disk.
+    Operate,
+    /// Serves other nodes and backups.
+    Peer,
+}
+
+impl Kind {
+    pub(crate) fn changes_state(self) -> bool {
+        matches!(self, Kind::Write | Kind::Arrange | Kind::Operate)
+    }
+
+    /// The error for a request that has not ended in time.
+    pub(super) fn timed_out(self, what: &str) -> Error {
+        Error::new(if self.changes_state() { Code::OutcomeUnknown } else { Code::Overloaded }, what)
+    }
+}
+
+/// How many members of a replica set must confirm a reply. A single node satisfies all levels.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Consistency {
+    One,
+    Quorum,
+    All,
+}
+
+impl Consistency {
+    pub(crate) const ALL: [Consistency; 3] = [Consistency::One, Consistency::Quorum, Consistency::All];
+
+    pub(crate) fn as_str(self) -> &'static str {
+        match self {
+            Consistency::One => "ONE",
+            Consistency::Quorum => "QUORUM",
+            Consistency::All => "ALL",
+        }
+    }
+}
+
+/// Names a write: its LSN, and in a cluster its replica set, because each has a log of its own. As text: `LSN` or `LSN.SET`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Seq {
+    pub lsn: u64,
+    pub set: Option<u16>,
+}
+
+impl Seq {
+    /// Of a write on this node.
+    pub(crate) fn of(node: &Node, lsn: u64) -> Seq {
+        Seq { lsn, set: node.placement().map(|placement| placement.own) }
+    }
+
+    pub(crate) fn parse(text: &str) -> Option<Seq> {
+        match text.split_once('.') {
+            Some((lsn, set)) => Some(Seq { lsn: lsn.parse().ok()?, set: Some(set.parse().ok()?) }),
+            None => Some(Seq { lsn: text.parse().ok()?, set: None }),
+        }
+    }
+}
+
+impl fmt::Display for Seq {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}", self.lsn)?;
+        self.set.map_or(Ok(()), |set| write!(f, ".{set}"))
+    }
+}
+
+/// What decides where a request runs, and when its reply leaves.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Context {
+    pub kind: Kind,
+    pub consistency: Option<Consistency>,
+    /// The reply must include this write.
+    pub min_seq: Option<Seq>,
+    pub timeout: Duration,
+}
+
+impl Context {
+    /// Whether a replica, whose data may be older, can answer a read.
+    pub(super) fn allows_stale(self) -> bool {
+        matches!(self.consistency, None | Some(Consistency::One))
+    }
+}
+
+/// The client of an operation, and the levels that it asks for.
+#[derive(Debug, Default)]
+pub(crate) struct Call {
+    /// `None`: it may read and write every key.
+    pub pass: Option<Pass>,
+    /// For another node: the client's API key, the ids of the request, and who has forwarded it.
+    pub headers: HeaderMap,
+    pub consistency: Option<Consistency>,
+    pub durability: Option<Level>,
+    pub min_seq: Option<Seq>,
+}
+
+impl Call {
+    /// # Errors
+    /// `PermissionDenied` unless the client has this right on this key or prefix.
+    pub(super) fn check(&self, right: Right, key: &[u8]) -> Result<()> {
+        let Some(grant) = self.pass.as_ref().map(Pass::grant) else { return Ok(()) };
+        grant.check(right)?;
+        grant.check_key(Key { namespace: 0, bytes: key })
+    }
+}
+
+/// An entry that was read. Times are milliseconds.
+#[derive(Debug)]
+pub(crate) struct Found {
+    pub value: Bytes,
+    pub version: u64,
+    pub content_type: String,
+    pub expires_at: Option<u64>,
+    /// A replica has answered, whose data is at most this old.
+    pub staleness: Option<u64>,
+}
+
+/// A write that has reached its durability. Its LSN is the version of the entry.
+#[derive(Debug)]
+pub(crate) struct Receipt {
+    pub seq: Seq,
+    pub created: bool,
+    pub durability: Option<Level>,
+    pub expires_at: Option<u64>,
+}
+
+/// An operation of a batch.
+#[derive(Debug)]
+pub(crate) struct Op {
+    pub key: Bytes,
+    pub action: Action,
+    pub guard: Guard,
+}
+
+#[derive(Debug)]
+pub(crate) enum Action {
+    Get,
+    /// The content type is [`BYTES`], [`TEXT`] or [`JSON`]. The expiry is `Never` or `In`.
+    Put {
+        value: Bytes,
+        content_type: &'static str,
+        expiry: Expiry,
+    },
+    Delete,
+}
+
+/// The condition of a write in a batch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Guard {
+    Always,
+    Absent,
+    Version(u64),
+}
+
+impl Guard {
+    pub(crate) fn condition(&self) -> Condition<'_> {
+        match self {
+            Guard::Always => Condition::Always,
+            Guard::Absent => Condition::Absent,
+            Guard::Version(version) => Condition::VersionIn(std::slice::from_ref(version)),
+        }
+    }
+}
+
+/// The result of an [`Op`].
+#[derive(Clone, Debug)]
+pub(crate) enum Outcome {
+    Found { value: Bytes, version: u64, ttl_ms: Option<u64> },
+    Stored { version: u64, created: bool },
+    Deleted,
+}

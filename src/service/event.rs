@@ -1,0 +1,84 @@
+//! The types of the change stream.
+
+use bytes::Bytes;
+use futures_util::stream::BoxStream;
+
+use crate::node::{
+    changes::ChangePlace,
+    error::{Error, Result},
+};
+
+/// Which changes a client wants.
+#[derive(Debug)]
+pub(crate) struct Subscription {
+    pub prefix: Vec<u8>,
+    /// `None`: from now on.
+    pub since: Option<ChangePlace>,
+    pub kinds: Vec<EventKind>,
+    /// With the values, unless they are long.
+    pub values: bool,
+    /// The replica set, in a cluster.
+    pub set: Option<u16>,
+}
+
+/// Reads the position in a request. It may be the sequence number of a write, which has its replica set after a dot.
+///
+/// # Errors
+/// `InvalidArgument`.
+pub(crate) fn parse_since(text: &str) -> Result<ChangePlace> {
+    let position = text.split_once('.').map_or(text, |(lsn, _)| lsn);
+    position.parse().map_err(Error::from_engine)
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum EventKind {
+    Put,
+    Touch,
+    Delete,
+    Expire,
+    Evict,
+    Flush,
+}
+
+impl EventKind {
+    pub(crate) const ALL: [EventKind; 6] =
+        [Self::Put, Self::Touch, Self::Delete, Self::Expire, Self::Evict, Self::Flush];
+
+    pub(crate) fn as_str(self) -> &'static str {
+        ["put", "touch", "delete", "expire", "evict", "flush"][self as usize]
+    }
+
+    pub(crate) fn parse(name: &str) -> Option<EventKind> {
+        Self::ALL.into_iter().find(|kind| kind.as_str() == name)
+    }
+}
+
+/// A change, or only a position: the log after an old one may be pruned, so it advances even while nothing matches.
+#[derive(Debug, Default, PartialEq)]
+pub(crate) struct Event {
+    /// Where another stream continues after this event.
+    pub position: Option<ChangePlace>,
+    /// `None`: nothing has changed.
+    pub kind: Option<EventKind>,
+    /// Milliseconds since 1970, as `expires_at`.
+    pub at: u64,
+    /// `None` for a flush, and with `written_before`.
+    pub key: Option<Bytes>,
+    /// Of a put or a touch.
+    pub expires_at: Option<u64>,
+    pub put: Option<PutEvent>,
+    /// Of an eviction at startup: every entry with a lower version is gone.
+    pub written_before: Option<u64>,
+}
+
+#[derive(Debug, Default, PartialEq)]
+pub(crate) struct PutEvent {
+    pub version: u64,
+    pub content_type: Option<String>,
+    /// The length of the value.
+    pub len: u64,
+    pub value: Option<Bytes>,
+}
+
+/// Events in groups that are sent together, beginning with a position. Ends with an error that says why.
+pub(crate) type Events = BoxStream<'static, Result<Vec<Event>>>;

@@ -1,0 +1,245 @@
+//! Forwards requests that this node cannot answer: to its primary, or to another replica set.
+//!
+//! A request is forwarded to the primary only once: a node that receives a forwarded request answers or refuses it. Exception:
+//! a member of a replica set forwards the request of a replica outside the set once more. Replies are returned unchanged.
+//! Bodies are streamed in both directions.
+
+use std::{
+    collections::HashMap,
+    sync::{Arc, Mutex, PoisonError},
+    thread::{self, ThreadId},
+};
+
+use axum::{
+    body::Body,
+    http::{HeaderMap, HeaderName, HeaderValue, Request, Response, header},
+};
+use emberkeep_client::{Address, Client};
+use http_body_util::BodyExt;
+use tokio::time::timeout;
+
+use super::{
+    Service,
+    call::{Context, Kind, Seq},
+};
+use crate::{
+    name,
+    node::{
+        Lsn, Node,
+        error::{Code, Error, Result},
+        replication::{Advertised, Link},
+    },
+    placement::FIRST,
+};
+
+const NO_FORWARD: HeaderName = HeaderName::from_static(name::header::NO_FORWARD);
+pub(super) const FORWARDED_BY: HeaderName = HeaderName::from_static(name::header::FORWARDED_BY);
+const CLUSTER: HeaderName = HeaderName::from_static(name::header::CLUSTER);
+/// In the reply to a write that a member has forwarded: an LSN that covers everything that the reply rests on.
+const COVERED_BY: HeaderName = HeaderName::from_static("emberkeep-covered-by");
+/// A member of a replica set has forwarded the request.
+const MEMBER: HeaderValue = HeaderValue::from_static("member");
+/// A replica that is in no replica set has forwarded the request.
+const OUTSIDE: HeaderValue = HeaderValue::from_static("replica");
+/// Counts the replica sets that have forwarded the request. Several do if their cluster maps differ.
+const SETS: [HeaderValue; 3] =
+    [HeaderValue::from_static("set-1"), HeaderValue::from_static("set-2"), HeaderValue::from_static("set-3")];
+
+pub(super) const SET_IS_SILENT: &str = "the replica set that has this key does not answer";
+
+/// Headers of a single connection (RFC 9110, section 7.6.1), and headers that this node has already checked: the primary would
+/// take this node's own pages for pages of another site.
+const NOT_FORWARDED: [HeaderName; 12] = [
+    header::CONNECTION,
+    header::TRANSFER_ENCODING,
+    header::TE,
+    header::TRAILER,
+    header::UPGRADE,
+    header::EXPECT,
+    header::ORIGIN,
+    header::REFERER,
+    header::USER_AGENT,
+    HeaderName::from_static("keep-alive"),
+    HeaderName::from_static("sec-fetch-site"),
+    HeaderName::from_static("proxy-connection"),
+];
+
+/// Connections to other nodes. Each thread has its own, so that a reply wakes no other thread.
+pub(super) type Clients = Mutex<HashMap<(ThreadId, String), Arc<Client>>>;
+
+/// The node that a request is forwarded to.
+#[derive(Debug)]
+pub(crate) struct Hop {
+    pub to: Address,
+    /// What kind of node forwards it.
+    by: HeaderValue,
+}
+
+impl Hop {
+    /// To one of these nodes of another replica set.
+    pub(super) fn to_set(node: &Node, nodes: &[Advertised], request: &HeaderMap) -> Result<Hop> {
+        let by = request.get(FORWARDED_BY);
+        let hops = by.and_then(|by| SETS.iter().position(|sets| sets == by)).map_or(0, |at| at + 1);
+        let (Some(by), Some(to)) = (SETS.get(hops).cloned(), node.way_to(nodes)) else {
+            let what = "the key is moving to another replica set, and nothing was done: repeat the request";
+            return Err(Error::new(Code::Moving, what));
+        };
+        Ok(Hop { to: to.http.clone(), by })
+    }
+
+    pub(super) fn to_primary(node: &Node, request: &HeaderMap) -> Result<Hop> {
+        node.refuse_detached("it is read-only, and this request needs a primary")?;
+        let Some(upstream) = node.upstream() else {
+            return Err(Error::new(Code::ReadOnly, "this node is a replica, and its primary is not known"));
+        };
+        if let Link::OtherData(why) = &upstream.link {
+            let what = "nothing was written: the primary of this replica has other data";
+            return Err(Error::new(Code::ReadOnly, format!("{what}: {why}")));
+        }
+        let to = upstream.takes_writes().clone();
+        // A replica outside the replica set does not always know the current primary.
+        let may_hop_again = |by: &HeaderValue| node.is_member() && (by == OUTSIDE || SETS.contains(by));
+        if !request.get(FORWARDED_BY).is_none_or(may_hop_again) {
+            let what = "this node is a replica too, and the request was forwarded once already";
+            return Err(Error::new(Code::ReadOnly, format!("{what}, primary={to}")));
+        }
+        Ok(Hop { to, by: if node.is_member() { MEMBER } else { OUTSIDE } })
+    }
+}
+
+/// Refuses a request that another node has meant for someone else: for another cluster that had this address, or for the original
+/// of this detached copy. A replica of the copy would receive the map of the live cluster.
+pub(crate) fn check_received(node: &Node, kind: Kind, request: &HeaderMap) -> Result<()> {
+    let is_other = |of: &HeaderValue| node.placement().is_none_or(|placement| *of != *placement.map.cluster);
+    let what = if node.is_detached() && (kind == Kind::Peer || request.contains_key(FORWARDED_BY)) {
+        "the server at this address is a detached copy, which serves no other node and no backup: see its /health"
+    } else if request.get(CLUSTER).is_some_and(is_other) {
+        "the request was forwarded by another cluster than that of this node, and nothing was done"
+    } else {
+        return Ok(());
+    };
+    Err(Error::new(Code::Behind, what))
+}
+
+/// Whether another member has forwarded this request.
+pub(crate) fn is_from_member(request: &HeaderMap) -> bool {
+    request.get(FORWARDED_BY).is_some_and(|by| by == MEMBER)
+}
+
+/// Tells that member what it must have before it passes the reply on, so that its client reads its own write there.
+pub(crate) fn cover(node: &Node, reply: &mut HeaderMap) {
+    reply.insert(COVERED_BY, HeaderValue::from(node.stats().durable.0));
+}
+
+/// `None` for a write of another set, to which the primary has forwarded it.
+fn own_lsn(text: &str, own_set: Option<u16>) -> Option<Lsn> {
+    let seq = Seq::parse(text)?;
+    seq.set.is_none_or(|set| set == own_set.unwrap_or(FIRST)).then_some(Lsn(seq.lsn))
+}
+
+impl Service {
+    /// Sends a request to another node, and returns its reply, whatever the status.
+    ///
+    /// # Errors
+    /// `Misdirected` if the client wants to contact that node itself. Without a reply `OutcomeUnknown` if it may have written,
+    /// else `ReadOnly`, `Behind` or `Overloaded`.
+    pub(crate) async fn forward(
+        &self,
+        cx: Context,
+        hop: &Hop,
+        request: Request<Body>,
+    ) -> Result<Response<Body>> {
+        if request.headers().get(NO_FORWARD).is_some_and(|value| value == "1") {
+            return Err(Error::new(Code::Misdirected, format!("another node answers this, node={}", hop.to)));
+        }
+        let (reply, late) = match SETS.contains(&hop.by) {
+            true => (timeout(cx.timeout, self.send_to_set(cx.kind, hop, request)).await, SET_IS_SILENT),
+            false => (
+                timeout(cx.timeout, self.send_to_primary(cx.kind, hop, request)).await,
+                "the primary of this node does not answer",
+            ),
+        };
+        reply.map_err(|_| cx.kind.timed_out(late))?
+    }
+
+    async fn send_to_set(&self, kind: Kind, hop: &Hop, mut request: Request<Body>) -> Result<Response<Body>> {
+        // Another cluster may use the address by now, so the receiver checks the cluster.
+        let cluster =
+            self.node.placement().and_then(|placement| HeaderValue::try_from(&placement.map.cluster).ok());
+        request.headers_mut().extend(cluster.map(|cluster| (CLUSTER, cluster)));
+        self.send(hop, request).await.map_err(|error| {
+            self.node.avoid(&hop.to);
+            let is_unknown = error.may_have_arrived() && kind.changes_state();
+            let code = if is_unknown { Code::OutcomeUnknown } else { Code::Behind };
+            Error::new(code, format!("the replica set that has this key did not answer: {error}"))
+        })
+    }
+
+    async fn send_to_primary(&self, kind: Kind, hop: &Hop, request: Request<Body>) -> Result<Response<Body>> {
+        let node = &self.node;
+        let sent = tokio::select! {
+            sent = self.send(hop, request) => sent.map_err(|error| (error.may_have_arrived(), error.to_string())),
+            // Stops waiting once the primary is replaced: a frozen machine keeps its connections open and never answers.
+            () = node.until_replaced(&hop.to), if node.is_member() && kind != Kind::Arrange => {
+                Err((true, format!("{} has not answered, and is no longer the primary", hop.to)))
+            }
+        };
+        let mut reply =
+            sent.map_err(|(may_have_arrived, why)| match may_have_arrived && kind.changes_state() {
+                true => Error::new(Code::OutcomeUnknown, format!("the write was sent to the primary: {why}")),
+                false => Error::new(
+                    Code::ReadOnly,
+                    format!("this node is a replica, and nothing was written: {why}"),
+                ),
+            })?;
+        if node.is_member() && kind.changes_state() {
+            // A primary of release 84258ad sends only the LSN of a single write.
+            let lsn = reply
+                .headers_mut()
+                .remove(COVERED_BY)
+                .or_else(|| reply.headers().get(name::header::SEQ).cloned());
+            let own_set = node.placement().map(|placement| placement.own);
+            if let Some(lsn) = lsn.and_then(|lsn| own_lsn(lsn.to_str().ok()?, own_set)) {
+                node.wait_for_forwarded(lsn).await;
+            }
+        }
+        Ok(reply)
+    }
+
+    async fn send(
+        &self,
+        hop: &Hop,
+        request: Request<Body>,
+    ) -> Result<Response<Body>, emberkeep_client::Error> {
+        let (mut parts, body) = request.into_parts();
+        NOT_FORWARDED.iter().for_each(|name| drop(parts.headers.remove(name)));
+        parts.headers.insert(FORWARDED_BY, hop.by.clone());
+        parts.uri = parts.uri.path_and_query().cloned().map(Into::into).unwrap_or_default();
+        parts.extensions.clear();
+        let body = body.map_err(Into::into).boxed_unsync();
+        let mut response = self.client(&hop.to).send(Request::from_parts(parts, body)).await?;
+        NOT_FORWARDED.iter().for_each(|name| drop(response.headers_mut().remove(name)));
+        Ok(response.map(Body::new))
+    }
+
+    fn client(&self, to: &Address) -> Arc<Client> {
+        let mut clients = self.clients.lock().unwrap_or_else(PoisonError::into_inner);
+        clients
+            .entry((thread::current().id(), to.to_string()))
+            .or_insert_with(|| Arc::new(Client::new(to.clone(), None)))
+            .clone()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_lsn_of_another_set_is_not_awaited() {
+        assert_eq!(
+            ["7", "7.1", "7.2"].map(|text| own_lsn(text, Some(1))),
+            [Some(Lsn(7)), Some(Lsn(7)), None]
+        );
+    }
+}

@@ -1,0 +1,78 @@
+//! Reads and writes one key, on any node. The errors are those of the same methods of `Node`, and of [`Service::route`].
+
+use bytes::Bytes;
+
+use super::{
+    Service,
+    call::{BYTES, Call, Found, Kind, Receipt, Seq},
+    local::{Effect, Pending},
+    routing::Target,
+};
+use crate::node::{
+    Condition, Entry, Put, Written,
+    access::Right,
+    error::{Error, Result},
+};
+
+impl Service {
+    pub(crate) async fn get(&self, call: &Call, key: &Bytes) -> Result<Found> {
+        let local = || async {
+            call.check(Right::Reader, key)?;
+            let staleness = self.node.staleness().map(|age| age.as_millis() as u64);
+            let entry = self.node.get(key).await?.ok_or_else(Error::key_not_found)?;
+            let reply = Found {
+                value: self.value(&entry).await?,
+                version: entry.version(),
+                content_type: entry.content_type().unwrap_or(BYTES).to_owned(),
+                expires_at: entry.deadline().map(|at| at.0),
+                staleness,
+            };
+            Ok(Pending { reply, effect: Effect::Read, barrier: None })
+        };
+        self.execute((call, Kind::Read, Target::Key(key.clone())), local, |hop| {
+            self.remote_get(call, hop, key)
+        })
+        .await
+    }
+
+    /// The durability is that of `call`.
+    pub(crate) async fn put(&self, call: &Call, put: Put<'_>) -> Result<Receipt> {
+        let put = &Put { level: call.durability, ..put };
+        let local = || async {
+            call.check(Right::Writer, put.key)?;
+            Ok(self.receipt(self.node.put(put).await?))
+        };
+        let target = Target::Key(Bytes::copy_from_slice(put.key));
+        self.execute((call, Kind::Write, target), local, |hop| self.remote_put(call, hop, put)).await
+    }
+
+    /// An absent key is `KeyNotFound`.
+    pub(crate) async fn delete(&self, call: &Call, key: &Bytes, condition: Condition<'_>) -> Result<Receipt> {
+        let local = || async {
+            call.check(Right::Writer, key)?;
+            let deleted = self.node.delete(key, condition, call.durability).await?;
+            Ok(self.receipt(deleted.ok_or_else(Error::key_not_found)?))
+        };
+        let remote = |hop| self.remote_delete(call, hop, key, condition);
+        self.execute((call, Kind::Write, Target::Key(key.clone())), local, remote).await
+    }
+
+    /// The value of an entry for a reply. It shares the bytes in the cache, unless it must be decompressed.
+    pub(crate) async fn value(&self, entry: &Entry) -> Result<Bytes> {
+        if entry.encoding().is_none() {
+            return Ok(Bytes::from_owner(entry.stored()));
+        }
+        let share = self.reserve(entry.value_len() as u64).await?;
+        Ok(share.hold(self.node.value(entry).await?))
+    }
+
+    fn receipt(&self, written: Written) -> Pending<Receipt> {
+        let reply = Receipt {
+            seq: Seq::of(&self.node, written.seq),
+            created: written.created,
+            durability: Some(written.level),
+            expires_at: written.deadline.map(|at| at.0),
+        };
+        Pending { reply, effect: Effect::Wrote, barrier: Some(written.barrier) }
+    }
+}

@@ -1,0 +1,92 @@
+//! Runs a request on this node, and decides when its reply may leave.
+
+use std::{
+    future::poll_fn,
+    panic::{AssertUnwindSafe, catch_unwind},
+    pin::{Pin, pin},
+    task::Poll,
+    time::Duration,
+};
+
+use tokio::time::timeout;
+
+pub(crate) use super::consistency::Effect;
+use super::{Service, call::Context, consistency::ConsistencyBarrier};
+use crate::node::{
+    AckBarrier,
+    error::{Code, Error, Result},
+    group_commit::GroupCommit,
+};
+
+/// How long a read waits until this node has a write that the client has seen on another node.
+const SEQ_WAIT: Duration = Duration::from_secs(5);
+
+/// A reply that must not leave yet.
+pub(crate) struct Pending<T> {
+    pub reply: T,
+    pub effect: Effect,
+    /// The writes that it depends on.
+    pub barrier: Option<AckBarrier>,
+}
+
+impl Service {
+    /// Runs `work`, and returns its reply when the writes that it depends on are durable, and its consistency level is reached.
+    /// `work` is pinned by the caller, so that this future does not hold a second copy of it.
+    ///
+    /// # Errors
+    /// Those of `work`; `Behind`, `Overloaded`; `OutcomeUnknown` if a write may have happened.
+    pub(crate) async fn run_local<T>(
+        &self,
+        cx: Context,
+        mut work: Pin<&mut impl Future<Output = Result<Pending<T>>>>,
+    ) -> Result<T> {
+        let node = &self.node;
+        // Rare paths are boxed: otherwise the future of every request has the size of the largest one.
+        if let Some(seq) = cx.min_seq
+            && seq.set.is_none_or(|set| node.placement().is_none_or(|placement| placement.own == set))
+        {
+            Box::pin(node.wait_for_seq(seq.lsn, SEQ_WAIT)).await?;
+        }
+        let consistency = ConsistencyBarrier::begin(self.members.as_deref(), cx)?;
+        let committed = pin!(async {
+            let pending = poll_fn(|task| {
+                // A panic fails one request, not its connection.
+                catch_unwind(AssertUnwindSafe(|| work.as_mut().poll(task)))
+                    .unwrap_or_else(|_| Poll::Ready(Err(panicked(cx))))
+            });
+            let pending = pending.await?;
+            if let Some(barrier) = pending.barrier {
+                GroupCommit::wait_on_this_thread(node, barrier).await?;
+            }
+            Ok(pending)
+        });
+        let done = within(cx, committed).await;
+        if let Some(consistency) = consistency {
+            let effect = done.as_ref().map_or_else(Effect::of_error, |pending| pending.effect);
+            Box::pin(consistency.wait(effect)).await?;
+        }
+        done.map(|pending| pending.reply)
+    }
+}
+
+fn panicked(cx: Context) -> Error {
+    match cx.kind.changes_state() {
+        true => Error::new(
+            Code::OutcomeUnknown,
+            "the server failed while it handled this write, which may or may not be stored",
+        ),
+        false => Error::new(Code::Io, "the server failed while it handled this request"),
+    }
+}
+
+/// Runs a future within the time of the request. Most replies are ready at the first poll and need no timer.
+async fn within<T>(cx: Context, mut future: Pin<&mut impl Future<Output = Result<T>>>) -> Result<T> {
+    if let Poll::Ready(output) = poll_fn(|task| Poll::Ready(future.as_mut().poll(task))).await {
+        return output;
+    }
+    let what = match cx.kind.changes_state() {
+        true => "the request took too long, and it may still take effect",
+        false => "the request took too long",
+    };
+    timeout(cx.timeout, future).await.unwrap_or_else(|_| Err(cx.kind.timed_out(what)))
+}

@@ -1,0 +1,81 @@
+//! The typed service under HTTP and gRPC: which node answers a request, and when its reply may leave.
+//!
+//! Every request takes two steps. [`Service::route`] decides whether another node must answer; then [`Service::forward`] sends it
+//! there, or [`Service::run_local`] runs it and waits for its durability and its consistency level.
+//!
+//! | file | holds |
+//! |---|---|
+//! | `call` | the types of requests and replies |
+//! | `routing` | finds the replica set of a key, and its primary |
+//! | `forward` | sends a request to that node |
+//! | `local`, `consistency` | runs a request here, and holds back its reply |
+//! | `keys`, `batch`, `watch` | the operations, with both steps |
+//! | `event` | the types of the change stream |
+//! | `remote` | the operations as nodes send them to each other: in the HTTP API, which every release speaks |
+
+pub(crate) mod batch;
+pub(crate) mod call;
+mod consistency;
+pub(crate) mod event;
+pub(crate) mod forward;
+mod keys;
+pub(crate) mod local;
+mod remote;
+pub(crate) mod routing;
+mod watch;
+
+use std::{
+    sync::{Arc, atomic::AtomicUsize},
+    time::Duration,
+};
+
+use tokio::{sync::Semaphore, time::timeout};
+
+use crate::{
+    net::budget::{Budget, Share},
+    node::{
+        Node, READY_WAIT,
+        error::{Code, Error, Result},
+    },
+    replica_set::members::Members,
+};
+
+/// The state that the requests of all protocols share.
+pub(crate) struct Service {
+    node: Arc<Node>,
+    /// `None`: this node is not in a replica set.
+    members: Option<Arc<Members>>,
+    /// Memory for large requests.
+    requests: Arc<Budget>,
+    /// Memory for values in replies that are not shared with the cache: decompressed ones, and those of other nodes.
+    values: Budget,
+    /// The time for one operation.
+    timeout: Duration,
+    clients: forward::Clients,
+    /// Limits the number of watching clients.
+    watches: Arc<Semaphore>,
+    /// Counts up, to spread the reads of a hot key over the nodes of another replica set.
+    next_node: AtomicUsize,
+}
+
+impl Service {
+    pub(crate) fn new(
+        node: Arc<Node>,
+        members: Option<Arc<Members>>,
+        (requests, values): (Arc<Budget>, Budget),
+        timeout: Duration,
+    ) -> Service {
+        let watches = Arc::new(Semaphore::new(watch::WATCHES_MAX));
+        let (clients, next_node) = Default::default();
+        Service { node, members, requests, values, timeout, clients, watches, next_node }
+    }
+
+    /// Memory for a value in a reply. Waits only for a limited time: clients that do not read their replies may hold all of it.
+    async fn reserve(&self, len: u64) -> Result<Share> {
+        timeout(READY_WAIT, self.values.share(len)).await.map_err(|_| {
+            let what =
+                "too many large values are being sent; a client that accepts zstd does not have to wait";
+            Error::new(Code::Overloaded, what)
+        })
+    }
+}

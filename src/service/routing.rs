@@ -1,0 +1,161 @@
+//! Decides which node answers a request: first the replica set that has its key, then the primary of that set if it needs one.
+//!
+//! Clients can send any request to any node. The node uses the cluster map in its own log, which may be slightly stale: a set
+//! that no longer has the key knows the new one and forwards the request. While a slot moves, requests for it wait.
+
+use std::{pin::pin, sync::atomic::Ordering};
+
+use axum::http::HeaderMap;
+use bytes::Bytes;
+use emberkeep_client::slot_of;
+use tokio::time::timeout;
+
+use super::{
+    Service,
+    call::{Call, Context, Kind},
+    forward::{Hop, SET_IS_SILENT},
+    local::Pending,
+};
+use crate::{
+    node::{
+        Role,
+        error::{Code, Error, Result},
+    },
+    placement::{Advertised, FIRST, Owner},
+};
+
+/// Which replica set of a cluster answers a request.
+#[derive(Clone, Debug)]
+pub(crate) enum Target {
+    /// The one that has this key.
+    Key(Bytes),
+    /// The one with this number.
+    Set(u16),
+    /// The one that keeps the map and the API keys.
+    First,
+    /// The one whose changes are watched. It must be named if there are several.
+    Watched(Option<u16>),
+    /// The set of this node.
+    Any,
+}
+
+impl Service {
+    /// Whether the request has a [`Target`]: it is about keys, and this node is in a cluster.
+    pub(crate) fn is_sharded(&self, cx: Context) -> bool {
+        matches!(cx.kind, Kind::Read | Kind::Write | Kind::Arrange) && self.node.placement().is_some()
+    }
+
+    /// Whether this node is a replica that has to forward the request.
+    pub(crate) fn needs_primary(&self, cx: Context) -> bool {
+        let is_for_primary = match cx.kind {
+            Kind::Write | Kind::Arrange => true,
+            Kind::Read => !cx.allows_stale() || self.node.is_incomplete(),
+            Kind::Report | Kind::Operate | Kind::Peer => false,
+        };
+        is_for_primary && self.node.role() == Role::Replica
+    }
+
+    /// Whether a request that is about to run is retried if it fails with `Moving`. A fenced set refuses with the same code, and
+    /// its move cannot end.
+    pub(crate) fn may_retry(&self) -> bool {
+        self.node.placement().is_some_and(|placement| placement.is_changing()) && !self.node.is_fenced()
+    }
+
+    /// The node that must answer; `None`: this one. `headers` say who has forwarded the request.
+    ///
+    /// # Errors
+    /// `Moving`, `ReadOnly`, `Behind`: no node can answer now. `InvalidArgument` for a set that does not exist.
+    pub(crate) async fn route(
+        &self,
+        cx: Context,
+        target: &Target,
+        headers: &HeaderMap,
+    ) -> Result<Option<Hop>> {
+        if self.is_sharded(cx) {
+            let found = timeout(cx.timeout, self.other_set(cx, target)).await;
+            if let Some(nodes) = found.map_err(|_| cx.kind.timed_out(SET_IS_SILENT))?? {
+                return Hop::to_set(&self.node, &nodes, headers).map(Some);
+            }
+        }
+        if self.needs_primary(cx) {
+            // The replica set may be electing a primary, perhaps this node.
+            self.node.wait_for_election().await;
+        }
+        self.needs_primary(cx).then(|| Hop::to_primary(&self.node, headers)).transpose()
+    }
+
+    /// Runs an operation where it belongs: `local` here, or `remote` on another node.
+    pub(super) async fn execute<T, L: Future<Output = Result<Pending<T>>>, R: Future<Output = Result<T>>>(
+        &self,
+        (call, kind, target): (&Call, Kind, Target),
+        local: impl Fn() -> L,
+        remote: impl FnOnce(Hop) -> R,
+    ) -> Result<T> {
+        let cx = self.context(call, kind);
+        loop {
+            let may_retry = self.may_retry();
+            if let Some(hop) = self.route(cx, &target, &call.headers).await? {
+                // Also covers the body of the reply.
+                let reply = timeout(cx.timeout, Box::pin(remote(hop))).await;
+                return reply.map_err(|_| kind.timed_out("another node does not answer"))?;
+            }
+            match self.run_local(cx, pin!(local())).await {
+                Err(error) if may_retry && error.code() == Code::Moving => {}
+                done => return done,
+            }
+        }
+    }
+
+    /// The nodes of the set that is the target, in the order in which to try them; `None` if it is this one.
+    async fn other_set(&self, cx: Context, target: &Target) -> Result<Option<Vec<Advertised>>> {
+        let node = &self.node;
+        let placement = match target {
+            Target::Key(key) => node.wait_for_owner(slot_of(key)).await?,
+            Target::Watched(_) => node.refuse_fenced().map(|()| node.placement())?,
+            _ => node.placement(),
+        };
+        let Some(placement) = placement else { return Ok(None) };
+        let (own, sets) = (placement.own, &placement.map.sets);
+        let number = match target {
+            Target::Key(key) => match placement.owner(slot_of(key)) {
+                Owner::Other(number, _) => number,
+                Owner::Own | Owner::Undecided => own,
+            },
+            Target::Set(number) | Target::Watched(Some(number)) => *number,
+            // A detached copy knows no set but its own.
+            Target::First if !node.is_detached() => FIRST,
+            Target::Watched(None) if sets.len() > 1 => {
+                return Err(Error::invalid(format!(
+                    "each of the {} replica sets of this cluster reports its own changes: watch each one with &set=NUMBER",
+                    sets.len()
+                )));
+            }
+            Target::First | Target::Watched(None) | Target::Any => own,
+        };
+        if number == own {
+            return Ok(None);
+        }
+        if !sets.contains_key(&number) {
+            let known: Vec<String> = sets.keys().map(u16::to_string).collect();
+            return Err(Error::invalid(format!(
+                "there is no replica set {number}, known=[{}]",
+                known.join(" ")
+            )));
+        }
+        let mut nodes = placement.map.nodes(number).to_vec();
+        if let (Target::Key(key), Kind::Read) = (target, cx.kind) {
+            let (hot_keys, now) = (&node.traffic().hot_keys, node.monotonic());
+            hot_keys.add(0, key, now);
+            // Any node of the set can answer. Reads of a hot key are spread over all of them.
+            if cx.allows_stale() && hot_keys.is_hot(0, key, now) && !nodes.is_empty() {
+                let next = self.next_node.fetch_add(1, Ordering::Relaxed) % nodes.len();
+                nodes.rotate_left(next);
+            }
+        }
+        Ok(Some(nodes))
+    }
+
+    pub(super) fn context(&self, call: &Call, kind: Kind) -> Context {
+        Context { kind, consistency: call.consistency, min_seq: call.min_seq, timeout: self.timeout }
+    }
+}

@@ -1,0 +1,209 @@
+//! The change stream: changes of entries as they happen.
+//!
+//! Each event has the log position after its change. A client that reconnects sends the last one, to this node or another one
+//! with the same data, and misses nothing. Only durable changes are sent, and in a replica set only those that a quorum has. The
+//! log is the buffer for a slow client.
+
+use std::{collections::VecDeque, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use futures_util::{StreamExt, stream::try_unfold};
+use tokio::{sync::OwnedSemaphorePermit, time::Instant};
+
+use super::{
+    Service,
+    call::{Call, Kind},
+    event::{Event, EventKind, Events, PutEvent, Subscription},
+    local::{Effect, Pending},
+    routing::Target,
+};
+use crate::{
+    net::budget::{Budget, Share},
+    node::{
+        Fsync, Node, Reason,
+        access::{Pass, Right},
+        changes::{Change, ChangePlace, Changes, Watched, What},
+        error::{Code, Error, Result},
+    },
+};
+
+/// Interval of the checks for a revoked key and for a shutdown.
+const TICK: Duration = Duration::from_secs(1);
+/// Maximum time between two events, so that a client notices a broken connection.
+const HEARTBEAT: Duration = Duration::from_secs(5);
+/// Approximate length of a group of events, and of one event without its key and value, in bytes.
+const GROUP_LEN: usize = 64 << 10;
+const EVENT_LEN: usize = 150;
+/// Maximum number of watching clients.
+pub(super) const WATCHES_MAX: usize = 256;
+
+impl Service {
+    /// Follows the changes of a replica set, through any node.
+    ///
+    /// # Errors
+    /// As [`Node::changes`] and [`Service::route`]; `Overloaded` if too many clients are watching.
+    pub(crate) async fn watch(&self, call: &Call, wanted: &Subscription) -> Result<Events> {
+        let local = || async {
+            Ok(Pending { reply: self.watch_here(call, wanted).await?, effect: Effect::Read, barrier: None })
+        };
+        let remote = |hop| self.remote_watch(call, hop, wanted);
+        self.execute((call, Kind::Read, Target::Watched(wanted.set)), local, remote).await
+    }
+
+    /// The same for a request that is inside [`Service::run_local`].
+    pub(crate) async fn watch_here(&self, call: &Call, wanted: &Subscription) -> Result<Events> {
+        call.check(Right::Reader, &wanted.prefix)?;
+        let permit = self.watches.clone().try_acquire_owned().map_err(|_| {
+            let what = format!(
+                "this node has reached its limit of {WATCHES_MAX} watching clients: use another node"
+            );
+            Error::new(Code::Overloaded, what)
+        })?;
+        let watched = Watched { prefix: wanted.prefix.clone(), database: 0, values: wanted.values };
+        let feed = Feed {
+            changes: self.node.changes(watched, wanted.since).await?,
+            node: self.node.clone(),
+            budget: self.requests.clone(),
+            kinds: wanted.kinds.clone(),
+            of_all_sets: wanted.set.is_none(),
+            pass: call.pass.clone(),
+            pending: VecDeque::new(),
+            share: Share::default(),
+            position: None,
+            sent_at: None,
+            _permit: permit,
+        };
+        let next = |mut feed: Feed| async {
+            let events = feed.next().await?;
+            feed.sent_at = Some(Instant::now());
+            Ok(Some((events, feed)))
+        };
+        Ok(try_unfold(feed, next).boxed())
+    }
+}
+
+/// The events of one client.
+struct Feed {
+    node: Arc<Node>,
+    budget: Arc<Budget>,
+    changes: Changes,
+    kinds: Vec<EventKind>,
+    /// The client has not named a replica set, because there was only one.
+    of_all_sets: bool,
+    /// Proof of the client's API key, which may be revoked while the client watches.
+    pass: Option<Pass>,
+    pending: VecDeque<Change>,
+    /// The memory of their values.
+    share: Share,
+    /// The last one that was sent.
+    position: Option<ChangePlace>,
+    sent_at: Option<Instant>,
+    _permit: OwnedSemaphorePermit,
+}
+
+impl Feed {
+    async fn next(&mut self) -> Result<Vec<Event>> {
+        let (mut events, mut len) = (Vec::new(), 0);
+        loop {
+            while len < GROUP_LEN
+                && let Some(change) = self.pending.pop_front()
+            {
+                let event = event_of(&self.node, change).await?;
+                if event.kind.is_some_and(|kind| self.kinds.contains(&kind)) {
+                    let value = event.put.as_ref().and_then(|put| put.value.as_ref());
+                    len += EVENT_LEN + event.key.iter().chain(value).map(Bytes::len).sum::<usize>();
+                    self.position = event.position;
+                    events.push(event);
+                }
+            }
+            if !events.is_empty() {
+                return Ok(events);
+            }
+            // Also at first: a client that is disconnected before the first change can resume from there.
+            if self.sent_at.is_none_or(|at| at.elapsed() >= HEARTBEAT) {
+                self.position = self.changes.place().or(self.position);
+                return Ok(vec![Event { position: self.position, ..Event::default() }]);
+            }
+            self.check()?;
+            let changes = self.changes.next(TICK).await?;
+            self.take(changes);
+        }
+    }
+
+    /// Keeps changes until the client takes them. Their values count as large requests do, and are left out if there is no room.
+    fn take(&mut self, mut changes: Vec<Change>) {
+        let value_len = |change: &Change| match &change.what {
+            What::Put(written) if written.entry.is_some() => written.value_len as u64,
+            _ => 0,
+        };
+        // Once as stored, and at worst six times as long in JSON.
+        let bytes = 7 * changes.iter().map(value_len).sum::<u64>();
+        self.share = Share::default();
+        if !self.budget.extend(&mut self.share, bytes) {
+            for change in &mut changes {
+                if let What::Put(written) = &mut change.what {
+                    written.entry = None;
+                }
+            }
+        }
+        self.pending.extend(changes);
+    }
+
+    /// # Errors
+    /// `ShuttingDown`; `Behind` on a member that is not ready; `Unauthenticated` if the client's key was revoked.
+    fn check(&self) -> Result<()> {
+        let node = &self.node;
+        if node.settings().fsync == Fsync::Never {
+            // Otherwise nothing would be durable before a log file is full.
+            node.request(node.barrier_now());
+        }
+        if node.is_closing() {
+            return Err(Error::new(
+                Code::ShuttingDown,
+                "this server is shutting down: continue on another node",
+            ));
+        }
+        // Otherwise the client could not tell a node that hears of no change from a quiet cache.
+        if let Some(why) = &node.set_view().unready {
+            return Err(Error::new(Code::Behind, format!("{why}; continue on another node, or later")));
+        }
+        let sets = node.placement().map_or(0, |placement| placement.map.sets.len());
+        if self.of_all_sets && sets > 1 {
+            let what = "another replica set has joined, and reports its changes itself: watch each set with &set=NUMBER";
+            return Err(Error::new(Code::Misdirected, what));
+        }
+        if self.pass.as_ref().is_some_and(|pass| node.renewed(pass).is_none()) {
+            return Err(Error::new(Code::Unauthenticated, "the API key of this client was revoked"));
+        }
+        Ok(())
+    }
+}
+
+async fn event_of(node: &Node, change: Change) -> Result<Event> {
+    let mut event = Event { position: Some(change.place), at: change.at.0, ..Event::default() };
+    let (kind, key, deadline) = match change.what {
+        What::Put(new) => {
+            let mut put = PutEvent {
+                version: new.version,
+                content_type: new.content_type,
+                len: new.value_len as u64,
+                value: None,
+            };
+            if let Some(entry) = &new.entry {
+                put.value = Some(Bytes::from_owner(node.value(entry).await?));
+            }
+            event.put = Some(put);
+            (EventKind::Put, Some(new.key), new.deadline)
+        }
+        What::Touch(key, deadline) => (EventKind::Touch, Some(key), deadline),
+        What::Delete(key) => (EventKind::Delete, Some(key), None),
+        What::Remove(key, Reason::Expired) => (EventKind::Expire, Some(key), None),
+        What::Remove(key, _) => (EventKind::Evict, Some(key), None),
+        What::EvictBefore(lsn) => {
+            event.written_before = Some(lsn.0);
+            (EventKind::Evict, None, None)
+        }
+        What::Flush => (EventKind::Flush, None, None),
+    };
+    Ok(Event { kind: Some(kind), key: key.map(Bytes::from), expires_at: deadline.map(|at| at.0), ..event })
+}
