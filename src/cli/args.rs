@@ -29,6 +29,8 @@ Examples:
   curl localhost:8080/v1/keys/greeting
 ";
 
+const MORE: &str = "--help shows all settings, examples and exit codes.";
+
 const EXIT_CODES: &str = "\
 Exit codes:
   0 stopped cleanly   2 wrong usage or settings   3 cannot listen, cannot connect
@@ -40,7 +42,7 @@ Other commands list their exit codes with --help.
 
 /// A cache that you can kill -9 and trust.
 #[derive(Debug, Parser)]
-#[command(name = name::PRODUCT, version, about, before_help = EXAMPLES, after_help = EXIT_CODES)]
+#[command(name = name::PRODUCT, version, about, before_long_help = EXAMPLES, after_help = MORE, after_long_help = EXIT_CODES)]
 #[command(args_conflicts_with_subcommands = true)]
 pub(super) struct Args {
     #[command(subcommand)]
@@ -52,6 +54,7 @@ pub(super) struct Args {
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
     /// Serve the cache over HTTP and the Redis protocol (the default).
+    #[command(after_help = MORE, after_long_help = EXIT_CODES)]
     Serve(ServeFlags),
     /// Back up the data of a running node. Later backups copy only what is new.
     #[command(after_help = backup::BACKUP)]

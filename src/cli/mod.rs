@@ -25,6 +25,7 @@ mod pressure;
 mod progress;
 mod reload;
 mod replica_set;
+mod sections;
 mod serve;
 mod serve_flags;
 mod sources;

@@ -57,6 +57,7 @@ pub(super) enum CompressFlag {
 
 /// The flags of `serve`.
 #[derive(Debug, ClapArgs)]
+#[command(mut_args = super::sections::arrange)]
 pub(super) struct ServeFlags {
     /// File with settings, in TOML or JSON; `emberkeep config default` prints one
     #[arg(long, value_name = "FILE")]

@@ -42,7 +42,7 @@ fn run(arguments: &[&str], environment: &[(&str, &str)]) -> (bool, String) {
 fn subcommands_and_flags_remain() {
     check("command", &["nonesuch", "wal nonesuch", "serve --nonesuch"], |words| {
         let (command, flags) = words.split_at(words.partition_point(|word| !word.starts_with('-')));
-        let (exists, help) = run(&[command, &["-h"]].concat(), &[]);
+        let (exists, help) = run(&[command, &["--help"]].concat(), &[]);
         let listed: BTreeSet<_> = help
             .lines()
             .flat_map(|line| line.split_whitespace().take_while(|word| word.starts_with('-')))
