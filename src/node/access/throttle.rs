@@ -5,7 +5,7 @@
 
 use std::{
     collections::HashMap,
-    hash::Hash,
+    hash::{BuildHasher, Hash},
     sync::{
         Mutex, PoisonError,
         atomic::{AtomicU32, Ordering},
@@ -13,21 +13,57 @@ use std::{
     time::Duration,
 };
 
-/// Maximum number of clients in memory. Beyond that, new ones are not limited.
+/// Maximum number of clients with a counter of their own.
 const PARTIES_MAX: usize = 100_000;
+/// The others share so many, by their hash. That can only limit them earlier.
+const SHARED: usize = 1 << 17;
+/// The shortest time between two searches for counters that are no longer needed.
+const SWEEP_EVERY: Duration = Duration::from_secs(1);
 
 /// Counts events by client.
 pub(super) struct Throttle<W> {
     per_sec: AtomicU32,
     burst: AtomicU32,
-    /// The time up to which the events of a client are paid for.
-    paid_until: Mutex<HashMap<W, Duration>>,
+    paid_until: Mutex<Counters<W>>,
+}
+
+/// The time up to which the events of each client are paid for.
+struct Counters<W> {
+    own: HashMap<W, Duration>,
+    /// Empty until they are needed.
+    shared: Vec<Duration>,
+    sweep_at: Duration,
+}
+
+impl<W: Hash + Eq> Counters<W> {
+    fn get(&self, who: &W) -> Duration {
+        self.own.get(who).or_else(|| self.shared.get(self.place(who))).copied().unwrap_or_default()
+    }
+
+    fn set(&mut self, who: W, until: Duration, now: Duration) {
+        if self.own.len() >= PARTIES_MAX && now >= self.sweep_at {
+            self.own.retain(|_, until| *until > now);
+            self.sweep_at = now + SWEEP_EVERY;
+        }
+        if self.own.len() < PARTIES_MAX || self.own.contains_key(&who) {
+            self.own.insert(who, until);
+        } else {
+            let place = self.place(&who);
+            self.shared.resize(SHARED, Duration::ZERO);
+            self.shared[place] = until;
+        }
+    }
+
+    fn place(&self, who: &W) -> usize {
+        self.own.hasher().hash_one(who) as usize % SHARED
+    }
 }
 
 impl<W: Hash + Eq> Throttle<W> {
     /// `burst` events at once, and `per_sec` in the long run; both at least 1.
     pub(super) fn new(per_sec: u32, burst: u32) -> Throttle<W> {
-        Throttle { per_sec: per_sec.into(), burst: burst.into(), paid_until: Mutex::default() }
+        let counters = Counters { own: HashMap::new(), shared: Vec::new(), sweep_at: Duration::ZERO };
+        Throttle { per_sec: per_sec.into(), burst: burst.into(), paid_until: Mutex::new(counters) }
     }
 
     /// Changes the limits.
@@ -46,7 +82,7 @@ impl<W: Hash + Eq> Throttle<W> {
     /// The time until it is allowed.
     pub(super) fn check(&self, who: &W, now: Duration) -> Result<(), Duration> {
         let paid_until = self.paid_until.lock().unwrap_or_else(PoisonError::into_inner);
-        let ahead = paid_until.get(who).map_or(Duration::ZERO, |until| until.saturating_sub(now));
+        let ahead = paid_until.get(who).saturating_sub(now);
         match ahead.checked_sub(self.each() * (self.burst.load(Ordering::Relaxed) - 1)) {
             Some(wait) if !wait.is_zero() => Err(wait),
             _ => Ok(()),
@@ -56,14 +92,8 @@ impl<W: Hash + Eq> Throttle<W> {
     /// Counts an event.
     pub(super) fn take(&self, who: W, now: Duration) {
         let mut paid_until = self.paid_until.lock().unwrap_or_else(PoisonError::into_inner);
-        if paid_until.len() >= PARTIES_MAX {
-            paid_until.retain(|_, until| *until > now);
-        }
-        let has_room = paid_until.len() < PARTIES_MAX || paid_until.contains_key(&who);
-        if has_room {
-            let until = paid_until.entry(who).or_default();
-            *until = (*until).max(now) + self.each();
-        }
+        let until = paid_until.get(&who).max(now) + self.each();
+        paid_until.set(who, until, now);
     }
 
     fn each(&self) -> Duration {
@@ -74,6 +104,17 @@ impl<W: Hash + Eq> Throttle<W> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn clients_beyond_the_limit_of_memory_are_limited_too() {
+        let (throttle, now, late) = (Throttle::new(1, 1), Duration::from_secs(5), PARTIES_MAX);
+        (0..late).for_each(|client| throttle.take(client, now));
+        throttle.check(&late, now).unwrap();
+        throttle.take(late, now);
+        assert_eq!([0, late].map(|client| throttle.check(&client, now)), [Err(Duration::from_secs(1)); 2]);
+        throttle.take(late, now + SWEEP_EVERY);
+        assert_eq!(throttle.paid_until.lock().unwrap().own.len(), 1);
+    }
 
     #[test]
     fn a_burst_passes_and_then_as_many_as_the_rate_allows() {
