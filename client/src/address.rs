@@ -1,7 +1,12 @@
 //! The address of a node: host, port, and whether TLS is used.
 
-use std::{fmt, net::IpAddr, str::FromStr};
+use std::{
+    fmt,
+    net::{IpAddr, Ipv6Addr},
+    str::FromStr,
+};
 
+use hyper::http::uri::Authority;
 use serde::{Deserialize, Serialize};
 
 /// A host name or an IP address, and a port. Parsed from `http://host:port`, `https://host:port` or `host:port`.
@@ -17,6 +22,27 @@ impl Address {
     /// Without TLS. An IPv6 address has no brackets here.
     pub fn new(host: impl Into<String>, port: u16) -> Address {
         Address { host: host.into(), port, is_encrypted: false }
+    }
+
+    /// Parses `host:port`, or `host` if there is a default port. `None` for anything else. Without TLS.
+    pub fn of_authority(text: &str, default_port: Option<u16>) -> Option<Address> {
+        let authority: Authority = text.parse().ok().filter(|_| !text.contains('@'))?;
+        let host = authority.host();
+        let port = match text.strip_prefix(host)? {
+            "" => default_port?,
+            rest => rest.strip_prefix(':')?.parse().ok().filter(|port| *port > 0)?,
+        };
+        let is_name = |name: &str| {
+            !name.is_empty() && name.bytes().all(|b| b.is_ascii_alphanumeric() || b"-._".contains(&b))
+        };
+        match host.strip_prefix('[').and_then(|host| host.strip_suffix(']')) {
+            Some(ip) => {
+                let is_ip = |ip: &str| ip.parse::<Ipv6Addr>().is_ok();
+                let is_valid = ip.split_once('%').map_or(is_ip(ip), |(ip, zone)| is_ip(ip) && is_name(zone));
+                is_valid.then(|| Address::new(ip, port))
+            }
+            None => is_name(host).then(|| Address::new(host, port)),
+        }
     }
 
     /// The same address with or without TLS.
@@ -109,21 +135,8 @@ impl FromStr for Address {
     fn from_str(text: &str) -> Result<Address, String> {
         let wrong = || format!("an address is http://HOST:PORT or https://HOST:PORT, got={text:?}");
         let (is_encrypted, rest) = without_scheme(text);
-        let rest = rest.strip_suffix('/').unwrap_or(rest);
-        let (host, port) = rest.rsplit_once(':').ok_or_else(wrong)?;
-        let bare = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
-        let is_host = match bare {
-            Some(address) => address.parse::<std::net::Ipv6Addr>().is_ok(),
-            None => {
-                !host.is_empty() && host.bytes().all(|b| b.is_ascii_alphanumeric() || b"-._".contains(&b))
-            }
-        };
-        match port.parse() {
-            Ok(port) if is_host && port > 0 => {
-                Ok(Address::new(bare.unwrap_or(host), port).encrypted(is_encrypted))
-            }
-            _ => Err(wrong()),
-        }
+        let address = Address::of_authority(rest.strip_suffix('/').unwrap_or(rest), None);
+        Ok(address.ok_or_else(wrong)?.encrypted(is_encrypted))
     }
 }
 

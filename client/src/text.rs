@@ -1,9 +1,8 @@
 //! Encodes keys and values, which are arbitrary bytes, for URLs and JSON.
 
-use std::fmt::Write;
-
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use bytes::Bytes;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 
 /// Bytes as base64url without padding.
 pub(crate) fn encode64(bytes: &[u8]) -> String {
@@ -31,16 +30,9 @@ pub(crate) fn key_path(collection: &str, key: &[u8]) -> String {
 
 /// Escapes bytes for the path of a URL. A `/` is kept.
 pub(crate) fn percent_encoded(bytes: &[u8]) -> String {
-    let mut out = String::with_capacity(bytes.len());
-    for byte in bytes {
-        match byte {
-            b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'.' | b'_' | b'~' | b'/' | b':' => {
-                out.push(char::from(*byte));
-            }
-            _ => write!(out, "%{byte:02X}").expect("writing to a string does not fail"),
-        }
-    }
-    out
+    const ESCAPED: &AsciiSet =
+        &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~').remove(b'/').remove(b':');
+    percent_encode(bytes, ESCAPED).to_string()
 }
 
 #[cfg(test)]

@@ -2,28 +2,16 @@
 
 use std::io::{self, Read, Write};
 
+use crc::{CRC_64_REDIS, Crc, Table};
+
+static CRC: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_REDIS);
+
 /// Extends the checksum `crc` by `bytes`. It begins with 0.
 pub fn crc64(crc: u64, bytes: &[u8]) -> u64 {
-    const TABLE: [u64; 256] = table();
-    bytes.iter().fold(crc, |crc, byte| TABLE[usize::from(crc as u8 ^ byte)] ^ crc >> 8)
-}
-
-const fn table() -> [u64; 256] {
-    // 0xad93d23594c935a9, bits reversed.
-    const POLYNOMIAL: u64 = 0x95ac_9329_ac4b_c9b5;
-    let mut table = [0; 256];
-    let mut n = 0;
-    while n < 256 {
-        let mut crc = n as u64;
-        let mut bit = 0;
-        while bit < 8 {
-            crc = if crc & 1 == 1 { crc >> 1 ^ POLYNOMIAL } else { crc >> 1 };
-            bit += 1;
-        }
-        table[n] = crc;
-        n += 1;
-    }
-    table
+    // The library reflects the initial value.
+    let mut digest = CRC.digest_with_initial(crc.reverse_bits());
+    digest.update(bytes);
+    digest.finalize()
 }
 
 /// A reader or writer that counts the bytes and computes their checksum.

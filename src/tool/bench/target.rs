@@ -75,26 +75,11 @@ impl FromStr for Target {
             "redis" | "resp" | "rediss" => (Protocol::Resp, 6379),
             _ => return Err(wrong()),
         };
-        let authority = rest.strip_suffix('/').unwrap_or(rest);
-        let is_plain = |c: char| c.is_ascii_alphanumeric() || "-._:[]".contains(c);
-        if !authority.chars().all(is_plain) {
-            return Err(wrong());
-        }
-        let (host, port) = split(authority, default_port).ok_or_else(wrong)?;
+        let address = Address::of_authority(rest.strip_suffix('/').unwrap_or(rest), Some(default_port))
+            .ok_or_else(wrong)?;
         let is_encrypted = ["https", "rediss"].contains(&scheme);
-        Ok(Target { protocol, authority: format!("{host}:{port}"), is_encrypted })
+        Ok(Target { protocol, authority: address.authority(), is_encrypted })
     }
-}
-
-/// Host and port; a colon inside brackets belongs to the host.
-fn split(authority: &str, default_port: u16) -> Option<(&str, u16)> {
-    let (host, port) = match authority.rsplit_once(':') {
-        Some((host, port)) if !port.ends_with(']') => (host, port.parse().ok().filter(|&port| port > 0)?),
-        _ => (authority, default_port),
-    };
-    let is_name =
-        !host.is_empty() && (host.starts_with('[') && host.ends_with(']') || !host.contains([':', '[', ']']));
-    is_name.then_some((host, port))
 }
 
 #[cfg(test)]

@@ -2,7 +2,10 @@
 
 use std::fmt;
 
-use crate::node::error::{Error, Result};
+use crate::node::{
+    error::{Error, Result},
+    text::percent_decoded,
+};
 
 const PORT: u16 = 6379;
 
@@ -45,8 +48,12 @@ impl Address {
             Some((place, db)) => (place, Some(parse_db(db)?)),
             None => (rest, None),
         };
-        let (host, port) = parse_place(place)?;
-        Ok(Address { host, port, login, db, is_encrypted })
+        let place = emberkeep_client::Address::of_authority(place, Some(PORT)).ok_or_else(|| {
+            Error::invalid(format!(
+                "an address is redis://host:port, with [::1] for an IPv6 address, got={place:?}"
+            ))
+        })?;
+        Ok(Address { host: place.host().to_owned(), port: place.port(), login, db, is_encrypted })
     }
 
     /// The address without the login and the database.
@@ -71,8 +78,7 @@ impl Address {
 
 impl fmt::Display for Address {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Address { host, port, .. } = self;
-        if host.contains(':') { write!(f, "[{host}]:{port}") } else { write!(f, "{host}:{port}") }
+        f.write_str(&self.place().authority())
     }
 }
 
@@ -83,6 +89,7 @@ impl fmt::Debug for Address {
 }
 
 fn parse_login(text: &str) -> Result<(String, String)> {
+    let unescape = |text| String::from_utf8(percent_decoded(text)?).ok();
     let parsed =
         text.split_once(':').and_then(|(user, password)| Some((unescape(user)?, unescape(password)?)));
     // The text is not shown: it may be a password.
@@ -94,35 +101,6 @@ fn parse_db(text: &str) -> Result<u32> {
     text.parse().map_err(|_| {
         Error::invalid(format!("an address ends in the number of a database, such as /0, got={text:?}"))
     })
-}
-
-fn parse_place(text: &str) -> Result<(String, u16)> {
-    let bracketed = text.strip_prefix('[').and_then(|rest| rest.split_once(']'));
-    let (host, port) = match bracketed {
-        Some((host, rest)) => (host, rest.strip_prefix(':').or(rest.is_empty().then_some(""))),
-        None => text.split_once(':').map_or((text, Some("")), |(host, port)| (host, Some(port))),
-    };
-    let port = match port {
-        Some("") if !text.ends_with(':') => Some(PORT),
-        port => port.and_then(|port| port.parse().ok()).filter(|&port| port != 0),
-    };
-    match port {
-        Some(port) if !host.is_empty() && !host.contains(['?', '#', ' ']) => Ok((host.to_owned(), port)),
-        _ => Err(Error::invalid(format!(
-            "an address is redis://host:port, with [::1] for an IPv6 address, got={text:?}"
-        ))),
-    }
-}
-
-/// Decodes escapes such as `%40`; `None` if the result is not UTF-8.
-fn unescape(text: &str) -> Option<String> {
-    let mut parts = text.split('%');
-    let mut bytes = parts.next()?.as_bytes().to_vec();
-    for part in parts {
-        bytes.push(u8::from_str_radix(part.get(..2)?, 16).ok()?);
-        bytes.extend_from_slice(&part.as_bytes()[2..]);
-    }
-    String::from_utf8(bytes).ok()
 }
 
 #[cfg(test)]
