@@ -333,12 +333,5 @@ fn manifest() -> Manifest {
 
 /// SplitMix64.
 fn noise(mut seed: u64, len: usize) -> Vec<u8> {
-    let mut next = || {
-        seed = seed.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = seed;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        (z ^ (z >> 31)) as u8
-    };
-    (0..len).map(|_| next()).collect()
+    (0..len).map(|_| emberkeep_storage::random::splitmix64(&mut seed) as u8).collect()
 }

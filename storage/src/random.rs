@@ -14,6 +14,14 @@ pub fn os_seed() -> io::Result<[u8; 32]> {
     Ok(seed)
 }
 
+/// The next number of SplitMix64 (Steele, Lea, Flood, OOPSLA 2014): fast, predictable, and the same in every release.
+pub fn splitmix64(state: &mut u64) -> u64 {
+    *state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
+    let z = (*state ^ (*state >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+    let z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+    z ^ (z >> 31)
+}
+
 /// A stream of random numbers.
 #[derive(Clone, Debug)]
 pub struct Random {

@@ -26,14 +26,9 @@ impl Random {
         Random { queue: List::new(1), state: 0 }
     }
 
-    /// A slot below `end`. SplitMix64: Steele, Lea, Flood, "Fast splittable pseudorandom number
-    /// generators", OOPSLA 2014.
+    /// A slot below `end`.
     fn draw(&mut self, end: usize) -> Slot {
-        self.state = self.state.wrapping_add(0x9E37_79B9_7F4A_7C15);
-        let mut mixed = self.state;
-        mixed = (mixed ^ mixed >> 30).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-        mixed = (mixed ^ mixed >> 27).wrapping_mul(0x94D0_49BB_1331_11EB);
-        mixed ^= mixed >> 31;
+        let mixed = crate::random::splitmix64(&mut self.state);
         (((mixed >> 32) * end as u64) >> 32) as Slot
     }
 }
