@@ -11,7 +11,7 @@ use clap::Args;
 use emberkeep_client::Address;
 use emberkeep_storage::{Clock, Lsn, PointInTime, SystemClock, UnixMillis};
 
-use super::{exit::Failed, node::print, peers, progress::Bar};
+use super::{exit::Failed, node::print, peers};
 use crate::{
     config::{
         PeerSettings,
@@ -25,6 +25,7 @@ use crate::{
     tool::{
         self,
         backup::{self, Event, Job, Outcome, Place, Progress, Restored, restore_from},
+        progress::{Bar, Unit},
     },
 };
 
@@ -120,9 +121,9 @@ pub(super) fn backup(flags: BackupFlags) -> Result<ExitCode, Failed> {
     let key = peers::key(&PeerSettings { key_file: flags.peer_key_file, ..PeerSettings::default() })?;
     let (job, begun) =
         (Job { node: flags.node, key, keep: flags.keep, one_set: flags.one_set }, SystemClock.monotonic());
-    let bar = Bar::new(flags.quiet);
+    let bar = Bar::new(Unit::Bytes, flags.quiet);
     let done = tool::runtime()?.block_on(async {
-        let show = |event: Event<'_>| bar.show(event);
+        let show = |event: Event<'_>| show_on(&bar, event);
         let progress = Progress::new(&show);
         match (&flags.file, &flags.place) {
             (Some(Place::Path(file)), _) => {
@@ -182,13 +183,13 @@ pub(super) fn backup(flags: BackupFlags) -> Result<ExitCode, Failed> {
 
 pub(super) fn restore(flags: RestoreFlags) -> Result<ExitCode, Failed> {
     let RestoreFlags { from, to, at, set } = flags;
-    let (begun, bar, program) = (SystemClock.monotonic(), Bar::new(false), name::PRODUCT);
+    let (begun, bar, program) = (SystemClock.monotonic(), Bar::new(Unit::Bytes, false), name::PRODUCT);
     let restored = restore_from(
         &from,
         &to,
         at.unwrap_or(PointInTime::Last),
         set,
-        &Progress::new(&|event| bar.show(event)),
+        &Progress::new(&|event| show_on(&bar, event)),
     );
     drop(bar);
     let Restored { position, at, sets } = restored?;
@@ -213,4 +214,12 @@ pub(super) fn restore(flags: RestoreFlags) -> Result<ExitCode, Failed> {
 
 fn since(instant: Duration) -> Duration {
     SystemClock.monotonic().saturating_sub(instant)
+}
+
+fn show_on(bar: &Bar, event: Event<'_>) {
+    match event {
+        Event::Stage(what, bytes) => bar.stage(what, 0, bytes),
+        Event::At { stage, .. } => bar.at(stage),
+        Event::Retry(why) => bar.say(&format!("{why}; trying again")),
+    }
 }

@@ -22,7 +22,6 @@ mod node;
 mod notify;
 mod peers;
 mod pressure;
-mod progress;
 mod reload;
 mod replica_set;
 mod sections;

@@ -13,6 +13,7 @@ pub mod keys;
 pub mod node;
 pub mod offline;
 mod output;
+pub(crate) mod progress;
 pub mod svg;
 
 use tokio::runtime::{Builder, Runtime};

@@ -28,11 +28,11 @@ use super::{
     import::{
         address::Address,
         connection::Trouble,
-        progress::Progress,
         source::{Kind, Lifetime, PAGE_KEYS, Source, Value, batches},
         tour::{Tour, Visit},
     },
     new_file,
+    progress::{Bar, Unit},
 };
 use crate::{
     name,
@@ -127,7 +127,7 @@ struct Export<'o> {
     tour: Option<Tour>,
     /// `None`: there is only one visit.
     written: Option<Written>,
-    progress: Progress,
+    progress: Bar,
     exported: Exported,
     /// Why keys may be missing.
     doubt: Option<String>,
@@ -153,7 +153,7 @@ impl Export<'_> {
             written: (about.is_cluster && !one_set).then(Written::default),
             named: one_set.then_some(Visit { source, about, is_one_of_many: false }),
             tour: (!one_set).then(Tour::default),
-            progress: Progress::new(0),
+            progress: Bar::new(Unit::Keys, false),
             exported: Exported::default(),
             doubt,
         })
@@ -167,8 +167,11 @@ impl Export<'_> {
             let visible = visit.source.visible_slots()?;
             let mut databases = std::mem::take(&mut visit.about.keys);
             databases.retain(|db, _| self.seed.db.is_none_or(|only| only == *db));
-            self.progress
-                .expect((!visit.is_one_of_many).then(|| databases.values().map(|keys| keys.all).sum()));
+            self.progress.stage(
+                "exporting",
+                self.exported.keys,
+                (!visit.is_one_of_many).then(|| databases.values().map(|keys| keys.all).sum()),
+            );
             for (db, keys) in databases {
                 output.database(db, keys).map_err(unwritten)?;
                 self.database(&mut visit, db, &mut output)?;

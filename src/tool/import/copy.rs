@@ -13,13 +13,13 @@ use super::{
     connection::Trouble,
     input::{self, Input},
     origin::Origin,
-    progress::Progress,
     report::Report,
     source::{About, BATCH_BYTES, Kind, Lifetime, PAGE_KEYS, Page, Source, Value, batches},
     state::{Counts, State},
     target::{Entry, Stored, Target},
     tour::Visit,
 };
+use crate::tool::progress::{Bar, Unit};
 use crate::{node::error::Error, rdb};
 
 /// The check of a file with more bytes takes long, so it is announced.
@@ -36,7 +36,7 @@ pub(super) struct Copy<'o> {
     state: State,
     /// The file, once it was checked.
     file: Option<Reading>,
-    progress: Progress,
+    progress: Bar,
     /// This run continues an earlier one, and has not reported that yet.
     is_resumed: bool,
     was_connected: bool,
@@ -68,7 +68,7 @@ impl<'o> Copy<'o> {
             options,
             keeps_state,
             file: None,
-            progress: Progress::new(state.counts.keys()),
+            progress: Bar::new(Unit::Keys, false),
             is_resumed,
             was_connected: false,
             pages: 0,
@@ -101,7 +101,7 @@ impl<'o> Copy<'o> {
             )));
         }
         self.progress.say(&format!("{what}: starting over"));
-        (self.state, self.file, self.progress) = (State::new(self.options), None, Progress::new(0));
+        (self.state, self.file) = (State::new(self.options), None);
         Ok(())
     }
 
@@ -117,7 +117,7 @@ impl<'o> Copy<'o> {
             self.was_connected = true;
             self.begin(&visit.about, evicted);
             if visit.is_one_of_many {
-                self.progress.expect(None);
+                self.progress.stage("copying", self.state.counts.keys(), None);
             }
             let databases =
                 self.options.db.map_or_else(|| visit.about.keys.keys().copied().collect(), |db| vec![db]);
@@ -151,8 +151,8 @@ impl<'o> Copy<'o> {
         self.was_connected
     }
 
-    pub(super) fn progress(&mut self) -> &mut Progress {
-        &mut self.progress
+    pub(super) fn progress(&self) -> &Bar {
+        &self.progress
     }
 
     pub(super) fn report(self) -> Report {
@@ -192,7 +192,7 @@ impl<'o> Copy<'o> {
         let total = wanted.map(|(_, keys)| keys.all).sum();
         // The number of keys is unknown for a pattern, and for a pipe.
         let is_known = self.options.pattern.is_none() && !about.keys.is_empty();
-        self.progress.expect(is_known.then_some(total));
+        self.progress.stage("copying", self.state.counts.keys(), is_known.then_some(total));
     }
 
     /// The pages of the current database, from its cursor to the end.
@@ -306,7 +306,7 @@ impl<'o> Copy<'o> {
             let input = Input::open(origin, len_max).map_err(|e| self.unreadable(&e))?;
             self.file = Some(Reading { about, input, read: 0, page: Vec::new(), too_long: Vec::new() });
             // The displayed rate is that of copying, without the check.
-            self.progress = Progress::new(self.state.counts.keys());
+            self.progress.stage("copying", self.state.counts.keys(), None);
         }
         let about = self.file.as_ref().map(|file| file.about.clone()).unwrap_or_default();
         let mut target = Target::open(self.options, &about)?;

@@ -20,7 +20,7 @@
 //! | `source`, `target` | the requests to each side |
 //! | `tour` | the primaries of a source that is a cluster |
 //! | `connection`, `address` | pipelines over one blocking connection; addresses |
-//! | `state`, `report`, `progress` | the progress: saved for the next run, at the end, on stderr |
+//! | `state`, `report` | the progress: saved for the next run, and at the end |
 //!
 //! The target must be emberkeep: any other server is refused before the first write. Keys that the target
 //! evicts during the import are counted, and make it incomplete.
@@ -37,7 +37,6 @@ pub(super) mod connection;
 mod copy;
 mod input;
 pub mod origin;
-pub(super) mod progress;
 mod report;
 pub(super) mod source;
 mod state;

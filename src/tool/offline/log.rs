@@ -72,7 +72,7 @@ impl Tool<'_> {
             directory => directory?,
         };
         let progress = self.progress();
-        let check = verify(directory, with_snapshot, &|done, total| progress.at(done, total))
+        let check = verify(directory, with_snapshot, &|done, total| progress.reading(done, total))
             .map_err(Error::from_engine)?;
         drop(progress);
         if self.json {
@@ -111,7 +111,7 @@ impl Tool<'_> {
                 sums.add(seen);
                 ControlFlow::Continue(())
             },
-            &|done, total| progress.at(done, total),
+            &|done, total| progress.reading(done, total),
         )
         .map_err(Error::from_engine)?;
         drop(progress);

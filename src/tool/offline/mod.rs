@@ -16,7 +16,6 @@
 mod dump;
 mod inspect;
 mod log;
-mod progress;
 mod repair;
 mod snapshots;
 mod text;
@@ -31,7 +30,7 @@ use emberkeep_storage::{Clock, SystemClock, offline::Directory, vfs::Vfs};
 use serde_json::Value;
 
 pub use self::dump::Selection;
-use self::progress::Progress;
+use super::progress::{Bar, Unit};
 use crate::{
     name,
     node::error::{Code, Error, Result},
@@ -75,8 +74,9 @@ impl<'o> Tool<'o> {
         Ok(directory)
     }
 
-    fn progress(&self) -> Progress {
-        Progress::new(self.clock.clone())
+    fn progress(&self) -> Bar {
+        // Without lines in a log.
+        Bar::new(Unit::Bytes, !std::io::IsTerminal::is_terminal(&std::io::stderr()))
     }
 
     fn line(&mut self, line: &str) -> Result<()> {

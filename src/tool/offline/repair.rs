@@ -29,7 +29,7 @@ impl Tool<'_> {
         let exclusive = Exclusive::open(self.vfs.clone(), &self.data_dir, yes).map_err(Error::from_engine)?;
         let progress = self.progress();
         let assessment =
-            exclusive.assess(&|done, total| progress.at(done, total)).map_err(Error::from_engine)?;
+            exclusive.assess(&|done, total| progress.reading(done, total)).map_err(Error::from_engine)?;
         drop(progress);
         let plan = match assessment {
             Assessment::Sound(verdict) => return self.nothing_to_repair(code_of(&verdict)),

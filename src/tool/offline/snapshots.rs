@@ -52,7 +52,7 @@ impl Tool<'_> {
         let directory = self.directory()?;
         let begin = directory.manifest().snapshot.as_ref().map(|s| s.begin);
         let progress = self.progress();
-        let outcome = verify_snapshot(directory, &|done, total| progress.at(done, total));
+        let outcome = verify_snapshot(directory, &|done, total| progress.reading(done, total));
         drop(progress);
         let (code, verdict, entries, problem) = match outcome {
             Ok(entries) => (SOUND, "sound", entries, Value::Null),
