@@ -250,6 +250,14 @@ step_readme() { check_server readme; }
 step_metrics() { check_server metrics; }
 step_tls() { check_server tls; }
 step_grpc() { check_server grpc; }
+step_conventions() {
+  command -v micromamba >/dev/null || skip "grpcurl needs micromamba"
+  install_for conventions
+  conda_tools grpcurl grpcurl
+  [ -x "$tools/openapi/bin/pip" ] || python3 -m venv "$tools/openapi"
+  "$tools/openapi/bin/pip" install --quiet --disable-pip-version-check schemathesis==4.32.5
+  PATH=$PATH:$tools/openapi/bin check_server conventions
+}
 step_browser() { check_server browser; }
 step_dashboard() { check_server dashboard; }
 

@@ -9,6 +9,7 @@ declare -A packages_of=(
   [alerts]='promtool:prometheus python3-yaml'
   [browser]='python3:python3 chromium:chromium'
   [clients]='redis-cli:redis-tools redis-server:redis-server python3-venv'
+  [conventions]='curl:curl openssl:openssl python3-venv'
   [dashboard]='python3:python3 chromium:chromium chromedriver:chromium-driver npm:npm'
   [differential]='redis-server:redis-server'
   [full]='mkfs.ext4:e2fsprogs'
