@@ -270,6 +270,13 @@ fn the_level_all_reaches_every_node_and_is_refused_while_one_is_missing() {
     }
     set.kill((primary + 1) % 3);
     let said = |reply: Reply| (reply.status, String::from_utf8_lossy(&reply.body).into_owned());
+    let batch = br#"{"ops":[{"op":"put","key":"batch","value":"1"}]}"#;
+    let status = set.ask(primary, "POST", "/v1/batch", &[all], batch).unwrap().status;
+    assert_eq!(
+        status,
+        if set.get(primary, "batch").is_some() { 504 } else { 503 },
+        "503 promises that nothing was written"
+    );
     let begun = Instant::now();
     // In the first second the primary does not know that the node is gone. Then the outcome is unknown.
     let refused = loop {

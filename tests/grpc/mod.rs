@@ -24,7 +24,7 @@ use crate::{
         client::connect,
         place::Place,
         process::{Process, binary},
-        wait::Deadline,
+        wait::{Deadline, eventually},
     },
 };
 
@@ -94,6 +94,54 @@ async fn each_call_means_the_same_as_its_request_over_http() {
     assert!(empty.value.is_empty() && empty.version > kept.version && empty.expires_at_ms.is_none());
     cache.delete(DeleteRequest { if_version: Some(empty.version), ..delete("empty") }).await.unwrap();
     assert_eq!(server.request(Method::GET, "/v1/keys/empty", b"").status, 404);
+}
+
+#[tokio::test]
+async fn a_forwarded_call_means_the_same() {
+    let (place, other) = (Place::new(), Place::new());
+    let mut primary = place.serve();
+    let mut replica =
+        Process::serve(&other.data_dir(), &["--replica-of", &primary.address().unwrap().to_string()]);
+    let mut cache = client(replica.address().unwrap()).await;
+    eventually(|| replica.request(Method::PUT, "/v1/keys/ready", b"").status < 300);
+    let (lifetime, condition) = (Some(Lifetime::TtlMs(90_000)), Some(Condition::IfAbsent(true)));
+    let request = PutRequest { content_type: "text/plain".into(), lifetime, condition, ..put("a", "1") };
+    let written = cache.put(request.clone()).await.unwrap().into_inner();
+    assert!(
+        written.created
+            && written.durability() == Durability::Disk
+            && written.seq == written.version.to_string()
+    );
+    let refused = cache.put(request).await.unwrap_err();
+    assert_eq!(refused.metadata().get("emberkeep-version").unwrap(), &written.seq);
+    let of_primary = |key| GetRequest { consistency: Consistency::Quorum.into(), ..get(key) };
+    let read = cache.get(of_primary("a")).await.unwrap().into_inner();
+    assert_eq!((&*read.value, &*read.content_type, read.version), (&b"1"[..], "text/plain", written.version));
+    assert!(
+        read.expires_at_ms.is_some()
+            && read.expires_at_ms == written.expires_at_ms
+            && read.staleness_ms.is_none()
+    );
+    let operation =
+        |kind: Kind, ttl_ms| Operation { kind: kind.into(), key: "b".into(), ttl_ms, ..Operation::default() };
+    let operations =
+        vec![operation(Kind::Put, Some(0)), operation(Kind::Put, Some(90_000)), operation(Kind::Get, None)];
+    let outcomes = cache
+        .batch(BatchRequest { operations, ..BatchRequest::default() })
+        .await
+        .unwrap()
+        .into_inner()
+        .outcomes;
+    assert_eq!(Vec::from_iter(outcomes.iter().map(|outcome| &*outcome.code)), ["invalid-ttl", "", ""]);
+    assert!(
+        outcomes[1].created && outcomes[1].version == outcomes[2].version && outcomes[2].ttl_ms.is_some()
+    );
+    let delete = |version| DeleteRequest { if_version: Some(version), ..delete("a") };
+    assert_eq!(why(cache.delete(delete(1)).await).0, Code::FailedPrecondition);
+    cache.delete(delete(written.version)).await.unwrap();
+    assert_eq!(why(cache.get(of_primary("a")).await), (Code::NotFound, "key-not-found".into()));
+    cache.put(put("empty", "")).await.unwrap();
+    assert!(cache.get(of_primary("empty")).await.unwrap().into_inner().value.is_empty());
 }
 
 #[tokio::test]
@@ -169,6 +217,24 @@ async fn a_call_needs_the_key_that_http_needs() {
     assert_eq!(why(cache.put(with(put("shop/a", "1"), reader)).await), denied);
     let read = with(put("", ""), reader).map(|_| get("a"));
     assert_eq!(why(cache.get(read).await), denied, "it is for a part of the data");
+
+    // A batch is checked per operation, in both protocols.
+    cache.put(with(put("shop/a", "1"), KEY)).await.unwrap();
+    let operations =
+        [(Kind::Get, "shop/a"), (Kind::Put, "shop/a"), (Kind::Delete, "shop/a"), (Kind::Get, "a")]
+            .map(|(kind, key)| Operation { kind: kind.into(), key: key.into(), ..Operation::default() });
+    let batch = with(put("", ""), reader)
+        .map(|_| BatchRequest { operations: operations.into(), ..BatchRequest::default() });
+    let outcomes = cache.batch(batch).await.unwrap().into_inner().outcomes;
+    assert_eq!(Vec::from_iter(outcomes.iter().map(|outcome| outcome.status)), [0, 7, 7, 7]);
+    let ops = br#"{"ops":[{"op":"put","key":"shop/a","value":"2"},{"op":"delete","key":"shop/a"},{"op":"get","key":"shop/a"}]}"#;
+    let reply =
+        connect(address).unwrap().request("POST", "/v1/batch", &[("x-api-key", reader)], ops).unwrap();
+    let results = serde_json::from_slice::<serde_json::Value>(&reply.body).unwrap()["results"].take();
+    assert!(
+        results[0]["status"] == 403 && results[1]["status"] == 403 && results[2]["value"] == "1",
+        "{results}"
+    );
 }
 
 #[tokio::test]
@@ -201,6 +267,8 @@ async fn a_batch_answers_each_operation() {
     assert!(&*outcomes[1].value == b"\xff\0" && outcomes[1].ttl_ms.is_some_and(|ms| ms > 50_000));
     let nothing = BatchRequest { operations: vec![Operation::default()], ..BatchRequest::default() };
     assert_eq!(why(cache.batch(nothing).await), (Code::InvalidArgument, "invalid-argument".into()));
+    let many = BatchRequest { operations: vec![Operation::default(); 10_001], ..BatchRequest::default() };
+    assert!(cache.batch(many).await.unwrap_err().message().ends_with("got=10001"));
 }
 
 #[tokio::test]

@@ -196,3 +196,26 @@ async fn a_running_request_is_finished_when_the_server_stops() {
     let again = Server::over(server.stop(), |_| ());
     assert_eq!(again.get("/v1/keys/k").body, b"abcde");
 }
+
+#[tokio::test]
+async fn grpc_names_its_encoding_and_keeps_the_deadline_of_a_call() {
+    let server = Server::start();
+    let client = Client::connect(&server).await;
+    let call = async |method: &str, timeout: &str, frame: &'static [u8]| {
+        let request = Request::post(format!("http://localhost/emberkeep.v1.Cache/{method}"));
+        let request = request.header("content-type", "application/grpc").header("grpc-timeout", timeout);
+        let mut requests = client.requests.clone().ready().await.unwrap();
+        let (response, mut body) = requests.send_request(request.body(()).unwrap(), false).unwrap();
+        body.send_data(Bytes::from_static(frame), true).unwrap();
+        let (parts, mut stream) = response.await.unwrap().into_parts();
+        while stream.data().await.is_some_and(|piece| piece.is_ok()) {}
+        stream.trailers().await.ok().flatten().unwrap_or(parts.headers)
+    };
+    let put = b"\0\0\0\0\x03\x0a\x01a";
+    assert_eq!(call("Put", "1M", b"\x01\0\0\0\0").await["grpc-accept-encoding"], "identity");
+    assert_eq!(call("Put", "soon", put).await["grpc-status"], "3");
+    assert_eq!(call("Put", "0n", put).await["grpc-status"], "4");
+    server.get("/v1/keys/a").is(404);
+    assert_eq!(call("Put", "1M", put).await["grpc-status"], "0");
+    assert_eq!(call("Watch", "200m", b"\0\0\0\0\0").await["grpc-status"], "4");
+}

@@ -6,6 +6,7 @@ mod clocks;
 mod compat;
 mod conditions;
 mod config;
+mod conventions;
 mod durability;
 mod encodings;
 mod exports;

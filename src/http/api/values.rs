@@ -25,6 +25,7 @@ use crate::{
             error::Result,
             headers,
             query::Query,
+            reply,
             representation::{self, Form},
         },
     },

@@ -30,9 +30,9 @@ use tokio::task::{JoinHandle, spawn_blocking};
 
 use super::upgrade;
 use crate::{
-    http::layers::caller::Caller,
     http::{
         Shared,
+        layers::caller::Caller,
         message::{error::Result, json::json_reply, query::Query, reply},
         server::guarded::take_over,
     },

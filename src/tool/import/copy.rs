@@ -19,8 +19,11 @@ use super::{
     target::{Entry, Stored, Target},
     tour::Visit,
 };
-use crate::tool::progress::{Bar, Unit};
-use crate::{node::error::Error, rdb};
+use crate::{
+    node::error::Error,
+    rdb,
+    tool::progress::{Bar, Unit},
+};
 
 /// The check of a file with more bytes takes long, so it is announced.
 const LONG: u64 = 256 << 20;

@@ -37,7 +37,7 @@ use crate::{
     watermark::Watermark,
 };
 
-/// A group gathers for at most this share of a sync (docs/decisions/0001-gather.md) …
+/// A group gathers for at most this share of a sync …
 const GATHER_SHARE: u32 = 4;
 /// … and never longer than this.
 const GATHER_MAX: Duration = Duration::from_micros(500);

@@ -5,7 +5,7 @@
 //! directory at rest is flipped. `files`: whole files are missing, cut, foreign, old or swapped.
 //!
 //! Not here: power cuts (`crash`), and what a halted engine answers (`promises::faults`). The
-//! table of all faults is in `DESIGN.md`.
+//! table of all faults is in `docs/testing.md`.
 
 mod calls;
 mod files;

@@ -1,4 +1,4 @@
-//! Bugs of other caches that no other test would find. `docs/bug-book.md` lists them all.
+//! Bugs of other caches that no other test would find.
 
 use super::*;
 

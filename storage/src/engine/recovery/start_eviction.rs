@@ -261,7 +261,7 @@ fn no_room(e: Error) -> Error {
 mod tests {
     use super::*;
     use crate::{
-        engine::replay::replay,
+        engine::recovery::replay::replay,
         format::{
             op::{Key, Op, Put},
             payload::Payload,
