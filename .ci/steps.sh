@@ -253,7 +253,7 @@ step_grpc() { check_server grpc; }
 step_conventions() {
   command -v micromamba >/dev/null || skip "grpcurl needs micromamba"
   install_for conventions
-  conda_tools grpcurl grpcurl
+  conda_tools grpcurl grpcurl=1.9.3
   [ -x "$tools/openapi/bin/pip" ] || python3 -m venv "$tools/openapi"
   "$tools/openapi/bin/pip" install --quiet --disable-pip-version-check schemathesis==4.32.5
   PATH=$PATH:$tools/openapi/bin check_server conventions

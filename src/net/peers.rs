@@ -3,7 +3,7 @@
 //! With a peer key: those that prove it (`emberkeep_client::peer`). Without one: those from this machine, unless a proxy
 //! forwards them. All other requests are refused, because the replies to peers contain the whole data.
 //!
-//! Not here: requests of web pages on this machine (`http::origin`).
+//! Not here: requests of web pages on this machine (`http::layers::origin`).
 
 use std::{
     collections::HashMap,

@@ -22,7 +22,7 @@
 //! | `raft`, `timing` | consensus, by openraft, and its timeouts |
 //! | `message`, `link`, `links`, `members` | the connections: encoding, client side, their use, server side |
 //!
-//! A connection begins as `GET /v1/set/link` on the HTTP port (`http::replica_set`), so it has the same proof of the peer
+//! A connection begins as `GET /v1/set/link` on the HTTP port (`http::peer::links`), so it has the same proof of the peer
 //! key and the same TLS as replication.
 
 mod addresses;

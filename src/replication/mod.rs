@@ -12,7 +12,7 @@
 //! The replica asks, and the primary answers. For each replica the primary keeps only one buffer and a hold on the log.
 //! A replica has all of its frames on disk, so after any interruption it continues after the last one.
 //!
-//! Not here: how frames are appended and applied (the engine), the routes (`http::log`).
+//! Not here: how frames are appended and applied (the engine), the routes (`http::peer::log`).
 
 pub mod failover;
 pub mod follower;

@@ -1,4 +1,4 @@
-//! Requests to another node (`http::log`).
+//! Requests to another node (`http::peer::log`).
 
 use std::{fmt, task::Poll, time::Duration};
 

@@ -201,7 +201,7 @@ impl Source {
     }
 
     /// Sends the log until either side ends the connection. There is no deadline here, because one frame may take minutes. A
-    /// connection whose reader stalls closes itself (`http::connection`).
+    /// connection whose reader stalls closes itself (`http::server::guarded`).
     pub async fn ship(&self, io: impl AsyncRead + AsyncWrite, log: LogReader, reader: Reader) {
         let Reader { replica, pass } = reader;
         let address = replica.as_ref().map(|replica| replica.http.clone());

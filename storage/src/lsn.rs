@@ -12,7 +12,7 @@ pub struct Lsn(pub u64);
 impl Lsn {
     /// Before the first frame.
     pub const ZERO: Lsn = Lsn(0);
-    /// Stands for "wait for this LSN" in a reply that was made while the index is reloaded. `engine::ack` refuses it.
+    /// Stands for "wait for this LSN" in a reply that was made while the index is reloaded. `engine::ops::ack` refuses it.
     pub(crate) const LOADING: Lsn = Lsn(u64::MAX - 1);
     /// The same if another data set serves the key.
     pub(crate) const ELSEWHERE: Lsn = Lsn(u64::MAX - 2);

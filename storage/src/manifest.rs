@@ -36,7 +36,7 @@ pub fn holds_data(vfs: &dyn Vfs, data_dir: &Path) -> Result<bool> {
     }
 }
 
-/// How far a directory is in the migration from early version 1 (`engine::migrate`).
+/// How far a directory is in the migration from early version 1 (`engine::recovery::migrate`).
 ///
 /// Of two generations, the one that is later in this list counts. `Early` follows `Installing` because the first
 /// release can write to the directory as long as one generation is its own.

@@ -1,5 +1,5 @@
 //! Torn, corrupt, unsupported, locked: one test for each row of the table at the head of `wal/recover.rs`, and for each reason
-//! why `engine/open.rs` refuses a directory before it reads the log.
+//! why `engine/recovery/open.rs` refuses a directory before it reads the log.
 //!
 //! Each test damages the files of a data directory and opens it. [`Case::refused`] checks what every refusal promises: it
 //! changes no file and no directory, and when the damage is undone, the directory opens with all its data.

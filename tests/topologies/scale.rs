@@ -1,6 +1,6 @@
 //! The same with much data and the shipped binary. It prints the time and the memory of each tool, and the latency of writes beside it.
 
-use std::{env, thread, time::Duration};
+use std::{env, thread, time::{Duration, Instant}};
 
 use super::{Measured, Security, Site, TOOLS, Topology, Trial, contents::BULK_LEN};
 
@@ -39,7 +39,14 @@ fn every_tool_with_much_data() {
         });
         baselines.sort();
         let baseline = baselines[baselines.len() / 2];
+        // What any program costs that keeps two cores busy, as a tool and the thread that answers it do.
+        let floor = trial.live.busy(&trial.load, || {
+            let (_, end) = (trial.load.take_p99(), Instant::now() + 2 * BASELINE);
+            thread::scope(|scope| [(); 2].map(|()| scope.spawn(|| while Instant::now() < end {})).map(drop));
+            trial.load.take_p99()
+        });
         let ms = |latency: Duration| format!("{:.1}", latency.as_secs_f64() * 1000.0);
+        println!("{name},{megabytes},two busy threads,,,{},{}", ms(floor), ms(baseline));
         let measured = trial.end();
         for Measured { name: tool, run, p99 } in &measured {
             let latencies = p99.map_or_else(|| ",".to_owned(), |p99| format!("{},{}", ms(p99), ms(baseline)));

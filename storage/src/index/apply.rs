@@ -8,7 +8,7 @@
 //! The LSN of an entry never goes back. Replay skips a change that is not newer than its entry, so a key
 //! occurs at most once in a frame.
 //!
-//! Not here: what a request means (`engine::resolve`), and which frames a snapshot already holds
+//! Not here: what a request means (`engine::ops::resolve`), and which frames a snapshot already holds
 //! (`index::rebuild`).
 
 use crate::{

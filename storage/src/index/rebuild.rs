@@ -12,7 +12,7 @@
 //! Entries that are evicted during the load ([`evict_coldest`](Stripe::evict_coldest),
 //! [`evict_before`](Stripe::evict_before)) are still in the log. The stripe remembers them, by a
 //! tombstone each or by one LSN for many, until a later frame has removed or replaced the key, or
-//! until `engine::start_eviction` has logged the eviction.
+//! until `engine::recovery::start_eviction` has logged the eviction.
 //!
 //! `load` and `replay` process many entries per lock acquisition and update the shared budget once: updates for every
 //! entry would cost more than the rest.

@@ -4,7 +4,7 @@
 //! segment names. A start maps the whole file. Here it is read piece by piece into one buffer, so that other work is
 //! not disturbed.
 //!
-//! Not here: the reaction to damage (`engine::scrub`).
+//! Not here: the reaction to damage (`engine::maintenance::scrub`).
 
 use crate::{
     error::{Error, ErrorKind, Result},

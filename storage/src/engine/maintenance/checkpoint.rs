@@ -4,13 +4,13 @@
 //! microseconds; blocks are written without any lock. No fork, no copy on write: changes made
 //! meanwhile are in the log, and each entry carries its LSN, so replay knows which is newer.
 //! Memory: one block, one chunk of references, six bytes for each entry of one stripe.
-//! Writing and reading back are paced, block by block (`engine::pace`).
+//! Writing and reading back are paced, block by block (`engine::maintenance::pace`).
 //!
 //! After a crash at any line: until the MANIFEST names the new snapshot, the old one and the
 //! whole log behind it are there. Afterwards the new one is known to be whole, because it was read
 //! back from the disk, and the log is durable up to its end.
 //!
-//! Not here: when a snapshot is due (`engine::restart`).
+//! Not here: when a snapshot is due (`engine::maintenance::restart`).
 
 use std::{path::Path, time::Duration};
 

@@ -3,11 +3,11 @@
 //! The steps, and the effect of a crash in each:
 //! 1. Lock, read the MANIFEST, load the snapshot, replay and judge the log: nothing is changed.
 //! 2. Copy a torn tail to `lost/`, rewrite the last segment: the next start repeats it.
-//! 3. A primary begins its run (`engine::role`).
+//! 3. A primary begins its run (`engine::replication::role`).
 //!
 //! After a clean stop step 2 changes nothing, so a replica leaves the directory as it was.
 //!
-//! A directory of early version 1 is migrated before its snapshot is loaded (`engine::migrate`).
+//! A directory of early version 1 is migrated before its snapshot is loaded (`engine::recovery::migrate`).
 //!
 //! A directory that cannot be read is never overwritten and never treated as empty.
 

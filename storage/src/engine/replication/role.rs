@@ -1,6 +1,6 @@
 //! Roles: a primary writes, a replica only follows.
 //!
-//! Opening a directory (`engine::open`) writes no frame. A node becomes a primary by beginning a *run*, whose first
+//! Opening a directory (`engine::recovery::open`) writes no frame. A node becomes a primary by beginning a *run*, whose first
 //! frame is durable before anything else is written. Only a primary expires and evicts, because only a frame
 //! removes an entry.
 //!
