@@ -136,7 +136,8 @@ impl FromStr for Address {
         let wrong = || format!("an address is http://HOST:PORT or https://HOST:PORT, got={text:?}");
         let (is_encrypted, rest) = without_scheme(text);
         let address = Address::of_authority(rest.strip_suffix('/').unwrap_or(rest), None);
-        Ok(address.ok_or_else(wrong)?.encrypted(is_encrypted))
+        // The zone of an IPv6 address means nothing to other nodes.
+        Ok(address.filter(|address| !address.host.contains('%')).ok_or_else(wrong)?.encrypted(is_encrypted))
     }
 }
 
@@ -171,9 +172,18 @@ mod tests {
         ] {
             assert_eq!(text.parse::<Address>().unwrap().to_string(), url);
         }
-        for wrong in
-            ["", "localhost", "localhost:0", "localhost:x", ":80", "http://a/b:80", "a b:80", "::1:80"]
-        {
+        for wrong in [
+            "",
+            "localhost",
+            "localhost:0",
+            "localhost:x",
+            ":80",
+            "http://a/b:80",
+            "a b:80",
+            "::1:80",
+            "[fe80::1%eth0]:80",
+            "a:b@c:80",
+        ] {
             assert!(wrong.parse::<Address>().is_err(), "{wrong}");
         }
     }

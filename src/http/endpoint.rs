@@ -43,11 +43,33 @@ pub(super) struct Endpoint {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Policy {
     pub kind: Kind,
+    pub subject: Subject,
     /// The right that the client's key must have.
     pub needs: Right,
     /// The format of errors.
     pub errors: Dialect,
     pub timeout: Timeout,
+}
+
+/// What a request is about. This determines its replica set in a cluster, and what is checked before it is forwarded.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Subject {
+    /// The node that is asked, or its set.
+    Here,
+    /// The key in its path.
+    Path,
+    /// The key in its query, or else in its body.
+    Field,
+    /// The keys of its operations.
+    Batch,
+    /// A prefix, in the set of its cursor.
+    Listing,
+    /// A prefix, in the set that it names.
+    Watch,
+    /// The cluster map, or the API keys.
+    Cluster,
+    /// An export file, which one set cannot load for all.
+    File,
 }
 
 /// The time for the reply.

@@ -75,7 +75,7 @@ pub(crate) struct App {
     /// `None`: this node is not in a replica set.
     members: Option<Arc<Members>>,
     cluster: Option<Arc<Cluster>>,
-    /// Limits the streams of gRPC that need no key.
+    /// Limits the streams of gRPC that need no key, to a share of all requests.
     open_streams: Arc<Semaphore>,
 }
 
@@ -135,7 +135,7 @@ pub(crate) fn serve_with(
         bodies: Bodies(requests),
         requests: node.traffic().serve_http(routes::endpoints),
         source: Arc::new(Source::new(node.clone())),
-        open_streams: Arc::new(Semaphore::new(grpc::OPEN_STREAMS_MAX)),
+        open_streams: Arc::new(Semaphore::new(settings.connections_max.div_ceil(4))),
         settings: settings.clone(),
         node,
         members,

@@ -10,7 +10,7 @@ use axum::{
 };
 
 use super::{
-    endpoint::{Endpoint, Handler, Policy, Timeout},
+    endpoint::{Endpoint, Handler, Policy, Subject, Timeout},
     layers::Next,
     message::error::{self, Dialect, Failure},
     routes::ROUTES,
@@ -42,7 +42,13 @@ pub(super) fn of<S: Next>(stack: impl Fn(Endpoint, Handler) -> S) -> Router {
 
 /// The endpoint of a request that matches no row.
 pub(super) fn unmatched(path: &'static str, errors: Dialect) -> Endpoint {
-    let policy = Policy { kind: Kind::Report, needs: Right::Reader, errors, timeout: Timeout::Request };
+    let policy = Policy {
+        kind: Kind::Report,
+        subject: Subject::Here,
+        needs: Right::Reader,
+        errors,
+        timeout: Timeout::Request,
+    };
     Endpoint { row: ROUTES.len(), path, policy }
 }
 

@@ -24,7 +24,6 @@ use crate::{
     net::budget::{Budget, Share},
     node::{
         AckBarrier, Put,
-        access::Right,
         cluster::NOT_IN_COPY,
         error::{Code, Error, Result},
     },
@@ -63,12 +62,14 @@ impl Service {
     /// Runs a batch on the primary. An operation that is an error already keeps it as its result.
     pub(crate) async fn batch(&self, call: &Call, ops: &[Result<Op>]) -> Result<Outcomes> {
         let remote = |hop| async move {
-            let (room, all) = (Room::new(&self.requests), Vec::from_iter(ops.iter().flatten()));
-            let mut theirs = self.ask(call, &hop, &all, &room).await?.into_iter();
-            let result = |op: &Result<Op>| {
-                op.as_ref().map_err(Error::clone).and_then(|_| theirs.next().expect("one each"))
-            };
-            Ok(room.with(ops.iter().map(result).collect()))
+            let (room, ops) =
+                (Room::new(&self.requests), Vec::from_iter(ops.iter().map(|op| call.admit(op))));
+            let mut theirs = self
+                .ask(call, &hop, &Vec::from_iter(ops.iter().flatten().copied()), &room)
+                .await?
+                .into_iter();
+            Ok(room
+                .with(ops.into_iter().map(|op| op.and_then(|_| theirs.next().expect("one each"))).collect()))
         };
         let local = || async { Ok(self.batch_here(call, ops).await) };
         self.execute((call, Kind::Write, Target::Any), local, remote).await
@@ -78,10 +79,14 @@ impl Service {
     pub(crate) async fn batch_here(&self, call: &Call, ops: &[Result<Op>]) -> Pending<Outcomes> {
         let (node, room, mut barrier) = (&self.node, Room::new(&self.requests), AckBarrier::default());
         let moving = || Error::new(Code::Moving, IS_MOVING);
-        let mut results: Vec<_> =
-            ops.iter().map(|op| op.as_ref().map(|_| Outcome::Deleted).map_err(Error::clone)).collect();
-        let valid = ops.iter().enumerate().filter_map(|(at, op)| Some((at, op.as_ref().ok()?)));
-        let mut left: Vec<(usize, &Op, u16)> = valid.map(|(at, op)| (at, op, slot_of(&op.key))).collect();
+        let mut left: Vec<(usize, &Op, u16)> = Vec::new();
+        let begin = |(at, op)| {
+            let op = call.admit(op)?;
+            left.push((at, op, slot_of(&op.key)));
+            // Until it has run.
+            Ok(Outcome::Deleted)
+        };
+        let mut results: Vec<_> = ops.iter().enumerate().map(begin).collect();
         // Only the node that the client has asked retries. Otherwise every node on the way would.
         let attempts = if call.headers.contains_key(FORWARDED_BY) { 1 } else { ATTEMPTS };
         for attempt in 1..=attempts {
@@ -132,8 +137,11 @@ impl Service {
             let Some(&(.., slot)) = left.first().filter(|_| attempt < attempts) else { break };
             node.wait_for_owner(slot).await.ok();
         }
-        let only_reads = ops.iter().flatten().all(|op| matches!(op.action, Action::Get));
-        let effect = if only_reads { Effect::Read } else { Effect::Mixed };
+        let may_have_written = |result: &Result<Outcome>| match result {
+            Ok(outcome) => !matches!(outcome, Outcome::Found { .. }),
+            Err(error) => error.code() == Code::OutcomeUnknown,
+        };
+        let effect = if results.iter().any(may_have_written) { Effect::Mixed } else { Effect::Read };
         Pending { reply: room.with(results), effect, barrier: Some(barrier) }
     }
 
@@ -178,7 +186,6 @@ impl Service {
     ) -> Result<Outcome> {
         let (node, key, condition, level) = (&self.node, &*op.key, op.guard.condition(), call.durability);
         node.refuse_fenced()?;
-        call.check(if matches!(op.action, Action::Get) { Right::Reader } else { Right::Writer }, key)?;
         match &op.action {
             Action::Get => {
                 let entry = node.get(key).await?.ok_or_else(Error::key_not_found)?;

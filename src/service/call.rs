@@ -2,7 +2,7 @@
 
 use std::{fmt, time::Duration};
 
-use axum::http::HeaderMap;
+use axum::{body::Body, http::HeaderMap};
 use bytes::Bytes;
 
 use crate::node::{
@@ -123,6 +123,8 @@ pub(crate) struct Call {
 }
 
 impl Call {
+    /// The node that the client asks checks this, before it forwards anything: another node may not ask for keys.
+    ///
     /// # Errors
     /// `PermissionDenied` unless the client has this right on this key or prefix.
     pub(super) fn check(&self, right: Right, key: &[u8]) -> Result<()> {
@@ -130,12 +132,21 @@ impl Call {
         grant.check(right)?;
         grant.check_key(Key { namespace: 0, bytes: key })
     }
+
+    /// The operation, if it is valid and permitted.
+    pub(super) fn admit<'o>(&self, op: &'o Result<Op>) -> Result<&'o Op> {
+        let op = op.as_ref().map_err(Error::clone)?;
+        self.check(if matches!(op.action, Action::Get) { Right::Reader } else { Right::Writer }, &op.key)
+            .map(|()| op)
+    }
 }
 
 /// An entry that was read. Times are milliseconds.
 #[derive(Debug)]
 pub(crate) struct Found {
-    pub value: Bytes,
+    /// That of another node is streamed.
+    pub value: Body,
+    pub len: u64,
     pub version: u64,
     pub content_type: String,
     pub expires_at: Option<u64>,

@@ -1,6 +1,8 @@
 //! Reads and writes one key, on any node. The errors are those of the same methods of `Node`, and of [`Service::route`].
 
+use axum::body::Body;
 use bytes::Bytes;
+use tokio::time::timeout;
 
 use super::{
     Service,
@@ -9,19 +11,20 @@ use super::{
     routing::Target,
 };
 use crate::node::{
-    Condition, Entry, Put, Written,
+    Condition, Entry, Put, READY_WAIT, Written,
     access::Right,
-    error::{Error, Result},
+    error::{Code, Error, Result},
 };
 
 impl Service {
     pub(crate) async fn get(&self, call: &Call, key: &Bytes) -> Result<Found> {
+        call.check(Right::Reader, key)?;
         let local = || async {
-            call.check(Right::Reader, key)?;
             let staleness = self.node.staleness().map(|age| age.as_millis() as u64);
             let entry = self.node.get(key).await?.ok_or_else(Error::key_not_found)?;
             let reply = Found {
-                value: self.value(&entry).await?,
+                value: Body::from(self.value(&entry).await?),
+                len: entry.value_len() as u64,
                 version: entry.version(),
                 content_type: entry.content_type().unwrap_or(BYTES).to_owned(),
                 expires_at: entry.deadline().map(|at| at.0),
@@ -38,18 +41,16 @@ impl Service {
     /// The durability is that of `call`.
     pub(crate) async fn put(&self, call: &Call, put: Put<'_>) -> Result<Receipt> {
         let put = &Put { level: call.durability, ..put };
-        let local = || async {
-            call.check(Right::Writer, put.key)?;
-            Ok(self.receipt(self.node.put(put).await?))
-        };
+        call.check(Right::Writer, put.key)?;
+        let local = || async { Ok(self.receipt(self.node.put(put).await?)) };
         let target = Target::Key(Bytes::copy_from_slice(put.key));
         self.execute((call, Kind::Write, target), local, |hop| self.remote_put(call, hop, put)).await
     }
 
     /// An absent key is `KeyNotFound`.
     pub(crate) async fn delete(&self, call: &Call, key: &Bytes, condition: Condition<'_>) -> Result<Receipt> {
+        call.check(Right::Writer, key)?;
         let local = || async {
-            call.check(Right::Writer, key)?;
             let deleted = self.node.delete(key, condition, call.durability).await?;
             Ok(self.receipt(deleted.ok_or_else(Error::key_not_found)?))
         };
@@ -62,7 +63,13 @@ impl Service {
         if entry.encoding().is_none() {
             return Ok(Bytes::from_owner(entry.stored()));
         }
-        let share = self.reserve(entry.value_len() as u64).await?;
+        // Clients that do not read their replies may hold all of the budget.
+        let share =
+            timeout(READY_WAIT, self.inflated.share(entry.value_len() as u64)).await.map_err(|_| {
+                let what =
+                    "too many large values are being sent; a client that accepts zstd does not have to wait";
+                Error::new(Code::Overloaded, what)
+            })?;
         Ok(share.hold(self.node.value(entry).await?))
     }
 

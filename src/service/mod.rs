@@ -29,16 +29,9 @@ use std::{
     time::Duration,
 };
 
-use tokio::{sync::Semaphore, time::timeout};
+use tokio::sync::Semaphore;
 
-use crate::{
-    net::budget::{Budget, Share},
-    node::{
-        Node, READY_WAIT,
-        error::{Code, Error, Result},
-    },
-    replica_set::members::Members,
-};
+use crate::{net::budget::Budget, node::Node, replica_set::members::Members};
 
 /// The state that the requests of all protocols share.
 pub(crate) struct Service {
@@ -47,8 +40,8 @@ pub(crate) struct Service {
     members: Option<Arc<Members>>,
     /// Memory for large requests.
     requests: Arc<Budget>,
-    /// Memory for values in replies that are not shared with the cache: decompressed ones, and those of other nodes.
-    values: Budget,
+    /// Memory for decompressed values: they are not shared with the cache, and a client may read one many times at once.
+    inflated: Budget,
     /// The time for one operation.
     timeout: Duration,
     clients: forward::Clients,
@@ -62,20 +55,11 @@ impl Service {
     pub(crate) fn new(
         node: Arc<Node>,
         members: Option<Arc<Members>>,
-        (requests, values): (Arc<Budget>, Budget),
+        (requests, inflated): (Arc<Budget>, Budget),
         timeout: Duration,
     ) -> Service {
         let watches = Arc::new(Semaphore::new(watch::WATCHES_MAX));
         let (clients, next_node) = Default::default();
-        Service { node, members, requests, values, timeout, clients, watches, next_node }
-    }
-
-    /// Memory for a value in a reply. Waits only for a limited time: clients that do not read their replies may hold all of it.
-    async fn reserve(&self, len: u64) -> Result<Share> {
-        timeout(READY_WAIT, self.values.share(len)).await.map_err(|_| {
-            let what =
-                "too many large values are being sent; a client that accepts zstd does not have to wait";
-            Error::new(Code::Overloaded, what)
-        })
+        Service { node, members, requests, inflated, timeout, clients, watches, next_node }
     }
 }

@@ -41,11 +41,10 @@ impl Service {
         let (parts, body) =
             self.request(call, &hop, (Method::GET, path(key), Bytes::new(), vec![])).await?.into_parts();
         let map = &parts.headers;
-        let len = field(map, header::CONTENT_LENGTH.as_str())
-            .ok_or_else(|| incomplete(Kind::Read, "it has no length"))?;
-        let share = self.reserve(len).await?;
+        let len = field(map, header::CONTENT_LENGTH.as_str());
         Ok(Found {
-            value: share.hold(read(body, len, Kind::Read).await?),
+            value: body,
+            len: len.ok_or_else(|| incomplete(Kind::Read, "it has no length"))?,
             version: version_in(map).unwrap_or_default(),
             content_type: field(map, header::CONTENT_TYPE.as_str()).unwrap_or_default(),
             expires_at: field(map, EXPIRES_AT),
@@ -217,7 +216,10 @@ fn incomplete(kind: Kind, why: impl std::fmt::Display) -> Error {
 #[derive(Default, Serialize)]
 struct WireOp<'a> {
     op: &'static str,
-    key64: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key64: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     value: Option<WireValue<'a>>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -239,10 +241,14 @@ enum WireValue<'a> {
 
 impl WireOp<'_> {
     fn of(op: &Op) -> WireOp<'_> {
+        // As text unless that needs escapes: another node has the same limit for the length of a batch.
+        let key =
+            str::from_utf8(&op.key).ok().filter(|key| !key.contains(|c| matches!(c, ..' ' | '"' | '\\')));
         let if_version =
             if let Guard::Version(version) = op.guard { Some(version.to_string()) } else { None };
         let wire = WireOp {
-            key64: encode64(&op.key),
+            key,
+            key64: key.is_none().then(|| encode64(&op.key)),
             if_version,
             if_absent: op.guard == Guard::Absent,
             ..WireOp::default()
@@ -402,7 +408,7 @@ mod tests {
             serde_json::to_string(&WireOp::of(&Op { key: "a".into(), action, guard: Guard::Always })).unwrap()
         };
         let values = [r#""value":"[1.0, 2]""#, r#""value":[1.0, 2]"#, r#""value64":"WzEuMCwgMl0""#];
-        let expected = values.map(|value| format!(r#"{{"op":"put","key64":"YQ",{value}}}"#));
+        let expected = values.map(|value| format!(r#"{{"op":"put","key":"a",{value}}}"#));
         assert_eq!([TEXT, JSON, crate::service::call::BYTES].map(sent), expected);
     }
 }

@@ -43,6 +43,7 @@ impl Service {
     /// # Errors
     /// As [`Node::changes`] and [`Service::route`]; `Overloaded` if too many clients are watching.
     pub(crate) async fn watch(&self, call: &Call, wanted: &Subscription) -> Result<Events> {
+        call.check(Right::Reader, &wanted.prefix)?;
         let local = || async {
             Ok(Pending { reply: self.watch_here(call, wanted).await?, effect: Effect::Read, barrier: None })
         };

@@ -388,3 +388,56 @@ async fn a_watch_ends_with_a_status_when_the_server_stops() {
     };
     assert_eq!(end, (Code::Unavailable, "shutting-down".into()));
 }
+
+#[tokio::test]
+async fn a_replica_checks_keys_before_it_forwards_to_a_primary_that_asks_for_none() {
+    let (place, other) = (Place::new(), Place::new());
+    let mut primary = Process::serve(&place.data_dir(), &["--insecure-no-auth"]);
+    let mut add = |body: &[u8]| {
+        let made = primary.request(Method::POST, "/v1/api-keys", body);
+        serde_json::from_slice::<serde_json::Value>(&made.body).unwrap()["key"].as_str().unwrap().to_owned()
+    };
+    let (reader, shop) =
+        (add(br#"{"name":"r","role":"read"}"#), add(br#"{"name":"s","role":"write","prefix":"shop/"}"#));
+    let mut replica =
+        Process::serve(&other.data_dir(), &["--replica-of", &primary.address().unwrap().to_string()]);
+    let address = replica.address().unwrap();
+    let ask = |key: &str, method, target, body: &[u8]| {
+        let headers = [("x-api-key", key), ("x-consistency-level", "QUORUM")];
+        connect(address).unwrap().request(method, target, &headers, body).unwrap()
+    };
+    eventually(|| {
+        ask("none", "GET", "/stats", b"").status == 401
+            && ask(&shop, "PUT", "/v1/keys/shop/a", b"1").status < 300
+    });
+    for (method, target, body) in [
+        ("PUT", "/v1/keys/a", ""),
+        ("POST", "/set", r#"{"key":"a","value":1}"#),
+        ("GET", "/set?key=a&value=1", ""),
+        ("GET", "/v1/keys", ""),
+    ] {
+        assert_eq!(ask(&shop, method, target, body.as_bytes()).status, 403, "{target}");
+    }
+    let mut cache = client(address).await;
+    for key in [&reader, &shop] {
+        let reply = ask(
+            key,
+            "POST",
+            "/v1/batch",
+            br#"{"ops":[{"op":"put","key":"a","value":1},{"op":"get","key":"shop/a"}]}"#,
+        );
+        let results = serde_json::from_slice::<serde_json::Value>(&reply.body).unwrap()["results"].take();
+        assert!(results[0]["status"] == 403 && results[1]["value"] == "1", "{results}");
+        let operations = vec![Operation { kind: Kind::Put.into(), key: "a".into(), ..Operation::default() }];
+        let (mut batch, mut put) = (
+            Request::new(BatchRequest { operations, ..BatchRequest::default() }),
+            Request::new(put("a", "1")),
+        );
+        for metadata in [batch.metadata_mut(), put.metadata_mut()] {
+            metadata.insert("x-api-key", key.parse().unwrap());
+        }
+        assert_eq!(cache.batch(batch).await.unwrap().into_inner().outcomes[0].code, "permission-denied");
+        assert_eq!(why(cache.put(put).await).0, Code::PermissionDenied);
+    }
+    assert_eq!(primary.request(Method::GET, "/v1/keys/a", b"").status, 404);
+}

@@ -1,6 +1,9 @@
 //! The same with much data and the shipped binary. It prints the time and the memory of each tool, and the latency of writes beside it.
 
-use std::{env, thread, time::{Duration, Instant}};
+use std::{
+    env, thread,
+    time::{Duration, Instant},
+};
 
 use super::{Measured, Security, Site, TOOLS, Topology, Trial, contents::BULK_LEN};
 

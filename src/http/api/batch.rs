@@ -29,7 +29,8 @@ use crate::{
     },
     service::{
         batch::{OPS_MAX, Outcomes, check_len},
-        call::{Action, Call, Guard, Op, Outcome},
+        call::{Action, Call, Context, Guard, Op, Outcome},
+        local::{Effect, Pending},
     },
 };
 
@@ -81,10 +82,16 @@ pub(crate) async fn run(State(app): Shared, request: Request) -> Result<Response
     let (Batch { ops: (count, ops) }, _share) =
         run_for(bytes.len(), move || Ok((object(&bytes)?, share))).await?;
     check_len(count)?;
-    // The other levels are in the headers, for other replica sets. Here the layer `dispatch` waits for them.
-    let call =
+    let mut call =
         Call { pass: parts.extensions.remove(), headers: parts.headers, durability, ..Call::default() };
-    let pending = app.service.batch_here(&call, &ops).await;
+    let pending = match parts.extensions.get::<Context>() {
+        // The layer `dispatch` has found this node, and waits for the levels.
+        None => app.service.batch_here(&call, &ops).await,
+        Some(cx) => {
+            (call.consistency, call.min_seq) = (cx.consistency, cx.min_seq);
+            Pending { reply: app.service.batch(&call, &ops).await?, effect: Effect::None, barrier: None }
+        }
+    };
     let Outcomes { results, len, share } = pending.reply;
     let json = move || {
         Ok(share.hold(json!({ "results": Vec::from_iter(results.into_iter().map(shown)) }).to_string()))

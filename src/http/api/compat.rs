@@ -36,7 +36,10 @@ use crate::{
         expiry::parse_ttl,
         level_name, run_for,
     },
-    service::call::{BYTES, JSON, TEXT},
+    service::{
+        call::{BYTES, JSON, TEXT},
+        local::Effect,
+    },
 };
 
 /// The body of `POST /set`.
@@ -131,8 +134,9 @@ pub(crate) async fn delete(State(app): Shared, request: Request) -> Result<Respo
     let level = headers::durability(&parts.headers)?;
     let deleted = app.node.delete(&key, Condition::Always, level).await?;
     let mut response = json_reply(json!({ "status": "ok", "deleted": deleted.is_some() }));
-    if let Some(written) = deleted {
-        headers::put_written(&mut response, &written, &app.node);
+    match deleted {
+        Some(written) => headers::put_written(&mut response, &written, &app.node),
+        None => drop(response.extensions_mut().insert(Effect::Read)),
     }
     Ok(response)
 }

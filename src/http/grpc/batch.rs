@@ -12,13 +12,13 @@ use super::{
     },
     request::{read, with_levels},
     status,
-    wire::{self, SHORT_MAX, framed, reply},
+    wire::{self, framed, reply},
 };
 use crate::{
-    http::App,
+    http::{App, message::json::body_len_max},
     node::{
         Expiry,
-        error::{Error, Result},
+        error::{Code, Error, Result},
         expiry::ttl_of,
         run_for,
     },
@@ -29,17 +29,24 @@ use crate::{
 };
 
 pub(super) async fn batch(app: Arc<App>, request: Request) -> Result<Response> {
-    // It must fit the limit of another node in base64.
-    let (call, message) = read(&app, request, app.node.value_len_max() * 3 / 2 + SHORT_MAX).await?;
+    let len_max = body_len_max(&app.node);
+    let (call, message) = read(&app, request, len_max).await?;
     let BatchRequest { operations, durability, consistency } =
         run_for(message.len(), move || decode(message)).await?;
     let call = with_levels(call, durability, consistency)?;
     if operations.iter().any(|operation| operation.kind() == Kind::Unspecified) {
         return Err(Error::invalid("each operation needs a kind: get, put or delete"));
     }
+    // The same on every node, also where it need not be forwarded.
+    if operations.iter().map(forwarded_len).sum::<usize>() as u64 > len_max {
+        return Err(Error::new(
+            Code::ValueTooLarge,
+            format!("the batch is too long in base64, max={len_max}"),
+        ));
+    }
     let ops: Vec<_> = operations.into_iter().map(op_of).collect();
     let Outcomes { results, share, .. } = app.service.batch(&call, &ops).await?;
-    Ok(reply([share.hold(framed(&BatchResponse { outcomes: results.into_iter().map(shown).collect() }))]))
+    Ok(reply(share.hold(framed(&BatchResponse { outcomes: results.into_iter().map(shown).collect() }))))
 }
 
 /// Counts the operations first: an empty one has two bytes in the message, and fifty times as many in memory.
@@ -51,6 +58,12 @@ pub(super) fn decode(message: Bytes) -> Result<BatchRequest> {
     }
     check_len(wire::decode::<Count>(message.clone())?.operations.len())?;
     wire::decode(message)
+}
+
+/// At least the length of an operation on its way to another node.
+fn forwarded_len(op: &Operation) -> usize {
+    let fields = 48 + op.ttl_ms.map_or(0, |_| 32) + op.condition.map_or(0, |_| 40);
+    fields + (op.key.len() + op.value.len()) * 4 / 3
 }
 
 fn op_of(operation: Operation) -> Result<Op> {

@@ -7,7 +7,8 @@ use futures_util::stream::try_unfold;
 use tokio::time::sleep;
 
 use super::{
-    request::{Deadline, open_stream, read},
+    deadline::Deadline,
+    request::{open_stream, read},
     wire::{SHORT_MAX, decode, framed, reply, stream},
 };
 use crate::{
@@ -31,7 +32,7 @@ pub(super) async fn check(app: Arc<App>, request: Request) -> Result<Response> {
         SERVICE_UNKNOWN => {
             Err(Error::new(Code::KeyNotFound, format!("there is no such service, service={service:?}")))
         }
-        status => Ok(reply([framed(&status)])),
+        status => Ok(reply(framed(&status))),
     }
 }
 
@@ -51,7 +52,7 @@ pub(super) async fn watch(app: Arc<App>, request: Request) -> Result<Response> {
             sleep(LOOK_EVERY).await;
         }
     });
-    Ok(stream(deadline.limit(changes)))
+    Ok(stream(changes, deadline))
 }
 
 fn status(app: &App, service: &str) -> i32 {

@@ -1,23 +1,25 @@
 //! `Get`, `Put` and `Delete`.
 
-use std::sync::Arc;
+use std::{future::ready, sync::Arc};
 
 use axum::{extract::Request, response::Response};
 use bytes::Bytes;
+use futures_util::{StreamExt, TryStreamExt, stream::once};
 
 use super::{
+    deadline::Deadline,
     messages::{
         DeleteRequest, DeleteResponse, Durability, GetRequest, GetResponse, PutRequest, PutResponse,
         put_request::{self, Lifetime},
     },
     request::{read, with_levels},
-    wire::{SHORT_MAX, decode, framed, framed_before, reply},
+    wire::{SHORT_MAX, decode, framed, framed_before, reply, stream},
 };
 use crate::{
     http::App,
     node::{
         Condition, Expiry, Level, Put,
-        error::{Error, Result},
+        error::{Code, Error, Result},
         expiry::{deadline_of, ttl_of},
     },
     service::call::{BYTES, Found, Guard, Receipt, Seq},
@@ -31,7 +33,8 @@ pub(super) async fn get(app: Arc<App>, request: Request) -> Result<Response> {
         let wrong = || Error::invalid(format!("min_seq must be the seq of a write, got={min_seq:?}"));
         call.min_seq = Some(Seq::parse(&min_seq).ok_or_else(wrong)?);
     }
-    let Found { value, version, content_type, expires_at, staleness } = app.service.get(&call, &key).await?;
+    let Found { value, len, version, content_type, expires_at, staleness } =
+        app.service.get(&call, &key).await?;
     let rest = GetResponse {
         value: Bytes::new(),
         version,
@@ -39,7 +42,10 @@ pub(super) async fn get(app: Arc<App>, request: Request) -> Result<Response> {
         expires_at_ms: expires_at,
         staleness_ms: staleness,
     };
-    Ok(reply([framed_before(&rest, value.len()), value]))
+    let lost = |e| Error::new(Code::Behind, format!("the value did not arrive from another node: {e}"));
+    let pieces =
+        once(ready(Ok(framed_before(&rest, len as usize)))).chain(value.into_data_stream().map_err(lost));
+    Ok(stream(pieces, Deadline::default()))
 }
 
 pub(super) async fn put(app: Arc<App>, request: Request) -> Result<Response> {
@@ -65,7 +71,7 @@ pub(super) async fn put(app: Arc<App>, request: Request) -> Result<Response> {
     let put = Put { key: &key, value, content_type, expiry, condition, level: None };
     let Receipt { seq, created, durability, expires_at } = app.service.put(&call, put).await?;
     let (version, seq, durability) = (seq.lsn, seq.to_string(), number_of(durability));
-    Ok(reply([framed(&PutResponse { version, created, seq, durability, expires_at_ms: expires_at })]))
+    Ok(reply(framed(&PutResponse { version, created, seq, durability, expires_at_ms: expires_at })))
 }
 
 pub(super) async fn delete(app: Arc<App>, request: Request) -> Result<Response> {
@@ -74,7 +80,7 @@ pub(super) async fn delete(app: Arc<App>, request: Request) -> Result<Response> 
     let (call, guard) =
         (with_levels(call, durability, consistency)?, if_version.map_or(Guard::Always, Guard::Version));
     let Receipt { seq, durability, .. } = app.service.delete(&call, &key, guard.condition()).await?;
-    Ok(reply([framed(&DeleteResponse { seq: seq.to_string(), durability: number_of(durability) })]))
+    Ok(reply(framed(&DeleteResponse { seq: seq.to_string(), durability: number_of(durability) })))
 }
 
 fn number_of(level: Option<Level>) -> i32 {

@@ -9,7 +9,8 @@ use prost::{Message, Oneof};
 use tokio::time::timeout;
 
 use super::{
-    request::{Deadline, open_stream},
+    deadline::Deadline,
+    request::open_stream,
     status,
     wire::{Frames, decode, framed, stream},
 };
@@ -106,7 +107,7 @@ pub(super) async fn info(app: Arc<App>, request: Request) -> Result<Response> {
             frames.push(&piece);
         }
     });
-    Ok(stream(deadline.limit(answers)))
+    Ok(stream(answers, deadline))
 }
 
 /// The framed answer to a message.

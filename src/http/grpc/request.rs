@@ -1,21 +1,15 @@
-//! What all calls share: their message, their levels and their deadline.
+//! What all calls share: their message and their levels.
 //!
 //! The layers have checked the client before, so one without a key cannot make the server read a large message.
-
-use std::{future::pending, time::Duration};
 
 use axum::{
     body::Body,
     extract::Request,
-    http::{HeaderMap, HeaderName, header},
+    http::{HeaderName, header},
 };
 use bytes::Bytes;
-use futures_util::{Stream, StreamExt, stream::try_unfold};
 use http_body::SizeHint;
-use tokio::{
-    sync::OwnedSemaphorePermit,
-    time::{Instant, sleep_until},
-};
+use tokio::{sync::OwnedSemaphorePermit, time::Instant};
 
 use super::{
     messages,
@@ -80,74 +74,4 @@ pub(super) fn with_levels(call: Call, durability: i32, consistency: i32) -> Resu
         }
     };
     Ok(Call { durability, consistency, ..call })
-}
-
-/// When the client gives up a call.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Deadline(Option<Instant>);
-
-impl Deadline {
-    /// # Errors
-    /// `InvalidArgument` for a malformed `grpc-timeout`.
-    pub(super) fn of(request: &HeaderMap) -> Result<Deadline> {
-        let Some(text) = request.get("grpc-timeout") else { return Ok(Deadline(None)) };
-        let wrong =
-            || Error::invalid(format!("grpc-timeout must be up to 8 digits and a unit, got={text:?}"));
-        Ok(Deadline(
-            Instant::now().checked_add(text.to_str().ok().and_then(parse_timeout).ok_or_else(wrong)?),
-        ))
-    }
-
-    /// Stops the work when the deadline has passed, and does not begin it after that.
-    pub(super) async fn run<T>(self, work: impl Future<Output = Result<T>>) -> Result<T> {
-        let passed = async {
-            match self.0 {
-                Some(at) if at > Instant::now() => sleep_until(at).await,
-                Some(_) => {}
-                None => pending().await,
-            }
-        };
-        tokio::select! {
-            biased;
-            () = passed => Err(Error::new(Code::OutcomeUnknown, "the deadline of the call has passed; a write may still take effect")),
-            done = work => done,
-        }
-    }
-
-    /// The same for a stream.
-    pub(super) fn limit<T>(self, items: impl Stream<Item = Result<T>>) -> impl Stream<Item = Result<T>> {
-        try_unfold(Box::pin(items), move |mut items| async move {
-            Ok(self.run(async { items.next().await.transpose() }).await?.map(|item| (item, items)))
-        })
-    }
-}
-
-fn parse_timeout(text: &str) -> Option<Duration> {
-    let (digits, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
-    let count: u64 =
-        (digits.len() <= 8 && digits.bytes().all(|b| b.is_ascii_digit())).then(|| digits.parse().ok())??;
-    match unit {
-        "H" => Some(Duration::from_secs(3600 * count)),
-        "M" => Some(Duration::from_secs(60 * count)),
-        "S" => Some(Duration::from_secs(count)),
-        "m" => Some(Duration::from_millis(count)),
-        "u" => Some(Duration::from_micros(count)),
-        "n" => Some(Duration::from_nanos(count)),
-        _ => None,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_timeout_is_up_to_eight_digits_and_a_unit() {
-        let millis = |text| parse_timeout(text).map(|timeout| timeout.as_millis());
-        assert_eq!(
-            ["2H", "2M", "2S", "2m", "2000u", "99999999n"].map(millis),
-            [7_200_000, 120_000, 2000, 2, 2, 99].map(Some)
-        );
-        assert_eq!(["", "S", "1", "1s", "+1S", "100000000n", "1é"].map(millis), [None; 7]);
-    }
 }

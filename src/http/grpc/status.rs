@@ -34,9 +34,9 @@ pub(super) fn translate<S: Next>(
 ) -> impl Future<Output = Reply> + use<S> {
     next.call(request).map_ok(|mut response| {
         if let Some(Failure(error)) = response.extensions_mut().remove() {
-            *response.status_mut() = StatusCode::OK;
             response.headers_mut().extend(failed(&error));
         }
+        *response.status_mut() = StatusCode::OK;
         response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
         response
     })
@@ -44,6 +44,16 @@ pub(super) fn translate<S: Next>(
 
 pub(super) fn ok() -> HeaderMap {
     HeaderMap::from_iter([(STATUS, HeaderValue::from_static("0"))])
+}
+
+/// The client's own deadline has passed, which is no error of the server.
+pub(super) fn expired() -> HeaderMap {
+    let mut map = failed(&Error::new(
+        Code::OutcomeUnknown,
+        "the deadline of the call has passed; a write may still take effect",
+    ));
+    map.insert(CODE, HeaderValue::from_static("deadline-exceeded"));
+    map
 }
 
 /// The status of an error, with its name.

@@ -6,8 +6,9 @@ use axum::{extract::Request, response::Response};
 use futures_util::TryStreamExt;
 
 use super::{
+    deadline::Deadline,
     messages::{self, WatchRequest, WatchResponse},
-    request::{Deadline, read},
+    request::read,
     wire::{SHORT_MAX, decode, framed, stream},
 };
 use crate::{
@@ -40,7 +41,7 @@ pub(super) async fn watch(app: Arc<App>, request: Request) -> Result<Response> {
     let frames = |events: Vec<Event>| {
         Vec::from_iter(events.into_iter().map(|event| framed(&shown(event)))).concat().into()
     };
-    Ok(stream(deadline.limit(app.service.watch(&call, &wanted).await?.map_ok(frames))))
+    Ok(stream(app.service.watch(&call, &wanted).await?.map_ok(frames), deadline))
 }
 
 fn number_of(kind: EventKind) -> i32 {

@@ -4,15 +4,12 @@ use std::{convert::Infallible, future::ready};
 
 use axum::{body::Body, response::Response};
 use bytes::{BufMut, Bytes, BytesMut};
-use futures_util::{
-    Stream, StreamExt,
-    stream::{iter, once},
-};
+use futures_util::{Stream, StreamExt, stream::once};
 use http_body::Frame;
 use http_body_util::StreamBody;
 use prost::Message;
 
-use super::status;
+use super::{deadline::Deadline, status};
 use crate::node::error::{Code, Error, Result};
 
 /// Length of a frame without its message.
@@ -93,17 +90,22 @@ pub(super) fn framed_before(message: &impl Message, first_len: usize) -> Bytes {
     frame.freeze()
 }
 
-/// A successful reply of these bytes.
-pub(super) fn reply<const N: usize>(pieces: [Bytes; N]) -> Response {
-    stream(iter(pieces.into_iter().filter(|piece| !piece.is_empty()).map(Ok)))
+/// A successful reply of one frame.
+pub(super) fn reply(frame: Bytes) -> Response {
+    stream(once(ready(Ok(frame))), Deadline::default())
 }
 
-/// A reply whose status is the first error of the stream, or else success.
-pub(super) fn stream(pieces: impl Stream<Item = Result<Bytes>> + Send + 'static) -> Response {
+/// A reply that ends with the first error of the stream, at the deadline, or else with success.
+pub(super) fn stream(
+    pieces: impl Stream<Item = Result<Bytes>> + Send + 'static,
+    deadline: Deadline,
+) -> Response {
     let frames =
         pieces.map(|piece| piece.map_or_else(|error| Frame::trailers(status::failed(&error)), Frame::data));
     // hyper reads nothing after the first trailers.
-    let frames = frames.chain(once(ready(())).map(|()| Frame::trailers(status::ok())));
+    let end =
+        async move { Frame::trailers(if deadline.has_passed() { status::expired() } else { status::ok() }) };
+    let frames = frames.take_until(deadline.passed()).chain(once(end));
     Response::new(Body::new(StreamBody::new(frames.map(Ok::<_, Infallible>))))
 }
 

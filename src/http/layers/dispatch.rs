@@ -10,7 +10,7 @@ use axum::{
 };
 use serde::Deserialize;
 
-use super::{Next, Reply, Scope};
+use super::{Next, Reply, Scope, caller::check_key};
 use crate::{
     http::{
         App,
@@ -20,7 +20,7 @@ use crate::{
             listing::{self, Page},
             watch,
         },
-        endpoint::{Endpoint, Timeout},
+        endpoint::{Subject, Timeout},
         message::{
             error::Failure,
             headers,
@@ -30,10 +30,11 @@ use crate::{
     },
     node::{
         AckBarrier, Written,
+        access::Pass,
         error::{Code, Error, Result},
     },
     service::{
-        call::{Consistency, Context, Kind},
+        call::{Consistency, Context},
         forward::{self, Hop},
         local::{Effect, Pending},
         routing::Target,
@@ -105,15 +106,20 @@ async fn here(
     if let Some(staleness) = staleness {
         map.insert(headers::STALENESS_MS, HeaderValue::from(staleness.as_millis() as u64));
     }
-    if writes && cx.consistency.is_some() && status.is_success() {
-        let (most, of) = node.replication().acks();
+    put_acks(app, cx, &mut response);
+    Ok(response)
+}
+
+/// Says how many nodes have a write whose client has asked for a level.
+fn put_acks(app: &App, cx: Context, response: &mut Response) {
+    if cx.kind.changes_state() && cx.consistency.is_some() && response.status().is_success() {
+        let (most, of) = app.node.replication().acks();
         let reached = if cx.consistency == Some(Consistency::All) { of } else { most };
-        map.insert(
+        response.headers_mut().insert(
             headers::ACKS,
             HeaderValue::try_from(format!("{reached}/{of}")).expect("digits are a valid header"),
         );
     }
-    Ok(response)
 }
 
 /// A handler says in the extensions of its reply what it has done.
@@ -138,13 +144,25 @@ async fn anywhere(
     mut next: impl Next,
 ) -> Result<Response> {
     let (app, service) = (&*scope.state, &scope.state.service);
+    let subject = scope.endpoint.policy.subject;
+    // The handler checks the keys, but it may run on a node that asks for no API key.
+    let is_restricted = request.extensions().get::<Pass>().is_some();
     loop {
         let (mut copy, mut target) = (None, Target::Any);
         if service.is_sharded(cx) {
             copy = copy_of(app, &mut request).await?;
-            target = target_of(app, &mut request, scope.endpoint).await?;
+        }
+        if service.is_sharded(cx) || is_restricted {
+            target = target_of(app, &mut request, subject).await?;
         }
         if let Some(hop) = service.route(cx, &target, request.headers()).await? {
+            if is_restricted && subject == Subject::Batch {
+                // With this, the handler forwards the operations that are permitted.
+                request.extensions_mut().insert(cx);
+                let Ok(mut reply) = next.call(request).await;
+                put_acks(app, cx, &mut reply);
+                return Ok(reply);
+            }
             let uri = request.uri().clone();
             return service.forward(cx, &hop, request).await.or_else(|error| redirect(error, &hop, &uri));
         }
@@ -179,42 +197,41 @@ async fn copy_of(app: &App, request: &mut Request) -> Result<Option<(Parts, Byte
     Ok(Some((parts, body)))
 }
 
-async fn target_of(app: &App, request: &mut Request, endpoint: Endpoint) -> Result<Target> {
+/// Also checks that the client's API key covers it.
+async fn target_of(app: &App, request: &mut Request, subject: Subject) -> Result<Target> {
+    let (query, is_in_cluster) = (request.uri().query(), app.node.placement().is_some());
     // The handler reports errors in keys and bodies.
-    let by_key = |key: Option<Vec<u8>>| key.map_or(Target::Any, |key| Target::Key(key.into()));
-    let (query, kind) = (request.uri().query(), endpoint.policy.kind);
-    Ok(match endpoint.path {
-        path if path.ends_with("{*key}") => by_key(key::of_path(request.uri().path()).ok()),
-        "/set" | "/delete" if query.is_none_or(str::is_empty) => by_key(key_in_body(app, request).await?),
-        "/set" | "/get" | "/delete" => {
-            let query = Query::parse(query, &["key", "key64", "value", "value64", "ttl"]);
-            by_key(query.and_then(|query| query_key(&query)).ok())
+    let key = match subject {
+        Subject::Path => key::of_path(request.uri().path()).ok(),
+        Subject::Field if query.is_none_or(str::is_empty) => key_in_body(app, request).await?,
+        Subject::Field => Query::parse(query, &["key", "key64", "value", "value64", "ttl"])
+            .and_then(|query| query_key(&query))
+            .ok(),
+        Subject::Watch => {
+            let query = Query::parse(query, &watch::PARAMETERS)?;
+            check_key(request.extensions(), &listing::prefix_of(&query)?)?;
+            return watch::set_of(&query).map(Target::Watched);
         }
-        "/v1/watch" => Target::Watched(watch::set_of(&Query::parse(query, &watch::PARAMETERS)?)?),
-        // Each replica set lists its own keys.
-        "/v1/keys" => {
+        Subject::Listing => {
             app.node.refuse_fenced()?;
             let query = Query::parse(query, &listing::PARAMETERS)?;
-            query
-                .text("cursor")?
-                .map(Page::parse)
-                .transpose()?
-                .map_or(Target::First, |page| Target::Set(page.set))
+            check_key(request.extensions(), &listing::prefix_of(&query)?)?;
+            let page = query.text("cursor")?.map(Page::parse).transpose()?;
+            return Ok(page.map_or(Target::First, |page| Target::Set(page.set)));
         }
-        "/v1/api-keys" | "/v1/api-keys/{name}" | "/cluster/sets/{number}" => {
+        Subject::Cluster if is_in_cluster => {
             // A change would raise the epoch, and win over the live map if the copy is attached later.
-            if kind != Kind::Read {
-                app.node.refuse_detached("the API keys and the sets of its cluster cannot change here")?;
-            }
-            Target::First
+            app.node.refuse_detached("the API keys and the sets of its cluster cannot change here")?;
+            return Ok(Target::First);
         }
-        "/load" => {
+        Subject::File if is_in_cluster => {
             return Err(Error::invalid(
                 "the keys are spread over several replica sets, so an export cannot be loaded here: `emberkeep import` copies it",
             ));
         }
-        _ => Target::Any,
-    })
+        Subject::Here | Subject::Batch | Subject::Cluster | Subject::File => None,
+    };
+    key.map_or(Ok(Target::Any), |key| check_key(request.extensions(), &key).map(|()| Target::Key(key.into())))
 }
 
 #[derive(Deserialize)]

@@ -62,6 +62,7 @@ pub(crate) fn complete<S: Next>(
                     .contains(&response.status())
             {
                 response = watch::try_again(&error);
+                response.extensions_mut().insert(error.code());
                 // The next connection may reach a server that is ready.
                 response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
             }

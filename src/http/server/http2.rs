@@ -67,6 +67,8 @@ pub(crate) async fn is_spoken(stream: &Stream, within: Duration) -> Option<bool>
 /// Serves one connection until either side closes it.
 pub(super) async fn run(stream: Stream, caller: Arc<Caller>, thread: Rc<Thread>, mut stop: Stop) {
     let Http { settings, idle_timeout, .. } = &thread.port.0;
+    // A stream may be silent for hours, so nothing else would notice a client that has vanished.
+    emberkeep_client::probe_when_silent(stream.socket()).ok();
     let io = Guarded::new(stream, settings);
     let load = Rc::new(Load::new());
     let handler = service_fn(|request| {
