@@ -6,207 +6,121 @@ use std::fmt;
 
 use emberkeep_storage::{Error as EngineError, ErrorKind};
 
-/// What went wrong, by name. The names are part of the API.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[non_exhaustive]
-pub enum Code {
-    /// There is no such key, or it has expired.
-    KeyNotFound,
-    /// There is no such export file.
-    ExportNotFound,
-    /// There is no such route.
-    RouteNotFound,
-    /// The route exists, the method does not.
-    MethodNotAllowed,
-    /// A condition of the request does not hold.
-    PreconditionFailed,
-    /// The key is empty, or not encoded correctly.
-    InvalidKey,
-    /// The lifetime is zero, negative, too large or not a number.
-    InvalidTtl,
-    /// Something else about the request is wrong.
-    InvalidArgument,
-    /// Not one of ONE, QUORUM, ALL.
-    InvalidConsistencyLevel,
-    /// The message breaks a rule of its protocol, so the beginning of the next request is uncertain.
-    MalformedRequest,
-    /// The key is longer than the limit.
-    KeyTooLarge,
-    /// The value is longer than the limit.
-    ValueTooLarge,
-    /// The request body is compressed, but bytes are stored as the client sends them.
-    UnsupportedEncoding,
-    /// The client accepts none of the available forms of the value.
-    NotAcceptable,
-    /// The request did not arrive in time.
-    RequestTimeout,
-    /// A browser sent this write for a page of another site.
-    CrossSiteWrite,
-    /// The request is addressed to a host name that is not this server's.
-    HostNotAllowed,
-    /// An export file is damaged; nothing was loaded.
-    CorruptExport,
-    /// The disk is full.
-    StorageFull,
-    /// The cache is full, and its policy evicts nothing.
-    CacheFull,
-    /// The write is larger than the whole cache.
-    CacheTooSmall,
-    /// The log stopped earlier: nothing is written until a restart.
-    WalWriteFailed,
-    /// The write may or may not have happened.
-    OutcomeUnknown,
-    /// A snapshot is being taken already.
-    SnapshotRunning,
-    /// There is no capacity for the request at the moment.
-    Overloaded,
-    /// The server is still loading its data.
-    Recovering,
-    /// The server is stopping.
-    ShuttingDown,
-    /// Stored data is damaged.
-    CorruptRecord,
-    /// Another process uses the data directory.
-    Locked,
-    /// The data is from a newer release, or not ours.
-    Unsupported,
-    /// This node is a replica, and only its primary takes writes.
-    ReadOnly,
-    /// Another node answers this request, and the client has asked not to forward it.
-    Misdirected,
-    /// The key is moving to another replica set. Nothing was done.
-    Moving,
-    /// This node does not yet have the write that the client wants to see.
-    Behind,
-    /// The write that the client wants to see was lost when another node was promoted.
-    LostWrite,
-    /// The other node has frames that are not in the history of this one.
-    Fork,
-    /// The log or the snapshot that the client needs was pruned.
-    TooOld,
-    /// The other node did not prove the peer key.
-    NoPeer,
-    /// This node is not a member of a replica set.
-    NoMember,
-    /// The client has shown no key, or a wrong one.
-    Unauthenticated,
-    /// The client's key does not allow this.
-    PermissionDenied,
-    /// The client has sent too many requests.
-    RateLimited,
-    /// The address cannot be listened on.
-    CannotListen,
-    /// The operating system refused.
-    Io,
+macro_rules! codes {
+    ($($(#[$doc:meta])* $code:ident $name:literal, $title:literal;)*) => {
+        /// What went wrong, by name. The names are part of the API.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+        #[non_exhaustive]
+        pub enum Code {
+            $($(#[$doc])* $code),*
+        }
+
+        impl Code {
+            /// All codes. The index of each is its number.
+            pub const ALL: [Code; 44] = [$(Code::$code),*];
+
+            /// The name for programs.
+            pub fn as_str(self) -> &'static str {
+                [$($name),*][self as usize]
+            }
+
+            /// The name for people.
+            pub fn title(self) -> &'static str {
+                [$($title),*][self as usize]
+            }
+        }
+    };
 }
 
-impl Code {
-    /// All codes. The index of each is its number.
-    pub const ALL: [Code; 44] = [
-        Code::KeyNotFound,
-        Code::ExportNotFound,
-        Code::RouteNotFound,
-        Code::MethodNotAllowed,
-        Code::PreconditionFailed,
-        Code::InvalidKey,
-        Code::InvalidTtl,
-        Code::InvalidArgument,
-        Code::InvalidConsistencyLevel,
-        Code::MalformedRequest,
-        Code::KeyTooLarge,
-        Code::ValueTooLarge,
-        Code::UnsupportedEncoding,
-        Code::NotAcceptable,
-        Code::RequestTimeout,
-        Code::CrossSiteWrite,
-        Code::HostNotAllowed,
-        Code::CorruptExport,
-        Code::StorageFull,
-        Code::CacheFull,
-        Code::CacheTooSmall,
-        Code::WalWriteFailed,
-        Code::OutcomeUnknown,
-        Code::SnapshotRunning,
-        Code::Overloaded,
-        Code::Recovering,
-        Code::ShuttingDown,
-        Code::CorruptRecord,
-        Code::Locked,
-        Code::Unsupported,
-        Code::ReadOnly,
-        Code::Misdirected,
-        Code::Moving,
-        Code::Behind,
-        Code::LostWrite,
-        Code::Fork,
-        Code::TooOld,
-        Code::NoPeer,
-        Code::NoMember,
-        Code::Unauthenticated,
-        Code::PermissionDenied,
-        Code::RateLimited,
-        Code::CannotListen,
-        Code::Io,
-    ];
-
-    /// The name for programs.
-    pub fn as_str(self) -> &'static str {
-        self.texts().0
-    }
-
-    /// The name for people.
-    pub fn title(self) -> &'static str {
-        self.texts().1
-    }
-
-    fn texts(self) -> (&'static str, &'static str) {
-        match self {
-            Code::KeyNotFound => ("key-not-found", "Key not found"),
-            Code::ExportNotFound => ("export-not-found", "Export file not found"),
-            Code::RouteNotFound => ("not-found", "No such route"),
-            Code::MethodNotAllowed => ("method-not-allowed", "Method not allowed"),
-            Code::PreconditionFailed => ("precondition-failed", "Precondition failed"),
-            Code::InvalidKey => ("invalid-key", "Invalid key"),
-            Code::InvalidTtl => ("invalid-ttl", "Invalid time to live"),
-            Code::InvalidArgument => ("invalid-argument", "Invalid request"),
-            Code::InvalidConsistencyLevel => ("invalid-consistency-level", "Invalid consistency level"),
-            Code::MalformedRequest => ("malformed-request", "Malformed request"),
-            Code::KeyTooLarge => ("key-too-large", "Key too large"),
-            Code::ValueTooLarge => ("value-too-large", "Value too large"),
-            Code::UnsupportedEncoding => ("unsupported-encoding", "Content encoding not supported"),
-            Code::NotAcceptable => ("not-acceptable", "No acceptable form"),
-            Code::RequestTimeout => ("request-timeout", "Request took too long to arrive"),
-            Code::CrossSiteWrite => ("cross-site-write", "Write from a browser page refused"),
-            Code::HostNotAllowed => ("host-not-allowed", "Host name not allowed"),
-            Code::CorruptExport => ("corrupt-export", "Export file is damaged"),
-            Code::StorageFull => ("storage-full", "Storage is full"),
-            Code::CacheFull => ("cache-full", "Cache is full"),
-            Code::CacheTooSmall => ("cache-too-small", "Larger than the cache"),
-            Code::WalWriteFailed => ("wal-write-failed", "The log has stopped"),
-            Code::OutcomeUnknown => ("outcome-unknown", "Outcome unknown"),
-            Code::SnapshotRunning => ("snapshot-running", "A snapshot is being taken"),
-            Code::Overloaded => ("overloaded", "Overloaded"),
-            Code::Recovering => ("recovering", "Data is being loaded"),
-            Code::ShuttingDown => ("shutting-down", "Shutting down"),
-            Code::CorruptRecord => ("corrupt-record", "Stored data is damaged"),
-            Code::Locked => ("locked", "Data directory is in use"),
-            Code::Unsupported => ("unsupported", "Data directory cannot be used"),
-            Code::ReadOnly => ("read-only-replica", "This node is a replica"),
-            Code::Misdirected => ("misdirected", "Another node answers this request"),
-            Code::Moving => ("moving", "Key is moving to another replica set"),
-            Code::Behind => ("behind", "Not yet on this node"),
-            Code::LostWrite => ("lost-write", "The write was lost"),
-            Code::Fork => ("fork", "The histories differ"),
-            Code::TooOld => ("too-old", "No longer in the log"),
-            Code::NoPeer => ("no-peer", "For other nodes only"),
-            Code::NoMember => ("no-member", "Not in a replica set"),
-            Code::Unauthenticated => ("unauthenticated", "API key required"),
-            Code::PermissionDenied => ("permission-denied", "Not allowed with this key"),
-            Code::RateLimited => ("rate-limited", "Too many requests"),
-            Code::CannotListen => ("cannot-listen", "Cannot listen"),
-            Code::Io => ("io-error", "The operating system refused"),
-        }
-    }
+codes! {
+    /// There is no such key, or it has expired.
+    KeyNotFound "key-not-found", "Key not found";
+    /// There is no such export file.
+    ExportNotFound "export-not-found", "Export file not found";
+    /// There is no such route.
+    RouteNotFound "not-found", "No such route";
+    /// The route exists, the method does not.
+    MethodNotAllowed "method-not-allowed", "Method not allowed";
+    /// A condition of the request does not hold.
+    PreconditionFailed "precondition-failed", "Precondition failed";
+    /// The key is empty, or not encoded correctly.
+    InvalidKey "invalid-key", "Invalid key";
+    /// The lifetime is zero, negative, too large or not a number.
+    InvalidTtl "invalid-ttl", "Invalid time to live";
+    /// Something else about the request is wrong.
+    InvalidArgument "invalid-argument", "Invalid request";
+    /// Not one of ONE, QUORUM, ALL.
+    InvalidConsistencyLevel "invalid-consistency-level", "Invalid consistency level";
+    /// The message breaks a rule of its protocol, so the beginning of the next request is uncertain.
+    MalformedRequest "malformed-request", "Malformed request";
+    /// The key is longer than the limit.
+    KeyTooLarge "key-too-large", "Key too large";
+    /// The value is longer than the limit.
+    ValueTooLarge "value-too-large", "Value too large";
+    /// The request body is compressed, but bytes are stored as the client sends them.
+    UnsupportedEncoding "unsupported-encoding", "Content encoding not supported";
+    /// The client accepts none of the available forms of the value.
+    NotAcceptable "not-acceptable", "No acceptable form";
+    /// The request did not arrive in time.
+    RequestTimeout "request-timeout", "Request took too long to arrive";
+    /// A browser sent this write for a page of another site.
+    CrossSiteWrite "cross-site-write", "Write from a browser page refused";
+    /// The request is addressed to a host name that is not this server's.
+    HostNotAllowed "host-not-allowed", "Host name not allowed";
+    /// An export file is damaged; nothing was loaded.
+    CorruptExport "corrupt-export", "Export file is damaged";
+    /// The disk is full.
+    StorageFull "storage-full", "Storage is full";
+    /// The cache is full, and its policy evicts nothing.
+    CacheFull "cache-full", "Cache is full";
+    /// The write is larger than the whole cache.
+    CacheTooSmall "cache-too-small", "Larger than the cache";
+    /// The log stopped earlier: nothing is written until a restart.
+    WalWriteFailed "wal-write-failed", "The log has stopped";
+    /// The write may or may not have happened.
+    OutcomeUnknown "outcome-unknown", "Outcome unknown";
+    /// A snapshot is being taken already.
+    SnapshotRunning "snapshot-running", "A snapshot is being taken";
+    /// There is no capacity for the request at the moment.
+    Overloaded "overloaded", "Overloaded";
+    /// The server is still loading its data.
+    Recovering "recovering", "Data is being loaded";
+    /// The server is stopping.
+    ShuttingDown "shutting-down", "Shutting down";
+    /// Stored data is damaged.
+    CorruptRecord "corrupt-record", "Stored data is damaged";
+    /// Another process uses the data directory.
+    Locked "locked", "Data directory is in use";
+    /// The data is from a newer release, or not ours.
+    Unsupported "unsupported", "Data directory cannot be used";
+    /// This node is a replica, and only its primary takes writes.
+    ReadOnly "read-only-replica", "This node is a replica";
+    /// Another node answers this request, and the client has asked not to forward it.
+    Misdirected "misdirected", "Another node answers this request";
+    /// The key is moving to another replica set. Nothing was done.
+    Moving "moving", "Key is moving to another replica set";
+    /// This node does not yet have the write that the client wants to see.
+    Behind "behind", "Not yet on this node";
+    /// The write that the client wants to see was lost when another node was promoted.
+    LostWrite "lost-write", "The write was lost";
+    /// The other node has frames that are not in the history of this one.
+    Fork "fork", "The histories differ";
+    /// The log or the snapshot that the client needs was pruned.
+    TooOld "too-old", "No longer in the log";
+    /// The other node did not prove the peer key.
+    NoPeer "no-peer", "For other nodes only";
+    /// This node is not a member of a replica set.
+    NoMember "no-member", "Not in a replica set";
+    /// The client has shown no key, or a wrong one.
+    Unauthenticated "unauthenticated", "API key required";
+    /// The client's key does not allow this.
+    PermissionDenied "permission-denied", "Not allowed with this key";
+    /// The client has sent too many requests.
+    RateLimited "rate-limited", "Too many requests";
+    /// The address cannot be listened on.
+    CannotListen "cannot-listen", "Cannot listen";
+    /// The operating system refused.
+    Io "io-error", "The operating system refused";
 }
 
 /// An error with its code and a message: lower case, variables last.

@@ -10,23 +10,16 @@
 //! | `GET /v1/log?after=POSITION[&http=ADDRESS][&resp=ADDRESS]` with `Upgrade` | 101, then `replication::record`; 409 if the histories differ, 410 if the log after the position was pruned |
 //! | `POST /v1/log/successor?http=ADDRESS&data_set=ID&term=N` | another node was promoted: this one takes no more writes |
 
-use std::{
-    io,
-    pin::Pin,
-    sync::Arc,
-    task::{Context, Poll, ready},
-    time::Duration,
-};
+use std::{task::Poll, time::Duration};
 
 use axum::{
-    body::{Body, Bytes},
+    body::Body,
     extract::{Request, State},
     http::{HeaderValue, StatusCode, header},
     response::Response,
 };
 use emberkeep_client::Address;
-use http_body::{Frame, SizeHint};
-use tokio::task::{JoinHandle, spawn_blocking};
+use futures_util::stream::try_unfold;
 
 use super::upgrade;
 use crate::{
@@ -37,7 +30,7 @@ use crate::{
         server::guarded::take_over,
     },
     node::{
-        Lsn, SnapshotSource,
+        Lsn,
         access::Pass,
         error::{Code, Error},
         replication::{Advertised, REMOVED},
@@ -130,8 +123,19 @@ pub(crate) async fn file(State(app): Shared, request: Request) -> Result<Respons
     let len = snapshot
         .file_len(file)
         .ok_or_else(|| Error::invalid(format!("there is no such file, file={file}")))?;
-    let body = FileBody { snapshot, file, offset: from, len, next: None };
-    let mut response = reply(StatusCode::PARTIAL_CONTENT, Body::new(body));
+    // Read piece by piece, as the client receives it.
+    let pieces = try_unfold((snapshot, from), move |(snapshot, offset)| {
+        run_blocking(move || {
+            let mut piece = Vec::new();
+            if offset < len {
+                snapshot.read(file, offset, PIECE_LEN, &mut piece).map_err(Error::from_engine)?;
+            }
+            let next = (snapshot, offset + piece.len() as u64);
+            Ok((!piece.is_empty()).then_some((piece, next)))
+        })
+    });
+    let mut response = reply(StatusCode::PARTIAL_CONTENT, Body::from_stream(pieces));
+    response.headers_mut().insert(header::CONTENT_LENGTH, len.saturating_sub(from).into());
     let range = format!("bytes {from}-{}/{len}", len.saturating_sub(1));
     response.headers_mut().insert(header::CONTENT_RANGE, HeaderValue::try_from(range).expect("digits"));
     Ok(response)
@@ -174,40 +178,4 @@ pub(crate) async fn successor(State(app): Shared, request: Request) -> Result<Re
 
 pub(crate) fn remote_host(request: &Request) -> String {
     Caller::of(request).address.to_canonical().to_string()
-}
-
-/// A file of a snapshot, read piece by piece as the client receives it.
-struct FileBody {
-    snapshot: Arc<SnapshotSource>,
-    file: usize,
-    offset: u64,
-    len: u64,
-    next: Option<JoinHandle<io::Result<Vec<u8>>>>,
-}
-
-impl http_body::Body for FileBody {
-    type Data = Bytes;
-    type Error = io::Error;
-
-    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<io::Result<Frame<Bytes>>>> {
-        if self.offset >= self.len {
-            return Poll::Ready(None);
-        }
-        let (snapshot, file, offset) = (self.snapshot.clone(), self.file, self.offset);
-        let read = move || {
-            let mut piece = Vec::new();
-            snapshot.read(file, offset, PIECE_LEN, &mut piece).map_err(io::Error::other).map(|()| piece)
-        };
-        let next = self.next.get_or_insert_with(|| spawn_blocking(read));
-        let piece = ready!(Pin::new(next).poll(cx)).map_err(io::Error::other).flatten();
-        self.next = None;
-        Poll::Ready(Some(piece.map(|piece| {
-            self.offset += piece.len() as u64;
-            Frame::data(piece.into())
-        })))
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        SizeHint::with_exact(self.len.saturating_sub(self.offset))
-    }
 }

@@ -11,23 +11,15 @@
 //! A request counts until the last byte of its reply is sent. Otherwise a client could keep its flow-control window closed, and
 //! any number of replies in memory.
 
-use std::{
-    cell::Cell,
-    future::pending,
-    mem,
-    pin::Pin,
-    rc::Rc,
-    sync::Arc,
-    task::{Context, Poll, ready},
-    time::Duration,
-};
+use std::{cell::Cell, future::pending, mem, rc::Rc, sync::Arc, time::Duration};
 
 use axum::{
     body::{Body, Bytes, HttpBody},
     http::{HeaderValue, Request, Version, header},
     response::Response,
 };
-use http_body::{Frame, SizeHint};
+use http_body::Frame;
+use http_body_util::BodyExt;
 use hyper::{
     body::{Buf, Incoming},
     rt::Executor,
@@ -79,7 +71,9 @@ pub(super) async fn run(stream: Stream, caller: Arc<Caller>, thread: Rc<Thread>,
             };
             let exchange = Exchange::begin(load, room);
             let response = respond(&thread, request, &caller).await;
-            Ok(response.map(|body| Reply { body, exchange }))
+            let unsent =
+                move |frame: Frame<Bytes>| frame.map_data(|bytes| Unsent::new(bytes, exchange.clone()));
+            Ok(response.map(|body| body.map_frame(unsent)))
         }
     });
     let connection = http2::Builder::new(InThisThread)
@@ -222,34 +216,6 @@ impl Drop for Exchange {
     fn drop(&mut self) {
         self.load.requests.update(|requests| requests - 1);
         self.load.has_moved();
-    }
-}
-
-/// The body of a reply.
-struct Reply {
-    body: Body,
-    exchange: Rc<Exchange>,
-}
-
-impl http_body::Body for Reply {
-    type Data = Unsent;
-    type Error = axum::Error;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Unsent>, axum::Error>>> {
-        let frame = ready!(Pin::new(&mut self.body).poll_frame(cx));
-        let unsent = |bytes| Unsent::new(bytes, self.exchange.clone());
-        Poll::Ready(frame.map(|frame| frame.map(|frame| frame.map_data(unsent))))
-    }
-
-    fn is_end_stream(&self) -> bool {
-        self.body.is_end_stream()
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        self.body.size_hint()
     }
 }
 

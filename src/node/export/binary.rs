@@ -22,6 +22,7 @@ use std::{
 
 use crc32fast::Hasher;
 use emberkeep_storage::UnixMillis;
+use flate2::CrcWriter;
 
 use super::{Record, Visit, damaged, failed, file::Source};
 use crate::{
@@ -36,14 +37,14 @@ const BODY_FIXED: usize = 16;
 
 /// Writes the records that `entries` yields, and returns their number.
 pub(super) fn write(out: &mut impl Write, entries: impl FnOnce(&mut Visit<'_>) -> Result<()>) -> Result<u64> {
-    let mut out = Hashing { inner: out, hasher: Hasher::new() };
+    let mut out = CrcWriter::new(out);
     out.write_all(&header()).map_err(unwritten)?;
     let mut count = 0u64;
     entries(&mut |record| {
         count += 1;
         write_record(&mut out, &record).map_err(unwritten)
     })?;
-    let whole = out.hasher.clone().finalize();
+    let whole = out.crc().sum();
     out.write_all(&trailer(count, whole)).map_err(unwritten)?;
     Ok(count)
 }
@@ -61,7 +62,7 @@ pub(super) fn read(source: &mut Source, len_max: u64, visit: &mut Visit<'_>) -> 
         if len == TRAILER {
             return check_trailer(source, crc, count, whole.finalize());
         }
-        if u64::from(len) > source.remaining() {
+        if u64::from(len) > source.limit() {
             return Err(damaged(format!(
                 "a record extends beyond the end of the file, record={}",
                 count + 1
@@ -160,7 +161,7 @@ fn check_trailer(source: &mut Source, crc: u32, count: u64, whole: u32) -> Resul
     if crc.to_le_bytes() != expected[..4] || rest != expected[8..] {
         return Err(damaged("the trailer does not match what comes before it"));
     }
-    if source.remaining() != 0 {
+    if source.limit() != 0 {
         return Err(damaged("there are bytes after the trailer"));
     }
     Ok(())
@@ -194,24 +195,6 @@ fn unread(error: io::Error) -> Error {
     match error.kind() {
         io::ErrorKind::UnexpectedEof => damaged("it ends too early"),
         _ => failed("read", Path::new(""), error),
-    }
-}
-
-/// Writes bytes to `inner`, and computes their checksum.
-struct Hashing<'w, W> {
-    inner: &'w mut W,
-    hasher: Hasher,
-}
-
-impl<W: Write> Write for Hashing<'_, W> {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let n = self.inner.write(bytes)?;
-        self.hasher.update(&bytes[..n]);
-        Ok(n)
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        self.inner.flush()
     }
 }
 

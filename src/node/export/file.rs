@@ -4,7 +4,7 @@
 //! file in place, a crash after leaves the new one. Clients cannot request a name that starts with a dot.
 
 use std::{
-    io::{self, IoSlice, Read, Write},
+    io::{self, BufReader, IoSlice, Read, Write},
     path::{Path, PathBuf},
     sync::Arc,
 };
@@ -119,56 +119,24 @@ impl Drop for NewFile<'_> {
     }
 }
 
-/// A file read front to back.
-pub(super) struct Source {
-    file: Arc<dyn File>,
-    len: u64,
-    /// The offset of the next read from the file.
-    offset: u64,
-    buffer: Vec<u8>,
-    taken: usize,
+/// A file read front to back. Its limit is the number of bytes that are still unread.
+pub(super) type Source = io::Take<BufReader<Cursor>>;
+
+pub(super) fn open(vfs: &dyn Vfs, path: &Path) -> io::Result<Source> {
+    let file = vfs.open(path, OpenMode::Read)?;
+    file.len().map(|len| BufReader::with_capacity(BUFFER, Cursor(file.clone(), 0)).take(len))
 }
 
-impl Source {
-    pub(super) fn open(vfs: &dyn Vfs, path: &Path) -> io::Result<Self> {
-        let file = vfs.open(path, OpenMode::Read)?;
-        let len = file.len()?;
-        Ok(Source { file, len, offset: 0, buffer: Vec::new(), taken: 0 })
-    }
+/// A file, and the offset of the next read.
+pub(super) struct Cursor(Arc<dyn File>, u64);
 
-    /// The number of bytes that are still unread.
-    pub(super) fn remaining(&self) -> u64 {
-        self.len.saturating_sub(self.offset) + (self.buffer.len() - self.taken) as u64
-    }
-
-    fn fill(&mut self) -> io::Result<()> {
-        self.buffer.resize(BUFFER, 0);
-        self.taken = 0;
+impl Read for Cursor {
+    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
         loop {
-            match self.file.read_at(self.offset, &mut self.buffer) {
-                Ok(n) => {
-                    self.buffer.truncate(n);
-                    self.offset += n as u64;
-                    return Ok(());
-                }
+            match self.0.read_at(self.1, out) {
                 Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
-                Err(e) => {
-                    self.buffer.clear();
-                    return Err(e);
-                }
+                read => return read.inspect(|n| self.1 += *n as u64),
             }
         }
-    }
-}
-
-impl Read for Source {
-    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
-        if self.taken == self.buffer.len() {
-            self.fill()?;
-        }
-        let n = out.len().min(self.buffer.len() - self.taken);
-        out[..n].copy_from_slice(&self.buffer[self.taken..self.taken + n]);
-        self.taken += n;
-        Ok(n)
     }
 }

@@ -28,7 +28,6 @@ use emberkeep_storage::{
     vfs::Vfs,
 };
 
-use self::file::Source;
 pub use self::{
     file::NewFile,
     json::{read_line, write_line},
@@ -170,7 +169,7 @@ impl Exports {
         let settings = engine.settings();
         let len_max = record_len_max(settings.max_key_bytes, settings.max_value_bytes);
         let read = |visit: &mut Visit<'_>| -> Result<()> {
-            let mut source = Source::open(&*self.vfs, &path).map_err(|e| failed("open", &path, e))?;
+            let mut source = file::open(&*self.vfs, &path).map_err(|e| failed("open", &path, e))?;
             match name.format {
                 Format::Json => json::read(&mut source, len_max, visit),
                 Format::Binary => binary::read(&mut source, len_max, visit),
@@ -219,7 +218,7 @@ fn record_len_max(key_len_max: usize, value_len_max: usize) -> u64 {
 /// # Errors
 /// `CorruptExport` if it is an export and damaged, `Io`.
 pub fn check(vfs: &dyn Vfs, path: &Path) -> Result<Option<(&'static str, u64)>> {
-    let open = || Source::open(vfs, path).map_err(|e| failed("open", path, e));
+    let open = || file::open(vfs, path).map_err(|e| failed("open", path, e));
     let mut start = Vec::new();
     open()?.take(EXPORT_MAGIC.len() as u64).read_to_end(&mut start).map_err(|e| failed("read", path, e))?;
     let mut records = 0;
