@@ -145,26 +145,44 @@ impl Job {
         progress: &Progress<'_>,
     ) -> Result<Outcome> {
         let forget_before = UnixMillis(SystemClock.wall().0.saturating_sub(self.keep.as_millis() as u64));
-        let mut tries = Tries { failures: 0, restarts: 0, copied: 0, can_resume: D::CAN_RESUME, progress };
-        if let Some(map) = self.cluster_of(&source).filter(|_| shortfall.is_none()) {
-            let (mut map, mut current) = (map.clone(), BTreeSet::new());
-            let (at, sources) = loop {
-                match self.copy_cluster(to, &mut map, &mut current, progress).await {
-                    Ok(cut) => break cut,
-                    Err(error) => tries.after(error).await.map_err(incomplete)?,
-                }
-            };
-            let ends = sources.iter().map(|(number, source)| (*number, source.until.0)).collect();
-            let point = Point { at: at.0, epoch: map.epoch, ends };
-            let outcome = to.commit(at, Some((point, map.clone())), forget_before).await?;
-            self.tell(
-                map.sets.values().flat_map(|set| &set.nodes).map(|node| node.http.clone()).collect(),
-                at,
-            )
-            .await;
-            return Ok(Outcome { sets: map.sets.len(), ..outcome });
+        let tries = Tries { failures: 0, restarts: 0, copied: 0, can_resume: D::CAN_RESUME, progress };
+        match self.cluster_of(&source).filter(|_| shortfall.is_none()) {
+            Some(map) => self.run_cluster(to, map.clone(), tries, forget_before).await,
+            None => self.run_set(to, source, shortfall, tries, forget_before).await,
         }
-        let mut source = source;
+    }
+
+    async fn run_cluster(
+        &self,
+        to: &mut impl Destination,
+        mut map: Map,
+        mut tries: Tries<'_>,
+        forget_before: UnixMillis,
+    ) -> Result<Outcome> {
+        let (mut current, progress) = (BTreeSet::new(), tries.progress);
+        let (at, sources) = loop {
+            match self.copy_cluster(to, &mut map, &mut current, progress).await {
+                Ok(cut) => break cut,
+                Err(error) => tries.after(error).await.map_err(incomplete)?,
+            }
+        };
+        let ends = sources.iter().map(|(number, source)| (*number, source.until.0)).collect();
+        let point = Point { at: at.0, epoch: map.epoch, ends };
+        let outcome = to.commit(at, Some((point, map.clone())), forget_before).await?;
+        self.tell(map.sets.values().flat_map(|set| &set.nodes).map(|node| node.http.clone()).collect(), at)
+            .await;
+        Ok(Outcome { sets: map.sets.len(), ..outcome })
+    }
+
+    async fn run_set(
+        &self,
+        to: &mut impl Destination,
+        mut source: Source,
+        shortfall: Option<String>,
+        mut tries: Tries<'_>,
+        forget_before: UnixMillis,
+    ) -> Result<Outcome> {
+        let progress = tries.progress;
         while let Err(error) = to.catch_up(FIRST, &source, progress).await {
             // A member that is some writes behind the backup.
             if error.code() == Code::Behind
