@@ -397,6 +397,7 @@ async fn a_replica_checks_keys_before_it_forwards_to_a_primary_that_asks_for_non
         let made = primary.request(Method::POST, "/v1/api-keys", body);
         serde_json::from_slice::<serde_json::Value>(&made.body).unwrap()["key"].as_str().unwrap().to_owned()
     };
+    add(br#"{"name":"a","role":"admin"}"#);
     let (reader, shop) =
         (add(br#"{"name":"r","role":"read"}"#), add(br#"{"name":"s","role":"write","prefix":"shop/"}"#));
     let mut replica =
@@ -407,7 +408,7 @@ async fn a_replica_checks_keys_before_it_forwards_to_a_primary_that_asks_for_non
         connect(address).unwrap().request(method, target, &headers, body).unwrap()
     };
     eventually(|| {
-        ask("none", "GET", "/stats", b"").status == 401
+        ask("ek_none", "GET", "/stats", b"").status == 401
             && ask(&shop, "PUT", "/v1/keys/shop/a", b"1").status < 300
     });
     for (method, target, body) in [
