@@ -1,7 +1,9 @@
 //! The same with much data and the shipped binary. It prints the time and the memory of each tool, and the latency of writes beside it.
 
 use std::{
-    env, thread,
+    env,
+    process::Command,
+    thread,
     time::{Duration, Instant},
 };
 
@@ -32,6 +34,9 @@ fn every_tool_with_much_data() {
             Trial::begin(site, topology, megabytes.parse::<usize>().unwrap() * 1_000_000 / BULK_LEN);
         // Measured before each tool, because the disk of a shared machine changes its speed.
         let mut baselines = TOOLS.each_ref().map(|tool| {
+            // What the last tool has left to write would slow the baseline.
+            assert!(Command::new("sync").status().unwrap().success());
+            thread::sleep(BASELINE / 2);
             let p99 = trial.live.busy(&trial.load, || {
                 trial.load.take_p99();
                 thread::sleep(BASELINE);

@@ -88,7 +88,7 @@ impl Bucket {
         }
         let Some(mut log) = source.log(at).await? else { return Ok(false) };
         progress.stage(&format!("copying the log of {}", source.address()), None);
-        while let Some(frames) = log.next(until).await? {
+        while let Some(frames) = log.next(until, PIECE_LEN as usize).await? {
             let ((end, time), len) = (frames.end, frames.bytes.len() as u64);
             self.store.write(&format!("{folder}/log-{}-{}", at.lsn, end.lsn), frames.bytes).await?;
             let last =

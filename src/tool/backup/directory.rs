@@ -32,6 +32,8 @@ use crate::{
 };
 
 const LOCK: &str = "BACKUP.lock";
+/// Bytes of log for one sync. A server on the same disk waits for each.
+const SYNC_LEN: usize = 512 << 10;
 
 pub(super) struct Directory {
     dir: PathBuf,
@@ -196,7 +198,7 @@ async fn follow(source: &Source, archive: &Archive, until: Lsn, progress: &Progr
     }
     let Some(mut log) = source.log(position).await? else { return Ok(false) };
     progress.stage(&format!("copying the log of {}", source.address()), None);
-    while let Some(frames) = log.next(until).await? {
+    while let Some(frames) = log.next(until, SYNC_LEN).await? {
         archive.follow(frames.bytes).map_err(Error::from_engine)?;
         progress.add(frames.bytes.len() as u64);
     }

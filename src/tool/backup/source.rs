@@ -25,8 +25,6 @@ use crate::{
 
 /// A node that is silent for this long is lost: it sends something every 100 ms.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
-/// Frames are gathered up to this many bytes, so that one sync or one object covers many.
-const GATHER_LEN: usize = 8 << 20;
 /// How often it asks for a snapshot that is being taken.
 const SNAPSHOT_POLL: Duration = Duration::from_millis(500);
 
@@ -210,12 +208,13 @@ pub(super) struct Frames<'a> {
 }
 
 impl Log {
-    /// The next frames up to exactly `until`, which must be the same in all calls. `None` when it is reached.
-    pub async fn next(&mut self, until: Lsn) -> Result<Option<Frames<'_>>> {
+    /// About `gather_len` bytes of the next frames, up to exactly `until`, which must be the same in all calls. `None` when it is
+    /// reached.
+    pub async fn next(&mut self, until: Lsn, gather_len: usize) -> Result<Option<Frames<'_>>> {
         let failed = |why: String| Error::new(Code::Io, format!("the log did not arrive: {why}"));
         let mut time = UnixMillis::default();
         self.frames.clear();
-        while self.at.lsn < until && self.frames.len() < GATHER_LEN {
+        while self.at.lsn < until && self.frames.len() < gather_len {
             let malformed = |_| failed("a record is malformed".to_owned());
             let Some((record, len)) = record::decode(&self.buffer).map_err(malformed)? else {
                 self.buffer.reserve(256 << 10);
