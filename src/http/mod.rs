@@ -40,12 +40,13 @@ pub use self::{admin::probes::Loading, api::key, server::recovering::serve_recov
 use self::{
     endpoint::{Endpoint, Handler},
     layers::{
-        Next, access_log, admit, dispatch,
+        Next, admit, dispatch,
         envelope::{self, Edge},
-        layer, metrics,
+        layer, observe,
         origin::Hosts,
     },
     message::body::Bodies,
+    router::Shortcut,
     server::{Http, Routers},
 };
 use crate::{
@@ -55,7 +56,6 @@ use crate::{
     node::{
         Node,
         error::{Code, Error, Result},
-        traffic::Requests,
     },
     replica_set::members::Members,
     replication::source::Source,
@@ -70,7 +70,6 @@ pub(crate) struct App {
     edge: Arc<Edge>,
     hosts: Hosts,
     bodies: Bodies,
-    requests: Arc<Requests>,
     source: Arc<Source>,
     /// `None`: this node is not in a replica set.
     members: Option<Arc<Members>>,
@@ -130,10 +129,13 @@ pub(crate) fn serve_with(
     let budgets = (requests.clone(), Budget::new(settings.inflated_bytes_max));
     let app = Arc::new(App {
         service: Service::new(node.clone(), members.clone(), budgets, settings.request_deadline),
-        edge: Edge::new(&settings, peer_key),
+        edge: Edge::new(
+            &settings,
+            peer_key,
+            Some((node.clone(), node.traffic().serve_http(routes::endpoints))),
+        ),
         hosts: Hosts::new(&settings.allow_hosts, listener.local_addr().map_err(failed)?.ip()),
         bodies: Bodies(requests),
-        requests: node.traffic().serve_http(routes::endpoints),
         source: Arc::new(Source::new(node.clone())),
         open_streams: Arc::new(Semaphore::new(settings.connections_max.div_ceil(4))),
         settings: settings.clone(),
@@ -141,7 +143,7 @@ pub(crate) fn serve_with(
         members,
         cluster,
     });
-    Http { app: Some(app.clone()), routers: Box::new(move || routers(&app)), settings, idle_timeout, tls }
+    Http { edge: app.edge.clone(), routers: Box::new(move || routers(&app)), settings, idle_timeout, tls }
         .serve(listener)
         .map_err(failed)
 }
@@ -152,11 +154,13 @@ fn routers(app: &Arc<App>) -> Routers {
         let app = Arc::new(app.clone());
         service_fn(move |request| run(request, Arc::clone(&*app)).map(Ok))
     };
+    let stack = |endpoint, run| {
+        let dispatched = ServiceBuilder::new().layer(layer(app, endpoint, dispatch::dispatch));
+        checked(app, endpoint, dispatched.service(handler(run)))
+    };
     Routers {
-        http: router::of(|endpoint, run| {
-            let dispatched = ServiceBuilder::new().layer(layer(app, endpoint, dispatch::dispatch));
-            checked(app, endpoint, dispatched.service(handler(run)))
-        }),
+        http: router::of(stack),
+        shortcut: Shortcut::of(stack),
         // Its handlers call the service themselves.
         grpc: grpc::router(|endpoint, run| checked(app, endpoint, handler(run))),
     }
@@ -165,8 +169,7 @@ fn routers(app: &Arc<App>) -> Routers {
 /// The layers that HTTP and gRPC share.
 fn checked<S: Next>(app: &Arc<App>, endpoint: Endpoint, inner: S) -> impl Next + use<S> {
     ServiceBuilder::new()
-        .layer(layer(&app.edge, endpoint, access_log::log))
-        .layer(layer(app, endpoint, metrics::count))
+        .layer(layer(&app.edge, endpoint, observe::observe))
         .layer(layer(&app.edge, endpoint, envelope::complete))
         .layer(layer(app, endpoint, admit::admit))
         .service(inner)

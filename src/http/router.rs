@@ -1,16 +1,23 @@
 //! Builds the axum `Router` from the table of routes.
 
-use std::collections::BTreeMap;
+use std::{
+    cell::{RefCell, RefMut},
+    collections::BTreeMap,
+    convert::Infallible,
+};
 
 use axum::{
     Router,
     extract::Request,
     handler::Handler as _,
+    http::Method,
+    response::Response,
     routing::{MethodFilter, MethodRouter},
 };
+use tower::util::BoxService;
 
 use super::{
-    endpoint::{Endpoint, Handler, Policy, Subject, Timeout},
+    endpoint::{Endpoint, Handler, Policy, Route, Subject, Timeout},
     layers::Next,
     message::error::{self, Dialect, Failure},
     routes::ROUTES,
@@ -40,6 +47,33 @@ pub(super) fn of<S: Next>(stack: impl Fn(Endpoint, Handler) -> S) -> Router {
     })
 }
 
+type Stack = BoxService<Request, Response, Infallible>;
+
+/// The services of `GET` and `PUT /v1/keys/…`, the same as in the router. Its copy of the key and of the service costs a small
+/// request about a tenth of its CPU time, so HTTP/1.1 calls these two directly.
+pub(super) struct Shortcut([(&'static Method, RefCell<Stack>); 2]);
+
+impl Shortcut {
+    pub(super) fn of<S: Next>(stack: impl Fn(Endpoint, Handler) -> S) -> Shortcut {
+        Shortcut([Method::GET, Method::PUT].map(|method| {
+            let (endpoint, route) = row_of(&method, "/v1/keys/{*key}");
+            (&route.method, RefCell::new(BoxService::new(stack(endpoint, route.handler))))
+        }))
+    }
+
+    pub(super) fn find(&self, request: &Request) -> Option<RefMut<'_, Stack>> {
+        let (_, service) = self.0.iter().find(|(method, _)| *method == request.method())?;
+        request.uri().path().starts_with("/v1/keys/").then(|| service.borrow_mut())
+    }
+}
+
+/// The row with this method and path, which must exist.
+pub(super) fn row_of(method: &Method, path: &str) -> (Endpoint, &'static Route) {
+    let is_it = |(_, route): &(_, &Route)| route.method == method && route.path == path;
+    let (row, route) = ROUTES.iter().enumerate().find(is_it).expect("the table has it");
+    (Endpoint { row, path: route.path, policy: route.policy }, route)
+}
+
 /// The endpoint of a request that matches no row.
 pub(super) fn unmatched(path: &'static str, errors: Dialect) -> Endpoint {
     let policy = Policy {
@@ -64,7 +98,7 @@ async fn no_method(request: Request) -> Failure {
 mod tests {
     use std::future::ready;
 
-    use axum::{body::Body, response::Response};
+    use axum::body::Body;
     use tower::{ServiceExt, service_fn};
 
     use super::*;

@@ -17,6 +17,9 @@ pub fn decode64(text: impl AsRef<[u8]>) -> Option<Vec<u8>> {
 
 /// Decodes a part of a URL; `None` if a `%` has no two hexadecimal digits after it.
 pub(crate) fn percent_decoded(text: &str) -> Option<Vec<u8>> {
+    if !text.as_bytes().contains(&b'%') {
+        return Some(text.into());
+    }
     let is_escape =
         |rest: &str| rest.as_bytes().get(..2).is_some_and(|two| two.iter().all(u8::is_ascii_hexdigit));
     // The library leaves a broken escape as it is, which would name another key.

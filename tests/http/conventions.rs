@@ -88,8 +88,14 @@ fn an_idle_connection_outlives_the_header_deadline_until_the_idle_timeout() {
     let places = [Place::new(), Place::new()];
     let mut servers = [places[0].serve(), Process::serve(&places[1].data_dir(), &["--idle-timeout", "1s"])];
     let [mut usual, mut short] = servers.each_mut().map(|server| Client::connect(server.address().unwrap()));
-    assert_eq!(usual.request("GET", "/livez", &[], b"").header("keep-alive"), Some("timeout=75"));
-    assert_eq!(short.request("GET", "/livez", &[], b"").header("keep-alive"), Some("timeout=1"));
+    assert_eq!(
+        usual.request("GET", "/livez", &[("connection", "keep-alive")], b"").header("keep-alive"),
+        Some("timeout=75")
+    );
+    assert_eq!(
+        short.request("GET", "/livez", &[("connection", "keep-alive")], b"").header("keep-alive"),
+        Some("timeout=1")
+    );
     thread::sleep(HttpSettings::default().header_deadline + Duration::from_secs(1));
     assert!(short.is_closed());
     usual.request("GET", "/livez", &[], b"").is(200);

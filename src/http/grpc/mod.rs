@@ -41,11 +41,10 @@ use self::{
     messages::{DeleteRequest, GetRequest, PutRequest, WatchRequest},
 };
 use super::{
-    endpoint::{Endpoint, Handler, Policy},
+    endpoint::{Endpoint, Handler},
     layers::{Next, layer},
     message::error::{Dialect, Failure},
-    router::unmatched,
-    routes::ROUTES,
+    router::{row_of, unmatched},
 };
 use crate::node::{
     access::Right,
@@ -96,11 +95,8 @@ pub(super) fn router<S: Next>(stack: impl Fn(Endpoint, Handler) -> S) -> Router 
     let router =
         Router::new().fallback_service(service(unknown, |request, _| unimplemented(request).boxed()));
     CALLS.iter().fold(router, |router, (call, handler, method, path)| {
-        let row = ROUTES
-            .iter()
-            .position(|route| route.method == method && route.path == *path)
-            .expect("it has a row");
-        let endpoint = Endpoint { row, path, policy: Policy { errors: Dialect::Grpc, ..ROUTES[row].policy } };
+        let (mut endpoint, _) = row_of(method, path);
+        endpoint.policy.errors = Dialect::Grpc;
         router.route(call, any_service(service(endpoint, *handler)))
     })
 }

@@ -18,7 +18,7 @@ use super::{
 use crate::{
     http::{
         App,
-        layers::{access_log::TRACEPARENT, caller::API_KEY},
+        layers::{caller::API_KEY, observe::TRACEPARENT},
         message::{body::Peeked, headers::REQUEST_ID},
     },
     node::{

@@ -34,7 +34,7 @@ use crate::{
         error::{Code, Error, Result},
     },
     service::{
-        call::{Consistency, Context},
+        call::{Consistency, Context, Kind},
         forward::{self, Hop},
         local::{Effect, Pending},
         routing::Target,
@@ -55,7 +55,13 @@ pub(crate) fn dispatch<S: Next>(
         match service.is_sharded(cx) || service.needs_primary(cx) {
             // Boxed: otherwise the future of every request has the size of this one.
             true => (cx, Err(Box::pin(anywhere(scope.clone(), cx, request, next.clone())))),
-            false => (cx, Ok((forward::is_from_member(request.headers()), next.call(request)))),
+            false => (
+                cx,
+                Ok((
+                    cx.kind.changes_state() && forward::is_from_member(request.headers()),
+                    next.call(request),
+                )),
+            ),
         }
     });
     async move {
@@ -81,9 +87,15 @@ fn context(Scope { state: app, endpoint }: &Scope<App>, request: &Request) -> Re
         Timeout::Request | Timeout::Stream => app.settings.request_deadline,
         Timeout::Export => app.settings.export_deadline,
     };
-    let cx =
-        Context { kind, consistency: headers::consistency(map)?, min_seq: headers::min_seq(map)?, timeout };
-    forward::check_received(&app.node, kind, map).map(|()| cx)
+    let mut cx = Context { kind, consistency: None, min_seq: None, timeout };
+    // Most requests have none of our headers, and a search by name would hash each of them.
+    if kind == Kind::Peer
+        || map.keys().any(|name| name.as_str().starts_with("emberkeep-") || name == headers::CONSISTENCY)
+    {
+        (cx.consistency, cx.min_seq) = (headers::consistency(map)?, headers::min_seq(map)?);
+        forward::check_received(&app.node, kind, map)?;
+    }
+    Ok(cx)
 }
 
 /// Runs the handler, which does nothing before it is polled, and holds back its reply.

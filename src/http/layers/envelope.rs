@@ -25,7 +25,11 @@ use crate::{
     },
     name,
     net::peers::Peers,
-    node::error::{Code, Error},
+    node::{
+        Node,
+        error::{Code, Error},
+        traffic::Requests,
+    },
 };
 
 /// The state of the outer layers, which also run while the data is loaded.
@@ -35,13 +39,19 @@ pub(crate) struct Edge {
     pub peers: Peers,
     pub log_requests: bool,
     pub log_slow: Option<Duration>,
+    /// The node and its counters; `None` while the data is loaded.
+    pub served: Option<(Arc<Node>, Arc<Requests>)>,
 }
 
 impl Edge {
-    pub(crate) fn new(settings: &HttpSettings, peer_key: Option<PeerKey>) -> Arc<Edge> {
+    pub(crate) fn new(
+        settings: &HttpSettings,
+        peer_key: Option<PeerKey>,
+        served: Option<(Arc<Node>, Arc<Requests>)>,
+    ) -> Arc<Edge> {
         let HttpSettings { log_requests, log_slow, .. } = *settings;
         let (ids, cors, peers) = (RequestIds::new(), Cors::new(&settings.cors_origins), Peers::new(peer_key));
-        Arc::new(Edge { ids, cors, peers, log_requests, log_slow })
+        Arc::new(Edge { ids, cors, peers, log_requests, log_slow, served })
     }
 }
 

@@ -2,18 +2,17 @@
 //!
 //! | layer | job |
 //! |---|---|
-//! | `access_log`, `metrics` | log and count the request |
+//! | `observe` | counts and logs the request |
 //! | `envelope` | its id, the body of an error, and the headers of `cors` |
 //! | `admit` | checks the API key (`caller`) or the peer key, the host, and the `origin` of a web page |
 //! | `dispatch` | forwards the request to another node, or holds back its reply until its levels are reached |
 
-pub(super) mod access_log;
 pub(super) mod admit;
 pub(super) mod caller;
 pub(super) mod cors;
 pub(super) mod dispatch;
 pub(super) mod envelope;
-pub(super) mod metrics;
+pub(super) mod observe;
 pub(super) mod origin;
 
 use std::{convert::Infallible, sync::Arc};

@@ -18,7 +18,7 @@ impl Query {
     /// `InvalidArgument` for a name that is unknown or given twice, or a broken escape.
     pub(crate) fn parse(query: Option<&str>, allowed: &[&'static str]) -> Result<Query> {
         let mut parameters: Vec<(&'static str, Vec<u8>)> = Vec::new();
-        for pair in query.unwrap_or_default().split('&').filter(|pair| !pair.is_empty()) {
+        for pair in query.into_iter().flat_map(|query| query.split('&')).filter(|pair| !pair.is_empty()) {
             let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
             let name = decoded(name)?;
             let Some(known) = allowed.iter().find(|known| known.as_bytes() == name) else {

@@ -9,12 +9,13 @@ use axum::{
     body::Body,
     http::{HeaderName, HeaderValue, Request, header},
 };
-use futures_util::TryFutureExt;
+use futures_util::{TryFutureExt, future::Either};
 use hyper::{body::Incoming, server::conn::http1, service::service_fn};
 use hyper_util::rt::TokioTimer;
 use tokio::time::sleep;
+use tower::Service as _;
 
-use super::{HEADER_BYTES_MAX, Http, Thread, answer, guarded::Guarded};
+use super::{HEADER_BYTES_MAX, Http, Thread, guarded::Guarded, without_empty_length};
 use crate::{
     http::layers::caller::Caller,
     net::{port::Stop, stream::Stream},
@@ -30,8 +31,21 @@ pub(super) async fn run(stream: Stream, caller: &Arc<Caller>, thread: &Thread, m
     let has_request = Cell::new(false);
     let handler = service_fn(|request: Request<Incoming>| {
         has_request.set(true);
-        answer(&thread.routers.http, request.map(Body::new), caller).map_ok(|mut response| {
-            if !response.status().is_informational() && !response.headers().contains_key(header::CONNECTION) {
+        let mut request = request.map(Body::new);
+        request.extensions_mut().insert(caller.clone());
+        // Clients that read the header send this one (RFC 2068, section 19.7.1).
+        let wants_keep_alive = request
+            .headers()
+            .get(header::CONNECTION)
+            .is_some_and(|token| token.as_bytes().eq_ignore_ascii_case(b"keep-alive"));
+        let reply = match thread.routers.shortcut.find(&request) {
+            Some(mut service) => Either::Left(service.call(request)),
+            None => Either::Right(Box::pin(
+                thread.routers.http.clone().call(request).map_ok(without_empty_length),
+            )),
+        };
+        reply.map_ok(move |mut response| {
+            if wants_keep_alive && !response.headers().contains_key(header::CONNECTION) {
                 response.headers_mut().insert(KEEP_ALIVE, keep_alive.clone());
             }
             response

@@ -31,8 +31,9 @@ use tokio::{
     task::spawn_local,
     time::{Instant, sleep, timeout},
 };
+use tower::ServiceExt;
 
-use super::{HEADER_BYTES_MAX, Http, Thread, answer, guarded::Guarded};
+use super::{HEADER_BYTES_MAX, Http, Thread, guarded::Guarded, without_empty_length};
 use crate::{
     http::{grpc, layers::caller::Caller, message::body::Peeked},
     net::{budget::SMALL, port::Stop, stream::Stream},
@@ -117,8 +118,9 @@ async fn respond(thread: &Thread, request: Request<Incoming>, caller: &Arc<Calle
             Body::new(Peeked::read(mem::take(request.body_mut()), usize::MAX, within).await);
     }
     let router = if grpc::is_call(request.headers()) { &thread.routers.grpc } else { &thread.routers.http };
-    let Ok(response) = answer(router, request, caller).await;
-    response
+    request.extensions_mut().insert(caller.clone());
+    let Ok(response) = router.clone().oneshot(request).await;
+    without_empty_length(response)
 }
 
 /// Moves the host from the target to its header, where the API and other nodes look for it.

@@ -21,16 +21,14 @@ use std::{
 
 use axum::{
     Router,
-    extract::Request,
     http::{StatusCode, header},
+    response::Response,
 };
-use futures_util::TryFutureExt;
 use tokio::sync::Semaphore;
-use tower::Service as _;
 
 use super::{
-    App,
-    layers::{Reply, caller::Caller},
+    layers::{caller::Caller, envelope::Edge},
+    router::Shortcut,
 };
 use crate::{
     config::HttpSettings,
@@ -48,6 +46,7 @@ const HEADER_BYTES_MAX: usize = 64 << 10;
 /// The routes of a port.
 pub(super) struct Routers {
     pub http: Router,
+    pub shortcut: Shortcut,
     pub grpc: Router,
 }
 
@@ -55,8 +54,7 @@ pub(super) struct Routers {
 pub(super) struct Http {
     /// Builds them for a thread.
     pub routers: Box<dyn Fn() -> Routers + Send + Sync>,
-    /// `None` while the data is loaded.
-    pub app: Option<Arc<App>>,
+    pub edge: Arc<Edge>,
     pub settings: HttpSettings,
     /// Closes a connection that has no next request for this long.
     pub idle_timeout: Duration,
@@ -80,20 +78,12 @@ impl Http {
     }
 }
 
-/// Passes a request of this client to a router.
-fn answer(
-    router: &Router,
-    mut request: Request,
-    caller: &Arc<Caller>,
-) -> impl Future<Output = Reply> + use<> {
-    request.extensions_mut().insert(caller.clone());
-    router.clone().call(request).map_ok(|mut response| {
-        // The router adds it to every reply.
-        if matches!(response.status(), StatusCode::NO_CONTENT | StatusCode::NOT_MODIFIED) {
-            response.headers_mut().remove(header::CONTENT_LENGTH);
-        }
-        response
-    })
+/// Removes the length that the router adds to every reply, from one that can have no body.
+fn without_empty_length(mut response: Response) -> Response {
+    if matches!(response.status(), StatusCode::NO_CONTENT | StatusCode::NOT_MODIFIED) {
+        response.headers_mut().remove(header::CONTENT_LENGTH);
+    }
+    response
 }
 
 impl Protocol for Serving {
@@ -113,7 +103,7 @@ impl Protocol for Serving {
 
     async fn serve(thread: Rc<Thread>, stream: Stream, client: SocketAddr, mut stop: Stop) {
         let http = &thread.port.0;
-        let _counted = http.app.as_ref().map(|app| app.requests.connect());
+        let _counted = http.edge.served.as_ref().map(|(_, requests)| requests.connect());
         let is_http2 = tokio::select! {
             biased;
             is_http2 = http2::is_spoken(&stream, http.settings.header_deadline) => is_http2,
@@ -128,15 +118,15 @@ impl Protocol for Serving {
     }
 
     async fn background(thread: Rc<Thread>) {
-        match &thread.port.0.app {
-            Some(app) => GroupCommit::run_on_this_thread(&app.node).await,
+        match &thread.port.0.edge.served {
+            Some((node, _)) => GroupCommit::run_on_this_thread(node).await,
             None => std::future::pending().await,
         }
     }
 
     fn run_thread(&self, run: impl FnOnce()) {
-        match &self.0.app {
-            Some(app) => app.node.run_thread(run),
+        match &self.0.edge.served {
+            Some((node, _)) => node.run_thread(run),
             None => run(),
         }
     }

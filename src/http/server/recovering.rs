@@ -19,11 +19,10 @@ use crate::{
         endpoint::{Endpoint, Handler},
         grpc,
         layers::{
-            access_log,
             caller::Caller,
             cors::Cors,
             envelope::{self, Edge},
-            layer,
+            layer, observe,
         },
         message::error::Failure,
         peer::links,
@@ -48,17 +47,22 @@ pub fn serve_recovering(
     peer_key: Option<PeerKey>,
     tls: Option<Arc<Tls>>,
 ) -> io::Result<Port> {
-    let edge = Edge::new(&settings, peer_key);
+    let edge = Edge::new(&settings, peer_key, None);
+    let shared = edge.clone();
     let stack = move |endpoint: Endpoint, _: Handler| {
         let state = (edge.clone(), loading.clone());
         ServiceBuilder::new()
-            .layer(layer(&edge, endpoint, access_log::log))
+            .layer(layer(&edge, endpoint, observe::observe))
             .layer(layer(&edge, endpoint, envelope::complete))
             .service(service_fn(move |request| ready(Ok(answer(&state.0, &state.1, endpoint, &request)))))
     };
-    let routers = Box::new(move || Routers { http: router::of(&stack), grpc: grpc::router(&stack) });
+    let routers = Box::new(move || Routers {
+        http: router::of(&stack),
+        shortcut: router::Shortcut::of(&stack),
+        grpc: grpc::router(&stack),
+    });
     let settings = HttpSettings { threads: 1, drain_deadline: HAND_OVER, ..settings };
-    Http { routers, app: None, idle_timeout: settings.header_deadline, settings, tls }.serve(listener)
+    Http { routers, edge: shared, idle_timeout: settings.header_deadline, settings, tls }.serve(listener)
 }
 
 fn answer(edge: &Edge, loading: &Loading, endpoint: Endpoint, request: &Request) -> Response {

@@ -1,4 +1,4 @@
-//! Logs one line for each slow request, or for every request with `--log-requests`.
+//! Counts each request, and logs one line for a slow one, or for every one with `--log-requests`.
 //!
 //! A line has the route but never the key or the query: both are user data, and other people read the log.
 //!
@@ -8,7 +8,7 @@ use std::{net::IpAddr, sync::Arc, time::Duration};
 
 use axum::{
     extract::Request,
-    http::{HeaderMap, HeaderName, HeaderValue, Method},
+    http::{HeaderMap, HeaderName, HeaderValue, Method, Uri},
     response::Response,
 };
 use futures_util::TryFutureExt;
@@ -16,23 +16,25 @@ use http_body::Body;
 use tokio::time::Instant;
 
 use super::{Next, Reply, Scope, caller::Caller, envelope::Edge};
-use crate::{http::message::headers::REQUEST_ID, node::error::Code};
+use crate::{
+    http::{endpoint::Timeout, message::headers::REQUEST_ID},
+    node::error::Code,
+};
 
 /// W3C Trace Context. A replica passes it on to its primary, as it does with all headers that concern more than one
 /// connection.
 pub(crate) const TRACEPARENT: HeaderName = HeaderName::from_static("traceparent");
 
-pub(crate) fn log<S: Next>(
+pub(crate) fn observe<S: Next>(
     scope: &Arc<Scope<Edge>>,
     request: Request,
     next: &mut S,
 ) -> impl Future<Output = Reply> + use<S> {
     let mut entry = Entry {
-        logs_all: scope.state.log_requests,
-        slow: scope.state.log_slow,
+        scope: scope.clone(),
         client: Caller::of(&request).address,
         method: request.method().clone(),
-        path: scope.endpoint.path,
+        uri: request.uri().clone(),
         trace: trace_id(request.headers()),
         bytes_in: request.body().size_hint().exact(),
         begun: Instant::now(),
@@ -43,12 +45,10 @@ pub(crate) fn log<S: Next>(
 
 /// The facts about a request that are known before its reply.
 struct Entry {
-    logs_all: bool,
-    slow: Option<Duration>,
+    scope: Arc<Scope<Edge>>,
     client: IpAddr,
     method: Method,
-    /// As written in the table of routes.
-    path: &'static str,
+    uri: Uri,
     trace: Option<HeaderValue>,
     /// `None`: the length of the body is not known in advance.
     bytes_in: Option<u64>,
@@ -60,7 +60,7 @@ impl Drop for Entry {
     fn drop(&mut self) {
         if !self.is_over {
             // The connection ended before there was a reply.
-            self.log(None);
+            self.log(None, self.begun.elapsed());
         }
     }
 }
@@ -68,13 +68,34 @@ impl Drop for Entry {
 impl Entry {
     fn end(&mut self, response: &Response) {
         self.is_over = true;
-        self.log(Some(response));
+        let (endpoint, took) = (&self.scope.endpoint, self.begun.elapsed());
+        if let Some((node, requests)) = &self.scope.state.served {
+            requests.add(
+                endpoint.row,
+                response.status().as_u16(),
+                response.extensions().get().copied(),
+                took,
+            );
+            let slow_log = &node.traffic().slow_log;
+            if endpoint.policy.timeout == Timeout::Request && slow_log.is_slow(took) {
+                // For admins, so with the key, but without the query, which can hold a value.
+                let words = [self.method.as_str(), self.uri.path()].map(str::as_bytes);
+                slow_log.add(
+                    node.now().0 / 1000,
+                    took,
+                    words.into_iter(),
+                    self.client.to_string(),
+                    String::new(),
+                );
+            }
+        }
+        self.log(Some(response), took);
     }
 
-    fn log(&self, response: Option<&Response>) {
-        let took = self.begun.elapsed();
-        let is_slow = self.slow.is_some_and(|slow| took >= slow);
-        if !is_slow && !self.logs_all {
+    fn log(&self, response: Option<&Response>, took: Duration) {
+        let edge = &self.scope.state;
+        let is_slow = edge.log_slow.is_some_and(|slow| took >= slow);
+        if !is_slow && !edge.log_requests {
             return;
         }
         let text = |value: &HeaderValue| value.to_str().unwrap_or_default().to_owned();
@@ -88,7 +109,7 @@ impl Entry {
         };
         tracing::info!(
             method = method_name(&self.method),
-            route = self.path,
+            route = self.scope.endpoint.path,
             status = response.map(|response| response.status().as_u16()),
             code,
             micros = took.as_micros() as u64,
