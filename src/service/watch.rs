@@ -25,6 +25,7 @@ use crate::{
         changes::{Change, ChangePlace, Changes, Watched, What},
         error::{Code, Error, Result},
     },
+    placement::FIRST,
 };
 
 /// Interval of the checks for a revoked key and for a shutdown.
@@ -54,6 +55,9 @@ impl Service {
     /// The same for a request that is inside [`Service::run_local`].
     pub(crate) async fn watch_here(&self, call: &Call, wanted: &Subscription) -> Result<Events> {
         call.check(Right::Reader, &wanted.prefix)?;
+        if let Some(set) = wanted.set.filter(|set| *set != FIRST && self.node.placement().is_none()) {
+            return Err(Error::invalid(format!("there is no replica set {set}, known=[{FIRST}]")));
+        }
         let permit = self.watches.clone().try_acquire_owned().map_err(|_| {
             let what = format!(
                 "this node has reached its limit of {WATCHES_MAX} watching clients: use another node"

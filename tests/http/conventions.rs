@@ -67,6 +67,24 @@ fn an_event_source_continues_after_its_last_event_and_not_at_its_url() {
 }
 
 #[test]
+fn an_event_source_gets_its_first_position_as_an_event_and_only_of_a_set_that_exists() {
+    let server = Server::start();
+    let mut watcher = connect(server.address).unwrap();
+    watcher
+        .send(b"GET /v1/watch?set=1 HTTP/1.1\r\nHost: localhost\r\nAccept: text/event-stream\r\n\r\n")
+        .unwrap();
+    while !String::from_utf8_lossy(watcher.received()).contains("\n\n") {
+        watcher.receive().unwrap();
+    }
+    let received = String::from_utf8_lossy(watcher.received());
+    assert!(
+        received.contains("\nid: ") && received.contains("\nevent: position\ndata: {}\n\n"),
+        "{received}"
+    );
+    server.request("HEAD", "/v1/watch?set=2", &[], b"").is(400);
+}
+
+#[test]
 fn an_event_source_is_told_to_retry_while_the_data_is_loaded() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();

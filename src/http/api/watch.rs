@@ -41,12 +41,13 @@ pub(crate) async fn watch(State(app): Shared, mut request: Request) -> Result<Re
         values: query.flag("values")?,
         set: set_of(&query)?,
     };
+    let is_event_source = headers::accepts(request.headers(), MEDIA_TYPE);
     let call = Call { pass: request.extensions_mut().remove(), ..Call::default() };
     let mut first = RETRY;
     let pieces = app.service.watch_here(&call, &wanted).await?.map(move |events| {
         let mut piece = std::mem::take(&mut first).to_owned();
         match events {
-            Ok(events) => piece.extend(events.into_iter().map(shown)),
+            Ok(events) => piece.extend(events.into_iter().map(|event| shown(event, is_event_source))),
             Err(error) => piece.push_str(&end(&error)),
         }
         Ok::<_, Infallible>(piece)
@@ -90,9 +91,12 @@ fn end(error: &Error) -> String {
     format!("event: end\ndata: {}\n\n", json!({ "code": error.code().as_str(), "detail": error.detail() }))
 }
 
-fn shown(event: Event) -> String {
+fn shown(event: Event, is_event_source: bool) -> String {
     let id = event.position.map_or_else(|| ":".to_owned(), |position| format!("id: {position}"));
-    let Some(kind) = event.kind else { return id + "\n\n" };
+    let Some(kind) = event.kind else {
+        // Some libraries ignore an id without data, and would reconnect without a position.
+        return id + if is_event_source { "\nevent: position\ndata: {}\n\n" } else { "\n\n" };
+    };
     let mut fields = Map::new();
     if let Some(key) = &event.key {
         put_text(&mut fields, "key", key);
