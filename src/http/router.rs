@@ -49,8 +49,8 @@ pub(super) fn of<S: Next>(stack: impl Fn(Endpoint, Handler) -> S) -> Router {
 
 type Stack = BoxService<Request, Response, Infallible>;
 
-/// The services of `GET` and `PUT /v1/keys/…`, the same as in the router. Its copy of the key and of the service costs a small
-/// request about a tenth of its CPU time, so HTTP/1.1 calls these two directly.
+/// The services of `GET` and `PUT /v1/keys/…`, the same as in the router. The router copies the key and the service for
+/// each request, which shows in the CPU time of small ones, so HTTP/1.1 calls these two directly.
 pub(super) struct Shortcut([(&'static Method, RefCell<Stack>); 2]);
 
 impl Shortcut {
