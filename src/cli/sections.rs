@@ -23,7 +23,7 @@ const SECTIONS: [(&str, &str); 7] = [
     ("Logging", "log-format log-level log-requests log-slow"),
 ];
 
-/// What `-h` shows.
+/// The flags that `-h` lists.
 const COMMON: [&str; 6] = ["config", "port", "bind", "data-dir", "fsync", "max-memory"];
 
 /// Gives a setting its heading. Other flags stay as they are.

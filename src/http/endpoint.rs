@@ -29,7 +29,7 @@ pub(super) struct Route {
     pub example: &'static str,
 }
 
-/// What the layers know about a row, or about its absence.
+/// The route that a request has matched, as the layers need it.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Endpoint {
     /// Its index, by which requests are counted; the number of rows if no row matches.
@@ -39,7 +39,7 @@ pub(super) struct Endpoint {
     pub policy: Policy,
 }
 
-/// What applies to a request before its handler runs.
+/// The rules that the layers apply to the requests of a route.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Policy {
     pub kind: Kind,
@@ -51,7 +51,7 @@ pub(super) struct Policy {
     pub timeout: Timeout,
 }
 
-/// What a request is about. This determines its replica set in a cluster, and what is checked before it is forwarded.
+/// Where a request names its keys. The layer `dispatch` uses them to find the replica set and to check the API key's prefix.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Subject {
     /// The node that is asked, or its set.

@@ -83,7 +83,7 @@ impl Service {
         let begin = |(at, op)| {
             let op = call.admit(op)?;
             left.push((at, op, slot_of(&op.key)));
-            // Until it has run.
+            // A placeholder: the first attempt replaces it.
             Ok(Outcome::Deleted)
         };
         let mut results: Vec<_> = ops.iter().enumerate().map(begin).collect();

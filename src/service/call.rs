@@ -93,7 +93,7 @@ impl fmt::Display for Seq {
     }
 }
 
-/// What decides where a request runs, and when its reply leaves.
+/// The service decides by these fields which node runs a request, and when its reply leaves.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Context {
     pub kind: Kind,

@@ -1,4 +1,4 @@
-//! What all calls share: their message and their levels.
+//! Reads the message of a call, and the durability and consistency levels in it.
 //!
 //! The layers have checked the client before, so one without a key cannot make the server read a large message.
 

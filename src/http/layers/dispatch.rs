@@ -209,7 +209,7 @@ async fn copy_of(app: &App, request: &mut Request) -> Result<Option<(Parts, Byte
     Ok(Some((parts, body)))
 }
 
-/// Also checks that the client's API key covers it.
+/// The replica set that must answer a request. Also checks that the client's API key covers its key or prefix.
 async fn target_of(app: &App, request: &mut Request, subject: Subject) -> Result<Target> {
     let (query, is_in_cluster) = (request.uri().query(), app.node.placement().is_some());
     // The handler reports errors in keys and bodies.

@@ -44,7 +44,7 @@ impl<S> Next for S where
 {
 }
 
-/// What a layer knows. Each thread has its own for each route, so that no thread waits for the reference count.
+/// The state and the route of a layer. Each thread has its own for each route, so that no thread waits for the reference count.
 pub(super) struct Scope<T> {
     pub state: Arc<T>,
     pub endpoint: Endpoint,
