@@ -99,31 +99,45 @@ mod tests {
     use std::future::ready;
 
     use axum::body::Body;
-    use tower::{ServiceExt, service_fn};
+    use tower::{Service, ServiceExt, service_fn};
 
     use super::*;
 
     #[tokio::test]
     async fn each_request_reaches_its_row() {
-        let router = of(|endpoint, _| {
+        let stack = |endpoint: Endpoint, _| {
             service_fn(move |_| {
                 ready(Ok(Response::builder().extension(endpoint).body(Body::empty()).unwrap()))
             })
-        });
+        };
+        let (router, shortcut, mut shortened) = (of(stack), Shortcut::of(stack), 0);
         for (request, row, errors) in [
             ("GET /v1/keys/a/%ff", "GET /v1/keys/{*key}", Dialect::Problem),
             ("PUT /v1/keys/", "PUT /v1/keys/{*key}", Dialect::Problem),
             ("HEAD /v1/keys/a", "HEAD /v1/keys/{*key}", Dialect::Problem),
+            ("GET /v1/keys", "GET /v1/keys", Dialect::Problem),
+            ("GET /v1/keys64/YQ", "GET /v1/keys64/{*key}", Dialect::Problem),
             ("HEAD /set", "GET /set", Dialect::Compat),
             ("GET /v1/log/snapshot/7/0", "GET /v1/log/snapshot/{begin}/{file}", Dialect::Problem),
             ("PUT /stats", "- /stats", Dialect::Compat),
             ("POST /nonsense", "- none", Dialect::Problem),
         ] {
             let (method, path) = request.split_once(' ').unwrap();
-            let request = Request::builder().method(method).uri(path).body(Body::empty()).unwrap();
-            let found: Endpoint = *router.clone().oneshot(request).await.unwrap().extensions().get().unwrap();
+            let request = || Request::builder().method(method).uri(path).body(Body::empty()).unwrap();
+            let found: Endpoint =
+                *router.clone().oneshot(request()).await.unwrap().extensions().get().unwrap();
+            let direct = shortcut.find(&request()).map(|mut service| service.call(request()));
+            if let Some(direct) = direct {
+                assert_eq!(
+                    direct.await.unwrap().extensions().get::<Endpoint>().unwrap().row,
+                    found.row,
+                    "{path}"
+                );
+                shortened += 1;
+            }
             let method = ROUTES.get(found.row).map_or("-", |route| route.method.as_str());
             assert_eq!((format!("{method} {}", found.path), found.policy.errors), (row.to_owned(), errors));
         }
+        assert_eq!(shortened, 2);
     }
 }

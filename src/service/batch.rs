@@ -49,6 +49,14 @@ pub(crate) struct Outcomes {
     pub share: Share,
 }
 
+/// An operation without a result, and its index in the batch.
+#[derive(Clone, Copy)]
+struct Part<'o> {
+    at: usize,
+    op: &'o Op,
+    slot: u16,
+}
+
 /// # Errors
 /// `InvalidArgument` for a batch of more than [`OPS_MAX`] operations.
 pub(crate) fn check_len(count: usize) -> Result<()> {
@@ -79,38 +87,27 @@ impl Service {
     pub(crate) async fn batch_here(&self, call: &Call, ops: &[Result<Op>]) -> Pending<Outcomes> {
         let (node, room, mut barrier) = (&self.node, Room::new(&self.requests), AckBarrier::default());
         let moving = || Error::new(Code::Moving, IS_MOVING);
-        let mut left: Vec<(usize, &Op, u16)> = Vec::new();
-        let begin = |(at, op)| {
-            let op = call.admit(op)?;
-            left.push((at, op, slot_of(&op.key)));
-            // A placeholder: the first attempt replaces it.
-            Ok(Outcome::Deleted)
-        };
-        let mut results: Vec<_> = ops.iter().enumerate().map(begin).collect();
+        let (mut left, mut results) = (Vec::new(), Vec::new());
+        for (at, op) in ops.iter().map(|op| call.admit(op)).enumerate() {
+            left.extend(op.as_ref().map(|op| Part { at, op, slot: slot_of(&op.key) }));
+            results.push(op.and_then(|_| Err(moving())));
+        }
         // Only the node that the client has asked retries. Otherwise every node on the way would.
         let attempts = if call.headers.contains_key(FORWARDED_BY) { 1 } else { ATTEMPTS };
         for attempt in 1..=attempts {
             // Each slot's owner is looked up once, so that all operations on the slot run on one set, in their order.
             let (mut owners, mut by_set) = (HashMap::new(), BTreeMap::<_, Vec<_>>::new());
             for part in &left {
-                by_set
-                    .entry(*owners.entry(part.2).or_insert_with(|| self.other_owner(part.2)))
-                    .or_default()
-                    .push(*part);
+                let owner = *owners.entry(part.slot).or_insert_with(|| self.other_owner(part.slot));
+                by_set.entry(owner).or_default().push(*part);
             }
             let here = by_set.remove(&None).unwrap_or_default();
-            let mut asked = Vec::new();
-            for (set, parts) in &by_set {
-                asked.push(self.ask_set(
-                    call,
-                    set.expect("the others"),
-                    parts.iter().map(|part| part.1).collect(),
-                    &room,
-                ));
-            }
+            let asked =
+                by_set.iter().map(|(set, parts)| self.ask_set(call, set.expect("the others"), parts, &room));
+            let asked = Vec::from_iter(asked);
             let own = async {
                 let mut moved = HashSet::new();
-                for (at, op, slot) in here {
+                for Part { at, op, slot } in here {
                     let result = match moved.contains(&slot) {
                         // An earlier operation on this slot has to be retried first.
                         true => Err(moving()),
@@ -130,11 +127,11 @@ impl Service {
             };
             let ((), theirs) = join(Box::pin(own), join_all(asked)).await;
             for (part, result) in by_set.values().flatten().zip(theirs.into_iter().flatten()) {
-                results[part.0] = result;
+                results[part.at] = result;
             }
             // A key may have moved while the batch ran.
-            left.retain(|part| results[part.0].as_ref().is_err_and(|error| error.code() == Code::Moving));
-            let Some(&(.., slot)) = left.first().filter(|_| attempt < attempts) else { break };
+            left.retain(|part| results[part.at].as_ref().is_err_and(|error| error.code() == Code::Moving));
+            let Some(&Part { slot, .. }) = left.first().filter(|_| attempt < attempts) else { break };
             node.wait_for_owner(slot).await.ok();
         }
         let may_have_written = |result: &Result<Outcome>| match result {
@@ -154,7 +151,14 @@ impl Service {
     }
 
     /// Sends operations to another set. If the request fails, each operation gets its error.
-    async fn ask_set(&self, call: &Call, set: u16, ops: Vec<&Op>, room: &Room<'_>) -> Vec<Result<Outcome>> {
+    async fn ask_set(
+        &self,
+        call: &Call,
+        set: u16,
+        parts: &[Part<'_>],
+        room: &Room<'_>,
+    ) -> Vec<Result<Outcome>> {
+        let ops = Vec::from_iter(parts.iter().map(|part| part.op));
         let placement = self.node.placement();
         let nodes = placement.as_ref().map(|placement| placement.map.nodes(set)).unwrap_or_default();
         let asked =

@@ -1,6 +1,10 @@
 //! Takes a request through the two steps of the service: it is forwarded unchanged, or its handler runs here.
 
-use std::{borrow::Cow, pin::pin, sync::Arc};
+use std::{
+    borrow::Cow,
+    pin::{Pin, pin},
+    sync::Arc,
+};
 
 use axum::{
     body::{Body, Bytes, HttpBody},
@@ -52,26 +56,19 @@ pub(crate) fn dispatch<S: Next>(
     let scope = scope.clone();
     let step = context(&scope, &request).map(|cx| {
         let service = &scope.state.service;
-        match service.is_sharded(cx) || service.needs_primary(cx) {
-            // Boxed: otherwise the future of every request has the size of this one.
-            true => (cx, Err(Box::pin(anywhere(scope.clone(), cx, request, next.clone())))),
-            false => (
-                cx,
-                Ok((
-                    cx.kind.changes_state() && forward::is_from_member(request.headers()),
-                    next.call(request),
-                )),
-            ),
+        if service.is_sharded(cx) || service.needs_primary(cx) {
+            return (cx, Step::Route(Box::pin(anywhere(scope.clone(), cx, request, next.clone()))));
         }
+        let is_from_member = cx.kind.changes_state() && forward::is_from_member(request.headers());
+        (cx, Step::Here { is_from_member, handler: next.call(request) })
     });
     async move {
-        let (cx, step) = match step {
-            Ok(step) => step,
+        let (cx, replied) = match step {
+            Ok((cx, Step::Here { is_from_member, handler })) => {
+                (cx, here(&scope.state, cx, is_from_member, handler).await)
+            }
+            Ok((cx, Step::Route(anywhere))) => (cx, anywhere.await),
             Err(error) => return Ok(Failure(error).into_response()),
-        };
-        let replied = match step {
-            Ok((is_from_member, handler)) => here(&scope.state, cx, is_from_member, handler).await,
-            Err(anywhere) => anywhere.await,
         };
         let mut response = replied.unwrap_or_else(|error| Failure(error).into_response());
         if let Some(level) = cx.consistency {
@@ -79,6 +76,13 @@ pub(crate) fn dispatch<S: Next>(
         }
         Ok(response)
     }
+}
+
+enum Step<H, R> {
+    /// This node answers, whatever the key.
+    Here { is_from_member: bool, handler: H },
+    /// Boxed: otherwise the future of every request has the size of this one.
+    Route(Pin<Box<R>>),
 }
 
 fn context(Scope { state: app, endpoint }: &Scope<App>, request: &Request) -> Result<Context> {
@@ -202,11 +206,16 @@ async fn copy_of(app: &App, request: &mut Request) -> Result<Option<(Parts, Byte
     if !app.service.may_retry() || request.body().size_hint().exact().is_none_or(|len| len > COPIED_MAX) {
         return Ok(None);
     }
+    buffer(app, request, COPIED_MAX).await.map(Some)
+}
+
+/// Reads the body, and puts it back. Returns a copy of the request.
+async fn buffer(app: &App, request: &mut Request, limit: u64) -> Result<(Parts, Bytes)> {
     let (mut parts, body) = std::mem::take(request).into_parts();
-    let received = app.bodies.read(&parts, body, COPIED_MAX, app.settings.body_deadline).await?;
-    let body = received.again(&mut parts.extensions);
+    let body =
+        app.bodies.read(&parts, body, limit, app.settings.body_deadline).await?.again(&mut parts.extensions);
     *request = Request::from_parts(parts.clone(), Body::from(body.clone()));
-    Ok(Some((parts, body)))
+    Ok((parts, body))
 }
 
 /// The replica set that must answer a request. Also checks that the client's API key covers its key or prefix.
@@ -254,14 +263,8 @@ struct AnyBody<'a> {
     key64: Option<Cow<'a, str>>,
 }
 
-/// Reads the body, finds the key in it, and leaves the body as it was.
 async fn key_in_body(app: &App, request: &mut Request) -> Result<Option<Vec<u8>>> {
-    let (mut parts, body) = std::mem::take(request).into_parts();
-    let (limit, within) = (body_len_max(&app.node), app.settings.body_deadline);
-    let received = app.bodies.read(&parts, body, limit, within).await?;
-    let body = serde_json::from_slice(emberkeep_client::input::without_bom(&received.bytes));
-    let key = body.ok().and_then(|body: AnyBody<'_>| body_key(body.key, body.key64).ok());
-    let body = received.again(&mut parts.extensions);
-    *request = Request::from_parts(parts, Body::from(body));
-    Ok(key)
+    let (_, body) = buffer(app, request, body_len_max(&app.node)).await?;
+    let body = serde_json::from_slice(emberkeep_client::input::without_bom(&body));
+    Ok(body.ok().and_then(|body: AnyBody<'_>| body_key(body.key, body.key64).ok()))
 }
