@@ -20,7 +20,7 @@ pub enum ErrorKind {
     Busy,
     /// The disk is full. Deletes still work, and writes work again once there is space.
     DiskFull,
-    /// The cache is full and its policy is `noeviction`. Deletes make room.
+    /// The cache is full, and none of its entries may be evicted. Deletes make room.
     CacheFull,
     /// The write is larger than the whole cache. It can never succeed.
     TooLarge,
@@ -49,6 +49,10 @@ pub enum ErrorKind {
     Pruned,
     /// Two histories differ: what one has, the other never had.
     Conflict,
+    /// The key holds another type than the operation needs.
+    WrongType,
+    /// The write needs format version 2: call [`Engine::upgrade_format`](crate::Engine::upgrade_format), and repeat it.
+    NeedsUpgrade,
 }
 
 /// Where damage was found.
@@ -82,6 +86,10 @@ impl Error {
 
     pub(crate) fn invalid(message: impl Into<String>) -> Self {
         Self::new(ErrorKind::Invalid, message)
+    }
+
+    pub(crate) fn wrong_type() -> Self {
+        Self::new(ErrorKind::WrongType, "the key holds a value of another type")
     }
 
     pub(crate) fn io(message: impl Into<String>, source: io::Error) -> Self {

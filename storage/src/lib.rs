@@ -13,7 +13,7 @@
 //! engine  offline                       the public handle; tools for a directory at rest
 //! ledger                                what a member of a replica set keeps besides its data
 //! wal  snapshot  manifest  lock | index  evict   the two halves do not know each other
-//! compress                              compresses and decompresses values
+//! compress  collection                  compresses values; lists, hashes, sets and sorted sets
 //! format                                encodes and decodes what is on disk
 //! vfs  clock  random  watermark  halt  agreement   the seams
 //! lsn  error  settings  allocator  histogram
@@ -22,6 +22,7 @@
 mod agreement;
 pub mod allocator;
 pub mod clock;
+mod collection;
 mod compat;
 pub mod compress;
 pub mod engine;
@@ -85,18 +86,21 @@ pub mod inner {
 pub use crate::{
     agreement::{Agree, unconfirmed},
     clock::{Clock, Moment, SystemClock, UnixMillis},
+    collection::{Collection, Elements},
     compress::{CodecStats, CompressionStats},
     engine::{
-        About, AckBarrier, Action, ActionOutcome, Archive, ArchivedSnapshot, Background, BatchOp,
+        Aborted, About, AckBarrier, Action, ActionOutcome, Archive, ArchivedSnapshot, Background, BatchOp,
         BatchOutcome, Change, ChangePlace, ChangeReader, CheckpointReport, Chosen, Commit, Committed,
-        Components, Condition, Config, Cursor, DataSet, DeleteOutcome, Engine, Entry, Expiry, Explanation,
-        Gate, Incr, IncrOutcome, MaySync, NewValue, OnRemoval, Outgoing, PointInTime, Prepared, Progress,
-        PutOutcome, Ready, RecoveryReport, Restart, Role, ScanPage, ScrubStats, SnapshotCopy, SnapshotSource,
-        Span, Stats, TouchOutcome, Value, What, Write, hit_keys,
+        Components, Condition, Config, Cursor, DataSet, DeleteOutcome, Editor, Engine, Entry, Expiry,
+        Explanation, Gate, Incr, IncrOutcome, MaySync, NewValue, OnRemoval, Outgoing, PATCHED_LEN_MIN,
+        PointInTime, Prepared, Progress, PutOutcome, Ready, RecoveryReport, Restart, Role, ScanPage,
+        ScrubStats, SnapshotCopy, SnapshotSource, Span, Stats, TouchOutcome, Transaction, Value, Waiter,
+        Watch, What, Write, hit_keys,
     },
     error::{Error, ErrorKind, Result},
     evict::PolicyFactory,
     format::{
+        collection::{DataType, Element},
         file_name::{ORIGIN_FILE, ROLE_FILE},
         op::Key,
         payload::{Limit, Reason},
@@ -105,6 +109,6 @@ pub use crate::{
     index::share::{Share, ShareOf},
     lsn::Lsn,
     manifest::holds_data,
-    settings::{Codec, Eviction, Fsync, Level, Settings},
+    settings::{Codec, Eviction, Fsync, Level, Scope, Settings},
     wal::reader::{LogReader, Position},
 };

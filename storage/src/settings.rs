@@ -105,6 +105,19 @@ impl Eviction {
     ];
 }
 
+/// Which entries an [`Eviction`] policy may choose. If none is left, a write that needs room fails with
+/// [`CacheFull`](crate::ErrorKind::CacheFull).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Scope {
+    /// Strings, and collections that have a deadline. So a queue is never evicted.
+    #[default]
+    Standard,
+    /// All entries.
+    All,
+    /// Entries that have a deadline.
+    Volatile,
+}
+
 /// How values are compressed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]

@@ -21,7 +21,7 @@ use crate::{
     lsn::Lsn,
     manifest::ManifestStore,
     random::{Random, os_seed},
-    settings::{Eviction, Fsync, Level, Settings},
+    settings::{Eviction, Fsync, Level, Scope, Settings},
     sync::{AtomicBool, Mutex, Ordering},
     vfs::{DirLock, Vfs, os::OsVfs},
     wal::Wal,
@@ -114,6 +114,8 @@ pub(crate) struct Core {
     pub(super) settings: Settings,
     /// The policy in force.
     pub(super) eviction: Mutex<Eviction>,
+    /// The scope in force.
+    pub(super) scope: Mutex<Scope>,
     /// Held while the policy is switched, and while the index is loaded again.
     pub(super) switching: Mutex<()>,
     pub(super) vfs: Arc<dyn Vfs>,
@@ -136,6 +138,8 @@ pub(crate) struct Core {
     /// Only the files matter: the index stays empty and is never read.
     pub(super) is_archive: bool,
     pub(super) report: RecoveryReport,
+    /// The MANIFEST has format version 2.
+    pub(super) is_upgraded: AtomicBool,
     pub(super) closed: AtomicBool,
     pub(super) background: Background,
     pub(super) lock: Mutex<Option<Box<dyn DirLock>>>,
@@ -197,6 +201,21 @@ impl Core {
             }
             _ => Ok(()),
         }
+    }
+
+    /// Refuses a string, or a name or value in a collection, of this length.
+    pub(super) fn check_value_len(&self, len: usize) -> Result<()> {
+        self.check_len("value", len, self.settings.max_value_bytes)
+    }
+
+    pub(super) fn check_len(&self, what: &str, len: usize, max: usize) -> Result<()> {
+        if len > max {
+            return Err(Error::new(
+                ErrorKind::ValueTooLong,
+                format!("the {what} is longer than the limit, len={len} max={max}"),
+            ));
+        }
+        Ok(())
     }
 
     /// The level at which to acknowledge.

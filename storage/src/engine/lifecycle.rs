@@ -20,7 +20,7 @@ use crate::{
     error::{Error, ErrorKind, Result},
     halt::Halted,
     lsn::Lsn,
-    settings::{Eviction, Fsync, Level, Settings},
+    settings::{Eviction, Fsync, Level, Scope, Settings},
     sync::{Ordering, thread},
     wal::reader::{LogReader, Position},
 };
@@ -60,15 +60,38 @@ impl Engine {
         progress: &dyn Fn(Progress),
         revise: &dyn Fn(&[u8], &mut Settings),
     ) -> Result<Engine> {
+        Self::open_scoped(settings, Scope::default(), components, progress, &|config, settings, _| {
+            revise(config, settings)
+        })
+    }
+
+    /// As [`open_revised`](Self::open_revised), with the scope of eviction, which the configuration may change too.
+    ///
+    /// # Errors
+    /// As [`open`](Self::open).
+    pub fn open_scoped(
+        settings: Settings,
+        scope: Scope,
+        components: Components,
+        progress: &dyn Fn(Progress),
+        revise: &dyn Fn(&[u8], &mut Settings, &mut Scope),
+    ) -> Result<Engine> {
         let core = match settings.fsync {
-            Fsync::Off => memory_only::open(settings, components)?,
+            Fsync::Off => {
+                let core = memory_only::open(settings, components)?;
+                core.set_scope(scope);
+                core
+            }
             _ => {
-                let purpose = Purpose { role: Role::Primary, of: None, is_archive: false, is_member: false };
+                let mut purpose =
+                    Purpose { role: Role::Primary, of: None, is_archive: false, is_member: false, scope };
                 let (mut core, mut first) =
                     open::open(settings.clone(), components.clone(), purpose, progress)?;
                 let mut revised = settings.clone();
-                revise(&core.config.get().bytes, &mut revised);
-                if (revised.max_bytes, revised.eviction) != (settings.max_bytes, settings.eviction) {
+                revise(&core.config.get().bytes, &mut revised, &mut purpose.scope);
+                if (revised.max_bytes, revised.eviction, purpose.scope)
+                    != (settings.max_bytes, settings.eviction, scope)
+                {
                     // Evictions reach the log only when the run begins.
                     drop(core);
                     (core, first) = open::open(revised, components, purpose, progress)?;
@@ -126,7 +149,8 @@ impl Engine {
         if settings.fsync == Fsync::Off {
             return Err(Error::invalid("a replica needs a log, and this engine keeps nothing on a disk"));
         }
-        let purpose = Purpose { role: Role::Replica, of, is_archive: false, is_member };
+        let purpose =
+            Purpose { role: Role::Replica, of, is_archive: false, is_member, scope: Scope::default() };
         Self::open_copy(settings, components, purpose, progress)
     }
 
@@ -174,6 +198,16 @@ impl Engine {
             *self.core.eviction.lock().expect("no panic while it is copied") = eviction;
         }
         Ok(())
+    }
+
+    /// Which entries the policy may evict.
+    pub fn scope(&self) -> Scope {
+        *self.core.scope.lock().expect("no panic while it is copied")
+    }
+
+    /// Changes that, until the engine is closed. Takes as long as [`set_eviction`](Self::set_eviction).
+    pub fn set_scope(&self, scope: Scope) {
+        self.core.set_scope(scope);
     }
 
     /// The time between syncs in force: that of the settings, or the last that was set.
@@ -432,6 +466,13 @@ impl Engine {
 }
 
 impl Core {
+    fn set_scope(&self, scope: Scope) {
+        let _switching = self.switching.lock().expect("no panic while the policy is switched");
+        if std::mem::replace(&mut *self.scope.lock().expect("no panic while it is copied"), scope) != scope {
+            self.index.set_scope(scope, false);
+        }
+    }
+
     /// Ends the engine, once.
     pub(super) fn close(&self, threads: &Threads) -> Result<()> {
         if self.closed.swap(true, Ordering::SeqCst) {

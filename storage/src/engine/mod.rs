@@ -11,6 +11,7 @@
 //! | folder | job |
 //! |---|---|
 //! | `ops` | reads and writes |
+//! | `transaction` | several reads and writes at once, and collections |
 //! | `recovery` | startup |
 //! | `maintenance` | snapshots, scrubbing, expiry, eviction |
 //! | `replication` | replicas, replica sets, slot moves, backups, the change stream |
@@ -18,7 +19,7 @@
 //! Lock order, outermost first: the round of the scrubber, the turn of the checkpointer, MANIFEST, eviction policy,
 //! following, the state of `StartEviction`, stripes in ascending order, the configuration, committer, sync turn, on-disk
 //! state, staging.
-//! The removal listener, the statistics of the scrubber, the spare segments, the runs, the holds and the lists of
+//! The removal listener, the statistics of the scrubber, the spare segments, the runs, the holds, the signals of watchers and the lists of
 //! waiters are leaves: nothing else is locked under them. No I/O and no waiting happens under a stripe, the on-disk
 //! state, staging or a leaf.
 
@@ -33,6 +34,8 @@ mod removal;
 mod replication;
 mod report;
 mod stats;
+mod transaction;
+mod upgrade;
 mod value;
 
 pub use self::{
@@ -57,6 +60,7 @@ pub use self::{
     },
     report::{Progress, RecoveryReport},
     stats::Stats,
+    transaction::{Aborted, Editor, PATCHED_LEN_MIN, Transaction, Waiter, Watch},
     value::{
         Action, ActionOutcome, BatchOp, BatchOutcome, Condition, Cursor, DeleteOutcome, Entry, Expiry, Incr,
         IncrOutcome, PutOutcome, ScanPage, TouchOutcome, Value, Write,

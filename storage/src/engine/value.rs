@@ -4,9 +4,13 @@ use std::{fmt, ops::Deref, time::Duration};
 
 use crate::{
     clock::{Moment, UnixMillis},
+    collection::Collection,
     compress,
-    error::Result,
-    format::op::{Encoding, Key, Put},
+    error::{Error, Result},
+    format::{
+        collection::DataType,
+        op::{Encoding, Key},
+    },
     index::blob::Blob,
     lsn::Lsn,
     settings::{Codec, Level},
@@ -35,20 +39,40 @@ impl Entry {
     ///
     /// # Errors
     /// `Corrupt` if the stored bytes do not inflate to the recorded length; `Unsupported` for
-    /// a codec of a newer release; `Overloaded` if there is no memory.
+    /// a codec of a newer release; `Overloaded` if there is no memory; `WrongType` for a collection.
     pub fn value(&self) -> Result<Value> {
         match self.blob.encoding() {
+            None if self.blob.type_tag() != 0 => Err(Error::wrong_type()),
             None => Ok(self.stored()),
             Some(encoding) => compress::inflate(self.blob.value(), encoding).map(Value::inflated),
         }
     }
 
-    /// Length of the value in bytes, known without inflating it.
+    /// The type of its collection; `None` for a string.
+    pub fn data_type(&self) -> Option<DataType> {
+        self.blob.data_type()
+    }
+
+    /// Its collection, without the fields that have expired at `now`, the [engine's time](crate::Engine::now). `None` for a string.
+    /// Later writes do not change it.
+    pub fn collection(&self, now: UnixMillis) -> Option<Collection<'_>> {
+        self.blob.collection(now)
+    }
+
+    pub(crate) fn blob(&self) -> &Blob {
+        &self.blob
+    }
+
+    /// Length of the value in bytes, known without inflating it. Of a collection: about its memory.
     pub fn value_len(&self) -> usize {
+        if let Some(large) = self.blob.large() {
+            return large.charge() as usize;
+        }
         self.blob.encoding().map_or(self.blob.value().len(), |encoding| encoding.raw_len as usize)
     }
 
-    /// The bytes as they are stored: shared, and compressed if [`encoding`](Self::encoding) says so.
+    /// The bytes as they are stored: shared, and compressed if [`encoding`](Self::encoding) says so. Those of a collection
+    /// are of no use.
     pub fn stored(&self) -> Value {
         Value::shared(self.blob.clone())
     }
@@ -63,9 +87,10 @@ impl Entry {
         self.blob.encoding().and_then(compress::codec_of)
     }
 
-    /// The media type that the writer set, if any.
+    /// The media type that the writer set, if any; or that of the type of its collection.
     pub fn content_type(&self) -> Option<&str> {
-        std::str::from_utf8(self.blob.content_type()).ok().filter(|text| !text.is_empty())
+        let own = std::str::from_utf8(self.blob.content_type()).ok().filter(|text| !text.is_empty());
+        own.or_else(|| self.data_type().map(DataType::media_type))
     }
 
     /// The version: grows with every change of the key, never repeats, also across restarts.
@@ -76,11 +101,6 @@ impl Entry {
     /// When it expires, if it does, by the [engine's time](crate::Engine::now).
     pub fn deadline(&self) -> Option<UnixMillis> {
         self.deadline
-    }
-
-    /// The op that writes it, with its version.
-    pub(crate) fn as_put(&self) -> Put<'_> {
-        Put { version: Some(self.version), ..self.blob.as_put(self.deadline) }
     }
 
     /// The same entry, with its deadline as an instant of the system clock.

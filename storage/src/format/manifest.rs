@@ -16,13 +16,16 @@ use bincode::{
     config::{Configuration, Fixint, Limit, LittleEndian},
 };
 
-use super::{Defect, FORMAT_VERSION, checksum::crc32, reader::Reader};
+use super::{Defect, FORMAT_VERSION, FORMAT_VERSION_MAX, checksum::crc32, reader::Reader};
 
 /// The longest body that is read or written: some ten thousand segments.
 pub const MANIFEST_BODY_MAX: usize = 1 << 20;
 
 /// Feature bit: the segments may still be in `wal/migration/`, and those in `wal/` of early version 1.
 pub(crate) const MIGRATING: u32 = 1 << 31;
+
+/// Feature bit: the data set may hold collections and edits. It is set exactly in format version 2.
+pub(crate) const COLLECTIONS: u32 = 1 << 30;
 
 const MAGIC: [u8; 8] = *b"EMBRKMAN";
 const HEAD_LEN: usize = 28;
@@ -41,7 +44,7 @@ pub struct Manifest {
     pub node_id: [u8; 16],
     /// Seed of all header checksums. Secret.
     pub salt: u64,
-    /// Features that a reader must know. Only bit 31 exists, and only during a migration.
+    /// Features that a reader must know. Bit 30: format version 2. Bit 31: a migration is unfinished.
     pub features: u32,
     /// The snapshot that recovery starts from.
     pub snapshot: Option<SnapshotMeta>,
@@ -164,13 +167,18 @@ pub struct CleanStop {
 }
 
 impl Manifest {
+    /// The format version of the data set.
+    pub fn format_version(&self) -> u16 {
+        if self.features & COLLECTIONS == 0 { FORMAT_VERSION } else { FORMAT_VERSION_MAX }
+    }
+
     /// The bytes of one generation.
     pub fn encode(&self, generation: u64) -> Vec<u8> {
         let body = bincode::encode_to_vec(self, CODEC).expect("a manifest of bounded size encodes");
         assert!(body.len() <= MANIFEST_BODY_MAX, "body_len={}", body.len());
         let mut out = Vec::with_capacity(HEAD_LEN + body.len());
         out.extend_from_slice(&MAGIC);
-        out.extend_from_slice(&FORMAT_VERSION.to_le_bytes());
+        out.extend_from_slice(&self.format_version().to_le_bytes());
         out.extend_from_slice(&[0; 2]);
         out.extend_from_slice(&(body.len() as u32).to_le_bytes());
         out.extend_from_slice(&generation.to_le_bytes());
@@ -185,8 +193,11 @@ impl Manifest {
     /// The [`Defect`]; `Magic` and `Version` are reported before the checksum.
     pub fn decode(bytes: &[u8]) -> Result<(u64, Manifest), Defect> {
         let (generation, manifest) = decode_as::<Manifest>(bytes)?;
-        match manifest.features {
-            0 => Ok((generation, manifest)),
+        match manifest.features & !COLLECTIONS {
+            0 if bytes[MAGIC.len()..].starts_with(&manifest.format_version().to_le_bytes()) => {
+                Ok((generation, manifest))
+            }
+            0 => Err(Defect::Reserved),
             bits => Err(Defect::Features(bits)),
         }
     }
@@ -199,7 +210,7 @@ pub(crate) fn decode_as<T: Decode<()>>(bytes: &[u8]) -> Result<(u64, T), Defect>
         return Err(Defect::Magic);
     }
     let version = r.u16()?;
-    if version > FORMAT_VERSION {
+    if version > FORMAT_VERSION_MAX {
         return Err(Defect::Version(version));
     }
     let zero = r.u16()?;

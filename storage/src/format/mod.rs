@@ -2,9 +2,10 @@
 //! No disk, no clock, no locks; decoding never panics and never allocates more than its input justifies.
 //!
 //! All integers are little-endian. `varint` is LEB128, at most ten bytes, in its shortest form.
-//! Files of version 1 are pinned byte by byte in `storage/tests/golden/v1/`.
+//! Files of each version are pinned byte by byte in `storage/tests/golden/`.
 
 pub mod checksum;
+pub mod collection;
 pub mod early_v1;
 pub mod file_name;
 pub mod frame;
@@ -19,8 +20,11 @@ pub mod snapshot;
 
 use std::fmt;
 
-/// The version of all file formats of this release.
+/// The version of a new data set, and of the headers of all segments and snapshots.
 pub const FORMAT_VERSION: u16 = 1;
+/// The version of a data set after [`Engine::upgrade_format`](crate::Engine::upgrade_format): it may hold what [`collection`]
+/// describes. Its MANIFEST has this number.
+pub const FORMAT_VERSION_MAX: u16 = 2;
 
 /// Why bytes do not decode. The caller decides what that means: a torn tail and a damaged sector look the same here.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,9 +59,9 @@ impl fmt::Display for Defect {
             Defect::Truncated => f.write_str("ends too early"),
             Defect::Unwritten => f.write_str("never written"),
             Defect::Magic => f.write_str("wrong magic number"),
-            Defect::Version(v) => write!(f, "format version {v} is newer than {FORMAT_VERSION}"),
+            Defect::Version(v) => write!(f, "format version {v} is newer than this release reads"),
             Defect::Features(bits) => {
-                write!(f, "feature bits {bits:#x} are not known to format version {FORMAT_VERSION}")
+                write!(f, "feature bits {bits:#x} are not known to format version {FORMAT_VERSION_MAX}")
             }
             Defect::HeaderChecksum => f.write_str("header checksum mismatch"),
             Defect::PayloadChecksum => f.write_str("payload checksum mismatch"),

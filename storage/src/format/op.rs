@@ -1,4 +1,4 @@
-//! Ops: what one record does to one key. An op is *resolved*: it holds the full new value and an
+//! Ops: what one record does to one key. An op is *resolved*: it holds the new value or the exact change, and an
 //! absolute deadline, never "add one" or "in ten seconds", so that applying it is a pure
 //! function of the state and the op.
 //!
@@ -6,7 +6,7 @@
 //! u8      kind         1 put, 2 delete, 3 touch (0 is invalid)
 //! u8      flags        1 deadline, 2 version, 4 codec, 8 content type; the rest zero
 //! varint  namespace    at most 65535
-//! u8      type tag     0 = bytes (room for hashes); zero for delete and touch
+//! u8      type tag     0 = bytes, else see `format::collection`; zero for delete and touch
 //! varint  key length   1..=16384
 //! [u8]    key
 //! u64     deadline     ms since 1970, if flag 1            put, touch (touch without: no deadline)
@@ -21,6 +21,7 @@
 
 use super::{
     Defect,
+    collection::{self, Tag},
     reader::{Reader, put_varint},
 };
 use crate::{
@@ -78,7 +79,7 @@ pub struct Encoding {
 pub struct Put<'a> {
     /// The key.
     pub key: Key<'a>,
-    /// What kind of value: 0 for bytes.
+    /// What the value is, see [`Tag`]: 0 for bytes.
     pub type_tag: u8,
     /// When it expires; `None` never.
     pub deadline: Option<UnixMillis>,
@@ -151,20 +152,35 @@ impl<'a> Op<'a> {
         }
         let namespace = u16::try_from(r.varint()?).map_err(|_| Defect::Length)?;
         let type_tag = r.u8()?;
-        if type_tag != 0 {
-            return Err(Defect::Unknown);
-        }
+        let tag =
+            Tag::of(type_tag).filter(|tag| kind == KIND_PUT || *tag == Tag::String).ok_or(Defect::Unknown)?;
         let key = Key { namespace, bytes: decode_key(r)? };
         let deadline = (flags & FLAG_DEADLINE != 0).then(|| r.u64().map(UnixMillis)).transpose()?;
         match kind {
             KIND_DELETE => Ok(Op::Delete(key)),
             KIND_TOUCH => Ok(Op::Touch { key, deadline }),
-            _ => decode_put(r, flags, key, type_tag, deadline).map(Op::Put),
+            _ => {
+                let put = decode_put(r, flags, key, type_tag, deadline)?;
+                collection::check(tag, &put).map(|()| Op::Put(put))
+            }
         }
     }
 }
 
-impl Put<'_> {
+impl<'a> Put<'a> {
+    /// A put without deadline, version and metadata.
+    pub(crate) fn plain(key: Key<'a>, tag: Tag, value: &'a [u8]) -> Put<'a> {
+        Put {
+            key,
+            type_tag: tag.byte(),
+            deadline: None,
+            version: None,
+            encoding: None,
+            content_type: &[],
+            value,
+        }
+    }
+
     /// Appends everything but the value itself, so that a large value need not be copied.
     pub fn encode_head(&self, out: &mut Vec<u8>) {
         let mut flags = 0;

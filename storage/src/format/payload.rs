@@ -6,7 +6,7 @@
 //! Remove               u8 reason (1 expired; evicted: 2 byte limit, 4 entry limit, 5 at a start; 6 a copy
 //!                      of an entry that another data set serves), varint count (>= 1), then per entry:
 //!                      varint namespace, varint key length, key, varint version;
-//!                      or u8 3 and varint LSN: all entries that were last written before it, evicted;
+//!                      or u8 3 and varint LSN: all strings that were last written before it, evicted;
 //!                      with LSN 0 the frame changes nothing
 //! Flush                u8 scope (0 all, 1 one namespace), varint namespace (0 for all)
 //! RunStart             [16] run id, [16] node id, u64 previous LSN, u32 previous header_crc
@@ -17,6 +17,7 @@
 
 use super::{
     Defect,
+    collection::Tag,
     frame::{Frame, Kind},
     op::{Key, Op, decode_key},
     reader::{Reader, put_varint},
@@ -157,7 +158,7 @@ pub fn decode<'a>(frame: &Frame<'a>) -> Result<Payload<'a>, Defect> {
     let mut r = Reader::new(frame.payload);
     let payload = match frame.header.kind {
         kind @ (Kind::Put | Kind::Delete | Kind::Touch) => {
-            let op = Op::decode(&mut r)?;
+            let op = decode_op(&mut r)?;
             if op_kind(&op) != kind {
                 return Err(Defect::Malformed);
             }
@@ -198,7 +199,29 @@ pub fn decode<'a>(frame: &Frame<'a>) -> Result<Payload<'a>, Defect> {
 }
 
 fn decode_ops<'a>(r: &mut Reader<'a>) -> Result<Ops<'a>, Defect> {
-    checked(r, |r| Op::decode(r).map(drop)).map(Ops)
+    checked(r, |r| decode_op(r).map(drop)).map(Ops)
+}
+
+/// An op of the log, which holds no parts.
+fn decode_op<'a>(r: &mut Reader<'a>) -> Result<Op<'a>, Defect> {
+    match Op::decode(r)? {
+        Op::Put(put) if put.type_tag != 0 && matches!(Tag::of_put(&put), Tag::Part(_)) => {
+            Err(Defect::Malformed)
+        }
+        op => Ok(op),
+    }
+}
+
+impl Payload<'_> {
+    /// Whether it holds something that format version 1 does not have.
+    pub(crate) fn needs_version_2(&self) -> bool {
+        let is_tagged = |op: Op<'_>| matches!(op, Op::Put(put) if put.type_tag != 0);
+        match *self {
+            Payload::Op(op) => is_tagged(op),
+            Payload::Txn(ops) | Payload::Move(ops) => ops.iter().any(is_tagged),
+            _ => false,
+        }
+    }
 }
 
 /// The frame kind of a single op.

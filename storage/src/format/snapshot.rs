@@ -26,13 +26,15 @@
 //! ```
 //!
 //! An entry in a block: `u64 lsn`, `u8 hint` and `u16 rank` (eviction state: what the policy kept,
-//! and the place in its order from 0 = evicted first), then a put op (`format::op`).
+//! and the place in its order from 0 = evicted first), then a put op (`format::op`). A large
+//! collection is several consecutive entries, its parts (`format::collection`).
 
 use std::fmt;
 
 use super::{
     Defect, FORMAT_VERSION,
     checksum::Salt,
+    collection::Tag,
     op::{Op, Put},
     reader::Reader,
 };
@@ -126,6 +128,9 @@ pub fn decode_entries<'a>(
     for _ in 0..count {
         let (lsn, hint, rank) = (r.u64()?, r.u8()?, r.u16()?);
         let Op::Put(put) = Op::decode(&mut r)? else { return Err(Defect::Unknown) };
+        if put.type_tag != 0 && matches!(Tag::of_put(&put), Tag::Edit(_)) {
+            return Err(Defect::Malformed);
+        }
         each(SnapshotEntry { lsn, hint, rank, put });
     }
     r.finish().map_err(|_| Defect::Length)

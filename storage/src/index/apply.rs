@@ -14,7 +14,10 @@
 use crate::{
     clock::UnixMillis,
     evict::policy::Policy,
-    format::op::{Key, Op},
+    format::{
+        collection::{Items, Packed, Tag},
+        op::{Key, Op, Put},
+    },
     index::{
         blob::Blob,
         slab::Slot,
@@ -28,6 +31,8 @@ use crate::{
 pub(crate) enum Change {
     /// The key has this value and this deadline.
     Put(Blob, Option<UnixMillis>),
+    /// The value changes as the op in this blob says (`format::collection`), and the key has this deadline.
+    Edit(Blob, Option<UnixMillis>),
     /// The key has this deadline. Its value stays.
     Touch(Option<UnixMillis>),
     /// The key is absent.
@@ -38,10 +43,32 @@ pub(crate) enum Change {
 }
 
 impl Change {
-    /// The op that the log stores for it.
+    /// The change of a put in the log.
+    pub(crate) fn of_put(put: &Put<'_>) -> Change {
+        match put.type_tag {
+            0 => Change::Put(Blob::new(put), put.deadline),
+            _ if matches!(Tag::of_put(put), Tag::Edit(_)) => Change::Edit(Blob::new(put), put.deadline),
+            _ => Change::Put(Blob::of_put(put), put.deadline),
+        }
+    }
+
+    /// Appends the op that the log stores for it.
+    pub(crate) fn encode(&self, key: Key<'_>, out: &mut Vec<u8>) {
+        if let Change::Put(blob, deadline) = self
+            && let (Some(large), Some(data_type)) = (blob.large(), blob.data_type())
+        {
+            let (mut items, mut value) = (Vec::new(), Vec::new());
+            let count = large.pack(0, usize::MAX, &mut items);
+            Packed::new(data_type, count, Items(&items)).encode(&mut value);
+            return Op::Put(Put { value: &value, ..blob.as_put(*deadline) }).encode(out);
+        }
+        self.op(key).encode(out);
+    }
+
+    /// The same op, unless it puts a large collection.
     pub(crate) fn op<'a>(&'a self, key: Key<'a>) -> Op<'a> {
         match self {
-            Change::Put(blob, deadline) => Op::Put(blob.as_put(*deadline)),
+            Change::Put(blob, deadline) | Change::Edit(blob, deadline) => Op::Put(blob.as_put(*deadline)),
             Change::Touch(deadline) => Op::Touch { key, deadline: *deadline },
             Change::Remove { .. } => Op::Delete(key),
         }
@@ -72,31 +99,52 @@ impl Stripe {
         change: Change,
         keeps_tombstones: bool,
     ) -> Option<Blob> {
-        match (change, lookup) {
+        let (slot, old) = match (change, lookup) {
             (Change::Put(blob, deadline), Lookup::Found(slot)) if self.slab[slot].is_live() => {
                 let old = self.overwrite(slot, blob, lsn, deadline);
                 self.hit(slot);
-                Some(old)
+                (slot, Some(old))
             }
             (Change::Put(blob, deadline), lookup) => {
                 let slot = match lookup {
                     Lookup::Found(tombstone) => self.revive(tombstone, blob, lsn, deadline),
                     Lookup::Missing { hash } => self.add(hash, blob, lsn, deadline),
                 };
-                self.policy.on_insert(&mut self.slab, slot);
-                None
+                match self.may_evict(slot) {
+                    true => self.policy.on_insert(&mut self.slab, slot),
+                    false => self.protect(slot, true),
+                }
+                (slot, None)
+            }
+            (Change::Edit(edit, deadline), Lookup::Found(slot)) => {
+                self.edit(slot, &edit, lsn, deadline);
+                self.hit(slot);
+                (slot, None)
             }
             (Change::Touch(deadline), Lookup::Found(slot)) => {
                 self.redate(slot, deadline, lsn);
-                None
+                (slot, None)
             }
-            (Change::Remove { evicted }, Lookup::Found(slot)) if keeps_tombstones => {
-                Some(self.remove_with_tombstone(slot, lsn, evicted))
+            (Change::Remove { evicted }, Lookup::Found(slot)) => {
+                self.tell_removal(slot);
+                return Some(match keeps_tombstones {
+                    true => self.remove_with_tombstone(slot, lsn, evicted),
+                    false => self.remove(slot, evicted),
+                });
             }
-            (Change::Remove { evicted }, Lookup::Found(slot)) => Some(self.remove(slot, evicted)),
-            (Change::Touch(_) | Change::Remove { .. }, Lookup::Missing { .. }) => {
-                unreachable!("only a key that is here is touched or removed")
+            (Change::Edit(..) | Change::Touch(_) | Change::Remove { .. }, Lookup::Missing { .. }) => {
+                unreachable!("only a key that is here is edited, touched or removed")
             }
+        };
+        if !self.watchers.is_empty() {
+            self.watchers.written(self.slab[slot].hash, self.slab[slot].blob());
+        }
+        old
+    }
+
+    fn tell_removal(&self, slot: Slot) {
+        if !self.watchers.is_empty() {
+            self.watchers.removed(self.slab[slot].hash, self.slab[slot].blob().key());
         }
     }
 
@@ -105,15 +153,18 @@ impl Stripe {
     ///
     /// Removes tombstones too: [`flushed_at`](Self::flushed_at) is newer and replaces them.
     pub(crate) fn flush(&mut self, namespace: Option<u16>, before: Lsn) -> usize {
+        self.remove_older(before, |blob| namespace.is_none_or(|namespace| blob.key().namespace == namespace))
+    }
+
+    /// The same for the chosen entries.
+    pub(super) fn remove_older(&mut self, before: Lsn, is_chosen: impl Fn(&Blob) -> bool) -> usize {
         self.flushed_at = self.flushed_at.max(before);
         let live = self.len();
         self.tracked(|stripe| {
             for slot in 0..stripe.slab.end() as Slot {
                 let entry = &stripe.slab[slot];
-                let ends = !entry.is_free()
-                    && entry.lsn < before
-                    && namespace.is_none_or(|namespace| entry.blob().key().namespace == namespace);
-                if ends {
+                if !entry.is_free() && entry.lsn < before && is_chosen(entry.blob()) {
+                    stripe.tell_removal(slot);
                     stripe.remove(slot, false);
                 }
             }
@@ -126,7 +177,11 @@ impl Stripe {
     pub(crate) fn flush_all(&mut self, empty: Stripe, lsn: Lsn) -> Stripe {
         assert!(empty.len() == 0, "the stripe that takes over is empty");
         self.tracked(|stripe| {
-            let ended = std::mem::replace(stripe, empty);
+            let mut ended = std::mem::replace(stripe, empty);
+            ended.watchers.flushed();
+            stripe.watchers = std::mem::take(&mut ended.watchers);
+            (stripe.scope, stripe.spares_collections) = (ended.scope, ended.spares_collections);
+            stripe.mismatch = ended.mismatch;
             stripe.flushed_at = ended.flushed_at.max(lsn);
             stripe.is_loading = ended.is_loading;
             stripe.share.clone_from(&ended.share);

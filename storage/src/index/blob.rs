@@ -1,6 +1,6 @@
 //! A key and its value in one shared allocation, reached through one thin pointer.
 //!
-//! A [`Blob`] never changes once it is made; a new value is a new blob. Cloning it counts a
+//! A [`Blob`] never changes while it has a clone; a new value is a new blob. Cloning it counts a
 //! reference, so a reply holds a large value without copying it and without holding a lock.
 //! The deadline is not in the blob: it changes without the value and lives in the timer wheel.
 //!
@@ -22,6 +22,8 @@
 //! [u8] key, content type, value
 //! ```
 //!
+//! A large collection has no bytes of value: the blob owns its trees.
+//!
 //! The layout is private to this process; the bytes on disk are laid out in `format::op`.
 
 use std::fmt;
@@ -29,7 +31,11 @@ use std::fmt;
 use crate::{
     allocator::MAPPED_MIN,
     clock::UnixMillis,
-    format::op::{Encoding, Key, Put},
+    collection::{Collection, Draft, Large, Mismatch, is_small},
+    format::{
+        collection::{DataType, Items, Packed, Step, Tag},
+        op::{Encoding, Key, Put},
+    },
     index::thin::{Form, Thin},
     limits::{CONTENT_TYPE_LEN_MAX, KEY_LEN_MAX, VALUE_LEN_MAX},
 };
@@ -55,7 +61,7 @@ const _: () = assert!(
 );
 const _: () = assert!(size_of::<Option<Blob>>() == 8, "an entry has eight bytes for its blob");
 
-/// A key with its value and metadata, immutable and shared.
+/// A key with its value and metadata, shared.
 #[derive(Clone)]
 pub struct Blob(Thin);
 
@@ -68,7 +74,124 @@ impl Blob {
     /// A copy without the explicit version; `None` if it has none.
     pub fn without_version(&self) -> Option<Blob> {
         self.explicit_version()?;
-        Some(Blob::new(&Put { version: None, ..self.as_put(None) }))
+        Some(self.renamed(self.key()))
+    }
+
+    /// The same value under this key, without an explicit version.
+    pub(crate) fn renamed(&self, key: Key<'_>) -> Blob {
+        match self.large() {
+            Some(large) => Blob::of_draft(key, None, Draft::Large(large.clone())),
+            None => Blob::new(&Put { key, version: None, ..self.as_put(None) }),
+        }
+    }
+
+    /// The entry that a put makes, which was decoded and is neither an edit nor a part.
+    pub(crate) fn of_put(put: &Put<'_>) -> Blob {
+        match Tag::of_put(put) {
+            Tag::Whole(data_type) if !is_small(Packed::of(put.value)) => {
+                Blob::of_draft(put.key, put.version, Draft::of(data_type, Packed::of(put.value), 0))
+            }
+            _ => Blob::new(put),
+        }
+    }
+
+    /// A collection in the form that it has.
+    pub(crate) fn of_draft(key: Key<'_>, version: Option<u64>, draft: Draft) -> Blob {
+        let put = |data_type, value| Put { version, ..Put::plain(key, Tag::Whole(data_type), value) };
+        match draft {
+            Draft::Small { data_type, count, items } => {
+                let (count, len) = Packed::new(data_type, count, Items(&items)).small_head();
+                let head = Head::of(&put(data_type, &[]));
+                Blob(Thin::tagged(head.flags, &[head.as_bytes(), key.bytes, &count[..len], &items]))
+            }
+            Draft::Large(large) => {
+                let head = Head::of(&put(large.data_type(), &[]));
+                Blob(Thin::owning(head.flags, &[head.as_bytes(), key.bytes], large))
+            }
+        }
+    }
+
+    /// The type of its collection; `None` for a string.
+    #[inline]
+    pub(crate) fn data_type(&self) -> Option<DataType> {
+        match self.type_tag() {
+            0 => None,
+            tag => Tag::of(tag)?.data_type(),
+        }
+    }
+
+    /// The trees of a large collection.
+    #[inline]
+    pub(crate) fn large(&self) -> Option<&Large> {
+        self.0.large()
+    }
+
+    /// Its collection at the time `now`; `None` for a string.
+    #[inline]
+    pub(crate) fn collection(&self, now: UnixMillis) -> Option<Collection<'_>> {
+        let data_type = self.data_type()?;
+        Some(match self.large() {
+            Some(large) => Collection::large(large, now),
+            None => Collection::small(data_type, Packed::of(self.value()), now),
+        })
+    }
+
+    /// The earliest deadline of a field, if it is a hash.
+    #[inline]
+    pub(crate) fn field_deadline(&self) -> Option<UnixMillis> {
+        self.collection(UnixMillis(0))?.earliest_deadline()
+    }
+
+    /// Applies the steps of an edit of its type, in place if it is large and has no clone. `version` becomes its explicit one.
+    ///
+    /// # Errors
+    /// A step does not fit. The steps before it may have been applied.
+    pub(crate) fn edit(&mut self, steps: &[u8], version: Option<u64>) -> Result<(), Mismatch> {
+        let Some(data_type) = self.data_type() else { return self.patch(steps, version) };
+        let mut draft = match (self.explicit_version() == version).then(|| self.0.large_mut()).flatten() {
+            Some(large) => {
+                Step::all(steps).try_for_each(|step| large.apply(step))?;
+                let Some(small) = Draft::shrunk(large) else { return Ok(()) };
+                small
+            }
+            None => {
+                let mut draft = match self.large() {
+                    Some(large) => Draft::Large(large.clone()),
+                    None => Draft::of(data_type, Packed::of(self.value()), steps.len()),
+                };
+                Step::all(steps).try_for_each(|step| draft.apply(step))?;
+                draft
+            }
+        };
+        if let Draft::Large(large) = &draft {
+            draft = Draft::shrunk(large).unwrap_or(draft);
+        }
+        *self = Blob::of_draft(self.key(), version, draft);
+        Ok(())
+    }
+
+    fn patch(&mut self, steps: &[u8], version: Option<u64>) -> Result<(), Mismatch> {
+        if self.encoding().is_some() {
+            return Err(Mismatch);
+        }
+        let patches = || {
+            Step::all(steps).filter_map(|step| match step {
+                Step::Patch { offset, bytes } => Some((offset..offset + bytes.len(), bytes)),
+                _ => None,
+            })
+        };
+        let old_len = self.value().len();
+        let len = patches().map(|(range, _)| range.end).fold(old_len, usize::max);
+        if len > old_len || self.explicit_version() != version || self.0.bytes_mut().is_none() {
+            let mut value = Vec::with_capacity(len);
+            value.extend_from_slice(self.value());
+            value.resize(len, 0);
+            *self = Blob::new(&Put { version, value: &value, ..self.as_put(None) });
+        }
+        let bytes = self.0.bytes_mut().expect("it has no clone");
+        let start = bytes.len() - len;
+        patches().for_each(|(range, patch)| bytes[start..][range].copy_from_slice(patch));
+        Ok(())
     }
 
     /// Copies `put` into an allocation of its own. The deadline is left out.
@@ -131,7 +254,7 @@ impl Blob {
         self.tagged().and_then(Tagged::encoding)
     }
 
-    /// The op that makes this entry, for a snapshot.
+    /// The op that makes this entry. That of a [`large`](Self::large) collection lacks the value.
     pub fn as_put(&self, deadline: Option<UnixMillis>) -> Put<'_> {
         Put {
             key: self.key(),
@@ -146,7 +269,7 @@ impl Blob {
 
     /// The bytes that the allocator uses for this blob, see [`allocated_bytes`].
     pub fn charge_bytes(&self) -> u64 {
-        allocated_bytes(self.0.allocated_len() as u64)
+        allocated_bytes(self.0.allocated_len() as u64) + self.large().map_or(0, Large::charge)
     }
 
     fn tagged(&self) -> Option<Tagged<'_>> {

@@ -75,6 +75,14 @@ impl Budget {
         exceeds(items, extra_items, self.max_items) || self.over_bytes(extra_bytes)
     }
 
+    /// The same, if the limit of bytes were higher by `slack`.
+    pub(crate) fn over_by(&self, extra_bytes: u64, extra_items: u64, slack: u64) -> bool {
+        let over_bytes =
+            |max: u64| exceeds(self.used().counted(max), extra_bytes, Some(max.saturating_add(slack)));
+        exceeds(self.items.load(Ordering::Relaxed), extra_items, self.max_items)
+            || self.max_bytes().is_some_and(over_bytes)
+    }
+
     /// Whether the limit of bytes is exceeded once `extra` bytes are added.
     pub(crate) fn over_bytes(&self, extra: u64) -> bool {
         self.max_bytes().is_some_and(|max| exceeds(self.used().counted(max), extra, Some(max)))

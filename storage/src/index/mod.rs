@@ -13,19 +13,21 @@
 pub(crate) mod apply;
 pub(crate) mod blob;
 pub(crate) mod budget;
+pub(crate) mod parts;
 mod prefetch;
 pub(crate) mod rebuild;
 pub(crate) mod share;
 pub(crate) mod slab;
 pub(crate) mod stripe;
 pub(crate) mod walk;
+pub(crate) mod watchers;
 
 mod thin;
 mod wheel;
 
 use std::{
     hash::Hasher,
-    sync::{Arc, PoisonError},
+    sync::{Arc, PoisonError, TryLockError},
 };
 
 use siphasher::sip::SipHasher13;
@@ -36,7 +38,7 @@ use crate::{
     halt::Halt,
     index::{budget::Budget, share::Share, stripe::Stripe},
     lsn::Lsn,
-    settings::{Eviction, Settings},
+    settings::{Eviction, Scope, Settings},
     sync::{Mutex, MutexGuard},
 };
 
@@ -107,6 +109,15 @@ impl Index {
         self.stripes[stripe].0.lock().unwrap_or_else(|poisoned| self.give_up(poisoned))
     }
 
+    /// Locks a stripe, unless that would have to wait.
+    pub(crate) fn try_lock(&self, stripe: usize) -> Option<MutexGuard<'_, Stripe>> {
+        match self.stripes[stripe].0.try_lock() {
+            Ok(stripe) => Some(stripe),
+            Err(TryLockError::Poisoned(poisoned)) => Some(self.give_up(poisoned)),
+            Err(TryLockError::WouldBlock) => None,
+        }
+    }
+
     /// Replaces the content of a stripe whose holder panicked. The log has stopped by then. Every
     /// answer from this stripe depends on an LSN that is never reached, so it becomes an error.
     #[cold]
@@ -175,6 +186,18 @@ impl Index {
             let policy = AnyPolicy::new(eviction, self.budget.max_bytes().is_some(), self.custom.as_ref());
             self.lock(stripe).set_policy(policy);
         }
+    }
+
+    /// Changes which entries may be evicted, one stripe after the other.
+    pub(crate) fn set_scope(&self, scope: Scope, spares_collections: bool) {
+        for stripe in 0..self.stripes.len() {
+            self.lock(stripe).set_scope(scope, spares_collections);
+        }
+    }
+
+    /// The first frame with an edit that did not fit its entry.
+    pub(crate) fn mismatch(&self) -> Option<Lsn> {
+        (0..self.stripes.len()).filter_map(|stripe| self.lock(stripe).mismatch()).min()
     }
 
     /// Whether the program provides a custom policy.

@@ -12,7 +12,8 @@
 //! Entries that are evicted during the load ([`evict_coldest`](Stripe::evict_coldest),
 //! [`evict_before`](Stripe::evict_before)) are still in the log. The stripe remembers them, by a
 //! tombstone each or by one LSN for many, until a later frame has removed or replaced the key, or
-//! until `engine::recovery::start_eviction` has logged the eviction.
+//! until `engine::recovery::start_eviction` has logged the eviction. Collections are never
+//! evicted here: a later edit needs their content.
 //!
 //! `load` and `replay` process many entries per lock acquisition and update the shared budget once: updates for every
 //! entry would cost more than the rest.
@@ -30,6 +31,7 @@ use crate::{
         stripe::{Loaded, Lookup, Stripe},
     },
     lsn::Lsn,
+    settings::Scope,
 };
 
 /// An entry of a snapshot.
@@ -57,11 +59,11 @@ pub(crate) struct Record {
 pub(crate) enum What {
     /// The key of this hash has this value and this deadline.
     Put(u64, Blob, Option<UnixMillis>),
-    /// Another change of a key. The blob has no value.
+    /// Another change of a key. Only the key of the blob matters.
     Change(u64, Blob, Change),
     /// The keys of the namespace (all, if `None`) are absent from now on.
     Flush(Option<u16>),
-    /// The keys that were last written before this are absent from now on.
+    /// The strings that were last written before this are absent from now on.
     EvictBefore(Lsn),
 }
 
@@ -86,18 +88,32 @@ impl Stripe {
         let Loading { hash, blob, lsn, deadline, hint, rank } = entry;
         let slot = match self.find(hash, blob.key()) {
             Some(slot) if lsn <= self.view(slot).lsn => return,
+            Some(slot) if self.is_evicted_by_age(&blob, lsn) => {
+                self.remove(slot, false);
+                self.loaded.retain(|entry| entry.slot != slot);
+                return;
+            }
             Some(slot) if self.view(slot).is_tombstone => {
                 self.revive(slot, blob, lsn, deadline);
                 slot
             }
             Some(slot) => {
+                if self.slab[slot].is_protected() {
+                    self.protect(slot, false);
+                    self.loaded.push(Loaded { rank, hint, slot });
+                }
                 self.overwrite(slot, blob, lsn, deadline);
                 return;
             }
-            None if lsn < self.evicted_before => return,
+            None if self.is_evicted_by_age(&blob, lsn) => return,
             None => self.add(hash, blob, lsn, deadline),
         };
         self.loaded.push(Loaded { rank, hint, slot });
+    }
+
+    /// Whether this start has evicted all strings that are as old as this value.
+    fn is_evicted_by_age(&self, blob: &Blob, lsn: Lsn) -> bool {
+        lsn < self.evicted_before && is_string(blob)
     }
 
     /// Puts the loaded entries in the order of eviction, coldest first.
@@ -106,7 +122,10 @@ impl Stripe {
         // Equal ranks are in the order of their slots, so the result does not depend on the sort algorithm.
         loaded.sort_unstable_by_key(|entry| (entry.rank, entry.slot));
         for Loaded { hint, slot, .. } in loaded {
-            self.policy.restore(&mut self.slab, slot, hint);
+            match self.may_evict(slot) {
+                true => self.policy.restore(&mut self.slab, slot, hint),
+                false => self.protect(slot, true),
+            }
         }
     }
 
@@ -136,23 +155,31 @@ impl Stripe {
     /// Takes the coldest entry out of the order: that of the snapshot while one is loaded, else that of
     /// the policy. The entries of the snapshot must be sorted.
     fn take_coldest(&mut self) -> Option<Slot> {
-        self.loaded.pop().map(|entry| entry.slot).or_else(|| self.dequeue_victim())
+        while let Some(Loaded { slot, .. }) = self.loaded.pop() {
+            if self.may_evict(slot) {
+                return Some(slot);
+            }
+            self.protect(slot, true);
+        }
+        self.dequeue_victim()
     }
 
-    /// Adds to `out` the LSNs of up to `max` entries that are spread over the stripe.
+    /// Adds to `out` the LSNs of up to `max` strings and tombstones that are spread over the stripe.
     pub(crate) fn sample_lsns(&self, max: usize, out: &mut Vec<Lsn>) {
         let end = self.slab.end();
         let step = end.div_ceil(max).max(1);
         let in_use = |from: usize| {
-            (from..end.min(from + step)).map(|slot| &self.slab[slot as Slot]).find(|entry| !entry.is_free())
+            (from..end.min(from + step))
+                .map(|slot| &self.slab[slot as Slot])
+                .find(|entry| !entry.is_free() && is_string(entry.blob()))
         };
         out.extend((0..end).step_by(step).filter_map(in_use).map(|entry| entry.lsn));
     }
 
-    /// Evicts the entries that were last written before `before`, and returns their number. Later,
-    /// entries with an older LSN are not added.
+    /// Evicts the strings that were last written before `before`, and returns their number. Later,
+    /// strings with an older LSN are not added.
     pub(crate) fn evict_before(&mut self, before: Lsn) -> u64 {
-        let evicted = self.flush(None, before);
+        let evicted = self.remove_older(before, is_string);
         let slab = &self.slab;
         self.loaded.retain(|entry| slab.is_live(entry.slot));
         self.evicted_before = before;
@@ -182,6 +209,18 @@ impl Stripe {
         self.policy = policy;
     }
 
+    /// Changes which entries are in the order of eviction. Those that join it count as new.
+    pub(crate) fn set_scope(&mut self, scope: Scope, spares_collections: bool) {
+        let before = std::mem::replace(&mut self.scope, scope);
+        let changes = before != scope || self.protected() > 0 || spares_collections;
+        self.spares_collections = spares_collections;
+        for slot in 0..if changes { self.slab.end() as Slot } else { 0 } {
+            if self.slab[slot].is_live() {
+                self.requeue(slot);
+            }
+        }
+    }
+
     /// Applies the frames of a start in their order, if they are newer than the entries. Empties
     /// `records`.
     pub(crate) fn replay(&mut self, records: &mut Vec<Record>) {
@@ -189,8 +228,19 @@ impl Stripe {
         self.warm_up(records);
         let mut records = records.drain(..);
         // A flush updates the budget itself, so it must not run inside `tracked`.
-        while let Some((namespace, lsn)) = self.tracked(|stripe| records.find_map(|r| stripe.replay_one(r))) {
-            self.flush(namespace, lsn);
+        while let Some(Record { lsn, what }) =
+            self.tracked(|stripe| records.find_map(|r| stripe.replay_one(r)))
+        {
+            match what {
+                What::Flush(namespace) => drop(self.flush(namespace, lsn)),
+                What::EvictBefore(before) => {
+                    if before >= self.evicted_before {
+                        self.evicted_before = Lsn::ZERO;
+                    }
+                    self.remove_older(before, is_string);
+                }
+                What::Put(..) | What::Change(..) => unreachable!("it was applied"),
+            }
         }
     }
 
@@ -206,37 +256,47 @@ impl Stripe {
         std::hint::black_box(records.iter().map(touch).fold(0, |all, one| all ^ one));
     }
 
-    /// Applies a record, or returns the flush that the caller must apply.
-    fn replay_one(&mut self, Record { lsn, what }: Record) -> Option<(Option<u16>, Lsn)> {
-        let (lookup, bare, change) = match what {
+    /// Applies a record about one key. Returns any other one.
+    fn replay_one(&mut self, Record { lsn, what }: Record) -> Option<Record> {
+        let (lookup, named, change) = match what {
             What::Put(hash, blob, deadline) => {
                 (self.look_up(hash, blob.key()), None, Change::Put(blob, deadline))
             }
-            What::Change(hash, bare, change) => (self.look_up(hash, bare.key()), Some(bare), change),
-            What::Flush(namespace) => return Some((namespace, lsn)),
-            What::EvictBefore(before) => {
-                if before >= self.evicted_before {
-                    self.evicted_before = Lsn::ZERO;
-                }
-                return Some((None, before));
-            }
+            What::Change(hash, named, change) => (self.look_up(hash, named.key()), Some(named), change),
+            What::Flush(_) | What::EvictBefore(_) => return Some(Record { lsn, what }),
         };
-        match (lookup, bare, &change) {
+        match (lookup, named, &change) {
             // The snapshot already contains the frame.
             (Lookup::Found(slot), ..) if lsn <= self.slab[slot].lsn => {}
             // This start evicted the entry. Its logged removal must have the latest version.
-            (Lookup::Found(slot), _, Change::Touch(_)) if self.slab[slot].is_tombstone() => {
+            (Lookup::Found(slot), _, Change::Touch(_) | Change::Edit(..))
+                if self.slab[slot].is_tombstone() =>
+            {
                 self.advance(slot, lsn)
             }
-            // This start evicted the entry by age.
-            (Lookup::Missing { .. }, ..) if lsn < self.evicted_before => {}
-            // The same, but this touch is too new for the eviction by age. So the key needs a tombstone.
-            (Lookup::Missing { hash }, Some(bare), Change::Touch(_)) if self.evicted_before > Lsn::ZERO => {
-                self.add_tombstone(hash, bare, lsn);
+            // This start evicted the value by age. It may replace a collection, which was spared.
+            (_, _, Change::Put(blob, _)) if self.is_evicted_by_age(blob, lsn) => {
+                if let Lookup::Found(slot) = lookup {
+                    self.remove(slot, false);
+                }
             }
-            (Lookup::Missing { .. }, _, Change::Touch(_) | Change::Remove { .. }) => {}
+            // This change of a string is too new for the eviction by age. So the key needs a tombstone.
+            (Lookup::Missing { hash }, Some(named), Change::Touch(_) | Change::Edit(..))
+                if self.evicted_before > Lsn::ZERO
+                    && lsn >= self.evicted_before
+                    && named.data_type().is_none() =>
+            {
+                self.add_tombstone(hash, Blob::bare(named.key()), lsn);
+            }
+            // A later frame removes the key, and the snapshot already knew that.
+            (Lookup::Missing { .. }, _, Change::Touch(_) | Change::Edit(..) | Change::Remove { .. }) => {}
             _ => drop(self.apply_one(lookup, lsn, change, false)),
         }
         None
     }
+}
+
+/// Tombstones count as strings.
+fn is_string(blob: &Blob) -> bool {
+    blob.type_tag() == 0
 }

@@ -5,7 +5,7 @@
 //! copies nothing, so there is neither a pause nor a doubling of memory. Freed slots are used
 //! again, the last one first.
 //!
-//! An entry is *live* (it has a value and is in one queue of the policy), a *tombstone* (its key is
+//! An entry is *live* (it has a value and is in one queue of the policy, unless it is *protected* from eviction), a *tombstone* (its key is
 //! kept until the removal is durable, and it is in no queue), or *leaving* between the two, only while
 //! the stripe is locked. The two links of an entry belong to the policy; in a free slot `next` chains
 //! the free list.
@@ -42,6 +42,7 @@ const FREE: u8 = 0;
 const LIVE: u8 = 1;
 const TOMBSTONE: u8 = 2;
 const LEAVING: u8 = 3;
+const PROTECTED: u8 = 4;
 
 const _: () = assert!(size_of::<Entry>() == 32, "half a cache line, and the figure in ENTRY_CHARGE");
 
@@ -81,7 +82,17 @@ impl Entry {
     }
 
     pub(crate) fn is_live(&self) -> bool {
-        self.state == LIVE
+        self.state == LIVE || self.state == PROTECTED
+    }
+
+    /// It is live, and in no queue because it must not be evicted.
+    pub(crate) fn is_protected(&self) -> bool {
+        self.state == PROTECTED
+    }
+
+    /// Marks a live entry that is in no queue.
+    pub(crate) fn set_protected(&mut self, is_protected: bool) {
+        self.state = if is_protected { PROTECTED } else { LIVE };
     }
 
     pub(crate) fn is_tombstone(&self) -> bool {
@@ -142,7 +153,7 @@ impl Slab {
 
     /// Whether `slot` holds an entry that a policy may choose.
     pub fn is_live(&self, slot: Slot) -> bool {
-        self.get(slot).is_some_and(Entry::is_live)
+        self.get(slot).is_some_and(|entry| entry.state == LIVE)
     }
 
     /// The charge of the entry in bytes, with all overhead.

@@ -12,7 +12,7 @@
 //! the choice of the stripe (`index`), starts and snapshots (`index::rebuild`, `index::walk`).
 
 use std::{
-    collections::{HashSet, VecDeque},
+    collections::{BTreeSet, HashSet, VecDeque},
     sync::Arc,
 };
 
@@ -21,17 +21,18 @@ use hashbrown::HashTable;
 use crate::{
     clock::UnixMillis,
     evict::{AnyPolicy, policy::Policy},
-    format::op::Key,
+    format::{collection::Edit, op::Key},
     index::{
         blob::Blob,
         budget::{Budget, Usage},
         prefetch::prefetch,
         share::Share,
         slab::{self, Entry, Slab, Slot},
+        watchers::Watchers,
         wheel::Wheel,
     },
     lsn::Lsn,
-    settings::Eviction,
+    settings::{Eviction, Scope},
 };
 
 /// Namespaces whose entries are counted: those that a client can select by number.
@@ -43,7 +44,18 @@ pub(crate) struct Stripe {
     pub(super) slab: Slab,
     table: HashTable<Slot>,
     pub(super) policy: AnyPolicy,
+    /// Which entries are in the queues of the policy.
+    pub(super) scope: Scope,
+    /// Collections are protected whatever the scope, while a start may evict: the log may still hold edits of them.
+    pub(super) spares_collections: bool,
+    /// Live entries that are protected.
+    protected: usize,
     wheel: Wheel,
+    /// Each hash whose fields have deadlines, by the earliest of them.
+    field_timers: BTreeSet<(UnixMillis, Slot)>,
+    pub(crate) watchers: Watchers,
+    /// The first frame with an edit that did not fit its entry.
+    pub(super) mismatch: Option<Lsn>,
     /// Tombstones in the order of their LSNs. One whose slot has changed since is skipped.
     tombstones: VecDeque<(Lsn, Slot)>,
     used: Usage,
@@ -96,13 +108,31 @@ pub(crate) struct View<'a> {
     pub(crate) is_tombstone: bool,
 }
 
+impl View<'_> {
+    /// Whether readers do not see it at `now`: it is a tombstone, it has expired, or all its fields have.
+    #[inline]
+    pub(crate) fn is_hidden(&self, now: UnixMillis) -> bool {
+        let has_no_field = || {
+            let is_due = self.blob.field_deadline().is_some_and(|deadline| deadline <= now);
+            is_due && self.blob.collection(now).is_some_and(|hash| hash.is_empty())
+        };
+        self.is_tombstone || self.deadline.is_some_and(|deadline| deadline <= now) || has_no_field()
+    }
+}
+
 impl Stripe {
     pub(crate) fn new(policy: AnyPolicy, budget: Arc<Budget>) -> Stripe {
         Stripe {
             slab: Slab::new(),
             table: HashTable::new(),
             policy,
+            scope: Scope::default(),
+            spares_collections: false,
+            protected: 0,
             wheel: Wheel::new(),
+            field_timers: BTreeSet::new(),
+            watchers: Watchers::default(),
+            mismatch: None,
             tombstones: VecDeque::new(),
             used: Usage::default(),
             counts: [0; NAMESPACES_COUNTED],
@@ -133,7 +163,22 @@ impl Stripe {
 
     /// The policy's hint for an entry, for display: mostly how often it was used recently.
     pub(crate) fn hint(&self, slot: Slot) -> u8 {
-        self.policy.hint(&self.slab, slot)
+        if self.slab[slot].is_protected() { 0 } else { self.policy.hint(&self.slab, slot) }
+    }
+
+    /// Which entries may be evicted.
+    pub(crate) fn scope(&self) -> Scope {
+        self.scope
+    }
+
+    /// Live entries that must not be evicted.
+    pub(crate) fn protected(&self) -> usize {
+        self.protected
+    }
+
+    /// The first frame with an edit that did not fit its entry. That is damage which no checksum shows.
+    pub(crate) fn mismatch(&self) -> Option<Lsn> {
+        self.mismatch
     }
 
     /// The usage of this stripe.
@@ -223,7 +268,9 @@ impl Stripe {
     /// Reports a use of a live entry to the policy.
     pub(crate) fn hit(&mut self, slot: Slot) {
         assert!(self.slab[slot].is_live(), "only a live entry is hit");
-        self.policy.on_hit(&mut self.slab, slot);
+        if !self.slab[slot].is_protected() {
+            self.policy.on_hit(&mut self.slab, slot);
+        }
     }
 
     /// Takes the next victim out of the order of eviction and out of the sums, so that the next call
@@ -248,7 +295,7 @@ impl Stripe {
     fn victim(&mut self) -> Option<Slot> {
         // Every armed timer is that of a live entry.
         let timed = if self.policy.prefers_deadlines() { self.wheel.earliest() } else { None };
-        timed.or_else(|| self.policy.victim(&mut self.slab))
+        timed.filter(|&slot| !self.slab[slot].is_protected()).or_else(|| self.policy.victim(&mut self.slab))
     }
 
     /// The eviction policy.
@@ -268,6 +315,16 @@ impl Stripe {
         self.wheel.due(now, budget, out)
     }
 
+    /// Lets [`due`](Self::due) skip an entry until the next tick.
+    pub(crate) fn postpone(&mut self, slot: Slot) {
+        self.arm(slot, self.wheel.deadline(slot));
+    }
+
+    /// The hashes with a field that has expired at `now`.
+    pub(crate) fn due_fields(&self, now: UnixMillis) -> impl Iterator<Item = Slot> {
+        self.field_timers.range(..=(now, Slot::MAX)).map(|(_, slot)| *slot)
+    }
+
     /// Reserves space for `additional` entries, so that loading them does not grow the table.
     pub(crate) fn reserve(&mut self, additional: usize) {
         self.slab.reserve(additional);
@@ -281,7 +338,8 @@ impl Stripe {
         self.slab.check();
         self.wheel.check();
         let waiting: HashSet<_> = self.tombstones.iter().collect();
-        let (mut used, mut timers) = (Usage::default(), 0);
+        let (mut used, mut timers, mut protected, mut field_timers) =
+            (Usage::default(), 0, 0, BTreeSet::new());
         let (mut counts, mut timed) = ([0; NAMESPACES_COUNTED], [0; NAMESPACES_COUNTED]);
         for slot in 0..self.slab.end() as Slot {
             let entry = &self.slab[slot];
@@ -296,6 +354,13 @@ impl Stripe {
                 "slot {slot} says whether it has a timer"
             );
             timers += usize::from(entry.timed);
+            protected += usize::from(entry.is_protected());
+            field_timers.extend(entry.blob().field_deadline().map(|deadline| (deadline, slot)));
+            entry.blob().large().into_iter().for_each(|large| large.check());
+            assert!(
+                !entry.is_live() || !self.loaded.is_empty() || entry.is_protected() != self.may_evict(slot),
+                "slot {slot} is protected as the scope says"
+            );
             used.items += u64::from(entry.is_live());
             if let Some(count) = counts.get_mut(usize::from(entry.blob().key().namespace)) {
                 *count += u32::from(entry.is_live());
@@ -316,7 +381,8 @@ impl Stripe {
         assert_eq!(timers, self.wheel.len(), "each timer is that of an entry");
         assert_eq!(self.table.len(), self.slab.len(), "the table names each slot in use once");
         let queued = self.policy.check(&self.slab) + self.loaded.len();
-        assert_eq!(queued, self.len(), "each live entry is in exactly one queue");
+        assert_eq!(queued + protected, self.len(), "each live entry is in exactly one queue, or protected");
+        assert_eq!((protected, &field_timers), (self.protected, &self.field_timers));
     }
 }
 
@@ -329,6 +395,50 @@ impl Stripe {
         let result = change(self);
         self.budget.change(before, self.used);
         result
+    }
+
+    /// Whether the scope lets the policy choose a live entry.
+    #[inline]
+    pub(super) fn may_evict(&self, slot: Slot) -> bool {
+        let entry = &self.slab[slot];
+        match (self.scope, entry.blob().type_tag() != 0) {
+            (_, true) if self.spares_collections => false,
+            (Scope::All, _) | (Scope::Standard, false) => true,
+            (Scope::Volatile, _) | (Scope::Standard, true) => entry.timed,
+        }
+    }
+
+    /// Changes the mark of a live entry that is in no queue.
+    pub(super) fn protect(&mut self, slot: Slot, is_protected: bool) {
+        self.protected =
+            self.protected + usize::from(is_protected) - usize::from(self.slab[slot].is_protected());
+        self.slab[slot].set_protected(is_protected);
+    }
+
+    /// Moves a live entry into the order of eviction or out of it, if the scope says so.
+    #[inline]
+    pub(super) fn requeue(&mut self, slot: Slot) {
+        match (self.slab[slot].is_protected(), self.may_evict(slot)) {
+            (true, true) => {
+                self.protect(slot, false);
+                self.policy.on_insert(&mut self.slab, slot);
+            }
+            (false, false) => {
+                self.policy.on_remove(&mut self.slab, slot, false);
+                self.protect(slot, true);
+            }
+            _ => {}
+        }
+    }
+
+    /// Takes an entry that is removed out of its queue, if it is in one.
+    fn dequeue(&mut self, slot: Slot, evicted: bool) {
+        if self.slab[slot].is_protected() {
+            self.protect(slot, false);
+        // While a snapshot is loaded, the policy has no entries.
+        } else if self.slab[slot].is_live() && self.loaded.is_empty() {
+            self.policy.on_remove(&mut self.slab, slot, evicted);
+        }
     }
 
     /// Takes a slot for a new key, in no queue yet.
@@ -396,11 +506,28 @@ impl Stripe {
         });
     }
 
-    pub(super) fn remove(&mut self, slot: Slot, evicted: bool) -> Blob {
-        // While a snapshot is loaded, the policy has no entries.
-        if self.slab[slot].is_live() && self.loaded.is_empty() {
-            self.policy.on_remove(&mut self.slab, slot, evicted);
+    /// Applies the op in `edit`, if it fits the entry.
+    pub(super) fn edit(&mut self, slot: Slot, edit: &Blob, lsn: Lsn, deadline: Option<UnixMillis>) {
+        let (entry, data_type) = (&self.slab[slot], edit.data_type());
+        let Edit { base, steps, .. } = Edit::of(data_type, edit.value());
+        let fits = entry.blob().explicit_version().unwrap_or(entry.lsn.0) == base
+            && entry.blob().data_type() == data_type;
+        self.advance(slot, lsn);
+        let is_applied = fits
+            && self.recharged(slot, |stripe| {
+                stripe.arm(slot, deadline);
+                let blob = stripe.slab[slot].blob.as_mut().expect("a live entry has a blob");
+                blob.edit(steps, edit.explicit_version()).is_ok()
+            });
+        if !is_applied {
+            self.mismatch.get_or_insert(lsn);
+            // Nobody may read it until the caller has reported that.
+            self.is_loading = true;
         }
+    }
+
+    pub(super) fn remove(&mut self, slot: Slot, evicted: bool) -> Blob {
+        self.dequeue(slot, evicted);
         self.uncharge(slot);
         self.arm(slot, None);
         let found = self.table.find_entry(spread(self.slab[slot].hash), |&other| other == slot);
@@ -410,9 +537,7 @@ impl Stripe {
 
     /// Removes an entry and keeps its key as a tombstone until `lsn` is durable. Returns the old blob.
     pub(super) fn remove_with_tombstone(&mut self, slot: Slot, lsn: Lsn, evicted: bool) -> Blob {
-        if self.slab[slot].is_live() {
-            self.policy.on_remove(&mut self.slab, slot, evicted);
-        }
+        self.dequeue(slot, evicted);
         self.advance(slot, lsn);
         let bare = Blob::bare(self.slab[slot].blob().key());
         let old = self.make_tombstone(slot, bare);
@@ -450,8 +575,11 @@ impl Stripe {
         self.charge_new(slot);
         let new = self.slab.charge(slot);
         // While a snapshot is loaded, the policy has no entries.
-        if new != old && self.loaded.is_empty() {
-            self.policy.on_update(&mut self.slab, slot, old, new);
+        if self.loaded.is_empty() {
+            if new != old && !self.slab[slot].is_protected() {
+                self.policy.on_update(&mut self.slab, slot, old, new);
+            }
+            self.requeue(slot);
         }
         result
     }
@@ -463,6 +591,9 @@ impl Stripe {
     }
 
     fn charge_new(&mut self, slot: Slot) {
+        if let Some(deadline) = self.slab[slot].blob().field_deadline() {
+            self.field_timers.insert((deadline, slot));
+        }
         let part = self.part(slot);
         self.used.items += part.items;
         self.used.bytes += part.bytes;
@@ -473,6 +604,11 @@ impl Stripe {
     }
 
     fn uncharge(&mut self, slot: Slot) {
+        if !self.field_timers.is_empty()
+            && let Some(deadline) = self.slab[slot].blob().field_deadline()
+        {
+            self.field_timers.remove(&(deadline, slot));
+        }
         let part = self.part(slot);
         self.used.items -= part.items;
         self.used.bytes -= part.bytes;
@@ -507,14 +643,14 @@ fn is_of(entry: &Entry, hash: u32, key: Key<'_>) -> bool {
 }
 
 /// The part of the hash that an entry keeps; the upper half chooses the stripe.
-fn kept(hash: u64) -> u32 {
+pub(super) fn kept(hash: u64) -> u32 {
     hash as u32
 }
 
 /// The hash that the table works with, made from the half that the entry keeps, so that growing
 /// the table reads no keys. The table takes its position from the lower bits and a tag from the
 /// upper seven: an odd factor permutes the former and mixes all bits into the latter.
-fn spread(hash: u32) -> u64 {
+pub(super) fn spread(hash: u32) -> u64 {
     u64::from(hash).wrapping_mul(0x9E37_79B9_7F4A_7C15)
 }
 

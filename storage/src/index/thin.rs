@@ -9,11 +9,11 @@
 //! ```text
 //! u16  references   atomic
 //! u8   0
-//! u8   tag          seven bits of the caller, and 128: the length has four bytes
+//! u8   tag          six bits of the caller; 64: a pointer to a large collection follows the bytes; 128: the length has four bytes
 //! u16  length       or u32
 //! ```
 //!
-//! The bytes never change once they are written, and a clone counts a reference. Sixteen bits are
+//! The bytes change only while there is no clone, and a clone counts a reference. Sixteen bits are
 //! enough because nothing depends on sharing: when they are used up, a clone is a copy.
 //!
 //! Beside `prefetch` this is the only file of the index with `unsafe`. `index::blob` defines what the bytes mean.
@@ -30,11 +30,16 @@ use std::{
     sync::atomic::{AtomicU16, Ordering, fence},
 };
 
+use crate::collection::Large;
+
 const COUNT_LEN: usize = 2;
 /// Count, and the two bytes that encode the form.
 const PAIR_HEAD_LEN: usize = COUNT_LEN + 2;
 /// In the tag's byte: the length has four bytes instead of two.
 const WIDE: u8 = 128;
+/// In the tag's byte: the allocation ends with a pointer from `Box::into_raw`, which it owns.
+const OWNER: u8 = 64;
+const POINTER_LEN: usize = size_of::<*mut Large>();
 
 /// The structure of the bytes, according to the head.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,8 +57,8 @@ pub(super) enum Form {
 /// each `Thin` that points to it is counted once.
 pub(super) struct Thin(NonNull<u8>);
 
-// SAFETY: what a `Thin` points to is written before it is shared and never again, but for the
-// count, which is atomic. The last owner frees it, whichever thread that is on.
+// SAFETY: what a `Thin` points to is written only while it has one owner, but for the count, which is atomic.
+// The last owner frees it, whichever thread that is on. `Large` is `Send` and `Sync`.
 unsafe impl Send for Thin {}
 // SAFETY: as above.
 unsafe impl Sync for Thin {}
@@ -63,28 +68,80 @@ impl Thin {
     pub(super) fn pair(first: &[u8], second: &[u8]) -> Option<Thin> {
         let first_len = NonZeroU8::new(u8::try_from(first.len()).ok()?)?;
         let second_len = u8::try_from(second.len()).ok()?;
-        Some(Thin::build(&[first_len.get(), second_len], &[first, second]))
+        Some(Thin::build(&[first_len.get(), second_len], &[first, second], 0))
     }
 
-    /// The parts, one behind the other, with a tag below 128.
+    /// The parts, one behind the other, with a tag below 64.
     ///
     /// # Panics
     /// If the tag is larger, or the parts are longer than 4 GiB.
     pub(super) fn tagged(tag: u8, parts: &[&[u8]]) -> Thin {
-        assert!(tag & WIDE == 0, "a tag has seven bits");
+        assert!(tag < OWNER, "a tag has six bits");
+        Thin::with_flags(tag, parts)
+    }
+
+    /// As [`tagged`](Self::tagged), and it owns a collection.
+    pub(super) fn owning(tag: u8, parts: &[&[u8]], large: Large) -> Thin {
+        assert!(tag < OWNER, "a tag has six bits");
+        let pointer = Box::into_raw(Box::new(large));
+        let thin = Thin::with_flags(tag | OWNER, parts);
+        // SAFETY: `build` has left room for the pointer, and nothing has read or dropped `thin` yet.
+        unsafe { thin.pointer().expect("it is an owner").write_unaligned(pointer) };
+        thin
+    }
+
+    fn with_flags(tag: u8, parts: &[&[u8]]) -> Thin {
         let len: usize = parts.iter().map(|part| part.len()).sum();
+        let room = if tag & OWNER == 0 { 0 } else { POINTER_LEN };
         if let Ok(len) = u16::try_from(len) {
             let [a, b] = len.to_le_bytes();
-            return Thin::build(&[0, tag, a, b], parts);
+            return Thin::build(&[0, tag, a, b], parts, room);
         }
         let [a, b, c, d] = u32::try_from(len).expect("checked before: at most 513 MiB").to_le_bytes();
-        Thin::build(&[0, tag | WIDE, a, b, c, d], parts)
+        Thin::build(&[0, tag | WIDE, a, b, c, d], parts, room)
+    }
+
+    /// Where the pointer of an owner is.
+    #[inline]
+    fn pointer(&self) -> Option<*mut *mut Large> {
+        let [first, tag] = self.form_bytes();
+        (first == 0 && tag & OWNER != 0).then(|| {
+            let (head_len, len) = self.extent();
+            self.0.as_ptr().wrapping_add(head_len + len).cast()
+        })
+    }
+
+    /// The collection that it owns.
+    #[inline]
+    pub(super) fn large(&self) -> Option<&Large> {
+        // SAFETY: `owning` has written the pointer. The box lives as long as the count is above zero, and is only written through
+        // `large_mut`, which the borrow of `self` excludes.
+        self.pointer().map(|pointer| unsafe { &*pointer.read_unaligned() })
+    }
+
+    /// The same, if there is no clone.
+    pub(super) fn large_mut(&mut self) -> Option<&mut Large> {
+        let pointer = self.pointer().filter(|_| self.is_unique())?;
+        // SAFETY: as in `large`. There is no other owner, and this one is borrowed mutably.
+        Some(unsafe { &mut *pointer.read_unaligned() })
+    }
+
+    /// The [`bytes`](Self::bytes), if there is no clone.
+    pub(super) fn bytes_mut(&mut self) -> Option<&mut [u8]> {
+        let (head_len, len) = self.extent();
+        // SAFETY: as in `bytes`. There is no other owner, and this one is borrowed mutably.
+        self.is_unique().then(|| unsafe { slice::from_raw_parts_mut(self.0.as_ptr().add(head_len), len) })
+    }
+
+    fn is_unique(&self) -> bool {
+        // Acquire: the reads of former owners happen before the writes of this one.
+        self.count().load(Ordering::Acquire) == 1
     }
 
     /// Pair or tagged.
     pub(super) fn form(&self) -> Form {
         let [first, tag] = self.form_bytes();
-        NonZeroU8::new(first).map_or(Form::Tagged(tag & !WIDE), Form::Pair)
+        NonZeroU8::new(first).map_or(Form::Tagged(tag & !(WIDE | OWNER)), Form::Pair)
     }
 
     /// Its address, for a prefetch.
@@ -103,13 +160,13 @@ impl Thin {
     /// The length of the allocation.
     pub(super) fn allocated_len(&self) -> usize {
         let (head_len, len) = self.extent();
-        head_len + len
+        head_len + len + self.pointer().map_or(0, |_| POINTER_LEN)
     }
 
     /// Allocates and writes the head and the parts. `form` is the head behind the count, and encodes the
-    /// total length of the parts.
-    fn build(form: &[u8], parts: &[&[u8]]) -> Thin {
-        let len = COUNT_LEN + form.len() + parts.iter().map(|part| part.len()).sum::<usize>();
+    /// total length of the parts. `room` bytes behind them stay unwritten.
+    fn build(form: &[u8], parts: &[&[u8]], room: usize) -> Thin {
+        let len = COUNT_LEN + form.len() + parts.iter().map(|part| part.len()).sum::<usize>() + room;
         let layout = layout(len);
         // SAFETY: the layout is not of size zero, there is a head.
         let start = unsafe { alloc(layout) };
@@ -170,7 +227,10 @@ impl Thin {
                 let (first, second) = self.bytes().split_at(usize::from(first.get()));
                 Thin::pair(first, second).expect("it was a pair before")
             }
-            Form::Tagged(tag) => Thin::tagged(tag, &[self.bytes()]),
+            Form::Tagged(tag) => match self.large() {
+                Some(large) => Thin::owning(tag, &[self.bytes()], large.clone()),
+                None => Thin::tagged(tag, &[self.bytes()]),
+            },
         }
     }
 }
@@ -194,6 +254,10 @@ impl Drop for Thin {
         }
         // Acquire: the reads of all other owners happen before this.
         fence(Ordering::Acquire);
+        if let Some(pointer) = self.pointer() {
+            // SAFETY: `owning` has written the pointer of a box, and this was its last owner.
+            drop(unsafe { Box::from_raw(pointer.read_unaligned()) });
+        }
         let layout = layout(self.allocated_len());
         // SAFETY: it was allocated with this layout, and this was the last that pointed to it.
         unsafe { dealloc(self.0.as_ptr(), layout) };

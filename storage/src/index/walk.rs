@@ -37,7 +37,7 @@ impl Stripe {
         self.visit(from, max, |slot, view| {
             if !view.is_tombstone {
                 let View { blob, lsn, deadline, .. } = view;
-                let hint = self.policy.hint(&self.slab, slot);
+                let hint = self.hint(slot);
                 out.push(SnapshotEntry { blob: blob.clone(), lsn, deadline, hint, slot });
             }
         })

@@ -326,7 +326,17 @@ impl Wal {
         self.check_run().map(|()| permit)
     }
 
-    fn check_run(&self) -> Result<()> {
+    /// As [`admit`](Self::admit), but never does I/O, so the caller may hold stripes.
+    pub(crate) fn try_admit(&self, frame: u64, extra: u64, urgency: Urgency) -> Result<Permit<'_>> {
+        if !self.config.manual || self.discards() {
+            return self.admit(frame, extra, urgency);
+        }
+        self.shared.halt.check()?;
+        let permit = self.staging.admit(frame, extra, urgency)?;
+        self.check_run().map(|()| permit)
+    }
+
+    pub(crate) fn check_run(&self) -> Result<()> {
         if self.has_run() {
             return Ok(());
         }

@@ -4,6 +4,7 @@
 //! microseconds; blocks are written without any lock. No fork, no copy on write: changes made
 //! meanwhile are in the log, and each entry carries its LSN, so replay knows which is newer.
 //! Memory: one block, one chunk of references, six bytes for each entry of one stripe.
+//! A large collection is cloned with its chunk, in constant time, and written in parts.
 //! Writing and reading back are paced, block by block (`engine::maintenance::pace`).
 //!
 //! After a crash at any line: until the MANIFEST names the new snapshot, the old one and the
@@ -26,15 +27,16 @@ use crate::{
         file_name::{self, COPY, SNAP_DIR, TMP, WAL_DIR},
         frame::Kind,
         manifest::{Manifest, SnapshotMeta},
+        op::Put,
         payload::encode_evict_before,
         snapshot::{SnapshotEntry, SnapshotHeader},
     },
-    index::{slab::Slot, walk},
+    index::{parts::Splitter, slab::Slot, walk},
     lsn::Lsn,
     settings::Level,
     snapshot::{
         self,
-        reader::{Expected, verify_group},
+        reader::{Expected, read_paced},
         writer::GroupWriter,
     },
     sync::Ordering,
@@ -240,16 +242,19 @@ impl Core {
 
     fn write_stripe(&self, number: usize, writer: &mut GroupWriter, pace: &mut Pace<'_>) -> Result<()> {
         let ranks = self.ranks(number);
-        let mut from: Slot = 0;
+        let (mut from, mut splitter): (Slot, _) = (0, Splitter::default());
         let mut entries: Vec<walk::SnapshotEntry> = Vec::with_capacity(CHUNK);
         loop {
             let next = self.index.lock(number).chunk(from, CHUNK, &mut entries);
             for entry in entries.drain(..) {
                 let rank = ranks.get(entry.slot as usize).copied().unwrap_or(u16::MAX);
-                let put = entry.blob.as_put(entry.deadline);
-                let wrote = writer.push(&SnapshotEntry { lsn: entry.lsn.0, hint: entry.hint, rank, put })?;
-                if wrote > 0 {
-                    self.wrote(wrote, pace)?;
+                while let Some(put) = splitter.next(&entry.blob) {
+                    let put = Put { deadline: entry.deadline, ..put };
+                    let wrote =
+                        writer.push(&SnapshotEntry { lsn: entry.lsn.0, hint: entry.hint, rank, put })?;
+                    if wrote > 0 {
+                        self.wrote(wrote, pace)?;
+                    }
                 }
             }
             match next {
@@ -300,9 +305,21 @@ impl Core {
         group: usize,
         pace: &mut dyn FnMut(u64) -> Result<()>,
     ) -> Result<()> {
+        self.read_group(dir, meta, group, &mut |_| {}, pace)
+    }
+
+    /// The same, and calls `each` with every entry.
+    pub(crate) fn read_group(
+        &self,
+        dir: &Path,
+        meta: &SnapshotMeta,
+        group: usize,
+        each: &mut dyn FnMut(SnapshotEntry<'_>),
+        pace: &mut dyn FnMut(u64) -> Result<()>,
+    ) -> Result<()> {
         let config = &self.wal.config;
         let expected = Expected { snapshot: meta, group, dataset_id: config.dataset_id, salt: config.salt };
-        verify_group(&*self.vfs, &dir.join(file_name::snapshot_group(group)), expected, pace)
+        read_paced(&*self.vfs, &dir.join(file_name::snapshot_group(group)), expected, each, pace)
     }
 
     /// Names the snapshot and the segments that it needs in the MANIFEST.

@@ -13,7 +13,7 @@ use crate::{
         payload::{Limit, Reason},
     },
     index::{blob::Blob, stripe::Stripe},
-    settings::Level,
+    settings::{Eviction, Level},
     wal::staging::{Permit, Urgency},
 };
 
@@ -115,7 +115,7 @@ impl Core {
     /// locked. With the policy `noeviction` only expired entries make room.
     ///
     /// # Errors
-    /// `TooLarge`; `CacheFull` with the policy `noeviction`; `DiskFull`; `Halted`; `Closed`; else `Overloaded`:
+    /// `TooLarge`; `CacheFull` if nothing may be evicted; `DiskFull`; `Halted`; `Closed`; else `Overloaded`:
     /// retry after the next sync.
     pub(crate) fn evict_elsewhere(&self, own: usize, need: Need) -> Result<()> {
         self.check_fits(need)?;
@@ -138,6 +138,12 @@ impl Core {
                 evicted |= stripe.len() < before;
             }
         }
+        let stripes = || (0..count).map(|stripe| self.index.lock(stripe));
+        if stripes().any(|stripe| stripe.protected() > 0)
+            && stripes().all(|stripe| stripe.len() == stripe.protected())
+        {
+            return self.expire_for_room(need);
+        }
         // Tombstones take up room until their removals are durable, or other writers used the freed space.
         self.wal.ask(self.wal.appended(), Level::Disk);
         Err(Error::new(ErrorKind::Overloaded, "the cache has no room until the next sync"))
@@ -151,7 +157,7 @@ impl Core {
         if self.index.budget().over(0, 0) { self.evict_elsewhere(0, Need::default()) } else { Ok(()) }
     }
 
-    /// Removes expired entries until there is room: this policy evicts nothing.
+    /// Removes expired entries until there is room: nothing may be evicted.
     fn expire_for_room(&self, need: Need) -> Result<()> {
         let budget = self.index.budget();
         for stripe in 0..self.index.stripe_count() {
@@ -163,8 +169,13 @@ impl Core {
             return Ok(());
         }
         if budget.over_without_tombstones(need.bytes, need.items) {
-            let what = "the cache is full and its eviction policy is noeviction: delete entries, raise its \
-                        limits, or choose a policy that evicts";
+            let why = match self.eviction() {
+                Eviction::NoEviction => "its eviction policy is noeviction",
+                _ => "its eviction policy keeps the entries that are left, which have no deadline",
+            };
+            let what = format!(
+                "the cache is full and {why}: delete entries, raise its limits, or choose a policy that evicts"
+            );
             return Err(Error::new(ErrorKind::CacheFull, what));
         }
         self.wal.ask(self.wal.appended(), Level::Disk);

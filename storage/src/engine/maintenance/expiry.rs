@@ -7,15 +7,23 @@
 //! Not here: how fast the rounds follow each other (`background`).
 
 use crate::{
-    engine::{core::Core, ops::apply::REMOVAL_KEY_OVERHEAD},
+    engine::{
+        core::Core,
+        ops::{ack::AckBarrier, apply::REMOVAL_KEY_OVERHEAD},
+        replication::moving::is_moved_by_edits,
+        transaction::Aborted,
+    },
     error::{ErrorKind, Result},
-    format::{frame, op::Key, payload::Reason},
+    format::{collection::DataType, frame, op::Key, payload::Reason},
+    index::blob::Blob,
     settings::{Level, Settings},
     wal::staging::Urgency,
 };
 
 /// Entries removed, or timers moved, under one lock of a stripe: some 50 microseconds.
 const PORTION: usize = 128;
+/// Hashes whose fields expire in one portion, each under a lock of its own.
+const HASHES_PER_PORTION: usize = 32;
 /// Maximum log bytes of one portion, so that long keys do not prolong the lock.
 const PORTION_BYTES: usize = 8 << 10;
 /// A portion takes at most one part in this many of a segment or of the staging buffer.
@@ -59,6 +67,48 @@ impl Core {
 
     /// One portion of one stripe.
     pub(crate) fn expire_portion(&self, number: usize) -> Result<Backlog> {
+        let keys = self.expire_keys(number)?;
+        Ok(if self.expire_fields(number)? == Backlog::More { Backlog::More } else { keys })
+    }
+
+    /// Removes expired fields of some hashes, and hashes that have no other fields. A copy waits for the edits of its owner.
+    fn expire_fields(&self, number: usize) -> Result<Backlog> {
+        let (now, bytes_max) = (self.timeline.now(), portion_bytes(&self.settings));
+        let due: Vec<Blob> = {
+            let stripe = self.index.lock(number);
+            let keys = stripe.due_fields(now).map(|slot| stripe.view(slot).blob.key());
+            keys.filter(|key| stripe.serves(*key)).take(HASHES_PER_PORTION).map(Blob::bare).collect()
+        };
+        for key in due.iter().map(Blob::key) {
+            let mut unused = AckBarrier::default();
+            let removed = self.transact(&mut unused, |tx| {
+                tx.edit(key, DataType::Hash).map(|mut hash| hash.remove_expired(PORTION, bytes_max))
+            });
+            match removed {
+                Ok(()) | Err(Aborted::Work(_)) => {}
+                Err(Aborted::NoRoom(_)) => return Ok(Backlog::More),
+                Err(Aborted::Refused(error)) if error.kind() == ErrorKind::Elsewhere => {}
+                Err(Aborted::Refused(error)) => return Err(error),
+            }
+            let mut permit = self.wal.admit(0, self.removal_allowance(), Urgency::Delete)?;
+            let mut freed = Vec::new();
+            self.current(
+                &mut self.index.lock(number),
+                &mut permit,
+                self.index.hash(key),
+                key,
+                now,
+                &mut freed,
+            );
+        }
+        if due.is_empty() {
+            return Ok(Backlog::Empty);
+        }
+        self.wal.ask(self.wal.appended(), Level::Os);
+        Ok(Backlog::More)
+    }
+
+    fn expire_keys(&self, number: usize) -> Result<Backlog> {
         let bytes_max = portion_bytes(&self.settings);
         // Removing what has expired frees space, as a delete does.
         let mut permit = self.wal.admit(0, 2 * frame::disk_len(bytes_max) as u64, Urgency::Delete)?;
@@ -67,6 +117,17 @@ impl Core {
         stripe.reap(self.committed());
         let mut due = Vec::new();
         let more = stripe.due(now, PORTION, &mut due);
+        // The edits that move here need their value, and one of them may bring a later deadline.
+        if stripe.share.as_ref().is_some_and(|share| share.is_changing()) {
+            due.retain(|&slot| {
+                let blob = stripe.view(slot).blob;
+                let waits = is_moved_by_edits(blob) && !stripe.serves(blob.key());
+                if waits {
+                    stripe.postpone(slot);
+                }
+                !waits
+            });
+        }
         // The next call finds those that do not fit again.
         let fits = fitting(due.iter().map(|&slot| stripe.view(slot).blob.key()), bytes_max);
         let left = if more || fits < due.len() { Backlog::More } else { Backlog::Empty };

@@ -53,6 +53,11 @@ impl AckBarrier {
         }
     }
 
+    /// Requires nothing, and says that an answer was read.
+    pub(crate) fn of_read() -> AckBarrier {
+        AckBarrier { has_read: true, ..AckBarrier::default() }
+    }
+
     /// Adds the requirements of `other`.
     pub fn and(&mut self, other: AckBarrier) {
         self.first = match (self.disk, other.disk) {
@@ -171,12 +176,17 @@ impl Core {
     /// value is shown only if it is committed. A removal is held back in `always` mode only: the other modes keep no
     /// tombstones.
     pub(crate) fn gate<T>(&self, seen: T, lsn: Lsn) -> Gate<T> {
+        Gate::new(seen, self.read_barrier(lsn), &self.wal)
+    }
+
+    /// What such a result waits for.
+    #[inline]
+    pub(crate) fn read_barrier(&self, lsn: Lsn) -> AckBarrier {
         let is_safe = lsn <= self.committed() && self.wal.losses().check(lsn, lsn).is_ok()
             || lsn < Lsn::ELSEWHERE
                 && self.settings.fsync != Fsync::Always
                 && self.wal.halt().cause().is_none();
-        let barrier = if is_safe { AckBarrier::default() } else { AckBarrier::new(lsn, Level::Disk) };
-        Gate::new(seen, barrier, &self.wal)
+        if is_safe { AckBarrier::default() } else { AckBarrier::new(lsn, Level::Disk) }
     }
 
     /// The outcome of a write, which depends on the frame `lsn`.

@@ -225,6 +225,7 @@ impl KeyState<'_> {
         let left = match &self.change {
             None => before.cloned(),
             Some(Change::Remove { .. }) => None,
+            Some(Change::Edit(..)) => unreachable!("a batch has no edits"),
             Some(Change::Touch(deadline)) => {
                 before.map(|live| LiveEntry { deadline: *deadline, ..live.clone() })
             }

@@ -12,7 +12,7 @@ use crate::{
         ops::ack::Commit,
         value::{Condition, Expiry, PutOutcome, Write},
     },
-    error::{Error, ErrorKind, Result},
+    error::{Error, Result},
     format::op::{Key, Put},
     index::blob::Blob,
     limits::CONTENT_TYPE_LEN_MAX,
@@ -87,11 +87,7 @@ impl Core {
     /// The limits apply to uncompressed values.
     pub(crate) fn check_write(&self, key: Key<'_>, write: &Write<'_>) -> Result<()> {
         self.check_key(key)?;
-        let (len, max) = (write.value.len(), self.settings.max_value_bytes);
-        if len > max {
-            let what = format!("the value is longer than the limit, len={len} max={max}");
-            return Err(Error::new(ErrorKind::ValueTooLong, what));
-        }
+        self.check_value_len(write.value.len())?;
         let content_type = write.content_type.unwrap_or_default().as_bytes();
         let valid = content_type.len() <= CONTENT_TYPE_LEN_MAX
             && content_type.iter().all(|b| (0x20..0x7f).contains(b));

@@ -194,12 +194,7 @@ impl Core {
             current
         };
         if counts {
-            let is_hit = current.live().is_some();
-            let counter = if is_hit { &self.counters.hits } else { &self.counters.misses };
-            let number = counter.fetch_add(1, Ordering::Relaxed);
-            if is_hit {
-                self.hits.note(number, key);
-            }
+            self.count_read(key, current.live().is_some());
         }
         let rests_on = current.rests_on();
         let entry = match current {
@@ -209,13 +204,20 @@ impl Core {
         self.gate(entry, rests_on)
     }
 
+    /// Counts a hit or a miss.
+    #[inline]
+    pub(crate) fn count_read(&self, key: Key<'_>, is_hit: bool) {
+        let counter = if is_hit { &self.counters.hits } else { &self.counters.misses };
+        let number = counter.fetch_add(1, Ordering::Relaxed);
+        if is_hit {
+            self.hits.note(number, key);
+        }
+    }
+
     /// A uniformly random entry of a namespace in one stripe, and its LSN.
     fn any_in(&self, stripe: usize, namespace: u16, random: &mut Random) -> Option<(Entry, Lsn)> {
         let now = self.timeline.now();
-        let is_wanted = |view: &View<'_>| {
-            let is_expired = view.deadline.is_some_and(|deadline| deadline <= now);
-            view.blob.key().namespace == namespace && !view.is_tombstone && !is_expired
-        };
+        let is_wanted = |view: &View<'_>| view.blob.key().namespace == namespace && !view.is_hidden(now);
         let share = self.index.lock(stripe).share.clone();
         let is_wanted =
             |view: &View<'_>| is_wanted(view) && share.as_ref().is_none_or(|s| s.has(view.blob.key().bytes));
@@ -271,8 +273,7 @@ impl Core {
                 }
                 // The absence of a key from the page depends on its removal or its deadline.
                 rests_on = rests_on.max(view.lsn);
-                let hidden = view.is_tombstone || view.deadline.is_some_and(|deadline| deadline <= now);
-                if !hidden {
+                if !view.is_hidden(now) {
                     page.entries.push(Entry::new(view.blob.clone(), view.lsn, view.deadline));
                 }
             });

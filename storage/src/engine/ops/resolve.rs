@@ -26,7 +26,7 @@ use crate::{
 pub(crate) enum Current {
     /// A live entry.
     Live(LiveEntry),
-    /// An entry whose deadline has passed: no reader sees it, and no frame has removed it yet.
+    /// An entry whose deadline has passed, or that of each of its fields: no reader sees it, and no frame has removed it yet.
     Expired {
         /// Where it is.
         slot: Slot,
@@ -71,7 +71,7 @@ impl Current {
         if view.is_tombstone {
             return Current::Absent { lookup, lsn: view.lsn };
         }
-        if view.deadline.is_some_and(|deadline| deadline <= now) {
+        if view.is_hidden(now) {
             return Current::Expired { slot, lsn: view.lsn };
         }
         Current::Live(LiveEntry { slot, blob: view.blob.clone(), lsn: view.lsn, deadline: view.deadline })
@@ -129,7 +129,7 @@ pub(crate) struct Times {
 
 impl Times {
     /// The deadline of a value that is written.
-    fn of_put(self, expiry: Expiry, kept: Option<UnixMillis>) -> Option<UnixMillis> {
+    pub(crate) fn of_put(self, expiry: Expiry, kept: Option<UnixMillis>) -> Option<UnixMillis> {
         match (expiry, self.default_ttl) {
             (Expiry::Never, Some(usual)) => self.deadline(Expiry::In(usual), None),
             _ => self.deadline(expiry, kept),
@@ -138,7 +138,7 @@ impl Times {
 
     /// Converts an expiry to an absolute deadline of at most [`DEADLINE_MAX`], so that the log, the reply and
     /// the index hold the same value.
-    fn deadline(self, expiry: Expiry, kept: Option<UnixMillis>) -> Option<UnixMillis> {
+    pub(crate) fn deadline(self, expiry: Expiry, kept: Option<UnixMillis>) -> Option<UnixMillis> {
         let deadline = match expiry {
             Expiry::Never => None,
             Expiry::In(span) => Some(self.now.after(span)),
@@ -223,7 +223,7 @@ pub(crate) fn incr(
 
 /// A counter is too short to be compressed, so a compressed value is not a counter.
 fn counter_of(blob: &Blob) -> Option<i64> {
-    if blob.encoding().is_some() { None } else { parse_counter(blob.value()) }
+    if blob.encoding().is_some() || blob.type_tag() != 0 { None } else { parse_counter(blob.value()) }
 }
 
 /// Reads a counter: an optional minus and digits, nothing else, as it would be written.

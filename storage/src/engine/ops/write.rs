@@ -211,26 +211,32 @@ impl Core {
         encode_flush(namespace, &mut payload);
         let body = Body::copied(&payload);
         let mut permit = self.wal.admit(body.frame_len(), 0, Urgency::Delete)?.at_level(level);
-        let eviction = self.eviction.lock().expect("no panic while the policy is switched");
         // Locks all stripes, so that no write comes between the frame and its effect.
         let mut stripes = self.index.lock_all();
-        if stripes[0].share.as_ref().is_some_and(|share| share.is_changing()) {
-            let what = "keys are moving between replica sets, so they cannot be flushed: retry when \
-                        `cluster status` shows no move";
-            return Err(Error::invalid(what));
-        }
+        flush_refusal(&stripes[0])?;
         let lsn = self.wal.append(&mut permit, Kind::Flush, body, self.timeline.now());
-        let mut ended = Vec::new();
-        for mut stripe in stripes.drain(..) {
-            match namespace {
-                Some(_) => drop(stripe.flush(namespace, lsn)),
-                None => ended.push(stripe.flush_all(self.index.empty_stripe(*eviction), lsn)),
-            }
-        }
-        drop((eviction, permit));
+        let ended: Vec<_> = stripes
+            .drain(..)
+            .filter_map(|mut stripe| self.apply_flush(&mut stripe, namespace, lsn))
+            .collect();
+        drop(permit);
         // Freeing millions of values takes long. No lock is held, but this caller waits.
         drop(ended);
         Ok(self.commit((), lsn, level))
+    }
+
+    /// Applies a flush to a stripe. Returns its old content, if all of it has ended, to be dropped outside the lock.
+    pub(crate) fn apply_flush(
+        &self,
+        stripe: &mut Stripe,
+        namespace: Option<u16>,
+        lsn: Lsn,
+    ) -> Option<Stripe> {
+        if namespace.is_some() {
+            stripe.flush(namespace, lsn);
+            return None;
+        }
+        Some(stripe.flush_all(self.index.empty_stripe(stripe.eviction()), lsn))
     }
 
     /// The current state of a key for a write. An expired entry is removed first, by a frame of its own,
@@ -253,6 +259,15 @@ impl Core {
             current => current,
         }
     }
+}
+
+/// Refuses a flush while keys move.
+pub(crate) fn flush_refusal(stripe: &Stripe) -> Result<()> {
+    if stripe.share.as_ref().is_some_and(|share| share.is_changing()) {
+        let what = "keys are moving between replica sets, so they cannot be flushed: retry when `cluster status` shows no move";
+        return Err(Error::invalid(what));
+    }
+    Ok(())
 }
 
 /// The longest counter: `-9223372036854775808`.

@@ -12,7 +12,7 @@ use crate::{
     engine::{recovery::start_eviction::StartEviction, report::Progress},
     error::Result,
     format::{checksum::Salt, file_name, manifest::Manifest, snapshot::SnapshotEntry},
-    index::{blob::Blob, rebuild::Loading, stripe::charge_of},
+    index::{parts::Joiner, rebuild::Loading, stripe::charge_of},
     lsn::Lsn,
     snapshot::{
         self,
@@ -67,19 +67,20 @@ struct Loader<'a> {
     per_stripe: usize,
     gathered: Vec<Vec<Loading>>,
     gathered_bytes: u64,
+    joiner: Joiner,
 }
 
 impl<'a> Loader<'a> {
     fn new(eviction: &'a StartEviction<'a>, per_stripe: usize) -> Self {
         let gathered = std::iter::repeat_with(Vec::new).take(eviction.index.stripe_count()).collect();
-        Loader { eviction, per_stripe, gathered, gathered_bytes: 0 }
+        Loader { eviction, per_stripe, gathered, gathered_bytes: 0, joiner: Joiner::default() }
     }
 
     fn take(&mut self, entry: &SnapshotEntry<'_>) {
         let index = self.eviction.index;
         let hash = index.hash(entry.put.key);
         let stripe = index.stripe_of(hash);
-        let blob = Blob::new(&entry.put);
+        let Some(blob) = self.joiner.take(&entry.put, entry.lsn) else { return };
         self.gathered_bytes += blob.charge_bytes();
         self.gathered[stripe].push(Loading {
             hash,

@@ -55,6 +55,8 @@ pub(crate) fn open(settings: Settings, components: Components) -> Result<Core> {
         removals: Removals::default(),
         is_archive: false,
         report: RecoveryReport { created: true, ..RecoveryReport::default() },
+        scope: Mutex::default(),
+        is_upgraded: AtomicBool::new(true),
         closed: AtomicBool::new(false),
         background,
         lock: Mutex::new(None),

@@ -34,6 +34,7 @@ use crate::{
     },
     error::{Error, ErrorKind, Result},
     format::{
+        FORMAT_VERSION,
         checksum::Salt,
         file_name::{
             self, EXPORT_DIR, LOCK, LOST_AND_FOUND, LOST_DIR, MANIFESTS, ROLE_FILE, SNAP_DIR, TMP, WAL_DIR,
@@ -46,7 +47,7 @@ use crate::{
     lsn::Lsn,
     manifest::ManifestStore,
     random::Random,
-    settings::{Eviction, Settings},
+    settings::{Eviction, Scope, Settings},
     snapshot,
     sync::{AtomicBool, Mutex},
     vfs::{DirLock, Vfs},
@@ -70,6 +71,8 @@ pub(crate) struct Purpose {
     pub is_archive: bool,
     /// It is in a replica set, whose memory limit may be above that of the settings.
     pub is_member: bool,
+    /// Which entries may be evicted.
+    pub scope: Scope,
 }
 
 /// Opens the directory and recovers its content in the role of a replica: writes no frame, and changes nothing
@@ -80,7 +83,7 @@ pub(crate) fn open(
     purpose: Purpose,
     progress: &dyn Fn(Progress),
 ) -> Result<(Core, Lsn)> {
-    let Purpose { role, of, is_archive, is_member } = purpose;
+    let Purpose { role, of, is_archive, is_member, scope } = purpose;
     settings.validate()?;
     check_policy(settings.eviction, components.policy.is_some())?;
     let Components { vfs, clock, seed, background, policy } = components;
@@ -104,6 +107,7 @@ pub(crate) fn open(
     let manual = background == Background::Manual;
     let cores = crate::engine::maintenance::threads::cores();
     let index = Index::new(&settings, &hash_key(store.current()), cores, policy);
+    index.set_scope(scope, role == Role::Primary);
     let recovery = Recovery {
         vfs: &*vfs,
         clock: &*clock,
@@ -121,6 +125,7 @@ pub(crate) fn open(
         found.rewrite_tail(&*vfs, data_dir)
     })?;
     let Recovered { found, snapshot, config: dataset_config, mut report } = recovered;
+    index.set_scope(scope, false);
     migrated.add_to(&mut report);
     if let Some(damaged) = store.current().snapshot.as_ref().filter(|_| snapshot.is_none()) {
         if let Err(e) = snapshot::set_aside(&*vfs, data_dir, damaged.begin) {
@@ -156,6 +161,7 @@ pub(crate) fn open(
     let took = timeline.monotonic().saturating_sub(begun);
     let counters = Counters::default();
     counters.evictions.add(settings.eviction, Limit::AtStart, report.evicted);
+    let is_upgraded = AtomicBool::new(store.current().format_version() > FORMAT_VERSION);
     let core = Core {
         eviction: Mutex::new(settings.eviction),
         switching: Mutex::default(),
@@ -175,6 +181,8 @@ pub(crate) fn open(
         removals: Removals::default(),
         is_archive,
         report: RecoveryReport { created, clock_ahead, took, warnings, ..report },
+        scope: Mutex::new(scope),
+        is_upgraded,
         closed: AtomicBool::new(false),
         background,
         lock: Mutex::new(Some(lock)),

@@ -17,6 +17,7 @@ use crate::{
     },
     error::{Error, ErrorKind, Result},
     format::{
+        file_name::WAL_DIR,
         manifest::{Manifest, SnapshotMeta},
         payload::Payload,
     },
@@ -115,6 +116,9 @@ impl Recovery<'_> {
             let value = judged(&mut found)?;
             Ok::<_, Error>((found, value))
         })?;
+        if let Some(lsn) = index.mismatch() {
+            return Err(mismatch(settings, lsn));
+        }
         if !is_member {
             report.warnings.extend(eviction.check(settings)?);
         }
@@ -136,4 +140,10 @@ impl Recovery<'_> {
         };
         Ok((Recovered { found, snapshot, config, report }, value))
     }
+}
+
+/// The error for an edit that was made for another value than its key has.
+pub(crate) fn mismatch(settings: &Settings, lsn: Lsn) -> Error {
+    let what = "an edit in the log does not fit the value that it changes";
+    Error::corrupt(settings.data_dir.join(WAL_DIR), 0, what).with_lsns(lsn.0, lsn.0)
 }

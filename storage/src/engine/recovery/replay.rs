@@ -157,7 +157,11 @@ pub(crate) fn records(
         }
     };
     let mut op = |op: &Op<'_>| match op {
-        Op::Put(put) => about(put.key, &|hash| What::Put(hash, Blob::new(put), put.deadline)),
+        Op::Put(put) => about(put.key, &|hash| match Change::of_put(put) {
+            Change::Edit(edit, deadline) => What::Change(hash, edit.clone(), Change::Edit(edit, deadline)),
+            Change::Put(blob, deadline) => What::Put(hash, blob, deadline),
+            Change::Touch(_) | Change::Remove { .. } => unreachable!("it is a put"),
+        }),
         Op::Touch { key, deadline } => {
             about(*key, &|hash| What::Change(hash, Blob::bare(*key), Change::Touch(*deadline)));
         }

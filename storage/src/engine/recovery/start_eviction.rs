@@ -10,6 +10,9 @@
 //! With small values, tombstones could fill the memory. When they exceed their share, entries are
 //! evicted by age: all that were last written before some LSN. That needs one frame and no tombstones.
 //!
+//! Only strings are evicted here, and none in the scope `Volatile`, where a later frame may remove a deadline. The rest follows
+//! when the engine runs, so a lowered limit may be exceeded during one start.
+//!
 //! A start with the limits of the last run evicts nothing. During the load the stripes are at different
 //! positions of the log, so the index may exceed the limits by the changes in flight; see [`tolerance`].
 //!
@@ -30,7 +33,7 @@ use crate::{
     },
     index::{Index, apply::Change, blob::Blob, slab::Slot, stripe::Lookup},
     lsn::Lsn,
-    settings::{Eviction, Level, Settings},
+    settings::{Eviction, Level, Scope, Settings},
     sync::{Mutex, MutexGuard},
     wal::{
         Wal,
@@ -94,7 +97,9 @@ impl<'a> StartEviction<'a> {
         StartEviction {
             index,
             tolerance: tolerance(settings, in_flight),
-            never_evicts: role == Role::Replica || index.lock(0).never_evicts(),
+            never_evicts: role == Role::Replica
+                || index.lock(0).never_evicts()
+                || index.lock(0).scope() == Scope::Volatile,
             role,
             state: Mutex::default(),
         }
@@ -130,8 +135,8 @@ impl<'a> StartEviction<'a> {
             )));
         }
         Ok(Some(format!(
-            "the data is larger than its limit and the eviction policy keeps all of it: writes that need room \
-             are refused until entries are deleted or the limit is raised, excess_bytes={excess}"
+            "the data is larger than its limit: what the eviction policy may evict is evicted now, and if that is too \
+             little, writes that need room are refused until entries are deleted or the limit is raised, excess_bytes={excess}"
         )))
     }
 

@@ -76,7 +76,13 @@ impl Archive {
             scrub_bytes_per_sec: 0,
             ..Settings::new(data_dir)
         };
-        let purpose = Purpose { role: Role::Replica, of, is_archive: true, is_member: false };
+        let purpose = Purpose {
+            role: Role::Replica,
+            of,
+            is_archive: true,
+            is_member: false,
+            scope: Default::default(),
+        };
         Engine::open_copy(settings, components, purpose, &|_| {}).map(Archive)
     }
 

@@ -17,6 +17,7 @@ use crate::{
     },
     error::{Error, Result},
     format::{
+        collection::{Edit, Tag},
         frame::Frame,
         op::{Key, Op, Put},
         payload::{Payload, Reason},
@@ -84,13 +85,13 @@ pub enum What {
     Delete(Vec<u8>),
     /// The entry has expired or was evicted.
     Remove(Vec<u8>, Reason),
-    /// All entries that were last written before this LSN were evicted, because they did not fit into memory at a start.
+    /// All strings that were last written before this LSN were evicted, because they did not fit into memory at a start.
     EvictBefore(Lsn),
     /// A client has deleted all entries.
     Flush,
 }
 
-/// A value that was written.
+/// A value that was written. A change of a collection, or of a part of a string, has no entry.
 #[derive(Clone, Debug)]
 pub struct NewValue {
     /// The key.
@@ -99,9 +100,9 @@ pub struct NewValue {
     pub version: u64,
     /// When it expires, by the system clock; `None` never.
     pub deadline: Option<UnixMillis>,
-    /// The media type, if the writer gave one.
+    /// The media type, if the writer gave one, or that of the collection.
     pub content_type: Option<String>,
-    /// Length of the value in bytes.
+    /// Length of the value in bytes; 0 for a collection.
     pub value_len: usize,
     /// The entry with its value, if there was room for it.
     pub entry: Option<Entry>,
@@ -224,14 +225,29 @@ impl Chosen<'_> {
     }
 
     fn written(&self, lsn: Lsn, put: &Put<'_>) -> NewValue {
+        let (key, version) = (put.key.bytes.to_vec(), put.version.unwrap_or(lsn.0));
+        let deadline = put.deadline.map(|at| self.moment.to_system(at));
+        let tag = Tag::of_put(put);
+        if tag != Tag::String {
+            let content_type = tag.data_type().map(|data_type| data_type.media_type().to_owned());
+            let value_len = if tag == Tag::Edit(None) { Edit::of(None, put.value).len } else { None };
+            return NewValue {
+                key,
+                version,
+                deadline,
+                content_type,
+                value_len: value_len.unwrap_or(0),
+                entry: None,
+            };
+        }
         // Inflated, a short value can be a long one.
         let value_len = put.encoding.map_or(put.value.len(), |encoding| encoding.raw_len as usize);
         let room = self.room.get().checked_sub(value_len.max(1));
         self.room.set(room.unwrap_or(self.room.get()));
         NewValue {
-            key: put.key.bytes.to_vec(),
-            version: put.version.unwrap_or(lsn.0),
-            deadline: put.deadline.map(|at| self.moment.to_system(at)),
+            key,
+            version,
+            deadline,
             content_type: std::str::from_utf8(put.content_type)
                 .ok()
                 .filter(|text| !text.is_empty())

@@ -32,6 +32,7 @@ use crate::{
         frame,
         manifest::{Manifest, SnapshotMeta},
         payload::{self, Payload},
+        snapshot::SnapshotEntry,
     },
     lsn::Lsn,
     manifest::ManifestStore,
@@ -396,9 +397,10 @@ impl SnapshotCopy {
     /// then all reads fail until a start with a higher limit. `Io`; `Halted`; `Closed`.
     pub fn finish(self, progress: &dyn Fn(Progress)) -> Result<Position> {
         assert!(self.missing().is_none(), "finished before the copy was complete");
-        if let Err(e) = self.verify() {
-            self.discard()?;
-            return Err(e);
+        match self.verify() {
+            Ok(false) => {}
+            Ok(true) => self.core.upgrade_format()?,
+            Err(e) => return self.discard().and(Err(e)),
         }
         if self.core.is_archive {
             self.core.archive_copy(&self.meta, &self.dir)?;
@@ -408,10 +410,14 @@ impl SnapshotCopy {
         Ok(self.core.wal.last_position())
     }
 
-    fn verify(&self) -> Result<()> {
-        (0..self.meta.groups.len()).try_for_each(|group| {
-            self.core.verify_group(&self.dir, &self.meta, group, &mut |_| self.core.check_open())
-        })
+    /// Returns whether it needs format version 2.
+    fn verify(&self) -> Result<bool> {
+        let mut has_collections = false;
+        for group in 0..self.meta.groups.len() {
+            let mut each = |entry: SnapshotEntry<'_>| has_collections |= entry.put.type_tag != 0;
+            self.core.read_group(&self.dir, &self.meta, group, &mut each, &mut |_| self.core.check_open())?;
+        }
+        Ok(has_collections)
     }
 
     fn discard(&self) -> Result<()> {

@@ -12,7 +12,7 @@ use crate::{
     engine::{
         config::Config,
         core::{Background, Core, Engine, Following, Role},
-        recovery::replay::records,
+        recovery::{recover::mismatch, replay::records},
     },
     error::{Error, ErrorKind, Result},
     format::{frame, payload::Payload},
@@ -41,7 +41,10 @@ impl Engine {
     pub fn follow(&self, frames: &[u8]) -> Result<Position> {
         self.core.start_threads(&self.running.threads)?;
         self.core.note_copy()?;
-        self.core.follow(frames)?;
+        if let Some(rest) = self.core.follow(frames)? {
+            self.core.upgrade_format()?;
+            self.core.follow(rest)?;
+        }
         self.core.note_rotation()?;
         Ok(self.core.wal.last_position())
     }
@@ -57,7 +60,8 @@ impl Core {
         self.record(&mut store, |manifest| manifest.is_copy = true)
     }
 
-    fn follow(&self, frames: &[u8]) -> Result<()> {
+    /// Returns the rest of the frames, if the first of them needs format version 2 and the MANIFEST does not have it.
+    fn follow<'f>(&self, frames: &'f [u8]) -> Result<Option<&'f [u8]>> {
         let mut following = self.lock_following();
         self.check_open()?;
         if following.complete_at == Lsn::ZERO {
@@ -70,13 +74,18 @@ impl Core {
         let is_bulk = frames.len() >= BULK_LEN;
         self.wal.expect_bulk(is_bulk);
         let mut scan = self.wal.scan_next(frames);
-        let (mut taken, mut outcome) = (Vec::new(), Ok(()));
+        let (mut taken, mut outcome, mut len) = (Vec::new(), Ok(None), 0);
         while let Some(next) = scan.next() {
+            if !self.is_upgraded() && next.as_ref().is_ok_and(|(_, payload)| payload.needs_version_2()) {
+                outcome = Ok(Some(&frames[len..]));
+                break;
+            }
             match next.map_err(refusal).and_then(|(frame, payload)| {
                 if !frame.header.kind.is_replicated() {
                     return Err(refusal(Bad::Chain));
                 }
                 self.wal.follow(&frame, &payload)?;
+                len += frame.disk_len();
                 Ok((Lsn(frame.header.lsn), payload))
             }) {
                 Ok(frame) => taken.push(frame),
@@ -99,8 +108,9 @@ impl Core {
             }
             if !self.is_archive {
                 let rest = &taken[prepared.len()..];
-                prepared.into_iter().for_each(|changes| self.apply_followed(changes));
-                rest.iter().for_each(|(lsn, payload)| self.apply_followed(self.changes(*lsn, payload)));
+                prepared.into_iter().try_for_each(|changes| self.apply_followed(changes))?;
+                rest.iter()
+                    .try_for_each(|(lsn, payload)| self.apply_followed(self.changes(*lsn, payload)))?;
             }
         }
         if following.complete_at > Lsn::ZERO && self.wal.appended() >= following.complete_at {
@@ -148,9 +158,12 @@ impl Core {
     }
 
     /// Applies a frame. All its stripes are locked, so that readers see it whole.
-    fn apply_followed(&self, mut changes: Changes) {
+    fn apply_followed(&self, mut changes: Changes) -> Result<()> {
         let mut stripes: Vec<_> = changes.keys().map(|stripe| self.index.lock(*stripe)).collect();
         stripes.iter_mut().zip(changes.values_mut()).for_each(|(stripe, records)| stripe.replay(records));
+        let damaged = stripes.iter().find_map(|stripe| stripe.mismatch());
+        drop(stripes);
+        damaged.map_or(Ok(()), |lsn| Err(self.wal.raise_halt(mismatch(&self.settings, lsn))))
     }
 
     pub(crate) fn lock_following(&self) -> MutexGuard<'_, Following> {

@@ -35,6 +35,11 @@ impl<'a> Body<'a> {
         Body { head: payload, tail: &[], shared: None, crc: crc32(&[payload]) }
     }
 
+    /// A payload of two pieces that are copied.
+    pub(crate) fn joined(head: &'a [u8], tail: &'a [u8]) -> Self {
+        Body { head, tail, shared: None, crc: crc32(&[head, tail]) }
+    }
+
     /// A payload whose second piece is the value; `share` returns a handle on the same bytes. If
     /// the value is large, the handle is kept instead of a copy.
     pub fn with_value(head: &'a [u8], value: &'a [u8], share: impl FnOnce() -> SharedBytes) -> Self {

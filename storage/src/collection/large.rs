@@ -1,0 +1,229 @@
+//! A large collection: its trees, and the steps of edits on them.
+//!
+//! | type | `named`: by the hash of the name | `ordered` |
+//! |---|---|---|
+//! | list | | its items |
+//! | set | its items | |
+//! | hash | its items | deadline and field, of the fields that have one |
+//! | sorted set | its items | its items |
+
+use std::hash::Hasher;
+
+use siphasher::sip::SipHasher13;
+
+use super::{
+    draft::Mismatch,
+    free,
+    tree::{Iter, Tree},
+};
+use crate::{
+    clock::UnixMillis,
+    format::collection::{DataType, Element, Items, NUMBER_LEN, Packed, Step, put_item},
+};
+
+/// Bytes of the hash in front of each item of `named`.
+pub(super) const HASH_LEN: usize = 4;
+/// The memory of two trees without their items.
+pub(super) const BASE_CHARGE: u64 = 384;
+
+/// A large collection. A clone takes constant time.
+#[derive(Clone, Debug)]
+pub(crate) struct Large {
+    pub(super) data_type: DataType,
+    pub(super) named: Tree,
+    pub(super) ordered: Tree,
+}
+
+/// The hash has no secret key, so that a cursor stays valid after a restart, on a replica and in another replica set. Each
+/// collision costs a client 2^32 attempts, and a lookup one comparison.
+fn hash_of(name: &[u8]) -> [u8; HASH_LEN] {
+    let mut hasher = SipHasher13::new();
+    hasher.write(name);
+    (hasher.finish() as u32).to_be_bytes()
+}
+
+fn one_item(parts: &[&[u8]]) -> Vec<u8> {
+    let mut item = Vec::with_capacity(parts.iter().map(|part| part.len()).sum::<usize>() + NUMBER_LEN);
+    put_item(&mut item, parts);
+    item
+}
+
+impl Large {
+    pub(crate) fn new(data_type: DataType) -> Large {
+        Large { data_type, named: Tree::default(), ordered: Tree::default() }
+    }
+
+    pub(crate) fn data_type(&self) -> DataType {
+        self.data_type
+    }
+
+    /// Its items, including fields that have expired.
+    pub(crate) fn len(&self) -> usize {
+        self.named.len().max(self.ordered.len())
+    }
+
+    /// Its memory in bytes.
+    pub(crate) fn charge(&self) -> u64 {
+        BASE_CHARGE + self.named.charge() + self.ordered.charge()
+    }
+
+    /// At least the length of its items when they are packed.
+    pub(crate) fn packed_len_max(&self) -> usize {
+        self.ranked().0.charge() as usize
+    }
+
+    /// The tree that has all items in the order of their ranks, and the bytes in front of each.
+    pub(super) fn ranked(&self) -> (&Tree, usize) {
+        match self.data_type {
+            DataType::List | DataType::SortedSet => (&self.ordered, 0),
+            DataType::Hash | DataType::Set => (&self.named, HASH_LEN),
+        }
+    }
+
+    /// Appends the items from the rank `from` on to `out`, until it has `len` bytes. Returns their number.
+    pub(crate) fn pack(&self, from: usize, len: usize, out: &mut Vec<u8>) -> usize {
+        let (tree, skipped) = self.ranked();
+        let mut items = tree.iter(from);
+        while out.len() < len
+            && let Some(item) = items.next()
+        {
+            put_item(out, &[&item[skipped..]]);
+        }
+        items.rank - from
+    }
+
+    /// The item with this name, and its rank in `named`; or the rank for a new one.
+    pub(super) fn find(&self, name: &[u8]) -> Result<(usize, &[u8]), usize> {
+        self.find_hashed(hash_of(name), name)
+    }
+
+    fn find_hashed(&self, hash: [u8; HASH_LEN], name: &[u8]) -> Result<(usize, &[u8]), usize> {
+        let candidates = self.named.seek(&hash);
+        let first = candidates.rank;
+        let same_hash = candidates.map_while(|item| item.strip_prefix(&hash));
+        (first..).zip(same_hash).find(|(_, item)| Element::of(self.data_type, item).name == name).ok_or(first)
+    }
+
+    /// The items of `named` from this hash on.
+    pub(super) fn seek_hash(&self, hash: u32) -> Iter<'_> {
+        self.named.seek(&hash.to_be_bytes())
+    }
+
+    /// The fields of a hash that have a deadline, the earliest first.
+    pub(super) fn timed(&self) -> impl Iterator<Item = (UnixMillis, &[u8])> {
+        let count = if self.data_type == DataType::Hash { self.ordered.len() } else { 0 };
+        self.ordered.iter(0).take(count).map(|item| {
+            let (deadline, name) = item.split_first_chunk().expect("it begins with a deadline");
+            (UnixMillis(u64::from_be_bytes(*deadline)), name)
+        })
+    }
+
+    /// The number of fields that have expired at `now`.
+    pub(super) fn expired(&self, now: UnixMillis) -> usize {
+        match self.data_type {
+            DataType::Hash if self.ordered.len() > 0 => {
+                self.ordered.seek(&now.0.saturating_add(1).to_be_bytes()).rank
+            }
+            _ => 0,
+        }
+    }
+
+    /// Adds the items of a collection, or of its next part.
+    pub(crate) fn extend(&mut self, packed: Packed<'_>) {
+        match self.data_type {
+            DataType::List => self.ordered.splice(self.len(), 0, packed.items),
+            _ => packed.items.for_each(|item| self.insert(item)),
+        }
+    }
+
+    pub(crate) fn apply(&mut self, step: Step<'_>) -> Result<(), Mismatch> {
+        match step {
+            Step::Insert(item) => self.insert(item),
+            Step::Remove(name) => {
+                let (rank, item) = self.find(name).map_err(|_| Mismatch)?;
+                let order = self.order_of(item);
+                self.reorder(order, None);
+                self.named.splice(rank, 1, Items::default());
+            }
+            Step::Splice { at, removed, items } if at + removed <= self.len() => {
+                if self.data_type == DataType::SortedSet {
+                    for item in self.ordered.iter(at).take(removed) {
+                        let mut candidates =
+                            self.named.seek(&hash_of(Element::of(self.data_type, item).name));
+                        candidates
+                            .find(|named| named[HASH_LEN..] == *item)
+                            .expect("both trees have each member");
+                        let rank = candidates.rank - 1;
+                        self.named.splice(rank, 1, Items::default());
+                    }
+                }
+                self.ordered.splice(at, removed, items);
+            }
+            Step::Splice { .. } | Step::Patch { .. } => return Err(Mismatch),
+        }
+        Ok(())
+    }
+
+    fn insert(&mut self, item: &[u8]) {
+        let name = Element::of(self.data_type, item).name;
+        let hash = hash_of(name);
+        let (rank, replaced, old) = match self.find_hashed(hash, name) {
+            Ok((rank, old)) => (rank, 1, self.order_of(old)),
+            Err(rank) => (rank, 0, None),
+        };
+        self.reorder(old, self.order_of(item));
+        self.named.splice(rank, replaced, Items(&one_item(&[&hash, item])));
+    }
+
+    /// What `ordered` has for an item of `named`, with its length.
+    fn order_of(&self, item: &[u8]) -> Option<Vec<u8>> {
+        match self.data_type {
+            DataType::SortedSet => Some(one_item(&[item])),
+            DataType::Hash => {
+                let field = Element::of(DataType::Hash, item);
+                field.deadline.map(|deadline| one_item(&[&deadline.0.to_be_bytes(), field.name]))
+            }
+            DataType::List | DataType::Set => None,
+        }
+    }
+
+    /// Replaces an item of `ordered`.
+    fn reorder(&mut self, old: Option<Vec<u8>>, new: Option<Vec<u8>>) {
+        if old == new {
+            return;
+        }
+        let rank = |tree: &Tree, item: &[u8]| tree.seek(Items(item).next().expect("it is one item")).rank;
+        if let Some(old) = old {
+            self.ordered.splice(rank(&self.ordered, &old), 1, Items::default());
+        }
+        if let Some(new) = new {
+            self.ordered.splice(rank(&self.ordered, &new), 0, Items(&new));
+        }
+    }
+
+    /// Asserts that both trees are sound, and agree.
+    pub(crate) fn check(&self) {
+        self.named.check();
+        self.ordered.check();
+        if self.data_type == DataType::List {
+            return;
+        }
+        let mut expected = Vec::new();
+        for (rank, item) in self.named.iter(0).map(|item| &item[HASH_LEN..]).enumerate() {
+            assert_eq!(self.find(Element::of(self.data_type, item).name), Ok((rank, item)));
+            expected.extend(self.order_of(item));
+        }
+        let mut expected: Vec<_> = expected.iter().flat_map(|item| Items(item)).collect();
+        expected.sort_unstable();
+        assert!(self.ordered.iter(0).eq(expected), "the ordered tree has what the named one implies");
+    }
+}
+
+impl Drop for Large {
+    fn drop(&mut self) {
+        // A clone that shares its roots frees nothing.
+        if self.charge() >= free::CHARGE_MIN && !(self.named.is_shared() && self.ordered.is_shared()) {
+            free::later(self.charge(), [std::mem::take(&mut self.named), std::mem::take(&mut self.ordered)]);
+        }
+    }
+}

@@ -1,0 +1,266 @@
+//! The end of a transaction: finds room, appends one frame, and applies it, all under its locks.
+//!
+//! The length of the frame is known only now. If the log or the cache has no room, nothing is changed and nothing is evicted here:
+//! the caller makes room without locks, and the work runs again.
+
+use super::{
+    Transaction,
+    overlay::{KeyState, Written},
+};
+use crate::{
+    collection::growth_max,
+    engine::{
+        core::Core,
+        maintenance::eviction::Need,
+        ops::{
+            ack::AckBarrier,
+            apply::{OP_OVERHEAD_MAX, REMOVAL_KEY_OVERHEAD},
+            write::{flush_refusal, frame_len_max},
+        },
+    },
+    error::{Error, ErrorKind, Result},
+    format::{
+        collection::{Edit, Packed, Step, Tag},
+        frame::{self, Kind},
+        op::{Key, Put},
+        payload::{Reason, encode_flush, op_kind},
+        reader::put_varint,
+    },
+    index::{apply::Change, blob::Blob, stripe::charge_of},
+    limits::VALUE_LEN_MAX,
+    wal::staging::{Body, Permit, Urgency},
+};
+
+/// A transaction that also removes something may exceed the memory limit by one part in this many, so that a full queue drains.
+const DRAIN_PART: u64 = 64;
+
+/// Why a commit has written nothing. `bytes`: about the length of its frame.
+#[derive(Debug)]
+pub(super) enum Retry {
+    Never(Error),
+    Log { bytes: usize, extra: u64, urgency: Urgency },
+    Memory { bytes: usize, stripe: usize, need: Need },
+}
+
+impl From<Error> for Retry {
+    fn from(error: Error) -> Retry {
+        Retry::Never(error)
+    }
+}
+
+/// What the changes add up to.
+#[derive(Debug, Default)]
+struct Plan {
+    /// The ops, one behind the other.
+    payload: Vec<u8>,
+    /// The state of each, and its change in memory.
+    changes: Vec<(usize, Change)>,
+    kind: Option<Kind>,
+    /// Growth of the cache.
+    bytes: i64,
+    items: i64,
+    adds: bool,
+    removes: bool,
+    needs_version_2: bool,
+}
+
+impl Plan {
+    fn add(&mut self, place: usize, state: &mut KeyState, key: Key<'_>) {
+        let (deadline, charge_before) =
+            (state.deadline, state.before.map_or(0, |before| before.charge as i64));
+        let growth_to = |blob: &Blob| charge_of(blob, deadline.is_some()) as i64 - charge_before;
+        let change = match (state.written, state.before) {
+            (Written::Nothing, _) => return,
+            (Written::Deadline, _) => Change::Touch(deadline),
+            (Written::Steps, Some(before)) => self.edit(state, key, before.version),
+            (_, before) => match (state.current().cloned(), before) {
+                (Some(blob), _) => Change::Put(blob, deadline),
+                (None, Some(_)) => Change::Remove { evicted: false },
+                (None, None) => return,
+            },
+        };
+        change.encode(key, &mut self.payload);
+        self.kind = Some(op_kind(&change.op(key)));
+        let change = match change {
+            // The clone has the result already.
+            Change::Edit(..) if state.applied > 0 => {
+                Change::Put(state.current().expect("it was edited").clone(), deadline)
+            }
+            change => change,
+        };
+        match &change {
+            Change::Put(blob, _) => {
+                self.bytes += growth_to(blob);
+                self.items += i64::from(state.before.is_none());
+                self.adds |= state.written == Written::Whole;
+                self.needs_version_2 |= blob.type_tag() != 0;
+            }
+            Change::Edit(..) => {
+                self.bytes += growth_by(state.value.as_ref().expect("it is edited"), &state.steps) as i64
+            }
+            Change::Touch(_) => self.adds = true,
+            Change::Remove { .. } => {
+                (self.bytes, self.items, self.removes) = (self.bytes - charge_before, self.items - 1, true)
+            }
+        }
+        // The entry is edited in place only if it has no clone.
+        state.value = None;
+        self.changes.push((place, change));
+    }
+
+    fn edit(&mut self, state: &KeyState, key: Key<'_>, base: u64) -> Change {
+        let value = state.value.as_ref().expect("only a value is edited");
+        let (data_type, mut len) = (value.data_type(), value.value().len());
+        for step in Step::all(&state.steps) {
+            match step {
+                Step::Remove(_) => self.removes = true,
+                Step::Splice { removed, items, .. } => {
+                    (self.adds, self.removes) =
+                        (self.adds || !items.0.is_empty(), self.removes || removed > 0)
+                }
+                Step::Insert(_) => self.adds = true,
+                Step::Patch { offset, bytes } => (self.adds, len) = (true, len.max(offset + bytes.len())),
+            }
+        }
+        self.needs_version_2 = true;
+        let mut edit = Vec::new();
+        Edit { base, len: data_type.is_none().then_some(len), steps: &state.steps }.encode(&mut edit);
+        Change::Edit(Blob::new(&Put::plain(key, Tag::Edit(data_type), &edit)), state.deadline)
+    }
+}
+
+/// About the most that steps add to the charge of a value.
+fn growth_by(value: &Blob, steps: &[u8]) -> u64 {
+    let Some(data_type) = value.data_type() else {
+        let end = |step| if let Step::Patch { offset, bytes } = step { offset + bytes.len() } else { 0 };
+        return Step::all(steps).map(end).max().unwrap_or(0).saturating_sub(value.value().len()) as u64;
+    };
+    growth_max(data_type, value.large().is_none().then(|| Packed::of(value.value())), steps)
+}
+
+impl Core {
+    /// Checks that the log has room for a frame of this many bytes; without background threads it makes room.
+    pub(super) fn admit_bytes(&self, bytes: usize, extra: u64, urgency: Urgency) -> Result<()> {
+        self.wal.admit(frame_len_max(bytes as u64), extra, urgency).map(drop)
+    }
+
+    /// Room in the log, for a caller that holds locks.
+    fn admit_locked(&self, bytes: usize, extra: u64, urgency: Urgency) -> Result<Permit<'_>, Retry> {
+        self.wal.try_admit(frame_len_max(bytes as u64), extra, urgency).map_err(|error| match error.kind() {
+            ErrorKind::Overloaded | ErrorKind::DiskFull => Retry::Log { bytes, extra, urgency },
+            _ => Retry::Never(error),
+        })
+    }
+}
+
+impl Transaction<'_> {
+    /// Returns what an answer must wait for, besides the reads.
+    pub(super) fn commit(mut self) -> Result<AckBarrier, Retry> {
+        if let Some(refusal) = self.quota.refusal.take() {
+            return Err(refusal.into());
+        }
+        let (core, mut plan) = (self.core, Plan::default());
+        for (place, state) in self.overlay.states.iter_mut().enumerate() {
+            plan.add(place, state, state.key(&self.overlay.names));
+        }
+        if plan.changes.is_empty() && self.flushes.is_empty() {
+            return Ok(AckBarrier::of_read());
+        }
+        core.check_open()?;
+        self.check(&plan)?;
+        // Dropped after the locks are released.
+        let (mut freed, mut flushed) = (Vec::new(), Vec::new());
+        self.remove_expired(&plan, &mut freed)?;
+        let (level, now) = (core.settings.fsync.level(), self.moment().engine_now());
+        let urgency = if plan.adds { Urgency::Write } else { Urgency::Delete };
+        let extra = (self.flushes.len() * frame::disk_len(OP_OVERHEAD_MAX)) as u64;
+        let mut permit = core.admit_locked(plan.payload.len(), extra, urgency)?.at_level(level);
+        let mut lsn = Default::default();
+        for namespace in std::mem::take(&mut self.flushes) {
+            let mut payload = Vec::new();
+            encode_flush(namespace, &mut payload);
+            lsn = core.wal.append(&mut permit, Kind::Flush, Body::copied(&payload), now);
+            flushed.extend(self.locks.all().filter_map(|stripe| core.apply_flush(stripe, namespace, lsn)));
+        }
+        if let Some(kind) = plan.kind {
+            let (mut count, kind) = (Vec::new(), if plan.changes.len() == 1 { kind } else { Kind::Txn });
+            if kind == Kind::Txn {
+                put_varint(&mut count, plan.changes.len() as u64);
+            }
+            lsn = core.wal.append(&mut permit, kind, Body::joined(&count, &plan.payload), now);
+        }
+        for (place, change) in plan.changes {
+            let state = &self.overlay.states[place];
+            let stripe = self.locks.stripe(state.stripe);
+            let lookup =
+                state.lookup.unwrap_or_else(|| stripe.look_up(state.hash, state.key(&self.overlay.names)));
+            freed.extend(core.apply(stripe, lookup, lsn, change));
+            assert!(stripe.mismatch().is_none(), "an edit fits the value that it was made for");
+        }
+        drop((self.locks, permit));
+        Ok(AckBarrier::new(lsn, level))
+    }
+
+    /// Whether the changes are allowed, and fit into the cache.
+    fn check(&mut self, plan: &Plan) -> Result<(), Retry> {
+        let (core, bytes) = (self.core, plan.payload.len());
+        core.wal.check_run()?;
+        if plan.needs_version_2 {
+            core.check_upgraded()?;
+            // A decoder takes no longer value.
+            core.check_len("collection", bytes, VALUE_LEN_MAX)?;
+        }
+        if !self.flushes.is_empty() {
+            flush_refusal(self.locks.stripe(0))?;
+        }
+        let (budget, Some((first, _))) = (core.index.budget(), plan.changes.first()) else { return Ok(()) };
+        let slack = if plan.removes { budget.max_bytes().unwrap_or(0) / DRAIN_PART } else { 0 };
+        let need = Need { bytes: plan.bytes.max(0) as u64, items: plan.items.max(0) as u64 };
+        if !plan.adds || need == Need::default() || !budget.over_by(need.bytes, need.items, slack) {
+            return Ok(());
+        }
+        if !self.flushes.is_empty() {
+            let mut left = budget.used();
+            for stripe in self.locks.all() {
+                stripe.visit(0, usize::MAX, |slot, view| {
+                    if !view.is_tombstone
+                        && self.flushes.iter().any(|of| of.is_none_or(|of| of == view.blob.key().namespace))
+                    {
+                        (left.bytes, left.items) = (left.bytes - stripe.charge(slot), left.items - 1);
+                    }
+                });
+            }
+            if budget.holds(left.live_bytes() + need.bytes, left.items + need.items) {
+                return Ok(());
+            }
+        }
+        // A value that could never fit must not evict everything else.
+        for (place, change) in &plan.changes {
+            if let (Change::Put(blob, deadline), Written::Whole) =
+                (change, self.overlay.states[*place].written)
+            {
+                core.check_fits(Need { bytes: charge_of(blob, deadline.is_some()), items: 1 })?;
+            }
+        }
+        Err(Retry::Memory { bytes, stripe: self.overlay.states[*first].stripe, need })
+    }
+
+    /// Removes expired entries that are about to be replaced, each by a frame of its own, as any write does.
+    fn remove_expired(&mut self, plan: &Plan, freed: &mut Vec<Blob>) -> Result<(), Retry> {
+        let now = self.moment().engine_now();
+        for (place, _) in &plan.changes {
+            let state = &mut self.overlay.states[*place];
+            if let Some(slot) = state.expired {
+                let bytes = state.key(&self.overlay.names).bytes.len() + REMOVAL_KEY_OVERHEAD;
+                let mut permit = self.core.admit_locked(bytes, 0, Urgency::Delete)?;
+                freed.extend(
+                    self.core
+                        .remove(self.locks.stripe(state.stripe), &mut permit, Reason::Expired, &[slot], now)
+                        .1,
+                );
+                state.lookup = None;
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,447 @@
+//! Transactions: any reads and writes as one atomic step, and one frame.
+//!
+//! A transaction locks the stripe of each key that it uses, and holds the locks to its end, so a hot key cannot starve it. Its
+//! writes stay in an overlay until the commit; an abort drops the overlay, and there is nothing to undo.
+//!
+//! It never waits for a stripe below one that it holds, so there is no deadlock. If such a stripe is taken, the work runs to its
+//! end without effect, and again with the stripes that it has asked for locked in order; the third time with all of them.
+//!
+//! | file | holds |
+//! |---|---|
+//! | `locks` | the stripes that a transaction holds |
+//! | `overlay` | the state of its keys |
+//! | `editor` | changes of a collection |
+//! | `commit` | room, the frame, and applying it |
+//! | `watch` | watching keys between transactions |
+
+mod commit;
+mod editor;
+mod locks;
+mod overlay;
+mod watch;
+
+use std::{cell::OnceCell, fmt, panic::resume_unwind};
+
+use self::{
+    commit::Retry,
+    locks::{Locks, Wanted},
+    overlay::{KeyState, Overlay, Written},
+};
+pub use self::{
+    editor::Editor,
+    watch::{Waiter, Watch},
+};
+use crate::{
+    clock::{Moment, UnixMillis},
+    engine::{
+        core::{Core, Engine},
+        maintenance::eviction::{ROOM_ATTEMPTS, outrun},
+        ops::{
+            ack::{AckBarrier, elsewhere},
+            apply::OP_OVERHEAD_MAX,
+            resolve::{Current, Times},
+        },
+        value::{Entry, Expiry, Write},
+    },
+    error::{Error, ErrorKind, Result},
+    format::{
+        collection::{DataType, Step, Tag},
+        op::{Key, Put},
+    },
+    index::blob::Blob,
+    limits::VALUE_LEN_MAX,
+    lsn::Lsn,
+    sync::catch_panic,
+};
+
+/// From this length on, a change of a part of a string is logged as that part.
+pub const PATCHED_LEN_MIN: usize = 4096;
+
+/// Why a transaction has written nothing.
+#[derive(Debug)]
+pub enum Aborted<E> {
+    /// Its work has returned this error.
+    Work(E),
+    /// There is no room for this many bytes at the moment: wait with [`Engine::ready`], and repeat it.
+    NoRoom(usize),
+    /// As [`Engine::put`]; also `TooLarge` if it writes more than four times the longest value, and `NeedsUpgrade`.
+    Refused(Error),
+}
+
+/// An open transaction. Deadlines are of the [engine's time](Engine::now).
+///
+/// Its writes return no error: the first one that breaks a limit aborts the whole transaction at its end.
+pub struct Transaction<'e> {
+    core: &'e Core,
+    locks: Locks<'e>,
+    overlay: Overlay,
+    /// Namespaces to be emptied first; `None` means all.
+    flushes: Vec<Option<u16>>,
+    moment: OnceCell<Moment>,
+    /// What its reads depend on.
+    barrier: AckBarrier,
+    is_elsewhere: bool,
+    quota: Quota,
+}
+
+impl fmt::Debug for Transaction<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Transaction").field("keys", &self.overlay.states.len()).finish_non_exhaustive()
+    }
+}
+
+/// What a transaction may still write.
+#[derive(Debug)]
+struct Quota {
+    bytes: usize,
+    bytes_max: usize,
+    element_len_max: usize,
+    refusal: Option<Error>,
+}
+
+impl Quota {
+    /// Whether a write of this many bytes may go on.
+    fn take(&mut self, bytes: usize) -> bool {
+        self.bytes += bytes;
+        if self.bytes > self.bytes_max && self.refusal.is_none() {
+            let what =
+                format!("the transaction writes too much, bytes={} max={}", self.bytes, self.bytes_max);
+            self.refusal = Some(Error::new(ErrorKind::TooLarge, what));
+        }
+        self.refusal.is_none()
+    }
+
+    /// Notes the error of a write.
+    fn check<T>(&mut self, result: Result<T>) -> Option<T> {
+        result.map_err(|error| _ = self.refusal.get_or_insert(error)).ok()
+    }
+}
+
+impl Engine {
+    /// Runs `work` as one transaction: its reads see one moment, and after a crash all of its writes are there or none. Adds to
+    /// `barrier` what an answer must wait for, also after an error.
+    ///
+    /// `work` may run several times, so it must change nothing else. It holds locks: it must not wait, and must not call the engine
+    /// once it has used a key. If it panics, nothing is written and the engine goes on.
+    ///
+    /// ```
+    /// use emberkeep_storage::{AckBarrier, Components, DataType, Engine, Error, Settings};
+    ///
+    /// let dir = tempfile::tempdir()?;
+    /// let engine = Engine::open(Settings::new(dir.path().join("data")), Components::os()?)?;
+    /// engine.upgrade_format()?;
+    ///
+    /// let mut barrier = AckBarrier::default();
+    /// let len = engine.transact(&mut barrier, |tx| {
+    ///     let mut jobs = tx.edit("jobs".into(), DataType::List)?;
+    ///     jobs.splice(0, 0, [&b"send mail"[..]]);
+    ///     Ok::<_, Error>(jobs.view().len())
+    /// });
+    /// engine.wait_for(barrier).wait()?;
+    /// assert_eq!(len.unwrap(), 1);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    ///
+    /// # Errors
+    /// [`Aborted`]: nothing was written.
+    #[inline]
+    pub fn transact<T, E>(
+        &self,
+        barrier: &mut AckBarrier,
+        work: impl FnMut(&mut Transaction<'_>) -> Result<T, E>,
+    ) -> Result<T, Aborted<E>> {
+        self.core.transact(barrier, work)
+    }
+}
+
+impl Core {
+    #[inline]
+    pub(crate) fn transact<T, E>(
+        &self,
+        barrier: &mut AckBarrier,
+        mut work: impl FnMut(&mut Transaction<'_>) -> Result<T, E>,
+    ) -> Result<T, Aborted<E>> {
+        let (mut wanted, mut attempts) = (Wanted::default(), 0);
+        loop {
+            let mut tx = Transaction::begin(self, &wanted);
+            let done = match catch_panic(|| work(&mut tx)) {
+                Ok(done) => done,
+                Err(panic) => {
+                    // Before the unwinding, which would poison the stripes.
+                    drop(tx);
+                    resume_unwind(panic)
+                }
+            };
+            if tx.locks.is_unused() {
+                return done.map_err(Aborted::Work);
+            }
+            if tx.locks.has_missed() {
+                wanted = tx.locks.wanted();
+                continue;
+            }
+            if tx.is_elsewhere {
+                return Err(Aborted::Refused(elsewhere()));
+            }
+            // An error may depend on what was read, too.
+            barrier.and(tx.barrier);
+            let value = match done {
+                Ok(value) => value,
+                Err(error) => return Err(tx.quota.refusal.map_or(Aborted::Work(error), Aborted::Refused)),
+            };
+            match tx.commit() {
+                Ok(written) => {
+                    barrier.and(written);
+                    return Ok(value);
+                }
+                Err(retry) => {
+                    attempts += 1;
+                    self.prepare_retry(retry, attempts)?;
+                }
+            }
+        }
+    }
+
+    /// Makes room for a transaction, which holds no lock any more.
+    #[cold]
+    fn prepare_retry<E>(&self, retry: Retry, attempts: usize) -> Result<(), Aborted<E>> {
+        let (bytes, room) = match retry {
+            Retry::Never(error) => return Err(Aborted::Refused(error)),
+            Retry::Log { bytes, .. } | Retry::Memory { bytes, .. } if attempts == ROOM_ATTEMPTS => {
+                (bytes, Err(outrun()))
+            }
+            Retry::Log { bytes, extra, urgency } => (bytes, self.admit_bytes(bytes, extra, urgency)),
+            Retry::Memory { bytes, stripe, need } => (bytes, self.evict_elsewhere(stripe, need)),
+        };
+        room.map_err(|error| match error.kind() {
+            ErrorKind::Overloaded => Aborted::NoRoom(bytes),
+            _ => Aborted::Refused(error),
+        })
+    }
+}
+
+impl<'e> Transaction<'e> {
+    #[inline]
+    fn begin(core: &'e Core, wanted: &Wanted) -> Self {
+        let element_len_max = core.settings.max_value_bytes;
+        let bytes_max = (4 * element_len_max.max(1 << 20)).min(VALUE_LEN_MAX + (1 << 20));
+        Transaction {
+            core,
+            locks: Locks::new(core, wanted),
+            overlay: Overlay::default(),
+            flushes: Vec::new(),
+            moment: OnceCell::new(),
+            barrier: AckBarrier::default(),
+            is_elsewhere: false,
+            quota: Quota { bytes: 0, bytes_max, element_len_max, refusal: None },
+        }
+    }
+
+    /// Its time, which is read from the clock once.
+    pub fn moment(&self) -> Moment {
+        *self.moment.get_or_init(|| self.core.timeline.moment())
+    }
+
+    fn times(&self) -> Times {
+        self.core.times(self.moment().engine_now())
+    }
+
+    /// Whether it holds no lock, so that the engine may be called.
+    pub fn is_unused(&self) -> bool {
+        self.locks.is_unused()
+    }
+
+    /// The entry of a key, with the writes of this transaction. They do not change its version. Counts as an access.
+    pub fn get(&mut self, key: Key<'_>) -> Option<Entry> {
+        let place = self.place(key);
+        let state = &self.overlay.states[place];
+        self.core.count_read(key, state.value.is_some());
+        if let Some(before) = &state.before {
+            self.locks.stripe(state.stripe).hit(before.slot);
+        }
+        self.entry(place)
+    }
+
+    /// The same, without counting as an access.
+    pub fn peek(&mut self, key: Key<'_>) -> Option<Entry> {
+        let place = self.place(key);
+        self.entry(place)
+    }
+
+    fn entry(&mut self, place: usize) -> Option<Entry> {
+        let state = &mut self.overlay.states[place];
+        let (lsn, deadline) = (state.before.as_ref().map_or(Lsn::ZERO, |before| before.lsn), state.deadline);
+        state.current().map(|blob| Entry::new(blob.clone(), lsn, deadline))
+    }
+
+    /// The deadline of a key; `None` if it is absent. Cheaper than [`peek`](Self::peek) after an edit.
+    pub fn deadline(&mut self, key: Key<'_>) -> Option<Option<UnixMillis>> {
+        let place = self.place(key);
+        let state = &self.overlay.states[place];
+        state.value.as_ref().map(|_| state.deadline)
+    }
+
+    /// Writes a string, whatever the key held. Ignores the condition and the level.
+    pub fn put(&mut self, key: Key<'_>, write: &Write<'_>) {
+        if self.quota.take(write.value.len())
+            && let Some(blob) = self.quota.check(self.core.prepare(key, write))
+        {
+            self.replace(key, blob, write.expiry);
+        }
+    }
+
+    /// Writes the value of an entry to a key, whatever that held. The log gets the whole value.
+    pub fn copy(&mut self, entry: &Entry, key: Key<'_>, expiry: Expiry) {
+        let blob = entry.blob();
+        let len = blob.large().map_or(blob.value().len(), |large| large.packed_len_max());
+        if self.quota.check(self.core.check_key(key)).is_some() && self.quota.take(len) {
+            self.replace(key, blob.renamed(key), expiry);
+        }
+    }
+
+    fn replace(&mut self, key: Key<'_>, blob: Blob, expiry: Expiry) {
+        let (place, times) = (self.place(key), self.times());
+        self.quota.take(key.bytes.len() + OP_OVERHEAD_MAX + blob.content_type().len());
+        let state = &mut self.overlay.states[place];
+        let deadline = match blob.data_type() {
+            None => times.of_put(expiry, state.deadline),
+            Some(_) => times.deadline(expiry, state.deadline),
+        };
+        state.replace(Some(blob).filter(|_| deadline.is_none_or(|at| at > times.now)), deadline);
+    }
+
+    /// Deletes a key. Returns whether it existed.
+    pub fn delete(&mut self, key: Key<'_>) -> bool {
+        let place = self.place(key);
+        let state = &mut self.overlay.states[place];
+        let existed = state.value.is_some();
+        if existed {
+            self.quota.take(key.bytes.len() + DELETE_OVERHEAD);
+            state.replace(None, None);
+        }
+        existed
+    }
+
+    /// Changes the deadline of a key; one in the past deletes it. Returns whether it existed.
+    pub fn touch(&mut self, key: Key<'_>, expiry: Expiry) -> bool {
+        let (place, times) = (self.place(key), self.times());
+        let state = &mut self.overlay.states[place];
+        let deadline = times.deadline(expiry, state.deadline);
+        if state.value.is_none() || deadline.is_some_and(|at| at <= times.now) {
+            return self.delete(key);
+        }
+        self.quota.take(key.bytes.len() + OP_OVERHEAD_MAX);
+        (state.deadline, state.written) = (deadline, state.written.max(Written::Deadline));
+        true
+    }
+
+    /// Replaces bytes of a string at each of these offsets, and extends it with zeros if necessary. It keeps its deadline and its
+    /// media type. In format version 2, the log gets only these bytes of a long string.
+    ///
+    /// # Errors
+    /// `WrongType`; as [`Entry::value`].
+    pub fn patch(&mut self, key: Key<'_>, patches: &[(usize, &[u8])]) -> Result<()> {
+        let place = self.place(key);
+        let old = self.entry(place);
+        let value = old.as_ref().map(Entry::value).transpose()?;
+        let value = value.as_deref().unwrap_or_default();
+        let len = patches
+            .iter()
+            .map(|(offset, bytes)| offset.saturating_add(bytes.len()))
+            .fold(value.len(), usize::max);
+        if self.quota.check(self.core.check_key(key).and(self.core.check_value_len(len))).is_none() {
+            return Ok(());
+        }
+        let is_patched = len >= PATCHED_LEN_MIN && self.core.is_upgraded();
+        if is_patched && old.as_ref().is_some_and(|old| old.encoding().is_none()) {
+            let bytes: usize = patches.iter().map(|(_, bytes)| bytes.len() + DELETE_OVERHEAD).sum();
+            if self.quota.take(key.bytes.len() + OP_OVERHEAD_MAX + bytes) {
+                let steps = self.overlay.states[place].more_steps();
+                patches.iter().for_each(|&(offset, bytes)| Step::Patch { offset, bytes }.encode(steps));
+            }
+            return Ok(());
+        }
+        let mut new = value.to_vec();
+        new.resize(len, 0);
+        patches.iter().for_each(|(offset, bytes)| new[*offset..][..bytes.len()].copy_from_slice(bytes));
+        let content_type = old.as_ref().and_then(Entry::content_type);
+        let expiry = old.as_ref().and_then(Entry::deadline).map_or(Expiry::Never, Expiry::At);
+        if !is_patched {
+            self.put(key, &Write { content_type, expiry, ..Write::new(&new) });
+        } else if self.quota.take(len) {
+            // Uncompressed, for the patches that follow.
+            let content_type = content_type.unwrap_or_default().as_bytes();
+            self.replace(key, Blob::new(&Put { content_type, ..Put::plain(key, Tag::String, &new) }), expiry);
+        }
+        Ok(())
+    }
+
+    /// Opens a collection for changes. An absent key is an empty one, and a collection without elements is deleted.
+    ///
+    /// # Errors
+    /// `WrongType`.
+    pub fn edit<'t>(&'t mut self, key: Key<'t>, data_type: DataType) -> Result<Editor<'t>> {
+        let (place, times) = (self.place(key), self.times());
+        let state = &mut self.overlay.states[place];
+        if state.value.as_ref().is_some_and(|value| value.data_type() != Some(data_type)) {
+            return Err(Error::wrong_type());
+        }
+        Ok(Editor { core: self.core, key, data_type, state, quota: &mut self.quota, times })
+    }
+
+    /// Empties a namespace, or all of them, including the earlier writes of this transaction. After a crash the flush may be there
+    /// without the later writes.
+    pub fn flush(&mut self, namespace: Option<u16>) {
+        self.locks.take_all();
+        if !self.flushes.contains(&namespace) {
+            self.flushes.push(namespace);
+        }
+        self.overlay.forget(namespace);
+    }
+
+    /// Locks all keys, and calls `visit` with the name of each that exists in this namespace.
+    pub fn visit_keys(&mut self, namespace: u16, mut visit: impl FnMut(&[u8]) -> bool) {
+        self.locks.take_all();
+        let (now, is_flushed) = (self.moment().engine_now(), self.is_flushed(namespace));
+        let mut goes_on = self.overlay.names(namespace).all(&mut visit);
+        for stripe in self.locks.all().filter(|_| !is_flushed) {
+            let mut rests_on = if stripe.is_loading() { Lsn::LOADING } else { stripe.flushed_at() };
+            stripe.visit(0, if goes_on { usize::MAX } else { 0 }, |_, view| {
+                let key = view.blob.key();
+                if goes_on && key.namespace == namespace && stripe.serves(key) {
+                    rests_on = rests_on.max(view.lsn);
+                    let is_known = || self.overlay.find(self.core.index.hash(key), key).is_some();
+                    goes_on = view.is_hidden(now) || is_known() || visit(key.bytes);
+                }
+            });
+            self.barrier.and(self.core.read_barrier(rests_on));
+        }
+    }
+
+    fn is_flushed(&self, namespace: u16) -> bool {
+        self.flushes.iter().any(|of| of.is_none_or(|flushed| flushed == namespace))
+    }
+
+    /// The index of a key's state. On first use it locks the stripe, and looks the key up.
+    fn place(&mut self, key: Key<'_>) -> usize {
+        let hash = self.core.index.hash(key);
+        if let Some(place) = self.overlay.find(hash, key) {
+            return place;
+        }
+        let mut state = KeyState::absent(hash, self.core.index.stripe_of(hash));
+        let (now, is_flushed) = (self.moment().engine_now(), self.is_flushed(key.namespace));
+        if let Some(stripe) = self.locks.take(state.stripe) {
+            let current = Current::of(stripe, hash, key, now);
+            match current.rests_on() {
+                Lsn::ELSEWHERE => self.is_elsewhere = true,
+                lsn => self.barrier.and(self.core.read_barrier(lsn)),
+            }
+            if !is_flushed {
+                state.take(current, stripe);
+            }
+        }
+        self.overlay.add(key, state)
+    }
+}
+
+/// Bytes of a delete besides its key, and of a step besides its elements.
+const DELETE_OVERHEAD: usize = 16;

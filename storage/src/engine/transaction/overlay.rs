@@ -1,0 +1,171 @@
+//! The keys of a transaction: what each was, and what it will be.
+//!
+//! Steps of an edit are only recorded. They are applied to a private clone if the transaction reads the key again, and otherwise
+//! to the entry itself at the commit, which copies nothing.
+
+use std::ops::Range;
+
+use hashbrown::HashTable;
+
+use crate::{
+    clock::UnixMillis,
+    engine::ops::resolve::Current,
+    format::op::Key,
+    index::{
+        blob::Blob,
+        slab::Slot,
+        stripe::{Lookup, Stripe},
+    },
+    lsn::Lsn,
+};
+
+/// Up to this many keys are searched one by one.
+const LINEAR_MAX: usize = 8;
+
+/// How much of a key the transaction has changed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Written {
+    Nothing,
+    Deadline,
+    /// Parts of the value that it had.
+    Steps,
+    /// It has another value, or none.
+    Whole,
+}
+
+/// The live entry that a key had.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Before {
+    pub slot: Slot,
+    pub lsn: Lsn,
+    pub version: u64,
+    pub charge: u64,
+}
+
+#[derive(Debug)]
+pub(super) struct KeyState {
+    pub hash: u64,
+    pub stripe: usize,
+    namespace: u16,
+    /// In the names of the overlay.
+    name: Range<usize>,
+    pub before: Option<Before>,
+    /// Where it is; `None`: it must be looked up again.
+    pub lookup: Option<Lookup>,
+    /// Its entry, if that has expired.
+    pub expired: Option<Slot>,
+    /// Its value after the steps that are applied; `None`: it is absent.
+    pub value: Option<Blob>,
+    pub deadline: Option<UnixMillis>,
+    pub written: Written,
+    pub steps: Vec<u8>,
+    /// Bytes of `steps` that `value` contains.
+    pub applied: usize,
+}
+
+impl KeyState {
+    pub(super) fn absent(hash: u64, stripe: usize) -> KeyState {
+        let (before, lookup, expired, value, deadline, steps) = Default::default();
+        let written = Written::Nothing;
+        KeyState {
+            hash,
+            stripe,
+            namespace: 0,
+            name: 0..0,
+            before,
+            lookup,
+            expired,
+            value,
+            deadline,
+            written,
+            steps,
+            applied: 0,
+        }
+    }
+
+    /// Begins with the result of a lookup.
+    pub(super) fn take(&mut self, current: Current, stripe: &Stripe) {
+        self.lookup = Some(current.lookup());
+        match current {
+            Current::Live(live) => {
+                let (slot, lsn) = (live.slot, live.lsn);
+                self.before =
+                    Some(Before { slot, lsn, version: live.version(), charge: stripe.charge(slot) });
+                (self.value, self.deadline) = (Some(live.blob), live.deadline);
+            }
+            Current::Expired { slot, .. } => self.expired = Some(slot),
+            Current::Absent { .. } => {}
+        }
+    }
+
+    pub(super) fn key<'n>(&self, names: &'n [u8]) -> Key<'n> {
+        Key { namespace: self.namespace, bytes: &names[self.name.clone()] }
+    }
+
+    /// Its value after all steps.
+    pub(super) fn current(&mut self) -> Option<&Blob> {
+        let value = self.value.as_mut()?;
+        if self.applied < self.steps.len() {
+            value.edit(&self.steps[self.applied..], None).expect("the steps were made for this value");
+            if self.written == Written::Whole {
+                self.steps.clear();
+            }
+            self.applied = self.steps.len();
+        }
+        Some(value)
+    }
+
+    pub(super) fn replace(&mut self, value: Option<Blob>, deadline: Option<UnixMillis>) {
+        self.deadline = deadline.filter(|_| value.is_some());
+        (self.value, self.written, self.applied) = (value, Written::Whole, 0);
+        self.steps.clear();
+    }
+
+    /// The buffer for further steps on its value, which must exist.
+    pub(super) fn more_steps(&mut self) -> &mut Vec<u8> {
+        self.written = self.written.max(Written::Steps);
+        &mut self.steps
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Overlay {
+    /// In the order of their first use.
+    pub states: Vec<KeyState>,
+    pub names: Vec<u8>,
+    /// Indexes of the states behind the first [`LINEAR_MAX`].
+    places: HashTable<usize>,
+}
+
+impl Overlay {
+    pub(super) fn find(&self, hash: u64, key: Key<'_>) -> Option<usize> {
+        let is_it = |state: &KeyState| state.hash == hash && state.key(&self.names) == key;
+        let first = self.states.iter().take(LINEAR_MAX).position(is_it);
+        first.or_else(|| self.places.find(hash, |place| is_it(&self.states[*place])).copied())
+    }
+
+    pub(super) fn add(&mut self, key: Key<'_>, state: KeyState) -> usize {
+        let (place, start) = (self.states.len(), self.names.len());
+        self.names.extend_from_slice(key.bytes);
+        self.states.push(KeyState { namespace: key.namespace, name: start..self.names.len(), ..state });
+        if place >= LINEAR_MAX {
+            self.places.insert_unique(self.states[place].hash, place, |place| self.states[*place].hash);
+        }
+        place
+    }
+
+    /// The keys of a namespace that exist.
+    pub(super) fn names(&self, namespace: u16) -> impl Iterator<Item = &[u8]> {
+        let present =
+            self.states.iter().filter(move |state| state.namespace == namespace && state.value.is_some());
+        present.map(|state| state.key(&self.names).bytes)
+    }
+
+    /// Makes the keys of a namespace, or all, absent by a flush.
+    pub(super) fn forget(&mut self, namespace: Option<u16>) {
+        for state in self.states.iter_mut().filter(|state| namespace.is_none_or(|of| of == state.namespace)) {
+            let (namespace, name) = (state.namespace, state.name.clone());
+            *state = KeyState { namespace, name, ..KeyState::absent(state.hash, state.stripe) };
+        }
+    }
+}
