@@ -59,7 +59,10 @@ impl fmt::Display for Defect {
             Defect::Truncated => f.write_str("ends too early"),
             Defect::Unwritten => f.write_str("never written"),
             Defect::Magic => f.write_str("wrong magic number"),
-            Defect::Version(v) => write!(f, "format version {v} is newer than this release reads"),
+            Defect::Version(v) => {
+                // Segments and snapshots keep version 1 in their headers, so there 2 is too new.
+                write!(f, "format version {v} is newer than {}", FORMAT_VERSION_MAX.min(v.saturating_sub(1)))
+            }
             Defect::Features(bits) => {
                 write!(f, "feature bits {bits:#x} are not known to format version {FORMAT_VERSION_MAX}")
             }

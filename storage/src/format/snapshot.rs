@@ -27,14 +27,15 @@
 //!
 //! An entry in a block: `u64 lsn`, `u8 hint` and `u16 rank` (eviction state: what the policy kept,
 //! and the place in its order from 0 = evicted first), then a put op (`format::op`). A large
-//! collection is several consecutive entries, its parts (`format::collection`).
+//! collection is several consecutive entries, its parts (`format::collection`). A block
+//! counts each of them; the footer and the MANIFEST count only the first.
 
 use std::fmt;
 
 use super::{
     Defect, FORMAT_VERSION,
     checksum::Salt,
-    collection::Tag,
+    collection::{Part, Tag},
     op::{Op, Put},
     reader::Reader,
 };
@@ -105,6 +106,16 @@ pub struct SnapshotEntry<'a> {
 }
 
 impl SnapshotEntry<'_> {
+    /// Its part, if it is one.
+    pub(crate) fn part(&self) -> Option<Part<'_>> {
+        matches!(Tag::of(self.put.type_tag), Some(Tag::Part(_))).then(|| Part::of(self.put.value))
+    }
+
+    /// What it adds to the number of entries of its file: a collection in parts counts once.
+    pub(crate) fn count(&self) -> u64 {
+        u64::from(self.part().is_none_or(|part| part.offset == 0))
+    }
+
     /// Appends the entry to the raw bytes of a block.
     pub fn encode(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(&self.lsn.to_le_bytes());

@@ -145,7 +145,7 @@ impl Blob {
     /// Applies the steps of an edit of its type, in place if it is large and has no clone. `version` becomes its explicit one.
     ///
     /// # Errors
-    /// A step does not fit. The steps before it may have been applied.
+    /// A step does not fit, or no element is left. The steps before it may have been applied.
     pub(crate) fn edit(&mut self, steps: &[u8], version: Option<u64>) -> Result<(), Mismatch> {
         let Some(data_type) = self.data_type() else { return self.patch(steps, version) };
         let mut draft = match (self.explicit_version() == version).then(|| self.0.large_mut()).flatten() {
@@ -165,6 +165,10 @@ impl Blob {
         };
         if let Draft::Large(large) = &draft {
             draft = Draft::shrunk(large).unwrap_or(draft);
+        }
+        // No decoder takes an empty collection, so no snapshot could hold it.
+        if matches!(draft, Draft::Small { count: 0, .. }) {
+            return Err(Mismatch);
         }
         *self = Blob::of_draft(self.key(), version, draft);
         Ok(())

@@ -53,7 +53,7 @@ impl Splitter {
     }
 }
 
-/// Joins the entries of a snapshot file. Only a repaired one can lack parts; such a key is dropped.
+/// Joins the entries of a snapshot file. A key that lacks a part is dropped.
 #[derive(Debug, Default)]
 pub(crate) struct Joiner {
     /// The key, the LSN, the items so far, and their number.

@@ -103,6 +103,7 @@ fn id(name: &'static str, id: [u8; 16]) -> (&'static str, Fact) {
     (name, Fact::Text(id.iter().map(|b| format!("{b:02x}")).collect()))
 }
 
+/// That of the headers of segments and snapshots. Only the MANIFEST has the version of the data set.
 fn version() -> (&'static str, Fact) {
     number("format_version", u64::from(FORMAT_VERSION))
 }
@@ -167,7 +168,7 @@ fn manifest(bytes: &[u8]) -> Result<Inspection, Defect> {
         Err(defect) => return Ok(damaged(WHAT, vec![], defect)),
     };
     let mut facts = vec![
-        version(),
+        number("format_version", m.format_version().into()),
         number("generation", generation),
         id("dataset_id", m.dataset_id),
         id("node_id", m.node_id),
@@ -241,6 +242,7 @@ fn snapshot(bytes: &[u8], salt: Option<Salt>) -> Result<Inspection, Defect> {
             }
             Ok(Block::Entries(raw, count, len)) => {
                 let add = |entry: SnapshotEntry<'_>| {
+                    entries += entry.count();
                     let put = entry.put;
                     compressed += u64::from(put.encoding.is_some());
                     value_bytes += put.value.len() as u64;
@@ -249,7 +251,7 @@ fn snapshot(bytes: &[u8], salt: Option<Salt>) -> Result<Inspection, Defect> {
                 if let Err(defect) = decode_entries(raw, count, add) {
                     break Err(defect);
                 }
-                (entries, blocks, offset) = (entries + u64::from(count), blocks + 1, offset + len);
+                (blocks, offset) = (blocks + 1, offset + len);
             }
         }
     };

@@ -237,8 +237,11 @@ fn check(
         match decoder.decode(bytes, salt).map_err(|d| Failed::Defect(offset, d))? {
             Block::Footer(footer) => break footer,
             Block::Entries(raw, count, len) => {
-                decode_entries(raw, count, &mut *each).map_err(|d| Failed::Defect(offset, d))?;
-                entries += u64::from(count);
+                let counted = |entry: SnapshotEntry<'_>| {
+                    entries += entry.count();
+                    each(entry);
+                };
+                decode_entries(raw, count, counted).map_err(|d| Failed::Defect(offset, d))?;
                 blocks += 1;
                 offset += len;
                 pace(len as u64).map_err(Failed::Ended)?;

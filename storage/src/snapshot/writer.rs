@@ -69,7 +69,7 @@ impl GroupWriter {
     pub fn push(&mut self, entry: &SnapshotEntry<'_>) -> Result<u64> {
         entry.encode(&mut self.raw);
         self.in_block += 1;
-        self.entries += 1;
+        self.entries += entry.count();
         if self.raw.len() < BLOCK_TARGET_LEN { Ok(0) } else { self.close_block() }
     }
 

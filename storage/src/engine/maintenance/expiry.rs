@@ -9,13 +9,16 @@
 use crate::{
     engine::{
         core::Core,
-        ops::{ack::AckBarrier, apply::REMOVAL_KEY_OVERHEAD},
+        ops::{ack::AckBarrier, apply::REMOVAL_KEY_OVERHEAD, resolve::Current},
         replication::moving::is_moved_by_edits,
         transaction::Aborted,
     },
     error::{ErrorKind, Result},
     format::{collection::DataType, frame, op::Key, payload::Reason},
-    index::blob::Blob,
+    index::{
+        blob::Blob,
+        stripe::{Stripe, View},
+    },
     settings::{Level, Settings},
     wal::staging::Urgency,
 };
@@ -71,13 +74,17 @@ impl Core {
         Ok(if self.expire_fields(number)? == Backlog::More { Backlog::More } else { keys })
     }
 
-    /// Removes expired fields of some hashes, and hashes that have no other fields. A copy waits for the edits of its owner.
+    /// Removes expired fields of some hashes, and hashes that have no other fields. A copy waits for the edits of its owner;
+    /// one that a move has left behind is removed with its last field.
     fn expire_fields(&self, number: usize) -> Result<Backlog> {
         let (now, bytes_max) = (self.timeline.now(), portion_bytes(&self.settings));
         let due: Vec<Blob> = {
             let stripe = self.index.lock(number);
-            let keys = stripe.due_fields(now).map(|slot| stripe.view(slot).blob.key());
-            keys.filter(|key| stripe.serves(*key)).take(HASHES_PER_PORTION).map(Blob::bare).collect()
+            let views = stripe.due_fields(now).map(|slot| stripe.view(slot));
+            let is_due = |view: &View<'_>| {
+                stripe.serves(view.blob.key()) || !is_moving(&stripe) && view.is_hidden(now)
+            };
+            views.filter(is_due).take(HASHES_PER_PORTION).map(|view| Blob::bare(view.blob.key())).collect()
         };
         for key in due.iter().map(Blob::key) {
             let mut unused = AckBarrier::default();
@@ -91,15 +98,13 @@ impl Core {
                 Err(Aborted::Refused(error)) => return Err(error),
             }
             let mut permit = self.wal.admit(0, self.removal_allowance(), Urgency::Delete)?;
-            let mut freed = Vec::new();
-            self.current(
-                &mut self.index.lock(number),
-                &mut permit,
-                self.index.hash(key),
-                key,
-                now,
-                &mut freed,
-            );
+            let mut stripe = self.index.lock(number);
+            if let Current::Expired { slot, .. } = Current::held(&stripe, self.index.hash(key), key, now)
+                && (stripe.serves(key) || !is_moving(&stripe))
+            {
+                let freed = self.remove(&mut stripe, &mut permit, Reason::Expired, &[slot], now);
+                drop((stripe, permit, freed));
+            }
         }
         if due.is_empty() {
             return Ok(Backlog::Empty);
@@ -118,7 +123,7 @@ impl Core {
         let mut due = Vec::new();
         let more = stripe.due(now, PORTION, &mut due);
         // The edits that move here need their value, and one of them may bring a later deadline.
-        if stripe.share.as_ref().is_some_and(|share| share.is_changing()) {
+        if is_moving(&stripe) {
             due.retain(|&slot| {
                 let blob = stripe.view(slot).blob;
                 let waits = is_moved_by_edits(blob) && !stripe.serves(blob.key());
@@ -143,6 +148,11 @@ impl Core {
         self.wal.ask(lsn, Level::Os);
         Ok(left)
     }
+}
+
+/// Whether keys move to or from this data set.
+fn is_moving(stripe: &Stripe) -> bool {
+    stripe.share.as_ref().is_some_and(|share| share.is_changing())
 }
 
 /// The longest payload of a removal of many keys. The longest key always fits.

@@ -3,10 +3,11 @@
 use crate::{
     clock::UnixMillis,
     engine::{
-        core::Engine,
+        core::{Core, Engine},
         replication::changes::{Change, ChangePlace, ChangeReader, What},
     },
     error::{ErrorKind, Result},
+    format::op::Key,
     lsn::Lsn,
     settings::Level,
     wal::Wal,
@@ -37,8 +38,9 @@ impl Engine {
         let files = wal.config.files();
         let mut end = wal.reached(Level::Disk);
         let mut found = Explanation { last: None, since: end, since_at: self.core.timeline.moment().now() };
-        // A change of all entries: the last one, if the key was there before it.
+        // The change of all entries that counts, if the key was there before it.
         let mut of_all: Option<Change> = None;
+        let is_spared = self.core.holds_collection(Key { namespace, bytes: key });
         for (first_lsn, _) in files.list()?.into_iter().rev() {
             let header = match files.open(first_lsn) {
                 Ok(segment) => segment.header,
@@ -53,8 +55,8 @@ impl Engine {
                 Err(error) => return Err(error),
             };
             (found.since, found.since_at) = (begin, self.core.timeline.moment().to_system(header.created));
-            let (of_key, newer) = last_in(wal, changes, end, key)?;
-            of_all = of_all.or(newer);
+            let (of_key, older) = last_in(wal, changes, end, key)?;
+            of_all = weightier(older, of_all).filter(|all| is_flush(all) || !is_spared);
             if let Some(last) = of_key {
                 found.last = Some(of_all.filter(|all| removes(all, &last)).unwrap_or(last));
                 return Ok(found);
@@ -66,7 +68,17 @@ impl Engine {
     }
 }
 
-/// The last change of the key up to `end`, and the last one of all entries behind it.
+impl Core {
+    /// Whether the key has a collection, even an expired one. An eviction by age removes none, and the log does not say of which
+    /// type a touched key is.
+    fn holds_collection(&self, key: Key<'_>) -> bool {
+        let hash = self.index.hash(key);
+        let stripe = self.index.lock(self.index.stripe_of(hash));
+        stripe.find(hash, key).is_some_and(|slot| stripe.view(slot).blob.data_type().is_some())
+    }
+}
+
+/// The last change of the key up to `end`, and the change of all entries behind it that counts.
 fn last_in(
     wal: &Wal,
     mut changes: ChangeReader,
@@ -80,7 +92,7 @@ fn last_in(
         let before = changes.place();
         for change in changes.read(READ_LEN, 0, &|other| other == key)? {
             match change.what {
-                What::Flush | What::EvictBefore(_) => of_all = Some(change),
+                What::Flush | What::EvictBefore(_) => of_all = weightier(of_all, Some(change)),
                 _ => (of_key, of_all) = (Some(change), None),
             }
         }
@@ -89,6 +101,19 @@ fn last_in(
         }
     }
     Ok((of_key, of_all))
+}
+
+fn is_flush(change: &Change) -> bool {
+    matches!(change.what, What::Flush)
+}
+
+/// The later of two changes of all entries, unless only the earlier is a flush: that leaves nothing to evict.
+fn weightier(earlier: Option<Change>, later: Option<Change>) -> Option<Change> {
+    if earlier.as_ref().is_some_and(is_flush) {
+        later.filter(is_flush).or(earlier)
+    } else {
+        later.or(earlier)
+    }
 }
 
 /// Whether a change of all entries has removed the one that `last` has left.

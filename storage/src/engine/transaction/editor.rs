@@ -142,7 +142,8 @@ impl Editor<'_> {
                 Step::Remove(name).encode(&mut steps);
             }
         }
-        if !steps.is_empty() && self.admits(0, steps.len()) {
+        // No limit applies: the key may be longer than the settings allow today.
+        if !steps.is_empty() {
             self.steps().extend(steps);
         }
     }

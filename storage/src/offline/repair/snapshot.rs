@@ -1,6 +1,6 @@
 //! Repairs a damaged snapshot that the log cannot replace, because it does not reach back far enough.
 //!
-//! Every entry in a valid block is kept. The log behind the snapshot replaces or deletes those that are
+//! Every entry in a valid block is kept; a collection in parts only with all of them. The log behind the snapshot replaces or deletes those that are
 //! outdated. Entries in the other blocks are lost, unless the log has written them again. So a key is either
 //! current or missing, never outdated.
 //!
@@ -10,6 +10,7 @@
 //! repeated repair finds the same entries in them.
 
 use std::{
+    collections::HashMap,
     io::{self, IoSlice},
     path::{Path, PathBuf},
 };
@@ -22,6 +23,7 @@ use crate::{
         checksum::Salt,
         file_name::{self, SNAP_DIR, TMP},
         manifest::{GroupMeta, SnapshotMeta},
+        snapshot::SnapshotEntry,
     },
     manifest::ManifestStore,
     offline::Directory,
@@ -60,7 +62,7 @@ pub(super) fn plan(directory: &Directory, cause: Error) -> Result<SnapshotPlan> 
         let (path, expected) = (path(directory, group), expected(directory, group));
         match verify_group(directory.vfs(), &path, expected, &mut |_| Ok(())) {
             Err(e) if e.kind() == ErrorKind::Corrupt => {
-                let kept = salvage_group(directory.vfs(), &path, expected, &mut |_| Ok(()))?;
+                let kept = salvage_keys(directory.vfs(), &path, expected, &mut |_| Ok(()))?;
                 files.push((path, kept, *entries));
                 groups.push(group);
             }
@@ -102,6 +104,32 @@ impl Exclusive {
     }
 }
 
+/// As [`salvage_group`], without the collections that lack a part. Returns the number of keys.
+fn salvage_keys(
+    vfs: &dyn Vfs,
+    path: &Path,
+    expected: Expected<'_>,
+    each: &mut dyn FnMut(SnapshotEntry<'_>) -> Result<()>,
+) -> Result<u64> {
+    let name = |entry: &SnapshotEntry<'_>| (entry.put.key.namespace, entry.put.key.bytes.to_vec(), entry.lsn);
+    let mut items = HashMap::<_, usize>::new();
+    salvage_group(vfs, path, expected, &mut |entry| {
+        if let Some(part) = entry.part() {
+            *items.entry(name(&entry)).or_default() += part.packed.count;
+        }
+        Ok(())
+    })?;
+    let mut keys = 0;
+    salvage_group(vfs, path, expected, &mut |entry| {
+        if entry.part().is_some_and(|part| items.get(&name(&entry)) != Some(&part.total)) {
+            return Ok(());
+        }
+        keys += entry.count();
+        each(entry)
+    })?;
+    Ok(keys)
+}
+
 /// Replaces a damaged file by one with the entries that can be kept.
 fn rewrite(directory: &Directory, group: usize) -> Result<GroupMeta> {
     let (vfs, path, expected) = (directory.vfs(), path(directory, group), expected(directory, group));
@@ -109,7 +137,7 @@ fn rewrite(directory: &Directory, group: usize) -> Result<GroupMeta> {
     let unfinished = path.with_extension(format!("snap{TMP}"));
     remove_if_there(vfs, &unfinished).map_err(failed)?;
     let mut writer = GroupWriter::create(vfs, &unfinished, &expected.header(), expected.salt)?;
-    salvage_group(vfs, &path, expected, &mut |entry| writer.push(&entry).map(drop))?;
+    salvage_keys(vfs, &path, expected, &mut |entry| writer.push(&entry).map(drop))?;
     let meta = writer.finish(expected.snapshot.end, expected.snapshot.end_crc)?;
     vfs.rename(&unfinished, &path).map_err(failed)?;
     Ok(meta)

@@ -5,8 +5,10 @@ use crate::{
     clock::UnixMillis,
     engine::{
         core::{Background, Components},
-        value::{Condition, Expiry, Write},
+        value::{Condition, Cursor, Expiry, Write},
     },
+    error::ErrorKind,
+    format::op::Key,
     index::share::Share,
     random::Random,
     settings::Settings,
