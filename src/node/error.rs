@@ -17,7 +17,10 @@ macro_rules! codes {
 
         impl Code {
             /// All codes. The index of each is its number.
-            pub const ALL: [Code; 44] = [$(Code::$code),*];
+            pub const EVERY: &[Code] = &[$(Code::$code),*];
+
+            /// The first 44 of [`EVERY`](Self::EVERY): the length of this array cannot change.
+            pub const ALL: [Code; 44] = *Code::EVERY.first_chunk().expect("there are more");
 
             /// The name for programs.
             pub fn as_str(self) -> &'static str {
@@ -121,6 +124,10 @@ codes! {
     CannotListen "cannot-listen", "Cannot listen";
     /// The operating system refused.
     Io "io-error", "The operating system refused";
+    /// The key holds another type than the request needs.
+    WrongType "wrong-type", "Key holds another type";
+    /// The write needs format version 2, and a node of the replica set cannot read that, or does not answer.
+    NeedsUpgrade "needs-upgrade", "Data set cannot be upgraded now";
 }
 
 /// An error with its code and a message: lower case, variables last.
@@ -197,6 +204,8 @@ impl Error {
             ErrorKind::Unconfirmed => Code::Behind,
             ErrorKind::Pruned => Code::TooOld,
             ErrorKind::Conflict => Code::Fork,
+            ErrorKind::WrongType => Code::WrongType,
+            ErrorKind::NeedsUpgrade => Code::NeedsUpgrade,
             _ => Code::Io,
         };
         Error { source: Some(Box::new(error.clone())), ..Self::new(code, error.to_string()) }
@@ -254,7 +263,7 @@ mod tests {
 
     #[test]
     fn each_code_is_in_the_list_at_its_number() {
-        assert!(Code::ALL.iter().enumerate().all(|(number, code)| *code as usize == number));
-        assert_eq!(Code::Io as usize + 1, Code::ALL.len(), "the last one");
+        assert!(Code::EVERY.iter().enumerate().all(|(number, code)| *code as usize == number));
+        assert_eq!(Code::Io as usize + 1, Code::ALL.len(), "the last one of that list");
     }
 }

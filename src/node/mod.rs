@@ -31,7 +31,9 @@ pub(crate) mod set_settings;
 pub(crate) mod store;
 pub mod text;
 pub mod traffic;
+pub(crate) mod transaction;
 pub mod tx;
+mod upgrade;
 
 use std::{
     path::Path,
@@ -45,7 +47,7 @@ use std::{
 use emberkeep_client::Address;
 /// The engine's types that protocols use.
 pub use emberkeep_storage::{
-    AckBarrier, Codec, CodecStats, CompressionStats, Condition, Cursor, Entry, Eviction, Expiry, Fsync,
+    Collection, DataType, Editor, Element, Moment, Scope, AckBarrier, Codec, CodecStats, CompressionStats, Condition, Cursor, Entry, Eviction, Expiry, Fsync,
     IncrOutcome, Key, Level, Limit, Lsn, MaySync, OnRemoval, Position, Reason, Role, Settings,
     SnapshotSource, Stats, UnixMillis, Value, limits::DEADLINE_MAX,
 };
@@ -310,8 +312,18 @@ impl Node {
     /// # Errors
     /// `ExportNotFound`; `CorruptExport`, and then nothing was loaded; or the errors of a write, and then a part was loaded.
     pub async fn load(&self, name: ExportName) -> Result<Loaded> {
-        let (engine, exports) = (self.engine.clone(), self.exports.clone());
-        self.blocking(move || exports.load(&engine, &name)).await
+        let load = |name: ExportName| {
+            let (engine, exports) = (self.engine.clone(), self.exports.clone());
+            self.blocking(move || exports.load(&engine, &name))
+        };
+        match load(name.clone()).await {
+            // Nothing was stored.
+            Err(error) if error.code() == Code::NeedsUpgrade => {
+                self.upgrade_format().await?;
+                load(name).await
+            }
+            loaded => loaded,
+        }
     }
 
     /// Takes a snapshot now, and prunes the log before it. Continues even if the caller stops waiting.

@@ -1,4 +1,4 @@
-//! Transactions: several reads and writes as one atomic step.
+//! Optimistic transactions on strings, for programs that embed the server. The Redis port uses locks instead (`transaction`).
 //!
 //! A [`Tx`] uses optimistic concurrency control: it reads without locks and buffers its writes. [`commit`](Tx::commit) writes
 //! them in one frame, if every key still has the version that was read. Otherwise there is a conflict: nothing was written, and
@@ -483,7 +483,7 @@ fn bytes_of(op: &BatchOp<'_>) -> usize {
     op.key.bytes.len() + value_len
 }
 
-fn refused(error: EngineError, bytes: usize) -> Refused {
+pub(super) fn refused(error: EngineError, bytes: usize) -> Refused {
     match error.kind() {
         ErrorKind::Overloaded => Refused::NoRoom(bytes),
         _ => Refused::Error(Error::from_engine(error)),

@@ -5,11 +5,7 @@
 
 use std::{fmt::Write, fs, path::Path};
 
-use super::command::{
-    missing::MISSING,
-    script::known::KNOWN,
-    table::{Command, TABLE},
-};
+use super::command::{missing::MISSING, row::Command, script::known::KNOWN, table::TABLE};
 
 const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/COMPAT.md");
 

@@ -2,17 +2,20 @@
 //!
 //! The texts are those of redis-server 7.2 where it has one, because clients compare them.
 
-use std::{borrow::Cow, fmt};
+use std::{borrow::Cow, fmt, ops::Range, time::Duration};
 
 use crate::{
     name::REDIS_MANUAL_PATH,
     node::{
+        DataType,
         error::{Code, Error},
+        transaction::Aborted,
         tx::Refused,
     },
 };
 
 const READ_ONLY: &str = "READONLY You can't write against a read only replica.";
+const WRONG_TYPE: &str = "WRONGTYPE Operation against a key holding the wrong kind of value";
 
 /// Why a command failed.
 #[derive(Debug)]
@@ -23,12 +26,24 @@ pub enum Fail {
     UnknownCommand { text: String, known: Option<&'static str> },
     /// The server does not know the script with this digest. `INFO` counts these errors separately.
     UnknownScript(String),
-    /// A concurrent write changed the same keys: the command is retried for a limited time.
-    Conflict,
+    /// The write needs format version 2: the command is retried when the data set has it.
+    NeedsUpgrade,
+    /// Its keys have no elements: the command is retried when one has.
+    Blocked(Block),
     /// There is no room for a write of this many bytes: the command is retried when there is.
     NoRoom(usize),
     /// The key is moving to another replica set: the command is retried when it has arrived.
     Moving,
+}
+
+/// What a blocking command waits for.
+#[derive(Clone, Debug)]
+pub struct Block {
+    /// The arguments that are its keys.
+    pub keys: Range<usize>,
+    pub data_type: DataType,
+    /// `None`: without end.
+    pub timeout: Option<Duration>,
 }
 
 /// The result of a command.
@@ -41,6 +56,8 @@ impl Fail {
     pub const OVERFLOW: Fail = Fail::text("ERR increment or decrement would overflow");
     pub const TOO_LONG: Fail = Fail::text("ERR string exceeds maximum allowed size (proto-max-bulk-len)");
     pub const NO_SUCH_KEY: Fail = Fail::text("ERR no such key");
+    pub const WRONG_TYPE: Fail = Fail::text(WRONG_TYPE);
+    pub const NOT_POSITIVE: Fail = Fail::text("ERR value is out of range, must be positive");
     pub const READ_ONLY: Fail = Fail::text(READ_ONLY);
     /// The client must authenticate first.
     pub const NO_AUTH: Fail = Fail::text("NOAUTH Authentication required.");
@@ -50,6 +67,11 @@ impl Fail {
 
     pub const fn text(text: &'static str) -> Fail {
         Fail::Text(Cow::Borrowed(text))
+    }
+
+    /// Whether the command has done nothing, and runs again after a wait.
+    pub fn is_retried(&self) -> bool {
+        matches!(self, Fail::NoRoom(_) | Fail::Moving | Fail::NeedsUpgrade | Fail::Blocked(_))
     }
 
     pub fn arity(name: &str) -> Fail {
@@ -72,9 +94,8 @@ impl fmt::Display for Fail {
                 "ERR this server runs known scripts only, sha={digest}; {REDIS_MANUAL_PATH} on the HTTP port lists \
                  them, and alternatives"
             ),
-            Fail::Conflict => {
-                f.write_str("ERR too many conflicts with other clients on these keys, try again")
-            }
+            Fail::NeedsUpgrade => f.write_str("ERR the data set needs format version 2 for this write"),
+            Fail::Blocked(_) => f.write_str("ERR the keys have no elements"),
             Fail::NoRoom(_) => f.write_str("ERR there is no room for this write, try again"),
             Fail::Moving => f.write_str("TRYAGAIN the key is moving to another replica set"),
         }
@@ -84,7 +105,7 @@ impl fmt::Display for Fail {
 impl From<Refused> for Fail {
     fn from(refused: Refused) -> Fail {
         match refused {
-            Refused::Conflict => Fail::Conflict,
+            Refused::Conflict => unreachable!("a single operation has no conflict"),
             Refused::NoRoom(bytes) => Fail::NoRoom(bytes),
             Refused::Error(error) => error.into(),
         }
@@ -94,6 +115,19 @@ impl From<Refused> for Fail {
 impl From<Error> for Fail {
     fn from(error: Error) -> Fail {
         if error.code() == Code::Moving { Fail::Moving } else { Fail::Text(text_of(&error).into()) }
+    }
+}
+
+impl From<Aborted<Fail>> for Fail {
+    fn from(aborted: Aborted<Fail>) -> Fail {
+        match aborted {
+            Aborted::Work(fail) => fail,
+            Aborted::NoRoom(bytes) => Fail::NoRoom(bytes),
+            Aborted::Refused(error) => match Error::from_engine(error) {
+                error if error.code() == Code::NeedsUpgrade => Fail::NeedsUpgrade,
+                error => error.into(),
+            },
+        }
     }
 }
 
@@ -114,6 +148,7 @@ pub fn text_of(error: &Error) -> String {
         Code::StorageFull => format!("MISCONF no space: {detail}"),
         Code::WalWriteFailed => format!("MISCONF the log has stopped, restart to recover: {detail}"),
         Code::ReadOnly => READ_ONLY.to_owned(),
+        Code::WrongType => WRONG_TYPE.to_owned(),
         Code::Recovering => format!("LOADING {detail}"),
         Code::Unauthenticated => format!("WRONGPASS {detail}"),
         Code::PermissionDenied => format!("NOPERM {detail}"),

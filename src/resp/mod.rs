@@ -1,4 +1,4 @@
-//! The Redis-compatible port: RESP2 and RESP3 with the commands on strings and keys.
+//! The Redis-compatible port: RESP2 and RESP3 with the commands on strings, collections and keys.
 //!
 //! Commands parse their arguments and compute new values. `node` reads and writes them atomically, and decides when a reply
 //! may leave. The commands of a pipeline share one sync.
@@ -13,7 +13,7 @@
 //! They share `shared` (the state of the port), `session` (the state of a connection), `client` (a connection as others see
 //! it) and `fail` (why a command was refused).
 //!
-//! Not here: types other than strings. `COMPAT.md` lists what is supported.
+//! Not here: streams and Lua. `COMPAT.md` lists what is supported.
 
 mod client;
 mod command;

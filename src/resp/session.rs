@@ -10,7 +10,7 @@ use super::{
 };
 use crate::{
     net::budget::Share,
-    node::{Lsn, access::Pass, traffic::Tally},
+    node::{Lsn, access::Pass, traffic::Tally, transaction::Watch},
     placement::Placement,
 };
 
@@ -26,7 +26,11 @@ pub struct Session {
     pub proto: Proto,
     pub namespace: u16,
     pub queue: Option<Queue>,
-    pub watched: Vec<Watch>,
+    /// Keys that must not change before the next `EXEC`.
+    pub watched: Option<Watch>,
+    /// Their length, while there are any.
+    pub watched_bytes: usize,
+    pub blocking: Blocking,
     pub channels: BTreeSet<Vec<u8>>,
     pub patterns: BTreeSet<Vec<u8>>,
     pub monitors: bool,
@@ -89,12 +93,13 @@ impl Queue {
     }
 }
 
-/// A key that must not change before the next `EXEC`.
-#[derive(Clone, Debug)]
-pub struct Watch {
-    pub namespace: u16,
-    pub key: Vec<u8>,
-    pub version: Option<u64>,
+/// Whether the current command has run before, and found no elements.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Blocking {
+    No,
+    Waiting,
+    /// It runs for the last time.
+    TimedOut,
 }
 
 impl Session {
@@ -105,7 +110,9 @@ impl Session {
             proto: Proto::Two,
             namespace: 0,
             queue: None,
-            watched: Vec::new(),
+            watched: None,
+            watched_bytes: 0,
+            blocking: Blocking::No,
             channels: BTreeSet::new(),
             patterns: BTreeSet::new(),
             monitors: false,
@@ -195,7 +202,7 @@ impl Session {
         about.channels = self.channels.len();
         about.patterns = self.patterns.len();
         about.queued = self.queue.as_ref().map(|queue| queue.commands.len());
-        about.watched = self.watched.len();
+        about.watched = self.watched.as_ref().map_or(0, |watch| watch.keys().len());
         about.monitors = self.monitors;
         about.is_resp3 = self.proto == Proto::Three;
     }

@@ -37,6 +37,8 @@ pub struct Shared {
     pub notifications: Notifications,
     pub latency: Latency,
     pub counters: Arc<Counters>,
+    /// Clients that wait for elements.
+    pub blocked: Arc<AtomicU64>,
     /// In milliseconds since 1970.
     started: u64,
     clients: Mutex<BTreeMap<u64, Arc<Client>>>,
@@ -65,6 +67,7 @@ impl Shared {
             notifications,
             latency: Latency::default(),
             counters,
+            blocked: Arc::default(),
             clients: Mutex::default(),
             next_id: AtomicU64::new(1),
         }

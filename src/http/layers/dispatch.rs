@@ -225,9 +225,11 @@ async fn target_of(app: &App, request: &mut Request, subject: Subject) -> Result
     let key = match subject {
         Subject::Path => key::of_path(request.uri().path()).ok(),
         Subject::Field if query.is_none_or(str::is_empty) => key_in_body(app, request).await?,
-        Subject::Field => Query::parse(query, &["key", "key64", "value", "value64", "ttl"])
-            .and_then(|query| query_key(&query))
-            .ok(),
+        Subject::Field => {
+            Query::parse(query, &["key", "key64", "value", "value64", "ttl", "cursor", "limit"])
+                .and_then(|query| query_key(&query))
+                .ok()
+        }
         Subject::Watch => {
             let query = Query::parse(query, &watch::PARAMETERS)?;
             check_key(request.extensions(), &listing::prefix_of(&query)?)?;

@@ -39,7 +39,7 @@ pub struct Requests {
 struct Counts {
     times: Histogram,
     statuses: [AtomicU64; CLASSES],
-    errors: [AtomicU64; Code::ALL.len()],
+    errors: [AtomicU64; Code::EVERY.len()],
 }
 
 /// What was counted for an endpoint.
@@ -107,7 +107,8 @@ impl Requests {
             copies.for_each(|copy| times.and(&copy));
             let classes = ["1xx", "2xx", "3xx", "4xx", "5xx"].into_iter().enumerate();
             let statuses = classes.map(|(n, class)| (class, sum(number, &|counts| &counts.statuses[n])));
-            let errors = Code::ALL.map(|code| (code, sum(number, &|counts| &counts.errors[code as usize])));
+            let errors =
+                Code::EVERY.iter().map(|&code| (code, sum(number, &|counts| &counts.errors[code as usize])));
             Some(EndpointReport {
                 endpoint: *endpoint,
                 times,

@@ -39,7 +39,7 @@ impl Unit {
     }
 
     /// The instant in milliseconds since 1970, negative if it is earlier. `None` if it overflows.
-    fn instant(self, number: i64, now: UnixMillis) -> Option<i64> {
+    pub fn instant(self, number: i64, now: UnixMillis) -> Option<i64> {
         let millis = match self {
             Unit::Seconds | Unit::AtSeconds => number.checked_mul(1000)?,
             Unit::Millis | Unit::AtMillis => number,
@@ -59,13 +59,13 @@ pub fn deadline(name: &str, unit: Unit, number: &[u8], now: UnixMillis) -> Resul
 }
 
 /// The nearest deadline that the index can store.
-fn clamped(instant: i64) -> UnixMillis {
+pub fn clamped(instant: i64) -> UnixMillis {
     UnixMillis(u64::try_from(instant).unwrap_or(0).min(DEADLINE_MAX))
 }
 
 /// The options of `EXPIRE` that restrict which deadlines it replaces.
 #[derive(Clone, Copy, Debug, Default)]
-struct Only {
+pub struct Only {
     absent: bool,
     present: bool,
     greater: bool,
@@ -73,7 +73,7 @@ struct Only {
 }
 
 impl Only {
-    fn parse(args: Args<'_>) -> Result<Only, Fail> {
+    pub fn parse(args: Args<'_>) -> Result<Only, Fail> {
         let mut only = Only::default();
         for word in args.from(3).iter() {
             match word {
@@ -97,7 +97,7 @@ impl Only {
     }
 
     /// A key without a deadline counts as one with the latest deadline.
-    fn allows(self, old: Option<UnixMillis>, new: UnixMillis) -> bool {
+    pub fn allows(self, old: Option<UnixMillis>, new: UnixMillis) -> bool {
         !(self.absent && old.is_some()
             || self.present && old.is_none()
             || self.greater && old.is_none_or(|old| new <= old)
@@ -124,7 +124,7 @@ pub fn pexpireat(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>)
 fn expire_by(name: &str, unit: Unit, keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let only = Only::parse(args)?;
     let number = number::integer(&args[2]).ok_or(Fail::NOT_AN_INTEGER)?;
-    let new = unit.instant(number, keys.tx.now()).map(clamped).ok_or_else(|| Fail::expire_time(name))?;
+    let new = unit.instant(number, keys.now()).map(clamped).ok_or_else(|| Fail::expire_time(name))?;
     let allowed = keys.deadline(&args[1]).is_some_and(|old| only.allows(old, new));
     reply.int((allowed && keys.expire(&args[1], Some(new))).into());
     Ok(())
@@ -174,7 +174,7 @@ fn millis_left(at: UnixMillis, now: UnixMillis) -> u64 {
 }
 
 fn told(keys: &mut Keys<'_, '_>, key: &[u8], number: fn(UnixMillis, UnixMillis) -> u64) -> i64 {
-    let now = keys.tx.now();
+    let now = keys.now();
     match keys.deadline(key) {
         None => -2,
         Some(None) => -1,

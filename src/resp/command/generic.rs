@@ -1,10 +1,11 @@
 //! Commands on keys that do not depend on the type of the value.
 
-use std::collections::BTreeSet;
-
-use super::{dump, keys::Keys, options::Words};
+use super::{
+    keys::{Keys, expiry_of},
+    options::Words,
+};
 use crate::{
-    node::{DATABASES, DEADLINE_MAX, Key, UnixMillis},
+    node::{DATABASES, DataType, Key},
     resp::{
         fail::{Done, Fail},
         wire::{
@@ -28,18 +29,18 @@ pub fn exists(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) ->
 }
 
 pub fn touch(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
-    let mut touched = 0;
-    for key in args.from(1).iter() {
-        let key = keys.key(key);
-        touched += i64::from(keys.tx.hit(key));
-    }
-    reply.int(touched);
+    reply.int(args.from(1).iter().filter(|key| keys.entry(key).is_some()).count() as i64);
     Ok(())
 }
 
 pub fn type_of(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
-    reply.simple(if keys.exists(&args[1]) { "string" } else { "none" });
+    reply.simple(keys.peek(&args[1]).map_or("none", |entry| type_name(entry.data_type())));
     Ok(())
+}
+
+/// The name of a type; `None` is a string.
+pub fn type_name(data_type: Option<DataType>) -> &'static str {
+    data_type.map_or("string", DataType::as_str)
 }
 
 pub fn rename(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
@@ -54,18 +55,16 @@ pub fn renamenx(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) 
 }
 
 fn move_to(keys: &mut Keys<'_, '_>, from: &[u8], to: &[u8], replaces: bool) -> Result<bool, Fail> {
-    let (value, deadline) = (keys.get(from)?, keys.deadline(from).flatten());
-    let value = value.ok_or(Fail::NO_SUCH_KEY)?;
+    let entry = keys.entry(from).ok_or(Fail::NO_SUCH_KEY)?;
     if from == to {
         return Ok(replaces);
     }
     if !replaces && keys.exists(to) {
         return Ok(false);
     }
-    let (value, old) = (value.to_vec(), keys.key(from));
-    keys.tx.delete(old);
+    keys.clear(from);
     keys.event("rename_from", from);
-    keys.put("rename_to", to, value, deadline);
+    keys.copy("rename_to", &entry, to);
     Ok(true)
 }
 
@@ -83,15 +82,12 @@ pub fn copy(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> D
     if namespace == keys.namespace && from == to {
         return Err(Fail::text("ERR source and destination objects are the same"));
     }
-    let (value, deadline) = (keys.get(from)?, keys.deadline(from).flatten());
+    let entry = keys.entry(from);
     let own = std::mem::replace(&mut keys.namespace, namespace);
-    let copied = match value {
-        Some(value) if replaces || !keys.exists(to) => {
-            keys.put("copy_to", to, value.to_vec(), deadline);
-            true
-        }
-        _ => false,
-    };
+    let copied = entry
+        .filter(|_| replaces || !keys.exists(to))
+        .inspect(|entry| keys.copy("copy_to", entry, to))
+        .is_some();
     keys.namespace = own;
     reply.int(copied.into());
     Ok(())
@@ -103,68 +99,51 @@ pub fn move_key(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) 
     if namespace == keys.namespace {
         return Err(Fail::text("ERR source and destination objects are the same"));
     }
-    let (value, deadline) = (keys.get(key)?, keys.deadline(key).flatten());
+    let entry = keys.entry(key);
     let own = std::mem::replace(&mut keys.namespace, namespace);
-    let moved = value.filter(|_| !keys.exists(key));
-    if let Some(value) = &moved {
-        keys.put("move_to", key, value.to_vec(), deadline);
-    }
+    let moved = entry.filter(|_| !keys.exists(key)).inspect(|entry| keys.copy("move_to", entry, key));
     keys.namespace = own;
     if moved.is_some() {
-        let named = keys.key(key);
-        keys.tx.delete(named);
+        keys.clear(key);
         keys.event("move_from", key);
     }
     reply.int(moved.is_some().into());
     Ok(())
 }
 
-/// Keys of both databases that `SWAPDB` may exchange: each takes up to two steps of a transaction, which has 10,000.
-const SWAPPED_MAX: usize = 5_000;
-
-/// `SWAPDB`: moves every key to the other database, in one transaction. That takes as long as writing all of them, so there is a
-/// limit. A key that another client adds meanwhile stays in its database, as if it were added after the exchange.
+/// `SWAPDB`: moves every key to the other database, in one transaction. That takes as long as writing all of them, and has the
+/// limit of a transaction.
 pub fn swapdb(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     for (n, wrong) in [(1, "ERR invalid first DB index"), (2, "ERR invalid second DB index")] {
         let number = number::integer(&args[n]).and_then(|number| i32::try_from(number).ok());
         number.ok_or(Fail::text(wrong))?;
     }
     let (first, second) = (database(&args[1])?, database(&args[2])?);
-    let mut found = BTreeSet::new();
+    let (mut names, mut bytes, bytes_max) = (Vec::new(), 0, keys.reply_len_max());
     for (from, to) in [(first, second), (second, first)].into_iter().filter(|(from, to)| from != to) {
-        let names = keys.tx.matching(Key { namespace: from, bytes: b"" }, &|_| true, SWAPPED_MAX);
-        found.extend(names.ok_or_else(too_many_to_swap)?.into_iter().map(|name| (from, to, name)));
+        keys.tx.visit_keys(from, |name| {
+            bytes += name.len() + 64;
+            names.push((from, to, name.to_vec()));
+            bytes <= bytes_max
+        });
     }
-    let lens = found
-        .iter()
-        .map(|(from, _, name)| name.len() + keys.tx.len(Key { namespace: *from, bytes: name }).unwrap_or(0));
-    if found.len() > SWAPPED_MAX || lens.sum::<usize>() > keys.reply_len_max() {
-        return Err(too_many_to_swap());
+    if bytes > bytes_max {
+        return Err(Fail::Text(
+            format!(
+                "ERR the databases are too large to be exchanged in one transaction, max={bytes_max} bytes"
+            )
+            .into(),
+        ));
     }
-    let mut moved = Vec::with_capacity(found.len());
-    for (from, to, name) in &found {
-        let (old, new) = (Key { namespace: *from, bytes: name }, Key { namespace: *to, bytes: name });
-        if keys.tx.exists(new) && !found.contains(&(*to, *from, name.clone())) {
-            // Another client has added it since the scan, and the exchange would overwrite it.
-            return Err(Fail::Conflict);
-        }
-        let deadline = keys.tx.deadline(old).flatten();
-        moved.extend(keys.tx.get(old)?.map(|value| (new, value.to_vec(), deadline)));
+    let mut moved = Vec::with_capacity(names.len());
+    for (from, to, bytes) in &names {
+        let old = Key { namespace: *from, bytes };
+        moved.extend(keys.tx.peek(old).map(|entry| (entry, Key { namespace: *to, bytes })));
+        keys.tx.delete(old);
     }
-    for (from, _, name) in &found {
-        keys.tx.delete(Key { namespace: *from, bytes: name });
-    }
-    for (new, value, deadline) in moved {
-        keys.tx.put(new, value, deadline, false);
-    }
+    moved.iter().for_each(|(entry, new)| keys.tx.copy(entry, *new, expiry_of(entry.deadline())));
     reply.ok();
     Ok(())
-}
-
-fn too_many_to_swap() -> Fail {
-    let what =
-        format!("ERR the databases are too large to be exchanged in one transaction, max={SWAPPED_MAX} keys");
-    Fail::Text(what.into())
 }
 
 /// The number of a namespace.
@@ -200,42 +179,4 @@ fn check_flush(args: Args<'_>) -> Done {
         Some(word) if args.len() == 2 && (is(word, "ASYNC") || is(word, "SYNC")) => Ok(()),
         Some(_) => Err(Fail::SYNTAX),
     }
-}
-
-pub fn dump(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
-    let value = keys.get(&args[1])?;
-    reply.bulk_or_nil(value.map(|value| dump::encode(&value)).as_deref());
-    Ok(())
-}
-
-pub fn restore(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
-    let (mut replaces, mut absolute) = (false, false);
-    let mut words = Words::new(args, 4);
-    while let Some(word) = words.next() {
-        match word {
-            w if is(w, "REPLACE") => replaces = true,
-            w if is(w, "ABSTTL") => absolute = true,
-            // The values are only checked: this server tracks its own.
-            w if is(w, "IDLETIME") => {
-                let seconds = number::integer(words.value()?).filter(|seconds| *seconds >= 0);
-                seconds.ok_or(Fail::text("ERR Invalid IDLETIME value, must be >= 0"))?;
-            }
-            w if is(w, "FREQ") => {
-                let count = number::integer(words.value()?).filter(|count| (0..=255).contains(count));
-                count.ok_or(Fail::text("ERR Invalid FREQ value, must be >= 0 and <= 255"))?;
-            }
-            _ => return Err(Fail::SYNTAX),
-        }
-    }
-    if !replaces && keys.exists(&args[1]) {
-        return Err(Fail::text("BUSYKEY Target key name already exists."));
-    }
-    let ttl = number::integer(&args[2]).ok_or(Fail::NOT_AN_INTEGER)?;
-    let ttl = u64::try_from(ttl).map_err(|_| Fail::text("ERR Invalid TTL value, must be >= 0"))?;
-    let value = dump::decode(&args[3], keys.value_len_max()).map_err(Fail::text)?;
-    let now = if absolute { 0 } else { keys.tx.now().0 };
-    let deadline = (ttl > 0).then(|| UnixMillis(now.saturating_add(ttl).min(DEADLINE_MAX)));
-    keys.put("restore", &args[1], value, deadline);
-    reply.ok();
-    Ok(())
 }

@@ -1,36 +1,97 @@
 //! The keys that commands read and write: those of the selected namespace, in a transaction.
 //!
-//! After a conflict with a concurrent write a command is retried from the start, so it must change nothing but the transaction
-//! and its reply. Outside of `MULTI` the methods that end in `_only` skip the transaction, which is several times as fast. Such
-//! a call must be the only access of the command to keys.
+//! A command may be run again from the start, so it must change nothing but the transaction and its reply. Outside of `MULTI` a
+//! command that reads one key takes its entry and holds no lock, and the methods that end in `_only` skip the transaction. Such a
+//! call must be the only access of the command to keys.
+
+use std::{
+    hash::{BuildHasher, RandomState},
+    ops::Range,
+    time::Duration,
+};
 
 use crate::{
     node::{
-        Condition, IncrOutcome, Key, UnixMillis,
-        tx::{Bytes, Tx},
+        AckBarrier, Collection, Condition, DataType, Editor, Entry, Expiry, IncrOutcome, Key, Moment,
+        UnixMillis, Value,
+        error::Error,
+        transaction::{PATCHED_LEN_MIN, Transaction, Write},
     },
-    resp::{events::notifications::Event, fail::Fail, shared::Shared, wire::number},
+    resp::{
+        events::notifications::Event,
+        fail::{Block, Done, Fail},
+        shared::Shared,
+        wire::number,
+    },
 };
+
+/// What a transaction contains.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mode {
+    /// One command that reads one key.
+    Lookup,
+    /// Another command.
+    Alone,
+    /// The commands of a `MULTI`.
+    Multi,
+}
 
 /// The keys of the selected namespace, in a transaction.
 #[derive(Debug)]
 pub struct Keys<'a, 'n> {
     shared: &'a Shared,
-    pub tx: &'a mut Tx<'n>,
+    pub tx: &'a mut Transaction<'n>,
     pub namespace: u16,
-    /// The transaction contains only this command, not those of a `MULTI`.
-    is_alone: bool,
+    mode: Mode,
+    /// The result of a lookup, so that the command sees one state of its key.
+    looked_up: Option<Option<Entry>>,
+    /// What the operations beside the transaction depend on.
+    pub barrier: AckBarrier,
     /// Events to publish when the transaction is done.
     pub events: Vec<Event>,
 }
 
-impl<'a, 'n> Keys<'a, 'n> {
-    /// For one command if `is_alone`, else for all commands of a `MULTI`.
-    pub fn new(shared: &'a Shared, tx: &'a mut Tx<'n>, namespace: u16, is_alone: bool) -> Keys<'a, 'n> {
-        Keys { shared, tx, namespace, is_alone, events: Vec::new() }
+/// A collection that was read. Later writes do not change it.
+#[derive(Clone, Debug)]
+pub struct Found {
+    entry: Option<Entry>,
+    data_type: DataType,
+    now: UnixMillis,
+}
+
+impl Found {
+    /// Its elements; none if the key is absent.
+    pub fn view(&self) -> Collection<'_> {
+        self.entry
+            .as_ref()
+            .and_then(|entry| entry.collection(self.now))
+            .unwrap_or(Collection::empty(self.data_type))
     }
 
-    /// The longest value.
+    pub fn exists(&self) -> bool {
+        self.entry.is_some()
+    }
+}
+
+/// A deadline by the engine's clock.
+pub fn expiry_of(deadline: Option<UnixMillis>) -> Expiry {
+    deadline.map_or(Expiry::Never, Expiry::At)
+}
+
+impl<'a, 'n> Keys<'a, 'n> {
+    pub fn new(shared: &'a Shared, tx: &'a mut Transaction<'n>, namespace: u16, mode: Mode) -> Keys<'a, 'n> {
+        Keys {
+            shared,
+            tx,
+            namespace,
+            mode,
+            looked_up: None,
+            barrier: AckBarrier::default(),
+            events: Vec::new(),
+        }
+    }
+
+    /// The longest value, and the longest element.
     pub fn value_len_max(&self) -> usize {
         self.shared.node.settings().max_value_bytes
     }
@@ -40,18 +101,91 @@ impl<'a, 'n> Keys<'a, 'n> {
         self.shared.message_len_max()
     }
 
+    /// Whether other replica sets have a part of the keys.
+    pub fn is_clustered(&self) -> bool {
+        self.shared.node.placement().is_some()
+    }
+
+    /// The time of the transaction, by both clocks.
+    pub fn moment(&self) -> Moment {
+        self.tx.moment()
+    }
+
+    /// The same by the system clock, which all deadlines in this type use.
+    pub fn now(&self) -> UnixMillis {
+        self.moment().now()
+    }
+
+    /// A random number. The log gets what it has chosen.
+    pub fn random(&self) -> u64 {
+        RandomState::new().hash_one(self.namespace)
+    }
+
     pub fn key<'k>(&self, bytes: &'k [u8]) -> Key<'k> {
         Key { namespace: self.namespace, bytes }
     }
 
+    fn expiry(&self, deadline: Option<UnixMillis>) -> Expiry {
+        expiry_of(deadline.map(|at| self.moment().to_engine(at)))
+    }
+
+    /// The entry of a key, of any type. Counts as an access.
+    pub fn entry(&mut self, key: &[u8]) -> Option<Entry> {
+        self.look_up(key, true)
+    }
+
+    /// The same, without counting as an access.
+    pub fn peek(&mut self, key: &[u8]) -> Option<Entry> {
+        self.look_up(key, false)
+    }
+
+    #[inline]
+    fn look_up(&mut self, key: &[u8], counts: bool) -> Option<Entry> {
+        let key = self.key(key);
+        match (self.mode, counts) {
+            (Mode::Lookup, _) => self
+                .looked_up
+                .get_or_insert_with(|| self.shared.node.look_up(key, counts, &mut self.barrier))
+                .clone(),
+            (_, true) => self.tx.get(key),
+            (_, false) => self.tx.peek(key),
+        }
+    }
+
+    /// The collection of an entry; `None` for a string.
+    pub fn view<'e>(&self, entry: &'e Entry) -> Option<Collection<'e>> {
+        entry.collection(self.moment().engine_now())
+    }
+
+    /// The collection of a key, which must have this type if it exists.
+    pub fn read(&mut self, key: &[u8], data_type: DataType) -> Result<Found, Fail> {
+        let entry = self.entry(key);
+        if entry.as_ref().is_some_and(|entry| entry.data_type() != Some(data_type)) {
+            return Err(Fail::WRONG_TYPE);
+        }
+        // Only fields expire, and reading the clock takes time.
+        let now = if data_type == DataType::Hash { self.moment().engine_now() } else { UnixMillis(0) };
+        Ok(Found { entry, data_type, now })
+    }
+
+    /// The same, for changes.
+    pub fn edit<'t>(&'t mut self, key: &'t [u8], data_type: DataType) -> Result<Editor<'t>, Fail> {
+        let key = self.key(key);
+        self.tx.edit(key, data_type).map_err(|_| Fail::WRONG_TYPE)
+    }
+
+    /// Makes the client wait until one of the keys in these arguments has elements. Inside `MULTI` nothing waits.
+    pub fn block(&self, keys: Range<usize>, data_type: DataType, timeout: Option<Duration>) -> Done {
+        if self.mode == Mode::Multi { Ok(()) } else { Err(Fail::Blocked(Block { keys, data_type, timeout })) }
+    }
+
     /// [`get`](Self::get), for a command that does nothing else.
     #[inline]
-    pub fn get_only(&mut self, key: &[u8]) -> Result<Option<Bytes>, Fail> {
-        if !self.is_alone {
+    pub fn get_only(&mut self, key: &[u8]) -> Result<Option<Value>, Fail> {
+        if self.mode == Mode::Multi {
             return self.get(key);
         }
-        let key = self.key(key);
-        Ok(self.tx.get_only(key)?.map(Bytes::Stored))
+        value_of(self.shared.node.look_up(self.key(key), true, &mut self.barrier))
     }
 
     /// [`set`](Self::set) if the condition holds, for a command that does nothing else. Returns whether it held.
@@ -63,16 +197,15 @@ impl<'a, 'n> Keys<'a, 'n> {
         deadline: Option<UnixMillis>,
         condition: Condition<'_>,
     ) -> Result<bool, Fail> {
-        let named = self.key(key);
-        if !self.is_alone {
-            let version = self.tx.exists(named).then_some(0);
-            let holds = condition.holds(version);
+        if self.mode == Mode::Multi {
+            let holds = condition.holds(self.exists(key).then_some(0));
             if holds {
-                self.set(key, value.to_vec(), deadline);
+                self.set(key, value, deadline);
             }
             return Ok(holds);
         }
-        let is_set = self.tx.put_only(named, value, deadline, condition)?;
+        let write = Write { expiry: self.expiry(deadline), condition, ..Write::new(value) };
+        let is_set = self.shared.node.put_now(self.key(key), write, &mut self.barrier)?;
         if is_set {
             self.set_events(key, deadline);
         }
@@ -81,40 +214,42 @@ impl<'a, 'n> Keys<'a, 'n> {
 
     /// [`add`](Self::add), for a command that does nothing else.
     pub fn add_only(&mut self, key: &[u8], by: i64) -> Result<i64, Fail> {
-        if !self.is_alone {
-            return self.add(key, by);
+        if self.mode != Mode::Multi
+            && let IncrOutcome::Value(value) =
+                self.shared.node.add_now(self.key(key), by, &mut self.barrier)?
+        {
+            self.event("incrby", key);
+            return Ok(value);
         }
-        let named = self.key(key);
-        match self.tx.add_only(named, by)? {
-            IncrOutcome::Value(value) => {
-                self.event("incrby", key);
-                Ok(value)
-            }
-            IncrOutcome::NotAnInteger => Err(Fail::NOT_AN_INTEGER),
-            IncrOutcome::Overflow => Err(Fail::OVERFLOW),
-        }
+        // Also finds out what was wrong.
+        self.add(key, by)
     }
 
-    pub fn get(&mut self, key: &[u8]) -> Result<Option<Bytes>, Fail> {
-        let key = self.key(key);
-        Ok(self.tx.get(key)?)
+    /// The value of a key, which must be a string if it exists.
+    pub fn get(&mut self, key: &[u8]) -> Result<Option<Value>, Fail> {
+        value_of(self.entry(key))
     }
 
     pub fn exists(&mut self, key: &[u8]) -> bool {
-        let key = self.key(key);
-        self.tx.exists(key)
+        self.held(key).is_some()
     }
 
     /// The deadline of a key; `None` if the key is absent.
     pub fn deadline(&mut self, key: &[u8]) -> Option<Option<UnixMillis>> {
-        let key = self.key(key);
-        self.tx.deadline(key)
+        Some(self.held(key)?.map(|deadline| self.moment().to_system(deadline)))
     }
 
-    /// Writes a value.
-    pub fn set(&mut self, key: &[u8], value: Vec<u8>, deadline: Option<UnixMillis>) {
-        let named = self.key(key);
-        self.tx.put(named, value, deadline, false);
+    /// The same by the engine's clock.
+    fn held(&mut self, key: &[u8]) -> Option<Option<UnixMillis>> {
+        match self.mode {
+            Mode::Lookup => self.peek(key).map(|entry| entry.deadline()),
+            Mode::Alone | Mode::Multi => self.tx.deadline(self.key(key)),
+        }
+    }
+
+    /// Writes a string, whatever the key held.
+    pub fn set(&mut self, key: &[u8], value: &[u8], deadline: Option<UnixMillis>) {
+        self.tx.put(self.key(key), &Write { expiry: self.expiry(deadline), ..Write::new(value) });
         self.set_events(key, deadline);
     }
 
@@ -125,23 +260,48 @@ impl<'a, 'n> Keys<'a, 'n> {
         }
     }
 
-    /// Writes a value, with an event of another name.
-    pub fn put(&mut self, event: &'static str, key: &[u8], value: Vec<u8>, deadline: Option<UnixMillis>) {
-        let named = self.key(key);
-        self.tx.put(named, value, deadline, false);
+    /// The same, with an event of another name.
+    pub fn put(&mut self, event: &'static str, key: &[u8], value: &[u8], deadline: Option<UnixMillis>) {
+        self.tx.put(self.key(key), &Write { expiry: self.expiry(deadline), ..Write::new(value) });
         self.event(event, key);
     }
 
-    /// Changes a value, or creates it. Keeps its media type and deadline.
-    pub fn change(&mut self, event: &'static str, key: &[u8], value: Vec<u8>) -> Result<(), Fail> {
+    /// Writes the value and the deadline of an entry to a key.
+    pub fn copy(&mut self, event: &'static str, entry: &Entry, key: &[u8]) {
+        self.tx.copy(entry, self.key(key), expiry_of(entry.deadline()));
+        self.event(event, key);
+    }
+
+    /// Changes a string, or creates it. Keeps its media type and deadline.
+    pub fn change(&mut self, event: &'static str, key: &[u8], value: &[u8]) -> Done {
         if value.len() > self.value_len_max() {
             return Err(Fail::TOO_LONG);
         }
-        let named = self.key(key);
-        let deadline = self.tx.deadline(named).flatten();
-        self.tx.put(named, value, deadline, true);
+        let old = self.peek(key);
+        let content_type = old.as_ref().filter(|old| old.data_type().is_none()).and_then(Entry::content_type);
+        let expiry = expiry_of(old.as_ref().and_then(Entry::deadline));
+        self.tx.put(self.key(key), &Write { content_type, expiry, ..Write::new(value) });
         self.event(event, key);
         Ok(())
+    }
+
+    /// Replaces bytes of a string at each of these offsets. Creates or extends it with zeros if necessary.
+    pub fn patch(&mut self, event: &'static str, key: &[u8], patches: &[(usize, &[u8])]) -> Done {
+        if patches.iter().any(|(offset, bytes)| offset.saturating_add(bytes.len()) > self.value_len_max()) {
+            return Err(Fail::TOO_LONG);
+        }
+        self.tx.patch(self.key(key), patches).map_err(Error::from_engine)?;
+        self.event(event, key);
+        Ok(())
+    }
+
+    /// Upgrades the format first, if a string of this length would otherwise be logged whole for each patch.
+    pub fn wants_patches(&self, len: usize) -> Done {
+        if len < PATCHED_LEN_MIN || self.shared.node.has_collections() {
+            Ok(())
+        } else {
+            Err(Fail::NeedsUpgrade)
+        }
     }
 
     /// Adds to a counter. An absent one begins with 0. Returns the new value.
@@ -151,26 +311,29 @@ impl<'a, 'n> Keys<'a, 'n> {
             None => 0,
         };
         let after = before.checked_add(by).ok_or(Fail::OVERFLOW)?;
-        self.change("incrby", key, after.to_string().into_bytes())?;
+        self.change("incrby", key, itoa::Buffer::new().format(after).as_bytes())?;
         Ok(after)
     }
 
     pub fn delete(&mut self, key: &[u8]) -> bool {
-        let named = self.key(key);
-        let was_there = self.tx.delete(named);
+        let was_there = self.clear(key);
         if was_there {
             self.event("del", key);
         }
         was_there
     }
 
+    /// The same without an event.
+    pub fn clear(&mut self, key: &[u8]) -> bool {
+        self.tx.delete(self.key(key))
+    }
+
     /// Changes the deadline of a key. One in the past deletes the key.
     pub fn expire(&mut self, key: &[u8], deadline: Option<UnixMillis>) -> bool {
-        let named = self.key(key);
-        let was_there = self.tx.touch(named, deadline);
+        let was_there = self.tx.touch(self.key(key), self.expiry(deadline));
         let event = match deadline {
             None => "persist",
-            Some(at) if at <= self.tx.now() => "del",
+            Some(at) if at <= self.now() => "del",
             Some(_) => "expire",
         };
         if was_there {
@@ -184,4 +347,17 @@ impl<'a, 'n> Keys<'a, 'n> {
             self.events.push(Event { name, namespace: self.namespace, key: key.to_vec() });
         }
     }
+
+    /// The event of an edit, and `del` if that has removed the last element.
+    pub fn edited(&mut self, name: &'static str, key: &[u8]) {
+        self.event(name, key);
+        if self.shared.notifications.is_on() && !self.exists(key) {
+            self.event("del", key);
+        }
+    }
+}
+
+#[inline]
+fn value_of(entry: Option<Entry>) -> Result<Option<Value>, Fail> {
+    entry.map(|entry| entry.value()).transpose().map_err(|error| Error::from_engine(error).into())
 }

@@ -47,6 +47,9 @@ pub fn lcs(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Do
     if wants_len && wants_matches {
         return Err(Fail::text("ERR If you want both the length and indexes, please just use IDX."));
     }
+    if args.range(1, 3).iter().any(|key| keys.peek(key).is_some_and(|entry| entry.data_type().is_some())) {
+        return Err(Fail::text("ERR The specified keys must contain string values"));
+    }
     let (a, b) = (keys.get(&args[1])?, keys.get(&args[2])?);
     let (a, b) = (a.as_deref().unwrap_or_default(), b.as_deref().unwrap_or_default());
     if (a.len() + 1).saturating_mul(b.len() + 1) > CELLS_MAX {

@@ -3,8 +3,9 @@
 //! This module is above the table, so that no other command depends on the table.
 
 use super::{
+    row::Command,
     subcommand::other_subcommand,
-    table::{Command, TABLE, find},
+    table::{TABLE, find},
 };
 use crate::resp::{
     fail::{Done, Fail},
@@ -110,9 +111,34 @@ pub fn keys_of<'a>(command: &Command, args: Args<'a>) -> Vec<&'a [u8]> {
     places.filter_map(|place| args.get(place as usize)).collect()
 }
 
-/// The keys of a command that has their number as an argument: scripts, and `MSETEX` with a value after each key.
+/// The keys of a command that has their number as an argument, or a destination behind an option.
 fn counted_keys<'a>(command: &Command, args: Args<'a>) -> Vec<&'a [u8]> {
-    let (at, step) = if command.name == "msetex" { (1, 2) } else { (2, 1) };
+    let own = args.get(1).filter(|_| command.keys.0 == 1).into_iter();
+    let (at, step) = match command.name {
+        "sort" | "sort_ro" => return own.chain(option_values(args, 2, &["STORE"]).last()).collect(),
+        "georadius" => return own.chain(option_values(args, 6, &["STORE", "STOREDIST"])).collect(),
+        "georadiusbymember" => return own.chain(option_values(args, 5, &["STORE", "STOREDIST"])).collect(),
+        "msetex" => (1, 2),
+        "lmpop" | "sintercard" | "zdiff" | "zinter" | "zintercard" | "zmpop" | "zunion" => (1, 1),
+        _ => (2, 1),
+    };
     let count = args.get(at).and_then(number::integer).and_then(|count| usize::try_from(count).ok());
-    args.from(at + 1).iter().step_by(step).take(count.unwrap_or(0)).collect()
+    own.chain(args.from(at + 1).iter().step_by(step).take(count.unwrap_or(0))).collect()
+}
+
+/// The values of these options of `SORT` and `GEORADIUS`, whose options begin at `from`.
+pub fn option_values<'a>(args: Args<'a>, from: usize, names: &[&str]) -> impl Iterator<Item = &'a [u8]> {
+    let mut words = args.from(from).iter();
+    std::iter::from_fn(move || {
+        loop {
+            let word = words.next()?;
+            // A value may look like an option.
+            if ["BY", "GET", "STORE", "STOREDIST"].iter().any(|name| is(word, name)) {
+                let value = words.next()?;
+                if names.iter().any(|name| is(word, name)) {
+                    return Some(value);
+                }
+            }
+        }
+    })
 }

@@ -3,7 +3,11 @@
 //! A key may be limited to a part of the data: names with a prefix, and some of the databases. Then the arguments of a command
 //! must show that it stays within that part. All other commands are refused.
 
-use super::{control::Control, listing::keys_of, table::Command};
+use super::{
+    control::Control,
+    listing::{keys_of, option_values},
+    row::Command,
+};
 use crate::{
     node::access::{Grant, Right},
     resp::{
@@ -127,6 +131,12 @@ fn check_part(grant: &Grant, session: &Session, command: &Command, args: Args<'_
         name if ON_DATABASE.contains(&name) && grant.prefix.is_empty() => here()?,
         "move" if !grant.databases.is_empty() => return Err(elsewhere()),
         "copy" if !grant.databases.is_empty() && args.from(3).iter().any(|word| is(word, "DB")) => {
+            return Err(elsewhere());
+        }
+        "sort" | "sort_ro"
+            if !grant.prefix.is_empty()
+                && option_values(args, 2, &["BY", "GET"]).any(|pattern| pattern.contains(&b'*')) =>
+        {
             return Err(elsewhere());
         }
         _ => {

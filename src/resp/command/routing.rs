@@ -2,7 +2,7 @@
 
 use emberkeep_client::slot_of;
 
-use super::{control::Control, listing::keys_of, table::Command};
+use super::{control::Control, listing::keys_of, row::Command};
 use crate::{
     node::{Role, cluster::NOT_IN_COPY, replication::Advertised},
     placement::{Owner, Placement},

@@ -1,13 +1,16 @@
 //! Commands that scan the keys of the selected namespace.
 
-use super::{control::Control, options::Words};
+use super::{
+    control::Control,
+    generic::type_name,
+    options::{Words, int},
+};
 use crate::{
-    node::{Cursor, Key},
+    node::{Cursor, DataType, Key},
     resp::{
         fail::{Done, Fail},
         glob,
         wire::{
-            number,
             reply::Reply,
             request::{Args, is},
         },
@@ -19,31 +22,60 @@ const COUNT_MAX: i64 = 100_000;
 /// Keys that `KEYS` takes from the engine at a time.
 const PAGE: usize = 1000;
 
+/// The arguments of `SCAN`, and of the scans of collections.
+pub struct Options<'a> {
+    pub pattern: &'a [u8],
+    pub count: usize,
+    type_name: Option<&'a [u8]>,
+    /// `NOVALUES` or `NOSCORES`.
+    pub only_names: bool,
+}
+
+pub fn cursor(word: &[u8]) -> Result<u64, Fail> {
+    std::str::from_utf8(word).ok().and_then(|text| text.parse().ok()).ok_or(Fail::text("ERR invalid cursor"))
+}
+
+impl<'a> Options<'a> {
+    /// `of`: the type of the collection; `None` for the keys.
+    pub fn parse(args: Args<'a>, of: Option<DataType>) -> Result<Options<'a>, Fail> {
+        let mut options = Options { pattern: b"*", count: 10, type_name: None, only_names: false };
+        let mut words = Words::new(args, 2 + usize::from(of.is_some()));
+        while let Some(word) = words.next() {
+            match (word, of) {
+                (w, _) if is(w, "MATCH") => options.pattern = checked(words.value()?)?,
+                (w, _) if is(w, "COUNT") => match int(words.value()?)? {
+                    ..1 => return Err(Fail::SYNTAX),
+                    count => options.count = count.min(COUNT_MAX) as usize,
+                },
+                (w, None) if is(w, "TYPE") => options.type_name = Some(words.value()?),
+                (w, Some(DataType::Hash)) if is(w, "NOVALUES") => options.only_names = true,
+                (w, Some(DataType::SortedSet)) if is(w, "NOSCORES") => options.only_names = true,
+                (w, _) if is(w, "NOVALUES") => {
+                    return Err(Fail::text("ERR NOVALUES option can only be used in HSCAN"));
+                }
+                (w, _) if is(w, "NOSCORES") => {
+                    return Err(Fail::text("ERR NOSCORES option can only be used in ZSCAN"));
+                }
+                _ => return Err(Fail::SYNTAX),
+            }
+        }
+        Ok(options)
+    }
+}
+
 /// A complete scan returns each key at least once if the key exists from its start to its end.
 pub fn scan(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
-    let cursor: Option<u64> = std::str::from_utf8(&args[1]).ok().and_then(|text| text.parse().ok());
-    let cursor = Cursor(cursor.ok_or(Fail::text("ERR invalid cursor"))?);
-    let (mut pattern, mut count, mut is_of_type) = (&b"*"[..], 10, true);
-    let mut words = Words::new(args, 2);
-    while let Some(word) = words.next() {
-        let value = words.value()?;
-        match word {
-            w if is(w, "MATCH") => pattern = checked(value)?,
-            w if is(w, "COUNT") => {
-                count = number::integer(value).ok_or(Fail::NOT_AN_INTEGER)?;
-                if count < 1 {
-                    return Err(Fail::SYNTAX);
-                }
-            }
-            w if is(w, "TYPE") => is_of_type = is(value, "string"),
-            _ => return Err(Fail::SYNTAX),
-        }
-    }
+    let cursor = Cursor(cursor(&args[1])?);
+    let Options { pattern, count, type_name: wanted, .. } = Options::parse(args, None)?;
     let namespace = control.session.namespace;
     let prefix = Key { namespace, bytes: glob::literal_prefix(pattern) };
-    let page = control.shared.node.scan(cursor, prefix, count.min(COUNT_MAX) as usize, control.barrier);
-    let names = page.entries.iter().map(|entry| entry.key().bytes);
-    let matching: Vec<&[u8]> = names.filter(|key| is_of_type && glob::matches(pattern, key)).collect();
+    let page = control.shared.node.scan(cursor, prefix, count, control.barrier);
+    let of_type = page
+        .entries
+        .iter()
+        .filter(|entry| wanted.is_none_or(|wanted| is(wanted, type_name(entry.data_type()))));
+    let matching: Vec<&[u8]> =
+        of_type.map(|entry| entry.key().bytes).filter(|key| glob::matches(pattern, key)).collect();
     reply.array(2);
     reply.bulk(page.next.map_or(0, |next| next.0).to_string().as_bytes());
     reply.array(matching.len());

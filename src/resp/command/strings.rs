@@ -7,9 +7,9 @@ use super::{
     options::Words,
 };
 use crate::{
-    node::Condition,
+    node::{Condition, error::Error},
     resp::{
-        fail::{Done, Fail, too_long},
+        fail::{Done, Fail},
         wire::{
             number,
             reply::Reply,
@@ -25,14 +25,11 @@ pub fn get(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Do
 }
 
 pub fn mget(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
-    let begin = reply.len();
     reply.array(args.len() - 1);
     for key in args.from(1).iter() {
-        let value = keys.get(key)?;
+        let entry = keys.entry(key).filter(|entry| entry.data_type().is_none() && !reply.is_full());
+        let value = entry.map(|entry| entry.value()).transpose().map_err(Error::from_engine)?;
         reply.bulk_or_nil(value.as_deref());
-        if reply.len() - begin > keys.reply_len_max() {
-            return Err(too_long(keys.reply_len_max()));
-        }
     }
     Ok(())
 }
@@ -98,7 +95,7 @@ pub fn set(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Do
     let options = SetOptions::parse(args, 3)?;
     let (key, value) = (&args[1], &args[2]);
     let mut deadline = match options.expiry {
-        Some((unit, number)) => Some(expiry::deadline("set", unit, number, keys.tx.now())?),
+        Some((unit, number)) => Some(expiry::deadline("set", unit, number, keys.now())?),
         None => None,
     };
     if let Some(condition) = options.condition_only() {
@@ -121,7 +118,7 @@ pub fn set(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Do
         if options.keeps_ttl {
             deadline = keys.deadline(key).flatten();
         }
-        keys.set(key, value.to_vec(), deadline);
+        keys.set(key, value, deadline);
     }
     match (options.gives_old, happens) {
         (true, _) => reply.bulk_or_nil(old.as_deref()),
@@ -145,7 +142,7 @@ pub fn psetex(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) ->
 }
 
 fn set_with(name: &str, unit: Unit, keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
-    let deadline = expiry::deadline(name, unit, &args[2], keys.tx.now())?;
+    let deadline = expiry::deadline(name, unit, &args[2], keys.now())?;
     keys.set_only(&args[1], &args[3], Some(deadline), Condition::Always)?;
     reply.ok();
     Ok(())
@@ -153,7 +150,7 @@ fn set_with(name: &str, unit: Unit, keys: &mut Keys<'_, '_>, args: Args<'_>, rep
 
 pub fn getset(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let old = keys.get(&args[1])?;
-    keys.set(&args[1], args[2].to_vec(), None);
+    keys.set(&args[1], &args[2], None);
     reply.bulk_or_nil(old.as_deref());
     Ok(())
 }
@@ -187,7 +184,7 @@ pub fn getex(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> 
         return Ok(());
     };
     let deadline = match change {
-        Some(Some((unit, number))) => Some(Some(expiry::deadline("getex", unit, number, keys.tx.now())?)),
+        Some(Some((unit, number))) => Some(Some(expiry::deadline("getex", unit, number, keys.now())?)),
         Some(None) => Some(None),
         None => None,
     };
@@ -231,7 +228,7 @@ pub fn msetex(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) ->
     if options.gives_old || matches!(options.when, When::Equal(_)) {
         return Err(Fail::SYNTAX);
     }
-    let now = keys.tx.now();
+    let now = keys.now();
     let expiry = options.expiry.map(|(unit, number)| expiry::deadline("msetex", unit, number, now));
     let deadline = expiry.transpose()?;
     let pairs = args.range(2, end);
@@ -244,7 +241,7 @@ pub fn msetex(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) ->
     if happens {
         for n in (0..pairs.len()).step_by(2) {
             let kept = if options.keeps_ttl { keys.deadline(&pairs[n]).flatten() } else { deadline };
-            keys.set(&pairs[n], pairs[n + 1].to_vec(), kept);
+            keys.set(&pairs[n], &pairs[n + 1], kept);
         }
     }
     reply.int(happens.into());
@@ -256,7 +253,7 @@ fn set_pairs(name: &str, keys: &mut Keys<'_, '_>, args: Args<'_>) -> Done {
         return Err(Fail::arity(name));
     }
     for n in (1..args.len()).step_by(2) {
-        keys.set(&args[n], args[n + 1].to_vec(), None);
+        keys.set(&args[n], &args[n + 1], None);
     }
     Ok(())
 }
@@ -290,24 +287,29 @@ pub fn incrbyfloat(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_
     let before = before.as_deref().unwrap_or(b"0");
     let sum = number::add_floats(before, &args[2]).ok_or(Fail::NOT_A_FLOAT)?;
     let sum = sum.map_err(|_| Fail::text("ERR increment would produce NaN or Infinity"))?;
-    keys.change("incrbyfloat", &args[1], sum.clone().into_bytes())?;
+    keys.change("incrbyfloat", &args[1], sum.as_bytes())?;
     reply.bulk(sum.as_bytes());
     Ok(())
 }
 
 pub fn append(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
-    let mut value = keys.get(&args[1])?.map(|value| value.to_vec()).unwrap_or_default();
-    value.extend_from_slice(&args[2]);
-    let len = value.len();
-    keys.change("append", &args[1], value)?;
-    reply.int(len as i64);
+    let len = len_of(keys, &args[1])?.unwrap_or(0);
+    keys.patch("append", &args[1], &[(len, &args[2])])?;
+    reply.int((len + args[2].len()) as i64);
     Ok(())
 }
 
 pub fn strlen(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
-    let key = keys.key(&args[1]);
-    reply.int(keys.tx.len(key).unwrap_or(0) as i64);
+    reply.int(len_of(keys, &args[1])?.unwrap_or(0) as i64);
     Ok(())
+}
+
+/// The length of a string, which is not decompressed for it.
+fn len_of(keys: &mut Keys<'_, '_>, key: &[u8]) -> Result<Option<usize>, Fail> {
+    match keys.peek(key) {
+        Some(entry) if entry.data_type().is_some() => Err(Fail::WRONG_TYPE),
+        entry => Ok(entry.map(|entry| entry.value_len())),
+    }
 }
 
 pub fn getrange(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
@@ -329,20 +331,11 @@ pub fn setrange(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) 
     let offset = number::integer(&args[2]).ok_or(Fail::NOT_AN_INTEGER)?;
     let offset = usize::try_from(offset).map_err(|_| Fail::text("ERR offset is out of range"))?;
     let (key, part) = (&args[1], &args[3]);
-    let value = keys.get(key)?;
-    if part.is_empty() {
-        reply.int(value.map_or(0, |value| value.len()) as i64);
-        return Ok(());
+    let mut len = len_of(keys, key)?.unwrap_or(0);
+    if !part.is_empty() {
+        keys.patch("setrange", key, &[(offset, part)])?;
+        len = len.max(offset + part.len());
     }
-    let end = offset.saturating_add(part.len());
-    if end > keys.value_len_max() {
-        return Err(Fail::TOO_LONG);
-    }
-    let mut value = value.map(|value| value.to_vec()).unwrap_or_default();
-    value.resize(value.len().max(end), 0);
-    value[offset..end].copy_from_slice(part);
-    let len = value.len();
-    keys.change("setrange", key, value)?;
     reply.int(len as i64);
     Ok(())
 }

@@ -21,6 +21,7 @@ use tokio::{
 };
 
 use super::{
+    blocked::Blocked,
     buffers::{self, KEPT_LEN_MAX},
     outbox::Outbox,
     prefetch,
@@ -37,10 +38,10 @@ use crate::{
     node::{READY_WAIT, group_commit::GroupCommit},
     resp::{
         client::Client,
-        command::{admin::client::wrong_door, pubsub::write_push, table::Waits},
+        command::{admin::client::wrong_door, pubsub::write_push, row::Waits},
         events::hub::Push,
-        fail::{Fail, NO_MEMORY},
-        session::{Replies, Session},
+        fail::{Block, Fail, NO_MEMORY},
+        session::{Blocking, Replies, Session},
         shared::Shared,
         wire::{
             reply::{Proto, Reply},
@@ -102,6 +103,8 @@ struct Connection {
     group_commit: Rc<GroupCommit>,
     /// Since when the current command has waited for room, or for the owner of its key.
     no_room_since: Option<Instant>,
+    /// The first pending request waits for elements.
+    blocked: Option<Blocked>,
 }
 
 /// What a connection waits for.
@@ -113,6 +116,8 @@ enum Event {
     /// A large request arrives, and the client has not authenticated.
     NoKey,
     Push(Option<Push>),
+    /// The blocked request runs again.
+    Woken(Blocking),
     Killed,
     Stop,
     TooLate,
@@ -124,9 +129,8 @@ enum Pause {
     NeedsMore,
     /// The replies have reached [`SEND_FROM`].
     Full,
-    NoRoom(usize),
-    /// The owner of the next key is not decided yet.
-    Moving,
+    /// The next request runs again when the cause of this failure has ended.
+    Again(Fail),
     Wait(Waits, OwnedArgs),
     /// The connection ends.
     Close,
@@ -157,9 +161,12 @@ pub async fn run(
         outbox: Outbox::default(),
         group_commit,
         no_room_since: None,
+        blocked: None,
         shared: shared.clone(),
     };
-    match connection.serve(&mut stop).await {
+    let end = connection.serve(&mut stop).await;
+    connection.blocked = None;
+    match end {
         Err(End::StillSending) => {
             // Releases the memory for requests before the wait.
             (connection.pending, connection.share) = Default::default();
@@ -188,6 +195,10 @@ impl Connection {
                     self.shared.counters.read_bytes.fetch_add(len? as u64, Ordering::Relaxed);
                     self.work().await?;
                 }
+                Event::Woken(blocking) => {
+                    self.session.blocking = blocking;
+                    self.work().await?;
+                }
                 Event::NoMemory => {
                     self.refuse(&Fail::text(NO_MEMORY));
                     self.flush().await?;
@@ -210,19 +221,22 @@ impl Connection {
 
     /// Waits for the next event. Received bytes are then in `pending`.
     async fn next(&mut self, stop: &mut Stop) -> Event {
-        let Connection { stream, session, parser, pending, share, begun, keyless_since, shared, .. } = self;
+        let Connection {
+            stream, session, parser, pending, share, begun, keyless_since, shared, blocked, ..
+        } = self;
         // One deadline covers the completion of a request and the authentication.
-        *begun = (!pending.is_empty()).then(|| begun.unwrap_or_else(Instant::now));
+        *begun = (!pending.is_empty() && blocked.is_none()).then(|| begun.unwrap_or_else(Instant::now));
         let is_keyless = !session.has_pass(shared);
         *keyless_since = is_keyless.then(|| keyless_since.unwrap_or_else(Instant::now));
         let since = begun.iter().chain(keyless_since.iter()).min();
         let deadline = since.map(|since| *since + shared.settings.request_deadline);
-        let needed = parser.memory_needed(pending.len()) as u64;
+        let needed =
+            if blocked.is_some() { pending.len() } else { parser.memory_needed(pending.len()) } as u64;
         if needed > KEYLESS_LEN_MAX && is_keyless {
             return Event::NoKey;
         }
         // Commands queued by MULTI hold memory. If this request waited for more, it could deadlock.
-        let may_wait = session.queue.as_ref().is_none_or(|queue| queue.share.is_empty());
+        let may_wait = blocked.is_none() && session.queue.as_ref().is_none_or(|queue| queue.share.is_empty());
         let read = async {
             if !take_memory(&shared.requests, share, needed, may_wait).await {
                 return Event::NoMemory;
@@ -233,6 +247,12 @@ impl Connection {
         let push = async {
             match inbox {
                 Some(inbox) => inbox.next().await,
+                None => std::future::pending().await,
+            }
+        };
+        let woken = async {
+            match blocked {
+                Some(blocked) => blocked.woken(shared).await,
                 None => std::future::pending().await,
             }
         };
@@ -247,6 +267,7 @@ impl Connection {
             () = stop.begun() => Event::Stop,
             () = session.client.killed.notified() => Event::Killed,
             event = read => event,
+            blocking = woken => Event::Woken(blocking),
             push = push => Event::Push(push),
             () = too_late => Event::TooLate,
         }
@@ -265,13 +286,15 @@ impl Connection {
                     return Ok(());
                 }
                 Pause::Full => self.flush().await?,
-                Pause::NoRoom(bytes) => {
+                Pause::Again(fail) => {
                     self.flush().await?;
-                    self.wait_for_room(bytes).await;
-                }
-                Pause::Moving => {
-                    self.flush().await?;
-                    self.wait_for_owner().await;
+                    match fail {
+                        Fail::Blocked(_) if self.blocked.is_some() => return Ok(()),
+                        Fail::Blocked(block) => self.block(&block),
+                        Fail::NoRoom(bytes) => self.wait_for_room(bytes).await,
+                        Fail::NeedsUpgrade => self.upgrade().await,
+                        _ => self.wait_for_owner().await,
+                    }
                 }
                 Pause::Wait(waits, args) => {
                     self.flush().await?;
@@ -346,11 +369,13 @@ impl Connection {
             match self.runner.run(&self.shared, &mut self.session, args, &mut self.outbox) {
                 Next::Go => {
                     at += len;
-                    self.no_room_since = None;
+                    (self.no_room_since, self.blocked, self.session.blocking) = (None, None, Blocking::No);
                 }
                 // The request stays in `pending` and is parsed again.
-                Next::NoRoom(bytes) => break Pause::NoRoom(bytes),
-                Next::Moving => break Pause::Moving,
+                Next::Again(fail) => {
+                    commands -= 1;
+                    break Pause::Again(fail);
+                }
                 Next::Wait(waits) => {
                     let args = OwnedArgs::of(args);
                     at += len;
@@ -383,6 +408,24 @@ impl Connection {
         let took = now.saturating_sub(self.session.timed_until);
         self.session.timed_until = now;
         self.shared.counters.by_command.add(&mut self.session.tally, took);
+    }
+
+    /// Lets the first pending request wait for elements.
+    fn block(&mut self, block: &Block) {
+        let mut parser = Parser::new(usize::MAX >> 1);
+        if let Ok(Some(_)) = parser.next(&self.pending) {
+            self.blocked =
+                Some(Blocked::new(&self.shared, self.session.namespace, parser.args(&self.pending), block));
+            self.session.blocking = Blocking::Waiting;
+        }
+    }
+
+    /// Upgrades the format for the current command, or refuses the command.
+    async fn upgrade(&mut self) {
+        // Boxed: otherwise the future of every connection has the size of this one.
+        if let Err(error) = Box::pin(self.shared.node.upgrade_format()).await {
+            self.refuse_next(error.into());
+        }
     }
 
     /// Waits until the current command can run again, or refuses it if that takes too long.
@@ -423,7 +466,8 @@ impl Connection {
         if let Ok(Some(len)) = parser.next(&self.pending) {
             let fail = transaction::refused(&mut self.session, parser.args(&self.pending), fail);
             self.pending.drain(..len);
-            (self.begun, self.share) = Default::default();
+            (self.begun, self.share, self.blocked) = Default::default();
+            self.session.blocking = Blocking::No;
             if self.session.replies == Replies::On {
                 self.refuse(&fail);
             }

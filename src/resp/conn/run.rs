@@ -1,5 +1,5 @@
-//! Runs requests: finds the command in the table, checks the request, and queues the command after `MULTI` or runs it. If a
-//! concurrent write conflicts with it, the command is retried.
+//! Runs requests: finds the command in the table, checks the request, and queues the command after `MULTI` or runs it. A command
+//! that has to wait, for room or for elements, changes nothing and runs again later.
 //!
 //! Nothing here blocks. The writes that a reply depends on are added to the barrier of the [`Outbox`]. A partial reply is
 //! removed before a retry.
@@ -15,16 +15,17 @@ use crate::{
         command::{
             admin::client::only_listens,
             control::Control,
-            keys::Keys,
+            keys::{Keys, Mode},
             listing,
             missing::why_not,
             permission, routing,
-            table::{Command, OnKeys, Run, Waits, find},
+            row::{Command, Run, Waits},
+            table::find,
         },
         events::{failover::is_of_sentinel, visible::Visible},
         fail::{Done, Fail},
         sentinel_port,
-        session::{Replies, Session},
+        session::{Blocking, Replies, Session},
         shared::Shared,
         wire::{
             reply::Reply,
@@ -35,16 +36,16 @@ use crate::{
 
 /// A command is always timed by itself if it and its reply have at least this many bytes.
 const TIMED_FROM: usize = 16 << 10;
+/// A command with the flag `fast` and up to this many words is short.
+const SHORT_WORDS_MAX: usize = 4;
 
 /// What the connection does next.
 #[derive(Debug)]
 pub enum Next {
     /// The next command.
     Go,
-    /// The same command, when there is room for a write of this many bytes.
-    NoRoom(usize),
-    /// The same command, when the owner of its key is decided.
-    Moving,
+    /// The same command, when the cause of this failure has ended.
+    Again(Fail),
     /// Await this command before the next one runs.
     Wait(Waits),
 }
@@ -65,7 +66,7 @@ impl Runner {
     /// Counts an error reply to the last command.
     pub fn count_error(&self, shared: &Shared) {
         if let Some(command) = self.last {
-            shared.counters.by_command.add_error(command.number());
+            shared.counters.by_command.add_error(command.number);
         }
     }
 
@@ -85,16 +86,16 @@ impl Runner {
         let found = self.find(args).and_then(|command| check(&mut control, command, args).map(|()| command));
         let next = match found {
             Ok(command) => run(&mut control, command, args, &mut reply),
-            Err(Fail::Moving) => Next::Moving,
+            Err(Fail::Moving) => Next::Again(Fail::Moving),
             Err(fail) => {
                 if let Some(command) = find(&args[0]) {
-                    shared.counters.by_command.add_error(command.number());
+                    shared.counters.by_command.add_error(command.number);
                 }
                 let fail = transaction::refused(control.session, args, fail);
                 finish(shared, &control.session.client, Err(fail), begin, &mut reply)
             }
         };
-        if matches!(next, Next::NoRoom(_) | Next::Moving) {
+        if matches!(next, Next::Again(_)) {
             // The command runs again, with the same setting.
             session.replies = before;
         }
@@ -114,7 +115,10 @@ impl Runner {
 
 fn run(control: &mut Control<'_>, command: &'static Command, args: Args<'_>, reply: &mut Reply<'_>) -> Next {
     let (shared, begin) = (control.shared, reply.len());
-    if shared.hub.is_monitored() && !command.flags.contains(&"admin") {
+    if shared.hub.is_monitored()
+        && control.session.blocking == Blocking::No
+        && !command.flags.contains(&"admin")
+    {
         shared.hub.show(&shown(control, args));
     }
     let mut is_short = false;
@@ -122,17 +126,32 @@ fn run(control: &mut Control<'_>, command: &'static Command, args: Args<'_>, rep
         _ if control.session.queue.is_some() && !transaction::runs_at_once(command) => {
             transaction::queue(control, args, reply)
         }
-        Run::Keys(on_keys) => alone(control, on_keys, args, reply).map(|was_one| is_short = was_one),
+        Run::Keys(on_keys) => {
+            let mode = if command.is_lookup { Mode::Lookup } else { Mode::Alone };
+            let work = |keys: &mut Keys<'_, '_>, reply: &mut Reply<'_>| {
+                on_keys(keys, args, reply).map(|()| keys.tx.is_unused())
+            };
+            match transaction::on_keys(control, mode, reply, work) {
+                Err(Fail::Blocked(_)) if control.session.blocking == Blocking::TimedOut => {
+                    reply.nil_array();
+                    Ok(())
+                }
+                done => done.map(|is_unused| {
+                    is_short = is_unused && command.group == "string"
+                        || args.len() <= SHORT_WORDS_MAX && command.flags.contains(&"fast")
+                }),
+            }
+        }
         Run::Server(on_server) => on_server(control, args, reply),
         Run::Transaction(step) => transaction::run(control, step, args, reply),
         Run::Waits(waits) => {
-            shared.counters.by_command.add_untimed(command.number());
+            shared.counters.by_command.add_untimed(command.number);
             return Next::Wait(waits);
         }
         Run::Listing => listing::command(args, reply),
     };
-    if matches!(&done, Err(fail) if !matches!(fail, Fail::NoRoom(_) | Fail::Moving)) {
-        shared.counters.by_command.add_error(command.number());
+    if matches!(&done, Err(fail) if !fail.is_retried()) {
+        shared.counters.by_command.add_error(command.number);
     }
     let next = finish(shared, &control.session.client, done, begin, reply);
     if matches!(next, Next::Go) {
@@ -223,56 +242,13 @@ fn unknown(args: Args<'_>) -> Fail {
 fn finish(shared: &Shared, client: &Client, done: Done, begin: usize, reply: &mut Reply<'_>) -> Next {
     match done {
         Ok(()) => {}
-        Err(Fail::NoRoom(bytes)) => {
+        Err(fail) if fail.is_retried() => {
             reply.truncate(begin);
-            return Next::NoRoom(bytes);
-        }
-        Err(Fail::Moving) => {
-            reply.truncate(begin);
-            return Next::Moving;
+            return Next::Again(fail);
         }
         Err(fail) => shared.refuse(&fail, client, begin, reply),
     }
     Next::Go
-}
-
-/// Runs a command outside of `MULTI`. Returns whether it was a single operation that needed no transaction.
-fn alone(
-    control: &mut Control<'_>,
-    on_keys: OnKeys,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<bool, Fail> {
-    let (shared, begin) = (control.shared, reply.len());
-    loop {
-        let mut tx = shared.node.tx();
-        let mut keys = Keys::new(shared, &mut tx, control.session.namespace, true);
-        let done = on_keys(&mut keys, args, reply);
-        let (namespace, events) = (keys.namespace, keys.events);
-        if tx.met_elsewhere() {
-            // The key has moved away since the check.
-            return Err(Fail::Moving);
-        }
-        let was_one_operation = tx.is_empty();
-        let outcome = match done {
-            Ok(()) => tx.commit().map_err(Fail::from),
-            Err(fail) => {
-                // The error may depend on a value that was read.
-                control.barrier.and(tx.abandon());
-                Err(fail)
-            }
-        };
-        match outcome {
-            Ok(barrier) => {
-                control.barrier.and(barrier);
-                control.session.namespace = namespace;
-                shared.notifications.publish(&shared.hub, &events);
-                return Ok(was_one_operation);
-            }
-            Err(Fail::Conflict) if transaction::may_run_again(control) => reply.truncate(begin),
-            Err(fail) => return Err(fail),
-        }
-    }
 }
 
 /// Times a command, for the metrics, `SLOWLOG` and `LATENCY`. Reading the clock costs a few percent of the time of a single
@@ -288,7 +264,7 @@ fn time(
     let Control { shared, session, .. } = control;
     let slow_log = &shared.node.traffic().slow_log;
     let is_timed_alone = shared.latency.is_on() || slow_log.times_each();
-    let has_room = session.tally.add(command.number());
+    let has_room = session.tally.add(command.number);
     if is_short && session.is_followed && has_room && !is_timed_alone && args.bytes() + reply_len < TIMED_FROM
     {
         return;

@@ -1,30 +1,31 @@
 //! `MULTI`, `EXEC`, `DISCARD` and `WATCH`: commands that are queued, and then run as one transaction.
 //!
-//! The commands on keys are atomic, even in a crash. If a watched key has changed, none of them runs. Only flushes are
-//! separate: they happen before the rest. Commands on the server, such as `PUBLISH`, run afterwards.
+//! The commands on keys are atomic, even in a crash, but for a flush: a crash may keep it without the writes behind it. If a
+//! watched key has changed, none of them runs. Commands on the server, such as `PUBLISH`, run afterwards.
 
-use std::time::Duration;
+use std::ops::Range;
 
 use crate::{
-    node::Key,
+    node::{AckBarrier, Key},
     resp::{
         command::{
             control::Control,
-            keys::Keys,
+            keys::{Keys, Mode},
             listing,
-            table::{Command, Run, Step, find},
+            row::{Command, Run, Step},
+            table::find,
         },
         fail::{Done, Fail, NO_MEMORY, too_long},
-        session::{QUEUE_BYTES_MAX, Queue, Session, Watch},
+        session::{QUEUE_BYTES_MAX, Queue, Session},
         wire::{
-            reply::{Proto, Reply},
+            reply::Reply,
             request::{Args, OwnedArgs, is},
         },
     },
 };
 
-/// How long a command is retried after conflicts.
-const CONFLICTS_MAX: Duration = Duration::from_secs(1);
+/// The bytes of the keys that one client may watch, with 64 for each.
+const WATCHED_BYTES_MAX: usize = 64 << 20;
 
 /// Applies the refusal of a command to an open transaction. A refused `EXEC` ends the transaction. Any other refusal makes the
 /// next `EXEC` fail.
@@ -32,7 +33,7 @@ pub fn refused(session: &mut Session, args: Args<'_>, fail: Fail) -> Fail {
     let is_exec = is(&args[0], "EXEC");
     if is_exec {
         session.queue = None;
-        session.watched.clear();
+        session.watched = None;
     } else if let Some(queue) = &mut session.queue {
         queue.is_broken = true;
     }
@@ -79,33 +80,66 @@ pub fn run(control: &mut Control<'_>, step: Step, args: Args<'_>, reply: &mut Re
         Step::Exec if !is_open => return Err(Fail::text("ERR EXEC without MULTI")),
         Step::Discard if !is_open => return Err(Fail::text("ERR DISCARD without MULTI")),
         Step::Multi => control.session.queue = Some(Queue::default()),
-        Step::Watch => watch(control, args),
+        Step::Watch => watch(control, args)?,
         Step::Exec => return exec(control, reply),
         Step::Discard => {
             control.session.queue = None;
-            control.session.watched.clear();
+            control.session.watched = None;
         }
     }
     reply.ok();
     Ok(())
 }
 
-fn watch(control: &mut Control<'_>, args: Args<'_>) {
-    let (namespace, watched) = (control.session.namespace, &mut control.session.watched);
-    let mut tx = control.shared.node.tx();
-    for key in args.from(1).iter() {
-        if !watched.iter().any(|w| w.namespace == namespace && w.key == key) {
-            let version = tx.version(Key { namespace, bytes: key });
-            watched.push(Watch { namespace, key: key.to_vec(), version });
-        }
+fn watch(control: &mut Control<'_>, args: Args<'_>) -> Done {
+    let (session, mut barrier) = (&mut *control.session, AckBarrier::default());
+    if session.watched.is_none() {
+        session.watched_bytes = 0;
     }
-    control.barrier.and(tx.abandon());
+    let bytes = session.watched_bytes + args.from(1).bytes() + 64 * (args.len() - 1);
+    if bytes > WATCHED_BYTES_MAX {
+        return Err(Fail::Text(
+            format!("ERR too many keys are watched, max={WATCHED_BYTES_MAX} bytes").into(),
+        ));
+    }
+    session.watched_bytes = bytes;
+    let watch = session.watched.get_or_insert_with(|| control.shared.node.watch_keys());
+    args.from(1)
+        .iter()
+        .for_each(|bytes| watch.add(Key { namespace: session.namespace, bytes }, &mut barrier));
+    control.barrier.and(barrier);
+    Ok(())
 }
 
-/// Whether a command may be retried after a conflict. Each conflict means that another client has succeeded, but the other
-/// clients of this thread wait meanwhile.
-pub fn may_run_again(control: &Control<'_>) -> bool {
-    control.shared.node.uptime().saturating_sub(control.session.timed_until) < CONFLICTS_MAX
+/// Runs `work` as one transaction, and then publishes its events. If it fails, nothing is written.
+#[inline]
+pub fn on_keys<T>(
+    control: &mut Control<'_>,
+    mode: Mode,
+    reply: &mut Reply<'_>,
+    mut work: impl FnMut(&mut Keys<'_, '_>, &mut Reply<'_>) -> Result<T, Fail>,
+) -> Result<T, Fail> {
+    let (shared, begin, namespace) = (control.shared, reply.len(), control.session.namespace);
+    let (len_max, mut beside) = (shared.message_len_max(), AckBarrier::default());
+    reply.limit(Some(len_max));
+    let done = shared.node.transact(control.barrier, |tx| {
+        reply.truncate(begin);
+        let mut keys = Keys::new(shared, tx, namespace, mode);
+        let done = work(&mut keys, reply);
+        if keys.barrier.is_elsewhere() {
+            // The key has moved away since the check.
+            return Err(Fail::Moving);
+        }
+        beside.and(keys.barrier);
+        if reply.is_full() { Err(too_long(len_max)) } else { Ok((done?, keys.namespace, keys.events)) }
+    });
+    reply.limit(None);
+    // An error may depend on a value that was read, too.
+    control.barrier.and(beside);
+    let (value, namespace, events) = done?;
+    control.session.namespace = namespace;
+    shared.notifications.publish(&shared.hub, &events);
+    Ok(value)
 }
 
 /// The row of a queued command.
@@ -115,29 +149,49 @@ fn queued(args: &OwnedArgs) -> &'static Command {
 
 fn exec(control: &mut Control<'_>, reply: &mut Reply<'_>) -> Done {
     let queue = control.session.queue.take().expect("the caller has checked");
-    let written = loop {
-        match attempt(control, &queue, reply.proto()) {
-            Err(Fail::Conflict) if may_run_again(control) => {}
-            Err(again @ (Fail::NoRoom(_) | Fail::Moving)) => {
-                control.session.queue = Some(queue);
-                return Err(again);
-            }
-            written => break written,
+    let (watched, mut written) = (control.session.watched.take(), Vec::new());
+    let ran = match queue.is_broken {
+        true => Err(Fail::text("EXECABORT Transaction discarded because of previous errors.")),
+        false => {
+            on_keys(control, Mode::Multi, &mut Reply::new(&mut written, reply.proto()), |keys, reply| {
+                let has_changed = watched.as_ref().is_some_and(|watch| keys.tx.has_changed(watch));
+                (!has_changed).then(|| run_queued(keys, &queue, reply)).transpose()
+            })
         }
     };
-    control.session.watched.clear();
-    let Some(replies) = written? else {
+    if ran.as_ref().is_err_and(Fail::is_retried) {
+        (control.session.queue, control.session.watched) = (Some(queue), watched);
+        return ran.map(drop);
+    }
+    let Some(outcomes) = ran? else {
         reply.nil_array();
         return Ok(());
     };
-    reply.array(replies.len());
-    for (args, replied) in queue.commands.iter().zip(replies) {
-        match replied {
-            Some(replied) => reply.raw(&replied),
+    reply.array(outcomes.len());
+    for (args, outcome) in queue.commands.iter().zip(outcomes) {
+        match outcome {
+            Some(Ok(range)) => reply.raw(&written[range]),
+            Some(Err(fail)) => control.shared.refuse(&fail, &control.session.client, reply.len(), reply),
             None => run_on_server(control, args, reply),
         }
     }
     Ok(())
+}
+
+/// For a command on keys: where its reply is, or its error. `None` for another command.
+type Outcome = Option<Result<Range<usize>, Fail>>;
+
+/// Runs the commands on keys.
+fn run_queued(keys: &mut Keys<'_, '_>, queue: &Queue, reply: &mut Reply<'_>) -> Result<Vec<Outcome>, Fail> {
+    let run = |args: &OwnedArgs| {
+        let (Run::Keys(on_keys), begin) = (queued(args).run, reply.len()) else { return Ok(None) };
+        match on_keys(keys, args.args(), reply) {
+            Err(fail) if fail.is_retried() => Err(fail),
+            // After an error the other commands still take effect, as in redis-server.
+            done => Ok(Some(done.map(|()| begin..reply.len()))),
+        }
+    };
+    queue.commands.iter().map(run).collect()
 }
 
 /// Runs a command that is not on keys. An error becomes its reply.
@@ -156,62 +210,6 @@ fn run_on_server(control: &mut Control<'_>, args: &OwnedArgs, reply: &mut Reply<
     if let Err(fail) = done {
         shared.refuse(&fail, &control.session.client, begin, reply);
     }
-}
-
-/// The replies of the commands on keys, and `None` for the others.
-type KeyReplies = Vec<Option<Vec<u8>>>;
-
-/// Runs the commands on keys as one transaction. Returns `None` if a watched key has changed.
-fn attempt(control: &mut Control<'_>, queue: &Queue, proto: Proto) -> Result<Option<KeyReplies>, Fail> {
-    if queue.is_broken {
-        return Err(Fail::text("EXECABORT Transaction discarded because of previous errors."));
-    }
-    let shared = control.shared;
-    let mut tx = shared.node.tx();
-    for Watch { namespace, key, version } in &control.session.watched {
-        if tx.version(Key { namespace: *namespace, bytes: key }) != *version {
-            // The reply depends on the write that changed the key.
-            control.barrier.and(tx.abandon());
-            return Ok(None);
-        }
-    }
-    let mut keys = Keys::new(shared, &mut tx, control.session.namespace, false);
-    let mut replies = Vec::with_capacity(queue.commands.len());
-    let mut total = 0;
-    for args in &queue.commands {
-        let Run::Keys(on_keys) = queued(args).run else {
-            replies.push(None);
-            continue;
-        };
-        let mut written = Vec::new();
-        let mut own = Reply::new(&mut written, proto);
-        match on_keys(&mut keys, args.args(), &mut own) {
-            Ok(()) => {}
-            Err(fail @ (Fail::Conflict | Fail::NoRoom(_) | Fail::Moving)) => return Err(fail),
-            // The other commands still take effect, as in redis-server.
-            Err(fail) => shared.refuse(&fail, &control.session.client, 0, &mut own),
-        }
-        total += written.len();
-        if total > keys.reply_len_max() {
-            let fail = too_long(keys.reply_len_max());
-            control.barrier.and(tx.abandon());
-            return Err(fail);
-        }
-        replies.push(Some(written));
-    }
-    let (namespace, events) = (keys.namespace, keys.events);
-    if tx.met_elsewhere() {
-        return Err(Fail::Moving);
-    }
-    if tx.append_flushes()? {
-        // The flushes may have changed the watched keys. That must not abort a retry of the rest.
-        control.session.watched.clear();
-    }
-    let barrier = tx.commit()?;
-    control.barrier.and(barrier);
-    control.session.namespace = namespace;
-    shared.notifications.publish(&shared.hub, &events);
-    Ok(Some(replies))
 }
 
 #[cfg(test)]

@@ -16,14 +16,29 @@ use super::hub::Hub;
 use crate::node::{Key, OnRemoval, Reason};
 
 /// The letters of `notify-keyspace-events`, each with its bit.
-const LETTERS: [(char, u32); 6] = [('K', 1), ('E', 2), ('g', 4), ('$', 8), ('x', 16), ('e', 32)];
+const LETTERS: [(char, u32); 10] = [
+    ('K', KEYSPACE),
+    ('E', KEYEVENT),
+    ('g', GENERIC),
+    ('$', STRING),
+    ('l', LIST),
+    ('s', SET),
+    ('h', HASH),
+    ('z', SORTED_SET),
+    ('x', EXPIRED),
+    ('e', EVICTED),
+];
 const KEYSPACE: u32 = 1;
 const KEYEVENT: u32 = 2;
 const GENERIC: u32 = 4;
 const STRING: u32 = 8;
 const EXPIRED: u32 = 16;
 const EVICTED: u32 = 32;
-const ALL_CLASSES: u32 = GENERIC | STRING | EXPIRED | EVICTED;
+const LIST: u32 = 64;
+const SET: u32 = 128;
+const HASH: u32 = 256;
+const SORTED_SET: u32 = 512;
+const ALL_CLASSES: u32 = GENERIC | STRING | LIST | SET | HASH | SORTED_SET | EXPIRED | EVICTED;
 
 /// The most removed keys that may wait to be published. With keys of the maximum length they take 16 MiB.
 const WAITING_MAX: usize = 4096;
@@ -32,7 +47,7 @@ fn bits_of(letter: char) -> Option<u32> {
     match LETTERS.iter().find(|(known, _)| *known == letter) {
         Some((_, bit)) => Some(*bit),
         None if letter == 'A' => Some(ALL_CLASSES),
-        None => "lshztdmn".contains(letter).then_some(0),
+        None => "tdmn".contains(letter).then_some(0),
     }
 }
 
@@ -112,7 +127,12 @@ impl Notifications {
     pub fn publish(&self, hub: &Hub, events: &[Event]) {
         for event in events {
             let class = match event.name {
-                "set" | "incrby" | "incrbyfloat" | "append" | "setrange" | "setbit" => STRING,
+                "set" | "incrby" | "incrbyfloat" | "append" | "setrange" | "setbit" | "pfadd" => STRING,
+                "rpush" | "rpop" | "sortstore" => LIST,
+                name if name.starts_with('l') => LIST,
+                name if name.starts_with('s') => SET,
+                name if name.starts_with('h') => HASH,
+                name if name.starts_with('z') || name.starts_with("geo") => SORTED_SET,
                 "expired" => EXPIRED,
                 "evicted" => EVICTED,
                 _ => GENERIC,

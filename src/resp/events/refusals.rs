@@ -49,7 +49,7 @@ fn kind(fail: &Fail) -> Option<&'static str> {
             let code = text.split(' ').next().unwrap_or_default();
             CODES.into_iter().find(|known| *known == code)
         }
-        Fail::Conflict | Fail::NoRoom(_) | Fail::Moving => None,
+        Fail::NeedsUpgrade | Fail::Blocked(_) | Fail::NoRoom(_) | Fail::Moving => None,
     }
 }
 
@@ -65,7 +65,7 @@ mod tests {
         assert_eq!(kind(&Fail::READ_ONLY), Some("READONLY"));
         assert_eq!(kind(&Fail::text("NOPERM this user has no permissions")), Some("NOPERM"));
         for answer in
-            [Fail::SYNTAX, Fail::text("NOSCRIPT No matching script. Please use EVAL."), Fail::Conflict]
+            [Fail::SYNTAX, Fail::text("NOSCRIPT No matching script. Please use EVAL."), Fail::Moving]
         {
             assert_eq!(kind(&answer), None, "{answer}");
         }

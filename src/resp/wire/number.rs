@@ -25,6 +25,35 @@ pub fn float(text: &[u8]) -> Option<f64> {
     (infinite || plain).then(|| text.parse().ok())?
 }
 
+/// A score or a coordinate: as [`float`], but not a number that is too large or too small for 64 bits.
+pub fn double(text: &[u8]) -> Option<f64> {
+    let number = float(text)?;
+    let digits = || text.iter().take_while(|byte| !matches!(byte, b'e' | b'E'));
+    let is_lost = (number.is_infinite() || number == 0.0) && digits().any(|byte| matches!(byte, b'1'..=b'9'));
+    (!is_lost).then_some(number)
+}
+
+/// The integer that a float is written as, if it is one.
+pub fn as_integer(number: f64) -> Option<i64> {
+    let is_whole = number.abs() <= (i64::MAX / 2) as f64 && number as i64 as f64 == number;
+    (is_whole && (number != 0.0 || number.is_sign_positive())).then_some(number as i64)
+}
+
+/// The shortest digits that mean this number, with an exponent where redis-server writes one.
+pub fn format_double(number: f64) -> String {
+    if let Some(integer) = as_integer(number) {
+        return integer.to_string();
+    }
+    let scientific = format!("{number:e}");
+    let Some((mantissa, power)) = scientific.split_once('e') else { return scientific.to_ascii_lowercase() };
+    let power: i32 = power.parse().expect("Rust writes a number");
+    let digits = mantissa.bytes().filter(u8::is_ascii_digit).count() as i32;
+    // The power of ten of the last digit.
+    let last = power + 1 - digits;
+    let is_plain = if last >= 0 { power < digits + 7 } else { last > -7 || power.abs() < 4 };
+    if is_plain { number.to_string() } else { format!("{mantissa}e{power:+}") }
+}
+
 /// The sum of two numbers in its shortest form. Decimal numbers are added exactly, so that 0.1 and 0.2 are 0.3; redis-server
 /// uses longer floats for that. `None` if either text is not a number.
 pub fn add_floats(a: &[u8], b: &[u8]) -> Option<Result<String, NotFinite>> {

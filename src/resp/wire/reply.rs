@@ -3,6 +3,8 @@
 //! Commands choose the kind of a reply. Only this file knows its form in either version. Format:
 //! <https://redis.io/docs/latest/develop/reference/protocol-spec/>.
 
+use super::number::{as_integer, format_double};
+
 /// The version of the protocol that a client has chosen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Proto {
@@ -17,11 +19,23 @@ pub enum Proto {
 pub struct Reply<'a> {
     out: &'a mut Vec<u8>,
     proto: Proto,
+    /// Beyond this length, strings are no longer added.
+    limit: usize,
 }
 
 impl<'a> Reply<'a> {
     pub fn new(out: &'a mut Vec<u8>, proto: Proto) -> Reply<'a> {
-        Reply { out, proto }
+        Reply { out, proto, limit: usize::MAX }
+    }
+
+    /// Limits what is written from now on to about `len` bytes; `None`: not at all.
+    pub fn limit(&mut self, len: Option<usize>) {
+        self.limit = len.map_or(usize::MAX, |len| self.out.len() + len);
+    }
+
+    /// Whether the limit is exceeded. The reply is incomplete then, and must be replaced.
+    pub fn is_full(&self) -> bool {
+        self.out.len() > self.limit
     }
 
     pub fn proto(&self) -> Proto {
@@ -53,7 +67,22 @@ impl<'a> Reply<'a> {
         self.number(b':', number);
     }
 
+    /// A floating-point number, which RESP2 has as a string.
+    pub fn double(&mut self, number: f64) {
+        let mut write = |text: &str| match self.proto {
+            Proto::Three if !self.is_full() => self.line(b',', text.as_bytes()),
+            _ => self.bulk(text.as_bytes()),
+        };
+        match as_integer(number) {
+            Some(integer) => write(itoa::Buffer::new().format(integer)),
+            None => write(&format_double(number)),
+        }
+    }
+
     pub fn bulk(&mut self, bytes: &[u8]) {
+        if self.is_full() {
+            return;
+        }
         self.number(b'$', bytes.len() as i64);
         self.out.extend_from_slice(bytes);
         self.out.extend_from_slice(b"\r\n");

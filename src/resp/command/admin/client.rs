@@ -67,7 +67,7 @@ pub fn reset(control: &mut Control<'_>, _: Args<'_>, reply: &mut Reply<'_>) -> D
 }
 
 pub fn unwatch(control: &mut Control<'_>, _: Args<'_>, reply: &mut Reply<'_>) -> Done {
-    control.session.watched.clear();
+    control.session.watched = None;
     reply.ok();
     Ok(())
 }

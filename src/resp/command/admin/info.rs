@@ -120,7 +120,7 @@ fn server(shared: &Shared, out: &mut String) {
 fn clients(shared: &Shared, out: &mut String) {
     line(out, "connected_clients", shared.client_count());
     line(out, "maxclients", shared.settings.connections_max);
-    line(out, "blocked_clients", 0);
+    line(out, "blocked_clients", shared.blocked.load(std::sync::atomic::Ordering::Relaxed));
     let (channels, patterns) = shared.hub.counts();
     let listens = |client: &&Arc<Client>| {
         let about = client.about();

@@ -2,7 +2,7 @@
 
 use super::info;
 use crate::{
-    node::{Eviction, Key, Role, replication::Link, traffic::Slow},
+    node::{Entry, Eviction, Key, Role, replication::Link, traffic::Slow},
     resp::{
         command::{control::Control, subcommand::other_subcommand},
         fail::{Done, Fail},
@@ -151,10 +151,8 @@ pub fn object(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) 
     match word {
         w if is(w, "REFCOUNT") => reply.int(1),
         w if is(w, "ENCODING") => {
-            let mut tx = node.tx();
-            let value = tx.peek(key)?;
-            control.barrier.and(tx.abandon());
-            reply.bulk(encoding(value.as_deref().unwrap_or_default()).as_bytes());
+            let entry = node.look_up(key, false, control.barrier);
+            reply.bulk_or_nil(entry.as_ref().map(|entry| encoding(entry).as_bytes()));
         }
         // With both policies six bits of the hint are a count of accesses.
         w if is(w, "FREQ") && counts_uses => reply.int((about.hint & 63).into()),
@@ -170,10 +168,14 @@ pub fn object(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) 
     Ok(())
 }
 
-/// The names of redis-server for the encodings of a string.
-fn encoding(value: &[u8]) -> &'static str {
-    match value.len() {
-        ..=20 if number::integer(value).is_some() => "int",
+/// The names of redis-server for the encodings of a string, and those of our two forms of a collection.
+fn encoding(entry: &Entry) -> &'static str {
+    if let Some(collection) = entry.collection(Default::default()) {
+        return if collection.is_small() { "packed" } else { "btree" };
+    }
+    let is_integer = || entry.value().is_ok_and(|value| number::integer(&value).is_some());
+    match entry.value_len() {
+        ..=20 if is_integer() => "int",
         ..=44 => "embstr",
         _ => "raw",
     }

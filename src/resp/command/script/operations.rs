@@ -78,7 +78,7 @@ fn expire(name: &str, unit: Unit, keys: &mut Keys<'_, '_>, key: &[u8], number: i
     if number <= 0 {
         return Ok(keys.delete(key));
     }
-    let deadline = expiry::deadline(name, unit, number.to_string().as_bytes(), keys.tx.now())?;
+    let deadline = expiry::deadline(name, unit, number.to_string().as_bytes(), keys.now())?;
     Ok(keys.expire(key, Some(deadline)))
 }
 
@@ -103,8 +103,8 @@ pub fn expire_if_equal_or_lock(keys: &mut Keys<'_, '_>, given: Given<'_>, reply:
 
 /// Locks a key. `ARGV[1]` is the token, `ARGV[2]` the lifetime of the lock in milliseconds.
 fn hold(keys: &mut Keys<'_, '_>, key: &[u8], given: Given<'_>) -> Done {
-    let deadline = expiry::deadline("set", Unit::Millis, given.arg(2)?, keys.tx.now())?;
-    keys.set(key, given.arg(1)?.to_vec(), Some(deadline));
+    let deadline = expiry::deadline("set", Unit::Millis, given.arg(2)?, keys.now())?;
+    keys.set(key, given.arg(1)?, Some(deadline));
     Ok(())
 }
 
@@ -202,7 +202,7 @@ pub fn ttl_or_fail(keys: &mut Keys<'_, '_>, given: Given<'_>, reply: &mut Reply<
 pub fn extend_lock(keys: &mut Keys<'_, '_>, given: Given<'_>, reply: &mut Reply<'_>) -> Done {
     let key = given.key(1)?;
     let (more, adds) = (given.number(2)?, given.arg(3)? == b"0");
-    let now = keys.tx.now();
+    let now = keys.now();
     let is_ours = holds(keys, key, given.arg(1)?)?;
     let Some(old) = keys.deadline(key).flatten().filter(|_| is_ours) else {
         reply.int(0);
@@ -216,8 +216,12 @@ pub fn extend_lock(keys: &mut Keys<'_, '_>, given: Given<'_>, reply: &mut Reply<
 /// Deletes all keys that match a pattern, if one transaction can delete them. Keys that are added during the scan may stay.
 pub fn delete_matching(keys: &mut Keys<'_, '_>, given: Given<'_>, reply: &mut Reply<'_>) -> Done {
     let pattern = scan::checked(given.key(1)?)?;
-    let prefix = keys.key(glob::literal_prefix(pattern));
-    let found = keys.tx.matching(prefix, &|key| glob::matches(pattern, key), MATCHING_MAX);
+    let mut found = Vec::new();
+    keys.tx.visit_keys(keys.namespace, |key| {
+        found.extend(glob::matches(pattern, key).then(|| key.to_vec()));
+        found.len() <= MATCHING_MAX
+    });
+    let found = Some(found).filter(|found| found.len() <= MATCHING_MAX);
     let Some(found) = found else {
         let what = format!("ERR too many keys match, max={MATCHING_MAX}: delete them with SCAN and UNLINK");
         return Err(Fail::Text(what.into()));
@@ -229,11 +233,11 @@ pub fn delete_matching(keys: &mut Keys<'_, '_>, given: Given<'_>, reply: &mut Re
 
 /// Replies the status of `SETEX`, or nil if the key exists.
 pub fn add_with_seconds(keys: &mut Keys<'_, '_>, given: Given<'_>, reply: &mut Reply<'_>) -> Done {
-    let deadline = expiry::deadline("setex", Unit::Seconds, given.arg(2)?, keys.tx.now())?;
+    let deadline = expiry::deadline("setex", Unit::Seconds, given.arg(2)?, keys.now())?;
     if keys.exists(given.key(1)?) {
         reply.nil();
     } else {
-        keys.set(given.key(1)?, given.arg(1)?.to_vec(), Some(deadline));
+        keys.set(given.key(1)?, given.arg(1)?, Some(deadline));
         reply.ok();
     }
     Ok(())
@@ -262,7 +266,7 @@ pub fn count_in_window(keys: &mut Keys<'_, '_>, given: Given<'_>, reply: &mut Re
 /// As [`count_in_window`], with `ARGV[1]` to add and `ARGV[2]` seconds. Also replies the remaining milliseconds.
 pub fn consume(keys: &mut Keys<'_, '_>, given: Given<'_>, reply: &mut Reply<'_>) -> Done {
     let key = given.key(1)?;
-    let now = keys.tx.now();
+    let now = keys.now();
     let deadline = expiry::deadline("set", Unit::Seconds, given.arg(2)?, now)?;
     let points = given.number(1)?;
     let consumed = keys.add(key, points)?;
@@ -287,13 +291,13 @@ fn shift(keys: &mut Keys<'_, '_>, given: Given<'_>, span: i64) -> Done {
     if left <= 0 || left >= span {
         return Ok(());
     }
-    let (now, deadline) = (keys.tx.now(), keys.deadline(current).flatten());
+    let (now, deadline) = (keys.now(), keys.deadline(current).flatten());
     if let Some(count) = keys.get(current)? {
-        keys.set(previous, count.to_vec(), deadline);
+        keys.set(previous, &count, deadline);
     }
     let millis = left.saturating_add(span).to_string();
     let deadline = expiry::deadline("set", Unit::Millis, millis.as_bytes(), now)?;
-    keys.set(current, b"0".to_vec(), Some(deadline));
+    keys.set(current, b"0", Some(deadline));
     Ok(())
 }
 
@@ -326,8 +330,8 @@ pub fn slide(keys: &mut Keys<'_, '_>, given: Given<'_>, reply: &mut Reply<'_>) -
         keys.add(current, amount)?;
     } else {
         let millis = span.saturating_mul(2).to_string();
-        let deadline = expiry::deadline("set", Unit::Millis, millis.as_bytes(), keys.tx.now())?;
-        keys.set(current, amount.to_string().into_bytes(), Some(deadline));
+        let deadline = expiry::deadline("set", Unit::Millis, millis.as_bytes(), keys.now())?;
+        keys.set(current, amount.to_string().as_bytes(), Some(deadline));
     }
     reply.int(1);
     Ok(())

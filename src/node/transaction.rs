@@ -1,0 +1,67 @@
+//! Locking transactions, and the single operations that need none. Nothing here waits: each call adds what its result depends on
+//! to a barrier.
+
+pub(crate) use emberkeep_storage::{Aborted, PATCHED_LEN_MIN, Transaction, Waiter, Watch, Write};
+use emberkeep_storage::{Incr, PutOutcome, format::FORMAT_VERSION};
+
+use super::{
+    AckBarrier, DataType, Entry, IncrOutcome, Key, Node,
+    tx::{Refused, refused},
+};
+
+impl Node {
+    /// See [`Engine::transact`](emberkeep_storage::Engine::transact).
+    #[inline]
+    pub(crate) fn transact<T, E>(
+        &self,
+        barrier: &mut AckBarrier,
+        work: impl FnMut(&mut Transaction<'_>) -> Result<T, E>,
+    ) -> Result<T, Aborted<E>> {
+        self.engine.transact(barrier, work)
+    }
+
+    /// The entry of a key, with its deadline by the engine's clock. `counts`: as an access.
+    #[inline]
+    pub(crate) fn look_up(&self, key: Key<'_>, counts: bool, barrier: &mut AckBarrier) -> Option<Entry> {
+        if counts { self.engine.get(key) } else { self.engine.peek(key) }.defer(barrier)
+    }
+
+    /// Writes a string. Returns whether its condition held.
+    #[inline]
+    pub(crate) fn put_now(
+        &self,
+        key: Key<'_>,
+        write: Write<'_>,
+        barrier: &mut AckBarrier,
+    ) -> Result<bool, Refused> {
+        let commit =
+            self.engine.put(key, write).map_err(|e| refused(e, key.bytes.len() + write.value.len()))?;
+        Ok(!matches!(commit.defer(barrier), PutOutcome::Refused { .. }))
+    }
+
+    /// Adds to a counter. An absent one counts from 0.
+    pub(crate) fn add_now(
+        &self,
+        key: Key<'_>,
+        by: i64,
+        barrier: &mut AckBarrier,
+    ) -> Result<IncrOutcome, Refused> {
+        let commit = self.engine.incr(key, by, Incr::default()).map_err(|e| refused(e, key.bytes.len()))?;
+        Ok(commit.defer(barrier))
+    }
+
+    /// A watch for the keys of a later transaction.
+    pub(crate) fn watch_keys(&self) -> Watch {
+        self.engine.watch()
+    }
+
+    /// Joins the clients that wait for elements of these keys.
+    pub(crate) fn waiter<'k>(&self, keys: impl IntoIterator<Item = Key<'k>>, data_type: DataType) -> Waiter {
+        self.engine.waiter(keys, data_type)
+    }
+
+    /// Whether the format of the data set allows collections.
+    pub(crate) fn has_collections(&self) -> bool {
+        self.engine.format_version() > FORMAT_VERSION
+    }
+}

@@ -1,0 +1,143 @@
+//! A row of the table of commands. Arity, flags, positions of keys and groups are those of redis-server 7.2.
+
+use std::{pin::Pin, sync::Arc};
+
+use super::{control::Control, keys::Keys};
+use crate::{
+    node::access::Right,
+    resp::{
+        fail::Done,
+        shared::Shared,
+        wire::{reply::Reply, request::Args},
+    },
+};
+
+/// A command.
+#[derive(Clone, Copy, Debug)]
+pub struct Command {
+    /// In lower case.
+    pub name: &'static str,
+    /// The number of words, including the name. Negative: the minimum.
+    pub arity: i32,
+    /// As `COMMAND` returns them. Some also have an effect here: `write` (refused by a replica), `readonly` (reads keys), `admin`
+    /// (hidden from `MONITOR`), `no_auth`, `skip_slowlog`, `fast` (the event of `LATENCY`), `movablekeys` (see `listing`).
+    pub flags: &'static [&'static str],
+    /// First key, last key (negative: from the end), step.
+    pub keys: (i32, i32, i32),
+    pub group: &'static str,
+    /// The right that the key of the client must have.
+    pub needs: Right,
+    /// The version of redis-server (or valkey) that had it first.
+    pub since: &'static str,
+    pub summary: &'static str,
+    pub run: Run,
+    /// It reads one key and nothing else, so it needs no lock while it works.
+    pub is_lookup: bool,
+    /// Its position in the table.
+    pub number: usize,
+}
+
+/// On keys, in a transaction. It may be retried, and `MULTI` may queue it.
+pub type OnKeys = fn(&mut Keys<'_, '_>, Args<'_>, &mut Reply<'_>) -> Done;
+/// On the connection or the server.
+pub type OnServer = fn(&mut Control<'_>, Args<'_>, &mut Reply<'_>) -> Done;
+
+/// On the server, with a wait.
+pub type Waits =
+    for<'a> fn(&'a Arc<Shared>, Args<'a>, &'a mut Reply<'_>) -> Pin<Box<dyn Future<Output = Done> + 'a>>;
+
+/// How a command is run.
+#[derive(Clone, Copy, Debug)]
+pub enum Run {
+    Keys(OnKeys),
+    Server(OnServer),
+    Transaction(Step),
+    /// It waits for something, so the connection polls it after the replies of the commands before it.
+    Waits(Waits),
+    /// `COMMAND`. It describes this table, so it cannot be named here.
+    Listing,
+}
+
+/// The commands of a transaction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Step {
+    Multi,
+    Exec,
+    Discard,
+    Watch,
+}
+
+impl Command {
+    /// Whether a request may have this number of words.
+    pub fn takes(&self, words: usize) -> bool {
+        let arity = self.arity.unsigned_abs() as usize;
+        if self.arity < 0 { words >= arity } else { words == arity }
+    }
+
+    pub fn reads_keys(&self) -> bool {
+        self.flags.contains(&"readonly")
+    }
+
+    pub fn writes(&self) -> bool {
+        self.flags.contains(&"write")
+    }
+}
+
+/// The right that the key of the client must have. It follows from the flags, with a few exceptions.
+pub const fn right(name: &str, flags: &[&str]) -> Right {
+    if has(flags, "no_auth") {
+        Right::Anyone
+    } else if has(flags, "write") || has(&["eval", "evalsha", "publish"], name) {
+        Right::Writer
+    } else if has(flags, "admin") && !has(&["acl", "cluster", "sentinel"], name) {
+        Right::Admin
+    } else {
+        Right::Reader
+    }
+}
+
+const fn has(words: &[&str], wanted: &str) -> bool {
+    let mut n = 0;
+    while n < words.len() {
+        if is_same(words[n].as_bytes(), wanted.as_bytes()) {
+            return true;
+        }
+        n += 1;
+    }
+    false
+}
+
+const fn is_same(one: &[u8], other: &[u8]) -> bool {
+    let mut n = 0;
+    while n < one.len() && n < other.len() && one[n] == other[n] {
+        n += 1;
+    }
+    n == one.len() && n == other.len()
+}
+
+pub const fn is_lookup(flags: &[&str], keys: (i32, i32, i32)) -> bool {
+    has(flags, "readonly") && !has(flags, "movablekeys") && matches!(keys, ONE_KEY)
+}
+
+pub const NO_KEYS: (i32, i32, i32) = (0, 0, 0);
+pub const ONE_KEY: (i32, i32, i32) = (1, 1, 1);
+
+/// Rows: name arity keys, group since \[flags\] run, summary.
+macro_rules! commands {
+    ($($name:literal $arity:literal $keys:expr, $group:literal $since:literal [$($flag:literal)*] $run:expr, $summary:literal;)*) => {
+        &[$($crate::resp::command::row::Command {
+            name: $name,
+            arity: $arity,
+            flags: &[$($flag),*],
+            keys: $keys,
+            group: $group,
+            needs: $crate::resp::command::row::right($name, &[$($flag),*]),
+            since: $since,
+            summary: $summary,
+            run: $run,
+            is_lookup: $crate::resp::command::row::is_lookup(&[$($flag),*], $keys),
+            number: 0,
+        }),*]
+    };
+}
+pub(super) use commands;

@@ -1,0 +1,69 @@
+//! A client that waits for elements, in `BLPOP` or another blocking command.
+//!
+//! Its request stays at the front of the connection's input, and runs again whenever it may succeed or has to fail. Meanwhile the
+//! connection is read, so a client that has gone takes no element.
+
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+
+use tokio::time::{Instant, sleep_until};
+
+use crate::{
+    node::{Key, Lsn, Role, transaction::Waiter},
+    resp::{fail::Block, session::Blocking, shared::Shared, wire::request::Args},
+};
+
+/// A blocked client learns within this time that the role, the slots or the API keys of the node have changed.
+const CHECK_EVERY: Duration = Duration::from_millis(250);
+
+#[derive(Debug)]
+pub struct Blocked {
+    waiter: Waiter,
+    deadline: Option<Instant>,
+    /// The role of the node, and the LSN of its configuration, when the command ran last.
+    seen: (Role, Lsn),
+    count: Arc<AtomicU64>,
+}
+
+fn standing(shared: &Shared) -> (Role, Lsn) {
+    (shared.node.role(), shared.node.placement_lsn())
+}
+
+impl Blocked {
+    /// Joins the queues of the command's keys. The command must run once more: an element may have come meanwhile.
+    pub fn new(shared: &Shared, namespace: u16, args: Args<'_>, block: &Block) -> Blocked {
+        let keys = args.range(block.keys.start, block.keys.end).iter().map(|bytes| Key { namespace, bytes });
+        let waiter = shared.node.waiter(keys, block.data_type);
+        shared.blocked.fetch_add(1, Ordering::Relaxed);
+        let deadline = block.timeout.and_then(|timeout| Instant::now().checked_add(timeout));
+        Blocked { waiter, deadline, seen: standing(shared), count: shared.blocked.clone() }
+    }
+
+    /// Resolves when the command is to run again.
+    pub async fn woken(&mut self, shared: &Shared) -> Blocking {
+        loop {
+            let now = Instant::now();
+            if self.deadline.is_some_and(|deadline| deadline <= now) {
+                return Blocking::TimedOut;
+            }
+            if std::mem::replace(&mut self.seen, standing(shared)) != self.seen {
+                return Blocking::Waiting;
+            }
+            tokio::select! {
+                () = self.waiter.woken() => return Blocking::Waiting,
+                () = sleep_until(self.deadline.into_iter().fold(now + CHECK_EVERY, Instant::min)) => {}
+            }
+        }
+    }
+}
+
+impl Drop for Blocked {
+    fn drop(&mut self) {
+        self.count.fetch_sub(1, Ordering::Relaxed);
+    }
+}
