@@ -1,0 +1,88 @@
+//! HyperLogLog: strings of at most 12 KiB that estimate how many distinct elements were added to them.
+
+mod estimate;
+mod layout;
+
+use self::{
+    estimate::REGISTERS,
+    layout::{Raised, Sketch},
+};
+use super::{
+    keys::Keys,
+    row::{Command, ONE_KEY, Run, commands},
+};
+use crate::resp::{
+    fail::{Done, Fail},
+    wire::{reply::Reply, request::Args},
+};
+
+pub const COMMANDS: &[Command] = commands! {
+    "pfadd" -2 ONE_KEY, "hyperloglog" "2.8.9" ["write" "denyoom" "fast"] Run::Keys(pfadd), "Adds elements to a HyperLogLog.";
+    "pfcount" -2 (1, -1, 1), "hyperloglog" "2.8.9" ["readonly"] Run::Keys(pfcount), "Estimates the number of distinct elements in HyperLogLogs.";
+    "pfmerge" -2 (1, -1, 1), "hyperloglog" "2.8.9" ["write" "denyoom"] Run::Keys(pfmerge), "Adds the elements of HyperLogLogs to another.";
+};
+
+/// The sketch in the value of a key; an absent one is empty.
+fn sketch(value: Option<&[u8]>) -> Result<Sketch<'_>, Fail> {
+    value.map_or(Ok(Sketch::EMPTY), Sketch::of)
+}
+
+fn pfadd(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+    let value = keys.get(&args[1])?;
+    let mut ranks: Vec<_> = args.from(2).iter().map(estimate::place).collect();
+    ranks.sort_unstable_by_key(|(index, rank)| (*index, u8::MAX - rank));
+    ranks.dedup_by_key(|(index, _)| *index);
+    let raised = sketch(value.as_deref())?.raise(&ranks, false)?;
+    let is_changed = raised.is_higher || value.is_none();
+    if is_changed {
+        store(keys, &args[1], raised)?;
+    }
+    reply.int(is_changed.into());
+    Ok(())
+}
+
+/// Unlike redis-server it does not cache the count in the value: that would make a read wait for the log.
+fn pfcount(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+    if args.len() == 2 {
+        reply.int(sketch(keys.get(&args[1])?.as_deref())?.count()?);
+        return Ok(());
+    }
+    let (mut registers, mut histogram) = ([0; REGISTERS], [0; 64]);
+    merge(keys, args.from(1), &mut registers)?;
+    registers.iter().for_each(|rank| histogram[usize::from(*rank)] += 1);
+    reply.int(estimate::count(&histogram));
+    Ok(())
+}
+
+fn pfmerge(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+    let mut registers = [0; REGISTERS];
+    let has_dense = merge(keys, args.from(1), &mut registers)?;
+    let ranks: Vec<_> = registers.into_iter().enumerate().filter(|(_, rank)| *rank > 0).collect();
+    let raised = sketch(keys.get(&args[1])?.as_deref())?.raise(&ranks, has_dense)?;
+    store(keys, &args[1], raised)?;
+    reply.ok();
+    Ok(())
+}
+
+/// Raises `registers` to those of all sources. Returns whether one of them is dense.
+fn merge(keys: &mut Keys<'_, '_>, sources: Args<'_>, registers: &mut [u8; REGISTERS]) -> Result<bool, Fail> {
+    let mut has_dense = false;
+    for source in sources.iter() {
+        if let Some(value) = keys.get(source)? {
+            let sketch = Sketch::of(&value)?;
+            sketch.merge_into(registers)?;
+            has_dense |= sketch.is_dense();
+        }
+    }
+    Ok(has_dense)
+}
+
+fn store(keys: &mut Keys<'_, '_>, key: &[u8], Raised { bytes, patches, .. }: Raised) -> Done {
+    let Some(patches) = patches else { return keys.change("pfadd", key, &bytes) };
+    if patches.is_empty() {
+        keys.event("pfadd", key);
+        return Ok(());
+    }
+    keys.wants_patches(bytes.len())?;
+    keys.patch("pfadd", key, &patches.into_iter().map(|at| (at.start, &bytes[at])).collect::<Vec<_>>())
+}
