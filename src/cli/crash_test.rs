@@ -23,7 +23,6 @@ use crate::{
     node::{
         Fsync,
         error::{Code, Error, Result},
-        policy_name,
     },
     tool::crash_test::{self, CLIENTS_MAX, Counts, Options, ReplicaSet, Verdict},
 };
@@ -163,7 +162,7 @@ impl CrashTestFlags {
             ("--fsync-interval", self.fsync_interval.map(|span| format!("{}ms", span.as_millis()))),
             ("--max-memory", self.max_bytes().map(limit)),
             ("--max-items", self.limits.max_items.map(limit)),
-            ("--eviction", self.limits.eviction.map(|policy| policy_name(policy).to_owned())),
+            ("--eviction", self.limits.eviction.map(|policy| policy.name().to_owned())),
         ];
         given
             .into_iter()

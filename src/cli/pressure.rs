@@ -83,7 +83,7 @@ pub(super) async fn watch(node: Arc<Node>) {
             );
         }
         let change = Change { max_bytes: Some(next), ..Change::default() };
-        if let Err(error) = node.change_here(change, "memory of the container").await {
+        if let Err(error) = node.change_here(change, node.policy().scope, "memory of the container").await {
             tracing::debug!("the memory limit was not changed: {}", error.detail());
         }
         lowered = (next < configured).then_some(next);

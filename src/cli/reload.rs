@@ -9,7 +9,7 @@ use tokio::signal::unix::Signal;
 use super::serve_flags::MoreSettings;
 use crate::{
     config::ServerSettings,
-    node::{Fsync, Node, error::Result, live::Change},
+    node::{Fsync, Node, Scope, error::Result, live::Change},
 };
 
 /// Reads the settings again, from the same sources as the start.
@@ -22,19 +22,24 @@ pub(super) async fn on_hangup(
     (started, more): (ServerSettings, MoreSettings),
     reread: Reread,
 ) {
-    let mut now = started.clone();
+    let mut now = (started.clone(), more.scope);
     while hangups.recv().await.is_some() {
         let changed = match reread() {
-            Ok((next, next_more)) => apply(&node, &now, &next).await.map(|()| {
+            Ok((next, next_more)) => apply(&node, &now, &next, next_more.scope).await.map(|()| {
                 node.engine().set_checkpoint_interval(next_more.checkpoint_interval);
                 if needs_restart(&started, &next)
-                    || more != (MoreSettings { checkpoint_interval: more.checkpoint_interval, ..next_more })
+                    || more
+                        != (MoreSettings {
+                            checkpoint_interval: more.checkpoint_interval,
+                            scope: more.scope,
+                            ..next_more
+                        })
                 {
                     tracing::warn!("the settings were read again; some changes need a restart");
                 } else {
                     tracing::info!("the settings were read again");
                 }
-                next
+                (next, next_more.scope)
             }),
             Err(error) => Err(error),
         };
@@ -45,12 +50,20 @@ pub(super) async fn on_hangup(
     }
 }
 
-async fn apply(node: &Node, now: &ServerSettings, next: &ServerSettings) -> Result<()> {
-    let mut change = difference(now, next);
+async fn apply(
+    node: &Node,
+    now: &(ServerSettings, Scope),
+    next: &ServerSettings,
+    scope: Scope,
+) -> Result<()> {
+    let mut change = difference(&now.0, next);
+    if scope != now.1 {
+        change.eviction = Some(next.engine.eviction);
+    }
     node.check_change(&change)?;
     // A replica set takes new flags when all its members have them.
-    let shared = node.is_member().then(|| change.take_shared());
-    node.change_here(change, "SIGHUP").await?;
+    let shared = node.is_member().then(|| change.take_shared(scope));
+    node.change_here(change, scope, "SIGHUP").await?;
     shared.into_iter().for_each(|flags| node.change_flags(flags));
     Ok(())
 }

@@ -35,7 +35,7 @@ use crate::{
         tls::{Files, Tls},
     },
     node::{
-        Node, Opening,
+        Node, Opening, Scope,
         error::{Code, Error, Result},
         replication::Names,
         traffic::History,
@@ -103,7 +103,7 @@ pub(super) fn run(
         vfs: Arc::new(OsVfs),
     };
     let (node, seat) = startup
-        .open(|opening| open(&settings, &listener, key.clone(), &names, &loading, opening))
+        .open(|opening| open((&settings, more.scope), &listener, key.clone(), &names, &loading, opening))
         .map_err(|error| Failed::not_started(error, &settings.engine.data_dir))?;
     // A detached copy starts nothing that calls other nodes.
     let is_attached = !node.is_detached();
@@ -374,7 +374,7 @@ fn listen_for_redis(settings: &ServerSettings) -> Result<(Option<TcpListener>, O
 /// Opens the data, in the role `opening` if one is given. Also returns what starts this node as a member of its replica
 /// set, if it is in one.
 fn open(
-    settings: &ServerSettings,
+    (settings, scope): (&ServerSettings, Scope),
     listener: &TcpListener,
     key: Option<PeerKey>,
     names: &Names,
@@ -393,7 +393,7 @@ fn open(
     let start = clock.monotonic();
     let told = std::cell::Cell::new(start);
     notify::loading("reading the data");
-    Node::open(settings.engine.clone(), components, opening, &|progress| {
+    Node::open_scoped(settings.engine.clone(), scope, components, opening, &|progress| {
         let now = clock.monotonic();
         let shown = startup::progress(&progress, now.saturating_sub(start));
         if now.saturating_sub(told.get()) >= PROGRESS_EVERY {

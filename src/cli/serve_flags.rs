@@ -22,9 +22,8 @@ use crate::{
         AccessSettings, PeerSettings, RespSettings, ServerSettings, TlsFiles, memory::MemoryLimit, units,
     },
     node::{
-        Codec, Eviction, Fsync, Settings,
+        Codec, Fsync, Policy, Scope, Settings,
         error::{Error, Result},
-        parse_policy,
     },
     replica_set::timing::Timing,
 };
@@ -273,9 +272,10 @@ pub(super) struct LimitFlags {
     #[arg(long, visible_alias = "capacity", value_name = "COUNT", allow_negative_numbers = true, value_parser = parse_count)]
     pub(super) max_items: Option<Limit>,
     /// Which entries a full cache evicts: s3fifo, lru, lfu, ttl, random, sieve, wtinylfu or fifo; with
-    /// noeviction it refuses writes instead. Names of Redis such as allkeys-lru work too [default: s3fifo]
-    #[arg(long, value_name = "POLICY", value_parser = parse_policy)]
-    pub(super) eviction: Option<Eviction>,
+    /// noeviction it refuses writes instead. They spare collections without a TTL. The names of Redis work too:
+    /// allkeys-lru and the like evict any key, volatile-lru and the like only keys with a TTL [default: s3fifo]
+    #[arg(long, value_name = "POLICY", value_parser = Policy::parse)]
+    pub(super) eviction: Option<Policy>,
 }
 
 /// The settings that [`ServerSettings`] lacks: programs of earlier releases name all its fields.
@@ -285,6 +285,8 @@ pub(super) struct MoreSettings {
     pub sentinel_port: Option<u16>,
     pub checkpoint_interval: Option<Duration>,
     pub idle_timeout: Duration,
+    /// Of the eviction policy.
+    pub scope: Scope,
 }
 
 impl ServeFlags {
@@ -293,7 +295,14 @@ impl ServeFlags {
         let checkpoint_interval =
             self.checkpoint_interval.map_or(Some(CHECKPOINT_INTERVAL), |SpanOrNone(span)| span);
         let idle_timeout = self.idle_timeout.unwrap_or(IDLE_TIMEOUT);
-        MoreSettings { timing, sentinel_port: self.peers.sentinel_port, checkpoint_interval, idle_timeout }
+        let scope = self.limits.eviction.map(|policy| policy.scope).unwrap_or_default();
+        MoreSettings {
+            timing,
+            sentinel_port: self.peers.sentinel_port,
+            checkpoint_interval,
+            idle_timeout,
+            scope,
+        }
     }
 
     /// The defaults, overridden by what was given, and validated.
@@ -346,7 +355,7 @@ impl ServeFlags {
         engine.max_replay_bytes = self.max_replay.unwrap_or(usual);
         replace(&mut engine.checkpoint_bytes_per_sec, self.checkpoint_rate);
         replace(&mut engine.scrub_bytes_per_sec, self.scrub_rate);
-        replace(&mut engine.eviction, self.limits.eviction);
+        replace(&mut engine.eviction, self.limits.eviction.map(|policy| policy.eviction));
         replace(&mut engine.replica_log_bytes, self.peers.replica_log);
         self.compression.apply(engine);
         self.log.apply(&mut settings);
@@ -464,6 +473,7 @@ fn replace<T>(place: &mut T, given: Option<T>) {
 
 #[cfg(test)]
 mod tests {
+    use crate::node::Eviction;
     use clap::Parser;
 
     use super::{
@@ -583,7 +593,7 @@ mod tests {
             (&["--fsync", "sometimes"], "always, interval, never"),
             (&["--fsync-interval", "2h"], "longest interval is 60s"),
             (&["--fsync-interval", "100"], "means seconds: write 100ms"),
-            (&["--eviction", "volatile-lru"], "nearest is ttl"),
+            (&["--eviction", "volatile-fifo"], "volatile-lru"),
             (&["--halt-grace", "forever"], "100ms"),
             (&["--halt-grace", "forever"], "none"),
             (&["--segment-size", "32KiB"], "at least 64KiB"),

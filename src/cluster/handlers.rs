@@ -219,7 +219,7 @@ impl Cluster {
             if placement.as_ref().is_some_and(|placement| placement.is_awaited()) {
                 return Err(Error::new(Code::Behind, "this replica set waits to join a cluster itself"));
             }
-            let is_for_first = !matches!(request, Request::Freeze(_) | Request::Learn(_));
+            let is_for_first = !matches!(request, Request::Freeze(_) | Request::Learn(_) | Request::Upgrade);
             if let Some(placement) =
                 placement.as_ref().filter(|placement| is_for_first && placement.own != FIRST)
             {
@@ -256,6 +256,10 @@ impl Cluster {
                 }
                 Request::Freeze(id) => self.freeze(id).await,
                 Request::Spare => Ok(Reply::Spare(self.give_spare())),
+                Request::Upgrade => {
+                    let upgraded = self.node.upgrade_format().await;
+                    Ok(Reply::Upgraded(upgraded.map_err(|error| error.detail().to_owned())))
+                }
                 Request::Learn(common) => {
                     self.check_map(&common.map).await?;
                     self.take_over(common).await.map(|()| Reply::Nothing)

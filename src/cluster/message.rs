@@ -61,6 +61,8 @@ pub(super) enum Request {
     Learn(Common),
     /// Asks the first set for a node that waits to be taken into a replica set.
     Spare,
+    /// Asks a set to upgrade its format.
+    Upgrade,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -77,6 +79,8 @@ pub(super) enum Reply {
     Frozen(u64),
     /// Where a spare is, if there is one.
     Spare(Option<Address>),
+    /// The set has the latest format, or why not.
+    Upgraded(Result<(), String>),
     /// This node cannot answer. Ask these instead.
     Ask(Vec<Advertised>),
 }
@@ -114,7 +118,7 @@ impl NextPiece {
     }
 }
 
-/// Entries of a move: the LSN up to which everything was sent, u64, little-endian, 0 until all entries were sent once; then
+/// Entries of a move: the LSN up to which everything was sent, u64, little-endian, 0 while whole entries remain to be sent; then
 /// `Outgoing::next`.
 pub(super) struct Piece {
     pub reached: u64,

@@ -30,5 +30,6 @@ mod slot_import;
 mod spares;
 #[cfg(test)]
 mod tests;
+mod upgrade;
 
 pub use self::{driver::start, handlers::Cluster, hints::Hint, message::PROTOCOL};

@@ -10,6 +10,7 @@
 //! ```
 //!
 //! If a step fails, or this primary dies, the move is cancelled unless it was completed, and the old set serves the slots again.
+//! Every attempt begins at step 0, also if this set has evicted the copy of a collection whose edits arrive.
 
 use std::{
     sync::{Arc, PoisonError},
@@ -102,7 +103,7 @@ impl Cluster {
         let (reply, _) =
             ask(&*self.transport, old, Some(&placement.map.cluster), &Request::Freeze(id)).await?;
         let Reply::Frozen(last) = reply else { return Err(unexpected()) };
-        while self.copy_piece(placement, source, id, false, taken).await?.0 < last {
+        while self.copy_piece(placement, source, id, taken).await?.0 < last {
             if frozen_at.elapsed() > FROZEN_MAX {
                 return Err(Error::new(Code::Behind, "the old set does not send its last changes"));
             }
@@ -132,19 +133,21 @@ impl Cluster {
     ) -> Result<Address> {
         let mut last = Error::new(Code::Behind, "the old set has no nodes");
         for node in nodes {
-            let mut piece = self.copy_piece(placement, &node.http, id, true, taken).await;
-            while let Ok((reached, len)) = piece {
-                if reached > 0 && len < NEARLY {
-                    // Begins a new term if necessary, while the old set still serves the slots.
-                    self.number_above(Lsn(reached)).await?;
-                    return Ok(node.http.clone());
+            let first = match self.fetch(placement, &node.http, NextPiece { id, begins: true }).await {
+                Ok(first) => first,
+                Err(error) => {
+                    last = error;
+                    continue;
                 }
-                piece = self.copy_piece(placement, &node.http, id, false, taken).await;
+            };
+            // No other node may continue from here: it would not delete the keys that have gone since they were copied.
+            let (mut reached, mut len) = self.store(placement, first, taken).await?;
+            while reached == 0 || len >= NEARLY {
+                (reached, len) = self.copy_piece(placement, &node.http, id, taken).await?;
             }
-            last = piece.expect_err("it has ended with an error");
-            if last.code() == Code::CacheFull {
-                break;
-            }
+            // Begins a new term if necessary, while the old set still serves the slots.
+            self.number_above(Lsn(reached)).await?;
+            return Ok(node.http.clone());
         }
         Err(last)
     }
@@ -155,15 +158,22 @@ impl Cluster {
         placement: &Placement,
         from: &Address,
         id: u64,
-        begins: bool,
         taken: &mut Taken,
     ) -> Result<(u64, usize)> {
-        let request = NextPiece { id, begins }.encode();
-        let piece =
-            self.transport.call(from, Some(&placement.map.cluster), NEXT_PIECE, request, PIECE_MAX).await;
-        let piece = piece.and_then(Piece::decode);
-        let Piece { reached, entries } = piece
-            .map_err(|why| Error::new(Code::Behind, format!("{from} does not send the entries: {why}")))?;
+        let piece = self.fetch(placement, from, NextPiece { id, begins: false }).await?;
+        self.store(placement, piece, taken).await
+    }
+
+    async fn fetch(&self, placement: &Placement, from: &Address, next: NextPiece) -> Result<Piece> {
+        let of = Some(&*placement.map.cluster);
+        let piece = self.transport.call(from, of, NEXT_PIECE, next.encode(), PIECE_MAX).await;
+        piece
+            .and_then(Piece::decode)
+            .map_err(|why| Error::new(Code::Behind, format!("{from} does not send the entries: {why}")))
+    }
+
+    async fn store(&self, placement: &Placement, piece: Piece, taken: &mut Taken) -> Result<(u64, usize)> {
+        let Piece { reached, entries } = piece;
         let len = entries.len();
         taken.bytes += len;
         self.check_piece(placement, len)?;
@@ -224,6 +234,7 @@ impl Cluster {
             match changed.await? {
                 Ok(commit) => return commit.await.map(|done| done.outcome).map_err(Error::from_commit),
                 Err(error) if error.kind() == ErrorKind::Overloaded => self.node.room(bytes).await?,
+                Err(error) if error.kind() == ErrorKind::NeedsUpgrade => self.node.upgrade_format().await?,
                 Err(error) => return Err(Error::from_engine(error)),
             }
         }

@@ -5,13 +5,13 @@
 use std::sync::{Arc, PoisonError};
 
 use emberkeep_client::slot_of;
-use emberkeep_storage::{Level, Settings, Share};
+use emberkeep_storage::{Level, Scope, Settings, Share};
 use serde::{Deserialize, Serialize};
 
 use super::{
     AckBarrier, Fsync, Node,
     error::{Code, Error, Result},
-    parse_policy, policy_name,
+    policy::Policy,
     set_settings::{Chosen, Stored, is_nearly},
 };
 use crate::placement::{Placement, Slots};
@@ -118,7 +118,7 @@ pub(super) fn share_of(config: &[u8]) -> Option<Arc<dyn Share>> {
 }
 
 /// Replaces the flags that a set had overridden, on a node that continues alone with its data: they would evict it.
-pub(super) fn inherit(config: &[u8], settings: &mut Settings) {
+pub(super) fn inherit(config: &[u8], settings: &mut Settings, scope: &mut Scope) {
     let Ok(Document { settings: stored, .. }) = Document::parse(config) else { return };
     if let Some(Chosen { value, flag }) = stored.max_bytes
         && value != flag
@@ -126,14 +126,26 @@ pub(super) fn inherit(config: &[u8], settings: &mut Settings) {
     {
         settings.max_bytes = Some(value);
     }
-    if let Some(Chosen { value, flag }) = stored.eviction
-        && flag == policy_name(settings.eviction)
-    {
-        settings.eviction = parse_policy(&value).unwrap_or(settings.eviction);
-    }
+    let policy = inherited(stored.eviction, Policy { eviction: settings.eviction, scope: *scope });
+    (settings.eviction, *scope) = (policy.eviction, policy.scope);
+}
+
+/// The policy of the set if it overrides the flag `own`, else that.
+fn inherited(stored: Option<Chosen<String>>, own: Policy) -> Policy {
+    let stored = stored.filter(|stored| stored.flag == own.name());
+    stored.and_then(|stored| Policy::parse(&stored.value).ok()).unwrap_or(own)
 }
 
 impl Node {
+    /// As [`inherit`], for the policy of a replica that is about to be promoted.
+    pub(super) async fn inherit_policy(&self) -> Result<()> {
+        let own = self.policy();
+        match inherited(self.stored_settings().eviction, own) {
+            policy if policy == own => Ok(()),
+            policy => self.set_policy(policy).await,
+        }
+    }
+
     pub(super) fn document(&self) -> Result<Document> {
         Document::parse(&self.engine.config().bytes)
     }

@@ -10,6 +10,8 @@ use emberkeep_client::Address;
 use serde::Serialize;
 use tokio::time::Instant;
 
+use super::upgrade::{FORMAT_FIELD, FORMAT_MAX};
+
 /// A node that waits for a set asks again within this time.
 const ASKED_WITHIN: Duration = Duration::from_secs(5);
 /// Maximum number of callers. The oldest are forgotten.
@@ -24,9 +26,13 @@ pub struct Greeting {
 }
 
 impl Greeting {
-    /// Changes the text.
+    /// Changes the text, and adds the latest format version that this release reads.
     pub fn set(&self, hello: &impl Serialize) {
-        let text = serde_json::to_string(hello).expect("a greeting is JSON");
+        let mut hello = serde_json::to_value(hello).expect("a greeting is JSON");
+        if let Some(fields) = hello.as_object_mut() {
+            fields.insert(FORMAT_FIELD.to_owned(), FORMAT_MAX.into());
+        }
+        let text = hello.to_string();
         *self.text.lock().unwrap_or_else(PoisonError::into_inner) = text;
     }
 

@@ -5,13 +5,13 @@
 
 use std::time::Duration;
 
-use emberkeep_storage::Eviction;
+use emberkeep_storage::{Eviction, Scope};
 use tracing::level_filters::LevelFilter;
 
 use super::{
     Node, Settings,
     error::{Code, Error, Result},
-    policy::policy_name,
+    policy::Policy,
     run_blocking,
     set_settings::Values,
 };
@@ -19,7 +19,7 @@ use super::{
 /// The settings to change. `None` leaves a setting unchanged.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Change {
-    /// The eviction policy.
+    /// The eviction policy, with the standard scope.
     pub eviction: Option<Eviction>,
     /// Memory for entries, in bytes.
     pub max_bytes: Option<u64>,
@@ -38,8 +38,8 @@ impl Change {
     }
 
     /// Takes out the settings that belong to a replica set.
-    pub(crate) fn take_shared(&mut self) -> Values {
-        let eviction = self.eviction.take().map(|eviction| policy_name(eviction).to_owned());
+    pub(crate) fn take_shared(&mut self, scope: Scope) -> Values {
+        let eviction = self.eviction.take().map(|eviction| Policy { eviction, scope }.name().to_owned());
         Values { max_bytes: self.max_bytes.take(), eviction, notifications: None }
     }
 }
@@ -59,25 +59,26 @@ impl Node {
     /// `InvalidArgument`: nothing has changed. `CacheFull`: all settings have changed, but the policy evicts nothing, so the
     /// cache stays above its new memory limit until entries are deleted.
     pub async fn change(&self, change: Change, by: &str) -> Result<()> {
-        self.change_with(change, None, by).await
+        self.change_with(change, Scope::Standard, None, by).await
     }
 
-    /// The same, with new letters of `notify-keyspace-events`.
+    /// The same, with the scope of a new policy, and new letters of `notify-keyspace-events`.
     pub(crate) async fn change_with(
         &self,
         change: Change,
+        scope: Scope,
         notifications: Option<String>,
         by: &str,
     ) -> Result<()> {
         self.check_change(&change)?;
         let mut rest = change.clone();
-        let shared = Values { notifications: notifications.clone(), ..rest.take_shared() };
+        let shared = Values { notifications: notifications.clone(), ..rest.take_shared(scope) };
         // A member syncs every write, so this change is refused below.
         let stored =
             if change.fsync_interval.is_some() { Ok(false) } else { self.change_set(shared.clone()).await };
         match stored {
             Ok(false) => {
-                let changed = self.change_here(change, by).await;
+                let changed = self.change_here(change, scope, by).await;
                 if changed.as_ref().err().is_none_or(|error| error.code() == Code::CacheFull) {
                     notifications.into_iter().for_each(|letters| self.set_notifications(letters));
                 }
@@ -87,13 +88,13 @@ impl Node {
             stored => {
                 let Values { max_bytes, eviction: policy, notifications } = shared;
                 tracing::info!(target: "audit", policy, max_bytes, notifications, "settings of the set were changed by={by}");
-                self.change_here(rest, by).await.and(stored.map(drop))
+                self.change_here(rest, scope, by).await.and(stored.map(drop))
             }
         }
     }
 
-    /// As [`change`](Self::change), but on this node only.
-    pub(crate) async fn change_here(&self, change: Change, by: &str) -> Result<()> {
+    /// As [`change_with`](Self::change_with), but on this node only.
+    pub(crate) async fn change_here(&self, change: Change, scope: Scope, by: &str) -> Result<()> {
         self.check_change(&change)?;
         if change.is_empty() {
             return Ok(());
@@ -103,7 +104,8 @@ impl Node {
             // First, because it can be refused.
             self.engine.set_fsync_interval(interval).map_err(Error::from_engine)?;
         }
-        let (policy, level) = (eviction.map(policy_name), log_level.as_deref());
+        let eviction = eviction.map(|eviction| Policy { eviction, scope });
+        let (policy, level) = (eviction.map(Policy::name), log_level.as_deref());
         let interval_ms = fsync_interval.map(|interval| interval.as_millis() as u64);
         tracing::info!(target: "audit", policy, max_bytes, interval_ms, rate_limit, level, "settings were changed by={by}");
         if let (Some(level), Some(set)) = (&log_level, self.set_log_level.get()) {
@@ -113,7 +115,7 @@ impl Node {
             self.set_rate_limit(Some(limit).filter(|limit| *limit > 0));
         }
         if let Some(eviction) = eviction {
-            self.set_eviction(eviction).await?;
+            self.set_policy(eviction).await?;
         }
         if let Some(max) = max_bytes {
             let engine = self.engine.clone();

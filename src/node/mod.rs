@@ -33,7 +33,7 @@ pub mod text;
 pub mod traffic;
 pub(crate) mod transaction;
 pub mod tx;
-mod upgrade;
+pub(crate) mod upgrade;
 
 use std::{
     path::Path,
@@ -47,15 +47,16 @@ use std::{
 use emberkeep_client::Address;
 /// The engine's types that protocols use.
 pub use emberkeep_storage::{
-    Collection, DataType, Editor, Element, Moment, Scope, AckBarrier, Codec, CodecStats, CompressionStats, Condition, Cursor, Entry, Eviction, Expiry, Fsync,
-    IncrOutcome, Key, Level, Limit, Lsn, MaySync, OnRemoval, Position, Reason, Role, Settings,
-    SnapshotSource, Stats, UnixMillis, Value, limits::DEADLINE_MAX,
+    AckBarrier, Codec, CodecStats, Collection, CompressionStats, Condition, Cursor, DataType, Editor,
+    Element, Entry, Eviction, Expiry, Fsync, IncrOutcome, Key, Level, Limit, Lsn, MaySync, Moment, OnRemoval,
+    Position, Reason, Role, Scope, Settings, SnapshotSource, Stats, UnixMillis, Value, limits::DEADLINE_MAX,
 };
 use emberkeep_storage::{
     CheckpointReport, Components, DataSet, Engine, ErrorKind, Progress, RecoveryReport, Restart,
     clock::Clock, vfs::Vfs,
 };
 
+pub(crate) use self::policy::Policy;
 use self::{
     access::Access,
     error::{Code, Error, Result},
@@ -112,6 +113,7 @@ pub struct Node {
     traffic: Traffic,
     greeting: Greeting,
     set_settings: set_settings::SetSettings,
+    gate: upgrade::Gate,
 }
 
 /// How a data directory is opened.
@@ -154,16 +156,33 @@ impl Node {
         opening: Opening,
         progress: &dyn Fn(Progress),
     ) -> Result<Node> {
+        Node::open_scoped(settings, Scope::default(), components, opening, progress)
+    }
+
+    /// The same, with the scope of eviction.
+    pub(crate) fn open_scoped(
+        settings: Settings,
+        scope: Scope,
+        components: Components,
+        opening: Opening,
+        progress: &dyn Fn(Progress),
+    ) -> Result<Node> {
         let exports = Arc::new(Exports::new(components.vfs.clone(), settings.data_dir.clone()));
         let (clock, vfs) = (components.clock.clone(), components.vfs.clone());
         let started = clock.monotonic();
-        let set_settings = set_settings::SetSettings::new(&settings);
+        let set_settings = set_settings::SetSettings::new(&settings, scope);
         let engine = match &opening {
-            Opening::Primary => Engine::open_revised(settings, components, progress, &document::inherit),
+            Opening::Primary => {
+                Engine::open_scoped(settings, scope, components, progress, &document::inherit)
+            }
             Opening::Replica(_, of) => Engine::open_replica(settings, components, *of, progress),
             Opening::Member(of) => Engine::open_member(settings, components, *of, progress),
         };
         let engine = engine.map_err(Error::from_engine)?;
+        if engine.role() == Role::Replica {
+            // It has evicted nothing so far.
+            engine.set_scope(scope);
+        }
         engine.share_keys(document::share_of);
         let (snapshots, export_turn, closing, replication, names, promotion, deciding, access) =
             Default::default();
@@ -191,6 +210,7 @@ impl Node {
             traffic: Traffic::default(),
             greeting: Greeting::default(),
             set_settings,
+            gate: upgrade::Gate::default(),
         };
         match opening {
             Opening::Replica(primary, _) => {
@@ -245,19 +265,28 @@ impl Node {
         self.engine.eviction()
     }
 
+    /// The same, with its scope.
+    pub(crate) fn policy(&self) -> Policy {
+        Policy::of(&self.engine)
+    }
+
     /// The time between syncs in force; `None` if writes are synced before they are acknowledged, or never.
     pub fn fsync_interval(&self) -> Option<Duration> {
         (self.settings().fsync == Fsync::Interval).then(|| self.engine.fsync_interval())
     }
 
-    /// Switches to another eviction policy until the next start. Nothing is lost.
+    /// Switches to another eviction policy, with the standard scope, until the next start. Nothing is lost.
     ///
     /// # Errors
     /// `InvalidArgument` for a policy that the engine does not have.
     pub async fn set_eviction(&self, eviction: Eviction) -> Result<()> {
+        self.set_policy(Policy { eviction, scope: Scope::Standard }).await
+    }
+
+    async fn set_policy(&self, policy: Policy) -> Result<()> {
         let engine = self.engine.clone();
         // With millions of entries this takes some milliseconds, too long for a thread that serves clients.
-        run_blocking(move || engine.set_eviction(eviction).map_err(Error::from_engine)).await
+        run_blocking(move || policy.apply(&engine)).await
     }
 
     /// The time of the system clock, which all instants in requests and replies use. The engine compares deadlines with its own

@@ -418,6 +418,7 @@ impl Node {
     /// Stores the decision, and then becomes the primary. Returns the position before that.
     async fn begin_term(&self, left: Option<Address>) -> Result<Position> {
         let position = self.engine.position().await.map_err(Error::from_engine)?;
+        self.inherit_policy().await?;
         self.decide(Decision { left: left.clone(), ..Decision::default() })?;
         // If the power fails from here on, the next start begins the term.
         let engine = self.engine.clone();

@@ -10,14 +10,14 @@ use std::{
     sync::{Mutex, MutexGuard, OnceLock, PoisonError, Weak},
 };
 
-use emberkeep_storage::{AckBarrier, Settings};
+use emberkeep_storage::{AckBarrier, Scope, Settings};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 use super::{
     Node,
     error::{Error, Result},
-    parse_policy, policy_name,
+    policy::Policy,
 };
 
 /// Settings, of a member's flags or of a change. `None`: none, or unchanged.
@@ -25,7 +25,7 @@ use super::{
 #[serde(default)]
 pub(crate) struct Values {
     pub max_bytes: Option<u64>,
-    /// The name of the policy.
+    /// The name of the policy, which includes its scope.
     pub eviction: Option<String>,
     /// The letters of `notify-keyspace-events`.
     pub notifications: Option<String>,
@@ -78,8 +78,8 @@ impl fmt::Debug for SetSettings {
 }
 
 impl SetSettings {
-    pub fn new(settings: &Settings) -> SetSettings {
-        let flags = Values::of(settings);
+    pub fn new(settings: &Settings, scope: Scope) -> SetSettings {
+        let flags = Values::of(settings, scope);
         SetSettings {
             flags: Mutex::new(flags.clone()),
             held: Mutex::default(),
@@ -91,8 +91,8 @@ impl SetSettings {
 }
 
 impl Values {
-    fn of(settings: &Settings) -> Values {
-        let eviction = Some(policy_name(settings.eviction).to_owned());
+    fn of(settings: &Settings, scope: Scope) -> Values {
+        let eviction = Some(Policy { eviction: settings.eviction, scope }.name().to_owned());
         Values { max_bytes: settings.max_bytes, eviction, notifications: None }
     }
 
@@ -205,7 +205,7 @@ impl Node {
             self.set_notifications(wanted.notifications.unwrap_or_default());
         }
         if let Some(name) = wanted.eviction.filter(|name| Some(name) != before.eviction.as_ref()) {
-            self.engine.set_eviction(parse_policy(&name)?).map_err(Error::from_engine)?;
+            Policy::parse(&name)?.apply(&self.engine)?;
         }
         // An engine that was opened without a limit cannot get one. `/health` says so.
         match (wanted.max_bytes, self.settings().max_bytes) {

@@ -12,7 +12,7 @@ use crate::{
         units::{show_bytes, show_span},
     },
     name,
-    node::{Fsync, Node, policy_name},
+    node::{Fsync, Node},
     system,
 };
 
@@ -42,7 +42,7 @@ pub fn block(
     }
     line(&mut out, "durability", &durability(settings));
     line(&mut out, "memory", &memory(settings, memory::origin(memory_percent, allowed)));
-    line(&mut out, "eviction", policy_name(settings.eviction));
+    line(&mut out, "eviction", node.policy().name());
     line(&mut out, "compression", &compression(settings));
     if settings.fsync != Fsync::Off {
         line(&mut out, "recovery", &recovery(node.recovery()));

@@ -34,7 +34,7 @@ use crate::{
 };
 
 /// How long a node may take to answer. With TLS and a peer key that takes four round trips.
-pub(super) const ANSWER_DEADLINE: Duration = Duration::from_secs(3);
+pub(crate) const ANSWER_DEADLINE: Duration = Duration::from_secs(3);
 /// Pause between two rounds of questions.
 const AGAIN: Duration = Duration::from_millis(200);
 /// With two members, neither could continue without the other.

@@ -128,6 +128,7 @@ impl Answers {
         if let Some(differs) = refusal(flags).and(refusal(in_force)).filter(|_| !is_known) {
             return Err(Error::invalid(differs));
         }
+        let _closed = self.admit(&address, &own).await?;
         let resp = hello.resp.and_then(|resp| Address::named(&resp, address.host()).ok());
         let member = Member {
             name: hello.name,

@@ -31,6 +31,7 @@ use super::{
     settings,
     state_machine::EngineData,
     timing::Timing,
+    upgrade,
 };
 use crate::node::{
     Node,
@@ -143,13 +144,14 @@ impl Driver {
             )))
         })?;
         node.share_settings(Arc::<Answers>::downgrade(&answers));
+        node.share_gate(Arc::<Answers>::downgrade(&answers));
         if let Err(error) = node.apply_set_settings() {
             tracing::warn!("this member does not use the settings of its set: {error}");
         }
         // Before clients are served.
         Publisher::new(answers.clone(), hello.clone()).publish();
         let consensus = &answers.consensus;
-        runtime.spawn(welcome(consensus.clone(), invited));
+        runtime.spawn(welcome(answers.clone(), invited));
         runtime.spawn(propose(consensus.clone(), proposer, proposed));
         runtime.spawn(data.watch_room());
         runtime.spawn(polling::collect(answers.clone()));
@@ -159,6 +161,7 @@ impl Driver {
         runtime.spawn(addresses::search(answers.clone(), peers));
         runtime.spawn(addresses::adopt(answers.clone()));
         runtime.spawn(settings::keep(answers.clone()));
+        runtime.spawn(upgrade::follow(answers.clone()));
         runtime.spawn(share_hits(answers.clone(), node.clone()));
         let conductor = runtime.spawn(elections::follow(answers.clone()));
         Ok(Driver { answers, conductor, runtime: Some(runtime) })
@@ -268,17 +271,18 @@ async fn share_hits(answers: Arc<Answers>, node: Arc<Node>) {
 }
 
 /// Invites the other members, and makes added members voters when they have the data. The primary that added them may be dead.
-async fn welcome(consensus: Consensus, invited: BTreeMap<u64, Member>) {
-    let mut told = String::new();
+async fn welcome(answers: Arc<Answers>, invited: BTreeMap<u64, Member>) {
+    let (consensus, mut told, mut is_first) = (&answers.consensus, String::new(), true);
     while !invited.is_empty()
-        && let Err(error) = consensus.invite(invited.clone()).await
+        && let Err(why) = invite(&answers, &invited).await
     {
         // Just after the start it is normal that this member does not lead yet.
-        let why = error.to_string();
-        if !told.is_empty() && why != told {
+        if std::mem::replace(&mut is_first, false) {
+            tracing::debug!("the other members cannot copy the data yet: {why}");
+        } else if why != told {
             tracing::warn!("the other members cannot copy the data yet: {why}");
+            told = why;
         }
-        told = why;
         sleep(GREET_EVERY).await;
     }
     loop {
@@ -287,4 +291,9 @@ async fn welcome(consensus: Consensus, invited: BTreeMap<u64, Member>) {
         }
         sleep(GREET_EVERY).await;
     }
+}
+
+async fn invite(answers: &Answers, invited: &BTreeMap<u64, Member>) -> std::result::Result<(), String> {
+    let _closed = answers.admit_all(invited).await.map_err(|error| error.detail().to_owned())?;
+    answers.consensus.invite(invited.clone()).await.map_err(|error| error.to_string())
 }

@@ -19,7 +19,7 @@ use tokio::{sync::Notify, time::Instant};
 
 use super::{
     disk::Disk,
-    kinds::{CHANGE, HITS, MESSAGE, MESSAGE_WITH_TIME, REPORT, STATUS, WAIT},
+    kinds::{CAN_UPGRADE, CHANGE, HITS, MESSAGE, MESSAGE_WITH_TIME, REPORT, STATUS, UPGRADE, WAIT},
     links::{Lane, Links},
     members::{Answer, Answering, Changing, Reporting, Respond},
     raft::{Consensus, Role},
@@ -51,6 +51,8 @@ pub(super) struct Answers {
     pub(super) sentinel: Option<u16>,
     /// Has the view published at once.
     pub(super) news: Notify,
+    /// Held while the format is upgraded, and while a node joins that may not read the latest one.
+    pub(super) gate: tokio::sync::Mutex<()>,
     standing: Mutex<Standing>,
     is_removed: AtomicBool,
 }
@@ -67,8 +69,18 @@ impl Answers {
     ) -> Answers {
         let standing = Standing::new(consensus.id(), run, consensus.timing(), consensus.has_history());
         consensus.set_ballot(standing.ballot());
-        let (news, is_removed) = Default::default();
-        Answers { node, consensus, data, links, sentinel, news, standing: Mutex::new(standing), is_removed }
+        let (news, gate, is_removed) = Default::default();
+        Answers {
+            node,
+            consensus,
+            data,
+            links,
+            sentinel,
+            news,
+            gate,
+            standing: Mutex::new(standing),
+            is_removed,
+        }
     }
 
     pub(super) fn standing(&self) -> MutexGuard<'_, Standing> {
@@ -221,6 +233,13 @@ impl Respond for Answers {
                     let outcome =
                         self.store_change(change).await.map_err(|error| error.detail().to_owned())?;
                     return serde_json::to_vec(&outcome).map_err(|error| error.to_string());
+                }
+                CAN_UPGRADE => {
+                    return serde_json::to_vec(&self.node.old_replicas()).map_err(|error| error.to_string());
+                }
+                UPGRADE => {
+                    let marked = self.node.mark_format().await;
+                    return marked.map(|()| vec![]).map_err(|error| error.detail().to_owned());
                 }
                 WAIT => {
                     let index = request.try_get_u64_le().map_err(cut)?;

@@ -14,3 +14,7 @@ pub(super) const HITS: u8 = 5;
 pub(super) const REPORT: u8 = 6;
 /// Asks the primary to change settings: `Values`, answered with an `Outcome`, both in JSON.
 pub(super) const CHANGE: u8 = 7;
+/// Asks whether a member reads format version 2. Answered with its replicas that do not, as texts in JSON. Release 84258ad refuses it.
+pub(super) const CAN_UPGRADE: u8 = 8;
+/// Lets a member mark its directory with that version.
+pub(super) const UPGRADE: u8 = 9;

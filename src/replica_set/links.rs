@@ -73,6 +73,9 @@ pub(super) trait Network: Send + Sync + 'static {
 
     /// Asks who has this address. `own` is that of the caller, and `searches` says that it looks for members.
     fn hello(&self, at: &Address, own: &str, searches: bool) -> Called<Hello>;
+
+    /// Asks a node that is no member yet whether it reads the latest format.
+    fn reads_latest_format(&self, at: &Address, own: &str) -> Called<bool>;
 }
 
 /// The real network.
@@ -124,6 +127,13 @@ impl Network for Sockets {
         let (peer, own) = (Peer::new(at.clone(), self.key.clone()), own.to_owned());
         Box::pin(async move {
             peer.greet(&own, searches).await.map_err(|why| LinkError::NotSent(why.to_string()))
+        })
+    }
+
+    fn reads_latest_format(&self, at: &Address, own: &str) -> Called<bool> {
+        let (peer, own) = (Peer::new(at.clone(), self.key.clone()), own.to_owned());
+        Box::pin(async move {
+            peer.reads_latest_format(&own).await.map_err(|why| LinkError::NotSent(why.to_string()))
         })
     }
 }

@@ -15,6 +15,7 @@
 //! | `view`, `publish` | the one view of the set that follows from that, and its way to the node |
 //! | `standing` | keeps an old copy or a clone from voting |
 //! | `addresses`, `settings` | adopt new addresses and settings |
+//! | `upgrade` | raises the format version when all members can read it |
 //! | `recover` | lets one node continue alone, when most members are lost for good |
 //! | `proposer` | the group that the engine of the primary waits for |
 //! | `handlers`, `changes` | answer requests of other members, and commands of operators |
@@ -49,6 +50,7 @@ mod state_machine;
 #[cfg(test)]
 mod tests;
 pub(crate) mod timing;
+mod upgrade;
 mod view;
 
 /// The earlier name of [`bootstrap`].

@@ -74,6 +74,7 @@ impl Answers {
             idle_ms: self.consensus.idle().as_millis() as u64,
             durable: self.consensus.durable_index(),
             flags: self.node.flags(),
+            format: self.node.format_version(),
             fault,
             sees: self.links.reports.seen(),
             primary: None,

@@ -39,6 +39,8 @@ pub(super) struct Report {
     /// As `Consensus::durable_index`.
     pub durable: u64,
     pub flags: Values,
+    /// The format version of its data directory.
+    pub format: u16,
     /// Why it must not vote.
     pub fault: Option<String>,
     /// It has been the leader for an election timeout without taking writes.

@@ -8,7 +8,7 @@ use tokio::time::sleep;
 
 use super::{handlers::Answers, kinds::CHANGE, links::Lane, raft::Role, timing::HEARTBEAT};
 use crate::node::{
-    Status,
+    Policy, Status,
     error::{Code, Error, Result},
     run_blocking,
     set_settings::{ChangeSet, Changed, Chosen, Stored, Values, is_nearly},
@@ -105,9 +105,9 @@ fn common<T: Ord>(mut flags: Vec<T>, is_alike: impl Fn(&T, &T) -> bool) -> Optio
 /// What applies while nothing is stored. One member does not decide, also not while another one is down.
 fn common_flags(flags: &[Values]) -> Values {
     let limits = flags.iter().filter_map(|flags| flags.max_bytes).collect();
-    // Of two policies, the one that loses no data.
-    let policies =
-        flags.iter().filter_map(|flags| flags.eviction.clone()).map(|name| (name == "noeviction", name));
+    // Of two policies, the one that loses less data.
+    let ranked = |name: String| (Policy::parse(&name).map_or(0, Policy::caution), name);
+    let policies = flags.iter().filter_map(|flags| flags.eviction.clone()).map(ranked);
     Values {
         max_bytes: common(limits, |one, other| is_nearly(*one, *other)),
         eviction: common(policies.collect(), PartialEq::eq).map(|(_, name)| name),
@@ -295,6 +295,8 @@ mod tests {
         let (old, new) = (flags(100, "noeviction"), flags(10, "s3fifo"));
         assert_eq!(common_flags(&[new.clone(), old.clone(), old.clone()]), old);
         assert_eq!(common_flags(&[new, old.clone()]), old, "the third one is down");
+        let careful = flags(10, "s3fifo");
+        assert_eq!(common_flags(&[flags(10, "allkeys-lru"), careful.clone()]), careful);
     }
 
     #[test]

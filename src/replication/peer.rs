@@ -16,6 +16,7 @@ use super::{
 use crate::node::{
     error::Code,
     replication::{Names, show_id},
+    upgrade::{FORMAT_FIELD, FORMAT_HEADER, FORMAT_MAX},
 };
 
 /// Timeout for the head of a reply, and again for its body.
@@ -119,6 +120,12 @@ impl Peer {
         serde_json::from_slice(&body).map_err(|e| self.unexpected(&e.to_string()))
     }
 
+    /// Whether its greeting says that it reads the latest format.
+    pub(crate) async fn reads_latest_format(&self, own: &str) -> Result<bool, NoReply> {
+        let hello: serde_json::Value = self.hello(own).await?;
+        Ok(hello[FORMAT_FIELD].as_u64() >= Some(FORMAT_MAX.into()))
+    }
+
     /// The description of a snapshot that is newer than `after`, if there is one.
     ///
     /// # Errors
@@ -210,7 +217,7 @@ impl Peer {
 
     /// Sends a request. An error status becomes a [`NoReply`].
     async fn send(&self, request: hyper::http::request::Builder) -> Result<Response<Incoming>, NoReply> {
-        let request = request.body(()).map_err(|e| Lost(e.to_string()))?;
+        let request = request.header(FORMAT_HEADER, FORMAT_MAX).body(()).map_err(|e| Lost(e.to_string()))?;
         let response = timeout(REPLY_DEADLINE, self.0.send_as_peer(request)).await;
         let response = response.map_err(|_| Lost(format!("{} does not answer", self.0.address())))?;
         let response = response.map_err(|e| Lost(e.to_string()))?;

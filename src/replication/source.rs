@@ -32,6 +32,7 @@ use crate::node::{
     error::{Code, Error, Result},
     replication::{Advertised, Order, REMOVED},
     run_blocking,
+    upgrade::TOO_NEW,
 };
 
 /// Approximate length of the frames that are sent at once. A longer frame is sent whole.
@@ -203,6 +204,11 @@ impl Source {
     /// Sends the log until either side ends the connection. There is no deadline here, because one frame may take minutes. A
     /// connection whose reader stalls closes itself (`http::server::guarded`).
     pub async fn ship(&self, io: impl AsyncRead + AsyncWrite, log: LogReader, reader: Reader) {
+        self.ship_to(io, log, reader, false).await;
+    }
+
+    /// The same. `is_old`: the reader cannot read the latest format, so an upgrade ends the connection.
+    async fn ship_to(&self, io: impl AsyncRead + AsyncWrite, log: LogReader, reader: Reader, is_old: bool) {
         let Reader { replica, pass } = reader;
         let address = replica.as_ref().map(|replica| replica.http.clone());
         let name = address.as_ref().map_or_else(|| "none, a backup".to_owned(), Address::to_string);
@@ -211,14 +217,15 @@ impl Source {
         if let Some(Err(error)) = address.as_ref().map(|address| self.node.remember_replica(address)) {
             tracing::warn!("after a restart this node will not ask {name} whether it was promoted: {error}");
         }
-        let join =
-            |replica| self.node.replica_joined(replica, log.position().lsn, log.bytes_behind().unwrap_or(0));
+        let join = |replica| {
+            self.node.replica_joined(replica, log.position().lsn, log.bytes_behind().unwrap_or(0), is_old)
+        };
         let id = replica.map(join);
         let (from, to) = tokio::io::split(io);
         // Where this node's log ends, if it hands over its role.
         let end = watch::Sender::new(None);
         let why = tokio::select! {
-            why = self.send(to, log, id, end.subscribe()) => why,
+            why = self.send(to, log, (id, is_old), end.subscribe()) => why,
             why = self.listen(from, id, address.as_ref(), &end) => why,
             why = self.revoked(pass) => why,
         };
@@ -232,7 +239,7 @@ impl Source {
         &self,
         mut to: impl AsyncWrite + Unpin,
         mut log: LogReader,
-        id: Option<u64>,
+        (id, is_old): (Option<u64>, bool),
         end: watch::Receiver<Option<Lsn>>,
     ) -> String {
         let mut positions = interval(POSITION_EVERY);
@@ -275,6 +282,12 @@ impl Source {
                         Record::Position(durable, self.engine().now(), age).encode(&mut small);
                     }
                 }
+            }
+            // After the read: the mark precedes the first frame that needs it.
+            if is_old && self.node.is_upgraded() {
+                small.clear();
+                frames.clear();
+                Record::End(TOO_NEW).encode(&mut small);
             }
             let ends = small[4] == 3;
             let write = async {
@@ -372,11 +385,22 @@ pub fn ship_in_thread<C: AsyncRead + AsyncWrite>(
     reader: Reader,
     place: OwnedSemaphorePermit,
 ) -> io::Result<()> {
+    ship_in_thread_to(source, open, log, (reader, false), place)
+}
+
+/// The same. `is_old`: the reader cannot read the latest format.
+pub(crate) fn ship_in_thread_to<C: AsyncRead + AsyncWrite>(
+    source: Arc<Source>,
+    open: impl FnOnce() -> io::Result<C> + Send + 'static,
+    log: LogReader,
+    (reader, is_old): (Reader, bool),
+    place: OwnedSemaphorePermit,
+) -> io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let run = move || {
         runtime.block_on(async {
             match open() {
-                Ok(io) => source.ship(io, log, reader).await,
+                Ok(io) => source.ship_to(io, log, reader, is_old).await,
                 Err(error) => tracing::warn!("a replica cannot be served: {error}"),
             }
         });

@@ -28,7 +28,7 @@ pub fn status(node: &Address, as_json: bool) -> Result<(String, bool)> {
         return Ok((format!("{problem}\n"), false));
     }
     if reply["nodes"].is_null() {
-        return Ok((sets(&reply["cluster"]), has_primary));
+        return Ok((sets(&reply["cluster"]) + &format(&reply), has_primary));
     }
     let mut out = format!("{:<20}  {:<8}  {:<9}  {:<32}  behind\n", "name", "role", "state", "url");
     for node in reply["nodes"].as_array().into_iter().flatten() {
@@ -68,7 +68,14 @@ pub fn status(node: &Address, as_json: bool) -> Result<(String, bool)> {
         writeln!(out, "spare: {spare} replaces a node that fails")
             .expect("writing to a string does not fail");
     }
-    Ok((out, is_writable))
+    Ok((out + &format(&reply), is_writable))
+}
+
+/// The format version of the set that has answered. Release 84258ad reports none.
+fn format(status: &Value) -> String {
+    let version = status["format_version"].as_u64().unwrap_or(1);
+    let hint = if version == 1 { ": the first collection, or `cluster upgrade`, raises it" } else { "" };
+    format!("format version {version}{hint}\n")
 }
 
 /// The replica sets of a cluster, and the slots that are moving.
@@ -134,6 +141,12 @@ pub fn weigh(node: &Address, set: u16, weight: u32) -> Result<String> {
 pub fn forget(node: &Address, set: u16) -> Result<String> {
     ask(node, Method::DELETE, &format!("/cluster/sets/{set}"), None)?;
     Ok(format!("set {set} was removed from the cluster, and its entries are lost\n"))
+}
+
+/// Upgrades the format of all replica sets, or of a single node.
+pub(crate) fn upgrade(node: &Address) -> Result<String> {
+    let reply = ask(node, Method::POST, "/cluster/upgrade", None)?;
+    Ok(format!("all data has format version {}\n", reply["format_version"]))
 }
 
 /// Adds a node, or puts it in the place of the one with its name or address.

@@ -7,6 +7,7 @@
 
 mod addresses;
 mod copies;
+mod format;
 mod lease;
 mod nemesis;
 mod network;

@@ -1,5 +1,7 @@
 //! Clusters of several replica sets, as real processes.
 
+mod collections;
+
 use std::{
     collections::BTreeMap,
     thread,

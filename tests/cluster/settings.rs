@@ -1,8 +1,11 @@
 //! The memory limit, the eviction policy and the notifications belong to the set.
 
+use hyper::Method;
+
 use super::{Process, Set, connect};
 use crate::{
-    resp::wire::ValueExt,
+    replication::fixture::Node,
+    resp::wire::{Client, ValueExt},
     support::wait::{eventually, wait_for},
 };
 
@@ -97,4 +100,40 @@ fn the_last_member_keeps_the_limit_of_its_set() {
     let stats = connect(alone.address().unwrap()).unwrap().request("GET", "/stats", &[], b"").unwrap();
     let stats: serde_json::Value = serde_json::from_slice(&stats.body).unwrap();
     assert!(stats["bytes"].as_u64() > Some(8 * MIB) && stats["evictions"] == 0, "{stats}");
+}
+
+#[test]
+fn the_scope_of_eviction_outlasts_a_failover_a_restart_and_the_set() {
+    const FLAGS: &[&str] = &["--max-memory", "1MiB", "--compress", "none"];
+    let mut set = Set::start_with(FLAGS);
+    let first = set.primary();
+    assert_eq!(set.redis((first + 1) % 3).say("CONFIG SET maxmemory-policy volatile-lru").text(), "OK");
+    let all_are_volatile = |set: &Set| {
+        eventually(|| set.running().all(|node| set.json(node, "/v1/config")["eviction_scope"] == "volatile"));
+    };
+    let is_refused_when_full = |mut redis: Client, name: &str| {
+        let value = "v".repeat(50_000);
+        let full = (0..100).find(|n| redis.run(&["SET", &format!("{name}{n}"), &value]).is_error());
+        assert!(full.is_some() && redis.say("EXISTS probe").int() == 1, "{name}");
+    };
+    all_are_volatile(&set);
+    set.kill(first);
+    is_refused_when_full(set.redis(set.primary()), "after a failover");
+
+    set.running().collect::<Vec<_>>().into_iter().for_each(|node| set.kill(node));
+    (0..3).for_each(|node| set.begin(node));
+    eventually(|| (0..3).all(|node| set.is_ready(node)));
+    all_are_volatile(&set);
+
+    // A replica of the set has flags of its own, until it replaces the set.
+    let url = format!("--replica-of=http://localhost:{}", set.ports[first].0);
+    let mut replica = Node::start(&[FLAGS, &[&url]].concat());
+    let keys = set.redis(first).say("DBSIZE").to_string();
+    eventually(|| replica.redis("DBSIZE").trim_start_matches(':') == keys.trim_start_matches(':'));
+    (0..3).for_each(|node| set.kill(node));
+    eventually(|| replica.request(Method::POST, "/v1/promote", &[], b"").status == 200);
+    is_refused_when_full(Client::connect(([127, 0, 0, 1], replica.redis_port()).into()), "after a promotion");
+    replica.kill();
+    replica.restart(FLAGS);
+    assert!(replica.redis("CONFIG GET maxmemory-policy").ends_with("volatile-lru"));
 }

@@ -18,14 +18,14 @@ use serde_json::{Value, json};
 
 use super::*;
 
-const NOW: &str = "upgrade: emberkeep-set/1";
+pub(super) const NOW: &str = "upgrade: emberkeep-set/1";
 const NEXT: &str = "upgrade: emberkeep-set/2, emberkeep-set/1";
 /// The layout of `replica_set::message`.
 const HEAD_LEN: usize = 13;
 const MESSAGE: u8 = 1;
 const MESSAGE_WITH_TIME: u8 = 2;
 /// A request that only the next release knows, and its number on the connection.
-const UNKNOWN: (u8, u64) = (99, u64::MAX);
+pub(super) const UNKNOWN: (u8, u64) = (99, u64::MAX);
 const REFUSED: u8 = 1;
 
 /// What a relay has done.
@@ -98,7 +98,7 @@ fn relay_one(mut client: TcpStream, mut node: TcpStream, next: &Arc<Next>) -> io
     }
 }
 
-fn read_head(from: &mut TcpStream) -> io::Result<String> {
+pub(super) fn read_head(from: &mut TcpStream) -> io::Result<String> {
     let mut head = Vec::new();
     while !head.ends_with(b"\r\n\r\n") {
         let mut byte = [0];
@@ -108,7 +108,7 @@ fn read_head(from: &mut TcpStream) -> io::Result<String> {
     Ok(String::from_utf8(head).unwrap())
 }
 
-fn read_message(from: &mut TcpStream) -> io::Result<(u8, u64, Vec<u8>)> {
+pub(super) fn read_message(from: &mut TcpStream) -> io::Result<(u8, u64, Vec<u8>)> {
     let mut head = [0; HEAD_LEN];
     from.read_exact(&mut head)?;
     let mut body = vec![0; u32::from_le_bytes(head[..4].try_into().unwrap()) as usize];
@@ -116,7 +116,7 @@ fn read_message(from: &mut TcpStream) -> io::Result<(u8, u64, Vec<u8>)> {
     Ok((head[4], u64::from_le_bytes(head[5..].try_into().unwrap()), body))
 }
 
-fn write_message(to: &mut TcpStream, tag: u8, number: u64, body: &[u8]) -> io::Result<()> {
+pub(super) fn write_message(to: &mut TcpStream, tag: u8, number: u64, body: &[u8]) -> io::Result<()> {
     let mut bytes = (body.len() as u32).to_le_bytes().to_vec();
     bytes.push(tag);
     bytes.extend(number.to_le_bytes());

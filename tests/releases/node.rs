@@ -53,6 +53,13 @@ impl Node {
         assert_eq!(self.process().address(), Ok(self.http.address));
     }
 
+    /// Waits until it has failed to start.
+    #[track_caller]
+    pub fn wait_refused(&mut self) {
+        assert_eq!(self.process().address_or_end(), None, "{} has started", self.name);
+        assert!(!self.process().wait().success());
+    }
+
     #[track_caller]
     pub fn stop(&mut self) {
         self.process().signal("TERM");

@@ -5,7 +5,9 @@
 
 mod backup;
 pub mod fixture;
+mod format;
 mod network;
+mod scopes;
 
 use hyper::Method;
 

@@ -68,6 +68,16 @@ pub(crate) async fn forget(State(app): Shared, request: Request) -> Result<Respo
     Ok(json_reply(json!({ "forgotten": number })))
 }
 
+/// Upgrades the format of all sets, or of a single node.
+pub(crate) async fn upgrade(State(app): Shared, request: Request) -> Result<Response> {
+    Query::parse(request.uri().query(), &[])?;
+    match &app.cluster {
+        Some(cluster) => cluster.upgrade_format().await?,
+        None => app.node.upgrade_format().await?,
+    }
+    Ok(json_reply(json!({ "format_version": app.node.format_version() })))
+}
+
 fn set_of(app: &App, request: &Request) -> Result<(Arc<Cluster>, u16)> {
     let number = request.uri().path().strip_prefix("/cluster/sets/").and_then(|number| number.parse().ok());
     let number = number.ok_or_else(|| {

@@ -14,7 +14,7 @@ use crate::{
         App, Shared,
         message::{error::Result, json::json_reply, query::Query},
     },
-    node::{access::Pass, error::Error, live::Change, parse_policy, policy_name},
+    node::{Policy, Scope, access::Pass, error::Error, live::Change, policy_name},
 };
 
 /// More than any valid change needs.
@@ -42,7 +42,8 @@ pub(crate) async fn patch(State(app): Shared, by: Extension<Pass>, request: Requ
     Query::parse(request.uri().query(), &[])?;
     let (parts, body) = request.into_parts();
     let received = app.bodies.read(&parts, body, BODY_MAX, app.settings.body_deadline).await?;
-    app.node.change(parse(&received.bytes)?, &by.grant().name).await?;
+    let (change, scope) = parse(&received.bytes)?;
+    app.node.change_with(change, scope, None, &by.grant().name).await?;
     Ok(json_reply(config(&app)))
 }
 
@@ -51,6 +52,7 @@ fn config(app: &App) -> Value {
     json!({
         "eviction": policy_name(app.node.eviction()),
         "eviction_at_start": policy_name(settings.eviction),
+        "eviction_scope": app.node.policy().scope_name(),
         "max_bytes": app.node.stats().max_bytes,
         "max_items": settings.max_items,
         "max_key_bytes": settings.max_key_bytes,
@@ -61,7 +63,7 @@ fn config(app: &App) -> Value {
     })
 }
 
-fn parse(body: &[u8]) -> Result<Change, Error> {
+fn parse(body: &[u8]) -> Result<(Change, Scope), Error> {
     let wanted: Wanted = serde_json::from_slice(crate::http::message::json::json_bytes(body)?)
         .map_err(|e| Error::invalid(format!("{FORM}: {e}")))?;
     let Wanted { eviction, max_memory, fsync_interval, rate_limit, log_level } = wanted;
@@ -76,13 +78,14 @@ fn parse(body: &[u8]) -> Result<Change, Error> {
             }
         },
     };
-    let eviction = eviction.map(|name| parse_policy(&name)).transpose()?;
+    let policy = eviction.map(|name| Policy::parse(&name)).transpose()?;
+    let (eviction, scope) = policy.map(|policy| (policy.eviction, policy.scope)).unzip();
     let fsync_interval = fsync_interval.map(|text| parse_span(&text)).transpose()?;
     let change = Change { eviction, max_bytes, fsync_interval, rate_limit, log_level };
     if change.is_empty() {
         return Err(Error::invalid(format!("the body changes nothing: {FORM}")));
     }
-    Ok(change)
+    Ok((change, scope.unwrap_or_default()))
 }
 
 #[cfg(test)]
@@ -107,7 +110,7 @@ mod tests {
             let error = parse(body.as_bytes()).unwrap_err();
             assert!(error.detail().contains(named), "{body} {error}");
         }
-        let change = parse(b"{\"eviction\":\"wtinylfu\",\"max_memory\":\"1MiB\"}").unwrap();
+        let (change, _) = parse(b"{\"eviction\":\"wtinylfu\",\"max_memory\":\"1MiB\"}").unwrap();
         assert_eq!((change.eviction, change.max_bytes), (Some(Eviction::WTinyLfu), Some(1 << 20)));
     }
 }

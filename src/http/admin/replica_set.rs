@@ -33,6 +33,7 @@ pub(crate) async fn status(State(app): Shared, request: Request) -> Result<Respo
         (None, None) => alone(&app, &request),
     };
     (status["self"], status["replica_set"]) = (app.node.name().into(), app.members.is_some().into());
+    status["format_version"] = app.node.format_version().into();
     if let Some(placement) = app.node.placement() {
         let placement = as_reached(&app, &request, Arc::unwrap_or_clone(placement));
         status["cluster"] = cluster::describe(&placement, app.cluster.as_deref());

@@ -9,6 +9,8 @@
 //! | `GET /v1/log/snapshot/{lsn}/{file}` with `Range: bytes=N-` | 206: the rest of the file |
 //! | `GET /v1/log?after=POSITION[&http=ADDRESS][&resp=ADDRESS]` with `Upgrade` | 101, then `replication::record`; 409 if the histories differ, 410 if the log after the position was pruned |
 //! | `POST /v1/log/successor?http=ADDRESS&data_set=ID&term=N` | another node was promoted: this one takes no more writes |
+//!
+//! An upgraded data set sends its log and its snapshots only to callers whose header `emberkeep-format` says that they read it.
 
 use std::{task::Poll, time::Duration};
 
@@ -30,11 +32,12 @@ use crate::{
         server::guarded::take_over,
     },
     node::{
-        Lsn,
+        Lsn, Node,
         access::Pass,
         error::{Code, Error},
         replication::{Advertised, REMOVED},
         run_blocking,
+        upgrade::{FORMAT_HEADER, FORMAT_MAX, TOO_NEW},
     },
     replication::{
         record::PROTOCOL,
@@ -89,6 +92,8 @@ pub(crate) async fn snapshot(State(app): Shared, request: Request) -> Result<Res
     let query = Query::parse(request.uri().query(), &["after"])?;
     let after = query.text("after")?.map_or(Some(0), |after| after.parse().ok());
     let after = Lsn(after.ok_or_else(|| Error::invalid("after must be a log sequence number"))?);
+    let is_old = is_old(&request);
+    refuse_old(&app.node, is_old)?;
     let description = if request.headers().get("prefer").is_some_and(|prefer| prefer == "respond-async") {
         let Poll::Ready(description) = app.source.verified_snapshot(after).await else {
             return Ok(reply(StatusCode::ACCEPTED, Body::empty()));
@@ -101,6 +106,8 @@ pub(crate) async fn snapshot(State(app): Shared, request: Request) -> Result<Res
         tokio::spawn(async move { source.forget_snapshots().await });
         description
     };
+    // The format may have changed while the snapshot was taken.
+    refuse_old(&app.node, is_old)?;
     Ok(match description {
         Some(bytes) => reply(StatusCode::OK, Body::from(bytes)),
         None => reply(StatusCode::NO_CONTENT, Body::empty()),
@@ -152,13 +159,15 @@ pub(crate) async fn log(State(app): Shared, mut request: Request) -> Result<Resp
     let resp = address("resp")?;
     let replica = address("http")?.map(|http| Advertised { http, resp });
     upgrade::check(&request, PROTOCOL)?;
+    let is_old = is_old(&request);
+    refuse_old(&app.node, is_old)?;
     let (source, place) = (app.source.clone(), app.source.place()?);
     let log = run_blocking(move || source.log(after)).await?;
     let reader = Reader { replica, pass: request.extensions().get::<Pass>().cloned() };
     let source = app.source.clone();
     Ok(upgrade::switch(&mut request, PROTOCOL, move |io| {
         let open = move || take_over(io);
-        if let Err(error) = source::ship_in_thread(source, open, log, reader, place) {
+        if let Err(error) = source::ship_in_thread_to(source, open, log, (reader, is_old), place) {
             tracing::warn!("a replica cannot be served: {error}");
         }
     }))
@@ -174,6 +183,17 @@ pub(crate) async fn successor(State(app): Shared, request: Request) -> Result<Re
     let node = app.node.clone();
     run_blocking(move || node.succeeded_by(address, &data_set, term)).await?;
     Ok(reply(StatusCode::NO_CONTENT, Body::empty()))
+}
+
+/// Whether the caller cannot read the latest format.
+fn is_old(request: &Request) -> bool {
+    let format = request.headers().get(FORMAT_HEADER).and_then(|format| format.to_str().ok()?.parse().ok());
+    format < Some(FORMAT_MAX)
+}
+
+/// Not `NeedsUpgrade`: a replica takes its status 409 for a fork, and would advise to discard data.
+fn refuse_old(node: &Node, is_old: bool) -> Result<()> {
+    if is_old && node.is_upgraded() { Err(Error::invalid(TOO_NEW).into()) } else { Ok(()) }
 }
 
 pub(crate) fn remote_host(request: &Request) -> String {

@@ -41,6 +41,8 @@ pub struct Replica {
 #[derive(Debug)]
 struct Connected {
     at: Advertised,
+    /// Its release cannot read the latest format.
+    is_old: bool,
     lsn: Lsn,
     /// Bytes of the log that it lacked when this node had written `log_bytes`.
     missing_bytes: u64,
@@ -98,7 +100,7 @@ impl Node {
 
     /// Adds a replica that has connected. It has everything up to `lsn`, and lacks `missing_bytes` of the log. Returns its
     /// number.
-    pub(crate) fn replica_joined(&self, at: Advertised, lsn: Lsn, missing_bytes: u64) -> u64 {
+    pub(crate) fn replica_joined(&self, at: Advertised, lsn: Lsn, missing_bytes: u64, is_old: bool) -> u64 {
         let mut replicas = self.replication.replicas();
         // The same replica may have an older connection, whose end was not noticed. It must not count as a second replica.
         replicas.connected.retain(|_, known| known.at.http != at.http);
@@ -106,6 +108,7 @@ impl Node {
         let id = replicas.next;
         let connected = Connected {
             at,
+            is_old,
             lsn,
             missing_bytes,
             log_bytes: self.engine.stats().log_bytes,
@@ -115,6 +118,13 @@ impl Node {
         };
         replicas.connected.insert(id, connected);
         id
+    }
+
+    /// The connected replicas that cannot read the latest format, each as a part of an error.
+    pub(crate) fn old_replicas(&self) -> Vec<String> {
+        let replicas = self.replication.replicas();
+        let old = replicas.connected.values().filter(|replica| replica.is_old);
+        old.map(|replica| format!("the replica {} runs an earlier release", replica.at.http)).collect()
     }
 
     /// Records that this node has announced everything up to `lsn` to a replica.
@@ -183,10 +193,10 @@ mod tests {
     fn a_replica_counts_once_even_if_its_dead_connection_is_still_there() {
         let node = Node::simulated();
         let at = |text: &str| Advertised { http: text.parse().unwrap(), resp: None };
-        let dead = node.replica_joined(at("b:1"), Lsn(0), 0);
-        let alive = node.replica_joined(at("b:1"), Lsn(0), 0);
+        let dead = node.replica_joined(at("b:1"), Lsn(0), 0, false);
+        let alive = node.replica_joined(at("b:1"), Lsn(0), 0, false);
         assert_eq!(node.replicas_with(Lsn(0)), 1);
-        node.replica_joined(at("c:1"), Lsn(0), 0);
+        node.replica_joined(at("c:1"), Lsn(0), 0, false);
         node.replica_confirmed(alive, Lsn(1), 10);
         // Reports of the dead connection have no effect.
         node.replica_confirmed(dead, Lsn(2), 10);

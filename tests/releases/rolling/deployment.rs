@@ -78,6 +78,21 @@ impl Deployment {
         self.rejoin(node, binary);
     }
 
+    /// Stops a node, sees that the binary `old` refuses its directory, and starts it with `new`.
+    pub fn expect_refusal(&mut self, node: usize, old: &Path, new: &Path) {
+        self.nodes[node].stop();
+        self.nodes[node].start(old);
+        self.nodes[node].wait_refused();
+        let output = self.nodes[node].output();
+        assert!(output.contains("newer version"), "{output}");
+        self.rejoin(node, new);
+    }
+
+    /// The first line of the reply to a command.
+    pub fn redis(&self, node: usize, line: &str) -> String {
+        self.admin.redis(self.nodes[node].redis.address, line).unwrap()
+    }
+
     pub fn transfer_to(&mut self, node: usize) {
         self.make_leader(node);
         self.settle();
@@ -201,7 +216,7 @@ impl Deployment {
         self.written.push(written);
     }
 
-    fn ask(&mut self, node: usize, method: &str, target: &str, body: &[u8]) -> Result<Value, String> {
+    pub fn ask(&mut self, node: usize, method: &str, target: &str, body: &[u8]) -> Result<Value, String> {
         let reply = self.admin.request(self.nodes[node].http.address, method, target, "ONE", body)?;
         Ok(serde_json::from_slice(&reply.body).unwrap())
     }

@@ -4,7 +4,7 @@
 use std::{
     collections::BTreeMap,
     fs,
-    io::{self, Read, Write},
+    io::{self, BufRead, BufReader, Read, Write},
     net::{SocketAddr, TcpStream},
     path::Path,
     sync::Arc,
@@ -62,6 +62,14 @@ impl Https {
         let mut request = Vec::new();
         write_request(&mut request, method, target, &headers, body);
         successful(self.exchange(to, &request).map_err(|e| e.to_string())?)
+    }
+
+    /// Sends a command to a Redis port. Returns the first line of its reply.
+    pub fn redis(&self, to: SocketAddr, line: &str) -> io::Result<String> {
+        let mut stream = self.connect(to)?;
+        write!(stream, "AUTH {}\r\n{line}\r\n", self.key)?;
+        stream.flush()?;
+        BufReader::new(stream).lines().nth(1).ok_or(io::ErrorKind::UnexpectedEof)?
     }
 
     fn exchange(&mut self, to: SocketAddr, request: &[u8]) -> io::Result<Reply> {

@@ -14,7 +14,7 @@ use std::{
 };
 
 use self::deployment::{Deployment, members};
-use crate::support::process::binary;
+use crate::support::{process::binary, wait::wait_for};
 
 #[test]
 #[ignore = "needs EMBERKEEP_RELEASE_BINARY"]
@@ -22,6 +22,7 @@ fn a_set_upgrades_node_by_node() {
     let old = release();
     let mut nodes = Deployment::start(1, &old);
     upgrade_set(&mut nodes, 0, &old);
+    open_gate(&mut nodes, &old);
     nodes.verify();
 }
 
@@ -34,7 +35,12 @@ fn a_cluster_of_two_sets_upgrades_node_by_node() {
     // Slots move from the upgraded set to the old one, and back.
     nodes.weigh_second_set(2);
     nodes.weigh_second_set(1);
+    let refused = nodes.ask(0, "POST", "/cluster/upgrade", b"").unwrap_err();
+    assert!(refused.contains("set 2 was not upgraded"), "{refused}");
+    // Strings still move from a set with the new format to an old one.
+    nodes.weigh_second_set(2);
     upgrade_set(&mut nodes, 1, &old);
+    wait_for("the upgrade", || nodes.ask(0, "POST", "/cluster/upgrade", b""));
     nodes.verify();
 }
 
@@ -62,6 +68,38 @@ fn upgrade_set(nodes: &mut Deployment, set: usize, old: &Path) {
     // The primary goes last, and hands over when it stops.
     nodes.transfer_to(a);
     nodes.restart(a, new);
+}
+
+/// Begins with a set whose nodes all run this version, and have taken no collection.
+fn open_gate(nodes: &mut Deployment, old: &Path) {
+    let [a, _, c] = members(0);
+    nodes.restart(c, old);
+    nodes.transfer_to(a);
+    wait_for("the refusal", || {
+        let reply = nodes.redis(a, "HSET hash field value");
+        assert!(reply.starts_with('-'), "{reply}");
+        reply.contains("node2 runs an earlier release").then_some(()).ok_or(reply)
+    });
+    // Partial writes of a long string keep the old format: the release follows them, and starts with them.
+    for line in ["SETBIT bits 1000000 1", "SETBIT bits 7 1", "SETBIT bits 500000 1"] {
+        assert_eq!(nodes.redis(a, line), ":0");
+    }
+    nodes.restart(a, old);
+    for node in [a, c] {
+        nodes.transfer_to(node);
+        assert_eq!(nodes.redis(node, "BITCOUNT bits"), ":3");
+    }
+
+    nodes.restart(a, binary());
+    nodes.restart(c, binary());
+    nodes.transfer_to(a);
+    wait_for("the first collection", || {
+        let reply = nodes.redis(a, "HSET hash field value");
+        reply.starts_with(':').then_some(()).ok_or(reply)
+    });
+    nodes.expect_refusal(c, old, binary());
+    nodes.transfer_to(c);
+    assert_eq!(nodes.redis(c, "HLEN hash"), ":1");
 }
 
 fn release() -> PathBuf {

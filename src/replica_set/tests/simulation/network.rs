@@ -183,6 +183,10 @@ impl links::Network for Wire {
         })
     }
 
+    fn reads_latest_format(&self, _: &Address, _: &str) -> Called<bool> {
+        Box::pin(async { Ok(true) })
+    }
+
     fn hello(&self, at: &Address, own: &str, _: bool) -> Called<Hello> {
         let (from, to, network) = (self.from, self.network.at(&at.to_string()), self.network.clone());
         let own: Address = own.parse().unwrap();

@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 
 use crate::{
     config::units::{parse_span, show_span},
-    node::{DATABASES, Eviction, Fsync, error::Code, live::Change, parse_policy},
+    node::{DATABASES, Fsync, Policy, Scope, error::Code, live::Change},
     resp::{
         command::subcommand::other_subcommand,
         events::notifications::Notifications,
@@ -39,7 +39,12 @@ pub async fn config(shared: &Shared, args: Args<'_>, reply: &mut Reply<'_>) -> D
                 Parameter::Notifications(letters) => Some(letters.clone()),
                 _ => None,
             });
-            let changed = shared.node.change_with(change, letters, "CONFIG SET").await;
+            let scope = own.iter().find_map(|parameter| match parameter {
+                Parameter::Scope(scope) => Some(*scope),
+                _ => None,
+            });
+            let changed =
+                shared.node.change_with(change, scope.unwrap_or_default(), letters, "CONFIG SET").await;
             // This error does not undo the change: the cache is full, and has its new limit.
             if changed.as_ref().err().is_none_or(|error| error.code() == Code::CacheFull) {
                 own.into_iter().for_each(|parameter| set(shared, parameter));
@@ -90,7 +95,7 @@ fn all(shared: &Shared) -> Vec<(&'static str, String)> {
         ("latency-monitor-threshold", shared.latency.threshold_millis().to_string()),
         ("maxclients", shared.settings.connections_max.to_string()),
         ("maxmemory", shared.node.stats().max_bytes.unwrap_or(0).to_string()),
-        ("maxmemory-policy", policy(shared.node.eviction()).to_owned()),
+        ("maxmemory-policy", shared.node.policy().redis_name().to_owned()),
         ("notify-keyspace-events", shared.notifications.letters()),
         ("port", shared.address.port().to_string()),
         ("proto-max-bulk-len", settings.max_value_bytes.to_string()),
@@ -109,10 +114,11 @@ fn failed(name: &[u8], why: &str) -> Fail {
     Fail::Text(format!("ERR CONFIG SET failed (possibly related to argument '{name}') - {why}").into())
 }
 
-/// A parameter of this port and its new value.
+/// A parameter that a [`Change`] lacks, and its new value.
 enum Parameter {
     LatencyThreshold(u64),
     Notifications(String),
+    Scope(Scope),
     SlowFrom(i64),
     SlowLen(usize),
 }
@@ -121,6 +127,7 @@ fn set(shared: &Shared, parameter: Parameter) {
     match parameter {
         Parameter::LatencyThreshold(millis) => shared.latency.set_threshold_millis(millis),
         Parameter::Notifications(_) => shared.take_notifications(),
+        Parameter::Scope(_) => {}
         Parameter::SlowFrom(micros) => {
             shared.node.traffic().slow_log.from_micros.store(micros, Ordering::Relaxed)
         }
@@ -147,9 +154,9 @@ fn parse(shared: &Shared, name: &[u8], value: &[u8], change: &mut Change) -> Res
             return Ok(None);
         }
         w if is(w, "maxmemory-policy") => {
-            let eviction = parse_policy(text).map_err(|error| wrong(error.detail()))?;
-            change.eviction = Some(eviction);
-            return Ok(None);
+            let policy = Policy::parse(text).map_err(|error| wrong(error.detail()))?;
+            change.eviction = Some(policy.eviction);
+            Parameter::Scope(policy.scope)
         }
         w if is(w, "fsync-interval") => {
             change.fsync_interval = Some(parse_span(text).map_err(|error| wrong(error.detail()))?);
@@ -230,16 +237,5 @@ pub fn append_fsync(fsync: Fsync) -> &'static str {
         Fsync::Always => "always",
         Fsync::Interval => "everysec",
         Fsync::Never | Fsync::Off => "no",
-    }
-}
-
-/// The nearest policy of Redis. Clients read it to learn whether the server evicts keys.
-pub fn policy(eviction: Eviction) -> &'static str {
-    match eviction {
-        Eviction::S3Fifo | Eviction::Lfu | Eviction::WTinyLfu => "allkeys-lfu",
-        Eviction::Lru | Eviction::Sieve | Eviction::Fifo | Eviction::Custom => "allkeys-lru",
-        Eviction::Ttl => "volatile-ttl",
-        Eviction::Random => "allkeys-random",
-        Eviction::NoEviction => "noeviction",
     }
 }
