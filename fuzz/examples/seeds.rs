@@ -152,6 +152,9 @@ fn seeds() -> Vec<Seed> {
     for (name, items) in dump_items() {
         add("rdb", name, Some(1), items);
     }
+    for (name, how, bytes) in export_records() {
+        add("export", name, Some(how), bytes);
+    }
     // The target makes commands of any bytes.
     for seed in 0..12u64 {
         add("resp_command", &format!("commands-{seed:02}"), None, &noise(seed, 20 + 40 * seed as usize));
@@ -164,13 +167,26 @@ fn seeds() -> Vec<Seed> {
 }
 
 /// What a dump file of Redis has between its header and its end.
-fn dump_items() -> [(&'static str, &'static [u8]); 5] {
+fn dump_items() -> [(&'static str, &'static [u8]); 8] {
     [
+        ("ziplists", b"\x0e\x01l\x01\x10\x10\0\0\0\x0d\0\0\0\x02\0\0\x01a\x03\xf8\xff\x09\x01h\x07\x01\x01a\x01\x007\xff"),
+        ("listpacks", b"\x11\x01z\x0c\x0c\0\0\0\x02\0\x81a\x02\x07\x01\xff\x0b\x01s\x0a\x02\0\0\0\x01\0\0\0\x07\0"),
+        ("timed-fields", b"\x18\x01h\x09\0\0\0\0\0\0\0\x01\x01\x01a\x017\x17\x01i\x0e\x0e\0\0\0\x03\0\x81a\x02\x07\x01\x09\x01\xff"),
         ("strings", b"\xfe\x03\xfb\x02\x01\xfc\x01\x02\x03\x04\x05\x06\0\0\0\x01k\x01v\0\xc0\x07\xc2\x15\xcd\x5b\x07"),
         ("compressed", b"\0\x01k\xc3\x05\x14\0a\xe0\x0a\0"),
         ("properties", b"\xfa\x03ver\xc0\x07\xf5\x02fn\xf7\x01\x02\x02\x05\x01x\0\xf8\x05\xf9\xff\0\x01k\x01v"),
         ("collections", b"\x01\x01l\x02\x01a\x01b\x05\x01z\x01\x01a\0\0\0\0\0\0\xf8\x3f\x12\x01q\x01\x02\x01a\x10\x01h\x01x"),
         ("stream", b"\x15\x01s\x01\x01i\x01e\x01\x01\0\x01\0\0\0\x01\x01\x01g\x01\0\x01\0\x01\x01c\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0"),
+    ]
+}
+
+/// Lines of JSON, and the body of a binary record.
+fn export_records() -> [(&'static str, u8, &'static [u8]); 4] {
+    [
+        ("hash-line", 0, br#"{"key":"h","type":"hash","elements":[{"field":"f","value64":"_w","expires_at":9}]}"#),
+        ("zset-lines", 0, br#"{"key":"z","type":"zset","more":true,"elements":[{"member":"a","score":1.5}]},{"key":"z","type":"zset","offset":1,"elements":[{"member":"b","score":"inf"}]}"#),
+        ("string-line", 0, br#"{"database":3,"key":"k","value":"v","content_type":"t/x","expires_at":9}"#),
+        ("hash-record", 1, b"\0\0\0\0\0\0\0\0\x01\0\0\0\xff\xff\0\0h\x02\0\0\0\0\0\0\0\0\0\x01f\x01v\x09"),
     ]
 }
 

@@ -19,7 +19,7 @@ use crate::{
     node::error::{Error, Result},
     tool::{
         api_key,
-        export::{self, Exported, Format, Options},
+        export::{self, Dialect, Exported, Format, Options},
         import::address::Address,
     },
 };
@@ -27,7 +27,8 @@ use crate::{
 pub(super) const EXIT_CODES: &str = "\
 Exit codes:
   0 everything is in the file
-  1 the file was written, but keys may be missing: the source is a replica without a primary, or a part of a cluster
+  1 the file was written, but keys may be missing: the source is a replica without a primary, or a part of a cluster;
+    or a very large list kept changing
   2 wrong usage
   5 the server cannot be reached or is not emberkeep, or the file cannot be written: an existing file is unchanged
 ";
@@ -35,11 +36,12 @@ Exit codes:
 pub(super) const ABOUT: &str = "\
 Copies all keys of all databases of a running emberkeep into a file, with their values and expiries. From any node of a cluster it copies the whole cluster.
 
-redis-server and valkey-server load an .rdb file as their dump.rdb. An .ndjson file has one JSON object per line. \
+redis-server and valkey-server load an .rdb file as their dump.rdb; if fields of hashes have TTLs, Valkey needs \
+--format valkey. An .ndjson file has one JSON object per line. \
 `emberkeep import` reads both.
 
 The server can be in use during the export: a key that changes meanwhile has its old or its new value in the file. \
-The file gets its name when it is complete.";
+A hash, set or sorted set above 64 MiB may have elements of both. The file gets its name when it is complete.";
 
 /// The flags of `export`.
 #[derive(Debug, ClapArgs)]
@@ -62,14 +64,17 @@ pub(super) struct ExportFlags {
 enum FormatFlag {
     /// One JSON object per line.
     Ndjson,
-    /// A dump file of Redis.
+    /// A dump file of Redis. Valkey loads it too, unless fields of hashes have TTLs.
     Rdb,
+    /// A dump file of Valkey 9 and later.
+    Valkey,
 }
 
 pub(super) fn run(flags: ExportFlags) -> Result<ExitCode, Failed> {
     let one_set = flags.one_set;
+    let dialect = if let Some(FormatFlag::Valkey) = flags.format { Dialect::Valkey } else { Dialect::Redis };
     let (Exported { keys, bytes, elapsed }, doubt) =
-        export::run_on(&flags.into_options(password()?)?, one_set)?;
+        export::run_on(&flags.into_options(password()?)?, one_set, dialect)?;
     let took = show_span(Duration::from_millis(elapsed.as_millis() as u64));
     // Stdout may be the export itself.
     writeln!(io::stderr(), "{}: exported {keys} keys, {}, in {took}", name::PRODUCT, show_bytes(bytes)).ok();
@@ -88,7 +93,7 @@ impl ExportFlags {
         };
         let given = self.format.map(|format| match format {
             FormatFlag::Ndjson => Format::Ndjson,
-            FormatFlag::Rdb => Format::Rdb,
+            FormatFlag::Rdb | FormatFlag::Valkey => Format::Rdb,
         });
         let format = given.or(by_ending).ok_or_else(|| {
             Error::invalid("the file name does not end in .rdb or .ndjson: choose the format with --format")

@@ -1,4 +1,4 @@
-//! The dump files of Redis (RDB), and the strings in them.
+//! The dump files of Redis (RDB), and the values in them.
 //!
 //! ```text
 //! "REDIS" and four digits, or "VALKEY" and three: the version
@@ -21,20 +21,24 @@
 //! Integers are little-endian; [`string`] has the layout of lengths and strings.
 //!
 //! [`Reader`] trusts no input: it checks every length against a limit, allocates as bytes arrive, and verifies the checksum
-//! at the end. It returns strings. It skips values of other types and reports their type. An unknown type is an error,
-//! because the end of its value is unknown.
+//! at the end. It returns strings, and on request the elements of hashes, lists, sets and sorted sets. It skips other values
+//! and reports their type. An unknown type is an error, because the end of its value is unknown.
 //!
-//! [`Writer`] writes strings only. Every Redis since 5.0 loads its files.
+//! Every Redis since 5.0 and every Valkey loads the files of [`Writer`], unless a field of a hash has a deadline: each product
+//! has its own encoding for that.
 //!
 //! Format: <https://rdb.fnordig.de/file_format.html>.
 
 pub mod checksum;
+pub(crate) mod collection;
+mod packed;
+pub(crate) mod payload;
 mod reader;
 mod skip;
 pub mod string;
 mod writer;
 
-pub(crate) use self::reader::{APPEND_ONLY, TOO_LONG};
+pub(crate) use self::reader::APPEND_ONLY;
 pub use self::{
     reader::{Entry, Reader, Value},
     writer::Writer,

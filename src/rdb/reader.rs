@@ -2,10 +2,13 @@
 
 use std::io::{self, Read};
 
+use emberkeep_storage::{DataType, Element};
+
 use super::{
     AUX, END, EXPIRES_MS, EXPIRES_SECONDS, FREQUENCY, FUNCTION, IDLE, KEY_META, MODULE_AUX, RESIZE_DB,
     SELECT_DB, SLOT_INFO, STRING,
     checksum::Summed,
+    collection::{Decoder, Dialect},
     skip,
     string::{self, array, read_length, wrong},
 };
@@ -15,7 +18,7 @@ const SUMMED_SINCE: u32 = 5;
 /// The length of the mark behind a file that was piped from a server.
 const MARK_LEN: usize = 40;
 /// The type of a string that was skipped because of its length.
-pub(crate) const TOO_LONG: &str = "long string";
+const TOO_LONG: &str = "long string";
 /// Why no part of an append-only file is read.
 pub(crate) const APPEND_ONLY: &str = "it belongs to an append-only file of Redis, whose commands hold the latest writes: start \
                                       the server on it, and import from that server";
@@ -29,10 +32,13 @@ pub struct Reader<R> {
     /// Longer values are skipped.
     value_len_max: u64,
     /// The length of the last one that was skipped.
-    skipped_len: u64,
+    skipped_len: Option<u64>,
     db: u32,
     /// The end is read and verified.
     is_over: bool,
+    reads_collections: bool,
+    /// That of the last entry.
+    collection: Option<Decoder>,
 }
 
 /// A key with its value.
@@ -53,7 +59,7 @@ pub struct Entry {
 pub enum Value {
     /// A string.
     Text(Vec<u8>),
-    /// A skipped value, with its type.
+    /// Another value, with its type. See [`Reader::read_collections`].
     Other(&'static str),
 }
 
@@ -74,9 +80,11 @@ impl<R: Read> Reader<R> {
             version,
             is_valkey,
             value_len_max: string::LEN_MAX,
-            skipped_len: 0,
+            skipped_len: None,
             db: 0,
             is_over: false,
+            reads_collections: false,
+            collection: None,
         })
     }
 
@@ -85,9 +93,30 @@ impl<R: Read> Reader<R> {
         self.value_len_max = len_max;
     }
 
-    /// The length of the last string that was too long.
-    pub(crate) fn skipped_len(&self) -> u64 {
-        self.skipped_len
+    /// The length of a string of the last entry that was too long.
+    pub(crate) fn skipped_len(&self) -> Option<u64> {
+        self.collection.as_ref().map_or(self.skipped_len, |collection| collection.skipped_len)
+    }
+
+    /// From now on an entry with a hash, a list, a set or a sorted set is returned before its value is read, so that
+    /// [`next_element`](Self::next_element) can read that.
+    pub fn read_collections(&mut self) {
+        self.reads_collections = true;
+    }
+
+    /// The type of the last entry, if its elements can be read.
+    pub fn data_type(&self) -> Option<DataType> {
+        self.collection.as_ref().map(|collection| collection.data_type)
+    }
+
+    /// The next element of the last entry. Its deadline is in milliseconds since 1970, and may be in the past.
+    ///
+    /// # Errors
+    /// As [`next_entry`](Self::next_entry).
+    pub fn next_element(&mut self) -> io::Result<Option<Element<'_>>> {
+        let Some(collection) = &mut self.collection else { return Ok(None) };
+        let begin = self.input.offset;
+        collection.next(&mut self.input).map_err(|e| placed(e, begin))
     }
 
     /// The next entry. `None` at the end, after the checksum is verified.
@@ -95,6 +124,8 @@ impl<R: Read> Reader<R> {
     /// # Errors
     /// `InvalidData` if the file is damaged, `Unsupported` for an unknown type; both with the offset.
     pub fn next_entry(&mut self) -> io::Result<Option<Entry>> {
+        while self.next_element()?.is_some() {}
+        (self.collection, self.skipped_len) = (None, None);
         let mut expires = None;
         while !self.is_over {
             let begin = self.input.offset;
@@ -149,11 +180,16 @@ impl<R: Read> Reader<R> {
         };
         let input = &mut self.input;
         let key = string::read(input, self.value_len_max)?;
+        if self.reads_collections {
+            let dialect = if self.is_valkey { Dialect::Valkey } else { Dialect::Redis };
+            self.collection = Decoder::begin(kind, dialect, input, self.value_len_max)?;
+        }
         let value = match other {
+            Some(name) if self.collection.is_some() => Value::Other(name),
             None => match string::read_or_skip(input, self.value_len_max, string::LEN_MAX)? {
                 Ok(value) => Value::Text(value),
                 Err(len) => {
-                    self.skipped_len = len;
+                    self.skipped_len = Some(len);
                     Value::Other(TOO_LONG)
                 }
             },

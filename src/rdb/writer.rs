@@ -2,10 +2,19 @@
 
 use std::io::{self, Write};
 
-use super::{END, EXPIRES_MS, RESIZE_DB, SELECT_DB, STRING, checksum::Summed, string};
+use emberkeep_storage::Element;
+
+use super::{
+    END, EXPIRES_MS, RESIZE_DB, SELECT_DB, STRING,
+    checksum::Summed,
+    collection::{Dialect, Encoder},
+    string,
+};
 
 /// The first version with a fixed byte order of times. Redis 5.0 and later load it.
 const HEADER: &[u8] = b"REDIS0009";
+/// Valkey reads its own types only behind this one.
+const VALKEY_HEADER: &[u8] = b"VALKEY080";
 
 /// A dump file that is being written. It is complete after [`Writer::finish`].
 #[derive(Debug)]
@@ -19,8 +28,13 @@ impl<W: Write> Writer<W> {
     /// # Errors
     /// Those of `out`, here and below.
     pub fn new(out: W) -> io::Result<Writer<W>> {
+        Writer::of_dialect(out, Dialect::Redis)
+    }
+
+    /// The same, for a file whose encoders have this dialect.
+    pub(crate) fn of_dialect(out: W, dialect: Dialect) -> io::Result<Writer<W>> {
         let mut out = Summed::new(out);
-        out.write_all(HEADER)?;
+        out.write_all(if dialect == Dialect::Valkey { VALKEY_HEADER } else { HEADER })?;
         Ok(Writer { out })
     }
 
@@ -36,13 +50,32 @@ impl<W: Write> Writer<W> {
     /// Adds a string to the database; `expires` is in milliseconds since 1970. Redis refuses a file that
     /// has the same key twice.
     pub fn entry(&mut self, key: &[u8], value: &[u8], expires: Option<u64>) -> io::Result<()> {
+        self.key(STRING, key, expires)?;
+        string::write(&mut self.out, value)
+    }
+
+    /// Adds a collection. As many elements as `encoder` says must follow.
+    pub(crate) fn collection(
+        &mut self,
+        key: &[u8],
+        encoder: &Encoder,
+        expires: Option<u64>,
+    ) -> io::Result<()> {
+        self.key(encoder.kind(), key, expires)?;
+        encoder.begin(&mut self.out)
+    }
+
+    pub(crate) fn element(&mut self, encoder: &Encoder, element: &Element<'_>) -> io::Result<()> {
+        encoder.element(&mut self.out, element)
+    }
+
+    fn key(&mut self, kind: u8, key: &[u8], expires: Option<u64>) -> io::Result<()> {
         if let Some(at) = expires {
             self.out.write_all(&[EXPIRES_MS])?;
             self.out.write_all(&at.to_le_bytes())?;
         }
-        self.out.write_all(&[STRING])?;
-        string::write(&mut self.out, key)?;
-        string::write(&mut self.out, value)
+        self.out.write_all(&[kind])?;
+        string::write(&mut self.out, key)
     }
 
     /// Writes the end and the checksum.

@@ -3,6 +3,7 @@
 
 #![expect(clippy::disallowed_methods, reason = "these tests look at real files from outside")]
 
+mod collections;
 mod fake;
 pub mod files;
 
@@ -128,14 +129,15 @@ fn lifetimes_are_kept_by_the_clock_of_the_target() {
 }
 
 #[test]
-fn what_is_no_string_is_counted_and_named_and_no_failure() {
+fn a_type_that_is_not_copied_is_counted_and_named_and_no_failure() {
     let place = Place::new();
-    place.source.put(0, "jobs", Item { kind: "list", ..Item::text("") });
-    place.source.put(0, "user", Item { kind: "hash", ..Item::text("") });
+    place.source.put(0, "jobs", Item { kind: "stream", ..Item::text("") });
+    place.source.put(0, "user", Item { kind: "ReJSON-RL", ..Item::text("") });
     place.source.put(0, "text", Item::text("x"));
-    place
-        .import(&[])
-        .is(0, &["copied         1 keys", "1 of type list", "1 of type hash", "db0 \"jobs\" (list)"]);
+    place.import(&[]).is(
+        0,
+        &["copied         1 keys", "1 of type stream", "1 of type ReJSON-RL", "db0 \"jobs\" (stream)"],
+    );
 }
 
 #[test]

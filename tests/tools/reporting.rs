@@ -3,6 +3,10 @@
 use std::fs;
 
 use super::{Place, contents, flip_a_bit, request, run};
+use crate::resp::{
+    fixture::redis_address,
+    wire::{Client, ValueExt},
+};
 
 #[test]
 fn after_a_kill_every_tool_reads_the_log_and_changes_nothing() {
@@ -198,4 +202,37 @@ fn what_is_not_ours_is_refused_and_wrong_usage_is_told() {
         run(arguments).is(2, &[]);
     }
     run(&["wal", "repair", "--help"]).is(0, &["Exit codes", "--yes", "lost/"]);
+}
+
+#[test]
+fn collections_and_edits_are_shown_by_their_meaning_and_their_elements_only_on_request() {
+    let place = Place::new();
+    let mut server = place.serve();
+    let mut client = Client::connect(redis_address(&mut server));
+    for line in [
+        "HSET h secret1 secret2",
+        "HSET h secret3 secret4",
+        "HDEL h secret1",
+        "RPUSH l secret5",
+        "LPUSH l secret6",
+    ] {
+        client.say(line).int();
+    }
+    server.kill();
+    for flags in [&["wal", "dump"][..], &["wal", "dump", "--json"]] {
+        assert!(!place.tool(flags).is(0, &["hash", "splice"]).out.contains("secret"));
+    }
+    let shown = [
+        r#"type=hash count=1 ["secret1"="secret2"]"#,
+        "(remove secret1)",
+        r#"at=0 removed=0 count=1 ["secret6"]"#,
+    ];
+    place.tool(&["wal", "dump", "--values"]).is(0, &shown);
+    let lines = place.tool(&["wal", "dump", "--values", "--json", "--key", "h"]).json();
+    let change = &lines[1]["changes"][0];
+    assert_eq!((&change["change"], &change["base"]), (&"edit".into(), &lines[0]["lsn"]));
+    assert_eq!(
+        change["steps"],
+        serde_json::json!([{"step": "insert", "element": {"field": "secret3", "value": "secret4"}}])
+    );
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use emberkeep_client::resp::{Value, write_command};
 use emberkeep_storage::inner::random::Random;
 
+use super::collections;
 use crate::support::client::Connection;
 
 /// The checksum of the value and the expiry (-1: none), by database and key.
@@ -28,7 +29,7 @@ fn pipeline(connection: &mut Connection, commands: impl IntoIterator<Item = Vec<
     (0..count).map(|_| connection.value().unwrap()).collect()
 }
 
-/// Writes small keys of every kind, and so many incompressible values of [`BULK_LEN`].
+/// Writes small strings of every kind, and so many incompressible values of [`BULK_LEN`].
 pub fn fill(connection: &mut Connection, bulk: usize) -> Contents {
     let mut random = Random::from_seed([7; 32]);
     // Larger than the window of a compressor.
@@ -60,6 +61,19 @@ pub fn fill(connection: &mut Connection, bulk: usize) -> Contents {
     contents
 }
 
+/// Writes small and large collections of each type. `timed`: some fields get deadlines.
+pub fn add_collections(connection: &mut Connection, timed: bool) -> Contents {
+    let db = DATABASES[1];
+    connection.command(&["SELECT", &db.to_string()]).unwrap();
+    let keys = collections::fill(connection, timed);
+    let entry = |key: Vec<u8>| {
+        let Value::Int(expires) = connection.command(&[b"PEXPIRETIME", &key[..]]).unwrap() else { panic!() };
+        let checksum = collections::checksum(connection, &key);
+        ((db, key), (checksum, expires))
+    };
+    keys.into_iter().map(entry).collect()
+}
+
 /// All keys of these primaries. No key may be on two of them.
 pub fn read(primaries: impl IntoIterator<Item = Connection>) -> Contents {
     let mut contents = Contents::new();
@@ -71,15 +85,16 @@ pub fn read(primaries: impl IntoIterator<Item = Connection>) -> Contents {
                 for (key, replies) in
                     keys.iter().zip(pipeline(&mut connection, keys.iter().flat_map(both)).chunks(2))
                 {
-                    match replies {
-                        [Value::Bulk(value), Value::Int(expires)] => {
-                            let twin = contents.insert((db, key.clone()), (crc32fast::hash(value), *expires));
-                            assert_eq!(twin, None, "{}", key.escape_ascii());
+                    let found = match replies {
+                        [Value::Bulk(value), Value::Int(expires)] => (crc32fast::hash(value), *expires),
+                        [Value::Error(why), Value::Int(expires)] if why.starts_with("WRONGTYPE") => {
+                            (collections::checksum(&mut connection, key), *expires)
                         }
                         // A set deletes the keys of a slot some time after it has given the slot away.
-                        [Value::Error(why), _] if why.starts_with("MOVED") => {}
+                        [Value::Error(why), _] if why.starts_with("MOVED") => continue,
                         _ => panic!("{}: {replies:?}", key.escape_ascii()),
-                    }
+                    };
+                    assert_eq!(contents.insert((db, key.clone()), found), None, "{}", key.escape_ascii());
                 }
             }
         }

@@ -17,10 +17,10 @@ use crate::support::{
 
 const PRODUCTS: [&str; 2] = ["redis", "valkey"];
 
+/// Types that are not copied.
+const OF_BOTH: &str =
+    "XADD s 1-1 f v | XADD s 2-1 f v | XGROUP CREATE s g 0 | XREADGROUP GROUP g c COUNT 2 STREAMS s >";
 /// Types and encodings that are newer than Redis 7.2.
-const OF_BOTH: &str = "HSET h1 f v g w | HPEXPIREAT h1 4102444800000 FIELDS 1 f | CONFIG SET hash-max-listpack-entries 0
-    HSET h2 f v g w | HPEXPIREAT h2 4102444800000 FIELDS 1 f | XADD s 1-1 f v | XADD s 2-1 f v | XGROUP CREATE s g 0
-    XREADGROUP GROUP g c COUNT 2 STREAMS s > | RPUSH l a | SADD set a | ZADD z 1 a";
 const OF_REDIS: &str =
     "XNACK s g FAIL IDS 1 1-1 | XADD s IDMP producer id * f v | ARSET array 5 a 7 1.5 | ARINSERT array b";
 
@@ -66,43 +66,88 @@ fn their_dumps_are_imported_from_a_file_and_from_a_pipe_and_they_load_ours() {
     for product in PRODUCTS {
         let site = Site::new(Security::Plain);
         let server = Foreign::start(&site, product, "--repl-diskless-sync-delay 0");
-        let filled = contents::fill(&mut server.connect(), 5);
+        let mut untimed = contents::fill(&mut server.connect(), 5);
+        untimed.extend(contents::add_collections(&mut server.connect(), false));
         // Valkey pipes an old format, which lacks the new types.
         let piped = Command::new(format!("{product}-cli"))
             .args(["-p", &server.port.to_string(), "--rdb", "-"])
             .output();
         fs::write(site.path("piped.rdb"), piped.unwrap().stdout).unwrap();
+        server.run("FLUSHALL");
+        let mut timed = contents::fill(&mut server.connect(), 5);
+        timed.extend(contents::add_collections(&mut server.connect(), true));
         server.run(OF_BOTH);
         server.run(if product == "redis" { OF_REDIS } else { "PING" });
         eventually(|| server.run("INFO persistence").contains("rdb_bgsave_in_progress:0"));
         server.run("SAVE");
-        for source in [&*format!("redis://127.0.0.1:{}", server.port), "dump.rdb", "piped.rdb"] {
+        let (address, own_format) =
+            (format!("redis://127.0.0.1:{}", server.port), product.replace("redis", "rdb"));
+        for (source, filled, format) in
+            [(&*address, &timed, ""), ("dump.rdb", &timed, &*own_format), ("piped.rdb", &untimed, "rdb")]
+        {
             let node = site.start("a", &["--memory-only"]);
             site.run(&format!("import {source} --to {}", node.at.redis_url()))
-                .is(0, if source == "piped.rdb" { &[] } else { &["2 of type hash", "1 of type stream"] });
+                .is(0, if source == "piped.rdb" { &[] } else { &["1 of type stream"] });
             let found = contents::read([node.at.redis()]);
-            compare(
-                source,
-                if source.contains(':') { contents::without_drift(found, &filled) } else { found },
-                &filled,
-                0,
-            );
-            site.run(&format!("export ours.rdb --from {}", node.at.redis_url())).is(0, &[]);
+            if format.is_empty() {
+                compare(source, contents::without_drift(found, filled), filled, 0);
+                continue;
+            }
+            compare(source, found, filled, 0);
+            site.run(&format!("export ours.rdb --format {format} --from {}", node.at.redis_url())).is(0, &[]);
+            let loaded = Foreign::start(&site, product, "--dbfilename ours.rdb");
+            eventually(|| matches!(loaded.connect().command(&["DBSIZE"]), Ok(Value::Int(_))));
+            compare("our export", contents::read([loaded.connect()]), filled, 0);
         }
-        let loaded = Foreign::start(&site, product, "--dbfilename ours.rdb");
-        eventually(|| matches!(loaded.connect().command(&["DBSIZE"]), Ok(Value::Int(_))));
-        compare("our export", contents::read([loaded.connect()]), &filled, 0);
+    }
+}
 
-        let Value::Bulk(payload) = server.connect().command(&["DUMP", "bulk:1"]).unwrap() else { panic!() };
-        let node = site.start("a", &["--memory-only"]);
-        assert_eq!(
-            node.at.redis().command(&[b"RESTORE", &b"a"[..], b"0", &payload]).unwrap().to_string(),
-            "+OK"
-        );
-        assert_eq!(
-            node.at.redis().command(&["GET", "a"]).unwrap(),
-            server.connect().command(&["GET", "bulk:1"]).unwrap()
-        );
+#[test]
+#[ignore = "needs Redis 8 and Valkey 9: .ci/run foreign"]
+fn without_dump_their_collections_are_read_in_pages() {
+    for product in PRODUCTS {
+        let site = Site::new(Security::Plain);
+        let (server, node) = (Foreign::start(&site, product, ""), site.start("a", &["--memory-only"]));
+        let filled = contents::add_collections(&mut server.connect(), true);
+        server.run("ACL SETUSER reader on >secret ~* +@read +@connection +@transaction +info -dump -memory");
+        site.run(&format!(
+            "import redis://reader:secret@127.0.0.1:{} --to {}",
+            server.port,
+            node.at.redis_url()
+        ))
+        .is(0, &["8 keys"]);
+        compare(product, contents::without_drift(contents::read([node.at.redis()]), &filled), &filled, 0);
+    }
+}
+
+#[test]
+#[ignore = "needs Redis 8 and Valkey 9: .ci/run foreign"]
+fn their_payloads_are_restored_and_they_restore_ours() {
+    for product in PRODUCTS {
+        let site = Site::new(Security::Plain);
+        let (server, node) = (Foreign::start(&site, product, ""), site.start("a", &["--memory-only"]));
+        let (mut theirs, mut ours) = (server.connect(), node.at.redis());
+        ours.command(&["SELECT", "7"]).unwrap();
+        // Redis does not read Valkey's encoding of deadlines, which `DUMP` has.
+        for timed in [true, false] {
+            server.run("FLUSHALL | SELECT 7 | SADD numbers 1 -70000 | SET string 12345");
+            contents::add_collections(&mut theirs, timed);
+            let filled = contents::read([server.connect()]);
+            let copy = |from: &mut Connection, to: &mut Connection| {
+                for ((_, key), (_, expires)) in &filled {
+                    let Value::Bulk(payload) = from.command(&[b"DUMP", &key[..]]).unwrap() else { panic!() };
+                    let end = expires.max(&0).to_string();
+                    let words = [&b"RESTORE"[..], key, end.as_bytes(), &payload, b"ABSTTL", b"REPLACE"];
+                    assert_eq!(to.command(&words).unwrap().to_string(), "+OK", "{}", key.escape_ascii());
+                }
+            };
+            copy(&mut theirs, &mut ours);
+            compare("their payloads", contents::read([node.at.redis()]), &filled, 0);
+            if product == "valkey" || !timed {
+                copy(&mut ours, &mut theirs);
+                compare("our payloads", contents::read([server.connect()]), &filled, 0);
+            }
+        }
     }
 }
 

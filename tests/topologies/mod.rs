@@ -4,6 +4,7 @@
 
 mod backups;
 mod bucket;
+mod collections;
 mod contents;
 mod deployment;
 mod foreign;
@@ -67,7 +68,8 @@ impl Trial {
     fn begin(site: Site, topology: Topology, bulk: usize) -> Trial {
         let (live, seed, load) =
             (Deployment::start(&site, topology), site.start("seed", &["--memory-only"]), Load::default());
-        let filled = contents::fill(&mut seed.at.redis(), bulk);
+        let mut filled = contents::fill(&mut seed.at.redis(), bulk);
+        filled.extend(contents::add_collections(&mut seed.at.redis(), true));
         let line = format!("import {} --to {}", seed.at.redis_url(), live.entry().redis_url());
         let run = live.busy(&load, || site.run(&line).is(0, &[]));
         let mut imported = live.contents();

@@ -2,18 +2,22 @@
 //!
 //! A name is a bare file name inside `<data_dir>/exports`. Its ending selects the format: `.json` for people and `jq`, `.hfs`
 //! for machines (checksummed). Entries are streamed in both directions: memory holds one page of shared entries, or one record.
-//! Values are not compressed.
+//! Values are not compressed. A large collection has several records, which show it at one moment.
 //!
 //! Saving writes a temporary file, syncs it, renames it and syncs the directory: a crash leaves
 //! the old file or the new one, and perhaps a temporary file that the next save removes. Loading
 //! reads the file twice: first to verify all of it, then to store it. A damaged file loads
-//! nothing.
+//! nothing. A large collection is stored in several transactions: clients see it grow, and a crash may leave its beginning.
 //!
 //! An export is not a snapshot: concurrent writes may or may not be in it, and recovery never uses it.
 
 mod binary;
+mod elements;
 mod file;
 mod json;
+mod line;
+mod load;
+mod part;
 
 use std::{
     borrow::Cow,
@@ -23,14 +27,24 @@ use std::{
 };
 
 use emberkeep_storage::{
-    Commit, Condition, Cursor, Engine, ErrorKind, Expiry, Key, PutOutcome, UnixMillis, Write,
+    Cursor, Element, Engine, Entry, Key, Moment, UnixMillis,
     limits::{KEY_LEN_MAX, VALUE_LEN_MAX},
     vfs::Vfs,
 };
 
+use self::{
+    binary::Version,
+    elements::PART_BYTES,
+    load::{Storing, verify},
+};
+pub(crate) use self::{
+    elements::Elements,
+    line::{element_json, read_item, write_part},
+    part::{Item, Part, Sequence},
+};
 pub use self::{
     file::NewFile,
-    json::{read_line, write_line},
+    line::{read_line, write_line},
 };
 use super::{
     DATABASES,
@@ -108,7 +122,7 @@ pub struct Loaded {
     pub expired_skipped: u64,
 }
 
-/// One entry in a file.
+/// One string in a file.
 #[derive(Debug)]
 pub struct Record<'a> {
     /// The database that a client of Redis selects for it.
@@ -124,7 +138,7 @@ pub struct Record<'a> {
 }
 
 /// Called for each record.
-type Visit<'v> = dyn FnMut(Record<'_>) -> Result<()> + 'v;
+type Visit<'v> = dyn FnMut(Item<'_>) -> Result<()> + 'v;
 
 /// The directory of exports.
 pub(crate) struct Exports {
@@ -147,6 +161,16 @@ impl Exports {
     }
 
     pub(super) fn save(&self, engine: &Engine, name: &ExportName) -> Result<Saved> {
+        // The version comes first in the file, and only the whole scan shows that there is no collection.
+        match self.save_as(engine, name, Version::Strings) {
+            Err(error) if error.code() == Code::NeedsUpgrade => {
+                self.save_as(engine, name, Version::Collections)
+            }
+            saved => saved,
+        }
+    }
+
+    fn save_as(&self, engine: &Engine, name: &ExportName, version: Version) -> Result<Saved> {
         let (vfs, dir) = (&*self.vfs, self.dir());
         make_dir(vfs, &self.data_dir)?;
         make_dir(vfs, &dir)?;
@@ -156,12 +180,13 @@ impl Exports {
             NewFile::create(vfs, &dir, &name.name, &temporary).map_err(|e| failed("create", &dir, e))?;
         let keys = match name.format {
             Format::Json => json::write(&mut file, |each| entries(engine, each)),
-            Format::Binary => binary::write(&mut file, |each| entries(engine, each)),
+            Format::Binary => binary::write(&mut file, version, |each| entries(engine, each)),
         }?;
         let bytes = file.publish().map_err(|e| failed("publish", &dir, e))?;
         Ok(Saved { keys, bytes })
     }
 
+    /// Fails with `NeedsUpgrade`, before it stores anything, if the file has a collection and the data set cannot hold one.
     pub(super) fn load(&self, engine: &Engine, name: &ExportName) -> Result<Loaded> {
         let dir = self.dir();
         check_kind(&*self.vfs, &dir, name)?;
@@ -170,27 +195,39 @@ impl Exports {
         let len_max = record_len_max(settings.max_key_bytes, settings.max_value_bytes);
         let read = |visit: &mut Visit<'_>| -> Result<()> {
             let mut source = file::open(&*self.vfs, &path).map_err(|e| failed("open", &path, e))?;
-            match name.format {
-                Format::Json => json::read(&mut source, len_max, visit),
-                Format::Binary => binary::read(&mut source, len_max, visit),
-            }
+            read_items(name.format, &mut source, len_max, visit)
         };
-        let mut number = 0u64;
-        read(&mut |record| {
+        let (mut number, mut has_collections) = (0u64, false);
+        read(&mut |item| {
             number += 1;
-            verify(engine, &record).map_err(|why| damaged(format!("{why}, record={number}")))
+            has_collections |= matches!(item, Item::Part(_));
+            verify(engine, &item).map_err(|why| damaged(format!("{why}, record={number}")))
         })
         .map_err(|e| Error::new(e.code(), format!("nothing was loaded: {}", e.detail())))?;
-        let mut storing = Storing { engine, loaded: Loaded::default(), last: None };
-        match read(&mut |record| storing.store(&record)) {
-            Ok(()) => storing.finish(),
-            // An error of the disk or the log, or the file was changed between the two passes.
-            Err(e) => Err(Error::new(
-                e.code(),
-                format!("only a part was loaded: {}, keys={}", e.detail(), storing.loaded.keys),
-            )),
+        if has_collections && engine.format_version() == 1 {
+            return Err(Error::new(
+                Code::NeedsUpgrade,
+                "nothing was loaded: collections need format version 2",
+            ));
         }
+        let mut storing = Storing::new(engine);
+        // An error of the disk or the log, or the file was changed between the two passes.
+        let Err(e) = read(&mut |item| storing.store(item)) else { return storing.finish() };
+        let incomplete = storing.abandon().map(|key| format!(" incomplete_key={key:?}")).unwrap_or_default();
+        let keys = storing.loaded.keys;
+        Err(Error::new(e.code(), format!("only a part was loaded: {}, keys={keys}{incomplete}", e.detail())))
     }
+}
+
+/// Passes every item of a file to `visit`, and verifies that its collections are complete.
+fn read_items(format: Format, source: &mut file::Source, len_max: u64, visit: &mut Visit<'_>) -> Result<()> {
+    let mut sequence = Sequence::default();
+    let visit = &mut |item: Item<'_>| sequence.check(&item).map_err(damaged).and_then(|()| visit(item));
+    match format {
+        Format::Json => json::read(source, len_max, visit),
+        Format::Binary => binary::read(source, len_max, visit),
+    }?;
+    sequence.end().map_err(damaged)
 }
 
 /// Refuses anything but a regular file: opening a pipe can block for ever, a device may have no end, and a link may point out
@@ -207,12 +244,12 @@ fn check_kind(vfs: &dyn Vfs, dir: &Path, name: &ExportName) -> Result<()> {
     }
 }
 
-/// The longest record for these limits. Base64 takes a third more.
+/// The longest record for these limits. Both a field and its value may have the longest length. Base64 takes a third more.
 fn record_len_max(key_len_max: usize, value_len_max: usize) -> u64 {
-    (key_len_max + value_len_max) as u64 * 4 / 3 + RECORD_OVERHEAD
+    (key_len_max + (2 * value_len_max).max(2 * PART_BYTES)) as u64 * 4 / 3 + RECORD_OVERHEAD
 }
 
-/// Verifies a file at any path. Returns its format and its number of records, or `None` if it is not an export. Holds one
+/// Verifies a file at any path. Returns its format and its number of keys, or `None` if it is not an export. Holds one
 /// record in memory.
 ///
 /// # Errors
@@ -221,22 +258,19 @@ pub fn check(vfs: &dyn Vfs, path: &Path) -> Result<Option<(&'static str, u64)>> 
     let open = || file::open(vfs, path).map_err(|e| failed("open", path, e));
     let mut start = Vec::new();
     open()?.take(EXPORT_MAGIC.len() as u64).read_to_end(&mut start).map_err(|e| failed("read", path, e))?;
-    let mut records = 0;
-    let mut count = |_: Record<'_>| {
-        records += 1;
-        Ok(())
-    };
-    let len_max = record_len_max(KEY_LEN_MAX, VALUE_LEN_MAX);
-    let what = if start == EXPORT_MAGIC {
-        binary::read(&mut open()?, len_max, &mut count)?;
-        "export, binary"
+    let (format, what) = if start == EXPORT_MAGIC {
+        (Format::Binary, "export, binary")
     } else if path.extension().is_some_and(|e| e == "json") {
-        json::read(&mut open()?, len_max, &mut count)?;
-        "export, JSON"
+        (Format::Json, "export, JSON")
     } else {
         return Ok(None);
     };
-    Ok(Some((what, records)))
+    let mut keys = 0;
+    read_items(format, &mut open()?, record_len_max(KEY_LEN_MAX, VALUE_LEN_MAX), &mut |item| {
+        keys += u64::from(item.ends_key());
+        Ok(())
+    })?;
+    Ok(Some((what, keys)))
 }
 
 /// Calls `each` for every entry that has not expired.
@@ -257,69 +291,31 @@ fn entries_of(engine: &Engine, database: u16, each: &mut Visit<'_>) -> Result<()
         let page = engine.scan(cursor, all, PAGE).wait().map_err(Error::from_engine)?;
         let moment = engine.moment();
         for entry in page.entries.iter().filter(|e| e.deadline().is_none_or(|at| at > moment.engine_now())) {
-            let value = entry.value().map_err(Error::from_engine)?;
-            each(Record {
-                database,
-                key: Cow::Borrowed(entry.key().bytes),
-                value: Cow::Borrowed(&value),
-                content_type: entry.content_type().map(Cow::Borrowed),
-                deadline: entry.deadline().map(|deadline| moment.to_system(deadline)),
-            })?;
+            items_of(entry, moment, each)?;
         }
         next = page.next;
     }
     Ok(())
 }
 
-/// Checks that the engine would accept the record.
-fn verify(engine: &Engine, record: &Record<'_>) -> Result<(), String> {
-    if record.database >= DATABASES {
-        return Err(format!("a database must be from 0 to {}, got={}", DATABASES - 1, record.database));
-    }
-    let write = Write { content_type: record.content_type.as_deref(), ..Write::new(&record.value) };
-    engine.check_write(&*record.key, &write).map_err(|error| error.to_string())
-}
-
-/// Stores records one after the other. Waits only for the last commit: the log is in order, so it covers all earlier ones.
-struct Storing<'e> {
-    engine: &'e Engine,
-    loaded: Loaded,
-    last: Option<Commit<PutOutcome>>,
-}
-
-impl Storing<'_> {
-    fn store(&mut self, record: &Record<'_>) -> Result<()> {
-        let deadline = record.deadline.map(|instant| self.engine.moment().to_engine(instant));
-        if deadline.is_some_and(|deadline| deadline <= self.engine.now()) {
-            self.loaded.expired_skipped += 1;
-            return Ok(());
+fn items_of(entry: &Entry, moment: Moment, each: &mut Visit<'_>) -> Result<()> {
+    let Key { namespace: database, bytes: key } = entry.key();
+    let deadline = entry.deadline().map(|deadline| moment.to_system(deadline));
+    let Some(collection) = entry.collection(moment.engine_now()) else {
+        let value = entry.value().map_err(Error::from_engine)?;
+        let content_type = entry.content_type().map(Cow::Borrowed);
+        let (key, value) = (Cow::Borrowed(key), Cow::Borrowed(&*value));
+        return each(Item::String(Record { database, key, value, content_type, deadline }));
+    };
+    let mut part = Part::first(database.into(), key, deadline, collection.data_type());
+    for element in collection.iter() {
+        if !part.elements.has_room(&element) {
+            each(Item::Part(part.split_off()))?;
         }
-        let bytes = record.key.len() + record.value.len();
-        let write = Write { content_type: record.content_type.as_deref(), ..Write::new(&record.value) };
-        let key = Key { namespace: record.database, bytes: &record.key };
-        let prepared = self.engine.prepare(key, &write).map_err(Error::from_engine)?;
-        let expiry = deadline.map_or(Expiry::Never, Expiry::At);
-        loop {
-            match self.engine.put_prepared(&prepared, expiry, Condition::Always, None) {
-                Ok(commit) => {
-                    self.last = Some(commit);
-                    self.loaded.keys += 1;
-                    return Ok(());
-                }
-                Err(error) if error.kind() == ErrorKind::Overloaded => {
-                    self.engine.ready(bytes).wait().map_err(Error::from_engine)?;
-                }
-                Err(error) => return Err(Error::from_engine(error)),
-            }
-        }
+        part.elements.push(&Element { deadline: element.deadline.map(|at| moment.to_system(at)), ..element });
     }
-
-    fn finish(self) -> Result<Loaded> {
-        if let Some(commit) = self.last {
-            commit.wait().map_err(Error::from_commit)?;
-        }
-        Ok(self.loaded)
-    }
+    // All fields of a hash may have expired.
+    if part.elements.is_empty() { Ok(()) } else { each(Item::Part(part)) }
 }
 
 /// Creates a directory durably, unless it exists.
@@ -353,27 +349,27 @@ mod tests {
 
     /// One record with all fields, and one without the optional ones.
     fn records(visit: &mut Visit<'_>) -> Result<()> {
-        visit(Record {
+        visit(Item::String(Record {
             database: 0,
             key: Cow::Borrowed(b"plain"),
             value: Cow::Borrowed(b"value"),
             content_type: Some(Cow::Borrowed("text/plain")),
             deadline: Some(UnixMillis(4_102_444_800_000)),
-        })?;
-        visit(Record {
+        }))?;
+        visit(Item::String(Record {
             database: 0,
             key: Cow::Borrowed(b"\xff\x00"),
             value: Cow::Borrowed(b"\xfe\x01\x02"),
             content_type: None,
             deadline: None,
-        })
+        }))
     }
 
     /// `tests/http/exports.rs` loads the same files.
     #[test]
     fn exports_have_the_bytes_of_version_1() {
         let (mut hfs, mut text) = (Vec::new(), Vec::new());
-        assert_eq!(binary::write(&mut hfs, records).unwrap(), 2);
+        assert_eq!(binary::write(&mut hfs, Version::Strings, records).unwrap(), 2);
         assert_eq!(json::write(&mut text, records).unwrap(), 2);
         assert_eq!(hfs, include_bytes!("../../../tests/golden/v1/export.hfs"));
         assert_eq!(text, include_bytes!("../../../tests/golden/v1/export.json"));

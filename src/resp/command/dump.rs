@@ -1,52 +1,150 @@
-//! The payload of `DUMP` and `RESTORE`: a string in RDB version 11 of redis-server, so that values can move between both
-//! servers.
-//!
-//! ```text
-//! u8      type 0: a string
-//! string  its bytes, see `rdb::string`
-//! u16     RDB version, LE
-//! u64     CRC-64 of all bytes before it, LE
-//! ```
+//! `DUMP` and `RESTORE`. Their payload is that of redis-server (`rdb::payload`), so that values can move between both servers.
 
-use crate::rdb::{STRING, checksum::crc64, string};
+use std::collections::HashSet;
 
-const VERSION: u16 = 11;
-const FOOTER_LEN: usize = 10;
+use super::{
+    keys::{Keys, expiry_of},
+    options::Words,
+    row::{Command, ONE_KEY, Run, commands},
+};
+use crate::{
+    node::{DEADLINE_MAX, DataType, Element, UnixMillis, error::Error, export::Elements},
+    rdb::{
+        STRING,
+        collection::Decoder,
+        payload::{self, VERSION},
+        string,
+    },
+    resp::{
+        fail::{Done, Fail, too_long},
+        wire::{
+            number,
+            reply::Reply,
+            request::{Args, is},
+        },
+    },
+};
+
+pub const COMMANDS: &[Command] = commands! {
+    "dump" 2 ONE_KEY, "generic" "2.6.0" ["readonly"] Run::Keys(dump), "Returns a value in the format of RESTORE.";
+    "restore" -4 ONE_KEY, "generic" "2.6.0" ["write" "denyoom"] Run::Keys(restore), "Creates a key from the output of DUMP.";
+};
+
 const WRONG: &str = "ERR DUMP payload version or checksum are wrong";
 const BAD: &str = "ERR Bad data format";
+const OTHER_TYPE: &str = "ERR the payload is not a string, a hash, a list, a set or a sorted set";
+const TOO_LARGE: &str =
+    "ERR the collection in the payload, or one of its elements, is too large for one command";
 
-/// The versions of Redis up to 8.10 and of Valkey up to 9.2, whose strings all have this layout.
-fn is_known(version: u16) -> bool {
-    matches!(version, 0..=15 | 80..=81)
+/// What an element counts against the limit of a transaction besides its bytes, unless it is in a list.
+const ELEMENT_OVERHEAD: usize = 32;
+
+/// The value in a payload.
+#[derive(Debug, PartialEq)]
+enum Restored {
+    String(Vec<u8>),
+    Collection(Elements),
 }
 
-/// The payload of a value.
-pub fn encode(value: &[u8]) -> Vec<u8> {
+/// The payload of a string.
+fn encode(value: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(value.len() + 16);
     out.push(STRING);
     string::write(&mut out, value).expect("memory takes every byte");
-    out.extend(VERSION.to_le_bytes());
-    let crc = crc64(0, &out);
-    out.extend(crc.to_le_bytes());
-    out
+    payload::seal(out, VERSION)
 }
 
-/// The value of a payload. It must be a string.
-pub fn decode(bytes: &[u8], len_max: usize) -> Result<Vec<u8>, &'static str> {
-    let (body, footer) = bytes.split_at_checked(bytes.len().wrapping_sub(FOOTER_LEN)).ok_or(WRONG)?;
-    let version = u16::from_le_bytes([footer[0], footer[1]]);
-    let crc = u64::from_le_bytes(footer[2..].try_into().expect("eight bytes"));
-    let summed = &bytes[..bytes.len() - 8];
-    // Zero means that there is no checksum.
-    if !is_known(version) || (crc != 0 && crc != crc64(0, summed)) {
-        return Err(WRONG);
-    }
+/// `len_max` limits a string and an element, and `total_max` a collection.
+fn decode(bytes: &[u8], len_max: usize, total_max: usize) -> Result<Restored, &'static str> {
+    let (body, dialect) = payload::open(bytes).ok_or(WRONG)?;
     let (&kind, mut rest) = body.split_first().ok_or(BAD)?;
-    if kind != STRING {
-        return Err("ERR this server keeps strings only, and the payload is of another type");
-    }
-    let value = string::read(&mut rest, len_max as u64).map_err(|_| BAD)?;
+    let value = match Decoder::begin(kind, dialect, &mut rest, len_max as u64).map_err(|_| BAD)? {
+        Some(decoder) => Restored::Collection(elements(decoder, &mut rest, total_max)?),
+        None if kind == STRING => Restored::String(string::read(&mut rest, len_max as u64).map_err(|_| BAD)?),
+        None => return Err(OTHER_TYPE),
+    };
     if rest.is_empty() { Ok(value) } else { Err(BAD) }
+}
+
+fn elements(mut decoder: Decoder, input: &mut &[u8], total_max: usize) -> Result<Elements, &'static str> {
+    let (mut elements, is_list) = (Elements::new(decoder.data_type), decoder.data_type == DataType::List);
+    while let Some(element) = decoder.next(input).map_err(|_| BAD)? {
+        elements.push(&element);
+        // A compressed payload may hold a hundred times its length.
+        if elements.bytes().len() + usize::from(!is_list) * elements.len() * ELEMENT_OVERHEAD > total_max {
+            return Err(TOO_LARGE);
+        }
+    }
+    if decoder.skipped_len.is_some() {
+        return Err(TOO_LARGE);
+    }
+    let mut names = HashSet::new();
+    let is_distinct = is_list || elements.iter().all(|element| names.insert(element.name));
+    if is_distinct && !elements.is_empty() { Ok(elements) } else { Err(BAD) }
+}
+
+fn dump(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+    let Some(entry) = keys.entry(&args[1]) else {
+        reply.nil();
+        return Ok(());
+    };
+    let Some(collection) = keys.view(&entry) else {
+        reply.bulk(&encode(&entry.value().map_err(Error::from_engine)?));
+        return Ok(());
+    };
+    let (moment, len_max) = (keys.moment(), keys.reply_len_max());
+    let elements = collection
+        .iter()
+        .map(|element| Element { deadline: element.deadline.map(|at| moment.to_system(at)), ..element });
+    let dumped =
+        payload::of_collection(collection.data_type(), elements, len_max).ok_or_else(|| too_long(len_max))?;
+    // All fields of a hash may have expired.
+    reply.bulk_or_nil(Some(&dumped[..]).filter(|_| !collection.is_empty()));
+    Ok(())
+}
+
+fn restore(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+    let (mut replaces, mut absolute) = (false, false);
+    let mut words = Words::new(args, 4);
+    while let Some(word) = words.next() {
+        match word {
+            w if is(w, "REPLACE") => replaces = true,
+            w if is(w, "ABSTTL") => absolute = true,
+            // The values are only checked: this server tracks its own.
+            w if is(w, "IDLETIME") => {
+                let seconds = number::integer(words.value()?).filter(|seconds| *seconds >= 0);
+                seconds.ok_or(Fail::text("ERR Invalid IDLETIME value, must be >= 0"))?;
+            }
+            w if is(w, "FREQ") => {
+                let count = number::integer(words.value()?).filter(|count| (0..=255).contains(count));
+                count.ok_or(Fail::text("ERR Invalid FREQ value, must be >= 0 and <= 255"))?;
+            }
+            _ => return Err(Fail::SYNTAX),
+        }
+    }
+    if !replaces && keys.exists(&args[1]) {
+        return Err(Fail::text("BUSYKEY Target key name already exists."));
+    }
+    let ttl = number::integer(&args[2]).ok_or(Fail::NOT_AN_INTEGER)?;
+    let ttl = u64::try_from(ttl).map_err(|_| Fail::text("ERR Invalid TTL value, must be >= 0"))?;
+    let value = decode(&args[3], keys.value_len_max(), keys.reply_len_max()).map_err(Fail::text)?;
+    let now = if absolute { 0 } else { keys.now().0 };
+    let deadline = (ttl > 0).then(|| UnixMillis(now.saturating_add(ttl).min(DEADLINE_MAX)));
+    match value {
+        Restored::String(value) => keys.put("restore", &args[1], &value, deadline),
+        Restored::Collection(_) if deadline.is_some_and(|at| at <= keys.now()) => drop(keys.delete(&args[1])),
+        Restored::Collection(elements) => {
+            let (key, moment) = (&args[1], keys.moment());
+            keys.clear(key);
+            elements.add_to(&mut keys.edit(key, elements.data_type())?, moment);
+            if let Some(at) = deadline {
+                keys.tx.touch(keys.key(key), expiry_of(Some(moment.to_engine(at))));
+            }
+            keys.edited("restore", key);
+        }
+    }
+    reply.ok();
+    Ok(())
 }
 
 #[cfg(test)]
@@ -55,14 +153,33 @@ mod tests {
 
     use super::*;
 
+    fn whole(body: &[u8]) -> Vec<u8> {
+        payload::seal(body.to_vec(), VERSION)
+    }
+
+    fn decode(bytes: &[u8], len_max: usize) -> Result<Restored, &'static str> {
+        super::decode(bytes, len_max, 100)
+    }
+
+    #[test]
+    fn a_collection_must_be_possible_and_within_the_limits() {
+        let Ok(Restored::Collection(list)) = decode(&whole(b"\x01\x02\x01a\x01a"), 1) else { panic!() };
+        assert_eq!(list.iter().collect::<Vec<_>>(), [Element::new(b"a"); 2]);
+        let table: [(&[u8], &str); 6] = [
+            (b"\x01\0", BAD),
+            (b"\x02\x02\x01a\x01a", BAD),
+            (b"\x02\x01\x01a\0", BAD),
+            (b"\x02\x01\x02ab", TOO_LARGE),
+            (b"\x02\x03\x01a\x01b\x01c", TOO_LARGE),
+            (b"\x15\0", OTHER_TYPE),
+        ];
+        for (body, error) in table {
+            assert_eq!(decode(&whole(body), 1), Err(error), "{body:?}");
+        }
+    }
+
     #[test]
     fn integers_and_compressed_strings_of_redis_are_read() {
-        let whole = |body: &[u8]| {
-            let mut out = body.to_vec();
-            out.extend(VERSION.to_le_bytes());
-            out.extend(crc64(0, &out).to_le_bytes());
-            out
-        };
         let table: [(&[u8], &str); 4] = [
             (&[0, 0xc0, 0xff], "-1"),
             (&[0, 0xc1, 0x39, 0x30], "12345"),
@@ -71,12 +188,8 @@ mod tests {
             (&[0, 0xc3, 5, 20, 0, b'a', 0xe0, 10, 0], "aaaaaaaaaaaaaaaaaaaa"),
         ];
         for (body, value) in table {
-            assert_eq!(decode(&whole(body), 100).unwrap(), value.as_bytes(), "{body:?}");
+            assert_eq!(decode(&whole(body), 100).unwrap(), Restored::String(value.into()), "{body:?}");
         }
-        assert_eq!(
-            decode(&whole(&[1, 0]), 100).unwrap_err(),
-            "ERR this server keeps strings only, and the payload is of another type"
-        );
         assert_eq!(decode(&whole(&[0, 5, b'a']), 100).unwrap_err(), BAD);
         assert_eq!(decode(b"", 100).unwrap_err(), WRONG);
     }
@@ -85,7 +198,7 @@ mod tests {
         #[test]
         fn a_value_comes_back(len in prop_oneof![0usize..100, 16_000usize..17_000], byte: u8) {
             let value = vec![byte; len];
-            prop_assert_eq!(decode(&encode(&value), 20_000).unwrap(), value);
+            prop_assert_eq!(decode(&encode(&value), 20_000).unwrap(), Restored::String(value));
         }
 
         #[test]

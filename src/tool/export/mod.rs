@@ -1,7 +1,8 @@
 //! Copies all keys of a running emberkeep into a file in an open format.
 //!
 //! [`run`] goes through each database of each replica set with SCAN, page by page. A key that exists from the beginning to the end is in
-//! the file. A key that is created, deleted or changed during the export may be in it or not, but never in part.
+//! the file. A key that is created, deleted or changed during the export may be in it or not, but never in part. Only a collection
+//! that is too large for one reply may mix moments, see `import::fetch`.
 //! Memory holds one batch of values, and the names of the keys in one part of the server's index.
 //!
 //! The file gets its name when it is complete and synced. After an error or a crash, an older file of that name is
@@ -28,16 +29,23 @@ use super::{
     import::{
         address::Address,
         connection::Trouble,
+        fetch::{Fetched, RESTLESS},
         source::{Kind, Lifetime, PAGE_KEYS, Source, Value, batches},
         tour::{Tour, Visit},
     },
     new_file,
     progress::{Bar, Unit},
 };
+pub(crate) use crate::rdb::collection::Dialect;
 use crate::{
     name,
     node::error::{Code, Error, Result},
 };
+
+/// How often keys are read again that change their type while they are read.
+const READS_MAX: usize = 4;
+
+const ONLY_FOR_REDIS: &str = "fields of hashes have TTLs, so the file needs Redis 7.4 or later; for Valkey, export with --format valkey";
 
 /// The format of a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -76,23 +84,28 @@ pub struct Exported {
 /// `Io`: there is no new file, and an older one is unchanged. Stdout may have received a part. `Behind`: keys may be
 /// missing, so the file is only written if there was none.
 pub fn run(options: &Options) -> Result<Exported> {
-    let (exported, doubt) = run_on(options, false)?;
+    let (exported, doubt) = run_on(options, false, Dialect::Redis)?;
     doubt.map_or(Ok(exported), |why| {
         Err(Error::new(Code::Behind, format!("the export may be incomplete: {why}")))
     })
 }
 
 /// The same. `one_set`: only the keys of the node that is named. Also returns why keys may be missing.
-pub(crate) fn run_on(options: &Options, one_set: bool) -> Result<(Exported, Option<String>)> {
+pub(crate) fn run_on(
+    options: &Options,
+    one_set: bool,
+    dialect: Dialect,
+) -> Result<(Exported, Option<String>)> {
     let begun = Instant::now();
     let mut export = Export::open(options, one_set).map_err(failed)?;
     match &options.file {
         None => {
-            let mut out = export.copy(options.format, BufWriter::new(io::stdout().lock())).map_err(failed)?;
+            let mut out =
+                export.copy(options.format, dialect, BufWriter::new(io::stdout().lock())).map_err(failed)?;
             out.flush().map_err(|e| unwritten(&e))?;
         }
         Some(path) => {
-            let file = export.copy(options.format, new_file(path)?).map_err(failed)?;
+            let file = export.copy(options.format, dialect, new_file(path)?).map_err(failed)?;
             if let Some(why) = export.doubt.as_ref().filter(|_| path.exists()) {
                 let what = "is kept, because the export may be incomplete; name a new file to export anyway";
                 return Err(Error::new(Code::Behind, format!("{} {what}: {why}", path.display())));
@@ -114,10 +127,6 @@ fn unwritten(error: &io::Error) -> Error {
     Error::new(Code::Io, format!("cannot write the export: {error}"))
 }
 
-fn no_scratch(error: io::Error) -> Trouble {
-    Trouble::fatal(format!("cannot use a temporary file in {}: {error}", std::env::temp_dir().display()))
-}
-
 /// A running export.
 struct Export<'o> {
     seed: &'o Address,
@@ -131,6 +140,8 @@ struct Export<'o> {
     exported: Exported,
     /// Why keys may be missing.
     doubt: Option<String>,
+    /// A field of a hash in the file has a deadline.
+    has_timed_fields: bool,
 }
 
 impl Export<'_> {
@@ -156,13 +167,14 @@ impl Export<'_> {
             progress: Bar::new(Unit::Keys, false),
             exported: Exported::default(),
             doubt,
+            has_timed_fields: false,
         })
     }
 
     /// Writes all databases, and returns `out`.
-    fn copy<W: Write>(&mut self, format: Format, out: W) -> Result<W, Trouble> {
+    fn copy<W: Write>(&mut self, format: Format, dialect: Dialect, out: W) -> Result<W, Trouble> {
         let unwritten = |e: io::Error| Trouble::Fatal(unwritten(&e));
-        let mut output = Output::new(format, out).map_err(unwritten)?;
+        let mut output = Output::new(format, dialect, out).map_err(unwritten)?;
         while let Some(mut visit) = self.next()? {
             let visible = visit.source.visible_slots()?;
             let mut databases = std::mem::take(&mut visit.about.keys);
@@ -188,6 +200,9 @@ impl Export<'_> {
             }
         }
         self.doubt = self.doubt.take().or_else(|| self.tour.as_ref()?.doubt(self.seed));
+        if self.has_timed_fields && (format, dialect) == (Format::Rdb, Dialect::Redis) {
+            self.progress.say(ONLY_FOR_REDIS);
+        }
         output.finish().map_err(unwritten)
     }
 
@@ -200,7 +215,7 @@ impl Export<'_> {
             fatal => fatal,
         })?;
         match &mut self.written {
-            Some(written) => written.recall(|slot| tour.has(slot)).map_err(no_scratch)?,
+            Some(written) => written.recall(|slot| tour.has(slot)).map_err(Trouble::no_scratch)?,
             None if visit.is_some() && self.exported.keys > 0 => {
                 return Err(Trouble::Lost(format!("another replica set has joined {}", self.seed)));
             }
@@ -248,26 +263,74 @@ impl Export<'_> {
         keys: &[Vec<u8>],
         output: &mut Output<W>,
     ) -> Result<(), Trouble> {
-        let kinds = source.kinds(keys)?;
-        let texts = keys.iter().zip(kinds).filter_map(|(key, kind)| match kind {
-            Kind::Text(len) => Some((&key[..], len)),
-            Kind::Gone | Kind::Moved | Kind::Other(_) => None,
-        });
-        for batch in batches(texts) {
-            let values = source.values(&batch, Lifetime::End)?;
-            for (key, value) in batch.into_iter().zip(values) {
-                // An entry that has expired meanwhile is left out.
-                if let Value::Text(value, expires) = value {
-                    output.entry(db, key, &value, expires).map_err(|e| Trouble::Fatal(unwritten(&e)))?;
-                    if let Some(written) = &mut self.written {
-                        written.add(db, key).map_err(no_scratch)?;
+        let mut changed = self.keys(source, db, keys, output)?;
+        for _ in 1..READS_MAX {
+            changed = self.keys(source, db, &changed, output)?;
+        }
+        changed.iter().for_each(|key| self.miss(db, key, "it keeps changing its type"));
+        self.progress.at(self.exported.keys);
+        Ok(())
+    }
+
+    /// Writes keys, unless they have expired meanwhile. Returns those whose type has changed.
+    fn keys<W: Write>(
+        &mut self,
+        source: &mut Source,
+        db: u32,
+        keys: &[Vec<u8>],
+        output: &mut Output<W>,
+    ) -> Result<Vec<Vec<u8>>, Trouble> {
+        let (mut strings, mut collections, mut changed) = (Vec::new(), Vec::new(), Vec::new());
+        for (key, kind) in keys.iter().zip(source.kinds(keys)?) {
+            match kind {
+                Kind::Text(len) => strings.push((&key[..], len)),
+                Kind::Collection(data_type) => collections.push((&key[..], data_type)),
+                Kind::Other(kind) => {
+                    self.miss(db, key, &format!("this release does not know the type {kind}"))
+                }
+                Kind::Gone | Kind::Moved => {}
+            }
+        }
+        for batch in batches(strings) {
+            for (key, value) in batch.iter().zip(source.values(&batch, Lifetime::End)?) {
+                match value {
+                    Value::Text(value, expires) => {
+                        output.entry(db, key, &value, expires).map_err(|e| Trouble::Fatal(unwritten(&e)))?;
+                        self.count(db, key, value.len() as u64)?;
                     }
-                    self.exported.keys += 1;
-                    self.exported.bytes += value.len() as u64;
+                    Value::Changed => changed.push(key.to_vec()),
+                    Value::Gone | Value::Moved => {}
                 }
             }
         }
-        self.progress.at(self.exported.keys);
-        Ok(())
+        for batch in source.plan(&collections)? {
+            for (key, fetched) in
+                batch.iter().map(|wanted| wanted.key).zip(source.collections(&batch, Lifetime::End)?)
+            {
+                match fetched {
+                    Fetched::Collection(spool, expires) => {
+                        self.has_timed_fields |= spool.earliest.is_some();
+                        self.count(db, key, output.collection(db, key, spool, expires)?)?;
+                    }
+                    Fetched::Changed => changed.push(key.to_vec()),
+                    Fetched::Restless => self.miss(db, key, RESTLESS),
+                    Fetched::Gone | Fetched::Moved => {}
+                }
+            }
+        }
+        Ok(changed)
+    }
+
+    /// Notes a key that is in the file.
+    fn count(&mut self, db: u32, key: &[u8], bytes: u64) -> Result<(), Trouble> {
+        self.exported.keys += 1;
+        self.exported.bytes += bytes;
+        self.written.iter_mut().try_for_each(|written| written.add(db, key)).map_err(Trouble::no_scratch)
+    }
+
+    /// Notes a key that is not.
+    fn miss(&mut self, db: u32, key: &[u8], why: &str) {
+        self.progress.say(&format!("db{db} \"{}\" is left out: {why}", key.escape_ascii()));
+        self.doubt.get_or_insert_with(|| "keys were left out".to_owned());
     }
 }

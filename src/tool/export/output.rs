@@ -7,23 +7,29 @@ use std::{
 
 use emberkeep_storage::UnixMillis;
 
-use super::{super::import::source::Keys, Format};
+use super::{
+    super::import::{connection::Trouble, source::Keys, spool::Spool},
+    Format, unwritten,
+};
 use crate::{
-    node::export::{Record, write_line},
-    rdb,
+    node::export::{Record, write_line, write_part},
+    rdb::{
+        self,
+        collection::{Dialect, Encoder},
+    },
 };
 
 /// A file that is being written.
 pub(super) enum Output<W> {
     Ndjson(W),
-    Rdb(rdb::Writer<W>),
+    Rdb(rdb::Writer<W>, Dialect),
 }
 
 impl<W: Write> Output<W> {
-    pub(super) fn new(format: Format, out: W) -> io::Result<Output<W>> {
+    pub(super) fn new(format: Format, dialect: Dialect, out: W) -> io::Result<Output<W>> {
         match format {
             Format::Ndjson => Ok(Output::Ndjson(out)),
-            Format::Rdb => rdb::Writer::new(out).map(Output::Rdb),
+            Format::Rdb => rdb::Writer::of_dialect(out, dialect).map(|writer| Output::Rdb(writer, dialect)),
         }
     }
 
@@ -31,7 +37,7 @@ impl<W: Write> Output<W> {
     pub(super) fn database(&mut self, db: u32, keys: Keys) -> io::Result<()> {
         match self {
             Output::Ndjson(_) => Ok(()),
-            Output::Rdb(writer) => writer.database(db, keys.all, keys.timed),
+            Output::Rdb(writer, _) => writer.database(db, keys.all, keys.timed),
         }
     }
 
@@ -55,15 +61,43 @@ impl<W: Write> Output<W> {
                 write_line(out, &record)?;
                 out.write_all(b"\n")
             }
-            Output::Rdb(writer) => writer.entry(key, value, expires),
+            Output::Rdb(writer, _) => writer.entry(key, value, expires),
         }
+    }
+
+    /// Returns the bytes of its names and values.
+    pub(super) fn collection(
+        &mut self,
+        db: u32,
+        key: &[u8],
+        spool: Spool,
+        expires: Option<u64>,
+    ) -> Result<u64, Trouble> {
+        let (data_type, len, earliest, mut bytes) = (spool.data_type(), spool.len, spool.earliest, 0);
+        for part in spool.into_parts(db, key, expires) {
+            let part = part?;
+            bytes += part.elements.content_len();
+            match self {
+                Output::Ndjson(out) => write_part(out, &part).and_then(|()| out.write_all(b"\n")),
+                Output::Rdb(writer, dialect) => {
+                    let encoder = Encoder { data_type, len, earliest, dialect: *dialect };
+                    let begun =
+                        if part.offset == 0 { writer.collection(key, &encoder, expires) } else { Ok(()) };
+                    begun.and_then(|()| {
+                        part.elements.iter().try_for_each(|element| writer.element(&encoder, &element))
+                    })
+                }
+            }
+            .map_err(|e| Trouble::Fatal(unwritten(&e)))?;
+        }
+        Ok(bytes)
     }
 
     /// Writes the end.
     pub(super) fn finish(self) -> io::Result<W> {
         match self {
             Output::Ndjson(out) => Ok(out),
-            Output::Rdb(writer) => writer.finish(),
+            Output::Rdb(writer, _) => writer.finish(),
         }
     }
 }

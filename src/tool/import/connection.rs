@@ -30,6 +30,11 @@ impl Trouble {
     pub fn fatal(text: impl Into<String>) -> Trouble {
         Trouble::Fatal(Error::new(Code::Io, text))
     }
+
+    /// An error of a temporary file.
+    pub fn no_scratch(error: io::Error) -> Trouble {
+        Trouble::fatal(format!("cannot use a temporary file in {}: {error}", std::env::temp_dir().display()))
+    }
 }
 
 /// A connection to one server, logged in.
@@ -123,7 +128,7 @@ impl Connection {
                  source in REDISCLI_AUTH"
             )),
             "NOPERM" if self.name.starts_with("source") => Trouble::fatal(format!(
-                "{told}\na user of Redis needs +@read +@connection +info +multi +exec, and in a cluster +cluster|slots +cluster|nodes"
+                "{told}\na user of Redis needs +@read +@connection +@transaction +info, and in a cluster +cluster|slots +cluster|nodes"
             )),
             _ => Trouble::fatal(told),
         }

@@ -2,7 +2,6 @@
 //! entries.
 
 use std::{
-    borrow::Cow,
     thread,
     time::{Duration, Instant},
 };
@@ -13,15 +12,16 @@ use super::{
     connection::Trouble,
     input::{self, Input},
     origin::Origin,
+    page::Reading,
     report::Report,
-    source::{About, BATCH_BYTES, Kind, Lifetime, PAGE_KEYS, Page, Source, Value, batches},
+    source::{About, PAGE_KEYS},
     state::{Counts, State},
-    target::{Entry, Stored, Target},
+    storing::{Progress, Storing},
+    target::Target,
     tour::Visit,
 };
 use crate::{
     node::error::Error,
-    rdb,
     tool::progress::{Bar, Unit},
 };
 
@@ -39,6 +39,8 @@ pub(super) struct Copy<'o> {
     state: State,
     /// The file, once it was checked.
     file: Option<Reading>,
+    /// Of the last collection that came in parts.
+    collection: Progress,
     progress: Bar,
     /// This run continues an earlier one, and has not reported that yet.
     is_resumed: bool,
@@ -50,18 +52,6 @@ pub(super) struct Copy<'o> {
     before: Duration,
 }
 
-/// A file that is being read.
-struct Reading {
-    about: About,
-    input: Input,
-    /// Entries that were read, in this run.
-    read: u64,
-    /// Those of them that the target has not acknowledged yet.
-    page: Vec<rdb::Entry>,
-    /// The lengths of the values among them that were too long to read.
-    too_long: Vec<u64>,
-}
-
 impl<'o> Copy<'o> {
     /// Continues from the state of an earlier run, if there was one.
     pub(super) fn new(options: &'o Options, keeps_state: bool, earlier: Option<State>) -> Copy<'o> {
@@ -71,6 +61,7 @@ impl<'o> Copy<'o> {
             options,
             keeps_state,
             file: None,
+            collection: Progress::default(),
             progress: Bar::new(Unit::Keys, false),
             is_resumed,
             was_connected: false,
@@ -84,11 +75,33 @@ impl<'o> Copy<'o> {
 
     /// Connects, and copies everything that is left.
     pub(super) fn go_on(&mut self) -> Result<(), Trouble> {
+        if self.file.is_none() {
+            // The key is read again from its beginning, if the source still has it.
+            self.discard_unfinished()?;
+        }
         self.check_target()?;
         match &self.options.source {
             Origin::Server(address) => self.copy_server(address),
             Origin::File(_) | Origin::Stdin => self.copy_file(),
         }
+    }
+
+    fn discard_unfinished(&mut self) -> Result<(), Trouble> {
+        if self.state.unfinished.is_none() {
+            return Ok(());
+        }
+        self.state.discard_unfinished(&mut Target::open(self.options, &About::default())?)?;
+        if self.keeps_state { self.state.save(&self.options.state).map_err(Trouble::Fatal) } else { Ok(()) }
+    }
+
+    /// Ends the run with an error. Leaves no unfinished collection in the target, or else names it.
+    pub(super) fn abandon(mut self, error: Error) -> Error {
+        let (Err(_), Some(unfinished)) = (self.discard_unfinished(), &self.state.unfinished) else {
+            return error;
+        };
+        let (db, key) = unfinished.key();
+        let what = "may be incomplete in the target, until an import copies it again";
+        Error::new(error.code(), format!("{}\ndb{db} \"{}\" {what}", error.detail(), key.escape_ascii()))
     }
 
     /// Starts over if the target was emptied during an interruption.
@@ -209,7 +222,9 @@ impl<'o> Copy<'o> {
                 self.page_keys(),
             )?;
             page.keys.retain(|key| self.state.tour.wants(key));
-            let counts = self.page(&mut visit.source, target, &page)?;
+            let (mut storing, _) = self.storing(target);
+            storing.copy_keys(&mut visit.source, db, &page.keys)?;
+            let counts = storing.counts;
             self.state.tour.watch(visit)?;
             let next = if page.cursor == 0 { (db + 1, 0) } else { (db, page.cursor) };
             self.done(target, counts, next, page.keys.len())?;
@@ -249,51 +264,17 @@ impl<'o> Copy<'o> {
         Ok(())
     }
 
-    /// Copies a page and returns the counts that include it. After a failure the whole page is repeated.
-    fn page(&self, source: &mut Source, target: &mut Target, page: &Page) -> Result<Counts, Trouble> {
-        let mut counts = self.state.counts.clone();
-        let mut texts = Vec::new();
-        for (key, kind) in page.keys.iter().zip(source.kinds(&page.keys)?) {
-            match kind {
-                Kind::Text(len) => match target.too_long(key, len) {
-                    Some(why) => counts.refuse(self.state.db, key, &why),
-                    None => texts.push((&key[..], len)),
-                },
-                Kind::Gone => counts.expired += 1,
-                Kind::Moved => {}
-                Kind::Other(kind) => counts.skip(self.state.db, key, &kind),
-            }
-        }
-        for batch in batches(texts) {
-            self.batch(source, target, &batch, &mut counts)?;
-        }
-        Ok(counts)
-    }
-
-    /// Reads values and stores them.
-    fn batch(
-        &self,
-        source: &mut Source,
-        target: &mut Target,
-        keys: &[&[u8]],
-        counts: &mut Counts,
-    ) -> Result<(), Trouble> {
-        let db = self.state.db;
-        // Read before the lifetimes, so that a delay can only make them shorter.
-        let now = target.now();
-        let mut entries = Vec::with_capacity(keys.len());
-        for (&key, value) in keys.iter().zip(source.values(keys, Lifetime::Left)?) {
-            match value {
-                Value::Text(value, left) => {
-                    let expires = left.map(|left| now.saturating_add(left));
-                    entries.push(Entry { key, value: Cow::Owned(value), expires });
-                }
-                Value::Gone => counts.expired += 1,
-                Value::Moved => {}
-                Value::Changed => counts.skip(db, key, "changed its type"),
-            }
-        }
-        self.store(target, db, entries, counts)
+    /// Begins a page. Also returns its entries, if it is one of a file.
+    fn storing<'a>(&'a mut self, target: &'a mut Target) -> (Storing<'a>, &'a [input::Entry]) {
+        let storing = Storing {
+            target,
+            counts: self.state.counts.clone(),
+            state: &mut self.state,
+            state_file: self.keeps_state.then_some(&self.options.state),
+            overwrite: self.options.overwrite,
+            progress: &mut self.collection,
+        };
+        (storing, self.file.as_ref().map_or(&[], |file| &file.page))
     }
 
     /// Copies everything that is left of a file.
@@ -307,7 +288,7 @@ impl<'o> Copy<'o> {
             }
             let about = input::check(origin, self.options.db, len_max).map_err(|e| self.unreadable(&e))?;
             let input = Input::open(origin, len_max).map_err(|e| self.unreadable(&e))?;
-            self.file = Some(Reading { about, input, read: 0, page: Vec::new(), too_long: Vec::new() });
+            self.file = Some(Reading { about, input, read: 0, page: Vec::new() });
             // The displayed rate is that of copying, without the check.
             self.progress.stage("copying", self.state.counts.keys(), None);
         }
@@ -323,37 +304,13 @@ impl<'o> Copy<'o> {
             }
             let Some(last) = file.page.last() else { break };
             let (next, keys) = ((last.db, file.read), file.page.len());
-            let counts = self.entries(&mut target)?;
+            let (mut storing, page) = self.storing(&mut target);
+            storing.copy_entries(page)?;
+            let counts = storing.counts;
             self.done(&mut target, counts, next, keys)?;
             self.file.iter_mut().for_each(|file| file.page.clear());
         }
         Ok(())
-    }
-
-    /// Stores the page of the file and returns the counts that include it.
-    fn entries(&self, target: &mut Target) -> Result<Counts, Trouble> {
-        let mut counts = self.state.counts.clone();
-        let page = self.file.iter().flat_map(|file| file.page.chunk_by(|a, b| a.db == b.db));
-        let mut too_long = self.file.iter().flat_map(|file| &file.too_long);
-        for of_db in page {
-            let db = of_db[0].db;
-            let mut entries = Vec::with_capacity(of_db.len());
-            for rdb::Entry { key, value, expires, .. } in of_db {
-                match value {
-                    rdb::Value::Text(value) => match target.too_long(key, value.len() as u64) {
-                        Some(why) => counts.refuse(db, key, &why),
-                        None => entries.push(Entry { key, value: Cow::Borrowed(value), expires: *expires }),
-                    },
-                    rdb::Value::Other(rdb::TOO_LONG) => {
-                        let why = too_long.next().and_then(|len| target.too_long(key, *len));
-                        counts.refuse(db, key, why.as_deref().unwrap_or(rdb::TOO_LONG));
-                    }
-                    rdb::Value::Other(kind) => counts.skip(db, key, kind),
-                }
-            }
-            self.store(target, db, entries, &mut counts)?;
-        }
-        Ok(counts)
     }
 
     /// An error of the file, with the number of keys that were copied before.
@@ -363,58 +320,6 @@ impl<'o> Copy<'o> {
             keys => format!("{keys} keys were copied before"),
         };
         Trouble::Fatal(Error::new(error.code(), format!("{}\n{copied}", error.detail())))
-    }
-
-    /// Stores entries that have not expired, and counts the results.
-    fn store(
-        &self,
-        target: &mut Target,
-        db: u32,
-        mut entries: Vec<Entry<'_>>,
-        counts: &mut Counts,
-    ) -> Result<(), Trouble> {
-        let now = target.now();
-        let alive = |entry: &Entry<'_>| entry.expires.is_none_or(|at| at > now);
-        counts.expired += entries.iter().filter(|entry| !alive(entry)).count() as u64;
-        entries.retain(alive);
-        for (entry, stored) in entries.iter().zip(target.store(db, &entries, self.options.overwrite)?) {
-            match stored {
-                Stored::Copied => {
-                    counts.copied += 1;
-                    counts.bytes += entry.value.len() as u64;
-                }
-                Stored::AlreadyThere => counts.already_there += 1,
-                Stored::Refused(why) => counts.refuse(db, entry.key, &why),
-            }
-        }
-        Ok(())
-    }
-}
-
-impl Reading {
-    /// Reads the next page, unless the last one is still to be acknowledged. Skips the first `done` entries of the
-    /// file, and those of other databases than `db`.
-    fn fill(&mut self, done: u64, page_keys: u64, db: Option<u32>) -> Result<(), Error> {
-        if !self.page.is_empty() {
-            return Ok(());
-        }
-        let mut bytes = 0;
-        self.too_long.clear();
-        while bytes < BATCH_BYTES && (self.page.len() as u64) < page_keys {
-            let Some(entry) = self.input.next_entry()? else { break };
-            self.read += 1;
-            if self.read > done && db.is_none_or(|db| db == entry.db) {
-                if let rdb::Value::Text(value) = &entry.value {
-                    bytes += value.len() as u64;
-                }
-                if entry.value == rdb::Value::Other(rdb::TOO_LONG) {
-                    self.too_long.push(self.input.skipped_len());
-                }
-                bytes += entry.key.len() as u64;
-                self.page.push(entry);
-            }
-        }
-        Ok(())
     }
 }
 

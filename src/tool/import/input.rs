@@ -3,21 +3,23 @@
 //! Its content is not trusted: lengths are limited, and memory is allocated as bytes arrive.
 
 use std::{
+    collections::VecDeque,
     fs::File,
     io::{self, BufRead, BufReader, Read},
     time::UNIX_EPOCH,
 };
 
 use emberkeep_client::input;
+use emberkeep_storage::{UnixMillis, limits::DEADLINE_MAX};
 
 use super::{origin::Origin, source::About};
 use crate::{
     node::{
         DATABASES,
         error::{Code, Error, Result},
-        export::read_line,
+        export::{Item, Part, Sequence, read_item},
     },
-    rdb::{self, Entry, Value},
+    rdb,
 };
 
 const BUFFER: usize = 256 << 10;
@@ -32,6 +34,42 @@ pub struct Input {
     name: String,
     format: Format,
     line_max: u64,
+    /// Parts that were read, and not returned yet.
+    ready: VecDeque<Part>,
+    /// In an RDB file: the next part of the collection that is being read.
+    open: Option<Part>,
+    sequence: Sequence,
+}
+
+/// A key with its value, or with a part of it.
+pub struct Entry {
+    pub db: u32,
+    pub key: Vec<u8>,
+    pub value: Value,
+    /// In milliseconds since 1970. It may be in the past.
+    pub expires: Option<u64>,
+}
+
+pub enum Value {
+    Text(Vec<u8>),
+    Part(Part),
+    /// It has a string of this length, which was skipped. Parts of it may have come before.
+    TooLong(u64),
+    /// A type that is not copied.
+    Other(&'static str),
+}
+
+impl Entry {
+    fn of_part(mut part: Part) -> Entry {
+        part.deadline = part.deadline.map(|at| at.min(UnixMillis(DEADLINE_MAX)));
+        let expires = part.deadline.map(|at| at.0);
+        Entry { db: part.database, key: part.key.clone(), expires, value: Value::Part(part) }
+    }
+
+    /// Whether its key is complete with it.
+    pub fn ends_key(&self) -> bool {
+        !matches!(self.value, Value::Part(Part { has_more: true, .. }))
+    }
 }
 
 enum Format {
@@ -79,6 +117,7 @@ impl Input {
             Some(b'R' | b'V') => {
                 let mut reader = rdb::Reader::new(source).map_err(|e| failed(&name, &e))?;
                 reader.limit_values(len_max);
+                reader.read_collections();
                 Format::Rdb(Box::new(reader))
             }
             _ if let Some(kind) = input::kind_of(&start) => {
@@ -99,12 +138,15 @@ impl Input {
                 return Err(Error::new(Code::Unsupported, text));
             }
         };
-        Ok(Input { name, format, line_max: len_max.saturating_mul(6).saturating_add(LINE_OVERHEAD) })
-    }
-
-    /// The length of the last value that was skipped.
-    pub fn skipped_len(&self) -> u64 {
-        if let Format::Rdb(reader) = &self.format { reader.skipped_len() } else { 0 }
+        let line_max = len_max.saturating_mul(6).saturating_add(LINE_OVERHEAD);
+        Ok(Input {
+            name,
+            format,
+            line_max,
+            ready: VecDeque::new(),
+            open: None,
+            sequence: Sequence::default(),
+        })
     }
 
     /// The next entry; `None` at the end, after all checks.
@@ -114,13 +156,16 @@ impl Input {
     pub fn next_entry(&mut self) -> Result<Option<Entry>> {
         let (name, line_max) = (&self.name, self.line_max);
         match &mut self.format {
-            Format::Rdb(reader) => reader.next_entry().map_err(|e| failed(name, &e)),
+            Format::Rdb(reader) => next_of_rdb(reader, &mut self.open).map_err(|e| failed(name, &e)),
             Format::Ndjson(source, number) => loop {
+                if let Some(part) = self.ready.pop_front() {
+                    return Ok(Some(Entry::of_part(part)));
+                }
                 let mut line = Vec::new();
                 let len = source.take(line_max).read_until(b'\n', &mut line).map_err(|e| failed(name, &e))?;
                 *number += 1;
                 if len == 0 {
-                    return Ok(None);
+                    return self.sequence.end().map(|()| None).map_err(|why| damaged(name, &why));
                 }
                 if len as u64 == line_max {
                     return Err(damaged(
@@ -128,14 +173,60 @@ impl Input {
                         &format!("a line is longer than {} MiB, line={number}", line_max >> 20),
                     ));
                 }
-                if !line.trim_ascii().is_empty() {
-                    let entry =
-                        entry(&line).map_err(|e| damaged(name, &format!("{}, line={number}", e.detail())))?;
-                    return Ok(Some(entry));
+                if line.trim_ascii().is_empty() {
+                    continue;
+                }
+                let in_line = |why: &str| damaged(name, &format!("{why}, line={number}"));
+                let item = read_item(&line).map_err(|e| in_line(e.detail()))?;
+                self.sequence.check(&item).map_err(|why| in_line(&why))?;
+                match item {
+                    Item::Part(part) => self.ready = part.divided().into(),
+                    Item::String(record) => {
+                        return Ok(Some(Entry {
+                            db: record.database.into(),
+                            key: record.key.into_owned(),
+                            value: Value::Text(record.value.into_owned()),
+                            expires: record.deadline.map(|at| at.0),
+                        }));
+                    }
                 }
             },
         }
     }
+}
+
+fn next_of_rdb(reader: &mut rdb::Reader<Source>, open: &mut Option<Part>) -> io::Result<Option<Entry>> {
+    let mut part = match open.take() {
+        Some(part) => part,
+        None => {
+            let Some(rdb::Entry { db, key, value, expires }) = reader.next_entry()? else { return Ok(None) };
+            let Some(data_type) = reader.data_type() else {
+                let value = match value {
+                    rdb::Value::Text(text) => Value::Text(text),
+                    rdb::Value::Other(kind) => {
+                        reader.skipped_len().map_or(Value::Other(kind), Value::TooLong)
+                    }
+                };
+                return Ok(Some(Entry { db, key, value, expires }));
+            };
+            Part::first(db, &key, expires.map(UnixMillis), data_type)
+        }
+    };
+    let mut full = None;
+    while full.is_none()
+        && let Some(element) = reader.next_element()?
+    {
+        full = (!part.elements.has_room(&element)).then(|| part.split_off());
+        part.elements.push(&element);
+    }
+    Ok(Some(match (reader.skipped_len(), full) {
+        (Some(len), _) => Entry { value: Value::TooLong(len), ..Entry::of_part(part) },
+        (None, Some(full)) => {
+            *open = Some(part);
+            Entry::of_part(full)
+        }
+        (None, None) => Entry::of_part(part),
+    }))
 }
 
 /// The first bytes of the content, and all of it: decompressed, and without a byte order mark.
@@ -165,16 +256,6 @@ impl<R: Read> Read for Damage<R> {
     }
 }
 
-fn entry(line: &[u8]) -> Result<Entry> {
-    let record = read_line(line)?;
-    Ok(Entry {
-        db: record.database.into(),
-        key: record.key.into_owned(),
-        value: Value::Text(record.value.into_owned()),
-        expires: record.deadline.map(|at| at.0),
-    })
-}
-
 /// Checks a whole file without storing anything. Returns the identity of the file, and its numbers of keys. `db`: the
 /// only database that is wanted. A pipe can be read only once, so it is not checked.
 ///
@@ -192,7 +273,7 @@ pub fn check(origin: &Origin, db: Option<u32>, len_max: u64) -> Result<About> {
         file.modified().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok()).unwrap_or_default();
     about.run_id = format!("{} bytes of {}", file.len(), changed.as_nanos());
     while let Some(entry) = input.next_entry()? {
-        if db.is_none_or(|db| db == entry.db) {
+        if entry.ends_key() && db.is_none_or(|db| db == entry.db) {
             about.keys.entry(entry.db).or_default().all += 1;
         }
     }

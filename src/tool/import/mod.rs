@@ -1,6 +1,6 @@
-//! Copies the strings of a Redis-compatible server, or of a file, into a running emberkeep.
+//! Copies the keys of a Redis-compatible server, or of a file, into a running emberkeep.
 //!
-//! [`run`] reads the keys of a server with SCAN, page by page, and stores them with SET: values with their remaining
+//! [`run`] reads the keys of a server with SCAN, page by page, and stores them with SET or RESTORE: values with their remaining
 //! TTLs, each database into the one of the same number. A page is done when the target has acknowledged all of it: it
 //! is then as durable as the target promises. The progress is kept in a file, from which another run continues.
 //!
@@ -16,8 +16,10 @@
 //! | file | holds |
 //! |---|---|
 //! | `copy` | the pages of one connection to each server, or of a file |
+//! | `page`, `storing` | the keys of one page: reading them; writing and counting them |
 //! | `origin`, `input` | a server or a file; the formats of files |
 //! | `source`, `target` | the requests to each side |
+//! | `fetch`, `spool`, `upload` | collections: reading them, keeping them meanwhile, writing large ones |
 //! | `tour` | the primaries of a source that is a cluster |
 //! | `connection`, `address` | pipelines over one blocking connection; addresses |
 //! | `state`, `report` | the progress: saved for the next run, and at the end |
@@ -25,7 +27,7 @@
 //! The target must be emberkeep: any other server is refused before the first write. Keys that the target
 //! evicts during the import are counted, and make it incomplete.
 //!
-//! Not copied: lists, sets, sorted sets, hashes, streams. They are counted.
+//! Not copied: streams, arrays and the types of modules. They are counted.
 
 #![expect(
     clippy::disallowed_methods,
@@ -35,13 +37,18 @@
 pub mod address;
 pub(super) mod connection;
 mod copy;
+pub(super) mod fetch;
 mod input;
 pub mod origin;
+mod page;
 mod report;
 pub(super) mod source;
+pub(super) mod spool;
 mod state;
+mod storing;
 mod target;
 pub(super) mod tour;
+mod upload;
 
 use std::{path::PathBuf, thread, time::Duration};
 
@@ -96,7 +103,7 @@ pub(crate) fn run_with_doubt(options: &Options) -> Result<(Report, Option<String
     loop {
         let why = match copy.go_on() {
             Ok(()) => break,
-            Err(Trouble::Fatal(error)) => return Err(error),
+            Err(Trouble::Fatal(error)) => return Err(copy.abandon(error)),
             Err(Trouble::Lost(why)) => why,
         };
         if copy.pages() > pages {
@@ -112,7 +119,8 @@ pub(crate) fn run_with_doubt(options: &Options) -> Result<(Report, Option<String
             } else {
                 "another import does not change the keys that were copied".to_owned()
             };
-            return Err(Error::new(Code::Io, format!("{why}\ngiven up after {tries} tries; {next}")));
+            let error = Error::new(Code::Io, format!("{why}\ngiven up after {tries} tries; {next}"));
+            return Err(copy.abandon(error));
         }
         let pause = pause(tries);
         copy.progress().say(&format!("{why}; trying again in {} ms", pause.as_millis()));

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use emberkeep_client::{resp::Value as Reply, slot_of, transport::Shards};
+use emberkeep_storage::DataType;
 
 use super::{
     address::Address,
@@ -13,12 +14,12 @@ use crate::placement::Slots;
 /// The server that is copied from.
 #[derive(Debug)]
 pub struct Source {
-    connection: Connection,
+    pub(super) connection: Connection,
     db: Option<u32>,
     /// A transaction may have keys of one slot only.
     is_cluster: bool,
     /// Slots of keys that were not read, because the server has sent the request elsewhere.
-    redirected: Slots,
+    pub(super) redirected: Slots,
 }
 
 /// Keys that one SCAN requests.
@@ -69,6 +70,8 @@ pub struct Page {
 pub enum Kind {
     /// A string, with its length in bytes.
     Text(u64),
+    /// A hash, a list, a set or a sorted set.
+    Collection(DataType),
     /// The key does not exist any more.
     Gone,
     /// Another node has it.
@@ -99,8 +102,17 @@ pub enum Lifetime {
     End,
 }
 
+impl Lifetime {
+    pub fn command(self) -> &'static str {
+        match self {
+            Lifetime::Left => "PTTL",
+            Lifetime::End => "PEXPIRETIME",
+        }
+    }
+}
+
 /// Groups keys so that the values of each group can be requested at once.
-pub fn batches<'k>(keys: impl IntoIterator<Item = (&'k [u8], u64)>) -> Vec<Vec<&'k [u8]>> {
+pub fn batches<K>(keys: impl IntoIterator<Item = (K, u64)>) -> Vec<Vec<K>> {
     let (mut batches, mut bytes) = (vec![Vec::new()], 0);
     for (key, len) in keys {
         if bytes + len > BATCH_BYTES && bytes > 0 {
@@ -205,7 +217,10 @@ impl Source {
             // Another client may change the type between the two commands.
             [Reply::Simple(name), Reply::Int(len)] if name == "string" => Ok(Kind::Text(len.unsigned_abs())),
             [Reply::Simple(name), Reply::Error(_)] if name == "string" => Ok(Kind::Text(0)),
-            [Reply::Simple(name), _] => Ok(Kind::Other(name.clone())),
+            [Reply::Simple(name), _] => {
+                let data_type = DataType::ALL.into_iter().find(|data_type| data_type.as_str() == name);
+                Ok(data_type.map_or_else(|| Kind::Other(name.clone()), Kind::Collection))
+            }
             [Reply::Error(text), _] if Shards::is_redirect(text) => Ok(Kind::Moved),
             [Reply::Error(text), _] => Err(self.connection.refused(text)),
             _ => Err(self.connection.unexpected("TYPE", &pair[0])),
@@ -222,10 +237,7 @@ impl Source {
     /// # Errors
     /// `Lost` or `Fatal`.
     pub fn values(&mut self, keys: &[&[u8]], lifetime: Lifetime) -> Result<Vec<Value>, Trouble> {
-        let command = match lifetime {
-            Lifetime::Left => "PTTL",
-            Lifetime::End => "PEXPIRETIME",
-        };
+        let command = lifetime.command();
         let groups: Vec<&[&[u8]]> =
             keys.chunks(if self.is_cluster { 1 } else { keys.len().max(1) }).collect();
         for group in &groups {
@@ -356,15 +368,17 @@ fn own_slots(nodes: &str) -> Slots {
     slots
 }
 
-fn page(reply: &Reply) -> Option<Page> {
+/// Reads a reply to `SCAN`, or to a scan of a collection.
+pub(super) fn page(reply: &Reply) -> Option<Page> {
     let Reply::Array(parts) = reply else { return None };
-    let [Reply::Bulk(cursor), Reply::Array(keys)] = &parts[..] else { return None };
-    let cursor = std::str::from_utf8(cursor).ok()?.parse().ok()?;
-    let key = |reply: &Reply| match reply {
-        Reply::Bulk(key) => Some(key.clone()),
-        _ => None,
-    };
-    Some(Page { cursor, keys: keys.iter().map(key).collect::<Option<_>>()? })
+    let [Reply::Bulk(cursor), keys] = &parts[..] else { return None };
+    Some(Page { cursor: std::str::from_utf8(cursor).ok()?.parse().ok()?, keys: bulks(keys)? })
+}
+
+/// Reads an array of strings.
+pub(super) fn bulks(reply: &Reply) -> Option<Vec<Vec<u8>>> {
+    let Reply::Array(all) = reply else { return None };
+    all.iter().map(|reply| if let Reply::Bulk(bytes) = reply { Some(bytes.clone()) } else { None }).collect()
 }
 
 #[cfg(test)]

@@ -16,7 +16,12 @@ use std::{
 use emberkeep_client::input::FILE_LEN_MAX;
 use serde::{Deserialize, Serialize};
 
-use super::{Options, target::Witness, tour::Tour};
+use super::{
+    Options,
+    connection::Trouble,
+    target::{Target, Witness},
+    tour::Tour,
+};
 use crate::node::error::{Code, Error, Result};
 
 const VERSION: u32 = 1;
@@ -45,6 +50,9 @@ pub struct State {
     /// Some of the last keys that the target has acknowledged.
     #[serde(default)]
     pub witnesses: Vec<Witness>,
+    /// A collection of which the target may have only some parts.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unfinished: Option<Witness>,
     /// The results for the keys so far.
     pub counts: Counts,
     /// Time that all runs took together.
@@ -71,7 +79,7 @@ pub struct Counts {
     pub already_there: u64,
     /// Gone before they could be read.
     pub expired: u64,
-    /// Keys that are not strings, by type.
+    /// Keys of types that are not copied, by type.
     pub skipped: BTreeMap<String, u64>,
     /// The first few of them.
     pub skipped_names: Vec<String>,
@@ -133,9 +141,19 @@ impl State {
             cursor: 0,
             evicted_seen: 0,
             witnesses: Vec::new(),
+            unfinished: None,
             counts: Counts::default(),
             elapsed_ms: 0,
         }
+    }
+
+    /// Deletes the unfinished collection from the target, if there is one.
+    pub fn discard_unfinished(&mut self, target: &mut Target) -> Result<(), Trouble> {
+        if let Some((db, key)) = self.unfinished.as_ref().map(Witness::key) {
+            target.discard(db, &key)?;
+        }
+        self.unfinished = None;
+        Ok(())
     }
 
     /// Adds what the target has evicted since its counter was last read.

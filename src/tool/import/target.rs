@@ -24,8 +24,8 @@ use crate::name;
 /// Refusals that are not about one key: every other key would meet them too.
 const FOR_ALL: [&str; 7] = ["OOM", "MISCONF", "NOAUTH", "NOPERM", "LOADING", "MASTERDOWN", "BUSY"];
 /// How long entries are sent again while no node takes them, and the pause in between.
-const REDIRECTED_MAX: Duration = Duration::from_secs(10);
-const REDIRECTED_PAUSE: Duration = Duration::from_millis(50);
+pub(super) const REDIRECTED_MAX: Duration = Duration::from_secs(10);
+pub(super) const REDIRECTED_PAUSE: Duration = Duration::from_millis(50);
 
 /// Enough to meet several sets of a cluster.
 const WITNESSES: usize = 8;
@@ -35,7 +35,7 @@ const WITNESSES: usize = 8;
 pub struct Target {
     /// The node that was named.
     seed: Address,
-    shards: Shards,
+    pub(super) shards: Shards,
     nodes: HashMap<Place, Node>,
     /// The evictions of the primaries when they were last asked, and the sum of the increases.
     evicted: (HashMap<Place, u64>, u64),
@@ -55,9 +55,20 @@ pub struct Witness {
     expires: Option<u64>,
 }
 
+impl Witness {
+    pub fn new(db: u32, key: &[u8], expires: Option<u64>) -> Witness {
+        Witness { db, key64: URL_SAFE_NO_PAD.encode(key), expires }
+    }
+
+    /// Its database and its key.
+    pub fn key(&self) -> (u32, Vec<u8>) {
+        (self.db, URL_SAFE_NO_PAD.decode(&self.key64).unwrap_or_default())
+    }
+}
+
 #[derive(Debug)]
-struct Node {
-    connection: Connection,
+pub(super) struct Node {
+    pub(super) connection: Connection,
     db: Option<u32>,
 }
 
@@ -68,8 +79,20 @@ pub struct Entry<'k> {
     pub key: &'k [u8],
     /// Its value.
     pub value: Cow<'k, [u8]>,
+    /// The value is a collection, as `DUMP` returns it.
+    pub is_dump: bool,
+    /// What the report counts for the value.
+    pub bytes: u64,
     /// When it expires by the target's clock, in milliseconds since 1970.
     pub expires: Option<u64>,
+    /// The same, or when the first of its fields expires.
+    pub lasts_until: Option<u64>,
+}
+
+impl<'k> Entry<'k> {
+    pub fn string(key: &'k [u8], value: Cow<'k, [u8]>, expires: Option<u64>) -> Entry<'k> {
+        Entry { key, bytes: value.len() as u64, value, is_dump: false, expires, lasts_until: expires }
+    }
 }
 
 /// The target's reply for one entry.
@@ -116,7 +139,7 @@ impl Target {
         Ok(target)
     }
 
-    fn node(&mut self, place: &Place) -> Result<&mut Node, Trouble> {
+    pub(super) fn node(&mut self, place: &Place) -> Result<&mut Node, Trouble> {
         if !self.nodes.contains_key(place) {
             let connection = Connection::open("target", &self.seed.at(place))?;
             self.nodes.insert(place.clone(), Node { connection, db: None });
@@ -125,7 +148,7 @@ impl Target {
     }
 
     /// Asks again which node takes which key.
-    fn refresh(&mut self) -> Result<(), Trouble> {
+    pub(super) fn refresh(&mut self) -> Result<(), Trouble> {
         let seed = self.seed.clone();
         let connection = &mut self.node(&seed.place())?.connection;
         let about = source::about(connection, &["server", "replication"])?;
@@ -215,12 +238,8 @@ impl Target {
         let mut stored: Vec<_> =
             entries.iter().zip(results).filter(is_there).map(|(entry, _)| entry).collect();
         // Those that live longest.
-        stored.sort_by_key(|entry| entry.expires.unwrap_or(u64::MAX));
-        let witness = |entry: &Entry<'_>| Witness {
-            db,
-            key64: URL_SAFE_NO_PAD.encode(entry.key),
-            expires: entry.expires,
-        };
+        stored.sort_by_key(|entry| entry.lasts_until.unwrap_or(u64::MAX));
+        let witness = |entry: &Entry<'_>| Witness::new(db, entry.key, entry.lasts_until);
         self.witnesses.splice(..0, stored.into_iter().rev().take(WITNESSES).map(witness));
         self.witnesses.truncate(WITNESSES);
     }
@@ -230,14 +249,14 @@ impl Target {
     /// # Errors
     /// `Lost` or `Fatal`.
     pub fn has_lost(&mut self, witnesses: &[Witness]) -> Result<bool, Trouble> {
-        for Witness { db, key64, expires } in witnesses {
-            let key = URL_SAFE_NO_PAD.decode(key64).unwrap_or_default();
+        for witness @ Witness { expires, .. } in witnesses {
+            let (db, key) = witness.key();
             let owner = self.shards.owner(slot_of(&key)).cloned();
             let node = self
                 .node(&owner.ok_or_else(|| {
                     Trouble::Lost("no node of the target has the slot of a key".to_owned())
                 })?)?;
-            node.select(*db)?;
+            node.select(db)?;
             node.connection.stage(&[b"TYPE", &key]);
             match node.connection.send()?.pop() {
                 Some(Reply::Error(text)) if !Shards::is_redirect(&text) => {
@@ -268,7 +287,7 @@ fn shards(connection: &mut Connection, seed: &Address, about: &About) -> Result<
 }
 
 impl Node {
-    fn select(&mut self, db: u32) -> Result<(), Trouble> {
+    pub(super) fn select(&mut self, db: u32) -> Result<(), Trouble> {
         if db >= crate::node::DATABASES.into() {
             return Err(Trouble::fatal(format!(
                 "the source has keys in database {db}, which emberkeep lacks: copy the others with --db"
@@ -290,6 +309,12 @@ impl Node {
         self.select(db)?;
         for entry in entries {
             let end = entry.expires.map(|ms| ms.to_string());
+            if entry.is_dump {
+                let end = end.as_deref().unwrap_or("0").as_bytes();
+                let words = [&b"RESTORE"[..], entry.key, end, &entry.value, b"ABSTTL", b"REPLACE"];
+                self.connection.stage(&words[..words.len() - usize::from(!overwrite)]);
+                continue;
+            }
             let mut words = vec![&b"SET"[..], entry.key, &entry.value];
             if !overwrite {
                 words.push(b"NX");
@@ -302,10 +327,11 @@ impl Node {
         self.connection.send()
     }
 
-    fn stored(&self, reply: Reply) -> Result<Stored, Trouble> {
+    pub(super) fn stored(&self, reply: Reply) -> Result<Stored, Trouble> {
         match reply {
             Reply::Simple(_) => Ok(Stored::Copied),
             Reply::Nil => Ok(Stored::AlreadyThere),
+            Reply::Error(text) if text.starts_with("BUSYKEY") => Ok(Stored::AlreadyThere),
             Reply::Error(text) if FOR_ALL.iter().any(|word| text.starts_with(word)) => {
                 Err(self.connection.refused(&text))
             }

@@ -1,5 +1,6 @@
 //! `wal dump`: one line per frame. Values are private data, so they are printed only on request, and then
-//! uncompressed. Their length is that in the log, with codec and raw length if they are compressed.
+//! uncompressed. Their length is that in the log, with codec and raw length if they are compressed. A collection shows its type
+//! and the number of its elements, and an edit its steps.
 
 use std::{borrow::Cow, ops::ControlFlow};
 
@@ -7,12 +8,13 @@ use emberkeep_storage::{
     Key, Lsn, Reason, UnixMillis, compress,
     offline::{
         Encoding, Op, Payload,
+        content::Content,
         walk::{Seen, walk},
     },
 };
 use serde_json::{Map, Value, json};
 
-use super::{Tool, log::kind_name, say_in_use, text, unwritten};
+use super::{Tool, log::kind_name, say_in_use, text, typed, unwritten};
 use crate::node::{
     date,
     error::{Error, Result},
@@ -40,6 +42,8 @@ struct Change<'a> {
     key: Key<'a>,
     deadline: Option<UnixMillis>,
     value: Option<Stored<'a>>,
+    /// What the value is, unless it is a whole string.
+    content: Option<Content<'a>>,
 }
 
 /// A value as it is in the log.
@@ -121,7 +125,10 @@ fn changes<'a>(payload: &Payload<'a>) -> Vec<Change<'a>> {
                 Reason::Evicted(_) => "evicted",
                 Reason::Elsewhere => "moved",
             };
-            entries.iter().map(|(key, _)| Change { what, key, deadline: None, value: None }).collect()
+            entries
+                .iter()
+                .map(|(key, _)| Change { what, key, deadline: None, value: None, content: None })
+                .collect()
         }
         Payload::EvictBefore(_)
         | Payload::Flush(_)
@@ -135,10 +142,12 @@ fn change(op: Op<'_>) -> Change<'_> {
     match op {
         Op::Put(put) => {
             let value = Stored { bytes: put.value, encoding: put.encoding };
-            Change { what: "put", key: put.key, deadline: put.deadline, value: Some(value) }
+            let content = Content::of(&put);
+            let what = if let Some(Content::Edit { .. }) = content { "edit" } else { "put" };
+            Change { what, key: put.key, deadline: put.deadline, value: Some(value), content }
         }
-        Op::Delete(key) => Change { what: "delete", key, deadline: None, value: None },
-        Op::Touch { key, deadline } => Change { what: "touch", key, deadline, value: None },
+        Op::Delete(key) => Change { what: "delete", key, deadline: None, value: None, content: None },
+        Op::Touch { key, deadline } => Change { what: "touch", key, deadline, value: None, content: None },
     }
 }
 
@@ -186,7 +195,9 @@ fn change_text(change: &Change<'_>, values: bool) -> String {
     if let Some(deadline) = change.deadline {
         out += &format!(" deadline={}", date::time(deadline));
     }
-    if let Some(value) = change.value.filter(|_| values) {
+    if let Some(content) = &change.content {
+        out += &typed::as_text(content, values);
+    } else if let Some(value) = change.value.filter(|_| values) {
         out += &match value.value() {
             Ok(value) => format!(" value={}", text::shown(&value)),
             Err(e) => format!(" problem={:?}", e.detail()),
@@ -245,7 +256,9 @@ fn change_json(change: &Change<'_>, values: bool) -> Value {
     if let Some(deadline) = change.deadline {
         object.insert("deadline_ms".into(), deadline.0.into());
     }
-    if let Some(value) = change.value.filter(|_| values) {
+    if let Some(content) = &change.content {
+        object.extend(typed::as_json(content, values));
+    } else if let Some(value) = change.value.filter(|_| values) {
         match value.value() {
             Ok(value) => text::put_bytes(&mut object, "value", &value),
             Err(e) => drop(object.insert("problem".into(), e.detail().into())),

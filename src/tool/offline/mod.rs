@@ -19,6 +19,7 @@ mod log;
 mod repair;
 mod snapshots;
 mod text;
+mod typed;
 
 use std::{
     io::{self, Write},

@@ -9,6 +9,7 @@
 //!
 //! Not here: how it is shown, and exit codes.
 
+pub mod content;
 pub mod inspect;
 pub mod repair;
 pub mod salvage;

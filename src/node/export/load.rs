@@ -1,0 +1,159 @@
+//! Checks the items of a file, and stores them.
+
+use emberkeep_storage::{
+    Aborted, AckBarrier, Commit, Condition, Engine, ErrorKind, Expiry, Key, PutOutcome, Transaction, Write,
+};
+
+use super::{Item, Loaded, Part, Record};
+use crate::node::{
+    DATABASES,
+    error::{Code, Error, Result},
+};
+
+/// Checks that the engine would accept the item.
+pub(super) fn verify(engine: &Engine, item: &Item<'_>) -> Result<(), String> {
+    let (database, key, write) = match item {
+        Item::String(record) => (record.database.into(), &*record.key, write_of(record)),
+        Item::Part(part) => (part.database, &*part.key, Write::new(b"")),
+    };
+    if database >= DATABASES.into() {
+        return Err(format!("a database must be from 0 to {}, got={database}", DATABASES - 1));
+    }
+    if let Item::Part(part) = item
+        && let (len, max) = (part.elements.longest(), engine.settings().max_value_bytes)
+        && len > max
+    {
+        return Err(format!("an element is too large, len={len} max={max}"));
+    }
+    engine.check_write(key, &write).map_err(|error| error.to_string())
+}
+
+fn write_of<'a>(record: &'a Record<'_>) -> Write<'a> {
+    Write { content_type: record.content_type.as_deref(), ..Write::new(&record.value) }
+}
+
+/// Stores items one after the other. Waits only for the last commits: the log is in order, so they cover all earlier ones.
+pub(super) struct Storing<'e> {
+    engine: &'e Engine,
+    pub(super) loaded: Loaded,
+    last: Option<Commit<PutOutcome>>,
+    barrier: AckBarrier,
+    /// The collection of which only some parts are stored.
+    unfinished: Option<(u16, Vec<u8>)>,
+    /// The current collection had expired when it began.
+    is_expired: bool,
+    /// One of its elements that are stored does not expire, so the key must exist.
+    is_lasting: bool,
+}
+
+impl<'e> Storing<'e> {
+    pub(super) fn new(engine: &'e Engine) -> Storing<'e> {
+        let (loaded, barrier) = Default::default();
+        Storing {
+            engine,
+            loaded,
+            last: None,
+            barrier,
+            unfinished: None,
+            is_expired: false,
+            is_lasting: false,
+        }
+    }
+
+    pub(super) fn store(&mut self, item: Item<'_>) -> Result<()> {
+        match item {
+            Item::String(record) => self.string(&record),
+            Item::Part(part) => part.divided().iter().try_for_each(|part| self.part(part)),
+        }
+    }
+
+    fn string(&mut self, record: &Record<'_>) -> Result<()> {
+        let deadline = record.deadline.map(|instant| self.engine.moment().to_engine(instant));
+        if deadline.is_some_and(|deadline| deadline <= self.engine.now()) {
+            self.loaded.expired_skipped += 1;
+            return Ok(());
+        }
+        let bytes = record.key.len() + record.value.len();
+        let key = Key { namespace: record.database, bytes: &record.key };
+        let prepared = self.engine.prepare(key, &write_of(record)).map_err(Error::from_engine)?;
+        let expiry = deadline.map_or(Expiry::Never, Expiry::At);
+        loop {
+            match self.engine.put_prepared(&prepared, expiry, Condition::Always, None) {
+                Ok(commit) => {
+                    self.last = Some(commit);
+                    self.loaded.keys += 1;
+                    return Ok(());
+                }
+                Err(error) if error.kind() == ErrorKind::Overloaded => {
+                    self.engine.ready(bytes).wait().map_err(Error::from_engine)?;
+                }
+                Err(error) => return Err(Error::from_engine(error)),
+            }
+        }
+    }
+
+    fn part(&mut self, part: &Part) -> Result<()> {
+        let deadline = part.deadline.map(|instant| self.engine.moment().to_engine(instant));
+        if part.offset == 0 {
+            self.is_expired = deadline.is_some_and(|deadline| deadline <= self.engine.now());
+            self.is_lasting = false;
+        }
+        if self.is_expired {
+            self.loaded.expired_skipped += u64::from(!part.has_more);
+            return Ok(());
+        }
+        let namespace = u16::try_from(part.database).expect("a file has 16 bits for it");
+        let (key, elements) = (Key { namespace, bytes: &part.key }, &part.elements);
+        // The deadline comes last, so that the key does not expire between two parts.
+        let expiry = (!part.has_more).then(|| deadline.map_or(Expiry::Never, Expiry::At));
+        let must_exist = self.is_lasting;
+        let exists = self.transact(|tx| {
+            if part.offset == 0 {
+                tx.delete(key);
+            } else if must_exist && tx.deadline(key).is_none() {
+                let key = String::from_utf8_lossy(key.bytes);
+                let what = "a collection was evicted or deleted while it was loaded";
+                return Err(Error::new(Code::CacheFull, format!("{what}, key={key:?}")));
+            }
+            let moment = tx.moment();
+            elements.add_to(&mut tx.edit(key, elements.data_type()).map_err(Error::from_engine)?, moment);
+            Ok(match expiry {
+                Some(expiry @ Expiry::At(_)) => tx.touch(key, expiry),
+                _ => tx.deadline(key).is_some(),
+            })
+        })?;
+        self.is_lasting |= elements.iter().any(|element| element.deadline.is_none());
+        self.unfinished = expiry.is_none().then(|| (key.namespace, key.bytes.to_vec()));
+        if expiry.is_some() {
+            self.loaded.keys += u64::from(exists);
+            self.loaded.expired_skipped += u64::from(!exists);
+        }
+        Ok(())
+    }
+
+    fn transact<T>(&mut self, mut work: impl FnMut(&mut Transaction<'_>) -> Result<T>) -> Result<T> {
+        loop {
+            match self.engine.transact(&mut self.barrier, &mut work) {
+                Ok(done) => return Ok(done),
+                Err(Aborted::NoRoom(bytes)) => self.engine.ready(bytes).wait().map_err(Error::from_engine)?,
+                Err(Aborted::Work(error)) => return Err(error),
+                Err(Aborted::Refused(error)) => return Err(Error::from_engine(error)),
+            }
+        }
+    }
+
+    /// After an error: deletes a collection that is incomplete. Returns its name if that fails too.
+    pub(super) fn abandon(&mut self) -> Option<String> {
+        let (namespace, bytes) = self.unfinished.take()?;
+        let deleted = self.transact(|tx| Ok(tx.delete(Key { namespace, bytes: &bytes })));
+        deleted.is_err().then(|| String::from_utf8_lossy(&bytes).into_owned())
+    }
+
+    pub(super) fn finish(self) -> Result<Loaded> {
+        if let Some(commit) = self.last {
+            commit.wait().map_err(Error::from_commit)?;
+        }
+        self.engine.wait_for(self.barrier).wait().map_err(Error::from_commit)?;
+        Ok(self.loaded)
+    }
+}

@@ -1,0 +1,304 @@
+//! Reads hashes, lists, sets and sorted sets from a server.
+//!
+//! `DUMP` returns a collection as it was at one moment. One that is too large for that, or whose encoding is unknown, is read in
+//! pages. A hash, a set and a sorted set then have the guarantee of `SCAN`. The ranks of a list shift with its changes, so it is
+//! watched, and read again if it has changed.
+
+use std::{
+    collections::HashSet,
+    hash::{BuildHasher, RandomState},
+};
+
+use emberkeep_client::{resp::Value as Reply, slot_of, transport::Shards};
+use emberkeep_storage::{DataType, Element, UnixMillis};
+
+use super::{
+    connection::Trouble,
+    source::{BATCH_BYTES, Lifetime, Source, batches, bulks, page},
+    spool::Spool,
+};
+use crate::rdb::{collection::Decoder, payload, string::LEN_MAX};
+
+/// A collection that takes more memory is read in pages.
+const DUMPED_BYTES_MAX: u64 = 64 << 20;
+/// Assumed for an element if the server does not tell how much memory a key takes.
+const ELEMENT_BYTES: u64 = 256;
+const PAGE_ELEMENTS_MAX: u64 = 1000;
+/// How often a list is read before it counts as [`Fetched::Restless`].
+const LIST_TRIES: usize = 3;
+
+/// Why a [`Fetched::Restless`] key is not copied.
+pub const RESTLESS: &str = "this large list keeps changing: pause its writers";
+
+/// A key that holds a collection.
+#[derive(Clone, Copy, Debug)]
+pub struct Wanted<'k> {
+    pub key: &'k [u8],
+    data_type: DataType,
+    /// An estimate.
+    bytes: u64,
+}
+
+/// A collection as it was read.
+#[derive(Debug)]
+pub enum Fetched {
+    /// Its elements, and its lifetime in milliseconds.
+    Collection(Spool, Option<u64>),
+    /// It has expired or was deleted meanwhile.
+    Gone,
+    /// Another node has it now.
+    Moved,
+    /// It has become another type meanwhile.
+    Changed,
+    /// A list that has changed each time that it was read in pages.
+    Restless,
+}
+
+/// Why reading in pages has ended early.
+enum Stop {
+    Key(Fetched),
+    /// The server has answered with this error.
+    Refused(String),
+    Trouble(Trouble),
+}
+
+impl From<Trouble> for Stop {
+    fn from(trouble: Trouble) -> Stop {
+        Stop::Trouble(trouble)
+    }
+}
+
+impl Source {
+    /// Groups keys so that the collections of each group can be requested at once.
+    pub fn plan<'k>(&mut self, keys: &[(&'k [u8], DataType)]) -> Result<Vec<Vec<Wanted<'k>>>, Trouble> {
+        for (key, data_type) in keys {
+            let count: &[u8] = match data_type {
+                DataType::List => b"LLEN",
+                DataType::Hash => b"HLEN",
+                DataType::Set => b"SCARD",
+                DataType::SortedSet => b"ZCARD",
+            };
+            self.connection.stage(&[b"MEMORY", b"USAGE", key]);
+            self.connection.stage(&[count, key]);
+        }
+        let replies = self.connection.send()?;
+        Ok(batches(keys.iter().zip(replies.chunks(2)).map(|(&(key, data_type), replies)| {
+            let bytes = match replies {
+                [Reply::Int(bytes), _] => bytes.unsigned_abs(),
+                [_, Reply::Int(len)] => len.unsigned_abs().saturating_mul(ELEMENT_BYTES),
+                _ => 0,
+            };
+            (Wanted { key, data_type, bytes }, bytes.min(LEN_MAX))
+        })))
+    }
+
+    /// The collections of one group.
+    pub fn collections(&mut self, keys: &[Wanted<'_>], lifetime: Lifetime) -> Result<Vec<Fetched>, Trouble> {
+        let is_dumped = |wanted: &&Wanted<'_>| wanted.bytes <= DUMPED_BYTES_MAX;
+        for Wanted { key, .. } in keys.iter().filter(is_dumped) {
+            self.connection.stage(&[b"MULTI"]);
+            self.connection.stage(&[b"DUMP", key]);
+            self.connection.stage(&[lifetime.command().as_bytes(), key]);
+            self.connection.stage(&[b"EXEC"]);
+        }
+        let (mut replies, mut all) = (self.connection.send()?.into_iter(), Vec::with_capacity(keys.len()));
+        for wanted in keys {
+            let dumped = if is_dumped(&wanted) { replies.nth(3) } else { None };
+            // The pages meet any error again that is not about `DUMP`.
+            let fetched = match dumped.map(|reply| of_dump(&reply)).transpose()?.flatten() {
+                Some(fetched) => fetched,
+                None => self.in_pages(wanted, lifetime)?,
+            };
+            if let Fetched::Moved = fetched {
+                self.redirected.add(&std::iter::once(slot_of(wanted.key)).collect());
+            }
+            all.push(fetched);
+        }
+        Ok(all)
+    }
+
+    fn in_pages(&mut self, wanted: &Wanted<'_>, lifetime: Lifetime) -> Result<Fetched, Trouble> {
+        for _ in 0..LIST_TRIES {
+            let read = self.pages(wanted, lifetime);
+            if wanted.data_type == DataType::List && read.is_err() {
+                self.connection.stage(&[b"UNWATCH"]);
+                self.connection.send()?;
+            }
+            match read {
+                Ok(Fetched::Restless) => {}
+                Ok(fetched) | Err(Stop::Key(fetched)) => return Ok(fetched),
+                Err(Stop::Refused(text)) => return Err(self.connection.refused(&text)),
+                Err(Stop::Trouble(trouble)) => return Err(trouble),
+            }
+        }
+        Ok(Fetched::Restless)
+    }
+
+    fn pages(
+        &mut self,
+        &Wanted { key, data_type, .. }: &Wanted<'_>,
+        lifetime: Lifetime,
+    ) -> Result<Fetched, Stop> {
+        if data_type == DataType::List {
+            self.ask_about_key(&[b"WATCH", key])?;
+        }
+        let left = self.ask_about_key(&[lifetime.command().as_bytes(), key])?;
+        let (mut spool, mut seen) = (Spool::new(data_type), Seen::default());
+        let (mut cursor, mut count) = (0, 16);
+        loop {
+            let (next, words) = match self.page(key, data_type, cursor, count) {
+                // The reply may have been too long.
+                Err(Stop::Refused(_)) if count > 1 => {
+                    count = 1;
+                    continue;
+                }
+                page => page?,
+            };
+            for element in self.elements(key, data_type, &words)? {
+                if data_type == DataType::List || seen.is_new(element.name) {
+                    spool.push(&element)?;
+                }
+            }
+            if next == 0 {
+                break;
+            }
+            let bytes = words.iter().map(|word| word.len() as u64).sum::<u64>().max(1);
+            (cursor, count) = (next, (count * BATCH_BYTES / 2 / bytes).clamp(1, PAGE_ELEMENTS_MAX));
+        }
+        if data_type == DataType::List {
+            self.ask_about_key(&[b"MULTI"])?;
+            if !matches!(self.ask_about_key(&[b"EXEC"])?, Reply::Array(_)) {
+                return Ok(Fetched::Restless);
+            }
+        } else if matches!(self.ask_about_key(&[b"TYPE", key])?, Reply::Simple(name) if name == "none") {
+            return Ok(Fetched::Gone);
+        }
+        with_lifetime(spool, &left)
+            .ok_or_else(|| self.connection.unexpected(lifetime.command(), &left).into())
+    }
+
+    /// The next cursor, which is 0 at the end, and the words of about `count` elements.
+    fn page(
+        &mut self,
+        key: &[u8],
+        data_type: DataType,
+        cursor: u64,
+        count: u64,
+    ) -> Result<(u64, Vec<Vec<u8>>), Stop> {
+        let (from, last, wanted) =
+            (cursor.to_string(), cursor.saturating_add(count - 1).to_string(), count.to_string());
+        let command = match data_type {
+            DataType::List => {
+                let reply = self.ask_about_key(&[b"LRANGE", key, from.as_bytes(), last.as_bytes()])?;
+                let words = bulks(&reply).ok_or_else(|| self.connection.unexpected("LRANGE", &reply))?;
+                return Ok((if (words.len() as u64) < count { 0 } else { cursor + count }, words));
+            }
+            DataType::Hash => "HSCAN",
+            DataType::Set => "SSCAN",
+            DataType::SortedSet => "ZSCAN",
+        };
+        let reply =
+            self.ask_about_key(&[command.as_bytes(), key, from.as_bytes(), b"COUNT", wanted.as_bytes()])?;
+        let page = page(&reply).ok_or_else(|| self.connection.unexpected(command, &reply))?;
+        Ok((page.cursor, page.keys))
+    }
+
+    /// The elements in the words of a page. Asks for the deadlines of fields.
+    fn elements<'w>(
+        &mut self,
+        key: &[u8],
+        data_type: DataType,
+        words: &'w [Vec<u8>],
+    ) -> Result<Vec<Element<'w>>, Stop> {
+        let element = |words: &'w [Vec<u8>]| match (data_type, words) {
+            (DataType::List | DataType::Set, [name]) => Some(Element::new(name)),
+            (DataType::Hash, [name, value]) => Some(Element::field(name, value)),
+            (DataType::SortedSet, [name, score]) => {
+                let score: f64 = std::str::from_utf8(score).ok()?.parse().ok()?;
+                (!score.is_nan()).then(|| Element::scored(name, score))
+            }
+            _ => None,
+        };
+        let width = if matches!(data_type, DataType::List | DataType::Set) { 1 } else { 2 };
+        let elements: Option<Vec<_>> = words.chunks(width).map(element).collect();
+        let elements = elements.ok_or_else(|| self.connection.unexpected("a scan of a key", &Reply::Nil))?;
+        if data_type != DataType::Hash || elements.is_empty() {
+            return Ok(elements);
+        }
+        let count = elements.len().to_string();
+        let mut request = vec![&b"HPEXPIRETIME"[..], key, b"FIELDS", count.as_bytes()];
+        request.extend(elements.iter().map(|field| field.name));
+        let ends = match self.ask_about_key(&request) {
+            // Its fields cannot expire.
+            Err(Stop::Refused(text)) if text.starts_with("ERR unknown command") => return Ok(elements),
+            reply => match reply? {
+                Reply::Array(ends) if ends.len() == elements.len() => ends,
+                reply => return Err(self.connection.unexpected("HPEXPIRETIME", &reply).into()),
+            },
+        };
+        let timed = |(field, end)| match end {
+            Reply::Int(-2) => None,
+            Reply::Int(-1) => Some(Ok(field)),
+            Reply::Int(at @ 0..) => {
+                Some(Ok(Element { deadline: Some(UnixMillis(at.unsigned_abs())), ..field }))
+            }
+            reply => Some(Err(self.connection.unexpected("HPEXPIRETIME", &reply).into())),
+        };
+        elements.into_iter().zip(ends).filter_map(timed).collect()
+    }
+
+    fn ask_about_key(&mut self, words: &[&[u8]]) -> Result<Reply, Stop> {
+        self.connection.stage(words);
+        match self.connection.send()?.pop().expect("one command has one reply") {
+            Reply::Error(text) if Shards::is_redirect(&text) => Err(Stop::Key(Fetched::Moved)),
+            Reply::Error(text) if text.starts_with("WRONGTYPE") => Err(Stop::Key(Fetched::Changed)),
+            Reply::Error(text) => Err(Stop::Refused(text)),
+            reply => Ok(reply),
+        }
+    }
+}
+
+/// The hashes of names, because a scan may return an element twice.
+#[derive(Default)]
+struct Seen {
+    hashers: [RandomState; 2],
+    hashes: HashSet<[u64; 2]>,
+}
+
+impl Seen {
+    fn is_new(&mut self, name: &[u8]) -> bool {
+        self.hashes.insert(self.hashers.each_ref().map(|hasher| hasher.hash_one(name)))
+    }
+}
+
+/// Reads the reply to a transaction of `DUMP` and the lifetime. `None` if it does not hold a known collection.
+fn of_dump(reply: &Reply) -> Result<Option<Fetched>, Trouble> {
+    let Reply::Array(replies) = reply else { return Ok(None) };
+    let (dumped, left) = match &replies[..] {
+        [Reply::Nil, _] => return Ok(Some(Fetched::Gone)),
+        [Reply::Bulk(dumped), left] => (dumped, left),
+        _ => return Ok(None),
+    };
+    let Some(([kind, value @ ..], dialect)) = payload::open(dumped) else { return Ok(None) };
+    let input = &mut &*value;
+    let Ok(Some(mut decoder)) = Decoder::begin(*kind, dialect, input, LEN_MAX) else { return Ok(None) };
+    let mut spool = Spool::new(decoder.data_type);
+    loop {
+        match decoder.next(input) {
+            Ok(Some(element)) => spool.push(&element)?,
+            Ok(None) => break,
+            Err(_) => return Ok(None),
+        }
+    }
+    Ok(with_lifetime(spool, left).filter(|_| input.is_empty() && decoder.skipped_len.is_none()))
+}
+
+fn with_lifetime(spool: Spool, lifetime: &Reply) -> Option<Fetched> {
+    match *lifetime {
+        Reply::Int(0 | -2) => Some(Fetched::Gone),
+        Reply::Int(_) if spool.len == 0 => Some(Fetched::Gone),
+        Reply::Int(-1) => Some(Fetched::Collection(spool, None)),
+        Reply::Int(ms @ 1..) => Some(Fetched::Collection(spool, Some(ms.unsigned_abs()))),
+        _ => None,
+    }
+}

@@ -1,0 +1,147 @@
+//! Writes the entries of one page to the target, and counts the results.
+
+use std::{borrow::Cow, path::Path};
+
+use emberkeep_storage::Element;
+
+use super::{
+    connection::Trouble,
+    state::{Counts, State},
+    target::{Entry, Stored, Target, Witness},
+    upload::Upload,
+};
+use crate::{node::export::Part, rdb::payload};
+
+/// How far a collection is that comes in several parts. It lasts beyond a page.
+#[derive(Debug, Default)]
+pub enum Progress {
+    /// No part is written.
+    #[default]
+    Waiting,
+    /// Some are, with this many bytes.
+    Written(u64),
+    Expired,
+    /// Its other parts are left out.
+    Ended(Stored),
+}
+
+/// A page that is being stored. After a failure the whole page is repeated.
+pub struct Storing<'a> {
+    pub target: &'a mut Target,
+    pub state: &'a mut State,
+    /// `None` if no other run can continue.
+    pub state_file: Option<&'a Path>,
+    pub overwrite: bool,
+    pub progress: &'a mut Progress,
+    /// Those of the state, with this page so far.
+    pub counts: Counts,
+}
+
+/// Entries of one database that go to the target together.
+pub type Batch<'k> = Vec<Entry<'k>>;
+
+impl Storing<'_> {
+    /// Adds a string to a batch.
+    pub fn string<'k>(&mut self, db: u32, entry: Entry<'k>, batch: &mut Batch<'k>) {
+        match self.target.too_long(entry.key, entry.value.len() as u64) {
+            Some(why) => self.counts.refuse(db, entry.key, &why),
+            None => batch.push(entry),
+        }
+    }
+
+    /// Counts a key that has a string of this length, which was not read.
+    pub fn too_long(&mut self, db: u32, key: &[u8], len: u64) -> Result<(), Trouble> {
+        self.discard()?;
+        let why = self.target.too_long(key, len);
+        self.counts.refuse(db, key, why.as_deref().unwrap_or("it is too long"));
+        Ok(())
+    }
+
+    /// Adds a small collection to a batch. Any other part is stored now, after the batch.
+    pub fn part<'k>(&mut self, key: &'k [u8], part: &Part, batch: &mut Batch<'k>) -> Result<(), Trouble> {
+        let (db, now, expires) = (part.database, self.target.now(), part.deadline.map(|at| at.0));
+        let alive = part.elements.iter().filter(|element| element.deadline.is_none_or(|at| at.0 > now));
+        let (bytes, len_max) = (part.elements.content_len(), self.target.bulk_len_max() as usize);
+        if part.is_whole()
+            && key.len() <= len_max
+            && alive.clone().next().is_some()
+            && let Some(dump) = payload::of_collection(part.elements.data_type(), alive.clone(), len_max)
+        {
+            let lasts_until = alive.filter_map(|field| Some(field.deadline?.0)).chain(expires).min();
+            batch.push(Entry { key, value: Cow::Owned(dump), is_dump: true, bytes, expires, lasts_until });
+            return Ok(());
+        }
+        self.flush(db, batch)?;
+        if part.offset == 0 {
+            *self.progress =
+                if expires.is_some_and(|at| at <= now) { Progress::Expired } else { Progress::Waiting };
+        }
+        self.upload(part, alive.collect())?;
+        if part.has_more {
+            return Ok(());
+        }
+        self.state.unfinished = None;
+        match &*self.progress {
+            Progress::Waiting | Progress::Expired => self.counts.expired += 1,
+            Progress::Written(bytes) => count(&mut self.counts, db, key, *bytes, &Stored::Copied),
+            Progress::Ended(stored) => count(&mut self.counts, db, key, 0, stored),
+        }
+        Ok(())
+    }
+
+    fn upload<'p>(&mut self, part: &'p Part, elements: Vec<Element<'p>>) -> Result<(), Trouble> {
+        let (is_first, before) = match *self.progress {
+            Progress::Waiting if !elements.is_empty() => (true, 0),
+            Progress::Written(bytes) => (false, bytes),
+            _ => return Ok(()),
+        };
+        let claim = Some(Witness::new(part.database, &part.key, None));
+        let is_claimed = self.state.unfinished == claim;
+        let upload = Upload { part, elements, is_first, is_claimed, overwrite: self.overwrite };
+        let stored = match self.target.too_long(&part.key, part.elements.longest() as u64) {
+            Some(why) => Stored::Refused(why),
+            None if !part.has_more => self.target.upload(&upload, || Ok(()))?,
+            None => self.target.upload(&upload, || {
+                self.state.unfinished.clone_from(&claim);
+                self.state_file.map_or(Ok(()), |path| self.state.save(path)).map_err(Trouble::Fatal)
+            })?,
+        };
+        if stored == Stored::Copied {
+            *self.progress = Progress::Written(before + part.elements.content_len());
+            return Ok(());
+        }
+        if is_claimed {
+            self.discard()?;
+        }
+        self.state.unfinished = None;
+        *self.progress = Progress::Ended(stored);
+        Ok(())
+    }
+
+    fn discard(&mut self) -> Result<(), Trouble> {
+        self.state.discard_unfinished(self.target)
+    }
+
+    /// Stores the entries of a batch that have not expired, and empties it.
+    pub fn flush(&mut self, db: u32, batch: &mut Batch<'_>) -> Result<(), Trouble> {
+        let (now, all) = (self.target.now(), batch.len());
+        batch.retain(|entry| entry.expires.is_none_or(|at| at > now));
+        self.counts.expired += (all - batch.len()) as u64;
+        let results = self.target.store(db, batch, self.overwrite)?;
+        for (entry, stored) in batch.drain(..).zip(results) {
+            count(&mut self.counts, db, entry.key, entry.bytes, &stored);
+        }
+        Ok(())
+    }
+}
+
+fn count(counts: &mut Counts, db: u32, key: &[u8], bytes: u64, stored: &Stored) {
+    match stored {
+        Stored::Copied => {
+            counts.copied += 1;
+            counts.bytes += bytes;
+        }
+        Stored::AlreadyThere => counts.already_there += 1,
+        Stored::Refused(why) => counts.refuse(db, key, why),
+    }
+}

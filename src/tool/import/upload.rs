@@ -1,0 +1,221 @@
+//! Writes a collection that is too large for one command, with one transaction for each of its parts.
+//!
+//! Until its last part the key has a deadline in the year 9892. So every run can tell an unfinished copy from a key of the target's
+//! own, even without a state file, and replaces it. A target with `--max-age` shortens that deadline, so the state also *claims*
+//! the key before its first part: a claimed key with any deadline is unfinished.
+//!
+//! A part can be repeated: the length of a list shows whether it is there.
+
+use std::{borrow::Cow, thread, time::Instant};
+
+use emberkeep_client::{resp::Value as Reply, slot_of, transport::Shards};
+use emberkeep_storage::{DataType, Element};
+
+use super::{
+    connection::{Connection, Trouble},
+    target::{Node, REDIRECTED_MAX, REDIRECTED_PAUSE, Stored, Target},
+};
+use crate::node::export::Part;
+
+/// The deadline of an unfinished key.
+const UNFINISHED: u64 = 250_000_000_000_000;
+/// Nodes show a deadline by their own clocks.
+const DRIFT_MAX: u64 = 30 * 86_400_000;
+
+/// One part on its way to the target.
+pub struct Upload<'p> {
+    pub part: &'p Part,
+    /// Those of its elements that have not expired.
+    pub elements: Vec<Element<'p>>,
+    /// No earlier part was written.
+    pub is_first: bool,
+    pub is_claimed: bool,
+    pub overwrite: bool,
+}
+
+/// The result of a try; otherwise why another one is needed.
+type Tried = Result<Result<Stored, String>, Trouble>;
+
+/// What the target has under a key.
+struct Found {
+    exists: bool,
+    expires: bool,
+    is_marked: bool,
+    list_len: u64,
+}
+
+impl Target {
+    /// Adds a part to its key. Calls `claim` before it writes the first one.
+    ///
+    /// # Errors
+    /// As [`Target::store`].
+    pub fn upload(
+        &mut self,
+        upload: &Upload<'_>,
+        mut claim: impl FnMut() -> Result<(), Trouble>,
+    ) -> Result<Stored, Trouble> {
+        let Upload { part, is_first, mut is_claimed, overwrite, .. } = *upload;
+        let is_list = part.elements.data_type() == DataType::List;
+        let changed =
+            || Stored::Refused("it was evicted or changed in the target during its copy".to_owned());
+        self.watching(part.database, &part.key, |node, found| {
+            if found.exists && !found.is_unfinished(is_claimed) && !(is_first && overwrite) {
+                return Ok(Ok(Stored::AlreadyThere));
+            }
+            if is_first {
+                claim()?;
+            } else if is_list && found.list_len.checked_sub(part.offset) == Some(part.elements.len() as u64) {
+                // Only the reply was lost.
+                return Ok(Ok(Stored::Copied));
+            } else if !found.exists || is_list && found.list_len != part.offset {
+                return Ok(Ok(changed()));
+            }
+            let tried = node.transact(|connection| upload.stage(connection))?;
+            is_claimed |= tried.as_ref().is_err_and(|why| why.starts_with("TIMEOUT"));
+            Ok(tried)
+        })
+    }
+
+    /// Deletes a claimed key if it is an unfinished copy.
+    ///
+    /// # Errors
+    /// `Lost` or `Fatal`.
+    pub fn discard(&mut self, db: u32, key: &[u8]) -> Result<(), Trouble> {
+        let stored = self.watching(db, key, |node, found| match found.is_unfinished(true) {
+            true => node.transact(|connection| connection.stage(&[b"DEL", key])),
+            false => Ok(Ok(Stored::AlreadyThere)),
+        })?;
+        let Stored::Refused(why) = stored else { return Ok(()) };
+        Err(Trouble::fatal(format!(
+            "cannot delete the unfinished key \"{}\" in the target: {why}",
+            key.escape_ascii()
+        )))
+    }
+
+    /// Looks at a key on its primary and calls `work`, until neither a redirect nor another client comes in between.
+    fn watching(
+        &mut self,
+        db: u32,
+        key: &[u8],
+        mut work: impl FnMut(&mut Node, Found) -> Tried,
+    ) -> Result<Stored, Trouble> {
+        let begun = Instant::now();
+        loop {
+            let why = match self.shards.owner(slot_of(key)).cloned() {
+                None => "no node has the slot of a key".to_owned(),
+                Some(place) => {
+                    let node = self.node(&place)?;
+                    node.select(db)?;
+                    node.connection.stage(&[b"WATCH", key]);
+                    node.connection.stage(&[b"PEXPIRETIME", key]);
+                    node.connection.stage(&[b"LLEN", key]);
+                    let tried = match &node.connection.send()?[..] {
+                        [Reply::Simple(_), Reply::Int(end), len] if !is_passing(len) => {
+                            work(node, Found::of(*end, len))?
+                        }
+                        replies => node.failure(replies)?,
+                    };
+                    node.connection.ask(&[b"UNWATCH"])?;
+                    match tried {
+                        Ok(stored) => return Ok(stored),
+                        Err(why) => format!("target {} refuses: {why}", place.authority()),
+                    }
+                }
+            };
+            if begun.elapsed() > REDIRECTED_MAX {
+                return Err(Trouble::Lost(why));
+            }
+            thread::sleep(REDIRECTED_PAUSE);
+            self.refresh()?;
+        }
+    }
+}
+
+impl Found {
+    fn is_unfinished(&self, is_claimed: bool) -> bool {
+        self.is_marked || is_claimed && self.expires
+    }
+
+    fn of(end: i64, len: &Reply) -> Found {
+        Found {
+            exists: end != -2,
+            expires: end >= 0,
+            is_marked: end.unsigned_abs().abs_diff(UNFINISHED) <= DRIFT_MAX,
+            list_len: if let Reply::Int(len) = len { len.unsigned_abs() } else { 0 },
+        }
+    }
+}
+
+impl Node {
+    fn transact(&mut self, stage: impl FnOnce(&mut Connection)) -> Tried {
+        self.connection.stage(&[b"MULTI"]);
+        stage(&mut self.connection);
+        self.connection.stage(&[b"EXEC"]);
+        let replies = self.connection.send()?;
+        match replies.last() {
+            Some(Reply::Array(results)) if results.iter().any(is_error) => self.failure(results),
+            Some(Reply::Array(_)) => Ok(Ok(Stored::Copied)),
+            Some(Reply::Nil | Reply::NilArray) => Ok(Err("another client keeps changing a key".to_owned())),
+            _ => self.failure(&replies),
+        }
+    }
+
+    /// What the first error among these replies means.
+    fn failure(&self, replies: &[Reply]) -> Tried {
+        match replies.iter().find(|reply| is_error(reply)) {
+            Some(reply @ Reply::Error(text)) if is_passing(reply) => Ok(Err(text.clone())),
+            Some(reply) => self.stored(reply.clone()).map(Ok),
+            None => Err(self.connection.unexpected("a transaction", &Reply::Array(replies.to_vec()))),
+        }
+    }
+}
+
+fn is_error(reply: &Reply) -> bool {
+    matches!(reply, Reply::Error(_))
+}
+
+fn is_passing(reply: &Reply) -> bool {
+    let Reply::Error(text) = reply else { return false };
+    // An `EXEC` has the reason of its refusal at the end.
+    let text = text.split_once("because of: ").map_or(&**text, |(_, why)| why);
+    Shards::is_redirect(text) || text.starts_with("TIMEOUT")
+}
+
+impl Upload<'_> {
+    fn stage(&self, connection: &mut Connection) {
+        let (key, data_type) = (&self.part.key[..], self.part.elements.data_type());
+        if self.is_first {
+            connection.stage(&[b"DEL", key]);
+        }
+        let command: &[u8] = match data_type {
+            DataType::List => b"RPUSH",
+            DataType::Hash => b"HSET",
+            DataType::Set => b"SADD",
+            DataType::SortedSet => b"ZADD",
+        };
+        let mut words = vec![Cow::Borrowed(command), key.into()];
+        for element in &self.elements {
+            match data_type {
+                DataType::List | DataType::Set => words.push(element.name.into()),
+                DataType::Hash => words.extend([element.name.into(), element.value.into()]),
+                DataType::SortedSet => {
+                    words.extend([format!("{:?}", element.score).into_bytes().into(), element.name.into()]);
+                }
+            }
+        }
+        if !self.elements.is_empty() {
+            connection.stage(&words.iter().map(|word| &**word).collect::<Vec<_>>());
+        }
+        for fields in self.elements.chunk_by(|one, next| one.deadline == next.deadline) {
+            let Some(at) = fields[0].deadline else { continue };
+            let (at, count) = (at.0.to_string(), fields.len().to_string());
+            let mut words = vec![&b"HPEXPIREAT"[..], key, at.as_bytes(), b"FIELDS", count.as_bytes()];
+            words.extend(fields.iter().map(|field| field.name));
+            connection.stage(&words);
+        }
+        match if self.part.has_more { Some(UNFINISHED) } else { self.part.deadline.map(|at| at.0) } {
+            Some(at) => connection.stage(&[b"PEXPIREAT", key, at.to_string().as_bytes()]),
+            None => connection.stage(&[b"PERSIST", key]),
+        }
+    }
+}

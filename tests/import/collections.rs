@@ -1,0 +1,197 @@
+//! Collections that take several parts, from a real server and from files, through connections that fail.
+
+use std::{
+    fs,
+    io::{self, Read, Write},
+    net::{Shutdown, SocketAddr, TcpListener, TcpStream},
+    sync::{
+        Arc,
+        atomic::{AtomicI64, Ordering::SeqCst},
+    },
+    thread,
+};
+
+use super::{Said, files::emberkeep};
+use crate::resp::{
+    fixture::Server,
+    wire::{Value, ValueExt},
+};
+
+const END: i64 = 4_102_444_800_123;
+/// Elements of 1,000 bytes: three parts.
+const LEN: usize = 1200;
+
+/// A server with a large list, and its exports.
+struct Place {
+    dir: tempfile::TempDir,
+    source: Server,
+}
+
+impl Place {
+    fn new() -> Place {
+        let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+        let place = Place { dir, source: Server::with(&["--memory-only"]) };
+        let words: Vec<_> = ["RPUSH".into(), "jobs".into()]
+            .into_iter()
+            .chain((0..LEN).map(|n| format!("{n:01000}")))
+            .collect();
+        place.source.connect().run(&words.iter().map(String::as_bytes).collect::<Vec<_>>()).int();
+        for file in ["all.rdb", "all.ndjson"] {
+            place.run(&format!("export {file} --from {}", place.source.address)).is(0, &["exported 1 keys"]);
+        }
+        place
+    }
+
+    fn run(&self, line: &str) -> Said {
+        emberkeep(self.dir.path(), &line.split(' ').collect::<Vec<_>>())
+    }
+
+    #[track_caller]
+    fn assert_copied(&self, target: &Server) {
+        let [ours, theirs] = [&self.source, target].map(|server| server.connect().say("LRANGE jobs 0 -1"));
+        assert!(ours == theirs, "the list has {} elements", target.connect().say("LLEN jobs"));
+    }
+}
+
+/// Passes requests on to a server. Withholds the replies from some byte of the requests on, and ends that connection.
+struct Relay {
+    address: SocketAddr,
+    /// Below 0: new connections are closed.
+    bytes_left: Arc<AtomicI64>,
+}
+
+impl Relay {
+    /// `recovers`: only one connection fails.
+    fn start(server: SocketAddr, bytes: i64, recovers: bool) -> Relay {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let relay = Relay { address: listener.local_addr().unwrap(), bytes_left: Arc::new(bytes.into()) };
+        let left = relay.bytes_left.clone();
+        // Ends with the test binary.
+        thread::spawn(move || {
+            for client in listener.incoming().map_while(Result::ok).filter(|_| left.load(SeqCst) >= 0) {
+                let (server, left) = (TcpStream::connect(server).unwrap(), left.clone());
+                thread::spawn(move || Relay::serve(&client, &server, &left, recovers));
+            }
+        });
+        relay
+    }
+
+    fn serve(mut client: &TcpStream, mut server: &TcpStream, left: &AtomicI64, recovers: bool) {
+        let (mut from, mut to) = (server, client);
+        client.set_nodelay(true).and(server.set_nodelay(true)).unwrap();
+        thread::scope(|scope| {
+            scope.spawn(move || io::copy(&mut from, &mut to));
+            let mut buffer = vec![0; 64 << 10];
+            while let Ok(len @ 1..) = client.read(&mut buffer) {
+                let is_last =
+                    left.fetch_sub(len as i64, SeqCst) < len as i64 && buffer[..len].ends_with(b"EXEC\r\n");
+                if is_last {
+                    left.store(if recovers { i64::MAX } else { -1 }, SeqCst);
+                    client.shutdown(Shutdown::Both).unwrap();
+                }
+                if server.write_all(&buffer[..len]).is_err() || is_last {
+                    break;
+                }
+            }
+            server.shutdown(Shutdown::Write).ok();
+        });
+    }
+}
+
+#[test]
+fn a_part_whose_reply_is_lost_is_not_added_twice() {
+    let place = Place::new();
+    for flags in [&["--memory-only"][..], &["--memory-only", "--max-age=1h"]] {
+        let target = Server::with(flags);
+        for source in [&*format!("redis://{}", place.source.address), "all.rdb"] {
+            // Within each of the three parts.
+            for bytes in [100_000, 700_000, 1_100_000] {
+                let relay = Relay::start(target.address, bytes, true);
+                place.run(&format!("import {source} --to {}", relay.address)).is(0, &["trying again"]);
+                place.assert_copied(&target);
+                assert!(target.connect().say("TTL jobs").int() <= 3600);
+                target.connect().say("FLUSHALL");
+            }
+        }
+    }
+}
+
+#[test]
+fn the_next_run_replaces_an_unfinished_list_even_without_its_state() {
+    let (place, target) = (Place::new(), Server::with(&["--memory-only"]));
+    for (source, keeps_state) in [("all.ndjson", true), ("all.rdb", false)] {
+        let relay = Relay::start(target.address, 700_000, false);
+        let import = format!("import {source} --retries=0 --to {}", relay.address);
+        place.run(&import).is(5, &["db0 \"jobs\" may be incomplete"]);
+        assert!((1..LEN as i64).contains(&target.connect().say("LLEN jobs").int()));
+        if !keeps_state {
+            fs::remove_file(place.dir.path().join("emberkeep-import.state")).unwrap();
+        }
+        relay.bytes_left.store(i64::MAX, SeqCst);
+        place.run(&import).is(0, &["copied         1 keys"]);
+        place.assert_copied(&target);
+        assert_eq!(target.connect().say("TTL jobs").int(), -1);
+        target.connect().say("FLUSHALL");
+    }
+}
+
+#[test]
+fn a_collection_that_is_there_stays_unless_it_is_to_be_overwritten() {
+    let (place, target) = (Place::new(), Server::with(&["--memory-only"]));
+    place.source.connect().say("SADD small new");
+    target.connect().say("SADD small old");
+    target.connect().say("RPUSH jobs old");
+    target.connect().say("EXPIRE jobs 1000");
+    let import = format!("import redis://{} --to {}", place.source.address, target.address);
+    place.run(&import).is(0, &["already there  2"]);
+    assert_eq!(["LLEN jobs", "SISMEMBER small old"].map(|line| target.connect().say(line).int()), [1, 1]);
+    place.run(&format!("{import} --overwrite")).is(0, &["copied         2 keys"]);
+    place.assert_copied(&target);
+    assert_eq!(["TTL jobs", "SISMEMBER small old"].map(|line| target.connect().say(line).int()), [-1, 0]);
+}
+
+#[test]
+fn an_element_that_is_too_long_leaves_nothing_of_its_key() {
+    let (dir, target) = (tempfile::tempdir().unwrap(), Server::with(&["--memory-only"]));
+    // A list of 1 byte, 1 MiB and 17 MiB, and a set. The checksum is left out.
+    let mut file = b"REDIS0009\x01\x04jobs\x03".to_vec();
+    for len in [1u32, 1 << 20, 17 << 20] {
+        file.extend([&[0x80][..], &len.to_be_bytes(), &vec![b'x'; len as usize]].concat());
+    }
+    file.extend(b"\x02\x05small\x01\x01a\xff\0\0\0\0\0\0\0\0");
+    fs::write(dir.path().join("all.rdb"), file).unwrap();
+    let said = emberkeep(dir.path(), &["import", "all.rdb", "--to", &target.address.to_string()]);
+    said.is(1, &["copied         1 keys", "refused        1", "len=17825792 max=16777216"]);
+    assert_eq!(["EXISTS jobs", "EXISTS small"].map(|line| target.connect().say(line).int()), [0, 1]);
+}
+
+#[test]
+fn a_list_that_exceeds_a_reply_and_a_transaction_is_copied() {
+    let flags = ["--memory-only"];
+    let (source, target, dir) = (Server::with(&flags), Server::with(&flags), tempfile::tempdir().unwrap());
+    let element = |n: u8| vec![n; 14 << 20];
+    for n in 0..6 {
+        source.connect().run(&[&b"RPUSH"[..], b"jobs", &element(n)]).int();
+    }
+    source.connect().say(&format!("PEXPIREAT jobs {END}"));
+    emberkeep(dir.path(), &["export", "all.rdb", "--from", &source.address.to_string()]).is(0, &["84 MiB"]);
+    emberkeep(dir.path(), &["import", "all.rdb", "--to", &target.address.to_string()]).is(0, &["84 MiB"]);
+    let mut client = target.connect();
+    assert_eq!(["LLEN jobs", "PEXPIRETIME jobs"].map(|line| client.say(line).int()), [6, END]);
+    assert!((0..6).all(|n| client.say(&format!("LINDEX jobs {n}")) == Value::Bulk(element(n))));
+}
+
+#[test]
+fn a_file_that_lacks_a_part_changes_nothing() {
+    let (place, target) = (Place::new(), Server::with(&["--memory-only"]));
+    let whole = fs::read_to_string(place.dir.path().join("all.ndjson")).unwrap();
+    let lines: Vec<_> = whole.lines().collect();
+    assert_eq!(lines.len(), 3);
+    for order in [&[0, 1][..], &[1, 2], &[0, 2], &[0, 1, 1, 2]] {
+        let text = order.iter().map(|at| lines[*at]).collect::<Vec<_>>().join("\n");
+        fs::write(place.dir.path().join("cut.ndjson"), text).unwrap();
+        let said = place.run(&format!("import cut.ndjson --to {}", target.address));
+        said.is(6, &["missing or out of order", "nothing was copied"]);
+    }
+    assert_eq!(target.connect().say("DBSIZE").int(), 0);
+}
