@@ -78,7 +78,7 @@ fn collections_are_loaded_into_a_data_set_that_had_none_and_replace_its_keys() {
     let mut server = Server::with(&["--memory-only"]);
     let mut client = server.connect();
     fill(&mut client);
-    for n in 0..40 {
+    for n in b'a'..=b't' {
         client.run(&[&b"RPUSH"[..], b"long", &[n; 30_000]]).int();
     }
     for file in ["all.json", "all.hfs"] {
