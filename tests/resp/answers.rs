@@ -258,11 +258,9 @@ fn a_value_that_was_dumped_is_restored() {
 #[test]
 fn what_is_not_here_says_so_and_why_and_the_connection_goes_on() {
     answers(&[
-        ("HSET h f v", "-ERR unknown command 'HSET': hashes are not supported yet…"),
-        ("LPUSH l v", "-ERR unknown command 'LPUSH': lists are not supported…"),
         (
-            "ZADD z 1 v",
-            "-ERR unknown command 'ZADD': sorted sets are not supported (see /docs/redis on the HTTP port)",
+            "XADD s * f v",
+            "-ERR unknown command 'XADD': streams are not supported: use a server for event streams (see /docs/redis on the HTTP port)",
         ),
         ("NOPE", "-ERR unknown command 'NOPE', with args beginning with: "),
         ("NOPE a b", "-ERR unknown command 'NOPE', with args beginning with: 'a' 'b' "),

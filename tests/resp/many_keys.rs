@@ -95,9 +95,14 @@ fn two_databases_are_exchanged_with_their_deadlines_or_not_at_all() {
         let pairs: String = chunk.iter().map(|n| format!(" k{n} v")).collect();
         assert_eq!(client.say(&format!("MSET{pairs}")).to_string(), "+OK");
     }
+    check(&mut client, &[("SWAPDB 0 3", "+OK"), ("DBSIZE", ":2"), ("SELECT 3", "+OK"), ("DBSIZE", ":5001")]);
+    // The limit is that of a transaction, in bytes.
+    for n in 0..9 {
+        assert_eq!(client.say(&format!("SETRANGE large{n} {} x", 8 << 20)), Value::Int((8 << 20) + 1));
+    }
     let refused = client.say("SWAPDB 0 3").to_string();
-    assert!(refused.contains("max=5000"), "{refused}");
-    assert_eq!(client.say("DBSIZE").to_string(), ":5001");
+    assert!(refused.starts_with("-ERR") && refused.contains("max="), "{refused}");
+    assert_eq!(client.say("DBSIZE").to_string(), ":5010");
 }
 
 #[test]

@@ -1,12 +1,14 @@
 //! The Redis-compatible port: the real binary over TCP, and a server in this process for settings without a flag.
 
 mod answers;
+mod blocking;
 mod clocks;
 mod connections;
 mod differential;
 mod durability;
 mod exports;
 pub mod fixture;
+mod generate;
 mod hostile;
 mod idle;
 mod latency;

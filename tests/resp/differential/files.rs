@@ -2,12 +2,13 @@
 
 use std::fs;
 
-use super::peer::Redis;
+use super::{compare::is_same, peer::Redis};
 use crate::{
     import::files::{contents, emberkeep, fill},
     resp::{
         fixture::Server,
-        wire::{Client, ValueExt},
+        generate::Words,
+        wire::{Client, ValueExt, words},
     },
 };
 
@@ -32,6 +33,9 @@ const OTHERS: &str = "
     CONFIG SET zset-max-listpack-entries 1 | CONFIG SET stream-node-max-entries 1
     RPUSH list:2 a b 3 | SADD set:3 1 2 3 | ZADD zset:2 1.5 a inf b | HSET hash:2 a 1 b 2
     XADD stream:2 1-1 a 1 | XADD stream:2 2-1 a 2 | SETBIT last 7 1";
+const READS: &str = "
+    LRANGE list:1 0 -1 | LRANGE list:2 0 -1 | SMEMBERS set:1 | SMEMBERS set:2 | SMEMBERS set:3 | HGETALL hash:1 | HGETALL hash:2
+    | ZRANGE zset:1 0 -1 WITHSCORES | ZRANGE zset:2 0 -1 WITHSCORES";
 
 #[test]
 #[ignore = "needs redis-server: .ci/run differential"]
@@ -52,17 +56,16 @@ fn an_import_reads_what_redis_has_saved() {
         assert!(fs::metadata(dir.path().join("dump.rdb")).unwrap().len() < 50_000);
         let server = Server::with(&["--memory-only"]);
         let to = server.address.to_string();
-        emberkeep(dir.path(), &["import", "dump.rdb", "--to", &to]).is(
-            0,
-            &[
-                "copied         1212 keys",
-                "2 of type list",
-                "3 of type set",
-                "2 of type zset",
-                "2 of type hash",
-                "2 of type stream",
-            ],
-        );
+        emberkeep(dir.path(), &["import", "dump.rdb", "--to", &to])
+            .is(0, &["copied         1221 keys", "2 of type stream"]);
+        let mut ours = server.connect();
+        // `fill` has left the other client there.
+        ours.say("SELECT 15");
+        for line in READS.split('|') {
+            let args: Words = words(line).into_iter().map(String::into_bytes).collect();
+            let (ours, theirs) = (ours.run(&args), client.run(&args));
+            assert!(!theirs.items().is_empty() && is_same(&args, &ours, &theirs), "{policy}: {line}: {ours}");
+        }
         assert!(contents(&mut server.connect()) == contents(&mut client), "{policy}");
     }
 }

@@ -1,4 +1,4 @@
-//! Known differences between the replies of this server and those of redis-server.
+//! Known differences between the replies of this server and those of redis-server and Valkey.
 
 use crate::resp::wire::{Value, ValueExt};
 
@@ -62,20 +62,73 @@ const KNOWN: &[(&str, Rule)] = &[
     ("a watched key that was created and deleted again is unchanged, so EXEC runs", |args, ours, theirs| {
         named(args, "EXEC") && ours.is_array() && matches!(theirs, Value::Nil | Value::NilArray)
     }),
+    (
+        "BITCOUNT follows Valkey 9: the end is optional, and the range is checked even if the key is absent",
+        |args, ours, theirs| {
+            named(args, "BITCOUNT")
+                && (args.len() > 2 && ours.is_error() && *theirs == Value::Int(0)
+                    || args.len() == 3 && theirs.to_string() == "-ERR syntax error")
+        },
+    ),
     ("the version of RDB in a payload is that of 7.2", |args, ours, theirs| {
         named(args, "DUMP") && matches!((ours, theirs), (Value::Bulk(_), Value::Bulk(_)))
     }),
 ];
 
+/// The same for Valkey and the commands on collections.
+///
+/// Two differences would change the contents, so `forms/collections.txt` names and avoids them.
+const KNOWN_FROM_VALKEY: &[(&str, Rule)] = &[
+    (
+        "Valkey keeps a score of -0 in large sets, and prints some scores with a digit more",
+        |args, ours, theirs| {
+            let name = args[0].to_ascii_uppercase();
+            (name.starts_with(b"Z") || name.starts_with(b"BZ")) && same_but_for_digits(ours, theirs)
+        },
+    ),
+    (
+        "a negative offset selects nothing; in large sets Valkey counts it from the end",
+        |args, ours, theirs| {
+            let is_negative = |pair: &[Vec<u8>]| pair[0] == b"LIMIT" && pair[1].starts_with(b"-");
+            args[0].to_ascii_uppercase().starts_with(b"Z")
+                && args.windows(2).any(is_negative)
+                && *ours == Value::Array(Vec::new())
+                && theirs.is_array()
+        },
+    ),
+    ("PFCOUNT writes nothing, so the count is not cached in the value", |args, ours, theirs| {
+        let (Value::Bulk(ours), Value::Bulk(theirs)) = (ours, theirs) else { return false };
+        named(args, "GET")
+            && ours.starts_with(b"HYLL")
+            && ours.get(..8) == theirs.get(..8)
+            && ours.len() > 16
+            && ours.get(16..) == theirs.get(16..)
+    }),
+    ("there is no search by polygon, which is newer than 7.2", |_, ours, theirs| {
+        ours.is_error()
+            && theirs.to_string().replace(", BYBOX and BYPOLYGON", " and BYBOX") == ours.to_string()
+    }),
+    ("Valkey cuts the name of a member in an error at a zero byte", |_, ours, theirs| {
+        let (Value::Error(ours), Value::Error(theirs)) = (ours, theirs) else { return false };
+        ours.split_once('\0').is_some_and(|(start, _)| *theirs == format!("{start} does not exist"))
+    }),
+];
+
 /// Commands that read all keys run after the transaction here, and in the middle of it with redis-server. So they are not sent
-/// in transactions.
+/// in transactions. Neither is `BITCOUNT` with a range: there it is compared with Valkey.
 pub fn not_compared_in_transactions(args: &[Vec<u8>]) -> bool {
     ["KEYS", "SCAN", "DBSIZE", "RANDOMKEY", "OBJECT"].iter().any(|name| named(args, name))
+        || named(args, "BITCOUNT") && args.len() > 2
 }
 
 /// Returns why the replies may differ, or `None` if they must be the same.
 pub fn difference(args: &[Vec<u8>], ours: &Value, theirs: &Value) -> Option<&'static str> {
     KNOWN.iter().find(|(_, holds)| holds(args, ours, theirs)).map(|(reason, _)| *reason)
+}
+
+/// The same for a reply of Valkey.
+pub fn difference_from_valkey(args: &[Vec<u8>], ours: &Value, theirs: &Value) -> Option<&'static str> {
+    KNOWN_FROM_VALKEY.iter().find(|(_, holds)| holds(args, ours, theirs)).map(|(reason, _)| *reason)
 }
 
 fn named(args: &[Vec<u8>], name: &str) -> bool {
@@ -111,6 +164,18 @@ fn same_but_for_time(ours: &Value, theirs: &Value) -> bool {
                 || is_latest(ours, theirs)
                 || is_too_long_for_lcs(ours)
         }
+    }
+}
+
+fn same_but_for_digits(ours: &Value, theirs: &Value) -> bool {
+    match (ours, theirs) {
+        (Value::Array(a), Value::Array(b)) => {
+            a.len() == b.len() && a.iter().zip(b).all(|(a, b)| same_but_for_digits(a, b))
+        }
+        (Value::Bulk(a), Value::Bulk(b)) if a != b && (b == b"-0" || b.len() >= 17 && b.len() > a.len()) => {
+            ours.text().parse::<f64>().is_ok_and(|score| theirs.text().parse::<f64>() == Ok(score))
+        }
+        _ => ours == theirs,
     }
 }
 

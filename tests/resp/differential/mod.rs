@@ -1,20 +1,21 @@
 //! Sends the same commands to this server and to a real redis-server (7.0 and later). The replies must be the same, except for
-//! the differences in [`known`].
+//! the differences in [`known`]. [`collections`] does the same with a real Valkey 9.
 //!
 //! A seed makes a run, and is printed: `EMBERKEEP_SEED=7 cargo test --test main differential -- --ignored`.
 
+mod collections;
+mod compare;
 mod files;
-mod generate;
 mod known;
 mod peer;
 
 use self::{
-    generate::Generator,
     known::{difference, not_compared_in_transactions},
     peer::Redis,
 };
 use super::{
     fixture::Server,
+    generate::{Generator, seed},
     wire::{Client, Value, ValueExt, shown, words},
 };
 
@@ -80,6 +81,11 @@ impl Pair {
     }
 }
 
+/// A table of forms for the generator. Tests run in the directory of the package.
+fn forms(name: &str) -> String {
+    std::fs::read_to_string(format!("tests/resp/differential/forms/{name}.txt")).unwrap()
+}
+
 fn pairs(protocol: &str) -> (Server, Redis, Pair) {
     let (server, redis) = (Server::with(&["--memory-only"]), Redis::start());
     let (mut ours, mut theirs) = (server.connect(), Client::connect(redis.address));
@@ -142,12 +148,12 @@ fn the_table_is_answered_as_redis_does() {
 #[test]
 #[ignore = "needs redis-server: .ci/run differential"]
 fn random_commands_are_answered_as_redis_does() {
-    let seed = std::env::var("EMBERKEEP_SEED").map_or(1, |text| text.parse().expect("a number"));
+    let seed = seed();
     for protocol in ["2", "3"] {
         let (_server, _redis, mut pair) = pairs(protocol);
-        let mut generator = Generator::new(seed);
+        let mut generator = Generator::new(&forms("strings"), seed);
         for _ in 0..COMMANDS / 2 {
-            let args = generator.command();
+            let args = generator.careless_command("strings");
             pair.run(&args);
             if pair.differences.len() >= SHOWN_MAX {
                 break;

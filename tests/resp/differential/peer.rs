@@ -1,4 +1,4 @@
-//! A redis-server of its own for a test: no files unless a test wants them, a port that the system chose.
+//! A redis-server or valkey-server of its own for a test: no files unless a test wants them, a port that the system chose.
 
 use std::{
     net::{SocketAddr, TcpListener},
@@ -21,13 +21,24 @@ impl Redis {
 
     /// Returns when it has loaded its file, if the flags name one.
     pub fn with(flags: &[&str]) -> Redis {
+        Redis::of("redis-server", flags)
+    }
+
+    pub fn valkey() -> Redis {
+        // Timeouts of blocking commands end at its next tick.
+        Redis::of("valkey-server", &["--hz", "500"])
+    }
+
+    fn of(program: &str, flags: &[&str]) -> Redis {
         // Free a moment ago. Meanwhile only other tests take ports, and they take others.
         let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
-        let mut command = Command::new("redis-server");
+        let mut command = Command::new(program);
+        // `SORT ALPHA` follows the locale.
+        command.env("LC_ALL", "C");
         command.args(["--port", &address.port().to_string(), "--save", "", "--appendonly", "no"]);
         command.args(flags);
-        let child =
-            command.stdout(Stdio::null()).stdin(Stdio::null()).spawn().expect("redis-server is installed");
+        let child = command.stdout(Stdio::null()).stdin(Stdio::null()).spawn();
+        let child = child.unwrap_or_else(|e| panic!("cannot start {program}: {e}"));
         let redis = Redis { address, child };
         let answers = || Client::try_connect(address).and_then(|mut client| client.command(&["DBSIZE"]));
         let deadline = Deadline::start();
