@@ -6,10 +6,13 @@
 //! has it. It proves nothing about fsync, because the page cache outlives the process. Power cuts are tested on the simulated
 //! disk, in `storage/tests`.
 //!
+//! `list` kills the primary of a replica set while clients use a list.
+//!
 //! `command` tests the command itself. `start` tests which starts are refused, with which exit code and which message.
 
 #![expect(clippy::disallowed_methods, reason = "these tests look at real files from outside")]
 
 mod command;
+mod list;
 mod rounds;
 mod start;

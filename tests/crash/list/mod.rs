@@ -1,0 +1,224 @@
+//! Clients push to one list, pop from it and read its length, while the primary of a replica set is killed. Their replies must
+//! be linearizable: then no element is lost or popped twice, and no reply shows an edit that a failover takes back.
+
+mod linear;
+
+use std::{
+    net::SocketAddr,
+    sync::{
+        Mutex,
+        atomic::{AtomicBool, AtomicU64, Ordering::SeqCst},
+    },
+    thread,
+    time::Duration,
+};
+
+use emberkeep::tool::crash_test::random::Random;
+use tempfile::TempDir;
+
+use self::linear::{Call, List, Op, check};
+use crate::{
+    resp::{
+        fixture::Server,
+        wire::{Client, Value, ValueExt},
+    },
+    support::{
+        ports::free_ports,
+        process::Process,
+        wait::{eventually, wait_for},
+    },
+};
+
+const CLIENTS: u64 = 5;
+/// Replies before and after each fault.
+const REPLIES: usize = 150;
+
+/// What the clients share in one round.
+struct Load<'a> {
+    nodes: &'a [SocketAddr],
+    /// Orders requests and replies, and numbers the elements.
+    clock: &'a AtomicU64,
+    calls: Mutex<Vec<Call>>,
+    is_over: AtomicBool,
+}
+
+/// Ends the clients, also when the test fails.
+struct End<'a>(&'a AtomicBool);
+
+impl Drop for End<'_> {
+    fn drop(&mut self) {
+        self.0.store(true, SeqCst);
+    }
+}
+
+impl Load<'_> {
+    /// Runs the clients before, during and after `fault`. The last call of the history reads the whole list.
+    fn around(nodes: &[SocketAddr], clock: &AtomicU64, fault: impl FnOnce(&Load<'_>)) -> Vec<Call> {
+        let load = Load { nodes, clock, calls: Mutex::default(), is_over: AtomicBool::new(false) };
+        thread::scope(|scope| {
+            let (load, _end) = (&load, End(&load.is_over));
+            for client in 0..CLIENTS {
+                scope.spawn(move || load.work(client));
+            }
+            load.await_replies();
+            fault(load);
+            load.await_replies();
+        });
+        let asked = load.tick();
+        let contents = wait_for("the list", || {
+            let reply = primary(nodes).1.say("LRANGE jobs 0 -1");
+            if reply.is_error() { Err(reply) } else { Ok(reply) }
+        });
+        let contents = contents.items().iter().map(|element| element.text().parse().unwrap()).collect();
+        let last = Call { op: Op::Contents(contents), asked, answered: load.tick() };
+        let mut calls = load.calls.into_inner().unwrap();
+        calls.push(last);
+        calls
+    }
+
+    fn tick(&self) -> u64 {
+        self.clock.fetch_add(1, SeqCst)
+    }
+
+    fn await_replies(&self) {
+        let count = || self.calls.lock().unwrap().iter().filter(|call| !call.op.is_unknown()).count();
+        let wanted = count() + REPLIES;
+        eventually(|| count() >= wanted);
+    }
+
+    fn work(&self, client: u64) {
+        let mut random = Random::new(self.tick());
+        for node in self.nodes.iter().cycle().take_while(|_| !self.is_over.load(SeqCst)) {
+            // A follower may answer reads with old data, so each client writes first. The first client only reads after that,
+            // and so is not waiting for a write of its own when the others' writes are in doubt.
+            if let Some(mut connection) = connect_if_primary(*node) {
+                let kinds = if client == 0 { 9..10 } else { 0..10 };
+                let mut has_answered = true;
+                while has_answered && !self.is_over.load(SeqCst) {
+                    has_answered = self.call(&mut connection, random.within(kinds.clone()));
+                }
+            }
+            thread::sleep(Duration::from_millis(10));
+        }
+    }
+
+    /// Returns whether the node has answered. Pops outnumber pushes, so the list is often empty.
+    fn call(&self, connection: &mut Client, kind: u64) -> bool {
+        let asked = self.tick();
+        let (reply, unknown) = match kind {
+            0..4 => (connection.command(&["RPUSH", "jobs", &asked.to_string()]), Some(Op::Push(asked, None))),
+            4..9 => (connection.command(&["LPOP", "jobs"]), Some(Op::Pop(None))),
+            _ => {
+                thread::sleep(Duration::from_millis(2));
+                (connection.command(&["LLEN", "jobs"]), None)
+            }
+        };
+        let answered = self.tick();
+        let op = match (reply, unknown) {
+            (Err(_), unknown) => unknown,
+            (Ok(Value::Error(text)), unknown) if text.starts_with("TIMEOUT") => unknown,
+            // Every other error promises that nothing was done.
+            (Ok(Value::Error(_)), _) => None,
+            (Ok(len), Some(Op::Push(..))) => Some(Op::Push(asked, Some(len.int() as usize))),
+            (Ok(Value::Nil), Some(_)) => Some(Op::Pop(Some(None))),
+            (Ok(element), Some(_)) => Some(Op::Pop(Some(Some(element.text().parse().unwrap())))),
+            (Ok(len), None) => Some(Op::Length(len.int() as usize)),
+        };
+        let has_answered = op.as_ref().is_some_and(|op| !op.is_unknown());
+        self.calls.lock().unwrap().extend(op.map(|op| Call { op, asked, answered }));
+        has_answered
+    }
+}
+
+fn connect_if_primary(node: SocketAddr) -> Option<Client> {
+    let mut client = Client::try_connect(node).ok()?;
+    client.command(&["SET", "probe", "1"]).is_ok_and(|reply| !reply.is_error()).then_some(client)
+}
+
+/// Waits until a node takes writes.
+fn primary(nodes: &[SocketAddr]) -> (usize, Client) {
+    let find = || (0..nodes.len()).find_map(|node| Some((node, connect_if_primary(nodes[node])?)));
+    wait_for("a primary", || find().ok_or("no node takes writes"))
+}
+
+/// Three processes.
+struct Set {
+    processes: [Option<Process>; 3],
+    /// Those of HTTP, then those of the Redis protocol.
+    ports: Vec<u16>,
+    dir: TempDir,
+}
+
+impl Set {
+    fn start(&mut self, node: usize) {
+        let peers: Vec<String> = self.ports[..3].iter().map(|port| format!("127.0.0.1:{port}")).collect();
+        let (peers, http, resp) = (peers.join(","), self.ports[node], self.ports[3 + node]);
+        let flags =
+            format!("--port {http} --resp-port {resp} --node-id node{node} --peers {peers} --data-dir");
+        let data_dir = self.dir.path().join(node.to_string());
+        let arguments: Vec<&str> = flags.split(' ').chain(data_dir.to_str()).collect();
+        self.processes[node] = Some(Process::run(&arguments));
+    }
+
+    fn kill(&mut self, node: usize) {
+        self.processes[node].take().expect("it runs").kill();
+    }
+}
+
+#[test]
+fn the_replies_about_a_list_fit_one_order_through_kills_of_the_primary() {
+    let mut set =
+        Set { processes: [None, None, None], ports: free_ports(6), dir: tempfile::tempdir().unwrap() };
+    let nodes: Vec<SocketAddr> = set.ports[3..].iter().map(|port| ([127, 0, 0, 1], *port).into()).collect();
+    (0..3).for_each(|node| set.start(node));
+    let (clock, mut list, mut all) = (AtomicU64::new(0), List::new(), Vec::new());
+    let rounds = std::env::var("EMBERKEEP_KILL_ROUNDS").map_or(4, |text| text.parse().expect("a number"));
+    // The first collection needs all members.
+    eventually(|| !primary(&nodes).1.say("RPUSH first 1").is_error());
+    for round in 0..rounds {
+        let calls = Load::around(&nodes, &clock, |_| {
+            let old = primary(&nodes).0;
+            let followers = [(old + 1) % 3, (old + 2) % 3];
+            if round % 2 == 0 {
+                set.kill(old);
+            } else {
+                // The primary makes edits that nobody else gets, and the next one takes them back.
+                followers.iter().for_each(|node| set.kill(*node));
+                thread::sleep(Duration::from_millis(100));
+                set.kill(old);
+                followers.iter().for_each(|node| set.start(*node));
+            }
+            primary(&nodes);
+            set.start(old);
+        });
+        if let Err(at) = check(&list, &calls) {
+            let before = &calls[at.saturating_sub(30)..at];
+            panic!("round {round}: no order explains {:?}, after {before:#?}", calls[at]);
+        }
+        let Some(Op::Contents(contents)) = calls.last().map(|call| call.op.clone()) else { unreachable!() };
+        list = contents;
+        all.extend(calls.into_iter().map(|call| call.op));
+    }
+    assert!(all.iter().any(Op::is_unknown), "no kill hit an operation under way");
+    assert!(all.contains(&Op::Pop(Some(None))), "no pop found the list empty");
+    assert!(all.iter().any(|op| matches!(op, Op::Pop(Some(Some(_))))), "no pop found an element");
+}
+
+/// Each bug is a command that the history does not have.
+#[test]
+fn an_element_that_is_lost_or_comes_back_is_found() {
+    for bug in ["none", "lost", "comes back"] {
+        let server = Server::with(&["--memory-only"]);
+        let calls = Load::around(&[server.address], &AtomicU64::new(0), |load| match bug {
+            "lost" => eventually(|| server.connect().say("LPOP jobs") != Value::Nil),
+            "comes back" => {
+                let popped = |call: &Call| if let Op::Pop(reply) = call.op { reply.flatten() } else { None };
+                let find = || load.calls.lock().unwrap().iter().find_map(popped).ok_or("none was popped");
+                let element = wait_for("an element", find);
+                assert!(server.connect().say(&format!("LPUSH jobs {element}")).int() > 0);
+            }
+            _ => {}
+        });
+        assert_eq!(check(&List::new(), &calls).is_ok(), bug == "none", "bug={bug}");
+    }
+}
