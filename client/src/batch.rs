@@ -152,6 +152,7 @@ struct JsonAnswer {
     value64: Option<String>,
     version: Option<String>,
     ttl_ms: Option<u64>,
+    content_type: Option<String>,
     #[serde(default)]
     code: String,
     #[serde(default)]
@@ -341,8 +342,8 @@ impl Cache {
         Outcome::Done(match (&op.what, version) {
             (What::Get, Some(version)) => {
                 let Some(value) = bytes_of(answer.value, answer.value64) else { return unknown() };
-                let ttl = answer.ttl_ms.map(Duration::from_millis);
-                Answer::Entry(Some(Entry { value, version, ttl, content_type: None, staleness: None }))
+                let (ttl, content_type) = (answer.ttl_ms.map(Duration::from_millis), answer.content_type);
+                Answer::Entry(Some(Entry { value, version, ttl, content_type, staleness: None }))
             }
             (What::Put(_), Some(version)) => Answer::Written(version),
             (What::Delete, _) => Answer::Deleted(true),
@@ -352,9 +353,7 @@ impl Cache {
 
     fn decrypted(&self, key: &[u8], answer: Answer) -> Result<Answer> {
         Ok(match answer {
-            Answer::Entry(Some(entry)) => {
-                Answer::Entry(Some(Entry { value: self.shared.seal.open(key, entry.value)?, ..entry }))
-            }
+            Answer::Entry(Some(entry)) => Answer::Entry(Some(self.opened(key, entry)?)),
             other => other,
         })
     }

@@ -161,10 +161,11 @@ impl Cache {
         Cache { terms, ..self.clone() }
     }
 
-    /// Reads the entry of a key. `None`: there is none, or it has expired.
+    /// Reads the entry of a key. `None`: there is none, or it has expired. Of a collection it returns only the first page, as
+    /// JSON: see [`collection`](Self::collection).
     ///
     /// # Errors
-    /// `Unavailable`, `Denied`, `Invalid`, `Undecryptable`.
+    /// `Unavailable`, `Denied`, `Invalid`, `Undecryptable`; `WrongType` for a collection, if this client encrypts.
     pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Entry>> {
         let key = key.as_ref();
         let call = Call::new(Method::GET, key_path("keys", key), slot_of(key), Effect::Read)?;
@@ -172,9 +173,17 @@ impl Cache {
         if reply.status != 200 {
             return Ok(None);
         }
-        let mut entry = Entry::of(reply)?;
-        entry.value = self.shared.seal.open(key, entry.value)?;
-        Ok(Some(entry))
+        self.opened(key, Entry::of(reply)?).map(Some)
+    }
+
+    /// The entry with its value decrypted.
+    pub(crate) fn opened(&self, key: &[u8], entry: Entry) -> Result<Entry> {
+        // Returning the page would let a server pass off any bytes as an authenticated value.
+        if self.shared.seal.encrypts() && entry.data_type().is_some() {
+            let what = "the key holds a collection, which is never encrypted: read it with `collection`";
+            return Err(Error::new(ErrorKind::WrongType, what));
+        }
+        Ok(Entry { value: self.shared.seal.open(key, entry.value)?, ..entry })
     }
 }
 

@@ -19,7 +19,7 @@ use bytes::Bytes;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Change {
-    /// The key has a new value.
+    /// The key has a new value, or its collection has changed. A collection always comes without a value.
     Put {
         /// The key.
         key: Bytes,

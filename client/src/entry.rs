@@ -13,17 +13,44 @@ use crate::{
     session::Position,
 };
 
+/// The type of a collection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum DataType {
+    /// Elements in the order that their writers chose.
+    List,
+    /// Fields with a value.
+    Hash,
+    /// Distinct members.
+    Set,
+    /// Distinct members in the order of their scores.
+    SortedSet,
+}
+
+impl DataType {
+    /// The type that a content type stands for, such as that of a [`Key`](crate::Key). `None`: a string.
+    pub fn of_media_type(media_type: &str) -> Option<DataType> {
+        match media_type.strip_prefix("application/vnd.emberkeep.")?.strip_suffix("+json")? {
+            "list" => Some(DataType::List),
+            "hash" => Some(DataType::Hash),
+            "set" => Some(DataType::Set),
+            "zset" => Some(DataType::SortedSet),
+            _ => None,
+        }
+    }
+}
+
 /// A value and its metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Entry {
-    /// The value.
+    /// The value. Of a [collection](Self::data_type): its first page as JSON.
     pub value: Bytes,
     /// Grows with each write to the key, also after a failover.
     pub version: u64,
     /// Time until the entry expires. `None`: it never does.
     pub ttl: Option<Duration>,
-    /// The media type, if the writer gave one. Always `None` in a batch.
+    /// The media type, if the writer gave one, or that of a collection. In a batch only collections have one.
     pub content_type: Option<String>,
     /// Maximum age of the data of the replica that has answered. `None`: the primary has answered.
     pub staleness: Option<Duration>,
@@ -36,6 +63,12 @@ impl Entry {
     /// If it is not UTF-8.
     pub fn text(&self) -> Result<&str, Utf8Error> {
         std::str::from_utf8(&self.value)
+    }
+
+    /// The type of the collection that the key holds; `None` for a string. [`Cache::collection`](crate::Cache::collection) reads
+    /// all of its elements.
+    pub fn data_type(&self) -> Option<DataType> {
+        DataType::of_media_type(self.content_type.as_deref()?)
     }
 
     pub(crate) fn of(reply: Reply) -> Result<Entry> {

@@ -33,6 +33,8 @@ pub enum ErrorKind {
     Undecryptable,
     /// The servers no longer have all changes that a watch has missed: start a new watch, and read the keys again.
     Gap,
+    /// The key holds a string where a collection is needed, or the reverse. Nothing was done.
+    WrongType,
 }
 
 impl Error {

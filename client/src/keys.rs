@@ -28,13 +28,13 @@ const RESTARTS_MAX: u32 = 3;
 pub struct Key {
     /// The key.
     pub key: Bytes,
-    /// The length of the stored value in bytes. Encryption adds 33 bytes.
+    /// The length of the stored value in bytes. Encryption adds 33 bytes. Of a collection: about its memory.
     pub len: u64,
     /// As [`Entry::version`](crate::Entry::version).
     pub version: u64,
     /// When the entry expires, by the clock of the server. `None`: never.
     pub expires_at: Option<SystemTime>,
-    /// The media type, if the writer gave one.
+    /// The media type, if the writer gave one, or that of a [collection](crate::DataType::of_media_type).
     pub content_type: Option<String>,
 }
 

@@ -12,6 +12,7 @@ mod batch;
 mod breaker;
 mod cache;
 mod change;
+mod collection;
 mod directory;
 mod entry;
 mod error;
@@ -49,7 +50,8 @@ pub use self::{
     batch::{Answer, Op},
     cache::{Builder, Cache},
     change::Change,
-    entry::{Entry, Written},
+    collection::{Element, Page, Pages},
+    entry::{DataType, Entry, Written},
     error::{Error, ErrorKind, Result},
     explain::{Explanation, State},
     keys::{Key, Keys},

@@ -63,6 +63,7 @@ pub(crate) fn outcome<T>(code: &str, detail: String, answer: T) -> Outcome<T> {
         "precondition-failed" => refused(ErrorKind::Conflict),
         "storage-full" | "cache-full" => refused(ErrorKind::Full),
         "too-old" => refused(ErrorKind::Gap),
+        "wrong-type" => refused(ErrorKind::WrongType),
         "unauthenticated" | "permission-denied" | "host-not-allowed" | "cross-site-write" | "no-peer" => {
             refused(ErrorKind::Denied)
         }
@@ -78,6 +79,7 @@ pub(crate) fn outcome<T>(code: &str, detail: String, answer: T) -> Outcome<T> {
         | "not-acceptable"
         | "not-found"
         | "method-not-allowed"
+        | "needs-upgrade"
         | "no-member" => refused(ErrorKind::Invalid),
         // A retry would count against the same limit.
         "rate-limited" => refused(ErrorKind::Unavailable),

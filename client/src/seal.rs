@@ -115,6 +115,10 @@ impl Seal {
         Seal { keys }
     }
 
+    pub(crate) fn encrypts(&self) -> bool {
+        !self.keys.is_empty()
+    }
+
     /// The bytes to store.
     pub(crate) fn seal(&self, cache_key: &[u8], value: &[u8]) -> Bytes {
         match self.keys.first() {

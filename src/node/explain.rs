@@ -24,7 +24,7 @@ pub enum State {
     Expired,
     /// It was evicted because of this limit.
     Evicted(Limit),
-    /// A client has deleted it, or the whole database.
+    /// A client has deleted it, the last element of its collection, or the whole database.
     Deleted,
     /// The log has no change of this key.
     NeverSeen,
@@ -52,9 +52,13 @@ impl Node {
         if let Some(entry) = self.peek(key).await? {
             let until =
                 entry.deadline().map_or("never expires".to_owned(), |at| format!("expires at {}", time(at)));
+            let holds = match entry.data_type().zip(self.length_of(&entry)) {
+                Some((data_type, length)) => format!("is a {} of length {length}, ", data_type.as_str()),
+                None => String::new(),
+            };
             return Ok(Explained {
                 state: State::Present,
-                text: format!("The key exists: it has version {} and {until}.", entry.version()),
+                text: format!("The key exists: it {holds}has version {} and {until}.", entry.version()),
                 last: None,
                 since: None,
             });

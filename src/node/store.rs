@@ -5,6 +5,8 @@
 //!
 //! The engine checks limits, levels and content types, in one place for all protocols.
 
+pub(crate) mod page;
+
 use bytes::Bytes;
 use emberkeep_storage::{
     About, AckBarrier, Commit, Condition, Cursor, DeleteOutcome, Entry, ErrorKind, Expiry, Key, Level,
@@ -87,7 +89,7 @@ impl Node {
     /// The value of an entry, decompressed if necessary.
     ///
     /// # Errors
-    /// `CorruptRecord` if it cannot be decompressed, `Unsupported` if a newer release wrote it.
+    /// `CorruptRecord` if it cannot be decompressed, `Unsupported` if a newer release wrote it, `WrongType` for a collection.
     pub async fn value(&self, entry: &Entry) -> Result<Value> {
         if entry.encoding().is_none() {
             return entry.value().map_err(Error::from_engine);
@@ -107,15 +109,21 @@ impl Node {
     /// # Errors
     /// `InvalidKey`, `KeyTooLarge`, `ValueTooLarge`, `InvalidArgument`.
     pub fn check(&self, put: &Put<'_>) -> Result<()> {
+        page::check_media_type(put.content_type)?;
         self.engine.check_write(put.key, &put.write()).map_err(Error::from_engine)
     }
 
-    /// Stores a value. On return it is appended and applied; the reply must wait for [`Written::barrier`].
+    /// Stores a value, also in place of a collection. On return it is appended and applied; the reply must wait for
+    /// [`Written::barrier`].
     ///
     /// # Errors
     /// As [`Node::check`]; `PreconditionFailed`, `Overloaded`, `StorageFull`, `CacheFull`, `CacheTooSmall`,
     /// `WalWriteFailed`, `ShuttingDown`.
     pub async fn put(&self, put: &Put<'_>) -> Result<Written> {
+        page::check_media_type(put.content_type)?;
+        if page::is_page(&put.value) {
+            Box::pin(self.refuse_written_back(put.key)).await?;
+        }
         let moment = self.engine.moment();
         let expiry = expiry::resolved(put.expiry, moment.now())?;
         let bytes = put.key.len() + put.value.len();

@@ -26,6 +26,7 @@ use crate::{
         AckBarrier, Put,
         cluster::NOT_IN_COPY,
         error::{Code, Error, Result},
+        store::page::Paging,
     },
     placement::Owner,
 };
@@ -193,10 +194,17 @@ impl Service {
         match &op.action {
             Action::Get => {
                 let entry = node.get(key).await?.ok_or_else(Error::key_not_found)?;
-                room.take(entry.value_len())?;
-                let value = Bytes::from_owner(node.value(&entry).await?);
+                // Measuring a page is work, which a full reply can do without.
+                room.take(0)?;
+                let page = node.page(&entry, &Paging::default()).await?;
+                room.take(page.as_ref().map_or(entry.value_len(), |page| page.len))?;
+                let value = match page {
+                    Some(page) => Bytes::from(page.json().await?),
+                    None => Bytes::from_owner(node.value(&entry).await?),
+                };
+                let media_type = entry.data_type().map(|data_type| data_type.media_type().to_owned());
                 let ttl_ms = entry.deadline().map(|at| at.0.saturating_sub(node.now().0));
-                Ok(Outcome::Found { value, version: entry.version(), ttl_ms })
+                Ok(Outcome::Found { value, version: entry.version(), ttl_ms, media_type })
             }
             Action::Put { value, content_type, expiry } => {
                 let (value, content_type) = (value.clone(), Some(*content_type));

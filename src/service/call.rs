@@ -204,7 +204,16 @@ impl Guard {
 /// The result of an [`Op`].
 #[derive(Clone, Debug)]
 pub(crate) enum Outcome {
-    Found { value: Bytes, version: u64, ttl_ms: Option<u64> },
-    Stored { version: u64, created: bool },
+    /// With a media type, the value is the first page of a collection.
+    Found {
+        value: Bytes,
+        version: u64,
+        ttl_ms: Option<u64>,
+        media_type: Option<String>,
+    },
+    Stored {
+        version: u64,
+        created: bool,
+    },
     Deleted,
 }

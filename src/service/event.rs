@@ -67,7 +67,7 @@ pub(crate) struct Event {
     /// Of a put or a touch.
     pub expires_at: Option<u64>,
     pub put: Option<PutEvent>,
-    /// Of an eviction at startup: every entry with a lower version is gone.
+    /// Of an eviction at startup: every string with a lower version is gone.
     pub written_before: Option<u64>,
 }
 
@@ -75,7 +75,7 @@ pub(crate) struct Event {
 pub(crate) struct PutEvent {
     pub version: u64,
     pub content_type: Option<String>,
-    /// The length of the value.
+    /// The length of the value; 0 for a collection, which comes without a value.
     pub len: u64,
     pub value: Option<Bytes>,
 }

@@ -10,21 +10,27 @@ use super::{
     local::{Effect, Pending},
     routing::Target,
 };
-use crate::node::{
-    Condition, Entry, Put, READY_WAIT, Written,
-    access::Right,
-    error::{Code, Error, Result},
+use crate::{
+    net::budget::Share,
+    node::{
+        Condition, Entry, Put, READY_WAIT, Written,
+        access::Right,
+        error::{Code, Error, Result},
+        store::page::{Page, Paging},
+    },
 };
 
 impl Service {
-    pub(crate) async fn get(&self, call: &Call, key: &Bytes) -> Result<Found> {
+    /// Returns a value, or a page of a collection.
+    pub(crate) async fn get(&self, call: &Call, key: &Bytes, paging: &Paging) -> Result<Found> {
         call.check(Right::Reader, key)?;
         let local = || async {
             let staleness = self.node.staleness().map(|age| age.as_millis() as u64);
             let entry = self.node.get(key).await?.ok_or_else(Error::key_not_found)?;
+            let value = self.shown(&entry, paging).await?;
             let reply = Found {
-                value: Body::from(self.value(&entry).await?),
-                len: entry.value_len() as u64,
+                len: value.len() as u64,
+                value: Body::from(value),
                 version: entry.version(),
                 content_type: entry.content_type().unwrap_or(BYTES).to_owned(),
                 expires_at: entry.deadline().map(|at| at.0),
@@ -33,7 +39,7 @@ impl Service {
             Ok(Pending { reply, effect: Effect::Read, barrier: None })
         };
         self.execute((call, Kind::Read, Target::Key(key.clone())), local, |hop| {
-            self.remote_get(call, hop, key)
+            self.remote_get(call, hop, key, paging)
         })
         .await
     }
@@ -58,19 +64,37 @@ impl Service {
         self.execute((call, Kind::Write, Target::Key(key.clone())), local, remote).await
     }
 
-    /// The value of an entry for a reply. It shares the bytes in the cache, unless it must be decompressed.
-    pub(crate) async fn value(&self, entry: &Entry) -> Result<Bytes> {
-        if entry.encoding().is_none() {
-            return Ok(Bytes::from_owner(entry.stored()));
+    /// The value of a string, or a page of a collection.
+    pub(crate) async fn shown(&self, entry: &Entry, paging: &Paging) -> Result<Bytes> {
+        match self.node.page(entry, paging).await? {
+            Some(page) => self.json(page).await,
+            None => self.value(entry).await,
         }
-        // Clients that do not read their replies may hold all of the budget.
-        let share =
-            timeout(READY_WAIT, self.inflated.share(entry.value_len() as u64)).await.map_err(|_| {
+    }
+
+    /// The value of a string for a reply. It shares the bytes in the cache, unless it must be decompressed.
+    pub(crate) async fn value(&self, entry: &Entry) -> Result<Bytes> {
+        let share = match entry.encoding() {
+            None => Share::default(),
+            Some(_) => {
                 let what =
                     "too many large values are being sent; a client that accepts zstd does not have to wait";
-                Error::new(Code::Overloaded, what)
-            })?;
+                self.room_for(entry.value_len(), what).await?
+            }
+        };
         Ok(share.hold(self.node.value(entry).await?))
+    }
+
+    /// The JSON of a page for a reply.
+    pub(crate) async fn json(&self, page: Page) -> Result<Bytes> {
+        let share = self.room_for(page.len, "too many large values are being sent").await?;
+        Ok(share.hold(page.json().await?))
+    }
+
+    /// Clients that do not read their replies may hold all of the budget, so the wait is limited.
+    async fn room_for(&self, len: usize, what: &'static str) -> Result<Share> {
+        let share = timeout(READY_WAIT, self.inflated.share(len as u64)).await;
+        share.map_err(|_| Error::new(Code::Overloaded, what))
     }
 
     fn receipt(&self, written: Written) -> Pending<Receipt> {

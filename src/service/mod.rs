@@ -40,7 +40,7 @@ pub(crate) struct Service {
     members: Option<Arc<Members>>,
     /// Memory for large requests.
     requests: Arc<Budget>,
-    /// Memory for decompressed values: they are not shared with the cache, and a client may read one many times at once.
+    /// Memory for decompressed values and pages: they are not shared with the cache, and a client may read one many times at once.
     inflated: Budget,
     /// The time for one operation.
     timeout: Duration,

@@ -25,6 +25,7 @@ use crate::{
         Condition, Expiry, Level, Put,
         error::{Code, Error, Result},
         level_name,
+        store::page::Paging,
         text::{decode64, encode64},
     },
 };
@@ -37,9 +38,21 @@ const RESULT_LEN_MAX: u64 = 1000;
 type Message = (Method, String, Bytes, Vec<(HeaderName, String)>);
 
 impl Service {
-    pub(super) async fn remote_get(&self, call: &Call, hop: Hop, key: &[u8]) -> Result<Found> {
-        let (parts, body) =
-            self.request(call, &hop, (Method::GET, path(key), Bytes::new(), vec![])).await?.into_parts();
+    pub(super) async fn remote_get(
+        &self,
+        call: &Call,
+        hop: Hop,
+        key: &[u8],
+        paging: &Paging,
+    ) -> Result<Found> {
+        let query = match (&paging.cursor, paging.limit) {
+            (None, None) => String::new(),
+            (None, Some(limit)) => format!("?limit={limit}"),
+            (Some(cursor), None) => format!("?cursor={cursor}"),
+            (Some(cursor), Some(limit)) => format!("?cursor={cursor}&limit={limit}"),
+        };
+        let message = (Method::GET, path(key) + &query, Bytes::new(), vec![]);
+        let (parts, body) = self.request(call, &hop, message).await?.into_parts();
         let map = &parts.headers;
         let len = field(map, header::CONTENT_LENGTH.as_str());
         Ok(Found {
@@ -292,7 +305,7 @@ struct Fields {
 
 impl Fields {
     fn error(self, kind: Kind) -> Error {
-        match Code::ALL.into_iter().find(|known| known.as_str() == self.code) {
+        match Code::EVERY.iter().copied().find(|known| known.as_str() == self.code) {
             Some(code) => Error::new(code, self.detail),
             // A node of a later release may send other names.
             None => incomplete(kind, format_args!("{}, code={:?}", self.detail, self.code)),
@@ -306,7 +319,7 @@ impl Fields {
             Action::Get => {
                 let value = bytes_of(self.value, self.value64)
                     .ok_or_else(|| incomplete(Kind::Read, "it has no value"))?;
-                Ok(Outcome::Found { value, version, ttl_ms: self.ttl_ms })
+                Ok(Outcome::Found { value, version, ttl_ms: self.ttl_ms, media_type: self.content_type })
             }
             Action::Put { .. } => {
                 Ok(Outcome::Stored { version, created: self.status == StatusCode::CREATED })

@@ -5,6 +5,7 @@
     reason = "these tests look at real processes from outside, in real time"
 )]
 
+mod collections;
 mod examples;
 mod failover;
 mod watch;

@@ -1,5 +1,6 @@
 //! gRPC to the real binary, with a client that others have written.
 
+mod collections;
 #[path = "../../src/http/grpc/messages.rs"]
 #[rustfmt::skip]
 #[expect(clippy::enum_variant_names, reason = "generated, with the names of the fields")]

@@ -33,7 +33,9 @@ fn the_openapi_document_has_the_parameters_that_each_handler_takes() {
                 .collect();
             // The refusal of an unknown parameter lists the known ones. Some routes have none, and ignore all.
             let target = path.split_once('{').map_or(path.clone(), |(prefix, _)| format!("{prefix}YQ"));
-            let reply = server.request(&method.to_uppercase(), &format!("{target}?nonesuch"), &[], b"");
+            // A reply to HEAD has no text, and it takes the parameters of GET.
+            let asked = if method == "head" { "GET".to_owned() } else { method.to_uppercase() };
+            let reply = server.request(&asked, &format!("{target}?nonesuch"), &[], b"");
             match reply.text().split_once("known=[") {
                 Some((_, known)) => {
                     let expected = if names.is_empty() { "none".to_owned() } else { names.join(" ") };

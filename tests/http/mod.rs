@@ -3,6 +3,7 @@
 //! Requests are written byte by byte where that matters, so that hostile ones can be too.
 
 mod clocks;
+mod collections;
 mod compat;
 mod conditions;
 mod config;

@@ -21,10 +21,13 @@ use emberkeep::tool::crash_test::fresh_seed;
 use hyper::Method;
 use serde_json::Value;
 
-use crate::support::{
-    client::{Connection, connect},
-    process::Process,
-    wait::Deadline,
+use crate::{
+    replication::fixture::Node,
+    support::{
+        client::{Connection, connect},
+        process::Process,
+        wait::Deadline,
+    },
 };
 
 /// A client that follows the changes.
@@ -98,6 +101,23 @@ impl Watcher {
 
 fn serve(dir: &Path) -> Process {
     Process::serve(dir, &[])
+}
+
+#[test]
+fn a_change_of_a_collection_is_a_put_with_its_media_type_and_no_value() {
+    let mut node = Node::start(&[]);
+    let port: u16 = node.url().rsplit(':').next().unwrap().parse().unwrap();
+    let mut watcher = Watcher::open(([127, 0, 0, 1], port).into(), "values=true", "").unwrap();
+    for command in ["RPUSH l a", "RPUSH l b", "LPOP l"] {
+        node.redis(command);
+        let (_, kind, data) = watcher.change();
+        let read = node.request(Method::HEAD, "/v1/keys/l", &[], b"");
+        assert_eq!((&*kind, data["content_type"].as_str()), ("put", read.header("content-type")));
+        assert_eq!(Some(&*data["version"].to_string()), read.header("etag"));
+        assert_eq!((data.get("value"), data.get("value64")), (None, None));
+    }
+    node.redis("LPOP l");
+    assert_eq!(watcher.change().1, "delete");
 }
 
 #[test]

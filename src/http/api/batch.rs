@@ -149,9 +149,10 @@ fn op_of(text: &str) -> NodeResult<Op> {
 
 fn shown(result: NodeResult<Outcome>) -> Value {
     match result {
-        Ok(Outcome::Found { value, version, ttl_ms }) => {
+        Ok(Outcome::Found { value, version, ttl_ms, media_type }) => {
             let mut fields = Map::from_iter([("status".to_owned(), 200.into())]);
             put_text(&mut fields, "value", &value);
+            fields.extend(media_type.map(|text| ("content_type".to_owned(), text.into())));
             fields.insert("version".into(), version.to_string().into());
             fields.insert("ttl_ms".into(), ttl_ms.into());
             Value::Object(fields)

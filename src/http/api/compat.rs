@@ -15,7 +15,10 @@ use axum::{
 use serde::Deserialize;
 use serde_json::{Map, Value, json, value::RawValue};
 
-use super::values;
+use super::{
+    pages::{self, Read},
+    values,
+};
 use crate::{
     http::{
         App, Shared,
@@ -104,15 +107,16 @@ pub(crate) async fn set_by_body(State(app): Shared, request: Request) -> Result<
 }
 
 pub(crate) async fn get(State(app): Shared, request: Request) -> Result<Response> {
-    let query = Query::parse(request.uri().query(), &["key", "key64"])?;
-    let key = query_key(&query)?;
+    let query = Query::parse(request.uri().query(), &["key", "key64", "cursor", "limit"])?;
+    let (key, paging) = (query_key(&query)?, pages::paging_of(&query)?);
     check_key(request.extensions(), &key)?;
     let found = app.node.get(&key).await?;
     if !headers::accepts(request.headers(), JSON) {
-        return values::answer(&app, request.headers(), found).await;
+        let read = Read { uri: request.uri(), headers: request.headers(), paging: &paging, is_head: false };
+        return values::answer(&app, read, found).await;
     }
     let entry = found.ok_or_else(Error::key_not_found)?;
-    let value = app.node.value(&entry).await?;
+    let value = app.service.shown(&entry, &paging).await?;
     let (now, described_entry) = (app.node.now(), entry.clone());
     let json = run_for(value.len(), move || Ok(described(&described_entry, &value, now).to_string())).await?;
     let mut response = json_text(json);
@@ -200,6 +204,7 @@ fn described(entry: &Entry, value: &[u8], now: UnixMillis) -> Value {
     fields.insert("status".into(), "ok".into());
     put_text(&mut fields, "key", entry.key().bytes);
     put_text(&mut fields, "value", value);
+    fields.extend(entry.data_type().map(|of| ("content_type".to_owned(), of.media_type().into())));
     let ttl = entry.deadline().map_or(Value::Null, |at| seconds(at.0.saturating_sub(now.0)));
     fields.insert("ttl".into(), ttl);
     fields.insert("version".into(), entry.version().to_string().into());

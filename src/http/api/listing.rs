@@ -87,7 +87,8 @@ pub(crate) async fn list(State(app): Shared, request: Request) -> Result<Respons
         Some(Cursor(place)) => Some(format!("{own}-{run}-{place}")),
         None => set_behind(&app, own).map(|set| format!("{set}--0")),
     };
-    let keys: Vec<Value> = found.entries.into_iter().map(|entry| about(&app.node.shown(entry))).collect();
+    let keys: Vec<Value> =
+        found.entries.into_iter().map(|entry| about(&app, &app.node.shown(entry))).collect();
     let mut response = json_reply(json!({ "keys": keys, "cursor": next }));
     response.extensions_mut().insert(barrier);
     Ok(response)
@@ -111,13 +112,14 @@ fn set_behind(app: &App, own: u16) -> Option<u16> {
     app.node.placement()?.map.sets.keys().copied().find(|set| *set > own)
 }
 
-fn about(entry: &Entry) -> Value {
+fn about(app: &App, entry: &Entry) -> Value {
     let mut fields = Map::new();
     put_text(&mut fields, "key", entry.key().bytes);
     fields.insert("bytes".into(), entry.value_len().into());
     fields.insert("version".into(), entry.version().to_string().into());
     fields.insert("expires_at".into(), entry.deadline().map(|at| at.0).into());
     fields.insert("content_type".into(), entry.content_type().into());
+    fields.extend(app.node.length_of(entry).map(|length| ("length".to_owned(), length.into())));
     Value::Object(fields)
 }
 

@@ -3,6 +3,7 @@
 //! | file | routes |
 //! |---|---|
 //! | `values` | `/v1/keys/{key}`: raw bytes in, raw bytes out; `key` and `conditional` read its path and its conditions |
+//! | `pages` | the same for a collection: JSON out |
 //! | `listing` | `/v1/keys` |
 //! | `batch` | `/v1/batch` |
 //! | `watch` | `/v1/watch` |
@@ -15,5 +16,6 @@ mod conditional;
 pub(super) mod explain;
 pub mod key;
 pub(super) mod listing;
+mod pages;
 pub(super) mod values;
 pub(super) mod watch;

@@ -16,6 +16,7 @@ use axum::{
 use super::{
     conditional::{self, Verdict},
     key,
+    pages::{self, Read},
 };
 use crate::{
     http::{
@@ -33,6 +34,7 @@ use crate::{
         Entry, Expiry, Put, UnixMillis, Written,
         error::{Error, Result as NodeResult},
         expiry::{parse_expires_at, parse_ttl},
+        store::page::Paging,
     },
 };
 
@@ -42,22 +44,19 @@ use crate::{
 )]
 pub(crate) fn get(State(app): Shared, request: Request) -> impl Future<Output = Result<Response>> + Send {
     async move {
-        let key = reading_key(&request)?;
+        let (paging, key) = (paging_of(&request)?, key_of(&request)?);
         let found = app.node.get(&key).await?;
-        answer(&app, request.headers(), found).await
+        let read = Read { uri: request.uri(), headers: request.headers(), paging: &paging, is_head: false };
+        answer(&app, read, found).await
     }
 }
 
 /// Returns the headers of `get`. Does not count as an access and decompresses nothing.
 pub(crate) async fn head(State(app): Shared, request: Request) -> Result<Response> {
-    let key = reading_key(&request)?;
+    let (paging, key) = (paging_of(&request)?, key_of(&request)?);
     let found = app.node.peek(&key).await?;
-    let Judged { mut response, to_send } = judged(&app, request.headers(), found)?;
-    if let Some((entry, form)) = to_send {
-        let len = representation::len(&entry, form);
-        response.headers_mut().insert(header::CONTENT_LENGTH, HeaderValue::from(len));
-    }
-    Ok(response)
+    let read = Read { uri: request.uri(), headers: request.headers(), paging: &paging, is_head: true };
+    answer(&app, read, found).await
 }
 
 #[expect(clippy::manual_async_fn, reason = "as for `get`")]
@@ -103,13 +102,19 @@ pub(crate) async fn delete(State(app): Shared, request: Request) -> Result<Respo
 }
 
 /// The reply to a read of `found`: evaluates the conditions of the request, and uses a form that the client accepts.
-pub(crate) async fn answer(app: &App, request: &HeaderMap, found: Option<Entry>) -> Result<Response> {
-    let Judged { mut response, to_send } = judged(app, request, found)?;
-    if let Some((entry, form)) = to_send {
-        *response.body_mut() = match form.is_some() || entry.encoding().is_none() {
-            true => Body::from(Bytes::from_owner(entry.stored())),
-            false => Body::from(Box::pin(app.service.value(&entry)).await?),
-        };
+pub(super) async fn answer(app: &App, read: Read<'_>, found: Option<Entry>) -> Result<Response> {
+    if let Some(entry) = found.as_ref().filter(|entry| pages::applies(entry, read.paging)) {
+        return Box::pin(pages::answer(app, read, entry)).await;
+    }
+    let Judged { mut response, to_send } = judged(app, read.headers, found)?;
+    let Some((entry, form)) = to_send else { return Ok(response) };
+    if read.is_head {
+        let len = representation::len(&entry, form);
+        response.headers_mut().insert(header::CONTENT_LENGTH, HeaderValue::from(len));
+    } else if form.is_some() || entry.encoding().is_none() {
+        *response.body_mut() = Body::from(Bytes::from_owner(entry.stored()));
+    } else {
+        *response.body_mut() = Body::from(Box::pin(app.service.value(&entry)).await?);
     }
     Ok(response)
 }
@@ -157,6 +162,10 @@ pub(crate) fn put_reply(app: &App, status: StatusCode, written: &Written, body: 
 pub(crate) fn reading_key(request: &Request) -> NodeResult<Vec<u8>> {
     Query::parse(request.uri().query(), &[])?;
     key_of(request)
+}
+
+fn paging_of(request: &Request) -> NodeResult<Paging> {
+    pages::paging_of(&Query::parse(request.uri().query(), &pages::PARAMETERS)?)
 }
 
 /// The key that the path names, if the client may use it.

@@ -86,7 +86,9 @@ fn op_of(operation: Operation) -> Result<Op> {
 fn shown(result: Result<Outcome>) -> messages::Outcome {
     let done = messages::Outcome::default();
     match result {
-        Ok(Outcome::Found { value, version, ttl_ms }) => messages::Outcome { value, version, ttl_ms, ..done },
+        Ok(Outcome::Found { value, version, ttl_ms, media_type }) => {
+            messages::Outcome { value, version, ttl_ms, content_type: media_type.unwrap_or_default(), ..done }
+        }
         Ok(Outcome::Stored { version, created }) => messages::Outcome { version, created, ..done },
         Ok(Outcome::Deleted) => done,
         Err(error) => {

@@ -21,20 +21,23 @@ use crate::{
         Condition, Expiry, Level, Put,
         error::{Code, Error, Result},
         expiry::{deadline_of, ttl_of},
+        store::page::Paging,
     },
     service::call::{BYTES, Found, Guard, Receipt, Seq},
 };
 
 pub(super) async fn get(app: Arc<App>, request: Request) -> Result<Response> {
     let (call, message) = read(&app, request, SHORT_MAX).await?;
-    let GetRequest { key, consistency, min_seq } = decode(message)?;
+    let GetRequest { key, consistency, min_seq, cursor, limit } = decode(message)?;
+    let limit = (limit != 0).then(|| limit.to_string());
+    let paging = Paging::parse(Some(&*cursor).filter(|text| !text.is_empty()), limit.as_deref())?;
     let mut call = with_levels(call, 0, consistency)?;
     if !min_seq.is_empty() {
         let wrong = || Error::invalid(format!("min_seq must be the seq of a write, got={min_seq:?}"));
         call.min_seq = Some(Seq::parse(&min_seq).ok_or_else(wrong)?);
     }
     let Found { value, len, version, content_type, expires_at, staleness } =
-        app.service.get(&call, &key).await?;
+        app.service.get(&call, &key, &paging).await?;
     let rest = GetResponse {
         value: Bytes::new(),
         version,

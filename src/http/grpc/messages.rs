@@ -8,6 +8,12 @@ pub struct GetRequest {
     /// The `seq` of a write: the reply is at least as new, whichever node answers.
     #[prost(string, tag = "3")]
     pub min_seq: ::prost::alloc::string::String,
+    /// Of a collection: the `cursor` in the previous page. Empty: the first page.
+    #[prost(string, tag = "4")]
+    pub cursor: ::prost::alloc::string::String,
+    /// Of a collection: elements per page, at most 1000. 0: 100.
+    #[prost(uint32, tag = "5")]
+    pub limit: u32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GetResponse {
@@ -214,6 +220,9 @@ pub struct Outcome {
     /// Of a put: there was no such key.
     #[prost(bool, tag = "7")]
     pub created: bool,
+    /// Of a get: the media type of a collection, whose first page is in `value`. Empty for a string.
+    #[prost(string, tag = "8")]
+    pub content_type: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct WatchRequest {
@@ -254,13 +263,13 @@ pub struct WatchResponse {
     pub version: u64,
     #[prost(string, tag = "7")]
     pub content_type: ::prost::alloc::string::String,
-    /// Length of the value.
+    /// Length of the value. 0 for a collection, which comes without one: `content_type` names its type.
     #[prost(uint64, tag = "8")]
     pub bytes: u64,
     /// Only if the request asks for values, and if the value has at most 1 MiB: read the key otherwise.
     #[prost(bytes = "bytes", optional, tag = "9")]
     pub value: ::core::option::Option<::prost::bytes::Bytes>,
-    /// Of an eviction at a start: every key whose version is lower is gone.
+    /// Of an eviction at a start: every string whose version is lower is gone.
     #[prost(uint64, optional, tag = "10")]
     pub written_before: ::core::option::Option<u64>,
 }
@@ -467,7 +476,7 @@ pub mod cache_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// Returns a value. NOT_FOUND if there is none.
+        /// Returns a value, or a page of a collection as JSON. NOT_FOUND if there is none.
         pub async fn get(
             &mut self,
             request: impl tonic::IntoRequest<super::GetRequest>,

@@ -5,7 +5,7 @@
 import { LONG_MS, now, read, send } from './api.js';
 import { at, fill, make, say, sayOrHide } from './page.js';
 import { bytes, count, moment, span } from './units.js';
-import { hexDump, key64, prettyJson, readable, textOf } from './value.js';
+import { collectionType, elementLine, hexDump, key64, prettyJson, readable, textOf } from './value.js';
 
 const PAGE = 15;
 /** A page can be empty although more keys follow. The search then continues for this time. */
@@ -18,7 +18,7 @@ let listed = { prefix: null, keys: [], cursor: null };
 let itemsBefore = null;
 /** The prefix that the API key is limited to. */
 let allowed = '';
-/** The open key: `key` or `key64`, `version`, `type`, `bytes`, `isWhole`, `isText`. */
+/** The open key: `key` or `key64`, `version`, `type`, `bytes`, `isWhole`, `isText`, and a collection's `page` and next `cursor`. */
 let entry = null;
 
 /**
@@ -86,7 +86,7 @@ function showList() {
       tag: 'button', type: 'button', className: 'key',
       text: readable(key), data: { number }, ariaCurrent: isOpen(key) ? 'true' : null,
     },
-    bytes(key.bytes),
+    key.length == null ? bytes(key.bytes) : `${collectionType(key.content_type)} of ${count(key.length)}`,
     expires(key.expires_at),
   ]));
   at('found').hidden = !keys.length;
@@ -104,8 +104,8 @@ const path = key => `v1/keys64/${key64(key)}`;
 /** What happened to a key. If it is gone, the server searches its log, which can take a while. */
 const explain = key => read(`v1/explain64/${key64(key)}`, LONG_MS).catch(error => ({ explanation: error.message }));
 
-/** Opens a key, given as `key` or `key64`. */
-export async function openKey({ key, key64: encoded }) {
+/** Opens a key, given as `key` or `key64`. `cursor`: at this page of its collection. */
+export async function openKey({ key, key64: encoded }, cursor = null) {
   entry = { key, key64: encoded };
   const opened = entry;
   showList();
@@ -119,16 +119,19 @@ export async function openKey({ key, key64: encoded }) {
     const { state, explanation } = await explain(entry);
     if (opened !== entry) return;
     if (state !== 'present') return showGone(explanation);
-    const reply = await send(path(entry));
+    const reply = await send(path(entry) + (cursor ? `?cursor=${encodeURIComponent(cursor)}` : ''));
     const value = await begin(reply);
     if (opened !== entry) return;
     const expiresAt = [...reply.headers].find(([name]) => name.endsWith('-expires-at'))?.[1];
     Object.assign(entry, value, { version: reply.headers.get('etag'), type: reply.headers.get('content-type') });
+    entry.cursor = /cursor=([^&>]+)/.exec(reply.headers.get('link'))?.[1];
     showEntry(expiresAt ? Number(expiresAt) : null);
   } catch (error) {
     if (opened === entry) showGone(error.message);
   }
 }
+
+at('entry-more').addEventListener('click', () => openKey(entry, entry.cursor));
 
 /** Reads a value up to the limit: a very large one would block the browser. */
 async function begin(reply) {
@@ -159,15 +162,18 @@ function showEntry(expiresAt) {
   entry.isText = text !== null;
   at('entry-body').hidden = false;
   sayOrHide(at('entry-said'), '');
-  say(at('entry-size'), `${entry.isWhole ? '' : 'more than '}${bytes(entry.bytes.length)}`);
-  say(at('entry-type'), entry.type);
+  const page = (entry.page = collectionType(entry.type) && entry.isWhole ? JSON.parse(text) : null);
+  const size = `${entry.isWhole ? '' : 'more than '}${bytes(entry.bytes.length)}`;
+  say(at('entry-size'), page ? `${count(page.length)} element${page.length === 1 ? '' : 's'}` : size);
+  say(at('entry-type'), collectionType(entry.type) ?? entry.type);
+  at('entry-more').hidden = !entry.cursor;
   say(at('entry-expires'), expiresAt === null ? 'never' : `${expires(expiresAt)}, at ${moment(expiresAt)}`);
   showVersion(entry.version);
-  at('entry-text').value = text ?? '';
+  at('entry-text').value = page?.elements.map(element => elementLine(element, moment)).join('\n') ?? text ?? '';
   const isJson = text !== null && /^\s*[{[]/.test(text) && prettyJson(text) !== null;
   for (const choice of views()) {
     choice.disabled = choice.value === 'text' ? text === null : choice.value === 'json' && !isJson;
-    choice.checked = choice.value === (text === null ? 'hex' : isJson ? 'json' : 'text');
+    choice.checked = choice.value === (text === null ? 'hex' : isJson && !page ? 'json' : 'text');
   }
   showView();
 }
@@ -186,7 +192,7 @@ function showView() {
   const [text, shown] = [at('entry-text'), at('entry-shown')];
   text.hidden = view !== 'text';
   shown.hidden = view === 'text';
-  if (view === 'json') say(shown, prettyJson(text.value) ?? text.value);
+  if (view === 'json') say(shown, prettyJson(entry.page ? textOf(entry.bytes) : text.value) ?? text.value);
   if (view === 'hex') say(shown, hexDump(entry.bytes.subarray(0, HEX_MAX)));
   const obstacle = whyFixed(view);
   text.readOnly = Boolean(obstacle);
@@ -195,6 +201,11 @@ function showView() {
 }
 
 function whyFixed(view) {
+  if (entry.page) {
+    const { complete, elements, length } = entry.page;
+    const part = complete ? '' : `This page has ${count(elements.length)} of ${count(length)}. `;
+    return `${part}Elements are changed on the Redis port.`;
+  }
   if (!entry.isWhole) return 'Only the beginning is shown, so the value cannot be changed here.';
   if (!entry.isText) return 'The value is not text, so it cannot be changed here.';
   if (entry.bytes.includes(13)) return 'Browsers remove carriage returns, so this value cannot be changed here.';

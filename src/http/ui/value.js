@@ -67,3 +67,18 @@ export function prettyJson(text) {
   });
   return out;
 }
+
+/** What people call the collection with this media type, or null for a string. */
+export function collectionType(mediaType) {
+  const name = /^application\/vnd\.emberkeep\.(list|hash|set|zset)\+json$/.exec(mediaType)?.[1];
+  return name === 'zset' ? 'sorted set' : name ?? null;
+}
+
+/** An element of a collection as one line. `moment` formats the deadline of a field. */
+export function elementLine(element, moment) {
+  const names = ['field', 'member', 'value'].filter(name => name in element || `${name}64` in element);
+  const parts = names.map(name => readable({ key: element[name], key64: element[`${name}64`] }));
+  const line = [...parts, ...('score' in element ? [element.score] : [])].join(': ');
+  const expires = 'expires_at' in element ? ` (expires at ${moment(element.expires_at)})` : '';
+  return line.replace(/[\0-\x1f]/g, control => `\\x${hex(control.charCodeAt(0), 2)}`) + expires;
+}

@@ -1,0 +1,354 @@
+//! Shows a collection as JSON, one page at a time, to protocols that know only values.
+//!
+//! Lists and sorted sets are paged by rank, so their pages fit together only if they have the same version. Hashes and sets are
+//! paged by name or by its hash: an element that exists from the first page to the last is on at least one of them.
+
+use std::{fmt, io};
+
+use emberkeep_storage::{Collection, DataType, Element, Entry, Moment};
+use serde::{Serialize, Serializer, ser::SerializeMap};
+
+use crate::node::{
+    Node,
+    error::{Code, Error, Result},
+    run_for,
+    text::{Text, decode64, encode64},
+};
+
+/// Default number of elements in a page.
+const LIMIT: usize = 100;
+const LIMIT_MAX: usize = 1000;
+/// Bytes of the elements in a page, unless it has only one. Escaped, they still fit into the 4 MiB that gRPC clients accept.
+const BYTES_MAX: usize = 512 << 10;
+
+/// The page that a client asks for. The default is the first one.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Paging {
+    pub cursor: Option<PageCursor>,
+    pub limit: Option<usize>,
+}
+
+impl Paging {
+    /// # Errors
+    /// `InvalidArgument`.
+    pub(crate) fn parse(cursor: Option<&str>, limit: Option<&str>) -> Result<Paging> {
+        let cursor = cursor.map(|text| {
+            PageCursor::parse(text).ok_or_else(|| {
+                Error::invalid(format!("the cursor must be that of the previous page, got={text:?}"))
+            })
+        });
+        let limit = limit.map(|text| {
+            let limit = text.parse().ok().filter(|limit| (1..=LIMIT_MAX).contains(limit));
+            limit.ok_or_else(|| Error::invalid(format!("limit must be a number from 1 to {LIMIT_MAX}")))
+        });
+        Ok(Paging { cursor: cursor.transpose()?, limit: limit.transpose()? })
+    }
+}
+
+/// Where a page begins, on any node. As text: `TYPE.PLACE`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct PageCursor(DataType, Place);
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Place {
+    /// In a list or a sorted set.
+    Rank(usize),
+    /// In a small hash or set: at the first name that is not less than this.
+    Name(Vec<u8>),
+    /// In a large one: the cursor of a scan.
+    Scan(u32),
+}
+
+impl PageCursor {
+    fn parse(text: &str) -> Option<PageCursor> {
+        let (name, place) = text.split_once('.')?;
+        let data_type = DataType::ALL.into_iter().find(|known| known.as_str() == name)?;
+        let place = match (is_ranked(data_type), place.split_at_checked(1)?) {
+            (true, ("r", rank)) => Place::Rank(rank.parse().ok()?),
+            (false, ("n", name)) => Place::Name(decode64(name)?),
+            (false, ("s", cursor)) => Place::Scan(cursor.parse().ok()?),
+            _ => return None,
+        };
+        Some(PageCursor(data_type, place))
+    }
+}
+
+impl fmt::Display for PageCursor {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let data_type = self.0.as_str();
+        match &self.1 {
+            Place::Rank(rank) => write!(f, "{data_type}.r{rank}"),
+            Place::Name(name) => write!(f, "{data_type}.n{}", encode64(name)),
+            Place::Scan(cursor) => write!(f, "{data_type}.s{cursor}"),
+        }
+    }
+}
+
+fn is_ranked(data_type: DataType) -> bool {
+    matches!(data_type, DataType::List | DataType::SortedSet)
+}
+
+/// A page that is measured, so that a reply can reserve its memory before the JSON is written.
+#[derive(Debug)]
+pub(crate) struct Page {
+    source: Source,
+    /// Bytes of its JSON.
+    pub len: usize,
+    /// `None` after the last page.
+    pub next: Option<PageCursor>,
+}
+
+/// All that determines a page.
+#[derive(Debug)]
+struct Source {
+    entry: Entry,
+    moment: Moment,
+    paging: Paging,
+}
+
+impl Node {
+    /// A page of the collection in an entry; `None` for a string.
+    ///
+    /// # Errors
+    /// `WrongType` if the cursor comes from a value of another type.
+    pub(crate) async fn page(&self, entry: &Entry, paging: &Paging) -> Result<Option<Page>> {
+        let found = entry.data_type();
+        if let Some(PageCursor(wanted, _)) = paging.cursor
+            && found != Some(wanted)
+        {
+            let (wanted, found) = (wanted.as_str(), found.map_or("string", DataType::as_str));
+            let what = format!("the cursor is that of a {wanted}, and the key holds a {found}: begin again");
+            return Err(Error::new(Code::WrongType, what));
+        }
+        if found.is_none() {
+            return Ok(None);
+        }
+        let source = Source { entry: entry.clone(), moment: self.engine.moment(), paging: paging.clone() };
+        let measure = move || {
+            let mut counted = Counter(0);
+            let next = source.write(&mut counted);
+            Ok(Some(Page { source, len: counted.0, next }))
+        };
+        run_for(entry.value_len(), measure).await
+    }
+
+    /// The number of elements of the collection in an entry; `None` for a string.
+    pub(crate) fn length_of(&self, entry: &Entry) -> Option<usize> {
+        entry.data_type()?;
+        entry.collection(self.engine.now()).map(Collection::len)
+    }
+
+    /// Refuses to replace a collection by a page: a client that writes back what it has read would destroy it.
+    pub(super) async fn refuse_written_back(&self, key: &[u8]) -> Result<()> {
+        let Some(data_type) = self.peek(key).await?.and_then(|entry| entry.data_type()) else {
+            return Ok(());
+        };
+        Err(Error::invalid(format!(
+            "the key holds a {}, and this value is a page of a collection, which cannot be written back: change \
+             elements on the Redis port",
+            data_type.as_str()
+        )))
+    }
+}
+
+/// Whether a value begins as a page does.
+pub(super) fn is_page(value: &[u8]) -> bool {
+    value.strip_prefix(br#"{"type":""#).is_some_and(|rest| {
+        let mut after_type = DataType::ALL.iter().filter_map(|of| rest.strip_prefix(of.as_str().as_bytes()));
+        after_type.any(|rest| rest.starts_with(br#"","length":"#))
+    })
+}
+
+/// Refuses a string with the media type of a collection: readers would take it for one.
+pub(super) fn check_media_type(content_type: Option<&str>) -> Result<()> {
+    let Some(essence) = content_type.and_then(|text| text.split(';').next()) else { return Ok(()) };
+    if DataType::ALL.iter().any(|of| of.media_type().eq_ignore_ascii_case(essence.trim())) {
+        return Err(Error::invalid(format!(
+            "this content type is reserved for collections, which are written on the Redis port, got={essence:?}"
+        )));
+    }
+    Ok(())
+}
+
+impl Page {
+    /// Whether fields have expired, and the version does not show it yet.
+    pub(crate) fn is_newer_than_version(&self) -> bool {
+        let now = self.source.moment.engine_now();
+        self.source.collection().earliest_deadline().is_some_and(|deadline| deadline <= now)
+    }
+
+    /// Its JSON, of `len` bytes.
+    pub(crate) async fn json(self) -> Result<Vec<u8>> {
+        run_for(self.len, move || {
+            let mut json = Vec::with_capacity(self.len);
+            self.source.write(&mut json);
+            Ok(json)
+        })
+        .await
+    }
+}
+
+impl Source {
+    fn collection(&self) -> Collection<'_> {
+        self.entry.collection(self.moment.engine_now()).expect("only a collection has pages")
+    }
+
+    /// Writes the JSON, and returns the next cursor.
+    fn write(&self, out: impl io::Write) -> Option<PageCursor> {
+        /// The elements come last, so that a reader who sees only the beginning knows what is missing.
+        #[derive(Serialize)]
+        struct Json<'a> {
+            r#type: &'static str,
+            length: usize,
+            version: String,
+            complete: bool,
+            cursor: Option<String>,
+            elements: Vec<Shown<'a>>,
+        }
+        let (collection, moment) = (self.collection(), self.moment);
+        let data_type = collection.data_type();
+        let mut chosen = Chosen { elements: Vec::new(), bytes: 0, limit: self.paging.limit.unwrap_or(LIMIT) };
+        let from = self.paging.cursor.as_ref().map(|cursor| &cursor.1);
+        let next = chosen.fill(collection, from).map(|place| PageCursor(data_type, place));
+        let json = Json {
+            r#type: data_type.as_str(),
+            length: collection.len(),
+            version: self.entry.version().to_string(),
+            complete: from.is_none() && next.is_none(),
+            cursor: next.as_ref().map(PageCursor::to_string),
+            elements: chosen
+                .elements
+                .into_iter()
+                .map(|element| Shown { data_type, element, moment })
+                .collect(),
+        };
+        serde_json::to_writer(out, &json).expect("it is written to memory");
+        next
+    }
+}
+
+/// The elements of a page.
+struct Chosen<'a> {
+    elements: Vec<Element<'a>>,
+    bytes: usize,
+    limit: usize,
+}
+
+impl<'a> Chosen<'a> {
+    /// Takes elements from a place on, and returns the next place. A hash or set that has changed its form begins again.
+    fn fill(&mut self, collection: Collection<'a>, from: Option<&Place>) -> Option<Place> {
+        if is_ranked(collection.data_type()) {
+            let rank = if let Some(Place::Rank(rank)) = from { *rank } else { 0 };
+            collection.range(rank..usize::MAX).find(|element| !self.take(&[*element]))?;
+            Some(Place::Rank(rank + self.elements.len()))
+        } else if collection.is_small() {
+            self.by_name(collection, if let Some(Place::Name(name)) = from { name } else { &[] })
+        } else {
+            self.by_scan(collection, if let Some(Place::Scan(cursor)) = from { *cursor } else { 0 })
+        }
+    }
+
+    fn by_name(&mut self, collection: Collection<'a>, from: &[u8]) -> Option<Place> {
+        let mut rest = Vec::from_iter(collection.iter().filter(|element| element.name >= from));
+        rest.sort_unstable_by_key(|element| element.name);
+        let next = rest.into_iter().find(|element| !self.take(&[*element]))?.name;
+        // The shortest name that separates the pages keeps the cursor short.
+        let common = self.elements.last()?.name.iter().zip(next).take_while(|(a, b)| a == b).count();
+        Some(Place::Name(next[..=common].to_vec()))
+    }
+
+    fn by_scan(&mut self, collection: Collection<'a>, mut cursor: u32) -> Option<Place> {
+        let mut same_hash = Vec::new();
+        // Expired fields count too, which bounds the work.
+        for _ in 0..self.limit {
+            same_hash.clear();
+            let next = collection.scan(cursor.into(), 1, |element| same_hash.push(element));
+            if !self.take(&same_hash) {
+                break;
+            }
+            cursor = u32::try_from(next).ok().filter(|next| *next != 0)?;
+        }
+        Some(Place::Scan(cursor))
+    }
+
+    /// Takes all of these, or none. The first ones always fit, so that paging advances.
+    fn take(&mut self, elements: &[Element<'a>]) -> bool {
+        let bytes = self.bytes + elements.iter().map(|one| one.name.len() + one.value.len()).sum::<usize>();
+        let fits = self.elements.len() + elements.len() <= self.limit && bytes <= BYTES_MAX;
+        if !fits && !self.elements.is_empty() {
+            return false;
+        }
+        self.elements.extend(elements);
+        self.bytes = bytes;
+        true
+    }
+}
+
+/// An element in JSON.
+struct Shown<'a> {
+    data_type: DataType,
+    element: Element<'a>,
+    moment: Moment,
+}
+
+impl Serialize for Shown<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let Element { name, value, score, deadline } = self.element;
+        let mut map = serializer.serialize_map(None)?;
+        let mut put_text = |plain: &str, encoded: &str, bytes: &[u8]| match Text::from(bytes) {
+            Text::Plain(text) => map.serialize_entry(plain, text),
+            Text::Encoded(text) => map.serialize_entry(encoded, &text),
+        };
+        match self.data_type {
+            DataType::List => put_text("value", "value64", name)?,
+            DataType::Set => put_text("member", "member64", name)?,
+            DataType::Hash => {
+                put_text("field", "field64", name)?;
+                put_text("value", "value64", value)?;
+                if let Some(deadline) = deadline {
+                    map.serialize_entry("expires_at", &self.moment.to_system(deadline).0)?;
+                }
+            }
+            DataType::SortedSet => {
+                put_text("member", "member64", name)?;
+                // JSON has no number for an infinity.
+                match score {
+                    f64::INFINITY => map.serialize_entry("score", "inf")?,
+                    f64::NEG_INFINITY => map.serialize_entry("score", "-inf")?,
+                    _ => map.serialize_entry("score", &score)?,
+                }
+            }
+        }
+        map.end()
+    }
+}
+
+/// Counts the bytes that are written to it.
+struct Counter(usize);
+
+impl io::Write for Counter {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0 += bytes.len();
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cursor_names_a_type_and_a_place_that_the_type_has() {
+        for text in ["list.r7", "zset.r0", "hash.n_wA", "set.s4294967295"] {
+            assert_eq!(PageCursor::parse(text).unwrap().to_string(), text);
+        }
+        for text in ["", "7", "list.", "list.r", "list.s7", "set.r7", "set.s4294967296", "hash.n_", "set.é"]
+        {
+            assert_eq!(PageCursor::parse(text), None, "{text}");
+        }
+    }
+}
