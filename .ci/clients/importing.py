@@ -10,6 +10,13 @@ from servers import Redis
 KEYS = 10_000
 DAY = 86_400_000
 PATIENCE = 120
+# How each is read.
+COLLECTIONS = {
+    b"list": lambda r: r.lrange("list", 0, -1),
+    b"hash": lambda r: r.hgetall("hash"),
+    b"set": lambda r: r.smembers("set"),
+    b"zset": lambda r: r.zrange("zset", 0, -1, withscores=True),
+}
 
 
 def check(binary, target):
@@ -26,8 +33,8 @@ def check(binary, target):
         if run.returncode != 0 or "continuing" not in run.stderr:
             raise SystemExit(f"the second run of the import: exit code {run.returncode}\n{run.stdout}{run.stderr}")
         report, slack = json.loads(run.stdout), (time.monotonic() - began) * 1000 + 5000
-        same("keys of the report", report["copied"] + report["already_there"], KEYS + 1)
-        same("skipped", report["skipped"], {"list": 1})
+        same("keys of the report", report["copied"] + report["already_there"], KEYS + 1 + len(COLLECTIONS))
+        same("skipped", report["skipped"], {"stream": 1})
         same("the state file", state.exists(), False)
         compare(old, new, slack)
         other = redis.from_url(f"{target.url}/3")
@@ -40,7 +47,8 @@ def fill(r):
     with r.pipeline(transaction=False) as p:
         for n in range(KEYS):
             p.set(f"key:{n}", bytes([n % 256]) * (n % 300), px=DAY + n if n % 2 else None)
-        p.rpush("list", "a", "b")
+        p.rpush("list", "a", "b").hset("hash", "f", b"\xff").sadd("set", 1, 2).zadd("zset", {"a": 0.1, "b": "inf"})
+        p.xadd("stream", {"f": "v"})
         p.execute()
 
 
@@ -65,9 +73,12 @@ def kill_in_the_middle(command, state):
 
 
 def compare(old, new, slack):
-    """Both servers have the same strings, with the same values and lifetimes, and the new one has nothing else."""
-    names = sorted(name for name in old.scan_iter(count=1000) if name != b"list")
+    """Both servers have the same keys, with the same values and lifetimes, and the new one has nothing else."""
+    names = sorted(name for name in old.scan_iter(count=1000) if name != b"stream")
     same("names of keys", sorted(new.scan_iter(count=1000)), names)
+    for name, read in COLLECTIONS.items():
+        same(f"elements of {name}", read(new), read(old))
+        names.remove(name)
     for at in range(0, len(names), 500):
         replies = []
         for r in old, new:

@@ -23,7 +23,8 @@ def clients(place):
     yield "redis-cli", [HERE / "redis-cli"]
     yield "redis-benchmark", [HERE / "redis-benchmark"]
     for name in (
-        "redis_py", "redis_py_sentinel", "redis_py_cluster", "django_cache", "django_redis_cache", "flask_caching_", "celery_backend", "limits_",
+        "redis_py", "redis_py_sentinel", "redis_py_cluster", "django_cache", "django_redis_cache", "flask_caching_", "celery_backend",
+        "celery_broker", "limits_",
     ):
         yield name, [python, HERE / f"python/{name}.py"]
     for name in (

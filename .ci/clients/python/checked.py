@@ -5,18 +5,19 @@ as an application would, and compares what it reads back. The first difference e
 """
 
 import sys
+from collections.abc import Callable
 from importlib.metadata import version
 
 url = sys.argv[1]
 
 
-def same(what, got, expected):
+def same(what: str, got: object, expected: object) -> None:
     """Ends the script unless both are equal."""
     if got != expected:
         sys.exit(f"{what}: expected {expected!r}, got {got!r}")
 
 
-def refused(what, error, call):
+def refused(what: str, error: type[Exception], call: Callable[[], object]) -> str:
     """Ends the script unless the call raises this error. Returns its text."""
     try:
         got = call()
@@ -25,6 +26,6 @@ def refused(what, error, call):
     sys.exit(f"{what}: expected {error.__name__}, got {got!r}")
 
 
-def done(name, package, what):
+def done(name: str, package: str, what: str) -> None:
     """Prints the row of the table."""
     print(f"{name} | {version(package)} | {what}")

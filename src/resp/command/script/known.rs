@@ -11,7 +11,7 @@ use std::{
 
 use sha1_smol::Sha1;
 
-use super::operations::{self as ops, Operation};
+use super::operations::{self as ops, Operation, celery};
 
 /// The most digests in [`BY_DIGEST`].
 const REMEMBERED_MAX: usize = 1000;
@@ -238,6 +238,19 @@ pub static KNOWN: &[Known] = &[
             end
             return {consumed, ttl}",
         run: ops::consume,
+    },
+    Known { of: "kombu, refresh of a binding", text: celery::REFRESH_BINDING, run: celery::refresh_binding },
+    Known { of: "kombu, sweep of bindings", text: celery::SWEEP_BINDINGS, run: celery::sweep_bindings },
+    Known {
+        of: "Celery, result in a chord",
+        text: celery::RETURN_CHORD_PART,
+        run: celery::return_chord_part,
+    },
+    Known { of: "Celery, end of a chord", text: celery::CLEAN_UP_CHORD, run: celery::clean_up_chord },
+    Known {
+        of: "Celery, claim of a chord",
+        text: celery::EXTEND_CHORD_CLAIM,
+        run: celery::extend_chord_claim,
     },
 ];
 

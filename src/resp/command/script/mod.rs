@@ -1,8 +1,8 @@
 //! `EVAL`, `EVALSHA` and `SCRIPT`: the scripts of common client libraries, as native operations.
 //!
 //! There is no Lua interpreter. But libraries send few scripts, and always the same ones: locks, conditional deletes, counters
-//! with a window. Each is a row of [`KNOWN`](known::KNOWN): its text, and an operation that does the same atomically. The log
-//! has the effects, not the script. Any other script is refused before it changes anything.
+//! with a window, the chords of Celery. Each is a row of [`KNOWN`](known::KNOWN): its text, and an operation that does the same
+//! atomically. The log has the effects, not the script. Any other script is refused before it changes anything.
 
 pub mod known;
 mod operations;

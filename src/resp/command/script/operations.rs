@@ -1,5 +1,7 @@
 //! The operations of known scripts. `known` maps the texts of scripts to them.
 
+pub mod celery;
+
 use crate::resp::{
     command::{
         expiry::{self, Unit},
