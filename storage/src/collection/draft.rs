@@ -1,7 +1,7 @@
 //! A collection while it is edited, and the choice between its two forms.
 
 use super::{
-    large::{BASE_CHARGE, HASH_LEN, Large},
+    large::{BASE_CHARGE, HASH_LEN, Large, Mismatch},
     tree::charge_of,
 };
 use crate::format::collection::{DataType, Element, Items, Packed, Step, put_item};
@@ -12,10 +12,6 @@ const SMALL_COUNT_MAX: usize = 128;
 const SMALL_LEN_MAX: usize = 4096;
 /// A large one becomes small again at one part in this many of both limits, so that it does not change its form back and forth.
 const SHRUNK_PART: usize = 4;
-
-/// An edit does not fit the value: it was made for another one.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Mismatch;
 
 /// Whether a collection stays packed.
 pub(crate) fn is_small(packed: Packed<'_>) -> bool {

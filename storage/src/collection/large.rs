@@ -12,7 +12,6 @@ use std::hash::Hasher;
 use siphasher::sip::SipHasher13;
 
 use super::{
-    draft::Mismatch,
     free,
     tree::{Iter, Tree},
 };
@@ -25,6 +24,10 @@ use crate::{
 pub(super) const HASH_LEN: usize = 4;
 /// The memory of two trees without their items.
 pub(super) const BASE_CHARGE: u64 = 384;
+
+/// An edit does not fit the value: it was made for another one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Mismatch;
 
 /// A large collection. A clone takes constant time.
 #[derive(Clone, Debug)]

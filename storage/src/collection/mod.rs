@@ -23,6 +23,6 @@ mod tests;
 
 pub use self::view::{Collection, Elements};
 pub(crate) use self::{
-    draft::{Draft, Mismatch, growth_max, is_small},
-    large::Large,
+    draft::{Draft, growth_max, is_small},
+    large::{Large, Mismatch},
 };

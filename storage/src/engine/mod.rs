@@ -60,9 +60,9 @@ pub use self::{
     },
     report::{Progress, RecoveryReport},
     stats::Stats,
-    transaction::{Aborted, Editor, PATCHED_LEN_MIN, Transaction, Waiter, Watch},
+    transaction::{Aborted, Editor, Transaction, Waiter, Watch},
     value::{
         Action, ActionOutcome, BatchOp, BatchOutcome, Condition, Cursor, DeleteOutcome, Entry, Expiry, Incr,
-        IncrOutcome, PutOutcome, ScanPage, TouchOutcome, Value, Write,
+        IncrOutcome, PATCHED_LEN_MIN, PutOutcome, ScanPage, TouchOutcome, Value, Write,
     },
 };

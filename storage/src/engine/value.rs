@@ -2,6 +2,14 @@
 
 use std::{fmt, ops::Deref, time::Duration};
 
+/// From this length on, a change of a part of a string is logged as that part.
+pub const PATCHED_LEN_MIN: usize = 4096;
+
+/// Whether the changes of a value may travel as edits, so that its copy must stay. Shorter ones are sent whole each time.
+pub(crate) fn is_moved_by_edits(blob: &Blob) -> bool {
+    blob.type_tag() != 0 || blob.encoding().is_none() && blob.value().len() >= PATCHED_LEN_MIN
+}
+
 use crate::{
     clock::{Moment, UnixMillis},
     collection::Collection,

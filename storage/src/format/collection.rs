@@ -27,7 +27,6 @@
 
 use super::{
     Defect,
-    op::Put,
     reader::{Reader, put_varint},
 };
 use crate::{clock::UnixMillis, limits::VALUE_LEN_MAX};
@@ -90,7 +89,7 @@ pub enum Tag {
 }
 
 impl Tag {
-    /// Reads [`Put::type_tag`]. `None`: no release writes it.
+    /// Reads [`Put::type_tag`](super::op::Put::type_tag). `None`: no release writes it.
     pub fn of(byte: u8) -> Option<Tag> {
         let data_type = match byte & !(EDIT | PART) {
             0 => None,
@@ -120,11 +119,6 @@ impl Tag {
             Tag::Edit(_) => EDIT,
         };
         form | self.data_type().map_or(0, |data_type| data_type as u8)
-    }
-
-    /// Of a put that was decoded, or made here.
-    pub(crate) fn of_put(put: &Put<'_>) -> Tag {
-        Tag::of(put.type_tag).expect("checked by decode")
     }
 }
 
@@ -466,14 +460,13 @@ impl<'a> Edit<'a> {
 }
 
 /// Checks the value of a put with this tag. Nothing in this file panics on a value that has passed.
-pub(super) fn check(tag: Tag, put: &Put<'_>) -> Result<(), Defect> {
+pub(super) fn check(tag: Tag, value: &[u8]) -> Result<(), Defect> {
     match tag {
         Tag::String => Ok(()),
-        _ if put.encoding.is_some() || !put.content_type.is_empty() => Err(Defect::Malformed),
-        Tag::Whole(data_type) => Packed::read(Reader::new(put.value))?.check(data_type),
-        Tag::Edit(data_type) => Edit::read(data_type, put.value)?.check(data_type),
+        Tag::Whole(data_type) => Packed::read(Reader::new(value))?.check(data_type),
+        Tag::Edit(data_type) => Edit::read(data_type, value)?.check(data_type),
         Tag::Part(data_type) => {
-            let part = Part::read(put.value)?;
+            let part = Part::read(value)?;
             part.packed.check(data_type)?;
             if part.end() <= part.total { Ok(()) } else { Err(Defect::Length) }
         }
@@ -481,26 +474,28 @@ pub(super) fn check(tag: Tag, put: &Put<'_>) -> Result<(), Defect> {
 }
 
 /// The value of a put with other deadlines of its fields. `None` if it has none.
-pub(crate) fn with_deadlines(put: &Put<'_>, change: impl Fn(UnixMillis) -> UnixMillis) -> Option<Vec<u8>> {
+pub(crate) fn with_deadlines(
+    tag: Tag,
+    value: &[u8],
+    change: impl Fn(UnixMillis) -> UnixMillis,
+) -> Option<Vec<u8>> {
     let mut changed: Option<Vec<u8>> = None;
     let mut visit = |item: &[u8]| {
         let field = Element::of(DataType::Hash, item);
         if let Some(deadline) = field.deadline {
-            let at = field.name.as_ptr_range().end.addr() - put.value.as_ptr().addr();
-            let value = changed.get_or_insert_with(|| put.value.to_vec());
-            value[at..at + NUMBER_LEN].copy_from_slice(&change(deadline).0.to_le_bytes());
+            let at = field.name.as_ptr_range().end.addr() - value.as_ptr().addr();
+            let copy = changed.get_or_insert_with(|| value.to_vec());
+            copy[at..at + NUMBER_LEN].copy_from_slice(&change(deadline).0.to_le_bytes());
         }
     };
-    match Tag::of_put(put) {
-        Tag::Whole(DataType::Hash) => Packed::of(put.value).items.for_each(visit),
-        Tag::Part(DataType::Hash) => Part::of(put.value).packed.items.for_each(visit),
-        Tag::Edit(hash @ Some(DataType::Hash)) => {
-            Step::all(Edit::of(hash, put.value).steps).for_each(|step| {
-                if let Step::Insert(item) = step {
-                    visit(item);
-                }
-            })
-        }
+    match tag {
+        Tag::Whole(DataType::Hash) => Packed::of(value).items.for_each(visit),
+        Tag::Part(DataType::Hash) => Part::of(value).packed.items.for_each(visit),
+        Tag::Edit(hash @ Some(DataType::Hash)) => Step::all(Edit::of(hash, value).steps).for_each(|step| {
+            if let Step::Insert(item) = step {
+                visit(item);
+            }
+        }),
         _ => {}
     }
     changed

@@ -161,9 +161,19 @@ impl<'a> Op<'a> {
             KIND_TOUCH => Ok(Op::Touch { key, deadline }),
             _ => {
                 let put = decode_put(r, flags, key, type_tag, deadline)?;
-                collection::check(tag, &put).map(|()| Op::Put(put))
+                if tag != Tag::String && (put.encoding.is_some() || !put.content_type.is_empty()) {
+                    return Err(Defect::Malformed);
+                }
+                collection::check(tag, put.value).map(|()| Op::Put(put))
             }
         }
+    }
+}
+
+impl Tag {
+    /// Of a put that was decoded, or made here.
+    pub(crate) fn of_put(put: &Put<'_>) -> Tag {
+        Tag::of(put.type_tag).expect("checked by decode")
     }
 }
 

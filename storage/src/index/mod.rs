@@ -13,7 +13,10 @@
 pub(crate) mod apply;
 pub(crate) mod blob;
 pub(crate) mod budget;
+mod hash;
 pub(crate) mod parts;
+#[cfg(test)]
+pub(crate) mod planted;
 mod prefetch;
 pub(crate) mod rebuild;
 pub(crate) mod share;

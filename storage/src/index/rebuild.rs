@@ -266,6 +266,12 @@ impl Stripe {
             What::Flush(_) | What::EvictBefore(_) => return Some(Record { lsn, what }),
         };
         match (lookup, named, &change) {
+            #[cfg(test)]
+            (Lookup::Found(slot), _, Change::Edit(..))
+                if super::planted::PLANTED.get() == Some(super::planted::Bug::ReplayTwice) =>
+            {
+                drop(self.apply_one(lookup, lsn.max(self.slab[slot].lsn), change, false))
+            }
             // The snapshot already contains the frame.
             (Lookup::Found(slot), ..) if lsn <= self.slab[slot].lsn => {}
             // This start evicted the entry. Its logged removal must have the latest version.

@@ -25,6 +25,7 @@ use crate::{
     index::{
         blob::Blob,
         budget::{Budget, Usage},
+        hash::{kept, spread},
         prefetch::prefetch,
         share::Share,
         slab::{self, Entry, Slab, Slot},
@@ -640,18 +641,6 @@ pub(crate) fn charge_of(blob: &Blob, has_timer: bool) -> u64 {
 
 fn is_of(entry: &Entry, hash: u32, key: Key<'_>) -> bool {
     entry.hash == hash && entry.blob().key() == key
-}
-
-/// The part of the hash that an entry keeps; the upper half chooses the stripe.
-pub(super) fn kept(hash: u64) -> u32 {
-    hash as u32
-}
-
-/// The hash that the table works with, made from the half that the entry keeps, so that growing
-/// the table reads no keys. The table takes its position from the lower bits and a tag from the
-/// upper seven: an odd factor permutes the former and mixes all bits into the latter.
-pub(super) fn spread(hash: u32) -> u64 {
-    u64::from(hash).wrapping_mul(0x9E37_79B9_7F4A_7C15)
 }
 
 #[cfg(test)]

@@ -300,7 +300,7 @@ mod tests {
     #[test]
     fn a_tagged_string_may_have_any_length() {
         for &len in lens() {
-            for tag in [0, 1, 127] {
+            for tag in [0, 1, OWNER - 1] {
                 let thin = Thin::tagged(tag, &[&bytes(len)]);
                 assert_eq!((thin.form(), thin.bytes()), (Form::Tagged(tag), &bytes(len)[..]));
                 assert_eq!(thin.copy().bytes(), thin.bytes());
@@ -326,6 +326,21 @@ mod tests {
             assert_eq!(thin.clone().0, thin.0, "one went, so the next one shares again");
             assert_eq!(thin.count().load(Ordering::Relaxed), u16::MAX - 1);
             thin.count().store(1, Ordering::Relaxed);
+        }
+    }
+
+    #[test]
+    fn bytes_and_an_owned_collection_change_only_without_a_clone_and_a_copy_has_its_own() {
+        use crate::format::collection::{DataType, Step};
+        for &len in lens() {
+            let mut thin = Thin::owning(5, &[&bytes(len)], Large::new(DataType::Set));
+            let (clone, copy) = (thin.clone(), thin.copy());
+            assert!(thin.large_mut().is_none() && thin.bytes_mut().is_none());
+            drop(clone);
+            thin.large_mut().unwrap().apply(Step::Insert(b"member")).unwrap();
+            thin.bytes_mut().unwrap().fill(0xff);
+            assert_eq!([&thin, &copy].map(|thin| thin.large().unwrap().len()), [1, 0]);
+            assert_eq!((copy.form(), copy.bytes()), (Form::Tagged(5), &bytes(len)[..]));
         }
     }
 

@@ -10,7 +10,7 @@ use crate::{
     format::{collection::DataType, op::Key},
     index::{
         blob::Blob,
-        stripe::{kept, spread},
+        hash::{kept, spread},
     },
     sync::{Mutex, MutexGuard},
 };
@@ -103,13 +103,15 @@ impl Watchers {
         self.wake_oldest(hash.into(), blob);
     }
 
-    /// Wakes the client that has waited longest for the elements of this value.
+    /// The client that has waited longest for the elements of this value.
+    pub(crate) fn oldest(&self, hash: u64, blob: &Blob) -> Option<&Signal> {
+        let wanted = Interest::Elements(blob.data_type()?);
+        self.of(kept(hash), blob.key()).find(|(interest, _)| *interest == wanted).map(|(_, signal)| &**signal)
+    }
+
+    /// Wakes that client.
     pub(crate) fn wake_oldest(&self, hash: u64, blob: &Blob) {
-        let Some(wanted) = blob.data_type().map(Interest::Elements) else { return };
-        self.of(kept(hash), blob.key())
-            .find(|(interest, _)| *interest == wanted)
-            .into_iter()
-            .for_each(|(_, signal)| signal.raise());
+        self.oldest(hash, blob).into_iter().for_each(Signal::raise);
     }
 
     /// The key is removed.

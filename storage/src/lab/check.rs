@@ -10,6 +10,7 @@
 
 use crate::{
     engine::{Engine, Write},
+    format::{FORMAT_VERSION, file_name::MANIFESTS, manifest::Manifest},
     lsn::Lsn,
     settings::{Codec, Eviction, Fsync, Level, Settings},
     sim::{
@@ -100,12 +101,43 @@ impl<'a> Checker<'a> {
             return Err(format!("lsn={begun} is used again, lsn={handed_out} was assigned before (I7)"));
         }
         engine.check();
+        if self.run.scenario.has_collections() && engine.recovery().snapshot.is_some() {
+            self.replay_all(point.image(choice), &settings, (k, last), tally)?;
+        }
         if deep {
             tally.deep += 1;
             self.write_and_cut_again(&machine, &settings, engine, last, tally)?;
             self.evict_at_a_start(&self.machine(point.image(choice)), &settings, (k, last), tally)?;
         }
         Ok(())
+    }
+
+    /// Recovers the image again without the notes that let replay skip the frames that a snapshot has, as after a repair. Then only
+    /// the LSN of an entry keeps an edit from being applied twice.
+    fn replay_all(
+        &self,
+        disk: SimDisk,
+        settings: &Settings,
+        (k, last): (u64, Lsn),
+        tally: &mut Tally,
+    ) -> Result<(), String> {
+        let mut is_fuzzy = false;
+        for path in MANIFESTS.map(|name| settings.data_dir.join(name)) {
+            let Some(mut bytes) = disk.read_file(&path) else { continue };
+            let Ok((generation, mut manifest)) = Manifest::decode(&bytes) else { continue };
+            let Some(snapshot) = &mut manifest.snapshot else { continue };
+            is_fuzzy |= std::mem::take(&mut snapshot.seen).iter().any(|seen| *seen > snapshot.begin);
+            let shorter = manifest.encode(generation);
+            bytes[..shorter.len()].copy_from_slice(&shorter);
+            disk.write_file(&path, &bytes);
+        }
+        if !is_fuzzy {
+            return Ok(());
+        }
+        tally.images += 1;
+        let engine =
+            self.machine(disk).open(settings, k).map_err(|e| format!("a start that skips no frame: {e}"))?;
+        self.compare(&engine, last)
     }
 
     fn nothing_lost(&self, k: u64, last: Lsn) -> Result<(), String> {
@@ -130,6 +162,13 @@ impl<'a> Checker<'a> {
             .history
             .alive_at(last, engine.now())
             .ok_or_else(|| format!("lsn={last} was recovered and never written (I8)"))?;
+        if engine.format_version() == FORMAT_VERSION
+            && wanted.values().any(|known| known.data_type().is_some())
+        {
+            return Err(format!(
+                "lsn={last} has a collection, and the MANIFEST lets an older release open it"
+            ));
+        }
         same(&served(engine)?, &wanted, last)
     }
 

@@ -148,5 +148,6 @@ fn guarded<T>(check: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
 pub fn describe(scenario: &Scenario) -> String {
     let steps: Vec<String> = scenario.steps().iter().map(|step| format!("  {step:?}\n")).collect();
     let size = if scenario.size == Size::Small { "small" } else { "large" };
-    format!("{} steps of a {size} scenario:\n{}", steps.len(), steps.concat())
+    let more = if scenario.has_collections() { ", each with a transaction on collections" } else { "" };
+    format!("{} steps of a {size} scenario{more}:\n{}", steps.len(), steps.concat())
 }

@@ -1,7 +1,7 @@
 //! The history of a run: every frame that was ever written, and the state after each.
 //!
 //! Read from all segments that ever existed, with the codec but without the engine: a map, and the
-//! meaning of seven kinds of frames. A recovery must yield one of these states.
+//! meaning of seven kinds of frames. Collections are those of `plain`. A recovery must yield one of these states.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -14,6 +14,7 @@ use crate::{
     engine::{Cursor, Engine},
     error::Result,
     format::{
+        collection::{DataType, Edit, Items, Packed, Step, Tag},
         frame,
         op::{Key, Op},
         payload::{self, Payload},
@@ -23,10 +24,12 @@ use crate::{
     sim::disk::SimDisk,
 };
 
+use super::plain::{Plain, patch};
+
 /// What is known about a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Known {
-    /// The value.
+    /// The value; of a collection its items, in an order that depends on nothing else.
     pub value: Vec<u8>,
     /// Its version.
     pub version: u64,
@@ -34,6 +37,37 @@ pub struct Known {
     pub deadline: Option<UnixMillis>,
     /// Its media type.
     pub content_type: Vec<u8>,
+}
+
+impl Known {
+    /// The type of its collection.
+    pub(super) fn data_type(&self) -> Option<DataType> {
+        DataType::ALL.into_iter().find(|data_type| self.content_type == data_type.media_type().as_bytes())
+    }
+
+    /// The value after the steps of an edit, if they fit and leave an element.
+    fn edited(&self, steps: &[u8]) -> Option<Vec<u8>> {
+        let Some(data_type) = self.data_type() else {
+            let mut string = self.value.clone();
+            for step in Step::all(steps) {
+                let Step::Patch { offset, bytes } = step else { return None };
+                patch(&mut string, offset, bytes);
+            }
+            return Some(string);
+        };
+        let mut plain = Plain::decode(data_type, Items(&self.value));
+        (Step::all(steps).all(|step| plain.apply(step)) && !plain.elements.is_empty()).then(|| plain.encode())
+    }
+
+    /// What a reader sees of it at `now`.
+    fn alive(&self, now: UnixMillis) -> Option<Known> {
+        let mut known = self.deadline.is_none_or(|at| at > now).then(|| self.clone())?;
+        if self.data_type() == Some(DataType::Hash) {
+            let fields = Plain::decode(DataType::Hash, Items(&self.value)).alive(now).encode();
+            known.value = Some(fields).filter(|fields| !fields.is_empty())?;
+        }
+        Some(known)
+    }
 }
 
 /// Namespace and key.
@@ -103,7 +137,14 @@ impl History {
         match payload {
             Payload::Op(op) => self.apply_op(state, lsn, op)?,
             Payload::Txn(ops) | Payload::Move(ops) => {
+                let mut keys = BTreeSet::new();
                 for op in ops.iter() {
+                    if !keys.insert(name_of(op.key())) {
+                        return Err(format!(
+                            "lsn={lsn} changes {:?} twice, and replay skips the second change",
+                            op.key()
+                        ));
+                    }
                     self.apply_op(state, lsn, &op)?;
                 }
             }
@@ -119,7 +160,7 @@ impl History {
                 }
             }
             Payload::EvictBefore(before) => {
-                let old = |known: &Known| known.version < before.0;
+                let old = |known: &Known| known.version < before.0 && known.data_type().is_none();
                 let is_entry = |name: &Name| *name != config_name();
                 let gone: Vec<Name> = state
                     .iter()
@@ -150,6 +191,24 @@ impl History {
     fn apply_op(&mut self, state: &mut State, lsn: u64, op: &Op<'_>) -> Result<(), String> {
         *self.ops.entry(lsn).or_default() += 1;
         match op {
+            Op::Put(put) if let Tag::Edit(data_type) = Tag::of_put(put) => {
+                let (key, Edit { base, steps, .. }) = (put.key, Edit::of(data_type, put.value));
+                let known = state
+                    .get_mut(&name_of(key))
+                    .filter(|known| (known.version, known.data_type()) == (base, data_type));
+                let known = known
+                    .ok_or_else(|| format!("lsn={lsn} edits {key:?} version={base}, which is not there"))?;
+                known.value = known.edited(steps).ok_or_else(|| format!("lsn={lsn} does not fit {key:?}"))?;
+                (known.version, known.deadline) = (lsn, put.deadline);
+            }
+            Op::Put(put) if let Tag::Whole(data_type) = Tag::of_put(put) => {
+                let value = Plain::decode(data_type, Packed::of(put.value).items).encode();
+                let content_type = data_type.media_type().into();
+                state.insert(
+                    name_of(put.key),
+                    Known { value, version: lsn, deadline: put.deadline, content_type },
+                );
+            }
             Op::Put(put) => {
                 let value = match put.encoding {
                     None => put.value.to_vec(),
@@ -213,10 +272,9 @@ impl History {
     }
 }
 
-/// The state without expired entries.
+/// The state without expired entries and fields.
 pub fn alive(state: &State, now: UnixMillis) -> State {
-    let alive = state.iter().filter(|(_, e)| e.deadline.is_none_or(|d| d > now));
-    alive.map(|(k, e)| (k.clone(), e.clone())).collect()
+    state.iter().filter_map(|(name, known)| Some((name.clone(), known.alive(now)?))).collect()
 }
 
 /// The state that an engine serves, read by a scan.
@@ -233,8 +291,12 @@ pub fn state_of(engine: &Engine) -> Result<State> {
         while let Some(at) = cursor {
             let page = engine.scan(at, Key { namespace, bytes: b"" }, 1000).wait()?;
             for entry in page.entries {
+                let value = match entry.collection(engine.now()) {
+                    Some(collection) => Plain::new(collection.data_type(), collection.iter()).encode(),
+                    None => entry.value()?.to_vec(),
+                };
                 let known = Known {
-                    value: entry.value()?.to_vec(),
+                    value,
                     version: entry.version(),
                     deadline: entry.deadline(),
                     content_type: entry.content_type().unwrap_or_default().as_bytes().to_vec(),

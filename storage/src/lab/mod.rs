@@ -7,17 +7,25 @@
 //! reports a broken promise. [`explore`] checks the images of a run. [`shrink`] removes steps while
 //! the failure remains. [`planted`] holds deliberate bugs, which the laboratory must find.
 //!
+//! In every fifth scenario each step is followed by one of the [`transactions`] on collections, and more of them run while a
+//! snapshot is written.
+//!
 //! The engine runs step by step in one thread, so a scenario, an operation and an image reproduce a
 //! failure on every machine. Not here: threads (`shuttle` tests them) and the real disk.
 
 pub mod check;
 pub mod explore;
 pub mod history;
+mod meanwhile;
+pub(crate) mod plain;
 pub mod planted;
 pub mod record;
 pub mod scenario;
 pub mod shrink;
 pub mod step;
+#[cfg(test)]
+mod tests;
+pub mod transactions;
 
 use std::sync::Arc;
 
@@ -54,10 +62,14 @@ impl Machine {
     /// # Errors
     /// As [`Engine::open`].
     pub fn open(&self, settings: &Settings, seed: u64) -> Result<Engine> {
+        self.open_on(Arc::new(self.disk.clone()), settings, seed)
+    }
+
+    /// The same, with something around the disk.
+    fn open_on(&self, disk: Arc<dyn Vfs>, settings: &Settings, seed: u64) -> Result<Engine> {
         let mut bytes = [0; 32];
         bytes[..8].copy_from_slice(&seed.to_le_bytes());
         bytes[8..16].copy_from_slice(&self.disk.op_count().to_le_bytes());
-        let disk: Arc<dyn Vfs> = Arc::new(self.disk.clone());
         let components = Components {
             vfs: self.planted.map_or(disk.clone(), |bug| bug.around(disk)),
             clock: Arc::new(self.clock.clone()),

@@ -1,6 +1,6 @@
 //! Runs the steps of a scenario once, and records what its client was told, and when.
 
-use std::{collections::BTreeMap, ops::RangeInclusive, time::Duration};
+use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc, time::Duration};
 
 use crate::{
     clock::{Clock, UnixMillis},
@@ -11,16 +11,19 @@ use crate::{
     error::{Error, ErrorKind, Result},
     format::op::Key,
     lsn::Lsn,
+    random::Random,
     settings::{Fsync, Level, Settings},
-    sim::{disk::SimDisk, faults::Fault},
+    sim::{around::wrap, disk::SimDisk, faults::Fault},
 };
 
 use super::{
     Machine,
     history::{History, Name, State, alive, difference, state_of},
+    meanwhile::{KEYS, Meanwhile},
     planted::Planted,
     scenario::Scenario,
     step::{Part, Step, When, Work},
+    transactions,
 };
 
 /// The wall clock at the beginning of every run.
@@ -85,11 +88,10 @@ impl Run {
     pub fn record(scenario: &Scenario, planted: Option<Planted>) -> Result<Run, String> {
         let settings = scenario.settings();
         let machine = Machine::new(SimDisk::new(), BEGIN, planted);
-        let engine =
-            machine.open(&settings, scenario.seed).map_err(|e| format!("an empty directory: {e}"))?;
-        let mut driver = Driver::new(machine, settings, scenario.clone(), engine);
-        for (i, step) in scenario.steps().iter().enumerate() {
-            driver.step(step).map_err(|e| format!("step {i}, {step:?}: {e}"))?;
+        let mut driver = Driver::new(machine, settings, scenario.clone())
+            .map_err(|e| format!("an empty directory: {e}"))?;
+        for (i, (step, random)) in scenario.steps_with_random().into_iter().enumerate() {
+            driver.step(&step, random).map_err(|e| format!("step {i}, {step:?}: {e}"))?;
         }
         driver.finish()
     }
@@ -149,11 +151,14 @@ struct Driver {
     machine: Machine,
     engine: Option<Engine>,
     versions: BTreeMap<u8, u64>,
+    meanwhile: Meanwhile,
     run: Run,
 }
 
 impl Driver {
-    fn new(machine: Machine, settings: Settings, scenario: Scenario, engine: Engine) -> Self {
+    fn new(machine: Machine, settings: Settings, scenario: Scenario) -> Result<Self> {
+        let meanwhile = Meanwhile::default();
+        let engine = open(&machine, &meanwhile, &settings, scenario.seed)?;
         let run = Run {
             scenario,
             settings,
@@ -166,21 +171,56 @@ impl Driver {
             acks: Vec::new(),
             batches: Vec::new(),
         };
-        Driver { machine, engine: Some(engine), versions: BTreeMap::new(), run }
+        Ok(Driver { machine, engine: Some(engine), versions: BTreeMap::new(), meanwhile, run })
     }
 
     fn engine(&self) -> &Engine {
         self.engine.as_ref().expect("there is an engine between steps")
     }
 
-    fn step(&mut self, step: &Step) -> Result<()> {
+    fn step(&mut self, step: &Step, mut random: Random) -> Result<()> {
+        if !self.run.scenario.has_collections() {
+            let done = self.act(step);
+            return self.judge(done);
+        }
+        let (choices, waits) = (transactions::choices(&mut random), random.below(4) > 0);
+        self.meanwhile.set((*step == Step::Checkpoint).then(|| (self.engine().clone(), random)));
         let done = self.act(step);
+        self.meanwhile.set(None);
+        self.judge(done)?;
+        let done = self.transact(&choices, waits);
+        self.judge(done)
+    }
+
+    fn judge(&mut self, done: Result<()>) -> Result<()> {
         self.note();
         match done {
             // After a planned failure the engine may refuse any step.
             Err(e) if self.run.faulty && is_refusal(&e) => Ok(()),
+            // Collections without a deadline are not evicted.
+            Err(e) if self.run.scenario.has_collections() && e.kind() == ErrorKind::CacheFull => Ok(()),
             done => done,
         }
+    }
+
+    fn transact(&mut self, choices: &[u8], waits: bool) -> Result<()> {
+        let before = self.engine().stats().appended;
+        let barrier = transactions::begin(self.engine(), &KEYS, choices)?;
+        if !waits {
+            return Ok(());
+        }
+        self.note();
+        self.engine().wait_for(barrier).wait()?;
+        self.durable(barrier.disk);
+        let lsn = barrier.os.max(barrier.disk);
+        if lsn > before {
+            self.run.acks.push(Ack {
+                since: self.machine.disk.op_count(),
+                at: self.machine.clock.monotonic(),
+                lsn,
+            });
+        }
+        Ok(())
     }
 
     fn act(&mut self, step: &Step) -> Result<()> {
@@ -332,7 +372,7 @@ impl Driver {
         self.engine = None;
         // The operator has repaired the disk.
         self.machine.disk.disarm();
-        let engine = self.machine.open(&self.run.settings, self.run.scenario.seed)?;
+        let engine = open(&self.machine, &self.meanwhile, &self.run.settings, self.run.scenario.seed)?;
         // Everything that a start serves is durable.
         self.durable(engine.recovery().last_lsn);
         self.engine = Some(engine);
@@ -380,6 +420,10 @@ impl Driver {
         }
         Ok(self.run)
     }
+}
+
+fn open(machine: &Machine, meanwhile: &Meanwhile, settings: &Settings, seed: u64) -> Result<Engine> {
+    machine.open_on(wrap(Arc::new(machine.disk.clone()), meanwhile.clone()), settings, seed)
 }
 
 fn is_refusal(error: &Error) -> bool {

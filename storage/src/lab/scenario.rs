@@ -80,7 +80,20 @@ impl Scenario {
 
     /// The steps, without those that are left out.
     pub fn steps(&self) -> Vec<Step> {
-        let all = self.all_steps();
+        self.steps_with_random().into_iter().map(|(step, _)| step).collect()
+    }
+
+    /// Whether a transaction on collections follows each step.
+    pub fn has_collections(&self) -> bool {
+        self.seed.is_multiple_of(5)
+    }
+
+    /// The steps, each with the random numbers of its transactions. Those stay the same if other steps are left out.
+    pub(super) fn steps_with_random(&self) -> Vec<(Step, Random)> {
+        let mut random = self.random(3);
+        let mut seed =
+            || Random::from_seed([random.next_id(), random.next_id()].concat().try_into().expect("32 bytes"));
+        let all: Vec<_> = self.all_steps().into_iter().map(|step| (step, seed())).collect();
         match &self.kept {
             Some(kept) => kept.iter().filter_map(|i| all.get(*i).cloned()).collect(),
             None => all,

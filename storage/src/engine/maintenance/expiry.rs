@@ -7,26 +7,16 @@
 //! Not here: how fast the rounds follow each other (`background`).
 
 use crate::{
-    engine::{
-        core::Core,
-        ops::{ack::AckBarrier, apply::REMOVAL_KEY_OVERHEAD, resolve::Current},
-        replication::moving::is_moved_by_edits,
-        transaction::Aborted,
-    },
+    engine::{core::Core, ops::apply::REMOVAL_KEY_OVERHEAD, value::is_moved_by_edits},
     error::{ErrorKind, Result},
-    format::{collection::DataType, frame, op::Key, payload::Reason},
-    index::{
-        blob::Blob,
-        stripe::{Stripe, View},
-    },
+    format::{frame, op::Key, payload::Reason},
+    index::stripe::Stripe,
     settings::{Level, Settings},
     wal::staging::Urgency,
 };
 
 /// Entries removed, or timers moved, under one lock of a stripe: some 50 microseconds.
-const PORTION: usize = 128;
-/// Hashes whose fields expire in one portion, each under a lock of its own.
-const HASHES_PER_PORTION: usize = 32;
+pub(super) const PORTION: usize = 128;
 /// Maximum log bytes of one portion, so that long keys do not prolong the lock.
 const PORTION_BYTES: usize = 8 << 10;
 /// A portion takes at most one part in this many of a segment or of the staging buffer.
@@ -74,45 +64,6 @@ impl Core {
         Ok(if self.expire_fields(number)? == Backlog::More { Backlog::More } else { keys })
     }
 
-    /// Removes expired fields of some hashes, and hashes that have no other fields. A copy waits for the edits of its owner;
-    /// one that a move has left behind is removed with its last field.
-    fn expire_fields(&self, number: usize) -> Result<Backlog> {
-        let (now, bytes_max) = (self.timeline.now(), portion_bytes(&self.settings));
-        let due: Vec<Blob> = {
-            let stripe = self.index.lock(number);
-            let views = stripe.due_fields(now).map(|slot| stripe.view(slot));
-            let is_due = |view: &View<'_>| {
-                stripe.serves(view.blob.key()) || !is_moving(&stripe) && view.is_hidden(now)
-            };
-            views.filter(is_due).take(HASHES_PER_PORTION).map(|view| Blob::bare(view.blob.key())).collect()
-        };
-        for key in due.iter().map(Blob::key) {
-            let mut unused = AckBarrier::default();
-            let removed = self.transact(&mut unused, |tx| {
-                tx.edit(key, DataType::Hash).map(|mut hash| hash.remove_expired(PORTION, bytes_max))
-            });
-            match removed {
-                Ok(()) | Err(Aborted::Work(_)) => {}
-                Err(Aborted::NoRoom(_)) => return Ok(Backlog::More),
-                Err(Aborted::Refused(error)) if error.kind() == ErrorKind::Elsewhere => {}
-                Err(Aborted::Refused(error)) => return Err(error),
-            }
-            let mut permit = self.wal.admit(0, self.removal_allowance(), Urgency::Delete)?;
-            let mut stripe = self.index.lock(number);
-            if let Current::Expired { slot, .. } = Current::held(&stripe, self.index.hash(key), key, now)
-                && (stripe.serves(key) || !is_moving(&stripe))
-            {
-                let freed = self.remove(&mut stripe, &mut permit, Reason::Expired, &[slot], now);
-                drop((stripe, permit, freed));
-            }
-        }
-        if due.is_empty() {
-            return Ok(Backlog::Empty);
-        }
-        self.wal.ask(self.wal.appended(), Level::Os);
-        Ok(Backlog::More)
-    }
-
     fn expire_keys(&self, number: usize) -> Result<Backlog> {
         let bytes_max = portion_bytes(&self.settings);
         // Removing what has expired frees space, as a delete does.
@@ -151,7 +102,7 @@ impl Core {
 }
 
 /// Whether keys move to or from this data set.
-fn is_moving(stripe: &Stripe) -> bool {
+pub(super) fn is_moving(stripe: &Stripe) -> bool {
     stripe.share.as_ref().is_some_and(|share| share.is_changing())
 }
 

@@ -5,6 +5,7 @@ pub(super) mod checkpoint;
 pub(super) mod checkpointer;
 pub(super) mod eviction;
 pub(super) mod expiry;
+mod field_expiry;
 pub(super) mod manifest;
 pub(super) mod pace;
 pub(super) mod restart;

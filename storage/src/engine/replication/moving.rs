@@ -20,27 +20,21 @@ use std::sync::Arc;
 pub use self::outgoing::Outgoing;
 use crate::{
     clock::UnixMillis,
-    engine::{core::Engine, ops::ack::Commit, transaction::PATCHED_LEN_MIN},
+    engine::{core::Engine, ops::ack::Commit},
     error::{Error, Result},
     format::{
-        collection::with_deadlines,
+        collection::{Tag, with_deadlines},
         op::{Op, Put},
     },
-    index::blob::Blob,
     lsn::Lsn,
 };
 
 /// Chooses keys, whatever their namespace.
 pub type Chosen = Arc<dyn Fn(&[u8]) -> bool + Send + Sync>;
 
-/// Whether the changes of a value may travel as edits, so that its copy must stay. Shorter ones are sent whole each time.
-pub(crate) fn is_moved_by_edits(blob: &Blob) -> bool {
-    blob.type_tag() != 0 || blob.encoding().is_none() && blob.value().len() >= PATCHED_LEN_MIN
-}
-
 /// Appends a put whose deadlines, also those of fields, are converted to another clock.
 fn encode_converted(put: Put<'_>, convert: impl Fn(UnixMillis) -> UnixMillis, out: &mut Vec<u8>) {
-    let value = with_deadlines(&put, &convert);
+    let value = with_deadlines(Tag::of_put(&put), put.value, &convert);
     Op::Put(Put { deadline: put.deadline.map(convert), value: value.as_deref().unwrap_or(put.value), ..put })
         .encode(out);
 }

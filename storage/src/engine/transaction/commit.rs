@@ -3,6 +3,9 @@
 //! The length of the frame is known only now. If the log or the cache has no room, nothing is changed and nothing is evicted here:
 //! the caller makes room without locks, and the work runs again.
 
+#[cfg(test)]
+mod planted;
+
 use super::{
     Transaction,
     overlay::{KeyState, Written},
@@ -51,8 +54,9 @@ impl From<Error> for Retry {
 /// What the changes add up to.
 #[derive(Debug, Default)]
 struct Plan {
-    /// The ops, one behind the other.
+    /// The ops, one behind the other, and their number.
     payload: Vec<u8>,
+    ops: u64,
     /// The state of each, and its change in memory.
     changes: Vec<(usize, Change)>,
     kind: Option<Kind>,
@@ -80,6 +84,7 @@ impl Plan {
             },
         };
         change.encode(key, &mut self.payload);
+        self.ops += 1;
         self.kind = Some(op_kind(&change.op(key)));
         let change = match change {
             // The clone has the result already.
@@ -166,6 +171,8 @@ impl Transaction<'_> {
         if plan.changes.is_empty() && self.flushes.is_empty() {
             return Ok(AckBarrier::of_read());
         }
+        #[cfg(test)]
+        planted::spoil(&mut plan, &self.overlay);
         core.check_open()?;
         self.check(&plan)?;
         // Dropped after the locks are released.
@@ -183,9 +190,9 @@ impl Transaction<'_> {
             flushed.extend(self.locks.all().filter_map(|stripe| core.apply_flush(stripe, namespace, lsn)));
         }
         if let Some(kind) = plan.kind {
-            let (mut count, kind) = (Vec::new(), if plan.changes.len() == 1 { kind } else { Kind::Txn });
+            let (mut count, kind) = (Vec::new(), if plan.ops == 1 { kind } else { Kind::Txn });
             if kind == Kind::Txn {
-                put_varint(&mut count, plan.changes.len() as u64);
+                put_varint(&mut count, plan.ops);
             }
             lsn = core.wal.append(&mut permit, kind, Body::joined(&count, &plan.payload), now);
         }

@@ -41,7 +41,7 @@ use crate::{
             apply::OP_OVERHEAD_MAX,
             resolve::{Current, Times},
         },
-        value::{Entry, Expiry, Write},
+        value::{Entry, Expiry, PATCHED_LEN_MIN, Write},
     },
     error::{Error, ErrorKind, Result},
     format::{
@@ -53,9 +53,6 @@ use crate::{
     lsn::Lsn,
     sync::catch_panic,
 };
-
-/// From this length on, a change of a part of a string is logged as that part.
-pub const PATCHED_LEN_MIN: usize = 4096;
 
 /// Why a transaction has written nothing.
 #[derive(Debug)]
@@ -173,7 +170,11 @@ impl Core {
                 }
             };
             if tx.locks.is_unused() {
-                return done.map_err(Aborted::Work);
+                // A write with an invalid key is refused before it locks anything.
+                return tx
+                    .quota
+                    .refusal
+                    .map_or(done.map_err(Aborted::Work), |error| Err(Aborted::Refused(error)));
             }
             if tx.locks.has_missed() {
                 wanted = tx.locks.wanted();

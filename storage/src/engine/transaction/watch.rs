@@ -85,6 +85,17 @@ impl Engine {
         keys.into_iter().for_each(|key| unused.and(watched.add(key, |_| Interest::Elements(data_type))));
         Waiter(watched)
     }
+
+    /// Whether the key has a collection, and a [`Waiter`] waits for its type. A new client should queue behind that one.
+    pub fn is_awaited(&self, key: Key<'_>) -> bool {
+        let (index, now) = (&self.core.index, self.core.timeline.now());
+        let hash = index.hash(key);
+        let stripe = index.lock(index.stripe_of(hash));
+        !stripe.watchers.is_empty()
+            && Current::of(&stripe, hash, key, now)
+                .live()
+                .is_some_and(|live| stripe.watchers.oldest(hash, &live.blob).is_some())
+    }
 }
 
 impl Watch {

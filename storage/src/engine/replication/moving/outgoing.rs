@@ -10,14 +10,13 @@ use std::{
     sync::Arc,
 };
 
-use super::{Chosen, encode_converted, is_moved_by_edits};
+use super::{Chosen, encode_converted};
 use crate::{
     clock::Moment,
     engine::{
         core::{Core, Engine},
         ops::resolve::Current,
-        transaction::PATCHED_LEN_MIN,
-        value::{Cursor, Entry},
+        value::{Cursor, Entry, PATCHED_LEN_MIN, is_moved_by_edits},
     },
     error::{Error, ErrorKind, Result},
     format::{
