@@ -32,8 +32,15 @@ fn write_next(source: &SnapshotSource, copy: &mut SnapshotCopy, len: usize) -> b
     true
 }
 
-fn write_all(source: &SnapshotSource, copy: &mut SnapshotCopy) {
+pub fn write_all(source: &SnapshotSource, copy: &mut SnapshotCopy) {
     while write_next(source, copy, 10_000) {}
+}
+
+/// Copies a snapshot at once. Returns where the log must continue.
+pub fn copy_whole(source: &SnapshotSource, replica: &Engine) -> Position {
+    let mut copy = replica.copy_snapshot(&source.description()).unwrap();
+    write_all(source, &mut copy);
+    copy.finish(&|_| {}).unwrap()
 }
 
 /// Copies the snapshot of `source` in pieces, each of which may be the last before an interruption.

@@ -52,17 +52,26 @@ const NODE: [u8; 16] = *b"golden node 0001";
 const RUN: [u8; 16] = *b"golden run 00042";
 const NOW: UnixMillis = UnixMillis(1_700_000_000_000);
 
-fn golden(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden/v1").join(name)
+fn golden_in(version: &str, name: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(version).join(name)
 }
 
-fn blessing() -> bool {
+fn golden(name: &str) -> PathBuf {
+    golden_in("v1", name)
+}
+
+pub fn blessing() -> bool {
     std::env::var_os("EMBERKEEP_BLESS").is_some_and(|v| v == "1")
 }
 
 /// Returns the golden bytes, which must equal `encoded`. When blessing, `encoded` becomes the golden bytes.
 fn pinned(name: &str, encoded: &[u8]) -> Vec<u8> {
-    let path = golden(name);
+    pinned_in("v1", name, encoded)
+}
+
+/// The same for any version.
+pub fn pinned_in(version: &str, name: &str, encoded: &[u8]) -> Vec<u8> {
+    let path = golden_in(version, name);
     if blessing() {
         fs::write(&path, encoded).unwrap();
     }
@@ -72,14 +81,14 @@ fn pinned(name: &str, encoded: &[u8]) -> Vec<u8> {
 }
 
 const HOW_TO_BLESS: &str = "to write it: EMBERKEEP_BLESS=1 cargo test -p emberkeep-storage --test main golden; \
-     but a file of golden/v1 that was released may never change: a new layout is a new version in a new directory";
+     but a golden file that was released may never change: a new layout is a new version in a new directory";
 
 fn same_bytes(name: &str, encoded: &[u8], golden: &[u8]) {
     let differs = encoded.iter().zip(golden).position(|(a, b)| a != b);
     let at = differs.unwrap_or(encoded.len().min(golden.len()));
     assert!(
         encoded == golden,
-        "golden/v1/{name} is not what is encoded today: first difference at offset={at} encoded={:02x?} golden={:02x?} encoded_len={} golden_len={}; {HOW_TO_BLESS}",
+        "the golden file {name} is not what is encoded today: first difference at offset={at} encoded={:02x?} golden={:02x?} encoded_len={} golden_len={}; {HOW_TO_BLESS}",
         encoded.get(at),
         golden.get(at),
         encoded.len(),
@@ -527,8 +536,8 @@ fn end_of_log(disk: &SimDisk) -> (PathBuf, usize) {
 
 /// Spares are left out: they hold nothing. The last segment and the MANIFESTs end in zeros, which
 /// are left out too and put back on loading; their lengths are in `LENGTHS`.
-fn write_data_dir(disk: &SimDisk) {
-    let dir = golden(DATA_DIR);
+pub fn write_dir(version: &str, disk: &SimDisk) {
+    let dir = golden_in(version, DATA_DIR);
     if dir.exists() {
         fs::remove_dir_all(&dir).unwrap();
     }
@@ -548,8 +557,8 @@ fn write_data_dir(disk: &SimDisk) {
     fs::write(dir.join("LENGTHS"), lengths).unwrap();
 }
 
-fn load_data_dir() -> Lab {
-    let dir = golden(DATA_DIR);
+pub fn load_dir(version: &str) -> Lab {
+    let dir = golden_in(version, DATA_DIR);
     let disk = SimDisk::new();
     for line in fs::read_to_string(dir.join("LENGTHS")).expect(HOW_TO_BLESS).lines() {
         let (name, len) = line.split_once(' ').unwrap();
@@ -592,9 +601,9 @@ fn check_data_dir(lab: &Lab) {
 #[test]
 fn todays_engine_opens_the_data_directory_of_version_1() {
     if blessing() {
-        write_data_dir(&make_data_dir());
+        write_dir("v1", &make_data_dir());
     }
-    let lab = load_data_dir();
+    let lab = load_dir("v1");
     let names: Vec<_> = lab.disk.tree().into_iter().map(|(path, _)| path).collect();
     for part in ["MANIFEST-0", "MANIFEST-1", "wal", "snap"] {
         let path = Path::new(DIR).join(part);
@@ -641,7 +650,7 @@ fn reseal(bytes: &mut [u8], at: usize, crc: impl Fn(&[u8]) -> u32, crc_at: usize
 #[test]
 fn a_newer_version_or_an_unknown_feature_of_any_file_is_refused_by_name() {
     for (kind, change, words) in NEWER {
-        let lab = load_data_dir();
+        let lab = load_dir("v1");
         let path = Path::new(DIR).join("MANIFEST-0");
         let salt = Salt(Manifest::decode(&lab.disk.read_file(&path).unwrap()).unwrap().1.salt);
         let of_kind = |path: &PathBuf| path.to_string_lossy().contains(kind);

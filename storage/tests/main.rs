@@ -3,6 +3,7 @@
 mod archive;
 mod basics;
 mod changes;
+mod collections;
 mod compression;
 mod copy;
 mod crash;

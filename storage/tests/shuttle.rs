@@ -16,6 +16,9 @@
 //! Not here: weak memory (shuttle runs one thread at a time, so every atomic is sequentially consistent), time (a wait under
 //! shuttle never times out), and all images that a disk may hold after a cut (the crash laboratory).
 
+#[path = "shuttle/transactions.rs"]
+mod transactions;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     future::Future,

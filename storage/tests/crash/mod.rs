@@ -69,6 +69,15 @@ fn images_of_a_large_run_keep_every_promise() {
     explored([Scenario::new(Fsync::Always, Size::Large, 4)].into_iter(), 10_000);
 }
 
+#[test]
+#[ignore = "slow: `crash-explore` has such runs too"]
+fn images_of_large_runs_with_collections_keep_every_promise() {
+    let scenarios = [(Fsync::Always, 5), (Fsync::Interval, 10)]
+        .map(|(fsync, seed)| Scenario::new(fsync, Size::Large, seed));
+    assert!(scenarios.iter().all(Scenario::has_collections));
+    explored(scenarios.into_iter(), 10_000);
+}
+
 /// The laboratory finds what it claims to find. Each of these bugs was in a real database.
 #[test]
 fn every_planted_bug_is_found() {

@@ -1,0 +1,116 @@
+//! A watch notices every change of its keys, and waiters are woken in their order.
+
+use std::{
+    pin::pin,
+    task::{Context, Waker},
+};
+
+use emberkeep_storage::{Waiter, Watch};
+
+use super::*;
+
+fn watch(engine: &Engine, key: &str) -> Watch {
+    let mut watch = engine.watch();
+    watch.add(key.into(), &mut AckBarrier::default());
+    watch
+}
+
+fn has_changed(engine: &Engine, watch: &Watch) -> bool {
+    run(engine, |tx| Ok(tx.has_changed(watch)))
+}
+
+fn waiter(engine: &Engine, keys: &[&str]) -> Waiter {
+    engine.waiter(keys.iter().map(|key| Key::from(*key)), DataType::List)
+}
+
+fn is_woken(waiter: &Waiter) -> bool {
+    pin!(waiter.woken()).poll(&mut Context::from_waker(Waker::noop())).is_ready()
+}
+
+#[test]
+fn a_watch_notices_a_key_that_came_and_went_and_no_other_key() {
+    let engine = upgraded(&Lab::new(Settings { stripes: Some(1), ..settings() }));
+    let watches = ["list", "string", "other"].map(|key| watch(&engine, key));
+    push(&engine, "list", b"1", 1);
+    pop(&engine, "list");
+    put(&engine, "string", b"1");
+    delete(&engine, "string");
+    assert_eq!(watches.each_ref().map(|watch| has_changed(&engine, watch)), [true, true, false]);
+}
+
+#[test]
+fn a_watch_notices_a_flush_of_a_key_that_existed_and_outlives_it() {
+    for namespace in [None, Some(0)] {
+        let engine = upgraded(&Lab::new(settings()));
+        push(&engine, "there", b"1", 1);
+        let (there, absent, waiting) =
+            (watch(&engine, "there"), watch(&engine, "absent"), waiter(&engine, &["absent"]));
+        engine.flush(Some(1), None).unwrap().wait().unwrap();
+        assert!(!has_changed(&engine, &there));
+        engine.flush(namespace, None).unwrap().wait().unwrap();
+        assert!(has_changed(&engine, &there) && !has_changed(&engine, &absent) && !is_woken(&waiting));
+        push(&engine, "absent", b"1", 1);
+        assert!(is_woken(&waiting));
+        pop(&engine, "absent");
+        assert!(has_changed(&engine, &absent));
+    }
+}
+
+#[test]
+fn a_watch_notices_an_expiry_but_not_the_removal_of_a_key_that_had_expired_before() {
+    let lab = Lab::new(settings());
+    let engine = upgraded(&lab);
+    push(&engine, "list", b"1", 1);
+    expire_in(&engine, "list", MINUTE);
+    let early = watch(&engine, "list");
+    lab.pass(2 * MINUTE);
+    let late = watch(&engine, "list");
+    assert!(has_changed(&engine, &early) && engine.stats().items == 1);
+    engine.step().unwrap();
+    assert!(!has_changed(&engine, &late) && engine.stats().items == 0);
+}
+
+#[test]
+fn waiters_are_woken_one_by_one_in_their_order_and_keep_their_places() {
+    let engine = upgraded(&Lab::new(settings()));
+    let other_type = engine.waiter(["jobs".into()], DataType::SortedSet);
+    let [first, second, third] = [(); 3].map(|()| waiter(&engine, &["jobs"]));
+    for _ in 0..2 {
+        push(&engine, "jobs", b"1", 1);
+        assert_eq!([&first, &second, &third].map(is_woken), [true, false, false]);
+        // A plain pop overtakes it.
+        pop(&engine, "jobs");
+    }
+    push(&engine, "jobs", b"1", 2);
+    pop(&engine, "jobs");
+    drop(first);
+    assert_eq!([&second, &third].map(is_woken), [true, false]);
+    pop(&engine, "jobs");
+    drop(second);
+    assert_eq!([&third, &other_type].map(is_woken), [false, false]);
+}
+
+#[test]
+fn a_waiter_that_leaves_passes_on_the_wake_up_of_each_of_its_keys() {
+    let engine = upgraded(&Lab::new(settings()));
+    let (both, second) = (waiter(&engine, &["a", "b"]), waiter(&engine, &["b"]));
+    run(&engine, |tx| ["a", "b"].iter().try_for_each(|key| push_in(tx, key, b"1", 1)));
+    assert_eq!([&both, &second].map(is_woken), [true, false]);
+    pop(&engine, "a");
+    drop(both);
+    assert!(is_woken(&second));
+}
+
+#[test]
+fn a_key_is_awaited_while_it_has_elements_of_the_type_that_a_waiter_wants() {
+    let engine = upgraded(&Lab::new(settings()));
+    let (waiting, _watch) = (waiter(&engine, &["list", "hash", "absent"]), watch(&engine, "watched"));
+    ["list", "watched"].iter().for_each(|key| push(&engine, key, b"1", 1));
+    set_fields(&engine, "hash", 0..1, b"1", None);
+    assert_eq!(
+        ["list", "hash", "absent", "watched"].map(|key| engine.is_awaited(key.into())),
+        [true, false, false, false]
+    );
+    drop(waiting);
+    assert!(!engine.is_awaited("list".into()));
+}
