@@ -60,6 +60,11 @@ impl Node {
         self.engine.waiter(keys, data_type)
     }
 
+    /// Whether the key has elements that a waiting client is about to take.
+    pub(crate) fn is_awaited(&self, key: Key<'_>) -> bool {
+        self.engine.is_awaited(key)
+    }
+
     /// Whether the format of the data set allows collections.
     pub(crate) fn has_collections(&self) -> bool {
         self.engine.format_version() > FORMAT_VERSION

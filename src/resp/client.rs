@@ -21,6 +21,8 @@ pub struct Client {
     pub connected: Duration,
     pub killed: Notify,
     is_killed: AtomicBool,
+    /// `CLIENT UNBLOCK` has changed [`About::blocking`].
+    pub unblocked: Notify,
     /// It was connected while this node was the primary of a replica set.
     pub expects_primary: AtomicBool,
     about: Mutex<About>,
@@ -40,8 +42,21 @@ pub struct About {
     /// Commands queued by `MULTI`.
     pub queued: Option<usize>,
     pub watched: usize,
+    pub blocking: Blocking,
     pub monitors: bool,
     pub is_resp3: bool,
+}
+
+/// Whether the current command has run before, and found no elements.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Blocking {
+    #[default]
+    No,
+    Waiting,
+    /// It runs for the last time. Without an element its reply is nil …
+    TimedOut,
+    /// … or an error.
+    Cancelled,
 }
 
 impl About {
@@ -62,6 +77,7 @@ impl Client {
             connected,
             killed: Notify::new(),
             is_killed: AtomicBool::new(false),
+            unblocked: Notify::new(),
             expects_primary: AtomicBool::new(false),
             about: Mutex::new(about),
         }
@@ -76,6 +92,17 @@ impl Client {
     pub fn kill(&self) {
         self.is_killed.store(true, Ordering::Relaxed);
         self.killed.notify_one();
+    }
+
+    /// Ends the wait of a blocked client in this way. Returns whether it was blocked.
+    pub fn unblock(&self, end: Blocking) -> bool {
+        let mut about = self.about();
+        let is_blocked = about.blocking == Blocking::Waiting;
+        if is_blocked {
+            about.blocking = end;
+            self.unblocked.notify_one();
+        }
+        is_blocked
     }
 
     pub fn is_killed(&self) -> bool {

@@ -30,6 +30,8 @@ pub enum Fail {
     NeedsUpgrade,
     /// Its keys have no elements: the command is retried when one has.
     Blocked(Block),
+    /// Clients that have waited longer are about to take elements of its keys: the command is retried after them.
+    Behind,
     /// There is no room for a write of this many bytes: the command is retried when there is.
     NoRoom(usize),
     /// The key is moving to another replica set: the command is retried when it has arrived.
@@ -71,7 +73,11 @@ impl Fail {
 
     /// Whether the command has done nothing, and runs again after a wait.
     pub fn is_retried(&self) -> bool {
-        matches!(self, Fail::NoRoom(_) | Fail::Moving | Fail::NeedsUpgrade | Fail::Blocked(_))
+        matches!(self, Fail::NoRoom(_) | Fail::Moving | Fail::NeedsUpgrade | Fail::Blocked(_) | Fail::Behind)
+    }
+
+    pub fn is_wrong_type(&self) -> bool {
+        matches!(self, Fail::Text(text) if text == WRONG_TYPE)
     }
 
     pub fn arity(name: &str) -> Fail {
@@ -95,7 +101,7 @@ impl fmt::Display for Fail {
                  them, and alternatives"
             ),
             Fail::NeedsUpgrade => f.write_str("ERR the data set needs format version 2 for this write"),
-            Fail::Blocked(_) => f.write_str("ERR the keys have no elements"),
+            Fail::Blocked(_) | Fail::Behind => f.write_str("ERR the keys have no elements"),
             Fail::NoRoom(_) => f.write_str("ERR there is no room for this write, try again"),
             Fail::Moving => f.write_str("TRYAGAIN the key is moving to another replica set"),
         }

@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use super::{
-    client::{About, Client},
+    client::{About, Blocking, Client},
     events::hub::{Inbox, Kind, Mailbox},
     shared::Shared,
     wire::{reply::Proto, request::OwnedArgs},
@@ -26,11 +26,10 @@ pub struct Session {
     pub proto: Proto,
     pub namespace: u16,
     pub queue: Option<Queue>,
-    /// Keys that must not change before the next `EXEC`.
-    pub watched: Option<Watch>,
-    /// Their length, while there are any.
-    pub watched_bytes: usize,
+    pub watched: Option<Watched>,
     pub blocking: Blocking,
+    /// The current command has let other clients go first for long enough.
+    pub overtakes: bool,
     pub channels: BTreeSet<Vec<u8>>,
     pub patterns: BTreeSet<Vec<u8>>,
     pub monitors: bool,
@@ -93,13 +92,13 @@ impl Queue {
     }
 }
 
-/// Whether the current command has run before, and found no elements.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Blocking {
-    No,
-    Waiting,
-    /// It runs for the last time.
-    TimedOut,
+/// Keys that must not change before the next `EXEC`.
+#[derive(Debug)]
+pub struct Watched {
+    pub watch: Watch,
+    /// Their memory, and its share of that for requests.
+    pub bytes: usize,
+    pub share: Share,
 }
 
 impl Session {
@@ -111,8 +110,8 @@ impl Session {
             namespace: 0,
             queue: None,
             watched: None,
-            watched_bytes: 0,
             blocking: Blocking::No,
+            overtakes: false,
             channels: BTreeSet::new(),
             patterns: BTreeSet::new(),
             monitors: false,
@@ -202,7 +201,7 @@ impl Session {
         about.channels = self.channels.len();
         about.patterns = self.patterns.len();
         about.queued = self.queue.as_ref().map(|queue| queue.commands.len());
-        about.watched = self.watched.as_ref().map_or(0, |watch| watch.keys().len());
+        about.watched = self.watched.as_ref().map_or(0, |watched| watched.watch.keys().len());
         about.monitors = self.monitors;
         about.is_resp3 = self.proto == Proto::Three;
     }

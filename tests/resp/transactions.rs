@@ -2,7 +2,11 @@
 
 #![expect(clippy::disallowed_methods, reason = "a test cuts the files of a server")]
 
-use std::{fs, path::Path};
+use std::{
+    fs,
+    path::Path,
+    sync::atomic::{AtomicBool, Ordering},
+};
 
 use super::{
     answers::check,
@@ -146,6 +150,130 @@ fn a_watched_key_that_changes_leaves_exec_without_effect() {
         other.say(change);
         assert_eq!(one.say("EXEC").to_string(), "nil-array", "{change}");
     }
+}
+
+/// Regression: versions were compared, and an absent key has none.
+#[test]
+fn a_watch_notices_a_key_that_came_and_went() {
+    let server = Server::with(&["--memory-only"]);
+    let (mut one, mut other) = (server.connect(), server.connect());
+    for removal in ["DEL k", "FLUSHALL", "FLUSHDB"] {
+        check(&mut one, &[("WATCH k", "+OK"), ("MULTI", "+OK"), ("SET done 1", "+QUEUED")]);
+        other.say("SET k 1");
+        other.say(removal);
+        assert_eq!(one.say("EXEC").to_string(), "nil-array", "{removal}");
+    }
+    // Neither a flush of other keys nor a write without effect is a change.
+    check(&mut one, &[("SADD s a", ":1"), ("WATCH k s", "+OK"), ("MULTI", "+OK"), ("SET done 1", "+QUEUED")]);
+    check(&mut other, &[("SADD s a", ":0"), ("SELECT 1", "+OK"), ("FLUSHDB", "+OK")]);
+    check(&mut one, &[("EXEC", "[+OK]")]);
+}
+
+/// Regression: a transaction had at most 10,000 keys.
+#[test]
+fn a_command_takes_over_a_hundred_thousand_keys() {
+    let mut server = Server::start();
+    let names: Vec<String> = (0..110_000).map(|n| format!("key:{n}")).collect();
+    let with = |command, each: usize| {
+        let words = names.iter().flat_map(|name| std::iter::repeat_n(name.as_str(), each));
+        request(&Vec::from_iter([command].into_iter().chain(words)))
+    };
+    let mut client = server.connect();
+    client.send(with("MSET", 2));
+    assert_eq!(client.next().to_string(), "+OK");
+    server.kill_and_restart();
+    let mut client = server.connect();
+    client.send([request(&["MULTI"]), with("EXISTS", 1), with("DEL", 1), request(&["EXEC"])].concat());
+    assert_eq!([(); 4].map(|()| client.next().to_string())[3], "[:110000, :110000]");
+}
+
+/// Regression: a long transaction lost against each short write of its key, and failed after a second.
+#[test]
+fn a_long_transaction_is_not_starved_by_a_hot_key() {
+    let server = Server::with(&["--memory-only", "--resp-threads", "2"]);
+    let (mut long, mut short, is_done) = (server.connect(), server.connect(), AtomicBool::new(false));
+    let counted = std::thread::scope(|scope| {
+        let hot = scope.spawn(|| {
+            (0..).take_while(|_| !is_done.load(Ordering::Relaxed)).map(|_| short.say("INCR hot")).count()
+        });
+        long.send([request(&["MULTI"]), request(&["INCR", "hot"]).repeat(5000)].concat());
+        (0..=5000).for_each(|_| assert!(!long.next().is_error()));
+        let replies = long.say("EXEC");
+        is_done.store(true, Ordering::Relaxed);
+        assert_eq!(replies.items()[4999].int() - replies.items()[0].int(), 4999);
+        hot.join().unwrap()
+    });
+    assert_eq!(long.say("GET hot").text(), (counted + 5000).to_string());
+}
+
+#[test]
+fn the_growth_of_strings_counts_against_the_limit_of_a_transaction() {
+    let server = Server::with(&["--memory-only"]);
+    let mut client = server.connect();
+    client.say("MULTI");
+    for n in 0..5 {
+        client.say(&format!("SET k{n} a"));
+        client.say(&format!("SETRANGE k{n} 16000000 x"));
+    }
+    assert!(client.say("EXEC").to_string().starts_with("-ERR the transaction writes too much"));
+    check(&mut client, &[("DBSIZE", ":0")]);
+}
+
+#[test]
+fn flushes_and_a_value_longer_than_a_segment_are_one_transaction() {
+    let mut server = Server::with(&["--segment-size", "1MiB", "--compress", "none"]);
+    let mut client = server.connect();
+    client.say("MULTI");
+    for database in 0..5 {
+        client.say(&format!("SELECT {database}"));
+        client.say("FLUSHDB");
+    }
+    client.run(&["SET", "k", &"x".repeat(2 << 20)]);
+    assert_eq!(client.say("EXEC").items().len(), 11);
+    server.kill_and_restart();
+    check(&mut server.connect(), &[("SELECT 4", "+OK"), ("STRLEN k", ":2097152")]);
+}
+
+#[test]
+fn a_write_that_cannot_fit_beside_a_queue_evicts_nothing() {
+    let server = Server::with(&["--memory-only", "--max-memory", "1MiB", "--compress", "none"]);
+    let mut client = server.connect();
+    client.run(&["RPUSH", "jobs", &"x".repeat(800 << 10)]);
+    client.say("SET small 1");
+    let large = "x".repeat(400 << 10);
+    for command in ["SET", "RPUSH"] {
+        assert!(client.run(&[command, "large", &large]).to_string().starts_with("-OOM"));
+    }
+    check(&mut client, &[("EXISTS jobs small large", ":2")]);
+}
+
+#[test]
+fn a_refused_first_write_refuses_the_command() {
+    let server = Server::with(&["--memory-only"]);
+    let mut client = server.connect();
+    assert!(client.run(&["MSET", "", "x", "a", "1"]).to_string().starts_with("-ERR the key is empty"));
+    check(&mut client, &[("EXISTS a", ":0")]);
+}
+
+#[test]
+fn a_write_beyond_a_limit_names_it_and_changes_nothing() {
+    let server = Server::with(&["--memory-only"]);
+    let mut client = server.connect();
+    let too_long = "x".repeat((16 << 20) + 1);
+    client.send(
+        [request(&["MULTI"]), request(&["RPUSH", "l", "a"]), request(&["RPUSH", "l", &too_long])].concat(),
+    );
+    (0..3).for_each(|_| assert!(!client.next().is_error()));
+    assert!(client.say("EXEC").to_string().ends_with("len=16777217 max=16777216"));
+    client.send(request(&["SADD", "s", &too_long[..1 << 20]]));
+    assert_eq!(client.next().int(), 1);
+    assert!(
+        client
+            .say("SRANDMEMBER s -9000000000000000000")
+            .to_string()
+            .starts_with("-ERR the reply would be too long")
+    );
+    check(&mut client, &[("EXISTS l", ":0")]);
 }
 
 #[test]

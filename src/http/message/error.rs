@@ -113,7 +113,12 @@ pub(crate) fn status(code: Code) -> StatusCode {
         Code::MethodNotAllowed => StatusCode::METHOD_NOT_ALLOWED,
         Code::NotAcceptable => StatusCode::NOT_ACCEPTABLE,
         Code::RequestTimeout => StatusCode::REQUEST_TIMEOUT,
-        Code::SnapshotRunning | Code::LostWrite | Code::Fork | Code::NoMember => StatusCode::CONFLICT,
+        Code::SnapshotRunning
+        | Code::LostWrite
+        | Code::Fork
+        | Code::NoMember
+        | Code::WrongType
+        | Code::NeedsUpgrade => StatusCode::CONFLICT,
         Code::TooOld => StatusCode::GONE,
         Code::Misdirected => StatusCode::MISDIRECTED_REQUEST,
         Code::NoPeer | Code::Unauthenticated => StatusCode::UNAUTHORIZED,

@@ -230,6 +230,17 @@ impl<'a, 'n> Keys<'a, 'n> {
         value_of(self.entry(key))
     }
 
+    /// The length of a string, which is not decompressed for it.
+    pub fn len(&mut self, key: &[u8]) -> Result<Option<usize>, Fail> {
+        if self.mode != Mode::Lookup {
+            return self.tx.len(self.key(key)).map_err(|_| Fail::WRONG_TYPE);
+        }
+        match self.peek(key) {
+            Some(entry) if entry.data_type().is_some() => Err(Fail::WRONG_TYPE),
+            entry => Ok(entry.map(|entry| entry.value_len())),
+        }
+    }
+
     pub fn exists(&mut self, key: &[u8]) -> bool {
         self.held(key).is_some()
     }

@@ -11,6 +11,7 @@ use super::{
 use crate::{
     node::access::{Grant, Right},
     resp::{
+        client::Blocking,
         events::failover::is_of_sentinel,
         fail::{Done, Fail},
         glob,
@@ -72,7 +73,9 @@ fn check_pass(control: &mut Control<'_>, command: &Command, args: Args<'_>) -> D
     let (node, session) = (&control.shared.node, &mut *control.session);
     session.has_pass(control.shared);
     let pass = session.pass.as_ref().ok_or(Fail::NO_AUTH)?;
-    node.count_request(pass, session.client.peer.ip())?;
+    if session.blocking == Blocking::No {
+        node.count_request(pass, session.client.peer.ip())?;
+    }
     let grant = pass.grant();
     // Clients read parameters when they connect. None is secret.
     let only_reads = command.name == "config" && args.get(1).is_some_and(|word| is(word, "GET"));

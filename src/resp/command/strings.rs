@@ -293,23 +293,15 @@ pub fn incrbyfloat(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_
 }
 
 pub fn append(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
-    let len = len_of(keys, &args[1])?.unwrap_or(0);
+    let len = keys.len(&args[1])?.unwrap_or(0);
     keys.patch("append", &args[1], &[(len, &args[2])])?;
     reply.int((len + args[2].len()) as i64);
     Ok(())
 }
 
 pub fn strlen(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
-    reply.int(len_of(keys, &args[1])?.unwrap_or(0) as i64);
+    reply.int(keys.len(&args[1])?.unwrap_or(0) as i64);
     Ok(())
-}
-
-/// The length of a string, which is not decompressed for it.
-fn len_of(keys: &mut Keys<'_, '_>, key: &[u8]) -> Result<Option<usize>, Fail> {
-    match keys.peek(key) {
-        Some(entry) if entry.data_type().is_some() => Err(Fail::WRONG_TYPE),
-        entry => Ok(entry.map(|entry| entry.value_len())),
-    }
 }
 
 pub fn getrange(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
@@ -331,7 +323,7 @@ pub fn setrange(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) 
     let offset = number::integer(&args[2]).ok_or(Fail::NOT_AN_INTEGER)?;
     let offset = usize::try_from(offset).map_err(|_| Fail::text("ERR offset is out of range"))?;
     let (key, part) = (&args[1], &args[3]);
-    let mut len = len_of(keys, key)?.unwrap_or(0);
+    let mut len = keys.len(key)?.unwrap_or(0);
     if !part.is_empty() {
         keys.patch("setrange", key, &[(offset, part)])?;
         len = len.max(offset + part.len());

@@ -27,6 +27,7 @@ static SUBCOMMANDS: &[(&str, &[&str])] = &[
             "SETNAME",
             "TRACKING",
             "TRACKINGINFO",
+            "UNBLOCK",
             "UNPAUSE",
         ],
     ),

@@ -15,7 +15,13 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::{
     node::{Key, Lsn, Role, transaction::Waiter},
-    resp::{fail::Block, session::Blocking, shared::Shared, wire::request::Args},
+    resp::{
+        client::{Blocking, Client},
+        fail::Block,
+        session::Session,
+        shared::Shared,
+        wire::request::Args,
+    },
 };
 
 /// A blocked client learns within this time that the role, the slots or the API keys of the node have changed.
@@ -27,6 +33,7 @@ pub struct Blocked {
     deadline: Option<Instant>,
     /// The role of the node, and the LSN of its configuration, when the command ran last.
     seen: (Role, Lsn),
+    client: Arc<Client>,
     count: Arc<AtomicU64>,
 }
 
@@ -36,12 +43,14 @@ fn standing(shared: &Shared) -> (Role, Lsn) {
 
 impl Blocked {
     /// Joins the queues of the command's keys. The command must run once more: an element may have come meanwhile.
-    pub fn new(shared: &Shared, namespace: u16, args: Args<'_>, block: &Block) -> Blocked {
+    pub fn new(shared: &Shared, session: &Session, args: Args<'_>, block: &Block) -> Blocked {
+        let (client, namespace) = (session.client.clone(), session.namespace);
+        client.about().blocking = Blocking::Waiting;
         let keys = args.range(block.keys.start, block.keys.end).iter().map(|bytes| Key { namespace, bytes });
         let waiter = shared.node.waiter(keys, block.data_type);
         shared.blocked.fetch_add(1, Ordering::Relaxed);
         let deadline = block.timeout.and_then(|timeout| Instant::now().checked_add(timeout));
-        Blocked { waiter, deadline, seen: standing(shared), count: shared.blocked.clone() }
+        Blocked { waiter, deadline, seen: standing(shared), client, count: shared.blocked.clone() }
     }
 
     /// Resolves when the command is to run again.
@@ -56,6 +65,7 @@ impl Blocked {
             }
             tokio::select! {
                 () = self.waiter.woken() => return Blocking::Waiting,
+                () = self.client.unblocked.notified() => return self.client.about().blocking,
                 () = sleep_until(self.deadline.into_iter().fold(now + CHECK_EVERY, Instant::min)) => {}
             }
         }
@@ -64,6 +74,7 @@ impl Blocked {
 
 impl Drop for Blocked {
     fn drop(&mut self) {
+        self.client.about().blocking = Blocking::No;
         self.count.fetch_sub(1, Ordering::Relaxed);
     }
 }

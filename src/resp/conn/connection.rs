@@ -37,11 +37,11 @@ use crate::{
     },
     node::{READY_WAIT, group_commit::GroupCommit},
     resp::{
-        client::Client,
+        client::{Blocking, Client},
         command::{admin::client::wrong_door, pubsub::write_push, row::Waits},
         events::hub::Push,
         fail::{Block, Fail, NO_MEMORY},
-        session::{Blocking, Replies, Session},
+        session::{Replies, Session},
         shared::Shared,
         wire::{
             reply::{Proto, Reply},
@@ -58,6 +58,8 @@ const SEND_FROM: usize = 1 << 20;
 const KEYLESS_LEN_MAX: u64 = 4 << 10;
 /// The interval between two checks for the owner of a key.
 const OWNER_POLL: Duration = Duration::from_millis(1);
+/// How long a blocking command leaves the elements of its keys to clients that have waited for them.
+const BEHIND_MAX: Duration = Duration::from_millis(100);
 /// Arguments may exceed the longest value by this many bytes, so that the command refuses them with an error that names the
 /// limit.
 const ARG_SLACK: usize = 64 << 10;
@@ -170,7 +172,7 @@ pub async fn run(
         Err(End::StillSending) => {
             // Releases the memory for requests before the wait.
             (connection.pending, connection.share) = Default::default();
-            connection.session.queue = None;
+            (connection.session.queue, connection.session.watched) = (None, None);
             tokio::select! {
                 () = stop.begun() => {}
                 () = finish(&mut connection.stream, shared.settings.stall_deadline) => {}
@@ -232,11 +234,16 @@ impl Connection {
         let deadline = since.map(|since| *since + shared.settings.request_deadline);
         let needed =
             if blocked.is_some() { pending.len() } else { parser.memory_needed(pending.len()) } as u64;
+        if blocked.is_some() && pending.len() > 2 * shared.message_len_max() {
+            return Event::NoMemory;
+        }
         if needed > KEYLESS_LEN_MAX && is_keyless {
             return Event::NoKey;
         }
-        // Commands queued by MULTI hold memory. If this request waited for more, it could deadlock.
-        let may_wait = blocked.is_none() && session.queue.as_ref().is_none_or(|queue| queue.share.is_empty());
+        // Queued commands and watched keys hold memory. If this request waited for more, it could deadlock.
+        let may_wait = blocked.is_none()
+            && session.queue.as_ref().is_none_or(|queue| queue.share.is_empty())
+            && session.watched.as_ref().is_none_or(|watched| watched.share.is_empty());
         let read = async {
             if !take_memory(&shared.requests, share, needed, may_wait).await {
                 return Event::NoMemory;
@@ -289,9 +296,13 @@ impl Connection {
                 Pause::Again(fail) => {
                     self.flush().await?;
                     match fail {
-                        Fail::Blocked(_) if self.blocked.is_some() => return Ok(()),
+                        Fail::Blocked(_) if self.blocked.is_some() => {
+                            self.no_room_since = None;
+                            return Ok(());
+                        }
                         Fail::Blocked(block) => self.block(&block),
                         Fail::NoRoom(bytes) => self.wait_for_room(bytes).await,
+                        Fail::Behind => self.let_others_go_first().await,
                         Fail::NeedsUpgrade => self.upgrade().await,
                         _ => self.wait_for_owner().await,
                     }
@@ -370,6 +381,7 @@ impl Connection {
                 Next::Go => {
                     at += len;
                     (self.no_room_since, self.blocked, self.session.blocking) = (None, None, Blocking::No);
+                    self.session.overtakes = false;
                 }
                 // The request stays in `pending` and is parsed again.
                 Next::Again(fail) => {
@@ -414,9 +426,20 @@ impl Connection {
     fn block(&mut self, block: &Block) {
         let mut parser = Parser::new(usize::MAX >> 1);
         if let Ok(Some(_)) = parser.next(&self.pending) {
-            self.blocked =
-                Some(Blocked::new(&self.shared, self.session.namespace, parser.args(&self.pending), block));
+            self.blocked = Some(Blocked::new(&self.shared, &self.session, parser.args(&self.pending), block));
             self.session.blocking = Blocking::Waiting;
+        }
+    }
+
+    /// Waits a moment for the clients that were woken. One that is stuck delays this one by [`BEHIND_MAX`] at most.
+    async fn let_others_go_first(&mut self) {
+        match self.no_room_since {
+            None => {
+                self.no_room_since = Some(Instant::now());
+                tokio::task::yield_now().await;
+            }
+            Some(since) if since.elapsed() < BEHIND_MAX => tokio::time::sleep(OWNER_POLL).await,
+            Some(_) => self.session.overtakes = true,
         }
     }
 

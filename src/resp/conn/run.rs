@@ -9,9 +9,9 @@ use std::sync::atomic::Ordering;
 use super::{outbox::Outbox, transaction};
 use crate::{
     name::REDIS_MANUAL_PATH,
-    node::Role,
+    node::{Key, Role},
     resp::{
-        client::Client,
+        client::{Blocking, Client},
         command::{
             admin::client::only_listens,
             control::Control,
@@ -25,7 +25,7 @@ use crate::{
         events::{failover::is_of_sentinel, visible::Visible},
         fail::{Done, Fail},
         sentinel_port,
-        session::{Blocking, Replies, Session},
+        session::{Replies, Session},
         shared::Shared,
         wire::{
             reply::Reply,
@@ -115,6 +115,9 @@ impl Runner {
 
 fn run(control: &mut Control<'_>, command: &'static Command, args: Args<'_>, reply: &mut Reply<'_>) -> Next {
     let (shared, begin) = (control.shared, reply.len());
+    if shared.blocked.load(Ordering::Relaxed) > 0 && is_behind(control, command, args) {
+        return Next::Again(Fail::Behind);
+    }
     if shared.hub.is_monitored()
         && control.session.blocking == Blocking::No
         && !command.flags.contains(&"admin")
@@ -131,12 +134,19 @@ fn run(control: &mut Control<'_>, command: &'static Command, args: Args<'_>, rep
             let work = |keys: &mut Keys<'_, '_>, reply: &mut Reply<'_>| {
                 on_keys(keys, args, reply).map(|()| keys.tx.is_unused())
             };
-            match transaction::on_keys(control, mode, reply, work) {
-                Err(Fail::Blocked(_)) if control.session.blocking == Blocking::TimedOut => {
+            let done = transaction::on_keys(control, mode, reply, work);
+            // A key that got another type meanwhile has no elements either.
+            let has_none = |fail: &Fail| matches!(fail, Fail::Blocked(_)) || fail.is_wrong_type();
+            match (done, control.session.blocking) {
+                (Err(fail), Blocking::TimedOut) if has_none(&fail) => {
+                    reply.truncate(begin);
                     reply.nil_array();
                     Ok(())
                 }
-                done => done.map(|is_unused| {
+                (Err(fail), Blocking::Cancelled) if has_none(&fail) => {
+                    Err(Fail::text("UNBLOCKED client unblocked via CLIENT UNBLOCK"))
+                }
+                (done, _) => done.map(|is_unused| {
                     is_short = is_unused && command.group == "string"
                         || args.len() <= SHORT_WORDS_MAX && command.flags.contains(&"fast")
                 }),
@@ -158,6 +168,15 @@ fn run(control: &mut Control<'_>, command: &'static Command, args: Args<'_>, rep
         time(control, command, args, reply.len().saturating_sub(begin), is_short);
     }
     next
+}
+
+/// Whether a new blocking command would take an element from a client that has waited for it.
+fn is_behind(control: &Control<'_>, command: &Command, args: Args<'_>) -> bool {
+    let Session { blocking, overtakes, queue, namespace, .. } = &*control.session;
+    let is_awaited = |bytes| control.shared.node.is_awaited(Key { namespace: *namespace, bytes });
+    command.flags.contains(&"blocking")
+        && (*blocking, *overtakes, queue.is_some()) == (Blocking::No, false, false)
+        && listing::keys_of(command, args).into_iter().any(is_awaited)
 }
 
 /// Whether the number of words is right, and the client may send this command now.

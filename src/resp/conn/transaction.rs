@@ -6,6 +6,7 @@
 use std::ops::Range;
 
 use crate::{
+    net::budget::Share,
     node::{AckBarrier, Key},
     resp::{
         command::{
@@ -16,7 +17,7 @@ use crate::{
             table::find,
         },
         fail::{Done, Fail, NO_MEMORY, too_long},
-        session::{QUEUE_BYTES_MAX, Queue, Session},
+        session::{QUEUE_BYTES_MAX, Queue, Session, Watched},
         wire::{
             reply::Reply,
             request::{Args, OwnedArgs, is},
@@ -24,8 +25,8 @@ use crate::{
     },
 };
 
-/// The bytes of the keys that one client may watch, with 64 for each.
-const WATCHED_BYTES_MAX: usize = 64 << 20;
+/// The memory of a watched key besides two copies of its name.
+const WATCH_OVERHEAD: usize = 256;
 
 /// Applies the refusal of a command to an open transaction. A refused `EXEC` ends the transaction. Any other refusal makes the
 /// next `EXEC` fail.
@@ -92,22 +93,22 @@ pub fn run(control: &mut Control<'_>, step: Step, args: Args<'_>, reply: &mut Re
 }
 
 fn watch(control: &mut Control<'_>, args: Args<'_>) -> Done {
-    let (session, mut barrier) = (&mut *control.session, AckBarrier::default());
-    if session.watched.is_none() {
-        session.watched_bytes = 0;
+    let (shared, namespace) = (control.shared, control.session.namespace);
+    let new = || Watched { watch: shared.node.watch_keys(), bytes: 0, share: Share::default() };
+    let Watched { watch, bytes, share } = control.session.watched.get_or_insert_with(new);
+    let cost = |key: &[u8]| 2 * key.len() + WATCH_OVERHEAD;
+    let at_most = *bytes + args.from(1).iter().map(cost).sum::<usize>();
+    if at_most > QUEUE_BYTES_MAX {
+        return Err(Fail::Text(format!("ERR too many keys are watched, max={QUEUE_BYTES_MAX} bytes").into()));
     }
-    let bytes = session.watched_bytes + args.from(1).bytes() + 64 * (args.len() - 1);
-    if bytes > WATCHED_BYTES_MAX {
-        return Err(Fail::Text(
-            format!("ERR too many keys are watched, max={WATCHED_BYTES_MAX} bytes").into(),
-        ));
+    if !shared.requests.extend(share, at_most as u64) {
+        return Err(Fail::text(NO_MEMORY));
     }
-    session.watched_bytes = bytes;
-    let watch = session.watched.get_or_insert_with(|| control.shared.node.watch_keys());
-    args.from(1)
-        .iter()
-        .for_each(|bytes| watch.add(Key { namespace: session.namespace, bytes }, &mut barrier));
-    control.barrier.and(barrier);
+    for key in args.from(1).iter() {
+        let before = watch.keys().len();
+        watch.add(Key { namespace, bytes: key }, control.barrier);
+        *bytes += (watch.keys().len() - before) * cost(key);
+    }
     Ok(())
 }
 
@@ -154,7 +155,7 @@ fn exec(control: &mut Control<'_>, reply: &mut Reply<'_>) -> Done {
         true => Err(Fail::text("EXECABORT Transaction discarded because of previous errors.")),
         false => {
             on_keys(control, Mode::Multi, &mut Reply::new(&mut written, reply.proto()), |keys, reply| {
-                let has_changed = watched.as_ref().is_some_and(|watch| keys.tx.has_changed(watch));
+                let has_changed = watched.as_ref().is_some_and(|watched| keys.tx.has_changed(&watched.watch));
                 (!has_changed).then(|| run_queued(keys, &queue, reply)).transpose()
             })
         }
@@ -214,7 +215,7 @@ fn run_on_server(control: &mut Control<'_>, args: &OwnedArgs, reply: &mut Reply<
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
+    use std::{sync::Arc, time::Duration};
 
     use super::*;
     use crate::resp::{client::Client, wire::request::Parser};

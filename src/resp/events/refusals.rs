@@ -49,7 +49,7 @@ fn kind(fail: &Fail) -> Option<&'static str> {
             let code = text.split(' ').next().unwrap_or_default();
             CODES.into_iter().find(|known| *known == code)
         }
-        Fail::NeedsUpgrade | Fail::Blocked(_) | Fail::NoRoom(_) | Fail::Moving => None,
+        Fail::NeedsUpgrade | Fail::Blocked(_) | Fail::Behind | Fail::NoRoom(_) | Fail::Moving => None,
     }
 }
 

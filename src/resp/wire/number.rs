@@ -25,9 +25,9 @@ pub fn float(text: &[u8]) -> Option<f64> {
     (infinite || plain).then(|| text.parse().ok())?
 }
 
-/// A score or a coordinate: as [`float`], but not a number that is too large or too small for 64 bits.
+/// A score or a coordinate: as [`float`], but not hexadecimal, nor too large or too small for 64 bits.
 pub fn double(text: &[u8]) -> Option<f64> {
-    let number = float(text)?;
+    let number = float(text).filter(|_| !text.iter().any(|byte| matches!(byte, b'x' | b'X')))?;
     let digits = || text.iter().take_while(|byte| !matches!(byte, b'e' | b'E'));
     let is_lost = (number.is_infinite() || number == 0.0) && digits().any(|byte| matches!(byte, b'1'..=b'9'));
     (!is_lost).then_some(number)

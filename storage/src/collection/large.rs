@@ -83,16 +83,18 @@ impl Large {
         }
     }
 
-    /// Appends the items from the rank `from` on to `out`, until it has `len` bytes. Returns their number.
+    /// Appends the items from the rank `from` on to `out`, as far as they fit into `len` bytes; at least one. Returns their number.
     pub(crate) fn pack(&self, from: usize, len: usize, out: &mut Vec<u8>) -> usize {
         let (tree, skipped) = self.ranked();
-        let mut items = tree.iter(from);
-        while out.len() < len
-            && let Some(item) = items.next()
-        {
+        let mut count = 0;
+        for item in tree.iter(from) {
+            if count > 0 && out.len() + item.len() > len {
+                break;
+            }
             put_item(out, &[&item[skipped..]]);
+            count += 1;
         }
-        items.rank - from
+        count
     }
 
     /// The item with this name, and its rank in `named`; or the rank for a new one.

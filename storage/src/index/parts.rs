@@ -9,7 +9,7 @@ use crate::{
     index::blob::Blob,
 };
 
-/// A part takes no further item once it has this many bytes.
+/// A part has about this many bytes, or one longer item.
 const PART_LEN: usize = if cfg!(test) { 512 } else { 256 << 10 };
 
 /// Splits the value of a blob into ops.

@@ -49,8 +49,9 @@ pub(crate) struct Stripe {
     pub(super) scope: Scope,
     /// Collections are protected whatever the scope, while a start may evict: the log may still hold edits of them.
     pub(super) spares_collections: bool,
-    /// Live entries that are protected.
+    /// Live entries that are protected, and their charge.
     protected: usize,
+    protected_bytes: u64,
     wheel: Wheel,
     /// Each hash whose fields have deadlines, by the earliest of them.
     field_timers: BTreeSet<(UnixMillis, Slot)>,
@@ -130,6 +131,7 @@ impl Stripe {
             scope: Scope::default(),
             spares_collections: false,
             protected: 0,
+            protected_bytes: 0,
             wheel: Wheel::new(),
             field_timers: BTreeSet::new(),
             watchers: Watchers::default(),
@@ -175,6 +177,11 @@ impl Stripe {
     /// Live entries that must not be evicted.
     pub(crate) fn protected(&self) -> usize {
         self.protected
+    }
+
+    /// Their charge.
+    pub(crate) fn protected_bytes(&self) -> u64 {
+        self.protected_bytes
     }
 
     /// The first frame with an edit that did not fit its entry. That is damage which no checksum shows.
@@ -341,6 +348,7 @@ impl Stripe {
         let waiting: HashSet<_> = self.tombstones.iter().collect();
         let (mut used, mut timers, mut protected, mut field_timers) =
             (Usage::default(), 0, 0, BTreeSet::new());
+        let mut protected_bytes = 0;
         let (mut counts, mut timed) = ([0; NAMESPACES_COUNTED], [0; NAMESPACES_COUNTED]);
         for slot in 0..self.slab.end() as Slot {
             let entry = &self.slab[slot];
@@ -356,6 +364,7 @@ impl Stripe {
             );
             timers += usize::from(entry.timed);
             protected += usize::from(entry.is_protected());
+            protected_bytes += if entry.is_protected() { self.slab.charge(slot) } else { 0 };
             field_timers.extend(entry.blob().field_deadline().map(|deadline| (deadline, slot)));
             entry.blob().large().into_iter().for_each(|large| large.check());
             assert!(
@@ -383,7 +392,12 @@ impl Stripe {
         assert_eq!(self.table.len(), self.slab.len(), "the table names each slot in use once");
         let queued = self.policy.check(&self.slab) + self.loaded.len();
         assert_eq!(queued + protected, self.len(), "each live entry is in exactly one queue, or protected");
-        assert_eq!((protected, &field_timers), (self.protected, &self.field_timers));
+        assert_eq!(
+            (protected, protected_bytes),
+            (self.protected, self.protected_bytes),
+            "protected entries equal a recount"
+        );
+        assert_eq!(field_timers, self.field_timers, "each hash with deadlines has one timer");
     }
 }
 
@@ -411,8 +425,17 @@ impl Stripe {
 
     /// Changes the mark of a live entry that is in no queue.
     pub(super) fn protect(&mut self, slot: Slot, is_protected: bool) {
-        self.protected =
-            self.protected + usize::from(is_protected) - usize::from(self.slab[slot].is_protected());
+        match (self.slab[slot].is_protected(), is_protected) {
+            (false, true) => {
+                (self.protected, self.protected_bytes) =
+                    (self.protected + 1, self.protected_bytes + self.charge(slot))
+            }
+            (true, false) => {
+                (self.protected, self.protected_bytes) =
+                    (self.protected - 1, self.protected_bytes - self.charge(slot))
+            }
+            _ => {}
+        }
         self.slab[slot].set_protected(is_protected);
     }
 
@@ -575,6 +598,9 @@ impl Stripe {
         let result = change(self);
         self.charge_new(slot);
         let new = self.slab.charge(slot);
+        if self.slab[slot].is_protected() {
+            self.protected_bytes = self.protected_bytes + new - old;
+        }
         // While a snapshot is loaded, the policy has no entries.
         if self.loaded.is_empty() {
             if new != old && !self.slab[slot].is_protected() {

@@ -168,8 +168,9 @@ impl Staging {
         let State { log, admission, .. } = &mut *s;
         permit.bytes -= frame_len;
         admission.reserved -= frame_len;
-        // The own segment is for the large frame, not for the small removals admitted with it.
-        let own_segment = if kind == Kind::Remove { None } else { permit.own_segment.take() };
+        // The own segment is for the large frame, not for the small removals and flushes admitted with it.
+        let own_segment =
+            if matches!(kind, Kind::Remove | Kind::Flush) { None } else { permit.own_segment.take() };
         let rotates = own_segment.is_some() || !log.fits(frame_len);
         if rotates && log.capacity > 0 {
             admission.grow(0);

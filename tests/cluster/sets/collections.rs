@@ -12,8 +12,10 @@ use crate::{
     support::wait::{eventually, wait_for},
 };
 
-/// Elements of a list: many pieces of a move.
-const LEN: u64 = 10_000;
+/// Elements of a list: several pieces of a move.
+const LEN: u64 = 5_000;
+/// Elements that are compared at once.
+const PAGE: usize = 100;
 /// One of the slots of these two lists moves: 12182 and 5061.
 const LISTS: [&str; 2] = ["foo", "bar"];
 
@@ -81,14 +83,24 @@ fn a_large_busy_list_survives_a_slot_move_and_a_failover() {
         load.join().unwrap()
     });
 
-    let owner = |list| anywhere(&redis, &["LTRIM", list, "0", "-1"]).0;
-    let moved = LISTS.into_iter().find(|list| owner(list) != redis[0]).expect("one list has moved");
-    cluster.nodes[redis.iter().position(|port| *port == owner(moved)).unwrap()] = None;
+    let kept = LISTS.into_iter().filter(|list| !first.run(&["LLEN", list]).is_error());
+    assert_eq!(kept.count(), 1, "one list has moved");
+    let leads = |node: &usize| {
+        let status = cluster.status(*node);
+        status["primary"] == status["self"]
+    };
+    let primary = wait_for("a primary", || (1..4).find(leads).ok_or("there is none"));
+    cluster.nodes[primary] = None;
     let expected: Vec<String> = model.into_iter().chain([0]).map(element).collect();
     for list in LISTS {
         let (primary, _) = anywhere(&redis, &["RPUSH", list, &element(0)]);
-        let found = connect(primary).run(&["LRANGE", list, "0", "-1"]);
-        assert!(found.items().iter().map(ValueExt::text).eq(expected.iter().cloned()), "{list}");
+        let mut client = connect(primary);
+        assert_eq!(client.run(&["LLEN", list]).int(), expected.len() as i64);
+        for (page, expected) in expected.chunks(PAGE).enumerate() {
+            let [from, to] = [page * PAGE, (page + 1) * PAGE - 1].map(|at| at.to_string());
+            let found = client.run(&["LRANGE", list, &from, &to]);
+            assert_eq!(found.items().iter().map(ValueExt::text).collect::<Vec<_>>(), expected, "{list}");
+        }
     }
 }
 

@@ -5,7 +5,7 @@ use crate::{
     name,
     node::{Role, access::Right},
     resp::{
-        client::{About, Client},
+        client::{About, Blocking, Client},
         command::{control::Control, options::Words, subcommand::other_subcommand},
         fail::{Done, Fail},
         session::Replies,
@@ -213,6 +213,25 @@ pub fn client(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) 
             needs_admin(control)?;
             kill(control, args, reply)?;
         }
+        (w, 3 | 4) if is(w, "UNBLOCK") => {
+            needs_admin(control)?;
+            let end = match args.get(3) {
+                Some(how) if is(how, "ERROR") => Blocking::Cancelled,
+                Some(how) if !is(how, "TIMEOUT") => {
+                    return Err(Fail::text("ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR"));
+                }
+                _ => Blocking::TimedOut,
+            };
+            let id = number::integer(&args[2]).ok_or(Fail::NOT_AN_INTEGER)?;
+            reply.int(
+                control
+                    .shared
+                    .clients()
+                    .iter()
+                    .any(|client| client.id as i64 == id && client.unblock(end))
+                    .into(),
+            );
+        }
         (w, 3) if is(w, "REPLY") => replies(control, &args[2], reply)?,
         // Clients are never evicted, and every access counts for eviction.
         (w, 3) if is(w, "NO-EVICT") || is(w, "NO-TOUCH") => on_or_off(&args[2]).map(|_| reply.ok())?,
@@ -321,6 +340,7 @@ fn line(client: &Client, control: &Control<'_>) -> String {
         (true, ..) => "O",
         (_, true, _) => "P",
         (.., Some(_)) => "x",
+        _ if about.blocking != Blocking::No => "b",
         _ => "N",
     };
     format!(

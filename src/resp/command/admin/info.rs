@@ -7,10 +7,7 @@ use std::{
 
 use emberkeep_client::Address;
 
-use super::{
-    cluster::seen,
-    config::{append_fsync, policy},
-};
+use super::{cluster::seen, config::append_fsync};
 use crate::{
     metrics, name,
     node::{
@@ -120,7 +117,7 @@ fn server(shared: &Shared, out: &mut String) {
 fn clients(shared: &Shared, out: &mut String) {
     line(out, "connected_clients", shared.client_count());
     line(out, "maxclients", shared.settings.connections_max);
-    line(out, "blocked_clients", shared.blocked.load(std::sync::atomic::Ordering::Relaxed));
+    line(out, "blocked_clients", shared.blocked.load(Ordering::Relaxed));
     let (channels, patterns) = shared.hub.counts();
     let listens = |client: &&Arc<Client>| {
         let about = client.about();
@@ -138,8 +135,9 @@ fn memory(shared: &Shared, out: &mut String) {
     line(out, "used_memory_dataset", stats.bytes);
     line(out, "total_system_memory", system::allowed_memory().map_or(0, |allowed| allowed.bytes));
     line(out, "maxmemory", stats.max_bytes.unwrap_or(0));
-    line(out, "maxmemory_policy", policy(shared.node.eviction()));
+    line(out, "maxmemory_policy", shared.node.policy().redis_name());
     line(out, "emberkeep_eviction_policy", policy_name(shared.node.eviction()));
+    line(out, "emberkeep_eviction_scope", shared.node.policy().scope_name());
 }
 
 fn persistence(shared: &Shared, out: &mut String) {

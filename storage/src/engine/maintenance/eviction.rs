@@ -27,6 +27,9 @@ const VICTIMS_AHEAD_MAX: usize = 8;
 /// small stripes would keep shrinking.
 const SHARE_TOLERANCE: u64 = 16;
 
+/// From this size on, it is worth visiting every stripe to see whether eviction can help a write.
+pub(crate) const LARGE_NEED: u64 = 64 << 10;
+
 /// What a write adds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Need {
@@ -119,7 +122,15 @@ impl Core {
     /// retry after the next sync.
     pub(crate) fn evict_elsewhere(&self, own: usize, need: Need) -> Result<()> {
         self.check_fits(need)?;
-        if self.index.lock(own).never_evicts() {
+        // A large write that cannot fit beside the protected entries must not evict all others first.
+        let protected = || {
+            (0..self.index.stripe_count())
+                .map(|stripe| self.index.lock(stripe).protected_bytes())
+                .sum::<u64>()
+        };
+        if self.index.lock(own).never_evicts()
+            || need.bytes >= LARGE_NEED && !self.index.budget().holds(need.bytes + protected(), 0)
+        {
             return self.expire_for_room(need);
         }
         let count = self.index.stripe_count();

@@ -7,7 +7,7 @@ use crate::{
     clock::UnixMillis,
     engine::{
         core::{Core, Engine},
-        maintenance::eviction::{Need, ROOM_ATTEMPTS, outrun},
+        maintenance::eviction::{LARGE_NEED, Need, ROOM_ATTEMPTS, outrun},
         ops::{
             ack::{Commit, elsewhere},
             apply::OP_OVERHEAD_MAX,
@@ -180,7 +180,9 @@ impl Core {
                 if self.index.budget().over(need.bytes, need.items) {
                     // Checks its whole size, because the entry that it replaces may be evicted for it.
                     self.check_fits(need_of(&stripe, blob, *deadline, None))?;
-                    if !self.evict_here(&mut stripe, &mut permit, need, now, &mut freed) {
+                    let may_be_hopeless =
+                        need.bytes >= LARGE_NEED && (self.is_upgraded() || stripe.protected() > 0);
+                    if may_be_hopeless || !self.evict_here(&mut stripe, &mut permit, need, now, &mut freed) {
                         drop(stripe);
                         drop(permit);
                         self.evict_elsewhere(own, need)?;

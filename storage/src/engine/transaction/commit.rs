@@ -8,7 +8,7 @@ mod planted;
 
 use super::{
     Transaction,
-    overlay::{KeyState, Written},
+    overlay::{KeyState, SHORT_OP_LEN, Written},
 };
 use crate::{
     collection::growth_max,
@@ -83,6 +83,7 @@ impl Plan {
                 (None, None) => return,
             },
         };
+        self.payload.reserve(SHORT_OP_LEN + state.steps.len());
         change.encode(key, &mut self.payload);
         self.ops += 1;
         self.kind = Some(op_kind(&change.op(key)));

@@ -4,7 +4,7 @@ use std::{fmt, ops::Range};
 
 use super::{
     DELETE_OVERHEAD, Quota,
-    overlay::{KeyState, Written},
+    overlay::{KeyState, SHORT_OP_LEN, Written},
 };
 use crate::{
     clock::UnixMillis,
@@ -109,7 +109,7 @@ impl Editor<'_> {
     /// # Panics
     /// In another type, and for ranks that do not exist.
     pub fn splice<'a>(&mut self, at: usize, removed: usize, elements: impl IntoIterator<Item = &'a [u8]>) {
-        let (mut items, mut longest) = (Vec::new(), 0);
+        let (mut items, mut longest) = (Vec::with_capacity(SHORT_OP_LEN), 0);
         for element in elements {
             longest = longest.max(element.len());
             put_item(&mut items, &[element]);

@@ -281,6 +281,22 @@ impl<'e> Transaction<'e> {
         state.value.as_ref().map(|_| state.deadline)
     }
 
+    /// The length of a string; `None` if the key is absent. Cheaper than [`peek`](Self::peek) after a patch.
+    ///
+    /// # Errors
+    /// `WrongType`.
+    pub fn len(&mut self, key: Key<'_>) -> Result<Option<usize>> {
+        let place = self.place(key);
+        let state = &self.overlay.states[place];
+        let Some(value) = &state.value else { return Ok(None) };
+        let len = value.encoding().map_or(value.value().len(), |encoding| encoding.raw_len as usize);
+        if value.data_type().is_some() {
+            Err(Error::wrong_type())
+        } else {
+            Ok(Some(len.max(state.patched_len)))
+        }
+    }
+
     /// Writes a string, whatever the key held. Ignores the condition and the level.
     pub fn put(&mut self, key: Key<'_>, write: &Write<'_>) {
         if self.quota.take(write.value.len())
@@ -341,26 +357,29 @@ impl<'e> Transaction<'e> {
     /// # Errors
     /// `WrongType`; as [`Entry::value`].
     pub fn patch(&mut self, key: Key<'_>, patches: &[(usize, &[u8])]) -> Result<()> {
-        let place = self.place(key);
-        let old = self.entry(place);
-        let value = old.as_ref().map(Entry::value).transpose()?;
-        let value = value.as_deref().unwrap_or_default();
+        let old_len = self.len(key)?.unwrap_or(0);
         let len = patches
             .iter()
             .map(|(offset, bytes)| offset.saturating_add(bytes.len()))
-            .fold(value.len(), usize::max);
+            .fold(old_len, usize::max);
         if self.quota.check(self.core.check_key(key).and(self.core.check_value_len(len))).is_none() {
             return Ok(());
         }
-        let is_patched = len >= PATCHED_LEN_MIN && self.core.is_upgraded();
-        if is_patched && old.as_ref().is_some_and(|old| old.encoding().is_none()) {
+        let (place, is_patched) = (self.place(key), len >= PATCHED_LEN_MIN && self.core.is_upgraded());
+        let state = &mut self.overlay.states[place];
+        if is_patched && state.value.as_ref().is_some_and(|old| old.encoding().is_none()) {
             let bytes: usize = patches.iter().map(|(_, bytes)| bytes.len() + DELETE_OVERHEAD).sum();
-            if self.quota.take(key.bytes.len() + OP_OVERHEAD_MAX + bytes) {
-                let steps = self.overlay.states[place].more_steps();
+            // Growth counts too: it takes memory before the commit can refuse it.
+            if self.quota.take(key.bytes.len() + OP_OVERHEAD_MAX + bytes.max(len - old_len)) {
+                state.patched_len = len;
+                let steps = state.more_steps();
                 patches.iter().for_each(|&(offset, bytes)| Step::Patch { offset, bytes }.encode(steps));
             }
             return Ok(());
         }
+        let old = self.entry(place);
+        let value = old.as_ref().map(Entry::value).transpose()?;
+        let value = value.as_deref().unwrap_or_default();
         let mut new = value.to_vec();
         new.resize(len, 0);
         patches.iter().for_each(|(offset, bytes)| new[*offset..][..bytes.len()].copy_from_slice(bytes));

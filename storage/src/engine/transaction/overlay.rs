@@ -22,6 +22,9 @@ use crate::{
 /// Up to this many keys are searched one by one.
 const LINEAR_MAX: usize = 8;
 
+/// Buffers begin with room for this many bytes, which most edits need at most.
+pub(super) const SHORT_OP_LEN: usize = 128;
+
 /// How much of a key the transaction has changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Written {
@@ -61,6 +64,8 @@ pub(super) struct KeyState {
     pub steps: Vec<u8>,
     /// Bytes of `steps` that `value` contains.
     pub applied: usize,
+    /// The length of its string after the last patch.
+    pub patched_len: usize,
 }
 
 impl KeyState {
@@ -80,6 +85,7 @@ impl KeyState {
             written,
             steps,
             applied: 0,
+            patched_len: 0,
         }
     }
 
@@ -117,13 +123,14 @@ impl KeyState {
 
     pub(super) fn replace(&mut self, value: Option<Blob>, deadline: Option<UnixMillis>) {
         self.deadline = deadline.filter(|_| value.is_some());
-        (self.value, self.written, self.applied) = (value, Written::Whole, 0);
+        (self.value, self.written, self.applied, self.patched_len) = (value, Written::Whole, 0, 0);
         self.steps.clear();
     }
 
     /// The buffer for further steps on its value, which must exist.
     pub(super) fn more_steps(&mut self) -> &mut Vec<u8> {
         self.written = self.written.max(Written::Steps);
+        self.steps.reserve(SHORT_OP_LEN);
         &mut self.steps
     }
 }

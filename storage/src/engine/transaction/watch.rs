@@ -17,15 +17,15 @@ use crate::{
 
 /// Keys that share a signal, each with the version that it had.
 #[derive(Debug)]
-struct Watched {
+struct Registration {
     core: Arc<Core>,
     signal: Arc<Signal>,
     keys: BTreeMap<(u16, Vec<u8>), Option<u64>>,
 }
 
-impl Watched {
-    fn new(core: &Arc<Core>) -> Watched {
-        Watched { core: core.clone(), signal: Arc::default(), keys: BTreeMap::new() }
+impl Registration {
+    fn new(core: &Arc<Core>) -> Registration {
+        Registration { core: core.clone(), signal: Arc::default(), keys: BTreeMap::new() }
     }
 
     fn locked<T>(&self, key: Key<'_>, run: impl FnOnce(&mut Stripe, u64, Current) -> T) -> T {
@@ -51,7 +51,7 @@ impl Watched {
     }
 }
 
-impl Drop for Watched {
+impl Drop for Registration {
     fn drop(&mut self) {
         for (namespace, bytes) in self.keys.keys() {
             let key = Key { namespace: *namespace, bytes };
@@ -66,21 +66,21 @@ impl Drop for Watched {
 
 /// Notices any change of some keys, even one that is undone later.
 #[derive(Debug)]
-pub struct Watch(Watched);
+pub struct Watch(Registration);
 
 /// A place in the queues of those who wait for the elements of some keys.
 #[derive(Debug)]
-pub struct Waiter(Watched);
+pub struct Waiter(Registration);
 
 impl Engine {
     /// A watch without keys.
     pub fn watch(&self) -> Watch {
-        Watch(Watched::new(&self.core))
+        Watch(Registration::new(&self.core))
     }
 
     /// Joins the queue of each key. Look at the keys after this call: only later writes wake the waiter.
     pub fn waiter<'k>(&self, keys: impl IntoIterator<Item = Key<'k>>, data_type: DataType) -> Waiter {
-        let mut watched = Watched::new(&self.core);
+        let mut watched = Registration::new(&self.core);
         let mut unused = AckBarrier::default();
         keys.into_iter().for_each(|key| unused.and(watched.add(key, |_| Interest::Elements(data_type))));
         Waiter(watched)
