@@ -47,7 +47,7 @@ macro_rules! routes {
 // method path, kind subject needs errors timeout handler, [parameters] [body] [replies], summary example
 routes! {
     PUT "/v1/keys/{*key}", Write Path Writer Problem Request values::put, [ttl expires_at keepttl if_match if_none_match] [Value] [201 Written 204 Written], "Stores the body under a key. The entry never expires, unless `?ttl=` or `?expires_at=` is given; `?keepttl=true` keeps the deadline of the old entry." "curl -X PUT -d hello localhost:8080/v1/keys/greeting?ttl=1h";
-    GET "/v1/keys/{*key}", Read Path Reader Problem Request values::get, [cursor page_limit if_match if_none_match] [] [200 Value 304 Empty], "Returns the bytes of a value." "curl localhost:8080/v1/keys/greeting";
+    GET "/v1/keys/{*key}", Read Path Reader Problem Request values::get, [cursor page_limit if_match if_none_match] [] [200 Value 304 Empty], "Returns the bytes of a value, or a page of a [collection](#collections)." "curl localhost:8080/v1/keys/greeting";
     HEAD "/v1/keys/{*key}", Read Path Reader Problem Request values::head, [cursor page_limit if_match if_none_match] [] [200 Empty 304 Empty], "Returns the headers of a value: version, time to live, type." "curl -I localhost:8080/v1/keys/greeting";
     DELETE "/v1/keys/{*key}", Write Path Writer Problem Request values::delete, [if_match if_none_match] [] [204 Written], "Deletes a key." "curl -X DELETE localhost:8080/v1/keys/greeting";
     PUT "/v1/keys64/{*key}", Write Path Writer Problem Request values::put, [ttl expires_at keepttl if_match if_none_match] [Value] [201 Written 204 Written], "The same, with the key in base64url, so that it can have any bytes." "curl -X PUT -d hello localhost:8080/v1/keys64/_wAB";

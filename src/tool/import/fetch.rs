@@ -56,7 +56,8 @@ pub enum Fetched {
 
 /// Why reading in pages has ended early.
 enum Stop {
-    Key(Fetched),
+    Moved,
+    Changed,
     /// The server has answered with this error.
     Refused(String),
     Trouble(Trouble),
@@ -126,7 +127,9 @@ impl Source {
             }
             match read {
                 Ok(Fetched::Restless) => {}
-                Ok(fetched) | Err(Stop::Key(fetched)) => return Ok(fetched),
+                Ok(fetched) => return Ok(fetched),
+                Err(Stop::Moved) => return Ok(Fetched::Moved),
+                Err(Stop::Changed) => return Ok(Fetched::Changed),
                 Err(Stop::Refused(text)) => return Err(self.connection.refused(&text)),
                 Err(Stop::Trouble(trouble)) => return Err(trouble),
             }
@@ -250,8 +253,8 @@ impl Source {
     fn ask_about_key(&mut self, words: &[&[u8]]) -> Result<Reply, Stop> {
         self.connection.stage(words);
         match self.connection.send()?.pop().expect("one command has one reply") {
-            Reply::Error(text) if Shards::is_redirect(&text) => Err(Stop::Key(Fetched::Moved)),
-            Reply::Error(text) if text.starts_with("WRONGTYPE") => Err(Stop::Key(Fetched::Changed)),
+            Reply::Error(text) if Shards::is_redirect(&text) => Err(Stop::Moved),
+            Reply::Error(text) if text.starts_with("WRONGTYPE") => Err(Stop::Changed),
             Reply::Error(text) => Err(Stop::Refused(text)),
             reply => Ok(reply),
         }
