@@ -97,6 +97,14 @@ fn seeds() -> Vec<Seed> {
         add("manifest", name, Some(0), &bytes);
         add("manifest", &format!("{name}-body"), Some(1), &bytes[28..]);
     }
+    let upgraded = Manifest { features: 1 << 30, ..manifest() }.encode(17);
+    add("manifest", "version-2-body", Some(3), &upgraded[28..]);
+    for (name, piece) in collections() {
+        add("collection", name, Some(1), &piece);
+    }
+    for seed in 0..4u64 {
+        add("edits", &format!("made-{seed}"), None, &noise(seed, 240 * (1 + seed as usize)));
+    }
     let records = ledger();
     for (name, bad) in [("whole", None), ("torn", Some(records.len() - 9)), ("damaged", Some(9))] {
         let mut bytes = records.clone();
@@ -350,4 +358,51 @@ fn manifest() -> Manifest {
 /// SplitMix64.
 fn noise(mut seed: u64, len: usize) -> Vec<u8> {
     (0..len).map(|_| emberkeep_storage::random::splitmix64(&mut seed) as u8).collect()
+}
+
+/// For each type its ops as they move to another data set: a value or its parts, then an edit (`format::collection`).
+fn collections() -> [(&'static str, Vec<u8>); 7] {
+    let piece = |ops: &[(u8, &[u8])]| {
+        let mut out = Vec::new();
+        for &(type_tag, bytes) in ops {
+            let is_edit = type_tag & 64 != 0;
+            let value = if is_edit { [&7u64.to_le_bytes(), bytes].concat() } else { bytes.to_vec() };
+            let (key, version) = (Key::from("key"), Some(7 + u64::from(is_edit)));
+            let put = Put {
+                key,
+                type_tag,
+                deadline: None,
+                version,
+                encoding: None,
+                content_type: b"",
+                value: &value,
+            };
+            Op::Put(put).encode(&mut out);
+        }
+        out
+    };
+    let members: Vec<u8> = [0x84, 2].into_iter().chain((0..130).flat_map(|member| [1, member])).collect();
+    [
+        ("string", piece(&[(0, b"value"), (64, b"\x06\x04\x04\x02ab")])),
+        ("list", piece(&[(1, b"\x04\x01a\x01b"), (65, b"\x03\x01\x01\x03\x01c\x00")])),
+        (
+            "list-parts",
+            piece(&[(129, b"\x02\x00\x02\x01a"), (129, b"\x02\x01\x02\x01b"), (65, b"\x03\x00\x01\x00")]),
+        ),
+        (
+            "hash",
+            piece(&[(2, b"\x05\x03\x02a1\x0b\x03b\0\0\0\0\0\x02\0\0v"), (66, b"\x01\x03\x02c3\x02\x01a")]),
+        ),
+        ("set", piece(&[(3, b"\x04\x01a\x01b"), (67, b"\x01\x01c\x02\x01a")])),
+        ("set-large", piece(&[(3, &members), (67, b"\x01\x02cc\x02\x01a")])),
+        (
+            "sorted-set",
+            piece(&[(4, b"\x04\x09\x80\0\0\0\0\0\0\0a\x09\xc0\0\0\0\0\0\0\0b"), (68, b"\x03\x00\x01\x00")]),
+        ),
+    ]
+    .map(|(name, piece)| {
+        let engine = emberkeep_fuzz::collections::open(&emberkeep_fuzz::collections::machine());
+        drop(engine.take_in(&piece).expect(name));
+        (name, piece)
+    })
 }

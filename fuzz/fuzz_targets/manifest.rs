@@ -1,4 +1,4 @@
-//! A MANIFEST. First byte even: as it is. Odd: as the body after a header with a valid checksum.
+//! A MANIFEST. First byte even: as it is. Odd: as the body after a header with a valid checksum; the next bit selects its version.
 #![no_main]
 
 use emberkeep_storage::inner::format::{FORMAT_VERSION, checksum::crc32, early_v1, manifest::Manifest};
@@ -6,7 +6,11 @@ use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|data: &[u8]| {
     let Some((mode, bytes)) = data.split_first() else { return };
-    let bytes = if mode % 2 == 0 { bytes.to_vec() } else { behind_a_head(bytes) };
+    let bytes = if mode % 2 == 0 {
+        bytes.to_vec()
+    } else {
+        behind_a_head(FORMAT_VERSION + u16::from(mode / 2 % 2), bytes)
+    };
     if let Ok((generation, manifest)) = early_v1::decode_manifest(&bytes) {
         assert_eq!(Manifest::decode(&manifest.encode(generation)), Ok((generation, manifest)));
     }
@@ -16,9 +20,9 @@ fuzz_target!(|data: &[u8]| {
     }
 });
 
-fn behind_a_head(body: &[u8]) -> Vec<u8> {
+fn behind_a_head(version: u16, body: &[u8]) -> Vec<u8> {
     let mut out = b"EMBRKMAN".to_vec();
-    out.extend_from_slice(&FORMAT_VERSION.to_le_bytes());
+    out.extend_from_slice(&version.to_le_bytes());
     out.extend_from_slice(&[0; 2]);
     out.extend_from_slice(&(body.len() as u32).to_le_bytes());
     out.extend_from_slice(&7u64.to_le_bytes());

@@ -1,6 +1,7 @@
 //! Shared by the fuzz targets: valid checksums, so that inputs reach the parsers behind them, and checks that what was decoded
 //! encodes to the same bytes.
 
+pub mod collections;
 pub mod history;
 #[cfg(feature = "server")]
 pub mod replies;
