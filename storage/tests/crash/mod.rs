@@ -56,8 +56,7 @@ fn every_image_of_small_runs_in_always_mode_keeps_what_was_acknowledged_or_obser
 
 #[test]
 fn every_image_of_small_runs_in_interval_mode_is_a_prefix_within_the_window() {
-    // Runs with collections have many more images in this mode. The unit tests of `lab` have one.
-    explored(small(Fsync::Interval, 1..20).filter(|scenario| !scenario.has_collections()), 5_000);
+    explored(small(Fsync::Interval, 1..16), 5_000);
 }
 
 #[test]
