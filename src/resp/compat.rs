@@ -5,7 +5,12 @@
 
 use std::{fmt::Write, fs, path::Path};
 
-use super::command::{missing::MISSING, row::Command, script::known::KNOWN, table::TABLE};
+use super::command::{
+    missing::MISSING,
+    row::Command,
+    script::known::{FINGERPRINTED, KNOWN},
+    table::TABLE,
+};
 
 const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/COMPAT.md");
 
@@ -34,6 +39,7 @@ fn scripts() -> String {
         let text: Vec<&str> = known.text.split_ascii_whitespace().collect();
         writeln!(out, "* {}: `{}`", known.of, text.join(" ")).unwrap();
     }
+    FINGERPRINTED.iter().for_each(|known| writeln!(out, "* {}", known.of).unwrap());
     out
 }
 

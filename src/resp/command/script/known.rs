@@ -26,7 +26,7 @@ pub struct Known {
     pub run: Operation,
 }
 
-/// All known scripts.
+/// Known scripts with their texts.
 pub static KNOWN: &[Known] = &[
     Known {
         of: "redis-py Lock.release; aioredis, dogpile.cache, django-redis",
@@ -239,17 +239,33 @@ pub static KNOWN: &[Known] = &[
             return {consumed, ttl}",
         run: ops::consume,
     },
-    Known { of: "kombu, refresh of a binding", text: celery::REFRESH_BINDING, run: celery::refresh_binding },
-    Known { of: "kombu, sweep of bindings", text: celery::SWEEP_BINDINGS, run: celery::sweep_bindings },
+];
+
+/// More known scripts, each with the digest of its [`normal`] form in the place of its text.
+pub static FINGERPRINTED: &[Known] = &[
+    Known {
+        of: "kombu, refresh of a binding",
+        text: "c44ad069dd8fe5bb79b2568930dea8ee956f00e6",
+        run: celery::refresh_binding,
+    },
+    Known {
+        of: "kombu, sweep of bindings",
+        text: "ac59bf4136670c25e2b2e8f5408eeb0ed0a32a7e",
+        run: celery::sweep_bindings,
+    },
     Known {
         of: "Celery, result in a chord",
-        text: celery::RETURN_CHORD_PART,
+        text: "1816225c6e0c35532bb588fc0830e64c6052ca34",
         run: celery::return_chord_part,
     },
-    Known { of: "Celery, end of a chord", text: celery::CLEAN_UP_CHORD, run: celery::clean_up_chord },
+    Known {
+        of: "Celery, end of a chord",
+        text: "4306efdac1700b304ad59aaa126b639122087e99",
+        run: celery::clean_up_chord,
+    },
     Known {
         of: "Celery, claim of a chord",
-        text: celery::EXTEND_CHORD_CLAIM,
+        text: "f47518853dfef4845db42d3944bdf10502d89eec",
         run: celery::extend_chord_claim,
     },
 ];
@@ -264,7 +280,11 @@ static BY_TEXT: LazyLock<HashMap<String, &'static Known>> =
 /// The known script with this text.
 pub fn by_text(text: &[u8]) -> Option<&'static Known> {
     let text = std::str::from_utf8(text).ok()?;
-    BY_TEXT.get(&normal(text)?).copied()
+    let text = normal(text)?;
+    BY_TEXT.get(&text).copied().or_else(|| {
+        let fingerprint = digest(text.as_bytes());
+        FINGERPRINTED.iter().find(|known| known.text == fingerprint)
+    })
 }
 
 /// The known script with this digest, if its text is in the table or a client has sent it.

@@ -1,4 +1,4 @@
-//! The scripts of Celery and of kombu, its messaging library. The texts are from their releases 5.7 (BSD-3-Clause).
+//! The scripts of Celery and of kombu, its messaging library. They do what those of the releases 5.7 do.
 
 use super::{Given, expire, holds};
 use crate::{
@@ -20,11 +20,6 @@ use crate::{
 const DONE: &[u8] = b"done";
 
 /// Binds a queue to an exchange, and postpones the deadline of that exchange's bindings.
-pub const REFRESH_BINDING: &str = "redis.call('SADD', KEYS[1], ARGV[1])
-    local now = redis.call('TIME')
-    local ms = tonumber(now[1]) * 1000 + math.floor(tonumber(now[2]) / 1000)
-    redis.call('ZADD', KEYS[2], 'GT', ms + tonumber(ARGV[3]), ARGV[2])";
-
 pub fn refresh_binding(keys: &mut Keys<'_, '_>, given: Given<'_>, reply: &mut Reply<'_>) -> Done {
     let (table, deadlines, exchange) = (given.key(1)?, given.key(2)?, given.arg(2)?);
     let deadline = keys.now().0 as f64 + double(given.arg(3)?)?;
@@ -37,18 +32,6 @@ pub fn refresh_binding(keys: &mut Keys<'_, '_>, given: Given<'_>, reply: &mut Re
 }
 
 /// Deletes the bindings of exchanges whose deadline has passed, unless one of them is permanent.
-pub const SWEEP_BINDINGS: &str = "local now = redis.call('TIME')
-    local ms = tonumber(now[1]) * 1000 + math.floor(tonumber(now[2]) / 1000)
-    local overdue = redis.call(
-    'ZRANGEBYSCORE', KEYS[1], '-inf', ms, 'LIMIT', 0, tonumber(ARGV[3]))
-    for _, exchange in ipairs(overdue) do
-    if redis.call('EXISTS', ARGV[2] .. exchange) == 0 then
-    redis.call('DEL', ARGV[1] .. exchange)
-    end
-    redis.call('ZREM', KEYS[1], exchange)
-    end
-    return #overdue";
-
 pub fn sweep_bindings(keys: &mut Keys<'_, '_>, given: Given<'_>, reply: &mut Reply<'_>) -> Done {
     let (deadlines, tables, permanent) = (given.key(1)?, given.arg(1)?, given.arg(2)?);
     if !is_sibling(deadlines, tables) || !is_sibling(deadlines, permanent) {
@@ -75,49 +58,6 @@ pub fn sweep_bindings(keys: &mut Keys<'_, '_>, given: Given<'_>, reply: &mut Rep
 }
 
 /// Records the result of a task of a chord once. The last one claims the right to send the callback.
-pub const RETURN_CHORD_PART: &str =
-    "local jkey, tkey, skey, dkey, gkey, ckey = KEYS[1], KEYS[2], KEYS[3], KEYS[4], KEYS[5], KEYS[6]
-    local tid, value, ordered, score = ARGV[1], ARGV[2], ARGV[3], ARGV[4]
-    local expires, group_expires = tonumber(ARGV[5]), tonumber(ARGV[6])
-    local claim_expires = tonumber(ARGV[7])
-    local claim_token = ARGV[8]
-    local done_marker = redis.call('GET', ckey)
-    if done_marker == 'done' then
-    return {-1, 0, 0, 0}
-    end
-    local member = tid .. ':' .. score
-    if redis.call('SISMEMBER', dkey, member) == 0 then
-    if ordered == '1' then
-    redis.call('ZADD', jkey, score, value)
-    else
-    redis.call('RPUSH', jkey, value)
-    end
-    redis.call('SADD', dkey, member)
-    end
-    local readycount
-    if ordered == '1' then
-    readycount = redis.call('ZCOUNT', jkey, '-inf', '+inf')
-    else
-    readycount = redis.call('LLEN', jkey)
-    end
-    if expires > 0 then
-    for _, key in ipairs({jkey, tkey, skey, dkey}) do
-    redis.call('EXPIRE', key, expires)
-    end
-    if group_expires > 0 then
-    redis.call('EXPIRE', gkey, group_expires)
-    end
-    end
-    local totaldiff = redis.call('GET', tkey)
-    local size = redis.call('GET', skey)
-    local claimed = 0
-    if size and readycount == tonumber(size) + tonumber(totaldiff or 0) then
-    if redis.call('SET', ckey, claim_token, 'NX', 'EX', claim_expires) then
-    claimed = 1
-    end
-    end
-    return {readycount, totaldiff, size, claimed}";
-
 pub fn return_chord_part(keys: &mut Keys<'_, '_>, given: Given<'_>, reply: &mut Reply<'_>) -> Done {
     let (results, extra, size) = (given.key(1)?, given.key(2)?, given.key(3)?);
     let (seen, group, claim) = (given.key(4)?, given.key(5)?, given.key(6)?);
@@ -167,22 +107,6 @@ pub fn return_chord_part(keys: &mut Keys<'_, '_>, given: Given<'_>, reply: &mut 
 }
 
 /// Deletes the state of a chord, if the caller still has the claim.
-pub const CLEAN_UP_CHORD: &str = "local ckey = KEYS[1]
-    local jkey = KEYS[2]
-    local tkey = KEYS[3]
-    local skey = KEYS[4]
-    local dkey = KEYS[5]
-    local token = ARGV[1]
-    local done_expires = tonumber(ARGV[2])
-    if redis.call('GET', ckey) == token then
-    redis.call('DEL', jkey, tkey, skey, dkey)
-    if done_expires and done_expires > 0 then
-    redis.call('SET', ckey, 'done', 'EX', done_expires)
-    end
-    return 1
-    end
-    return 0";
-
 pub fn clean_up_chord(keys: &mut Keys<'_, '_>, given: Given<'_>, reply: &mut Reply<'_>) -> Done {
     let (claim, state) = (given.key(1)?, [given.key(2)?, given.key(3)?, given.key(4)?, given.key(5)?]);
     let seconds = given.arg(2).ok().filter(|text| double(text).is_ok()).map_or(Ok(0), whole)?;
@@ -200,17 +124,6 @@ pub fn clean_up_chord(keys: &mut Keys<'_, '_>, given: Given<'_>, reply: &mut Rep
 }
 
 /// Extends a claim, or renews one that has expired while the chord still exists.
-pub const EXTEND_CHORD_CLAIM: &str = "local ckey, skey = KEYS[1], KEYS[2]
-    local token = ARGV[1]
-    local expires = tonumber(ARGV[2])
-    if redis.call('GET', ckey) == token then
-    return redis.call('EXPIRE', ckey, expires)
-    end
-    if not redis.call('GET', ckey) and redis.call('EXISTS', skey) == 1 then
-    return redis.call('SET', ckey, token, 'EX', expires, 'NX') and 1 or 0
-    end
-    return 0";
-
 pub fn extend_chord_claim(keys: &mut Keys<'_, '_>, given: Given<'_>, reply: &mut Reply<'_>) -> Done {
     let (claim, size, token, seconds) = (given.key(1)?, given.key(2)?, given.arg(1)?, whole(given.arg(2)?)?);
     let is_ours = if holds(keys, claim, token)? {
