@@ -57,6 +57,21 @@ fn a_write_beyond_a_limit_aborts_the_whole_transaction() {
     }
 }
 
+#[test]
+fn a_transaction_that_reads_keys_without_end_is_refused() {
+    let engine = upgraded(&Lab::new(settings()));
+    let work = |tx: &mut Transaction<'_>| {
+        push_in(tx, "list", b"1", 1)?;
+        let mut name = vec![b'k'; 1 << 20];
+        for number in 0..300u32 {
+            name[..4].copy_from_slice(&number.to_le_bytes());
+            assert!(tx.peek(name[..].into()).is_none());
+        }
+        Ok(())
+    };
+    assert_eq!((try_run(&engine, work), engine.stats().items), (Err(ErrorKind::TooLarge), 0));
+}
+
 /// Regression: it had locked nothing, so it ended as if it had only read.
 #[test]
 fn a_transaction_whose_only_write_is_refused_is_aborted() {

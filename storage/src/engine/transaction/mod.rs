@@ -61,7 +61,8 @@ pub enum Aborted<E> {
     Work(E),
     /// There is no room for this many bytes at the moment: wait with [`Engine::ready`], and repeat it.
     NoRoom(usize),
-    /// As [`Engine::put`]; also `TooLarge` if it writes more than four times the longest value, and `NeedsUpgrade`.
+    /// As [`Engine::put`]; also `NeedsUpgrade`, and `TooLarge` if it writes more than four times the longest value or its keys
+    /// take more than 256 MiB.
     Refused(Error),
 }
 
@@ -447,6 +448,11 @@ impl<'e> Transaction<'e> {
         if let Some(place) = self.overlay.find(hash, key) {
             return place;
         }
+        if self.overlay.bytes() + key.bytes.len() > KEYS_BYTES_MAX {
+            let what = || format!("the transaction uses too many keys, keys={}", self.overlay.states.len());
+            self.quota.refusal.get_or_insert_with(|| Error::new(ErrorKind::TooLarge, what()));
+            return self.overlay.spare();
+        }
         let mut state = KeyState::absent(hash, self.core.index.stripe_of(hash));
         let (now, is_flushed) = (self.moment().engine_now(), self.is_flushed(key.namespace));
         if let Some(stripe) = self.locks.take(state.stripe) {
@@ -465,3 +471,6 @@ impl<'e> Transaction<'e> {
 
 /// Bytes of a delete besides its key, and of a step besides its elements.
 const DELETE_OVERHEAD: usize = 16;
+
+/// The most memory for the names and states of the keys of one transaction, which is enough for a million.
+const KEYS_BYTES_MAX: usize = 256 << 20;

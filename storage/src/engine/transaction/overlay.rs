@@ -142,6 +142,7 @@ pub(super) struct Overlay {
     pub names: Vec<u8>,
     /// Indexes of the states behind the first [`LINEAR_MAX`].
     places: HashTable<usize>,
+    spare: Option<usize>,
 }
 
 impl Overlay {
@@ -157,6 +158,22 @@ impl Overlay {
         self.states.push(KeyState { namespace: key.namespace, name: start..self.names.len(), ..state });
         if place >= LINEAR_MAX {
             self.places.insert_unique(self.states[place].hash, place, |place| self.states[*place].hash);
+        }
+        place
+    }
+
+    /// The memory for its keys, without their values.
+    pub(super) fn bytes(&self) -> usize {
+        self.names.len() + self.states.len() * size_of::<KeyState>()
+    }
+
+    /// An absent state that all further keys of a refused transaction share.
+    pub(super) fn spare(&mut self) -> usize {
+        let place = *self.spare.get_or_insert(self.states.len());
+        if place == self.states.len() {
+            self.states.push(KeyState::absent(0, 0));
+        } else {
+            self.states[place] = KeyState::absent(0, 0);
         }
         place
     }
