@@ -1,6 +1,6 @@
 //! Writes the entries of one page to the target, and counts the results.
 
-use std::{borrow::Cow, path::Path};
+use std::{borrow::Cow, mem, path::Path};
 
 use emberkeep_storage::Element;
 
@@ -8,7 +8,7 @@ use super::{
     connection::Trouble,
     state::{Counts, State},
     target::{Entry, Stored, Target, Witness},
-    upload::Upload,
+    upload::{CHANGED, Upload},
 };
 use crate::{node::export::Part, rdb::payload};
 
@@ -18,8 +18,11 @@ pub enum Progress {
     /// No part is written.
     #[default]
     Waiting,
-    /// Some are, with this many bytes.
-    Written(u64),
+    /// Some are, with this many bytes. The last one that was sent has this offset.
+    Written {
+        bytes: u64,
+        sent: u64,
+    },
     Expired,
     /// Its other parts are left out.
     Ended(Stored),
@@ -83,21 +86,23 @@ impl Storing<'_> {
         self.state.unfinished = None;
         match &*self.progress {
             Progress::Waiting | Progress::Expired => self.counts.expired += 1,
-            Progress::Written(bytes) => count(&mut self.counts, db, key, *bytes, &Stored::Copied),
+            Progress::Written { bytes, .. } => count(&mut self.counts, db, key, *bytes, &Stored::Copied),
             Progress::Ended(stored) => count(&mut self.counts, db, key, 0, stored),
         }
         Ok(())
     }
 
     fn upload<'p>(&mut self, part: &'p Part, elements: Vec<Element<'p>>) -> Result<(), Trouble> {
-        let (is_first, before) = match *self.progress {
-            Progress::Waiting if !elements.is_empty() => (true, 0),
-            Progress::Written(bytes) => (false, bytes),
+        let (is_first, before, is_repeated) = match self.progress {
+            Progress::Waiting if !elements.is_empty() => (true, 0, false),
+            Progress::Written { bytes, sent } => {
+                (false, *bytes, mem::replace(sent, part.offset) == part.offset)
+            }
             _ => return Ok(()),
         };
         let claim = Some(Witness::new(part.database, &part.key, None));
         let is_claimed = self.state.unfinished == claim;
-        let upload = Upload { part, elements, is_first, is_claimed, overwrite: self.overwrite };
+        let upload = Upload { part, elements, is_first, is_claimed, is_repeated, overwrite: self.overwrite };
         let stored = match self.target.too_long(&part.key, part.elements.longest() as u64) {
             Some(why) => Stored::Refused(why),
             None if !part.has_more => self.target.upload(&upload, || Ok(()))?,
@@ -107,10 +112,11 @@ impl Storing<'_> {
             })?,
         };
         if stored == Stored::Copied {
-            *self.progress = Progress::Written(before + part.elements.content_len());
+            *self.progress =
+                Progress::Written { bytes: before + part.elements.content_len(), sent: part.offset };
             return Ok(());
         }
-        if is_claimed {
+        if is_claimed && !matches!(&stored, Stored::Refused(why) if why == CHANGED) {
             self.discard()?;
         }
         self.state.unfinished = None;

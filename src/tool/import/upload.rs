@@ -4,7 +4,7 @@
 //! own, even without a state file, and replaces it. A target with `--max-age` shortens that deadline, so the state also *claims*
 //! the key before its first part: a claimed key with any deadline is unfinished.
 //!
-//! A part can be repeated: the length of a list shows whether it is there.
+//! A part can be repeated: the length of a list then shows whether it is there.
 
 use std::{borrow::Cow, thread, time::Instant};
 
@@ -22,6 +22,9 @@ const UNFINISHED: u64 = 250_000_000_000_000;
 /// Nodes show a deadline by their own clocks.
 const DRIFT_MAX: u64 = 30 * 86_400_000;
 
+/// Why a key is incomplete. It is not deleted, as it may hold what a client has written.
+pub const CHANGED: &str = "it was evicted or changed in the target during its copy";
+
 /// One part on its way to the target.
 pub struct Upload<'p> {
     pub part: &'p Part,
@@ -30,6 +33,8 @@ pub struct Upload<'p> {
     /// No earlier part was written.
     pub is_first: bool,
     pub is_claimed: bool,
+    /// It was sent before, and may have arrived.
+    pub is_repeated: bool,
     pub overwrite: bool,
 }
 
@@ -54,24 +59,27 @@ impl Target {
         upload: &Upload<'_>,
         mut claim: impl FnMut() -> Result<(), Trouble>,
     ) -> Result<Stored, Trouble> {
-        let Upload { part, is_first, mut is_claimed, overwrite, .. } = *upload;
+        let Upload { part, is_first, mut is_claimed, mut is_repeated, overwrite, .. } = *upload;
         let is_list = part.elements.data_type() == DataType::List;
-        let changed =
-            || Stored::Refused("it was evicted or changed in the target during its copy".to_owned());
         self.watching(part.database, &part.key, |node, found| {
             if found.exists && !found.is_unfinished(is_claimed) && !(is_first && overwrite) {
                 return Ok(Ok(Stored::AlreadyThere));
             }
             if is_first {
                 claim()?;
-            } else if is_list && found.list_len.checked_sub(part.offset) == Some(part.elements.len() as u64) {
+            } else if is_list
+                && is_repeated
+                && found.list_len.checked_sub(part.offset) == Some(part.elements.len() as u64)
+            {
                 // Only the reply was lost.
                 return Ok(Ok(Stored::Copied));
             } else if !found.exists || is_list && found.list_len != part.offset {
-                return Ok(Ok(changed()));
+                return Ok(Ok(Stored::Refused(CHANGED.to_owned())));
             }
             let tried = node.transact(|connection| upload.stage(connection))?;
-            is_claimed |= tried.as_ref().is_err_and(|why| why.starts_with("TIMEOUT"));
+            if tried.as_ref().is_err_and(|why| why.starts_with("TIMEOUT")) {
+                (is_claimed, is_repeated) = (true, true);
+            }
             Ok(tried)
         })
     }
