@@ -1,7 +1,8 @@
 //! Checks the items of a file, and stores them.
 
 use emberkeep_storage::{
-    Aborted, AckBarrier, Commit, Condition, Engine, ErrorKind, Expiry, Key, PutOutcome, Transaction, Write,
+    Aborted, AckBarrier, Commit, Condition, DataType, Engine, ErrorKind, Expiry, Key, PutOutcome,
+    Transaction, Write,
 };
 
 use super::{Item, Loaded, Part, Record};
@@ -32,6 +33,12 @@ fn write_of<'a>(record: &'a Record<'_>) -> Write<'a> {
     Write { content_type: record.content_type.as_deref(), ..Write::new(&record.value) }
 }
 
+type Shape = Option<(DataType, usize)>;
+
+fn shape_of(tx: &mut Transaction<'_>, key: Key<'_>, data_type: DataType) -> Shape {
+    tx.edit(key, data_type).ok().map(|mut editor| (data_type, editor.view().len()))
+}
+
 /// Stores items one after the other. Waits only for the last commits: the log is in order, so they cover all earlier ones.
 pub(super) struct Storing<'e> {
     engine: &'e Engine,
@@ -40,6 +47,8 @@ pub(super) struct Storing<'e> {
     barrier: AckBarrier,
     /// The collection of which only some parts are stored.
     unfinished: Option<(u16, Vec<u8>)>,
+    /// Its type and length after the last part; `None` if a client has changed them.
+    shape: Shape,
     /// The current collection had expired when it began.
     is_expired: bool,
     /// One of its elements that are stored does not expire, so the key must exist.
@@ -55,6 +64,7 @@ impl<'e> Storing<'e> {
             last: None,
             barrier,
             unfinished: None,
+            shape: None,
             is_expired: false,
             is_lasting: false,
         }
@@ -106,8 +116,8 @@ impl<'e> Storing<'e> {
         let (key, elements) = (Key { namespace, bytes: &part.key }, &part.elements);
         // The deadline comes last, so that the key does not expire between two parts.
         let expiry = (!part.has_more).then(|| deadline.map_or(Expiry::Never, Expiry::At));
-        let must_exist = self.is_lasting;
-        let exists = self.transact(|tx| {
+        let (must_exist, shape) = (self.is_lasting, self.shape);
+        let (exists, shape) = self.transact(|tx| {
             if part.offset == 0 {
                 tx.delete(key);
             } else if must_exist && tx.deadline(key).is_none() {
@@ -115,13 +125,19 @@ impl<'e> Storing<'e> {
                 let what = "a collection was evicted or deleted while it was loaded";
                 return Err(Error::new(Code::CacheFull, format!("{what}, key={key:?}")));
             }
+            let is_ours = part.offset == 0 || shape_of(tx, key, elements.data_type()) == shape;
             let moment = tx.moment();
             elements.add_to(&mut tx.edit(key, elements.data_type()).map_err(Error::from_engine)?, moment);
-            Ok(match expiry {
+            let exists = match expiry {
                 Some(expiry @ Expiry::At(_)) => tx.touch(key, expiry),
                 _ => tx.deadline(key).is_some(),
-            })
+            };
+            Ok((
+                exists,
+                (is_ours && part.has_more).then(|| shape_of(tx, key, elements.data_type())).flatten(),
+            ))
         })?;
+        self.shape = shape;
         self.is_lasting |= elements.iter().any(|element| element.deadline.is_none());
         self.unfinished = expiry.is_none().then(|| (key.namespace, key.bytes.to_vec()));
         if expiry.is_some() {
@@ -142,11 +158,15 @@ impl<'e> Storing<'e> {
         }
     }
 
-    /// After an error: deletes a collection that is incomplete. Returns its name if that fails too.
+    /// After an error: returns the name of the collection that is incomplete. Deletes it, unless a client has written to it.
     pub(super) fn abandon(&mut self) -> Option<String> {
         let (namespace, bytes) = self.unfinished.take()?;
-        let deleted = self.transact(|tx| Ok(tx.delete(Key { namespace, bytes: &bytes })));
-        deleted.is_err().then(|| String::from_utf8_lossy(&bytes).into_owned())
+        if let shape @ Some((data_type, _)) = self.shape {
+            let key = Key { namespace, bytes: &bytes };
+            // The error names the key in either case.
+            self.transact(|tx| Ok(shape_of(tx, key, data_type) == shape && tx.delete(key))).ok();
+        }
+        Some(String::from_utf8_lossy(&bytes).into_owned())
     }
 
     pub(super) fn finish(self) -> Result<Loaded> {
