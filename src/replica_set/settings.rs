@@ -68,11 +68,19 @@ fn follow_flags(stored: &mut Stored, flags: &[Values]) {
     } else if flags.iter().all(|flags| flags.max_bytes.is_none()) {
         stored.max_bytes = None;
     }
-    follow(
-        &mut stored.eviction,
-        flags.iter().filter_map(|flags| flags.eviction.clone()).collect(),
-        String::eq,
-    );
+    let mut policy =
+        stored.eviction.take().map(|old| Chosen { value: ranked(old.value), flag: ranked(old.flag) });
+    follow(&mut policy, policies(flags), PartialEq::eq);
+    stored.eviction = policy.map(|new| Chosen { value: new.value.1, flag: new.flag.1 });
+}
+
+/// Orders policies so that, of two, the one that loses less data is chosen.
+fn ranked(name: String) -> (u8, String) {
+    (Policy::parse(&name).map_or(0, Policy::caution), name)
+}
+
+fn policies(flags: &[Values]) -> Vec<(u8, String)> {
+    flags.iter().filter_map(|flags| flags.eviction.clone()).map(ranked).collect()
 }
 
 fn follow<T: Clone + Ord>(
@@ -105,12 +113,9 @@ fn common<T: Ord>(mut flags: Vec<T>, is_alike: impl Fn(&T, &T) -> bool) -> Optio
 /// What applies while nothing is stored. One member does not decide, also not while another one is down.
 fn common_flags(flags: &[Values]) -> Values {
     let limits = flags.iter().filter_map(|flags| flags.max_bytes).collect();
-    // Of two policies, the one that loses less data.
-    let ranked = |name: String| (Policy::parse(&name).map_or(0, Policy::caution), name);
-    let policies = flags.iter().filter_map(|flags| flags.eviction.clone()).map(ranked);
     Values {
         max_bytes: common(limits, |one, other| is_nearly(*one, *other)),
-        eviction: common(policies.collect(), PartialEq::eq).map(|(_, name)| name),
+        eviction: common(policies(flags), PartialEq::eq).map(|(_, name)| name),
         notifications: None,
     }
 }
@@ -297,6 +302,14 @@ mod tests {
         assert_eq!(common_flags(&[new, old.clone()]), old, "the third one is down");
         let careful = flags(10, "s3fifo");
         assert_eq!(common_flags(&[flags(10, "allkeys-lru"), careful.clone()]), careful);
+    }
+
+    #[test]
+    fn of_two_policies_the_one_that_loses_less_data_is_stored() {
+        let flags = |name: &str| Values { eviction: Some(name.to_owned()), ..Values::default() };
+        let mut stored = Stored::default();
+        follow_flags(&mut stored, &[flags("s3fifo"), flags("noeviction")]);
+        assert_eq!(stored.eviction.unwrap().value, "noeviction");
     }
 
     #[test]
