@@ -1,8 +1,8 @@
 //! Locking transactions, and the single operations that need none. Nothing here waits: each call adds what its result depends on
 //! to a barrier.
 
-pub(crate) use emberkeep_storage::{Aborted, PATCHED_LEN_MIN, Transaction, Waiter, Watch, Write};
-use emberkeep_storage::{Incr, PutOutcome, format::FORMAT_VERSION};
+pub(crate) use emberkeep_storage::{Aborted, Transaction, Waiter, Watch, Write};
+use emberkeep_storage::{Incr, PutOutcome};
 
 use super::{
     AckBarrier, DataType, Entry, IncrOutcome, Key, Node,
@@ -63,10 +63,5 @@ impl Node {
     /// Whether the key has elements that a waiting client is about to take.
     pub(crate) fn is_awaited(&self, key: Key<'_>) -> bool {
         self.engine.is_awaited(key)
-    }
-
-    /// Whether the format of the data set allows collections.
-    pub(crate) fn has_collections(&self) -> bool {
-        self.engine.format_version() > FORMAT_VERSION
     }
 }

@@ -15,7 +15,7 @@ use crate::{
         AckBarrier, Collection, Condition, DataType, Editor, Entry, Expiry, IncrOutcome, Key, Moment,
         UnixMillis, Value,
         error::Error,
-        transaction::{PATCHED_LEN_MIN, Transaction, Write},
+        transaction::{Transaction, Write},
     },
     resp::{
         events::notifications::Event,
@@ -304,15 +304,6 @@ impl<'a, 'n> Keys<'a, 'n> {
         self.tx.patch(self.key(key), patches).map_err(Error::from_engine)?;
         self.event(event, key);
         Ok(())
-    }
-
-    /// Upgrades the format first, if a string of this length would otherwise be logged whole for each patch.
-    pub fn wants_patches(&self, len: usize) -> Done {
-        if len < PATCHED_LEN_MIN || self.shared.node.has_collections() {
-            Ok(())
-        } else {
-            Err(Fail::NeedsUpgrade)
-        }
     }
 
     /// Adds to a counter. An absent one begins with 0. Returns the new value.

@@ -212,7 +212,6 @@ fn run(keys: &mut Keys<'_, '_>, key: &[u8], ops: &[(Field, Op)], reply: &mut Rep
     if patches.is_empty() {
         return Ok(());
     }
-    keys.wants_patches(len)?;
     keys.patch(
         "setbit",
         key,

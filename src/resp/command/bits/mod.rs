@@ -63,7 +63,6 @@ fn setbit(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Don
     let old = stored.unwrap_or(0);
     let new = if on { old | bit } else { old & !bit };
     if stored != Some(new) {
-        // Without `wants_patches`: a command that older releases have must not make them unable to read the data.
         keys.patch("setbit", &args[1], &[(byte, &[new])])?;
     }
     reply.int((old & bit != 0).into());

@@ -83,6 +83,5 @@ fn store(keys: &mut Keys<'_, '_>, key: &[u8], Raised { bytes, patches, .. }: Rai
         keys.event("pfadd", key);
         return Ok(());
     }
-    keys.wants_patches(bytes.len())?;
     keys.patch("pfadd", key, &patches.into_iter().map(|at| (at.start, &bytes[at])).collect::<Vec<_>>())
 }
