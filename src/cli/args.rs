@@ -86,7 +86,7 @@ pub(super) enum Command {
     Snapshot(tool::SnapshotFlags),
     /// Identify a file and check whether it is intact.
     Inspect(tool::InspectFlags),
-    /// Copy the strings of a Redis-compatible server or of a file into a running emberkeep.
+    /// Copy the keys of a Redis-compatible server or of a file into a running emberkeep.
     #[command(long_about = import::ABOUT, after_help = import::EXIT_CODES)]
     Import(ImportFlags),
     /// Copy all keys of a running emberkeep into a dump file of Redis, or into lines of JSON.

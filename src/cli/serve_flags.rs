@@ -207,10 +207,11 @@ struct PeerFlags {
 // How long entries live.
 #[derive(Debug, ClapArgs)]
 struct LifetimeFlags {
-    /// TTL of a value that is written without one, such as 1h [default: for ever]
+    /// TTL of a string that is written without one, such as 1h. Collections get none [default: for ever]
     #[arg(long, value_name = "SPAN", value_parser = units::parse_span)]
     default_ttl: Option<Duration>,
-    /// Maximum TTL of any value, such as 7d; a longer TTL in a request is shortened [default: no limit]
+    /// Maximum TTL of any value, such as 7d; a longer TTL in a request is shortened. A collection, also a queue, expires this long
+    /// after its creation [default: no limit]
     #[arg(long, value_name = "SPAN", value_parser = units::parse_span)]
     max_age: Option<Duration>,
 }

@@ -170,7 +170,8 @@ mod tests {
         for command in TABLE.iter() {
             let reads_or_writes = !matches!(command.group, "connection" | "scripting" | "server")
                 && matches!(command.run, Run::Keys(_));
-            let has_keys = command.keys.0 == 1 && command.group != "transactions"
+            // `OBJECT` also has subcommands without a key.
+            let has_keys = command.keys.0 >= 1 && command.group != "transactions" && command.name != "object"
                 || command.flags.contains(&"movablekeys") && command.group != "scripting";
             assert_eq!(reads_or_writes, has_keys, "{}", command.name);
         }

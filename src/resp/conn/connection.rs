@@ -409,6 +409,8 @@ impl Connection {
         }
         if commands > 0 {
             self.shared.counters.commands.fetch_add(commands, Ordering::Relaxed);
+        }
+        if commands > 0 || matches!(pause, Pause::Again(_)) {
             self.session.show(self.runner.last_command());
         }
         pause

@@ -167,7 +167,9 @@ mod tests {
     #[test]
     fn letters_come_back_in_their_short_form() {
         let (notifications, _) = Notifications::new();
-        for (given, shown) in [("", ""), ("KEA", "AKE"), ("Kg$", "Kg$"), ("Elg", "Eg"), ("Kxe", "Kxe")] {
+        for (given, shown) in
+            [("", ""), ("KEA", "AKE"), ("Kg$", "Kg$"), ("Elg", "Egl"), ("Etg", "Eg"), ("Kxe", "Kxe")]
+        {
             assert!(Notifications::are_letters(given));
             notifications.set_letters(given);
             assert_eq!(notifications.letters(), shown);
