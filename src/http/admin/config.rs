@@ -50,7 +50,7 @@ pub(crate) async fn patch(State(app): Shared, by: Extension<Pass>, request: Requ
 fn config(app: &App) -> Value {
     let settings = app.node.settings();
     json!({
-        "eviction": app.node.policy().name(),
+        "eviction": policy_name(app.node.eviction()),
         "eviction_at_start": policy_name(settings.eviction),
         "eviction_scope": app.node.policy().scope_name(),
         "max_bytes": app.node.stats().max_bytes,

@@ -176,5 +176,6 @@ fn after_the_repair_of_any_block_a_key_in_parts_is_exact_or_missing_and_the_plan
         assert_eq!(engine.recovery().snapshot_entries, plan.kept);
         lost.push(gone.join(" "));
     }
-    assert_eq!(lost, ["first list", "list", "hash list", "hash", "hash last"]);
+    // A part is a little shorter than a block, so two of them share one.
+    assert_eq!(lost, ["first list", "hash list", "hash", "last"]);
 }

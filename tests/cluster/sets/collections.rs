@@ -16,8 +16,8 @@ use crate::{
 const LEN: u64 = 5_000;
 /// Elements that are compared at once.
 const PAGE: usize = 100;
-/// One of the slots of these two lists moves: 12182 and 5061.
-const LISTS: [&str; 2] = ["foo", "bar"];
+/// One of the slots of these two lists moves: 12182 and 4813.
+const LISTS: [&str; 2] = ["foo", "baz"];
 
 fn element(number: u64) -> String {
     format!("{number:0>200}")
