@@ -85,19 +85,20 @@ fn the_first_refused_command_of_each_kind_names_its_client() {
     let mut client = connect(redis(&mut server)).unwrap();
     client.command(&["CLIENT", "SETNAME", "web\"7"]).unwrap();
     for _ in 0..3 {
-        for words in [&["HSET", "secret", "f", "v"][..], &["secretnonsense"], &["EVAL", "return secret", "0"]]
+        for words in
+            [&["XADD", "secret", "*", "f", "v"][..], &["secretnonsense"], &["EVAL", "return secret", "0"]]
         {
             client.command(words).unwrap();
         }
         client.command(&["othernonsense"]).unwrap();
     }
     // It is logged last, so the others are there by then.
-    client.command(&["LPUSH", "secret", "v"]).unwrap();
-    let refused = logged(&server, |line| line["refused"] == "lpush");
+    client.command(&["XLEN", "secret"]).unwrap();
+    let refused = logged(&server, |line| line["refused"] == "xlen");
     assert_eq!(refused["client_name"], "web\"7");
     assert!(refused["client"].as_str().unwrap().starts_with("127.0.0.1:"), "{refused}");
     let kinds: Vec<_> = log(&server).iter().filter_map(|line| Some(line.get("refused")?.clone())).collect();
-    assert_eq!(kinds, ["hset", "unknown command", "unknown script", "lpush"]);
+    assert_eq!(kinds, ["xadd", "unknown command", "unknown script", "xlen"]);
     assert!(!server.output().contains("secret"), "{}", server.output());
 }
 
