@@ -59,15 +59,15 @@ const KNOWN: &[(&str, Rule)] = &[
             && ["\"embstr\"", "\"int\""].contains(&&*ours.to_string())
             && theirs.to_string() == "\"raw\""
     }),
-    ("a watched key that was created and deleted again is unchanged, so EXEC runs", |args, ours, theirs| {
-        named(args, "EXEC") && ours.is_array() && matches!(theirs, Value::Nil | Value::NilArray)
-    }),
     (
-        "BITCOUNT follows Valkey 9: the end is optional, and the range is checked even if the key is absent",
+        "BITCOUNT follows Valkey 9: the end is optional and checked after the unit, and the range is checked even if the key is absent",
         |args, ours, theirs| {
             named(args, "BITCOUNT")
                 && (args.len() > 2 && ours.is_error() && *theirs == Value::Int(0)
-                    || args.len() == 3 && theirs.to_string() == "-ERR syntax error")
+                    || args.len() == 3 && theirs.to_string() == "-ERR syntax error"
+                    || args.len() == 5
+                        && ours.to_string() == "-ERR syntax error"
+                        && theirs.to_string().starts_with("-ERR value is not an integer"))
         },
     ),
     ("the version of RDB in a payload is that of 7.2", |args, ours, theirs| {
