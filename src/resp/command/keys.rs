@@ -25,7 +25,7 @@ use crate::{
     },
 };
 
-/// What a transaction contains.
+/// The commands that share a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mode {
     /// One command that reads one key.
@@ -258,9 +258,13 @@ impl<'a, 'n> Keys<'a, 'n> {
         }
     }
 
+    fn write(&mut self, key: &[u8], value: &[u8], deadline: Option<UnixMillis>) {
+        self.tx.put(self.key(key), &Write { expiry: self.expiry(deadline), ..Write::new(value) });
+    }
+
     /// Writes a string, whatever the key held.
     pub fn set(&mut self, key: &[u8], value: &[u8], deadline: Option<UnixMillis>) {
-        self.tx.put(self.key(key), &Write { expiry: self.expiry(deadline), ..Write::new(value) });
+        self.write(key, value, deadline);
         self.set_events(key, deadline);
     }
 
@@ -271,9 +275,9 @@ impl<'a, 'n> Keys<'a, 'n> {
         }
     }
 
-    /// The same, with an event of another name.
+    /// As [`set`](Self::set), but publishes only `event`.
     pub fn put(&mut self, event: &'static str, key: &[u8], value: &[u8], deadline: Option<UnixMillis>) {
-        self.tx.put(self.key(key), &Write { expiry: self.expiry(deadline), ..Write::new(value) });
+        self.write(key, value, deadline);
         self.event(event, key);
     }
 
