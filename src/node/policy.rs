@@ -20,7 +20,7 @@ const OF_REDIS: [(&str, Policy); 7] = [
     ("volatile-ttl", Policy { eviction: Eviction::Ttl, scope: Scope::Volatile }),
 ];
 
-/// What a name of `--eviction` selects: the order of eviction, and the entries that it applies to.
+/// A value of `--eviction`: the order of eviction, and the entries that it applies to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Policy {
     pub eviction: Eviction,

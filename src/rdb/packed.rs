@@ -33,7 +33,7 @@ pub(super) struct Packed {
     place: Place,
 }
 
-/// What the header says, and how far the entries are read. Its methods return `None` for damage.
+/// The fields of the header, and the position of the reader. Its methods return `None` for damage.
 #[derive(Debug, Default)]
 struct Place {
     /// The offsets of the next entry and of the one before it.

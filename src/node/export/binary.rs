@@ -34,7 +34,7 @@ use crate::{
     node::error::{Code, Error, Result},
 };
 
-/// What a file may hold.
+/// The version of a file, which decides whether it may hold collections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Version {
     Strings = 1,

@@ -12,7 +12,7 @@ use emberkeep_storage::{DataType, Editor, Element, Moment, UnixMillis, limits::D
 
 /// The size of a part. One transaction takes several times as much, whatever the settings.
 pub(super) const PART_BYTES: usize = 512 << 10;
-/// What an element counts in a part besides its bytes: more than it takes in the log, in a command or in JSON.
+/// Bytes that a part counts for each element besides its content: more than the element needs in the log, in a command or in JSON.
 const ELEMENT_OVERHEAD: usize = 64;
 
 /// A sequence of elements. Their deadlines are by the system clock.

@@ -81,7 +81,7 @@ struct Object<'a> {
 /// Writes a record as one JSON object, without the end of the line.
 ///
 /// # Errors
-/// What `out` reports.
+/// The errors of `out`.
 pub fn write_line(out: &mut impl Write, record: &Record<'_>) -> io::Result<()> {
     let (value, value64) = fields(&record.value);
     let content_type = record.content_type.as_deref().map(Cow::Borrowed);

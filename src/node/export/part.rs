@@ -4,7 +4,7 @@ use emberkeep_storage::{DataType, UnixMillis};
 
 use super::{Elements, Record};
 
-/// What a file consists of.
+/// One item of a file: a string, or a part of a collection.
 #[derive(Debug)]
 pub(crate) enum Item<'a> {
     String(Record<'a>),

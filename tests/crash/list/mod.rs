@@ -30,7 +30,7 @@ use crate::{
 };
 
 const CLIENTS: u64 = 5;
-/// Replies before and after each fault.
+/// The number of replies that the test awaits on each side of a fault.
 const REPLIES: usize = 150;
 
 /// What the clients share in one round.
