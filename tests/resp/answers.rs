@@ -357,3 +357,14 @@ fn info_has_the_fields_that_clients_look_at() {
 fn without_a_log_there_are_no_snapshots_and_nothing_claims_otherwise() {
     answers(&[("SAVE", "-ERR this engine keeps nothing…"), ("BGSAVE", "-ERR this server keeps nothing…")]);
 }
+
+#[test]
+fn a_key_whose_deadline_has_passed_when_it_is_set_is_never_counted() {
+    let server = Server::with(&["--memory-only"]);
+    let mut client = server.connect();
+    // Often, because the background expiry may remove such a key in time.
+    for line in ["SET k v PXAT 1", "SET k v NX EXAT 1", "SET k v GET PXAT 1"].repeat(20) {
+        assert!(!client.say(line).is_error());
+        assert_eq!(client.say("DBSIZE").int(), 0, "{line}");
+    }
+}

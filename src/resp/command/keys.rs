@@ -197,7 +197,7 @@ impl<'a, 'n> Keys<'a, 'n> {
         deadline: Option<UnixMillis>,
         condition: Condition<'_>,
     ) -> Result<bool, Fail> {
-        if self.mode == Mode::Multi {
+        if self.mode == Mode::Multi || self.has_passed(deadline) {
             let holds = condition.holds(self.exists(key).then_some(0));
             if holds {
                 self.set(key, value, deadline);
@@ -262,10 +262,19 @@ impl<'a, 'n> Keys<'a, 'n> {
         self.tx.put(self.key(key), &Write { expiry: self.expiry(deadline), ..Write::new(value) });
     }
 
-    /// Writes a string, whatever the key held.
+    /// Writes a string, whatever the key held. A deadline in the past deletes the key.
     pub fn set(&mut self, key: &[u8], value: &[u8], deadline: Option<UnixMillis>) {
-        self.write(key, value, deadline);
-        self.set_events(key, deadline);
+        if self.has_passed(deadline) {
+            self.delete(key);
+        } else {
+            self.write(key, value, deadline);
+            self.set_events(key, deadline);
+        }
+    }
+
+    #[inline]
+    fn has_passed(&self, deadline: Option<UnixMillis>) -> bool {
+        deadline.is_some_and(|at| at <= self.now())
     }
 
     fn set_events(&mut self, key: &[u8], deadline: Option<UnixMillis>) {
@@ -339,7 +348,7 @@ impl<'a, 'n> Keys<'a, 'n> {
         let was_there = self.tx.touch(self.key(key), self.expiry(deadline));
         let event = match deadline {
             None => "persist",
-            Some(at) if at <= self.now() => "del",
+            Some(_) if self.has_passed(deadline) => "del",
             Some(_) => "expire",
         };
         if was_there {
