@@ -41,7 +41,7 @@ fn volatile_ttl_evicts_no_key_without_a_ttl_even_at_a_start() {
 #[test]
 fn each_name_evicts_the_kinds_of_keys_that_it_stands_for() {
     let (_node, mut redis) = start("noeviction");
-    // The name, what Redis clients are told, and whether a string and a list without a TTL stay.
+    // The name, what `INFO` reports, and whether a string and a list without a TTL stay.
     for (name, reported, stay) in [
         ("lru", "allkeys-lru", [0, 1]),
         ("ttl", "allkeys-lru", [0, 1]),
@@ -52,7 +52,9 @@ fn each_name_evicts_the_kinds_of_keys_that_it_stands_for() {
     ] {
         redis.say("FLUSHALL");
         assert_eq!(redis.run(&["CONFIG", "SET", "maxmemory-policy", name]).text(), "OK");
-        assert_eq!(redis.say("CONFIG GET maxmemory-policy").items()[1].text(), reported);
+        // Writing back what was read changes nothing.
+        let read = redis.say("CONFIG GET maxmemory-policy").items()[1].text();
+        assert_eq!(redis.run(&["CONFIG", "SET", "maxmemory-policy", &read]).text(), "OK");
         let info = redis.say("INFO memory").text();
         assert!(info.contains(&format!("maxmemory_policy:{reported}\r")), "{info}");
         redis.say("SET string 1");

@@ -95,7 +95,8 @@ fn all(shared: &Shared) -> Vec<(&'static str, String)> {
         ("latency-monitor-threshold", shared.latency.threshold_millis().to_string()),
         ("maxclients", shared.settings.connections_max.to_string()),
         ("maxmemory", shared.node.stats().max_bytes.unwrap_or(0).to_string()),
-        ("maxmemory-policy", shared.node.policy().redis_name().to_owned()),
+        // The exact name: tools write back what they have read, and `allkeys-*` would make queues evictable.
+        ("maxmemory-policy", shared.node.policy().name().to_owned()),
         ("notify-keyspace-events", shared.notifications.letters()),
         ("port", shared.address.port().to_string()),
         ("proto-max-bulk-len", settings.max_value_bytes.to_string()),
