@@ -3,14 +3,16 @@
 use std::{
     path::{Path, PathBuf},
     process::ExitCode,
+    sync::Arc,
 };
 
 use clap::{Args, Subcommand};
 use emberkeep_client::Address;
-use emberkeep_storage::{Components, Settings, holds_data, vfs::os::OsVfs};
+use emberkeep_storage::{Components, Settings, holds_data, vfs::Vfs, vfs::os::OsVfs};
 
 use super::{exit::Failed, node::print};
 use crate::{
+    node::role::Decision,
     node::{
         error::{Code, Error, Result},
         role::origin::Origin,
@@ -167,6 +169,14 @@ pub(super) fn run(flags: ClusterFlags) -> Result<ExitCode, Failed> {
 fn mark(data_dir: &Path, origin: &Origin, effect: &str) -> Result<String> {
     if !holds_data(&OsVfs, data_dir).map_err(Error::from_engine)? {
         return Err(Error::invalid(format!("this is not a data directory, dir={}", data_dir.display())));
+    }
+    let vfs: Arc<dyn Vfs> = Arc::new(OsVfs);
+    if Origin::find(&vfs, data_dir, None)? == Origin::repaired()
+        && Decision::load(&*vfs, data_dir)?.is_follower()
+    {
+        let what = "a repair has given up keys of this directory, so it stays detached: start the node with an empty one. If no \
+                    other node has the data, first run `cluster recover` on a member, or delete the file ROLE of a replica";
+        return Err(Error::invalid(format!("{what}, dir={}", data_dir.display())));
     }
     origin.save(&OsVfs, data_dir, None)?;
     Ok(format!("{} is {effect}\n", data_dir.display()))

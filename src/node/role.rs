@@ -156,9 +156,14 @@ impl Decision {
         Some((*id, set.as_ref()?.members.get(id)?.http.parse().ok()?))
     }
 
+    /// Whether the directory is that of a replica or of a member.
+    pub(crate) fn is_follower(&self) -> bool {
+        self.follows.is_some() || self.member().is_some()
+    }
+
     /// Whether the directory is or was that of a replica, or is that of a member.
     pub(crate) fn has_followed(&self) -> bool {
-        self.follows.is_some() || self.left.is_some() || self.member().is_some()
+        self.is_follower() || self.left.is_some()
     }
 
     /// The primary to follow. `flag` is the address in `--replica-of`.

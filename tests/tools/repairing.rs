@@ -97,6 +97,29 @@ fn of_a_damaged_snapshot_that_is_needed_the_sound_entries_are_repaired_and_serve
 }
 
 #[test]
+fn a_replica_that_has_lost_keys_in_a_repair_stays_away_from_other_nodes() {
+    let place = with_a_damaged_snapshot("1MiB");
+    let mut primary = Process::serve(&place.data_dir().with_file_name("primary"), &[]);
+    let role = place.data_dir().join("ROLE");
+    fs::write(&role, format!(r#"{{"follows":"http://{}"}}"#, primary.address().unwrap())).unwrap();
+    place.tool(&["wal", "repair"]).is(6, &["start it with an empty directory instead"]);
+    place.tool(&["wal", "repair", "--yes"]).is(0, &["detaches it"]);
+    for command in ["attach", "detach"] {
+        place.tool(&["cluster", command]).is(2, &["stays detached"]);
+    }
+    let mut replica = Process::serve(&place.data_dir(), &[]);
+    assert_eq!(request(&mut replica, "GET", "/readyz", b"").0, 503);
+    let health = String::from_utf8(request(&mut replica, "GET", "/health", b"").1).unwrap();
+    assert!(health.contains("a repair has given up some of its keys"), "{health}");
+    replica.kill();
+
+    // It is the last copy.
+    fs::remove_file(role).unwrap();
+    place.tool(&["cluster", "attach"]).is(0, &["attached"]);
+    assert_eq!(request(&mut place.serve(), "PUT", "/v1/keys/new", b"value").0, 201);
+}
+
+#[test]
 fn what_a_repair_does_is_there_as_json() {
     let place = Place::stopped();
     let (segment, at) = place.find("secret-0-5");

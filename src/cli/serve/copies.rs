@@ -62,9 +62,8 @@ impl Startup<'_> {
         let found = Origin::find(&self.vfs, dir, self.socket().as_deref())?;
         let is_copy = found != Origin::Original;
         let origin = self.origin(found, &decision)?;
-        let follows = decision.follows.is_some()
-            || decision.member().is_some()
-            || Ledger::exists(&*self.vfs, dir).map_err(Error::from_engine)?;
+        let follows =
+            decision.is_follower() || Ledger::exists(&*self.vfs, dir).map_err(Error::from_engine)?;
         let founds_set = !follows
             && !peers.members.is_empty()
             && holds_data(&*self.vfs, dir).map_err(Error::from_engine)?;
@@ -124,11 +123,12 @@ impl Startup<'_> {
         if self.settings.peers.replica_of.is_some()
             && !decision.has_followed()
             && origin != Origin::by_operator()
+            && origin != Origin::repaired()
         {
             return Ok(Origin::Original);
         }
-        let follows = decision.follows.is_some() || decision.member().is_some();
-        let origin = if follows && origin == Origin::Attached { Origin::Original } else { origin };
+        let origin =
+            if decision.is_follower() && origin == Origin::Attached { Origin::Original } else { origin };
         Ok(match (origin, decision.member()) {
             (Origin::Original | Origin::Copied, Some((_, at))) if is_own(&at, self.http) => Origin::Original,
             (Origin::Original, Some((id, at))) if self.member_answers(id, &at)? => {

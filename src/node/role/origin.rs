@@ -78,6 +78,11 @@ impl Origin {
         Origin::Detached("its directory was restored from a backup".to_owned())
     }
 
+    /// The mark of a follower that lacks keys of its primary. Its text is stored, so it must not change.
+    pub(crate) fn repaired() -> Origin {
+        Origin::Detached("a repair has given up some of its keys".to_owned())
+    }
+
     /// The mark of `cluster detach`, which no flag overrides. Its text is stored, so it must not change.
     pub(crate) fn by_operator() -> Origin {
         Origin::Detached("`cluster detach` was run on its directory".to_owned())

@@ -12,13 +12,20 @@ use serde_json::{Map, Value, json};
 use super::{
     BEYOND_REPAIR, DAMAGED, SOUND, TORN, Tool,
     log::{check_lines, code_of, error_json},
-    text,
+    say, text,
 };
-use crate::node::error::{Error, Result};
+use crate::node::{
+    error::{Error, Result},
+    role::{Decision, origin::Origin},
+};
 
 /// Number of lost changes that the text lists. It only counts the others; JSON has them.
 const SHOWN: usize = 20;
 const GIVEN_UP: &str = "the data that was given up is";
+const OF_A_FOLLOWER: &str = "this node follows others, which should have all keys: start it with an empty directory instead. \
+    The repair detaches it, so that it neither follows nor votes without those keys";
+const OF_A_PRIMARY: &str = "this node has had replicas, which may have all keys: promote one of them instead. To keep this \
+    primary, start its replicas with empty directories";
 
 impl Tool<'_> {
     /// `wal repair`. Without `yes` it only reports, and changes nothing.
@@ -51,6 +58,13 @@ impl Tool<'_> {
     }
 
     fn repair_snapshot(&mut self, exclusive: Exclusive, plan: &SnapshotPlan, yes: bool) -> Result<u8> {
+        let decision = Decision::load(&*self.vfs, &self.data_dir)?;
+        let detaches = plan.lost > 0 && decision.is_follower();
+        // Its log still continues that of its primary, so nothing else would show that keys are missing. Elected, it would lose
+        // them for all nodes.
+        if yes && detaches {
+            Origin::repaired().save(&*self.vfs, &self.data_dir, None)?;
+        }
         let repair = || exclusive.repair_snapshot(plan, self.clock.wall()).map_err(Error::from_engine);
         let quarantine = if yes { Some(repair()?) } else { None };
         drop(exclusive);
@@ -58,6 +72,11 @@ impl Tool<'_> {
             || snapshot_json(plan, quarantine.as_deref()),
             || snapshot_lines(plan, quarantine.as_deref()),
         )?;
+        if detaches {
+            say(OF_A_FOLLOWER);
+        } else if plan.lost > 0 && !decision.replicas.is_empty() {
+            say(OF_A_PRIMARY);
+        }
         if yes { self.afterwards() } else { Ok(DAMAGED) }
     }
 
