@@ -103,8 +103,12 @@ impl Node {
 
     /// Marks the directory of this node, and asks no other.
     pub(crate) async fn mark_format(&self) -> Result<()> {
-        let engine = self.engine.clone();
-        run_blocking(move || engine.upgrade_format().map_err(Error::from_engine)).await
+        let (engine, before) = (self.engine.clone(), self.format_version());
+        run_blocking(move || engine.upgrade_format().map_err(Error::from_engine)).await?;
+        if self.format_version() > before {
+            tracing::info!(version = self.format_version(), "the format of the data directory was upgraded");
+        }
+        Ok(())
     }
 }
 

@@ -46,7 +46,6 @@ impl Core {
         let mut store = self.lock_manifest()?;
         if store.current().features & COLLECTIONS == 0 {
             self.record(&mut store, |manifest| manifest.features |= COLLECTIONS)?;
-            tracing::info!(version = FORMAT_VERSION_MAX, "the format of the data directory was upgraded");
         }
         self.is_upgraded.store(true, Ordering::Release);
         Ok(())
