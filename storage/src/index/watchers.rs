@@ -54,9 +54,13 @@ pub(crate) enum Interest {
 struct Watched {
     hash: u32,
     key: Blob,
-    /// The oldest first.
-    signals: VecDeque<(Interest, Arc<Signal>)>,
+    watchers: Signals,
+    /// Apart, so that a push does not visit every idle worker of its queue.
+    waiters: Signals,
 }
+
+/// The oldest first.
+type Signals = VecDeque<(Interest, Arc<Signal>)>;
 
 /// The watched keys of one stripe. `hash` is the half that an entry keeps.
 #[derive(Debug, Default)]
@@ -71,42 +75,47 @@ impl Watchers {
         let hash = kept(hash);
         let entry =
             self.0.entry(spread(hash), |watched| watched.key.key() == key, |watched| spread(watched.hash));
-        let new = || Watched { hash, key: Blob::bare(key), signals: VecDeque::new() };
-        entry.or_insert_with(new).into_mut().signals.push_back((interest, signal));
+        let new =
+            || Watched { hash, key: Blob::bare(key), watchers: Signals::new(), waiters: Signals::new() };
+        let Watched { watchers, waiters, .. } = entry.or_insert_with(new).into_mut();
+        if matches!(interest, Interest::Elements(_)) { waiters } else { watchers }
+            .push_back((interest, signal));
     }
 
     pub(crate) fn remove(&mut self, hash: u64, key: Key<'_>, signal: &Arc<Signal>) {
         let Ok(mut entry) = self.0.find_entry(spread(kept(hash)), |watched| watched.key.key() == key) else {
             return;
         };
-        let signals = &mut entry.get_mut().signals;
-        if let Some(at) = signals.iter().position(|(_, other)| Arc::ptr_eq(other, signal)) {
-            signals.remove(at);
+        let Watched { watchers, waiters, .. } = entry.get_mut();
+        for signals in [&mut *watchers, &mut *waiters] {
+            if let Some(at) = signals.iter().position(|(_, other)| Arc::ptr_eq(other, signal)) {
+                signals.remove(at);
+            }
         }
-        if signals.is_empty() {
+        if watchers.is_empty() && waiters.is_empty() {
             entry.remove();
         }
     }
 
-    fn of(&self, hash: u32, key: Key<'_>) -> impl Iterator<Item = &(Interest, Arc<Signal>)> {
-        self.0
-            .find(spread(hash), |watched| watched.key.key() == key)
-            .into_iter()
-            .flat_map(|watched| &watched.signals)
+    fn of(&self, hash: u32, key: Key<'_>) -> Option<&Watched> {
+        self.0.find(spread(hash), |watched| watched.key.key() == key)
+    }
+
+    fn watchers(&self, hash: u32, key: Key<'_>) -> impl Iterator<Item = &(Interest, Arc<Signal>)> {
+        self.of(hash, key).into_iter().flat_map(|watched| &watched.watchers)
     }
 
     /// The key was written, and has this value.
     pub(super) fn written(&self, hash: u32, blob: &Blob) {
-        let watchers =
-            self.of(hash, blob.key()).filter(|(interest, _)| !matches!(interest, Interest::Elements(_)));
-        watchers.for_each(|(_, signal)| signal.raise());
+        self.watchers(hash, blob.key()).for_each(|(_, signal)| signal.raise());
         self.wake_oldest(hash.into(), blob);
     }
 
     /// The client that has waited longest for the elements of this value.
     pub(crate) fn oldest(&self, hash: u64, blob: &Blob) -> Option<&Signal> {
         let wanted = Interest::Elements(blob.data_type()?);
-        self.of(kept(hash), blob.key()).find(|(interest, _)| *interest == wanted).map(|(_, signal)| &**signal)
+        let mut waiters = self.of(kept(hash), blob.key())?.waiters.iter();
+        waiters.find(|(interest, _)| *interest == wanted).map(|(_, signal)| &**signal)
     }
 
     /// Wakes that client.
@@ -116,7 +125,7 @@ impl Watchers {
 
     /// The key is removed.
     pub(super) fn removed(&self, hash: u32, key: Key<'_>) {
-        self.of(hash, key)
+        self.watchers(hash, key)
             .filter(|(interest, _)| *interest == Interest::Changes)
             .for_each(|(_, signal)| signal.raise());
     }
