@@ -269,15 +269,14 @@ groups:
           action: Raise --max-memory, or write less that is read only once.
           runbook: docs/production.md#emberkeepevictionstorm-entries-leave-within-minutes
 
-      # Only for `--eviction noeviction`: any other cache is full on purpose.
+      # A cache of evictable entries is full on purpose.
       - alert: EmberkeepNearlyFull
         expr: |
-          emberkeep_memory_bytes{kind="entries"} / ignoring (kind) emberkeep_memory_limit_bytes > 0.9
-          and on (job, instance) emberkeep_evictions_total{policy="noeviction"}
+          emberkeep_memory_unevictable_bytes / emberkeep_memory_limit_bytes > 0.9
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} is {{ $value | humanizePercentage }} full and evicts nothing: it will refuse writes"
+          summary: "{{ $labels.instance }} is {{ $value | humanizePercentage }} full of entries that it cannot evict: it will refuse writes"
           action: Raise --max-memory, or delete entries.
           runbook: docs/production.md#emberkeepnearlyfull-a-store-without-eviction-fills-up
 

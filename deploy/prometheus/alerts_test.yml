@@ -350,12 +350,10 @@ tests:
   - name: EmberkeepNearlyFull
     interval: 1m
     input_series:
-      - { series: 'emberkeep_memory_bytes{job="emberkeep", instance="a store", kind="entries"}', values: '95x30' }
+      - { series: 'emberkeep_memory_unevictable_bytes{job="emberkeep", instance="a store"}', values: '95x30' }
       - { series: 'emberkeep_memory_limit_bytes{job="emberkeep", instance="a store"}', values: '100x30' }
-      - { series: 'emberkeep_evictions_total{job="emberkeep", instance="a store", policy="noeviction", reason="bytes"}', values: '0x30' }
-      - { series: 'emberkeep_memory_bytes{job="emberkeep", instance="a cache", kind="entries"}', values: '100x30' }
+      - { series: 'emberkeep_memory_unevictable_bytes{job="emberkeep", instance="a cache"}', values: '50x30' }
       - { series: 'emberkeep_memory_limit_bytes{job="emberkeep", instance="a cache"}', values: '100x30' }
-      - { series: 'emberkeep_evictions_total{job="emberkeep", instance="a cache", policy="s3fifo", reason="bytes"}', values: '0x30' }
     promql_expr_test:
       - <<: *firing
         exp_samples: [{ labels: '{alertname="EmberkeepNearlyFull", instance="a store"}', value: 1 }]

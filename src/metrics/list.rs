@@ -57,6 +57,7 @@ metrics! {
         out.with(["log_buffers"], from.stats.log_buffer_bytes);
     };
     Gauge "memory_limit_bytes" [] "Memory limit for entries, if there is one.", |from, out| if let Some(limit) = from.stats.max_bytes { out.put(limit) };
+    Gauge "memory_unevictable_bytes" [] "Memory of the entries that the eviction policy keeps. When it reaches the limit, writes are refused.", |from, out| out.put(from.node.unevictable_bytes(&from.stats));
     Counter "evictions_total" ["policy" "reason"] "Entries removed to make room, by eviction policy and by the limit that was reached: bytes, items, or start if the data did not fit when it was loaded.", |from, out| {
         let policies = Eviction::ALL.into_iter().chain([Eviction::Custom]);
         for (policy, limit) in policies.flat_map(|policy| Limit::ALL.map(|limit| (policy, limit))) {

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use emberkeep_storage::{Fsync, Role, ScrubStats};
+use emberkeep_storage::{Eviction, Fsync, Role, ScrubStats, Stats};
 
 use super::{Node, error::Code, replication::Link};
 
@@ -64,11 +64,29 @@ impl Node {
             false => ("snapshot", Status::Ok, format!("recent enough, {behind}")),
         };
         let mut checks = vec![log, disk, snapshot, scrub(&stats.scrub), serving];
+        checks.extend(self.memory_check(&stats));
         checks.extend(self.following());
         checks.extend(view.checks());
         checks.extend(self.cluster_check());
         let status = checks.iter().map(|check| check.1).max_by_key(|c| *c as u8).unwrap_or(Status::Ok);
         Health { status, checks }
+    }
+
+    /// Bytes of the entries that the eviction policy never removes.
+    pub(crate) fn unevictable_bytes(&self, stats: &Stats) -> u64 {
+        match self.eviction() {
+            Eviction::NoEviction => stats.bytes.saturating_sub(stats.tombstone_bytes),
+            _ => self.engine.protected_bytes(),
+        }
+    }
+
+    /// Warns when those entries take nine tenths of the limit.
+    fn memory_check(&self, stats: &Stats) -> Option<(&'static str, Status, String)> {
+        let max = stats.max_bytes?;
+        let is_much = |bytes: &u64| *bytes > max / 10 * 9;
+        let bytes = is_much(&stats.bytes).then(|| self.unevictable_bytes(stats)).filter(is_much)?;
+        let what = "nearly full of entries that the eviction policy keeps: writes are refused at the limit";
+        Some(("memory", Status::Warn, format!("{what}, bytes={bytes} max={max}")))
     }
 }
 

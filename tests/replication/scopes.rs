@@ -39,6 +39,17 @@ fn volatile_ttl_evicts_no_key_without_a_ttl_even_at_a_start() {
 }
 
 #[test]
+fn health_warns_when_queues_fill_the_cache_but_not_when_strings_do() {
+    let (mut node, mut redis) = start("s3fifo");
+    assert_eq!(flood(&mut redis, "cached", &[]), 100);
+    assert!(!node.health().contains("nearly full"));
+    while !redis.run(&["LPUSH", "jobs", &"j".repeat(10_000)]).is_error() {}
+    assert!(node.health().contains("nearly full"), "{}", node.health());
+    redis.say("DEL jobs");
+    assert!(!node.health().contains("nearly full"));
+}
+
+#[test]
 fn each_name_evicts_the_kinds_of_keys_that_it_stands_for() {
     let (_node, mut redis) = start("noeviction");
     // The name, what `INFO` reports, and whether a string and a list without a TTL stay.

@@ -88,6 +88,13 @@ impl Engine {
     }
 }
 
+impl Engine {
+    /// Bytes of the entries that the [scope](crate::Scope) of eviction keeps. Locks each stripe for a moment.
+    pub fn protected_bytes(&self) -> u64 {
+        self.core.protected_bytes()
+    }
+}
+
 impl Core {
     pub(crate) fn stats(&self) -> Stats {
         let count = |counter: &AtomicU64| counter.load(Ordering::Relaxed);

@@ -123,13 +123,8 @@ impl Core {
     pub(crate) fn evict_elsewhere(&self, own: usize, need: Need) -> Result<()> {
         self.check_fits(need)?;
         // A large write that cannot fit beside the protected entries must not evict all others first.
-        let protected = || {
-            (0..self.index.stripe_count())
-                .map(|stripe| self.index.lock(stripe).protected_bytes())
-                .sum::<u64>()
-        };
         if self.index.lock(own).never_evicts()
-            || need.bytes >= LARGE_NEED && !self.index.budget().holds(need.bytes + protected(), 0)
+            || need.bytes >= LARGE_NEED && !self.index.budget().holds(need.bytes + self.protected_bytes(), 0)
         {
             return self.expire_for_room(need);
         }
@@ -158,6 +153,10 @@ impl Core {
         // Tombstones take up room until their removals are durable, or other writers used the freed space.
         self.wal.ask(self.wal.appended(), Level::Disk);
         Err(Error::new(ErrorKind::Overloaded, "the cache has no room until the next sync"))
+    }
+
+    pub(crate) fn protected_bytes(&self) -> u64 {
+        (0..self.index.stripe_count()).map(|stripe| self.index.lock(stripe).protected_bytes()).sum()
     }
 
     /// Evicts entries until the cache is within its limits.
