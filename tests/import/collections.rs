@@ -12,9 +12,12 @@ use std::{
 };
 
 use super::{Said, files::emberkeep};
-use crate::resp::{
-    fixture::Server,
-    wire::{Value, ValueExt},
+use crate::{
+    resp::{
+        fixture::Server,
+        wire::{Value, ValueExt},
+    },
+    support::wait::eventually,
 };
 
 const END: i64 = 4_102_444_800_123;
@@ -133,6 +136,21 @@ fn the_next_run_replaces_an_unfinished_list_even_without_its_state() {
         assert_eq!(target.connect().say("TTL jobs").int(), -1);
         target.connect().say("FLUSHALL");
     }
+}
+
+#[test]
+fn a_list_that_a_client_changes_during_its_copy_is_reported_and_not_deleted() {
+    let (place, target) = (Place::new(), Server::with(&["--memory-only"]));
+    let relay = Relay::start(target.address, 700_000, false);
+    let import = format!("import all.rdb --to {}", relay.address);
+    thread::scope(|scope| {
+        let importing = scope.spawn(|| place.run(&import));
+        eventually(|| target.connect().say("LLEN jobs").int() > 0 && relay.bytes_left.load(SeqCst) < 0);
+        target.connect().say("RPUSH jobs theirs");
+        relay.bytes_left.store(i64::MAX, SeqCst);
+        importing.join().unwrap().is(1, &["changed in the target"]);
+    });
+    assert_eq!(target.connect().say("LINDEX jobs -1").text(), "theirs");
 }
 
 #[test]

@@ -177,3 +177,34 @@ impl<'e> Storing<'e> {
         Ok(self.loaded)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use emberkeep_storage::Element;
+
+    use super::*;
+    use crate::node::Node;
+
+    #[test]
+    fn an_incomplete_collection_is_deleted_unless_a_client_has_written_to_it() {
+        for (pushes, left) in [(0, 0), (1, 2)] {
+            let node = Node::simulated();
+            node.engine.upgrade_format().unwrap();
+            let push = |count| {
+                let len = node.engine.transact(&mut AckBarrier::default(), |tx| {
+                    let mut jobs = tx.edit("jobs".into(), DataType::List)?;
+                    jobs.splice(0, 0, vec![&b"theirs"[..]; count]);
+                    Ok::<_, emberkeep_storage::Error>(jobs.view().len())
+                });
+                len.unwrap()
+            };
+            let mut part = Part { has_more: true, ..Part::first(0, b"jobs", None, DataType::List) };
+            part.elements.push(&Element::new(b"ours"));
+            let mut storing = Storing::new(&node.engine);
+            storing.store(Item::Part(part)).unwrap();
+            push(pushes);
+            assert_eq!(storing.abandon().as_deref(), Some("jobs"));
+            assert_eq!(push(0), left);
+        }
+    }
+}
