@@ -23,6 +23,7 @@ use crate::{
         wire::{Client, Value, ValueExt},
     },
     support::{
+        client::connect,
         ports::free_ports,
         process::Process,
         wait::{eventually, wait_for},
@@ -160,6 +161,14 @@ impl Set {
         self.processes[node] = Some(Process::run(&arguments));
     }
 
+    /// A member writes its log only after a quorum has the frames.
+    fn has_unwritten_edits(&self, node: usize) -> bool {
+        let mut http = connect(([127, 0, 0, 1], self.ports[node]).into()).unwrap();
+        let reply = http.request("GET", "/v1/durability", &[], b"").unwrap();
+        let state: serde_json::Value = serde_json::from_slice(&reply.body).unwrap();
+        state["applied_seq"] != state["os_seq"]
+    }
+
     fn kill(&mut self, node: usize) {
         self.processes[node].take().expect("it runs").kill();
     }
@@ -184,7 +193,7 @@ fn the_replies_about_a_list_fit_one_order_through_kills_of_the_primary() {
             } else {
                 // The primary makes edits that nobody else gets, and the next one takes them back.
                 followers.iter().for_each(|node| set.kill(*node));
-                thread::sleep(Duration::from_millis(100));
+                eventually(|| set.has_unwritten_edits(old));
                 set.kill(old);
                 followers.iter().for_each(|node| set.start(*node));
             }
