@@ -109,6 +109,8 @@ impl Scenario {
         };
         let count = match self.size {
             Size::Small => 6 + generator.below(10),
+            // A transaction follows each step, and its images take longer to check.
+            Size::Large if self.has_collections() => 80 + generator.below(30),
             Size::Large => 200 + generator.below(80),
         };
         let mut steps = Vec::new();

@@ -70,7 +70,7 @@ fn images_of_a_large_run_keep_every_promise() {
 }
 
 #[test]
-#[ignore = "slow: `crash-explore` has such runs too"]
+#[ignore = "slow: .ci/deep collections"]
 fn images_of_large_runs_with_collections_keep_every_promise() {
     let scenarios = [(Fsync::Always, 5), (Fsync::Interval, 10)]
         .map(|(fsync, seed)| Scenario::new(fsync, Size::Large, seed));
