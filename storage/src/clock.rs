@@ -88,6 +88,11 @@ impl Moment {
         self.engine_now
     }
 
+    /// The same conversion at another time of the engine.
+    pub(crate) fn at(self, engine_now: UnixMillis) -> Moment {
+        Moment { engine_now, ..self }
+    }
+
     /// The time of the system clock.
     pub fn now(self) -> UnixMillis {
         self.to_system(self.engine_now)

@@ -154,7 +154,7 @@ impl<'a, 'n> Keys<'a, 'n> {
 
     /// The collection of an entry; `None` for a string.
     pub fn view<'e>(&self, entry: &'e Entry) -> Option<Collection<'e>> {
-        entry.collection(self.moment().engine_now())
+        entry.collection(self.tx.now())
     }
 
     /// The collection of a key, which must have this type if it exists.
@@ -164,7 +164,7 @@ impl<'a, 'n> Keys<'a, 'n> {
             return Err(Fail::WRONG_TYPE);
         }
         // Only fields expire, and reading the clock takes time.
-        let now = if data_type == DataType::Hash { self.moment().engine_now() } else { UnixMillis(0) };
+        let now = if data_type == DataType::Hash { self.tx.now() } else { UnixMillis(0) };
         Ok(Found { entry, data_type, now })
     }
 

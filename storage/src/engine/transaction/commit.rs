@@ -179,7 +179,7 @@ impl Transaction<'_> {
         // Dropped after the locks are released.
         let (mut freed, mut flushed) = (Vec::new(), Vec::new());
         self.remove_expired(&plan, &mut freed)?;
-        let (level, now) = (core.settings.fsync.level(), self.moment().engine_now());
+        let (level, now) = (core.settings.fsync.level(), self.now());
         let urgency = if plan.adds { Urgency::Write } else { Urgency::Delete };
         let extra = (self.flushes.len() * frame::disk_len(OP_OVERHEAD_MAX)) as u64;
         let mut permit = core.admit_locked(plan.payload.len(), extra, urgency)?.at_level(level);
@@ -255,7 +255,7 @@ impl Transaction<'_> {
 
     /// Removes expired entries that are about to be replaced, each by a frame of its own, as any write does.
     fn remove_expired(&mut self, plan: &Plan, freed: &mut Vec<Blob>) -> Result<(), Retry> {
-        let now = self.moment().engine_now();
+        let now = self.now();
         for (place, _) in &plan.changes {
             let state = &mut self.overlay.states[*place];
             if let Some(slot) = state.expired {

@@ -75,6 +75,7 @@ pub struct Transaction<'e> {
     overlay: Overlay,
     /// Namespaces to be emptied first; `None` means all.
     flushes: Vec<Option<u16>>,
+    now: OnceCell<UnixMillis>,
     moment: OnceCell<Moment>,
     /// What its reads depend on.
     barrier: AckBarrier,
@@ -231,6 +232,7 @@ impl<'e> Transaction<'e> {
             locks: Locks::new(core, wanted),
             overlay: Overlay::default(),
             flushes: Vec::new(),
+            now: OnceCell::new(),
             moment: OnceCell::new(),
             barrier: AckBarrier::default(),
             is_elsewhere: false,
@@ -239,12 +241,18 @@ impl<'e> Transaction<'e> {
     }
 
     /// Its time, which is read from the clock once.
+    #[inline]
+    pub fn now(&self) -> UnixMillis {
+        *self.now.get_or_init(|| self.core.timeline.now())
+    }
+
+    /// The same with the system clock, which takes three more readings.
     pub fn moment(&self) -> Moment {
-        *self.moment.get_or_init(|| self.core.timeline.moment())
+        *self.moment.get_or_init(|| self.core.timeline.moment().at(self.now()))
     }
 
     fn times(&self) -> Times {
-        self.core.times(self.moment().engine_now())
+        self.core.times(self.now())
     }
 
     /// Whether it holds no lock, so that the engine may be called.
@@ -422,7 +430,7 @@ impl<'e> Transaction<'e> {
     /// Locks all keys, and calls `visit` with the name of each that exists in this namespace.
     pub fn visit_keys(&mut self, namespace: u16, mut visit: impl FnMut(&[u8]) -> bool) {
         self.locks.take_all();
-        let (now, is_flushed) = (self.moment().engine_now(), self.is_flushed(namespace));
+        let (now, is_flushed) = (self.now(), self.is_flushed(namespace));
         let mut goes_on = self.overlay.names(namespace).all(&mut visit);
         for stripe in self.locks.all().filter(|_| !is_flushed) {
             let mut rests_on = if stripe.is_loading() { Lsn::LOADING } else { stripe.flushed_at() };
@@ -454,7 +462,7 @@ impl<'e> Transaction<'e> {
             return self.overlay.spare();
         }
         let mut state = KeyState::absent(hash, self.core.index.stripe_of(hash));
-        let (now, is_flushed) = (self.moment().engine_now(), self.is_flushed(key.namespace));
+        let (now, is_flushed) = (self.now(), self.is_flushed(key.namespace));
         if let Some(stripe) = self.locks.take(state.stripe) {
             let current = Current::of(stripe, hash, key, now);
             match current.rests_on() {
