@@ -31,7 +31,7 @@ impl Node {
     pub fn health(&self) -> Health {
         let stats = self.stats();
         let keeps_log = self.settings().fsync != Fsync::Off;
-        let log = match stats.halted {
+        let log = match &stats.halted {
             Some(cause) => ("log", Status::Fail, format!("stopped, restart to recover: {cause}")),
             None if !keeps_log => ("log", Status::Ok, "off: nothing survives this process".to_owned()),
             None => ("log", Status::Ok, "writing".to_owned()),
