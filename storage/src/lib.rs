@@ -40,6 +40,7 @@ mod lock;
 pub mod lsn;
 pub mod manifest;
 pub mod offline;
+mod prefetch;
 pub mod random;
 pub mod settings;
 #[cfg(any(test, feature = "sim"))]

@@ -10,6 +10,7 @@
 use std::hash::Hasher;
 
 use siphasher::sip::SipHasher13;
+use smallvec::SmallVec;
 
 use super::{
     free,
@@ -45,9 +46,18 @@ fn hash_of(name: &[u8]) -> [u8; HASH_LEN] {
     (hasher.finish() as u32).to_be_bytes()
 }
 
-fn one_item(parts: &[&[u8]]) -> Vec<u8> {
-    let mut item = Vec::with_capacity(parts.iter().map(|part| part.len()).sum::<usize>() + NUMBER_LEN);
-    put_item(&mut item, parts);
+/// One item with its length. A short one needs no allocation.
+type Item = SmallVec<[u8; 64]>;
+
+fn one_item(parts: &[&[u8]]) -> Item {
+    let len: usize = parts.iter().map(|part| part.len()).sum();
+    if len >= 0x80 {
+        let mut item = Vec::with_capacity(len + NUMBER_LEN);
+        put_item(&mut item, parts);
+        return item.into();
+    }
+    let mut item = Item::from_slice(&[len as u8]);
+    parts.iter().for_each(|part| item.extend_from_slice(part));
     item
 }
 
@@ -181,7 +191,7 @@ impl Large {
     }
 
     /// What `ordered` has for an item of `named`, with its length.
-    fn order_of(&self, item: &[u8]) -> Option<Vec<u8>> {
+    fn order_of(&self, item: &[u8]) -> Option<Item> {
         match self.data_type {
             DataType::SortedSet => Some(one_item(&[item])),
             DataType::Hash => {
@@ -193,7 +203,7 @@ impl Large {
     }
 
     /// Replaces an item of `ordered`.
-    fn reorder(&mut self, old: Option<Vec<u8>>, new: Option<Vec<u8>>) {
+    fn reorder(&mut self, old: Option<Item>, new: Option<Item>) {
         if old == new {
             return;
         }

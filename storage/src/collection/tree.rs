@@ -1,11 +1,11 @@
 //! A counted B+tree: a sequence of items, found by rank or, if they ascend, by their bytes.
 //!
-//! Leaves are packed items and never change: an edit builds a new leaf. A long item has a leaf of its own, so it is never
-//! copied. Inner nodes change in place unless a clone shares them.
+//! Leaves are packed items: an edit that changes their length builds a new leaf. A long item has a leaf of its own, so it is never
+//! copied. Other changes are made in place, unless a clone shares the node.
 
-use std::{cmp::Ordering, sync::Arc};
+use std::sync::Arc;
 
-use crate::{allocator::MAPPED_MIN, format::collection::Items};
+use crate::{allocator::MAPPED_MIN, format::collection::Items, prefetch::prefetch};
 
 /// A leaf of several items has at most this many bytes …
 const LEAF_LEN_MAX: usize = if cfg!(test) { 64 } else { 1000 };
@@ -53,6 +53,13 @@ fn prefix(item: &[u8]) -> u64 {
     item.first_chunk().map_or_else(short, |bytes| u64::from_be_bytes(*bytes))
 }
 
+/// Requests all cache lines of a node at once. A search would wait for one after the other.
+#[inline]
+fn fetch<T>(node: &[T]) {
+    let start = node.as_ptr().cast::<u8>();
+    (0..size_of_val(node).min(1024)).step_by(64).for_each(|at| prefetch(start.wrapping_add(at)));
+}
+
 impl Tree {
     pub(super) fn len(&self) -> usize {
         self.len
@@ -89,21 +96,23 @@ impl Tree {
     /// The items from the first one that is not below `probe`. The items must ascend.
     pub(super) fn seek(&self, probe: &[u8]) -> Iter<'_> {
         let wanted = prefix(probe);
-        let is_below = |first: u64, item: &dyn Fn() -> bool| match first.cmp(&wanted) {
-            Ordering::Equal => item(),
-            order => order.is_lt(),
-        };
+        let is_below = |item: &[u8]| prefix(item).cmp(&wanted).then_with(|| item.cmp(probe)).is_lt();
         let (mut children, mut rank) = (&self.root, 0);
         loop {
-            let below =
-                children.partition_point(|child| is_below(child.first, &|| child.first_item() < probe));
+            let below = children.partition_point(|child| {
+                child.first < wanted || child.first == wanted && child.first_item() < probe
+            });
             let Some((child, before)) = children[..below].split_last() else { return self.iter(rank) };
+            match &child.node {
+                Node::Inner(inner) => fetch(inner),
+                Node::Leaf(bytes) => fetch(bytes),
+            }
             rank += before.iter().map(|child| child.count).sum::<usize>();
             match &child.node {
                 Node::Inner(inner) => children = inner,
                 Node::Leaf(bytes) => {
                     let (mut leaf, mut ahead) = (Items(bytes), Items(bytes));
-                    while ahead.next().is_some_and(|item| is_below(prefix(item), &|| item < probe)) {
+                    while ahead.next().is_some_and(is_below) {
                         (leaf, rank) = (ahead, rank + 1);
                     }
                     return Iter { tree: self, rank, leaf };
@@ -279,7 +288,7 @@ impl Splice<'_> {
         if let Some(replacement) = replacement {
             children.splice(index..=index, replacement);
         }
-        if after != 1 || self.gone.0 > 0 {
+        if after != 1 || self.gone.0 > self.added.0 || self.gone.1 > self.added.1 {
             merge_at(children, index + after);
             merge_at(children, index);
         }
@@ -298,6 +307,12 @@ impl Splice<'_> {
         let (pieces, count) = ([head.0, items.0, tail.0], child.count + self.added.0 - self.gone.0);
         if count == 0 {
             return Some(Vec::new());
+        }
+        if count == child.count && items.0.len() == gone.0.len() && at > 0 {
+            let start = head.0.len();
+            let Node::Leaf(bytes) = &mut child.node else { unreachable!("the caller has checked") };
+            Arc::make_mut(bytes)[start..][..items.0.len()].copy_from_slice(items.0);
+            return None;
         }
         if fits(pieces.iter().map(|piece| piece.len()).sum(), count) {
             *child = Child::joined(&pieces, count);

@@ -17,7 +17,6 @@ mod hash;
 pub(crate) mod parts;
 #[cfg(test)]
 pub(crate) mod planted;
-mod prefetch;
 pub(crate) mod rebuild;
 pub(crate) mod share;
 pub(crate) mod slab;

@@ -29,13 +29,13 @@ use crate::{
         blob::Blob,
         budget::{Budget, Usage},
         hash::{kept, spread},
-        prefetch::prefetch,
         share::Share,
         slab::{self, Entry, Slab, Slot},
         watchers::Watchers,
         wheel::Wheel,
     },
     lsn::Lsn,
+    prefetch::prefetch,
     settings::{Eviction, Scope},
 };
 

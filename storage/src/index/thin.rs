@@ -16,7 +16,7 @@
 //! The bytes change only while there is no clone, and a clone counts a reference. Sixteen bits are
 //! enough because nothing depends on sharing: when they are used up, a clone is a copy.
 //!
-//! Beside `prefetch` this is the only file of the index with `unsafe`. `index::blob` defines what the bytes mean.
+//! This is the only file of the index with `unsafe`. `index::blob` defines what the bytes mean.
 
 #![expect(unsafe_code, reason = "no safe type has a length of one byte and a count of two")]
 

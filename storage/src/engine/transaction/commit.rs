@@ -6,6 +6,8 @@
 #[cfg(test)]
 mod planted;
 
+use smallvec::SmallVec;
+
 use super::{
     Transaction,
     overlay::{KeyState, SHORT_OP_LEN, Written},
@@ -58,7 +60,7 @@ struct Plan {
     payload: Vec<u8>,
     ops: u64,
     /// The state of each, and its change in memory.
-    changes: Vec<(usize, Change)>,
+    changes: SmallVec<[(usize, Change); 1]>,
     kind: Option<Kind>,
     /// Growth of the cache.
     bytes: i64,
@@ -73,6 +75,9 @@ impl Plan {
         let (deadline, charge_before) =
             (state.deadline, state.before.map_or(0, |before| before.charge as i64));
         let growth_to = |blob: &Blob| charge_of(blob, deadline.is_some()) as i64 - charge_before;
+        if state.written != Written::Nothing {
+            self.payload.reserve(SHORT_OP_LEN + state.steps.len());
+        }
         let change = match (state.written, state.before) {
             (Written::Nothing, _) => return,
             (Written::Deadline, _) => Change::Touch(deadline),
@@ -83,7 +88,6 @@ impl Plan {
                 (None, None) => return,
             },
         };
-        self.payload.reserve(SHORT_OP_LEN + state.steps.len());
         change.encode(key, &mut self.payload);
         self.ops += 1;
         self.kind = Some(op_kind(&change.op(key)));
@@ -129,9 +133,12 @@ impl Plan {
             }
         }
         self.needs_version_2 = true;
-        let mut edit = Vec::new();
-        Edit { base, len: data_type.is_none().then_some(len), steps: &state.steps }.encode(&mut edit);
-        Change::Edit(Blob::new(&Put::plain(key, Tag::Edit(data_type), &edit)), state.deadline)
+        // The end of the payload serves as a buffer.
+        let end = self.payload.len();
+        Edit { base, len: data_type.is_none().then_some(len), steps: &state.steps }.encode(&mut self.payload);
+        let edit = Blob::new(&Put::plain(key, Tag::Edit(data_type), &self.payload[end..]));
+        self.payload.truncate(end);
+        Change::Edit(edit, state.deadline)
     }
 }
 

@@ -1,5 +1,7 @@
 //! The stripes that a transaction holds.
 
+use smallvec::SmallVec;
+
 use crate::{engine::core::Core, index::stripe::Stripe, sync::MutexGuard};
 
 /// The stripes to lock before the work begins.
@@ -15,7 +17,7 @@ pub(super) enum Wanted {
 pub(super) struct Locks<'e> {
     core: &'e Core,
     /// In ascending order.
-    held: Vec<(usize, MutexGuard<'e, Stripe>)>,
+    held: SmallVec<[(usize, MutexGuard<'e, Stripe>); 2]>,
     /// Stripes that it needs and could not lock. Then the work must run again.
     missed: Vec<usize>,
     /// It began with some stripes, so the next attempt takes all.
@@ -25,8 +27,12 @@ pub(super) struct Locks<'e> {
 impl<'e> Locks<'e> {
     #[inline]
     pub(super) fn new(core: &'e Core, wanted: &Wanted) -> Self {
-        let mut locks =
-            Locks { core, held: Vec::new(), missed: Vec::new(), is_retry: !matches!(wanted, Wanted::None) };
+        let mut locks = Locks {
+            core,
+            held: SmallVec::new(),
+            missed: Vec::new(),
+            is_retry: !matches!(wanted, Wanted::None),
+        };
         match wanted {
             Wanted::None => {}
             Wanted::These(numbers) => numbers.iter().for_each(|number| _ = locks.take(*number)),

@@ -6,6 +6,7 @@
 use std::ops::Range;
 
 use hashbrown::HashTable;
+use smallvec::SmallVec;
 
 use crate::{
     clock::UnixMillis,
@@ -138,8 +139,8 @@ impl KeyState {
 #[derive(Debug, Default)]
 pub(super) struct Overlay {
     /// In the order of their first use.
-    pub states: Vec<KeyState>,
-    pub names: Vec<u8>,
+    pub states: SmallVec<[KeyState; 1]>,
+    pub names: SmallVec<[u8; 64]>,
     /// Indexes of the states behind the first [`LINEAR_MAX`].
     places: HashTable<usize>,
     spare: Option<usize>,
