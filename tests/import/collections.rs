@@ -15,7 +15,7 @@ use super::{Said, files::emberkeep};
 use crate::{
     resp::{
         fixture::Server,
-        wire::{Value, ValueExt},
+        wire::{Client, Value, ValueExt},
     },
     support::wait::eventually,
 };
@@ -143,12 +143,15 @@ fn a_list_that_a_client_changes_during_its_copy_is_reported_and_not_deleted() {
     let (place, target) = (Place::new(), Server::with(&["--memory-only"]));
     let relay = Relay::start(target.address, 700_000, false);
     let import = format!("import all.rdb --to {}", relay.address);
+    let (address, bytes_left) = (target.address, &relay.bytes_left);
     thread::scope(|scope| {
-        let importing = scope.spawn(|| place.run(&import));
-        eventually(|| target.connect().say("LLEN jobs").int() > 0 && relay.bytes_left.load(SeqCst) < 0);
-        target.connect().say("RPUSH jobs theirs");
-        relay.bytes_left.store(i64::MAX, SeqCst);
-        importing.join().unwrap().is(1, &["changed in the target"]);
+        scope.spawn(|| {
+            let mut client = Client::connect(address);
+            eventually(|| bytes_left.load(SeqCst) < 0 && client.say("LLEN jobs").int() > 0);
+            client.say("RPUSH jobs theirs");
+            bytes_left.store(i64::MAX, SeqCst);
+        });
+        place.run(&import).is(1, &["changed in the target"]);
     });
     assert_eq!(target.connect().say("LINDEX jobs -1").text(), "theirs");
 }
