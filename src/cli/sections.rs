@@ -2,9 +2,9 @@
 
 use clap::Arg;
 
-const SECTIONS: [(&str, &str); 7] = [
+const SECTIONS: [(&str, &str); 8] = [
     ("Settings file", "config"),
-    ("Network", "port resp-port resp-threads bind cors-origin allow-host idle-timeout"),
+    ("Network", "port resp-port resp-threads bind cors-origin allow-host idle-timeout max-unread"),
     (
         "Memory and TTL",
         "max-memory max-items eviction default-ttl max-age compress compress-level compress-threshold",
@@ -20,6 +20,7 @@ const SECTIONS: [(&str, &str); 7] = [
         "replica-of peers join replace-after node-id sentinel-name sentinel-port election-timeout redis-cluster discard-after \
          advertise advertise-resp replica-log",
     ),
+    ("Scripts", "scripts script-time script-memory"),
     ("Logging", "log-format log-level log-requests log-slow"),
 ];
 

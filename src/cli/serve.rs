@@ -165,7 +165,7 @@ pub(super) fn run(
         listener,
         redis,
         &node,
-        (settings, more.idle_timeout),
+        (settings, more),
         (key, others, member.as_ref()),
         tls,
         signals,
@@ -235,7 +235,7 @@ async fn serve(
     listener: TcpListener,
     redis: Redis,
     node: &Arc<Node>,
-    (settings, idle_timeout): (ServerSettings, Duration),
+    (settings, more): (ServerSettings, MoreSettings),
     (key, others, member): (Option<PeerKey>, http::Others, Option<&Driver>),
     tls: Option<Arc<Tls>>,
     mut signals: Signals,
@@ -247,7 +247,13 @@ async fn serve(
     let redis_threads = settings.resp.as_ref().filter(|_| redis.listener.is_some()).map(|resp| resp.threads);
     let mut ports = Vec::new();
     if let (Some(listener), Some(settings)) = (redis.listener, settings.resp.clone()) {
-        ports.push(resp::serve(listener, node.clone(), requests.clone(), settings, tls.clone())?);
+        ports.push(resp::serve_with(
+            listener,
+            node.clone(),
+            requests.clone(),
+            (settings, more.resp),
+            tls.clone(),
+        )?);
     }
     if let (Some(listener), Some(settings)) = (redis.sentinel, settings.resp.clone()) {
         ports.push(resp::serve_sentinel(listener, node.clone(), requests.clone(), settings, tls.clone())?);
@@ -256,7 +262,7 @@ async fn serve(
         listener,
         node.clone(),
         requests,
-        (settings.http.clone(), idle_timeout),
+        (settings.http.clone(), more.idle_timeout),
         key,
         tls,
         others,

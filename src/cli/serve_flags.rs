@@ -18,6 +18,7 @@ use super::{
     log_flags::LogFlags,
 };
 use crate::{
+    cli::redis_flags::RedisFlags,
     config::{
         AccessSettings, PeerSettings, RespSettings, ServerSettings, TlsFiles, memory::MemoryLimit, units,
     },
@@ -26,6 +27,7 @@ use crate::{
         error::{Error, Result},
     },
     replica_set::timing::Timing,
+    resp,
 };
 
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(3600);
@@ -78,6 +80,8 @@ pub(super) struct ServeFlags {
     lifetimes: LifetimeFlags,
     #[command(flatten)]
     access: AccessFlags,
+    #[command(flatten)]
+    redis: RedisFlags,
     #[command(flatten)]
     tls: TlsFlags,
     /// Origin whose web pages may use the cache from a browser, such as https://app.example. Repeat the flag, or
@@ -288,6 +292,7 @@ pub(super) struct MoreSettings {
     pub idle_timeout: Duration,
     /// Of the eviction policy.
     pub scope: Scope,
+    pub resp: resp::Options,
 }
 
 impl ServeFlags {
@@ -303,6 +308,7 @@ impl ServeFlags {
             checkpoint_interval,
             idle_timeout,
             scope,
+            resp: self.redis.options(),
         }
     }
 

@@ -31,6 +31,8 @@ use tokio::{
 
 use super::{stream::Stream, tls::Tls};
 
+/// Scripts can nest calls and tables deeply. Only the pages that are used take memory.
+const STACK_LEN: usize = 16 << 20;
 /// The pause after a failed `accept`.
 const ACCEPT_AGAIN: Duration = Duration::from_millis(100);
 
@@ -141,7 +143,8 @@ impl Port {
                 protocol.run_thread(|| LocalSet::new().block_on(&runtime, thread.run(accept)));
                 runtime
             };
-            port.threads.push(thread::Builder::new().name(format!("{name}-{n}")).spawn(run)?);
+            port.threads
+                .push(thread::Builder::new().name(format!("{name}-{n}")).stack_size(STACK_LEN).spawn(run)?);
         }
         Ok(port)
     }

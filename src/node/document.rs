@@ -1,4 +1,4 @@
-//! The configuration of the data set: the keys of clients, the settings of a replica set, and its place in a cluster.
+//! The configuration of the data set: the keys of clients, its functions, the settings of a replica set, and its place in a cluster.
 //!
 //! It is in the log, so it is the same in all copies of the data set. Each change replaces the whole document with one frame.
 
@@ -36,6 +36,9 @@ pub(super) struct Document {
     /// Those of the replica set that has, or had, this data.
     #[serde(default, skip_serializing_if = "Stored::is_empty")]
     pub settings: Stored,
+    /// The libraries of `FUNCTION LOAD`, as `functions` encodes them. Only in format version 2.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub functions: Option<String>,
 }
 
 /// The key of a client.

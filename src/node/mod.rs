@@ -19,6 +19,7 @@ pub mod error;
 pub mod expiry;
 mod explain;
 pub mod export;
+pub(crate) mod functions;
 pub(crate) mod greeting;
 pub mod group_commit;
 mod health;
@@ -114,6 +115,7 @@ pub struct Node {
     greeting: Greeting,
     set_settings: set_settings::SetSettings,
     gate: upgrade::Gate,
+    functions: functions::Known,
 }
 
 /// How a data directory is opened.
@@ -211,6 +213,7 @@ impl Node {
             greeting: Greeting::default(),
             set_settings,
             gate: upgrade::Gate::default(),
+            functions: functions::Known::default(),
         };
         match opening {
             Opening::Replica(primary, _) => {

@@ -10,8 +10,10 @@
 use emberkeep_storage::{DataType, Element};
 
 use super::{
+    FUNCTION,
     checksum::crc64,
     collection::{Dialect, Encoder},
+    string,
 };
 
 /// That of Redis 7.2, the last one that both products accept.
@@ -66,4 +68,26 @@ pub(crate) fn of_collection<'a>(
         }
     }
     Some(seal(out, if encoder.earliest.is_some() { VALKEY_VERSION } else { VERSION }))
+}
+
+/// The payload of `FUNCTION DUMP`: the code of each library behind its own opcode.
+pub(crate) fn of_functions<'a>(codes: impl Iterator<Item = &'a [u8]>) -> Vec<u8> {
+    let mut out = Vec::new();
+    for code in codes {
+        out.push(FUNCTION);
+        string::write(&mut out, code).expect("memory takes every byte");
+    }
+    seal(out, VERSION)
+}
+
+/// The codes in such a payload. `None` if it is damaged, or if they are longer than `len_max` together.
+pub(crate) fn functions(payload: &[u8], mut len_max: u64) -> Option<Vec<Vec<u8>>> {
+    let (mut rest, mut codes) = (open(payload)?.0, Vec::new());
+    while !rest.is_empty() {
+        rest = rest.strip_prefix(&[FUNCTION])?;
+        let code = string::read(&mut rest, len_max).ok().filter(|code| !code.is_empty())?;
+        len_max = len_max.checked_sub(code.len() as u64)?;
+        codes.push(code);
+    }
+    Some(codes)
 }

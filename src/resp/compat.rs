@@ -5,12 +5,7 @@
 
 use std::{fmt::Write, fs, path::Path};
 
-use super::command::{
-    missing::MISSING,
-    row::Command,
-    script::known::{FINGERPRINTED, KNOWN},
-    table::TABLE,
-};
+use super::command::{missing::MISSING, row::Command, table::TABLE};
 
 const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/COMPAT.md");
 
@@ -33,16 +28,6 @@ fn missing() -> String {
     out
 }
 
-fn scripts() -> String {
-    let mut out = String::new();
-    for known in KNOWN {
-        let text: Vec<&str> = known.text.split_ascii_whitespace().collect();
-        writeln!(out, "* {}: `{}`", known.of, text.join(" ")).unwrap();
-    }
-    FINGERPRINTED.iter().for_each(|known| writeln!(out, "* {}", known.of).unwrap());
-    out
-}
-
 /// `text` with `content` between the marks of this name.
 fn replaced(text: &str, name: &str, content: &str) -> String {
     let (begin, end) = (format!("<!-- {name} -->\n"), format!("<!-- /{name} -->"));
@@ -56,7 +41,7 @@ fn compat_md_says_what_the_tables_say() {
     let path = Path::new(FILE);
     let text = fs::read_to_string(path).unwrap();
     let mut right = text.clone();
-    for (name, content) in [("commands", commands()), ("missing", missing()), ("scripts", scripts())] {
+    for (name, content) in [("commands", commands()), ("missing", missing())] {
         right = replaced(&right, name, &content);
     }
     if std::env::var_os("BLESS").is_some() {

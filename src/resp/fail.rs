@@ -4,14 +4,11 @@
 
 use std::{borrow::Cow, fmt, ops::Range, time::Duration};
 
-use crate::{
-    name::REDIS_MANUAL_PATH,
-    node::{
-        DataType,
-        error::{Code, Error},
-        transaction::Aborted,
-        tx::Refused,
-    },
+use crate::node::{
+    DataType,
+    error::{Code, Error},
+    transaction::Aborted,
+    tx::Refused,
 };
 
 const READ_ONLY: &str = "READONLY You can't write against a read only replica.";
@@ -24,8 +21,10 @@ pub enum Fail {
     Text(Cow<'static, str>),
     /// There is no such command. The error reply, and the name of the command if redis-server has it.
     UnknownCommand { text: String, known: Option<&'static str> },
-    /// The server does not know the script with this digest. `INFO` counts these errors separately.
-    UnknownScript(String),
+    /// The server does not know the digest of a script. `INFO` counts these errors separately.
+    UnknownScript,
+    /// The error reply of a script that was ended early. Its whole transaction writes nothing.
+    Aborted(String),
     /// The write needs format version 2: the command is retried when the data set has it.
     NeedsUpgrade,
     /// Its keys have no elements: the command is retried when one has.
@@ -76,6 +75,11 @@ impl Fail {
         matches!(self, Fail::NoRoom(_) | Fail::Moving | Fail::NeedsUpgrade | Fail::Blocked(_) | Fail::Behind)
     }
 
+    /// Whether the commands before it in its transaction have no effect either.
+    pub fn ends_transaction(&self) -> bool {
+        self.is_retried() || matches!(self, Fail::Aborted(_))
+    }
+
     pub fn is_wrong_type(&self) -> bool {
         matches!(self, Fail::Text(text) if text == WRONG_TYPE)
     }
@@ -94,12 +98,8 @@ impl fmt::Display for Fail {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Fail::Text(text) => f.write_str(text),
-            Fail::UnknownCommand { text, .. } => f.write_str(text),
-            Fail::UnknownScript(digest) => write!(
-                f,
-                "ERR this server runs known scripts only, sha={digest}; {REDIS_MANUAL_PATH} on the HTTP port lists \
-                 them, and alternatives"
-            ),
+            Fail::UnknownCommand { text, .. } | Fail::Aborted(text) => f.write_str(text),
+            Fail::UnknownScript => f.write_str("NOSCRIPT No matching script. Please use EVAL."),
             Fail::NeedsUpgrade => f.write_str("ERR the data set needs format version 2 for this write"),
             Fail::Blocked(_) | Fail::Behind => f.write_str("ERR the keys have no elements"),
             Fail::NoRoom(_) => f.write_str("ERR there is no room for this write, try again"),

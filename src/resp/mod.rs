@@ -7,13 +7,14 @@
 //! |---|---|
 //! | `wire` | requests and replies as bytes |
 //! | `events` | messages, notifications and logs about the commands of other clients |
+//! | `lua` | the sandbox for scripts |
 //! | `command` | the table of commands, and what each does; **a new command goes here** |
 //! | `conn` | connections: reading, running in order; `conn/outbox` decides when a reply may leave |
 //!
 //! They share `shared` (the state of the port), `session` (the state of a connection), `client` (a connection as others see
 //! it) and `fail` (why a command was refused).
 //!
-//! Not here: streams and Lua. `COMPAT.md` lists what is supported.
+//! Not here: streams. `COMPAT.md` lists what is supported.
 
 mod client;
 mod command;
@@ -23,14 +24,20 @@ mod conn;
 mod events;
 mod fail;
 pub mod glob;
+mod lua;
+mod options;
+mod scripts;
 mod sentinel_port;
 mod session;
 mod shared;
 mod wire;
 
-pub(crate) use self::conn::serve_sentinel;
 pub use self::{
     conn::{serve, serve_loading},
     wire::request,
+};
+pub(crate) use self::{
+    conn::{serve_sentinel, serve_with},
+    options::Options,
 };
 pub use crate::compat::resp::*;

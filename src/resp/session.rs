@@ -147,6 +147,11 @@ impl Session {
         self.placement.1.clone()
     }
 
+    /// The same, as it was when the current command was checked.
+    pub fn known_placement(&self) -> Option<&Placement> {
+        self.placement.1.as_deref()
+    }
+
     /// A subscribed RESP2 client may only subscribe, unsubscribe, `PING`, `QUIT` and `RESET`.
     pub fn listens_only(&self) -> bool {
         self.proto == Proto::Two && self.subscriptions() > 0

@@ -14,6 +14,8 @@ use super::{
     client::Client,
     events::{hub::Hub, latency::Latency, notifications::Notifications, refusals::Refusals},
     fail::Fail,
+    options::Options,
+    scripts::Scripts,
     wire::reply::Reply,
 };
 use crate::{
@@ -29,6 +31,8 @@ pub struct Shared {
     /// The memory that large requests may take.
     pub requests: Arc<Budget>,
     pub settings: RespSettings,
+    pub options: Options,
+    pub scripts: Scripts,
     pub address: SocketAddr,
     /// This is the port of `--sentinel-port`.
     pub is_sentinel: bool,
@@ -49,7 +53,7 @@ impl Shared {
     pub fn new(
         node: Arc<Node>,
         requests: Arc<Budget>,
-        settings: RespSettings,
+        (settings, options): (RespSettings, Options),
         (address, is_sentinel): (SocketAddr, bool),
         notifications: Notifications,
         counters: Arc<Counters>,
@@ -60,6 +64,8 @@ impl Shared {
             requests,
             started,
             settings,
+            options,
+            scripts: Scripts::default(),
             address,
             is_sentinel,
             hub: Hub::default(),
@@ -76,7 +82,7 @@ impl Shared {
     /// Replaces everything after the first `begin` bytes of the replies with an error, and counts the error.
     pub fn refuse(&self, fail: &Fail, client: &Client, begin: usize, reply: &mut Reply<'_>) {
         self.counters.errors.fetch_add(1, Ordering::Relaxed);
-        if matches!(fail, Fail::UnknownScript(_)) {
+        if matches!(fail, Fail::UnknownScript) {
             self.counters.unknown_scripts.fetch_add(1, Ordering::Relaxed);
         }
         self.refusals.note(fail, client);

@@ -27,7 +27,7 @@ pub struct Counters {
     pub read_bytes: AtomicU64,
     /// Bytes that were sent to clients.
     pub written_bytes: AtomicU64,
-    /// Calls of scripts that the server does not know.
+    /// Calls of `EVALSHA` with a digest that the server does not know.
     pub unknown_scripts: AtomicU64,
     /// Connections that were closed because they did not take their replies.
     pub slow_readers: AtomicU64,

@@ -20,8 +20,9 @@ use crate::{
     resp::{
         events::notifications::Event,
         fail::{Block, Done, Fail},
+        session::Session,
         shared::Shared,
-        wire::number,
+        wire::{number, request::OwnedArgs},
     },
 };
 
@@ -32,14 +33,15 @@ pub enum Mode {
     Lookup,
     /// Another command.
     Alone,
-    /// The commands of a `MULTI`.
+    /// The commands of a `MULTI`, or of a script.
     Multi,
 }
 
 /// The keys of the selected namespace, in a transaction.
 #[derive(Debug)]
 pub struct Keys<'a, 'n> {
-    shared: &'a Shared,
+    pub shared: &'a Shared,
+    pub session: &'a Session,
     pub tx: &'a mut Transaction<'n>,
     pub namespace: u16,
     mode: Mode,
@@ -49,6 +51,9 @@ pub struct Keys<'a, 'n> {
     pub barrier: AckBarrier,
     /// Events to publish when the transaction is done.
     pub events: Vec<Event>,
+    /// The same for the messages of scripts: a channel and a payload, in turns.
+    pub messages: OwnedArgs,
+    message_bytes: usize,
 }
 
 /// A collection that was read. Later writes do not change it.
@@ -79,16 +84,29 @@ pub fn expiry_of(deadline: Option<UnixMillis>) -> Expiry {
 }
 
 impl<'a, 'n> Keys<'a, 'n> {
-    pub fn new(shared: &'a Shared, tx: &'a mut Transaction<'n>, namespace: u16, mode: Mode) -> Keys<'a, 'n> {
+    pub fn new(
+        shared: &'a Shared,
+        session: &'a Session,
+        tx: &'a mut Transaction<'n>,
+        mode: Mode,
+    ) -> Keys<'a, 'n> {
         Keys {
             shared,
+            session,
             tx,
-            namespace,
+            namespace: session.namespace,
             mode,
             looked_up: None,
             barrier: AckBarrier::default(),
             events: Vec::new(),
+            messages: OwnedArgs::default(),
+            message_bytes: 0,
         }
+    }
+
+    /// Whether other commands share the transaction. If not, a command may read the node directly, and needs no locks.
+    pub fn is_shared(&self) -> bool {
+        self.mode == Mode::Multi
     }
 
     /// The longest value, and the longest element.
@@ -361,6 +379,19 @@ impl<'a, 'n> Keys<'a, 'n> {
         if self.shared.notifications.is_on() {
             self.events.push(Event { name, namespace: self.namespace, key: key.to_vec() });
         }
+    }
+
+    /// Publishes a message when the transaction is done.
+    pub fn publish(&mut self, channel: &[u8], payload: &[u8]) -> Done {
+        let max = self.reply_len_max();
+        self.message_bytes += channel.len() + payload.len() + 64;
+        if self.message_bytes > max {
+            return Err(Fail::Aborted(format!(
+                "ERR the script publishes too much, and has written nothing, max={max}"
+            )));
+        }
+        [channel, payload].into_iter().for_each(|part| self.messages.push(part));
+        Ok(())
     }
 
     /// The event of an edit, and `del` if that has removed the last element.

@@ -23,12 +23,22 @@ pub static MISSING: &[(&str, &[&str])] = &[
         ],
     ),
     (
-        "your own scripts and functions are not supported: use transactions with WATCH, SET with NX, XX or IFEQ, or DELIFEQ",
-        &["function", "fcall", "fcall_ro", "eval_ro", "evalsha_ro"],
+        "sharded channels are not supported: use PUBLISH and SUBSCRIBE on one node",
+        &["spublish", "ssubscribe", "sunsubscribe"],
     ),
     (
         "it has no counterpart in this server, which has no modules",
-        &["migrate", "module", "failover", "debug", "shutdown"],
+        &[
+            "migrate",
+            "module",
+            "failover",
+            "debug",
+            "shutdown",
+            "lolwut",
+            "pfdebug",
+            "pfselftest",
+            "restore-asking",
+        ],
     ),
     (
         "this server does not replicate as Redis does: `emberkeep export FILE.rdb` writes a dump file",

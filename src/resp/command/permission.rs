@@ -6,7 +6,7 @@
 use super::{
     control::Control,
     listing::{keys_of, option_values},
-    row::Command,
+    row::{Command, Run},
 };
 use crate::{
     node::access::{Grant, Right},
@@ -77,10 +77,25 @@ fn check_pass(control: &mut Control<'_>, command: &Command, args: Args<'_>) -> D
         node.count_request(pass, session.client.peer.ip())?;
     }
     let grant = pass.grant();
-    // Clients read parameters when they connect. None is secret.
-    let only_reads = command.name == "config" && args.get(1).is_some_and(|word| is(word, "GET"));
-    grant.check(if only_reads { Right::Reader } else { command.needs })?;
-    if grant.is_limited() { check_part(grant, session, command, args) } else { Ok(()) }
+    check_grant(grant, session.namespace, command, args)
+}
+
+/// Checks a command that a script calls in this namespace. The key was checked when the script began.
+pub fn check_in_script(session: &Session, namespace: u16, command: &Command, args: Args<'_>) -> Done {
+    check_grant(session.pass.as_ref().ok_or(Fail::NO_AUTH)?.grant(), namespace, command, args)
+}
+
+fn check_grant(grant: &Grant, namespace: u16, command: &Command, args: Args<'_>) -> Done {
+    let is_any = |names: &[&str]| args.get(1).is_some_and(|word| names.iter().any(|name| is(word, name)));
+    grant.check(match command.name {
+        // Clients read parameters when they connect. None is secret.
+        "config" if is_any(&["GET"]) => Right::Reader,
+        // A function runs with the rights of whoever calls it, so only an admin may choose its code.
+        "function" if is_any(&["LOAD", "RESTORE", "DELETE", "FLUSH", "KILL"]) => Right::Admin,
+        "script" if is_any(&["KILL"]) => Right::Admin,
+        _ => command.needs,
+    })?;
+    if grant.is_limited() { check_part(grant, namespace, command, args) } else { Ok(()) }
 }
 
 /// The database and the key of a channel such as `__keyspace@0__:shop:1`, whose messages are only about that key.
@@ -90,8 +105,8 @@ fn keyspace_of(channel: &[u8]) -> Option<(u16, &[u8])> {
     Some((std::str::from_utf8(database).ok()?.parse().ok()?, rest.strip_prefix(b"__:")?))
 }
 
-fn check_part(grant: &Grant, session: &Session, command: &Command, args: Args<'_>) -> Done {
-    let here = || grant.check_database(session.namespace);
+fn check_part(grant: &Grant, namespace: u16, command: &Command, args: Args<'_>) -> Done {
+    let here = || grant.check_database(namespace);
     let pattern = |pattern: &[u8]| grant.check_name(glob::literal_prefix(pattern));
     let elsewhere = || {
         let what = format!(
@@ -144,7 +159,8 @@ fn check_part(grant: &Grant, session: &Session, command: &Command, args: Args<'_
         }
         _ => {
             let keys = keys_of(command, args);
-            if keys.is_empty() {
+            // Each command that a script calls is checked by itself.
+            if keys.is_empty() && !matches!(command.run, Run::Script) {
                 return Err(elsewhere());
             }
             here()?;

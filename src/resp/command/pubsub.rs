@@ -4,10 +4,11 @@ use super::{control::Control, scan, subcommand::other_subcommand};
 use crate::resp::{
     events::{
         failover::SWITCH_MASTER,
-        hub::{Kind, Push},
+        hub::{Hub, Kind, Push},
     },
     fail::{Done, Fail},
     glob::PATTERN_LEN_MAX,
+    shared::Shared,
     wire::{
         reply::{Proto, Reply},
         request::{Args, is},
@@ -18,11 +19,17 @@ use crate::resp::{
 const SUBSCRIPTIONS_MAX: usize = 10_000;
 
 pub fn publish(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
-    if control.shared.node.is_member() && args[1] == *SWITCH_MASTER.as_bytes() {
+    check_channel(control.shared, &args[1])?;
+    reply.int(control.shared.hub.publish(&args[1], &args[2]) as i64);
+    Ok(())
+}
+
+/// Whether clients may publish on this channel.
+pub fn check_channel(shared: &Shared, channel: &[u8]) -> Done {
+    if shared.node.is_member() && channel == SWITCH_MASTER.as_bytes() {
         // Clients connect to the address in such a message, and send their password there.
         return Err(Fail::text("ERR only the server publishes on this channel"));
     }
-    reply.int(control.shared.hub.publish(&args[1], &args[2]) as i64);
     Ok(())
 }
 
@@ -85,7 +92,11 @@ fn tell(control: &Control<'_>, word: &str, name: Option<&[u8]>, reply: &mut Repl
 }
 
 pub fn pubsub(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
-    let hub = &control.shared.hub;
+    describe(&control.shared.hub, args, reply)
+}
+
+/// `PUBSUB`.
+pub fn describe(hub: &Hub, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     match (&args[1], args.len()) {
         (w, 2 | 3) if is(w, "CHANNELS") => {
             let names = hub.channels(args.get(2).map(scan::checked).transpose()?);

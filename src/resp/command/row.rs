@@ -52,6 +52,8 @@ pub enum Run {
     Keys(OnKeys),
     Server(OnServer),
     Transaction(Step),
+    /// A script or a function. It calls other commands, so it cannot be named here.
+    Script,
     /// It waits for something, so the connection polls it after the replies of the commands before it.
     Waits(Waits),
     /// `COMMAND`. It describes this table, so it cannot be named here.
@@ -75,7 +77,7 @@ impl Command {
     }
 
     pub fn reads_keys(&self) -> bool {
-        self.flags.contains(&"readonly")
+        self.flags.contains(&"readonly") || matches!(self.run, Run::Script)
     }
 
     pub fn writes(&self) -> bool {
@@ -87,7 +89,7 @@ impl Command {
 pub const fn right(name: &str, flags: &[&str]) -> Right {
     if has(flags, "no_auth") {
         Right::Anyone
-    } else if has(flags, "write") || has(&["eval", "evalsha", "publish"], name) {
+    } else if has(flags, "write") || has(&["eval", "evalsha", "fcall", "publish"], name) {
         Right::Writer
     } else if has(flags, "admin") && !has(&["acl", "cluster", "sentinel"], name) {
         Right::Admin

@@ -1,18 +1,18 @@
 //! Commands that scan the keys of the selected namespace.
 
 use super::{
-    control::Control,
     generic::type_name,
+    keys::Keys,
     options::{Words, int},
 };
 use crate::{
-    node::{Cursor, DataType, Key},
+    node::{Cursor, DataType},
     resp::{
         fail::{Done, Fail},
         glob,
         wire::{
             reply::Reply,
-            request::{Args, is},
+            request::{Args, OwnedArgs, is},
         },
     },
 };
@@ -64,39 +64,59 @@ impl<'a> Options<'a> {
 }
 
 /// A complete scan returns each key at least once if the key exists from its start to its end.
-pub fn scan(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub fn scan(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let cursor = Cursor(cursor(&args[1])?);
     let Options { pattern, count, type_name: wanted, .. } = Options::parse(args, None)?;
-    let namespace = control.session.namespace;
-    let prefix = Key { namespace, bytes: glob::literal_prefix(pattern) };
-    let page = control.shared.node.scan(cursor, prefix, count, control.barrier);
-    let of_type = page
-        .entries
-        .iter()
-        .filter(|entry| wanted.is_none_or(|wanted| is(wanted, type_name(entry.data_type()))));
-    let matching: Vec<&[u8]> =
-        of_type.map(|entry| entry.key().bytes).filter(|key| glob::matches(pattern, key)).collect();
+    let mut found = OwnedArgs::default();
+    let next = page(keys, cursor, pattern, count, |name, data_type| {
+        if wanted.is_none_or(|wanted| is(wanted, type_name(data_type))) {
+            found.push(name);
+        }
+    });
     reply.array(2);
-    reply.bulk(page.next.map_or(0, |next| next.0).to_string().as_bytes());
-    reply.array(matching.len());
-    matching.into_iter().for_each(|key| reply.bulk(key));
+    reply.bulk(next.map_or(0, |next| next.0).to_string().as_bytes());
+    write_names(keys, &found, reply);
     Ok(())
 }
 
-pub fn keys(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
-    let pattern = checked(&args[1])?;
-    let prefix = Key { namespace: control.session.namespace, bytes: glob::literal_prefix(pattern) };
-    let mut found: Vec<Vec<u8>> = Vec::new();
-    let mut cursor = Some(Cursor::START);
+pub fn keys(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+    let (pattern, mut found, mut cursor) = (checked(&args[1])?, OwnedArgs::default(), Some(Cursor::START));
     while let Some(from) = cursor {
-        let page = control.shared.node.scan(from, prefix, PAGE, control.barrier);
-        let names = page.entries.iter().map(|entry| entry.key().bytes);
-        found.extend(names.filter(|key| glob::matches(pattern, key)).map(<[u8]>::to_vec));
-        cursor = page.next;
+        cursor = page(keys, from, pattern, PAGE, |name, _| found.push(name));
     }
-    reply.array(found.len());
-    found.iter().for_each(|key| reply.bulk(key));
+    write_names(keys, &found, reply);
     Ok(())
+}
+
+/// Visits the keys of one page that match. Returns the next cursor.
+fn page(
+    keys: &mut Keys<'_, '_>,
+    cursor: Cursor,
+    pattern: &[u8],
+    count: usize,
+    mut visit: impl FnMut(&[u8], Option<DataType>),
+) -> Option<Cursor> {
+    let mut visit = |name: &[u8], data_type| {
+        if glob::matches(pattern, name) {
+            visit(name, data_type);
+        }
+    };
+    if keys.is_shared() {
+        return keys.tx.scan(cursor, keys.namespace, count, visit);
+    }
+    let page =
+        keys.shared.node.scan(cursor, keys.key(glob::literal_prefix(pattern)), count, &mut keys.barrier);
+    page.entries.iter().for_each(|entry| visit(entry.key().bytes, entry.data_type()));
+    page.next
+}
+
+fn write_names(keys: &Keys<'_, '_>, names: &OwnedArgs, reply: &mut Reply<'_>) {
+    if !keys.is_shared() {
+        // They are no longer than the data.
+        reply.limit(None);
+    }
+    reply.array(names.args().len());
+    names.args().iter().for_each(|name| reply.bulk(name));
 }
 
 /// Checks the length of a pattern.
@@ -109,13 +129,25 @@ pub fn checked(pattern: &[u8]) -> Result<&[u8], Fail> {
     Ok(pattern)
 }
 
-pub fn randomkey(control: &mut Control<'_>, _: Args<'_>, reply: &mut Reply<'_>) -> Done {
-    let entry = control.shared.node.any_of(control.session.namespace, control.barrier)?;
-    reply.bulk_or_nil(entry.as_ref().map(|entry| entry.key().bytes));
+pub fn randomkey(keys: &mut Keys<'_, '_>, _: Args<'_>, reply: &mut Reply<'_>) -> Done {
+    let name = match keys.is_shared() {
+        true => keys.tx.any_key(keys.namespace, keys.random()),
+        false => keys
+            .shared
+            .node
+            .any_of(keys.namespace, &mut keys.barrier)?
+            .map(|entry| entry.key().bytes.to_vec()),
+    };
+    reply.bulk_or_nil(name.as_deref());
     Ok(())
 }
 
-pub fn dbsize(control: &mut Control<'_>, _: Args<'_>, reply: &mut Reply<'_>) -> Done {
-    reply.int(control.shared.node.count(control.session.namespace)? as i64);
+pub fn dbsize(keys: &mut Keys<'_, '_>, _: Args<'_>, reply: &mut Reply<'_>) -> Done {
+    let count = if keys.is_shared() {
+        keys.tx.count(keys.namespace)
+    } else {
+        keys.shared.node.count(keys.namespace)?
+    };
+    reply.int(count as i64);
     Ok(())
 }

@@ -34,6 +34,7 @@ static SUBCOMMANDS: &[(&str, &[&str])] = &[
     ("CLUSTER", &["INFO", "KEYSLOT", "MYID", "NODES", "SHARDS", "SLOTS"]),
     ("COMMAND", &["COUNT", "DOCS", "GETKEYS", "INFO", "LIST"]),
     ("CONFIG", &["GET", "RESETSTAT", "REWRITE", "SET"]),
+    ("FUNCTION", &["DELETE", "DUMP", "FLUSH", "KILL", "LIST", "LOAD", "RESTORE", "STATS"]),
     ("LATENCY", &["DOCTOR", "HISTOGRAM", "HISTORY", "LATEST", "RESET"]),
     ("MEMORY", &["DOCTOR", "PURGE", "USAGE"]),
     ("OBJECT", &["ENCODING", "FREQ", "IDLETIME", "REFCOUNT"]),

@@ -7,7 +7,7 @@
 use std::sync::LazyLock;
 
 use super::{
-    admin::{client, cluster, latency, sentinel, server, waiting},
+    admin::{client, cluster, inspect, latency, sentinel, server, waiting},
     bits, dump, expiry, generic, geo, hashes, hyperloglog, lcs, lists, pubsub,
     row::{Command, NO_KEYS, ONE_KEY, Run, Step, commands},
     scan, script, sets, sort, sorted_sets, strings,
@@ -23,6 +23,7 @@ pub static TABLE: LazyLock<Vec<Command>> = LazyLock::new(|| {
         hashes::COMMANDS,
         hyperloglog::COMMANDS,
         lists::COMMANDS,
+        script::COMMANDS,
         sets::COMMANDS,
         sort::COMMANDS,
         sorted_sets::COMMANDS,
@@ -56,15 +57,13 @@ const COMMANDS: &[Command] = commands! {
     "command" -1 NO_KEYS, "server" "2.8.13" ["loading" "stale"] Run::Listing, "Describes commands.";
     "config" -2 NO_KEYS, "server" "2.0.0" ["admin" "noscript" "loading" "stale"] Run::Waits(waiting::config), "Reads parameters, and changes some.";
     "copy" -3 (1, 2, 1), "generic" "6.2.0" ["write" "denyoom"] Run::Keys(generic::copy), "Copies a value to another key.";
-    "dbsize" 1 NO_KEYS, "server" "1.0.0" ["readonly" "fast"] Run::Server(scan::dbsize), "Counts the keys of the selected database.";
+    "dbsize" 1 NO_KEYS, "server" "1.0.0" ["readonly" "fast"] Run::Keys(scan::dbsize), "Counts the keys of the selected database.";
     "decr" 2 ONE_KEY, "string" "1.0.0" ["write" "denyoom" "fast"] Run::Keys(strings::decr), "Subtracts one from a counter.";
     "decrby" 3 ONE_KEY, "string" "1.0.0" ["write" "denyoom" "fast"] Run::Keys(strings::decrby), "Subtracts from a counter.";
     "del" -2 (1, -1, 1), "generic" "1.0.0" ["write"] Run::Keys(generic::del), "Deletes keys.";
     "delifeq" 3 ONE_KEY, "string" "9.0.0" ["write" "fast"] Run::Keys(strings::delifeq), "Deletes a key if it has this value.";
     "discard" 1 NO_KEYS, "transactions" "2.0.0" ["noscript" "loading" "stale" "fast" "allow_busy"] Run::Transaction(Step::Discard), "Drops the queued commands.";
     "echo" 2 NO_KEYS, "connection" "1.0.0" ["loading" "stale" "fast"] Run::Server(client::echo), "Returns its argument.";
-    "eval" -3 NO_KEYS, "scripting" "2.6.0" ["noscript" "stale" "skip_monitor" "no_mandatory_keys" "movablekeys"] Run::Keys(script::eval), "Runs a script, if it is known.";
-    "evalsha" -3 NO_KEYS, "scripting" "2.6.0" ["noscript" "stale" "skip_monitor" "no_mandatory_keys" "movablekeys"] Run::Keys(script::evalsha), "Runs a known script by its digest.";
     "exec" 1 NO_KEYS, "transactions" "1.2.0" ["noscript" "loading" "stale" "skip_slowlog"] Run::Transaction(Step::Exec), "Runs the queued commands as one transaction.";
     "exists" -2 (1, -1, 1), "generic" "1.0.0" ["readonly" "fast"] Run::Keys(generic::exists), "Counts how many of the keys exist.";
     "expire" -3 ONE_KEY, "generic" "1.0.0" ["write" "fast"] Run::Keys(expiry::expire), "Sets the lifetime of a key in seconds.";
@@ -82,11 +81,11 @@ const COMMANDS: &[Command] = commands! {
     "incrby" 3 ONE_KEY, "string" "1.0.0" ["write" "denyoom" "fast"] Run::Keys(strings::incrby), "Adds to a counter.";
     "incrbyfloat" 3 ONE_KEY, "string" "2.6.0" ["write" "denyoom" "fast"] Run::Keys(strings::incrbyfloat), "Adds to a number.";
     "info" -1 NO_KEYS, "server" "1.0.0" ["loading" "stale"] Run::Server(server::info), "Returns facts and counters of the server.";
-    "keys" 2 NO_KEYS, "generic" "1.0.0" ["readonly"] Run::Server(scan::keys), "Lists the keys that match a pattern.";
+    "keys" 2 NO_KEYS, "generic" "1.0.0" ["readonly"] Run::Keys(scan::keys), "Lists the keys that match a pattern.";
     "lastsave" 1 NO_KEYS, "server" "1.0.0" ["loading" "stale" "fast"] Run::Server(server::lastsave), "Returns the time of the last snapshot.";
     "latency" -2 NO_KEYS, "server" "2.8.13" ["admin" "noscript" "loading" "stale"] Run::Server(latency::latency), "Returns latency spikes of the server.";
     "lcs" -3 (1, 2, 1), "string" "7.0.0" ["readonly"] Run::Keys(lcs::lcs), "Finds the longest common subsequence of two values.";
-    "memory" -2 NO_KEYS, "server" "4.0.0" ["readonly"] Run::Server(server::memory), "Returns the memory that a key takes.";
+    "memory" -2 NO_KEYS, "server" "4.0.0" ["readonly"] Run::Keys(inspect::memory), "Returns the memory that a key takes.";
     "mget" -2 (1, -1, 1), "string" "1.0.0" ["readonly" "fast"] Run::Keys(strings::mget), "Returns several values, read atomically.";
     "monitor" 1 NO_KEYS, "server" "1.0.0" ["admin" "noscript" "loading" "stale"] Run::Server(pubsub::monitor), "Shows every command that the server runs.";
     "move" 3 ONE_KEY, "generic" "1.0.0" ["write" "fast"] Run::Keys(generic::move_key), "Moves a key to another database.";
@@ -94,7 +93,7 @@ const COMMANDS: &[Command] = commands! {
     "msetex" -4 NO_KEYS, "string" "8.4.0" ["write" "denyoom" "movablekeys"] Run::Keys(strings::msetex), "Sets several values with one deadline, all or none.";
     "msetnx" -3 (1, -1, 2), "string" "1.0.1" ["write" "denyoom"] Run::Keys(strings::msetnx), "Sets several values if none of the keys exists.";
     "multi" 1 NO_KEYS, "transactions" "1.2.0" ["noscript" "loading" "stale" "fast" "allow_busy"] Run::Transaction(Step::Multi), "Begins a transaction: the commands that follow are queued.";
-    "object" -2 (2, 2, 1), "generic" "2.2.3" ["readonly"] Run::Server(server::object), "Returns how a value is stored.";
+    "object" -2 (2, 2, 1), "generic" "2.2.3" ["readonly"] Run::Keys(inspect::object), "Returns how a value is stored.";
     "persist" 2 ONE_KEY, "generic" "2.2.0" ["write" "fast"] Run::Keys(expiry::persist), "Removes the deadline of a key.";
     "pexpire" -3 ONE_KEY, "generic" "2.6.0" ["write" "fast"] Run::Keys(expiry::pexpire), "Sets the lifetime of a key in milliseconds.";
     "pexpireat" -3 ONE_KEY, "generic" "2.6.0" ["write" "fast"] Run::Keys(expiry::pexpireat), "Sets the deadline of a key in milliseconds since 1970.";
@@ -107,7 +106,7 @@ const COMMANDS: &[Command] = commands! {
     "pubsub" -2 NO_KEYS, "pubsub" "2.8.0" ["pubsub" "loading" "stale"] Run::Server(pubsub::pubsub), "Lists channels, and counts subscribers.";
     "punsubscribe" -1 NO_KEYS, "pubsub" "2.0.0" ["pubsub" "noscript" "loading" "stale"] Run::Server(pubsub::punsubscribe), "Unsubscribes from patterns.";
     "quit" -1 NO_KEYS, "connection" "1.0.0" ["noscript" "loading" "stale" "fast" "no_auth" "allow_busy"] Run::Server(client::quit), "Closes the connection.";
-    "randomkey" 1 NO_KEYS, "generic" "1.0.0" ["readonly"] Run::Server(scan::randomkey), "Returns a random key.";
+    "randomkey" 1 NO_KEYS, "generic" "1.0.0" ["readonly"] Run::Keys(scan::randomkey), "Returns a random key.";
     "readonly" 1 NO_KEYS, "cluster" "3.0.0" ["loading" "stale" "fast"] Run::Server(client::readonly), "Lets this connection read from a replica of a cluster.";
     "readwrite" 1 NO_KEYS, "cluster" "3.0.0" ["loading" "stale" "fast"] Run::Server(client::readwrite), "Ends the effect of READONLY.";
     "rename" 3 (1, 2, 1), "generic" "1.0.0" ["write"] Run::Keys(generic::rename), "Renames a key.";
@@ -116,8 +115,7 @@ const COMMANDS: &[Command] = commands! {
     "reset" 1 NO_KEYS, "connection" "6.2.0" ["noscript" "loading" "stale" "fast" "no_auth" "allow_busy"] Run::Server(client::reset), "Resets the connection to its initial state.";
     "role" 1 NO_KEYS, "server" "2.8.12" ["noscript" "loading" "stale" "fast"] Run::Server(server::role), "Returns the role in replication.";
     "save" 1 NO_KEYS, "server" "1.0.0" ["admin" "noscript"] Run::Waits(waiting::save), "Takes a snapshot and waits for it.";
-    "scan" -2 NO_KEYS, "generic" "2.8.0" ["readonly"] Run::Server(scan::scan), "Lists keys, some at a time.";
-    "script" -2 NO_KEYS, "scripting" "2.6.0" ["noscript"] Run::Server(script::script), "Loads scripts, if they are known, and lists them.";
+    "scan" -2 NO_KEYS, "generic" "2.8.0" ["readonly"] Run::Keys(scan::scan), "Lists keys, some at a time.";
     "select" 2 NO_KEYS, "connection" "1.0.0" ["loading" "stale" "fast"] Run::Keys(generic::select), "Selects a database.";
     "sentinel" -2 NO_KEYS, "server" "2.8.4" ["admin" "noscript" "stale"] Run::Server(sentinel::sentinel), "Names the primary of the replica set, as Redis Sentinel does.";
     "set" -3 ONE_KEY, "string" "1.0.0" ["write" "denyoom"] Run::Keys(strings::set), "Sets a value.";
@@ -168,11 +166,11 @@ mod tests {
     #[test]
     fn a_command_says_where_its_keys_are_exactly_if_it_is_about_keys() {
         for command in TABLE.iter() {
-            let reads_or_writes = !matches!(command.group, "connection" | "scripting" | "server")
-                && matches!(command.run, Run::Keys(_));
-            // `OBJECT` also has subcommands without a key.
-            let has_keys = command.keys.0 >= 1 && command.group != "transactions" && command.name != "object"
-                || command.flags.contains(&"movablekeys") && command.group != "scripting";
+            let reads_or_writes = !matches!(command.group, "connection" | "server")
+                && !["keys", "randomkey", "scan"].contains(&command.name)
+                && matches!(command.run, Run::Keys(_) | Run::Script);
+            let has_keys = command.keys.0 >= 1 && command.group != "transactions"
+                || command.flags.contains(&"movablekeys");
             assert_eq!(reads_or_writes, has_keys, "{}", command.name);
         }
     }

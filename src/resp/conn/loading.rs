@@ -17,6 +17,7 @@ use super::{connection::refuse_broken, serve::WANTS_TLS};
 use crate::{
     config::RespSettings,
     name,
+    name::REDIS_VERSION,
     net::{
         discard::finish,
         port::{Limits, Port, Protocol, Stop},
@@ -25,10 +26,7 @@ use crate::{
     },
     node::Role,
     resp::{
-        command::admin::{
-            client::{proto_of, write_hello},
-            info::REDIS_VERSION,
-        },
+        command::admin::client::{proto_of, write_hello},
         wire::{
             reply::{Proto, Reply},
             request::{Args, Parser, is},

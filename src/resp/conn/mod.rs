@@ -10,5 +10,5 @@ mod run;
 mod serve;
 mod transaction;
 
-pub(crate) use self::serve::serve_sentinel;
+pub(crate) use self::serve::{serve_sentinel, serve_with};
 pub use self::{loading::serve_loading, serve::serve};

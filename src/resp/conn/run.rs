@@ -15,7 +15,7 @@ use crate::{
         command::{
             admin::client::only_listens,
             control::Control,
-            keys::{Keys, Mode},
+            keys::Keys,
             listing,
             missing::why_not,
             permission, routing,
@@ -129,8 +129,8 @@ fn run(control: &mut Control<'_>, command: &'static Command, args: Args<'_>, rep
         _ if control.session.queue.is_some() && !transaction::runs_at_once(command) => {
             transaction::queue(control, args, reply)
         }
-        Run::Keys(on_keys) => {
-            let mode = if command.is_lookup { Mode::Lookup } else { Mode::Alone };
+        Run::Keys(_) | Run::Script => {
+            let (on_keys, mode) = transaction::in_transaction(command).expect("it is on keys");
             let work = |keys: &mut Keys<'_, '_>, reply: &mut Reply<'_>| {
                 on_keys(keys, args, reply).map(|()| keys.tx.is_unused())
             };

@@ -31,6 +31,7 @@ use crate::{
             failover::publish_primaries,
             notifications::{Event, Notifications},
         },
+        options::Options,
         shared::Shared,
     },
 };
@@ -52,6 +53,20 @@ pub fn serve(
     settings: RespSettings,
     tls: Option<Arc<Tls>>,
 ) -> Result<Port> {
+    serve_with(listener, node, requests, (settings, Options::default()), tls)
+}
+
+/// The same with further settings.
+///
+/// # Errors
+/// `Io` if no thread can be started.
+pub(crate) fn serve_with(
+    listener: TcpListener,
+    node: Arc<Node>,
+    requests: Arc<Budget>,
+    settings: (RespSettings, Options),
+    tls: Option<Arc<Tls>>,
+) -> Result<Port> {
     serve_as(false, listener, node, requests, settings, tls)
 }
 
@@ -66,7 +81,14 @@ pub(crate) fn serve_sentinel(
     settings: RespSettings,
     tls: Option<Arc<Tls>>,
 ) -> Result<Port> {
-    serve_as(true, listener, node, requests, RespSettings { threads: 1, ..settings }, tls)
+    serve_as(
+        true,
+        listener,
+        node,
+        requests,
+        (RespSettings { threads: 1, ..settings }, Options::default()),
+        tls,
+    )
 }
 
 fn serve_as(
@@ -74,7 +96,7 @@ fn serve_as(
     listener: TcpListener,
     node: Arc<Node>,
     requests: Arc<Budget>,
-    settings: RespSettings,
+    (settings, options): (RespSettings, Options),
     tls: Option<Arc<Tls>>,
 ) -> Result<Port> {
     let failed = |e: io::Error| Error::new(Code::Io, format!("cannot serve the Redis protocol: {e}"));
@@ -86,8 +108,14 @@ fn serve_as(
     };
     let (notifications, removed) = Notifications::new();
     let counters = node.traffic().serve_redis(|| TABLE.iter().map(|command| command.name).collect());
-    let shared =
-        Arc::new(Shared::new(node, requests, settings, (address, is_sentinel), notifications, counters));
+    let shared = Arc::new(Shared::new(
+        node,
+        requests,
+        (settings, options),
+        (address, is_sentinel),
+        notifications,
+        counters,
+    ));
     let redis = Redis { shared, removed: Mutex::new(Some(removed)), tls };
     Port::serve("resp", listener, &Arc::new(redis), limits).map_err(failed)
 }

@@ -13,7 +13,8 @@ use crate::{
             control::Control,
             keys::{Keys, Mode},
             listing,
-            row::{Command, Run, Step},
+            row::{Command, OnKeys, Run, Step},
+            script,
             table::find,
         },
         fail::{Done, Fail, NO_MEMORY, too_long},
@@ -112,6 +113,16 @@ fn watch(control: &mut Control<'_>, args: Args<'_>) -> Done {
     Ok(())
 }
 
+/// How a command on keys runs by itself; `None` for another command.
+#[inline]
+pub fn in_transaction(command: &Command) -> Option<(OnKeys, Mode)> {
+    match command.run {
+        Run::Keys(on_keys) => Some((on_keys, if command.is_lookup { Mode::Lookup } else { Mode::Alone })),
+        Run::Script => Some((script::run::run, Mode::Multi)),
+        _ => None,
+    }
+}
+
 /// Runs `work` as one transaction, and then publishes its events. If it fails, nothing is written.
 #[inline]
 pub fn on_keys<T>(
@@ -120,26 +131,34 @@ pub fn on_keys<T>(
     reply: &mut Reply<'_>,
     mut work: impl FnMut(&mut Keys<'_, '_>, &mut Reply<'_>) -> Result<T, Fail>,
 ) -> Result<T, Fail> {
-    let (shared, begin, namespace) = (control.shared, reply.len(), control.session.namespace);
+    let (shared, begin, session) = (control.shared, reply.len(), &*control.session);
     let (len_max, mut beside) = (shared.message_len_max(), AckBarrier::default());
     reply.limit(Some(len_max));
     let done = shared.node.transact(control.barrier, |tx| {
         reply.truncate(begin);
-        let mut keys = Keys::new(shared, tx, namespace, mode);
+        let mut keys = Keys::new(shared, session, tx, mode);
         let done = work(&mut keys, reply);
         if keys.barrier.is_elsewhere() {
             // The key has moved away since the check.
             return Err(Fail::Moving);
         }
         beside.and(keys.barrier);
-        if reply.is_full() { Err(too_long(len_max)) } else { Ok((done?, keys.namespace, keys.events)) }
+        if reply.is_full() {
+            Err(too_long(len_max))
+        } else {
+            Ok((done?, keys.namespace, keys.events, keys.messages))
+        }
     });
     reply.limit(None);
     // An error may depend on a value that was read, too.
     control.barrier.and(beside);
-    let (value, namespace, events) = done?;
+    let (value, namespace, events, messages) = done?;
     control.session.namespace = namespace;
     shared.notifications.publish(&shared.hub, &events);
+    let messages = messages.args();
+    for at in (0..messages.len()).step_by(2) {
+        shared.hub.publish(&messages[at], &messages[at + 1]);
+    }
     Ok(value)
 }
 
@@ -185,9 +204,11 @@ type Outcome = Option<Result<Range<usize>, Fail>>;
 /// Runs the commands on keys.
 fn run_queued(keys: &mut Keys<'_, '_>, queue: &Queue, reply: &mut Reply<'_>) -> Result<Vec<Outcome>, Fail> {
     let run = |args: &OwnedArgs| {
-        let (Run::Keys(on_keys), begin) = (queued(args).run, reply.len()) else { return Ok(None) };
+        let (Some((on_keys, _)), begin) = (in_transaction(queued(args)), reply.len()) else {
+            return Ok(None);
+        };
         match on_keys(keys, args.args(), reply) {
-            Err(fail) if fail.is_retried() => Err(fail),
+            Err(fail) if fail.ends_transaction() => Err(fail),
             // After an error the other commands still take effect, as in redis-server.
             done => Ok(Some(done.map(|()| begin..reply.len()))),
         }

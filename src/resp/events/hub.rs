@@ -198,6 +198,17 @@ impl Hub {
         told
     }
 
+    /// The number that [`publish`](Self::publish) would return.
+    pub fn audience(&self, channel: &[u8]) -> usize {
+        let state = self.lock();
+        let by_pattern = state.patterns.iter().filter(|(pattern, _)| glob::matches(pattern, channel));
+        by_pattern
+            .map(|(_, subscribers)| subscribers)
+            .chain(state.channels.get(channel))
+            .map(HashMap::len)
+            .sum()
+    }
+
     /// The channels with subscribers, all or those that match the pattern.
     pub fn channels(&self, pattern: Option<&[u8]>) -> Vec<Arc<[u8]>> {
         let state = self.lock();

@@ -43,13 +43,18 @@ impl Refusals {
 /// The kind of a refusal; `None` if it does not belong in the log.
 fn kind(fail: &Fail) -> Option<&'static str> {
     match fail {
-        Fail::UnknownScript(_) => Some("unknown script"),
+        Fail::Aborted(_) => Some("aborted script"),
         Fail::UnknownCommand { known, .. } => Some(known.unwrap_or("unknown command")),
         Fail::Text(text) => {
             let code = text.split(' ').next().unwrap_or_default();
             CODES.into_iter().find(|known| *known == code)
         }
-        Fail::NeedsUpgrade | Fail::Blocked(_) | Fail::Behind | Fail::NoRoom(_) | Fail::Moving => None,
+        Fail::UnknownScript
+        | Fail::NeedsUpgrade
+        | Fail::Blocked(_)
+        | Fail::Behind
+        | Fail::NoRoom(_)
+        | Fail::Moving => None,
     }
 }
 

@@ -88,6 +88,27 @@ impl<'a> Reply<'a> {
         self.out.extend_from_slice(b"\r\n");
     }
 
+    /// Several strings.
+    pub fn bulks<const N: usize>(&mut self, texts: [&str; N]) {
+        texts.into_iter().for_each(|text| self.bulk(text.as_bytes()));
+    }
+
+    /// A truth value, which RESP2 has as a number.
+    pub fn boolean(&mut self, is_true: bool) {
+        match self.proto {
+            Proto::Two => self.int(is_true.into()),
+            Proto::Three => self.line(b'#', if is_true { b"t" } else { b"f" }),
+        }
+    }
+
+    /// An integer of any length, without line breaks. RESP2 has it as a string.
+    pub fn big_number(&mut self, digits: &str) {
+        match self.proto {
+            Proto::Two => self.bulk(digits.as_bytes()),
+            Proto::Three => self.line(b'(', digits.as_bytes()),
+        }
+    }
+
     /// A text for people that may have several lines.
     pub fn verbatim(&mut self, text: &str) {
         match self.proto {

@@ -125,12 +125,19 @@ impl OwnedArgs {
     /// Copies the arguments.
     pub fn of(args: Args<'_>) -> OwnedArgs {
         let mut owned = OwnedArgs::default();
-        for arg in args.iter() {
-            let from = owned.bytes.len();
-            owned.bytes.extend_from_slice(arg);
-            owned.ranges.push((from, owned.bytes.len()));
-        }
+        args.iter().for_each(|arg| owned.push(arg));
         owned
+    }
+
+    pub(crate) fn push(&mut self, arg: &[u8]) {
+        let from = self.bytes.len();
+        self.bytes.extend_from_slice(arg);
+        self.ranges.push((from, self.bytes.len()));
+    }
+
+    pub(crate) fn clear(&mut self) {
+        self.bytes.clear();
+        self.ranges.clear();
     }
 
     /// The arguments.

@@ -1,6 +1,5 @@
 //! Commands on the connection itself.
 
-use super::info;
 use crate::{
     name,
     node::{Role, access::Right},
@@ -154,7 +153,7 @@ pub fn proto_of(args: Args<'_>, current: Proto) -> Result<Proto, Fail> {
 pub fn write_hello(proto: Proto, id: u64, (mode, role): (&str, Role), reply: &mut Reply<'_>) {
     reply.set_proto(proto);
     reply.map(7);
-    for (field, value) in [("server", "redis"), ("version", info::REDIS_VERSION)] {
+    for (field, value) in [("server", "redis"), ("version", name::REDIS_VERSION)] {
         reply.bulk(field.as_bytes());
         reply.bulk(value.as_bytes());
     }

@@ -14,12 +14,9 @@ use crate::{
         DATABASES, Fsync, Role, policy_name,
         replication::{Advertised, Link, Upstream},
     },
-    resp::{client::Client, sentinel_port, shared::Shared},
+    resp::{client::Client, sentinel_port, shared::Shared, wire::request::Args},
     system,
 };
-
-/// The version of redis-server that this server is compatible with.
-pub const REDIS_VERSION: &str = "7.2.4";
 
 type Section = (&'static str, fn(&Shared, &mut String));
 
@@ -42,6 +39,11 @@ const OF_SENTINEL: [Section; 3] =
 const COMMANDS: Section = ("Commandstats", command_stats);
 /// Only part of the reply if the client names it: it repeats most other sections.
 const METRICS: Section = ("Metrics", |shared, out| out.push_str(&metrics::info(&shared.node)));
+
+/// The sections that a command names, in lower case.
+pub fn sections(args: Args<'_>) -> Vec<String> {
+    args.from(1).iter().map(|word| String::from_utf8_lossy(word).to_lowercase()).collect()
+}
 
 /// The sections named in `asked`, in lower case. The default sections if it is empty.
 pub fn text(shared: &Shared, asked: &[String]) -> String {
@@ -93,7 +95,7 @@ fn line(out: &mut String, field: &str, value: impl std::fmt::Display) {
 
 fn server(shared: &Shared, out: &mut String) {
     let uptime = shared.node.uptime().as_secs();
-    line(out, "redis_version", REDIS_VERSION);
+    line(out, "redis_version", name::REDIS_VERSION);
     line(out, "server_name", name::PRODUCT);
     line(out, "emberkeep_version", name::VERSION);
     let mode = match seen(shared) {
@@ -134,6 +136,9 @@ fn memory(shared: &Shared, out: &mut String) {
     line(out, "used_memory_rss", system::resident().map_or(0, |resident| resident.total));
     line(out, "used_memory_dataset", stats.bytes);
     line(out, "total_system_memory", system::allowed_memory().map_or(0, |allowed| allowed.bytes));
+    let (scripts, script_bytes) = shared.scripts.size();
+    line(out, "number_of_cached_scripts", scripts);
+    line(out, "used_memory_scripts_eval", script_bytes);
     line(out, "maxmemory", stats.max_bytes.unwrap_or(0));
     line(out, "maxmemory_policy", shared.node.policy().redis_name());
     line(out, "emberkeep_eviction_policy", policy_name(shared.node.eviction()));

@@ -4,6 +4,7 @@ pub mod client;
 pub mod cluster;
 pub mod config;
 pub mod info;
+pub mod inspect;
 pub mod latency;
 pub mod sentinel;
 pub mod server;

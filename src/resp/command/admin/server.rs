@@ -1,8 +1,8 @@
-//! Commands that report on the server and on entries.
+//! Commands that report on the server.
 
 use super::info;
 use crate::{
-    node::{Entry, Eviction, Key, Role, replication::Link, traffic::Slow},
+    node::{Role, UnixMillis, replication::Link, traffic::Slow},
     resp::{
         command::{control::Control, subcommand::other_subcommand},
         fail::{Done, Fail},
@@ -20,18 +20,18 @@ pub fn ok(_: &mut Control<'_>, _: Args<'_>, reply: &mut Reply<'_>) -> Done {
 }
 
 pub fn info(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
-    let sections: Vec<String> =
-        args.from(1).iter().map(|word| String::from_utf8_lossy(word).to_lowercase()).collect();
-    reply.verbatim(&info::text(control.shared, &sections));
+    reply.verbatim(&info::text(control.shared, &info::sections(args)));
     Ok(())
 }
 
 pub fn time(control: &mut Control<'_>, _: Args<'_>, reply: &mut Reply<'_>) -> Done {
-    let now = control.shared.node.now().0;
-    reply.array(2);
-    reply.bulk((now / 1000).to_string().as_bytes());
-    reply.bulk((now % 1000 * 1000).to_string().as_bytes());
+    write_time(control.shared.node.now(), reply);
     Ok(())
+}
+
+pub fn write_time(UnixMillis(now): UnixMillis, reply: &mut Reply<'_>) {
+    reply.array(2);
+    reply.bulks([&(now / 1000).to_string(), &(now % 1000 * 1000).to_string()]);
 }
 
 pub fn lastsave(control: &mut Control<'_>, _: Args<'_>, reply: &mut Reply<'_>) -> Done {
@@ -103,82 +103,6 @@ pub fn acl(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> 
         _ => return other_subcommand("ACL", args, reply),
     }
     Ok(())
-}
-
-pub fn memory(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
-    match (&args[1], args.len()) {
-        (w, 3..) if is(w, "USAGE") => {
-            check_samples(args)?;
-            let key = Key { namespace: control.session.namespace, bytes: &args[2] };
-            match control.shared.node.about(key)? {
-                Some(about) => reply.int(about.bytes as i64),
-                None => reply.nil(),
-            }
-        }
-        (w, 2) if is(w, "DOCTOR") => {
-            reply.verbatim("See /v1/stats: it accounts for all memory of the process.")
-        }
-        // Freed memory returns to the system without a command.
-        (w, 2) if is(w, "PURGE") => reply.ok(),
-        _ => return other_subcommand("MEMORY", args, reply),
-    }
-    Ok(())
-}
-
-/// Only checks the option, because the memory of a key is known and not estimated from samples.
-fn check_samples(args: Args<'_>) -> Done {
-    match (args.get(3), args.get(4), args.len()) {
-        (None, ..) => Ok(()),
-        (Some(word), Some(count), 5) if is(word, "SAMPLES") => {
-            number::integer(count).filter(|count| *count >= 0).map(|_| ()).ok_or(Fail::NOT_AN_INTEGER)
-        }
-        _ => Err(Fail::SYNTAX),
-    }
-}
-
-pub fn object(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
-    let word = &args[1];
-    if args.len() != 3 || !["ENCODING", "REFCOUNT", "FREQ", "IDLETIME"].iter().any(|name| is(word, name)) {
-        return other_subcommand("OBJECT", args, reply);
-    }
-    let node = &control.shared.node;
-    let key = Key { namespace: control.session.namespace, bytes: &args[2] };
-    let Some(about) = node.about(key)? else {
-        reply.nil();
-        return Ok(());
-    };
-    let counts_uses = matches!(node.eviction(), Eviction::S3Fifo | Eviction::Lfu);
-    match word {
-        w if is(w, "REFCOUNT") => reply.int(1),
-        w if is(w, "ENCODING") => {
-            let entry = node.look_up(key, false, control.barrier);
-            reply.bulk_or_nil(entry.as_ref().map(|entry| encoding(entry).as_bytes()));
-        }
-        // With both policies six bits of the hint are a count of accesses.
-        w if is(w, "FREQ") && counts_uses => reply.int((about.hint & 63).into()),
-        w if is(w, "FREQ") => {
-            return Err(Fail::text(
-                "ERR An LFU maxmemory policy is not selected, access frequency not tracked. Please note that when switching between policies at runtime LRU and LFU data will take some time to adjust.",
-            ));
-        }
-        _ => {
-            return Err(Fail::text("ERR idle times are not tracked: the eviction order has no times"));
-        }
-    }
-    Ok(())
-}
-
-/// The names of redis-server for the encodings of a string, and those of our two forms of a collection.
-fn encoding(entry: &Entry) -> &'static str {
-    if let Some(collection) = entry.collection(Default::default()) {
-        return if collection.is_small() { "packed" } else { "btree" };
-    }
-    let is_integer = || entry.value().is_ok_and(|value| number::integer(&value).is_some());
-    match entry.value_len() {
-        ..=20 if is_integer() => "int",
-        ..=44 => "embstr",
-        _ => "raw",
-    }
 }
 
 pub fn slowlog(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {

@@ -11,11 +11,13 @@
 //! | `locks` | the stripes that a transaction holds |
 //! | `overlay` | the state of its keys |
 //! | `editor` | changes of a collection |
+//! | `listing` | reads of many keys |
 //! | `commit` | room, the frame, and applying it |
 //! | `watch` | watching keys between transactions |
 
 mod commit;
 mod editor;
+mod listing;
 mod locks;
 mod overlay;
 mod watch;
@@ -260,6 +262,12 @@ impl<'e> Transaction<'e> {
         self.locks.is_unused()
     }
 
+    /// Whether it will write nothing, whatever its work still does: it has broken a limit, or it runs again. Its reads may be wrong
+    /// from then on, so long work should end.
+    pub fn is_doomed(&self) -> bool {
+        self.locks.has_missed() || self.is_elsewhere || self.quota.refusal.is_some()
+    }
+
     /// The entry of a key, with the writes of this transaction. They do not change its version. Counts as an access.
     pub fn get(&mut self, key: Key<'_>) -> Option<Entry> {
         let place = self.place(key);
@@ -425,25 +433,6 @@ impl<'e> Transaction<'e> {
             self.flushes.push(namespace);
         }
         self.overlay.forget(namespace);
-    }
-
-    /// Locks all keys, and calls `visit` with the name of each that exists in this namespace.
-    pub fn visit_keys(&mut self, namespace: u16, mut visit: impl FnMut(&[u8]) -> bool) {
-        self.locks.take_all();
-        let (now, is_flushed) = (self.now(), self.is_flushed(namespace));
-        let mut goes_on = self.overlay.names(namespace).all(&mut visit);
-        for stripe in self.locks.all().filter(|_| !is_flushed) {
-            let mut rests_on = if stripe.is_loading() { Lsn::LOADING } else { stripe.flushed_at() };
-            stripe.visit(0, if goes_on { usize::MAX } else { 0 }, |_, view| {
-                let key = view.blob.key();
-                if goes_on && key.namespace == namespace && stripe.serves(key) {
-                    rests_on = rests_on.max(view.lsn);
-                    let is_known = || self.overlay.find(self.core.index.hash(key), key).is_some();
-                    goes_on = view.is_hidden(now) || is_known() || visit(key.bytes);
-                }
-            });
-            self.barrier.and(self.core.read_barrier(rests_on));
-        }
     }
 
     fn is_flushed(&self, namespace: u16) -> bool {

@@ -180,10 +180,10 @@ impl Overlay {
     }
 
     /// The keys of a namespace that exist.
-    pub(super) fn names(&self, namespace: u16) -> impl Iterator<Item = &[u8]> {
+    pub(super) fn present(&self, namespace: u16) -> impl Iterator<Item = (&[u8], &KeyState)> {
         let present =
             self.states.iter().filter(move |state| state.namespace == namespace && state.value.is_some());
-        present.map(|state| state.key(&self.names).bytes)
+        present.map(|state| (state.key(&self.names).bytes, state))
     }
 
     /// Makes the keys of a namespace, or all, absent by a flush.

@@ -1,0 +1,58 @@
+//! The flags for scripts, and for replies that clients of the Redis port do not read.
+
+use std::time::Duration;
+
+use clap::{Args as ClapArgs, ValueEnum};
+
+use crate::{
+    config::units,
+    node::error::{Error, Result},
+    resp::Options,
+};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Switch {
+    On,
+    Off,
+}
+
+// (A doc comment would become the text of the command.)
+#[derive(Debug, ClapArgs)]
+pub(super) struct RedisFlags {
+    /// Whether clients may run Lua scripts and functions [default: on]
+    #[arg(long, value_enum, ignore_case = true)]
+    scripts: Option<Switch>,
+    /// A script that runs for longer fails, and writes nothing. Other clients may have to wait for it [default: 5s]
+    #[arg(long, value_name = "SPAN", value_parser = parse_time)]
+    script_time: Option<Duration>,
+    /// A script that needs more memory fails, and writes nothing. Each thread of the Redis port may run one [default: 256MiB]
+    #[arg(long, value_name = "SIZE", value_parser = parse_size)]
+    script_memory: Option<usize>,
+    /// Memory for all clients of the Redis port that do not read their replies, as in a long pipeline. Beyond it the largest is
+    /// disconnected [default: 512MiB]
+    #[arg(long, value_name = "SIZE", value_parser = parse_size)]
+    max_unread: Option<usize>,
+}
+
+impl RedisFlags {
+    pub(super) fn options(&self) -> Options {
+        let usual = Options::default();
+        Options {
+            runs_scripts: self.scripts != Some(Switch::Off),
+            script_time: self.script_time.unwrap_or(usual.script_time),
+            script_memory: self.script_memory.unwrap_or(usual.script_memory),
+            unread_max: self.max_unread.unwrap_or(usual.unread_max),
+        }
+    }
+}
+
+fn parse_time(text: &str) -> Result<Duration> {
+    let span = Some(units::parse_span(text)?).filter(|span| !span.is_zero());
+    span.ok_or_else(|| Error::invalid(format!("this limit is at least 1ms, got={text:?}")))
+}
+
+fn parse_size(text: &str) -> Result<usize> {
+    let size =
+        usize::try_from(units::parse_bytes(text)?).ok().filter(|size| (1 << 20..=1 << 40).contains(size));
+    size.ok_or_else(|| Error::invalid(format!("this limit is from 1MiB to 1TiB, got={text:?}")))
+}

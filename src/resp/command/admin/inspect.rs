@@ -1,0 +1,87 @@
+//! `MEMORY` and `OBJECT`: how entries are stored.
+
+use crate::{
+    node::{Entry, Eviction},
+    resp::{
+        command::{keys::Keys, subcommand::other_subcommand},
+        fail::{Done, Fail},
+        wire::{
+            number,
+            reply::Reply,
+            request::{Args, is},
+        },
+    },
+};
+
+pub fn memory(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+    match (&args[1], args.len()) {
+        (w, 3..) if is(w, "USAGE") => {
+            check_samples(args)?;
+            match keys.tx.about(keys.key(&args[2])) {
+                Some(about) => reply.int(about.bytes as i64),
+                None => reply.nil(),
+            }
+        }
+        (w, 2) if is(w, "DOCTOR") => {
+            reply.verbatim("See /v1/stats: it accounts for all memory of the process.")
+        }
+        // Freed memory returns to the system without a command.
+        (w, 2) if is(w, "PURGE") => reply.ok(),
+        _ => return other_subcommand("MEMORY", args, reply),
+    }
+    Ok(())
+}
+
+/// Only checks the option, because the memory of a key is known and not estimated from samples.
+fn check_samples(args: Args<'_>) -> Done {
+    match (args.get(3), args.get(4), args.len()) {
+        (None, ..) => Ok(()),
+        (Some(word), Some(count), 5) if is(word, "SAMPLES") => {
+            number::integer(count).filter(|count| *count >= 0).map(|_| ()).ok_or(Fail::NOT_AN_INTEGER)
+        }
+        _ => Err(Fail::SYNTAX),
+    }
+}
+
+pub fn object(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+    let word = &args[1];
+    if args.len() != 3 || !["ENCODING", "REFCOUNT", "FREQ", "IDLETIME"].iter().any(|name| is(word, name)) {
+        return other_subcommand("OBJECT", args, reply);
+    }
+    let Some(about) = keys.tx.about(keys.key(&args[2])) else {
+        reply.nil();
+        return Ok(());
+    };
+    let counts_uses = matches!(keys.shared.node.eviction(), Eviction::S3Fifo | Eviction::Lfu);
+    match word {
+        w if is(w, "REFCOUNT") => reply.int(1),
+        w if is(w, "ENCODING") => {
+            let entry = keys.peek(&args[2]);
+            reply.bulk_or_nil(entry.as_ref().map(|entry| encoding(entry).as_bytes()));
+        }
+        // With both policies six bits of the hint are a count of accesses.
+        w if is(w, "FREQ") && counts_uses => reply.int((about.hint & 63).into()),
+        w if is(w, "FREQ") => {
+            return Err(Fail::text(
+                "ERR An LFU maxmemory policy is not selected, access frequency not tracked. Please note that when switching between policies at runtime LRU and LFU data will take some time to adjust.",
+            ));
+        }
+        _ => {
+            return Err(Fail::text("ERR idle times are not tracked: the eviction order has no times"));
+        }
+    }
+    Ok(())
+}
+
+/// The names of redis-server for the encodings of a string, and those of our two forms of a collection.
+fn encoding(entry: &Entry) -> &'static str {
+    if let Some(collection) = entry.collection(Default::default()) {
+        return if collection.is_small() { "packed" } else { "btree" };
+    }
+    let is_integer = || entry.value().is_ok_and(|value| number::integer(&value).is_some());
+    match entry.value_len() {
+        ..=20 if is_integer() => "int",
+        ..=44 => "embstr",
+        _ => "raw",
+    }
+}

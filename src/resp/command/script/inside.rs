@@ -1,0 +1,61 @@
+//! The commands on the server that a script may call. It holds locks, so they must neither wait nor read keys by themselves.
+
+use crate::resp::{
+    command::{
+        admin::{info, server::write_time},
+        keys::Keys,
+        pubsub,
+        row::OnKeys,
+    },
+    fail::{Done, Fail},
+    wire::{reply::Reply, request::Args},
+};
+
+/// The sections of `INFO` that need no key.
+const SECTIONS: [&str; 5] = ["server", "clients", "memory", "replication", "cluster"];
+
+pub fn find(name: &str) -> Option<OnKeys> {
+    Some(match name {
+        "echo" | "ping" => echo,
+        "info" => some_info,
+        "publish" => publish,
+        "pubsub" => |keys, args, reply| pubsub::describe(&keys.shared.hub, args, reply),
+        // The time stands still, as it does for deadlines.
+        "time" => |keys, _, reply| {
+            write_time(keys.now(), reply);
+            Ok(())
+        },
+        _ => return None,
+    })
+}
+
+fn echo(_: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+    match args.len() {
+        1 => reply.simple("PONG"),
+        2 => reply.bulk(&args[1]),
+        _ => return Err(Fail::arity("ping")),
+    }
+    Ok(())
+}
+
+fn some_info(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+    let mut asked = info::sections(args);
+    if asked.is_empty() {
+        asked = SECTIONS.map(str::to_owned).into();
+    }
+    if !asked.iter().all(|name| SECTIONS.contains(&&**name)) {
+        return Err(Fail::Text(
+            format!("ERR a script can read these sections of INFO: {}", SECTIONS.join(" ")).into(),
+        ));
+    }
+    reply.verbatim(&info::text(keys.shared, &asked));
+    Ok(())
+}
+
+/// The message leaves when the script has committed.
+fn publish(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+    pubsub::check_channel(keys.shared, &args[1])?;
+    keys.publish(&args[1], &args[2])?;
+    reply.int(keys.shared.hub.audience(&args[1]) as i64);
+    Ok(())
+}

@@ -1,0 +1,101 @@
+//! The limits of a running script.
+//!
+//! Once one is reached, every check fails, and `pcall` passes the error on. So no script can catch it.
+
+use std::{
+    cell::{Cell, RefCell},
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+
+use mlua::{Error, Result};
+use tokio::time::Instant;
+
+/// What one run may use.
+#[derive(Clone, Debug)]
+pub struct Budget {
+    pub time: Duration,
+    pub memory: usize,
+    /// The run ends when this number changes.
+    pub kills: Arc<AtomicU64>,
+}
+
+/// Why a script was ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Abort {
+    Time,
+    Memory,
+    Killed,
+    /// The [`Server`](super::Server) knows why.
+    ByServer,
+}
+
+#[derive(Debug)]
+struct Run {
+    budget: Budget,
+    begun: Instant,
+    kills: u64,
+}
+
+/// Watches the runs of one Lua state.
+#[derive(Debug, Default)]
+pub(super) struct Guard {
+    run: RefCell<Option<Run>>,
+    abort: Cell<Option<Abort>>,
+    /// Bytes in the buffers of functions that wait for a callback.
+    held: Cell<usize>,
+}
+
+/// A buffer that counts until this is dropped.
+pub(super) struct Held<'a>(&'a Guard, usize);
+
+impl Drop for Held<'_> {
+    fn drop(&mut self) {
+        self.0.held.update(|held| held - self.1);
+    }
+}
+
+impl Guard {
+    pub fn begin(&self, budget: &Budget) {
+        let kills = budget.kills.load(Ordering::Relaxed);
+        self.run.replace(Some(Run { budget: budget.clone(), begun: Instant::now(), kills }));
+        self.abort.set(None);
+    }
+
+    pub fn aborted(&self) -> Option<Abort> {
+        self.abort.get()
+    }
+
+    /// Ends the script. Returns the error to raise.
+    pub fn abort(&self, why: Abort) -> Error {
+        self.abort.set(self.abort.get().or(Some(why)));
+        Error::runtime("the script was aborted")
+    }
+
+    /// Fails if the script must end.
+    pub fn check(&self) -> Result<()> {
+        let why = self.abort.get().or_else(|| match &*self.run.borrow() {
+            Some(run) if run.begun.elapsed() > run.budget.time => Some(Abort::Time),
+            Some(run) if run.budget.kills.load(Ordering::Relaxed) != run.kills => Some(Abort::Killed),
+            _ => None,
+        });
+        why.map_or(Ok(()), |why| Err(self.abort(why)))
+    }
+
+    /// Fails if a buffer of this length could not become a Lua string. Lua does not count our buffers.
+    pub fn check_len(&self, len: usize) -> Result<()> {
+        let is_too_long =
+            self.run.borrow().as_ref().is_some_and(|run| self.held.get() + len > run.budget.memory);
+        if is_too_long { Err(self.abort(Abort::Memory)) } else { Ok(()) }
+    }
+
+    /// The same for a buffer that stays while other functions run.
+    pub fn hold(&self, len: usize) -> Result<Held<'_>> {
+        self.check_len(len)?;
+        self.held.update(|held| held + len);
+        Ok(Held(self, len))
+    }
+}
