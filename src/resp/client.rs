@@ -45,6 +45,8 @@ pub struct About {
     pub blocking: Blocking,
     pub monitors: bool,
     pub is_resp3: bool,
+    /// `CLIENT NO-EVICT`: if unread replies take too much memory, other clients are disconnected first.
+    pub no_evict: bool,
 }
 
 /// Whether the current command has run before, and found no elements.

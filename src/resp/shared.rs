@@ -16,6 +16,7 @@ use super::{
     fail::Fail,
     options::Options,
     scripts::Scripts,
+    unread::Unread,
     wire::reply::Reply,
 };
 use crate::{
@@ -33,6 +34,7 @@ pub struct Shared {
     pub settings: RespSettings,
     pub options: Options,
     pub scripts: Scripts,
+    pub unread: Unread,
     pub address: SocketAddr,
     /// This is the port of `--sentinel-port`.
     pub is_sentinel: bool,
@@ -66,6 +68,7 @@ impl Shared {
             settings,
             options,
             scripts: Scripts::default(),
+            unread: Unread::new(options.unread_max),
             address,
             is_sentinel,
             hub: Hub::default(),

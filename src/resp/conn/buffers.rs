@@ -4,7 +4,16 @@
 //! The pool saves allocations. The allocator maps a buffer of 16 KiB or more separately, as it does large values. To map it,
 //! fault in its pages and unmap it for each batch costs more than the batch.
 
-use std::cell::RefCell;
+use std::{
+    cell::RefCell,
+    io,
+    pin::Pin,
+    task::{Context, Poll},
+};
+
+use tokio::io::{AsyncRead, ReadBuf};
+
+use crate::net::stream::Stream;
 
 /// A buffer that has grown beyond this is freed.
 pub const KEPT_LEN_MAX: usize = 64 << 10;
@@ -33,6 +42,30 @@ pub fn take_back(buffer: &mut Vec<u8>) {
             kept.push(buffer);
         }
     });
+}
+
+/// Bytes per read, into a buffer that the connections of a thread share.
+const READ_LEN: usize = 64 << 10;
+
+thread_local! {
+    static READ_BUFFER: RefCell<Vec<u8>> = RefCell::new(vec![0; READ_LEN]);
+}
+
+/// Reads into the thread's shared buffer and passes the bytes to `keep`, so an idle connection holds no buffer. The cooperative
+/// budget of tokio lets other connections run in between.
+pub fn poll_read(
+    stream: &mut Stream,
+    cx: &mut Context<'_>,
+    keep: impl FnOnce(&[u8]),
+) -> Poll<io::Result<usize>> {
+    READ_BUFFER.with_borrow_mut(|buffer| {
+        let mut read = ReadBuf::new(buffer);
+        let polled = Pin::new(stream).poll_read(cx, &mut read);
+        if !read.filled().is_empty() {
+            keep(read.filled());
+        }
+        polled.map_ok(|()| read.filled().len())
+    })
 }
 
 #[cfg(test)]

@@ -1,26 +1,22 @@
 //! One connection: reads all requests that have arrived, runs them, waits once for the disk, and sends all replies.
 //!
-//! Memory grows with received bytes, and with replies up to a limit. Backpressure: while a client does not read its replies,
-//! the server reads no more requests from it, and after a deadline it closes the connection. A large request first takes its
+//! Memory grows with received bytes, and with replies up to a limit. Backpressure: while a client reads its replies slowly,
+//! the server reads no more requests from it. One that reads nothing gets a `backlog`, and a deadline. A large request first takes its
 //! share of the memory for requests, which both ports use. An idle connection holds no buffers.
 
 use std::{
-    cell::RefCell,
     future::poll_fn,
     io,
-    pin::Pin,
     rc::Rc,
     sync::{Arc, atomic::Ordering},
-    task::{Context, Poll},
+    task::Poll,
     time::Duration,
 };
 
-use tokio::{
-    io::{AsyncRead, ReadBuf},
-    time::{Instant, timeout},
-};
+use tokio::time::{Instant, timeout};
 
 use super::{
+    backlog::{Backlog, Until, poll_send},
     blocked::Blocked,
     buffers::{self, KEPT_LEN_MAX},
     outbox::Outbox,
@@ -50,8 +46,6 @@ use crate::{
     },
 };
 
-/// Bytes per read, into a buffer that the connections of a thread share.
-const READ_LEN: usize = 64 << 10;
 /// Replies are sent when they reach this number of bytes, even in the middle of a batch.
 const SEND_FROM: usize = 1 << 20;
 /// The longest request of a client that has not authenticated.
@@ -63,10 +57,6 @@ const BEHIND_MAX: Duration = Duration::from_millis(100);
 /// Arguments may exceed the longest value by this many bytes, so that the command refuses them with an error that names the
 /// limit.
 const ARG_SLACK: usize = 64 << 10;
-
-thread_local! {
-    static READ_BUFFER: RefCell<Vec<u8>> = RefCell::new(vec![0; READ_LEN]);
-}
 
 /// Why a connection ends.
 #[derive(Debug)]
@@ -107,6 +97,8 @@ struct Connection {
     no_room_since: Option<Instant>,
     /// The first pending request waits for elements.
     blocked: Option<Blocked>,
+    /// If it has replies, it also has requests to run next.
+    backlog: Option<Box<Backlog>>,
 }
 
 /// What a connection waits for.
@@ -164,10 +156,11 @@ pub async fn run(
         group_commit,
         no_room_since: None,
         blocked: None,
+        backlog: None,
         shared: shared.clone(),
     };
     let end = connection.serve(&mut stop).await;
-    connection.blocked = None;
+    (connection.blocked, connection.backlog) = (None, None);
     match end {
         Err(End::StillSending) => {
             // Releases the memory for requests before the wait.
@@ -192,7 +185,8 @@ impl Connection {
     async fn serve(&mut self, stop: &mut Stop) -> Result<(), End> {
         loop {
             match self.next(stop).await {
-                Event::Read(Ok(0)) | Event::Stop => return Ok(()),
+                Event::Read(Ok(0)) => return Ok(()),
+                Event::Stop => return self.send(Until::Sent).await,
                 Event::Read(len) => {
                     self.shared.counters.read_bytes.fetch_add(len? as u64, Ordering::Relaxed);
                     self.work().await?;
@@ -203,12 +197,12 @@ impl Connection {
                 }
                 Event::NoMemory => {
                     self.refuse(&Fail::text(NO_MEMORY));
-                    self.flush().await?;
+                    self.flush(Until::Sent).await?;
                     return Err(End::StillSending);
                 }
                 Event::NoKey => {
                     self.refuse(&Fail::NO_AUTH);
-                    self.flush().await?;
+                    self.flush(Until::Sent).await?;
                     return Err(End::StillSending);
                 }
                 // Subscriptions end when the key of the client is revoked.
@@ -224,7 +218,17 @@ impl Connection {
     /// Waits for the next event. Received bytes are then in `pending`.
     async fn next(&mut self, stop: &mut Stop) -> Event {
         let Connection {
-            stream, session, parser, pending, share, begun, keyless_since, shared, blocked, ..
+            stream,
+            session,
+            parser,
+            pending,
+            share,
+            begun,
+            keyless_since,
+            shared,
+            blocked,
+            backlog,
+            ..
         } = self;
         // One deadline covers the completion of a request and the authentication.
         *begun = (!pending.is_empty() && blocked.is_none()).then(|| begun.unwrap_or_else(Instant::now));
@@ -248,7 +252,14 @@ impl Connection {
             if !take_memory(&shared.requests, share, needed, may_wait).await {
                 return Event::NoMemory;
             }
-            Event::Read(poll_fn(|cx| poll_read(stream, pending, cx)).await)
+            if let Some(len) = backlog.as_mut().and_then(|backlog| backlog.take_requests(pending)) {
+                return Event::Read(Ok(len));
+            }
+            let mut keep = |bytes: &[u8]| {
+                buffers::lend(pending);
+                pending.extend_from_slice(bytes);
+            };
+            Event::Read(poll_fn(|cx| buffers::poll_read(stream, cx, &mut keep)).await)
         };
         let inbox = &mut session.inbox;
         let push = async {
@@ -286,15 +297,15 @@ impl Connection {
         loop {
             match self.batch() {
                 Pause::NeedsMore => {
-                    self.flush().await?;
+                    self.flush(Until::SentOrAhead).await?;
                     if self.pending.capacity() > KEPT_LEN_MAX {
                         self.pending.shrink_to(self.pending.len());
                     }
                     return Ok(());
                 }
-                Pause::Full => self.flush().await?,
+                Pause::Full => self.flush(Until::SentOrAhead).await?,
                 Pause::Again(fail) => {
-                    self.flush().await?;
+                    self.flush(Until::Sent).await?;
                     match fail {
                         Fail::Blocked(_) if self.blocked.is_some() => {
                             self.no_room_since = None;
@@ -308,15 +319,15 @@ impl Connection {
                     }
                 }
                 Pause::Wait(waits, args) => {
-                    self.flush().await?;
+                    self.flush(Until::Sent).await?;
                     self.wait_for(waits, args).await;
                 }
                 Pause::Close => {
-                    self.flush().await?;
+                    self.flush(Until::Sent).await?;
                     return Err(End::Done);
                 }
                 Pause::Broken => {
-                    self.flush().await?;
+                    self.flush(Until::Sent).await?;
                     return Err(End::StillSending);
                 }
             }
@@ -519,10 +530,10 @@ impl Connection {
     }
 
     /// Sends the replies when they may leave.
-    async fn flush(&mut self) -> Result<(), End> {
+    async fn flush(&mut self, until: Until) -> Result<(), End> {
         let Connection { outbox, shared, group_commit, session, .. } = self;
         let may_go_on = outbox.release(shared, group_commit, session.proto).await;
-        self.send().await?;
+        self.send(if may_go_on { until } else { Until::Sent }).await?;
         if may_go_on { Ok(()) } else { Err(End::Done) }
     }
 
@@ -535,20 +546,40 @@ impl Connection {
                 _ => None,
             };
         }
-        self.send().await
+        self.send(Until::Sent).await
     }
 
-    /// Sends all replies, as fast as the client reads them.
-    async fn send(&mut self) -> Result<(), End> {
-        let (replies, stall_deadline) = (&mut self.outbox.replies, self.shared.settings.stall_deadline);
-        let sent = send_all(&mut self.stream, replies, stall_deadline);
+    /// Sends the replies, as fast as the client reads them.
+    async fn send(&mut self, until: Until) -> Result<(), End> {
+        let Connection { stream, shared, session, outbox: Outbox { replies, .. }, .. } = self;
+        shared.counters.written_bytes.fetch_add(replies.len() as u64, Ordering::Relaxed);
+        let backlog = match &mut self.backlog {
+            Some(backlog) => {
+                backlog.add(replies);
+                backlog
+            }
+            none => {
+                let mut sent = 0;
+                if poll_fn(|cx| Poll::Ready(poll_send(stream, replies, &mut sent, cx))).await?.is_ready() {
+                    buffers::take_back(replies);
+                    return Ok(());
+                }
+                none.insert(Box::new(Backlog::new(
+                    shared.clone(),
+                    session.client.clone(),
+                    std::mem::take(replies),
+                    sent,
+                )))
+            }
+        };
+        // Boxed: otherwise the future of every connection has the size of this one.
+        let sending = Box::pin(backlog.send(stream, until, session.pass.is_some()));
         tokio::select! {
             biased;
-            sent = sent => sent.map_err(|e| if e.kind() == io::ErrorKind::TimedOut { End::Stalled } else { End::Io(e) })?,
-            () = self.session.client.killed.notified() => return Err(End::Stalled),
+            () = session.client.killed.notified() => return Err(End::Stalled),
+            sent = sending => sent.map_err(|e| if e.kind() == io::ErrorKind::TimedOut { End::Stalled } else { End::Io(e) })?,
         }
-        self.shared.counters.written_bytes.fetch_add(replies.len() as u64, Ordering::Relaxed);
-        buffers::take_back(replies);
+        self.backlog.take_if(|backlog| backlog.is_empty());
         Ok(())
     }
 }
@@ -569,20 +600,6 @@ async fn take_memory(requests: &Budget, share: &mut Share, needed: u64, may_wait
         }
         Err(_) => false,
     }
-}
-
-/// Reads into the thread's shared buffer and appends the bytes to `pending`, so an idle connection holds no buffer. The
-/// cooperative budget of tokio lets other connections run in between.
-fn poll_read(stream: &mut Stream, pending: &mut Vec<u8>, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
-    READ_BUFFER.with_borrow_mut(|buffer| {
-        let mut read = ReadBuf::new(buffer);
-        let polled = Pin::new(stream).poll_read(cx, &mut read);
-        if !read.filled().is_empty() {
-            buffers::lend(pending);
-            pending.extend_from_slice(read.filled());
-        }
-        polled.map_ok(|()| read.filled().len())
-    })
 }
 
 /// Writes the reply to bytes that are not a request.

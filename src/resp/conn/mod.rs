@@ -1,5 +1,6 @@
 //! Connections: reading requests, running them in order, and sending each reply when it may leave.
 
+mod backlog;
 mod blocked;
 mod buffers;
 mod connection;

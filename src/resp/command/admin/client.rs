@@ -232,8 +232,11 @@ pub fn client(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) 
             );
         }
         (w, 3) if is(w, "REPLY") => replies(control, &args[2], reply)?,
-        // Clients are never evicted, and every access counts for eviction.
-        (w, 3) if is(w, "NO-EVICT") || is(w, "NO-TOUCH") => on_or_off(&args[2]).map(|_| reply.ok())?,
+        (w, 3) if is(w, "NO-EVICT") => {
+            own.about().no_evict = on_or_off(&args[2])?;
+            reply.ok();
+        }
+        (w, 3) if is(w, "NO-TOUCH") => on_or_off(&args[2]).map(|_| reply.ok())?,
         (w, 2) if is(w, "GETREDIR") => reply.int(-1),
         (w, 2) if is(w, "UNPAUSE") => reply.ok(),
         (w, 2) if is(w, "TRACKINGINFO") => {

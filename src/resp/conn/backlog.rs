@@ -1,0 +1,183 @@
+//! The replies that a client has not read yet, and the requests that it has sent meanwhile.
+//!
+//! A client that reads slowly gets backpressure. But some send a whole pipeline before they read, and would wait for ever. So while
+//! a client reads nothing, its requests are still received. They run as long as they take more memory than the replies do, so the
+//! backlog is about twice the smaller of the two. It counts against the budget of [`Unread`](crate::resp::unread::Unread).
+
+use std::{
+    collections::VecDeque,
+    future::poll_fn,
+    io,
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll, ready},
+    time::Duration,
+};
+
+use tokio::{io::AsyncWrite, time::timeout};
+
+use super::buffers::poll_read;
+use crate::{
+    net::stream::Stream,
+    resp::{client::Client, shared::Shared},
+};
+
+/// A client is stuck if it has read nothing for this long.
+const STUCK_AFTER: Duration = Duration::from_millis(100);
+/// Requests of this many bytes wait in any case.
+const AHEAD_MIN: usize = 1 << 20;
+/// Requests are kept in pieces of about this many bytes.
+const PIECE_LEN: usize = 64 << 10;
+
+/// How far [`Backlog::send`] goes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Until {
+    /// All replies are sent.
+    Sent,
+    /// The same, or requests have arrived that should run first.
+    SentOrAhead,
+}
+
+#[derive(Debug)]
+pub struct Backlog {
+    shared: Arc<Shared>,
+    client: Arc<Client>,
+    replies: VecDeque<Vec<u8>>,
+    /// Bytes of the first of them that are sent.
+    sent: usize,
+    reply_bytes: usize,
+    requests: VecDeque<Vec<u8>>,
+    request_bytes: usize,
+    /// The client has closed its side.
+    has_ended: bool,
+    is_stuck: bool,
+    was_stuck: bool,
+}
+
+/// Sends `bytes` from `sent` on, as far as the stream takes them.
+pub fn poll_send(
+    stream: &mut Stream,
+    bytes: &[u8],
+    sent: &mut usize,
+    cx: &mut Context<'_>,
+) -> Poll<io::Result<()>> {
+    while *sent < bytes.len() {
+        match ready!(Pin::new(&mut *stream).poll_write(cx, &bytes[*sent..]))? {
+            0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
+            len => *sent += len,
+        }
+    }
+    Pin::new(stream).poll_flush(cx)
+}
+
+impl Backlog {
+    /// Begins with replies of which `sent` bytes are sent.
+    pub fn new(shared: Arc<Shared>, client: Arc<Client>, first: Vec<u8>, sent: usize) -> Backlog {
+        let (requests, request_bytes, has_ended, is_stuck, was_stuck) = Default::default();
+        let (reply_bytes, replies) = (first.len(), [first].into());
+        Backlog {
+            shared,
+            client,
+            replies,
+            sent,
+            reply_bytes,
+            requests,
+            request_bytes,
+            has_ended,
+            is_stuck,
+            was_stuck,
+        }
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.replies.is_empty() && self.requests.is_empty()
+    }
+
+    /// Moves replies to its end.
+    pub fn add(&mut self, replies: &mut Vec<u8>) {
+        if !replies.is_empty() {
+            self.reply_bytes += replies.len();
+            self.replies.push_back(std::mem::take(replies));
+            self.replies.back_mut().into_iter().for_each(Vec::shrink_to_fit);
+            self.count();
+        }
+    }
+
+    /// Moves the oldest requests to `pending`. Returns their length; `None` if there are none.
+    pub fn take_requests(&mut self, pending: &mut Vec<u8>) -> Option<usize> {
+        let piece = self.requests.pop_front()?;
+        self.request_bytes -= piece.len();
+        pending.extend_from_slice(&piece);
+        Some(piece.len())
+    }
+
+    /// `may_receive`: the client has authenticated.
+    ///
+    /// # Errors
+    /// `TimedOut` if no byte moves for the stall deadline; other kinds if the connection is lost.
+    pub async fn send(&mut self, stream: &mut Stream, until: Until, may_receive: bool) -> io::Result<()> {
+        self.count();
+        while !self.replies.is_empty() {
+            if until == Until::SentOrAhead
+                && self.is_stuck
+                && self.request_bytes > self.reply_bytes.max(AHEAD_MIN)
+            {
+                break;
+            }
+            let stall_deadline = self.shared.settings.stall_deadline;
+            let patience =
+                if self.is_stuck { stall_deadline.saturating_sub(STUCK_AFTER) } else { STUCK_AFTER };
+            match timeout(patience, poll_fn(|cx| self.poll_progress(stream, may_receive, cx))).await {
+                Ok(moved) => moved?,
+                Err(late) if self.is_stuck => return Err(late.into()),
+                Err(_) => (self.is_stuck, self.was_stuck) = (true, true),
+            }
+            self.count();
+        }
+        Ok(())
+    }
+
+    /// Ready when bytes have moved in either direction.
+    fn poll_progress(
+        &mut self,
+        stream: &mut Stream,
+        may_receive: bool,
+        cx: &mut Context<'_>,
+    ) -> Poll<io::Result<()>> {
+        let before = self.sent;
+        let is_sent = poll_send(stream, &self.replies[0], &mut self.sent, cx)?.is_ready();
+        if is_sent || self.sent > before {
+            self.is_stuck = false;
+            if is_sent {
+                self.reply_bytes -= std::mem::take(&mut self.sent);
+                self.replies.pop_front();
+            }
+            return Poll::Ready(Ok(()));
+        }
+        if !self.is_stuck || !may_receive || self.has_ended {
+            return Poll::Pending;
+        }
+        let mut piece = Vec::new();
+        let len = ready!(poll_read(stream, cx, |bytes| piece.extend_from_slice(bytes)))?;
+        (self.has_ended, self.request_bytes) = (len == 0, self.request_bytes + len);
+        match self.requests.back_mut().filter(|last| last.len() + len <= PIECE_LEN) {
+            Some(last) => last.extend(piece),
+            None => self.requests.extend((len > 0).then_some(piece)),
+        }
+        Poll::Ready(Ok(()))
+    }
+
+    /// A client that reads without a pause holds one batch of replies, for a moment. That does not count.
+    fn count(&self) {
+        if self.was_stuck {
+            self.shared.unread.set(&self.client, self.reply_bytes + self.request_bytes);
+        }
+    }
+}
+
+impl Drop for Backlog {
+    fn drop(&mut self) {
+        (self.reply_bytes, self.request_bytes) = (0, 0);
+        self.count();
+    }
+}
