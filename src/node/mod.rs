@@ -57,6 +57,8 @@ use emberkeep_storage::{
     clock::Clock, vfs::Vfs,
 };
 
+pub(crate) use emberkeep_storage::allocator::trim as trim_allocator;
+
 pub(crate) use self::policy::Policy;
 use self::{
     access::Access,

@@ -3,13 +3,15 @@
 use std::{
     net::SocketAddr,
     sync::{
-        Mutex, MutexGuard,
+        Arc, Mutex, MutexGuard,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
 };
 
 use tokio::sync::Notify;
+
+use crate::node::access::Grant;
 
 /// A connection, as others see it.
 #[derive(Debug)]
@@ -45,6 +47,10 @@ pub struct About {
     pub blocking: Blocking,
     pub monitors: bool,
     pub is_resp3: bool,
+    pub no_touch: bool,
+    pub reads_replica: bool,
+    /// That of its key.
+    pub grant: Option<Arc<Grant>>,
     /// `CLIENT NO-EVICT`: if unread replies take too much memory, other clients are disconnected first.
     pub no_evict: bool,
 }
@@ -62,6 +68,11 @@ pub enum Blocking {
 }
 
 impl About {
+    /// The name of its key.
+    pub fn user(&self) -> &str {
+        self.grant.as_ref().map_or("default", |grant| &grant.name)
+    }
+
     /// Whether it has subscribed to anything.
     pub fn listens(&self) -> bool {
         self.channels + self.patterns > 0

@@ -35,6 +35,8 @@ pub enum Fail {
     NoRoom(usize),
     /// The key is moving to another replica set: the command is retried when it has arrived.
     Moving,
+    /// `CLIENT PAUSE` holds the command back.
+    Paused,
 }
 
 /// What a blocking command waits for.
@@ -72,7 +74,15 @@ impl Fail {
 
     /// Whether the command has done nothing, and runs again after a wait.
     pub fn is_retried(&self) -> bool {
-        matches!(self, Fail::NoRoom(_) | Fail::Moving | Fail::NeedsUpgrade | Fail::Blocked(_) | Fail::Behind)
+        matches!(
+            self,
+            Fail::NoRoom(_)
+                | Fail::Moving
+                | Fail::Paused
+                | Fail::NeedsUpgrade
+                | Fail::Blocked(_)
+                | Fail::Behind
+        )
     }
 
     /// Whether the commands before it in its transaction have no effect either.
@@ -103,6 +113,7 @@ impl fmt::Display for Fail {
             Fail::NeedsUpgrade => f.write_str("ERR the data set needs format version 2 for this write"),
             Fail::Blocked(_) | Fail::Behind => f.write_str("ERR the keys have no elements"),
             Fail::NoRoom(_) => f.write_str("ERR there is no room for this write, try again"),
+            Fail::Paused => f.write_str("TRYAGAIN the clients of this server are paused"),
             Fail::Moving => f.write_str("TRYAGAIN the key is moving to another replica set"),
         }
     }

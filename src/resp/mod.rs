@@ -26,6 +26,7 @@ mod fail;
 pub mod glob;
 mod lua;
 mod options;
+mod pause;
 mod scripts;
 mod sentinel_port;
 mod session;

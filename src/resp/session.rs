@@ -33,6 +33,8 @@ pub struct Session {
     pub channels: BTreeSet<Vec<u8>>,
     pub patterns: BTreeSet<Vec<u8>>,
     pub monitors: bool,
+    /// `CLIENT NO-TOUCH`: its reads do not count for eviction.
+    pub no_touch: bool,
     /// In a cluster: it may read from a replica, after `READONLY`.
     pub reads_replica: bool,
     /// The place of this node in its cluster, and the LSN of the configuration that it was read from.
@@ -115,6 +117,7 @@ impl Session {
             channels: BTreeSet::new(),
             patterns: BTreeSet::new(),
             monitors: false,
+            no_touch: false,
             reads_replica: false,
             placement: (Lsn(u64::MAX), None),
             replies: Replies::On,
@@ -208,6 +211,12 @@ impl Session {
         about.queued = self.queue.as_ref().map(|queue| queue.commands.len());
         about.watched = self.watched.as_ref().map_or(0, |watched| watched.watch.keys().len());
         about.monitors = self.monitors;
+        about.no_touch = self.no_touch;
+        about.reads_replica = self.reads_replica;
+        let grant = self.pass.as_ref().map(Pass::grant);
+        if about.grant.as_ref().map(Arc::as_ptr) != grant.map(Arc::as_ptr) {
+            about.grant = grant.cloned();
+        }
         about.is_resp3 = self.proto == Proto::Three;
     }
 }

@@ -15,6 +15,7 @@ use super::{
     events::{hub::Hub, latency::Latency, notifications::Notifications, refusals::Refusals},
     fail::Fail,
     options::Options,
+    pause::Pause,
     scripts::Scripts,
     unread::Unread,
     wire::reply::Reply,
@@ -35,6 +36,9 @@ pub struct Shared {
     pub options: Options,
     pub scripts: Scripts,
     pub unread: Unread,
+    pub pause: Pause,
+    /// The counters of the engine at the last `CONFIG RESETSTAT`.
+    reset_at: Mutex<[u64; 4]>,
     pub address: SocketAddr,
     /// This is the port of `--sentinel-port`.
     pub is_sentinel: bool,
@@ -68,6 +72,8 @@ impl Shared {
             settings,
             options,
             scripts: Scripts::default(),
+            pause: Pause::default(),
+            reset_at: Mutex::default(),
             unread: Unread::new(options.unread_max),
             address,
             is_sentinel,
@@ -117,6 +123,17 @@ impl Shared {
             let took = self.node.uptime().saturating_sub(began);
             self.latency.note("aof-fsync-always", took, self.node.now());
         }
+    }
+
+    /// Keys that have expired and that were evicted, hits and misses, since the last reset. `resets`: the next call counts from now.
+    pub fn key_counts(&self, resets: bool) -> [u64; 4] {
+        let mut reset_at = self.reset_at.lock().expect("nothing panics under this lock");
+        let stats = self.node.stats();
+        let (now, before) = ([stats.expired, stats.evictions, stats.hits, stats.misses], *reset_at);
+        if resets {
+            *reset_at = now;
+        }
+        std::array::from_fn(|n| now[n].saturating_sub(before[n]))
     }
 
     /// Forty hexadecimal digits that stay the same while this process runs.

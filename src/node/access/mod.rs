@@ -270,6 +270,15 @@ impl Node {
         !rules.is_open && (rules.operator.is_some() || self.keys().needs_keys())
     }
 
+    /// What each key allows, that of the operator first.
+    ///
+    /// # Errors
+    /// As [`list_keys`](Self::list_keys).
+    pub(crate) fn grants(&self) -> Result<Vec<Grant>> {
+        let operator = self.access.rules().operator.map(|_| (*self.access.operator).clone());
+        Ok(operator.into_iter().chain(self.list_keys()?.into_iter().map(|key| key.grant)).collect())
+    }
+
     /// Whether any key exists.
     pub fn has_keys(&self) -> bool {
         self.access.rules().operator.is_some() || !self.keys().keys.is_empty()

@@ -85,6 +85,8 @@ struct Counts {
     /// Calls that are not in `times`.
     untimed: AtomicU64,
     errors: AtomicU64,
+    /// Those of the errors for which the command has not run.
+    rejected: AtomicU64,
 }
 
 /// What was counted for a command.
@@ -106,6 +108,7 @@ impl Commands {
             times: Histogram::of_times(Duration::from_micros(5)),
             untimed: AtomicU64::new(0),
             errors: AtomicU64::new(0),
+            rejected: AtomicU64::new(0),
         };
         Commands { counts: PerThread::new(names.len(), new_row), names }
     }
@@ -133,10 +136,29 @@ impl Commands {
         self.counts.own()[command].errors.fetch_add(1, Ordering::Relaxed);
     }
 
+    /// Counts an error reply to a command that has not run.
+    pub(crate) fn add_rejection(&self, command: usize) {
+        self.add_error(command);
+        self.counts.own()[command].rejected.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// The number of those.
+    pub(crate) fn rejected(&self, name: &str) -> u64 {
+        let copies = self
+            .names
+            .iter()
+            .position(|known| *known == name)
+            .into_iter()
+            .flat_map(|number| self.counts.row(number));
+        copies.map(|counts| counts.rejected.load(Ordering::Relaxed)).sum()
+    }
+
     fn reset(&self) {
         for counts in self.counts.rows() {
             counts.times.reset();
-            [&counts.untimed, &counts.errors].iter().for_each(|counter| counter.store(0, Ordering::Relaxed));
+            [&counts.untimed, &counts.errors, &counts.rejected]
+                .iter()
+                .for_each(|counter| counter.store(0, Ordering::Relaxed));
         }
     }
 

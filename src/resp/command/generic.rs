@@ -29,7 +29,7 @@ pub fn exists(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) ->
 }
 
 pub fn touch(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
-    reply.int(args.from(1).iter().filter(|key| keys.entry(key).is_some()).count() as i64);
+    reply.int(args.from(1).iter().filter(|key| keys.touch(key)).count() as i64);
     Ok(())
 }
 

@@ -149,7 +149,12 @@ impl<'a, 'n> Keys<'a, 'n> {
 
     /// The entry of a key, of any type. Counts as an access.
     pub fn entry(&mut self, key: &[u8]) -> Option<Entry> {
-        self.look_up(key, true)
+        self.look_up(key, !self.session.no_touch)
+    }
+
+    /// Counts an access, even after `CLIENT NO-TOUCH`. Returns whether the key exists.
+    pub fn touch(&mut self, key: &[u8]) -> bool {
+        self.look_up(key, true).is_some()
     }
 
     /// The same, without counting as an access.
@@ -203,7 +208,7 @@ impl<'a, 'n> Keys<'a, 'n> {
         if self.mode == Mode::Multi {
             return self.get(key);
         }
-        value_of(self.shared.node.look_up(self.key(key), true, &mut self.barrier))
+        value_of(self.shared.node.look_up(self.key(key), !self.session.no_touch, &mut self.barrier))
     }
 
     /// [`set`](Self::set) if the condition holds, for a command that does nothing else. Returns whether it held.

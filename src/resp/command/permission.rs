@@ -92,6 +92,7 @@ fn check_grant(grant: &Grant, namespace: u16, command: &Command, args: Args<'_>)
         "config" if is_any(&["GET"]) => Right::Reader,
         // A function runs with the rights of whoever calls it, so only an admin may choose its code.
         "function" if is_any(&["LOAD", "RESTORE", "DELETE", "FLUSH", "KILL"]) => Right::Admin,
+        "memory" if is_any(&["PURGE"]) => Right::Admin,
         "script" if is_any(&["KILL"]) => Right::Admin,
         _ => command.needs,
     })?;

@@ -7,7 +7,7 @@
 use std::sync::LazyLock;
 
 use super::{
-    admin::{client, cluster, inspect, latency, sentinel, server, waiting},
+    admin::{acl, client, cluster, inspect, latency, sentinel, server, waiting},
     bits, dump, expiry, generic, geo, hashes, hyperloglog, lcs, lists, pubsub,
     row::{Command, NO_KEYS, ONE_KEY, Run, Step, commands},
     scan, script, sets, sort, sorted_sets, strings,
@@ -46,13 +46,13 @@ pub fn find(name: &[u8]) -> Option<&'static Command> {
 
 /// The commands on strings, on keys of any type, and on the server.
 const COMMANDS: &[Command] = commands! {
-    "acl" -2 NO_KEYS, "server" "6.0.0" ["admin" "noscript" "loading" "stale"] Run::Server(server::acl), "Returns the one user that exists.";
+    "acl" -2 NO_KEYS, "server" "6.0.0" ["admin" "noscript" "loading" "stale"] Run::Server(acl::acl), "Describes the API keys as users.";
     "append" 3 ONE_KEY, "string" "2.0.0" ["write" "denyoom" "fast"] Run::Keys(strings::append), "Appends to a value, or creates it.";
     "asking" 1 NO_KEYS, "cluster" "3.0.0" ["fast"] Run::Server(server::ok), "Does nothing: a key is never in two replica sets.";
     "auth" -2 NO_KEYS, "connection" "1.0.0" ["noscript" "loading" "stale" "fast" "no_auth" "allow_busy"] Run::Server(client::auth), "Authenticates the connection.";
     "bgrewriteaof" 1 NO_KEYS, "server" "1.0.0" ["admin" "noscript"] Run::Waits(waiting::bgrewriteaof), "Starts a snapshot, and prunes the log behind it.";
     "bgsave" -1 NO_KEYS, "server" "1.0.0" ["admin" "noscript"] Run::Waits(waiting::bgsave), "Starts a snapshot in the background.";
-    "client" -2 NO_KEYS, "connection" "2.4.0" ["noscript" "loading" "stale"] Run::Server(client::client), "Lists, names and closes connections.";
+    "client" -2 NO_KEYS, "connection" "2.4.0" ["noscript" "loading" "stale"] Run::Server(client::client), "Lists, names, pauses and closes connections.";
     "cluster" -2 NO_KEYS, "cluster" "3.0.0" ["admin" "stale"] Run::Server(cluster::cluster), "Describes the cluster, if there is one.";
     "command" -1 NO_KEYS, "server" "2.8.13" ["loading" "stale"] Run::Listing, "Describes commands.";
     "config" -2 NO_KEYS, "server" "2.0.0" ["admin" "noscript" "loading" "stale"] Run::Waits(waiting::config), "Reads parameters, and changes some.";
@@ -85,7 +85,7 @@ const COMMANDS: &[Command] = commands! {
     "lastsave" 1 NO_KEYS, "server" "1.0.0" ["loading" "stale" "fast"] Run::Server(server::lastsave), "Returns the time of the last snapshot.";
     "latency" -2 NO_KEYS, "server" "2.8.13" ["admin" "noscript" "loading" "stale"] Run::Server(latency::latency), "Returns latency spikes of the server.";
     "lcs" -3 (1, 2, 1), "string" "7.0.0" ["readonly"] Run::Keys(lcs::lcs), "Finds the longest common subsequence of two values.";
-    "memory" -2 NO_KEYS, "server" "4.0.0" ["readonly"] Run::Keys(inspect::memory), "Returns the memory that a key takes.";
+    "memory" -2 NO_KEYS, "server" "4.0.0" ["readonly"] Run::Keys(inspect::memory), "Returns the memory of a key, or of the server.";
     "mget" -2 (1, -1, 1), "string" "1.0.0" ["readonly" "fast"] Run::Keys(strings::mget), "Returns several values, read atomically.";
     "monitor" 1 NO_KEYS, "server" "1.0.0" ["admin" "noscript" "loading" "stale"] Run::Server(pubsub::monitor), "Shows every command that the server runs.";
     "move" 3 ONE_KEY, "generic" "1.0.0" ["write" "fast"] Run::Keys(generic::move_key), "Moves a key to another database.";

@@ -315,6 +315,7 @@ impl Connection {
                         Fail::NoRoom(bytes) => self.wait_for_room(bytes).await,
                         Fail::Behind => self.let_others_go_first().await,
                         Fail::NeedsUpgrade => self.upgrade().await,
+                        Fail::Paused => Box::pin(self.wait_for_unpause()).await?,
                         _ => self.wait_for_owner().await,
                     }
                 }
@@ -454,6 +455,23 @@ impl Connection {
             Some(since) if since.elapsed() < BEHIND_MAX => tokio::time::sleep(OWNER_POLL).await,
             Some(_) => self.session.overtakes = true,
         }
+    }
+
+    /// Waits until the pause may be over. A client that has given up meanwhile must not have its command run.
+    async fn wait_for_unpause(&mut self) -> Result<(), End> {
+        let has_left = async {
+            match self.stream.socket().peek(&mut [0]).await {
+                Ok(1..) => std::future::pending().await,
+                _ => (),
+            }
+        };
+        tokio::select! {
+            biased;
+            () = self.session.client.killed.notified() => return Err(End::Done),
+            () = has_left => return Err(End::Done),
+            () = self.shared.pause.changed() => {}
+        }
+        self.check_lease().await
     }
 
     /// Upgrades the format for the current command, or refuses the command.

@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 use super::{outbox::Outbox, transaction};
 use crate::{
     name::REDIS_MANUAL_PATH,
-    node::{Key, Role},
+    node::{Key, Role, access::Right},
     resp::{
         client::{Blocking, Client},
         command::{
@@ -86,10 +86,10 @@ impl Runner {
         let found = self.find(args).and_then(|command| check(&mut control, command, args).map(|()| command));
         let next = match found {
             Ok(command) => run(&mut control, command, args, &mut reply),
-            Err(Fail::Moving) => Next::Again(Fail::Moving),
+            Err(fail @ (Fail::Moving | Fail::Paused)) => Next::Again(fail),
             Err(fail) => {
                 if let Some(command) = find(&args[0]) {
-                    shared.counters.by_command.add_error(command.number);
+                    shared.counters.by_command.add_rejection(command.number);
                 }
                 let fail = transaction::refused(control.session, args, fail);
                 finish(shared, &control.session.client, Err(fail), begin, &mut reply)
@@ -189,6 +189,10 @@ fn check(control: &mut Control<'_>, command: &Command, args: Args<'_>) -> Done {
             format!("ERR unknown command '{}': this port is a sentinel", command.name).into(),
         ));
     }
+    let is_unpause = || command.name == "client" && is(&args[1], "UNPAUSE");
+    if control.shared.pause.holds(|| may_write(control.session, command)) && !is_unpause() {
+        return Err(Fail::Paused);
+    }
     permission::check(control, command, args)?;
     if control.session.listens_only() && !may_listen(command) {
         return Err(only_listens(command.name));
@@ -200,6 +204,18 @@ fn check(control: &mut Control<'_>, command: &Command, args: Args<'_>) -> Done {
         Ok(())
     } else {
         check_on_replica(control, command, args)
+    }
+}
+
+/// Whether a command waits during `CLIENT PAUSE … WRITE`.
+fn may_write(session: &Session, command: &Command) -> bool {
+    let writes = |command: &Command| command.needs == Right::Writer || command.name == "function";
+    match &session.queue {
+        Some(queue) => {
+            command.name == "exec"
+                && queue.commands.iter().filter_map(|args| find(&args.args()[0])).any(writes)
+        }
+        None => writes(command),
     }
 }
 

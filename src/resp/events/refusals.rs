@@ -54,7 +54,8 @@ fn kind(fail: &Fail) -> Option<&'static str> {
         | Fail::Blocked(_)
         | Fail::Behind
         | Fail::NoRoom(_)
-        | Fail::Moving => None,
+        | Fail::Moving
+        | Fail::Paused => None,
     }
 }
 

@@ -1,10 +1,16 @@
 //! Commands on the connection itself.
 
+use std::time::Duration;
+
+use super::{
+    clients::{kill, line, list},
+    waiting::millis,
+};
 use crate::{
     name,
     node::{Role, access::Right},
     resp::{
-        client::{About, Blocking, Client},
+        client::{About, Blocking},
         command::{control::Control, options::Words, subcommand::other_subcommand},
         fail::{Done, Fail},
         session::Replies,
@@ -236,9 +242,27 @@ pub fn client(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) 
             own.about().no_evict = on_or_off(&args[2])?;
             reply.ok();
         }
-        (w, 3) if is(w, "NO-TOUCH") => on_or_off(&args[2]).map(|_| reply.ok())?,
+        (w, 3) if is(w, "NO-TOUCH") => {
+            control.session.no_touch = on_or_off(&args[2])?;
+            reply.ok();
+        }
         (w, 2) if is(w, "GETREDIR") => reply.int(-1),
-        (w, 2) if is(w, "UNPAUSE") => reply.ok(),
+        (w, 3 | 4) if is(w, "PAUSE") => {
+            needs_admin(control)?;
+            let holds_reads = match args.get(3).unwrap_or(b"ALL") {
+                mode if is(mode, "ALL") || is(mode, "WRITE") => is(mode, "ALL"),
+                _ => return Err(Fail::text("ERR CLIENT PAUSE mode must be WRITE or ALL")),
+            };
+            control.shared.pause.begin(Duration::from_millis(millis(&args[2])?), holds_reads);
+            reply.ok();
+        }
+        (w, 2) if is(w, "UNPAUSE") => {
+            if control.shared.pause.holds(|| true) {
+                needs_admin(control)?;
+                control.shared.pause.end();
+            }
+            reply.ok();
+        }
         (w, 2) if is(w, "TRACKINGINFO") => {
             reply.map(3);
             reply.bulk(b"flags");
@@ -307,124 +331,6 @@ fn replies(control: &mut Control<'_>, word: &[u8], reply: &mut Reply<'_>) -> Don
     session.is_silent = session.replies != Replies::On;
     reply.ok();
     Ok(())
-}
-
-fn list(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
-    let mut ids: Option<Vec<i64>> = None;
-    match args.get(2) {
-        None => {}
-        Some(w) if is(w, "ID") && args.len() > 3 => {
-            let parsed = args.from(3).iter().map(number::integer).collect::<Option<Vec<i64>>>();
-            ids = Some(parsed.ok_or(Fail::text("ERR Invalid client ID"))?);
-        }
-        Some(w) if is(w, "TYPE") && args.len() == 4 => check_type(&args[3])?,
-        Some(_) => return Err(Fail::SYNTAX),
-    }
-    let is_wanted = |client: &Client| ids.as_ref().is_none_or(|ids| ids.contains(&(client.id as i64)));
-    let clients = control.shared.clients();
-    let lines: String = clients.iter().filter(|c| is_wanted(c)).map(|c| line(c, control)).collect();
-    reply.verbatim(&lines);
-    Ok(())
-}
-
-/// Accepts every type that redis-server knows. The list does not depend on it.
-fn check_type(word: &[u8]) -> Done {
-    if ["normal", "master", "replica", "slave", "pubsub"].iter().any(|name| is(word, name)) {
-        return Ok(());
-    }
-    Err(Fail::Text(format!("ERR Unknown client type '{}'", word.escape_ascii()).into()))
-}
-
-fn line(client: &Client, control: &Control<'_>) -> String {
-    let now = control.shared.node.uptime();
-    let about = client.about().clone();
-    let flags = match (about.monitors, about.listens(), about.queued) {
-        (true, ..) => "O",
-        (_, true, _) => "P",
-        (.., Some(_)) => "x",
-        _ if about.blocking != Blocking::No => "b",
-        _ => "N",
-    };
-    format!(
-        "id={} addr={} laddr={} name={} age={} idle={} flags={flags} db={} sub={} psub={} multi={} watch={} \
-         cmd={} user=default resp={} lib-name={} lib-ver={}\n",
-        client.id,
-        client.peer,
-        client.local,
-        about.name,
-        now.saturating_sub(client.connected).as_secs(),
-        now.saturating_sub(about.last_used).as_secs(),
-        about.database,
-        about.channels,
-        about.patterns,
-        about.queued.map_or(-1, |queued| queued as i64),
-        about.watched,
-        about.command,
-        if about.is_resp3 { 3 } else { 2 },
-        about.lib_name,
-        about.lib_version,
-    )
-}
-
-/// Selects the connections to close.
-#[derive(Debug, Default)]
-struct Filter {
-    id: Option<u64>,
-    address: Option<String>,
-    own_too: bool,
-}
-
-fn kill(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
-    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-    if args.len() == 3 {
-        let filter = Filter { address: Some(text(&args[2])), own_too: true, ..Filter::default() };
-        return match kill_all(control, &filter) {
-            0 => Err(Fail::text("ERR No such client")),
-            _ => {
-                reply.ok();
-                Ok(())
-            }
-        };
-    }
-    let mut filter = Filter::default();
-    let mut words = Words::new(args, 2);
-    while let Some(word) = words.next() {
-        let value = words.value()?;
-        match word {
-            w if is(w, "ID") => {
-                let id = number::integer(value).and_then(|id| u64::try_from(id).ok()).filter(|id| *id > 0);
-                filter.id = Some(id.ok_or(Fail::text("ERR client-id should be greater than 0"))?);
-            }
-            w if is(w, "ADDR") => filter.address = Some(text(value)),
-            w if is(w, "SKIPME") => filter.own_too = is(value, "no"),
-            // All clients have the same type and the same user.
-            w if is(w, "TYPE") && is(value, "normal") || is(w, "USER") && is(value, "default") => {}
-            _ => return Err(Fail::SYNTAX),
-        }
-    }
-    reply.int(kill_all(control, &filter));
-    Ok(())
-}
-
-fn kill_all(control: &mut Control<'_>, filter: &Filter) -> i64 {
-    let own = control.session.client.id;
-    let mut killed = 0;
-    for client in control.shared.clients() {
-        let is_meant = filter.id.is_none_or(|id| id == client.id)
-            && filter.address.as_ref().is_none_or(|address| *address == client.peer.to_string())
-            && (filter.own_too || client.id != own)
-            && !client.is_killed();
-        if is_meant {
-            killed += 1;
-            if client.id == own {
-                // Closes after this reply.
-                control.session.closing = true;
-            } else {
-                client.kill();
-            }
-        }
-    }
-    killed
 }
 
 /// The error for other commands of a subscribed client, which names those that it may use.

@@ -54,6 +54,7 @@ pub async fn config(shared: &Shared, args: Args<'_>, reply: &mut Reply<'_>) -> D
         }
         (w, 2) if is(w, "RESETSTAT") => {
             shared.counters.reset();
+            shared.key_counts(true);
             reply.ok();
         }
         (w, 2) if is(w, "REWRITE") => {
@@ -84,7 +85,7 @@ fn get(shared: &Shared, args: Args<'_>, reply: &mut Reply<'_>) {
 fn all(shared: &Shared) -> Vec<(&'static str, String)> {
     let settings = shared.node.settings();
     let slowlog = &shared.node.traffic().slow_log;
-    vec![
+    let mut all = vec![
         ("appendfsync", append_fsync(settings.fsync).to_owned()),
         ("appendonly", if settings.fsync == Fsync::Off { "no" } else { "yes" }.to_owned()),
         ("bind", shared.address.ip().to_string()),
@@ -102,12 +103,19 @@ fn all(shared: &Shared) -> Vec<(&'static str, String)> {
         ("proto-max-bulk-len", settings.max_value_bytes.to_string()),
         ("rate-limit", shared.node.rate_limit().unwrap_or(0).to_string()),
         ("replica-read-only", "yes".to_owned()),
-        ("requirepass", String::new()),
         ("save", String::new()),
         ("slowlog-log-slower-than", slowlog.from_micros.load(Ordering::Relaxed).to_string()),
         ("slowlog-max-len", slowlog.len_max.load(Ordering::Relaxed).to_string()),
         ("timeout", "0".to_owned()),
-    ]
+    ];
+    if shared.options.runs_scripts {
+        all.push(("lua-time-limit", shared.options.script_time.as_millis().to_string()));
+    }
+    // An empty value says that no password is needed. Keys are never shown.
+    if !shared.node.requires_key() {
+        all.push(("requirepass", String::new()));
+    }
+    all
 }
 
 fn failed(name: &[u8], why: &str) -> Fail {
@@ -227,6 +235,7 @@ fn flag(parameter: &[u8]) -> Option<&'static str> {
         ("bind", "--bind"),
         ("dir", "--data-dir"),
         ("io-threads", "--resp-threads"),
+        ("lua-time-limit", "--script-time"),
         ("port", "--resp-port"),
     ];
     flags.into_iter().find(|(known, _)| is(parameter, known)).map(|(_, flag)| flag)

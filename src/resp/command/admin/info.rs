@@ -74,9 +74,10 @@ fn command_stats(shared: &Shared, out: &mut String) {
     for command in shared.counters.by_command.report() {
         let (calls, micros) = (command.calls, command.times.sum / 1000);
         let each = if calls == 0 { 0.0 } else { micros as f64 / calls as f64 };
+        let rejected = shared.counters.by_command.rejected(command.name);
+        let failed = command.errors.saturating_sub(rejected);
         let about = format!(
-            "calls={calls},usec={micros},usec_per_call={each:.2},rejected_calls=0,failed_calls={}",
-            command.errors
+            "calls={calls},usec={micros},usec_per_call={each:.2},rejected_calls={rejected},failed_calls={failed}"
         );
         line(out, &format!("cmdstat_{}", command.name), about);
     }
@@ -190,10 +191,8 @@ fn stats(shared: &Shared, out: &mut String) {
     line(out, "rejected_connections", count(&counters.refused));
     line(out, "total_error_replies", count(&counters.errors));
     line(out, "client_output_buffer_limit_disconnections", count(&counters.slow_readers));
-    line(out, "expired_keys", stats.expired);
-    line(out, "evicted_keys", stats.evictions);
-    line(out, "keyspace_hits", stats.hits);
-    line(out, "keyspace_misses", stats.misses);
+    let names = ["expired_keys", "evicted_keys", "keyspace_hits", "keyspace_misses"];
+    names.into_iter().zip(shared.key_counts(false)).for_each(|(name, count)| line(out, name, count));
     line(out, "emberkeep_syncs", stats.syncs);
     line(out, "emberkeep_unknown_scripts", count(&counters.unknown_scripts));
 }

@@ -1,16 +1,18 @@
 //! `MEMORY` and `OBJECT`: how entries are stored.
 
 use crate::{
-    node::{Entry, Eviction},
+    node::{self, Entry, Eviction},
     resp::{
         command::{keys::Keys, subcommand::other_subcommand},
         fail::{Done, Fail},
+        shared::Shared,
         wire::{
             number,
             reply::Reply,
             request::{Args, is},
         },
     },
+    system,
 };
 
 pub fn memory(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
@@ -25,11 +27,38 @@ pub fn memory(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) ->
         (w, 2) if is(w, "DOCTOR") => {
             reply.verbatim("See /v1/stats: it accounts for all memory of the process.")
         }
-        // Freed memory returns to the system without a command.
-        (w, 2) if is(w, "PURGE") => reply.ok(),
+        (w, 2) if is(w, "PURGE") => {
+            node::trim_allocator();
+            reply.ok();
+        }
+        (w, 2) if is(w, "STATS") => stats(keys.shared, reply),
         _ => return other_subcommand("MEMORY", args, reply),
     }
     Ok(())
+}
+
+/// The fields of redis-server that have a counterpart here.
+fn stats(shared: &Shared, reply: &mut Reply<'_>) {
+    let (stats, unread, scripts) =
+        (shared.node.stats(), shared.unread.bytes() as u64, shared.scripts.size().1 as u64);
+    let dataset = stats.bytes.saturating_sub(stats.tombstone_bytes);
+    let overhead = stats.tombstone_bytes + stats.log_buffer_bytes + unread + scripts;
+    let fields = [
+        ("total.allocated", dataset + overhead),
+        ("clients.normal", unread),
+        ("aof.buffer", stats.log_buffer_bytes),
+        ("lua.caches", scripts),
+        ("overhead.total", overhead),
+        ("keys.count", stats.items),
+        ("keys.bytes-per-key", dataset.checked_div(stats.items).unwrap_or(0)),
+        ("dataset.bytes", dataset),
+        ("allocator.resident", system::resident().map_or(0, |resident| resident.total)),
+    ];
+    reply.map(fields.len());
+    for (name, bytes) in fields {
+        reply.bulk(name.as_bytes());
+        reply.int(bytes as i64);
+    }
 }
 
 /// Only checks the option, because the memory of a key is known and not estimated from samples.

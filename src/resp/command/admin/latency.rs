@@ -4,6 +4,7 @@ use crate::resp::{
     command::{control::Control, subcommand::other_subcommand},
     events::latency::Latency,
     fail::Done,
+    shared::Shared,
     wire::{
         reply::Reply,
         request::{Args, is},
@@ -20,12 +21,34 @@ pub fn latency(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>)
             let is_named = |event: &str| names.len() == 0 || names.iter().any(|name| is(name, event));
             reply.int(latency.reset(is_named) as i64);
         }
-        // `INFO metrics` has the run times of commands instead.
-        (w, _) if is(w, "HISTOGRAM") => reply.map(0),
+        (w, _) if is(w, "HISTOGRAM") => histograms(control.shared, args.from(2), reply),
         (w, 2) if is(w, "DOCTOR") => reply.verbatim(&report(latency)),
         _ => return other_subcommand("LATENCY", args, reply),
     }
     Ok(())
+}
+
+/// The calls of these commands, or of all, that took at most so many microseconds.
+fn histograms(shared: &Shared, names: Args<'_>, reply: &mut Reply<'_>) {
+    let mut commands = shared.counters.by_command.report();
+    commands.retain(|command| {
+        command.times.count() > 0 && (names.len() == 0 || names.iter().any(|name| is(name, command.name)))
+    });
+    reply.map(commands.len());
+    for command in commands {
+        let mut buckets: Vec<_> = command.times.buckets().filter(|(_, calls)| *calls > 0).collect();
+        buckets.dedup_by_key(|(_, calls)| *calls);
+        reply.bulk(command.name.as_bytes());
+        reply.map(2);
+        reply.bulk(b"calls");
+        reply.int(command.times.count() as i64);
+        reply.bulk(b"histogram_usec");
+        reply.map(buckets.len());
+        buckets
+            .into_iter()
+            .flat_map(|(nanos, calls)| [nanos / 1000, calls])
+            .for_each(|number| reply.int(number as i64));
+    }
 }
 
 fn latest(latency: &Latency, reply: &mut Reply<'_>) {

@@ -1,6 +1,8 @@
 //! Commands on connections and on the server itself.
 
+pub mod acl;
 pub mod client;
+mod clients;
 pub mod cluster;
 pub mod config;
 pub mod info;

@@ -81,30 +81,6 @@ pub fn role(control: &mut Control<'_>, _: Args<'_>, reply: &mut Reply<'_>) -> Do
     Ok(())
 }
 
-pub fn acl(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
-    match (&args[1], args.len()) {
-        (w, 2) if is(w, "WHOAMI") => {
-            let name = control.session.pass.as_ref().map_or("default", |pass| &pass.grant().name);
-            reply.bulk(name.as_bytes());
-        }
-        (w, 2) if is(w, "USERS") => {
-            reply.array(1);
-            reply.bulk(b"default");
-        }
-        (w, 2) if is(w, "LIST") => {
-            reply.array(1);
-            reply.bulk(b"user default on nopass sanitize-payload ~* &* +@all");
-        }
-        (w, 3..) if is(w, "SETUSER") || is(w, "DELUSER") => {
-            return Err(Fail::text(
-                "ERR this server has keys instead of users: see `emberkeep key add` and `key revoke`",
-            ));
-        }
-        _ => return other_subcommand("ACL", args, reply),
-    }
-    Ok(())
-}
-
 pub fn slowlog(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let log = &control.shared.node.traffic().slow_log;
     match (&args[1], args.len()) {

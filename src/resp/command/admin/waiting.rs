@@ -22,7 +22,7 @@ use crate::{
 /// A running command. Its reply is complete when this future is ready.
 pub type Waiting<'a> = Pin<Box<dyn Future<Output = Done> + 'a>>;
 
-fn millis(text: &[u8]) -> Result<u64, Fail> {
+pub fn millis(text: &[u8]) -> Result<u64, Fail> {
     let millis = number::integer(text).ok_or(Fail::text("ERR timeout is not an integer or out of range"))?;
     u64::try_from(millis).map_err(|_| Fail::text("ERR timeout is negative"))
 }
@@ -98,7 +98,7 @@ pub fn wait_aof<'a>(shared: &'a Arc<Shared>, args: Args<'a>, reply: &'a mut Repl
         let everything = shared.node.barrier_now();
         let sync = async {
             if local == 0 {
-                return Ok(true);
+                return Ok(shared.node.is_reached(everything));
             }
             let synced = shared.node.wait_for(everything);
             match within {
@@ -132,8 +132,13 @@ pub fn save<'a>(shared: &'a Arc<Shared>, _: Args<'a>, reply: &'a mut Reply<'_>) 
     })
 }
 
-pub fn bgsave<'a>(shared: &'a Arc<Shared>, _: Args<'a>, reply: &'a mut Reply<'_>) -> Waiting<'a> {
-    Box::pin(async move { begin_snapshot(shared, "Background saving started", reply) })
+pub fn bgsave<'a>(shared: &'a Arc<Shared>, args: Args<'a>, reply: &'a mut Reply<'_>) -> Waiting<'a> {
+    Box::pin(async move {
+        if args.len() > 2 || args.get(1).is_some_and(|word| !is(word, "SCHEDULE")) {
+            return Err(Fail::SYNTAX);
+        }
+        begin_snapshot(shared, "Background saving started", reply)
+    })
 }
 
 /// A snapshot replaces the log, so this is the same as `BGSAVE`.
@@ -145,6 +150,9 @@ pub fn bgrewriteaof<'a>(shared: &'a Arc<Shared>, _: Args<'a>, reply: &'a mut Rep
 fn begin_snapshot(shared: &Shared, started: &str, reply: &mut Reply<'_>) -> Done {
     if shared.node.settings().fsync == Fsync::Off {
         return Err(Fail::text("ERR this server keeps nothing on a disk, so there are no snapshots"));
+    }
+    if shared.node.is_snapshot_running() {
+        return Err(Fail::text("ERR Background save already in progress"));
     }
     // From here on INFO reports it as running.
     let snapshot = shared.node.snapshot();

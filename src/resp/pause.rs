@@ -1,0 +1,67 @@
+//! `CLIENT PAUSE`: holds back the commands of this port for a while.
+
+use std::{
+    sync::atomic::{AtomicBool, Ordering},
+    time::Duration,
+};
+
+use tokio::{
+    sync::watch,
+    time::{Instant, timeout_at},
+};
+
+/// The longest pause, so that its end is an instant.
+const SPAN_MAX: Duration = Duration::from_secs(100 * 365 * 86_400);
+
+#[derive(Debug, Default)]
+pub struct Pause {
+    /// Spares commands the lock and the clock.
+    may_be_on: AtomicBool,
+    ends: watch::Sender<Ends>,
+}
+
+/// Until when all commands wait, and those that may write.
+#[derive(Clone, Copy, Debug, Default)]
+struct Ends {
+    all: Option<Instant>,
+    writes: Option<Instant>,
+}
+
+impl Pause {
+    /// Begins or extends a pause.
+    pub fn begin(&self, span: Duration, holds_reads: bool) {
+        let end = Some(Instant::now() + span.min(SPAN_MAX));
+        self.ends.send_modify(|ends| {
+            *ends = Ends { all: ends.all.max(end.filter(|_| holds_reads)), writes: ends.writes.max(end) };
+            self.may_be_on.store(true, Ordering::Relaxed);
+        });
+    }
+
+    pub fn end(&self) {
+        self.ends.send_modify(|ends| {
+            *ends = Ends::default();
+            self.may_be_on.store(false, Ordering::Relaxed);
+        });
+    }
+
+    /// Whether a command has to wait.
+    #[inline]
+    pub fn holds(&self, may_write: impl FnOnce() -> bool) -> bool {
+        if !self.may_be_on.load(Ordering::Relaxed) {
+            return false;
+        }
+        let (ends, now) = (self.ends.borrow(), Some(Instant::now()));
+        // Under the lock, so that it cannot undo the beginning of another pause.
+        self.may_be_on.store(ends.writes > now, Ordering::Relaxed);
+        ends.all > now || ends.writes > now && may_write()
+    }
+
+    /// Resolves when a command that waits may be free to run.
+    pub async fn changed(&self) {
+        let mut changes = self.ends.subscribe();
+        let Ends { all, writes } = *changes.borrow_and_update();
+        if let Some(end) = all.filter(|end| *end > Instant::now()).or(writes) {
+            timeout_at(end, changes.changed()).await.ok();
+        }
+    }
+}
