@@ -324,6 +324,8 @@ fn listen(address: SocketAddr, flag: &str) -> Result<TcpListener> {
     let listen = || {
         let listener = TcpListener::bind(address)?;
         listener.set_nonblocking(true)?;
+        // A backlog of 128 overflows when a pool of clients connects.
+        rustix::net::listen(&listener, 1024)?;
         Ok(listener)
     };
     listen().map_err(|e: io::Error| {

@@ -11,12 +11,14 @@
 use std::{
     fmt, io,
     net::{SocketAddr, TcpListener},
+    os::fd::AsFd,
     rc::Rc,
     sync::Arc,
     thread,
     time::Duration,
 };
 
+use rustix::net::sockopt;
 use tokio::{
     net::TcpStream,
     runtime::{Builder, Runtime},
@@ -290,8 +292,8 @@ async fn deal(listener: TcpListener, dealers: &[UnboundedSender<Dealt>], room: &
         // The permit first: connections beyond the limit wait in the accept queue of the system.
         let permit = room.clone().acquire_owned().await.expect("the semaphore is never closed");
         let (stream, client) = accept(&listener).await;
-        if let Err(error) = stream.set_nodelay(true) {
-            tracing::debug!("cannot set TCP_NODELAY: {error}");
+        if let Err(error) = stream.set_nodelay(true).and_then(|()| keep_alive(&stream)) {
+            tracing::debug!("cannot set the options of a connection: {error}");
         }
         match stream.into_std() {
             // Sending fails only if that thread has ended.
@@ -315,6 +317,13 @@ async fn accept(listener: &tokio::net::TcpListener) -> (TcpStream, SocketAddr) {
             }
         }
     }
+}
+
+/// Lets the system end the connection of a machine that has vanished: after five silent minutes and some probes, as in Redis.
+fn keep_alive(socket: impl AsFd) -> io::Result<()> {
+    sockopt::set_socket_keepalive(&socket, true)?;
+    sockopt::set_tcp_keepidle(&socket, Duration::from_secs(300))?;
+    Ok(sockopt::set_tcp_keepintvl(&socket, Duration::from_secs(10))?)
 }
 
 #[cfg(test)]
