@@ -2,7 +2,10 @@
 
 use std::{cell::Cell, rc::Rc, sync::Arc};
 
-use mlua::{Error, Function, HookTriggers, Lua, LuaOptions, StdLib, Table, Value, VmState, chunk::ChunkMode};
+use mlua::{
+    Error, Function, HookTriggers, Lua, LuaOptions, StdLib, Table, Value, VmState, chunk::ChunkMode,
+    debug::Debug,
+};
 
 use super::{
     convert::Writer,
@@ -201,7 +204,7 @@ impl Vm {
         let (environment, load_library, run_script, run_function) =
             lua.load(include_str!("sandbox.lua")).set_name("=sandbox").call(host)?;
         let own = guard.clone();
-        let check = move |_: &Lua, _: &_| own.check().map(|()| VmState::Continue);
+        let check = move |_: &Lua, _: &Debug<'_>| own.check().map(|()| VmState::Continue);
         lua.set_global_hook(HookTriggers::new().every_nth_instruction(CHECK_EVERY), check)?;
         let (loaded, instances) = (lua.create_table()?, Vec::new());
         Ok(Vm {

@@ -154,7 +154,7 @@ fn unpack(lua: &Lua, format: &[u8], data: &[u8], from: i64) -> Result<MultiValue
         let Some(bytes) = rest.get(..len) else { return wrong("data string too short") };
         at += len + usize::from(field.kind == Kind::Text);
         let bits = || field.ordered(bytes).iter().rev().fold(0, |all, byte| all << 8 | u64::from(*byte));
-        values.push_back(match field.kind {
+        let value = match field.kind {
             Kind::Padding => continue,
             _ if values.len() == RESULTS_MAX => return wrong("too many results"),
             Kind::Bytes | Kind::Text => Value::String(lua.create_string(bytes)?),
@@ -165,7 +165,8 @@ fn unpack(lua: &Lua, format: &[u8], data: &[u8], from: i64) -> Result<MultiValue
                 let unused = 64 - 8 * len.min(8);
                 Value::Number(((bits() << unused) as i64 >> unused) as f64)
             }
-        });
+        };
+        values.push_back(value);
     }
     values.push_back(Value::Number(at as f64 + 1.0));
     Ok(values)
