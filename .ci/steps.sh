@@ -158,15 +158,15 @@ step_syscalls() {
   some_tests "${server_tests[@]}" syscalls -- --ignored
 }
 
-# The same commands get the same replies from this server, from redis-server, and on collections from Valkey.
+# The same commands get the same replies from this server, from redis-server, and on collections and scripts from Valkey.
 step_differential() {
   prepare differential
-  some_tests "${server_tests[@]}" differential -- --ignored --skip differential::collections
+  some_tests "${server_tests[@]}" differential -- --ignored --skip differential::collections --skip differential::scripts
   command -v micromamba >/dev/null || skip "Valkey 9 needs micromamba"
   # Only now, because Valkey's package also has the names of Redis.
   conda_tools valkey9 valkey-server=9.1.0
   EMBERKEEP_DIFFERENTIAL_ROUNDS=${DIFFERENTIAL_ROUNDS:-10} EMBERKEEP_SEED=${EXPLORE_SEED:-1} \
-    some_tests "${server_tests[@]}" differential::collections -- --ignored
+    some_tests "${server_tests[@]}" -- --ignored differential::collections differential::scripts
 }
 
 # Every tool on two sets while slots move. `cargo test` has the other topologies.

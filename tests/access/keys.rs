@@ -6,11 +6,11 @@ use emberkeep_client::resp::Value;
 use super::{OPERATOR_KEY, Server, ask, run, said};
 use crate::support::client::connect;
 
-fn with_key(dir: &tempfile::TempDir) -> Server {
+pub(super) fn with_key(dir: &tempfile::TempDir) -> Server {
     Server::start(&dir.path().join("data"), &[], &[("EMBERKEEP_ADMIN_KEY", OPERATOR_KEY)])
 }
 
-fn add(server: &Server, arguments: &[&str]) -> String {
+pub(super) fn add(server: &Server, arguments: &[&str]) -> String {
     said(&server.tool(&[&["key", "add"], arguments].concat(), OPERATOR_KEY)).trim().to_owned()
 }
 

@@ -11,6 +11,7 @@ mod format;
 mod lease;
 mod nemesis;
 mod network;
+mod scripts;
 mod sentinel;
 pub mod sets;
 mod settings;

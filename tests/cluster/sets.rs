@@ -205,6 +205,9 @@ fn each_protocol_finds_the_set_of_a_key_and_a_set_without_weight_can_be_stopped(
     assert!(moved.starts_with("-MOVED 12182 ") && moved.ends_with(&format!(":{own}")), "{moved}");
     assert!(redis(own, "MGET foo bar").starts_with("-CROSSSLOT"));
     assert!(redis(own, "MGET foo {foo}bar").starts_with("*2"));
+    let strays =
+        redis(own, "EVAL \"redis.call('del', KEYS[1]) redis.pcall('get', 'baz')\" 1 foo\r\nEXISTS foo");
+    assert!(strays.contains("a non local key") && strays.contains("\r\n:1\r\n"), "{strays}");
     assert!(redis(own, "CLUSTER INFO").contains("cluster_size:2"));
     // HTTP: any node, and a batch over both sets.
     let ops: Vec<String> = (0..40).map(|n| format!(r#"{{"op":"put","key":"k{n}","value":"{n}"}}"#)).collect();

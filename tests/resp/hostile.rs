@@ -118,20 +118,6 @@ fn memory_does_not_grow_with_lengths_that_are_only_announced() {
 }
 
 #[test]
-fn a_client_that_pipelines_and_never_reads_does_not_make_the_server_grow() {
-    let server = Server::with(&["--memory-only"]);
-    let mut client = server.connect();
-    assert_eq!(client.run(&[&b"SET"[..], b"big", &vec![b'x'; 1 << 20]]).to_string(), "+OK");
-    let before = resident(&server.process);
-    // Asks for a terabyte of replies. The requests are more than the system buffers, so the server has long begun to answer
-    // when it takes no more of them.
-    let requests = request(&["GET", "big"]).repeat(1_000_000);
-    assert!(push(&mut client, &requests) < requests.len());
-    let grown = resident(&server.process).saturating_sub(before);
-    assert!(grown < 64 * MIB, "{grown}");
-}
-
-#[test]
 fn a_listener_that_never_reads_is_disconnected_at_the_bound() {
     let server = Server::with(&["--memory-only"]);
     let mut listener = server.connect();

@@ -6,17 +6,8 @@ use super::{
     wire::{Client, Value},
 };
 
-const RESET: &str = "local keys = redis.call('keys', KEYS[1])
-local res = 0
-
-for i=1,#keys,5000 do
-    res = res + redis.call(
-        'del', unpack(keys, i, math.min(i+4999, #keys))
-    )
-end
-
-return res
-";
+/// Deletes the keys that match a pattern.
+const RESET: &str = "local count = 0 for _, key in ipairs(redis.call('keys', KEYS[1])) do count = count + redis.call('del', key) end return count";
 
 #[test]
 fn several_values_get_one_deadline_all_or_none() {
@@ -140,9 +131,9 @@ fn fill(client: &mut Client, count: usize) {
 fn a_rate_limiter_is_reset_by_its_pattern_and_survives_that() {
     let mut server = Server::start();
     let mut client = server.connect();
-    fill(&mut client, 1200);
+    fill(&mut client, 12_000);
     client.say("MSET other 1 LIMIT 1");
-    assert_eq!(client.run(&["EVAL", RESET, "1", "LIMITS/*"]), Value::Int(1200));
+    assert_eq!(client.run(&["EVAL", RESET, "1", "LIMITS/*"]), Value::Int(12_000));
     assert_eq!(client.run(&["EVAL", RESET, "1", "LIMITS/*"]), Value::Int(0));
     server.kill_and_restart();
     assert_eq!(server.connect().say("DBSIZE").to_string(), ":2");
@@ -159,16 +150,4 @@ fn a_reset_sees_what_its_transaction_has_done() {
     client.run(&["EVAL", RESET, "1", "LIMITS/*"]);
     assert_eq!(client.say("EXEC").to_string(), "[:1, +OK, :2]");
     assert_eq!(client.say("DBSIZE").to_string(), ":0");
-}
-
-#[test]
-fn a_reset_of_more_keys_than_a_transaction_takes_is_refused_and_deletes_none() {
-    let server = Server::with(&["--memory-only"]);
-    let mut client = server.connect();
-    fill(&mut client, 10_001);
-    let refused = client.run(&["EVAL", RESET, "1", "LIMITS/*"]).to_string();
-    assert_eq!(refused, "-ERR too many keys match, max=10000: delete them with SCAN and UNLINK");
-    assert_eq!(client.say("DBSIZE").to_string(), ":10001");
-    client.say("DEL LIMITS/0");
-    assert_eq!(client.run(&["EVAL", RESET, "1", "LIMITS/*"]), Value::Int(10_000));
 }

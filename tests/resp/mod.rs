@@ -1,5 +1,6 @@
 //! The Redis-compatible port: the real binary over TCP, and a server in this process for settings without a flag.
 
+mod administration;
 mod answers;
 mod blocking;
 mod clocks;
@@ -18,8 +19,9 @@ mod messages;
 mod metrics;
 mod model;
 mod panics;
+mod pipelines;
 mod removed;
-mod scripts;
+pub mod scripts;
 mod snapshots;
 mod told;
 mod transactions;

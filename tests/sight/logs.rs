@@ -85,9 +85,11 @@ fn the_first_refused_command_of_each_kind_names_its_client() {
     let mut client = connect(redis(&mut server)).unwrap();
     client.command(&["CLIENT", "SETNAME", "web\"7"]).unwrap();
     for _ in 0..3 {
-        for words in
-            [&["XADD", "secret", "*", "f", "v"][..], &["secretnonsense"], &["EVAL", "return secret", "0"]]
-        {
+        for words in [
+            &["XADD", "secret", "*", "f", "v"][..],
+            &["secretnonsense"],
+            &["EVAL", "string.rep('secret', 1e9)", "0"],
+        ] {
             client.command(words).unwrap();
         }
         client.command(&["othernonsense"]).unwrap();
@@ -98,7 +100,7 @@ fn the_first_refused_command_of_each_kind_names_its_client() {
     assert_eq!(refused["client_name"], "web\"7");
     assert!(refused["client"].as_str().unwrap().starts_with("127.0.0.1:"), "{refused}");
     let kinds: Vec<_> = log(&server).iter().filter_map(|line| Some(line.get("refused")?.clone())).collect();
-    assert_eq!(kinds, ["xadd", "unknown command", "unknown script", "xlen"]);
+    assert_eq!(kinds, ["xadd", "unknown command", "aborted script", "xlen"]);
     assert!(!server.output().contains("secret"), "{}", server.output());
 }
 

@@ -164,11 +164,6 @@ fn tell(
     Ok(())
 }
 
-/// The reply of `PTTL` for a key.
-pub fn pttl_of(keys: &mut Keys<'_, '_>, key: &[u8]) -> i64 {
-    told(keys, key, millis_left)
-}
-
 fn millis_left(at: UnixMillis, now: UnixMillis) -> u64 {
     at.0.saturating_sub(now.0)
 }

@@ -173,10 +173,8 @@ fn check_part(grant: &Grant, namespace: u16, command: &Command, args: Args<'_>) 
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use super::*;
-    use crate::resp::{client::Client, command::table::find, wire::request::Parser};
+    use crate::resp::{command::table::find, wire::request::Parser};
 
     /// Whether a client with a key for `app:` in databases 0 and 3 may run this.
     fn may(line: &str, database: u16) -> bool {
@@ -186,14 +184,10 @@ mod tests {
     fn may_with(prefix: &str, line: &str, database: u16) -> bool {
         let grant =
             Grant { name: "shop".into(), right: Right::Writer, prefix: prefix.into(), databases: vec![0, 3] };
-        let client =
-            Client::new(1, ([127, 0, 0, 1], 1).into(), ([127, 0, 0, 1], 2).into(), std::time::Duration::ZERO);
-        let mut session = Session::new(Arc::new(client));
-        session.namespace = database;
         let (mut parser, line) = (Parser::new(100), format!("{line}\r\n"));
         parser.next(line.as_bytes()).unwrap().unwrap();
         let args = parser.args(line.as_bytes());
-        check_part(&grant, &session, find(&args[0]).unwrap(), args).is_ok()
+        check_part(&grant, database, find(&args[0]).unwrap(), args).is_ok()
     }
 
     #[test]

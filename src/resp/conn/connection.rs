@@ -460,9 +460,8 @@ impl Connection {
     /// Waits until the pause may be over. A client that has given up meanwhile must not have its command run.
     async fn wait_for_unpause(&mut self) -> Result<(), End> {
         let has_left = async {
-            match self.stream.socket().peek(&mut [0]).await {
-                Ok(1..) => std::future::pending().await,
-                _ => (),
+            if let Ok(1..) = self.stream.socket().peek(&mut [0]).await {
+                std::future::pending().await
             }
         };
         tokio::select! {

@@ -114,8 +114,7 @@ const KNOWN_FROM_VALKEY: &[(&str, Rule)] = &[
     }),
 ];
 
-/// Commands that read all keys run after the transaction here, and in the middle of it with redis-server. So they are not sent
-/// in transactions. Neither is `BITCOUNT` with a range: there it is compared with Valkey.
+/// The rules above do not look into the reply of `EXEC`, so the commands that need one are not sent in transactions. Neither is `BITCOUNT` with a range: there it is compared with Valkey.
 pub fn not_compared_in_transactions(args: &[Vec<u8>]) -> bool {
     ["KEYS", "SCAN", "DBSIZE", "RANDOMKEY", "OBJECT"].iter().any(|name| named(args, name))
         || named(args, "BITCOUNT") && args.len() > 2

@@ -1,5 +1,5 @@
 //! Sends the same commands to this server and to a real redis-server (7.0 and later). The replies must be the same, except for
-//! the differences in [`known`]. [`collections`] does the same with a real Valkey 9.
+//! the differences in [`known`]. [`collections`] and [`scripts`] do the same with a real Valkey 9.
 //!
 //! A seed makes a run, and is printed: `EMBERKEEP_SEED=7 cargo test --test main differential -- --ignored`.
 
@@ -8,6 +8,7 @@ mod compare;
 mod files;
 mod known;
 mod peer;
+mod scripts;
 
 use self::{
     known::{difference, not_compared_in_transactions},

@@ -1,0 +1,54 @@
+//! A script has the rights of its caller, and nothing else of other callers.
+
+use super::{
+    OPERATOR_KEY,
+    keys::{add, with_key},
+};
+use crate::resp::{
+    scripts::eval,
+    wire::{Client, ValueExt},
+};
+
+#[test]
+fn a_script_and_a_function_reach_only_what_their_caller_may() {
+    let dir = tempfile::tempdir().unwrap();
+    let server = with_key(&dir);
+    let shop = add(&server, &["--name", "shop", "--role", "write", "--prefix", "shop:", "--databases", "0"]);
+    let board = add(&server, &["--name", "board", "--role", "read"]);
+    let [mut admin, mut shop, mut board] = [OPERATOR_KEY, &shop, &board].map(|key| {
+        let mut client = Client::connect(server.redis);
+        assert_eq!(client.run(&["AUTH", key]).text(), "OK");
+        client
+    });
+    assert_eq!(eval(&mut shop, "return redis.call('incr', 'shop:' .. 1)"), ":1");
+    for call in [
+        "'get', 'secret'",
+        "'keys', '*'",
+        "'select', 1",
+        "'flushdb'",
+        "'publish', 'news', 1",
+        "'sort', 'shop:l', 'get', '*'",
+    ] {
+        assert!(eval(&mut shop, &format!("return redis.call({call})")).starts_with("-NOPERM"), "{call}");
+        assert_eq!(eval(&mut shop, &format!("return redis.acl_check_cmd({call})")), "nil", "{call}");
+    }
+    assert_eq!(board.run(&["EVAL_RO", "return redis.call('get', 'shop:1')", "0"]).text(), "1");
+    assert!(board.run(&["EVAL_RO", "return redis.call('del', 'shop:1')", "0"]).text().starts_with("NOPERM"));
+
+    let swap = "#!lua name=l\nlocal kept redis.register_function('swap', function(_, args) local old = kept kept = args[1] return old end)";
+    assert!(shop.run(&["FUNCTION", "LOAD", swap]).text().starts_with("NOPERM"));
+    assert_eq!(admin.run(&["FUNCTION", "LOAD", swap]).text(), "l");
+    assert_eq!(
+        ["secret", "again"].map(|word| admin.run(&["FCALL", "swap", "0", word]).to_string()),
+        ["nil", "\"secret\""]
+    );
+    assert_eq!(shop.say("FCALL swap 0 mine").to_string(), "nil");
+
+    assert_eq!(admin.say("ACL USERS").to_string(), "[\"operator\", \"shop\", \"board\"]");
+    assert_eq!(
+        shop.say("ACL LIST").to_string(),
+        "[\"user shop on sanitize-payload ~shop:* &shop:* db=0 +@all -@admin\"]"
+    );
+    assert!(shop.say("CLIENT PAUSE 1").text().starts_with("NOPERM"));
+    assert_eq!(admin.say("CLIENT KILL USER shop").int(), 1);
+}

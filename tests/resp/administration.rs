@@ -1,0 +1,85 @@
+//! Administrative commands have their effect.
+
+use super::{
+    answers::check,
+    fixture::Server,
+    wire::{ValueExt, request},
+};
+use crate::support::wait::eventually;
+
+#[test]
+fn the_filters_of_list_and_kill_select_clients() {
+    let server = Server::with(&["--memory-only"]);
+    let (mut client, mut listener, mut idle) = (server.connect(), server.connect(), server.connect());
+    listener.say("SUBSCRIBE news");
+    idle.say("PING");
+    for (kind, count) in [("pubsub", 1), ("normal", 2), ("replica", 0)] {
+        assert_eq!(client.say(&format!("CLIENT LIST TYPE {kind}")).text().lines().count(), count, "{kind}");
+    }
+    check(
+        &mut client,
+        &[
+            ("CLIENT KILL USER nobody", ":0"),
+            ("CLIENT KILL MAXAGE 1000", ":0"),
+            ("CLIENT KILL TYPE normal", ":1"),
+        ],
+    );
+    assert!(idle.is_closed());
+    assert_eq!(client.say("PUBLISH news still").int(), 1);
+}
+
+#[test]
+fn reads_count_as_uses_unless_the_client_says_no_touch() {
+    let server = Server::with(&["--memory-only"]);
+    let table = [
+        ("CLIENT NO-TOUCH ON", "+OK"),
+        ("SET k v", "+OK"),
+        ("GET k", "\"v\""),
+        ("MGET k", "[\"v\"]"),
+        ("OBJECT FREQ k", ":0"),
+        ("TOUCH k", ":1"),
+        ("OBJECT FREQ k", ":1"),
+        ("CLIENT NO-TOUCH OFF", "+OK"),
+        ("GET k", "\"v\""),
+        ("OBJECT FREQ k", ":2"),
+    ];
+    check(&mut server.connect(), &table);
+}
+
+#[test]
+fn a_pause_holds_writes_until_it_ends_and_drops_those_of_clients_that_have_left() {
+    let server = Server::with(&["--memory-only", "--resp-threads", "1"]);
+    let [mut admin, mut writer, mut leaver] = [(); 3].map(|()| server.connect());
+    assert_eq!(admin.say("CLIENT PAUSE 3600000 WRITE").text(), "OK");
+    // The reply to PING shows that the next command has been tried.
+    writer.send([request(&["PING"]), request(&["EVAL", "return redis.call('incr', 'n')", "0"])].concat());
+    leaver.send([request(&["PING"]), request(&["INCR", "n"])].concat());
+    assert_eq!([writer.next().text(), leaver.next().text()], ["PONG", "PONG"]);
+    drop(leaver);
+    eventually(|| admin.say("CLIENT LIST").text().lines().count() == 2);
+    check(&mut admin, &[("GET n", "nil"), ("CLIENT UNPAUSE", "+OK")]);
+    assert_eq!(writer.next().int(), 1);
+    check(&mut admin, &[("CLIENT PAUSE 50", "+OK"), ("GET n", "\"1\"")]);
+}
+
+#[test]
+fn statistics_show_what_happened_since_their_reset() {
+    let server = Server::with(&["--fsync", "never"]);
+    let mut client = server.connect();
+    for line in ["GET missing", "CONFIG RESETSTAT", "SET k v", "SET k w", "SET k", "SET k v nope"] {
+        client.say(line);
+    }
+    assert_eq!(server.info("keyspace_misses"), "0");
+    assert!(client.say("INFO commandstats").text().contains("rejected_calls=1,failed_calls=1"));
+    let histogram = client.say("LATENCY HISTOGRAM SET nope");
+    let [name, about] = histogram.items() else { panic!("{histogram}") };
+    assert_eq!(
+        (&*name.text(), about.items()[1].int(), about.items()[3].items().last().unwrap().int()),
+        ("set", 3, 3)
+    );
+    assert!(client.say("MEMORY STATS").to_string().contains("\"keys.count\", :1,"));
+    check(
+        &mut client,
+        &[("WAITAOF 0 0 0", "[:0, :0]"), ("WAITAOF 1 0 0", "[:1, :0]"), ("WAITAOF 0 0 0", "[:1, :0]")],
+    );
+}

@@ -1,0 +1,44 @@
+//! Clients that send a whole pipeline before they read a reply.
+
+use std::io::Write;
+
+use super::{
+    fixture::{Server, resident},
+    wire::{ValueExt, request},
+};
+use crate::support::wait::eventually;
+
+#[test]
+fn a_pipeline_that_exceeds_all_socket_buffers_completes_in_order() {
+    const PAIRS: i64 = 40_000;
+    let server = Server::with(&["--memory-only"]);
+    let mut client = server.connect();
+    let text = "t".repeat(1000);
+    client.send([request(&["ECHO", &text]), request(&["INCR", "n"])].concat().repeat(PAIRS as usize));
+    for number in 1..=PAIRS {
+        assert!(client.next().text() == text && client.next().int() == number, "{number}");
+    }
+    assert_eq!(client.say("PING").text(), "PONG");
+    assert_eq!(server.info("emberkeep_unread_bytes"), "0");
+}
+
+#[test]
+fn beyond_the_budget_the_client_that_holds_the_most_is_disconnected() {
+    let server = Server::with(&["--memory-only", "--max-unread", "48MiB"]);
+    let (mut modest, mut greedy) = (server.connect(), server.connect());
+    modest.run(&[&b"SET"[..], b"big", &vec![b'x'; 1 << 20]]);
+    greedy.say("CLIENT SETNAME greedy");
+    let before = resident(&server.process);
+    modest.send(request(&["GET", "big"]).repeat(30));
+    eventually(|| server.info("emberkeep_unread_bytes") != "0");
+    // It asks for terabytes of replies.
+    let requests = request(&["GET", "big"]).repeat(100_000);
+    assert!((0..100).any(|_| greedy.stream().write_all(&requests).is_err()), "it is still connected");
+    let grown = resident(&server.process).saturating_sub(before);
+    assert!(grown < 96 << 20, "{grown}");
+    assert!((0..30).all(|_| modest.next().text().len() == 1 << 20));
+    eventually(|| {
+        server.process.output().lines().any(|line| line.contains("--max-unread") && line.contains("greedy"))
+    });
+    assert_eq!(server.info("client_output_buffer_limit_disconnections"), "1");
+}

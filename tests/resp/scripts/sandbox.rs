@@ -1,0 +1,154 @@
+//! What a script cannot do.
+
+use std::thread;
+
+use super::eval;
+use crate::{
+    resp::{
+        fixture::{Server, resident},
+        wire::ValueExt,
+    },
+    support::wait::eventually,
+};
+
+#[test]
+fn a_script_ends_at_its_time_limit_whatever_it_catches_and_writes_nothing() {
+    let server = Server::with(&["--memory-only", "--script-time", "50ms"]);
+    let mut client = server.connect();
+    for endless in [
+        "spin()",
+        "while true do pcall(spin) end",
+        "while true do xpcall(spin, spin) end",
+        "xpcall(error, spin)",
+        "while true do coroutine.resume(coroutine.create(spin)) end",
+        "while true do pcall(coroutine.wrap(spin)) end",
+        "local function fork(n) for _ = 1, n > 0 and 2 or 0 do coroutine.wrap(fork)(n - 1) end end fork(60)",
+        "while true do redis.pcall('keys', '*') end",
+        "string.find(string.rep('a', 300), string.rep('a*', 20) .. 'b')",
+        "string.gsub(string.rep('(', 1e6), '%b()', '')",
+        "string.gsub('a', '.', spin)",
+        "table.sort({3, 2, 1}, spin)",
+        "local t = {} for _ = 1, 100 do t = {t, t} end return t",
+    ] {
+        let script =
+            format!("redis.call('set', 'k', 1) local function spin() while true do end end {endless}");
+        assert_eq!(
+            eval(&mut client, &script),
+            "-ERR the script ran for longer than 50 ms (--script-time), and has written nothing",
+            "{endless}"
+        );
+        assert_eq!(client.say("EXISTS k").int(), 0, "{endless}");
+    }
+    client.say("MULTI");
+    client.say("SET k 1");
+    eval(&mut client, "while true do end");
+    assert!(client.say("EXEC").text().contains("has written nothing"));
+    assert_eq!(client.say("EXISTS k").int(), 0);
+}
+
+#[test]
+fn a_script_ends_at_its_memory_limit_and_the_server_stays_small() {
+    let server = Server::with(&["--memory-only", "--script-memory", "4MiB", "--script-time", "60s"]);
+    let mut client = server.connect();
+    let before = resident(&server.process);
+    for greedy in [
+        "local s = big while true do s = s .. s end",
+        "pcall(string.rep, 'x', 1e9)",
+        "local t = {} while true do pcall(table.insert, t, {}) end",
+        "coroutine.resume(coroutine.create(string.rep), 'x', 1e9)",
+        "local t = {big} for _ = 1, 14 do t = {t, t} end pcall(cjson.encode, t)",
+        "local t = {big} for _ = 1, 14 do t = {t, t} end pcall(cmsgpack.pack, t)",
+        "pcall(string.gsub, big, '', big)",
+        "local t = {} for n = 1, 5000 do t[n] = big end redis.pcall('rpush', 'l', unpack(t))",
+        "local t = {} for n = 1, 5000 do t[n] = big end pcall(struct.pack, string.rep('s', 5000), unpack(t))",
+    ] {
+        let script =
+            format!("redis.call('set', 'k', 1) local big = string.rep('x', 2e5) {greedy} return 'caught'");
+        assert!(eval(&mut client, &script).contains("(--script-memory)"), "{greedy}");
+        assert_eq!(client.say("DBSIZE").int(), 0, "{greedy}");
+    }
+    let grown = resident(&server.process).saturating_sub(before);
+    assert!(grown < 64 << 20, "{grown}");
+}
+
+#[test]
+fn deep_recursion_and_wild_ranges_are_errors() {
+    let server = Server::with(&["--memory-only"]);
+    let mut client = server.connect();
+    for (script, error) in [
+        ("local function f() return 1 + f() end f()", "stack overflow"),
+        ("local function f() string.gsub('a', '.', f) end f()", "stack overflow"),
+        ("string.find(string.rep('a', 1e5), string.rep('a?', 1e5))", "too complex"),
+        ("cjson.decode(string.rep('[', 1e5))", "too many nested"),
+        ("local t = {} t[1] = t cjson.encode(t)", "excessive nesting"),
+        ("cmsgpack.unpack(string.rep('\\145', 1e5))", "Too many nested"),
+        ("cmsgpack.unpack(string.rep('\\161a', 1e4))", "too many return values"),
+        ("unpack({}, -2, 2^31 - 1)", "too many results"),
+        ("unpack({}, -2^31, 2^31 - 1)", "too many results"),
+        ("table.insert({}, -2^31, 1)", "out of bounds"),
+        ("struct.unpack('c0', 'x')", "previous size"),
+        ("struct.unpack('bc0', '\\255')", "previous size"),
+        (&format!("return {}1{}", "(".repeat(1000), ")".repeat(1000)), "syntax levels"),
+    ] {
+        let reply = eval(&mut client, script);
+        assert!(reply.starts_with("-ERR") && reply.contains(error), "{script:.60}: {reply}");
+    }
+}
+
+#[test]
+fn nothing_that_a_script_does_reaches_the_next_one() {
+    let server = Server::with(&["--memory-only", "--resp-threads", "1"]);
+    let mut client = server.connect();
+    for change in [
+        "x = 1",
+        "redis.call = nil",
+        "redis = nil",
+        "string.rep = nil",
+        "rawset(_G, 'x', 1)",
+        "rawset(redis, 'call', 1)",
+        "table.insert(_G, 1)",
+        "table.insert(cjson, 1, 1)",
+        "setmetatable(_G, {})",
+        "getmetatable(_G).__index = {}",
+        "getmetatable('').__index = {}",
+        "rawset(getmetatable(''), 'x', 1)",
+    ] {
+        assert!(eval(&mut client, change).contains("Attempt to modify a readonly table"), "{change}");
+    }
+    for name in
+        "load loadstring loadfile dofile require module package io debug print newproxy getfenv setfenv"
+            .split(' ')
+    {
+        assert!(
+            eval(&mut client, &format!("return {name}")).contains("nonexistent global variable"),
+            "{name}"
+        );
+    }
+    assert_eq!(
+        eval(&mut client, "return {string.dump == nil, ('').dump == nil, os.execute == nil}"),
+        "[:1, :1, :1]"
+    );
+    assert!(eval(&mut client, "\x1bLuaQ").starts_with("-ERR Error compiling"));
+    assert!(eval(&mut client, "collectgarbage('stop')").starts_with("-ERR"));
+
+    let seeded =
+        eval(&mut client, "cjson.encode_number_precision(1) math.randomseed(1) return math.random(1e15)");
+    assert_eq!(eval(&mut client, "math.randomseed(1) return math.random(1e15)"), seeded);
+    eval(&mut client, "math.randomseed(1)");
+    assert_ne!(eval(&mut client, "return math.random(1e15)"), seeded);
+    assert_eq!(eval(&mut client, "return cjson.encode(1.25)"), "\"1.25\"");
+}
+
+#[test]
+fn another_thread_can_kill_a_script() {
+    let server = Server::with(&["--memory-only", "--resp-threads", "2", "--script-time", "1h"]);
+    // Connections are dealt to the threads in turns.
+    let (mut spinning, mut other) = (server.connect(), server.connect());
+    assert!(other.say("SCRIPT KILL").text().starts_with("NOTBUSY"));
+    thread::scope(|scope| {
+        let reply = scope.spawn(|| eval(&mut spinning, "redis.call('set', 'k', 1) while true do end"));
+        eventually(|| other.say("SCRIPT KILL").is_error() && reply.is_finished());
+        assert!(reply.join().unwrap().contains("killed by user"));
+    });
+    assert_eq!(other.say("EXISTS k").int(), 0);
+}
