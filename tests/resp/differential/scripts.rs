@@ -13,6 +13,19 @@ struct Pair {
     differences: Vec<String>,
 }
 
+/// An error names its script, as in Redis 7.2. Valkey 9 leaves the digest out.
+fn without_digest(reply: &Value) -> Value {
+    match reply {
+        Value::Error(text)
+            if let Some((what, rest)) = text.split_once(" script: ")
+                && let Some((_, line)) = rest.split_once(", ") =>
+        {
+            Value::Error(format!("{what} script: {line}"))
+        }
+        reply => reply.clone(),
+    }
+}
+
 impl Pair {
     fn start(protocol: &str) -> Pair {
         let servers = (Server::with(&["--memory-only"]), Redis::valkey());
@@ -23,7 +36,7 @@ impl Pair {
 
     fn run<A: AsRef<[u8]>>(&mut self, args: &[A]) -> Value {
         let [ours, theirs] = self.clients.each_mut().map(|client| client.run(args));
-        if ours != theirs {
+        if without_digest(&ours) != theirs {
             self.differences.push(format!("{}\n  valkey {theirs}\n  ours   {ours}", shown(args)));
         }
         ours

@@ -18,6 +18,7 @@ fn pack(guard: &Guard, value: &Value, depth: usize, out: &mut Vec<u8>) -> Result
     let written = match *value {
         Value::Boolean(is_true) => encode::write_bool(out, is_true).is_ok(),
         Value::Integer(number) => encode::write_sint(out, number).is_ok(),
+        Value::Number(0.0) => encode::write_sint(out, 0).is_ok(),
         Value::Number(number) if f64::from(number as f32) == number => {
             encode::write_f32(out, number as f32).is_ok()
         }
