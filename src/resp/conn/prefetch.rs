@@ -31,8 +31,8 @@ pub fn fetch(node: &Node, namespace: u16, pending: &[u8]) -> usize {
             at += len;
         }
     });
-    // A single lookup would gain nothing.
-    if seen > 1 {
+    // A single key would gain nothing.
+    if keys[..seen].iter().any(|key| *key != keys[0]) {
         node.prefetch(keys[..seen].iter().map(|bytes| Key { namespace, bytes }));
     }
     seen.max(1)

@@ -171,6 +171,7 @@ impl Parser {
         }
         let found = match (buf.first(), self.missing) {
             (None, _) => None,
+            (Some(b'*'), None) if let Some(len) = self.short_array(buf) => Some(len),
             (Some(b'*'), _) | (_, Some(_)) => self.array(buf)?,
             (Some(_), None) => self.line(buf)?,
         };
@@ -210,10 +211,27 @@ impl Parser {
         self.announced = 0;
     }
 
+    /// A valid request that has arrived whole, as nearly all have. [`array`](Self::array) begins anew with any other.
+    #[inline]
+    fn short_array(&mut self, buf: &[u8]) -> Option<usize> {
+        let (count, len) = short_number(&buf[1..]).filter(|(count, _)| *count <= RANGES_KEPT as i64)?;
+        let mut rest = &buf[1 + len..];
+        for _ in 0..count {
+            let line = rest.strip_prefix(b"$")?;
+            let (len, line_len) = short_number(line).filter(|(len, _)| *len as usize <= self.arg_len_max)?;
+            let (argument, len) = (line.get(line_len..)?, len as usize);
+            rest = argument.get(len..)?.strip_prefix(b"\r\n")?;
+            let from = buf.len() - argument.len();
+            self.ranges.push((from, from + len));
+        }
+        Some(buf.len() - rest.len())
+    }
+
     fn array(&mut self, buf: &[u8]) -> Result<Option<usize>, Broken> {
         let mut missing = match self.missing {
             Some(missing) => missing,
             None => {
+                self.ranges.clear();
                 let Some((count, end)) = header(buf, 0, "too big mbulk count string")? else {
                     return Ok(None);
                 };
