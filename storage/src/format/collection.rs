@@ -112,6 +112,7 @@ impl Tag {
         }
     }
 
+    #[inline]
     pub(crate) fn byte(self) -> u8 {
         let form = match self {
             Tag::String | Tag::Whole(_) => 0,

@@ -96,8 +96,14 @@ impl<'a> Reader<'a> {
     ///
     /// # Errors
     /// As [`varint`](Self::varint), and `Length` above `max`.
+    #[inline]
     pub fn length(&mut self, max: usize) -> Result<usize, Defect> {
-        usize::try_from(self.varint()?).ok().filter(|&n| n <= max).ok_or(Defect::Length)
+        let number = if self.rest.first().is_some_and(|byte| *byte < 0x80) {
+            self.u8()?.into()
+        } else {
+            self.varint()?
+        };
+        usize::try_from(number).ok().filter(|&n| n <= max).ok_or(Defect::Length)
     }
 
     /// Nothing must be left.

@@ -16,7 +16,9 @@ use crate::{
     evict::policy::Policy,
     format::{
         collection::{Items, Packed, Tag},
+        frame::Kind,
         op::{Key, Op, Put},
+        payload::op_kind,
     },
     index::{
         blob::Blob,
@@ -52,17 +54,19 @@ impl Change {
         }
     }
 
-    /// Appends the op that the log stores for it.
-    pub(crate) fn encode(&self, key: Key<'_>, out: &mut Vec<u8>) {
-        if let Change::Put(blob, deadline) = self
-            && let (Some(large), Some(data_type)) = (blob.large(), blob.data_type())
+    /// Appends the op that the log stores for it. Returns the kind of a frame with this op alone.
+    pub(crate) fn encode(&self, key: Key<'_>, out: &mut Vec<u8>) -> Kind {
+        let (mut value, mut op) = (Vec::new(), self.op(key));
+        if let (Change::Put(blob, _), Op::Put(put)) = (self, &mut op)
+            && let Some(large) = blob.large()
         {
-            let (mut items, mut value) = (Vec::new(), Vec::new());
+            let mut items = Vec::new();
             let count = large.pack(0, usize::MAX, &mut items);
-            Packed::new(data_type, count, Items(&items)).encode(&mut value);
-            return Op::Put(Put { value: &value, ..blob.as_put(*deadline) }).encode(out);
+            Packed::new(large.data_type(), count, Items(&items)).encode(&mut value);
+            put.value = &value;
         }
-        self.op(key).encode(out);
+        op.encode(out);
+        op_kind(&op)
     }
 
     /// The same op, unless it puts a large collection.

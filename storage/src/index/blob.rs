@@ -139,7 +139,8 @@ impl Blob {
     /// The earliest deadline of a field, if it is a hash.
     #[inline]
     pub(crate) fn field_deadline(&self) -> Option<UnixMillis> {
-        self.collection(UnixMillis(0))?.earliest_deadline()
+        let is_hash = self.type_tag() == Tag::Whole(DataType::Hash).byte();
+        is_hash.then(|| self.collection(UnixMillis(0))?.earliest_deadline())?
     }
 
     /// Applies the steps of an edit of its type, in place if it is large and has no clone. `version` becomes its explicit one.

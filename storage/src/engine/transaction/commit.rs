@@ -10,7 +10,8 @@ use smallvec::SmallVec;
 
 use super::{
     Transaction,
-    overlay::{KeyState, SHORT_OP_LEN, Written},
+    overlay::{KeyState, Written},
+    scratch::Scratch,
 };
 use crate::{
     collection::growth_max,
@@ -28,7 +29,7 @@ use crate::{
         collection::{Edit, Packed, Step, Tag},
         frame::{self, Kind},
         op::{Key, Put},
-        payload::{Reason, encode_flush, op_kind},
+        payload::{Reason, encode_flush},
         reader::put_varint,
     },
     index::{apply::Change, blob::Blob, stripe::charge_of},
@@ -57,7 +58,7 @@ impl From<Error> for Retry {
 #[derive(Debug, Default)]
 struct Plan {
     /// The ops, one behind the other, and their number.
-    payload: Vec<u8>,
+    payload: Scratch,
     ops: u64,
     /// The state of each, and its change in memory.
     changes: SmallVec<[(usize, Change); 1]>,
@@ -75,9 +76,6 @@ impl Plan {
         let (deadline, charge_before) =
             (state.deadline, state.before.map_or(0, |before| before.charge as i64));
         let growth_to = |blob: &Blob| charge_of(blob, deadline.is_some()) as i64 - charge_before;
-        if state.written != Written::Nothing {
-            self.payload.reserve(SHORT_OP_LEN + state.steps.len());
-        }
         let change = match (state.written, state.before) {
             (Written::Nothing, _) => return,
             (Written::Deadline, _) => Change::Touch(deadline),
@@ -88,9 +86,8 @@ impl Plan {
                 (None, None) => return,
             },
         };
-        change.encode(key, &mut self.payload);
+        self.kind = Some(change.encode(key, self.payload.ready()));
         self.ops += 1;
-        self.kind = Some(op_kind(&change.op(key)));
         let change = match change {
             // The clone has the result already.
             Change::Edit(..) if state.applied > 0 => {
@@ -135,7 +132,8 @@ impl Plan {
         self.needs_version_2 = true;
         // The end of the payload serves as a buffer.
         let end = self.payload.len();
-        Edit { base, len: data_type.is_none().then_some(len), steps: &state.steps }.encode(&mut self.payload);
+        Edit { base, len: data_type.is_none().then_some(len), steps: &state.steps }
+            .encode(self.payload.ready());
         let edit = Blob::new(&Put::plain(key, Tag::Edit(data_type), &self.payload[end..]));
         self.payload.truncate(end);
         Change::Edit(edit, state.deadline)

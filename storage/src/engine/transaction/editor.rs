@@ -4,7 +4,8 @@ use std::{fmt, ops::Range};
 
 use super::{
     DELETE_OVERHEAD, Quota,
-    overlay::{KeyState, SHORT_OP_LEN, Written},
+    overlay::{KeyState, Written},
+    scratch::Scratch,
 };
 use crate::{
     clock::UnixMillis,
@@ -109,10 +110,10 @@ impl Editor<'_> {
     /// # Panics
     /// In another type, and for ranks that do not exist.
     pub fn splice<'a>(&mut self, at: usize, removed: usize, elements: impl IntoIterator<Item = &'a [u8]>) {
-        let (mut items, mut longest) = (Vec::with_capacity(SHORT_OP_LEN), 0);
+        let (mut items, mut longest) = (Scratch::default(), 0);
         for element in elements {
             longest = longest.max(element.len());
-            put_item(&mut items, &[element]);
+            put_item(items.ready(), &[element]);
         }
         // After a refused write the list lacks elements that the caller counts on.
         if self.quota.refusal.is_some() {

@@ -13,6 +13,7 @@
 //! | `editor` | changes of a collection |
 //! | `listing` | reads of many keys |
 //! | `commit` | room, the frame, and applying it |
+//! | `scratch` | buffers that are used again |
 //! | `watch` | watching keys between transactions |
 
 mod commit;
@@ -20,6 +21,7 @@ mod editor;
 mod listing;
 mod locks;
 mod overlay;
+mod scratch;
 mod watch;
 
 use std::{cell::OnceCell, fmt, panic::resume_unwind};

@@ -8,6 +8,7 @@ use std::ops::Range;
 use hashbrown::HashTable;
 use smallvec::SmallVec;
 
+use super::scratch::Scratch;
 use crate::{
     clock::UnixMillis,
     engine::ops::resolve::Current,
@@ -22,9 +23,6 @@ use crate::{
 
 /// Up to this many keys are searched one by one.
 const LINEAR_MAX: usize = 8;
-
-/// Buffers begin with room for this many bytes, which most edits need at most.
-pub(super) const SHORT_OP_LEN: usize = 128;
 
 /// How much of a key the transaction has changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -62,7 +60,7 @@ pub(super) struct KeyState {
     pub value: Option<Blob>,
     pub deadline: Option<UnixMillis>,
     pub written: Written,
-    pub steps: Vec<u8>,
+    pub steps: Scratch,
     /// Bytes of `steps` that `value` contains.
     pub applied: usize,
     /// The length of its string after the last patch.
@@ -131,8 +129,7 @@ impl KeyState {
     /// The buffer for further steps on its value, which must exist.
     pub(super) fn more_steps(&mut self) -> &mut Vec<u8> {
         self.written = self.written.max(Written::Steps);
-        self.steps.reserve(SHORT_OP_LEN);
-        &mut self.steps
+        self.steps.ready()
     }
 }
 
