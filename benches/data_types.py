@@ -1,11 +1,12 @@
 #!/usr/bin/env python3
-"""Hashes, lists, sets and sorted sets beside Valkey: throughput, memory, and pauses.
+"""Hashes, lists, sets, sorted sets and a script beside Valkey: throughput, memory, and pauses.
 
-    benches/data_types.py EMBERKEEP VALKEY_DIR [speed] [memory] [pauses] [strings=OTHER_EMBERKEEP]
+    benches/data_types.py EMBERKEEP VALKEY_DIR [speed] [memory] [pauses] [script] [strings=OTHER_EMBERKEEP]
 
 VALKEY_DIR has valkey-server and valkey-benchmark. Prints Markdown tables.
 """
 
+import hashlib
 import os
 import socket
 import statistics
@@ -38,6 +39,9 @@ LOADS: list[Command] = [
     ("ZRANK", "zset", "member:__rand_int__"),
 ]
 STRING_LOADS: list[Command] = [("SET", "key:__rand_int__", "x" * 100), ("GET", "key:__rand_int__")]
+# A rate limiter with a fixed window.
+LIMITER = "local n = redis.call('incr', KEYS[1]) if n == 1 then redis.call('expire', KEYS[1], ARGV[1]) end return n"
+SCRIPT_LOADS: list[Command] = [("EVALSHA", hashlib.sha1(LIMITER.encode()).hexdigest(), "1", "user:__rand_int__", "60")]
 
 # The command that adds to each type, and its arguments for element number n.
 TYPES: dict[str, tuple[str, Callable[[int], Command]]] = {
@@ -117,6 +121,8 @@ def speed(ours: Path, peer: Path, benchmark: Path, loads: list[Command], request
     rates: dict[Command, list[list[float]]] = {load: [] for load in loads}
     with ExitStack() as stack:
         servers = [stack.enter_context(serve(binary)) for binary in (ours, peer)]
+        for server in servers if loads is SCRIPT_LOADS else []:
+            Connection(server.port).run([("EVAL", LIMITER, "1", "user", "60")])
         for number in range(ROUNDS):
             for server in servers:
                 Connection(server.port).run([("FLUSHALL",)])
@@ -191,10 +197,12 @@ def main() -> None:
         sys.exit(__doc__)
     ours, tools = Path(sys.argv[1]).resolve(), Path(sys.argv[2]).resolve()
     peer, benchmark = tools / "valkey-server", tools / "valkey-benchmark"
-    for part in sys.argv[3:] or ["speed", "memory", "pauses"]:
+    for part in sys.argv[3:] or ["speed", "script", "memory", "pauses"]:
         match part.partition("="):
             case ("speed", _, _):
                 speed(ours, peer, benchmark, LOADS, REQUESTS)
+            case ("script", _, _):
+                speed(ours, peer, benchmark, SCRIPT_LOADS, REQUESTS)
             case ("memory", _, _):
                 memory(ours, peer)
             case ("pauses", _, _):
