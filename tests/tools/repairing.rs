@@ -98,7 +98,13 @@ fn of_a_damaged_snapshot_that_is_needed_the_sound_entries_are_repaired_and_serve
 
 #[test]
 fn a_replica_that_has_lost_keys_in_a_repair_stays_away_from_other_nodes() {
-    let place = with_a_damaged_snapshot("1MiB");
+    let place = Place::stopped();
+    let (segment, at) = place.find("secret-0-5");
+    flip_a_bit(&segment, at);
+    [place, with_a_damaged_snapshot("1MiB")].into_iter().for_each(is_detached_by_its_repair);
+}
+
+fn is_detached_by_its_repair(place: Place) {
     let mut primary = Process::serve(&place.data_dir().with_file_name("primary"), &[]);
     let role = place.data_dir().join("ROLE");
     fs::write(&role, format!(r#"{{"follows":"http://{}"}}"#, primary.address().unwrap())).unwrap();

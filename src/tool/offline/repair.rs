@@ -47,24 +47,30 @@ impl Tool<'_> {
             Assessment::DamagedSnapshot(plan) => return self.repair_snapshot(exclusive, &plan, yes),
             Assessment::Damaged(plan) => plan,
         };
-        if !yes {
-            self.tell(&plan, None)?;
-            return Ok(DAMAGED);
-        }
-        let quarantine = exclusive.repair(&plan, self.clock.wall()).map_err(Error::from_engine)?;
+        let advice = self.give_up_keys(yes)?;
+        let repair = || exclusive.repair(&plan, self.clock.wall()).map_err(Error::from_engine);
+        let quarantine = if yes { Some(repair()?) } else { None };
         drop(exclusive);
-        self.tell(&plan, Some(&quarantine))?;
-        self.afterwards()
+        self.show(|| plan_json(&plan, quarantine.as_deref()), || plan_lines(&plan, quarantine.as_deref()))?;
+        advice.into_iter().for_each(say);
+        if yes { self.afterwards() } else { Ok(DAMAGED) }
+    }
+
+    /// Detaches a follower, which no frame would bring the keys back to. Elected, it would lose them for all nodes. Returns
+    /// advice if other nodes may have them.
+    fn give_up_keys(&self, yes: bool) -> Result<Option<&'static str>> {
+        let decision = Decision::load(&*self.vfs, &self.data_dir)?;
+        if !decision.is_follower() {
+            return Ok((!decision.replicas.is_empty()).then_some(OF_A_PRIMARY));
+        }
+        if yes {
+            Origin::repaired().save(&*self.vfs, &self.data_dir, None)?;
+        }
+        Ok(Some(OF_A_FOLLOWER))
     }
 
     fn repair_snapshot(&mut self, exclusive: Exclusive, plan: &SnapshotPlan, yes: bool) -> Result<u8> {
-        let decision = Decision::load(&*self.vfs, &self.data_dir)?;
-        let detaches = plan.lost > 0 && decision.is_follower();
-        // Its log still continues that of its primary, so nothing else would show that keys are missing. Elected, it would lose
-        // them for all nodes.
-        if yes && detaches {
-            Origin::repaired().save(&*self.vfs, &self.data_dir, None)?;
-        }
+        let advice = if plan.lost > 0 { self.give_up_keys(yes)? } else { None };
         let repair = || exclusive.repair_snapshot(plan, self.clock.wall()).map_err(Error::from_engine);
         let quarantine = if yes { Some(repair()?) } else { None };
         drop(exclusive);
@@ -72,11 +78,7 @@ impl Tool<'_> {
             || snapshot_json(plan, quarantine.as_deref()),
             || snapshot_lines(plan, quarantine.as_deref()),
         )?;
-        if detaches {
-            say(OF_A_FOLLOWER);
-        } else if plan.lost > 0 && !decision.replicas.is_empty() {
-            say(OF_A_PRIMARY);
-        }
+        advice.into_iter().for_each(say);
         if yes { self.afterwards() } else { Ok(DAMAGED) }
     }
 
@@ -116,10 +118,6 @@ impl Tool<'_> {
         self.line(&format!("this cannot be repaired: {why}"))?;
         self.line(BEYOND_REPAIR)?;
         Ok(DAMAGED)
-    }
-
-    fn tell(&mut self, plan: &Plan, quarantine: Option<&Path>) -> Result<()> {
-        self.show(|| plan_json(plan, quarantine), || plan_lines(plan, quarantine))
     }
 
     /// Prints a plan in the form that was requested.

@@ -250,8 +250,13 @@ impl Wal {
     /// depends on the node. Makes room in this thread.
     ///
     /// # Errors
-    /// `DiskFull`, `Halted`, `Closed`: it was not appended.
+    /// `DiskFull`, `Conflict`, `Halted`, `Closed`: it was not appended.
     pub(crate) fn follow(&self, frame: &Frame<'_>, payload: &Payload<'_>) -> Result<()> {
+        // The fence of a repair is above the frames that were given up, and recovery would refuse them in it.
+        if frame.header.lsn < self.staging.position().segment {
+            let what = "a repair has given up this frame: start this node with an empty directory";
+            return Err(Error::new(ErrorKind::Conflict, format!("{what}, lsn={}", frame.header.lsn)));
+        }
         // The primary had room for it, perhaps only because it is a delete. A replica with an equal disk must be able
         // to follow.
         let mut permit = self.admit_inline(frame.disk_len() as u64, Urgency::Delete)?;

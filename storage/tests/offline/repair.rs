@@ -108,6 +108,21 @@ fn what_is_given_up_is_told_by_key() {
 }
 
 #[test]
+fn a_repaired_log_does_not_follow_the_frames_that_it_has_given_up() {
+    let rest = Rest::killed();
+    let primary = rest.copy().lab().open().unwrap();
+    in_the_middle_of(&rest, &rest.segments()[1]);
+    let exclusive = exclusive(&rest);
+    exclusive.repair(&plan_of(&exclusive), rest.lab().clock_wall()).unwrap();
+    drop(exclusive);
+    let replica = rest.lab().open_replica().unwrap();
+    let frames = crate::follow::log(&primary, replica.position().wait().unwrap());
+    assert_eq!(replica.follow(&frames).unwrap_err().kind(), ErrorKind::Conflict);
+    drop(replica);
+    rest.lab().open().unwrap();
+}
+
+#[test]
 fn without_being_told_to_nothing_is_written() {
     let rest = Rest::closed();
     in_the_middle_of(&rest, &rest.segments()[1]);
