@@ -41,7 +41,7 @@ use crate::{
     index::{budget::Budget, share::Share, stripe::Stripe},
     lsn::Lsn,
     settings::{Eviction, Scope, Settings},
-    sync::{Mutex, MutexGuard},
+    sync::{AtomicU64, Mutex, MutexGuard, Ordering},
 };
 
 /// Below this many entries per stripe the hit ratio suffers from the partition.
@@ -67,7 +67,11 @@ pub(crate) struct Index {
 /// Stripes share no cache lines. Aligned to two lines, because processors fetch them in pairs.
 #[derive(Debug)]
 #[repr(align(128))]
-struct Padded(Mutex<Stripe>);
+struct Padded(
+    Mutex<Stripe>,
+    /// Its protected bytes when they were last read.
+    AtomicU64,
+);
 
 impl Index {
     /// An empty index. `hash_key` is random and secret; `cores` decides the number of stripes if the
@@ -80,7 +84,7 @@ impl Index {
     ) -> Index {
         let budget = Arc::new(Budget::new(settings.max_items, settings.max_bytes));
         let policy = || AnyPolicy::new(settings.eviction, settings.max_bytes.is_some(), custom.as_ref());
-        let stripe = || Padded(Mutex::new(Stripe::new(policy(), budget.clone())));
+        let stripe = || Padded(Mutex::new(Stripe::new(policy(), budget.clone())), AtomicU64::new(0));
         let count = stripe_count(settings, cores);
         let stripes = std::iter::repeat_with(stripe).take(count).collect();
         Index { stripes, hasher: SipHasher13::new_with_key(hash_key), budget, custom, halt: Halt::default() }
@@ -118,6 +122,17 @@ impl Index {
             Err(TryLockError::Poisoned(poisoned)) => Some(self.give_up(poisoned)),
             Err(TryLockError::WouldBlock) => None,
         }
+    }
+
+    /// The protected bytes of all stripes, without waiting: one that is locked counts as it did the last time.
+    pub(crate) fn protected_bytes_seen(&self) -> u64 {
+        let seen = |(number, Padded(_, seen)): (usize, &Padded)| {
+            if let Some(stripe) = self.try_lock(number) {
+                seen.store(stripe.protected_bytes(), Ordering::Relaxed);
+            }
+            seen.load(Ordering::Relaxed)
+        };
+        self.stripes.iter().enumerate().map(seen).sum()
     }
 
     /// Replaces the content of a stripe whose holder panicked. The log has stopped by then. Every
