@@ -54,6 +54,8 @@ pub struct Keys<'a, 'n> {
     /// The same for the messages of scripts: a channel and a payload, in turns.
     pub messages: OwnedArgs,
     message_bytes: usize,
+    /// In `EXEC`: the uptime when its first script began. Its scripts share one time limit.
+    pub scripts_since: Option<Duration>,
 }
 
 /// A collection that was read. Later writes do not change it.
@@ -101,6 +103,7 @@ impl<'a, 'n> Keys<'a, 'n> {
             events: Vec::new(),
             messages: OwnedArgs::default(),
             message_bytes: 0,
+            scripts_since: None,
         }
     }
 

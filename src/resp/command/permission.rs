@@ -94,6 +94,9 @@ fn check_grant(grant: &Grant, namespace: u16, command: &Command, args: Args<'_>)
         "function" if is_any(&["LOAD", "RESTORE", "DELETE", "FLUSH", "KILL"]) => Right::Admin,
         "memory" if is_any(&["PURGE"]) => Right::Admin,
         "script" if is_any(&["KILL"]) => Right::Admin,
+        // All clients share the cache.
+        "script" if is_any(&["FLUSH"]) && grant.is_limited() => Right::Admin,
+        "script" if is_any(&["FLUSH"]) => Right::Writer,
         _ => command.needs,
     })?;
     if grant.is_limited() { check_part(grant, namespace, command, args) } else { Ok(()) }
@@ -197,6 +200,7 @@ mod tests {
             "MGET app:1 app:2",
             "MSET app:1 x app:2 y",
             "EVAL script 1 app:1 other",
+            "EVAL script 0",
             "MSETEX 1 app:1 v EX 5",
             "SCAN 0 MATCH app:*",
             "KEYS app:1*",
@@ -219,7 +223,6 @@ mod tests {
             "MGET app:1 other",
             "MSET app:1 x other y",
             "EVAL script 1 other",
-            "EVAL script 0",
             "MSETEX 2 app:1 v other v",
             "SCAN 0",
             "SCAN 0 MATCH *",

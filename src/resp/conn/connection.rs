@@ -54,6 +54,8 @@ const KEYLESS_LEN_MAX: u64 = 4 << 10;
 const OWNER_POLL: Duration = Duration::from_millis(1);
 /// How long a blocking command leaves the elements of its keys to clients that have waited for them.
 const BEHIND_MAX: Duration = Duration::from_millis(100);
+/// A batch ends after this time, so that other connections run, and the lease is checked again.
+const BATCH_MAX: Duration = Duration::from_millis(20);
 /// Arguments may exceed the longest value by this many bytes, so that the command refuses them with an error that names the
 /// limit.
 const ARG_SLACK: usize = 64 << 10;
@@ -123,6 +125,8 @@ enum Pause {
     NeedsMore,
     /// The replies have reached [`SEND_FROM`].
     Full,
+    /// The batch has taken [`BATCH_MAX`].
+    Slow,
     /// The next request runs again when the cause of this failure has ended.
     Again(Fail),
     Wait(Waits, OwnedArgs),
@@ -304,6 +308,14 @@ impl Connection {
                     return Ok(());
                 }
                 Pause::Full => self.flush(Until::SentOrAhead).await?,
+                Pause::Slow => {
+                    self.flush(Until::SentOrAhead).await?;
+                    tokio::task::yield_now().await;
+                    if self.session.client.is_killed() {
+                        return Err(End::Done);
+                    }
+                    self.check_lease().await?;
+                }
                 Pause::Again(fail) => {
                     self.flush(Until::Sent).await?;
                     match fail {
@@ -355,7 +367,7 @@ impl Connection {
         buffers::lend(&mut self.outbox.replies);
         let mut at = 0;
         let mut commands = 0;
-        let mut ahead = 0;
+        let (mut ahead, mut ends_at) = (0, Duration::MAX);
         let pause = loop {
             if self.session.closing {
                 break Pause::Close;
@@ -380,6 +392,7 @@ impl Connection {
             if ahead == 0 {
                 ahead = prefetch::fetch(&self.shared.node, self.session.namespace, &self.pending[at..]);
                 self.read_clock();
+                ends_at = ends_at.min(self.session.timed_until + BATCH_MAX);
             }
             ahead -= 1;
             self.session.is_followed = ahead > 0;
@@ -394,6 +407,9 @@ impl Connection {
                     at += len;
                     (self.no_room_since, self.blocked, self.session.blocking) = (None, None, Blocking::No);
                     self.session.overtakes = false;
+                    if self.session.timed_until > ends_at && at < self.pending.len() {
+                        break Pause::Slow;
+                    }
                 }
                 // The request stays in `pending` and is parsed again.
                 Next::Again(fail) => {

@@ -204,9 +204,13 @@ type Outcome = Option<Result<Range<usize>, Fail>>;
 /// Runs the commands on keys.
 fn run_queued(keys: &mut Keys<'_, '_>, queue: &Queue, reply: &mut Reply<'_>) -> Result<Vec<Outcome>, Fail> {
     let run = |args: &OwnedArgs| {
-        let (Some((on_keys, _)), begin) = (in_transaction(queued(args)), reply.len()) else {
-            return Ok(None);
-        };
+        let (command, begin) = (queued(args), reply.len());
+        if matches!(command.run, Run::Script) {
+            keys.scripts_since.get_or_insert_with(|| keys.shared.node.uptime());
+        } else if command.name == "script" {
+            script::load_early(keys.shared, args.args());
+        }
+        let Some((on_keys, _)) = in_transaction(command) else { return Ok(None) };
         match on_keys(keys, args.args(), reply) {
             Err(fail) if fail.ends_transaction() => Err(fail),
             // After an error the other commands still take effect, as in redis-server.

@@ -18,6 +18,8 @@ use tokio::time::Instant;
 #[derive(Clone, Debug)]
 pub struct Budget {
     pub time: Duration,
+    /// The part of `time` that earlier scripts of the same transaction have used.
+    pub spent: Duration,
     pub memory: usize,
     /// The run ends when this number changes.
     pub kills: Arc<AtomicU64>,
@@ -78,7 +80,7 @@ impl Guard {
     /// Fails if the script must end.
     pub fn check(&self) -> Result<()> {
         let why = self.abort.get().or_else(|| match &*self.run.borrow() {
-            Some(run) if run.begun.elapsed() > run.budget.time => Some(Abort::Time),
+            Some(run) if run.budget.spent + run.begun.elapsed() > run.budget.time => Some(Abort::Time),
             Some(run) if run.budget.kills.load(Ordering::Relaxed) != run.kills => Some(Abort::Killed),
             _ => None,
         });

@@ -5,7 +5,7 @@ local error, pcall, xpcall, select, type, unpack = error, pcall, xpcall, select,
 local rawset, setmetatable, collectgarbage = rawset, setmetatable, collectgarbage
 local floor, rep = math.floor, string.rep
 local insert, remove, sort = table.insert, table.remove, table.sort
-local create, resume, wrap = coroutine.create, coroutine.resume, coroutine.wrap
+local create, resume = coroutine.create, coroutine.resume
 
 -- Shared tables are empty proxies.
 local READ_ONLY = "Attempt to modify a readonly table"
@@ -77,6 +77,28 @@ function table.remove(list, at)
   return remove(list, at)
 end
 
+local function until_result(visit, step, list, key)
+  for name, value in step, list, key do
+    local result = visit(name, value)
+    if result ~= nil then
+      return result
+    end
+  end
+end
+
+function table.foreach(list, visit)
+  return until_result(visit, next, list)
+end
+
+function table.foreachi(list, visit)
+  local len = #list
+  return until_result(visit, function(_, at)
+    if at < len then
+      return at + 1, rawget(list, at + 1)
+    end
+  end, list, 0)
+end
+
 local function ascending(one, other)
   return one < other
 end
@@ -120,9 +142,19 @@ function coroutine.create(body)
   return create(body)
 end
 
+-- The original puts a position in front of an error, which would hide a lack of memory.
+local function unwrapped(ok, ...)
+  if not ok then
+    error((...), 0)
+  end
+  return ...
+end
+
 function coroutine.wrap(body)
-  tick()
-  return wrap(body)
+  local thread = coroutine.create(body)
+  return function(...)
+    return unwrapped(checked(resume(thread, ...)))
+  end
 end
 
 function coroutine.resume(...)

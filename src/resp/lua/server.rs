@@ -98,7 +98,8 @@ fn collect(guard: &Guard, values: MultiValue, args: &mut OwnedArgs) -> Result<Op
                 args.push(itoa::Buffer::new().format(number).as_bytes());
             }
             Value::Integer(number) => args.push(format_double(number as f64).as_bytes()),
-            Value::Number(number) => args.push(format_double(number).as_bytes()),
+            // Minus zero becomes zero.
+            Value::Number(number) => args.push(format_double(number + 0.0).as_bytes()),
             _ => return Ok(Some("ERR Command arguments must be strings or integers")),
         }
     }

@@ -139,3 +139,15 @@ fn scripts_can_be_turned_off() {
         assert!(server.connect().say(line).text().contains("--scripts off"), "{line}");
     }
 }
+
+#[test]
+fn minus_zero_is_an_integer_and_a_transaction_runs_the_script_that_it_loads() {
+    let server = Server::with(&["--memory-only"]);
+    let mut client = server.connect();
+    assert_eq!(eval(&mut client, "return redis.call('incrby', 'n', -tonumber('0'))"), ":0");
+    let digest = client.say("SCRIPT LOAD return(77)").text();
+    for line in ["SCRIPT FLUSH", "MULTI", "SCRIPT LOAD return(77)", &format!("EVALSHA {digest} 0")] {
+        client.say(line);
+    }
+    assert_eq!(client.say("EXEC").items()[1].int(), 77);
+}

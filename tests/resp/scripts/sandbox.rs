@@ -28,6 +28,7 @@ fn a_script_ends_at_its_time_limit_whatever_it_catches_and_writes_nothing() {
         "string.gsub(string.rep('(', 1e6), '%b()', '')",
         "string.gsub('a', '.', spin)",
         "table.sort({3, 2, 1}, spin)",
+        "local t = {} for i = 28, 0, -1 do t[2 ^ i] = 1 end t[3] = 1 table.foreachi(t, math.randomseed)",
         "local t = {} for _ = 1, 100 do t = {t, t} end return t",
     ] {
         let script =
@@ -43,6 +44,27 @@ fn a_script_ends_at_its_time_limit_whatever_it_catches_and_writes_nothing() {
     client.say("SET k 1");
     eval(&mut client, "while true do end");
     assert!(client.say("EXEC").text().contains("has written nothing"));
+    assert_eq!(client.say("EXISTS k").int(), 0);
+}
+
+#[test]
+fn the_scripts_of_a_transaction_share_its_time_limit() {
+    let server = Server::with(&["--memory-only", "--script-time", "300ms"]);
+    let mut client = server.connect();
+    client.say("MULTI");
+    for _ in 0..8 {
+        eval(&mut client, "local t = os.clock() while os.clock() < t + 0.05 do end redis.call('incr', 'k')");
+    }
+    assert!(client.say("EXEC").text().contains("ran for longer than 300 ms"));
+    assert_eq!(client.say("EXISTS k").int(), 0);
+}
+
+#[test]
+fn a_lack_of_memory_in_a_coroutine_cannot_be_caught() {
+    let server = Server::with(&["--memory-only", "--script-memory", "16MiB"]);
+    let mut client = server.connect();
+    let script = "redis.call('set', 'k', 1) pcall(function() coroutine.wrap(function() return ('x'):rep(1e6):rep(100) end)() end)";
+    assert!(eval(&mut client, script).contains("(--script-memory), and has written nothing"));
     assert_eq!(client.say("EXISTS k").int(), 0);
 }
 

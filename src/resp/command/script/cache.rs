@@ -23,9 +23,12 @@ use crate::resp::{
 /// If scripts are off.
 pub fn budget(shared: &Shared, time: Duration) -> Result<Budget, Fail> {
     match shared.options.runs_scripts {
-        true => {
-            Ok(Budget { time, memory: shared.options.script_memory, kills: shared.scripts.kills.clone() })
-        }
+        true => Ok(Budget {
+            time,
+            spent: Duration::ZERO,
+            memory: shared.options.script_memory,
+            kills: shared.scripts.kills.clone(),
+        }),
         false => Err(Fail::text("ERR this server runs no Lua: it was started with --scripts off")),
     }
 }
@@ -63,6 +66,15 @@ pub fn by_digest(shared: &Shared, digest: &[u8]) -> Option<Arc<Source>> {
     lower.make_ascii_lowercase();
     let digest = std::str::from_utf8(&lower).ok()?;
     shared.scripts.get(digest).or_else(|| builtin::find(digest))
+}
+
+/// Does the work of a queued `SCRIPT LOAD`, for the commands behind it. The command itself runs later, and reports any error.
+pub fn load_early(shared: &Shared, args: Args<'_>) {
+    if args.len() == 3 && is(&args[1], "LOAD") {
+        budget(shared, shared.options.script_time)
+            .and_then(|budget| by_text(shared, &args[2], true, &budget))
+            .ok();
+    }
 }
 
 pub fn script(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {

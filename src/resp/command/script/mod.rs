@@ -18,6 +18,7 @@ mod function;
 mod inside;
 pub mod run;
 
+pub use self::cache::load_early;
 use super::row::{Command, NO_KEYS, Run, commands};
 
 pub const COMMANDS: &[Command] = commands! {

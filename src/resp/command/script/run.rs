@@ -1,6 +1,9 @@
 //! `EVAL`, `EVALSHA`, `FCALL`, and their forms that only read.
 
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::{
+    sync::atomic::{AtomicUsize, Ordering},
+    time::Duration,
+};
 
 use super::{
     cache::{self, budget, fail_of},
@@ -22,7 +25,9 @@ use crate::{
 /// Runs any of these commands. `keys` must be in [`Mode::Multi`](crate::resp::command::keys::Mode::Multi).
 pub fn run(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let shared = keys.shared;
-    let budget = budget(shared, shared.options.script_time)?;
+    let mut budget = budget(shared, shared.options.script_time)?;
+    budget.spent =
+        keys.scripts_since.map_or(Duration::ZERO, |since| shared.node.uptime().saturating_sub(since));
     let (name, is_read_only) = match args[0].split_last_chunk::<3>() {
         Some((name, suffix)) if is(suffix, "_ro") => (name, true),
         _ => (&args[0], false),
