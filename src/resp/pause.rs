@@ -56,6 +56,14 @@ impl Pause {
         ends.all > now || ends.writes > now && may_write()
     }
 
+    /// The commands that wait, as `INFO` names them, and for how long.
+    pub fn state(&self) -> (&'static str, Duration) {
+        let Ends { all, writes } = *self.ends.borrow();
+        let left = |end: Option<Instant>| end?.checked_duration_since(Instant::now());
+        let writes = || left(writes).map(|left| ("write", left));
+        left(all).map(|left| ("all", left)).or_else(writes).unwrap_or(("none", Duration::ZERO))
+    }
+
     /// Resolves when a command that waits may be free to run.
     pub async fn changed(&self) {
         let mut changes = self.ends.subscribe();

@@ -63,6 +63,19 @@ fn a_pause_holds_writes_until_it_ends_and_drops_those_of_clients_that_have_left(
 }
 
 #[test]
+fn a_new_connection_can_end_a_pause() {
+    let server = Server::with(&["--memory-only"]);
+    let mut late = server.connect();
+    server.connect().say("CLIENT PAUSE 3600000");
+    for line in ["HELLO 3", "CLIENT SETINFO LIB-NAME x", "SELECT 2", "CLIENT UNPAUSE"] {
+        late.say(line);
+    }
+    assert_eq!(server.info("paused_actions"), "none");
+    late.say("CLIENT PAUSE 3600000 WRITE");
+    assert_eq!(server.info("paused_actions"), "write");
+}
+
+#[test]
 fn statistics_show_what_happened_since_their_reset() {
     let server = Server::with(&["--fsync", "never"]);
     let mut client = server.connect();

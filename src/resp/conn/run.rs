@@ -189,8 +189,7 @@ fn check(control: &mut Control<'_>, command: &Command, args: Args<'_>) -> Done {
             format!("ERR unknown command '{}': this port is a sentinel", command.name).into(),
         ));
     }
-    let is_unpause = || command.name == "client" && is(&args[1], "UNPAUSE");
-    if control.shared.pause.holds(|| may_write(control.session, command)) && !is_unpause() {
+    if control.shared.pause.holds(|| may_write(control.session, command)) && !passes_pause(command, args) {
         return Err(Fail::Paused);
     }
     permission::check(control, command, args)?;
@@ -205,6 +204,13 @@ fn check(control: &mut Control<'_>, command: &Command, args: Args<'_>) -> Done {
     } else {
         check_on_replica(control, command, args)
     }
+}
+
+/// `CLIENT UNPAUSE`, and what a new connection sends before it.
+fn passes_pause(command: &Command, args: Args<'_>) -> bool {
+    command.needs == Right::Anyone
+        || command.name == "select"
+        || command.name == "client" && ["UNPAUSE", "SETINFO", "SETNAME"].iter().any(|word| is(&args[1], word))
 }
 
 /// Whether a command waits during `CLIENT PAUSE … WRITE`.

@@ -109,7 +109,8 @@ fn all(shared: &Shared) -> Vec<(&'static str, String)> {
         ("timeout", "0".to_owned()),
     ];
     if shared.options.runs_scripts {
-        all.push(("lua-time-limit", shared.options.script_time.as_millis().to_string()));
+        let millis = shared.options.script_time.as_millis();
+        all.extend(["busy-reply-threshold", "lua-time-limit"].map(|name| (name, millis.to_string())));
     }
     // An empty value says that no password is needed. Keys are never shown.
     if !shared.node.requires_key() {
@@ -235,6 +236,7 @@ fn flag(parameter: &[u8]) -> Option<&'static str> {
         ("bind", "--bind"),
         ("dir", "--data-dir"),
         ("io-threads", "--resp-threads"),
+        ("busy-reply-threshold", "--script-time"),
         ("lua-time-limit", "--script-time"),
         ("port", "--resp-port"),
     ];

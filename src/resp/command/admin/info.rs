@@ -121,6 +121,9 @@ fn clients(shared: &Shared, out: &mut String) {
     line(out, "connected_clients", shared.client_count());
     line(out, "maxclients", shared.settings.connections_max);
     line(out, "blocked_clients", shared.blocked.load(Ordering::Relaxed));
+    let (paused, left) = shared.pause.state();
+    line(out, "paused_actions", paused);
+    line(out, "paused_timeout_milliseconds", left.as_millis());
     let (channels, patterns) = shared.hub.counts();
     let listens = |client: &&Arc<Client>| {
         let about = client.about();
