@@ -51,6 +51,14 @@ pub mod vfs;
 pub mod wal;
 pub mod watermark;
 
+/// The parts of a stream.
+pub mod stream {
+    pub use crate::{
+        collection::Stream,
+        format::stream::{Consumer, Fields, Group, Header, Pending, Record, StreamId},
+    };
+}
+
 /// A second path to the inner parts, for tests, fuzzing and benchmarks.
 #[cfg(any(test, feature = "sim"))]
 pub mod inner {

@@ -21,7 +21,7 @@ pub(crate) fn is_small(packed: Packed<'_>) -> bool {
 /// About the most that these steps add to the charge of a collection. `small`: its items, if it is small.
 pub(crate) fn growth_max(data_type: DataType, small: Option<Packed<'_>>, steps: &[u8]) -> u64 {
     let in_trees = |item: &[u8]| match data_type {
-        DataType::List => charge_of(item.len()),
+        DataType::List | DataType::Stream => charge_of(item.len()),
         DataType::Set => charge_of(HASH_LEN + item.len()),
         DataType::SortedSet => 2 * charge_of(HASH_LEN + item.len()),
         DataType::Hash => {
@@ -90,7 +90,7 @@ impl Draft {
             Step::Insert(item) => {
                 let mut old = rank_of(items, Element::of(data_type, item).name);
                 let mut at = old.unwrap_or(*count);
-                if data_type == DataType::SortedSet {
+                if data_type.is_sorted() {
                     old.take().into_iter().for_each(|rank| splice(items, count, rank, 1, Items::default()));
                     at = Items(items).take_while(|other| *other < item).count();
                 }

@@ -2,7 +2,7 @@
 //!
 //! | type | `named`: by the hash of the name | `ordered` |
 //! |---|---|---|
-//! | list | | its items |
+//! | list, stream | | its items |
 //! | set | its items | |
 //! | hash | its items | deadline and field, of the fields that have one |
 //! | sorted set | its items | its items |
@@ -88,7 +88,7 @@ impl Large {
     /// The tree that has all items in the order of their ranks, and the bytes in front of each.
     pub(super) fn ranked(&self) -> (&Tree, usize) {
         match self.data_type {
-            DataType::List | DataType::SortedSet => (&self.ordered, 0),
+            DataType::List | DataType::SortedSet | DataType::Stream => (&self.ordered, 0),
             DataType::Hash | DataType::Set => (&self.named, HASH_LEN),
         }
     }
@@ -107,9 +107,18 @@ impl Large {
         count
     }
 
-    /// The item with this name, and its rank in `named`; or the rank for a new one.
+    /// The item with this name, and its rank in the tree that is searched by name; or the rank for a new one.
     pub(super) fn find(&self, name: &[u8]) -> Result<(usize, &[u8]), usize> {
-        self.find_hashed(hash_of(name), name)
+        if self.data_type != DataType::Stream {
+            return self.find_hashed(hash_of(name), name);
+        }
+        let mut found = self.ordered.seek(name);
+        let rank = found.rank;
+        found
+            .next()
+            .filter(|item| Element::of(self.data_type, item).name == name)
+            .map(|item| (rank, item))
+            .ok_or(rank)
     }
 
     fn find_hashed(&self, hash: [u8; HASH_LEN], name: &[u8]) -> Result<(usize, &[u8]), usize> {
@@ -147,13 +156,24 @@ impl Large {
     pub(crate) fn extend(&mut self, packed: Packed<'_>) {
         match self.data_type {
             DataType::List => self.ordered.splice(self.len(), 0, packed.items),
+            DataType::Stream if self.is_below(packed.items) => {
+                self.ordered.splice(self.len(), 0, packed.items)
+            }
             _ => packed.items.for_each(|item| self.insert(item)),
         }
+    }
+
+    /// Whether all items of a stream are below these, which ascend.
+    fn is_below(&self, mut items: Items<'_>) -> bool {
+        items.next().is_none_or(|first| self.find(Element::of(self.data_type, first).name) == Err(self.len()))
     }
 
     pub(crate) fn apply(&mut self, step: Step<'_>) -> Result<(), Mismatch> {
         match step {
             Step::Insert(item) => self.insert(item),
+            Step::Remove(name) if self.data_type == DataType::Stream => {
+                self.ordered.splice(self.find(name).map_err(|_| Mismatch)?.0, 1, Items::default());
+            }
             Step::Remove(name) => {
                 let (rank, item) = self.find(name).map_err(|_| Mismatch)?;
                 let order = self.order_of(item);
@@ -181,6 +201,10 @@ impl Large {
 
     fn insert(&mut self, item: &[u8]) {
         let name = Element::of(self.data_type, item).name;
+        if self.data_type == DataType::Stream {
+            let (rank, replaced) = self.find(name).map_or_else(|rank| (rank, 0), |(rank, _)| (rank, 1));
+            return self.ordered.splice(rank, replaced, Items(&one_item(&[item])));
+        }
         let hash = hash_of(name);
         let (rank, replaced, old) = match self.find_hashed(hash, name) {
             Ok((rank, old)) => (rank, 1, self.order_of(old)),
@@ -198,7 +222,7 @@ impl Large {
                 let field = Element::of(DataType::Hash, item);
                 field.deadline.map(|deadline| one_item(&[&deadline.0.to_be_bytes(), field.name]))
             }
-            DataType::List | DataType::Set => None,
+            DataType::List | DataType::Set | DataType::Stream => None,
         }
     }
 
@@ -220,7 +244,11 @@ impl Large {
     pub(crate) fn check(&self) {
         self.named.check();
         self.ordered.check();
-        if self.data_type == DataType::List {
+        if self.data_type == DataType::Stream {
+            let names = self.ordered.iter(0).map(|item| Element::of(self.data_type, item).name);
+            assert!(names.is_sorted_by(|one, next| one < next), "the names of a stream ascend");
+        }
+        if matches!(self.data_type, DataType::List | DataType::Stream) {
             return;
         }
         let mut expected = Vec::new();

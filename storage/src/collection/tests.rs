@@ -114,14 +114,16 @@ fn step(model: &mut Plain, grows: bool, random: &mut Random, steps: &mut Vec<u8>
     } else if adds {
         let value = vec![b'v'; below(random, 20)];
         let deadline = (below(random, 3) == 0).then(|| UnixMillis(1 + random.below(9)));
+        let record = crate::lab::plain::record(below(random, 200), &name);
         let element = match data_type {
+            DataType::Stream => record.element(),
             DataType::Hash => Element { deadline, ..Element::field(&name, &value) },
             DataType::SortedSet => Element::scored(&name, SCORES[below(random, SCORES.len())]),
             _ => Element::new(&name),
         };
         model.insert(element);
         Step::encode_insert(data_type, &element, steps);
-    } else if data_type == DataType::List || data_type == DataType::SortedSet && below(random, 2) == 0 {
+    } else if data_type == DataType::List || data_type.is_sorted() && below(random, 2) == 0 {
         let removed = (1 + below(random, 3)).min(len - at).min(len - 1);
         model.splice(at, removed, std::iter::empty());
         Step::Splice { at, removed, items: Items::default() }.encode(steps);
@@ -318,4 +320,23 @@ fn an_edit_for_another_value_or_one_that_leaves_nothing_is_refused() {
             assert_eq!(of(data_type).edit(&steps, None), Err(Mismatch), "{data_type:?} {step:?}");
         }
     }
+}
+
+#[test]
+fn a_stream_shows_the_records_of_the_model() {
+    use crate::format::stream::{Record, StreamId};
+    each_edit(|blob, model, _| {
+        let Some(stream) = blob.collection(EARLY).unwrap().stream() else { return };
+        let mut found: Vec<_> =
+            stream.entries(0..usize::MAX).map(|(id, fields)| Record::Entry(id, fields)).collect();
+        assert_eq!(found.len(), stream.len());
+        let groups = [0, 1, 2, 3].map(|len| &b"g\xff\xff"[..len]);
+        found.extend(stream.groups().map(Record::Group));
+        found.extend(groups.iter().flat_map(|group| stream.consumers(group)).map(Record::Consumer));
+        found.extend(
+            groups.iter().flat_map(|group| stream.pending_from(group, StreamId::MIN)).map(Record::Pending),
+        );
+        let wanted = model.elements.iter().map(|owned| Record::decode(&owned.name, &owned.value).unwrap());
+        assert!(wanted.filter(|record| !matches!(record, Record::Header(_))).eq(found));
+    });
 }

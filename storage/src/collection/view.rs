@@ -10,7 +10,7 @@ use crate::{
 
 /// A collection at one moment.
 ///
-/// The elements of a list and of a sorted set have a *rank*, from 0. Hashes and sets have an order too, but it may change with any
+/// The elements of a list, a sorted set and a stream have a *rank*, from 0. Hashes and sets have an order too, but it may change with any
 /// edit.
 #[derive(Clone, Copy, Debug)]
 pub struct Collection<'a> {
@@ -132,9 +132,20 @@ impl<'a> Collection<'a> {
     }
 
     fn below(self, probe: &[u8]) -> usize {
+        self.seek(probe).0
+    }
+
+    /// In a sorted set or a stream: the number of items below `probe`, and the next one.
+    pub(super) fn seek(self, probe: &[u8]) -> (usize, Option<&'a [u8]>) {
         match self.form {
-            Form::Small(packed) => packed.items.take_while(|item| *item < probe).count(),
-            Form::Large(large) => large.ordered.seek(probe).rank,
+            Form::Small(Packed { items, count, .. }) => items
+                .enumerate()
+                .find(|(_, item)| *item >= probe)
+                .map_or((count, None), |(rank, item)| (rank, Some(item))),
+            Form::Large(large) => {
+                let mut found = large.ordered.seek(probe);
+                (found.rank, found.next())
+            }
         }
     }
 

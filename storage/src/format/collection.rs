@@ -1,10 +1,10 @@
 //! Format version 2: collections, and edits of values. Both are the value of a put op (`format::op`), whose type tag says which.
 //!
 //! ```text
-//! tag           0 string, 1 list, 2 hash, 3 set, 4 sorted set; plus 64: an edit; plus 128: a part
+//! tag           0 string, 1 list, 2 hash, 3 set, 4 sorted set, 5 stream; plus 64: an edit; plus 128: a part
 //!
 //! collection    varint  2 * number of items (at least one), plus 1 if one of them has a deadline
-//!               items   each a varint length and that many bytes; those of a sorted set ascend
+//!               items   each a varint length and that many bytes; those of a sorted set and a stream ascend
 //! part          varint  number of items of the whole collection
 //!               varint  number of them in the parts before
 //!               a collection: its next items. Only in snapshots, and between data sets
@@ -15,10 +15,11 @@
 //! item of a list or set   the element
 //! item of a hash          varint 2 * length of the field, plus 1 if it has a deadline; field; u64 deadline; value
 //! item of a sorted set    8 bytes of score, which ascend as bytes; member
+//! item of a stream        name, value: see `format::stream`
 //!
-//! step   1 insert   one item, which replaces that of the same name         hash, set, sorted set
-//!        2 remove   varint length, name                                    hash, set, sorted set
-//!        3 splice   varint rank, varint number of items to remove there,   list; sorted set, without items
+//! step   1 insert   one item, which replaces that of the same name         all but list
+//!        2 remove   varint length, name                                    all but list
+//!        3 splice   varint rank, varint number of items to remove there,   list; sorted set and stream, without items
 //!                   varint length of the items that take their place, items
 //!        4 patch    varint offset, varint length, bytes                    string
 //! ```
@@ -28,6 +29,7 @@
 use super::{
     Defect,
     reader::{Reader, put_varint},
+    stream::{self, Record},
 };
 use crate::{clock::UnixMillis, limits::VALUE_LEN_MAX};
 
@@ -53,15 +55,23 @@ pub enum DataType {
     Set = 3,
     /// Distinct members in the order of their scores.
     SortedSet = 4,
+    /// Entries in the order of their ids, and consumer groups. Its elements are [records](crate::stream::Record).
+    Stream = 5,
 }
 
 impl DataType {
     /// All of them.
-    pub const ALL: [DataType; 4] = [DataType::List, DataType::Hash, DataType::Set, DataType::SortedSet];
+    pub const ALL: [DataType; 5] =
+        [DataType::List, DataType::Hash, DataType::Set, DataType::SortedSet, DataType::Stream];
 
     /// Its name in Redis.
     pub fn as_str(self) -> &'static str {
-        ["list", "hash", "set", "zset"][self as usize - 1]
+        ["list", "hash", "set", "zset", "stream"][self as usize - 1]
+    }
+
+    /// Whether its items ascend as bytes.
+    pub(crate) fn is_sorted(self) -> bool {
+        matches!(self, DataType::SortedSet | DataType::Stream)
     }
 
     /// The content type of its entries.
@@ -71,6 +81,7 @@ impl DataType {
             DataType::Hash => "application/vnd.emberkeep.hash+json",
             DataType::Set => "application/vnd.emberkeep.set+json",
             DataType::SortedSet => "application/vnd.emberkeep.zset+json",
+            DataType::Stream => "application/vnd.emberkeep.stream+json",
         }
     }
 }
@@ -126,9 +137,9 @@ impl Tag {
 /// An element of a collection. Fields that its type does not have are ignored.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Element<'a> {
-    /// The element of a list, the member of a set or a sorted set, or the field of a hash.
+    /// The element of a list, the member of a set or a sorted set, the field of a hash, or the name of a record.
     pub name: &'a [u8],
-    /// The value of a field.
+    /// The value of a field, or of a record.
     pub value: &'a [u8],
     /// The score of a member; never NaN.
     pub score: f64,
@@ -169,6 +180,7 @@ impl<'a> Element<'a> {
                 let deadline = (head % 2 == 1).then(|| r.u64().map(UnixMillis)).transpose()?;
                 Ok(Element { deadline, ..Element::field(name, r.bytes(r.remaining())?) })
             }
+            DataType::Stream => stream::split(item).map(|(name, value)| Element::field(name, value)),
             DataType::SortedSet => {
                 let score = score_of(r.array()?);
                 Ok(Element::scored(r.bytes(r.remaining())?, score))
@@ -180,6 +192,7 @@ impl<'a> Element<'a> {
     pub(crate) fn encode(&self, data_type: DataType, out: &mut Vec<u8>) {
         match data_type {
             DataType::List | DataType::Set => put_item(out, &[self.name]),
+            DataType::Stream => put_item(out, &[self.name, self.value]),
             DataType::SortedSet => put_item(out, &[&score_bytes(self.score), self.name]),
             DataType::Hash => {
                 let head = 2 * self.name.len() + usize::from(self.deadline.is_some());
@@ -300,7 +313,9 @@ impl<'a> Packed<'a> {
 
     fn check(self, data_type: DataType) -> Result<(), Defect> {
         let counted = Packed::new(data_type, check_items(data_type, self.items.0)?, self.items);
-        let ascends = data_type != DataType::SortedSet || self.items.is_sorted_by(|one, next| one < next);
+        let order =
+            |item| if data_type == DataType::Stream { Element::of(data_type, item).name } else { item };
+        let ascends = !data_type.is_sorted() || self.items.map(order).is_sorted_by(|one, next| one < next);
         if self.count > 0 && counted == self && ascends { Ok(()) } else { Err(Defect::Malformed) }
     }
 }
@@ -316,7 +331,10 @@ fn check_items(data_type: DataType, bytes: &[u8]) -> Result<usize, Defect> {
 }
 
 fn check_item(data_type: DataType, item: &[u8]) -> Result<(), Defect> {
-    let score = Element::decode(data_type, item)?.score;
+    let Element { name, value, score, .. } = Element::decode(data_type, item)?;
+    if data_type == DataType::Stream {
+        return Record::decode(name, value).map(drop).ok_or(Defect::Malformed);
+    }
     if score.is_nan() || score == 0.0 && score.is_sign_negative() { Err(Defect::Malformed) } else { Ok(()) }
 }
 
@@ -444,14 +462,14 @@ impl<'a> Edit<'a> {
     }
 
     fn check(self, data_type: Option<DataType>) -> Result<(), Defect> {
-        use DataType::{Hash, List, Set, SortedSet};
+        use DataType::{Hash, List, Set, SortedSet, Stream};
         let mut r = Reader::new(self.steps);
         while r.remaining() > 0 {
             match (Step::read(&mut r)?, data_type) {
-                (Step::Insert(item), Some(of @ (Hash | Set | SortedSet))) => check_item(of, item)?,
-                (Step::Remove(_), Some(Hash | Set | SortedSet)) => {}
+                (Step::Insert(item), Some(of @ (Hash | Set | SortedSet | Stream))) => check_item(of, item)?,
+                (Step::Remove(_), Some(Hash | Set | SortedSet | Stream)) => {}
                 (Step::Splice { items, .. }, Some(List)) => drop(check_items(List, items.0)?),
-                (Step::Splice { items: Items([]), .. }, Some(SortedSet)) => {}
+                (Step::Splice { items: Items([]), .. }, Some(SortedSet | Stream)) => {}
                 (Step::Patch { offset, bytes }, None) if Some(offset + bytes.len()) <= self.len => {}
                 _ => return Err(Defect::Malformed),
             }

@@ -17,6 +17,7 @@ pub mod payload;
 pub mod reader;
 pub mod segment;
 pub mod snapshot;
+pub mod stream;
 
 use std::fmt;
 

@@ -1,12 +1,20 @@
 //! Who wants to know that a key changes: clients that watch it for a transaction, and clients that wait for its elements.
 //!
 //! Every change marks all watchers of its key. It wakes only the oldest waiter, which wakes the next one when it leaves.
+//! Reading a stream takes nothing away from other readers, so all of its waiters wake together.
 
-use std::{collections::VecDeque, sync::Arc, task::Waker};
+use std::{
+    cell::Cell,
+    collections::VecDeque,
+    hash::{DefaultHasher, Hash, Hasher},
+    sync::Arc,
+    task::Waker,
+};
 
 use hashbrown::HashTable;
 
 use crate::{
+    clock::UnixMillis,
     format::{collection::DataType, op::Key},
     index::{
         blob::Blob,
@@ -57,6 +65,31 @@ struct Watched {
     watchers: Signals,
     /// Apart, so that a push does not visit every idle worker of its queue.
     waiters: Signals,
+    /// Those of them that wait for a stream.
+    readers: usize,
+    /// The [`news_of`] its stream after the last change.
+    news: Cell<Option<u64>>,
+}
+
+impl Watched {
+    /// Wakes all who wait for a stream, unless nothing has changed for them. `blob`: the new value.
+    fn tell_readers(&self, blob: Option<&Blob>) {
+        let news = blob.and_then(news_of);
+        // A client that waits for a group must learn that its stream is gone. It may have joined after the last change.
+        let has_changed = self.news.replace(news) != news || news.is_none();
+        let is_reader = |(interest, _): &&(Interest, _)| *interest == Interest::Elements(DataType::Stream);
+        if has_changed && self.readers > 0 {
+            self.waiters.iter().filter(is_reader).for_each(|(_, signal)| signal.raise());
+        }
+    }
+}
+
+/// A hash of all that readers of a stream wait for. Otherwise each idle consumer that notes its presence would wake all others.
+fn news_of(blob: &Blob) -> Option<u64> {
+    let (stream, mut hasher) = (blob.collection(UnixMillis(0))?.stream()?, DefaultHasher::new());
+    (stream.id_at(stream.len().wrapping_sub(1)), stream.added()).hash(&mut hasher);
+    stream.groups().for_each(|group| (group.name, group.last_id).hash(&mut hasher));
+    Some(hasher.finish())
 }
 
 /// The oldest first.
@@ -75,9 +108,12 @@ impl Watchers {
         let hash = kept(hash);
         let entry =
             self.0.entry(spread(hash), |watched| watched.key.key() == key, |watched| spread(watched.hash));
-        let new =
-            || Watched { hash, key: Blob::bare(key), watchers: Signals::new(), waiters: Signals::new() };
-        let Watched { watchers, waiters, .. } = entry.or_insert_with(new).into_mut();
+        let new = || {
+            let (watchers, waiters, readers, news) = Default::default();
+            Watched { hash, key: Blob::bare(key), watchers, waiters, readers, news }
+        };
+        let Watched { watchers, waiters, readers, .. } = entry.or_insert_with(new).into_mut();
+        *readers += usize::from(interest == Interest::Elements(DataType::Stream));
         if matches!(interest, Interest::Elements(_)) { waiters } else { watchers }
             .push_back((interest, signal));
     }
@@ -86,10 +122,13 @@ impl Watchers {
         let Ok(mut entry) = self.0.find_entry(spread(kept(hash)), |watched| watched.key.key() == key) else {
             return;
         };
-        let Watched { watchers, waiters, .. } = entry.get_mut();
+        let Watched { watchers, waiters, readers, .. } = entry.get_mut();
         for signals in [&mut *watchers, &mut *waiters] {
             if let Some(at) = signals.iter().position(|(_, other)| Arc::ptr_eq(other, signal)) {
-                signals.remove(at);
+                let is_reader = signals
+                    .remove(at)
+                    .is_some_and(|(interest, _)| interest == Interest::Elements(DataType::Stream));
+                *readers -= usize::from(is_reader);
             }
         }
         if watchers.is_empty() && waiters.is_empty() {
@@ -101,19 +140,17 @@ impl Watchers {
         self.0.find(spread(hash), |watched| watched.key.key() == key)
     }
 
-    fn watchers(&self, hash: u32, key: Key<'_>) -> impl Iterator<Item = &(Interest, Arc<Signal>)> {
-        self.of(hash, key).into_iter().flat_map(|watched| &watched.watchers)
-    }
-
     /// The key was written, and has this value.
     pub(super) fn written(&self, hash: u32, blob: &Blob) {
-        self.watchers(hash, blob.key()).for_each(|(_, signal)| signal.raise());
+        let Some(watched) = self.of(hash, blob.key()) else { return };
+        watched.watchers.iter().for_each(|(_, signal)| signal.raise());
+        watched.tell_readers(Some(blob));
         self.wake_oldest(hash.into(), blob);
     }
 
     /// The client that has waited longest for the elements of this value.
     pub(crate) fn oldest(&self, hash: u64, blob: &Blob) -> Option<&Signal> {
-        let wanted = Interest::Elements(blob.data_type()?);
+        let wanted = Interest::Elements(blob.data_type().filter(|of| *of != DataType::Stream)?);
         let mut waiters = self.of(kept(hash), blob.key())?.waiters.iter();
         waiters.find(|(interest, _)| *interest == wanted).map(|(_, signal)| &**signal)
     }
@@ -125,7 +162,11 @@ impl Watchers {
 
     /// The key is removed.
     pub(super) fn removed(&self, hash: u32, key: Key<'_>) {
-        self.watchers(hash, key)
+        let Some(watched) = self.of(hash, key) else { return };
+        watched.tell_readers(None);
+        watched
+            .watchers
+            .iter()
             .filter(|(interest, _)| *interest == Interest::Changes)
             .for_each(|(_, signal)| signal.raise());
     }

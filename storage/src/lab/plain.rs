@@ -4,7 +4,10 @@ use std::cmp::Ordering;
 
 use crate::{
     clock::UnixMillis,
-    format::collection::{DataType, Element, Items, Step},
+    format::{
+        collection::{DataType, Element, Items, Step},
+        stream::{Consumer, Fields, Group, Header, Pending, Record, StreamId},
+    },
 };
 
 /// An element that owns its bytes.
@@ -102,4 +105,20 @@ impl Plain {
 pub(crate) fn patch(string: &mut Vec<u8>, offset: usize, bytes: &[u8]) {
     string.resize(string.len().max(offset + bytes.len()), 0);
     string[offset..][..bytes.len()].copy_from_slice(bytes);
+}
+
+/// A record of a stream, of any kind. Equal numbers give equal names.
+pub(crate) fn record(number: usize, content: &[u8]) -> Owned {
+    let (id, group) =
+        (StreamId { millis: number as u64 / 3, seq: number as u64 % 3 }, &b"g\xff\xff"[..number % 4]);
+    let (count, mut fields, mut bytes) = (content.len() as u64, Vec::new(), Vec::new());
+    let record = match number % 11 {
+        _ if number == 0 => Record::Header(Header { removed: count, ..Header::default() }),
+        1 => Record::Group(Group { name: group, last_id: id, entries_read: Some(count) }),
+        2 => Record::Consumer(Consumer { group, name: &id.to_bytes()[6..], seen_at: count, active_at: None }),
+        3..6 => Record::Pending(Pending { group, id, consumer: content, delivered_at: 1, deliveries: count }),
+        _ => Record::Entry(id, Fields::pack([group, content], &mut fields).expect("it is a pair")),
+    };
+    let (name, value) = record.encode(&mut bytes);
+    Owned::of(Element::field(name, value))
 }

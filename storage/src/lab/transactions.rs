@@ -11,7 +11,7 @@ use crate::{
     random::Random,
 };
 
-use super::plain::{Plain, patch};
+use super::plain::{Plain, patch, record};
 
 /// The longest transaction uses fewer choices than this.
 pub const CHOICES_LEN: usize = 64;
@@ -217,7 +217,9 @@ impl Both<'_, '_> {
         let (value, mut editor) = ([mark as u8], self.tx.edit(key, plain.data_type)?);
         let mut deadline = deadline;
         for (number, name) in names.enumerate() {
+            let record = record((first + number) % NAMES, name);
             let element = match plain.data_type {
+                DataType::Stream => record.element(),
                 DataType::Hash => Element { deadline: at, ..Element::field(name, &value) },
                 DataType::SortedSet => Element::scored(name, ((mark + number) % 9) as f64 - 4.0),
                 DataType::List | DataType::Set => Element::new(name),
@@ -238,8 +240,7 @@ impl Both<'_, '_> {
         let count = self.one_of([1, 1, 1, 2, 30, 120]).min(len);
         let middle = self.below(len - count + 1);
         let at = self.one_of([0, len - count, middle]);
-        let by_rank =
-            plain.data_type == DataType::List || plain.data_type == DataType::SortedSet && self.below(2) == 0;
+        let by_rank = plain.data_type == DataType::List || plain.data_type.is_sorted() && self.below(2) == 0;
         let mut editor = self.tx.edit(key, plain.data_type)?;
         let gone: Vec<_> = plain.elements.drain(at..at + count).collect();
         if by_rank {

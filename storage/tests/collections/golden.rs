@@ -8,6 +8,7 @@ use emberkeep_storage::{
         op::Op,
         payload::{Ops, Payload},
     },
+    stream::{Consumer, Fields, Group, Header, Pending, Record, StreamId},
 };
 
 use super::*;
@@ -74,8 +75,43 @@ fn the_ops_of_every_type_and_step_have_these_bytes() {
     let golden = pinned_in("v2", "ops", &ops);
     let tag = |op| if let Op::Put(put) = op { Tag::of(put.type_tag) } else { None };
     let tags: Vec<_> = Ops::parse(&golden).unwrap().iter().filter_map(tag).collect();
-    let edits = DataType::ALL.map(|data_type| Tag::Edit(Some(data_type)));
-    assert_eq!(tags, [&DataType::ALL.map(Tag::Whole)[..], &edits, &[Tag::Edit(None)]].concat());
+    let types = [DataType::List, DataType::Hash, DataType::Set, DataType::SortedSet];
+    let edits = types.map(|data_type| Tag::Edit(Some(data_type)));
+    assert_eq!(tags, [&types.map(Tag::Whole)[..], &edits, &[Tag::Edit(None)]].concat());
+}
+
+#[test]
+fn the_records_of_a_stream_have_these_bytes() {
+    let engine = upgraded(&Lab::new(settings()));
+    let mut log = engine.read_log(engine.position().wait().unwrap()).unwrap();
+    let (id, group, mut fields) = (StreamId { millis: 1_700_000_000_000, seq: 2 }, &b"mail"[..], Vec::new());
+    let records = [
+        Record::Entry(id, Fields::pack([&b"to"[..], b"ada", b"", &[7; 200]], &mut fields).unwrap()),
+        Record::Header(Header { last_id: id, max_deleted_id: StreamId { seq: 1, ..id }, removed: 300 }),
+        Record::Group(Group { name: group, last_id: id, entries_read: None }),
+        Record::Consumer(Consumer { group, name: b"w1", seen_at: id.millis, active_at: Some(5) }),
+        Record::Pending(Pending { group, id, consumer: b"w1", delivered_at: id.millis, deliveries: 2 }),
+    ];
+    for is_edit in [false, true] {
+        run(&engine, |tx| {
+            let mut stream = tx.edit("stream".into(), DataType::Stream)?;
+            stream.remove_range(0..is_edit.into());
+            stream.remove_record(records[4]);
+            records.into_iter().rev().for_each(|record| stream.insert_record(record));
+            tx.put("other".into(), &emberkeep_storage::Write::new(b""));
+            Ok(())
+        });
+    }
+    let (mut frames, mut ops) = (Vec::new(), Vec::new());
+    log.read(&mut frames, 1 << 20).unwrap();
+    for (_, payload) in log.frames(&frames) {
+        let Payload::Txn(all) = payload else { panic!("{payload:?}") };
+        all.iter().for_each(|op| op.encode(&mut ops));
+    }
+    assert_eq!(Ops::parse(&pinned_in("v2", "stream-ops", &ops)).unwrap().iter().count(), 4);
+    let entry = engine.peek("stream").wait().unwrap().unwrap();
+    let found = entry.collection(engine.now()).unwrap().iter();
+    assert!(found.map(|element| Record::decode(element.name, element.value).unwrap()).eq(records));
 }
 
 /// Collections of all types in a snapshot, and edits of all of them in the log behind it.

@@ -26,11 +26,12 @@ use crate::{
     },
     error::{Error, ErrorKind, Result},
     format::{
-        collection::{Edit, Packed, Step, Tag},
+        collection::{DataType, Edit, Packed, Step, Tag},
         frame::{self, Kind},
         op::{Key, Put},
         payload::{Reason, encode_flush},
         reader::put_varint,
+        stream,
     },
     index::{apply::Change, blob::Blob, stripe::charge_of},
     limits::VALUE_LEN_MAX,
@@ -125,6 +126,12 @@ impl Plan {
                     (self.adds, self.removes) =
                         (self.adds || !items.0.is_empty(), self.removes || removed > 0)
                 }
+                // The groups of a full stream must be able to read it.
+                Step::Insert([kind, ..]) if data_type == Some(DataType::Stream) && *kind > stream::HEADER => {
+                    (self.adds, self.removes) = (true, true)
+                }
+                // Its header changes in place when entries are removed.
+                Step::Insert([stream::HEADER, ..]) if data_type == Some(DataType::Stream) => {}
                 Step::Insert(_) => self.adds = true,
                 Step::Patch { offset, bytes } => (self.adds, len) = (true, len.max(offset + bytes.len())),
             }

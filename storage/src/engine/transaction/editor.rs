@@ -18,6 +18,7 @@ use crate::{
     format::{
         collection::{DataType, Element, Items, Packed, Step, put_item},
         op::Key,
+        stream::Record,
     },
     index::blob::Blob,
     limits::DEADLINE_MAX,
@@ -51,13 +52,13 @@ impl Editor<'_> {
         self.state.value.is_some()
     }
 
-    /// Adds an element to a hash, a set or a sorted set, or replaces the one with its name. A field whose deadline has passed is
-    /// removed instead.
+    /// Adds an element, or replaces the one with its name. A field whose deadline has passed is removed instead.
     ///
     /// # Panics
-    /// In a list, and for a score that is NaN.
+    /// In a list, for a score that is NaN, and in a stream for an element that is no [`Record`].
     pub fn insert(&mut self, mut element: Element<'_>) {
         assert!(self.data_type != DataType::List && !element.score.is_nan());
+        assert!(self.data_type != DataType::Stream || Record::decode(element.name, element.value).is_some());
         element.deadline = element
             .deadline
             .filter(|_| self.data_type == DataType::Hash)
@@ -73,7 +74,7 @@ impl Editor<'_> {
         }
     }
 
-    /// Removes the element with this name from a hash, a set or a sorted set. Returns whether it was there.
+    /// Removes the element with this name, unless this is a list. Returns whether it was there.
     pub fn remove(&mut self, name: &[u8]) -> bool {
         let view = self.view();
         if view.get(name).is_none() {
@@ -87,7 +88,23 @@ impl Editor<'_> {
         true
     }
 
-    /// Removes the elements with these ranks from a list or a sorted set.
+    /// Adds a record to a stream, or replaces the one with its name.
+    ///
+    /// # Panics
+    /// In another type.
+    pub fn insert_record(&mut self, record: Record<'_>) {
+        assert!(self.data_type == DataType::Stream);
+        let mut buffer = Scratch::default();
+        let (name, value) = record.encode(buffer.ready());
+        self.insert(Element::field(name, value));
+    }
+
+    /// Removes the record with the name of this one. Returns whether it was there.
+    pub fn remove_record(&mut self, record: Record<'_>) -> bool {
+        self.remove(record.encode(Scratch::default().ready()).0)
+    }
+
+    /// Removes the elements with these ranks from a list, a sorted set or a stream.
     ///
     /// # Panics
     /// In another type, and for ranks that do not exist.
@@ -96,7 +113,7 @@ impl Editor<'_> {
             return;
         }
         let len = self.view().len();
-        assert!(ranks.end <= len && matches!(self.data_type, DataType::List | DataType::SortedSet));
+        assert!(ranks.end <= len && (self.data_type == DataType::List || self.data_type.is_sorted()));
         if ranks.len() == len {
             self.clear();
         } else if self.admits(0, 0) {

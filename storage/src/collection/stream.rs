@@ -1,0 +1,167 @@
+//! Reads a collection as a stream. Its entries come first, so their ranks are those of the collection.
+
+use std::ops::Range;
+
+use super::Collection;
+use crate::format::{
+    collection::{DataType, Element},
+    stream::{
+        CONSUMER, Consumer, ENTRY, Fields, GROUP, Group, HEADER, Header, PENDING, Pending, Record, StreamId,
+        put_name,
+    },
+};
+
+/// A stream at one moment.
+#[derive(Clone, Copy, Debug)]
+pub struct Stream<'a> {
+    of: Collection<'a>,
+    len: usize,
+    header: Header,
+}
+
+fn record(element: Element<'_>) -> Record<'_> {
+    Record::read(element.name, element.value).expect("checked by decode")
+}
+
+fn name(kind: u8, texts: &[&[u8]], id: Option<StreamId>) -> Vec<u8> {
+    let mut name = Vec::with_capacity(64);
+    put_name(&mut name, kind, texts, id);
+    name
+}
+
+impl<'a> Collection<'a> {
+    /// Itself as a stream; `None` for another type.
+    pub fn stream(self) -> Option<Stream<'a>> {
+        let (len, next) = (self.data_type() == DataType::Stream).then(|| self.seek(&[HEADER]))?;
+        let header = match next.map(|item| record(Element::of(DataType::Stream, item))) {
+            Some(Record::Header(header)) => header,
+            _ => Header::default(),
+        };
+        Some(Stream { of: self, len, header })
+    }
+}
+
+impl<'a> Stream<'a> {
+    /// The number of its entries.
+    pub fn len(&self) -> usize {
+        self.len
+    }
+
+    /// Whether it has no entry.
+    pub fn is_empty(&self) -> bool {
+        self.len == 0
+    }
+
+    /// Its header, with the last id that it has ever had.
+    pub fn header(&self) -> Header {
+        let last = self.len.checked_sub(1).and_then(|rank| self.id_at(rank));
+        Header { last_id: last.unwrap_or_default().max(self.header.last_id), ..self.header }
+    }
+
+    /// The number of entries that it has ever had.
+    pub fn added(&self) -> u64 {
+        self.header.removed.saturating_add(self.len as u64)
+    }
+
+    /// The number of entries below this id.
+    pub fn rank_of(&self, id: StreamId) -> usize {
+        let mut name = [ENTRY; 17];
+        name[1..].copy_from_slice(&id.to_bytes());
+        self.of.seek(&name).0
+    }
+
+    /// The ranks of the entries from `first` to `last`, both included.
+    pub fn ranks(&self, first: StreamId, last: StreamId) -> Range<usize> {
+        let start = self.rank_of(first);
+        start..last.next().map_or(self.len, |end| self.rank_of(end)).max(start)
+    }
+
+    /// The entries with these ranks, as far as they exist.
+    pub fn entries(
+        &self,
+        ranks: Range<usize>,
+    ) -> impl DoubleEndedIterator<Item = (StreamId, Fields<'a>)> + use<'a> {
+        self.of.range(ranks.start..ranks.end.min(self.len)).map(|element| match record(element) {
+            Record::Entry(id, fields) => (id, fields),
+            _ => unreachable!("entries come first"),
+        })
+    }
+
+    /// The id of the entry with this rank.
+    pub fn id_at(&self, rank: usize) -> Option<StreamId> {
+        self.entries(rank..usize::MAX).next().map(|(id, _)| id)
+    }
+
+    /// The fields of an entry.
+    pub fn entry(&self, id: StreamId) -> Option<Fields<'a>> {
+        self.entries(self.rank_of(id)..usize::MAX)
+            .next()
+            .filter(|(found, _)| *found == id)
+            .map(|(_, fields)| fields)
+    }
+
+    /// The ranks of the items whose names begin like this.
+    fn ranks_of(&self, mut prefix: Vec<u8>) -> Range<usize> {
+        let start = self.of.seek(&prefix).0;
+        while prefix.pop_if(|byte| *byte == u8::MAX).is_some() {}
+        *prefix.last_mut().expect("a kind is a low number") += 1;
+        start..self.of.seek(&prefix).0
+    }
+
+    /// A consumer group.
+    pub fn group(&self, group: &[u8]) -> Option<Group<'a>> {
+        as_group(self.of.get(&name(GROUP, &[group], None))?)
+    }
+
+    /// All of them, in no particular order.
+    pub fn groups(&self) -> impl Iterator<Item = Group<'a>> + use<'a> {
+        self.of.range(self.ranks_of(vec![GROUP])).filter_map(as_group)
+    }
+
+    /// A consumer.
+    pub fn consumer(&self, group: &[u8], consumer: &[u8]) -> Option<Consumer<'a>> {
+        as_consumer(self.of.get(&name(CONSUMER, &[group, consumer], None))?)
+    }
+
+    /// All of a group, in no particular order.
+    pub fn consumers(&self, group: &[u8]) -> impl Iterator<Item = Consumer<'a>> + use<'a> {
+        self.of.range(self.consumer_ranks(group)).filter_map(as_consumer)
+    }
+
+    /// Their ranks in the collection.
+    pub fn consumer_ranks(&self, group: &[u8]) -> Range<usize> {
+        self.ranks_of(name(CONSUMER, &[group], None))
+    }
+
+    /// A pending entry.
+    pub fn pending(&self, group: &[u8], id: StreamId) -> Option<Pending<'a>> {
+        as_pending(self.of.get(&name(PENDING, &[group], Some(id)))?)
+    }
+
+    /// Those of a group from this id on, in their order.
+    pub fn pending_from(
+        &self,
+        group: &[u8],
+        id: StreamId,
+    ) -> impl DoubleEndedIterator<Item = Pending<'a>> + use<'a> {
+        let start = self.of.seek(&name(PENDING, &[group], Some(id))).0;
+        self.of.range(start..self.pending_ranks(group).end).filter_map(as_pending)
+    }
+
+    /// The ranks of all of them in the collection.
+    pub fn pending_ranks(&self, group: &[u8]) -> Range<usize> {
+        self.ranks_of(name(PENDING, &[group], None))
+    }
+}
+
+fn as_group(element: Element<'_>) -> Option<Group<'_>> {
+    if let Record::Group(group) = record(element) { Some(group) } else { None }
+}
+
+fn as_consumer(element: Element<'_>) -> Option<Consumer<'_>> {
+    if let Record::Consumer(consumer) = record(element) { Some(consumer) } else { None }
+}
+
+fn as_pending(element: Element<'_>) -> Option<Pending<'_>> {
+    if let Record::Pending(pending) = record(element) { Some(pending) } else { None }
+}
