@@ -51,6 +51,7 @@ pub use emberkeep_storage::{
     AckBarrier, Codec, CodecStats, Collection, CompressionStats, Condition, Cursor, DataType, Editor,
     Element, Entry, Eviction, Expiry, Fsync, IncrOutcome, Key, Level, Limit, Lsn, MaySync, Moment, OnRemoval,
     Position, Reason, Role, Scope, Settings, SnapshotSource, Stats, UnixMillis, Value, limits::DEADLINE_MAX,
+    stream,
 };
 use emberkeep_storage::{
     CheckpointReport, Components, DataSet, Engine, ErrorKind, Progress, RecoveryReport, Restart,

@@ -7,6 +7,7 @@ use std::{borrow::Cow, fmt, ops::Range, time::Duration};
 use crate::node::{
     DataType,
     error::{Code, Error},
+    stream::StreamId,
     transaction::Aborted,
     tx::Refused,
 };
@@ -28,7 +29,7 @@ pub enum Fail {
     /// The write needs format version 2: the command is retried when the data set has it.
     NeedsUpgrade,
     /// Its keys have no elements: the command is retried when one has.
-    Blocked(Block),
+    Blocked(Box<Block>),
     /// Clients that have waited longer are about to take elements of its keys: the command is retried after them.
     Behind,
     /// There is no room for a write of this many bytes: the command is retried when there is.
@@ -47,6 +48,8 @@ pub struct Block {
     pub data_type: DataType,
     /// `None`: without end.
     pub timeout: Option<Duration>,
+    /// For streams: the id after which each is read.
+    pub after: Vec<StreamId>,
 }
 
 /// The result of a command.

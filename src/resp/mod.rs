@@ -14,7 +14,7 @@
 //! They share `shared` (the state of the port), `session` (the state of a connection), `client` (a connection as others see
 //! it) and `fail` (why a command was refused).
 //!
-//! Not here: streams. `COMPAT.md` lists what is supported.
+//! `COMPAT.md` lists what is supported.
 
 mod client;
 mod command;

@@ -10,7 +10,7 @@ use super::{
 };
 use crate::{
     net::budget::Share,
-    node::{Lsn, access::Pass, traffic::Tally, transaction::Watch},
+    node::{Lsn, access::Pass, stream::StreamId, traffic::Tally, transaction::Watch},
     placement::Placement,
 };
 
@@ -28,6 +28,8 @@ pub struct Session {
     pub queue: Option<Queue>,
     pub watched: Option<Watched>,
     pub blocking: Blocking,
+    /// While it waits for streams: the id after which each is read.
+    pub waits_after: Vec<StreamId>,
     /// The current command has let other clients go first for long enough.
     pub overtakes: bool,
     pub channels: BTreeSet<Vec<u8>>,
@@ -113,6 +115,7 @@ impl Session {
             queue: None,
             watched: None,
             blocking: Blocking::No,
+            waits_after: Vec::new(),
             overtakes: false,
             channels: BTreeSet::new(),
             patterns: BTreeSet::new(),

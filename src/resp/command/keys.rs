@@ -54,6 +54,8 @@ pub struct Keys<'a, 'n> {
     /// The same for the messages of scripts: a channel and a payload, in turns.
     pub messages: OwnedArgs,
     message_bytes: usize,
+    /// What the client waits for when the transaction is done.
+    pub blocks: Option<Box<Block>>,
     /// In `EXEC`: the uptime when its first script began. Its scripts share one time limit.
     pub scripts_since: Option<Duration>,
 }
@@ -103,6 +105,7 @@ impl<'a, 'n> Keys<'a, 'n> {
             events: Vec::new(),
             messages: OwnedArgs::default(),
             message_bytes: 0,
+            blocks: None,
             scripts_since: None,
         }
     }
@@ -202,7 +205,16 @@ impl<'a, 'n> Keys<'a, 'n> {
 
     /// Makes the client wait until one of the keys in these arguments has elements. Inside `MULTI` nothing waits.
     pub fn block(&self, keys: Range<usize>, data_type: DataType, timeout: Option<Duration>) -> Done {
-        if self.mode == Mode::Multi { Ok(()) } else { Err(Fail::Blocked(Block { keys, data_type, timeout })) }
+        if self.mode == Mode::Multi {
+            Ok(())
+        } else {
+            Err(Fail::Blocked(Box::new(Block { keys, data_type, timeout, after: Vec::new() })))
+        }
+    }
+
+    /// The same, after the writes of the command are committed.
+    pub fn block_afterwards(&mut self, block: Block) {
+        self.blocks = (self.mode != Mode::Multi).then(|| Box::new(block));
     }
 
     /// [`get`](Self::get), for a command that does nothing else.

@@ -4,6 +4,7 @@
 
 use super::{
     row::Command,
+    streams,
     subcommand::other_subcommand,
     table::{TABLE, find},
 };
@@ -118,6 +119,10 @@ fn counted_keys<'a>(command: &Command, args: Args<'a>) -> Vec<&'a [u8]> {
         "sort" | "sort_ro" => return own.chain(option_values(args, 2, &["STORE"]).last()).collect(),
         "georadius" => return own.chain(option_values(args, 6, &["STORE", "STOREDIST"])).collect(),
         "georadiusbymember" => return own.chain(option_values(args, 5, &["STORE", "STOREDIST"])).collect(),
+        "xread" | "xreadgroup" => {
+            let at = streams::keys_at(args);
+            return args.range(at.start, at.end).iter().collect();
+        }
         "msetex" => (1, 2),
         "lmpop" | "sintercard" | "zdiff" | "zinter" | "zintercard" | "zmpop" | "zunion" => (1, 1),
         _ => (2, 1),

@@ -3,30 +3,6 @@
 /// The explanations, each with its commands.
 pub static MISSING: &[(&str, &[&str])] = &[
     (
-        "streams are not supported: use a server for event streams",
-        &[
-            "xadd",
-            "xread",
-            "xrange",
-            "xrevrange",
-            "xlen",
-            "xdel",
-            "xtrim",
-            "xgroup",
-            "xreadgroup",
-            "xack",
-            "xclaim",
-            "xautoclaim",
-            "xpending",
-            "xinfo",
-            "xsetid",
-        ],
-    ),
-    (
-        "sharded channels are not supported: use PUBLISH and SUBSCRIBE on one node",
-        &["spublish", "ssubscribe", "sunsubscribe"],
-    ),
-    (
         "it has no counterpart in this server, which has no modules",
         &[
             "migrate",

@@ -68,6 +68,18 @@ pub fn timeout(word: &[u8]) -> Result<Option<Duration>, Fail> {
     }
 }
 
+/// The same in milliseconds.
+pub fn timeout_millis(word: &[u8]) -> Result<Option<Duration>, Fail> {
+    match number::integer(word).ok_or(Fail::text("ERR timeout is not an integer or out of range"))? {
+        ..0 => Err(Fail::text("ERR timeout is negative")),
+        0 => Ok(None),
+        millis if millis as u64 >= i64::MAX as u64 - DEADLINE_MAX => {
+            Err(Fail::text("ERR timeout is out of range"))
+        }
+        millis => Ok(Some(Duration::from_millis(millis as u64))),
+    }
+}
+
 /// The ranks from `start` to `stop`, both included, that exist among `len`. Negative ones count from the end.
 pub fn ranks(len: usize, start: i64, stop: i64) -> Range<usize> {
     let from_start = |rank: i64| if rank < 0 { rank + len as i64 } else { rank };

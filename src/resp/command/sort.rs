@@ -181,9 +181,10 @@ fn run(mut options: Options<'_>, keys: &mut Keys<'_, '_>, key: &[u8], reply: &mu
     let entry = keys.entry(key);
     let source = match &entry {
         None => Collection::empty(DataType::List),
-        Some(entry) => {
-            keys.view(entry).filter(|view| view.data_type() != DataType::Hash).ok_or(Fail::WRONG_TYPE)?
-        }
+        Some(entry) => keys
+            .view(entry)
+            .filter(|view| !matches!(view.data_type(), DataType::Hash | DataType::Stream))
+            .ok_or(Fail::WRONG_TYPE)?,
     };
     // A set has no order to keep, and what is stored should not depend on its layout.
     if options.keeps_order && source.data_type() == DataType::Set {

@@ -55,6 +55,8 @@ static SUBCOMMANDS: &[(&str, &[&str])] = &[
         ],
     ),
     ("SLOWLOG", &["GET", "LEN", "RESET"]),
+    ("XGROUP", &["CREATE", "CREATECONSUMER", "DELCONSUMER", "DESTROY", "SETID"]),
+    ("XINFO", &["CONSUMERS", "GROUPS", "STREAM"]),
 ];
 
 /// Handles the subcommands that a command has not run itself. Answers `HELP`. Any other one is an error: the number of its
@@ -75,4 +77,13 @@ pub fn other_subcommand(command: &str, args: Args<'_>, reply: &mut Reply<'_>) ->
     }
     let word: Vec<u8> = word.iter().copied().take(128).collect();
     Err(Fail::Text(format!("ERR unknown subcommand '{}'. Try {command} HELP.", word.escape_ascii()).into()))
+}
+
+/// The error for the options of a known subcommand.
+pub fn wrong_syntax(command: &str, args: Args<'_>) -> Fail {
+    let word = args[1].escape_ascii();
+    Fail::Text(
+        format!("ERR unknown subcommand or wrong number of arguments for '{word}'. Try {command} HELP.")
+            .into(),
+    )
 }

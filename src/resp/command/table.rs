@@ -10,7 +10,7 @@ use super::{
     admin::{acl, client, cluster, inspect, latency, sentinel, server, waiting},
     bits, dump, expiry, generic, geo, hashes, hyperloglog, lcs, lists, pubsub,
     row::{Command, NO_KEYS, ONE_KEY, Run, Step, commands},
-    scan, script, sets, sort, sorted_sets, strings,
+    scan, script, sets, sort, sorted_sets, streams, strings,
 };
 
 /// All commands, sorted by name.
@@ -27,6 +27,7 @@ pub static TABLE: LazyLock<Vec<Command>> = LazyLock::new(|| {
         sets::COMMANDS,
         sort::COMMANDS,
         sorted_sets::COMMANDS,
+        streams::COMMANDS,
     ];
     let mut table = groups.concat();
     table.sort_unstable_by_key(|command| command.name);

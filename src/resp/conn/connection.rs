@@ -323,7 +323,7 @@ impl Connection {
                             self.no_room_since = None;
                             return Ok(());
                         }
-                        Fail::Blocked(block) => self.block(&block),
+                        Fail::Blocked(block) => self.block(*block),
                         Fail::NoRoom(bytes) => self.wait_for_room(bytes).await,
                         Fail::Behind => self.let_others_go_first().await,
                         Fail::NeedsUpgrade => self.upgrade().await,
@@ -453,10 +453,12 @@ impl Connection {
     }
 
     /// Lets the first pending request wait for elements.
-    fn block(&mut self, block: &Block) {
+    fn block(&mut self, block: Block) {
         let mut parser = Parser::new(usize::MAX >> 1);
         if let Ok(Some(_)) = parser.next(&self.pending) {
-            self.blocked = Some(Blocked::new(&self.shared, &self.session, parser.args(&self.pending), block));
+            self.blocked =
+                Some(Blocked::new(&self.shared, &self.session, parser.args(&self.pending), &block));
+            self.session.waits_after = block.after;
             self.session.blocking = Blocking::Waiting;
         }
     }

@@ -146,20 +146,20 @@ pub fn on_keys<T>(
         if reply.is_full() {
             Err(too_long(len_max))
         } else {
-            Ok((done?, keys.namespace, keys.events, keys.messages))
+            Ok((done?, keys.namespace, keys.events, keys.messages, keys.blocks))
         }
     });
     reply.limit(None);
     // An error may depend on a value that was read, too.
     control.barrier.and(beside);
-    let (value, namespace, events, messages) = done?;
+    let (value, namespace, events, messages, blocks) = done?;
     control.session.namespace = namespace;
     shared.notifications.publish(&shared.hub, &events);
     let messages = messages.args();
     for at in (0..messages.len()).step_by(2) {
         shared.hub.publish(&messages[at], &messages[at + 1]);
     }
-    Ok(value)
+    blocks.map_or(Ok(value), |block| Err(Fail::Blocked(block)))
 }
 
 /// The row of a queued command.

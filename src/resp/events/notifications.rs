@@ -16,7 +16,7 @@ use super::hub::Hub;
 use crate::node::{Key, OnRemoval, Reason};
 
 /// The letters of `notify-keyspace-events`, each with its bit.
-const LETTERS: [(char, u32); 10] = [
+const LETTERS: [(char, u32); 11] = [
     ('K', KEYSPACE),
     ('E', KEYEVENT),
     ('g', GENERIC),
@@ -27,6 +27,7 @@ const LETTERS: [(char, u32); 10] = [
     ('z', SORTED_SET),
     ('x', EXPIRED),
     ('e', EVICTED),
+    ('t', STREAM),
 ];
 const KEYSPACE: u32 = 1;
 const KEYEVENT: u32 = 2;
@@ -38,7 +39,8 @@ const LIST: u32 = 64;
 const SET: u32 = 128;
 const HASH: u32 = 256;
 const SORTED_SET: u32 = 512;
-const ALL_CLASSES: u32 = GENERIC | STRING | LIST | SET | HASH | SORTED_SET | EXPIRED | EVICTED;
+const STREAM: u32 = 1024;
+const ALL_CLASSES: u32 = STREAM | GENERIC | STRING | LIST | SET | HASH | SORTED_SET | EXPIRED | EVICTED;
 
 /// The most removed keys that may wait to be published. With keys of the maximum length they take 16 MiB.
 const WAITING_MAX: usize = 4096;
@@ -47,7 +49,7 @@ fn bits_of(letter: char) -> Option<u32> {
     match LETTERS.iter().find(|(known, _)| *known == letter) {
         Some((_, bit)) => Some(*bit),
         None if letter == 'A' => Some(ALL_CLASSES),
-        None => "tdmn".contains(letter).then_some(0),
+        None => "dmn".contains(letter).then_some(0),
     }
 }
 
@@ -133,6 +135,7 @@ impl Notifications {
                 name if name.starts_with('s') => SET,
                 name if name.starts_with('h') => HASH,
                 name if name.starts_with('z') || name.starts_with("geo") => SORTED_SET,
+                name if name.starts_with('x') => STREAM,
                 "expired" => EXPIRED,
                 "evicted" => EVICTED,
                 _ => GENERIC,

@@ -170,6 +170,14 @@ impl<'a> Reply<'a> {
         self.number(if self.proto == Proto::Two { b'*' } else { b'>' }, len as i64);
     }
 
+    /// Puts something in front of all that follows the first `at` bytes, such as a length that was not known.
+    pub fn prepend(&mut self, at: usize, write: impl FnOnce(&mut Reply<'_>)) {
+        let end = self.out.len();
+        write(self);
+        let added = self.out.len() - end;
+        self.out[at..].rotate_right(added);
+    }
+
     /// Adds encoded replies.
     pub fn raw(&mut self, bytes: &[u8]) {
         self.out.extend_from_slice(bytes);

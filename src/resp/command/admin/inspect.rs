@@ -1,6 +1,7 @@
 //! `MEMORY` and `OBJECT`: how entries are stored.
 
 use crate::{
+    node::DataType,
     node::{self, Entry, Eviction},
     resp::{
         command::{keys::Keys, subcommand::other_subcommand},
@@ -105,7 +106,11 @@ pub fn object(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) ->
 /// The names of redis-server for the encodings of a string, and those of our two forms of a collection.
 fn encoding(entry: &Entry) -> &'static str {
     if let Some(collection) = entry.collection(Default::default()) {
-        return if collection.is_small() { "packed" } else { "btree" };
+        return match collection.data_type() {
+            DataType::Stream => "stream",
+            _ if collection.is_small() => "packed",
+            _ => "btree",
+        };
     }
     let is_integer = || entry.value().is_ok_and(|value| number::integer(&value).is_some());
     match entry.value_len() {

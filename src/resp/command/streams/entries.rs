@@ -1,0 +1,263 @@
+//! `XADD`, `XTRIM`, `XDEL` and `XSETID`.
+
+use super::id::{self, stream_of, write_id};
+use crate::{
+    node::{
+        DataType, Editor,
+        stream::{Fields, Header, Record, Stream, StreamId},
+    },
+    resp::{
+        command::{
+            keys::Keys,
+            options::{Words, int},
+        },
+        fail::{Done, Fail},
+        wire::{
+            reply::Reply,
+            request::{Args, is},
+        },
+    },
+};
+
+/// With `~`, entries are trimmed this many at a time, as Redis does with its default nodes. Most additions then log no removal.
+const TRIM_STEP: usize = 100;
+/// The default of `LIMIT`.
+const TRIM_LIMIT: usize = 10_000;
+
+#[derive(Clone, Copy, Debug)]
+enum Keep {
+    Len(usize),
+    From(StreamId),
+}
+
+/// The options of `XADD` and `XTRIM`.
+#[derive(Debug, Default)]
+struct Options {
+    keep: Option<Keep>,
+    is_approximate: bool,
+    /// 0 is no limit.
+    limit: Option<usize>,
+    needs_key: bool,
+}
+
+fn syntax(what: &str) -> Fail {
+    Fail::Text(format!("ERR syntax error, {what}").into())
+}
+
+fn not_negative(name: &str, word: &[u8]) -> Result<usize, Fail> {
+    usize::try_from(int(word)?)
+        .map_err(|_| Fail::Text(format!("ERR The {name} argument must be >= 0.").into()))
+}
+
+impl Options {
+    /// Also returns the position of the first argument that is no option.
+    fn parse(args: Args<'_>, adds: bool) -> Result<(Options, usize), Fail> {
+        let (mut options, mut at) = (Options::default(), 2);
+        while let Some(word) = args.get(at) {
+            match args.get(at + 1) {
+                Some(next) if is(word, "MAXLEN") || is(word, "MINID") => {
+                    if options.keep.is_some() {
+                        return Err(syntax("MAXLEN and MINID options at the same time are not compatible"));
+                    }
+                    let has_sign = matches!(next, b"~" | b"=") && at + 2 < args.len();
+                    at += 1 + usize::from(has_sign);
+                    options.is_approximate = has_sign && next == b"~";
+                    options.keep = Some(match is(word, "MAXLEN") {
+                        true => Keep::Len(not_negative("MAXLEN", &args[at])?),
+                        false => Keep::From(id::strict(&args[at])?),
+                    });
+                }
+                Some(next) if is(word, "LIMIT") => {
+                    (options.limit, at) = (Some(not_negative("LIMIT", next)?), at + 1)
+                }
+                _ if adds && is(word, "NOMKSTREAM") => options.needs_key = true,
+                _ if adds => break,
+                _ => return Err(Fail::SYNTAX),
+            }
+            at += 1;
+        }
+        Ok((options, at))
+    }
+
+    fn check(&self, adds: bool) -> Done {
+        match (self.keep, self.limit) {
+            (None, Some(1..)) => Err(syntax("LIMIT cannot be used without specifying a trimming strategy")),
+            (None, _) if !adds => Err(syntax("XTRIM must be called with a trimming strategy")),
+            (_, Some(_)) if !self.is_approximate => {
+                Err(syntax("LIMIT cannot be used without the special ~ option"))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// How many entries are trimmed, of those of the stream and a new one.
+    fn trimmed(&self, stream: &Stream<'_>, new: Option<StreamId>) -> usize {
+        let len = stream.len() + new.iter().len();
+        let excess = match self.keep {
+            None => return 0,
+            Some(Keep::Len(kept)) => len.saturating_sub(kept),
+            Some(Keep::From(first)) => stream.rank_of(first) + usize::from(new.is_some_and(|id| id < first)),
+        };
+        if !self.is_approximate {
+            return excess;
+        }
+        let count = excess.min(self.limit.map_or(TRIM_LIMIT, |limit| if limit == 0 { len } else { limit }));
+        if count == len { count } else { count - count % TRIM_STEP }
+    }
+}
+
+/// The id of `XADD`.
+#[derive(Clone, Copy, Debug)]
+enum NewId {
+    Any,
+    Within(u64),
+    Exactly(StreamId),
+}
+
+impl NewId {
+    fn parse(word: &[u8]) -> Result<NewId, Fail> {
+        match word.strip_suffix(b"-*") {
+            _ if word == b"*" => Ok(NewId::Any),
+            Some(millis) => id::number(millis).map(NewId::Within),
+            None => id::strict(word).map(NewId::Exactly),
+        }
+    }
+
+    fn after(self, last: StreamId, now: u64) -> Result<StreamId, Fail> {
+        const EXHAUSTED: &str = "ERR The stream has exhausted the last possible ID, unable to add more items";
+        const TOO_LOW: &str =
+            "ERR The ID specified in XADD is equal or smaller than the target stream top item";
+        let next = last.next().ok_or(Fail::text(EXHAUSTED))?;
+        let id = match self {
+            NewId::Any => Some(StreamId { millis: now, seq: 0 }.max(next)),
+            NewId::Within(millis) => {
+                Some(StreamId { millis, seq: 0 }.max(next)).filter(|id| id.millis == millis)
+            }
+            NewId::Exactly(id) => Some(id).filter(|id| *id >= next),
+        };
+        id.ok_or(Fail::text(TOO_LOW))
+    }
+}
+
+/// Removes the entries with these ranks, and writes the header that counts them.
+fn remove(editor: &mut Editor<'_>, ranks: std::ops::Range<usize>, header: Header) {
+    // A stream from a file may have no header yet. Without any record its key would be deleted.
+    if ranks.len() == editor.view().len() {
+        editor.insert_record(Record::Header(header));
+    }
+    editor.remove_range(ranks);
+    editor.insert_record(Record::Header(header));
+}
+
+fn without(header: Header, count: usize) -> Header {
+    Header { removed: header.removed.saturating_add(count as u64), ..header }
+}
+
+pub fn xadd(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+    let (options, at) = Options::parse(args, true)?;
+    let wanted = args.get(at).map(NewId::parse).transpose()?;
+    options.check(true)?;
+    let mut packed = Vec::with_capacity(args.bytes());
+    let fields = wanted.and_then(|_| Fields::pack(args.from(at + 1).iter(), &mut packed));
+    let (wanted, fields) = wanted.zip(fields).ok_or_else(|| Fail::arity("xadd"))?;
+    if let NewId::Exactly(StreamId::MIN) = wanted {
+        return Err(Fail::text("ERR The ID specified in XADD must be greater than 0-0"));
+    }
+    let (now, mut editor) = (keys.now().0, keys.edit(&args[1], DataType::Stream)?);
+    if options.needs_key && !editor.exists() {
+        reply.nil();
+        return Ok(());
+    }
+    let stream = stream_of(editor.view());
+    let (len, header) = (stream.len(), stream.header());
+    let id = wanted.after(header.last_id, now)?;
+    let trimmed = options.trimmed(&stream, Some(id));
+    if trimmed > 0 {
+        remove(&mut editor, 0..trimmed.min(len), Header { last_id: id, ..without(header, trimmed) });
+    }
+    if trimmed <= len {
+        editor.insert_record(Record::Entry(id, fields));
+    }
+    keys.event("xadd", &args[1]);
+    if trimmed > 0 {
+        keys.event("xtrim", &args[1]);
+    }
+    write_id(id, reply);
+    Ok(())
+}
+
+pub fn xtrim(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+    let (options, _) = Options::parse(args, false)?;
+    options.check(false)?;
+    let mut editor = keys.edit(&args[1], DataType::Stream)?;
+    let stream = stream_of(editor.view());
+    let trimmed = options.trimmed(&stream, None);
+    if trimmed > 0 {
+        let header = without(stream.header(), trimmed);
+        remove(&mut editor, 0..trimmed, header);
+        keys.event("xtrim", &args[1]);
+    }
+    reply.int(trimmed as i64);
+    Ok(())
+}
+
+pub fn xdel(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+    let (mut editor, mut count) = (keys.edit(&args[1], DataType::Stream)?, 0);
+    let ids =
+        args.from(2).iter().filter(|_| editor.exists()).map(id::strict).collect::<Result<Vec<_>, _>>()?;
+    for id in ids {
+        let stream = stream_of(editor.view());
+        let ranks = stream.ranks(id, id);
+        if !ranks.is_empty() {
+            let header = without(stream.header(), 1);
+            remove(&mut editor, ranks, Header { max_deleted_id: header.max_deleted_id.max(id), ..header });
+            count += 1;
+        }
+    }
+    if count > 0 {
+        keys.event("xdel", &args[1]);
+    }
+    reply.int(count);
+    Ok(())
+}
+
+pub fn xsetid(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+    let too_low =
+        |than: &str| Err(Fail::Text(format!("ERR The ID specified in XSETID is smaller than {than}").into()));
+    let (last_id, mut added, mut deleted) = (id::strict(&args[2])?, None, StreamId::MIN);
+    let mut words = Words::new(args, 3);
+    while let Some(word) = words.next() {
+        if is(word, "ENTRIESADDED") {
+            added = Some(
+                u64::try_from(int(words.value()?)?)
+                    .map_err(|_| Fail::text("ERR entries_added must be positive"))?,
+            );
+        } else if is(word, "MAXDELETEDID") {
+            deleted = id::strict(words.value()?)?;
+            if last_id < deleted {
+                return too_low("the provided max_deleted_entry_id");
+            }
+        } else {
+            return Err(Fail::SYNTAX);
+        }
+    }
+    let mut editor =
+        Some(keys.edit(&args[1], DataType::Stream)?).filter(Editor::exists).ok_or(Fail::NO_SUCH_KEY)?;
+    let stream = stream_of(editor.view());
+    let header = stream.header();
+    if last_id < header.max_deleted_id {
+        return too_low("current max_deleted_entry_id");
+    }
+    if stream.ranks(StreamId::MIN, last_id).len() < stream.len() {
+        return too_low("the target stream top item");
+    }
+    let removed = added.map_or(Some(header.removed), |added| added.checked_sub(stream.len() as u64));
+    let removed = removed.ok_or(Fail::text(
+        "ERR The entries_added specified in XSETID is smaller than the target stream length",
+    ))?;
+    let max_deleted_id = if deleted == StreamId::MIN { header.max_deleted_id } else { deleted };
+    editor.insert_record(Record::Header(Header { last_id, max_deleted_id, removed }));
+    keys.event("xsetid", &args[1]);
+    reply.ok();
+    Ok(())
+}

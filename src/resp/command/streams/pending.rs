@@ -1,0 +1,257 @@
+//! `XACK`, `XPENDING`, `XCLAIM` and `XAUTOCLAIM`.
+//!
+//! Pending entries are kept by group, so finding those of one consumer reads all of the group.
+
+use std::collections::BTreeMap;
+
+use super::{
+    groups::{acknowledge, no_key_or_group, seen},
+    id::{self, stream_of, write_entry, write_id},
+};
+use crate::{
+    node::{
+        DataType, Editor,
+        stream::{Consumer, Group, Pending, Record, Stream, StreamId},
+    },
+    resp::{
+        command::{
+            keys::Keys,
+            options::{Words, int},
+        },
+        fail::{Done, Fail},
+        wire::{
+            number,
+            reply::Reply,
+            request::{Args, is},
+        },
+    },
+};
+
+/// `XAUTOCLAIM` looks at this many pending entries for each one that it may claim.
+const ATTEMPTS_EACH: usize = 10;
+
+pub fn xack(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+    let mut editor = keys.edit(&args[1], DataType::Stream)?;
+    let has_group = stream_of(editor.view()).group(&args[2]).is_some();
+    let ids = args.from(3).iter().filter(|_| has_group).map(id::strict).collect::<Result<Vec<_>, _>>()?;
+    reply.int(ids.into_iter().filter(|id| acknowledge(&mut editor, &args[2], *id)).count() as i64);
+    Ok(())
+}
+
+fn group_of<'a>(stream: &Stream<'_>, args: Args<'a>) -> Result<Group<'a>, Fail> {
+    let name = args.get(2).expect("the arity was checked");
+    let Group { last_id, entries_read, .. } =
+        stream.group(name).ok_or_else(|| no_key_or_group(&args[1], name, ""))?;
+    Ok(Group { name, last_id, entries_read })
+}
+
+/// The number of pending entries of each consumer that has any.
+pub fn counts<'a>(stream: &Stream<'a>, group: &[u8]) -> BTreeMap<&'a [u8], usize> {
+    let mut counts = BTreeMap::new();
+    stream
+        .pending_from(group, StreamId::MIN)
+        .for_each(|pending| *counts.entry(pending.consumer).or_default() += 1);
+    counts
+}
+
+pub fn xpending(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+    if args.len() == 3 {
+        let found = keys.read(&args[1], DataType::Stream)?;
+        let stream = stream_of(found.view());
+        summary(&stream, group_of(&stream, args)?.name, reply);
+        return Ok(());
+    }
+    if !(6..=9).contains(&args.len()) {
+        return Err(Fail::SYNTAX);
+    }
+    let (idle_min, at) = if is(&args[3], "IDLE") { (int(&args[4])?.max(0) as u64, 5) } else { (0, 3) };
+    let count = int(args.get(at + 2).ok_or(Fail::SYNTAX)?)?.max(0) as usize;
+    let (first, last, consumer) = (id::first(&args[at])?, id::last(&args[at + 1])?, args.get(at + 3));
+    let (found, now) = (keys.read(&args[1], DataType::Stream)?, keys.now().0);
+    let stream = stream_of(found.view());
+    let idle = |pending: &Pending<'_>| now.saturating_sub(pending.delivered_at);
+    let listed =
+        stream.pending_from(group_of(&stream, args)?.name, first).take_while(|pending| pending.id <= last);
+    let listed = listed
+        .filter(|pending| consumer.is_none_or(|name| name == pending.consumer) && idle(pending) >= idle_min);
+    let (begin, mut len) = (reply.len(), 0);
+    for pending in listed.take(count) {
+        if reply.is_full() {
+            break;
+        }
+        reply.array(4);
+        write_id(pending.id, reply);
+        reply.bulk(pending.consumer);
+        reply.int(idle(&pending) as i64);
+        reply.int(pending.deliveries as i64);
+        len += 1;
+    }
+    reply.prepend(begin, |reply| reply.array(len));
+    Ok(())
+}
+
+fn summary(stream: &Stream<'_>, group: &[u8], reply: &mut Reply<'_>) {
+    let all = || stream.pending_from(group, StreamId::MIN);
+    reply.array(4);
+    reply.int(stream.pending_ranks(group).len() as i64);
+    let Some((first, last)) = all().next().zip(all().next_back()) else {
+        reply.nil();
+        reply.nil();
+        return reply.nil_array();
+    };
+    write_id(first.id, reply);
+    write_id(last.id, reply);
+    let counts = counts(stream, group);
+    reply.array(counts.len());
+    for (name, count) in counts {
+        reply.array(2);
+        reply.bulk(name);
+        reply.bulk(count.to_string().as_bytes());
+    }
+}
+
+/// What a consumer asks for, and has got so far.
+struct Claim<'a> {
+    consumer: Consumer<'a>,
+    is_new: bool,
+    idle_min: u64,
+    delivered_at: u64,
+    /// `RETRYCOUNT`.
+    deliveries: Option<u64>,
+    is_forced: bool,
+    only_ids: bool,
+    claimed: usize,
+    /// Pending entries that the stream no longer has.
+    gone: Vec<StreamId>,
+}
+
+impl<'a> Claim<'a> {
+    fn new(stream: &Stream<'_>, args: Args<'a>, idle_min: u64, now: u64) -> Result<Claim<'a>, Fail> {
+        let name = args.get(3).expect("the arity was checked");
+        let (consumer, is_new) = seen(stream, group_of(stream, args)?.name, name, now);
+        let (deliveries, is_forced, only_ids, claimed, gone) = Default::default();
+        Ok(Claim {
+            consumer,
+            is_new,
+            idle_min,
+            delivered_at: now,
+            deliveries,
+            is_forced,
+            only_ids,
+            claimed,
+            gone,
+        })
+    }
+
+    /// Claims an entry if it may, and writes it.
+    fn take(&mut self, editor: &mut Editor<'_>, id: StreamId, reply: &mut Reply<'_>) {
+        let Consumer { group, name, seen_at: now, .. } = self.consumer;
+        let stream = stream_of(editor.view());
+        let Some(fields) = stream.entry(id) else {
+            return self.gone.extend(acknowledge(editor, group, id).then_some(id));
+        };
+        let before = match stream.pending(group, id) {
+            Some(pending) if now.saturating_sub(pending.delivered_at) >= self.idle_min => pending.deliveries,
+            None if self.is_forced => 1,
+            _ => return,
+        };
+        if self.only_ids {
+            write_id(id, reply)
+        } else {
+            write_entry((id, fields), reply)
+        }
+        let deliveries = self.deliveries.unwrap_or(before.saturating_add((!self.only_ids).into()));
+        editor.insert_record(Record::Pending(Pending {
+            group,
+            id,
+            consumer: name,
+            delivered_at: self.delivered_at,
+            deliveries,
+        }));
+        (self.consumer.active_at, self.claimed) = (Some(now), self.claimed + 1);
+    }
+
+    fn finish(&self, keys: &mut Keys<'_, '_>, key: &[u8]) -> Done {
+        keys.edit(key, DataType::Stream)?.insert_record(Record::Consumer(self.consumer));
+        if self.is_new {
+            keys.event("xgroup-createconsumer", key);
+        }
+        Ok(())
+    }
+}
+
+fn integer(word: &[u8], what: &str, command: &str) -> Result<i64, Fail> {
+    number::integer(word)
+        .ok_or_else(|| Fail::Text(format!("ERR Invalid {what} argument for {command}").into()))
+}
+
+pub fn xclaim(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+    let (now, mut editor) = (keys.now().0, keys.edit(&args[1], DataType::Stream)?);
+    let stream = stream_of(editor.view());
+    let (group, mut claim) = (group_of(&stream, args)?, Claim::new(&stream, args, 0, now)?);
+    claim.idle_min = integer(&args[4], "min-idle-time", "XCLAIM")?.max(0) as u64;
+    let ids: Vec<_> = args.from(5).iter().map_while(|word| id::strict(word).ok()).collect();
+    let (mut words, mut last_id) = (Words::new(args, 5 + ids.len()), StreamId::MIN);
+    let past = |at: i64| u64::try_from(at).map_or(now, |at| at.min(now));
+    while let Some(word) = words.next() {
+        let unknown = || {
+            Fail::Text(
+                format!("ERR Unrecognized XCLAIM option '{:.128}'", word.escape_ascii().to_string()).into(),
+            )
+        };
+        let mut number =
+            |name: &str| integer(words.next().ok_or_else(unknown)?, &format!("{name} option"), "XCLAIM");
+        match word {
+            w if is(w, "FORCE") => claim.is_forced = true,
+            w if is(w, "JUSTID") => claim.only_ids = true,
+            w if is(w, "IDLE") => {
+                claim.delivered_at = past(now.cast_signed().saturating_sub(number("IDLE")?))
+            }
+            w if is(w, "TIME") => claim.delivered_at = past(number("TIME")?),
+            w if is(w, "RETRYCOUNT") => claim.deliveries = number("RETRYCOUNT")?.try_into().ok(),
+            w if is(w, "LASTID") => last_id = id::strict(words.next().ok_or_else(unknown)?)?,
+            _ => return Err(unknown()),
+        }
+    }
+    if last_id > group.last_id {
+        editor.insert_record(Record::Group(Group { last_id, ..group }));
+    }
+    let begin = reply.len();
+    ids.into_iter().for_each(|id| claim.take(&mut editor, id, reply));
+    reply.prepend(begin, |reply| reply.array(claim.claimed));
+    claim.finish(keys, &args[1])
+}
+
+pub fn xautoclaim(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+    let idle_min = integer(&args[4], "min-idle-time", "XAUTOCLAIM")?.max(0) as u64;
+    let (first, mut count, mut only_ids, mut words) = (id::first(&args[5])?, 100, false, Words::new(args, 6));
+    while let Some(word) = words.next() {
+        if is(word, "JUSTID") {
+            only_ids = true;
+            continue;
+        }
+        let wanted = number::integer(words.next().filter(|_| is(word, "COUNT")).ok_or(Fail::SYNTAX)?);
+        count = wanted
+            .filter(|count| (1..=i64::MAX / 16).contains(count))
+            .ok_or(Fail::text("ERR COUNT must be > 0"))? as usize;
+    }
+    let (now, mut editor) = (keys.now().0, keys.edit(&args[1], DataType::Stream)?);
+    let stream = stream_of(editor.view());
+    let mut claim = Claim { only_ids, ..Claim::new(&stream, args, idle_min, now)? };
+    let attempts = count * ATTEMPTS_EACH;
+    let ids: Vec<_> =
+        stream.pending_from(&args[2], first).take(attempts + 1).map(|pending| pending.id).collect();
+    let (begin, mut tried) = (reply.len(), 0);
+    while tried < attempts.min(ids.len()) && claim.claimed + claim.gone.len() < count {
+        claim.take(&mut editor, ids[tried], reply);
+        tried += 1;
+    }
+    reply.prepend(begin, |reply| {
+        reply.array(3);
+        write_id(ids.get(tried).copied().unwrap_or_default(), reply);
+        reply.array(claim.claimed);
+    });
+    reply.array(claim.gone.len());
+    claim.gone.iter().for_each(|id| write_id(*id, reply));
+    claim.finish(keys, &args[1])
+}

@@ -1,0 +1,274 @@
+//! `XLEN`, `XRANGE`, `XREVRANGE`, `XREAD` and `XREADGROUP`.
+
+use std::{ops::Range, time::Duration};
+
+use super::{
+    groups::{Counter, no_key_or_group, seen},
+    id::{self, stream_of, write_entry, write_id},
+};
+use crate::{
+    node::{
+        DataType,
+        stream::{Group, Pending, Record, Stream, StreamId},
+    },
+    resp::{
+        client::Blocking,
+        command::{
+            keys::Keys,
+            options::{Words, int, timeout_millis},
+        },
+        fail::{Block, Done, Fail},
+        wire::{
+            reply::{Proto, Reply},
+            request::{Args, is},
+        },
+    },
+};
+
+/// One reply of `XREADGROUP` has at most this many entries of a stream, so that their records fit into a transaction.
+const DELIVERED_MAX: usize = 100_000;
+
+pub fn xlen(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+    reply.int(stream_of(keys.read(&args[1], DataType::Stream)?.view()).len() as i64);
+    Ok(())
+}
+
+pub fn range(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>, is_reversed: bool) -> Done {
+    let (first, last) = if is_reversed { (3, 2) } else { (2, 3) };
+    let (first, last) = (id::first(&args[first])?, id::last(&args[last])?);
+    let (mut words, mut count) = (Words::new(args, 4), usize::MAX);
+    while let Some(word) = words.next() {
+        let word = words.next().filter(|_| is(word, "COUNT")).ok_or(Fail::SYNTAX)?;
+        count = int(word)?.max(0) as usize;
+    }
+    let found = keys.read(&args[1], DataType::Stream)?;
+    if found.exists() && count == 0 {
+        reply.nil_array();
+        return Ok(());
+    }
+    let stream = stream_of(found.view());
+    let ranks = stream.ranks(first, last);
+    let count = count.min(ranks.len());
+    reply.array(count);
+    match is_reversed {
+        true => {
+            stream.entries(ranks.end - count..ranks.end).rev().for_each(|entry| write_entry(entry, reply))
+        }
+        false => stream.entries(ranks.start..ranks.start + count).for_each(|entry| write_entry(entry, reply)),
+    }
+    Ok(())
+}
+
+/// The arguments of `XREAD` or `XREADGROUP` that are keys; none if they are malformed.
+pub fn keys_at(args: Args<'_>) -> Range<usize> {
+    Request::parse(args, args[0].len() > "xread".len()).map_or(0..0, |request| request.keys)
+}
+
+#[derive(Debug, Default)]
+struct Request<'a> {
+    keys: Range<usize>,
+    /// 0 is no limit.
+    count: usize,
+    /// `Some(None)`: without end.
+    block: Option<Option<Duration>>,
+    /// The group and the consumer.
+    member: Option<(&'a [u8], &'a [u8])>,
+    no_ack: bool,
+}
+
+impl<'a> Request<'a> {
+    fn parse(args: Args<'a>, has_group: bool) -> Result<Request<'a>, Fail> {
+        let only_group = |option| {
+            Fail::Text(
+                format!("ERR The {option} option is only supported by XREADGROUP. You called XREAD instead.")
+                    .into(),
+            )
+        };
+        let (mut request, mut at) = (Request::default(), 1);
+        loop {
+            match (args.get(at).ok_or(Fail::SYNTAX)?, args.get(at + 1), args.get(at + 2)) {
+                (w, Some(_), _) if is(w, "STREAMS") => break,
+                (w, Some(millis), _) if is(w, "BLOCK") => {
+                    (request.block, at) = (Some(timeout_millis(millis)?), at + 2)
+                }
+                (w, Some(count), _) if is(w, "COUNT") => {
+                    (request.count, at) = (int(count)?.max(0) as usize, at + 2)
+                }
+                (w, Some(_), Some(_)) if is(w, "GROUP") && !has_group => return Err(only_group("GROUP")),
+                (w, Some(group), Some(name)) if is(w, "GROUP") => {
+                    (request.member, at) = (Some((group, name)), at + 3)
+                }
+                (w, ..) if is(w, "NOACK") && !has_group => return Err(only_group("NOACK")),
+                (w, ..) if is(w, "NOACK") => (request.no_ack, at) = (true, at + 1),
+                _ => return Err(Fail::SYNTAX),
+            }
+        }
+        let words = args.len() - at - 1;
+        if words % 2 == 1 {
+            let (name, sign) = if has_group { ("xreadgroup", '>') } else { ("xread", '$') };
+            let what = format!(
+                "ERR Unbalanced '{name}' list of streams: for each stream key an ID or '{sign}' must be specified."
+            );
+            return Err(Fail::Text(what.into()));
+        }
+        if has_group && request.member.is_none() {
+            return Err(Fail::text("ERR Missing GROUP option for XREADGROUP"));
+        }
+        Ok(Request { keys: at + 1..at + 1 + words / 2, ..request })
+    }
+
+    /// The ranks of the entries after an id, up to the count.
+    fn after(&self, stream: &Stream<'_>, id: StreamId) -> Range<usize> {
+        let start = id.next().map_or(stream.len(), |first| stream.rank_of(first));
+        start..stream.len().min(start.saturating_add(self.count_max()))
+    }
+
+    fn count_max(&self) -> usize {
+        let max = if self.member.is_some() { DELIVERED_MAX } else { usize::MAX };
+        if self.count == 0 { max } else { self.count.min(max) }
+    }
+
+    /// The id after which a key is read. [`StreamId::MAX`] stands for the position of the group.
+    fn position(&self, keys: &mut Keys<'_, '_>, key: &[u8], word: &[u8]) -> Result<StreamId, Fail> {
+        let found = keys.read(key, DataType::Stream)?;
+        let stream = stream_of(found.view());
+        match (self.member, word) {
+            (Some((group, _)), _) if stream.group(group).is_none() => {
+                Err(no_key_or_group(key, group, " in XREADGROUP with GROUP option"))
+            }
+            (Some(_), b">") => Ok(StreamId::MAX),
+            (Some(_), [sign @ (b'$' | b'+')]) => {
+                let sign = char::from(*sign);
+                Err(Fail::Text(
+                    format!(
+                        "ERR The {sign} ID is meaningless in the context of XREADGROUP: you want to read the history of this \
+                         consumer by specifying a proper ID, or use the > ID to get new messages. The {sign} ID would just \
+                         return an empty result set."
+                    )
+                    .into(),
+                ))
+            }
+            (None, b">") => Err(Fail::text(
+                "ERR The > ID can be specified only when calling XREADGROUP using the GROUP <group> <consumer> option.",
+            )),
+            (None, b"+") if !stream.is_empty() => {
+                Ok(stream.id_at(stream.len() - 1).and_then(StreamId::previous).unwrap_or_default())
+            }
+            (None, b"$" | b"+") => Ok(stream.header().last_id),
+            _ => id::strict(word),
+        }
+    }
+}
+
+pub fn xread(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>, has_group: bool) -> Done {
+    let request = Request::parse(args, has_group)?;
+    let names = args.range(request.keys.start, request.keys.end);
+    let has_waited = keys.session.blocking != Blocking::No && !keys.is_shared();
+    // `$` keeps the meaning that it had when the client began to wait.
+    let mut after = if has_waited && !has_group { keys.session.waits_after.clone() } else { Vec::new() };
+    if after.is_empty() {
+        for (key, word) in names.iter().zip(args.from(request.keys.end).iter()) {
+            after.push(request.position(keys, key, word)?);
+        }
+    }
+    let (begin, mut served) = (reply.len(), 0usize);
+    for (key, id) in names.iter().zip(&after) {
+        let before = reply.len();
+        if reply.proto() == Proto::Two {
+            reply.array(2);
+        }
+        reply.bulk(key);
+        let has_any = match request.member {
+            Some(member) => read_as(keys, &request, member, (key, *id), has_waited, reply)?,
+            None => read(keys, &request, key, *id, reply),
+        };
+        served += usize::from(has_any);
+        if !has_any {
+            reply.truncate(before);
+        }
+    }
+    if served > 0 {
+        reply.prepend(begin, |reply| {
+            if reply.proto() == Proto::Two { reply.array(served) } else { reply.map(served) }
+        });
+        return Ok(());
+    }
+    if let Some(timeout) = request.block {
+        keys.block_afterwards(Block { keys: request.keys, data_type: DataType::Stream, timeout, after });
+    }
+    reply.nil_array();
+    Ok(())
+}
+
+/// Writes the entries after an id. Returns whether there are any. A key that got another type during a wait has none.
+fn read(
+    keys: &mut Keys<'_, '_>,
+    request: &Request<'_>,
+    key: &[u8],
+    id: StreamId,
+    reply: &mut Reply<'_>,
+) -> bool {
+    let Ok(found) = keys.read(key, DataType::Stream) else { return false };
+    let stream = stream_of(found.view());
+    let ranks = request.after(&stream, id);
+    reply.array(ranks.len());
+    stream.entries(ranks.clone()).for_each(|entry| write_entry(entry, reply));
+    !ranks.is_empty()
+}
+
+/// The same for a consumer: new entries, or those that it has not acknowledged.
+fn read_as(
+    keys: &mut Keys<'_, '_>,
+    request: &Request<'_>,
+    (group, name): (&[u8], &[u8]),
+    (key, id): (&[u8], StreamId),
+    has_waited: bool,
+    reply: &mut Reply<'_>,
+) -> Result<bool, Fail> {
+    let (now, mut editor) = (keys.now().0, keys.edit(key, DataType::Stream)?);
+    let stream = stream_of(editor.view());
+    let (mut consumer, is_new) = seen(&stream, group, name, now);
+    let pending = |id, deliveries| {
+        Record::Pending(Pending { group, id, consumer: name, delivered_at: now, deliveries })
+    };
+    let (mut records, mut has_any) = (Vec::new(), true);
+    if let Some(first) = id.next() {
+        let owned = stream.pending_from(group, first).filter(|pending| pending.consumer == name);
+        let owned: Vec<_> = owned.take(request.count_max()).collect();
+        reply.array(owned.len());
+        for Pending { id, deliveries, .. } in owned {
+            if let Some(fields) = stream.entry(id) {
+                write_entry((id, fields), reply);
+                records.push(pending(id, deliveries.saturating_add(1)));
+            } else {
+                reply.array(2);
+                write_id(id, reply);
+                reply.nil_array();
+            }
+        }
+    } else {
+        let Group { last_id, entries_read, .. } = stream.group(group).expect("its position was read");
+        let (mut moved, ranks) =
+            (Group { name: group, last_id, entries_read }, request.after(&stream, last_id));
+        has_any = !ranks.is_empty();
+        if has_any {
+            let counter = Counter::of(&stream);
+            reply.array(ranks.len());
+            for (id, fields) in stream.entries(ranks) {
+                write_entry((id, fields), reply);
+                counter.advance(&mut moved, id);
+                records.extend((!request.no_ack).then(|| pending(id, 1)));
+            }
+            records.push(Record::Group(moved));
+            consumer.active_at = if request.no_ack { consumer.active_at } else { Some(now) };
+        }
+    }
+    // A consumer that is woken in vain writes nothing.
+    records.extend((has_any || !has_waited).then_some(Record::Consumer(consumer)));
+    let is_created = is_new && !records.is_empty();
+    records.into_iter().for_each(|record| editor.insert_record(record));
+    if is_created {
+        keys.event("xgroup-createconsumer", key);
+    }
+    Ok(has_any)
+}
