@@ -1,4 +1,4 @@
-//! Reads a list, a hash, a set or a sorted set, page by page.
+//! Reads a list, a hash, a set, a sorted set or a stream, page by page.
 
 use std::{fmt::Display, time::SystemTime};
 
@@ -48,6 +48,13 @@ pub enum Element {
         /// May be infinite, and is never NaN.
         score: f64,
     },
+    /// Of a stream.
+    Entry {
+        /// `MILLIS-SEQ`.
+        id: String,
+        /// Each name with its value.
+        fields: Vec<(Bytes, Bytes)>,
+    },
 }
 
 /// Some elements of a collection.
@@ -60,7 +67,7 @@ pub struct Page {
     pub len: u64,
     /// As [`Entry::version`](crate::Entry::version).
     pub version: u64,
-    /// Those of a list or a sorted set are in their order. A page may have none although more follow.
+    /// Those of a list, a sorted set or a stream are in their order. A page may have none although more follow.
     pub elements: Vec<Element>,
 }
 
@@ -103,6 +110,9 @@ struct JsonElement<'a> {
     #[serde(borrow)]
     score: Option<&'a RawValue>,
     expires_at: Option<u64>,
+    id: Option<String>,
+    #[serde(borrow)]
+    fields: Option<Vec<JsonElement<'a>>>,
 }
 
 impl Cache {
@@ -178,7 +188,7 @@ impl Pages {
 }
 
 fn element_of(data_type: DataType, json: JsonElement<'_>) -> Option<Element> {
-    let JsonElement { field, field64, member, member64, value, value64, score, expires_at } = json;
+    let JsonElement { field, field64, member, member64, value, value64, score, expires_at, id, fields } = json;
     let (member, value) = (bytes_of(member, member64), bytes_of(value, value64));
     Some(match data_type {
         DataType::List => Element::Value(value?),
@@ -187,6 +197,10 @@ fn element_of(data_type: DataType, json: JsonElement<'_>) -> Option<Element> {
             value: value?,
             expires_at: expires_at.map(instant),
         },
+        DataType::Stream => {
+            let pair = |of: JsonElement<'_>| bytes_of(of.field, of.field64).zip(bytes_of(of.value, of.value64));
+            Element::Entry { id: id?, fields: fields?.into_iter().map(pair).collect::<Option<_>>()? }
+        }
         DataType::Set => Element::Member(member?),
         DataType::SortedSet => {
             Element::Scored { member: member?, score: score?.get().trim_matches('"').parse().ok()? }

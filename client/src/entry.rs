@@ -25,6 +25,8 @@ pub enum DataType {
     Set,
     /// Distinct members in the order of their scores.
     SortedSet,
+    /// Entries in the order of their ids.
+    Stream,
 }
 
 impl DataType {
@@ -35,6 +37,7 @@ impl DataType {
             "hash" => Some(DataType::Hash),
             "set" => Some(DataType::Set),
             "zset" => Some(DataType::SortedSet),
+            "stream" => Some(DataType::Stream),
             _ => None,
         }
     }

@@ -43,6 +43,24 @@ impl<'a> From<&'a [u8]> for Text<'a> {
     }
 }
 
+/// Bytes as the two fields of a JSON object: as text, or else in base64url.
+pub(crate) fn either(bytes: &[u8]) -> (Option<Cow<'_, str>>, Option<Cow<'_, str>>) {
+    match Text::from(bytes) {
+        Text::Plain(text) => (Some(Cow::Borrowed(text)), None),
+        Text::Encoded(text) => (None, Some(Cow::Owned(text))),
+    }
+}
+
+/// The reverse. `None` unless exactly one is there, and valid.
+pub(crate) fn bytes_of<'a>(plain: Option<Cow<'a, str>>, encoded: Option<Cow<'a, str>>) -> Option<Cow<'a, [u8]>> {
+    match (plain, encoded) {
+        (Some(Cow::Borrowed(text)), None) => Some(Cow::Borrowed(text.as_bytes())),
+        (Some(Cow::Owned(text)), None) => Some(Cow::Owned(text.into_bytes())),
+        (None, Some(text)) => decode64(&*text).map(Cow::Owned),
+        _ => None,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

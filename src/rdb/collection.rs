@@ -1,4 +1,4 @@
-//! The values of hashes, lists, sets and sorted sets: read in every encoding, and written in the plain ones.
+//! The values of collections: read in every encoding, and written in the plain ones.
 //!
 //! ```text
 //! 1 list, 2 set    length { string }
@@ -11,21 +11,20 @@
 //! 22 of Redis      length { length deadline or 0, field, value }
 //! 23 of Redis      listpack of { field, value, deadline or 0 }
 //! 24, 25 of Redis  u64 earliest deadline, then as 22 and 23     24: deadlines count from 1 at the earliest
+//! 15, 19, 21, 26, 27  see `stream`
 //! ```
 //!
 //! Here the deadline of an [`Element`] is in milliseconds since 1970.
 
 use std::io::{self, Read, Write};
 
-use emberkeep_storage::{DataType, Element, UnixMillis, limits::DEADLINE_MAX};
+use emberkeep_storage::{DataType, Element, UnixMillis, limits::DEADLINE_MAX, stream::Record};
 
 use super::{
-    packed::{Layout, Packed},
+    packed::{Layout, PACKED_LEN, Packed},
+    stream,
     string::{self, array, read_length, write_length, wrong},
 };
-
-/// A packed string of this length is read even if elements must be shorter.
-const PACKED_LEN: u64 = 64 << 20;
 
 /// Whose encoding a hash with deadlines has. Neither product reads that of the other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,6 +58,8 @@ fn type_of(kind: u8, dialect: Dialect) -> Option<DataType> {
         3 | 5 | 12 | 17 => Some(DataType::SortedSet),
         4 | 9 | 13 | 16 | 22 => Some(DataType::Hash),
         23..=25 if dialect == Dialect::Redis => Some(DataType::Hash),
+        15 | 19 | 21 => Some(DataType::Stream),
+        26 | 27 if dialect == Dialect::Redis => Some(DataType::Stream),
         _ => None,
     }
 }
@@ -71,9 +72,9 @@ pub(crate) struct Decoder {
     /// Elements or packed strings that are not begun.
     left: u64,
     packed: Option<Packed>,
+    stream: Option<Box<stream::Decoder>>,
     len_max: u64,
-    /// The length of a string that was too long. Its elements are left out.
-    pub(crate) skipped_len: Option<u64>,
+    skipped_len: Option<u64>,
     name: Vec<u8>,
     value: Vec<u8>,
     number: Vec<u8>,
@@ -88,7 +89,8 @@ impl Decoder {
         len_max: u64,
     ) -> io::Result<Option<Decoder>> {
         let Some(data_type) = type_of(kind, dialect) else { return Ok(None) };
-        let earliest = if kind >= 24 { u64::from_le_bytes(array(input)?) } else { 1 };
+        let stream = stream::version(kind).map(|version| stream::Decoder::begin(version, input, len_max).map(Box::new)).transpose()?;
+        let earliest = if matches!(kind, 24 | 25) { u64::from_le_bytes(array(input)?) } else { 1 };
         let form = match kind {
             1 | 2 | 4 | 5 => Form::Plain,
             3 => Form::TextScores,
@@ -107,6 +109,7 @@ impl Decoder {
             form,
             left,
             packed: None,
+            stream,
             len_max,
             skipped_len: None,
             name,
@@ -115,8 +118,20 @@ impl Decoder {
         }))
     }
 
+    /// The length of a string that was too long. Its elements are left out.
+    pub(crate) fn skipped_len(&self) -> Option<u64> {
+        self.stream.as_ref().map_or(self.skipped_len, |stream| stream.skipped_len)
+    }
+
     /// The next element; `None` at the end of the value.
     pub(crate) fn next(&mut self, input: &mut impl Read) -> io::Result<Option<Element<'_>>> {
+        if self.stream.is_none() {
+            return self.next_plain(input);
+        }
+        self.stream.as_mut().map_or(Ok(None), |stream| stream.next(input))
+    }
+
+    fn next_plain(&mut self, input: &mut impl Read) -> io::Result<Option<Element<'_>>> {
         loop {
             let found = if self.packed.is_some() {
                 self.unpack()?
@@ -197,7 +212,7 @@ impl Decoder {
         };
         let mut element = Element::default();
         match self.data_type {
-            DataType::List | DataType::Set => {}
+            DataType::List | DataType::Set | DataType::Stream => {}
             DataType::Hash => rest(&mut self.value)?,
             DataType::SortedSet => {
                 rest(&mut self.number)?;
@@ -244,24 +259,40 @@ fn text_score(input: &mut impl Read) -> io::Result<f64> {
     })
 }
 
-/// Writes the elements of one value.
-#[derive(Clone, Copy, Debug)]
+/// Writes the elements of one value. It must [count](Self::count) all of them first.
+#[derive(Debug)]
 pub(crate) struct Encoder {
-    pub(crate) data_type: DataType,
+    data_type: DataType,
     /// The number of elements.
     pub(crate) len: u64,
     /// The earliest deadline of a field.
     pub(crate) earliest: Option<UnixMillis>,
     pub(crate) dialect: Dialect,
+    stream: Option<Box<stream::Encoder>>,
+}
+
+fn record_of<'a>(element: &Element<'a>) -> Record<'a> {
+    Record::decode(element.name, element.value).expect("the elements of a stream are checked where they are read")
 }
 
 impl Encoder {
+    pub(crate) fn new(data_type: DataType, dialect: Dialect) -> Encoder {
+        Encoder { data_type, len: 0, earliest: None, dialect, stream: (data_type == DataType::Stream).then(Box::default) }
+    }
+
+    pub(crate) fn count(&mut self, element: &Element<'_>) {
+        self.len += 1;
+        self.earliest = self.earliest.into_iter().chain(element.deadline).min();
+        self.stream.iter_mut().for_each(|stream| stream.count(record_of(element)));
+    }
+
     /// The type of the value.
     pub(crate) fn kind(&self) -> u8 {
         match (self.data_type, self.earliest, self.dialect) {
             (DataType::List, ..) => 1,
             (DataType::Set, ..) => 2,
             (DataType::SortedSet, ..) => 5,
+            (DataType::Stream, ..) => stream::KIND,
             (DataType::Hash, None, _) => 4,
             (DataType::Hash, Some(_), Dialect::Valkey) => 22,
             (DataType::Hash, Some(_), Dialect::Redis) => 24,
@@ -273,17 +304,25 @@ impl Encoder {
         if let (Some(earliest), Dialect::Redis) = (self.earliest, self.dialect) {
             out.write_all(&deadline(earliest.0).0.to_le_bytes())?;
         }
-        write_length(out, self.len)
+        write_length(out, self.stream.as_ref().map_or(self.len, |stream| stream.nodes))
     }
 
-    pub(crate) fn element(&self, out: &mut impl Write, element: &Element<'_>) -> io::Result<()> {
+    /// Writes what follows them.
+    pub(crate) fn end(&mut self, out: &mut impl Write) -> io::Result<()> {
+        self.stream.as_mut().map_or(Ok(()), |stream| stream.end(out))
+    }
+
+    pub(crate) fn element(&mut self, out: &mut impl Write, element: &Element<'_>) -> io::Result<()> {
+        if let Some(stream) = &mut self.stream {
+            return stream.record(out, record_of(element));
+        }
         let at = element.deadline.map(|at| deadline(at.0).0);
         if let (Some(earliest), Dialect::Redis) = (self.earliest, self.dialect) {
             write_length(out, at.map_or(0, |at| at - deadline(earliest.0).0 + 1))?;
         }
         string::write(out, element.name)?;
         match self.data_type {
-            DataType::List | DataType::Set => {}
+            DataType::List | DataType::Set | DataType::Stream => {}
             DataType::Hash => string::write(out, element.value)?,
             DataType::SortedSet => out.write_all(&element.score.to_le_bytes())?,
         }
@@ -308,7 +347,7 @@ mod tests {
             let at = deadline.map_or(0, |at| at.0);
             all.push(format!("{}={}/{score}@{at}", name.escape_ascii(), value.escape_ascii()));
         }
-        all.extend(decoder.skipped_len.map(|len| format!("skipped {len}")));
+        all.extend(decoder.skipped_len().map(|len| format!("skipped {len}")));
         if input.is_empty() { Ok(all.join(" ")) } else { Err(wrong("bytes are left")) }
     }
 
@@ -375,8 +414,7 @@ mod tests {
     #[test]
     fn deadlines_come_back_in_both_dialects() {
         for dialect in [Dialect::Redis, Dialect::Valkey] {
-            let encoder =
-                Encoder { data_type: DataType::Hash, len: 3, earliest: Some(UnixMillis(9)), dialect };
+            let mut encoder = Encoder { len: 3, earliest: Some(UnixMillis(9)), ..Encoder::new(DataType::Hash, dialect) };
             let mut out = vec![encoder.kind()];
             encoder.begin(&mut out).unwrap();
             for (name, at) in [(b"a", Some(u64::MAX)), (b"b", None), (b"c", Some(9))] {

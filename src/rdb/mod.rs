@@ -21,11 +21,11 @@
 //! Integers are little-endian; [`string`] has the layout of lengths and strings.
 //!
 //! [`Reader`] trusts no input: it checks every length against a limit, allocates as bytes arrive, and verifies the checksum
-//! at the end. It returns strings, and on request the elements of hashes, lists, sets and sorted sets. It skips other values
-//! and reports their type. An unknown type is an error, because the end of its value is unknown.
+//! at the end. It returns strings, and on request the elements of collections. It skips other values and reports their
+//! type. An unknown type is an error, because the end of its value is unknown.
 //!
 //! Every Redis since 5.0 and every Valkey loads the files of [`Writer`], unless a field of a hash has a deadline: each product
-//! has its own encoding for that.
+//! has its own encoding for that. A stream needs Redis 7.2.
 //!
 //! Format: <https://rdb.fnordig.de/file_format.html>.
 
@@ -35,6 +35,7 @@ mod packed;
 pub(crate) mod payload;
 mod reader;
 mod skip;
+mod stream;
 pub mod string;
 mod writer;
 

@@ -13,6 +13,8 @@ use std::io;
 
 use super::string::wrong;
 
+/// A packed string of this length is read even if elements must be shorter.
+pub(super) const PACKED_LEN: u64 = 64 << 20;
 const END: u8 = 0xff;
 /// In a ziplist and a zipmap: a length of four bytes follows.
 const LONG: u8 = 0xfe;
@@ -69,6 +71,49 @@ impl Packed {
             Entry::End => return Ok(false),
         }
         Ok(true)
+    }
+}
+
+/// The entries of a listpack that is being written.
+#[derive(Debug, Default)]
+pub(super) struct Listpack {
+    bytes: Vec<u8>,
+    count: usize,
+}
+
+impl Listpack {
+    pub(super) fn number(&mut self, number: i64) {
+        match number {
+            0..0x80 => self.push(&[number as u8], &[]),
+            -0x8000..0x8000 => self.push(&[0xf1], &number.to_le_bytes()[..2]),
+            _ => self.push(&[0xf4], &number.to_le_bytes()),
+        }
+    }
+
+    pub(super) fn text(&mut self, text: &[u8]) {
+        let [low, second, third, high] = (text.len() as u32).to_le_bytes();
+        match text.len() {
+            ..0x40 => self.push(&[0x80 | low], text),
+            0x40..0x1000 => self.push(&[0xe0 | second, low], text),
+            _ => self.push(&[0xf0, low, second, third, high], text),
+        }
+    }
+
+    fn push(&mut self, header: &[u8], data: &[u8]) {
+        let len = header.len() + data.len();
+        self.bytes.extend_from_slice(header);
+        self.bytes.extend_from_slice(data);
+        // From two bytes on, Redis takes one more for a length that just fills them.
+        let last = if len < 0x80 { 0 } else { (len + 1).ilog2() / 7 };
+        self.bytes.extend((0..=last).rev().map(|at| (len >> (7 * at)) as u8 & 0x7f | if at == last { 0 } else { 0x80 }));
+        self.count += 1;
+    }
+
+    /// The listpack of its entries, and those of `rest`.
+    pub(super) fn finish(&self, rest: &Listpack) -> Vec<u8> {
+        let len = (self.bytes.len() + rest.bytes.len() + 7) as u32;
+        let count = u16::try_from(self.count + rest.count).unwrap_or(u16::MAX);
+        [&len.to_le_bytes()[..], &count.to_le_bytes(), &self.bytes, &rest.bytes, &[END]].concat()
     }
 }
 

@@ -42,17 +42,17 @@ pub(crate) fn open(payload: &[u8]) -> Option<(&[u8], Dialect)> {
     (crc == 0 || crc == crc64(0, &payload[..body.len() + 2])).then_some((body, dialect))
 }
 
-/// The payload of a collection, in Valkey's dialect if a field has a deadline. `None` if it is longer than `len_max`.
+/// The payload of a collection, in Valkey's dialect if a field has a deadline. `None` if it is longer than `len_max`,
+/// or the ids of a stream do not ascend.
 pub(crate) fn of_collection<'a>(
     data_type: DataType,
     elements: impl Iterator<Item = Element<'a>> + Clone,
     len_max: usize,
 ) -> Option<Vec<u8>> {
-    let mut encoder = Encoder { data_type, len: 0, earliest: None, dialect: Dialect::Valkey };
+    let mut encoder = Encoder::new(data_type, Dialect::Valkey);
     let mut len_min = 0;
     for element in elements.clone() {
-        encoder.len += 1;
-        encoder.earliest = encoder.earliest.into_iter().chain(element.deadline).min();
+        encoder.count(&element);
         len_min += 1 + element.name.len() + element.value.len();
         if len_min > len_max {
             return None;
@@ -62,11 +62,12 @@ pub(crate) fn of_collection<'a>(
     out.push(encoder.kind());
     encoder.begin(&mut out).expect("memory takes every byte");
     for element in elements {
-        encoder.element(&mut out, &element).expect("memory takes every byte");
+        encoder.element(&mut out, &element).ok()?;
         if out.len() + FOOTER_LEN > len_max {
             return None;
         }
     }
+    encoder.end(&mut out).ok().filter(|()| out.len() + FOOTER_LEN <= len_max)?;
     Some(seal(out, if encoder.earliest.is_some() { VALKEY_VERSION } else { VERSION }))
 }
 

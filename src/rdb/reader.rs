@@ -95,10 +95,10 @@ impl<R: Read> Reader<R> {
 
     /// The length of a string of the last entry that was too long.
     pub(crate) fn skipped_len(&self) -> Option<u64> {
-        self.collection.as_ref().map_or(self.skipped_len, |collection| collection.skipped_len)
+        self.collection.as_ref().map_or(self.skipped_len, Decoder::skipped_len)
     }
 
-    /// From now on an entry with a hash, a list, a set or a sorted set is returned before its value is read, so that
+    /// From now on an entry with a collection is returned before its value is read, so that
     /// [`next_element`](Self::next_element) can read that.
     pub fn read_collections(&mut self) {
         self.reads_collections = true;

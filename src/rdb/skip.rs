@@ -119,10 +119,11 @@ fn stream(input: &mut impl Read, version: u8) -> io::Result<()> {
         // Entries that were given back with `XNACK`.
         if version >= 5 { each(input, |input| skip_bytes(input, ID)) } else { Ok(()) }
     })?;
-    if version < 4 {
-        return Ok(());
-    }
-    // Idempotent producers: two settings, the ids of each producer, and two counters.
+    if version < 4 { Ok(()) } else { producers(input) }
+}
+
+/// The idempotent producers of a stream: two settings, the ids of each producer, and two counters.
+pub(super) fn producers(input: &mut impl Read) -> io::Result<()> {
     lengths(input, 2)?;
     each(input, |input| {
         string(input).and_then(|()| each(input, |input| string(input).and_then(|()| lengths(input, 2))))

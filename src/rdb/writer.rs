@@ -54,7 +54,7 @@ impl<W: Write> Writer<W> {
         string::write(&mut self.out, value)
     }
 
-    /// Adds a collection. As many elements as `encoder` says must follow.
+    /// Adds a collection. The elements that `encoder` has counted must follow, and then its end.
     pub(crate) fn collection(
         &mut self,
         key: &[u8],
@@ -65,8 +65,12 @@ impl<W: Write> Writer<W> {
         encoder.begin(&mut self.out)
     }
 
-    pub(crate) fn element(&mut self, encoder: &Encoder, element: &Element<'_>) -> io::Result<()> {
+    pub(crate) fn element(&mut self, encoder: &mut Encoder, element: &Element<'_>) -> io::Result<()> {
         encoder.element(&mut self.out, element)
+    }
+
+    pub(crate) fn end_collection(&mut self, encoder: &mut Encoder) -> io::Result<()> {
+        encoder.end(&mut self.out)
     }
 
     fn key(&mut self, kind: u8, key: &[u8], expires: Option<u64>) -> io::Result<()> {

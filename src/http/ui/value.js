@@ -70,12 +70,13 @@ export function prettyJson(text) {
 
 /** What people call the collection with this media type, or null for a string. */
 export function collectionType(mediaType) {
-  const name = /^application\/vnd\.emberkeep\.(list|hash|set|zset)\+json$/.exec(mediaType)?.[1];
+  const name = /^application\/vnd\.emberkeep\.(list|hash|set|zset|stream)\+json$/.exec(mediaType)?.[1];
   return name === 'zset' ? 'sorted set' : name ?? null;
 }
 
 /** An element of a collection as one line. `moment` formats the deadline of a field. */
 export function elementLine(element, moment) {
+  if ('fields' in element) return `${element.id}  ${element.fields.map(field => elementLine(field, moment)).join(', ')}`;
   const names = ['field', 'member', 'value'].filter(name => name in element || `${name}64` in element);
   const parts = names.map(name => readable({ key: element[name], key64: element[`${name}64`] }));
   const line = [...parts, ...('score' in element ? [element.score] : [])].join(': ');

@@ -4,11 +4,12 @@
 //! list, set    length, element
 //! hash         length, field, length, value, deadline in ms since 1970 or 0
 //! sorted set   length, member, f64 score
+//! stream       length, name, length, value: those of a record in the log
 //! ```
 //!
 //! Lengths and deadlines have 7 bits in each byte, the lowest first; the high bit says that another byte follows.
 
-use emberkeep_storage::{DataType, Editor, Element, Moment, UnixMillis, limits::DEADLINE_MAX};
+use emberkeep_storage::{DataType, Editor, Element, Moment, UnixMillis, limits::DEADLINE_MAX, stream::Record};
 
 /// The size of a part. One transaction takes several times as much, whatever the settings.
 pub(super) const PART_BYTES: usize = 512 << 10;
@@ -67,7 +68,9 @@ impl Elements {
     /// Whether it is still one part with this element. One that is longer than a part has a part for itself.
     pub(crate) fn has_room(&self, element: &Element<'_>) -> bool {
         let bytes = self.bytes.len() + element.name.len() + element.value.len();
-        self.is_empty() || bytes + (self.len + 1) * ELEMENT_OVERHEAD <= PART_BYTES
+        // An empty field of an entry has 2 bytes here, and 24 in JSON.
+        let weight = if self.data_type == DataType::Stream { 4 } else { 1 };
+        self.is_empty() || weight * bytes + (self.len + 1) * ELEMENT_OVERHEAD <= PART_BYTES
     }
 
     /// Returns the elements, and keeps none.
@@ -81,6 +84,7 @@ impl Elements {
         self.put_bytes(element.name);
         match self.data_type {
             DataType::List | DataType::Set => {}
+            DataType::Stream => self.put_bytes(element.value),
             DataType::SortedSet => self.bytes.extend(element.score.to_le_bytes()),
             DataType::Hash => {
                 self.put_bytes(element.value);
@@ -124,6 +128,10 @@ fn read<'a>(data_type: DataType, rest: &mut &'a [u8]) -> Option<Element<'a>> {
     let mut element = Element::new(read_bytes(rest)?);
     match data_type {
         DataType::List | DataType::Set => {}
+        DataType::Stream => {
+            element.value = read_bytes(rest)?;
+            Record::decode(element.name, element.value)?;
+        }
         DataType::SortedSet => element.score = f64::from_le_bytes(rest.split_off(..8)?.try_into().ok()?),
         DataType::Hash => {
             element.value = read_bytes(rest)?;

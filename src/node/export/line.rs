@@ -10,7 +10,7 @@
 //! {"key":"l","type":"list","offset":1,"elements":[{"value64":"_w"}]}
 //! ```
 //!
-//! A name that ends in `64` has base64url without padding, for bytes that are not UTF-8. `database` is the one that a Redis
+//! The elements of a stream are in `stream`. A name that ends in `64` has base64url without padding, for bytes that are not UTF-8. `database` is the one that a Redis
 //! client selects. Fields that do not apply are left out, and so are a `database` and an `offset` of 0.
 
 use std::{
@@ -22,10 +22,10 @@ use emberkeep_storage::{DataType, Element, UnixMillis};
 use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
 
-use super::{Elements, Item, Part, Record};
+use super::{Elements, Item, Part, Record, stream::RecordJson};
 use crate::node::{
     error::{Code, Error, Result},
-    text::{Text, decode64},
+    text::{bytes_of, either},
 };
 
 #[derive(Default, Serialize, Deserialize)]
@@ -83,7 +83,7 @@ struct Object<'a> {
 /// # Errors
 /// The errors of `out`.
 pub fn write_line(out: &mut impl Write, record: &Record<'_>) -> io::Result<()> {
-    let (value, value64) = fields(&record.value);
+    let (value, value64) = either(&record.value);
     let content_type = record.content_type.as_deref().map(Cow::Borrowed);
     let line =
         Line { value, value64, content_type, ..Line::of(record.database, &record.key, record.deadline) };
@@ -93,12 +93,15 @@ pub fn write_line(out: &mut impl Write, record: &Record<'_>) -> io::Result<()> {
 /// The same for a part of a collection.
 pub(crate) fn write_part(out: &mut impl Write, part: &Part) -> io::Result<()> {
     let data_type = part.elements.data_type();
-    let objects: Vec<_> = part.elements.iter().map(|element| Object::of(data_type, element)).collect();
+    let elements = match data_type {
+        DataType::Stream => to_raw_value(&Vec::from_iter(part.elements.iter().map(RecordJson::of))),
+        _ => to_raw_value(&Vec::from_iter(part.elements.iter().map(|element| Object::of(data_type, element)))),
+    };
     let line = Line {
         data_type: Some(data_type.as_str().into()),
         offset: Some(part.offset).filter(|offset| *offset > 0),
         more: part.has_more.then_some(true),
-        elements: Some(to_raw_value(&objects)?),
+        elements: Some(elements?),
         ..Line::of(u16::try_from(part.database).map_err(io::Error::other)?, &part.key, part.deadline)
     };
     Ok(serde_json::to_writer(out, &line)?)
@@ -106,6 +109,9 @@ pub(crate) fn write_part(out: &mut impl Write, part: &Part) -> io::Result<()> {
 
 /// An element as it is in a line.
 pub(crate) fn element_json(data_type: DataType, element: Element<'_>) -> serde_json::Value {
+    if data_type == DataType::Stream {
+        return serde_json::json!(RecordJson::of(element));
+    }
     let mut json = serde_json::json!(Object { score: None, ..Object::of(data_type, element) });
     if data_type == DataType::SortedSet {
         json["score"] = score_json(element.score);
@@ -140,19 +146,19 @@ fn without_place(error: &serde_json::Error) -> String {
 
 impl<'a> Line<'a> {
     fn of(database: u16, key: &'a [u8], deadline: Option<UnixMillis>) -> Line<'a> {
-        let (key, key64) = fields(key);
+        let (key, key64) = either(key);
         let database = Some(database).filter(|database| *database != 0);
         Line { database, key, key64, expires_at: deadline.map(|at| at.0), ..Line::default() }
     }
 
     pub(super) fn into_item(self) -> Result<Item<'a>, String> {
         let (database, deadline) = (self.database.unwrap_or(0), self.expires_at.map(UnixMillis));
-        let key = bytes(self.key, self.key64).ok_or_else(|| needs("an entry", "key"))?;
+        let key = bytes_of(self.key, self.key64).ok_or_else(|| needs("an entry", "key"))?;
         let Some(name) = self.data_type else {
             if self.elements.is_some() || self.offset.is_some() || self.more.is_some() {
                 return Err("an entry with elements, offset or more needs a type".to_owned());
             }
-            let value = bytes(self.value, self.value64).ok_or_else(|| needs("an entry", "value"))?;
+            let value = bytes_of(self.value, self.value64).ok_or_else(|| needs("an entry", "value"))?;
             return Ok(Item::String(Record {
                 database,
                 key,
@@ -162,7 +168,7 @@ impl<'a> Line<'a> {
             }));
         };
         let data_type = DataType::ALL.into_iter().find(|data_type| data_type.as_str() == name);
-        let data_type = data_type.ok_or("a type must be hash, list, set or zset; a string has none")?;
+        let data_type = data_type.ok_or("a type must be hash, list, set, zset or stream; a string has none")?;
         let (Some(json), None) = (self.elements, self.value.or(self.value64).or(self.content_type)) else {
             return Err("a collection needs elements, and has neither value nor content_type".to_owned());
         };
@@ -190,6 +196,12 @@ impl<'de> serde::de::Visitor<'de> for Collect {
     }
 
     fn visit_seq<A: serde::de::SeqAccess<'de>>(mut self, mut seq: A) -> Result<Elements, A::Error> {
+        if self.0.data_type() == DataType::Stream {
+            while let Some(record) = seq.next_element::<RecordJson<'_>>()? {
+                record.add_to(&mut self.0).map_err(serde::de::Error::custom)?;
+            }
+            return Ok(self.0);
+        }
         while let Some(object) = seq.next_element::<Object<'_>>()? {
             object.add_to(&mut self.0).map_err(serde::de::Error::custom)?;
         }
@@ -199,7 +211,7 @@ impl<'de> serde::de::Visitor<'de> for Collect {
 
 impl<'a> Object<'a> {
     fn of(data_type: DataType, element: Element<'a>) -> Object<'a> {
-        let (mut object, name) = (Object::default(), fields(element.name));
+        let (mut object, name) = (Object::default(), either(element.name));
         match data_type {
             DataType::List => (object.value, object.value64) = name,
             DataType::Set => (object.member, object.member64) = name,
@@ -207,9 +219,9 @@ impl<'a> Object<'a> {
                 (object.member, object.member64) = name;
                 object.score = to_raw_value(&score_json(element.score)).ok();
             }
-            DataType::Hash => {
+            DataType::Hash | DataType::Stream => {
                 (object.field, object.field64) = name;
-                (object.value, object.value64) = fields(element.value);
+                (object.value, object.value64) = either(element.value);
                 object.expires_at = element.deadline.map(|at| at.0);
             }
         }
@@ -219,11 +231,11 @@ impl<'a> Object<'a> {
     fn add_to(mut self, elements: &mut Elements) -> Result<(), String> {
         let data_type = elements.data_type();
         let take = |name, plain: &mut Option<_>, encoded: &mut Option<_>| {
-            bytes(plain.take(), encoded.take()).ok_or_else(|| needs("an element", name))
+            bytes_of(plain.take(), encoded.take()).ok_or_else(|| needs("an element", name))
         };
         let name = match data_type {
             DataType::List => take("value", &mut self.value, &mut self.value64)?,
-            DataType::Hash => take("field", &mut self.field, &mut self.field64)?,
+            DataType::Hash | DataType::Stream => take("field", &mut self.field, &mut self.field64)?,
             DataType::Set | DataType::SortedSet => take("member", &mut self.member, &mut self.member64)?,
         };
         let mut element = Element::new(&name);
@@ -255,18 +267,3 @@ fn needs(what: &str, name: &str) -> String {
     format!("{what} needs either {name} or {name}64 (base64url without padding)")
 }
 
-fn fields(bytes: &[u8]) -> (Option<Cow<'_, str>>, Option<Cow<'_, str>>) {
-    match Text::from(bytes) {
-        Text::Plain(text) => (Some(Cow::Borrowed(text)), None),
-        Text::Encoded(text) => (None, Some(Cow::Owned(text))),
-    }
-}
-
-fn bytes<'a>(plain: Option<Cow<'a, str>>, encoded: Option<Cow<'a, str>>) -> Option<Cow<'a, [u8]>> {
-    match (plain, encoded) {
-        (Some(Cow::Borrowed(text)), None) => Some(Cow::Borrowed(text.as_bytes())),
-        (Some(Cow::Owned(text)), None) => Some(Cow::Owned(text.into_bytes())),
-        (None, Some(text)) => decode64(&*text).map(Cow::Owned),
-        _ => None,
-    }
-}

@@ -18,6 +18,7 @@ mod json;
 mod line;
 mod load;
 mod part;
+mod stream;
 
 use std::{
     borrow::Cow,
@@ -27,7 +28,8 @@ use std::{
 };
 
 use emberkeep_storage::{
-    Cursor, Element, Engine, Entry, Key, Moment, UnixMillis,
+    Collection, Cursor, Element, Engine, Entry, Key, Moment, UnixMillis,
+    stream::Record as StreamRecord,
     limits::{KEY_LEN_MAX, VALUE_LEN_MAX},
     vfs::Vfs,
 };
@@ -41,6 +43,7 @@ pub(crate) use self::{
     elements::Elements,
     line::{element_json, read_item, write_part},
     part::{Item, Part, Sequence},
+    stream::RecordJson,
 };
 pub use self::{
     file::NewFile,
@@ -308,7 +311,8 @@ fn items_of(entry: &Entry, moment: Moment, each: &mut Visit<'_>) -> Result<()> {
         return each(Item::String(Record { database, key, value, content_type, deadline }));
     };
     let mut part = Part::first(database.into(), key, deadline, collection.data_type());
-    for element in collection.iter() {
+    let mut header = Vec::new();
+    for element in with_header(collection, &mut header) {
         if !part.elements.has_room(&element) {
             each(Item::Part(part.split_off()))?;
         }
@@ -316,6 +320,15 @@ fn items_of(entry: &Entry, moment: Moment, each: &mut Visit<'_>) -> Result<()> {
     }
     // All fields of a hash may have expired.
     if part.elements.is_empty() { Ok(()) } else { each(Item::Part(part)) }
+}
+
+/// The elements of a collection. The header of a stream gets its true last id, which importers pass to `XSETID`.
+fn with_header<'a>(collection: Collection<'a>, buffer: &'a mut Vec<u8>) -> impl Iterator<Item = Element<'a>> {
+    let header = collection.stream().map(move |stream| StreamRecord::Header(stream.header()).encode(buffer));
+    collection.iter().map(move |element| match header {
+        Some((name, value)) if name == element.name => Element::field(name, value),
+        _ => element,
+    })
 }
 
 /// Creates a directory durably, unless it exists.

@@ -1,16 +1,18 @@
 //! Shows a collection as JSON, one page at a time, to protocols that know only values.
 //!
 //! Lists and sorted sets are paged by rank, so their pages fit together only if they have the same version. Hashes and sets are
-//! paged by name or by its hash: an element that exists from the first page to the last is on at least one of them.
+//! paged by name or by its hash: an element that exists from the first page to the last is on at least one of them. The entries of a
+//! stream are paged by id; its groups are not shown.
 
 use std::{fmt, io};
 
-use emberkeep_storage::{Collection, DataType, Element, Entry, Moment};
+use emberkeep_storage::{Collection, DataType, Element, Entry, Moment, stream::{Stream, StreamId}};
 use serde::{Serialize, Serializer, ser::SerializeMap};
 
 use crate::node::{
     Node,
     error::{Code, Error, Result},
+    export::RecordJson,
     run_for,
     text::{Text, decode64, encode64},
 };
@@ -53,7 +55,7 @@ pub(crate) struct PageCursor(DataType, Place);
 enum Place {
     /// In a list or a sorted set.
     Rank(usize),
-    /// In a small hash or set: at the first name that is not less than this.
+    /// In a small hash or set: at the first name that is not less than this. In a stream: the same for its ids.
     Name(Vec<u8>),
     /// In a large one: the cursor of a scan.
     Scan(u32),
@@ -82,6 +84,10 @@ impl fmt::Display for PageCursor {
             Place::Scan(cursor) => write!(f, "{data_type}.s{cursor}"),
         }
     }
+}
+
+fn length(collection: Collection<'_>) -> usize {
+    collection.stream().map_or_else(|| collection.len(), |stream| stream.len())
 }
 
 fn is_ranked(data_type: DataType) -> bool {
@@ -135,7 +141,7 @@ impl Node {
     /// The number of elements of the collection in an entry; `None` for a string.
     pub(crate) fn length_of(&self, entry: &Entry) -> Option<usize> {
         entry.data_type()?;
-        entry.collection(self.engine.now()).map(Collection::len)
+        entry.collection(self.engine.now()).map(length)
     }
 
     /// Refuses to replace a collection by a page: a client that writes back what it has read would destroy it.
@@ -212,7 +218,7 @@ impl Source {
         let next = chosen.fill(collection, from).map(|place| PageCursor(data_type, place));
         let json = Json {
             r#type: data_type.as_str(),
-            length: collection.len(),
+            length: length(collection),
             version: self.entry.version().to_string(),
             complete: from.is_none() && next.is_none(),
             cursor: next.as_ref().map(PageCursor::to_string),
@@ -237,7 +243,9 @@ struct Chosen<'a> {
 impl<'a> Chosen<'a> {
     /// Takes elements from a place on, and returns the next place. A hash or set that has changed its form begins again.
     fn fill(&mut self, collection: Collection<'a>, from: Option<&Place>) -> Option<Place> {
-        if is_ranked(collection.data_type()) {
+        if let Some(stream) = collection.stream() {
+            self.by_id(collection, &stream, if let Some(Place::Name(id)) = from { id } else { &[] })
+        } else if is_ranked(collection.data_type()) {
             let rank = if let Some(Place::Rank(rank)) = from { *rank } else { 0 };
             collection.range(rank..usize::MAX).find(|element| !self.take(&[*element]))?;
             Some(Place::Rank(rank + self.elements.len()))
@@ -246,6 +254,14 @@ impl<'a> Chosen<'a> {
         } else {
             self.by_scan(collection, if let Some(Place::Scan(cursor)) = from { *cursor } else { 0 })
         }
+    }
+
+    fn by_id(&mut self, collection: Collection<'a>, stream: &Stream<'a>, from: &[u8]) -> Option<Place> {
+        let rank = stream.rank_of(from.try_into().map_or(StreamId::MIN, StreamId::from_bytes));
+        // Short fields grow more in JSON than any escaped byte does.
+        self.bytes = BYTES_MAX / 2;
+        collection.range(rank..stream.len()).find(|element| !self.take(&[*element]))?;
+        Some(Place::Name(stream.id_at(rank + self.elements.len())?.to_bytes().into()))
     }
 
     fn by_name(&mut self, collection: Collection<'a>, from: &[u8]) -> Option<Place> {
@@ -294,6 +310,9 @@ struct Shown<'a> {
 impl Serialize for Shown<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let Element { name, value, score, deadline } = self.element;
+        if self.data_type == DataType::Stream {
+            return RecordJson::of(self.element).serialize(serializer);
+        }
         let mut map = serializer.serialize_map(None)?;
         let mut put_text = |plain: &str, encoded: &str, bytes: &[u8]| match Text::from(bytes) {
             Text::Plain(text) => map.serialize_entry(plain, text),
@@ -302,7 +321,7 @@ impl Serialize for Shown<'_> {
         match self.data_type {
             DataType::List => put_text("value", "value64", name)?,
             DataType::Set => put_text("member", "member64", name)?,
-            DataType::Hash => {
+            DataType::Hash | DataType::Stream => {
                 put_text("field", "field64", name)?;
                 put_text("value", "value64", value)?;
                 if let Some(deadline) = deadline {

@@ -32,7 +32,7 @@ pub const COMMANDS: &[Command] = commands! {
 
 const WRONG: &str = "ERR DUMP payload version or checksum are wrong";
 const BAD: &str = "ERR Bad data format";
-const OTHER_TYPE: &str = "ERR the payload is not a string, a hash, a list, a set or a sorted set";
+const OTHER_TYPE: &str = "ERR the payload is not a string, a hash, a list, a set, a sorted set or a stream";
 const TOO_LARGE: &str =
     "ERR the collection in the payload, or one of its elements, is too large for one command";
 
@@ -75,7 +75,7 @@ fn elements(mut decoder: Decoder, input: &mut &[u8], total_max: usize) -> Result
             return Err(TOO_LARGE);
         }
     }
-    if decoder.skipped_len.is_some() {
+    if decoder.skipped_len().is_some() {
         return Err(TOO_LARGE);
     }
     let mut names = HashSet::new();

@@ -309,7 +309,7 @@ impl Export<'_> {
             {
                 match fetched {
                     Fetched::Collection(spool, expires) => {
-                        self.has_timed_fields |= spool.earliest.is_some();
+                        self.has_timed_fields |= spool.encoder.earliest.is_some();
                         self.count(db, key, output.collection(db, key, spool, expires)?)?;
                     }
                     Fetched::Changed => changed.push(key.to_vec()),

@@ -70,22 +70,22 @@ impl<W: Write> Output<W> {
         &mut self,
         db: u32,
         key: &[u8],
-        spool: Spool,
+        mut spool: Spool,
         expires: Option<u64>,
     ) -> Result<u64, Trouble> {
-        let (data_type, len, earliest, mut bytes) = (spool.data_type(), spool.len, spool.earliest, 0);
+        let (unused, mut bytes) = (Encoder::new(spool.data_type(), Dialect::Redis), 0);
+        let encoder = &mut std::mem::replace(&mut spool.encoder, unused);
         for part in spool.into_parts(db, key, expires) {
             let part = part?;
             bytes += part.elements.content_len();
             match self {
                 Output::Ndjson(out) => write_part(out, &part).and_then(|()| out.write_all(b"\n")),
                 Output::Rdb(writer, dialect) => {
-                    let encoder = Encoder { data_type, len, earliest, dialect: *dialect };
-                    let begun =
-                        if part.offset == 0 { writer.collection(key, &encoder, expires) } else { Ok(()) };
-                    begun.and_then(|()| {
-                        part.elements.iter().try_for_each(|element| writer.element(&encoder, &element))
-                    })
+                    encoder.dialect = *dialect;
+                    let begun = if part.offset == 0 { writer.collection(key, encoder, expires) } else { Ok(()) };
+                    begun
+                        .and_then(|()| part.elements.iter().try_for_each(|element| writer.element(encoder, &element)))
+                        .and_then(|()| if part.has_more { Ok(()) } else { writer.end_collection(encoder) })
                 }
             }
             .map_err(|e| Trouble::Fatal(unwritten(&e)))?;

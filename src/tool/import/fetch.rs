@@ -1,4 +1,4 @@
-//! Reads hashes, lists, sets and sorted sets from a server.
+//! Reads collections from a server.
 //!
 //! `DUMP` returns a collection as it was at one moment. One that is too large for that, or whose encoding is unknown, is read in
 //! pages. A hash, a set and a sorted set then have the guarantee of `SCAN`. The ranks of a list shift with its changes, so it is
@@ -16,6 +16,7 @@ use super::{
     connection::Trouble,
     source::{BATCH_BYTES, Lifetime, Source, batches, bulks, page},
     spool::Spool,
+    stream::{self, Asker},
 };
 use crate::rdb::{collection::Decoder, payload, string::LEN_MAX};
 
@@ -55,7 +56,7 @@ pub enum Fetched {
 }
 
 /// Why reading in pages has ended early.
-enum Stop {
+pub(super) enum Stop {
     Moved,
     Changed,
     /// The server has answered with this error.
@@ -78,6 +79,7 @@ impl Source {
                 DataType::Hash => b"HLEN",
                 DataType::Set => b"SCARD",
                 DataType::SortedSet => b"ZCARD",
+                DataType::Stream => b"XLEN",
             };
             self.connection.stage(&[b"MEMORY", b"USAGE", key]);
             self.connection.stage(&[count, key]);
@@ -146,6 +148,14 @@ impl Source {
             self.ask_about_key(&[b"WATCH", key])?;
         }
         let left = self.ask_about_key(&[lifetime.command().as_bytes(), key])?;
+        if data_type == DataType::Stream {
+            return match stream::fetch(self, key) {
+                Ok(spool) => with_lifetime(spool, &left).ok_or_else(|| self.unexpected(lifetime.command(), &left)),
+                // The key or one of its groups was deleted meanwhile.
+                Err(Stop::Refused(text)) if text.starts_with("NOGROUP") || text == "ERR no such key" => Err(Stop::Changed),
+                Err(stop) => Err(stop),
+            };
+        }
         let (mut spool, mut seen) = (Spool::new(data_type), Seen::default());
         let (mut cursor, mut count) = (0, 16);
         loop {
@@ -199,6 +209,7 @@ impl Source {
             DataType::Hash => "HSCAN",
             DataType::Set => "SSCAN",
             DataType::SortedSet => "ZSCAN",
+            DataType::Stream => unreachable!("a stream has pages of its own"),
         };
         let reply =
             self.ask_about_key(&[command.as_bytes(), key, from.as_bytes(), b"COUNT", wanted.as_bytes()])?;
@@ -261,6 +272,18 @@ impl Source {
     }
 }
 
+impl Asker for Source {
+    type Stop = Stop;
+
+    fn ask(&mut self, words: &[&[u8]]) -> Result<Reply, Stop> {
+        self.ask_about_key(words)
+    }
+
+    fn unexpected(&self, command: &str, reply: &Reply) -> Stop {
+        self.connection.unexpected(command, reply).into()
+    }
+}
+
 /// The hashes of names, because a scan may return an element twice.
 #[derive(Default)]
 struct Seen {
@@ -293,13 +316,13 @@ fn of_dump(reply: &Reply) -> Result<Option<Fetched>, Trouble> {
             Err(_) => return Ok(None),
         }
     }
-    Ok(with_lifetime(spool, left).filter(|_| input.is_empty() && decoder.skipped_len.is_none()))
+    Ok(with_lifetime(spool, left).filter(|_| input.is_empty() && decoder.skipped_len().is_none()))
 }
 
 fn with_lifetime(spool: Spool, lifetime: &Reply) -> Option<Fetched> {
     match *lifetime {
         Reply::Int(0 | -2) => Some(Fetched::Gone),
-        Reply::Int(_) if spool.len == 0 => Some(Fetched::Gone),
+        Reply::Int(_) if spool.encoder.len == 0 => Some(Fetched::Gone),
         Reply::Int(-1) => Some(Fetched::Collection(spool, None)),
         Reply::Int(ms @ 1..) => Some(Fetched::Collection(spool, Some(ms.unsigned_abs()))),
         _ => None,

@@ -27,7 +27,7 @@
 //! The target must be emberkeep: any other server is refused before the first write. Keys that the target
 //! evicts during the import are counted, and make it incomplete.
 //!
-//! Not copied: streams, arrays and the types of modules. They are counted.
+//! Not copied: arrays and the types of modules. They are counted.
 
 #![expect(
     clippy::disallowed_methods,
@@ -46,6 +46,7 @@ pub(super) mod source;
 pub(super) mod spool;
 mod state;
 mod storing;
+mod stream;
 mod target;
 pub(super) mod tour;
 mod upload;

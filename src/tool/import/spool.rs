@@ -6,7 +6,7 @@ use emberkeep_storage::{DataType, Element, UnixMillis};
 use tempfile::SpooledTempFile;
 
 use super::{connection::Trouble, source::BATCH_BYTES};
-use crate::node::export::{Elements, Part};
+use crate::{node::export::{Elements, Part}, rdb::collection::{Dialect, Encoder}};
 
 /// The elements of one collection, in parts.
 #[derive(Debug)]
@@ -15,16 +15,14 @@ pub struct Spool {
     file: SpooledTempFile,
     parts: u64,
     last: Elements,
-    /// The number of elements.
-    pub len: u64,
-    /// The earliest deadline of a field.
-    pub earliest: Option<UnixMillis>,
+    /// It has counted the elements.
+    pub encoder: Encoder,
 }
 
 impl Spool {
     pub fn new(data_type: DataType) -> Spool {
         let file = SpooledTempFile::new(BATCH_BYTES as usize);
-        Spool { file, parts: 0, last: Elements::new(data_type), len: 0, earliest: None }
+        Spool { file, parts: 0, last: Elements::new(data_type), encoder: Encoder::new(data_type, Dialect::Redis) }
     }
 
     pub fn data_type(&self) -> DataType {
@@ -39,8 +37,7 @@ impl Spool {
             self.parts += 1;
         }
         self.last.push(element);
-        self.len += 1;
-        self.earliest = self.earliest.into_iter().chain(element.deadline).min();
+        self.encoder.count(element);
         Ok(())
     }
 

@@ -4,7 +4,7 @@
 //! own, even without a state file, and replaces it. A target with `--max-age` shortens that deadline, so the state also *claims*
 //! the key before its first part: a claimed key with any deadline is unfinished.
 //!
-//! A part can be repeated: the length of a list then shows whether it is there.
+//! A part can be repeated: the length of a list or a stream then shows whether it is there.
 
 use std::{borrow::Cow, thread, time::Instant};
 
@@ -13,6 +13,7 @@ use emberkeep_storage::{DataType, Element};
 
 use super::{
     connection::{Connection, Trouble},
+    stream,
     target::{Node, REDIRECTED_MAX, REDIRECTED_PAUSE, Stored, Target},
 };
 use crate::node::export::Part;
@@ -46,7 +47,7 @@ struct Found {
     exists: bool,
     expires: bool,
     is_marked: bool,
-    list_len: u64,
+    len: u64,
 }
 
 impl Target {
@@ -60,20 +61,26 @@ impl Target {
         mut claim: impl FnMut() -> Result<(), Trouble>,
     ) -> Result<Stored, Trouble> {
         let Upload { part, is_first, mut is_claimed, mut is_repeated, overwrite, .. } = *upload;
-        let is_list = part.elements.data_type() == DataType::List;
-        self.watching(part.database, &part.key, |node, found| {
+        // The elements that make the key longer, and the command that counts them.
+        let (appended, count): (_, &[u8]) = match part.elements.data_type() {
+            DataType::List => (part.elements.len() as u64, b"LLEN"),
+            DataType::Stream => (stream::entries(&upload.elements), b"XLEN"),
+            _ => (0, b"LLEN"),
+        };
+        let appends = appended > 0;
+        self.watching(part.database, (&part.key, count), |node, found| {
             if found.exists && !found.is_unfinished(is_claimed) && !(is_first && overwrite) {
                 return Ok(Ok(Stored::AlreadyThere));
             }
             if is_first {
                 claim()?;
-            } else if is_list
+            } else if appends
                 && is_repeated
-                && found.list_len.checked_sub(part.offset) == Some(part.elements.len() as u64)
+                && found.len.checked_sub(part.offset) == Some(appended)
             {
                 // Only the reply was lost.
                 return Ok(Ok(Stored::Copied));
-            } else if !found.exists || is_list && found.list_len != part.offset {
+            } else if !found.exists || appends && found.len != part.offset {
                 return Ok(Ok(Stored::Refused(CHANGED.to_owned())));
             }
             let tried = node.transact(|connection| upload.stage(connection))?;
@@ -89,7 +96,7 @@ impl Target {
     /// # Errors
     /// `Lost` or `Fatal`.
     pub fn discard(&mut self, db: u32, key: &[u8]) -> Result<(), Trouble> {
-        let stored = self.watching(db, key, |node, found| match found.is_unfinished(true) {
+        let stored = self.watching(db, (key, b"LLEN"), |node, found| match found.is_unfinished(true) {
             true => node.transact(|connection| connection.stage(&[b"DEL", key])),
             false => Ok(Ok(Stored::AlreadyThere)),
         })?;
@@ -104,7 +111,7 @@ impl Target {
     fn watching(
         &mut self,
         db: u32,
-        key: &[u8],
+        (key, count): (&[u8], &[u8]),
         mut work: impl FnMut(&mut Node, Found) -> Tried,
     ) -> Result<Stored, Trouble> {
         let begun = Instant::now();
@@ -116,7 +123,7 @@ impl Target {
                     node.select(db)?;
                     node.connection.stage(&[b"WATCH", key]);
                     node.connection.stage(&[b"PEXPIRETIME", key]);
-                    node.connection.stage(&[b"LLEN", key]);
+                    node.connection.stage(&[count, key]);
                     let tried = match &node.connection.send()?[..] {
                         [Reply::Simple(_), Reply::Int(end), len] if !is_passing(len) => {
                             work(node, Found::of(*end, len))?
@@ -149,7 +156,7 @@ impl Found {
             exists: end != -2,
             expires: end >= 0,
             is_marked: end.unsigned_abs().abs_diff(UNFINISHED) <= DRIFT_MAX,
-            list_len: if let Reply::Int(len) = len { len.unsigned_abs() } else { 0 },
+            len: if let Reply::Int(len) = len { len.unsigned_abs() } else { 0 },
         }
     }
 }
@@ -195,7 +202,20 @@ impl Upload<'_> {
         if self.is_first {
             connection.stage(&[b"DEL", key]);
         }
+        match data_type {
+            DataType::Stream => stream::stage(connection, key, self.part.offset, &self.elements),
+            _ => self.stage_elements(connection),
+        }
+        match if self.part.has_more { Some(UNFINISHED) } else { self.part.deadline.map(|at| at.0) } {
+            Some(at) => connection.stage(&[b"PEXPIREAT", key, at.to_string().as_bytes()]),
+            None => connection.stage(&[b"PERSIST", key]),
+        }
+    }
+
+    fn stage_elements(&self, connection: &mut Connection) {
+        let (key, data_type) = (&self.part.key[..], self.part.elements.data_type());
         let command: &[u8] = match data_type {
+            DataType::Stream => unreachable!("a stream has commands of its own"),
             DataType::List => b"RPUSH",
             DataType::Hash => b"HSET",
             DataType::Set => b"SADD",
@@ -204,7 +224,7 @@ impl Upload<'_> {
         let mut words = vec![Cow::Borrowed(command), key.into()];
         for element in &self.elements {
             match data_type {
-                DataType::List | DataType::Set => words.push(element.name.into()),
+                DataType::List | DataType::Set | DataType::Stream => words.push(element.name.into()),
                 DataType::Hash => words.extend([element.name.into(), element.value.into()]),
                 DataType::SortedSet => {
                     words.extend([format!("{:?}", element.score).into_bytes().into(), element.name.into()]);
@@ -220,10 +240,6 @@ impl Upload<'_> {
             let mut words = vec![&b"HPEXPIREAT"[..], key, at.as_bytes(), b"FIELDS", count.as_bytes()];
             words.extend(fields.iter().map(|field| field.name));
             connection.stage(&words);
-        }
-        match if self.part.has_more { Some(UNFINISHED) } else { self.part.deadline.map(|at| at.0) } {
-            Some(at) => connection.stage(&[b"PEXPIREAT", key, at.to_string().as_bytes()]),
-            None => connection.stage(&[b"PERSIST", key]),
         }
     }
 }

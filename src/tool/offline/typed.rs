@@ -65,6 +65,7 @@ fn element_text(data_type: DataType, element: &Element<'_>) -> String {
     let deadline = element.deadline.map(|at| format!("@{}", date::time(at))).unwrap_or_default();
     match data_type {
         DataType::List | DataType::Set => format!("\"{name}\""),
+        DataType::Stream => text::shown(element_json(data_type, *element).to_string().as_bytes()),
         DataType::SortedSet => format!("\"{name}\"={}", element.score),
         DataType::Hash => format!("\"{name}\"=\"{}\"{deadline}", text::shown(element.value)),
     }
