@@ -115,7 +115,10 @@ pub use crate::{
         payload::{Limit, Reason},
     },
     halt::Halted,
-    index::share::{Share, ShareOf},
+    index::{
+        observer::{Effect, Observed, Observer},
+        share::{Share, ShareOf},
+    },
     lsn::Lsn,
     manifest::holds_data,
     settings::{Codec, Eviction, Fsync, Level, Scope, Settings},

@@ -19,6 +19,7 @@ use crate::{
     },
     error::{Error, ErrorKind, Result},
     halt::Halted,
+    index::observer::Observer,
     lsn::Lsn,
     settings::{Eviction, Fsync, Level, Scope, Settings},
     sync::{Ordering, thread},
@@ -404,6 +405,11 @@ impl Engine {
     /// Sets the listener for entries that expire or are evicted. `None`, the default, removes it.
     pub fn on_removal(&self, listener: Option<OnRemoval>) {
         self.core.removals.set(listener);
+    }
+
+    /// Sets the listener for all changes. `None`, the default, removes it. Locks each stripe for a moment.
+    pub fn observe(&self, observer: Option<&Observer>) {
+        self.core.index.observe(observer);
     }
 
     /// Statistics of the engine. Each number is read separately.

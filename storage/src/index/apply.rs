@@ -15,13 +15,14 @@ use crate::{
     clock::UnixMillis,
     evict::policy::Policy,
     format::{
-        collection::{Items, Packed, Tag},
+        collection::{Edit, Items, Packed, Step, Tag},
         frame::Kind,
         op::{Key, Op, Put},
         payload::op_kind,
     },
     index::{
         blob::Blob,
+        observer::{Effect, Observed},
         slab::Slot,
         stripe::{Lookup, Stripe},
     },
@@ -92,7 +93,39 @@ impl Stripe {
         change: Change,
         keeps_tombstones: bool,
     ) -> Option<Blob> {
+        self.tell_observer(lookup, lsn, &change, true);
         self.tracked(|stripe| stripe.apply_one(lookup, lsn, change, keeps_tombstones))
+    }
+
+    /// Reports a change that is about to be applied. `is_live`: it is not replayed.
+    #[inline]
+    pub(super) fn tell_observer(&self, lookup: Lookup, lsn: Lsn, change: &Change, is_live: bool) {
+        let Some(observer) = &self.observer else { return };
+        let old = if let Lookup::Found(slot) = lookup { Some(&self.slab[slot]) } else { None };
+        let (named, effect) = match change {
+            Change::Put(blob, deadline) => {
+                let is_new = !old.is_some_and(|old| old.is_live());
+                (
+                    Some(blob),
+                    Effect::Put { is_new, is_string: blob.type_tag() == 0, expires: deadline.is_some() },
+                )
+            }
+            Change::Edit(edit, _) => {
+                let first = Step::all(Edit::of(edit.data_type(), edit.value()).steps).next();
+                (Some(edit), Effect::Edit { removes: matches!(first, Some(Step::Remove(_))) })
+            }
+            Change::Touch(deadline) => (None, Effect::Touch { expires: deadline.is_some() }),
+            Change::Remove { .. } => (None, Effect::Remove(self.removing)),
+        };
+        if let Some(key) = named.or(old.map(|old| old.blob())).map(Blob::key) {
+            observer.0(Observed { key: Some(key), effect, lsn, is_own: is_live && self.serves(key) });
+        }
+    }
+
+    fn tell_flush(&self, key: Option<Key<'_>>, lsn: Lsn) {
+        self.observer
+            .iter()
+            .for_each(|observer| observer.0(Observed { key, effect: Effect::Flush, lsn, is_own: false }));
     }
 
     /// The same within [`tracked`](Stripe::tracked), for many changes.
@@ -168,6 +201,7 @@ impl Stripe {
             for slot in 0..stripe.slab.end() as Slot {
                 let entry = &stripe.slab[slot];
                 if !entry.is_free() && entry.lsn < before && is_chosen(entry.blob()) {
+                    stripe.tell_flush(Some(entry.blob().key()), before);
                     stripe.tell_removal(slot);
                     stripe.remove(slot, false);
                 }
@@ -183,6 +217,8 @@ impl Stripe {
         self.tracked(|stripe| {
             let mut ended = std::mem::replace(stripe, empty);
             ended.watchers.flushed();
+            ended.tell_flush(None, lsn);
+            stripe.observer = ended.observer.take();
             stripe.watchers = std::mem::take(&mut ended.watchers);
             (stripe.scope, stripe.spares_collections) = (ended.scope, ended.spares_collections);
             stripe.mismatch = ended.mismatch;

@@ -14,6 +14,7 @@ pub(crate) mod apply;
 pub(crate) mod blob;
 pub(crate) mod budget;
 mod hash;
+pub(crate) mod observer;
 pub(crate) mod parts;
 #[cfg(test)]
 pub(crate) mod planted;
@@ -175,6 +176,13 @@ impl Index {
     pub(crate) fn set_loading(&self, is_loading: bool) {
         for stripe in 0..self.stripes.len() {
             self.lock(stripe).is_loading = is_loading;
+        }
+    }
+
+    /// Replaces the observer of all stripes.
+    pub(crate) fn observe(&self, observer: Option<&observer::Observer>) {
+        for stripe in 0..self.stripes.len() {
+            self.lock(stripe).observer = observer.cloned().map(observer::Observing);
         }
     }
 

@@ -296,7 +296,10 @@ impl Stripe {
             }
             // A later frame removes the key, and the snapshot already knew that.
             (Lookup::Missing { .. }, _, Change::Touch(_) | Change::Edit(..) | Change::Remove { .. }) => {}
-            _ => drop(self.apply_one(lookup, lsn, change, false)),
+            _ => {
+                self.tell_observer(lookup, lsn, &change, false);
+                drop(self.apply_one(lookup, lsn, change, false));
+            }
         }
         None
     }

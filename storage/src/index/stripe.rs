@@ -25,6 +25,8 @@ use crate::{
     clock::UnixMillis,
     evict::{AnyPolicy, policy::Policy},
     format::op::Key,
+    format::payload::Reason,
+    index::observer::Observing,
     index::{
         blob::Blob,
         budget::{Budget, Usage},
@@ -59,6 +61,9 @@ pub(crate) struct Stripe {
     /// Each hash whose fields have deadlines, by the earliest of them.
     field_timers: BTreeSet<(UnixMillis, Slot)>,
     pub(crate) watchers: Watchers,
+    pub(super) observer: Option<Observing>,
+    /// Why entries are being removed, for the observer.
+    pub(crate) removing: Option<Reason>,
     /// The first frame with an edit that did not fit its entry.
     pub(super) mismatch: Option<Lsn>,
     /// Tombstones in the order of their LSNs. One whose slot has changed since is skipped.
@@ -138,6 +143,8 @@ impl Stripe {
             wheel: Wheel::new(),
             field_timers: BTreeSet::new(),
             watchers: Watchers::default(),
+            observer: None,
+            removing: None,
             mismatch: None,
             tombstones: VecDeque::new(),
             used: Usage::default(),

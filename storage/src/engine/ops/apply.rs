@@ -127,7 +127,10 @@ impl Core {
         if !evicted {
             self.counters.expired.fetch_add(slots.len() as u64, Ordering::Relaxed);
         }
+        stripe.removing = Some(reason);
         let remove = |&slot| self.apply(stripe, Lookup::Found(slot), lsn, Change::Remove { evicted });
-        (lsn, slots.iter().filter_map(remove).collect())
+        let values = slots.iter().filter_map(remove).collect();
+        stripe.removing = None;
+        (lsn, values)
     }
 }
