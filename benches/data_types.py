@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Hashes, lists, sets, sorted sets and a script beside Valkey: throughput, memory, and pauses.
+"""Collections and a script beside Valkey: throughput, memory, and pauses.
 
     benches/data_types.py EMBERKEEP VALKEY_DIR [speed] [memory] [pauses] [script] [strings=OTHER_EMBERKEEP]
 
@@ -37,6 +37,7 @@ LOADS: list[Command] = [
     ("ZADD", "zset", "__rand_int__", "member:__rand_int__"),
     ("ZSCORE", "zset", "member:__rand_int__"),
     ("ZRANK", "zset", "member:__rand_int__"),
+    ("XADD", "stream", "*", "field", "value:__rand_int__"),
 ]
 STRING_LOADS: list[Command] = [("SET", "key:__rand_int__", "x" * 100), ("GET", "key:__rand_int__")]
 # A rate limiter with a fixed window.
