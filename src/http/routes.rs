@@ -106,6 +106,7 @@ routes! {
     DELETE "/cluster/sets/{number}", Arrange Cluster Admin Problem Request cluster::forget, [] [] [200 Report], "Removes a replica set that has lost all its disks. The entries that only it had are lost. Refused while the set answers." "";
     POST "/cluster/upgrade", Arrange Here Admin Problem Export cluster::upgrade, [] [] [200 Report], "Upgrades the data of all replica sets, or of a single node, to format version 2, which collections need. Release 84258ad cannot read it. A set with a member that runs that release or does not answer is not upgraded, and the error names it." "";
     GET "/v1/cluster/link", Peer Here Admin Problem Request links::cluster_link, [] [] [], "A connection for requests between replica sets." "";
+    GET "/v1/messages", Peer Here Admin Problem Request links::messages, [] [] [], "The messages of publish and subscribe, for the other nodes." "";
     GET "/v1/set/hello", Peer Here Admin Problem Request links::hello, [] [] [], "Describes this node to nodes that want to form a replica set with it." "";
     GET "/v1/set/link", Peer Here Admin Problem Request links::set_link, [] [] [], "A connection for requests between the members of a replica set." "";
 }

@@ -25,6 +25,7 @@ pub mod group_commit;
 mod health;
 mod last_backup;
 pub mod live;
+pub(crate) mod messages;
 mod policy;
 pub mod replication;
 pub mod role;
@@ -58,7 +59,7 @@ use emberkeep_storage::{
     clock::Clock, vfs::Vfs,
 };
 
-pub(crate) use emberkeep_storage::allocator::trim as trim_allocator;
+pub(crate) use emberkeep_storage::{Effect, Observed, Observer, allocator::trim as trim_allocator};
 
 pub(crate) use self::policy::Policy;
 use self::{
@@ -119,6 +120,7 @@ pub struct Node {
     set_settings: set_settings::SetSettings,
     gate: upgrade::Gate,
     functions: functions::Known,
+    pub(crate) messages: messages::Messages,
 }
 
 /// How a data directory is opened.
@@ -217,6 +219,7 @@ impl Node {
             set_settings,
             gate: upgrade::Gate::default(),
             functions: functions::Known::default(),
+            messages: messages::Messages::default(),
         };
         match opening {
             Opening::Replica(primary, _) => {
@@ -316,6 +319,11 @@ impl Node {
     /// [`Engine::on_removal`](emberkeep_storage::Engine::on_removal).
     pub fn on_removal(&self, listener: Option<OnRemoval>) {
         self.engine.on_removal(listener);
+    }
+
+    /// Sets the listener for all changes; see [`Engine::observe`].
+    pub(crate) fn observe(&self, observer: Option<&Observer>) {
+        self.engine.observe(observer);
     }
 
     /// Counters of the engine.

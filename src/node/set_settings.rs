@@ -134,10 +134,13 @@ impl Stored {
                 *stored = Some(Chosen { value, flag });
             }
         }
+        let has_flag = flags.notifications.is_some();
         choose(&mut self.max_bytes, change.max_bytes, flags.max_bytes);
         choose(&mut self.eviction, change.eviction, flags.eviction);
-        self.notifications =
-            change.notifications.or(self.notifications.take()).filter(|letters| !letters.is_empty());
+        self.notifications = change
+            .notifications
+            .or(self.notifications.take())
+            .filter(|letters| has_flag || !letters.is_empty());
     }
 }
 
@@ -199,6 +202,7 @@ impl Node {
         let mut applied = lock(&self.set_settings.applied);
         let set = self.set_settings.set.get().and_then(Weak::upgrade);
         let flags = set.map_or_else(|| self.flags(), |set| set.common_flags());
+        let flags = Values { notifications: self.flags().notifications, ..flags };
         let wanted = self.held_settings().clone().or(self.stored_settings().values()).or(flags);
         let before = std::mem::replace(&mut *applied, wanted.clone());
         if wanted.notifications != before.notifications {
@@ -219,6 +223,12 @@ impl Node {
     /// The letters of `notify-keyspace-events`, now and after each change.
     pub(crate) fn notifications(&self) -> watch::Receiver<String> {
         self.set_settings.notifications.subscribe()
+    }
+
+    /// Sets the letters of the flag, which apply unless the replica set has stored others.
+    pub(crate) fn start_notifications(&self, letters: &str) {
+        self.change_flags(Values { notifications: Some(letters.to_owned()), ..Values::default() });
+        self.set_notifications(letters.to_owned());
     }
 
     pub(super) fn set_notifications(&self, letters: String) {

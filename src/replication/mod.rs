@@ -17,6 +17,7 @@
 pub mod failover;
 pub mod follower;
 pub mod link;
+pub(crate) mod messages;
 pub mod peer;
 pub mod record;
 #[cfg(test)]

@@ -21,6 +21,7 @@ use crate::{
         error::{Code, Error},
     },
     replica_set::message::PROTOCOL,
+    replication::messages,
 };
 
 pub(crate) async fn set_link(State(app): Shared, mut request: Request) -> Result<Response> {
@@ -77,6 +78,19 @@ pub(crate) async fn cluster_link(State(app): Shared, mut request: Request) -> Re
     let host = remote_host(&request);
     upgrade::check(&request, cluster::PROTOCOL)?;
     Ok(upgrade::switch(&mut request, cluster::PROTOCOL, move |io| cluster.serve(host, move || take_over(io))))
+}
+
+/// A connection for the messages of publish and subscribe.
+pub(crate) async fn messages(State(app): Shared, mut request: Request) -> Result<Response> {
+    let query = Query::parse(request.uri().query(), &["reader", "of", "after"])?;
+    refuse_api_key(&request, "nodes that exchange messages")?;
+    let wanted =
+        messages::Wanted::parse(&app.node, query.text("reader")?, query.text("of")?, query.text("after")?)?;
+    upgrade::check(&request, messages::PROTOCOL)?;
+    let node = app.node.clone();
+    Ok(upgrade::switch(&mut request, messages::PROTOCOL, move |io| {
+        tokio::spawn(async move { messages::serve(node, take_over(io)?, wanted).await });
+    }))
 }
 
 /// An admin's key is enough to read the log, but not for a link: it votes and writes, and would outlive the revocation of the key.
