@@ -1,4 +1,4 @@
-//! The flags for scripts, and for replies that clients of the Redis port do not read.
+//! The flags for scripts, notifications, redelivery, and replies that clients of the Redis port do not read.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use clap::{Args as ClapArgs, ValueEnum};
 use crate::{
     config::units,
     node::error::{Error, Result},
-    resp::Options,
+    resp::{Options, are_letters},
 };
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -32,6 +32,13 @@ pub(super) struct RedisFlags {
     /// disconnected [default: 512MiB]
     #[arg(long, value_name = "SIZE", value_parser = parse_size)]
     max_unread: Option<usize>,
+    /// The keyspace notifications to publish, in the letters of Redis, such as Ex [default: none]
+    #[arg(long, value_name = "LETTERS", value_parser = parse_letters)]
+    notify_keyspace_events: Option<String>,
+    /// Push an element back to a list whose key has this prefix, if the reply to its pop may be lost. It can then be delivered twice.
+    /// Repeat the flag, or separate prefixes with commas
+    #[arg(long, value_name = "PREFIX", value_delimiter = ',')]
+    redeliver: Vec<String>,
 }
 
 impl RedisFlags {
@@ -42,6 +49,8 @@ impl RedisFlags {
             script_time: self.script_time.unwrap_or(usual.script_time),
             script_memory: self.script_memory.unwrap_or(usual.script_memory),
             unread_max: self.max_unread.unwrap_or(usual.unread_max),
+            notifications: self.notify_keyspace_events.clone(),
+            redeliver: self.redeliver.clone(),
         }
     }
 }
@@ -55,4 +64,9 @@ fn parse_size(text: &str) -> Result<usize> {
     let size =
         usize::try_from(units::parse_bytes(text)?).ok().filter(|size| (1 << 20..=1 << 40).contains(size));
     size.ok_or_else(|| Error::invalid(format!("this limit is from 1MiB to 1TiB, got={text:?}")))
+}
+
+fn parse_letters(text: &str) -> Result<String> {
+    let wrong = || Error::invalid(format!("the letters of notifications are KEg$lshzxetdmnA, got={text:?}"));
+    are_letters(text).then(|| text.to_owned()).ok_or_else(wrong)
 }

@@ -4,7 +4,10 @@ use clap::Arg;
 
 const SECTIONS: [(&str, &str); 8] = [
     ("Settings file", "config"),
-    ("Network", "port resp-port resp-threads bind cors-origin allow-host idle-timeout max-unread"),
+    (
+        "Network",
+        "port resp-port resp-threads bind cors-origin allow-host idle-timeout max-unread notify-keyspace-events redeliver",
+    ),
     (
         "Memory and TTL",
         "max-memory max-items eviction default-ttl max-age compress compress-level compress-threshold",

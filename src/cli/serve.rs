@@ -42,7 +42,7 @@ use crate::{
     },
     observe::{self, startup},
     replica_set::driver::{Driver, Options, Start},
-    replication::link,
+    replication::{link, messages},
     resp,
 };
 
@@ -129,11 +129,13 @@ pub(super) fn run(
     let node = Arc::new(node);
     runtime.spawn(pressure::watch(node.clone()));
     runtime.spawn(sample_traffic(node.clone()));
-    runtime.spawn(reload::on_hangup(hangups, node.clone(), (read, more), reread));
+    runtime.spawn(reload::on_hangup(hangups, node.clone(), (read, more.clone()), reread));
     node.set_names(names);
+    more.resp.notifications.iter().for_each(|letters| node.start_notifications(letters));
     settings.peers.node_id.iter().for_each(|name| node.set_name(name));
     if is_attached {
         link::start(node.clone(), key.clone()).map_err(no_threads)?;
+        messages::start(node.clone(), key.clone()).map_err(no_threads)?;
     }
     let options = Options {
         timing: more.timing,

@@ -284,7 +284,7 @@ pub(super) struct LimitFlags {
 }
 
 /// The settings that [`ServerSettings`] lacks: programs of earlier releases name all its fields.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct MoreSettings {
     pub timing: Timing,
     pub sentinel_port: Option<u16>,

@@ -41,6 +41,7 @@ pub struct About {
     pub last_used: Duration,
     pub channels: usize,
     pub patterns: usize,
+    pub shards: usize,
     /// Commands queued by `MULTI`.
     pub queued: Option<usize>,
     pub watched: usize,
@@ -75,7 +76,7 @@ impl About {
 
     /// Whether it has subscribed to anything.
     pub fn listens(&self) -> bool {
-        self.channels + self.patterns > 0
+        self.channels + self.patterns + self.shards > 0
     }
 }
 

@@ -36,6 +36,8 @@ pub enum Fail {
     NoRoom(usize),
     /// The key is moving to another replica set: the command is retried when it has arrived.
     Moving,
+    /// The first subscription of this node waits for the connections to the other nodes.
+    Connecting,
     /// `CLIENT PAUSE` holds the command back.
     Paused,
 }
@@ -82,6 +84,7 @@ impl Fail {
             Fail::NoRoom(_)
                 | Fail::Moving
                 | Fail::Paused
+                | Fail::Connecting
                 | Fail::NeedsUpgrade
                 | Fail::Blocked(_)
                 | Fail::Behind
@@ -116,6 +119,7 @@ impl fmt::Display for Fail {
             Fail::NeedsUpgrade => f.write_str("ERR the data set needs format version 2 for this write"),
             Fail::Blocked(_) | Fail::Behind => f.write_str("ERR the keys have no elements"),
             Fail::NoRoom(_) => f.write_str("ERR there is no room for this write, try again"),
+            Fail::Connecting => f.write_str("TRYAGAIN this node is connecting to the other nodes"),
             Fail::Paused => f.write_str("TRYAGAIN the clients of this server are paused"),
             Fail::Moving => f.write_str("TRYAGAIN the key is moving to another replica set"),
         }

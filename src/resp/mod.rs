@@ -27,6 +27,7 @@ pub mod glob;
 mod lua;
 mod options;
 mod pause;
+mod redelivery;
 mod scripts;
 mod sentinel_port;
 mod session;
@@ -40,6 +41,7 @@ pub use self::{
 };
 pub(crate) use self::{
     conn::{serve_sentinel, serve_with},
+    events::notifications::are_letters,
     options::Options,
 };
 pub use crate::compat::resp::*;

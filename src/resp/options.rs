@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Options {
     pub runs_scripts: bool,
     /// The limits of one run of a script.
@@ -11,6 +11,10 @@ pub(crate) struct Options {
     pub script_memory: usize,
     /// Bytes that all clients which do not read may hold together.
     pub unread_max: usize,
+    /// The letters of `notify-keyspace-events` at startup.
+    pub notifications: Option<String>,
+    /// The prefixes of the lists whose elements are pushed back if a reply is lost.
+    pub redeliver: Vec<String>,
 }
 
 impl Default for Options {
@@ -20,6 +24,8 @@ impl Default for Options {
             script_time: Duration::from_secs(5),
             script_memory: 256 << 20,
             unread_max: 512 << 20,
+            notifications: None,
+            redeliver: Vec::new(),
         }
     }
 }

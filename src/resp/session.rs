@@ -4,7 +4,11 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use super::{
     client::{About, Blocking, Client},
-    events::hub::{Inbox, Kind, Mailbox},
+    events::{
+        hub::{Inbox, Kind, Mailbox},
+        tracking::Mode,
+    },
+    redelivery::Ticket,
     shared::Shared,
     wire::{reply::Proto, request::OwnedArgs},
 };
@@ -34,6 +38,12 @@ pub struct Session {
     pub overtakes: bool,
     pub channels: BTreeSet<Vec<u8>>,
     pub patterns: BTreeSet<Vec<u8>>,
+    pub shards: BTreeSet<Vec<u8>>,
+    pub tracked: Option<Box<Tracked>>,
+    /// Elements that it has popped, and may not have got yet.
+    pub tickets: Vec<Ticket>,
+    /// What it has announced with `REPLCONF`, and whether it has sent `SYNC`.
+    pub dump: Dump,
     pub monitors: bool,
     /// `CLIENT NO-TOUCH`: its reads do not count for eviction.
     pub no_touch: bool,
@@ -54,6 +64,26 @@ pub struct Session {
     pub is_followed: bool,
     mailbox: Option<Mailbox>,
     pub inbox: Option<Inbox>,
+}
+
+/// Client-side caching.
+#[derive(Debug)]
+pub struct Tracked {
+    pub mode: Mode,
+    /// `CLIENT CACHING` applies to the current command.
+    pub is_exception: bool,
+    /// The current command is `CLIENT CACHING`.
+    pub is_announced: bool,
+}
+
+/// The steps by which `redis-cli --rdb` asks for a dump file.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Dump {
+    /// It reads a file whose length is not known in advance.
+    pub reads_mark: bool,
+    /// It wants no replication afterwards.
+    pub is_only: bool,
+    pub is_due: bool,
 }
 
 /// Whether replies are sent.
@@ -119,6 +149,10 @@ impl Session {
             overtakes: false,
             channels: BTreeSet::new(),
             patterns: BTreeSet::new(),
+            shards: BTreeSet::new(),
+            tracked: None,
+            tickets: Vec::new(),
+            dump: Dump::default(),
             monitors: false,
             no_touch: false,
             reads_replica: false,
@@ -164,7 +198,7 @@ impl Session {
     }
 
     pub fn subscriptions(&self) -> usize {
-        self.channels.len() + self.patterns.len()
+        self.channels.len() + self.patterns.len() + self.shards.len()
     }
 
     pub fn mailbox(&mut self, shared: &Shared) -> Mailbox {
@@ -180,6 +214,7 @@ impl Session {
         match kind {
             Kind::Channel => &mut self.channels,
             Kind::Pattern => &mut self.patterns,
+            Kind::Shard => &mut self.shards,
         }
     }
 
@@ -188,12 +223,25 @@ impl Session {
         self.leave(shared);
         let client = self.client.clone();
         *client.about() = About::default();
-        *self = Session { timed_until: self.timed_until, tally: self.tally, ..Session::new(client) };
+        *self = Session {
+            tickets: std::mem::take(&mut self.tickets),
+            timed_until: self.timed_until,
+            tally: self.tally,
+            ..Session::new(client)
+        };
     }
 
-    /// Ends its subscriptions.
+    pub fn end_tracking(&mut self, shared: &Shared) {
+        if self.tracked.take().is_some() {
+            shared.changes.tracking.end(self.client.id);
+            shared.changes.adjust(&shared.node);
+        }
+    }
+
+    /// Ends its subscriptions and its tracking.
     pub fn leave(&mut self, shared: &Shared) {
-        for kind in [Kind::Channel, Kind::Pattern] {
+        self.end_tracking(shared);
+        for kind in Kind::ALL {
             for name in std::mem::take(self.names(kind)) {
                 shared.hub.unsubscribe(kind, &name, &self.client);
             }
@@ -211,6 +259,7 @@ impl Session {
         about.database = self.namespace;
         about.channels = self.channels.len();
         about.patterns = self.patterns.len();
+        about.shards = self.shards.len();
         about.queued = self.queue.as_ref().map(|queue| queue.commands.len());
         about.watched = self.watched.as_ref().map_or(0, |watched| watched.watch.keys().len());
         about.monitors = self.monitors;

@@ -12,10 +12,11 @@ use std::{
 
 use super::{
     client::Client,
-    events::{hub::Hub, latency::Latency, notifications::Notifications, refusals::Refusals},
+    events::{changes::Changes, hub::Hub, latency::Latency, refusals::Refusals, tracking::Tracking},
     fail::Fail,
     options::Options,
     pause::Pause,
+    redelivery::Redelivery,
     scripts::Scripts,
     unread::Unread,
     wire::reply::Reply,
@@ -42,9 +43,10 @@ pub struct Shared {
     pub address: SocketAddr,
     /// This is the port of `--sentinel-port`.
     pub is_sentinel: bool,
-    pub hub: Hub,
+    pub hub: Arc<Hub>,
     pub refusals: Refusals,
-    pub notifications: Notifications,
+    pub changes: Arc<Changes>,
+    pub redelivery: Arc<Redelivery>,
     pub latency: Latency,
     pub counters: Arc<Counters>,
     /// Clients that wait for elements.
@@ -61,11 +63,16 @@ impl Shared {
         requests: Arc<Budget>,
         (settings, options): (RespSettings, Options),
         (address, is_sentinel): (SocketAddr, bool),
-        notifications: Notifications,
         counters: Arc<Counters>,
     ) -> Shared {
-        let started = node.now().0;
+        let (started, hub) = (node.now().0, Arc::<Hub>::default());
+        if !is_sentinel {
+            node.messages.deliver_to(Arc::<Hub>::downgrade(&hub));
+        }
         Shared {
+            changes: Changes::new(&node, Tracking::new(hub.clone())),
+            redelivery: Arc::new(Redelivery::new(&options.redeliver)),
+            unread: Unread::new(options.unread_max),
             node,
             requests,
             started,
@@ -74,12 +81,10 @@ impl Shared {
             scripts: Scripts::default(),
             pause: Pause::default(),
             reset_at: Mutex::default(),
-            unread: Unread::new(options.unread_max),
             address,
             is_sentinel,
-            hub: Hub::default(),
+            hub,
             refusals: Refusals::default(),
-            notifications,
             latency: Latency::default(),
             counters,
             blocked: Arc::default(),
@@ -104,8 +109,8 @@ impl Shared {
         // The letters cannot change meanwhile, so of two threads the later one sets the later letters.
         let letters = self.node.notifications();
         let letters = letters.borrow();
-        self.notifications.set_letters(&letters);
-        self.node.on_removal(self.notifications.listener());
+        self.changes.notifications.set_letters(&letters);
+        self.changes.adjust(&self.node);
     }
 
     /// Does that whenever they change, also through another member of the replica set.

@@ -161,6 +161,7 @@ pub fn select(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) ->
 pub fn flushdb(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     check_flush(args)?;
     keys.tx.flush(Some(keys.namespace));
+    keys.shared.redelivery.flush(keys.tx, keys.namespace);
     reply.ok();
     Ok(())
 }

@@ -15,14 +15,16 @@ use crate::{
         AckBarrier, Collection, Condition, DataType, Editor, Entry, Expiry, IncrOutcome, Key, Moment,
         UnixMillis, Value,
         error::Error,
+        messages::Message,
         transaction::{Transaction, Write},
     },
     resp::{
         events::notifications::Event,
         fail::{Block, Done, Fail},
+        redelivery::Ticket,
         session::Session,
         shared::Shared,
-        wire::{number, request::OwnedArgs},
+        wire::number,
     },
 };
 
@@ -49,15 +51,22 @@ pub struct Keys<'a, 'n> {
     looked_up: Option<Option<Entry>>,
     /// What the operations beside the transaction depend on.
     pub barrier: AckBarrier,
-    /// Events to publish when the transaction is done.
-    pub events: Vec<Event>,
-    /// The same for the messages of scripts: a channel and a payload, in turns.
-    pub messages: OwnedArgs,
+    /// Most commands leave nothing.
+    pub afterwards: Option<Box<Afterwards>>,
     message_bytes: usize,
-    /// What the client waits for when the transaction is done.
-    pub blocks: Option<Box<Block>>,
     /// In `EXEC`: the uptime when its first script began. Its scripts share one time limit.
     pub scripts_since: Option<Duration>,
+}
+
+/// What follows the commit of a transaction.
+#[derive(Debug, Default)]
+pub struct Afterwards {
+    pub events: Vec<Event>,
+    /// Those of scripts.
+    pub messages: Vec<Message>,
+    pub tickets: Vec<Ticket>,
+    /// What the client waits for.
+    pub blocks: Option<Box<Block>>,
 }
 
 /// A collection that was read. Later writes do not change it.
@@ -102,10 +111,8 @@ impl<'a, 'n> Keys<'a, 'n> {
             mode,
             looked_up: None,
             barrier: AckBarrier::default(),
-            events: Vec::new(),
-            messages: OwnedArgs::default(),
+            afterwards: None,
             message_bytes: 0,
-            blocks: None,
             scripts_since: None,
         }
     }
@@ -155,7 +162,8 @@ impl<'a, 'n> Keys<'a, 'n> {
 
     /// The entry of a key, of any type. Counts as an access.
     pub fn entry(&mut self, key: &[u8]) -> Option<Entry> {
-        self.look_up(key, !self.session.no_touch)
+        let entry = self.look_up(key, !self.session.no_touch);
+        self.or_missed(entry, key)
     }
 
     /// Counts an access, even after `CLIENT NO-TOUCH`. Returns whether the key exists.
@@ -214,7 +222,7 @@ impl<'a, 'n> Keys<'a, 'n> {
 
     /// The same, after the writes of the command are committed.
     pub fn block_afterwards(&mut self, block: Block) {
-        self.blocks = (self.mode != Mode::Multi).then(|| Box::new(block));
+        self.afterwards.get_or_insert_default().blocks = (self.mode != Mode::Multi).then(|| Box::new(block));
     }
 
     /// [`get`](Self::get), for a command that does nothing else.
@@ -223,7 +231,31 @@ impl<'a, 'n> Keys<'a, 'n> {
         if self.mode == Mode::Multi {
             return self.get(key);
         }
-        value_of(self.shared.node.look_up(self.key(key), !self.session.no_touch, &mut self.barrier))
+        let entry = self.shared.node.look_up(self.key(key), !self.session.no_touch, &mut self.barrier);
+        value_of(self.or_missed(entry, key))
+    }
+
+    #[inline]
+    fn or_missed(&mut self, entry: Option<Entry>, key: &[u8]) -> Option<Entry> {
+        if entry.is_none() && self.shared.changes.notifications.wants_misses() {
+            self.event("keymiss", key);
+        }
+        entry
+    }
+
+    /// Keeps a copy of `count` elements that are about to be popped, if their list is redelivered.
+    pub fn hold(&mut self, key: &[u8], is_left: bool, count: usize) -> Done {
+        // A script and a transaction can put the element elsewhere themselves.
+        if self.mode != Mode::Multi && self.shared.redelivery.covers(key) {
+            let ticket = self.shared.redelivery.hold(
+                self.tx,
+                Key { namespace: self.namespace, bytes: key },
+                is_left,
+                count,
+            )?;
+            self.afterwards.get_or_insert_default().tickets.push(ticket);
+        }
+        Ok(())
     }
 
     /// [`set`](Self::set) if the condition holds, for a command that does nothing else. Returns whether it held.
@@ -396,28 +428,32 @@ impl<'a, 'n> Keys<'a, 'n> {
     }
 
     pub fn event(&mut self, name: &'static str, key: &[u8]) {
-        if self.shared.notifications.is_on() {
-            self.events.push(Event { name, namespace: self.namespace, key: key.to_vec() });
+        if self.shared.changes.notifications.is_on() {
+            self.afterwards.get_or_insert_default().events.push(Event {
+                name,
+                namespace: self.namespace,
+                key: key.to_vec(),
+            });
         }
     }
 
     /// Publishes a message when the transaction is done.
-    pub fn publish(&mut self, channel: &[u8], payload: &[u8]) -> Done {
+    pub fn publish(&mut self, message: Message) -> Done {
         let max = self.reply_len_max();
-        self.message_bytes += channel.len() + payload.len() + 64;
+        self.message_bytes += message.len();
         if self.message_bytes > max {
             return Err(Fail::Aborted(format!(
                 "ERR the script publishes too much, and has written nothing, max={max}"
             )));
         }
-        [channel, payload].into_iter().for_each(|part| self.messages.push(part));
+        self.afterwards.get_or_insert_default().messages.push(message);
         Ok(())
     }
 
     /// The event of an edit, and `del` if that has removed the last element.
     pub fn edited(&mut self, name: &'static str, key: &[u8]) {
         self.event(name, key);
-        if self.shared.notifications.is_on() && !self.exists(key) {
+        if self.shared.changes.notifications.is_on() && !self.exists(key) {
             self.event("del", key);
         }
     }

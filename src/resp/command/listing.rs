@@ -11,6 +11,8 @@ use super::{
 use crate::resp::{
     fail::{Done, Fail},
     glob,
+    session::Session,
+    shared::Shared,
     wire::{
         number,
         reply::Reply,
@@ -95,6 +97,18 @@ fn write_docs(command: &Command, reply: &mut Reply<'_>) {
     for (field, value) in fields {
         reply.bulk(field.as_bytes());
         reply.bulk(value.as_bytes());
+    }
+}
+
+/// Notes the keys that a command is about to read, if its client caches them.
+#[inline]
+pub fn track(shared: &Shared, session: &Session, command: &Command, args: Args<'_>) {
+    if let Some(tracked) = &session.tracked
+        && !tracked.mode.is_broadcast
+        && tracked.mode.opts_in == tracked.is_exception
+        && command.flags.contains(&"readonly")
+    {
+        shared.changes.tracking.note(session.client.id, &keys_of(command, args));
     }
 }
 

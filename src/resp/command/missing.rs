@@ -18,7 +18,7 @@ pub static MISSING: &[(&str, &[&str])] = &[
     ),
     (
         "this server does not replicate as Redis does: `emberkeep export FILE.rdb` writes a dump file",
-        &["psync", "sync", "replconf"],
+        &["psync"],
     ),
 ];
 

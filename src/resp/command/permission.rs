@@ -12,7 +12,7 @@ use crate::{
     node::access::{Grant, Right},
     resp::{
         client::Blocking,
-        events::failover::is_of_sentinel,
+        events::{hub::INVALIDATE, sentinel::is_of_sentinel},
         fail::{Done, Fail},
         glob,
         session::Session,
@@ -24,7 +24,7 @@ use crate::{
 };
 
 /// Commands without keys that neither show nor change entries.
-const WITHOUT_ENTRIES: [&str; 24] = [
+const WITHOUT_ENTRIES: [&str; 25] = [
     "acl",
     "asking",
     "client",
@@ -44,6 +44,7 @@ const WITHOUT_ENTRIES: [&str; 24] = [
     "role",
     "script",
     "sentinel",
+    "sunsubscribe",
     "time",
     "unsubscribe",
     "unwatch",
@@ -123,7 +124,7 @@ fn check_part(grant: &Grant, namespace: u16, command: &Command, args: Args<'_>) 
         // Notifications on these channels name the changed keys of each database.
         let (begin, own) = (glob::literal_prefix(name), NOTIFICATIONS);
         let may_be_own = begin.starts_with(own) || begin.len() < name.len() && own.starts_with(begin);
-        if let Some((database, key)) = keyspace_of(begin).filter(|_| command.name != "publish") {
+        if let Some((database, key)) = keyspace_of(begin).filter(|_| !command.name.ends_with("publish")) {
             Ok(grant.check_database(database).and_then(|()| grant.check_name(key))?)
         } else if may_be_own && !grant.databases.is_empty() {
             Err(elsewhere())
@@ -145,9 +146,12 @@ fn check_part(grant: &Grant, namespace: u16, command: &Command, args: Args<'_>) 
             let asked = places.find(|at| is(&args[*at], "MATCH")).and_then(|at| args.get(at + 1));
             here().and_then(|()| pattern(asked.unwrap_or_default()))?;
         }
-        "publish" => channel(&args[1])?,
-        "subscribe" | "psubscribe" => {
-            args.from(1).iter().filter(|name| !is_of_sentinel(name)).try_for_each(channel)?;
+        "publish" | "spublish" => channel(&args[1])?,
+        "subscribe" | "psubscribe" | "ssubscribe" => {
+            args.from(1)
+                .iter()
+                .filter(|name| !is_of_sentinel(name) && *name != INVALIDATE)
+                .try_for_each(channel)?;
         }
         "memory" => here().and_then(|()| grant.check_name(args.get(2).unwrap_or_default()))?,
         name if ON_DATABASE.contains(&name) && grant.prefix.is_empty() => here()?,

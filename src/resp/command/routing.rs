@@ -46,6 +46,8 @@ pub fn check(control: &mut Control<'_>, placement: &Placement, command: &Command
         Owner::Other(_, set) => Err(moved(slot, node.way_to(&set.nodes).as_ref())),
         Owner::Own if node.role() == Role::Primary || node.is_detached() => Ok(()),
         Owner::Own if session.reads_replica && (command.reads_keys() || command.name == "exec") => Ok(()),
+        // Each member gets the messages of the others.
+        Owner::Own if command.group == "pubsub" => Ok(()),
         Owner::Own => Err(moved_to_primary(slot, control.shared)),
     }
 }

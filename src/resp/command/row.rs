@@ -33,6 +33,8 @@ pub struct Command {
     pub run: Run,
     /// It reads one key and nothing else, so it needs no lock while it works.
     pub is_lookup: bool,
+    /// It begins a subscription.
+    pub subscribes: bool,
     /// Its position in the table.
     pub number: usize,
 }
@@ -89,7 +91,7 @@ impl Command {
 pub const fn right(name: &str, flags: &[&str]) -> Right {
     if has(flags, "no_auth") {
         Right::Anyone
-    } else if has(flags, "write") || has(&["eval", "evalsha", "fcall", "publish"], name) {
+    } else if has(flags, "write") || has(&["eval", "evalsha", "fcall", "publish", "spublish"], name) {
         Right::Writer
     } else if has(flags, "admin") && !has(&["acl", "cluster", "sentinel"], name) {
         Right::Admin
@@ -121,6 +123,10 @@ pub const fn is_lookup(flags: &[&str], keys: (i32, i32, i32)) -> bool {
     has(flags, "readonly") && !has(flags, "movablekeys") && matches!(keys, ONE_KEY)
 }
 
+pub const fn subscribes(name: &str) -> bool {
+    has(&["subscribe", "psubscribe", "ssubscribe"], name)
+}
+
 pub const NO_KEYS: (i32, i32, i32) = (0, 0, 0);
 pub const ONE_KEY: (i32, i32, i32) = (1, 1, 1);
 
@@ -138,6 +144,7 @@ macro_rules! commands {
             summary: $summary,
             run: $run,
             is_lookup: $crate::resp::command::row::is_lookup(&[$($flag),*], $keys),
+            subscribes: $crate::resp::command::row::subscribes($name),
             number: 0,
         }),*]
     };

@@ -14,6 +14,7 @@ static SUBCOMMANDS: &[(&str, &[&str])] = &[
     (
         "CLIENT",
         &[
+            "CACHING",
             "GETNAME",
             "GETREDIR",
             "ID",

@@ -7,11 +7,12 @@
 use std::sync::LazyLock;
 
 use super::{
-    admin::{acl, client, cluster, inspect, latency, sentinel, server, waiting},
+    admin::{acl, client, cluster, inspect, latency, sentinel, server, sync, waiting},
     bits, dump, expiry, generic, geo, hashes, hyperloglog, lcs, lists, pubsub,
     row::{Command, NO_KEYS, ONE_KEY, Run, Step, commands},
     scan, script, sets, sort, sorted_sets, streams, strings,
 };
+use crate::resp::events::hub::Kind;
 
 /// All commands, sorted by name.
 pub static TABLE: LazyLock<Vec<Command>> = LazyLock::new(|| {
@@ -101,17 +102,18 @@ const COMMANDS: &[Command] = commands! {
     "pexpiretime" 2 ONE_KEY, "generic" "7.0.0" ["readonly" "fast"] Run::Keys(expiry::pexpiretime), "Returns the deadline of a key in milliseconds since 1970.";
     "ping" -1 NO_KEYS, "connection" "1.0.0" ["fast"] Run::Server(client::ping), "Returns PONG, or its argument.";
     "psetex" 4 ONE_KEY, "string" "2.6.0" ["write" "denyoom"] Run::Keys(strings::psetex), "Sets a value with a lifetime in milliseconds.";
-    "psubscribe" -2 NO_KEYS, "pubsub" "2.0.0" ["pubsub" "noscript" "loading" "stale"] Run::Server(pubsub::psubscribe), "Subscribes to all channels that match patterns.";
+    "psubscribe" -2 NO_KEYS, "pubsub" "2.0.0" ["pubsub" "noscript" "loading" "stale"] Run::Server(|c, a, r| pubsub::listen(c, Kind::Pattern, a, r)), "Subscribes to all channels that match patterns.";
     "pttl" 2 ONE_KEY, "generic" "2.6.0" ["readonly" "fast"] Run::Keys(expiry::pttl), "Returns the time to live of a key in milliseconds.";
     "publish" 3 NO_KEYS, "pubsub" "2.0.0" ["pubsub" "loading" "stale" "fast"] Run::Server(pubsub::publish), "Sends a message to the subscribers of a channel.";
     "pubsub" -2 NO_KEYS, "pubsub" "2.8.0" ["pubsub" "loading" "stale"] Run::Server(pubsub::pubsub), "Lists channels, and counts subscribers.";
-    "punsubscribe" -1 NO_KEYS, "pubsub" "2.0.0" ["pubsub" "noscript" "loading" "stale"] Run::Server(pubsub::punsubscribe), "Unsubscribes from patterns.";
+    "punsubscribe" -1 NO_KEYS, "pubsub" "2.0.0" ["pubsub" "noscript" "loading" "stale"] Run::Server(|c, a, r| pubsub::leave(c, Kind::Pattern, a, r)), "Unsubscribes from patterns.";
     "quit" -1 NO_KEYS, "connection" "1.0.0" ["noscript" "loading" "stale" "fast" "no_auth" "allow_busy"] Run::Server(client::quit), "Closes the connection.";
     "randomkey" 1 NO_KEYS, "generic" "1.0.0" ["readonly"] Run::Keys(scan::randomkey), "Returns a random key.";
     "readonly" 1 NO_KEYS, "cluster" "3.0.0" ["loading" "stale" "fast"] Run::Server(client::readonly), "Lets this connection read from a replica of a cluster.";
     "readwrite" 1 NO_KEYS, "cluster" "3.0.0" ["loading" "stale" "fast"] Run::Server(client::readwrite), "Ends the effect of READONLY.";
     "rename" 3 (1, 2, 1), "generic" "1.0.0" ["write"] Run::Keys(generic::rename), "Renames a key.";
     "renamenx" 3 (1, 2, 1), "generic" "1.0.0" ["write" "fast"] Run::Keys(generic::renamenx), "Renames a key if the new name is free.";
+    "replconf" -1 NO_KEYS, "server" "3.0.0" ["admin" "noscript" "loading" "stale"] Run::Server(sync::replconf), "Takes the options of `redis-cli --rdb`.";
     "replicaof" 3 NO_KEYS, "server" "5.0.0" ["admin" "noscript" "stale"] Run::Waits(waiting::replica_of), "Makes the server a replica of another one, or a primary.";
     "reset" 1 NO_KEYS, "connection" "6.2.0" ["noscript" "loading" "stale" "fast" "no_auth" "allow_busy"] Run::Server(client::reset), "Resets the connection to its initial state.";
     "role" 1 NO_KEYS, "server" "2.8.12" ["noscript" "loading" "stale" "fast"] Run::Server(server::role), "Returns the role in replication.";
@@ -125,16 +127,20 @@ const COMMANDS: &[Command] = commands! {
     "setrange" 4 ONE_KEY, "string" "2.2.0" ["write" "denyoom"] Run::Keys(strings::setrange), "Replaces a part of a value.";
     "slaveof" 3 NO_KEYS, "server" "1.0.0" ["admin" "noscript" "stale"] Run::Waits(waiting::replica_of), "The old name of REPLICAOF.";
     "slowlog" -2 NO_KEYS, "server" "2.2.12" ["admin" "loading" "stale"] Run::Server(server::slowlog), "Returns the last slow commands.";
+    "spublish" 3 ONE_KEY, "pubsub" "7.0.0" ["pubsub" "loading" "stale" "fast"] Run::Server(pubsub::publish), "Sends a message to the subscribers of a sharded channel.";
+    "ssubscribe" -2 (1, -1, 1), "pubsub" "7.0.0" ["pubsub" "noscript" "loading" "stale"] Run::Server(|c, a, r| pubsub::listen(c, Kind::Shard, a, r)), "Subscribes to sharded channels, which belong to a slot.";
     "strlen" 2 ONE_KEY, "string" "2.2.0" ["readonly" "fast"] Run::Keys(strings::strlen), "Returns the length of a value.";
-    "subscribe" -2 NO_KEYS, "pubsub" "2.0.0" ["pubsub" "noscript" "loading" "stale"] Run::Server(pubsub::subscribe), "Subscribes to channels.";
+    "subscribe" -2 NO_KEYS, "pubsub" "2.0.0" ["pubsub" "noscript" "loading" "stale"] Run::Server(|c, a, r| pubsub::listen(c, Kind::Channel, a, r)), "Subscribes to channels.";
     "substr" 4 ONE_KEY, "string" "1.0.0" ["readonly"] Run::Keys(strings::getrange), "The old name of GETRANGE.";
+    "sunsubscribe" -1 NO_KEYS, "pubsub" "7.0.0" ["pubsub" "noscript" "loading" "stale"] Run::Server(|c, a, r| pubsub::leave(c, Kind::Shard, a, r)), "Unsubscribes from sharded channels.";
     "swapdb" 3 NO_KEYS, "server" "4.0.0" ["write" "fast"] Run::Keys(generic::swapdb), "Exchanges the keys of two databases.";
+    "sync" 1 NO_KEYS, "server" "1.0.0" ["admin" "noscript" "readonly"] Run::Server(sync::sync), "Sends a dump file to `redis-cli --rdb`.";
     "time" 1 NO_KEYS, "server" "2.6.0" ["loading" "stale" "fast"] Run::Server(server::time), "Returns the time of the server.";
     "touch" -2 (1, -1, 1), "generic" "3.2.1" ["readonly" "fast"] Run::Keys(generic::touch), "Marks keys as used, without reading them.";
     "ttl" 2 ONE_KEY, "generic" "1.0.0" ["readonly" "fast"] Run::Keys(expiry::ttl), "Returns the time to live of a key in seconds.";
     "type" 2 ONE_KEY, "generic" "1.0.0" ["readonly" "fast"] Run::Keys(generic::type_of), "Returns the type of a value.";
     "unlink" -2 (1, -1, 1), "generic" "4.0.0" ["write" "fast"] Run::Keys(generic::del), "Deletes keys.";
-    "unsubscribe" -1 NO_KEYS, "pubsub" "2.0.0" ["pubsub" "noscript" "loading" "stale"] Run::Server(pubsub::unsubscribe), "Unsubscribes from channels.";
+    "unsubscribe" -1 NO_KEYS, "pubsub" "2.0.0" ["pubsub" "noscript" "loading" "stale"] Run::Server(|c, a, r| pubsub::leave(c, Kind::Channel, a, r)), "Unsubscribes from channels.";
     "unwatch" 1 NO_KEYS, "transactions" "2.2.0" ["noscript" "loading" "stale" "fast" "allow_busy"] Run::Server(client::unwatch), "Forgets the watched keys.";
     "wait" 3 NO_KEYS, "generic" "3.0.0" ["noscript"] Run::Waits(waiting::wait), "Waits until replicas have the writes on their disks.";
     "waitaof" 4 NO_KEYS, "generic" "7.2.0" ["noscript"] Run::Waits(waiting::wait_aof), "Waits until the writes are on the disk.";

@@ -19,6 +19,7 @@ use super::{
     backlog::{Backlog, Until, poll_send},
     blocked::Blocked,
     buffers::{self, KEPT_LEN_MAX},
+    dump,
     outbox::Outbox,
     prefetch,
     run::{Next, Runner},
@@ -31,12 +32,13 @@ use crate::{
         port::Stop,
         stream::{Stream, send_all},
     },
-    node::{READY_WAIT, group_commit::GroupCommit},
+    node::{READY_WAIT, group_commit::GroupCommit, messages::Reception},
     resp::{
         client::{Blocking, Client},
         command::{admin::client::wrong_door, pubsub::write_push, row::Waits},
         events::hub::Push,
         fail::{Block, Fail, NO_MEMORY},
+        redelivery::Redelivery,
         session::{Replies, Session},
         shared::Shared,
         wire::{
@@ -54,6 +56,10 @@ const KEYLESS_LEN_MAX: u64 = 4 << 10;
 const OWNER_POLL: Duration = Duration::from_millis(1);
 /// How long a blocking command leaves the elements of its keys to clients that have waited for them.
 const BEHIND_MAX: Duration = Duration::from_millis(100);
+/// A popped element counts as delivered this long after its reply, if the connection has not failed.
+const DELIVERY: Duration = Duration::from_secs(1);
+/// The same after the client has closed the connection: if it had not read the reply, a reset follows.
+const RESET_WAIT: Duration = Duration::from_millis(200);
 /// A batch ends after this time, so that other connections run, and the lease is checked again.
 const BATCH_MAX: Duration = Duration::from_millis(20);
 /// Arguments may exceed the longest value by this many bytes, so that the command refuses them with an error that names the
@@ -101,6 +107,8 @@ struct Connection {
     blocked: Option<Blocked>,
     /// If it has replies, it also has requests to run next.
     backlog: Option<Box<Backlog>>,
+    /// When the reply with the first of its tickets was sent.
+    popped_at: Option<Instant>,
 }
 
 /// What a connection waits for.
@@ -114,6 +122,8 @@ enum Event {
     Push(Option<Push>),
     /// The blocked request runs again.
     Woken(Blocking),
+    /// The client has had [`DELIVERY`] to read the elements that it has popped.
+    Delivered,
     Killed,
     Stop,
     TooLate,
@@ -161,10 +171,19 @@ pub async fn run(
         no_room_since: None,
         blocked: None,
         backlog: None,
+        popped_at: None,
         shared: shared.clone(),
     };
     let end = connection.serve(&mut stop).await;
+    let is_sent = connection.backlog.is_none() && !client.is_killed();
     (connection.blocked, connection.backlog) = (None, None);
+    if !connection.session.tickets.is_empty() && is_sent && matches!(end, Ok(()) | Err(End::Done)) {
+        Box::pin(tokio::time::sleep(RESET_WAIT)).await;
+        if let Ok(None) = connection.stream.socket().take_error() {
+            connection.settle();
+        }
+    }
+    connection.session.tickets.clear();
     match end {
         Err(End::StillSending) => {
             // Releases the memory for requests before the wait.
@@ -193,6 +212,9 @@ impl Connection {
                 Event::Stop => return self.send(Until::Sent).await,
                 Event::Read(len) => {
                     self.shared.counters.read_bytes.fetch_add(len? as u64, Ordering::Relaxed);
+                    if !self.session.tickets.is_empty() {
+                        self.settle();
+                    }
                     self.work().await?;
                 }
                 Event::Woken(blocking) => {
@@ -211,7 +233,11 @@ impl Connection {
                 }
                 // Subscriptions end when the key of the client is revoked.
                 Event::Push(_) if !self.session.has_pass(&self.shared) => return Err(End::Done),
-                Event::Push(push) => self.send_pushes(push).await?,
+                Event::Push(push) => {
+                    self.take_pushes(push);
+                    self.flush(Until::Sent).await?;
+                }
+                Event::Delivered => self.settle(),
                 Event::Killed if self.session.client.is_killed() => return Err(End::Done),
                 Event::Killed => {}
                 Event::TooLate => return Err(End::Stalled),
@@ -232,10 +258,12 @@ impl Connection {
             shared,
             blocked,
             backlog,
+            popped_at,
             ..
         } = self;
         // One deadline covers the completion of a request and the authentication.
         *begun = (!pending.is_empty() && blocked.is_none()).then(|| begun.unwrap_or_else(Instant::now));
+        *popped_at = (!session.tickets.is_empty()).then(|| popped_at.unwrap_or_else(Instant::now));
         let is_keyless = !session.has_pass(shared);
         *keyless_since = is_keyless.then(|| keyless_since.unwrap_or_else(Instant::now));
         let since = begun.iter().chain(keyless_since.iter()).min();
@@ -279,10 +307,15 @@ impl Connection {
             }
         };
         let too_late = async {
-            match deadline {
-                Some(deadline) => tokio::time::sleep_until(deadline).await,
-                None => std::future::pending().await,
-            }
+            let events = [
+                deadline.map(|at| (at, Event::TooLate)),
+                popped_at.map(|at| (at + DELIVERY, Event::Delivered)),
+            ];
+            let Some((at, event)) = events.into_iter().flatten().min_by_key(|(at, _)| *at) else {
+                return std::future::pending().await;
+            };
+            tokio::time::sleep_until(at).await;
+            event
         };
         tokio::select! {
             biased;
@@ -291,7 +324,7 @@ impl Connection {
             event = read => event,
             blocking = woken => Event::Woken(blocking),
             push = push => Event::Push(push),
-            () = too_late => Event::TooLate,
+            event = too_late => event,
         }
     }
 
@@ -301,6 +334,10 @@ impl Connection {
         loop {
             match self.batch() {
                 Pause::NeedsMore => {
+                    // A client must not find the old value of its own write in its cache.
+                    if self.session.tracked.is_some() {
+                        self.take_pushes(None);
+                    }
                     self.flush(Until::SentOrAhead).await?;
                     if self.pending.capacity() > KEPT_LEN_MAX {
                         self.pending.shrink_to(self.pending.len());
@@ -327,6 +364,7 @@ impl Connection {
                         Fail::NoRoom(bytes) => self.wait_for_room(bytes).await,
                         Fail::Behind => self.let_others_go_first().await,
                         Fail::NeedsUpgrade => self.upgrade().await,
+                        Fail::Connecting => self.wait_for_other_nodes().await,
                         Fail::Paused => Box::pin(self.wait_for_unpause()).await?,
                         _ => self.wait_for_owner().await,
                     }
@@ -337,6 +375,9 @@ impl Connection {
                 }
                 Pause::Close => {
                     self.flush(Until::Sent).await?;
+                    if self.session.dump.is_due {
+                        Box::pin(self.send_dump()).await?;
+                    }
                     return Err(End::Done);
                 }
                 Pause::Broken => {
@@ -568,20 +609,47 @@ impl Connection {
     async fn flush(&mut self, until: Until) -> Result<(), End> {
         let Connection { outbox, shared, group_commit, session, .. } = self;
         let may_go_on = outbox.release(shared, group_commit, session.proto).await;
+        if !may_go_on {
+            // An error has replaced their replies.
+            session.tickets.clear();
+        }
         self.send(if may_go_on { until } else { Until::Sent }).await?;
         if may_go_on { Ok(()) } else { Err(End::Done) }
     }
 
-    async fn send_pushes(&mut self, first: Option<Push>) -> Result<(), End> {
-        let mut next = first;
-        while let Some(push) = next {
-            write_push(&push, self.session.proto, &mut self.outbox.replies);
-            next = match &mut self.session.inbox {
-                Some(inbox) if self.outbox.replies.len() < SEND_FROM => inbox.try_next(),
-                _ => None,
-            };
+    /// Moves `first`, and the messages that have arrived, to the outbox.
+    fn take_pushes(&mut self, mut first: Option<Push>) {
+        let Connection { session, outbox, .. } = self;
+        while let Some(push) = first
+            .take()
+            .or_else(|| session.inbox.as_mut().filter(|_| outbox.replies.len() < SEND_FROM)?.try_next())
+        {
+            outbox.barrier.and(push.barrier());
+            write_push(&push, session, &mut outbox.replies);
         }
-        self.send(Until::Sent).await
+    }
+
+    async fn wait_for_other_nodes(&self) {
+        let mut reception = self.shared.node.messages.reception.subscribe();
+        // The sender lives in the node.
+        Box::pin(reception.wait_for(|reception| *reception != Reception::Connecting)).await.ok();
+    }
+
+    async fn send_dump(&mut self) -> Result<(), End> {
+        let mut pieces = dump::pieces(self.shared.node.clone());
+        while let Some(piece) = pieces.recv().await {
+            self.outbox.replies = piece;
+            self.send(Until::Sent).await?;
+        }
+        Ok(())
+    }
+
+    /// Notes that the replies with popped elements have left, unless some still wait.
+    fn settle(&mut self) {
+        self.popped_at = None;
+        if self.backlog.is_none() {
+            Redelivery::settle(&self.shared.node, &mut self.session.tickets);
+        }
     }
 
     /// Sends the replies, as fast as the client reads them.

@@ -4,6 +4,7 @@ mod backlog;
 mod blocked;
 mod buffers;
 mod connection;
+mod dump;
 mod loading;
 mod outbox;
 mod prefetch;

@@ -18,11 +18,11 @@ use crate::{
             keys::Keys,
             listing,
             missing::why_not,
-            permission, routing,
+            permission, pubsub, routing,
             row::{Command, Run, Waits},
             table::find,
         },
-        events::{failover::is_of_sentinel, visible::Visible},
+        events::visible::Visible,
         fail::{Done, Fail},
         sentinel_port,
         session::{Replies, Session},
@@ -86,7 +86,7 @@ impl Runner {
         let found = self.find(args).and_then(|command| check(&mut control, command, args).map(|()| command));
         let next = match found {
             Ok(command) => run(&mut control, command, args, &mut reply),
-            Err(fail @ (Fail::Moving | Fail::Paused)) => Next::Again(fail),
+            Err(fail @ (Fail::Moving | Fail::Paused | Fail::Connecting)) => Next::Again(fail),
             Err(fail) => {
                 if let Some(command) = find(&args[0]) {
                     shared.counters.by_command.add_rejection(command.number);
@@ -98,6 +98,8 @@ impl Runner {
         if matches!(next, Next::Again(_)) {
             // The command runs again, with the same setting.
             session.replies = before;
+        } else if let Some(tracked) = session.tracked.as_mut().filter(|_| session.queue.is_none()) {
+            tracked.is_exception = std::mem::take(&mut tracked.is_announced);
         }
         if session.is_silent {
             outbox.replies.truncate(begin);
@@ -131,6 +133,7 @@ fn run(control: &mut Control<'_>, command: &'static Command, args: Args<'_>, rep
         }
         Run::Keys(_) | Run::Script => {
             let (on_keys, mode) = transaction::in_transaction(command).expect("it is on keys");
+            listing::track(shared, control.session, command, args);
             let work = |keys: &mut Keys<'_, '_>, reply: &mut Reply<'_>| {
                 on_keys(keys, args, reply).map(|()| keys.tx.is_unused())
             };
@@ -199,6 +202,9 @@ fn check(control: &mut Control<'_>, command: &Command, args: Args<'_>) -> Done {
     if let Some(placement) = control.session.placement(control.shared) {
         routing::check(control, &placement, command, args)?;
     }
+    if command.subscribes {
+        pubsub::check_reception(control.shared, args)?;
+    }
     if control.shared.node.role() == Role::Primary || control.shared.is_sentinel {
         Ok(())
     } else {
@@ -247,15 +253,6 @@ fn check_on_replica(control: &Control<'_>, command: &Command, args: Args<'_>) ->
     }
     if command.reads_keys() && shared.node.is_incomplete() {
         return Err(Fail::text("LOADING this node still copies the data of its replica set"));
-    }
-    // Older versions of Lettuce subscribe to everything that a sentinel publishes.
-    let is_of_sentinel = |name: &[u8]| is_of_sentinel(name) || name == b"*";
-    let is_for_failover = || shared.node.is_member() && args.from(1).iter().any(is_of_sentinel);
-    if ["subscribe", "psubscribe"].contains(&command.name) && !is_for_failover() {
-        let primary = shared.node.upstream().and_then(|upstream| upstream.resp);
-        let primary = primary.map_or_else(|| "its primary".to_owned(), |primary| primary.authority());
-        let what = "ERR messages do not reach this replica: subscribe at";
-        return Err(Fail::Text(format!("{what} {primary}").into()));
     }
     Ok(())
 }

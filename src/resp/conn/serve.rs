@@ -4,11 +4,15 @@ use std::{
     io,
     net::{SocketAddr, TcpListener},
     rc::Rc,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
     thread,
+    time::Duration,
 };
 
-use tokio::sync::mpsc::Receiver;
+use emberkeep_client::slot_of;
 
 use super::connection;
 use crate::{
@@ -24,13 +28,11 @@ use crate::{
         error::{Code, Error, Result},
         group_commit::{self, GroupCommit},
     },
+    placement::Owner,
     resp::{
         client::Client,
         command::table::TABLE,
-        events::{
-            failover::publish_primaries,
-            notifications::{Event, Notifications},
-        },
+        events::{failover::publish_primaries, hub::Kind},
         options::Options,
         shared::Shared,
     },
@@ -38,6 +40,8 @@ use crate::{
 
 /// The reply to a client that does not use TLS on a port that has it.
 pub const WANTS_TLS: &[u8] = b"-ERR this port is encrypted: connect with rediss://, or redis-cli --tls\r\n";
+/// The interval of looking for slots that have moved.
+const SLOTS_POLL: Duration = Duration::from_millis(100);
 /// Connections beyond the limit that can get their error at the same time.
 const TURNED_AWAY_MAX: usize = 32;
 
@@ -106,24 +110,19 @@ fn serve_as(
         connections_max: settings.connections_max + TURNED_AWAY_MAX,
         drain_deadline: settings.drain_deadline,
     };
-    let (notifications, removed) = Notifications::new();
     let counters = node.traffic().serve_redis(|| TABLE.iter().map(|command| command.name).collect());
-    let shared = Arc::new(Shared::new(
-        node,
-        requests,
-        (settings, options),
-        (address, is_sentinel),
-        notifications,
-        counters,
-    ));
-    let redis = Redis { shared, removed: Mutex::new(Some(removed)), tls };
+    let shared = Arc::new(Shared::new(node, requests, (settings, options), (address, is_sentinel), counters));
+    if !is_sentinel {
+        shared.take_notifications();
+    }
+    let redis = Redis { shared, has_first: AtomicBool::new(false), tls };
     Port::serve("resp", listener, &Arc::new(redis), limits).map_err(failed)
 }
 
 struct Redis {
     shared: Arc<Shared>,
-    /// For the thread that publishes them.
-    removed: Mutex<Option<Receiver<Event>>>,
+    /// A thread has taken the work that only one does.
+    has_first: AtomicBool,
     tls: Option<Arc<Tls>>,
 }
 
@@ -156,22 +155,23 @@ impl Protocol for Redis {
         connection::run(stream, thread.redis.shared.clone(), client, thread.group_commit.clone(), stop).await;
     }
 
-    /// The group commit, without which no reply would leave. One thread also publishes removed keys and new primaries.
+    /// The group commit, without which no reply would leave. One thread also does the work of the whole port.
     async fn background(thread: Rc<Thread>) {
-        let removed = thread.redis.removed.lock().unwrap_or_else(PoisonError::into_inner).take();
-        let shared = &thread.redis.shared;
+        let (shared, is_first) =
+            (&thread.redis.shared, !thread.redis.has_first.swap(true, Ordering::Relaxed));
         let publish = async {
-            match removed {
-                Some(_) if shared.is_sentinel => {
-                    publish_primaries(shared).await;
-                    std::future::pending().await
-                }
-                Some(removed) => {
-                    let removed = shared.notifications.publish_removed(&shared.hub, removed);
-                    tokio::join!(removed, publish_primaries(shared), shared.follow_notifications());
-                }
-                None => std::future::pending().await,
+            if is_first && shared.is_sentinel {
+                publish_primaries(shared).await;
+            } else if is_first {
+                let redeliver = shared.redelivery.push_back_leftovers(&shared.node);
+                tokio::join!(
+                    publish_primaries(shared),
+                    shared.follow_notifications(),
+                    follow_slots(shared),
+                    redeliver
+                );
             }
+            std::future::pending().await
         };
         tokio::select! {
             () = thread.group_commit.run(&thread.redis.shared.node) => {}
@@ -184,11 +184,33 @@ impl Protocol for Redis {
     }
 }
 
+/// When slots leave this set, their changes and their sharded messages no longer come here. Tells the clients that count on them.
+async fn follow_slots(shared: &Shared) {
+    let (node, mut before) = (&shared.node, None);
+    loop {
+        let placement = node.placement();
+        let is_gone = |slot| {
+            placement.as_ref().is_some_and(|placement| matches!(placement.owner(slot), Owner::Other(..)))
+        };
+        let slots = placement
+            .as_ref()
+            .and_then(|placement| placement.map.sets.get(&placement.own))
+            .map(|set| set.slots.clone());
+        if before.replace(slots.clone()).is_some_and(|before| before != slots) {
+            shared.changes.tracking.invalidate_all(None);
+            shared.hub.disconnect_if("the slot of its channel has moved", |kind, name| {
+                kind == Kind::Shard && is_gone(slot_of(name))
+            });
+        }
+        tokio::time::sleep(if placement.is_some() { SLOTS_POLL } else { 10 * SLOTS_POLL }).await;
+    }
+}
+
 impl Drop for Thread {
     fn drop(&mut self) {
-        // The port stops, so removed keys are no longer published.
+        // The port stops, so changes are no longer published.
         if !self.redis.shared.is_sentinel {
-            self.redis.shared.node.on_removal(None);
+            self.redis.shared.node.observe(None);
         }
     }
 }
@@ -204,6 +226,7 @@ impl Drop for Connected {
     fn drop(&mut self) {
         if thread::panicking() {
             self.thread.redis.shared.hub.forget(&self.client);
+            self.thread.redis.shared.changes.tracking.end(self.client.id);
         }
         self.thread.redis.shared.disconnect(&self.client);
     }

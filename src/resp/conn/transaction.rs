@@ -7,16 +7,17 @@ use std::ops::Range;
 
 use crate::{
     net::budget::Share,
-    node::{AckBarrier, Key},
+    node::{AckBarrier, Key, messages::Message},
     resp::{
         command::{
             control::Control,
-            keys::{Keys, Mode},
+            keys::{Afterwards, Keys, Mode},
             listing,
             row::{Command, OnKeys, Run, Step},
             script,
             table::find,
         },
+        events::{changes::ByClient, notifications::Event},
         fail::{Done, Fail, NO_MEMORY, too_long},
         session::{QUEUE_BYTES_MAX, Queue, Session, Watched},
         wire::{
@@ -134,6 +135,7 @@ pub fn on_keys<T>(
     let (shared, begin, session) = (control.shared, reply.len(), &*control.session);
     let (len_max, mut beside) = (shared.message_len_max(), AckBarrier::default());
     reply.limit(Some(len_max));
+    let by_client = ByClient::new(session.client.id);
     let done = shared.node.transact(control.barrier, |tx| {
         reply.truncate(begin);
         let mut keys = Keys::new(shared, session, tx, mode);
@@ -143,23 +145,35 @@ pub fn on_keys<T>(
             return Err(Fail::Moving);
         }
         beside.and(keys.barrier);
-        if reply.is_full() {
-            Err(too_long(len_max))
-        } else {
-            Ok((done?, keys.namespace, keys.events, keys.messages, keys.blocks))
-        }
+        if reply.is_full() { Err(too_long(len_max)) } else { Ok((done?, keys.namespace, keys.afterwards)) }
     });
+    drop(by_client);
     reply.limit(None);
     // An error may depend on a value that was read, too.
     control.barrier.and(beside);
-    let (value, namespace, events, messages, blocks) = done?;
+    let (value, namespace, afterwards) = done?;
     control.session.namespace = namespace;
-    shared.notifications.publish(&shared.hub, &events);
-    let messages = messages.args();
-    for at in (0..messages.len()).step_by(2) {
-        shared.hub.publish(&messages[at], &messages[at + 1]);
+    afterwards.map_or(Ok(()), |afterwards| follow_up(control, *afterwards)).map(|()| value)
+}
+
+fn follow_up(
+    control: &mut Control<'_>,
+    Afterwards { events, messages, tickets, blocks }: Afterwards,
+) -> Done {
+    let (shared, barrier) = (control.shared, *control.barrier);
+    for Event { name, namespace, key } in events {
+        shared.changes.notifications.publish(
+            &shared.node.messages,
+            name,
+            Key { namespace, bytes: &key },
+            barrier,
+        );
     }
-    blocks.map_or(Ok(value), |block| Err(Fail::Blocked(block)))
+    messages
+        .into_iter()
+        .for_each(|message| _ = shared.node.messages.publish(Message { barrier, ..message }, true));
+    control.session.tickets.extend(tickets);
+    blocks.map_or(Ok(()), |block| Err(Fail::Blocked(block)))
 }
 
 /// The row of a queued command.
@@ -211,6 +225,7 @@ fn run_queued(keys: &mut Keys<'_, '_>, queue: &Queue, reply: &mut Reply<'_>) -> 
             script::load_early(keys.shared, args.args());
         }
         let Some((on_keys, _)) = in_transaction(command) else { return Ok(None) };
+        listing::track(keys.shared, keys.session, command, args.args());
         match on_keys(keys, args.args(), reply) {
             Err(fail) if fail.ends_transaction() => Err(fail),
             // After an error the other commands still take effect, as in redis-server.
@@ -224,7 +239,7 @@ fn run_queued(keys: &mut Keys<'_, '_>, queue: &Queue, reply: &mut Reply<'_>) -> 
 fn run_on_server(control: &mut Control<'_>, args: &OwnedArgs, reply: &mut Reply<'_>) {
     let (shared, begin, command) = (control.shared, reply.len(), queued(args));
     let done = match command.run {
-        Run::Server(on_server) => on_server(control, args.args(), reply),
+        Run::Server(on_server) if command.name != "sync" => on_server(control, args.args(), reply),
         Run::Listing => listing::command(args.args(), reply),
         // No command blocks inside a transaction.
         Run::Waits(_) if command.name == "wait" => {

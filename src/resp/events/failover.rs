@@ -6,41 +6,17 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use crate::resp::shared::Shared;
-
-/// The channel of new primaries. A message is `NAME OLD-HOST OLD-PORT NEW-HOST NEW-PORT`.
-pub const SWITCH_MASTER: &str = "+switch-master";
-
-/// The channels and patterns that clients subscribe to at a sentinel. Only the first one has messages. The others are
-/// accepted because a client gives up if one is refused.
-const CHANNELS: [&str; 18] = [
-    SWITCH_MASTER,
-    "switch-master",
-    "+convert-to-slave",
-    "+elected-leader",
-    "+replica-reconf-done",
-    "+reset-master",
-    "+role-change",
-    "+sdown",
-    "-sdown",
-    "[-+]sdown",
-    "-odown",
-    "[-+]odown",
-    "+sentinel",
-    "+slave",
-    "+slave-reconf-done",
-    "failover-end",
-    "failover-end-for-timeout",
-    "fix-slave-config",
-];
+use super::sentinel::SWITCH_MASTER;
+use crate::{
+    node::{
+        AckBarrier,
+        messages::{Audience, Message, Subscribers},
+    },
+    resp::shared::Shared,
+};
 
 /// The interval between two checks of the primary.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
-
-/// Whether clients of Redis Sentinel subscribe to this channel or pattern.
-pub fn is_of_sentinel(name: &[u8]) -> bool {
-    CHANNELS.iter().any(|channel| channel.as_bytes() == name)
-}
 
 /// Publishes each new primary. Returns if this node is in no replica set.
 pub async fn publish_primaries(shared: &Shared) {
@@ -58,7 +34,13 @@ pub async fn publish_primaries(shared: &Shared) {
         {
             let name = &shared.settings.sentinel_name;
             let message = format!("{name} {} {} {} {}", old.host(), old.port(), new.host(), new.port());
-            shared.hub.publish(SWITCH_MASTER.as_bytes(), message.as_bytes());
+            let (channel, payload) = (SWITCH_MASTER.as_bytes().into(), message.as_bytes().into());
+            shared.hub.deliver(&Message {
+                audience: Audience::Set,
+                channel,
+                payload,
+                barrier: AckBarrier::default(),
+            });
         }
         sleep(LOOK_EVERY).await;
     }

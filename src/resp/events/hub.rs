@@ -13,23 +13,43 @@ use std::{
 
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
-use crate::resp::{client::Client, glob};
+use crate::{
+    node::{
+        AckBarrier,
+        messages::{Audience, Message, Subscribers as Deliver},
+    },
+    resp::{client::Client, events::sentinel::is_of_sentinel, glob},
+};
+
+/// The channel on which a client of RESP2 gets invalidations.
+pub const INVALIDATE: &[u8] = b"__redis__:invalidate";
 
 /// A message to a client that answers no request.
 #[derive(Clone, Debug)]
 pub enum Push {
     /// A message on a channel. `pattern`: the subscription that matched, unless it was the channel itself.
-    Message { pattern: Option<Arc<[u8]>>, channel: Arc<[u8]>, payload: Arc<[u8]> },
+    Message { pattern: Option<Arc<[u8]>>, message: Message },
+    /// A key that the client may have cached has changed; `None`: any key.
+    Invalidate(Option<Arc<[u8]>>),
+    /// The client with this id, which got the invalidations, is gone.
+    RedirectBroken(u64),
     /// A command of any client, as `MONITOR` shows it.
     Command(Arc<str>),
 }
 
 impl Push {
+    /// The writes that must be safe before it is sent.
+    pub fn barrier(&self) -> AckBarrier {
+        if let Push::Message { message, .. } = self { message.barrier } else { AckBarrier::default() }
+    }
+
     fn len(&self) -> usize {
         match self {
-            Push::Message { pattern, channel, payload } => {
-                pattern.as_ref().map_or(0, |pattern| pattern.len()) + channel.len() + payload.len() + 64
+            Push::Message { pattern, message } => {
+                pattern.as_ref().map_or(0, |pattern| pattern.len()) + message.len()
             }
+            Push::Invalidate(key) => key.as_ref().map_or(0, |key| key.len()) + size_of::<Push>(),
+            Push::RedirectBroken(_) => size_of::<Push>(),
             Push::Command(text) => text.len(),
         }
     }
@@ -74,10 +94,13 @@ impl Mailbox {
         (Mailbox { sender, waiting: waiting.clone(), bytes_max, client }, Inbox { receiver, waiting })
     }
 
-    fn send(&self, push: Push) {
+    pub fn send(&self, push: Push) {
         let len = push.len();
         if self.waiting.fetch_add(len, Ordering::Relaxed) + len > self.bytes_max {
-            self.client.kill();
+            if !self.client.is_killed() {
+                tracing::warn!(peer = %self.client.peer, max = self.bytes_max, "a subscriber is disconnected: it reads too slowly");
+            }
+            return self.client.kill();
         }
         if self.sender.send(push).is_err() {
             // The connection has ended, and is about to remove its subscriptions.
@@ -99,21 +122,43 @@ type Subscribers = HashMap<u64, Mailbox>;
 struct State {
     channels: HashMap<Arc<[u8]>, Subscribers>,
     patterns: HashMap<Arc<[u8]>, Subscribers>,
+    shards: HashMap<Arc<[u8]>, Subscribers>,
     monitors: Subscribers,
 }
 
-/// A channel by its name, or all that match a pattern.
+/// A channel by its name, all that match a pattern, or a sharded channel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     Channel,
     Pattern,
+    Shard,
+}
+
+impl Kind {
+    pub const ALL: [Kind; 3] = [Kind::Channel, Kind::Pattern, Kind::Shard];
 }
 
 impl State {
+    /// The subscribers of a channel, with the pattern that has matched.
+    fn matching<'s>(
+        &'s self,
+        audience: Audience,
+        channel: &'s [u8],
+    ) -> impl Iterator<Item = (Option<&'s Arc<[u8]>>, &'s Subscribers)> {
+        let is_shard = audience == Audience::Shard;
+        let named = if is_shard { &self.shards } else { &self.channels }
+            .get(channel)
+            .map(|subscribers| (None, subscribers));
+        let matching =
+            self.patterns.iter().filter(move |(pattern, _)| !is_shard && glob::matches(pattern, channel));
+        named.into_iter().chain(matching.map(|(pattern, subscribers)| (Some(pattern), subscribers)))
+    }
+
     fn of(&mut self, kind: Kind) -> &mut HashMap<Arc<[u8]>, Subscribers> {
         match kind {
             Kind::Channel => &mut self.channels,
             Kind::Pattern => &mut self.patterns,
+            Kind::Shard => &mut self.shards,
         }
     }
 }
@@ -154,7 +199,7 @@ impl Hub {
     /// Ends all subscriptions of a client, with a search of every channel. For a connection that ended with a panic.
     pub fn forget(&self, client: &Client) {
         let mut state = self.lock();
-        for kind in [Kind::Channel, Kind::Pattern] {
+        for kind in Kind::ALL {
             state.of(kind).retain(|_, subscribers| {
                 subscribers.remove(&client.id);
                 !subscribers.is_empty()
@@ -174,56 +219,63 @@ impl Hub {
         self.lock().monitors.values().for_each(|mailbox| mailbox.send(Push::Command(command.clone())));
     }
 
-    /// Sends a message to all subscribers of the channel. Returns their number.
-    pub fn publish(&self, channel: &[u8], payload: &[u8]) -> usize {
-        let state = self.lock();
-        if state.channels.is_empty() && state.patterns.is_empty() {
-            return 0;
-        }
-        let (channel, payload): (Arc<[u8]>, Arc<[u8]>) = (channel.into(), payload.into());
-        let mut told = 0;
-        let mut send = |pattern: Option<Arc<[u8]>>, subscribers: &Subscribers| {
-            for mailbox in subscribers.values() {
-                let (channel, payload) = (channel.clone(), payload.clone());
-                mailbox.send(Push::Message { pattern: pattern.clone(), channel, payload });
-                told += 1;
-            }
-        };
-        if let Some(subscribers) = state.channels.get(&channel) {
-            send(None, subscribers);
-        }
-        for (pattern, subscribers) in state.patterns.iter().filter(|(p, _)| glob::matches(p, &channel)) {
-            send(Some(pattern.clone()), subscribers);
-        }
-        told
-    }
-
-    /// The number that [`publish`](Self::publish) would return.
-    pub fn audience(&self, channel: &[u8]) -> usize {
-        let state = self.lock();
-        let by_pattern = state.patterns.iter().filter(|(pattern, _)| glob::matches(pattern, channel));
-        by_pattern
-            .map(|(_, subscribers)| subscribers)
-            .chain(state.channels.get(channel))
-            .map(HashMap::len)
-            .sum()
+    /// The number of subscribers that a message would reach on this node.
+    pub fn audience(&self, audience: Audience, channel: &[u8]) -> usize {
+        self.lock().matching(audience, channel).map(|(_, subscribers)| subscribers.len()).sum()
     }
 
     /// The channels with subscribers, all or those that match the pattern.
-    pub fn channels(&self, pattern: Option<&[u8]>) -> Vec<Arc<[u8]>> {
-        let state = self.lock();
+    pub fn channels(&self, kind: Kind, pattern: Option<&[u8]>) -> Vec<Arc<[u8]>> {
         let matching = |name: &&Arc<[u8]>| pattern.is_none_or(|pattern| glob::matches(pattern, name));
-        state.channels.keys().filter(matching).cloned().collect()
+        self.lock().of(kind).keys().filter(matching).cloned().collect()
     }
 
     /// The number of subscribers to a channel by its name.
-    pub fn listeners(&self, channel: &[u8]) -> usize {
-        self.lock().channels.get(channel).map_or(0, HashMap::len)
+    pub fn listeners(&self, kind: Kind, channel: &[u8]) -> usize {
+        self.lock().of(kind).get(channel).map_or(0, HashMap::len)
+    }
+
+    /// The mailbox of a client, if that has subscribed to the channel.
+    pub fn subscriber(&self, channel: &[u8], id: u64) -> Option<Mailbox> {
+        self.lock().channels.get(channel)?.get(&id).cloned()
+    }
+
+    /// Disconnects the clients that have one of the chosen subscriptions.
+    pub fn disconnect_if(&self, why: &str, is_chosen: impl Fn(Kind, &[u8]) -> bool) {
+        let mut state = self.lock();
+        for kind in Kind::ALL {
+            let chosen = state.of(kind).iter().filter(|(name, _)| is_chosen(kind, name));
+            for Mailbox { client, .. } in chosen.flat_map(|(_, subscribers)| subscribers.values()) {
+                if !client.is_killed() {
+                    tracing::warn!(peer = %client.peer, "a subscriber is disconnected: {why}");
+                    client.kill();
+                }
+            }
+        }
     }
 
     /// The numbers of channels and of patterns with subscribers.
     pub fn counts(&self) -> (usize, usize) {
         let state = self.lock();
         (state.channels.len(), state.patterns.len())
+    }
+}
+
+impl Deliver for Hub {
+    fn deliver(&self, message: &Message) -> usize {
+        let send = |(pattern, subscribers): (Option<&Arc<[u8]>>, &Subscribers)| {
+            subscribers.values().for_each(|mailbox| {
+                mailbox.send(Push::Message { pattern: pattern.cloned(), message: message.clone() })
+            });
+            subscribers.len()
+        };
+        self.lock().matching(message.audience, &message.channel).map(send).sum()
+    }
+
+    /// This node makes the messages of Sentinel and the invalidations itself.
+    fn disconnect(&self, why: &str) {
+        self.disconnect_if(why, |kind, name| {
+            kind == Kind::Shard || !is_of_sentinel(name) && name != INVALIDATE
+        });
     }
 }

@@ -1,22 +1,17 @@
 //! Keyspace notifications: what happened to which key, published on channels that clients subscribe to.
 //!
-//! Clients choose the events by the letters of `notify-keyspace-events`. Commands publish theirs when they are done.
-//! Keys that expire or are evicted are reported by the engine in the middle of a write, so they are only put into a
-//! queue there, which one task publishes. The queue is bounded: events that do not fit are dropped, as messages without
-//! a subscriber are. While no client wants them the engine reports nothing, and no key is copied.
+//! Clients choose the events by the letters of `notify-keyspace-events`. Commands publish theirs when they are done; all other
+//! changes come from `changes`. Subscribers on every node of the replica set get them, when the change is as safe as its reply.
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicU32, Ordering},
+use std::sync::atomic::{AtomicU32, Ordering};
+
+use crate::node::{
+    AckBarrier, Key,
+    messages::{Audience, Message, Messages},
 };
 
-use tokio::sync::mpsc::{Receiver, Sender, channel};
-
-use super::hub::Hub;
-use crate::node::{Key, OnRemoval, Reason};
-
 /// The letters of `notify-keyspace-events`, each with its bit.
-const LETTERS: [(char, u32); 11] = [
+const LETTERS: [(char, u32); 13] = [
     ('K', KEYSPACE),
     ('E', KEYEVENT),
     ('g', GENERIC),
@@ -28,6 +23,8 @@ const LETTERS: [(char, u32); 11] = [
     ('x', EXPIRED),
     ('e', EVICTED),
     ('t', STREAM),
+    ('m', MISS),
+    ('n', NEW),
 ];
 const KEYSPACE: u32 = 1;
 const KEYEVENT: u32 = 2;
@@ -40,16 +37,21 @@ const SET: u32 = 128;
 const HASH: u32 = 256;
 const SORTED_SET: u32 = 512;
 const STREAM: u32 = 1024;
+const MISS: u32 = 2048;
+const NEW: u32 = 4096;
 const ALL_CLASSES: u32 = STREAM | GENERIC | STRING | LIST | SET | HASH | SORTED_SET | EXPIRED | EVICTED;
 
-/// The most removed keys that may wait to be published. With keys of the maximum length they take 16 MiB.
-const WAITING_MAX: usize = 4096;
+/// Whether all of them are letters of redis-server.
+pub fn are_letters(letters: &str) -> bool {
+    letters.chars().all(|letter| bits_of(letter).is_some())
+}
 
 fn bits_of(letter: char) -> Option<u32> {
     match LETTERS.iter().find(|(known, _)| *known == letter) {
         Some((_, bit)) => Some(*bit),
         None if letter == 'A' => Some(ALL_CLASSES),
-        None => "dmn".contains(letter).then_some(0),
+        // The events of modules, of which there are none.
+        None => (letter == 'd').then_some(0),
     }
 }
 
@@ -62,20 +64,13 @@ pub struct Event {
     pub key: Vec<u8>,
 }
 
-/// Which events are published, and the queue of those that the engine reports.
-#[derive(Debug)]
+/// Which events are published.
+#[derive(Debug, Default)]
 pub struct Notifications {
     wanted: AtomicU32,
-    removed: Sender<Event>,
 }
 
 impl Notifications {
-    /// No event is published yet. Also returns the queue for [`publish_removed`](Self::publish_removed).
-    pub fn new() -> (Notifications, Receiver<Event>) {
-        let (removed, waiting) = channel(WAITING_MAX);
-        (Notifications { wanted: AtomicU32::new(0), removed }, waiting)
-    }
-
     /// The current letters, in their short form.
     pub fn letters(&self) -> String {
         let bits = self.wanted.load(Ordering::Relaxed);
@@ -85,12 +80,7 @@ impl Notifications {
         if all { format!("A{letters}") } else { letters }
     }
 
-    /// Whether all of them are letters of redis-server.
-    pub fn are_letters(letters: &str) -> bool {
-        letters.chars().all(|letter| bits_of(letter).is_some())
-    }
-
-    /// Sets the letters. Those of types that this server does not have have no effect.
+    /// Sets the letters.
     pub fn set_letters(&self, letters: &str) {
         let bits = letters.chars().filter_map(bits_of).fold(0, |bits, more| bits | more);
         self.wanted.store(bits, Ordering::Relaxed);
@@ -101,64 +91,41 @@ impl Notifications {
         self.wanted.load(Ordering::Relaxed) & (KEYSPACE | KEYEVENT) != 0
     }
 
+    pub fn wants_misses(&self) -> bool {
+        self.wanted.load(Ordering::Relaxed) & MISS != 0
+    }
+
     fn wants(&self, class: u32) -> bool {
         self.is_on() && self.wanted.load(Ordering::Relaxed) & class != 0
     }
 
-    /// The callback of the engine for keys that expire or are evicted; `None` if these events are off.
-    pub fn listener(&self) -> Option<OnRemoval> {
-        let (expired, evicted) = (self.wants(EXPIRED), self.wants(EVICTED));
-        if !expired && !evicted {
-            return None;
-        }
-        let removed = self.removed.clone();
-        Some(Arc::new(move |reason: Reason, key: Key<'_>| {
-            let name = match reason {
-                Reason::Expired if expired => "expired",
-                Reason::Evicted(_) if evicted => "evicted",
-                Reason::Expired | Reason::Evicted(_) | Reason::Elsewhere => return,
-            };
-            // Reserves a place first, so that a key whose event is dropped is not copied.
-            if let Ok(room) = removed.try_reserve() {
-                room.send(Event { name, namespace: key.namespace, key: key.bytes.to_vec() });
+    /// Sends an event to its subscribers.
+    pub fn publish(&self, messages: &Messages, name: &'static str, key: Key<'_>, barrier: AckBarrier) {
+        let class = match name {
+            "set" | "incrby" | "incrbyfloat" | "append" | "setrange" | "setbit" | "pfadd" => STRING,
+            "rpush" | "rpop" | "sortstore" => LIST,
+            name if name.starts_with('l') => LIST,
+            name if name.starts_with('s') => SET,
+            name if name.starts_with('h') => HASH,
+            name if name.starts_with('z') || name.starts_with("geo") => SORTED_SET,
+            name if name.starts_with('x') => STREAM,
+            "expired" => EXPIRED,
+            "evicted" => EVICTED,
+            "keymiss" => MISS,
+            "new" => NEW,
+            _ => GENERIC,
+        };
+        for (bit, kind, suffix, payload) in
+            [(KEYSPACE, "space", key.bytes, name.as_bytes()), (KEYEVENT, "event", name.as_bytes(), key.bytes)]
+        {
+            if self.wants(class) && self.wants(bit) {
+                let channel =
+                    [format!("__key{kind}@{}__:", key.namespace).as_bytes(), suffix].concat().into();
+                messages.publish(
+                    Message { audience: Audience::Set, channel, payload: payload.into(), barrier },
+                    true,
+                );
             }
-        }))
-    }
-
-    /// Sends events to the clients that subscribed to them.
-    pub fn publish(&self, hub: &Hub, events: &[Event]) {
-        for event in events {
-            let class = match event.name {
-                "set" | "incrby" | "incrbyfloat" | "append" | "setrange" | "setbit" | "pfadd" => STRING,
-                "rpush" | "rpop" | "sortstore" => LIST,
-                name if name.starts_with('l') => LIST,
-                name if name.starts_with('s') => SET,
-                name if name.starts_with('h') => HASH,
-                name if name.starts_with('z') || name.starts_with("geo") => SORTED_SET,
-                name if name.starts_with('x') => STREAM,
-                "expired" => EXPIRED,
-                "evicted" => EVICTED,
-                _ => GENERIC,
-            };
-            if !self.wants(class) {
-                continue;
-            }
-            let bits = self.wanted.load(Ordering::Relaxed);
-            if bits & KEYSPACE != 0 {
-                let channel = [format!("__keyspace@{}__:", event.namespace).as_bytes(), &event.key].concat();
-                hub.publish(&channel, event.name.as_bytes());
-            }
-            if bits & KEYEVENT != 0 {
-                let channel = format!("__keyevent@{}__:{}", event.namespace, event.name);
-                hub.publish(channel.as_bytes(), &event.key);
-            }
-        }
-    }
-
-    /// Publishes the events of removed keys as they come, for as long as it is polled.
-    pub async fn publish_removed(&self, hub: &Hub, mut waiting: Receiver<Event>) {
-        while let Some(event) = waiting.recv().await {
-            self.publish(hub, &[event]);
         }
     }
 }
@@ -169,14 +136,14 @@ mod tests {
 
     #[test]
     fn letters_come_back_in_their_short_form() {
-        let (notifications, _) = Notifications::new();
+        let notifications = Notifications::default();
         for (given, shown) in
-            [("", ""), ("KEA", "AKE"), ("Kg$", "Kg$"), ("Elg", "Egl"), ("Etg", "Eg"), ("Kxe", "Kxe")]
+            [("", ""), ("KEA", "AKE"), ("Kg$", "Kg$"), ("Elg", "Egl"), ("Etgd", "Egt"), ("Kxe", "Kxe")]
         {
-            assert!(Notifications::are_letters(given));
+            assert!(are_letters(given));
             notifications.set_letters(given);
             assert_eq!(notifications.letters(), shown);
         }
-        assert!(!Notifications::are_letters("Q"));
+        assert!(!are_letters("Q"));
     }
 }

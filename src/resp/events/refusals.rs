@@ -55,7 +55,8 @@ fn kind(fail: &Fail) -> Option<&'static str> {
         | Fail::Behind
         | Fail::NoRoom(_)
         | Fail::Moving
-        | Fail::Paused => None,
+        | Fail::Paused
+        | Fail::Connecting => None,
     }
 }
 

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::{
     clients::{kill, line, list},
+    tracking,
     waiting::millis,
 };
 use crate::{
@@ -101,6 +102,9 @@ fn log_in(control: &mut Control<'_>, user: &[u8], key: &[u8]) -> Done {
         return Err(WRONG_PASS);
     }
     if control.session.pass.as_ref().is_some_and(|before| before.grant() != pass.grant()) {
+        if control.session.tracked.is_some() {
+            return Err(Fail::text("ERR end CLIENT TRACKING before you log in with another key"));
+        }
         // The subscriptions depend on the rights of the old key.
         control.session.leave(control.shared);
     }
@@ -246,7 +250,7 @@ pub fn client(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) 
             control.session.no_touch = on_or_off(&args[2])?;
             reply.ok();
         }
-        (w, 2) if is(w, "GETREDIR") => reply.int(-1),
+        (w, 2) if is(w, "GETREDIR") => reply.int(tracking::redirect(control)),
         (w, 3 | 4) if is(w, "PAUSE") => {
             needs_admin(control)?;
             let holds_reads = match args.get(3).unwrap_or(b"ALL") {
@@ -263,24 +267,15 @@ pub fn client(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) 
             }
             reply.ok();
         }
-        (w, 2) if is(w, "TRACKINGINFO") => {
-            reply.map(3);
-            reply.bulk(b"flags");
-            reply.set(1);
-            reply.bulk(b"off");
-            reply.bulk(b"redirect");
-            reply.int(-1);
-            reply.bulk(b"prefixes");
-            reply.array(0);
-        }
+        (w, 2) if is(w, "TRACKINGINFO") => tracking::info(control, reply),
         (w, 3..) if is(w, "TRACKING") => {
-            if on_or_off(&args[2])? {
-                return Err(Fail::text(
-                    "ERR CLIENT TRACKING is not supported: cached copies are not invalidated",
-                ));
+            match on_or_off(&args[2])? {
+                true => tracking::begin(control, args)?,
+                false => control.session.end_tracking(control.shared),
             }
             reply.ok();
         }
+        (w, 3) if is(w, "CACHING") => tracking::caching(control, &args[2]).map(|()| reply.ok())?,
         _ => return other_subcommand("CLIENT", args, reply),
     }
     Ok(())

@@ -7,7 +7,7 @@ use crate::{
     node::{DATABASES, Fsync, Policy, Scope, error::Code, live::Change},
     resp::{
         command::subcommand::other_subcommand,
-        events::notifications::Notifications,
+        events::notifications::are_letters,
         fail::{Done, Fail},
         glob,
         shared::Shared,
@@ -98,7 +98,7 @@ fn all(shared: &Shared) -> Vec<(&'static str, String)> {
         ("maxmemory", shared.node.stats().max_bytes.unwrap_or(0).to_string()),
         // The exact name: tools write back what they have read, and `allkeys-*` would make queues evictable.
         ("maxmemory-policy", shared.node.policy().name().to_owned()),
-        ("notify-keyspace-events", shared.notifications.letters()),
+        ("notify-keyspace-events", shared.changes.notifications.letters()),
         ("port", shared.address.port().to_string()),
         ("proto-max-bulk-len", settings.max_value_bytes.to_string()),
         ("rate-limit", shared.node.rate_limit().unwrap_or(0).to_string()),
@@ -183,7 +183,7 @@ fn parse(shared: &Shared, name: &[u8], value: &[u8], change: &mut Change) -> Res
             return Ok(None);
         }
         w if is(w, "notify-keyspace-events") => {
-            if !Notifications::are_letters(text) {
+            if !are_letters(text) {
                 return Err(wrong("Invalid event class character. Use 'Ag$lshzxeKEtmdn'."));
             }
             Parameter::Notifications(text.to_owned())

@@ -124,10 +124,13 @@ fn clients(shared: &Shared, out: &mut String) {
     let (paused, left) = shared.pause.state();
     line(out, "paused_actions", paused);
     line(out, "paused_timeout_milliseconds", left.as_millis());
+    let (trackers, tracked) = shared.changes.tracking.counts();
+    line(out, "tracking_clients", trackers);
+    line(out, "tracking_total_keys", tracked);
     let (channels, patterns) = shared.hub.counts();
     let listens = |client: &&Arc<Client>| {
         let about = client.about();
-        about.channels + about.patterns > 0
+        about.listens()
     };
     line(out, "pubsub_clients", shared.clients().iter().filter(listens).count());
     line(out, "pubsub_channels", channels);

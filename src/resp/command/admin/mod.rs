@@ -10,4 +10,6 @@ pub mod inspect;
 pub mod latency;
 pub mod sentinel;
 pub mod server;
+pub mod sync;
+mod tracking;
 pub mod waiting;

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use crate::{
-    node::{DataType::List, Editor},
+    node::DataType::List,
     resp::{
         command::{
             keys::Keys,
@@ -62,7 +62,9 @@ pub fn push(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>, end:
 }
 
 /// Replies with one element, or with an array of up to `count`, and removes them. The list must exist.
-fn take(mut list: Editor<'_>, end: End, count: Option<usize>, reply: &mut Reply<'_>) {
+fn take(keys: &mut Keys<'_, '_>, key: &[u8], end: End, count: Option<usize>, reply: &mut Reply<'_>) -> Done {
+    keys.hold(key, end == End::Left, count.unwrap_or(1))?;
+    let mut list = keys.edit(key, List)?;
     let view = list.view();
     let ranks = end.ranks(view.len(), count.unwrap_or(1).min(view.len()));
     if count.is_some() {
@@ -73,6 +75,8 @@ fn take(mut list: Editor<'_>, end: End, count: Option<usize>, reply: &mut Reply<
         End::Right => view.range(ranks.clone()).rev().for_each(|element| reply.bulk(element.name)),
     }
     list.remove_range(ranks);
+    keys.edited(end.pop_event(), key);
+    Ok(())
 }
 
 pub fn pop(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>, end: End) -> Done {
@@ -80,15 +84,11 @@ pub fn pop(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>, end: 
         return Err(Fail::arity(end.pop_event()));
     }
     let count = args.get(2).map(|count| at_least(0, count, Fail::NOT_POSITIVE)).transpose()?;
-    let list = keys.edit(&args[1], List)?;
-    match (list.exists(), count) {
+    match (keys.edit(&args[1], List)?.exists(), count) {
         (false, None) => reply.nil(),
         (false, Some(_)) => reply.nil_array(),
         (true, Some(0)) => reply.array(0),
-        (true, count) => {
-            take(list, end, count, reply);
-            keys.edited(end.pop_event(), &args[1]);
-        }
+        (true, count) => take(keys, &args[1], end, count, reply)?,
     }
     Ok(())
 }
@@ -102,12 +102,10 @@ fn pop_first(
     reply: &mut Reply<'_>,
 ) -> Result<bool, Fail> {
     for name in names.iter() {
-        let list = keys.edit(name, List)?;
-        if list.exists() {
+        if keys.edit(name, List)?.exists() {
             reply.array(2);
             reply.bulk(name);
-            take(list, end, count, reply);
-            keys.edited(end.pop_event(), name);
+            take(keys, name, end, count, reply)?;
             return Ok(true);
         }
     }

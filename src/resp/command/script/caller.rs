@@ -9,7 +9,7 @@ use crate::{
     resp::{
         command::{
             keys::Keys,
-            listing::keys_of,
+            listing::{self, keys_of},
             permission,
             row::{Command, Run},
             table::find,
@@ -65,6 +65,7 @@ impl<'k, 'a, 'n> Caller<'k, 'a, 'n> {
         }
         session.known_placement().map_or(Ok(()), |placement| self.check_slots(placement, command, args))?;
         shared.counters.by_command.add_untimed(command.number);
+        listing::track(shared, session, command, args);
         on_keys(self.keys, args, reply)
     }
 

@@ -18,7 +18,7 @@ pub fn find(name: &str) -> Option<OnKeys> {
     Some(match name {
         "echo" | "ping" => echo,
         "info" => some_info,
-        "publish" => publish,
+        "publish" | "spublish" => publish,
         "pubsub" => |keys, args, reply| pubsub::describe(&keys.shared.hub, args, reply),
         // The time stands still, as it does for deadlines.
         "time" => |keys, _, reply| {
@@ -54,8 +54,7 @@ fn some_info(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> 
 
 /// The message leaves when the script has committed.
 fn publish(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
-    pubsub::check_channel(keys.shared, &args[1])?;
-    keys.publish(&args[1], &args[2])?;
-    reply.int(keys.shared.hub.audience(&args[1]) as i64);
-    Ok(())
+    let message = pubsub::message_of(keys.shared, args, Default::default())?;
+    reply.int(keys.shared.hub.audience(message.audience, &message.channel) as i64);
+    keys.publish(message)
 }

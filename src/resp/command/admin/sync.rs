@@ -1,0 +1,35 @@
+//! `REPLCONF` and `SYNC`, as far as `redis-cli --rdb` uses them. The connection sends the file.
+
+use crate::resp::{
+    command::control::Control,
+    fail::{Done, Fail},
+    wire::{
+        reply::Reply,
+        request::{Args, is},
+    },
+};
+
+const NO_REPLICATION: Fail = Fail::text(
+    "ERR this server does not replicate as Redis does: it only sends all keys to `redis-cli --rdb`",
+);
+
+pub fn replconf(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+    let mut dump = control.session.dump;
+    for at in (1..args.len()).step_by(2) {
+        match (&args[at], args.get(at + 1).ok_or(Fail::SYNTAX)?) {
+            (w, name) if is(w, "CAPA") => dump.reads_mark |= is(name, "EOF"),
+            (w, value) if is(w, "RDB-ONLY") => dump.is_only = value == b"1",
+            _ => return Err(NO_REPLICATION),
+        }
+    }
+    control.session.dump = dump;
+    reply.ok();
+    Ok(())
+}
+
+pub fn sync(control: &mut Control<'_>, _: Args<'_>, _: &mut Reply<'_>) -> Done {
+    let dump = &mut control.session.dump;
+    dump.is_due = dump.reads_mark && dump.is_only;
+    control.session.closing |= dump.is_due;
+    if dump.is_due { Ok(()) } else { Err(NO_REPLICATION) }
+}

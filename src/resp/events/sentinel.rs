@@ -1,0 +1,32 @@
+//! The channels of Redis Sentinel.
+
+/// The channel of new primaries. A message is `NAME OLD-HOST OLD-PORT NEW-HOST NEW-PORT`.
+pub const SWITCH_MASTER: &str = "+switch-master";
+
+/// The channels and patterns that clients subscribe to at a sentinel. Only the first one has messages. The others are
+/// accepted because a client gives up if one is refused.
+const CHANNELS: [&str; 18] = [
+    SWITCH_MASTER,
+    "switch-master",
+    "+convert-to-slave",
+    "+elected-leader",
+    "+replica-reconf-done",
+    "+reset-master",
+    "+role-change",
+    "+sdown",
+    "-sdown",
+    "[-+]sdown",
+    "-odown",
+    "[-+]odown",
+    "+sentinel",
+    "+slave",
+    "+slave-reconf-done",
+    "failover-end",
+    "failover-end-for-timeout",
+    "fix-slave-config",
+];
+
+/// Whether clients of Redis Sentinel subscribe to this channel or pattern.
+pub fn is_of_sentinel(name: &[u8]) -> bool {
+    CHANNELS.iter().any(|channel| channel.as_bytes() == name)
+}

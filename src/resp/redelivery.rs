@@ -1,0 +1,260 @@
+//! `--redeliver`: an element that is popped from a list survives the loss of its reply.
+//!
+//! The frame of the pop also stores the element in a hash of a hidden namespace, under the same key and so in the same slot. The
+//! connection deletes that copy once the reply has left. Any copy that no connection of this process answers for is a leftover:
+//! of a failed send, a crash, an earlier primary or an earlier owner of the slot. It is pushed back to the end that it came from.
+//!
+//! ```text
+//! field   u8 database, u8 1 for the left end, u64 process, u64 ticket, u32 position in the reply; big-endian
+//! value   the element
+//! ```
+
+use std::{
+    collections::HashSet,
+    hash::{BuildHasher, RandomState},
+    sync::{Arc, Mutex, MutexGuard},
+    time::Duration,
+};
+
+use super::fail::Fail;
+use crate::node::{
+    AckBarrier, Cursor, DATABASES, DataType, Element, Key, Node, Role,
+    error::{Code, Error},
+    run_blocking,
+    transaction::{Aborted, Transaction},
+};
+
+/// The namespace of the copies.
+const HIDDEN: u16 = DATABASES;
+/// The interval of looking for leftovers.
+const LOOK_EVERY: Duration = Duration::from_millis(100);
+/// Elements that one transaction pushes back, and keys of one page of a scan.
+const BATCH: usize = 1000;
+const BATCH_BYTES: usize = 1 << 20;
+
+#[derive(Debug)]
+pub struct Redelivery {
+    prefixes: Vec<Vec<u8>>,
+    process: u64,
+    state: Mutex<State>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    last_ticket: u64,
+    open: HashSet<u64>,
+    /// Keys that may have leftovers.
+    suspects: HashSet<Vec<u8>>,
+}
+
+/// The copies of one reply. They become leftovers if this is dropped before it is [settled](Redelivery::settle).
+#[derive(Debug)]
+pub struct Ticket {
+    of: Arc<Redelivery>,
+    key: Vec<u8>,
+    number: u64,
+    /// The beginning of their fields, and their number.
+    prefix: Vec<u8>,
+    count: u32,
+}
+
+impl Ticket {
+    fn field(&self, position: u32) -> Vec<u8> {
+        [&self.prefix[..], &position.to_be_bytes()].concat()
+    }
+}
+
+impl Drop for Ticket {
+    fn drop(&mut self) {
+        let mut state = self.of.lock();
+        state.open.remove(&self.number);
+        if self.count > 0 {
+            state.suspects.insert(std::mem::take(&mut self.key));
+        }
+    }
+}
+
+fn hidden(bytes: &[u8]) -> Key<'_> {
+    Key { namespace: HIDDEN, bytes }
+}
+
+impl Redelivery {
+    pub fn new(prefixes: &[String]) -> Redelivery {
+        let prefixes = prefixes.iter().map(|prefix| prefix.clone().into_bytes()).collect();
+        Redelivery { prefixes, process: RandomState::new().hash_one(0), state: Mutex::default() }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().expect("nothing panics under this lock")
+    }
+
+    #[inline]
+    pub fn covers(&self, key: &[u8]) -> bool {
+        self.prefixes.iter().any(|prefix| key.starts_with(prefix))
+    }
+
+    /// Copies up to `count` elements at one end of a list.
+    pub fn hold(
+        self: &Arc<Self>,
+        tx: &mut Transaction<'_>,
+        key: Key<'_>,
+        is_left: bool,
+        count: usize,
+    ) -> Result<Ticket, Fail> {
+        let mut list = tx.edit(key, DataType::List).map_err(Error::from_engine)?;
+        let (all, owned) = (list.view().iter(), |element: Element<'_>| element.name.to_vec());
+        let elements: Vec<_> = if is_left {
+            all.take(count).map(owned).collect()
+        } else {
+            all.rev().take(count).map(owned).collect()
+        };
+        let number = {
+            let state = &mut *self.lock();
+            state.last_ticket += 1;
+            state.open.insert(state.last_ticket);
+            state.last_ticket
+        };
+        let prefix =
+            [&[key.namespace as u8, is_left.into()][..], &self.process.to_be_bytes(), &number.to_be_bytes()]
+                .concat();
+        let ticket = Ticket {
+            of: self.clone(),
+            key: key.bytes.to_vec(),
+            number,
+            prefix,
+            count: elements.len() as u32,
+        };
+        let mut copies = tx.edit(hidden(key.bytes), DataType::Hash).map_err(Error::from_engine)?;
+        (0..)
+            .zip(&elements)
+            .for_each(|(position, element)| copies.insert(Element::field(&ticket.field(position), element)));
+        Ok(ticket)
+    }
+
+    /// Deletes the copies of replies that have left. If that fails, their elements are delivered again.
+    pub fn settle(node: &Node, tickets: &mut Vec<Ticket>) {
+        for mut ticket in tickets.drain(..) {
+            let mut barrier = AckBarrier::default();
+            let done = node.transact(&mut barrier, |tx| {
+                let mut copies = tx.edit(hidden(&ticket.key), DataType::Hash).map_err(Error::from_engine)?;
+                (0..ticket.count).for_each(|position| _ = copies.remove(&ticket.field(position)));
+                Ok::<_, Fail>(())
+            });
+            ticket.count = done.map_or(ticket.count, |()| 0);
+        }
+    }
+
+    /// Deletes the copies of a database that is flushed.
+    pub fn flush(&self, tx: &mut Transaction<'_>, database: u16) {
+        let mut keys = Vec::new();
+        if !self.prefixes.is_empty() {
+            tx.visit_keys(HIDDEN, |key| {
+                keys.push(key.to_vec());
+                true
+            });
+        }
+        for key in keys {
+            let Ok(mut copies) = tx.edit(hidden(&key), DataType::Hash) else { continue };
+            let fields = copies.view().iter().map(|copy| copy.name.to_vec());
+            let fields: Vec<_> = fields.filter(|field| field.first() == Some(&(database as u8))).collect();
+            fields.iter().for_each(|field| _ = copies.remove(field));
+        }
+    }
+
+    /// Runs for as long as it is polled. Scans all keys whenever this node may have got the copies of another process.
+    pub async fn push_back_leftovers(&self, node: &Arc<Node>) {
+        let mut scanned = None;
+        while !self.prefixes.is_empty() {
+            let standing = (node.role() == Role::Primary)
+                .then(|| (node.replication().tenure().ended(), node.placement_lsn()));
+            if standing.is_none() {
+                scanned = None;
+            } else if standing != scanned
+                && let Ok(keys) = run_blocking(scan(node.clone())).await
+            {
+                self.lock().suspects.extend(keys);
+                scanned = standing;
+            }
+            let suspects = std::mem::take(&mut self.lock().suspects);
+            for key in suspects.into_iter().filter(|_| standing.is_some()) {
+                if !self.push_back(node, &key) {
+                    self.lock().suspects.insert(key);
+                }
+                tokio::task::yield_now().await;
+            }
+            tokio::time::sleep(LOOK_EVERY).await;
+        }
+    }
+
+    /// Returns whether nothing is left to do for the key.
+    fn push_back(&self, node: &Node, key: &[u8]) -> bool {
+        let mut barrier = AckBarrier::default();
+        let done = node.transact(&mut barrier, |tx| {
+            let mut copies = tx.edit(hidden(key), DataType::Hash)?;
+            let state = self.lock();
+            let is_open = |field: &[u8]| match field.get(2..18).map(|both| both.split_at(8)) {
+                Some((process, number)) => {
+                    process == self.process.to_be_bytes()
+                        && number
+                            .try_into()
+                            .is_ok_and(|number| state.open.contains(&u64::from_be_bytes(number)))
+                }
+                None => true,
+            };
+            let mut left: Vec<_> = copies.view().iter().filter(|copy| !is_open(copy.name)).collect();
+            drop(state);
+            // The last one that was popped goes back first.
+            left.sort_unstable_by(|one, other| other.name.cmp(one.name));
+            let (len, mut bytes) = (left.len(), 0);
+            let fits = |copy: &Element<'_>| {
+                bytes += copy.value.len();
+                bytes - copy.value.len() < BATCH_BYTES
+            };
+            let left: Vec<_> = left
+                .into_iter()
+                .take(BATCH)
+                .take_while(fits)
+                .map(|copy| (copy.name.to_vec(), copy.value.to_vec()))
+                .collect();
+            let mut count = 0;
+            for (field, element) in &left {
+                // While the key has another type, the copy stays.
+                let Ok(mut list) = tx.edit(Key { namespace: field[0].into(), bytes: key }, DataType::List)
+                else {
+                    continue;
+                };
+                let at = if field[1] == 1 { 0 } else { list.view().len() };
+                list.splice(at, 0, [&element[..]]);
+                count += usize::from(tx.edit(hidden(key), DataType::Hash)?.remove(field));
+            }
+            Ok((count, count == 0 || left.len() == len))
+        });
+        node.request(barrier);
+        match done {
+            Ok((count, is_all)) => {
+                if count > 0 {
+                    tracing::info!(count, "popped elements are pushed back: their reply may have been lost");
+                }
+                is_all
+            }
+            Err(Aborted::NoRoom(_)) => false,
+            // Another set has the key, and its copies.
+            Err(Aborted::Work(error) | Aborted::Refused(error)) => {
+                Error::from_engine(error).code() == Code::Moving
+            }
+        }
+    }
+}
+
+/// A job that lists the keys that have copies.
+fn scan(node: Arc<Node>) -> impl FnOnce() -> Result<Vec<Vec<u8>>, Error> {
+    move || {
+        let (mut keys, mut next) = (Vec::new(), Some(Cursor::START));
+        while let Some(cursor) = next {
+            let page = node.engine().scan(cursor, hidden(b""), BATCH).wait().map_err(Error::from_engine)?;
+            keys.extend(page.entries.iter().map(|entry| entry.key().bytes.to_vec()));
+            next = page.next;
+        }
+        Ok(keys)
+    }
+}
