@@ -9,6 +9,7 @@ mod addresses;
 mod copies;
 mod format;
 mod lease;
+mod messages;
 mod nemesis;
 mod network;
 mod scripts;

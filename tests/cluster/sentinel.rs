@@ -37,7 +37,6 @@ fn clients_find_the_primary_at_any_node_and_hear_of_the_next_one() {
     let mut listener = set.redis((old + 1) % 3);
     assert_eq!(listener.say("SUBSCRIBE +switch-master").items()[2].int(), 1);
     let mut other = set.redis((old + 2) % 3);
-    assert!(other.say("SUBSCRIBE news").text().contains("do not reach this replica"));
     assert!(other.say("PUBLISH +switch-master forged").is_error());
     assert_eq!(other.say("SENTINEL REPLICAS mymaster").items().len(), 2);
 

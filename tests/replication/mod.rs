@@ -305,7 +305,10 @@ fn redis_clients_see_roles_and_can_wait_for_replicas() {
     assert_eq!(replica.redis("GET k"), "$1\r\nv");
     assert_eq!(replica.redis("SET k w"), "-READONLY You can't write against a read only replica.");
     assert!(replica.redis("DEL absent").starts_with("-READONLY"));
-    assert!(replica.redis("SUBSCRIBE news").contains(&primary.redis_port().to_string()));
+    let mut listener = crate::resp::wire::Client::connect(([127, 0, 0, 1], replica.redis_port()).into());
+    listener.say("SUBSCRIBE news");
+    assert_eq!(primary.redis("PUBLISH news hello"), ":0");
+    assert_eq!(listener.next().to_string(), r#"["message", "news", "hello"]"#);
     assert!(replica.redis("ROLE").starts_with("*5\r\n$5\r\nslave\r\n"));
     assert!(primary.redis("ROLE").starts_with("*3\r\n$6\r\nmaster\r\n"));
     let info = replica.redis("INFO replication");

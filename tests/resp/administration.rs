@@ -96,3 +96,29 @@ fn statistics_show_what_happened_since_their_reset() {
         &[("WAITAOF 0 0 0", "[:0, :0]"), ("WAITAOF 1 0 0", "[:1, :0]"), ("WAITAOF 0 0 0", "[:1, :0]")],
     );
 }
+
+#[test]
+fn the_requests_of_redis_cli_get_a_dump_file_and_those_of_a_replica_an_error() {
+    use std::io::Read;
+    let server = Server::with(&["--memory-only"]);
+    let mut client = server.connect();
+    for line in
+        ["SET text v EX 1000", "SELECT 3", "RPUSH list a b", "XADD stream 1-1 f v", "REPLCONF capa eof"]
+    {
+        assert!(!client.say(line).is_error(), "{line}");
+    }
+    assert!(client.say("SYNC").text().contains("does not replicate as Redis does"));
+    check(&mut client, &[("REPLCONF rdb-only 1", "+OK")]);
+    client.send(request(&["SYNC"]));
+    let mut bytes = Vec::new();
+    client.stream().read_to_end(&mut bytes).unwrap();
+    let (head, rest) = bytes.split_at(47);
+    assert!(head.starts_with(b"$EOF:") && rest.ends_with(&head[5..45]));
+    let mut reader = emberkeep::rdb::Reader::new(rest).unwrap();
+    let entries = std::iter::from_fn(|| reader.next_entry().unwrap());
+    let mut found: Vec<_> = entries
+        .map(|entry| (entry.db, String::from_utf8(entry.key).unwrap(), entry.expires.is_some()))
+        .collect();
+    found.sort();
+    assert_eq!(found, [(0, "text".into(), true), (3, "list".into(), false), (3, "stream".into(), false)]);
+}

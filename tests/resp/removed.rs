@@ -82,3 +82,36 @@ fn only_the_classes_that_were_asked_for_are_told() {
     let told = listener.next().to_string();
     assert!(told.ends_with("\"__keyevent@0__:expired\", \"short\"]"), "{told}");
 }
+
+#[test]
+fn every_key_of_a_burst_is_told_from_the_start() {
+    let server = Server::with(&["--memory-only", "--notify-keyspace-events", "Ex"]);
+    let (mut listener, mut client) = (server.connect(), server.connect());
+    listener.say("SUBSCRIBE __keyevent@0__:expired");
+    for first in (1..20_000).step_by(2000) {
+        client.run(&[
+            "EVAL",
+            &format!("for n = {first}, {first} + 1999 do redis.call('set', n, 1, 'px', 1) end"),
+            "0",
+        ]);
+    }
+    let mut keys: Vec<u32> =
+        (0..20_000).map(|_| listener.next().items()[2].text().parse().unwrap()).collect();
+    keys.sort_unstable();
+    assert!(keys.into_iter().eq(1..=20_000));
+}
+
+#[test]
+fn writes_over_http_and_expired_fields_are_told_too() {
+    let mut server = Server::start();
+    let (mut listener, mut client) = listening(&server, "KAnm", "__keyspace@0__:k");
+    let mut http = crate::support::client::connect(server.process.address().unwrap()).unwrap();
+    for (method, target) in [("PUT", "/v1/keys/k?ttl=1h"), ("DELETE", "/v1/keys/k")] {
+        assert!(http.request(method, target, &[], b"").unwrap().status < 300);
+    }
+    for line in ["GET k", "HSET k a 1 b 2", "HPEXPIRE k 50 FIELDS 1 a"] {
+        client.say(line);
+    }
+    let wanted = ["new", "set", "expire", "del", "keymiss", "new", "hset", "hexpire", "hexpired"];
+    assert_eq!(wanted.map(|_| listener.next().items()[2].text()), wanted);
+}

@@ -1,0 +1,75 @@
+//! Messages, notifications, invalidations and popped elements in a replica set.
+
+use super::Set;
+use crate::{
+    resp::wire::{Client, ValueExt},
+    support::wait::eventually,
+};
+
+fn payload(listener: &mut Client) -> String {
+    listener.next().items().last().unwrap().text()
+}
+
+#[test]
+fn a_message_on_any_node_reaches_all_nodes_once_also_after_a_failover() {
+    let mut set = Set::start_with(&["--notify-keyspace-events", "E$"]);
+    let old = set.primary();
+    let mut listeners = [0, 1, 2].map(|node| set.redis(node));
+    for listener in &mut listeners {
+        for line in ["SUBSCRIBE news", "SSUBSCRIBE shard", "SUBSCRIBE __keyevent@0__:set"] {
+            assert!(!listener.say(line).is_error());
+        }
+    }
+    for (node, command) in [(0, "PUBLISH news"), (1, "PUBLISH news"), (2, "SPUBLISH shard")] {
+        assert_eq!(set.redis(node).say(&format!("{command} {node}")).int(), 1);
+        listeners.iter_mut().for_each(|listener| assert_eq!(payload(listener), node.to_string()));
+    }
+    assert_eq!(set.ask(old, "PUT", "/v1/keys/k", &[], b"v").unwrap().status, 201);
+    listeners.iter_mut().for_each(|listener| assert_eq!(payload(listener), "k"));
+
+    set.kill(old);
+    eventually(|| !set.redis(set.primary()).say("SET after v").is_error());
+    // The node that returns publishes before the others have connected again.
+    set.begin(old);
+    eventually(|| set.is_ready(old));
+    set.redis(old).say("PUBLISH news back");
+    for node in (0..3).filter(|node| *node != old) {
+        let mut heard = [payload(&mut listeners[node]), payload(&mut listeners[node])];
+        heard.sort();
+        assert_eq!(heard, ["after", "back"]);
+    }
+}
+
+#[test]
+fn a_subscriber_is_disconnected_when_its_node_is_cut_off() {
+    let mut set = Set::start();
+    let (primary, mut listener) = (set.primary(), set.redis((set.primary() + 1) % 3));
+    listener.say("SUBSCRIBE news");
+    [primary, (primary + 2) % 3].into_iter().for_each(|node| set.kill(node));
+    assert!(listener.is_closed());
+    assert!(set.redis((primary + 1) % 3).say("SUBSCRIBE news").text().contains("do not reach this replica"));
+}
+
+#[test]
+fn no_cached_value_and_no_popped_element_is_lost_in_a_failover() {
+    let mut set = Set::start_with(&["--redeliver", "queue:"]);
+    let old = set.primary();
+    let mut worker = set.redis(old);
+    eventually(|| !worker.say("RPUSH other 1").is_error());
+    let mut readers = [1, 2].map(|step| set.redis((old + step) % 3));
+    for line in ["HELLO 3", "CLIENT TRACKING ON", "GET k"] {
+        readers.iter_mut().for_each(|reader| assert!(!reader.say(line).is_error()));
+    }
+    worker.say("RPUSH queue:mail a b");
+    // After a second the element would count as delivered.
+    let popped = std::time::Instant::now();
+    assert_eq!(worker.say("BRPOP queue:mail 0").items()[1].text(), "b");
+    set.kill(old);
+    let is_held = popped.elapsed().as_secs() == 0;
+
+    eventually(|| !set.redis(set.primary()).say("SET k new").is_error());
+    readers.iter_mut().for_each(|reader| assert_eq!(reader.next().to_string(), r#">["invalidate", ["k"]]"#));
+    eventually(|| {
+        !is_held || set.redis(set.primary()).say("LRANGE queue:mail 0 -1").to_string() == r#"["a", "b"]"#
+    });
+}

@@ -1,0 +1,46 @@
+//! `--redeliver`: an element comes back if its reply may be lost, and only then.
+
+use std::time::Instant;
+
+use super::{
+    answers::check,
+    fixture::Server,
+    wire::{ValueExt, request},
+};
+use crate::support::wait::eventually;
+
+#[test]
+fn a_kill_after_a_pop_brings_back_only_what_no_request_has_followed() {
+    let mut server = Server::with(&["--redeliver", "q,jobs"]);
+    let [mut done, mut left, mut right, mut other] = [(); 4].map(|()| server.connect());
+    check(
+        &mut done,
+        &[("RPUSH q a b c d e", ":5"), ("RPUSH other x y", ":2"), ("LPOP q", "\"a\""), ("DBSIZE", ":2")],
+    );
+    let begun = Instant::now();
+    check(&mut left, &[("LPOP q 2", "[\"b\", \"c\"]")]);
+    check(&mut right, &[("BRPOP q 0", "[\"q\", \"e\"]")]);
+    check(&mut other, &[("LPOP other", "\"x\"")]);
+    server.process.kill();
+    // After a second an element counts as delivered.
+    let wanted = if begun.elapsed().as_secs() == 0 { r#"["b", "c", "d", "e"]"# } else { r#""d""# };
+    server.kill_and_restart();
+    let mut client = server.connect();
+    eventually(|| client.say("LRANGE q 0 -1").to_string().contains(wanted));
+    check(&mut client, &[("LRANGE other 0 -1", "[\"y\"]"), ("LPOS q a", "nil")]);
+}
+
+#[test]
+fn a_reply_that_was_never_read_brings_its_element_back() {
+    let server = Server::with(&["--memory-only", "--redeliver", "q"]);
+    let (mut client, mut reader, mut leaver) = (server.connect(), server.connect(), server.connect());
+    client.say("RPUSH q read unread");
+    check(&mut reader, &[("BLPOP q 0", "[\"q\", \"read\"]")]);
+    drop(reader);
+    leaver.send(request(&["BLPOP", "q", "0"]));
+    leaver.stream().peek(&mut [0]).unwrap();
+    drop(leaver);
+    eventually(|| client.say("INFO clients").text().contains("connected_clients:1\r"));
+    eventually(|| client.say("LLEN q").int() > 0);
+    check(&mut client, &[("LRANGE q 0 -1", "[\"unread\"]")]);
+}
