@@ -188,7 +188,8 @@ impl Pages {
 }
 
 fn element_of(data_type: DataType, json: JsonElement<'_>) -> Option<Element> {
-    let JsonElement { field, field64, member, member64, value, value64, score, expires_at, id, fields } = json;
+    let JsonElement { field, field64, member, member64, value, value64, score, expires_at, id, fields } =
+        json;
     let (member, value) = (bytes_of(member, member64), bytes_of(value, value64));
     Some(match data_type {
         DataType::List => Element::Value(value?),
@@ -198,7 +199,8 @@ fn element_of(data_type: DataType, json: JsonElement<'_>) -> Option<Element> {
             expires_at: expires_at.map(instant),
         },
         DataType::Stream => {
-            let pair = |of: JsonElement<'_>| bytes_of(of.field, of.field64).zip(bytes_of(of.value, of.value64));
+            let pair =
+                |of: JsonElement<'_>| bytes_of(of.field, of.field64).zip(bytes_of(of.value, of.value64));
             Element::Entry { id: id?, fields: fields?.into_iter().map(pair).collect::<Option<_>>()? }
         }
         DataType::Set => Element::Member(member?),

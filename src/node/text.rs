@@ -52,7 +52,10 @@ pub(crate) fn either(bytes: &[u8]) -> (Option<Cow<'_, str>>, Option<Cow<'_, str>
 }
 
 /// The reverse. `None` unless exactly one is there, and valid.
-pub(crate) fn bytes_of<'a>(plain: Option<Cow<'a, str>>, encoded: Option<Cow<'a, str>>) -> Option<Cow<'a, [u8]>> {
+pub(crate) fn bytes_of<'a>(
+    plain: Option<Cow<'a, str>>,
+    encoded: Option<Cow<'a, str>>,
+) -> Option<Cow<'a, [u8]>> {
     match (plain, encoded) {
         (Some(Cow::Borrowed(text)), None) => Some(Cow::Borrowed(text.as_bytes())),
         (Some(Cow::Owned(text)), None) => Some(Cow::Owned(text.into_bytes())),

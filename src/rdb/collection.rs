@@ -89,7 +89,9 @@ impl Decoder {
         len_max: u64,
     ) -> io::Result<Option<Decoder>> {
         let Some(data_type) = type_of(kind, dialect) else { return Ok(None) };
-        let stream = stream::version(kind).map(|version| stream::Decoder::begin(version, input, len_max).map(Box::new)).transpose()?;
+        let stream = stream::version(kind)
+            .map(|version| stream::Decoder::begin(version, input, len_max).map(Box::new))
+            .transpose()?;
         let earliest = if matches!(kind, 24 | 25) { u64::from_le_bytes(array(input)?) } else { 1 };
         let form = match kind {
             1 | 2 | 4 | 5 => Form::Plain,
@@ -272,12 +274,19 @@ pub(crate) struct Encoder {
 }
 
 fn record_of<'a>(element: &Element<'a>) -> Record<'a> {
-    Record::decode(element.name, element.value).expect("the elements of a stream are checked where they are read")
+    Record::decode(element.name, element.value)
+        .expect("the elements of a stream are checked where they are read")
 }
 
 impl Encoder {
     pub(crate) fn new(data_type: DataType, dialect: Dialect) -> Encoder {
-        Encoder { data_type, len: 0, earliest: None, dialect, stream: (data_type == DataType::Stream).then(Box::default) }
+        Encoder {
+            data_type,
+            len: 0,
+            earliest: None,
+            dialect,
+            stream: (data_type == DataType::Stream).then(Box::default),
+        }
     }
 
     pub(crate) fn count(&mut self, element: &Element<'_>) {
@@ -414,7 +423,8 @@ mod tests {
     #[test]
     fn deadlines_come_back_in_both_dialects() {
         for dialect in [Dialect::Redis, Dialect::Valkey] {
-            let mut encoder = Encoder { len: 3, earliest: Some(UnixMillis(9)), ..Encoder::new(DataType::Hash, dialect) };
+            let mut encoder =
+                Encoder { len: 3, earliest: Some(UnixMillis(9)), ..Encoder::new(DataType::Hash, dialect) };
             let mut out = vec![encoder.kind()];
             encoder.begin(&mut out).unwrap();
             for (name, at) in [(b"a", Some(u64::MAX)), (b"b", None), (b"c", Some(9))] {

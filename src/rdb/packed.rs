@@ -105,7 +105,9 @@ impl Listpack {
         self.bytes.extend_from_slice(data);
         // From two bytes on, Redis takes one more for a length that just fills them.
         let last = if len < 0x80 { 0 } else { (len + 1).ilog2() / 7 };
-        self.bytes.extend((0..=last).rev().map(|at| (len >> (7 * at)) as u8 & 0x7f | if at == last { 0 } else { 0x80 }));
+        self.bytes.extend(
+            (0..=last).rev().map(|at| (len >> (7 * at)) as u8 & 0x7f | if at == last { 0 } else { 0x80 }),
+        );
         self.count += 1;
     }
 

@@ -9,7 +9,9 @@
 //!
 //! Lengths and deadlines have 7 bits in each byte, the lowest first; the high bit says that another byte follows.
 
-use emberkeep_storage::{DataType, Editor, Element, Moment, UnixMillis, limits::DEADLINE_MAX, stream::Record};
+use emberkeep_storage::{
+    DataType, Editor, Element, Moment, UnixMillis, limits::DEADLINE_MAX, stream::Record,
+};
 
 /// The size of a part. One transaction takes several times as much, whatever the settings.
 pub(super) const PART_BYTES: usize = 512 << 10;

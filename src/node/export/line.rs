@@ -95,7 +95,9 @@ pub(crate) fn write_part(out: &mut impl Write, part: &Part) -> io::Result<()> {
     let data_type = part.elements.data_type();
     let elements = match data_type {
         DataType::Stream => to_raw_value(&Vec::from_iter(part.elements.iter().map(RecordJson::of))),
-        _ => to_raw_value(&Vec::from_iter(part.elements.iter().map(|element| Object::of(data_type, element)))),
+        _ => {
+            to_raw_value(&Vec::from_iter(part.elements.iter().map(|element| Object::of(data_type, element))))
+        }
     };
     let line = Line {
         data_type: Some(data_type.as_str().into()),
@@ -168,7 +170,8 @@ impl<'a> Line<'a> {
             }));
         };
         let data_type = DataType::ALL.into_iter().find(|data_type| data_type.as_str() == name);
-        let data_type = data_type.ok_or("a type must be hash, list, set, zset or stream; a string has none")?;
+        let data_type =
+            data_type.ok_or("a type must be hash, list, set, zset or stream; a string has none")?;
         let (Some(json), None) = (self.elements, self.value.or(self.value64).or(self.content_type)) else {
             return Err("a collection needs elements, and has neither value nor content_type".to_owned());
         };
@@ -266,4 +269,3 @@ fn score_json(score: f64) -> serde_json::Value {
 fn needs(what: &str, name: &str) -> String {
     format!("{what} needs either {name} or {name}64 (base64url without padding)")
 }
-

@@ -29,8 +29,8 @@ use std::{
 
 use emberkeep_storage::{
     Collection, Cursor, Element, Engine, Entry, Key, Moment, UnixMillis,
-    stream::Record as StreamRecord,
     limits::{KEY_LEN_MAX, VALUE_LEN_MAX},
+    stream::Record as StreamRecord,
     vfs::Vfs,
 };
 

@@ -89,7 +89,9 @@ impl<'a> RecordJson<'a> {
     /// Of an element of a stream.
     pub(crate) fn of(element: Element<'a>) -> RecordJson<'a> {
         let (mut json, text) = (RecordJson::default(), |id: StreamId| Some(id.to_string()));
-        match Record::decode(element.name, element.value).expect("the elements of a stream are checked where they are read") {
+        match Record::decode(element.name, element.value)
+            .expect("the elements of a stream are checked where they are read")
+        {
             Record::Entry(id, fields) => {
                 let field = |(name, value)| {
                     let ((field, field64), (value, value64)) = (either(name), either(value));
@@ -98,18 +100,23 @@ impl<'a> RecordJson<'a> {
                 (json.id, json.fields) = (text(id), fields.map(field).collect());
             }
             Record::Header(Header { last_id, max_deleted_id, removed }) => {
-                (json.last_id, json.max_deleted_id, json.removed) = (text(last_id), text(max_deleted_id), Some(removed));
+                (json.last_id, json.max_deleted_id, json.removed) =
+                    (text(last_id), text(max_deleted_id), Some(removed));
             }
             Record::Group(Group { name, last_id, entries_read }) => {
-                ((json.group, json.group64), json.last_id, json.entries_read) = (either(name), text(last_id), entries_read);
+                ((json.group, json.group64), json.last_id, json.entries_read) =
+                    (either(name), text(last_id), entries_read);
             }
             Record::Consumer(Consumer { group, name, seen_at, active_at }) => {
-                ((json.group, json.group64), (json.consumer, json.consumer64)) = (either(group), either(name));
+                ((json.group, json.group64), (json.consumer, json.consumer64)) =
+                    (either(group), either(name));
                 (json.seen_at, json.active_at) = (Some(seen_at), active_at);
             }
             Record::Pending(Pending { group, id, consumer, delivered_at, deliveries }) => {
-                ((json.group, json.group64), (json.consumer, json.consumer64)) = (either(group), either(consumer));
-                (json.id, json.delivered_at, json.deliveries) = (text(id), Some(delivered_at), Some(deliveries));
+                ((json.group, json.group64), (json.consumer, json.consumer64)) =
+                    (either(group), either(consumer));
+                (json.id, json.delivered_at, json.deliveries) =
+                    (text(id), Some(delivered_at), Some(deliveries));
             }
         }
         json
@@ -127,11 +134,15 @@ impl<'a> RecordJson<'a> {
             (plain, encoded) => bytes_of(plain, encoded).map(Some),
         };
         let id = |text: &mut Option<String>| StreamId::parse(&text.take()?);
-        let (group, consumer) = (name(&mut self.group, &mut self.group64)?, name(&mut self.consumer, &mut self.consumer64)?);
+        let (group, consumer) =
+            (name(&mut self.group, &mut self.group64)?, name(&mut self.consumer, &mut self.consumer64)?);
         let (mut packed, mut bytes) = (Vec::new(), Vec::new());
         let record = match (group.as_deref(), consumer.as_deref(), self.id.is_some()) {
             (None, None, true) => {
-                let words = self.fields.drain(..).flat_map(|of| [bytes_of(of.field, of.field64), bytes_of(of.value, of.value64)]);
+                let words = self
+                    .fields
+                    .drain(..)
+                    .flat_map(|of| [bytes_of(of.field, of.field64), bytes_of(of.value, of.value64)]);
                 let words: Vec<_> = words.collect::<Option<_>>()?;
                 Record::Entry(id(&mut self.id)?, Fields::pack(words.iter().map(|word| &**word), &mut packed)?)
             }
@@ -140,10 +151,17 @@ impl<'a> RecordJson<'a> {
                 max_deleted_id: id(&mut self.max_deleted_id)?,
                 removed: self.removed.take()?,
             }),
-            (Some(name), None, false) => Record::Group(Group { name, last_id: id(&mut self.last_id)?, entries_read: self.entries_read.take() }),
-            (Some(group), Some(name), false) => {
-                Record::Consumer(Consumer { group, name, seen_at: self.seen_at.take()?, active_at: self.active_at.take() })
-            }
+            (Some(name), None, false) => Record::Group(Group {
+                name,
+                last_id: id(&mut self.last_id)?,
+                entries_read: self.entries_read.take(),
+            }),
+            (Some(group), Some(name), false) => Record::Consumer(Consumer {
+                group,
+                name,
+                seen_at: self.seen_at.take()?,
+                active_at: self.active_at.take(),
+            }),
             (Some(group), Some(consumer), true) => Record::Pending(Pending {
                 group,
                 id: id(&mut self.id)?,

@@ -6,7 +6,10 @@
 
 use std::{fmt, io};
 
-use emberkeep_storage::{Collection, DataType, Element, Entry, Moment, stream::{Stream, StreamId}};
+use emberkeep_storage::{
+    Collection, DataType, Element, Entry, Moment,
+    stream::{Stream, StreamId},
+};
 use serde::{Serialize, Serializer, ser::SerializeMap};
 
 use crate::node::{

@@ -79,7 +79,8 @@ fn time(input: &mut impl Read) -> io::Result<Option<u64>> {
 impl Node {
     fn open(id: StreamId, bytes: Vec<u8>) -> io::Result<Node> {
         let (names, left, word, words, ends) = Default::default();
-        let mut node = Node { id, packed: Packed::new(Layout::Listpack, bytes)?, names, left, word, words, ends };
+        let mut node =
+            Node { id, packed: Packed::new(Layout::Listpack, bytes)?, names, left, word, words, ends };
         node.left = node.number()?.saturating_add(node.number()?);
         for _ in 0..node.number()? {
             node.advance()?;
@@ -105,7 +106,11 @@ impl Node {
             let millis = self.id.millis.wrapping_add_signed(self.number()?);
             let id = StreamId { millis, seq: self.id.seq.wrapping_add_signed(self.number()?) };
             let has_names = flags & SAME_FIELDS == 0;
-            let count = if has_names { self.number()?.try_into().map_err(|_| malformed())? } else { self.names.len() };
+            let count = if has_names {
+                self.number()?.try_into().map_err(|_| malformed())?
+            } else {
+                self.names.len()
+            };
             self.words.clear();
             self.ends.clear();
             for field in 0..count {
@@ -133,9 +138,36 @@ impl Node {
 
 impl Decoder {
     pub fn begin(version: u8, input: &mut impl Read, len_max: u64) -> io::Result<Decoder> {
-        let (node, entries, last_id, groups, consumers, group, consumer, pending, skipped_len, fields, record) = Default::default();
+        let (
+            node,
+            entries,
+            last_id,
+            groups,
+            consumers,
+            group,
+            consumer,
+            pending,
+            skipped_len,
+            fields,
+            record,
+        ) = Default::default();
         let stage = Stage::Nodes(read_length(input)?);
-        Ok(Decoder { version, len_max, stage, node, entries, last_id, groups, consumers, group, consumer, pending, skipped_len, fields, record })
+        Ok(Decoder {
+            version,
+            len_max,
+            stage,
+            node,
+            entries,
+            last_id,
+            groups,
+            consumers,
+            group,
+            consumer,
+            pending,
+            skipped_len,
+            fields,
+            record,
+        })
     }
 
     /// The next record; `None` at the end of the value.
@@ -157,7 +189,8 @@ impl Decoder {
                     self.node = None;
                     return Ok(None);
                 };
-                let fields = Fields::pack(node.words(), &mut self.fields).filter(|_| self.last_id.replace(id) < Some(id));
+                let fields = Fields::pack(node.words(), &mut self.fields)
+                    .filter(|_| self.last_id.replace(id) < Some(id));
                 let fields = fields.ok_or_else(malformed)?;
                 self.entries += 1;
                 if fields.packed_len() as u64 > self.len_max {
@@ -200,7 +233,13 @@ impl Decoder {
                 *left -= 1;
                 let id = StreamId::from_bytes(array(input)?);
                 let (delivered_at, deliveries) = self.pending.remove(&id).ok_or_else(malformed)?;
-                Record::Pending(Pending { group: &self.group, id, consumer: &self.consumer, delivered_at, deliveries })
+                Record::Pending(Pending {
+                    group: &self.group,
+                    id,
+                    consumer: &self.consumer,
+                    delivered_at,
+                    deliveries,
+                })
             }
             Stage::Returned(_) | Stage::End => return Err(malformed()),
         };

@@ -94,7 +94,13 @@ impl Encoder {
                 (group.last_id, group.entries_read) = (of.last_id, of.entries_read);
             }
             Record::Consumer(of) => {
-                let consumer = self.groups.entry(of.group.to_vec()).or_default().consumers.entry(of.name.to_vec()).or_default();
+                let consumer = self
+                    .groups
+                    .entry(of.group.to_vec())
+                    .or_default()
+                    .consumers
+                    .entry(of.name.to_vec())
+                    .or_default();
                 (consumer.seen_at, consumer.active_at) = (of.seen_at, of.active_at);
             }
             Record::Pending(of) => {
@@ -116,7 +122,12 @@ impl Encoder {
             self.end_node(out)?;
         }
         let names = || fields.map(|(name, _)| name);
-        let new = || Node { id, names: names().map(<[u8]>::to_vec).collect(), entries: 0, words: Listpack::default() };
+        let new = || Node {
+            id,
+            names: names().map(<[u8]>::to_vec).collect(),
+            entries: 0,
+            words: Listpack::default(),
+        };
         let Node { id: base, names: usual, entries, words } = self.node.get_or_insert_with(new);
         let (has_names, count) = (!names().eq(usual.iter()), fields.count() as i64);
         words.number(if has_names { 0 } else { SAME_FIELDS });
@@ -151,7 +162,10 @@ impl Encoder {
         self.end_node(out)?;
         let (first, last) = self.ids.unwrap_or_default();
         let (last, deleted) = (last.max(self.header.last_id), self.header.max_deleted_id);
-        write_lengths(out, &[self.entries, last.millis, last.seq, first.millis, first.seq, deleted.millis, deleted.seq])?;
+        write_lengths(
+            out,
+            &[self.entries, last.millis, last.seq, first.millis, first.seq, deleted.millis, deleted.seq],
+        )?;
         write_lengths(out, &[self.entries.saturating_add(self.header.removed), self.groups.len() as u64])?;
         for (name, group) in &self.groups {
             string::write(out, name)?;

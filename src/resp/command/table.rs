@@ -152,7 +152,7 @@ mod tests {
         for command in TABLE.iter() {
             assert_eq!(find(command.name.to_uppercase().as_bytes()).unwrap().name, command.name);
         }
-        assert!(find(b"xadd").is_none() && find(b"").is_none() && find(&[b'a'; 100]).is_none());
+        assert!(find(b"module").is_none() && find(b"").is_none() && find(&[b'a'; 100]).is_none());
     }
 
     #[test]

@@ -82,9 +82,12 @@ impl<W: Write> Output<W> {
                 Output::Ndjson(out) => write_part(out, &part).and_then(|()| out.write_all(b"\n")),
                 Output::Rdb(writer, dialect) => {
                     encoder.dialect = *dialect;
-                    let begun = if part.offset == 0 { writer.collection(key, encoder, expires) } else { Ok(()) };
+                    let begun =
+                        if part.offset == 0 { writer.collection(key, encoder, expires) } else { Ok(()) };
                     begun
-                        .and_then(|()| part.elements.iter().try_for_each(|element| writer.element(encoder, &element)))
+                        .and_then(|()| {
+                            part.elements.iter().try_for_each(|element| writer.element(encoder, &element))
+                        })
                         .and_then(|()| if part.has_more { Ok(()) } else { writer.end_collection(encoder) })
                 }
             }

@@ -150,9 +150,13 @@ impl Source {
         let left = self.ask_about_key(&[lifetime.command().as_bytes(), key])?;
         if data_type == DataType::Stream {
             return match stream::fetch(self, key) {
-                Ok(spool) => with_lifetime(spool, &left).ok_or_else(|| self.unexpected(lifetime.command(), &left)),
+                Ok(spool) => {
+                    with_lifetime(spool, &left).ok_or_else(|| self.unexpected(lifetime.command(), &left))
+                }
                 // The key or one of its groups was deleted meanwhile.
-                Err(Stop::Refused(text)) if text.starts_with("NOGROUP") || text == "ERR no such key" => Err(Stop::Changed),
+                Err(Stop::Refused(text)) if text.starts_with("NOGROUP") || text == "ERR no such key" => {
+                    Err(Stop::Changed)
+                }
                 Err(stop) => Err(stop),
             };
         }

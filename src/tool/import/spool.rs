@@ -6,7 +6,10 @@ use emberkeep_storage::{DataType, Element, UnixMillis};
 use tempfile::SpooledTempFile;
 
 use super::{connection::Trouble, source::BATCH_BYTES};
-use crate::{node::export::{Elements, Part}, rdb::collection::{Dialect, Encoder}};
+use crate::{
+    node::export::{Elements, Part},
+    rdb::collection::{Dialect, Encoder},
+};
 
 /// The elements of one collection, in parts.
 #[derive(Debug)]
@@ -22,7 +25,12 @@ pub struct Spool {
 impl Spool {
     pub fn new(data_type: DataType) -> Spool {
         let file = SpooledTempFile::new(BATCH_BYTES as usize);
-        Spool { file, parts: 0, last: Elements::new(data_type), encoder: Encoder::new(data_type, Dialect::Redis) }
+        Spool {
+            file,
+            parts: 0,
+            last: Elements::new(data_type),
+            encoder: Encoder::new(data_type, Dialect::Redis),
+        }
     }
 
     pub fn data_type(&self) -> DataType {

@@ -3,6 +3,8 @@
 //! Groups are read before the entries, so a copy may deliver an entry again, but skips none. No command sets the times of a
 //! consumer, or makes an entry pending that was removed.
 
+use std::time::UNIX_EPOCH;
+
 use emberkeep_client::resp::Value as Reply;
 use emberkeep_storage::{
     DataType, Element,
@@ -75,14 +77,23 @@ pub(super) fn fetch<A: Asker>(source: &mut A, key: &[u8]) -> Result<Spool, A::St
     while let Some(first) = next.take() {
         let (mut page, mut packed) = (Elements::new(DataType::Stream), Vec::new());
         let (first, count) = (first.to_string(), wanted.to_string());
-        source.read(&[b"XRANGE", key, first.as_bytes(), last.as_bytes(), b"COUNT", count.as_bytes()], |reply| {
-            items(reply)?.iter().try_for_each(|entry| {
-                let [name, words] = items(entry)? else { return None };
-                push(&mut page, Record::Entry(id(name)?, Fields::pack(bulks(words)?.iter().map(Vec::as_slice), &mut packed)?));
-                next = id(name)?.next();
-                Some(())
-            })
-        })?;
+        source.read(
+            &[b"XRANGE", key, first.as_bytes(), last.as_bytes(), b"COUNT", count.as_bytes()],
+            |reply| {
+                items(reply)?.iter().try_for_each(|entry| {
+                    let [name, words] = items(entry)? else { return None };
+                    push(
+                        &mut page,
+                        Record::Entry(
+                            id(name)?,
+                            Fields::pack(bulks(words)?.iter().map(Vec::as_slice), &mut packed)?,
+                        ),
+                    );
+                    next = id(name)?.next();
+                    Some(())
+                })
+            },
+        )?;
         page.iter().try_for_each(|element| spool.push(&element))?;
         wanted = (wanted * BATCH_BYTES / 2 / page.content_len().max(1)).clamp(1, PAGE_MAX.min(4 * wanted));
     }
@@ -95,16 +106,20 @@ pub(super) fn fetch<A: Asker>(source: &mut A, key: &[u8]) -> Result<Spool, A::St
 
 fn groups<A: Asker>(source: &mut A, key: &[u8]) -> Result<Elements, A::Stop> {
     let mut all = Elements::new(DataType::Stream);
-    let now = source.read(&[b"TIME"], |reply| {
-        let number = |word: &Vec<u8>| std::str::from_utf8(word).ok()?.parse::<u64>().ok();
-        let words = bulks(reply)?;
-        Some(number(words.first()?)?.saturating_mul(1000).saturating_add(number(words.get(1)?)? / 1000))
-    })?;
+    // Not the source's `TIME`: a user that may only read is not allowed to ask for it.
+    let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
     let ago = |reply: &Reply| count(reply).map(|idle| now.saturating_sub(idle));
     let names: Vec<_> = source.read(&[b"XINFO", b"GROUPS", key], |reply| {
         let name_of = |info| {
             let (name, last_id) = (bytes(field(info, "name")?)?, id(field(info, "last-delivered-id")?)?);
-            push(&mut all, Record::Group(Group { name, last_id, entries_read: field(info, "entries-read").and_then(count) }));
+            push(
+                &mut all,
+                Record::Group(Group {
+                    name,
+                    last_id,
+                    entries_read: field(info, "entries-read").and_then(count),
+                }),
+            );
             Some(name.to_vec())
         };
         items(reply)?.iter().map(name_of).collect()
@@ -113,21 +128,43 @@ fn groups<A: Asker>(source: &mut A, key: &[u8]) -> Result<Elements, A::Stop> {
         source.read(&[b"XINFO", b"CONSUMERS", key, group], |reply| {
             items(reply)?.iter().try_for_each(|info| {
                 let (name, seen_at) = (bytes(field(info, "name")?)?, ago(field(info, "idle")?)?);
-                push(&mut all, Record::Consumer(Consumer { group, name, seen_at, active_at: field(info, "inactive").and_then(ago) }));
+                push(
+                    &mut all,
+                    Record::Consumer(Consumer {
+                        group,
+                        name,
+                        seen_at,
+                        active_at: field(info, "inactive").and_then(ago),
+                    }),
+                );
                 Some(())
             })
         })?;
         let mut next = Some(StreamId::MIN);
         while let Some(first) = next.take() {
-            source.read(&[b"XPENDING", key, group, first.to_string().as_bytes(), b"+", PAGE_MAX.to_string().as_bytes()], |reply| {
-                items(reply)?.iter().try_for_each(|row| {
-                    let [name, consumer, idle, deliveries] = items(row)? else { return None };
-                    let (id, consumer, delivered_at, deliveries) = (id(name)?, bytes(consumer)?, ago(idle)?, count(deliveries)?);
-                    push(&mut all, Record::Pending(Pending { group, id, consumer, delivered_at, deliveries }));
-                    next = id.next();
-                    Some(())
-                })
-            })?;
+            source.read(
+                &[
+                    b"XPENDING",
+                    key,
+                    group,
+                    first.to_string().as_bytes(),
+                    b"+",
+                    PAGE_MAX.to_string().as_bytes(),
+                ],
+                |reply| {
+                    items(reply)?.iter().try_for_each(|row| {
+                        let [name, consumer, idle, deliveries] = items(row)? else { return None };
+                        let (id, consumer, delivered_at, deliveries) =
+                            (id(name)?, bytes(consumer)?, ago(idle)?, count(deliveries)?);
+                        push(
+                            &mut all,
+                            Record::Pending(Pending { group, id, consumer, delivered_at, deliveries }),
+                        );
+                        next = id.next();
+                        Some(())
+                    })
+                },
+            )?;
         }
     }
     Ok(all)
@@ -150,28 +187,44 @@ pub(super) fn stage(connection: &mut Connection, key: &[u8], offset: u64, elemen
             connection.stage(&[b"XGROUP", b"DESTROY", key, NO_GROUP]);
         }
         let mut stage = |head: &[&[u8]], rest: String| {
-            connection.stage(&head.iter().copied().chain(rest.split(' ').map(str::as_bytes)).collect::<Vec<_>>());
+            connection
+                .stage(&head.iter().copied().chain(rest.split(' ').map(str::as_bytes)).collect::<Vec<_>>());
         };
         match record {
             Record::Entry(id, fields) => {
                 let id = id.to_string();
-                let words = [b"XADD", key, id.as_bytes()].into_iter().chain(fields.flat_map(|(name, value)| [name, value]));
+                let words = [b"XADD", key, id.as_bytes()]
+                    .into_iter()
+                    .chain(fields.flat_map(|(name, value)| [name, value]));
                 connection.stage(&words.collect::<Vec<_>>());
             }
             // It follows the entries.
             Record::Header(Header { last_id, max_deleted_id, removed }) => {
-                stage(&[b"XSETID", key], format!("{last_id} ENTRIESADDED {} MAXDELETEDID {max_deleted_id}", removed.saturating_add(before)));
+                stage(
+                    &[b"XSETID", key],
+                    format!(
+                        "{last_id} ENTRIESADDED {} MAXDELETEDID {max_deleted_id}",
+                        removed.saturating_add(before)
+                    ),
+                );
             }
             Record::Group(Group { name, last_id, entries_read }) => {
                 let read = entries_read.map_or(-1, u64::cast_signed);
                 let position = format!("{last_id} ENTRIESREAD {read}");
                 connection.stage(&[b"XGROUP", b"DESTROY", key, name]);
-                let words = [&b"XGROUP"[..], b"CREATE", key, name].into_iter().chain(position.split(' ').map(str::as_bytes));
+                let words = [&b"XGROUP"[..], b"CREATE", key, name]
+                    .into_iter()
+                    .chain(position.split(' ').map(str::as_bytes));
                 connection.stage(&words.collect::<Vec<_>>());
             }
-            Record::Consumer(Consumer { group, name, .. }) => connection.stage(&[b"XGROUP", b"CREATECONSUMER", key, group, name]),
+            Record::Consumer(Consumer { group, name, .. }) => {
+                connection.stage(&[b"XGROUP", b"CREATECONSUMER", key, group, name])
+            }
             Record::Pending(Pending { group, id, consumer, delivered_at, deliveries }) => {
-                stage(&[b"XCLAIM", key, group, consumer], format!("0 {id} TIME {delivered_at} RETRYCOUNT {deliveries} FORCE JUSTID"));
+                stage(
+                    &[b"XCLAIM", key, group, consumer],
+                    format!("0 {id} TIME {delivered_at} RETRYCOUNT {deliveries} FORCE JUSTID"),
+                );
             }
         }
     }

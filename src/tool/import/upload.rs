@@ -74,10 +74,7 @@ impl Target {
             }
             if is_first {
                 claim()?;
-            } else if appends
-                && is_repeated
-                && found.len.checked_sub(part.offset) == Some(appended)
-            {
+            } else if appends && is_repeated && found.len.checked_sub(part.offset) == Some(appended) {
                 // Only the reply was lost.
                 return Ok(Ok(Stored::Copied));
             } else if !found.exists || appends && found.len != part.offset {
