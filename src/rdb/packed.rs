@@ -103,8 +103,8 @@ impl Listpack {
         let len = header.len() + data.len();
         self.bytes.extend_from_slice(header);
         self.bytes.extend_from_slice(data);
-        // From two bytes on, Redis takes one more for a length that just fills them.
-        let last = if len < 0x80 { 0 } else { (len + 1).ilog2() / 7 };
+        // As Redis 8.8 and Valkey 9.1. Older releases take a byte more for 2^14 - 1 and 2^21 - 1, and no form suits both.
+        let last = len.ilog2() / 7;
         self.bytes.extend(
             (0..=last).rev().map(|at| (len >> (7 * at)) as u8 & 0x7f | if at == last { 0 } else { 0x80 }),
         );

@@ -72,7 +72,7 @@ pub fn other_subcommand(command: &str, args: Args<'_>, reply: &mut Reply<'_>) ->
         reply.simple("    Print this help.");
         return Ok(());
     }
-    if let Some(name) = known.iter().find(|name| is(word, name)) {
+    if let Some(name) = known.iter().chain(&["HELP"]).find(|name| is(word, name)) {
         return Err(Fail::arity(&format!("{command}|{name}").to_ascii_lowercase()));
     }
     let word: Vec<u8> = word.iter().copied().take(128).collect();

@@ -102,7 +102,9 @@ impl Options {
             return excess;
         }
         let count = excess.min(self.limit.map_or(TRIM_LIMIT, |limit| if limit == 0 { len } else { limit }));
-        if count == len { count } else { count - count % TRIM_STEP }
+        // Steps are counted from the first entry ever, as the nodes of Redis are.
+        let begun = (stream.header().removed % TRIM_STEP as u64) as usize;
+        if count == len { count } else { count.saturating_sub((begun + count) % TRIM_STEP) }
     }
 }
 
