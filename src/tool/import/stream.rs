@@ -3,6 +3,8 @@
 //! Groups are read before the entries, so a copy may deliver an entry again, but skips none. No command sets the times of a
 //! consumer, or makes an entry pending that was removed.
 
+use std::time::UNIX_EPOCH;
+
 use emberkeep_client::resp::Value as Reply;
 use emberkeep_storage::{
     DataType, Element,
@@ -104,11 +106,8 @@ pub(super) fn fetch<A: Asker>(source: &mut A, key: &[u8]) -> Result<Spool, A::St
 
 fn groups<A: Asker>(source: &mut A, key: &[u8]) -> Result<Elements, A::Stop> {
     let mut all = Elements::new(DataType::Stream);
-    let now = source.read(&[b"TIME"], |reply| {
-        let number = |word: &Vec<u8>| std::str::from_utf8(word).ok()?.parse::<u64>().ok();
-        let words = bulks(reply)?;
-        Some(number(words.first()?)?.saturating_mul(1000).saturating_add(number(words.get(1)?)? / 1000))
-    })?;
+    // Not the source's `TIME`: a user that may only read is not allowed to ask for it.
+    let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
     let ago = |reply: &Reply| count(reply).map(|idle| now.saturating_sub(idle));
     let names: Vec<_> = source.read(&[b"XINFO", b"GROUPS", key], |reply| {
         let name_of = |info| {
