@@ -5,7 +5,7 @@ pub const PRODUCT: &str = "emberkeep";
 /// The version of this build.
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// The version of redis-server that the Redis port is compatible with.
-pub(crate) const REDIS_VERSION: &str = "7.2.4";
+pub(crate) const REDIS_VERSION: &str = "7.4.0";
 /// The value of `WWW-Authenticate`.
 pub const BEARER: &str = "Bearer realm=\"emberkeep\"";
 /// The `Server` header.

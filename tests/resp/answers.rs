@@ -335,7 +335,7 @@ fn info_has_the_fields_that_clients_look_at() {
     client.say("SET k v");
     let all = client.say("INFO").text();
     for field in [
-        "redis_version:7.2.4",
+        "redis_version:7.4.0",
         "server_name:emberkeep",
         "redis_mode:standalone",
         "loading:0",

@@ -13,7 +13,7 @@ fn hello_chooses_the_version_and_tells_about_the_server() {
     check(
         &mut client,
         &[
-            ("HELLO", "[\"server\", \"redis\", \"version\", \"7.2.4\", \"proto\", :2, \"id\", :1, …"),
+            ("HELLO", "[\"server\", \"redis\", \"version\", \"7.4.0\", \"proto\", :2, \"id\", :1, …"),
             ("HELLO 4", "-NOPROTO unsupported protocol version"),
             ("HELLO x", "-ERR Protocol version is not an integer or out of range"),
             ("HELLO 3 SETNAME", "-ERR Syntax error in HELLO option 'SETNAME'"),
