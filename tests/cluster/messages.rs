@@ -6,8 +6,11 @@ use crate::{
     support::wait::eventually,
 };
 
+/// That of the next message. Looking for the primary writes a key too.
 fn payload(listener: &mut Client) -> String {
-    listener.next().items().last().unwrap().text()
+    std::iter::repeat_with(|| listener.next().items().last().unwrap().text())
+        .find(|text| text != "probe")
+        .unwrap()
 }
 
 #[test]
