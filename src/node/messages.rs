@@ -7,10 +7,7 @@
 
 use std::{
     collections::VecDeque,
-    sync::{
-        Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak},
     time::Duration,
 };
 
@@ -80,8 +77,6 @@ pub(crate) struct Messages {
     recent: Mutex<Recent>,
     /// Changes with each message.
     added: watch::Sender<()>,
-    /// Other nodes may ask for the recent messages.
-    is_read: AtomicBool,
     pub reception: watch::Sender<Reception>,
 }
 
@@ -93,6 +88,8 @@ struct Recent {
     /// The number of all messages so far.
     end: u64,
     losses: u64,
+    /// Other nodes may ask for them.
+    is_read: bool,
 }
 
 impl Recent {
@@ -124,9 +121,11 @@ impl Messages {
             .and_then(Weak::upgrade)
             .map_or(0, |subscribers| subscribers.deliver(&message));
         let mut recent = self.lock();
-        if self.is_read.load(Ordering::Relaxed) {
+        // One that is not kept counts too, so that a reader notices its loss.
+        recent.end += 1;
+        if recent.is_read {
             let now = Instant::now();
-            (recent.bytes, recent.end) = (recent.bytes + message.len(), recent.end + 1);
+            recent.bytes += message.len();
             recent.kept.push_back((message, is_own, now));
             recent.trim(now);
             drop(recent);
@@ -150,9 +149,13 @@ impl Messages {
             .for_each(|subscribers| subscribers.disconnect(why));
     }
 
-    /// Keeps the messages from now on, and drops those that are too old.
+    /// Keeps the messages from now on.
     pub fn keep(&self) {
-        self.is_read.store(true, Ordering::Relaxed);
+        self.lock().is_read = true;
+    }
+
+    /// Drops those that are too old.
+    pub fn trim(&self) {
         self.lock().trim(Instant::now());
     }
 
@@ -209,5 +212,10 @@ mod tests {
         assert_eq!(counts(), [Some(2), Some(1), None, None]);
         messages.publish(message, true);
         assert_eq!(counts(), [None, Some(2), Some(0), None]);
+
+        let unread = Messages::default();
+        unread.publish(messages.read(2, 1).unwrap().remove(0).0, true);
+        unread.keep();
+        assert!(unread.read(0, 9).is_none());
     }
 }

@@ -101,6 +101,7 @@ impl Redelivery {
         is_left: bool,
         count: usize,
     ) -> Result<Ticket, Fail> {
+        tx.only_moves();
         let mut list = tx.edit(key, DataType::List).map_err(Error::from_engine)?;
         let (all, owned) = (list.view().iter(), |element: Element<'_>| element.name.to_vec());
         let elements: Vec<_> = if is_left {
@@ -190,6 +191,7 @@ impl Redelivery {
     fn push_back(&self, node: &Node, key: &[u8]) -> bool {
         let mut barrier = AckBarrier::default();
         let done = node.transact(&mut barrier, |tx| {
+            tx.only_moves();
             let mut copies = tx.edit(hidden(key), DataType::Hash)?;
             let state = self.lock();
             let is_open = |field: &[u8]| match field.get(2..18).map(|both| both.split_at(8)) {

@@ -234,7 +234,7 @@ impl Session {
     pub fn end_tracking(&mut self, shared: &Shared) {
         if self.tracked.take().is_some() {
             shared.changes.tracking.end(self.client.id);
-            shared.changes.adjust(&shared.node);
+            shared.changes.adjust();
         }
     }
 

@@ -4,7 +4,7 @@ use std::{
     collections::BTreeMap,
     net::SocketAddr,
     sync::{
-        Arc, Mutex, MutexGuard,
+        Arc, Mutex, MutexGuard, Weak,
         atomic::{AtomicU64, Ordering},
     },
     time::Duration,
@@ -70,7 +70,10 @@ impl Shared {
             node.messages.deliver_to(Arc::<Hub>::downgrade(&hub));
         }
         Shared {
-            changes: Changes::new(&node, Tracking::new(hub.clone())),
+            changes: Changes::new(
+                if is_sentinel { Weak::new() } else { Arc::downgrade(&node) },
+                Tracking::new(hub.clone()),
+            ),
             redelivery: Arc::new(Redelivery::new(&options.redeliver)),
             unread: Unread::new(options.unread_max),
             node,
@@ -110,7 +113,7 @@ impl Shared {
         let letters = self.node.notifications();
         let letters = letters.borrow();
         self.changes.notifications.set_letters(&letters);
-        self.changes.adjust(&self.node);
+        self.changes.adjust();
     }
 
     /// Does that whenever they change, also through another member of the replica set.

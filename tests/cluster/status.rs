@@ -93,6 +93,13 @@ fn the_sentinel_port_is_a_sentinel_and_nothing_else_and_announces_each_new_prima
         let sentinels = client.say("SENTINEL SENTINELS mymaster").to_string();
         others().all(|port| sentinels.contains(&port))
     });
+    let mut reader = set.redis(old);
+    for line in ["HELLO 3", "CLIENT TRACKING ON", "GET k"] {
+        reader.say(line);
+    }
+    ["CLIENT TRACKING ON", "CLIENT TRACKING OFF"].into_iter().for_each(|line| drop(client.say(line)));
+    set.redis(old).say("SET k v");
+    assert_eq!(reader.next().items()[0].text(), "invalidate", "this port does not disturb the other one");
     assert_eq!(listener.say("SUBSCRIBE __Booksleeve_MasterChanged").items()[2].int(), 1);
     assert_eq!(listener.say("SUBSCRIBE +switch-master").items()[2].int(), 2);
     let new = (old + 1) % 3;

@@ -44,3 +44,13 @@ fn a_reply_that_was_never_read_brings_its_element_back() {
     eventually(|| client.say("LLEN q").int() > 0);
     check(&mut client, &[("LRANGE q 0 -1", "[\"unread\"]")]);
 }
+
+#[test]
+fn a_full_cache_still_pops() {
+    let server =
+        Server::with(&["--memory-only", "--redeliver", "q", "--eviction", "noeviction", "--max-items", "2"]);
+    check(
+        &mut server.connect(),
+        &[("RPUSH q a b", ":2"), ("SET k v", "+OK"), ("LPOP q", "\"a\""), ("LLEN q", ":1")],
+    );
+}

@@ -91,3 +91,21 @@ fn invalidations_are_redirected_to_a_subscriber_until_that_is_gone() {
     assert_eq!(reader.next().to_string(), format!(r#">["tracking-redir-broken", :{id}]"#));
     assert!(reader.say("CLIENT TRACKINGINFO").to_string().contains("broken_redirect"));
 }
+
+#[test]
+fn the_reads_of_a_transaction_are_tracked_whatever_else_it_does() {
+    let server = Server::with(&["--memory-only"]);
+    let [mut no_loop, mut opt_in, mut broadcast] =
+        ["NOLOOP", "OPTIN", "BCAST PREFIX other"].map(|mode| tracking(&server, mode));
+    for (reader, first) in [(&mut no_loop, "SET k 1"), (&mut opt_in, "CLIENT CACHING YES")] {
+        ["MULTI", first, "GET k", "EXEC"]
+            .into_iter()
+            .for_each(|line| assert!(!reader.say(line).is_error(), "{line}"));
+    }
+    check(&mut server.connect(), &[("MSET k 2 j 2", "+OK")]);
+    assert_eq!([invalidated(&mut no_loop), invalidated(&mut opt_in)], [["k"], ["k"]]);
+    check(&mut server.connect(), &[("FLUSHDB", "+OK")]);
+    assert_eq!(invalidated(&mut broadcast), ["nil"]);
+    broadcast.say("MULTI");
+    assert!(broadcast.say("CLIENT TRACKING ON BCAST").is_error());
+}

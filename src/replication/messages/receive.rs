@@ -90,9 +90,10 @@ async fn run(node: Arc<Node>, key: Option<PeerKey>) {
         (messages.reception.subscribe(), None, None::<Instant>);
     loop {
         let (reception, mut sources, now) = (*changes.borrow_and_update(), sources(&node), Instant::now());
-        if node.is_member() || !sources.is_empty() || messages.end() > 0 {
+        if node.is_member() || !sources.is_empty() {
             messages.keep();
         }
+        messages.trim();
         if reception == Reception::Off {
             timeout(LOOK_SELDOM, changes.changed()).await.ok();
             continue;

@@ -209,6 +209,8 @@ impl Connection {
         loop {
             match self.next(stop).await {
                 Event::Read(Ok(0)) => return Ok(()),
+                // Many clients close TLS without announcing it.
+                Event::Read(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(()),
                 Event::Stop => return self.send(Until::Sent).await,
                 Event::Read(len) => {
                     self.shared.counters.read_bytes.fetch_add(len? as u64, Ordering::Relaxed);

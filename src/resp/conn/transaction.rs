@@ -58,6 +58,17 @@ pub fn runs_at_once(command: &Command) -> bool {
 /// Keeps a command for `EXEC`.
 pub fn queue(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let queue = control.session.queue.as_mut().expect("the caller has checked");
+    // Commands on the server run after those on keys, which is too late for these two.
+    let is_client = |words: [&str; 2]| {
+        args.len() > 2 && is(&args[0], "CLIENT") && is(&args[1], words[0]) && is(&args[2], words[1])
+    };
+    if is_client(["TRACKING", "ON"]) {
+        queue.abort();
+        return Err(Fail::text("ERR CLIENT TRACKING ON is not allowed inside a transaction"));
+    }
+    if let Some(tracked) = control.session.tracked.as_mut().filter(|tracked| tracked.mode.opts_in) {
+        tracked.is_exception |= is_client(["CACHING", "YES"]);
+    }
     queue.bytes += args.bytes() + 64;
     if queue.bytes > QUEUE_BYTES_MAX {
         queue.abort();

@@ -7,7 +7,7 @@ use std::{
 };
 
 use super::{notifications::Notifications, tracking::Tracking};
-use crate::node::{AckBarrier, DATABASES, Effect, Fsync, Level, Node, Observed, Observer, Reason};
+use crate::node::{AckBarrier, DATABASES, Effect, Node, Observed, Observer, Reason};
 
 thread_local! {
     /// The client whose command this thread runs; 0 for none.
@@ -43,17 +43,19 @@ pub struct Changes {
 }
 
 impl Changes {
-    pub fn new(node: &Arc<Node>, tracking: Tracking) -> Arc<Changes> {
+    /// `node` is empty for a port that serves no keys: the engine has only one observer.
+    pub fn new(node: Weak<Node>, tracking: Tracking) -> Arc<Changes> {
         Arc::new(Changes {
             notifications: Notifications::default(),
             tracking,
-            node: Arc::downgrade(node),
+            node,
             is_observing: Mutex::default(),
         })
     }
 
     /// Starts or stops to observe the engine, after notifications or tracking have changed. Must not be called in a transaction.
-    pub fn adjust(self: &Arc<Self>, node: &Node) {
+    pub fn adjust(self: &Arc<Self>) {
+        let Some(node) = self.node.upgrade() else { return };
         let mut is_observing = self.is_observing.lock().expect("nothing panics under this lock");
         let is_wanted = self.notifications.is_on() || self.tracking.is_on();
         if std::mem::replace(&mut *is_observing, is_wanted) != is_wanted {
@@ -64,7 +66,9 @@ impl Changes {
     }
 
     fn observe(&self, Observed { key, effect, lsn, is_own, .. }: Observed<'_>) {
-        let Some(key) = key else { return self.tracking.invalidate_all(Some(lsn)) };
+        let Some(key) = key.filter(|_| effect != Effect::Flush) else {
+            return self.tracking.invalidate_all(Some(lsn));
+        };
         if key.namespace >= DATABASES {
             return;
         }
@@ -74,11 +78,7 @@ impl Changes {
         let Some(node) = (is_own && self.notifications.is_on()).then(|| self.node.upgrade()).flatten() else {
             return;
         };
-        let barrier = if node.settings().fsync == Fsync::Always {
-            AckBarrier::new(lsn, Level::Disk)
-        } else {
-            AckBarrier::default()
-        };
+        let barrier = AckBarrier::new(lsn, node.settings().fsync.level());
         let publish = |name| self.notifications.publish(&node.messages, name, key, barrier);
         if matches!(effect, Effect::Put { is_new: true, .. }) {
             publish("new");

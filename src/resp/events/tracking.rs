@@ -169,6 +169,13 @@ impl Tracking {
         if let Some((name, clients)) = state.keys.remove_entry(key.bytes) {
             state.bytes -= cost(&name, clients.len());
             state.tell(&self.hub, &name, &clients, writer);
+            // It was not told, and its transaction may have read the new value.
+            if clients.contains(&writer)
+                && state.trackers.get(&writer).is_some_and(|tracker| tracker.mode.no_loop)
+            {
+                state.bytes += cost(&name, 1);
+                state.keys.insert(name, vec![writer]);
+            }
         }
         let wants = |id: &u64| {
             let Tracker { mode, grant, .. } = &state.trackers[id];
@@ -183,6 +190,9 @@ impl Tracking {
 
     /// Tells all clients to drop all keys. `flush`: its frame, which is reported many times.
     pub fn invalidate_all(&self, flush: Option<Lsn>) {
+        if !self.is_on() {
+            return;
+        }
         let state = &mut *self.lock();
         let is_repeated = std::mem::replace(&mut state.flushed_at, flush) == flush
             && flush.is_some_and(|lsn| lsn > Lsn::ZERO);

@@ -47,7 +47,7 @@ pub fn begin(control: &mut Control<'_>, args: Args<'_>) -> Done {
     let (shared, session) = (control.shared, &mut *control.session);
     let grant = session.pass.as_ref().map(|pass| pass.grant().clone());
     shared.changes.tracking.begin(session.client.id, mode.clone(), session.mailbox(shared), grant);
-    shared.changes.adjust(&shared.node);
+    shared.changes.adjust();
     session.tracked = Some(Box::new(Tracked { mode, is_exception: false, is_announced: false }));
     Ok(())
 }

@@ -184,6 +184,7 @@ impl Transaction<'_> {
         if plan.changes.is_empty() && self.flushes.is_empty() {
             return Ok(AckBarrier::of_read());
         }
+        plan.adds &= !self.only_moves;
         #[cfg(test)]
         planted::spoil(&mut plan, &self.overlay);
         core.check_open()?;

@@ -84,6 +84,7 @@ pub struct Transaction<'e> {
     /// What its reads depend on.
     barrier: AckBarrier,
     is_elsewhere: bool,
+    only_moves: bool,
     quota: Quota,
 }
 
@@ -240,6 +241,7 @@ impl<'e> Transaction<'e> {
             moment: OnceCell::new(),
             barrier: AckBarrier::default(),
             is_elsewhere: false,
+            only_moves: false,
             quota: Quota { bytes: 0, bytes_max, element_len_max, refusal: None },
         }
     }
@@ -268,6 +270,11 @@ impl<'e> Transaction<'e> {
     /// from then on, so long work should end.
     pub fn is_doomed(&self) -> bool {
         self.locks.has_missed() || self.is_elsewhere || self.quota.refusal.is_some()
+    }
+
+    /// Declares that it writes only what it removes elsewhere. It is then admitted as a delete is, in a full cache and on a full disk.
+    pub fn only_moves(&mut self) {
+        self.only_moves = true;
     }
 
     /// The entry of a key, with the writes of this transaction. They do not change its version. Counts as an access.
