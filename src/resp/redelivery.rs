@@ -2,7 +2,7 @@
 //!
 //! The frame of the pop also stores the element in a hash of a hidden namespace, under the same key and so in the same slot. The
 //! connection deletes that copy once the reply has left. Any copy that no connection of this process answers for is a leftover:
-//! of a failed send, a crash, an earlier primary or an earlier owner of the slot. It is pushed back to the end that it came from.
+//! of a closed connection, a crash, an earlier primary or an earlier owner of the slot. It is pushed back to the end that it came from.
 //!
 //! ```text
 //! field   u8 database, u8 1 for the left end, u64 process, u64 ticket, u32 position in the reply; big-endian
@@ -229,7 +229,7 @@ impl Redelivery {
                 list.splice(at, 0, [&element[..]]);
                 count += usize::from(tx.edit(hidden(key), DataType::Hash)?.remove(field));
             }
-            Ok((count, count == 0 || left.len() == len))
+            Ok((count, count == len))
         });
         node.request(barrier);
         match done {

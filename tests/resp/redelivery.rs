@@ -31,16 +31,16 @@ fn a_kill_after_a_pop_brings_back_only_what_no_request_has_followed() {
 }
 
 #[test]
-fn a_reply_that_was_never_read_brings_its_element_back() {
+fn a_connection_that_ends_without_another_request_gives_its_element_back() {
     let server = Server::with(&["--memory-only", "--redeliver", "q"]);
     let (mut client, mut reader, mut leaver) = (server.connect(), server.connect(), server.connect());
     client.say("RPUSH q read unread");
-    check(&mut reader, &[("BLPOP q 0", "[\"q\", \"read\"]")]);
-    drop(reader);
-    leaver.send(request(&["BLPOP", "q", "0"]));
-    leaver.stream().peek(&mut [0]).unwrap();
-    drop(leaver);
-    eventually(|| client.say("INFO clients").text().contains("connected_clients:1\r"));
+    check(&mut reader, &[("BLPOP q 0", "[\"q\", \"read\"]"), ("QUIT", "+OK")]);
+    leaver.send(
+        [request(&["BLPOP", "q", "0"]), request(&["SET", "q", "in the way"]), request(&["QUIT"])].concat(),
+    );
+    assert!(leaver.read_all().contains("unread"));
+    check(&mut client, &[("GETDEL q", "\"in the way\"")]);
     eventually(|| client.say("LLEN q").int() > 0);
     check(&mut client, &[("LRANGE q 0 -1", "[\"unread\"]")]);
 }

@@ -58,8 +58,6 @@ const OWNER_POLL: Duration = Duration::from_millis(1);
 const BEHIND_MAX: Duration = Duration::from_millis(100);
 /// A popped element counts as delivered this long after its reply, if the connection has not failed.
 const DELIVERY: Duration = Duration::from_secs(1);
-/// The same after the client has closed the connection: if it had not read the reply, a reset follows.
-const RESET_WAIT: Duration = Duration::from_millis(200);
 /// A batch ends after this time, so that other connections run, and the lease is checked again.
 const BATCH_MAX: Duration = Duration::from_millis(20);
 /// Arguments may exceed the longest value by this many bytes, so that the command refuses them with an error that names the
@@ -175,14 +173,8 @@ pub async fn run(
         shared: shared.clone(),
     };
     let end = connection.serve(&mut stop).await;
-    let is_sent = connection.backlog.is_none() && !client.is_killed();
     (connection.blocked, connection.backlog) = (None, None);
-    if !connection.session.tickets.is_empty() && is_sent && matches!(end, Ok(()) | Err(End::Done)) {
-        Box::pin(tokio::time::sleep(RESET_WAIT)).await;
-        if let Ok(None) = connection.stream.socket().take_error() {
-            connection.settle();
-        }
-    }
+    // A close proves no delivery: a proxy that drops a reply closes in order too.
     connection.session.tickets.clear();
     match end {
         Err(End::StillSending) => {
@@ -209,8 +201,6 @@ impl Connection {
         loop {
             match self.next(stop).await {
                 Event::Read(Ok(0)) => return Ok(()),
-                // Many clients close TLS without announcing it.
-                Event::Read(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(()),
                 Event::Stop => return self.send(Until::Sent).await,
                 Event::Read(len) => {
                     self.shared.counters.read_bytes.fetch_add(len? as u64, Ordering::Relaxed);
