@@ -16,6 +16,7 @@ COLLECTIONS = {
     b"hash": lambda r: r.hgetall("hash"),
     b"set": lambda r: r.smembers("set"),
     b"zset": lambda r: r.zrange("zset", 0, -1, withscores=True),
+    b"stream": lambda r: r.xrange("stream"),
 }
 
 
@@ -34,7 +35,7 @@ def check(binary, target):
             raise SystemExit(f"the second run of the import: exit code {run.returncode}\n{run.stdout}{run.stderr}")
         report, slack = json.loads(run.stdout), (time.monotonic() - began) * 1000 + 5000
         same("keys of the report", report["copied"] + report["already_there"], KEYS + 1 + len(COLLECTIONS))
-        same("skipped", report["skipped"], {"stream": 1})
+        same("skipped", report["skipped"], {})
         same("the state file", state.exists(), False)
         compare(old, new, slack)
         other = redis.from_url(f"{target.url}/3")
@@ -74,7 +75,7 @@ def kill_in_the_middle(command, state):
 
 def compare(old, new, slack):
     """Both servers have the same keys, with the same values and lifetimes, and the new one has nothing else."""
-    names = sorted(name for name in old.scan_iter(count=1000) if name != b"stream")
+    names = sorted(old.scan_iter(count=1000))
     same("names of keys", sorted(new.scan_iter(count=1000)), names)
     for name, read in COLLECTIONS.items():
         same(f"elements of {name}", read(new), read(old))

@@ -361,7 +361,7 @@ fn noise(mut seed: u64, len: usize) -> Vec<u8> {
 }
 
 /// For each type its ops as they move to another data set: a value or its parts, then an edit (`format::collection`).
-fn collections() -> [(&'static str, Vec<u8>); 7] {
+fn collections() -> [(&'static str, Vec<u8>); 8] {
     let piece = |ops: &[(u8, &[u8])]| {
         let mut out = Vec::new();
         for &(type_tag, bytes) in ops {
@@ -382,6 +382,19 @@ fn collections() -> [(&'static str, Vec<u8>); 7] {
         out
     };
     let members: Vec<u8> = [0x84, 2].into_iter().chain((0..130).flat_map(|member| [1, member])).collect();
+    // An entry, the header, a group and a consumer. The edit makes the entry pending.
+    let id = &1u128.to_be_bytes()[..];
+    let stream = [
+        b"\x08\x15\x01",
+        id,
+        b"\x01f\x01v\x22\x02",
+        id,
+        id,
+        b"\x01\x14\x03\x01g",
+        id,
+        b"\x02\x07\x04\x01g\x01c\x05\x06",
+    ];
+    let pending = [b"\x01\x17\x05\x01g", id, b"\x05\x01\x01c"];
     [
         ("string", piece(&[(0, b"value"), (64, b"\x06\x04\x04\x02ab")])),
         ("list", piece(&[(1, b"\x04\x01a\x01b"), (65, b"\x03\x01\x01\x03\x01c\x00")])),
@@ -399,6 +412,7 @@ fn collections() -> [(&'static str, Vec<u8>); 7] {
             "sorted-set",
             piece(&[(4, b"\x04\x09\x80\0\0\0\0\0\0\0a\x09\xc0\0\0\0\0\0\0\0b"), (68, b"\x03\x00\x01\x00")]),
         ),
+        ("stream", piece(&[(5, &stream.concat()), (69, &pending.concat())])),
     ]
     .map(|(name, piece)| {
         let engine = emberkeep_fuzz::collections::open(&emberkeep_fuzz::collections::machine());

@@ -131,13 +131,12 @@ fn lifetimes_are_kept_by_the_clock_of_the_target() {
 #[test]
 fn a_type_that_is_not_copied_is_counted_and_named_and_no_failure() {
     let place = Place::new();
-    place.source.put(0, "jobs", Item { kind: "stream", ..Item::text("") });
+    place.source.put(0, "jobs", Item { kind: "array", ..Item::text("") });
     place.source.put(0, "user", Item { kind: "ReJSON-RL", ..Item::text("") });
     place.source.put(0, "text", Item::text("x"));
-    place.import(&[]).is(
-        0,
-        &["copied         1 keys", "1 of type stream", "1 of type ReJSON-RL", "db0 \"jobs\" (stream)"],
-    );
+    place
+        .import(&[])
+        .is(0, &["copied         1 keys", "1 of type array", "1 of type ReJSON-RL", "db0 \"jobs\" (array)"]);
 }
 
 #[test]

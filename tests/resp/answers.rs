@@ -259,8 +259,8 @@ fn a_value_that_was_dumped_is_restored() {
 fn what_is_not_here_says_so_and_why_and_the_connection_goes_on() {
     answers(&[
         (
-            "XADD s * f v",
-            "-ERR unknown command 'XADD': streams are not supported: use a server for event streams (see /docs/redis on the HTTP port)",
+            "MODULE LIST",
+            "-ERR unknown command 'MODULE': it has no counterpart in this server, which has no modules (see /docs/redis on the HTTP port)",
         ),
         ("NOPE", "-ERR unknown command 'NOPE', with args beginning with: "),
         ("NOPE a b", "-ERR unknown command 'NOPE', with args beginning with: 'a' 'b' "),

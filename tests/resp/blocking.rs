@@ -8,7 +8,7 @@ use super::{
 
 /// A new client that is blocked in this command.
 #[track_caller]
-fn blocked(server: &Server, line: &str) -> Client {
+pub fn blocked(server: &Server, line: &str) -> Client {
     let before: usize = server.info("blocked_clients").parse().unwrap();
     let mut client = server.connect();
     client.send(request(&Vec::from_iter(line.split(' '))));

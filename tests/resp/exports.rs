@@ -112,7 +112,12 @@ fn an_impossible_collection_loads_nothing() {
         (r#""type":"list","elements":[{"value":"a","score":1}]"#, "a list does not have"),
         (r#""type":"zset","elements":[{"member":"a","score":"nan"}]"#, "needs a score"),
         (r#""type":"hash","elements":[{"field":"f"}]"#, "value or value64"),
-        (r#""type":"stream","elements":[]"#, "a type must be"),
+        (r#""type":"array","elements":[]"#, "a type must be"),
+        (r#""type":"stream","elements":[{"id":"1-0"}]"#, "an element of a stream must be"),
+        (
+            r#""type":"stream","elements":[{"group":"g","last_id":"1-0","removed":1}]"#,
+            "an element of a stream must be",
+        ),
         (r#""value":"v","elements":[]"#, "needs a type"),
     ] {
         fs::write(

@@ -23,6 +23,7 @@ mod pipelines;
 mod removed;
 pub mod scripts;
 mod snapshots;
+mod streams;
 mod told;
 mod transactions;
 pub mod wire;

@@ -4,12 +4,16 @@ use std::collections::BTreeMap;
 
 use emberkeep_client::resp::Value;
 
-use crate::support::client::Connection;
+use super::{Security, Site, contents};
+use crate::support::{client::Connection, wait::eventually};
 
 /// Deadlines of fields are multiples of this, so that a small shift of a clock can be rounded away.
 const STEP_MS: i64 = 100_000;
 const END: i64 = 4_102_444_800_000;
 const LARGE_LEN: usize = 1200;
+/// What happens to a stream after its entries were added.
+const GROUPS: &str = "XDEL KEY 1-1 | XGROUP CREATE KEY g 0 | XGROUP CREATE KEY late $ | XREADGROUP GROUP g a COUNT 5 STREAMS KEY >
+    | XACK KEY g 2-1 | XCLAIM KEY g b 0 4-1 | XGROUP CREATECONSUMER KEY g idle";
 
 fn ask(connection: &mut Connection, words: &[impl AsRef<[u8]>]) -> Value {
     connection.command(words).unwrap()
@@ -49,6 +53,18 @@ pub fn fill(connection: &mut Connection, timed: bool) -> Vec<Vec<u8>> {
             }
             keys.push(key);
         }
+        let key = format!("{size}:XADD");
+        for n in 0..len {
+            ask(
+                connection,
+                &[&b"XADD"[..], key.as_bytes(), format!("{}-1", n + 1).as_bytes(), b"f", &name(n)],
+            );
+        }
+        for line in GROUPS.replace("KEY", &key).split('|') {
+            let reply = ask(connection, &Vec::from_iter(line.split_whitespace()));
+            assert!(!matches!(reply, Value::Error(_)), "{line}: {reply}");
+        }
+        keys.push(key.into_bytes());
     }
     keys
 }
@@ -86,6 +102,21 @@ pub fn checksum(connection: &mut Connection, key: &[u8]) -> u32 {
             let field = |((name, value), end)| [name, value, rounded(end).to_le_bytes().into()];
             fields.into_iter().zip(ends).flat_map(field).collect()
         }
+        "stream" => {
+            let mut parts = all(&[b"XRANGE", key, b"-", b"+"]);
+            for group in all(&[b"XINFO", b"GROUPS", key]) {
+                let Value::Array(group) = group else { panic!("{group}") };
+                for row in all(&[b"XPENDING", key, &bytes(&group[1]), b"-", b"+", b"1000"]) {
+                    let Value::Array(mut row) = row else { panic!("{row}") };
+                    // The idle time.
+                    row.remove(2);
+                    parts.extend(row);
+                }
+                // The name, the numbers of consumers and of pending entries, and the position.
+                parts.extend_from_slice(&group[..8]);
+            }
+            parts.iter().map(|part| part.to_string().into_bytes()).collect()
+        }
         other => panic!("{} is a {other}", key.escape_ascii()),
     };
     let mut hasher = crc32fast::Hasher::new();
@@ -95,4 +126,23 @@ pub fn checksum(connection: &mut Connection, key: &[u8]) -> u32 {
         hasher.update(&word);
     }
     hasher.finalize()
+}
+
+#[test]
+fn the_next_primary_has_them_and_a_group_goes_on_where_it_was() {
+    let site = Site::new(Security::Plain);
+    let mut nodes = site.start_set("a", &[]);
+    let first = nodes.remove(nodes.iter().position(|node| node.at.is_primary()).unwrap());
+    let filled = contents::add_collections(&mut first.at.redis(), true);
+    drop(first);
+    let primary = || nodes.iter().find(|node| node.at.is_primary());
+    eventually(|| primary().is_some());
+    let next = primary().unwrap();
+    next.wait_ready();
+    contents::compare("after a failover", contents::read([next.at.redis()]), &filled, 0);
+    let mut connection = next.at.redis();
+    ask(&mut connection, &["SELECT", "7"]);
+    let read =
+        ask(&mut connection, &Vec::from_iter("XREADGROUP GROUP g a COUNT 1 STREAMS small:XADD >".split(' ')));
+    assert!(read.to_string().contains(r#""7-1""#), "{read}");
 }

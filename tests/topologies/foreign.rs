@@ -17,7 +17,7 @@ use crate::support::{
 
 const PRODUCTS: [&str; 2] = ["redis", "valkey"];
 
-/// Types that are not copied.
+/// A stream with pending entries.
 const OF_BOTH: &str =
     "XADD s 1-1 f v | XADD s 2-1 f v | XGROUP CREATE s g 0 | XREADGROUP GROUP g c COUNT 2 STREAMS s >";
 /// Types and encodings that are newer than Redis 7.2.
@@ -78,6 +78,7 @@ fn their_dumps_are_imported_from_a_file_and_from_a_pipe_and_they_load_ours() {
         timed.extend(contents::add_collections(&mut server.connect(), true));
         server.run(OF_BOTH);
         server.run(if product == "redis" { OF_REDIS } else { "PING" });
+        timed.insert((0, b"s".into()), (super::collections::checksum(&mut server.connect(), b"s"), -1));
         eventually(|| server.run("INFO persistence").contains("rdb_bgsave_in_progress:0"));
         server.run("SAVE");
         let (address, own_format) =
@@ -87,7 +88,7 @@ fn their_dumps_are_imported_from_a_file_and_from_a_pipe_and_they_load_ours() {
         {
             let node = site.start("a", &["--memory-only"]);
             site.run(&format!("import {source} --to {}", node.at.redis_url()))
-                .is(0, if source == "piped.rdb" { &[] } else { &["1 of type stream"] });
+                .is(0, if source == "piped.rdb" || product != "redis" { &[] } else { &["1 of type array"] });
             let found = contents::read([node.at.redis()]);
             if format.is_empty() {
                 compare(source, contents::without_drift(found, filled), filled, 0);
@@ -115,7 +116,7 @@ fn without_dump_their_collections_are_read_in_pages() {
             server.port,
             node.at.redis_url()
         ))
-        .is(0, &["8 keys"]);
+        .is(0, &["10 keys"]);
         compare(product, contents::without_drift(contents::read([node.at.redis()]), &filled), &filled, 0);
     }
 }

@@ -188,6 +188,10 @@ impl Pair {
                 self.read(&deadlines)?;
                 self.read(&[b"HLEN", key])?.int() > SMALL_ELEMENTS_MAX
             }
+            "stream" => {
+                self.compare_stream(key)?;
+                self.read(&[b"XRANGE", key, b"-", b"+"])?.to_string().len() as i64 > SMALL_BYTES_MAX
+            }
             other => panic!("no command makes a {other}"),
         };
         if is_large {
@@ -196,6 +200,27 @@ impl Pair {
             self.shrunk += usize::from(self.large.contains(key));
         }
         Some(())
+    }
+
+    /// Also, each server makes the same of the other's `DUMP`.
+    fn compare_stream(&mut self, key: &[u8]) -> Option<()> {
+        let info = |key| [&b"XINFO"[..], b"STREAM", key, b"FULL", b"COUNT", b"0"];
+        let original = self.read(&info(key))?;
+        let payloads = [&mut self.theirs, &mut self.ours].map(|client| client.run(&[b"DUMP", key]));
+        let mut copies = Vec::new();
+        for (client, payload) in [&mut self.ours, &mut self.theirs].into_iter().zip(payloads) {
+            let Value::Bulk(payload) = payload else { panic!("a payload is bytes: {payload}") };
+            assert_eq!(
+                client.run(&[&b"RESTORE"[..], b"spare", b"0", &payload]).to_string(),
+                "+OK",
+                "{original}"
+            );
+            copies.push(client.run(&info(b"spare")));
+            client.say("DEL spare");
+        }
+        copies
+            .iter()
+            .try_for_each(|copy| self.expect_same(&command(&info(key)), original.clone(), copy).map(drop))
     }
 
     /// Our pages, put together, have each element once.
@@ -293,7 +318,29 @@ families! {
     hyperloglogs_behave_as_in_valkey: "counters",
     places_behave_as_in_valkey: "places",
     sorting_behaves_as_in_valkey: "sorting",
+    streams_behave_as_in_valkey: "streams",
     keys_of_all_types_behave_as_in_valkey: "mixed",
+}
+
+#[test]
+#[ignore = "needs valkey-server: .ci/run differential"]
+fn streams_of_many_nodes_are_exchanged_with_valkey() {
+    let mut pair = Pair::start(2);
+    // Around the lengths at which a listpack changes its encodings.
+    let lens = [63, 64, 125, 126, 4095, 4096, 16_377, 16_378, 16_379].into_iter().chain([1; 350]);
+    for (n, len) in lens.enumerate() {
+        pair.tell_both(&format!("XADD kept {}-{} f{} {}", n + 1, 9 - n % 10, n % 7 / 6, "v".repeat(len)));
+    }
+    for line in [
+        "XGROUP CREATE kept g 0",
+        "XREADGROUP GROUP g a COUNT 150 STREAMS kept >",
+        "XCLAIM kept g b 0 2-8",
+        "XACK kept g 1-9",
+    ] {
+        pair.tell_both(line);
+    }
+    pair.compare_contents();
+    assert!(pair.differences.is_empty(), "{:?}", pair.differences);
 }
 
 #[test]
@@ -304,11 +351,15 @@ fn the_forms_have_every_command_of_valkey_on_these_types() {
     let words: BTreeSet<&str> = forms.split_whitespace().chain(["PFDEBUG", "PFSELFTEST"]).collect();
     let valkey = Redis::valkey();
     let mut client = Client::connect(valkey.address);
-    for category in ["hash", "list", "set", "sortedset", "bitmap", "hyperloglog", "geo"] {
+    for category in ["hash", "list", "set", "sortedset", "bitmap", "hyperloglog", "geo", "stream"] {
         let names = client.say(&format!("COMMAND LIST FILTERBY ACLCAT {category}"));
         assert!(!names.items().is_empty(), "no category {category}");
         for name in names.items() {
-            assert!(words.contains(&*name.text().to_ascii_uppercase()), "no form has {name}");
+            let name = name.text().to_ascii_uppercase();
+            assert!(
+                name.ends_with("|HELP") || name.split('|').all(|word| words.contains(word)),
+                "no form has {name}"
+            );
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Whether a reply agrees with Valkey's, where the protocol leaves a choice: of the order, of random elements, of a page.
 
-use std::mem::discriminant;
+use std::{mem::discriminant, time::UNIX_EPOCH};
 
 use crate::resp::{
     generate::Words,
@@ -99,12 +99,42 @@ pub fn is_same(args: &Words, ours: &Value, theirs: &Value) -> bool {
         _ if ours.is_error() || theirs.is_error() => false,
         "SMEMBERS" | "SINTER" | "SUNION" | "SDIFF" | "HKEYS" | "HVALS" | "KEYS" => is_permutation(1),
         "HGETALL" => is_permutation(2),
+        "XINFO" | "XPENDING" => comparable(args, "", ours) == comparable(args, "", theirs),
         "TTL" | "HTTL" | "EXPIRETIME" | "HEXPIRETIME" => is_near(ours, theirs, 1),
         "PTTL" | "HPTTL" | "PEXPIRETIME" | "HPEXPIRETIME" => is_near(ours, theirs, 1000),
         _ if is_search(&name) && !["ASC", "DESC", "COUNT"].iter().any(|word| has(args, word)) => {
             ours.is_array() && theirs.is_array() && rows(ours.items(), 1) == rows(theirs.items(), 1)
         }
         _ => false,
+    }
+}
+
+/// A description of a stream with coarse times, and without Valkey's tree. `field` is the name of this part of it.
+fn comparable(args: &Words, field: &str, value: &Value) -> Value {
+    const STEP_MS: i64 = 1_000_000;
+    let part = |before: Option<&Value>, value| match before {
+        Some(Value::Bulk(field)) => comparable(args, &String::from_utf8_lossy(field), value),
+        _ => comparable(args, "", value),
+    };
+    match (field, value) {
+        ("radix-tree-keys" | "radix-tree-nodes", Value::Int(_)) => Value::Nil,
+        // Valkey's counts go wrong when entries are removed before a group has read them.
+        ("entries-read" | "lag", _) if !has(args, "kept") => Value::Nil,
+        ("idle" | "inactive", Value::Int(idle)) => Value::Int(idle.div_euclid(STEP_MS)),
+        (_, Value::Int(at @ 1_000_000_000_000..)) => {
+            let age = UNIX_EPOCH.elapsed().unwrap().as_millis() as i64 - at;
+            Value::Simple(format!("{} steps ago", age / STEP_MS))
+        }
+        (_, Value::Array(row)) => Value::Array(match &row[..] {
+            [id, owner, idle @ Value::Int(_), count] if name(args) == "XPENDING" => {
+                vec![id.clone(), owner.clone(), comparable(args, "idle", idle), count.clone()]
+            }
+            _ => (0..row.len()).map(|n| part(row[..n].last(), &row[n])).collect(),
+        }),
+        (_, Value::Map(pairs)) => {
+            Value::Map(pairs.iter().map(|(key, value)| (key.clone(), part(Some(key), value))).collect())
+        }
+        _ => value.clone(),
     }
 }
 

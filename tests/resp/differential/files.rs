@@ -35,7 +35,8 @@ const OTHERS: &str = "
     XADD stream:2 1-1 a 1 | XADD stream:2 2-1 a 2 | SETBIT last 7 1";
 const READS: &str = "
     LRANGE list:1 0 -1 | LRANGE list:2 0 -1 | SMEMBERS set:1 | SMEMBERS set:2 | SMEMBERS set:3 | HGETALL hash:1 | HGETALL hash:2
-    | ZRANGE zset:1 0 -1 WITHSCORES | ZRANGE zset:2 0 -1 WITHSCORES";
+    | ZRANGE zset:1 0 -1 WITHSCORES | ZRANGE zset:2 0 -1 WITHSCORES | XRANGE stream:1 - + | XRANGE stream:2 - +
+    | XPENDING stream:1 g | XINFO GROUPS stream:1";
 
 #[test]
 #[ignore = "needs redis-server: .ci/run differential"]
@@ -56,8 +57,7 @@ fn an_import_reads_what_redis_has_saved() {
         assert!(fs::metadata(dir.path().join("dump.rdb")).unwrap().len() < 50_000);
         let server = Server::with(&["--memory-only"]);
         let to = server.address.to_string();
-        emberkeep(dir.path(), &["import", "dump.rdb", "--to", &to])
-            .is(0, &["copied         1221 keys", "2 of type stream"]);
+        emberkeep(dir.path(), &["import", "dump.rdb", "--to", &to]).is(0, &["copied         1223 keys"]);
         let mut ours = server.connect();
         // `fill` has left the other client there.
         ours.say("SELECT 15");

@@ -108,6 +108,10 @@ const KNOWN_FROM_VALKEY: &[(&str, Rule)] = &[
         ours.is_error()
             && theirs.to_string().replace(", BYBOX and BYPOLYGON", " and BYBOX") == ours.to_string()
     }),
+    ("Valkey cuts the name of a stream in an error at a zero byte", |_, ours, theirs| {
+        let (Value::Error(ours), Value::Error(theirs)) = (ours, theirs) else { return false };
+        ours.starts_with("NOGROUP") && ours.replace("\0  '", "'") == *theirs
+    }),
     ("Valkey cuts the name of a member in an error at a zero byte", |_, ours, theirs| {
         let (Value::Error(ours), Value::Error(theirs)) = (ours, theirs) else { return false };
         ours.split_once('\0').is_some_and(|(start, _)| *theirs == format!("{start} does not exist"))

@@ -26,7 +26,7 @@ impl Redis {
 
     pub fn valkey() -> Redis {
         // Timeouts of blocking commands end at its next tick.
-        Redis::of("valkey-server", &["--hz", "500"])
+        Redis::of("valkey-server", &["--hz", "500", "--sanitize-dump-payload", "yes"])
     }
 
     fn of(program: &str, flags: &[&str]) -> Redis {
