@@ -78,9 +78,13 @@ fn their_dumps_are_imported_from_a_file_and_from_a_pipe_and_they_load_ours() {
         timed.extend(contents::add_collections(&mut server.connect(), true));
         server.run(OF_BOTH);
         server.run(if product == "redis" { OF_REDIS } else { "PING" });
-        timed.insert((0, b"s".into()), (super::collections::checksum(&mut server.connect(), b"s"), -1));
         eventually(|| server.run("INFO persistence").contains("rdb_bgsave_in_progress:0"));
         server.run("SAVE");
+        if product == "redis" {
+            // An import gives the entry that `XNACK` has released to this consumer. The file lacks it.
+            server.connect().command(&["XGROUP", "CREATECONSUMER", "s", "g", ""]).unwrap();
+        }
+        timed.insert((0, b"s".into()), (super::collections::checksum(&mut server.connect(), b"s"), -1));
         let (address, own_format) =
             (format!("redis://127.0.0.1:{}", server.port), product.replace("redis", "rdb"));
         for (source, filled, format) in

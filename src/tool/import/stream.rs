@@ -1,4 +1,4 @@
-//! A stream that is too large for `DUMP` and `RESTORE`: read with commands, and written with commands.
+//! Writes a stream with commands, and reads one with commands if it is too large for `DUMP`.
 //!
 //! Groups are read before the entries, so a copy may deliver an entry again, but skips none. No command sets the times of a
 //! consumer, or makes an entry pending that was removed.
