@@ -24,6 +24,7 @@ mod redelivery;
 mod removed;
 pub mod scripts;
 mod snapshots;
+mod streams;
 mod told;
 mod tracking;
 mod transactions;
