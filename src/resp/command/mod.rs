@@ -25,7 +25,7 @@ pub mod script;
 mod sets;
 mod sort;
 mod sorted_sets;
-mod streams;
+pub mod streams;
 mod strings;
 mod subcommand;
 pub mod table;

@@ -20,6 +20,7 @@ use crate::{
             missing::why_not,
             permission, pubsub, routing,
             row::{Command, Run, Waits},
+            streams,
             table::find,
         },
         events::visible::Visible,
@@ -186,6 +187,9 @@ fn is_behind(control: &Control<'_>, command: &Command, args: Args<'_>) -> bool {
 fn check(control: &mut Control<'_>, command: &Command, args: Args<'_>) -> Done {
     if !command.takes(args.len()) {
         return Err(Fail::arity(command.name));
+    }
+    if control.session.queue.is_some() {
+        streams::check_subcommand(command, args)?;
     }
     if control.shared.is_sentinel && !sentinel_port::has(command.name) {
         return Err(Fail::Text(

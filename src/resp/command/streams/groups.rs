@@ -114,15 +114,24 @@ enum Action {
     DeleteConsumer,
 }
 
+/// `None` for an unknown subcommand, and for a wrong number of arguments.
+fn action(args: Args<'_>) -> Option<Action> {
+    match (&args[1], args.len()) {
+        (w, 5..) if is(w, "CREATE") => Some(Action::Create),
+        (w, 5..) if is(w, "SETID") => Some(Action::SetId),
+        (w, 4) if is(w, "DESTROY") => Some(Action::Destroy),
+        (w, 5) if is(w, "CREATECONSUMER") => Some(Action::CreateConsumer),
+        (w, 5) if is(w, "DELCONSUMER") => Some(Action::DeleteConsumer),
+        _ => None,
+    }
+}
+
+pub fn takes(args: Args<'_>) -> bool {
+    action(args).is_some()
+}
+
 pub fn xgroup(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
-    let action = match (&args[1], args.len()) {
-        (w, 5..) if is(w, "CREATE") => Action::Create,
-        (w, 5..) if is(w, "SETID") => Action::SetId,
-        (w, 4) if is(w, "DESTROY") => Action::Destroy,
-        (w, 5) if is(w, "CREATECONSUMER") => Action::CreateConsumer,
-        (w, 5) if is(w, "DELCONSUMER") => Action::DeleteConsumer,
-        _ => return other_subcommand("XGROUP", args, reply),
-    };
+    let Some(action) = action(args) else { return other_subcommand("XGROUP", args, reply) };
     let (creates_key, entries_read) = options(args, action)?;
     let (key, name, now) = (&args[2], &args[3], keys.now().0);
     let mut editor = keys.edit(key, DataType::Stream)?;

@@ -17,7 +17,17 @@ mod pending;
 mod read;
 
 pub use self::read::keys_at;
-use super::row::{Command, NO_KEYS, ONE_KEY, Run, commands};
+use super::{
+    row::{Command, NO_KEYS, ONE_KEY, Run, commands},
+    subcommand::other_subcommand,
+};
+use crate::resp::{
+    fail::Done,
+    wire::{
+        reply::{Proto, Reply},
+        request::Args,
+    },
+};
 
 pub const COMMANDS: &[Command] = commands! {
     "xack" -4 ONE_KEY, "stream" "5.0.0" ["write" "fast"] Run::Keys(pending::xack), "Acknowledges entries that a group has delivered.";
@@ -36,3 +46,16 @@ pub const COMMANDS: &[Command] = commands! {
     "xsetid" -3 ONE_KEY, "stream" "5.0.0" ["write" "denyoom" "fast"] Run::Keys(entries::xsetid), "Sets the last id of a stream.";
     "xtrim" -4 ONE_KEY, "stream" "5.0.0" ["write"] Run::Keys(entries::xtrim), "Removes the oldest entries.";
 };
+
+/// Refuses a wrong subcommand before it is queued, so that its transaction writes nothing.
+pub fn check_subcommand(command: &Command, args: Args<'_>) -> Done {
+    match command.name {
+        "xgroup" if !groups::takes(args) => {
+            other_subcommand("XGROUP", args, &mut Reply::new(&mut Vec::new(), Proto::Two))
+        }
+        "xinfo" if !info::takes(args) => {
+            other_subcommand("XINFO", args, &mut Reply::new(&mut Vec::new(), Proto::Two))
+        }
+        _ => Ok(()),
+    }
+}
