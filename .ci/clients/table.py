@@ -12,7 +12,7 @@ HERE = Path(__file__).parent
 HEAD = "| client | version | what it did | result |\n|---|---|---|---|\n"
 MARKS = "<!-- clients -->", "<!-- /clients -->"
 # These come with the system, so their version is not pinned.
-OF_THE_SYSTEM = "redis-cli", "redis-benchmark"
+OF_THE_SYSTEM = "redis-cli", "redis-benchmark", "sidekiq"
 # No client takes longer, unless it hangs.
 PATIENCE = 120
 
@@ -24,14 +24,15 @@ def clients(place):
     yield "redis-benchmark", [HERE / "redis-benchmark"]
     for name in (
         "redis_py", "redis_py_sentinel", "redis_py_cluster", "django_cache", "django_redis_cache", "flask_caching_", "celery_backend",
-        "celery_broker", "limits_",
+        "celery_broker", "rq_", "limits_",
     ):
         yield name, [python, HERE / f"python/{name}.py"]
     for name in (
         "node_redis", "ioredis", "ioredis_sentinel", "ioredis_cluster", "cache_manager", "connect_redis", "rate_limiter_flexible", "redlock",
-        "redlock5",
+        "redlock5", "bullmq",
     ):
         yield name, [node, place / f"node/{name}.mjs"]
+    yield "sidekiq", ["ruby", HERE / "ruby/sidekiq_.rb"]
     yield "redis-rs", [place.parent / "programs/debug/emberkeep-client-redis-rs"]
 
 

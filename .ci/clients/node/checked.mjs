@@ -3,6 +3,7 @@
 // Each is called with the address of a server as its only argument, redis://host:port, uses a client
 // as an application would, and compares what it reads back. The first difference ends it.
 import { readFileSync } from "node:fs";
+import { setTimeout as sleep } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
 import { isDeepStrictEqual } from "node:util";
 
@@ -21,6 +22,14 @@ export function same(what, got, expected) {
   if (!isDeepStrictEqual(got, expected)) {
     fail(`${what}: expected ${JSON.stringify(expected)}, got ${JSON.stringify(got)}`);
   }
+}
+
+/** Ends the script unless it reads this value within 40 s. */
+export async function until(what, read, expected) {
+  const deadline = Date.now() + 40_000;
+  let got;
+  while (!isDeepStrictEqual((got = await read()), expected) && Date.now() < deadline) await sleep(50);
+  same(what, got, expected);
 }
 
 /** Ends the script unless the promise is rejected; gives the error. */

@@ -5,6 +5,7 @@ as an application would, and compares what it reads back. The first difference e
 """
 
 import sys
+import time
 from collections.abc import Callable
 from importlib.metadata import version
 
@@ -15,6 +16,14 @@ def same(what: str, got: object, expected: object) -> None:
     """Ends the script unless both are equal."""
     if got != expected:
         sys.exit(f"{what}: expected {expected!r}, got {got!r}")
+
+
+def until(what: str, read: Callable[[], object], expected: object) -> None:
+    """Ends the script unless it reads this value within a minute."""
+    deadline = time.monotonic() + 60
+    while (got := read()) != expected and time.monotonic() < deadline:
+        time.sleep(0.05)
+    same(what, got, expected)
 
 
 def refused(what: str, error: type[Exception], call: Callable[[], object]) -> str:
