@@ -1,0 +1,16 @@
+"""RQ, set up for delivery at least once: it reruns an abandoned job only if that has retries left."""
+
+import sys
+
+from recorded import DATABASE, SENTINELS, produce
+from redis import Sentinel  # type: ignore[import-not-found]
+from rq import Queue, Retry, SimpleWorker  # type: ignore[import-not-found]
+
+connection = Sentinel(SENTINELS).master_for("mymaster", db=DATABASE)
+# With several queues a worker would pop, and hold the job only in its memory.
+queue = Queue(connection=connection, default_timeout=5)
+
+if sys.argv[1] == "produce":
+    produce(lambda number: queue.enqueue("recorded.record", number, retry=Retry(max=100)), 0.1)
+else:
+    SimpleWorker([queue], connection=connection, maintenance_interval=5, worker_ttl=20).work(logging_level="WARNING")

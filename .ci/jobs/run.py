@@ -1,0 +1,283 @@
+"""Job queues on a replica set whose primary is killed again and again. Fails if Emberkeep misses an acknowledged job.
+
+Each library has a producer and a worker, which write the numbers of their jobs to files. The same runs beside it against Valkey with
+three Sentinels, whose result is only printed.
+"""
+
+import argparse
+import os
+import shutil
+import signal
+import subprocess
+import sys
+import tempfile
+import time
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, suppress
+from functools import partial
+from pathlib import Path
+from threading import Event
+
+from redis import Redis, RedisError  # type: ignore[import-not-found]
+
+HERE = Path(__file__).resolve().parent
+NODES = range(3)
+# A library's database is its position here.
+LIBRARIES = "bullmq", "celery", "rq", "sidekiq"
+# The lists from which Celery and Sidekiq pop. The others move a job to another key.
+POPPED = "celery", "queue:"
+# Longer than any library needs to recover a job: RQ takes over two minutes.
+DRAIN_SECONDS = 200
+
+stopping = Event()
+
+
+class Process:
+    """A program in a process group of its own, so that its children end with it."""
+
+    def __init__(self, command: Sequence[object], log: Path, env: dict[str, str] | None = None) -> None:
+        self.command, self.log, self.env = [str(part) for part in command], log, os.environ | (env or {})
+        self.restarts = 0
+        self.start()
+
+    def start(self, *more: str) -> None:
+        with self.log.open("ab") as log:
+            self.child = subprocess.Popen(
+                [*self.command, *more], stdin=subprocess.DEVNULL, stdout=log, stderr=log, env=self.env, cwd=self.log.parent,
+                start_new_session=True,
+            )
+
+    def kill(self) -> None:
+        if self.child.returncode is None:
+            with suppress(ProcessLookupError):
+                os.killpg(self.child.pid, signal.SIGKILL)
+            self.child.wait()
+
+    def supervise(self) -> None:
+        """Restarts it if it has ended, as systemd would."""
+        if os.waitid(os.P_PID, self.child.pid, os.WEXITED | os.WNOHANG | os.WNOWAIT):
+            self.kill()
+            self.restarts += 1
+            self.start()
+
+
+def ask(port: int, *command: str) -> list[object]:
+    """The reply, or nothing if the server is down."""
+    try:
+        with Redis("127.0.0.1", port, socket_timeout=2, retry=None, protocol=2, decode_responses=True) as server:
+            return list(server.execute_command(*command))
+    except (RedisError, TypeError):
+        return []
+
+
+class Servers(ABC):
+    """Three nodes and their sentinels."""
+
+    def __init__(self, place: Path, first_port: int, running: ExitStack) -> None:
+        self.place, self.running = place, running
+        self.ports = [first_port + node for node in NODES]
+        self.sentinels = [port + 3 for port in self.ports]
+        self.nodes: list[Process] = []
+
+    def spawn(self, name: str, command: Sequence[object], env: dict[str, str] | None = None) -> Process:
+        process = Process(command, self.place / f"{name}.log", env)
+        self.running.callback(process.kill)
+        return process
+
+    def primary(self) -> int | None:
+        """The node that calls itself the primary, if two sentinels agree."""
+        named = [ask(port, "SENTINEL", "get-master-addr-by-name", "mymaster")[1:] for port in self.sentinels]
+        return next((node for node, port in enumerate(self.ports) if named.count([str(port)]) > 1 and self.role(node)[:1] == ["master"]), None)
+
+    def role(self, node: int) -> list[object]:
+        return ask(self.ports[node], "ROLE")
+
+    def whole(self) -> bool:
+        primary = self.primary()
+        return primary is not None and all("connected" in self.role(node) for node in NODES if node != primary)
+
+    @abstractmethod
+    def start(self, binary: Path, redeliver: bool) -> None: ...
+
+    def restart(self, node: int) -> None:
+        self.nodes[node].start()
+
+
+class Emberkeep(Servers):
+    def start(self, binary: Path, redeliver: bool) -> None:
+        peers = ",".join(f"http://127.0.0.1:{port + 6}" for port in self.ports)
+        for node, port in enumerate(self.ports):
+            self.nodes.append(self.spawn(f"node{node}", [
+                binary, "--data-dir", f"node{node}", "--port", port + 6, "--resp-port", port, "--sentinel-port", self.sentinels[node],
+                "--peers", peers, *(f"--redeliver={prefix}" for prefix in POPPED if redeliver),
+            ]))
+
+
+class Valkey(Servers):
+    def start(self, binary: Path, redeliver: bool) -> None:
+        for node, port in enumerate(self.ports):
+            (self.place / f"node{node}").mkdir()
+            self.nodes.append(self.spawn(f"node{node}", [
+                binary, "--bind", "127.0.0.1", "--port", port, "--dir", f"node{node}", "--save", "", "--appendonly", "yes",
+                "--appendfsync", "always", "--repl-diskless-sync-delay", 0,
+            ]))
+        for node in NODES[1:]:
+            self.nodes[node].kill()
+            self.follow(node, 0)
+        for node, port in enumerate(self.sentinels):
+            config = self.place / f"sentinel{node}.conf"
+            config.write_text(
+                f"bind 127.0.0.1\nport {port}\nsentinel monitor mymaster 127.0.0.1 {self.ports[0]} 2\n"
+                "sentinel down-after-milliseconds mymaster 1500\nsentinel failover-timeout mymaster 3000\n"
+            )
+            self.spawn(f"sentinel{node}", [binary, config, "--sentinel"])
+
+    def follow(self, node: int, primary: int) -> None:
+        self.nodes[node].start("--replicaof", "127.0.0.1", str(self.ports[primary]))
+
+    def restart(self, node: int) -> None:
+        # Otherwise it would come back as a second primary, and take writes until a sentinel notices.
+        primary = self.primary()
+        if primary is None:
+            super().restart(node)
+        else:
+            self.follow(node, primary)
+
+    def whole(self) -> bool:
+        return super().whole() and all(len(ask(port, "SENTINEL", "replicas", "mymaster")) == 2 for port in self.sentinels)
+
+
+class Library:
+    """A producer and a worker."""
+
+    def __init__(self, name: str, servers: Servers, clients: Path) -> None:
+        self.name = name
+        self.acknowledged, self.ran = servers.place / f"{name}.acknowledged", servers.place / f"{name}.ran"
+        others: dict[str, list[object]] = {
+            "bullmq": [clients / "venv/bin/node", clients / "node/jobs_bullmq.mjs"],
+            "sidekiq": ["ruby", HERE / "sidekiq_.rb"],
+        }
+        command = others.get(name, [sys.executable, "-B", HERE / f"{name}_.py"])
+        env = {"SENTINELS": ",".join(map(str, servers.sentinels)), "DATABASE": str(LIBRARIES.index(name))}
+        self.acknowledged.touch()
+        self.ran.touch()
+        self.producer = servers.spawn(f"{name}-producer", [*command, "produce"], env | {"RECORD": str(self.acknowledged)})
+        self.worker = servers.spawn(f"{name}-worker", [*command, "work"], env | {"RECORD": str(self.ran)})
+
+    def progress(self) -> tuple[int, int]:
+        return self.acknowledged.stat().st_size, self.ran.stat().st_size
+
+    def advanced(self, since: tuple[int, int]) -> bool:
+        return all(now > then for now, then in zip(self.progress(), since))
+
+    def missing(self) -> list[int]:
+        return sorted(map(int, set(self.acknowledged.read_text().split()) - set(self.ran.read_text().split())))
+
+    def dropped(self) -> set[int]:
+        """Missing jobs that the worker had received."""
+        file = Path(f"{self.ran}.dropped")
+        return set(map(int, file.read_text().split() if file.exists() else [])).intersection(self.missing())
+
+    def row(self) -> str:
+        ran = self.ran.read_text().split()
+        counts = len(self.acknowledged.read_text().split()), len(self.missing()), len(ran) - len(set(ran)), self.worker.restarts
+        dropped = f"; the worker received and dropped {len(self.dropped())} of the missing" if self.dropped() else ""
+        return "{}: {} acknowledged, {} missing, {} duplicates, {} worker restarts".format(self.name, *counts) + dropped
+
+
+def trial(kind: type[Servers], binary: Path, first_port: int, place: Path, args: argparse.Namespace) -> bool:
+    """Prints the result. Returns whether every acknowledged job ran."""
+    libraries: list[Library] = []
+    name = kind.__name__
+
+    def wait(seconds: float, reached: Callable[[], bool]) -> bool:
+        deadline = time.monotonic() + seconds
+        while not reached():
+            if time.monotonic() > deadline:
+                return False
+            if stopping.wait(0.2):
+                raise InterruptedError
+            for library in libraries:
+                library.worker.supervise()
+        return True
+
+    def need(what: str, reached: Callable[[], bool]) -> None:
+        if not wait(90, reached):
+            raise TimeoutError(f"{name}: waited in vain for {what}")
+
+    def all_advance() -> Callable[[], bool]:
+        before = [library.progress() for library in libraries]
+        return lambda: all(map(Library.advanced, libraries, before))
+
+    def replaced(node: int) -> bool:
+        return servers.primary() not in (None, node)
+
+    (place / name).mkdir()
+    with ExitStack() as running:
+        servers = kind(place / name, first_port, running)
+        servers.start(binary.resolve(), not args.no_redeliver)
+        need("the first primary", servers.whole)
+        libraries += [Library(library, servers, args.clients.resolve()) for library in args.only or LIBRARIES]
+        need("the first jobs", all_advance())
+        kills = busy = 0
+        while kills < args.kills and not (place / "enough").exists():
+            need("all nodes", servers.whole)
+            if (primary := servers.primary()) is None:
+                continue
+            servers.nodes[primary].kill()
+            kills += 1
+            # Every other time it is back before the others have replaced it.
+            if kills % 2:
+                need("a failover", partial(replaced, primary))
+            servers.restart(primary)
+            need("all nodes", servers.whole)
+            # A kill proves little about a library that is still reconnecting.
+            busy += wait(args.patience, all_advance())
+            print(f"{name}: kill {kills}", flush=True)
+        need("jobs after the last kill", all_advance())
+        for library in libraries:
+            library.producer.kill()
+        # If a kill left RQ's lock on recovery behind, it would expire only after 15 minutes.
+        with Redis("127.0.0.1", servers.ports[servers.primary() or 0], db=LIBRARIES.index("rq")) as server:
+            server.expire("rq:clean_registries:default", 5)
+        complete = wait(DRAIN_SECONDS, lambda: not any(library.missing() for library in libraries))
+        print(f"notice: {name}: {kills} kills; after {busy} all libraries were back at work before the next")
+        for library in libraries:
+            print(f"notice: {name}, {library.row()}", flush=True)
+            if missing := library.missing():
+                print("  missing:", *missing[:100], flush=True)
+        return complete
+
+
+def main() -> None:
+    parse = argparse.ArgumentParser(description=__doc__)
+    parse.add_argument("--clients", type=Path, required=True, help="where .ci/clients/run has installed the libraries")
+    parse.add_argument("--emberkeep", type=Path)
+    parse.add_argument("--valkey", type=Path)
+    parse.add_argument("--kills", type=int, default=100)
+    parse.add_argument("--patience", type=float, default=10, help="seconds that the next kill waits for the libraries")
+    parse.add_argument("--no-redeliver", action="store_true", help="shows what that flag of Emberkeep saves")
+    parse.add_argument("--keep", action="store_true", help="keeps the logs of a good run too")
+    parse.add_argument("--only", action="append", choices=LIBRARIES)
+    parse.add_argument("--first-port", type=int, default=19000, help="of 20; below those that the kernel hands out")
+    args = parse.parse_args()
+    # Node.js looks for packages beside the script.
+    shutil.copy(HERE / "bullmq.mjs", args.clients / "node/jobs_bullmq.mjs")
+    for stop in signal.SIGINT, signal.SIGTERM:
+        signal.signal(stop, lambda *_: stopping.set())
+    place = Path(tempfile.mkdtemp(prefix="jobs-"))
+    print(f"Logs are in {place}. A file `enough` there ends the kills.", flush=True)
+    with ThreadPoolExecutor() as pool:
+        ours = args.emberkeep and pool.submit(trial, Emberkeep, args.emberkeep, args.first_port, place, args)
+        theirs = args.valkey and pool.submit(trial, Valkey, args.valkey, args.first_port + 10, place, args)
+    if theirs and theirs.exception():
+        print(f"notice: no result for Valkey: {theirs.exception()!r}")
+    if ours and not ours.result():
+        sys.exit(f"acknowledged jobs are missing: see {place}")
+    if not args.keep:
+        shutil.rmtree(place)
+
+
+main()
