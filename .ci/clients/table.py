@@ -24,12 +24,12 @@ def clients(place):
     yield "redis-benchmark", [HERE / "redis-benchmark"]
     for name in (
         "redis_py", "redis_py_sentinel", "redis_py_cluster", "django_cache", "django_redis_cache", "flask_caching_", "celery_backend",
-        "celery_broker", "rq_", "limits_",
+        "celery_broker", "rq_", "limits_", "redis_py_caching",
     ):
         yield name, [python, HERE / f"python/{name}.py"]
     for name in (
         "node_redis", "ioredis", "ioredis_sentinel", "ioredis_cluster", "cache_manager", "connect_redis", "rate_limiter_flexible", "redlock",
-        "redlock5", "bullmq",
+        "redlock5", "bullmq", "node_redis_caching",
     ):
         yield name, [node, place / f"node/{name}.mjs"]
     yield "sidekiq", ["ruby", HERE / "ruby/sidekiq_.rb"]
