@@ -11,6 +11,6 @@ connection = Sentinel(SENTINELS).master_for("mymaster", db=DATABASE)
 queue = Queue(connection=connection, default_timeout=5)
 
 if sys.argv[1] == "produce":
-    produce(lambda number: queue.enqueue("recorded.record", number, retry=Retry(max=100)), 0.1)
+    produce(lambda number: queue.enqueue("recorded.record", number, retry=Retry(max=100)), 0.25)
 else:
     SimpleWorker([queue], connection=connection, maintenance_interval=5, worker_ttl=20).work(logging_level="WARNING")

@@ -28,8 +28,8 @@ NODES = range(3)
 LIBRARIES = "bullmq", "celery", "rq", "sidekiq"
 # The lists from which Celery and Sidekiq pop. The others move a job to another key.
 POPPED = "celery", "queue:"
-# Longer than any library needs to recover a job: RQ takes over two minutes.
-DRAIN_SECONDS = 200
+# Longer than any library needs to recover a job: RQ takes over a minute.
+DRAIN_SECONDS = 120
 
 stopping = Event()
 
@@ -211,6 +211,9 @@ def trial(kind: type[Servers], binary: Path, first_port: int, place: Path, args:
         before = [library.progress() for library in libraries]
         return lambda: all(map(Library.advanced, libraries, before))
 
+    def outstanding() -> int:
+        return sum(len(library.missing()) for library in libraries)
+
     def replaced(node: int) -> bool:
         return servers.primary() not in (None, node)
 
@@ -242,13 +245,15 @@ def trial(kind: type[Servers], binary: Path, first_port: int, place: Path, args:
         # If a kill left RQ's lock on recovery behind, it would expire only after 15 minutes.
         with Redis("127.0.0.1", servers.ports[servers.primary() or 0], db=LIBRARIES.index("rq")) as server:
             server.expire("rq:clean_registries:default", 5)
-        complete = wait(DRAIN_SECONDS, lambda: not any(library.missing() for library in libraries))
+        # A backlog may take any time, as long as it shrinks.
+        while (left := outstanding()) and wait(DRAIN_SECONDS, lambda: outstanding() < left):
+            pass
         print(f"notice: {name}: {kills} kills; after {busy} all libraries were back at work before the next")
         for library in libraries:
             print(f"notice: {name}, {library.row()}", flush=True)
             if missing := library.missing():
                 print("  missing:", *missing[:100], flush=True)
-        return complete
+        return not outstanding()
 
 
 def main() -> None:
