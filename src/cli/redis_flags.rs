@@ -32,7 +32,7 @@ pub(super) struct RedisFlags {
     /// disconnected [default: 512MiB]
     #[arg(long, value_name = "SIZE", value_parser = parse_size)]
     max_unread: Option<usize>,
-    /// The keyspace notifications to publish, in the letters of Redis, such as Ex [default: none]
+    /// The keyspace notifications to publish, in the letters of Redis, such as Ex [default: no events]
     #[arg(long, value_name = "LETTERS", value_parser = parse_letters)]
     notify_keyspace_events: Option<String>,
     /// Push an element back to a list whose key has this prefix, if the reply to its pop may be lost. It can then be delivered twice.

@@ -165,13 +165,14 @@ mod tests {
     fn a_collection_must_be_possible_and_within_the_limits() {
         let Ok(Restored::Collection(list)) = decode(&whole(b"\x01\x02\x01a\x01a"), 1) else { panic!() };
         assert_eq!(list.iter().collect::<Vec<_>>(), [Element::new(b"a"); 2]);
-        let table: [(&[u8], &str); 6] = [
+        let table: [(&[u8], &str); 7] = [
             (b"\x01\0", BAD),
             (b"\x02\x02\x01a\x01a", BAD),
             (b"\x02\x01\x01a\0", BAD),
             (b"\x02\x01\x02ab", TOO_LARGE),
             (b"\x02\x03\x01a\x01b\x01c", TOO_LARGE),
-            (b"\x15\0", OTHER_TYPE),
+            (b"\x15\0", BAD),
+            (b"\x07\0", OTHER_TYPE),
         ];
         for (body, error) in table {
             assert_eq!(decode(&whole(body), 1), Err(error), "{body:?}");

@@ -175,7 +175,9 @@ mod tests {
         for command in TABLE.iter() {
             let reads_or_writes = !matches!(command.group, "connection" | "server")
                 && !["keys", "randomkey", "scan"].contains(&command.name)
-                && matches!(command.run, Run::Keys(_) | Run::Script);
+                && matches!(command.run, Run::Keys(_) | Run::Script)
+                // A sharded channel has a slot, as a key has.
+                || ["spublish", "ssubscribe"].contains(&command.name);
             let has_keys = command.keys.0 >= 1 && command.group != "transactions"
                 || command.flags.contains(&"movablekeys");
             assert_eq!(reads_or_writes, has_keys, "{}", command.name);
