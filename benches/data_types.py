@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Collections and a script beside Valkey: throughput, memory, and pauses.
 
-    benches/data_types.py EMBERKEEP VALKEY_DIR [speed] [memory] [pauses] [script] [strings=OTHER_EMBERKEEP]
+    benches/data_types.py EMBERKEEP VALKEY_DIR [speed] [memory] [pauses] [script] [bullmq=NODE_MODULES] [strings=OTHER_EMBERKEEP]
 
 VALKEY_DIR has valkey-server and valkey-benchmark. Prints Markdown tables.
 """
@@ -117,6 +117,15 @@ def answers(port: int) -> bool:
     return True
 
 
+def rate_of(load: Command, benchmark: Path, port: int, requests: int) -> float:
+    if load[0] == "BullMQ":
+        command = ["node", str(Path(__file__).with_name("bullmq.mjs")), str(port)]
+        return float(subprocess.check_output(command, env=os.environ | {"NODE_PATH": load[1]}, stderr=subprocess.DEVNULL))
+    flags = ["-p", str(port), "-c", "50", "-P", "16", "-r", "100000", "-n", str(requests), "--csv"]
+    output = subprocess.run([benchmark, *flags, *load], capture_output=True, text=True, check=True).stdout
+    return float(output.splitlines()[-1].split('","')[1])
+
+
 def speed(ours: Path, peer: Path, benchmark: Path, loads: list[Command], requests: int) -> None:
     """Both with `always`, 50 clients with a pipeline of 16. The servers take turns."""
     rates: dict[Command, list[list[float]]] = {load: [] for load in loads}
@@ -130,9 +139,7 @@ def speed(ours: Path, peer: Path, benchmark: Path, loads: list[Command], request
             for load in loads:
                 pair = [0.0, 0.0]
                 for which in (number % 2, 1 - number % 2):
-                    flags = ["-p", str(servers[which].port), "-c", "50", "-P", "16", "-r", "100000", "-n", str(requests), "--csv"]
-                    output = subprocess.run([benchmark, *flags, *load], capture_output=True, text=True, check=True).stdout
-                    pair[which] = float(output.splitlines()[-1].split('","')[1])
+                    pair[which] = rate_of(load, benchmark, servers[which].port, requests)
                 rates[load].append(pair)
     print("| command | requests/s | to the peer (range) |\n| --- | ---: | ---: |")
     for load, pairs in rates.items():
@@ -204,6 +211,8 @@ def main() -> None:
                 speed(ours, peer, benchmark, LOADS, REQUESTS)
             case ("script", _, _):
                 speed(ours, peer, benchmark, SCRIPT_LOADS, REQUESTS)
+            case ("bullmq", _, modules):
+                speed(ours, peer, benchmark, [("BullMQ", modules)], 0)
             case ("memory", _, _):
                 memory(ours, peer)
             case ("pauses", _, _):
