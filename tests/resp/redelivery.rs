@@ -1,5 +1,7 @@
 //! `--redeliver`: an element comes back if its reply may be lost, and only then.
 
+#![expect(clippy::disallowed_methods, reason = "a reply counts as delivered after a real second")]
+
 use std::time::Instant;
 
 use super::{

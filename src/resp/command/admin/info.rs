@@ -140,6 +140,7 @@ fn clients(shared: &Shared, out: &mut String) {
 fn memory(shared: &Shared, out: &mut String) {
     let stats = shared.node.stats();
     line(out, "used_memory", stats.bytes);
+    line(out, "used_memory_human", format_args!("{:.2}M", stats.bytes as f64 / f64::from(1 << 20)));
     line(out, "used_memory_rss", system::resident().map_or(0, |resident| resident.total));
     line(out, "used_memory_dataset", stats.bytes);
     line(out, "total_system_memory", system::allowed_memory().map_or(0, |allowed| allowed.bytes));
