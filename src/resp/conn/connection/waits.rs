@@ -1,0 +1,105 @@
+//! The waits of a command that has done nothing, and runs again afterwards.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::{Connection, End};
+use crate::{
+    node::{READY_WAIT, messages::Reception},
+    resp::fail::Fail,
+};
+
+/// The interval between two checks for the owner of a key.
+const OWNER_POLL: Duration = Duration::from_millis(1);
+/// How long a blocking command leaves the elements of its keys to clients that have waited for them.
+const BEHIND_MAX: Duration = Duration::from_millis(100);
+
+impl Connection {
+    /// Waits until the cause of a failure may have ended, or refuses the command.
+    pub(super) async fn wait_out(&mut self, fail: Fail) -> Result<(), End> {
+        match fail {
+            Fail::NoRoom(bytes) => self.wait_for_room(bytes).await,
+            Fail::Behind => self.let_others_go_first().await,
+            Fail::NeedsUpgrade => self.upgrade().await,
+            Fail::Connecting => self.wait_for_other_nodes().await,
+            Fail::Paused => Box::pin(self.wait_for_unpause()).await?,
+            _ => self.wait_for_owner().await,
+        }
+        Ok(())
+    }
+
+    /// Waits a moment for the clients that were woken. One that is stuck delays this one by [`BEHIND_MAX`] at most.
+    async fn let_others_go_first(&mut self) {
+        match self.no_room_since {
+            None => {
+                self.no_room_since = Some(Instant::now());
+                tokio::task::yield_now().await;
+            }
+            Some(since) if since.elapsed() < BEHIND_MAX => tokio::time::sleep(OWNER_POLL).await,
+            Some(_) => self.session.overtakes = true,
+        }
+    }
+
+    /// Waits until the pause may be over. A client that has given up meanwhile must not have its command run.
+    async fn wait_for_unpause(&mut self) -> Result<(), End> {
+        let has_left = async {
+            if let Ok(1..) = self.stream.socket().peek(&mut [0]).await {
+                std::future::pending().await
+            }
+        };
+        tokio::select! {
+            biased;
+            () = self.session.client.killed.notified() => return Err(End::Done),
+            () = has_left => return Err(End::Done),
+            () = self.shared.pause.changed() => {}
+        }
+        self.check_lease().await
+    }
+
+    /// Upgrades the format for the current command, or refuses the command.
+    async fn upgrade(&mut self) {
+        // Boxed: otherwise the future of every connection has the size of this one.
+        if let Err(error) = Box::pin(self.shared.node.upgrade_format()).await {
+            self.refuse_next(error.into());
+        }
+    }
+
+    /// Waits until the current command can run again, or refuses it if that takes too long.
+    async fn wait_for_room(&mut self, bytes: usize) {
+        let room = self.shared.node.room(bytes).await;
+        // The wait for a long write on a slow link does not count.
+        if self.shared.node.is_replicating() {
+            self.no_room_since = None;
+        }
+        let since = *self.no_room_since.get_or_insert_with(Instant::now);
+        let refusal = match room {
+            Err(error) => Some(error.into()),
+            // The log has room, but the cache has none.
+            Ok(()) if since.elapsed() >= READY_WAIT => {
+                Some(Fail::text("ERR overloaded: the cache had no room for this write in time, try again"))
+            }
+            Ok(()) => None,
+        };
+        if let Some(fail) = refusal {
+            self.no_room_since = None;
+            self.refuse_next(fail);
+        }
+    }
+
+    /// Waits a moment before the next command runs again, or refuses it if its key has had no owner for too long.
+    async fn wait_for_owner(&mut self) {
+        let since = *self.no_room_since.get_or_insert_with(Instant::now);
+        if since.elapsed() < READY_WAIT {
+            return tokio::time::sleep(OWNER_POLL).await;
+        }
+        self.no_room_since = None;
+        self.refuse_next(Fail::Moving);
+    }
+
+    async fn wait_for_other_nodes(&self) {
+        let mut reception = self.shared.node.messages.reception.subscribe();
+        // The sender lives in the node.
+        Box::pin(reception.wait_for(|reception| *reception != Reception::Connecting)).await.ok();
+    }
+}
