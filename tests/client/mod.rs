@@ -197,7 +197,8 @@ fn a_batch_of_any_size_is_answered_in_its_order() {
     cluster.join();
     cluster.settle(&[8192, 8192]);
     run(async {
-        let cache = Cache::new(&cluster.url(1)).unwrap().with_timeout(Duration::from_secs(60));
+        // The long replies take seconds of CPU time in a debug build, which shares its cores with other tests.
+        let cache = Cache::new(&cluster.url(1)).unwrap().with_timeout(Duration::from_secs(300));
         let count = 12_000;
         let answers = cache.batch((0..count).map(|n| Op::put(format!("k{n}"), n.to_string()))).await;
         assert!(answers.iter().all(|answer| matches!(answer, Ok(Answer::Written(_)))));

@@ -139,7 +139,15 @@ fn the_next_primary_has_them_and_a_group_goes_on_where_it_was() {
     eventually(|| primary().is_some());
     let next = primary().unwrap();
     next.wait_ready();
-    contents::compare("after a failover", contents::read([next.at.redis()]), &filled, 0);
+    // The new primary continues the time of the old one, which it has heard with the delay of a message.
+    let mut found = contents::read([next.at.redis()]);
+    for (key, (_, deadline)) in &mut found {
+        if let Some((_, before)) = filled.get(key).filter(|(_, before)| *before > 0) {
+            assert!(deadline.abs_diff(*before) < 5000, "{deadline} {before}");
+            *deadline = *before;
+        }
+    }
+    contents::compare("after a failover", found, &filled, 0);
     let mut connection = next.at.redis();
     ask(&mut connection, &["SELECT", "7"]);
     let read =

@@ -11,7 +11,7 @@ use std::{
     path::Path,
     sync::{
         Arc, Mutex,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicBool, AtomicUsize, Ordering},
     },
     thread,
     time::{Duration, Instant},
@@ -26,7 +26,7 @@ use crate::{
     support::{
         client::{Connection, connect},
         process::Process,
-        wait::Deadline,
+        wait::{Deadline, eventually},
     },
 };
 
@@ -184,8 +184,9 @@ fn a_client_misses_nothing_and_sees_nothing_twice_whoever_is_killed() {
         Ok(watcher.place)
     });
 
+    let written = Arc::new(AtomicUsize::new(0));
     let writer = thread::spawn({
-        let (address, is_over) = (address.clone(), is_over.clone());
+        let (address, is_over, written) = (address.clone(), is_over.clone(), written.clone());
         move || {
             let (mut acknowledged, mut number) = (Vec::new(), 0);
             while !is_over.load(Ordering::SeqCst) {
@@ -194,6 +195,7 @@ fn a_client_misses_nothing_and_sees_nothing_twice_whoever_is_killed() {
                 while let Ok(reply) = connection.request("PUT", &format!("/v1/keys/{number}"), &[], b"v") {
                     if reply.status / 100 == 2 {
                         acknowledged.push(number);
+                        written.fetch_add(1, Ordering::SeqCst);
                     }
                     number += 1;
                     if is_over.load(Ordering::SeqCst) {
@@ -222,7 +224,8 @@ fn a_client_misses_nothing_and_sees_nothing_twice_whoever_is_killed() {
         }
         false
     };
-    for _ in 0..12 {
+    for round in 1..=12 {
+        eventually(|| written.load(Ordering::SeqCst) >= 5 * round);
         for _ in 0..=random(3) {
             // Not while the address is locked: the writer needs it.
             let at = *address.lock().unwrap();
