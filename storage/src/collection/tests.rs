@@ -266,7 +266,7 @@ fn a_scan_visits_each_element_that_stays_while_others_come_and_go() {
         if std::mem::replace(&mut data_type, model.data_type) != model.data_type || cursor == 0 {
             (missing, cursor) = (names.clone(), 0);
         }
-        if data_type != DataType::List {
+        if !matches!(data_type, DataType::List | DataType::Stream) {
             missing.retain(|name| names.contains(name));
             let view = blob.collection(EARLY).unwrap();
             cursor = view.scan(cursor, below(random, 20), |element| _ = missing.remove(element.name));
