@@ -253,7 +253,7 @@ impl Respond for Answers {
             if self.links.is_fenced() {
                 return Err(crate::replica_set::links::FENCED.to_owned());
             }
-            Ok(self.consensus.answer(&request, time).await)
+            Ok(self.consensus.answer(request, time).await)
         })
     }
 

@@ -8,7 +8,7 @@
 //! membership   1 2  JSON
 //! ```
 
-use std::io;
+use std::{io, iter::repeat_n, sync::Arc};
 
 use openraft::EntryPayload;
 
@@ -25,22 +25,24 @@ const MEMBERSHIP: u8 = 2;
 /// Encodes an entry for the ledger. This copies the frames.
 pub fn encode_entry(entry: &Entry) -> ledger::Entry {
     let bytes = match &entry.payload {
-        EntryPayload::Blank => vec![VERSION, BLANK],
-        EntryPayload::Normal(group) => {
-            let mut bytes = Vec::with_capacity(10 + group.frames.len());
-            bytes.extend([VERSION, GROUP]);
-            bytes.extend(group.last.to_le_bytes());
-            bytes.extend_from_slice(&group.frames);
-            bytes
-        }
+        EntryPayload::Blank => joined(&[&[VERSION, BLANK]]),
+        EntryPayload::Normal(group) => joined(&[&[VERSION, GROUP], &group.last.to_le_bytes(), &group.frames]),
         EntryPayload::Membership(membership) => {
-            let mut bytes = vec![VERSION, MEMBERSHIP];
-            serde_json::to_writer(&mut bytes, &format::Membership::from(membership))
-                .expect("writing to memory cannot fail");
-            bytes
+            let json = serde_json::to_vec(&format::Membership::from(membership));
+            joined(&[&[VERSION, MEMBERSHIP], &json.expect("writing to memory cannot fail")])
         }
     };
-    ledger::Entry { place: place(&entry.log_id), bytes: bytes.into() }
+    ledger::Entry { place: place(&entry.log_id), bytes }
+}
+
+/// Copies the parts once; a `Vec` would be copied again.
+fn joined(parts: &[&[u8]]) -> Arc<[u8]> {
+    let mut bytes: Arc<[u8]> = repeat_n(0, parts.iter().map(|part| part.len()).sum()).collect();
+    let mut rest = Arc::get_mut(&mut bytes).expect("it is new");
+    for part in parts {
+        rest.split_off_mut(..part.len()).expect("it was counted").copy_from_slice(part);
+    }
+    bytes
 }
 
 /// Decodes an entry of the ledger.
@@ -53,7 +55,7 @@ pub fn decode_entry(entry: &ledger::Entry) -> io::Result<Entry> {
         [VERSION, BLANK] => EntryPayload::Blank,
         [VERSION, GROUP, body @ ..] => {
             let (last, frames) = body.split_first_chunk().ok_or_else(unknown)?;
-            EntryPayload::Normal(Group { last: u64::from_le_bytes(*last), frames: frames.into() })
+            EntryPayload::Normal(Group { last: u64::from_le_bytes(*last), frames: frames.to_vec().into() })
         }
         [VERSION, MEMBERSHIP, body @ ..] => {
             EntryPayload::Membership(from_json::<format::Membership>(body)?.try_into()?)
@@ -115,7 +117,7 @@ mod tests {
     #[test]
     fn entries_are_read_as_they_were_written() {
         let members = openraft::Membership::new_with_defaults(vec![BTreeSet::from([1, 2])], [3]);
-        let group = Group { last: 0x0102, frames: (*b"frames").into() };
+        let group = Group { last: 0x0102, frames: "frames".into() };
         let encoded = [
             (EntryPayload::Blank, &b"\x01\x00"[..]),
             (EntryPayload::Normal(group), b"\x01\x01\x02\x01\0\0\0\0\0\0frames"),

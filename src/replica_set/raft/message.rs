@@ -4,7 +4,7 @@
 //! u32 length of the head, little-endian   head: JSON without frames   frames of all groups in a row
 //! ```
 //!
-//! `wire` defines the head. Frames are copied once when a message is made and once when it is read.
+//! `wire` defines the head. Frames are copied when a message is made; long ones are not copied when it is read.
 //!
 //! Each message is checked before openraft gets it: openraft panics on entries that are not consecutive.
 
@@ -24,9 +24,13 @@ use super::{
     types::{Entry, Group, SnapshotMeta, Source, Types, Vote, from_json, invalid},
     wire,
 };
+use bytes::Bytes;
 
 /// The highest term that an LSN has room for. With an election every second it is reached in twelve days.
 const TERM_MAX: u64 = (1 << 20) - 1;
+
+/// Shorter groups are copied, so that they do not keep their message in memory.
+const SHARED_LEN_MIN: usize = 16 << 10;
 
 /// A request to another member.
 #[derive(Clone, Debug)]
@@ -72,8 +76,9 @@ impl Request {
     ///
     /// # Errors
     /// `InvalidData` if it is malformed, or its terms or indexes are impossible.
-    pub fn decode(bytes: &[u8]) -> io::Result<Request> {
-        let ((lens, head), mut frames): ((Vec<usize>, _), _) = decode(bytes)?;
+    pub fn decode(bytes: impl Into<Bytes>) -> io::Result<Request> {
+        let bytes = bytes.into();
+        let ((lens, head), mut frames): ((Vec<usize>, _), _) = decode(&bytes)?;
         let mut request = Request::from_head(head)?;
         let mut lens = lens.into_iter();
         if let Request::Append(append) = &mut request {
@@ -81,7 +86,10 @@ impl Request {
                 if let EntryPayload::Normal(group) = &mut entry.payload {
                     let cut = lens.next().and_then(|len| frames.split_at_checked(len));
                     let (these, rest) = cut.ok_or_else(|| invalid("the frames of a group are missing"))?;
-                    (group.frames, frames) = (these.into(), rest);
+                    let is_shared = these.len() >= SHARED_LEN_MIN;
+                    group.frames =
+                        if is_shared { bytes.slice_ref(these) } else { Bytes::copy_from_slice(these) };
+                    frames = rest;
                 }
             }
         }
@@ -207,7 +215,8 @@ mod tests {
     use crate::replica_set::raft::types::LogId;
 
     fn append() -> AppendEntriesRequest<Types> {
-        let group = |last: u64, frames: &[u8]| EntryPayload::Normal(Group { last, frames: frames.into() });
+        let group =
+            |last: u64, frames: &[u8]| EntryPayload::Normal(Group { last, frames: frames.to_vec().into() });
         let payloads = [group(7, b"one"), EntryPayload::Blank, group(8, b""), group(9, b"\0three")];
         let entry = |(index, payload)| Entry { log_id: LogId::new(2.into(), index), payload };
         let entries = (5..).zip(payloads).map(entry).collect();
@@ -221,7 +230,7 @@ mod tests {
 
     #[test]
     fn frames_arrive_with_their_entries() {
-        let Ok(Request::Append(read)) = Request::decode(&Request::Append(append()).encode()) else {
+        let Ok(Request::Append(read)) = Request::decode(Request::Append(append()).encode()) else {
             panic!("another message");
         };
         assert_eq!(read.entries, append().entries);
@@ -231,10 +240,10 @@ mod tests {
     fn a_message_that_is_cut_or_too_long_is_refused() {
         let mut bytes = Request::Append(append()).encode();
         for len in 0..bytes.len() {
-            assert!(Request::decode(&bytes[..len]).is_err(), "{len} of {} bytes", bytes.len());
+            assert!(Request::decode(bytes[..len].to_vec()).is_err(), "{len} of {} bytes", bytes.len());
         }
         bytes.push(0);
-        assert!(Request::decode(&bytes).is_err());
+        assert!(Request::decode(bytes).is_err());
     }
 
     #[test]
@@ -243,7 +252,7 @@ mod tests {
             (Request::Append(append()).encode(), serde_json::json!({"configs": [[1]], "nodes": {}}));
         let (mut head, frames): (serde_json::Value, _) = decode(&sent).unwrap();
         head[1]["Append"]["entries"][1]["payload"] = serde_json::json!({ "Membership": nodes });
-        let error = Request::decode(&[&encode(&head, 0), frames].concat()).unwrap_err();
+        let error = Request::decode([&encode(&head, 0), frames].concat()).unwrap_err();
         assert!(error.to_string().contains("impossible membership"), "{error}");
     }
 
@@ -260,7 +269,7 @@ mod tests {
         for (at, spoil) in spoil.iter().enumerate() {
             let mut request = append();
             spoil(&mut request);
-            assert!(Request::decode(&Request::Append(request).encode()).is_err(), "{at}");
+            assert!(Request::decode(Request::Append(request).encode()).is_err(), "{at}");
         }
     }
 }

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 pub use crate::node::role::Member;
 use crate::replica_set::timing::Timing;
+use bytes::Bytes;
 
 /// The frames of one commit group: what one Raft entry carries.
 #[derive(Clone, Default, PartialEq, Eq)]
@@ -14,7 +15,7 @@ pub struct Group {
     /// The LSN of the last frame.
     pub last: u64,
     /// The frames, as the engine of the primary has encoded them.
-    pub frames: Arc<[u8]>,
+    pub frames: Bytes,
 }
 
 impl std::fmt::Debug for Group {

@@ -16,6 +16,7 @@ use crate::replica_set::raft::{
     message::{Answer, Request},
     types::{LogId, SnapshotMeta, Source, Types, Vote},
 };
+use bytes::Bytes;
 
 /// A heartbeat that waits for the disk for this time is answered without it.
 const SYNC_WAIT: Duration = Duration::from_millis(30);
@@ -30,7 +31,7 @@ const WAITS: &str = "this member waits for its disk";
 
 impl Consensus {
     /// Answers a message of another member, which came with this time. The caller has checked that the sender is a peer.
-    pub async fn answer(&self, request: &[u8], time: Option<u64>) -> Vec<u8> {
+    pub async fn answer(&self, request: Bytes, time: Option<u64>) -> Vec<u8> {
         let answer = match Request::decode(request) {
             Ok(Request::Append(request)) if !request.entries.is_empty() => {
                 self.take_entries(request, time).await

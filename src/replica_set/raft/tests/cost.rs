@@ -123,5 +123,5 @@ fn syncs(disk: &SimDisk) -> u64 {
 }
 
 fn group(last: u64) -> Group {
-    Group { last, frames: [7; 100].into() }
+    Group { last, frames: vec![7; 100].into() }
 }

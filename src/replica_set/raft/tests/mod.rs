@@ -136,7 +136,7 @@ impl Transport for From {
             };
             let member = calls.members.lock().unwrap().get(&to).cloned();
             let member = member.filter(|_| !cut(&calls)).ok_or_else(lost)?;
-            let answer = tokio::time::timeout(within, member.answer(&request, None)).await?;
+            let answer = tokio::time::timeout(within, member.answer(request.into(), None)).await?;
             if cut(&calls) { Err(lost()) } else { Ok(answer) }
         })
     }

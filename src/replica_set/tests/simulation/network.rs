@@ -129,7 +129,7 @@ impl Wire {
             MESSAGE_WITH_TIME => bytes.split_at(8),
             _ => return Some((kind, bytes, None)),
         };
-        let mut request = Request::decode(message).unwrap();
+        let mut request = Request::decode(message.to_vec()).unwrap();
         self.network.check_leader(self.from, &request);
         let (kind, bytes) = match self.network.bug {
             Some(Bug::OwnClock) if matches!(request, Request::Time) => return None,

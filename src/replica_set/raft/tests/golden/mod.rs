@@ -30,7 +30,7 @@ fn check<T: Debug>(golden: &str, samples: &[T], encode: fn(&T) -> Vec<u8>, decod
 #[test]
 fn requests_have_the_released_bytes() {
     check(include_str!("v1/requests.txt"), &samples::requests(), Request::encode, |bytes| {
-        Request::decode(bytes).unwrap()
+        Request::decode(bytes.to_vec()).unwrap()
     });
 }
 

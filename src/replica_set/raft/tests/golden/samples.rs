@@ -55,8 +55,9 @@ pub fn answers() -> Vec<Answer> {
 }
 
 pub fn entries() -> Vec<Entry> {
-    let group =
-        |n: u64, frames: &[u8]| EntryPayload::Normal(Group { last: 7 << 44 | n, frames: frames.into() });
+    let group = |n: u64, frames: &[u8]| {
+        EntryPayload::Normal(Group { last: 7 << 44 | n, frames: frames.to_vec().into() })
+    };
     let payloads =
         [EntryPayload::Blank, group(2, b"\0one\xff"), EntryPayload::Membership(joint()), group(9, b"two")];
     (20..)
