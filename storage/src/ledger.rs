@@ -55,8 +55,11 @@ use crate::{
     lsn::LogPosition,
     manifest::{read_generation, write_generation},
     random::{Random, os_seed},
-    vfs::{DirEntry, File, Mapped, OpenMode, Vfs, write_all_at},
-    wal::segment::{Spare, create_spare},
+    vfs::{DirEntry, File, Mapped, OpenMode, Vfs},
+    wal::{
+        blocks::Blocks,
+        segment::{Spare, create_spare},
+    },
 };
 
 /// Length of a segment. A longer record gets a segment of its own.
@@ -94,6 +97,8 @@ pub struct Ledger {
     segments: VecDeque<Segment>,
     /// The last segment, if it was begun since the start.
     active: Option<Arc<dyn File>>,
+    /// Appends to it.
+    blocks: Blocks,
     /// Files of the length of a segment whose bytes mean nothing.
     spares: Vec<PathBuf>,
     /// The checksum of the last record.
@@ -151,6 +156,7 @@ impl Ledger {
             newest,
             segments: VecDeque::new(),
             active: None,
+            blocks: Blocks::new(0),
             spares: Vec::new(),
             crc: 0,
         };
@@ -325,6 +331,7 @@ impl Ledger {
             Some(spare) => {
                 let header = LedgerHeader { number: self.next_number(), len: spare.capacity };
                 let at = LogPosition { segment: header.number, offset: LEDGER_HEADER_LEN as u64 };
+                self.blocks = Blocks::new(spare.capacity);
                 (spare.file.clone(), at, header.encode(salt), Some(spare))
             }
         };
@@ -334,7 +341,8 @@ impl Ledger {
         let mut bufs = vec![IoSlice::new(&bytes)];
         bufs.extend(entries.iter().map(|entry| IoSlice::new(&entry.bytes)));
         let path = self.path(at.segment);
-        write_all_at(&*file, offset, &mut bufs)
+        self.blocks
+            .append(&*file, offset, &bufs)
             .and_then(|()| file.sync_data())
             .and_then(|()| match &begun {
                 // Only now: a file with the name of a segment always begins with a whole record.

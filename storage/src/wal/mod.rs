@@ -9,7 +9,7 @@
 //!
 //! Not here: what a frame means (`engine`), its layout (`format`).
 
-mod blocks;
+pub(crate) mod blocks;
 pub mod committer;
 pub mod config;
 pub(crate) mod hold;
