@@ -68,6 +68,14 @@ pub(crate) enum What {
 }
 
 impl Record {
+    /// The hash of its key, if it is about one.
+    pub(crate) fn hash(&self) -> Option<u64> {
+        match self.what {
+            What::Put(hash, ..) | What::Change(hash, ..) => Some(hash),
+            What::Flush(_) | What::EvictBefore(_) => None,
+        }
+    }
+
     /// The memory that it takes while it waits.
     pub(crate) fn bytes(&self) -> usize {
         let blob = match &self.what {

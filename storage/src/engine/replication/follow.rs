@@ -27,6 +27,9 @@ use crate::{
 /// while the frames are synced: both take about as long.
 const BULK_LEN: usize = 1 << 20;
 
+/// How many entries are prefetched together.
+const PREFETCHED: usize = 16;
+
 /// What a frame changes in each stripe.
 type Changes = BTreeMap<usize, Vec<Record>>;
 
@@ -109,8 +112,7 @@ impl Core {
             if !self.is_archive {
                 let rest = &taken[prepared.len()..];
                 prepared.into_iter().try_for_each(|changes| self.apply_followed(changes))?;
-                rest.iter()
-                    .try_for_each(|(lsn, payload)| self.apply_followed(self.changes(*lsn, payload)))?;
+                self.apply_all(rest)?;
             }
         }
         if following.complete_at > Lsn::ZERO && self.wal.appended() >= following.complete_at {
@@ -157,12 +159,44 @@ impl Core {
         changes
     }
 
+    /// Applies frames in order. Those about one key, the usual ones, are prepared in batches, so that their cache misses overlap.
+    fn apply_all(&self, frames: &[(Lsn, Payload<'_>)]) -> Result<()> {
+        let is_op = |(_, payload): &(Lsn, Payload<'_>)| matches!(payload, Payload::Op(_));
+        let (mut batch, mut hashes, mut one) = (Vec::new(), Vec::new(), Vec::new());
+        for frames in frames.chunk_by(|a, b| is_op(a) && is_op(b)).flat_map(|run| run.chunks(PREFETCHED)) {
+            if let [(lsn, payload)] = frames {
+                self.apply_followed(self.changes(*lsn, payload))?;
+                continue;
+            }
+            for (lsn, payload) in frames {
+                records(&self.index, *lsn, payload, |_| true, |stripe, record| batch.push((stripe, record)));
+            }
+            hashes.clear();
+            hashes.extend(batch.iter().filter_map(|(_, record)| record.hash()));
+            self.index.prefetch(&hashes);
+            for (stripe, record) in batch.drain(..) {
+                one.push(record);
+                let mut stripe = self.index.lock(stripe);
+                stripe.replay(&mut one);
+                let damaged = stripe.mismatch();
+                drop(stripe);
+                self.halt_if(damaged)?;
+            }
+        }
+        Ok(())
+    }
+
     /// Applies a frame. All its stripes are locked, so that readers see it whole.
     fn apply_followed(&self, mut changes: Changes) -> Result<()> {
         let mut stripes: Vec<_> = changes.keys().map(|stripe| self.index.lock(*stripe)).collect();
         stripes.iter_mut().zip(changes.values_mut()).for_each(|(stripe, records)| stripe.replay(records));
         let damaged = stripes.iter().find_map(|stripe| stripe.mismatch());
         drop(stripes);
+        self.halt_if(damaged)
+    }
+
+    /// Halts the log if the frame `damaged` does not fit its entry.
+    fn halt_if(&self, damaged: Option<Lsn>) -> Result<()> {
         damaged.map_or(Ok(()), |lsn| Err(self.wal.raise_halt(mismatch(&self.settings, lsn))))
     }
 
