@@ -350,10 +350,12 @@ impl Wal {
 
     /// Appends a frame and returns its LSN. Never blocks on I/O. The frame must fit the permit.
     pub fn append(&self, permit: &mut Permit<'_>, kind: Kind, body: Body<'_>, now: UnixMillis) -> Lsn {
-        match &self.discards {
-            Some(last) => Lsn(last.fetch_add(1, Ordering::Relaxed) + 1),
-            None => self.staging.append(permit, kind, body, now),
-        }
+        self.discard().unwrap_or_else(|| self.staging.append(permit, kind, body, now))
+    }
+
+    /// Numbers a frame, if this log keeps nothing. The caller then need not encode it.
+    pub(crate) fn discard(&self) -> Option<Lsn> {
+        self.discards.as_ref().map(|last| Lsn(last.fetch_add(1, Ordering::Relaxed) + 1))
     }
 
     /// Requests that the committer brings everything up to `lsn` to `level`. Unrequested frames stay

@@ -45,6 +45,9 @@ impl Core {
         change: &Change,
         now: UnixMillis,
     ) -> Lsn {
+        if let Some(lsn) = self.wal.discard() {
+            return lsn;
+        }
         let op = change.op(key);
         let mut payload = Vec::with_capacity(OP_OVERHEAD_MAX + key.bytes.len());
         let body = match (op, change) {
