@@ -1,12 +1,13 @@
-//! Connects the engine of a member to Raft: whether it leads, and whether its current group is committed.
+//! Connects the engine of a member to Raft: whether it leads, and which of its groups are committed.
 //!
-//! The engine of a leader proposes one group of frames at a time, and blocks until Raft has committed it. Then the engine
-//! writes the group to its own log. Every other group is applied by [`Data`](crate::replica_set::raft::Data).
+//! The engine of a leader proposes groups of frames in order. When Raft has committed one, the engine writes it to its own log.
+//! Every other group is applied by [`Data`](crate::replica_set::raft::Data).
 //!
 //! A group may be proposed twice, because Raft sometimes refuses an entry and keeps it nevertheless. This is harmless: frames
 //! that are already in the log are skipped.
 
 use std::{
+    collections::VecDeque,
     sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
@@ -19,6 +20,9 @@ use tokio::{
 
 use super::raft::Group;
 use crate::node::replication::tenure::Tenure;
+
+/// No write is acknowledged without a quorum while an earlier one has waited this long for it.
+const LAG_MAX: Duration = Duration::from_secs(1);
 
 /// Shared by the engine, the state machine, and the task that follows the elections.
 #[derive(Debug)]
@@ -33,16 +37,27 @@ pub(super) struct Proposer {
 struct State {
     /// The term of Raft in which this member leads.
     leads: Option<u64>,
-    /// The last frame of the group that the engine waits for …
-    waits_for: Option<Lsn>,
-    /// … and whether it is committed.
-    is_agreed: bool,
+    /// The groups that the engine waits for, oldest first.
+    pending: VecDeque<Proposal>,
     /// The last group that the engine writes itself.
     last_agreed: Lsn,
-    /// When the last group was proposed, and its length.
-    proposed: Option<(Instant, usize)>,
+    /// The length of the last group that was proposed.
+    last_len: usize,
     /// When this member last stopped leading.
     left_at: Option<Instant>,
+}
+
+#[derive(Debug)]
+struct Proposal {
+    last: Lsn,
+    at: Instant,
+    len: usize,
+}
+
+impl State {
+    fn wants(&self, term: u64, last: Lsn) -> bool {
+        self.leads == Some(term) && self.pending.binary_search_by_key(&last, |proposal| proposal.last).is_ok()
+    }
 }
 
 impl Proposer {
@@ -78,6 +93,7 @@ impl Proposer {
         let mut state = self.lock();
         if state.leads.take().is_some() {
             state.left_at = Some(Instant::now());
+            state.pending.clear();
             self.tenure.end();
             self.decided.notify_all();
         }
@@ -88,15 +104,14 @@ impl Proposer {
         self.lock().left_at.map(|at| at.elapsed())
     }
 
-    /// For how long the engine has been waiting for a quorum, and the length of its group.
+    /// For how long the engine has been waiting for a quorum, and the length of its oldest group.
     pub(super) fn waiting(&self) -> Option<(Duration, usize)> {
-        let state = self.lock();
-        state.waits_for.filter(|_| !state.is_agreed).and(state.proposed).map(|(at, len)| (at.elapsed(), len))
+        self.lock().pending.front().map(|oldest| (oldest.at.elapsed(), oldest.len))
     }
 
     /// The length of the last group that was proposed.
     pub(super) fn last_len(&self) -> usize {
-        self.lock().proposed.map_or(0, |(_, len)| len)
+        self.lock().last_len
     }
 
     /// Notes that this group is committed. Returns whether the engine of this member writes it itself. It does not write a group
@@ -106,34 +121,56 @@ impl Proposer {
         if state.leads != Some(term) {
             return false;
         }
-        if state.waits_for == Some(last) {
-            (state.is_agreed, state.last_agreed) = (true, last);
-            self.decided.notify_all();
+        let is_next = state.pending.pop_front_if(|oldest| oldest.last == last).is_some();
+        if is_next {
+            state.last_agreed = last;
         }
-        last <= state.last_agreed
+        let is_own = last <= state.last_agreed;
+        drop(state);
+        if is_next {
+            self.decided.notify_all();
+            self.tenure.note_stored(last);
+        }
+        is_own
+    }
+
+    /// Notes that the ledger of this member has synced this group.
+    pub(super) fn synced(&self, term: u64, last: Lsn) {
+        let state = self.lock();
+        let is_near = state.pending.front().is_some_and(|oldest| oldest.at.elapsed() < LAG_MAX);
+        if is_near && state.wants(term, last) {
+            self.tenure.note_stored(last);
+        }
     }
 
     /// Whether the engine still waits for this group.
     pub(super) fn wants(&self, term: u64, last: Lsn) -> bool {
-        let state = self.lock();
-        state.leads == Some(term) && state.waits_for == Some(last)
+        self.lock().wants(term, last)
     }
 }
 
 impl Agree for Proposer {
     fn agree(&self, last: Lsn, frames: Vec<u8>) -> Result<()> {
+        self.propose(last, frames)?;
+        self.wait(last)
+    }
+
+    fn propose(&self, last: Lsn, frames: Vec<u8>) -> Result<()> {
         let mut state = self.lock();
         let Some(term) = state.leads else { return Err(unconfirmed()) };
-        (state.waits_for, state.is_agreed) = (Some(last), false);
-        state.proposed = Some((Instant::now(), frames.len()));
+        state.last_len = frames.len();
+        state.pending.push_back(Proposal { last, at: Instant::now(), len: frames.len() });
+        drop(state);
         // Without a receiver the server is stopping, and will call `leave`.
         self.proposals.send((term, Group { last: last.0, frames: frames.into() })).ok();
-        while !state.is_agreed && state.leads == Some(term) {
-            state = self.decided.wait(state).unwrap_or_else(PoisonError::into_inner);
-        }
+        Ok(())
+    }
+
+    fn wait(&self, last: Lsn) -> Result<()> {
+        let is_pending = |state: &mut State| state.pending.front().is_some_and(|oldest| oldest.last <= last);
+        let state = self.decided.wait_while(self.lock(), is_pending).unwrap_or_else(PoisonError::into_inner);
         // A committed group counts, even if another member leads by now.
-        state.waits_for = None;
-        if state.is_agreed { Ok(()) } else { Err(unconfirmed()) }
+        if last <= state.last_agreed { Ok(()) } else { Err(unconfirmed()) }
     }
 }
 
@@ -168,5 +205,24 @@ mod tests {
         proposer.take(7);
         assert!(!proposer.agreed(7, Lsn(3)), "also if this member leads again in the same term");
         assert!(proposer.agreed(7, Lsn(2)), "a repeated group is not applied");
+    }
+
+    #[test]
+    fn a_synced_group_counts_as_stored_only_in_its_term_and_while_the_quorum_is_near() {
+        let tenure = Arc::<Tenure>::default();
+        let (proposer, _proposed) = Proposer::new(tenure.clone());
+        proposer.take(7);
+        (1..=3).for_each(|last| proposer.propose(Lsn(last), vec![1]).unwrap());
+        proposer.synced(8, Lsn(1));
+        assert_eq!(*tenure.stored().borrow(), Lsn::ZERO, "the entry of another leader");
+        proposer.synced(7, Lsn(2));
+        assert_eq!(*tenure.stored().borrow(), Lsn(2));
+        proposer.lock().pending[0].at -= LAG_MAX;
+        proposer.synced(7, Lsn(3));
+        assert_eq!(*tenure.stored().borrow(), Lsn(2));
+
+        assert!(proposer.agreed(7, Lsn(1)));
+        proposer.leave();
+        assert!(proposer.wait(Lsn(1)).is_ok() && proposer.wait(Lsn(2)).is_err());
     }
 }

@@ -224,6 +224,10 @@ impl Data for EngineData {
         Ok(())
     }
 
+    fn synced(&self, term: u64, last: u64) {
+        self.proposer.synced(term, Lsn(last));
+    }
+
     fn time(&self) -> Time {
         Time { now: self.node.engine().now().0, is_agreed: self.knows_time.load(Ordering::Relaxed) }
     }

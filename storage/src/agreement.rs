@@ -23,6 +23,22 @@ pub trait Agree: fmt::Debug + Send + Sync {
     /// # Errors
     /// `Unconfirmed`: this node does not lead any more. Whether a majority has them or will have them is unknown.
     fn agree(&self, last: Lsn, frames: Vec<u8>) -> Result<()>;
+
+    /// The first half of [`agree`](Self::agree). If it does not block, several groups can be in flight.
+    ///
+    /// # Errors
+    /// As `agree`.
+    fn propose(&self, last: Lsn, frames: Vec<u8>) -> Result<()> {
+        self.agree(last, frames)
+    }
+
+    /// The second half: blocks until a majority has the group that was proposed with this `last`.
+    ///
+    /// # Errors
+    /// As `agree`.
+    fn wait(&self, _last: Lsn) -> Result<()> {
+        Ok(())
+    }
 }
 
 /// LSNs that were assigned, but whose frames were lost. Only the latest ranges are kept: no caller waits for one of them

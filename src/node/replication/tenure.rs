@@ -10,7 +10,7 @@ use std::{
 
 use tokio::sync::watch;
 
-use crate::node::Node;
+use crate::node::{Lsn, Node};
 
 /// The time in which a member is the primary.
 #[derive(Debug)]
@@ -20,11 +20,18 @@ pub(crate) struct Tenure {
     /// The end of the lease, in nanoseconds of the node's monotonic clock.
     lease_end: AtomicU64,
     changed: watch::Sender<()>,
+    /// The last frame that may be acknowledged at the level ONE.
+    stored: watch::Sender<Lsn>,
 }
 
 impl Default for Tenure {
     fn default() -> Tenure {
-        Tenure { changes: AtomicU64::new(0), lease_end: AtomicU64::new(0), changed: watch::Sender::new(()) }
+        Tenure {
+            changes: AtomicU64::new(0),
+            lease_end: AtomicU64::new(0),
+            changed: watch::Sender::new(()),
+            stored: watch::Sender::default(),
+        }
     }
 }
 
@@ -47,6 +54,16 @@ impl Tenure {
     pub fn renew(&self, until: Duration) {
         self.lease_end.fetch_max(until.as_nanos() as u64, Ordering::SeqCst);
         self.changed.send_replace(());
+    }
+
+    /// The frames of this tenure up to `last` are on the disk of this member, or on those of a quorum.
+    pub fn note_stored(&self, last: Lsn) {
+        self.stored.send_if_modified(|stored| std::mem::replace(stored, last.max(*stored)) < last);
+    }
+
+    /// Follows [`note_stored`](Self::note_stored).
+    pub fn stored(&self) -> watch::Receiver<Lsn> {
+        self.stored.subscribe()
     }
 
     /// Whether this node was the primary of a replica set, and is not any more.

@@ -145,6 +145,7 @@ impl Consensus {
     ) -> io::Result<Consensus> {
         let has_history = !found.state.is_empty();
         let log = Log::new(ledger, found)?;
+        log.activity().data.get_or_init(|| data.clone());
         let data = Shared::new(data);
         let machine = Machine::new(data.clone(), log.clone(), me)?;
         let raft = Raft::new(id, config(timing), Peers(transport.clone(), log.clone()), log.clone(), machine)

@@ -62,6 +62,18 @@ pub struct Appended {
     pub last: u64,
 }
 
+impl Appended {
+    /// The last group among these entries.
+    pub(super) fn last_of(entries: &[Entry]) -> Option<Appended> {
+        entries.iter().rev().find_map(|entry| match &entry.payload {
+            EntryPayload::Normal(group) => {
+                Some(Appended { term: entry.log_id.leader_id.term, last: group.last })
+            }
+            _ => None,
+        })
+    }
+}
+
 /// What a member lacks that this one has.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lag {
@@ -260,12 +272,7 @@ impl RaftLogStorage<Types> for Log {
         I::IntoIter: OptionalSend,
     {
         let entries: Vec<_> = entries.into_iter().collect();
-        let last = entries.iter().rev().find_map(|entry| match &entry.payload {
-            EntryPayload::Normal(group) => {
-                Some(Appended { term: entry.log_id.leader_id.term, last: group.last })
-            }
-            _ => None,
-        });
+        let last = Appended::last_of(&entries);
         {
             let mut kept = self.kept();
             kept.bytes += entries.iter().map(len).sum::<u64>();

@@ -58,6 +58,9 @@ pub trait Data: Send + Sync + 'static {
     /// Whether the engine of this member has proposed this committed group, and writes it itself. If so, lets it continue.
     /// Does not block.
     fn writes_itself(&self, term: u64, group: &Group) -> bool;
+    /// The ledger of this member has synced the group of this term that ends with the frame `last`. Does not block.
+    fn synced(&self, _term: u64, _last: u64) {}
+
     /// The time that deadlines are compared with. Does not block.
     fn time(&self) -> Time;
     /// Takes the time of the set: clamps the time to `reported..=reported + age_max`. Does not block.

@@ -6,7 +6,7 @@
 use std::{
     io,
     sync::{
-        Arc,
+        Arc, OnceLock,
         atomic::{AtomicBool, Ordering},
         mpsc::{self, Receiver, Sender},
     },
@@ -20,6 +20,8 @@ use tokio::sync::oneshot;
 use super::{
     codec::encode_entry,
     ledger::{Ledger, Place},
+    log::Appended,
+    machine::Data,
     types::{Covered, Entry, State, Types, Vote},
 };
 use crate::replica_set::disk::{Disk, Meter};
@@ -36,10 +38,12 @@ pub(super) enum Command {
 pub(super) type Done = oneshot::Sender<io::Result<()>>;
 
 /// What other threads see of this one.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(super) struct Activity {
     meter: Meter,
     is_stopping: AtomicBool,
+    /// Is told of each sync.
+    pub(super) data: OnceLock<Arc<dyn Data>>,
 }
 
 impl Activity {
@@ -119,6 +123,11 @@ fn append(
     let encoded: Vec<_> = entries.iter().map(encode_entry).collect();
     let bytes = encoded.iter().map(|entry| entry.bytes.len()).sum();
     let failure = activity.write(bytes, || ledger.append(&encoded)).err().map(|error| error.to_string());
+    if let (None, Some(data), Some(Appended { term, last })) =
+        (&failure, activity.data.get(), Appended::last_of(&entries))
+    {
+        data.synced(term, last);
+    }
     for done in waiting {
         done.io_completed(failure.clone().map_or(Ok(()), |error| Err(io::Error::other(error))));
     }

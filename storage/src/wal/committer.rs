@@ -29,6 +29,7 @@ use crate::{
     wal::{
         blocks::Blocks,
         config::{Config, Tail},
+        pipeline::{Pipeline, Taken},
         rewrite_tail::Active,
         segment,
         spares::Spares,
@@ -63,6 +64,7 @@ pub(crate) struct Shared {
     /// This member leads, so a majority must have its frames before they are written here.
     pub leads: AtomicBool,
     pub losses: Losses,
+    pub pipeline: Mutex<Pipeline>,
 }
 
 impl Shared {
@@ -83,16 +85,30 @@ impl Shared {
         self.durable.wake_all();
     }
 
-    /// Blocks until a majority has the group, if the log needs one. False if this node cannot learn whether one has it.
-    fn agree(&self, group: &Group) -> Result<bool> {
-        let Some(agreement) = self.agreement.get() else { return Ok(true) };
-        if group.frames == 0 || !self.leads.load(Ordering::SeqCst) {
-            return Ok(true);
+    pub(crate) fn pipeline(&self) -> MutexGuard<'_, Pipeline> {
+        self.pipeline.lock().unwrap_or_else(|poisoned| self.halt.take_poisoned(poisoned))
+    }
+
+    /// Moves the open group into the pipeline. A leader proposes it.
+    pub(crate) fn take(&self, staging: &Staging, pipeline: &mut Pipeline) -> Result<()> {
+        let Some(group) = staging.take() else { return Ok(()) };
+        // A thread may have panicked while it filled the buffer: then nothing of it is written.
+        self.halt.check()?;
+        pipeline.push(group, self.agreement().filter(|_| self.leads.load(Ordering::SeqCst)));
+        Ok(())
+    }
+
+    fn agreement(&self) -> Option<&dyn Agree> {
+        self.agreement.get().map(|agreement| &**agreement)
+    }
+
+    /// The next group to write.
+    fn next(&self, staging: &Staging) -> Result<Option<Taken>> {
+        let mut pipeline = self.pipeline();
+        if pipeline.waiting.is_empty() {
+            self.take(staging, &mut pipeline)?;
         }
-        match agreement.agree(group.last, group.frame_bytes()) {
-            Err(e) if e.kind() == ErrorKind::Unconfirmed => Ok(false),
-            agreed => agreed.map(|()| true),
-        }
+        Ok(pipeline.waiting.pop_front())
     }
 
     /// Runs `work`; a panic in it stops the log, with the panic's message as the cause.
@@ -246,12 +262,12 @@ impl Committer {
 
     /// Writes the open group, and syncs if that was requested.
     pub(crate) fn step(&mut self, staging: &Staging, spares: &Spares) -> Result<Turn> {
-        let Some(mut group) = staging.take() else { return Ok(Turn::Nothing) };
-        // A thread may have panicked while it filled the buffer: then nothing of it is written.
-        self.shared.halt.check()?;
-        if !self.shared.agree(&group)? {
-            return Ok(Turn::Lost(group));
+        let Some(mut taken) = self.shared.next(staging)? else { return Ok(Turn::Nothing) };
+        match taken.wait(self.shared.agreement()) {
+            Err(e) if e.kind() == ErrorKind::Unconfirmed => return Ok(Turn::Lost(taken.group)),
+            agreed => agreed?,
         }
+        let mut group = taken.group;
         for part in &mut group.parts {
             self.write(part, group.last, spares)?;
         }

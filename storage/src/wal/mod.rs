@@ -13,6 +13,7 @@ pub(crate) mod blocks;
 pub mod committer;
 pub mod config;
 pub(crate) mod hold;
+mod pipeline;
 pub mod prefix;
 pub mod read;
 pub mod reader;
@@ -117,6 +118,7 @@ impl Wal {
             agreement: OnceLock::new(),
             leads: AtomicBool::new(false),
             losses: Losses::default(),
+            pipeline: Mutex::default(),
         });
         let staging = Staging::new(&config, tail, active, spares.ready(), segment_bytes);
         let committer = Mutex::new(Committer::new(config.clone(), shared.clone(), active));
@@ -192,17 +194,31 @@ impl Wal {
         self.shared.agreement.get().is_some()
     }
 
+    /// Proposes the open group of a leader in this thread, without waiting for a majority for earlier ones. Does nothing while a
+    /// frame after `stored` is proposed, so that groups grow with the load.
+    pub(crate) fn propose_ahead(&self, stored: Lsn) -> Result<()> {
+        let mut pipeline = self.shared.pipeline();
+        if self.is_member() && self.has_run() && pipeline.proposed <= stored && self.appended() > stored {
+            self.shared.take(&self.staging, &mut pipeline).map_err(|e| self.raise_halt(e))?;
+            drop(pipeline);
+            self.staging.wake_committer();
+        }
+        Ok(())
+    }
+
     /// Appended frames that never reached the log.
     pub(crate) fn losses(&self) -> &Losses {
         &self.shared.losses
     }
 
-    /// Another node leads: drops this group and the frames gathered since, and wakes their waiters.
+    /// Another node leads: drops this group and all later frames, and wakes their waiters.
     fn forget(&self, group: Group) {
         self.has_run.store(false, Ordering::SeqCst);
         self.shared.leads.store(false, Ordering::SeqCst);
         self.staging.wait_for_permits();
-        let kept = self.staging.forget(group, &self.shared.losses);
+        let mut pipeline = self.shared.pipeline();
+        let kept = self.staging.forget(group, pipeline.clear(), &self.shared.losses);
+        drop(pipeline);
         self.lock_runs().retain(|run| run.first <= kept.0);
         self.shared.wake_all();
         self.staging.wake_for_room();
@@ -622,6 +638,9 @@ impl Wal {
     /// # Errors
     /// `Halted`.
     pub(crate) fn commit_turn(&self) -> Result<bool> {
+        if self.is_member() && !self.shared.pipeline().waiting.is_empty() {
+            return self.commit_step().map(|_| true);
+        }
         let gather = self.lock_committer().gather();
         match self.staging.wait_for_work(gather) {
             staging::Work::Group => self.commit_step().map(|_| true),

@@ -206,6 +206,13 @@ impl Staging {
         self.lock().request(lsn, level);
     }
 
+    /// Requests a turn of the committer, for a group that another thread has taken.
+    pub(crate) fn wake_committer(&self) {
+        let mut s = self.lock();
+        s.wakeup.commit = true;
+        self.wake(s, |_| true);
+    }
+
     /// Whether the next turn begins a segment or syncs.
     pub(crate) fn is_more_than_a_write(&self) -> bool {
         let s = self.lock();
@@ -226,11 +233,11 @@ impl Staging {
         self.wake_for_room();
     }
 
-    /// Drops a group that was taken, and the frames gathered since. No permit may be held. Returns the last remaining
+    /// Drops a group that was taken, the `later` ones, and the frames gathered since. No permit may be held. Returns the last remaining
     /// frame.
-    pub(crate) fn forget(&self, group: Group, losses: &Losses) -> Lsn {
+    pub(crate) fn forget(&self, group: Group, later: Vec<Group>, losses: &Losses) -> Lsn {
         let State { log, admission, .. } = &mut *self.lock();
-        let (begun, last) = log.forget(group);
+        let (begun, last) = log.forget(group, later);
         begun.into_iter().for_each(|capacity| admission.give_back(capacity));
         // Under the lock: a thread that sees the shorter log also sees the loss.
         losses.add(log.last, last);

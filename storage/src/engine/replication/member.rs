@@ -74,6 +74,16 @@ impl Engine {
         Ok(())
     }
 
+    /// Proposes the writes that have gathered on a leader, although a majority may still lack earlier ones. For a caller that waits
+    /// only for this member. `stored`: the last proposed frame that this member has stored; until it has all, writes gather.
+    /// [`Agree::propose`] must not block.
+    ///
+    /// # Errors
+    /// `Halted`.
+    pub fn propose_ahead(&self, stored: Lsn) -> Result<()> {
+        self.core.wal.propose_ahead(stored)
+    }
+
     /// Whether this is a member of a replica set.
     pub fn is_member(&self) -> bool {
         self.core.wal.is_member()

@@ -2,6 +2,8 @@
 //!
 //! A position is a segment and an offset, so rotation depends only on the sequence of frames.
 
+use std::iter::once;
+
 use crate::{
     clock::UnixMillis,
     format::{
@@ -24,9 +26,9 @@ use crate::{
 pub(super) struct Appender {
     /// Frames that wait for the committer.
     pub group: Group,
-    /// Bytes of the group that the committer writes.
+    /// Bytes of the groups that were taken, and are not written yet.
     pub in_flight: u64,
-    /// The end of that group, if it will be synced.
+    /// The end of the last of them, if it will be synced.
     pub synced_next: Option<Lsn>,
     /// Memory that the next group uses.
     pub spare_buffer: Vec<u8>,
@@ -92,12 +94,12 @@ impl Appender {
         End { last, last_crc, ts, position, capacity, log_bytes }
     }
 
-    /// Drops a group that was taken, and the open one: the next frame follows the written ones. Returns the lengths
+    /// Drops the groups that were taken, and the open one: the next frame follows the written ones. Returns the lengths
     /// of the segments that they would have begun, and the last LSN that was assigned.
-    pub(super) fn forget(&mut self, group: Group) -> (Vec<u64>, Lsn) {
+    pub(super) fn forget(&mut self, group: Group, later: Vec<Group>) -> (Vec<u64>, Lsn) {
         let behind = group.behind;
         let open = std::mem::take(&mut self.group);
-        let begun = [&group, &open].into_iter().flat_map(|group| &group.parts);
+        let begun = once(&group).chain(&later).chain([&open]).flat_map(|group| &group.parts);
         let begun = begun.filter_map(|part| Some(part.begins.as_ref()?.prepared_len)).collect();
         let last = self.last;
         let End { position, capacity, ts, log_bytes, .. } = behind;
@@ -210,15 +212,15 @@ impl Appender {
         let next = Group { last: self.last, behind: self.end(), ..Group::default() };
         let mut group = std::mem::replace(&mut self.group, next);
         group.sync |= sync;
-        self.in_flight = group.bytes;
+        self.in_flight += group.bytes;
         self.synced_next = group.sync.then_some(self.last);
         Some(group)
     }
 
     /// The group is written.
     pub(super) fn done(&mut self, mut group: Group) {
-        self.in_flight = 0;
-        self.synced_next = None;
+        self.in_flight -= group.bytes;
+        self.synced_next.take_if(|_| self.in_flight == 0);
         if let Some(part) = group.parts.pop() {
             self.spare_buffer = part.bytes;
         }
