@@ -147,7 +147,7 @@ pub(super) fn take_part(
     node.greeting().copy(&loading.greeting);
     upgrade_new_set(node, &start, key.as_ref())?;
     let driver = Driver::start_with(node, key, start, options).map_err(failed)?;
-    let members = Members::start(driver.answers()).map_err(failed)?;
+    let members = driver.members();
     Ok((driver, Arc::new(members)))
 }
 

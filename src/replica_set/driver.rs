@@ -23,7 +23,7 @@ use super::{
     elections,
     handlers::Answers,
     links::{Links, Network, Sockets},
-    members::Answer,
+    members::{Answer, Members},
     polling,
     proposer::Proposer,
     publish::{self, Publisher},
@@ -176,6 +176,11 @@ impl Driver {
     /// Answers the requests of other members and operators.
     pub fn answers(&self) -> Arc<dyn Answer> {
         self.answers.clone()
+    }
+
+    /// Serves the connections of the other members.
+    pub(crate) fn members(&self) -> Members {
+        Members::on(self.runtime.as_ref().expect("only the drop takes it").handle().clone(), self.answers())
     }
 
     /// Before a clean stop: hands the leadership to another member, if this one leads. No confirmed write is lost, and no write

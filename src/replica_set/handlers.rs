@@ -15,7 +15,7 @@ use emberkeep_client::Address;
 use emberkeep_storage::Lsn;
 use futures_util::future::join_all;
 use serde_json::Value;
-use tokio::{sync::Notify, time::Instant};
+use tokio::{sync::Notify, task::spawn_blocking, time::Instant};
 
 use super::{
     disk::Disk,
@@ -194,6 +194,10 @@ impl Answer for Answers {
         Box::pin(self.consensus.confirm(term))
     }
 
+    fn announce_commit(&self) {
+        self.consensus.announce_commit();
+    }
+
     fn silent(&self) -> Vec<String> {
         let silent = self.consensus.silent().unwrap_or_default();
         let members = self.consensus.members().into_iter();
@@ -202,6 +206,7 @@ impl Answer for Answers {
 
     fn reach_all(&self) -> Changing<'_> {
         Box::pin(async {
+            self.consensus.announce_commit();
             let last = self.consensus.last_index();
             let (others, voters) = (self.consensus.others(), self.consensus.voters());
             let voters = others.iter().filter(|(id, _)| voters.contains(id));
@@ -223,8 +228,10 @@ impl Respond for Answers {
             let cut = |_| "the message is cut off".to_owned();
             let time = match kind {
                 HITS => {
-                    self.data.note_hits(&request);
-                    return Ok(vec![]);
+                    // It locks stripes, which a script may hold.
+                    let data = self.data.clone();
+                    let noted = spawn_blocking(move || data.note_hits(&request)).await;
+                    return noted.map(|()| vec![]).map_err(|error| error.to_string());
                 }
                 STATUS => return Ok(self.facts().status().to_string().into_bytes()),
                 REPORT => return serde_json::to_vec(&self.report()).map_err(|error| error.to_string()),

@@ -10,7 +10,7 @@ use emberkeep_client::Address;
 use emberkeep_storage::Lsn;
 use tokio::{
     io::{AsyncRead, AsyncWrite, BufReader},
-    runtime::{Builder, Runtime},
+    runtime::{Builder, Handle, Runtime},
     sync::Semaphore,
 };
 
@@ -77,6 +77,9 @@ pub trait Answer: Respond {
         no_leader()
     }
 
+    /// Lets the followers apply all committed writes at once.
+    fn announce_commit(&self) {}
+
     /// The term in which this member leads.
     fn leads(&self) -> Option<u64> {
         None
@@ -97,12 +100,14 @@ fn no_leader<'a>() -> Changing<'a> {
     Box::pin(async { Err(Error::invalid("this member does not lead")) })
 }
 
-/// Serves the connections of other members. Dropping it closes them and aborts running requests.
+/// Serves the connections of other members. If it has threads of its own, dropping it closes them and aborts running requests.
 pub struct Members {
     answer: Arc<dyn Answer>,
     /// The memory for long requests.
     memory: Arc<Semaphore>,
-    /// `None` only while it is dropped.
+    /// Runs the connections.
+    handle: Handle,
+    /// `None` if the threads are those of the member.
     runtime: Option<Runtime>,
 }
 
@@ -114,7 +119,17 @@ impl Members {
     pub fn start(answer: Arc<dyn Answer>) -> io::Result<Members> {
         let runtime =
             Builder::new_multi_thread().worker_threads(THREADS).thread_name("set").enable_all().build()?;
-        Ok(Members { answer, memory: message::memory(), runtime: Some(runtime) })
+        Ok(Members {
+            answer,
+            memory: message::memory(),
+            handle: runtime.handle().clone(),
+            runtime: Some(runtime),
+        })
+    }
+
+    /// Uses the thread of the member, which saves two context switches per message. The connections end with it.
+    pub(crate) fn on(handle: Handle, answer: Arc<dyn Answer>) -> Members {
+        Members { answer, memory: message::memory(), handle, runtime: None }
     }
 
     /// The same answers, for callers in this process.
@@ -133,7 +148,7 @@ impl Members {
             let Err(why) = async { answer_all(open()?, &*answer, &memory).await }.await;
             tracing::debug!("the connection of a member has ended: {why}");
         };
-        self.runtime.as_ref().expect("only the drop takes it").spawn(serve);
+        self.handle.spawn(serve);
     }
 }
 

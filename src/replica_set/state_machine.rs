@@ -32,6 +32,10 @@ const STALLED_AFTER: Duration = Duration::from_secs(10);
 /// How often the progress of another thread is checked.
 const AGAIN: Duration = Duration::from_millis(10);
 
+/// Up to this many groups of up to this length are applied together.
+const JOINED_MAX: usize = 64;
+const JOINED_LEN_MAX: usize = 8 << 10;
+
 /// The data of this node.
 pub(super) struct EngineData {
     node: Arc<Node>,
@@ -210,17 +214,23 @@ impl Data for EngineData {
         self.proposer.agreed(term, Lsn(group.last))
     }
 
-    fn apply(&self, term: u64, group: &Group) -> Result<(), String> {
-        if self.writes_itself(term, group) {
-            return Ok(());
-        }
+    fn apply(&self, groups: &[Group]) -> Result<(), String> {
         // Another member leads. This one may not have noticed.
         self.resign()?;
-        let follow = || self.node.engine().follow(&group.frames).map(drop);
-        self.applying
-            .write(group.frames.len(), &self.is_stopping, follow)
-            .map_err(|error| error.to_string())?;
-        self.node.replication().applied(Lsn(group.last));
+        // Short groups share one write. The engine skips a repeated group only at the beginning of a call.
+        let is_short = |group: &Group| group.frames.len() <= JOINED_LEN_MAX;
+        let runs = groups.chunk_by(|one, next| is_short(one) && is_short(next) && one.last < next.last);
+        for run in runs.flat_map(|run| run.chunks(JOINED_MAX)) {
+            let frames = match run {
+                [one] => one.frames.clone(),
+                _ => run.iter().map(|group| &*group.frames).collect::<Vec<_>>().concat().into(),
+            };
+            let follow = || self.node.engine().follow(&frames).map(drop);
+            self.applying
+                .write(frames.len(), &self.is_stopping, follow)
+                .map_err(|error| error.to_string())?;
+            self.node.replication().applied(Lsn(run[run.len() - 1].last));
+        }
         Ok(())
     }
 

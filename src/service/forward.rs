@@ -126,11 +126,6 @@ pub(crate) fn is_from_member(request: &HeaderMap) -> bool {
     request.get(FORWARDED_BY).is_some_and(|by| by == MEMBER)
 }
 
-/// Tells that member what it must have before it passes the reply on, so that its client reads its own write there.
-pub(crate) fn cover(node: &Node, reply: &mut HeaderMap) {
-    reply.insert(COVERED_BY, HeaderValue::from(node.stats().durable.0));
-}
-
 /// `None` for a write of another set, to which the primary has forwarded it.
 fn own_lsn(text: &str, own_set: Option<u16>) -> Option<Lsn> {
     let seq = Seq::parse(text)?;
@@ -138,6 +133,15 @@ fn own_lsn(text: &str, own_set: Option<u16>) -> Option<Lsn> {
 }
 
 impl Service {
+    /// Tells the member that has forwarded a write what it must have before it passes the reply on, so that its client reads its own
+    /// write there.
+    pub(crate) fn cover(&self, cx: Context, reply: &mut HeaderMap) {
+        let stats = self.node.stats();
+        let lsn = if self.needs_no_quorum(cx) { stats.appended } else { stats.durable };
+        reply.insert(COVERED_BY, HeaderValue::from(lsn.0));
+        self.members.iter().for_each(|members| members.own().announce_commit());
+    }
+
     /// Sends a request to another node, and returns its reply, whatever the status.
     ///
     /// # Errors

@@ -109,7 +109,7 @@ async fn here(
     is_from_member: bool,
     handler: impl Future<Output = Reply>,
 ) -> Result<Response> {
-    let (node, writes, staleness) = (&app.node, cx.kind.changes_state(), app.node.staleness());
+    let (writes, staleness) = (cx.kind.changes_state(), app.node.staleness());
     let work = pin!(async {
         let Ok(reply) = handler.await;
         Ok(pending(reply, writes))
@@ -117,7 +117,7 @@ async fn here(
     let mut response = app.service.run_local(cx, work).await?;
     let (status, map) = (response.status(), response.headers_mut());
     if writes && is_from_member && !status.is_server_error() {
-        forward::cover(node, map);
+        app.service.cover(cx, map);
     }
     if let Some(staleness) = staleness {
         map.insert(headers::STALENESS_MS, HeaderValue::from(staleness.as_millis() as u64));

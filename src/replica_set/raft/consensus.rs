@@ -27,7 +27,7 @@ use openraft::{
     type_config::alias::{InstantOf, StoredMembershipOf, WatchReceiverOf},
 };
 use tokio::{
-    sync::Mutex,
+    sync::{Mutex, watch},
     time::{Instant, sleep},
 };
 
@@ -68,6 +68,8 @@ pub struct Consensus {
     copying: Arc<Mutex<()>>,
     /// Held while the members change.
     changing: Arc<Mutex<()>>,
+    /// See [`Peers::awaited`].
+    awaited: watch::Sender<()>,
 }
 
 /// What a follower has heard from its leader.
@@ -148,9 +150,10 @@ impl Consensus {
         log.activity().data.get_or_init(|| data.clone());
         let data = Shared::new(data);
         let machine = Machine::new(data.clone(), log.clone(), me)?;
-        let raft = Raft::new(id, config(timing), Peers(transport.clone(), log.clone()), log.clone(), machine)
-            .await
-            .map_err(io::Error::other)?;
+        let awaited = watch::Sender::new(());
+        let peers = Peers { transport: transport.clone(), log: log.clone(), awaited: awaited.clone() };
+        let raft =
+            Raft::new(id, config(timing), peers, log.clone(), machine).await.map_err(io::Error::other)?;
         let member = Consensus {
             raft,
             log,
@@ -165,6 +168,7 @@ impl Consensus {
             led: Arc::new(std::sync::Mutex::new((0, Instant::now()))),
             copying: Arc::default(),
             changing: Arc::default(),
+            awaited,
         };
         tokio::spawn(member.clone().keep_small());
         tokio::spawn(member.clone().send_heartbeats());
@@ -232,6 +236,11 @@ impl Consensus {
             }
         }
         Err(NotProposed)
+    }
+
+    /// Tells the followers at once what is committed: a client waits until they have applied it.
+    pub fn announce_commit(&self) {
+        self.awaited.send_replace(());
     }
 
     /// Asks a quorum whether this member still leads in this term (ReadIndex). If so, an answer that was

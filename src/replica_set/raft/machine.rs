@@ -49,12 +49,13 @@ pub struct Time {
 
 /// The replicated data. Calls may block unless stated otherwise.
 pub trait Data: Send + Sync + 'static {
-    /// Applies a committed group. `term` is the Raft term of its entry. Skips frames that are already there:
+    /// Applies committed groups that the engine does not write itself. Skips frames that are already there:
     /// after a start the last groups are applied again.
     ///
     /// # Errors
     /// The cause. It stops this member until a restart.
-    fn apply(&self, term: u64, group: &Group) -> Result<(), String>;
+    fn apply(&self, groups: &[Group]) -> Result<(), String>;
+
     /// Whether the engine of this member has proposed this committed group, and writes it itself. If so, lets it continue.
     /// Does not block.
     fn writes_itself(&self, term: u64, group: &Group) -> bool;
@@ -115,10 +116,10 @@ impl Shared {
         self.data.set_time(reported, age_max);
     }
 
-    async fn apply(&self, groups: Vec<(u64, Group)>) -> io::Result<()> {
+    async fn apply(&self, groups: Vec<Group>) -> io::Result<()> {
         self.run(move |shared| {
             let _turn = shared.turn.lock().map_err(|_| "an earlier call has panicked")?;
-            groups.iter().try_for_each(|(term, group)| shared.data.apply(*term, group))
+            shared.data.apply(&groups)
         })
         .await
     }
@@ -189,7 +190,7 @@ impl RaftStateMachine<Types> for Machine {
                 EntryPayload::Normal(group)
                     if groups.is_empty()
                         && self.data.data.writes_itself(entry.log_id.leader_id.term, &group) => {}
-                EntryPayload::Normal(group) => groups.push((entry.log_id.leader_id.term, group)),
+                EntryPayload::Normal(group) => groups.push(group),
                 EntryPayload::Membership(members) => {
                     self.membership = StoredMembershipOf::<Types>::new(Some(entry.log_id), members);
                 }

@@ -13,6 +13,7 @@ pub mod ledger;
 pub mod log;
 pub mod machine;
 pub mod message;
+mod pacing;
 pub mod peer;
 #[cfg(test)]
 mod tests;

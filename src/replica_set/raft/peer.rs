@@ -2,24 +2,29 @@
 
 use std::{future::Future, io, pin::Pin, sync::Arc, time::Duration};
 
-use futures_util::future::join_all;
+use futures_util::{
+    Stream, StreamExt as _,
+    future::{BoxFuture, join_all},
+    stream::{BoxStream, unfold},
+};
 use openraft::{
-    RaftNetworkFactory, RaftNetworkV2,
+    OptionalSend, RaftNetworkFactory, RaftNetworkV2,
     errors::{RPCError, ReplicationClosed, StreamingError, Unreachable},
-    network::RPCOption,
+    network::{RPCOption, stream_append_sequential},
     raft::{
-        AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
-        TransferLeaderResponse, VoteRequest, VoteResponse,
+        AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
+        TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
     },
     type_config::alias::SmSnapshotOf,
 };
 
-use tokio::time::sleep;
+use tokio::{sync::watch, time::sleep};
 
 use super::{
     log::Log,
     machine::Machine,
     message::{Answer, Request},
+    pacing::Paced,
     types::{LogId, Member, Source, Types, Vote},
 };
 
@@ -58,12 +63,18 @@ pub trait Transport: Send + Sync + 'static {
 }
 
 /// Makes the [`Peer`]s.
-pub struct Peers(pub Arc<dyn Transport>, pub Log);
+pub struct Peers {
+    pub transport: Arc<dyn Transport>,
+    pub log: Log,
+    /// Changes when a client waits until the followers apply a commit.
+    pub awaited: watch::Sender<()>,
+}
 
 /// One other member.
 pub struct Peer {
     transport: Arc<dyn Transport>,
     log: Log,
+    awaited: watch::Sender<()>,
     id: u64,
     member: Member,
     /// An entry that the member had when this leader first asked. `None`: not asked yet.
@@ -74,7 +85,8 @@ impl RaftNetworkFactory<Types> for Peers {
     type Network = Peer;
 
     async fn new_client(&mut self, id: u64, member: &Member) -> Peer {
-        Peer { transport: self.0.clone(), log: self.1.clone(), id, member: member.clone(), found: None }
+        let (transport, log, awaited) = (self.transport.clone(), self.log.clone(), self.awaited.clone());
+        Peer { transport, log, awaited, id, member: member.clone(), found: None }
     }
 }
 
@@ -200,6 +212,22 @@ impl RaftNetworkV2<Types> for Peer {
             () = given_up => Err(Unreachable::from_string("the member is too far behind").into()),
             answer = self.append_missing(request, &option) => Ok(answer?),
         }
+    }
+
+    fn stream_append<'s, S>(
+        &'s mut self,
+        input: S,
+        option: RPCOption,
+    ) -> BoxFuture<
+        's,
+        Result<BoxStream<'s, Result<StreamAppendResult<Types>, RPCError<Types>>>, RPCError<Types>>,
+    >
+    where
+        S: Stream<Item = Append> + OptionalSend + Unpin + 'static,
+    {
+        let paced = Paced::new(input, self.awaited.subscribe());
+        let requests = unfold(paced, |mut paced| async move { Some((paced.next().await?, paced)) });
+        stream_append_sequential(self, requests.boxed(), option)
     }
 
     async fn vote(

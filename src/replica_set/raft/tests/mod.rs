@@ -77,10 +77,12 @@ impl Data for Groups {
         false
     }
 
-    fn apply(&self, _term: u64, group: &Group) -> std::result::Result<(), String> {
+    fn apply(&self, groups: &[Group]) -> std::result::Result<(), String> {
         let mut applied = self.applied.lock().unwrap();
-        if applied.last_key_value().is_none_or(|(last, _)| *last < group.last) {
-            applied.insert(group.last, group.clone());
+        for group in groups {
+            if applied.last_key_value().is_none_or(|(last, _)| *last < group.last) {
+                applied.insert(group.last, group.clone());
+            }
         }
         Ok(())
     }
