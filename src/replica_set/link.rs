@@ -29,7 +29,7 @@ use super::message::{self, ANSWERED, BODY_LEN_MAX, Message, PROTOCOL};
 use crate::replication::peer::Peer;
 
 /// How long a member may take to accept a connection. Short, because TCP waits ever longer between its own attempts.
-const CONNECT_DEADLINE: Duration = Duration::from_secs(2);
+pub(super) const CONNECT_DEADLINE: Duration = Duration::from_secs(2);
 
 /// Why a call has no answer.
 #[derive(Clone, Debug, PartialEq, Eq)]

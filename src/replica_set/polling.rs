@@ -8,7 +8,12 @@ use tokio::{
 };
 
 use super::{
-    handlers::Answers, kinds::REPORT, link::LinkError, links::Lane, report::ASK_EVERY, timing::HEARTBEAT,
+    handlers::Answers,
+    kinds::REPORT,
+    link::{CONNECT_DEADLINE, LinkError},
+    links::Lane,
+    report::{ASK_EVERY, Report},
+    timing::HEARTBEAT,
 };
 
 /// Asks all other members for their reports, each at its own pace.
@@ -28,15 +33,28 @@ pub(super) async fn collect(answers: Arc<Answers>) {
 
 async fn ask(answers: Arc<Answers>, id: u64) {
     let (links, within) = (&answers.links, answers.consensus.timing().election);
+    let mut run = None;
     loop {
         let asked_at = Instant::now();
         if let Some(member) = answers.consensus.members().remove(&id) {
             let http = links.address(id, &member);
-            let answer = match links.call((id, &member), Lane::Reports, REPORT, vec![], within).await {
-                Ok(bytes) => serde_json::from_slice(&bytes).map(Some).map_err(|error| error.to_string()),
+            let reply = links.call((id, &member), Lane::Reports, REPORT, vec![], within).await;
+            // Not a timeout, which a slow link or a busy machine may cause.
+            let is_refused = matches!(reply, Err(LinkError::NotSent(_)))
+                && asked_at.elapsed() < within.min(CONNECT_DEADLINE) / 2;
+            let answer = match reply {
+                Ok(bytes) => {
+                    serde_json::from_slice::<Report>(&bytes).map(Some).map_err(|error| error.to_string())
+                }
                 Err(LinkError::Refused(_)) => Ok(None),
                 Err(error) => Err(error.to_string()),
             };
+            let report = answer.as_ref().ok().and_then(Option::as_ref);
+            let has_restarted = report
+                .is_some_and(|report| run.replace(report.run).is_some_and(|before| before != report.run));
+            if is_refused || has_restarted {
+                answers.consensus.note_gone(id);
+            }
             if answer.is_ok() {
                 // A connection takes up to five round trips, which an election has no time for.
                 [Lane::Signals, Lane::Entries]

@@ -1,7 +1,7 @@
 //! What members report about themselves. Each asks all others four times a second.
 //!
-//! A report needs neither Raft nor a disk, so it also comes from a member whose disk hangs. Reports decide no election and no
-//! commit. They say when to give up the lead, where a member is, and what to tell the operator.
+//! A report needs neither Raft nor a disk, so it also comes from a member whose disk hangs. Reports decide no vote and no
+//! commit. They say when to give up the lead or to campaign early, where a member is, and what to tell the operator.
 
 use std::{
     collections::BTreeMap,

@@ -1,15 +1,26 @@
-//! The times by which members judge each other. All but two follow from the election timeout.
+//! The times by which members judge each other. Most follow from the election timeout.
 
-use std::time::Duration;
+use std::{sync::LazyLock, time::Duration};
+
+use tokio::time::{Instant, sleep};
 
 /// Interval of the leader's heartbeats. On a longer round trip, each is sent when the one before is answered.
 pub(crate) const HEARTBEAT: Duration = Duration::from_millis(100);
 
 /// After a quorum has acknowledged a message that was sent at some instant, no other member is elected for this long.
 ///
-/// It is a constant because members may have different election timeouts. The shortest is a quarter longer, which leaves room for
-/// clocks that run at different speeds.
-pub(crate) const LEASE: Duration = Duration::from_millis(400);
+/// It is a constant because members may have different election timeouts.
+pub(crate) const LEASE: Duration = Duration::from_millis(320);
+/// A member supports no candidate for this long after a message of its leader, even if that is known to be gone. It is a quarter
+/// longer than the lease, which leaves room for clocks that run at different speeds.
+pub(crate) const PROMISE: Duration = Duration::from_millis(400);
+
+/// Waits for up to a [`HEARTBEAT`]. All callers wake together, so an idle member wakes rarely.
+pub(crate) async fn tick() {
+    static FIRST: LazyLock<Instant> = LazyLock::new(Instant::now);
+    let past = FIRST.elapsed().as_nanos() % HEARTBEAT.as_nanos();
+    sleep(HEARTBEAT - Duration::from_nanos(past as u64)).await;
+}
 
 /// The election timeout of a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,7 +52,7 @@ impl Timing {
 }
 
 impl Default for Timing {
-    /// Tolerates a round trip of 700 ms, queues included, and replaces a dead primary in two seconds.
+    /// Tolerates a round trip of 700 ms, queues included, and replaces a silent primary in two seconds.
     fn default() -> Timing {
         Timing { election: Duration::from_millis(1500) }
     }

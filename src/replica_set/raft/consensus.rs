@@ -4,6 +4,7 @@
 //! that term is over. A new leader first commits a barrier, an entry of its own term: then it knows what was committed before,
 //! and may change the members.
 
+mod early;
 mod intake;
 mod membership;
 mod purge;
@@ -27,7 +28,7 @@ use openraft::{
     type_config::alias::{InstantOf, StoredMembershipOf, WatchReceiverOf},
 };
 use tokio::{
-    sync::{Mutex, watch},
+    sync::{Mutex, Notify, watch},
     time::{Instant, sleep},
 };
 
@@ -40,7 +41,7 @@ use super::{
     log::{Appended, Log},
     machine::{Data, Machine, Shared},
     peer::{Peers, Transport},
-    types::{Group, LogId, Member, Types, config},
+    types::{Group, LogId, Member, Types, Vote, config},
 };
 use crate::replica_set::{disk::Disk, timing::Timing};
 
@@ -68,6 +69,9 @@ pub struct Consensus {
     copying: Arc<Mutex<()>>,
     /// Held while the members change.
     changing: Arc<Mutex<()>>,
+    /// Held while a message of the leader is noted, and from finding the promise to it over until openraft has the vote.
+    promising: Arc<Mutex<()>>,
+    leader_gone: Arc<Notify>,
     /// See [`Peers::awaited`].
     awaited: watch::Sender<()>,
 }
@@ -86,6 +90,8 @@ struct Heard {
     /// Since the last message of a leader: when this member first campaigned, and first granted a pre-vote.
     campaigned_at: Option<Instant>,
     deferred_at: Option<Instant>,
+    /// The vote of the leader, if its process was found gone since its last message.
+    gone: Option<Vote>,
 }
 
 /// When a leader sent the last message that a quorum has acknowledged.
@@ -168,11 +174,14 @@ impl Consensus {
             led: Arc::new(std::sync::Mutex::new((0, Instant::now()))),
             copying: Arc::default(),
             changing: Arc::default(),
+            promising: Arc::default(),
+            leader_gone: Arc::default(),
             awaited,
         };
         tokio::spawn(member.clone().keep_small());
         tokio::spawn(member.clone().send_heartbeats());
         tokio::spawn(member.clone().campaign_when_due());
+        tokio::spawn(member.clone().campaign_early());
         Ok(member)
     }
 

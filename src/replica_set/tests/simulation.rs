@@ -223,6 +223,7 @@ impl Set {
             4 | 5 => {
                 let both = (0..self.members.len()).flat_map(|other| [(at, other), (other, at)]);
                 self.network.wires().cut.extend(both);
+                self.network.wires().rejects = kind == 5;
                 // Long enough to elect another leader.
                 pause += 1500;
             }

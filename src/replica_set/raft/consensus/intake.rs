@@ -66,7 +66,6 @@ impl Consensus {
     }
 
     async fn answer_signal(&self, request: Request, time: Option<u64>) -> Result<Answer, String> {
-        let raft = &self.raft;
         match request {
             Request::PreVote(request) | Request::Vote(request) if !self.supports(request.last_log_id) => {
                 Err("this member does not vote at the moment".to_owned())
@@ -76,7 +75,7 @@ impl Consensus {
             }
             Request::Append(heartbeat) => self.take_heartbeat(heartbeat, time).await.map(Answer::Append),
             Request::PreVote(request) => self.pre_vote(request).await.map(Answer::PreVote),
-            Request::Vote(request) => raft.vote(request).await.map(Answer::Vote).map_err(text),
+            Request::Vote(request) => self.take_vote(request).await.map(Answer::Vote),
             Request::Transfer(request) => self.take_over(request).await.map(Answer::Transfer),
             Request::Time => Ok(Answer::Time(self.data.time())),
             Request::Snapshot(..) => unreachable!("the caller handles it"),
@@ -100,11 +99,12 @@ impl Consensus {
         }
     }
 
-    fn hear(&self, request: &AppendEntriesRequest<Types>, time: Option<u64>) {
+    async fn hear(&self, request: &AppendEntriesRequest<Types>, time: Option<u64>) {
+        let _turn = self.promising.lock().await;
         // A leader that was frozen may not know yet that it was replaced.
         if request.vote >= self.raft.metrics().borrow_watched().vote {
             let (now, mut heard) = (Instant::now(), self.heard());
-            (heard.at, heard.campaigned_at, heard.deferred_at) = (Some(now), None, None);
+            (heard.at, heard.campaigned_at, heard.deferred_at, heard.gone) = (Some(now), None, None, None);
             // A new leader does not know yet what was committed before it.
             let is_known = |at: &LogId| at.leader_id.term == request.vote.leader_id.term;
             if request.leader_commit.as_ref().is_some_and(is_known) {
@@ -121,7 +121,7 @@ impl Consensus {
         heartbeat: AppendEntriesRequest<Types>,
         time: Option<u64>,
     ) -> Result<AppendEntriesResponse<Types>, String> {
-        self.hear(&heartbeat, time);
+        self.hear(&heartbeat, time).await;
         if self.disk().pending() >= HUNG_MAX {
             return Err(WAITS.to_owned());
         }
@@ -161,7 +161,7 @@ impl Consensus {
         request: AppendEntriesRequest<Types>,
         time: Option<u64>,
     ) -> Result<Answer, String> {
-        self.hear(&request, time);
+        self.hear(&request, time).await;
         let begun = Instant::now();
         loop {
             self.note_entries();
@@ -196,6 +196,12 @@ impl Consensus {
         let known = self.members().remove(&leader).or(meta.last_membership.get_node(&leader).cloned());
         source.member = self.transport.locate((leader, &known.unwrap_or(source.member)));
         self.data.catch_up(source.clone()).await.map_err(text)?;
+        // The leader counts the answer for its lease.
+        self.hear(
+            &AppendEntriesRequest { vote, prev_log_id: None, entries: vec![], leader_commit: None },
+            None,
+        )
+        .await;
         let snapshot = openraft::Snapshot { meta, snapshot: source };
         self.raft.install_full_snapshot(vote, snapshot).await.map_err(text)
     }

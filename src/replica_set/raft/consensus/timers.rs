@@ -45,7 +45,7 @@ impl Consensus {
         *self.ballot.lock().unwrap_or_else(PoisonError::into_inner) = ballot;
     }
 
-    fn ballot(&self) -> Ballot {
+    pub(super) fn ballot(&self) -> Ballot {
         *self.ballot.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -160,7 +160,10 @@ impl Consensus {
         if is_asking && is_as_long && self.id() < request.vote.leader_id.voted_for {
             return Err("this member campaigns itself".to_owned());
         }
-        let answer = self.raft.pre_vote(request).await.map_err(|error| error.to_string())?;
+        let answer = match self.early_pre_vote(&request) {
+            Some(answer) => answer,
+            None => self.raft.pre_vote(request).await.map_err(|error| error.to_string())?,
+        };
         if answer.vote_granted {
             self.heard().deferred_at.get_or_insert_with(Instant::now);
         }

@@ -46,6 +46,8 @@ pub struct Wires {
     pub running: BTreeMap<usize, Arc<Running>>,
     /// Messages from the first member to the second are lost.
     pub cut: BTreeSet<(usize, usize)>,
+    /// A cut link refuses connections, as the port of a dead process does.
+    pub rejects: bool,
     /// Of 100 messages, this number is lost, and the same number is late.
     pub faulty: u64,
     /// Every message takes this much longer.
@@ -64,8 +66,18 @@ impl Network {
     pub fn new(random: Random, courier: Handle, bug: Option<Bug>) -> Network {
         let (running, cut, faulty, latency, bytes_per_tick, loses_entries, leaders, broken) =
             Default::default();
-        let wires =
-            Wires { random, running, cut, faulty, latency, bytes_per_tick, loses_entries, leaders, broken };
+        let wires = Wires {
+            random,
+            running,
+            cut,
+            rejects: false,
+            faulty,
+            latency,
+            bytes_per_tick,
+            loses_entries,
+            leaders,
+            broken,
+        };
         Network { bug, courier, wires: Mutex::new(wires) }
     }
 
@@ -156,6 +168,13 @@ impl links::Network for Wire {
         let sent = self.life.is_alive.load(Ordering::SeqCst).then(|| self.inspect(kind, request)).flatten();
         if lane == Lane::Entries && network.wires().loses_entries == Some(from) {
             return Box::pin(std::future::pending());
+        }
+        let is_rejected = |to| {
+            let wires = network.wires();
+            wires.rejects && wires.cut.contains(&(from, to))
+        };
+        if to.is_none_or(is_rejected) {
+            return Box::pin(async { Err(LinkError::NotSent("connection refused".to_owned())) });
         }
         let answer = self.network.courier.spawn(async move {
             let (to, (kind, bytes, decoded)) = (to?, sent?);

@@ -1,0 +1,119 @@
+//! Elects a leader before the election timeout, when the process of the last one is gone.
+//!
+//! A refused connection tells that from a slow link or a busy machine, but proves nothing: a firewall refuses too. So it only
+//! shortens the wait to the [`PROMISE`] that covers the leader's lease, and a majority must see it. openraft's own promise lasts an
+//! election timeout. Each voter waives the rest with the flag of a leadership transfer.
+
+use std::time::Duration;
+
+use futures_util::{StreamExt as _, future::ready, stream::FuturesUnordered};
+use openraft::{
+    async_runtime::watch::WatchReceiver,
+    raft::{VoteRequest, VoteResponse},
+};
+use tokio::time::{Instant, sleep, sleep_until};
+
+use super::Consensus;
+use crate::replica_set::{
+    raft::{
+        message::{Answer, Request},
+        peer::Cargo,
+        types::{Member, Types, Vote},
+    },
+    timing::PROMISE,
+};
+
+/// The others may have heard the leader this much later.
+const SKEW: Duration = Duration::from_millis(5);
+/// Members campaign this far apart, in the order of their ids, and retry after twice as long.
+const STEP: Duration = Duration::from_millis(30);
+
+impl Consensus {
+    /// Notes that no process answers as this member any more.
+    pub fn note_gone(&self, id: u64) {
+        let vote = self.vote();
+        if vote.committed && vote.leader_id.voted_for == id {
+            self.heard().gone = Some(vote);
+            self.leader_gone.notify_one();
+        }
+    }
+
+    fn vote(&self) -> Vote {
+        self.raft.metrics().borrow_watched().vote
+    }
+
+    /// When the promise to the leader ends, if that is gone.
+    fn free_at(&self) -> Option<Instant> {
+        let (vote, heard) = (self.vote(), self.heard());
+        (heard.gone == Some(vote)).then(|| heard.at.unwrap_or(self.started) + PROMISE)
+    }
+
+    fn is_free(&self) -> bool {
+        self.free_at().is_some_and(|at| at <= Instant::now())
+    }
+
+    /// Answers a request for a vote.
+    pub(super) async fn take_vote(
+        &self,
+        mut request: VoteRequest<Types>,
+    ) -> Result<VoteResponse<Types>, String> {
+        let turn = self.promising.lock().await;
+        let turn = self.is_free().then_some(turn);
+        request.leadership_transfer |= turn.is_some();
+        self.raft.vote(request).await.map_err(|error| error.to_string())
+    }
+
+    /// The answer to a pre-vote, if the leader is gone. openraft would refuse it.
+    pub(super) fn early_pre_vote(&self, request: &VoteRequest<Types>) -> Option<VoteResponse<Types>> {
+        let (vote, last) = (self.vote(), self.log.last());
+        let is_granted = request.last_log_id >= last && request.vote.leader_id.term > vote.leader_id.term;
+        self.is_free().then(|| VoteResponse::new(vote, last, is_granted))
+    }
+
+    /// Campaigns whenever the leader is gone, until the usual timer takes over.
+    pub(super) async fn campaign_early(self) {
+        while self.is_running() {
+            self.leader_gone.notified().await;
+            let (voters, leader) = (self.voters(), self.vote().leader_id.voted_for);
+            let rank = match self.ballot().is_reluctant {
+                true => 2 * voters.len(),
+                false => voters.iter().filter(|id| **id != leader && **id < self.id()).count(),
+            };
+            while voters.contains(&self.id())
+                && let Some(at) = self.free_at().filter(|at| at.elapsed() + PROMISE < self.timing.election)
+            {
+                sleep_until(at + SKEW + STEP * rank as u32).await;
+                let is_deferred =
+                    self.heard().deferred_at.is_some_and(|at| at.elapsed() < self.timing.jitter());
+                if self.is_free() && !is_deferred && self.may_lead() && !self.disk().is_busy {
+                    self.try_early().await;
+                }
+                sleep(2 * STEP).await;
+            }
+        }
+    }
+
+    /// Campaigns if a majority grants a pre-vote.
+    async fn try_early(&self) {
+        self.heard().campaigned_at.get_or_insert_with(Instant::now);
+        let (voters, vote) = (self.voters(), Vote::new(self.term() + 1, self.id()));
+        let request = Request::PreVote(VoteRequest::new(vote, self.log.last())).encode();
+        let ask = |(id, member): (u64, Member)| {
+            let reply =
+                self.transport.send((id, &member), request.clone(), Cargo::Signal(self.timing.election));
+            async move {
+                let answer = reply.await.and_then(|bytes| Answer::decode(&bytes));
+                matches!(answer, Ok(Answer::PreVote(answer)) if answer.vote_granted)
+            }
+        };
+        let asked: FuturesUnordered<_> =
+            self.others().into_iter().filter(|(id, _)| voters.contains(id)).map(ask).collect();
+        let needed = voters.len() / 2;
+        if asked.filter(|is_granted| ready(*is_granted)).take(needed).count().await == needed {
+            let _turn = self.promising.lock().await;
+            if self.is_free() {
+                self.raft.trigger().elect(false).await.ok();
+            }
+        }
+    }
+}
