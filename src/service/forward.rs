@@ -121,6 +121,10 @@ pub(crate) fn check_received(node: &Node, kind: Kind, request: &HeaderMap) -> Re
     Err(Error::new(Code::Behind, what))
 }
 
+fn forbids_forwarding(request: &HeaderMap) -> bool {
+    request.get(NO_FORWARD).is_some_and(|value| value == "1")
+}
+
 /// Whether another member has forwarded this request.
 pub(crate) fn is_from_member(request: &HeaderMap) -> bool {
     request.get(FORWARDED_BY).is_some_and(|by| by == MEMBER)
@@ -142,6 +146,11 @@ impl Service {
         self.members.iter().for_each(|members| members.own().announce_commit());
     }
 
+    /// Whether the node accepts a connection, if this request needs one. A body is streamed, so it cannot be sent twice.
+    pub(super) async fn is_reachable(&self, hop: &Hop, request: &HeaderMap) -> bool {
+        forbids_forwarding(request) || self.client(&hop.to).connect_ahead().await.is_ok()
+    }
+
     /// Sends a request to another node, and returns its reply, whatever the status.
     ///
     /// # Errors
@@ -153,7 +162,7 @@ impl Service {
         hop: &Hop,
         request: Request<Body>,
     ) -> Result<Response<Body>> {
-        if request.headers().get(NO_FORWARD).is_some_and(|value| value == "1") {
+        if forbids_forwarding(request.headers()) {
             return Err(Error::new(Code::Misdirected, format!("another node answers this, node={}", hop.to)));
         }
         let (reply, late) = match SETS.contains(&hop.by) {

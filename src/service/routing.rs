@@ -3,12 +3,12 @@
 //! Clients can send any request to any node. The node uses the cluster map in its own log, which may be slightly stale: a set
 //! that no longer has the key knows the new one and forwards the request. While a slot moves, requests for it wait.
 
-use std::{pin::pin, sync::atomic::Ordering};
+use std::{pin::pin, sync::atomic::Ordering, time::Duration};
 
 use axum::http::HeaderMap;
 use bytes::Bytes;
 use emberkeep_client::slot_of;
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{
     Service,
@@ -23,6 +23,11 @@ use crate::{
     },
     placement::{Advertised, FIRST, Owner},
 };
+
+/// A member notices within this time that its primary is gone.
+const UNNOTICED_MAX: Duration = Duration::from_secs(2);
+/// Pause before the next attempt to connect to the primary.
+const REFUSED_PAUSE: Duration = Duration::from_millis(25);
 
 /// Which replica set of a cluster answers a request.
 #[derive(Clone, Debug)]
@@ -74,14 +79,48 @@ impl Service {
         if self.is_sharded(cx) {
             let found = timeout(cx.timeout, self.other_set(cx, target)).await;
             if let Some(nodes) = found.map_err(|_| cx.kind.timed_out(SET_IS_SILENT))?? {
-                return Hop::to_set(&self.node, &nodes, headers).map(Some);
+                return self.hop_to_set(&nodes, headers).await.map(Some);
             }
         }
-        if self.needs_primary(cx) {
-            // The replica set may be electing a primary, perhaps this node.
-            self.node.wait_for_election().await;
+        if !self.needs_primary(cx) {
+            return Ok(None);
         }
-        self.needs_primary(cx).then(|| Hop::to_primary(&self.node, headers)).transpose()
+        Box::pin(self.hop_to_primary(cx, headers)).await
+    }
+
+    /// Skips nodes that refuse a connection.
+    async fn hop_to_set(&self, nodes: &[Advertised], headers: &HeaderMap) -> Result<Hop> {
+        for _ in 1..nodes.len() {
+            let hop = Hop::to_set(&self.node, nodes, headers)?;
+            if Box::pin(self.is_reachable(&hop, headers)).await {
+                return Ok(hop);
+            }
+            self.node.avoid(&hop.to);
+        }
+        Hop::to_set(&self.node, nodes, headers)
+    }
+
+    /// Waits while the replica set elects a primary, perhaps this node, or has yet to notice that it needs one.
+    async fn hop_to_primary(&self, cx: Context, headers: &HeaderMap) -> Result<Option<Hop>> {
+        let (node, begun) = (&self.node, Instant::now());
+        loop {
+            node.wait_for_election().await;
+            if !self.needs_primary(cx) {
+                return Ok(None);
+            }
+            let hop = Hop::to_primary(node, headers)?;
+            let is_final = !node.is_member() || begun.elapsed() > UNNOTICED_MAX;
+            let is_usable = is_final
+                || tokio::select! {
+                biased;
+                is_reachable = self.is_reachable(&hop, headers) => is_reachable,
+                () = node.until_replaced(&hop.to) => false,
+                };
+            if is_usable {
+                return Ok(Some(hop));
+            }
+            sleep(REFUSED_PAUSE).await;
+        }
     }
 
     /// Runs an operation where it belongs: `local` here, or `remote` on another node.

@@ -187,6 +187,24 @@ impl Client {
         }
     }
 
+    /// Connects, unless a connection is idle. For a caller that cannot repeat its request, and would try another node.
+    ///
+    /// # Errors
+    /// If the node does not accept a connection.
+    pub async fn connect_ahead(&self) -> Result<()> {
+        let idle = || self.idle.lock().unwrap_or_else(PoisonError::into_inner);
+        if idle().iter().any(|(since, connection)| connection.is_ready() && since.elapsed() < IDLE_FOR) {
+            return Ok(());
+        }
+        let mut connection = self.connect().await?;
+        connection
+            .ready()
+            .await
+            .map_err(|e| Error::not_sent(format!("cannot connect to {}: {e}", self.address)))?;
+        idle().push((Instant::now(), connection));
+        Ok(())
+    }
+
     /// Sends a request without a body to another node of the same data set. If this client has a peer key, both sides prove it.
     ///
     /// # Errors
