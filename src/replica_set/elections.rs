@@ -18,7 +18,7 @@ use tokio::{
 use super::{
     handlers::Answers,
     raft::{Consensus, Role, Roles},
-    timing::{HEARTBEAT, LEASE},
+    timing::{LEASE, tick},
 };
 
 /// Pause before a member whose engine cannot lead hands over: the number of terms is limited.
@@ -60,7 +60,7 @@ pub(super) async fn follow(answers: Arc<Answers>) {
 pub(super) async fn give_way(answers: Arc<Answers>) {
     let (roles, mut gave_way) = (answers.consensus.roles(), None::<(u64, Instant)>);
     loop {
-        sleep(HEARTBEAT).await;
+        tick().await;
         let Role::Leader { term } = roles.now() else { continue };
         let facts = answers.facts();
         let Some(handicap) = facts.handicap() else { continue };
@@ -129,7 +129,7 @@ async fn lead(answers: &Answers, term: u64, role: Role, roles: &mut Roles) {
             "most members do not answer this primary: it takes no writes until they do, term={term}"
         );
         while roles.now() == role && is_alone(consensus) {
-            sleep(HEARTBEAT).await;
+            tick().await;
         }
     }
 }
@@ -138,7 +138,7 @@ async fn lead(answers: &Answers, term: u64, role: Role, roles: &mut Roles) {
 /// one has to begin again.
 async fn renew_lease(answers: &Answers, term: u64) {
     let (node, mut renewed, mut led_at) = (&answers.node, None, Instant::now());
-    let mut suspends = Suspends::new(node.monotonic());
+    let (mut suspends, mut roles) = (Suspends::new(node.monotonic()), answers.consensus.roles());
     while led_at.elapsed() < answers.consensus.timing().patience() {
         // The clock of the node also runs while the machine is suspended. Read first, so that a pause shortens the lease.
         let now = node.monotonic();
@@ -153,6 +153,10 @@ async fn renew_lease(answers: &Answers, term: u64) {
             led_at = Instant::now();
         }
         sleep(AGAIN).await;
+        tokio::select! {
+        () = roles.news() => {}
+        () = tick() => {}
+        }
     }
 }
 
@@ -183,7 +187,7 @@ async fn is_over(consensus: &Consensus, role: &Role, roles: &mut Roles) {
     loop {
         tokio::select! {
             _ = roles.after(role) => return,
-            () = sleep(HEARTBEAT) => if is_alone(consensus) { return },
+            () = tick() => if is_alone(consensus) { return },
         }
     }
 }

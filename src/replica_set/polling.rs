@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use tokio::{
     task::{AbortHandle, JoinSet},
-    time::{Instant, sleep, sleep_until},
+    time::{Instant, sleep_until},
 };
 
 use super::{
@@ -13,7 +13,7 @@ use super::{
     link::{CONNECT_DEADLINE, LinkError},
     links::Lane,
     report::{ASK_EVERY, Report},
-    timing::HEARTBEAT,
+    timing::tick,
 };
 
 /// Asks all other members for their reports, each at its own pace.
@@ -27,7 +27,7 @@ pub(super) async fn collect(answers: Arc<Answers>) {
         for id in others.into_keys() {
             asking.entry(id).or_insert_with(|| tasks.spawn(ask(answers.clone(), id)));
         }
-        sleep(HEARTBEAT).await;
+        tick().await;
     }
 }
 

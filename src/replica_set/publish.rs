@@ -5,14 +5,14 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use emberkeep_storage::Lsn;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::Instant;
 
 use super::{
     bootstrap::Hello,
     handlers::Answers,
     raft::{Ballot, Role, uid},
     report::{Report, State, Verdict},
-    timing::HEARTBEAT,
+    timing::{HEARTBEAT, tick},
     view::Facts,
 };
 use crate::node::{
@@ -138,9 +138,10 @@ pub(super) async fn publish(answers: Arc<Answers>, hello: Hello) {
         }
         publisher.publish();
         tokio::select! {
-            _ = timeout(HEARTBEAT, roles.after(&role)) => {}
-            () = answers.news.notified() => {}
-        }
+                    _ = roles.after(&role) => {}
+        () = tick() => {}
+                    () = answers.news.notified() => {}
+                }
     }
 }
 
@@ -338,7 +339,7 @@ pub(super) async fn notice_removal(answers: Arc<Answers>) {
         !status["primary"].is_null() && nodes.is_some_and(|nodes| nodes.iter().all(|node| node["uid"] != own))
     };
     loop {
-        sleep(HEARTBEAT).await;
+        tick().await;
         if answers.consensus.has_leader() {
             had_leader_at = Instant::now();
             answers.set_removed(false);

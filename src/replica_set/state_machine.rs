@@ -15,13 +15,13 @@ use std::{
 
 use emberkeep_client::Address;
 use emberkeep_storage::{Error, ErrorKind, Lsn, UnixMillis};
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use super::{
     disk::{Disk, Meter, excess_ms},
     proposer::Proposer,
     raft::{Data, Group, Time},
-    timing::HEARTBEAT,
+    timing::tick,
 };
 use crate::node::{self, Node, replication::Order, role::Member, run_blocking};
 
@@ -95,7 +95,7 @@ impl EngineData {
     /// Notices when the log has no room: then no write reaches the disk that could be timed.
     pub(super) async fn watch_room(self: Arc<Self>) {
         loop {
-            sleep(HEARTBEAT).await;
+            tick().await;
             if self.proposer.leads().is_some() {
                 self.lacks_room.store(true, Ordering::Relaxed);
                 // An error is reported otherwise.

@@ -414,7 +414,12 @@ impl Roles {
             if now != *old {
                 return now;
             }
-            self.is_over = self.metrics.changed().await.is_err();
+            self.news().await;
         }
+    }
+
+    /// Waits until anything changes in Raft.
+    pub async fn news(&mut self) {
+        self.is_over = self.metrics.changed().await.is_err();
     }
 }

@@ -3,9 +3,9 @@
 use std::{io, time::Duration};
 
 use openraft::async_runtime::watch::WatchReceiver;
-use tokio::time::sleep;
 
 use super::Consensus;
+use crate::replica_set::timing::tick;
 
 /// The ledger is purged when its entries use more memory than this.
 const KEPT_BYTES_MAX: u64 = 16 << 20;
@@ -15,8 +15,6 @@ const KEPT_BYTES_AFTER: u64 = 8 << 20;
 const LAG_BYTES_MAX: u64 = 40 << 20;
 /// A follower takes no entries while it holds this much, and could purge.
 const BACKLOG_BYTES_MAX: u64 = 48 << 20;
-/// How often the size is checked. At 100 MB/s the log grows by 10 MB in between.
-const PURGE_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a purge waits for the sync of the data before it gives up until the next check.
 pub(super) const SNAPSHOT_TIME_MAX: Duration = Duration::from_secs(10);
 
@@ -71,7 +69,8 @@ impl Consensus {
             if let Err(error) = self.purge_if_large().await {
                 tracing::debug!(%error, "the ledger is no longer purged");
             }
-            sleep(PURGE_INTERVAL).await;
+            // At 100 MB/s the log grows by 10 MB meanwhile.
+            tick().await;
         }
     }
 }

@@ -18,7 +18,7 @@ use crate::replica_set::{
         peer::Cargo,
         types::{LogId, Member, Types, Vote},
     },
-    timing::{HEARTBEAT, Timing},
+    timing::{HEARTBEAT, Timing, tick},
 };
 
 /// Resolution of the election timer.
@@ -68,7 +68,7 @@ impl Consensus {
 
     pub(super) async fn send_heartbeats(self) {
         loop {
-            sleep(HEARTBEAT).await;
+            tick().await;
             let leads = self.raft.metrics().borrow_watched().state == ServerState::Leader;
             if !self.is_running() || leads && self.raft.trigger().heartbeat().await.is_err() {
                 return;
@@ -84,7 +84,13 @@ impl Consensus {
         let (mut since, mut wait, mut lost_terms) = (self.started, timing.jitter() + jitter(), 0);
         let (mut term, mut heard_at) = (self.term(), None);
         while self.is_running() {
-            sleep(POLL).await;
+            let is_calm =
+                self.raft.is_leader() || self.since_leader().is_some_and(|silence| silence < 2 * HEARTBEAT);
+            if is_calm {
+                tick().await
+            } else {
+                sleep(POLL).await
+            }
             let (state, current_term) = {
                 let metrics = self.raft.metrics();
                 let now = metrics.borrow_watched();
