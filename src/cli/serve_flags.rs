@@ -46,6 +46,14 @@ pub(super) enum FsyncFlag {
     Never,
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum WriteLevelFlag {
+    /// A write that asks for ONE is acknowledged when the primary has it; a failover can lose the last second of them.
+    One,
+    /// Every write is acknowledged when a majority has it.
+    Quorum,
+}
+
 #[derive(Clone, Copy, Debug, ValueEnum)]
 pub(super) enum CompressFlag {
     /// Zstandard, fast.
@@ -181,6 +189,10 @@ struct PeerFlags {
     /// At least twice the round trip between them, and three times a sync of their disks [default: 1500ms]
     #[arg(long, value_name = "SPAN", value_parser = parse_election_timeout)]
     election_timeout: Option<Duration>,
+    /// Lowest consistency level that a write to a replica set may ask for; use the same on all nodes [default: quorum]
+    #[arg(long, value_enum, value_name = "LEVEL", ignore_case = true)]
+    min_write_level: Option<WriteLevelFlag>,
+
     /// Answer Redis Cluster clients even while there is a single replica set. Use it to switch clients to that mode
     /// before another set joins
     #[arg(long)]
@@ -287,6 +299,8 @@ pub(super) struct LimitFlags {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct MoreSettings {
     pub timing: Timing,
+    /// `--min-write-level one`.
+    pub allows_one: bool,
     pub sentinel_port: Option<u16>,
     pub checkpoint_interval: Option<Duration>,
     pub idle_timeout: Duration,
@@ -304,6 +318,7 @@ impl ServeFlags {
         let scope = self.limits.eviction.map(|policy| policy.scope).unwrap_or_default();
         MoreSettings {
             timing,
+            allows_one: self.peers.min_write_level == Some(WriteLevelFlag::One),
             sentinel_port: self.peers.sentinel_port,
             checkpoint_interval,
             idle_timeout,

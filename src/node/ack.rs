@@ -3,6 +3,8 @@
 //! An operation that takes or returns an [`AckBarrier`] is complete when the call returns, but its reply must not be sent before
 //! the barrier is reached. For pipelined requests a protocol combines the barriers and waits once, so that they share a sync.
 
+use std::pin::pin;
+
 use emberkeep_storage::{AckBarrier, MaySync};
 
 use super::{
@@ -17,6 +19,27 @@ impl Node {
     /// `OutcomeUnknown`: the log has stopped. None of the replies may be sent.
     pub async fn wait_for(&self, barrier: AckBarrier) -> Result<()> {
         self.engine.wait_for(barrier).await.map_err(Error::from_commit)
+    }
+
+    /// As [`Node::wait_for`] on the primary of a replica set, but its own disk is enough while the quorum is not far behind.
+    pub(crate) async fn wait_for_own_disk(&self, barrier: AckBarrier) -> Result<()> {
+        let (mut stored, mut committed) = (self.replication.tenure().stored(), pin!(self.wait_for(barrier)));
+        loop {
+            let last = *stored.borrow_and_update();
+            // Checked second: a later tenure may have stored frames behind a lost one.
+            if self.is_reached(barrier) {
+                return committed.await;
+            }
+            if last >= barrier.last_on_disk() {
+                return Ok(());
+            }
+            self.engine.propose_ahead(last).map_err(Error::from_commit)?;
+            tokio::select! {
+            biased;
+            done = &mut committed => return done,
+            _ = stored.changed() => {}
+            }
+        }
     }
 
     /// Whether [`Node::wait_for`] would return at once, with an error or without.

@@ -2,7 +2,7 @@
 //!
 //! | reply of a member of a replica set | what it waits for |
 //! |---|---|
-//! | a write that changed data | nothing more: the engine has already waited for a quorum of disks |
+//! | a write that changed data | nothing more: the engine has already waited for a quorum of disks, or at `ONE` perhaps for its own |
 //! | a write that changed nothing: an absent key, a failed condition | the same as a read at `QUORUM`: it reveals the state |
 //! | a read at `ONE` | nothing |
 //! | a read at `QUORUM` | a quorum confirms that this member is still the primary |

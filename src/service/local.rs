@@ -11,7 +11,11 @@ use std::{
 use tokio::time::timeout;
 
 pub(crate) use super::consistency::Effect;
-use super::{Service, call::Context, consistency::ConsistencyBarrier};
+use super::{
+    Service,
+    call::{Consistency, Context},
+    consistency::ConsistencyBarrier,
+};
 use crate::node::{
     AckBarrier,
     error::{Code, Error, Result},
@@ -30,6 +34,11 @@ pub(crate) struct Pending<T> {
 }
 
 impl Service {
+    /// Whether a single write of this request is acknowledged when the primary alone has it.
+    pub(crate) fn needs_no_quorum(&self, cx: Context) -> bool {
+        cx.consistency == Some(Consistency::One) && self.node.replication().allows_one()
+    }
+
     /// Runs `work`, and returns its reply when the writes that it depends on are durable, and its consistency level is reached.
     /// `work` is pinned by the caller, so that this future does not hold a second copy of it.
     ///
@@ -55,8 +64,12 @@ impl Service {
                     .unwrap_or_else(|_| Poll::Ready(Err(panicked(cx))))
             });
             let pending = pending.await?;
-            if let Some(barrier) = pending.barrier {
-                GroupCommit::wait_on_this_thread(node, barrier).await?;
+            match pending.barrier {
+                Some(barrier) if pending.effect == Effect::Wrote && self.needs_no_quorum(cx) => {
+                    Box::pin(node.wait_for_own_disk(barrier)).await?
+                }
+                Some(barrier) => GroupCommit::wait_on_this_thread(node, barrier).await?,
+                None => {}
             }
             Ok(pending)
         });

@@ -130,7 +130,11 @@ async fn here(
 fn put_acks(app: &App, cx: Context, response: &mut Response) {
     if cx.kind.changes_state() && cx.consistency.is_some() && response.status().is_success() {
         let (most, of) = app.node.replication().acks();
-        let reached = if cx.consistency == Some(Consistency::All) { of } else { most };
+        let reached = match cx.consistency {
+            Some(Consistency::All) => of,
+            _ if app.service.needs_no_quorum(cx) && response.extensions().get::<Written>().is_some() => 1,
+            _ => most,
+        };
         response.headers_mut().insert(
             headers::ACKS,
             HeaderValue::try_from(format!("{reached}/{of}")).expect("digits are a valid header"),

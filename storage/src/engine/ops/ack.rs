@@ -75,6 +75,11 @@ impl AckBarrier {
         self.has_read
     }
 
+    /// The last frame that the disk must have.
+    pub fn last_on_disk(self) -> Lsn {
+        self.disk
+    }
+
     /// Whether another data set serves the key of one of the answers.
     pub fn is_elsewhere(self) -> bool {
         self.disk == Lsn::ELSEWHERE
