@@ -1,4 +1,4 @@
-//! The contract of every [`Vfs`], checked on the real disk and the simulated one.
+//! The contract of every [`Vfs`], checked on the real disk, the simulated one, and in memory.
 //!
 //! Not here: what survives a power cut, which only the simulated disk can show (`sim::tests`).
 
@@ -63,6 +63,13 @@ macro_rules! rules {
             fn $rule() {
                 let dir = tempfile::TempDir::new().unwrap();
                 super::$rule(&super::Fixture { vfs: &super::OsVfs, root: dir.path().to_owned() });
+            })*
+        }
+        mod memory {
+            $(#[test]
+            fn $rule() {
+                let root = super::PathBuf::from("./data");
+                super::$rule(&super::Fixture { vfs: &crate::vfs::memory::MemoryVfs::new(&root), root });
             })*
         }
         mod simulated_disk {

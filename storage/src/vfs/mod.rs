@@ -1,6 +1,6 @@
 //! The interface to the disk: every byte that this crate reads or writes goes through [`Vfs`].
 //!
-//! [`os::OsVfs`] is the real file system and the only code that calls it. `sim::SimDisk`
+//! [`os::OsVfs`] is the real file system and the only code that calls it; [`memory::MemoryVfs`] needs none. `sim::SimDisk`
 //! records what was done and can build every image that a disk may legally hold after a crash.
 //!
 //! What an implementation promises: bytes are durable after [`File::sync_data`], a name in a
@@ -9,6 +9,7 @@
 
 #[cfg(test)]
 mod contract;
+pub mod memory;
 pub mod os;
 
 use std::{
