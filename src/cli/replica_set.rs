@@ -1,9 +1,13 @@
 //! At its start, a node of a replica set finds the other nodes and joins them.
 
-use std::{collections::BTreeMap, io, path::Path, sync::Arc};
+use std::{collections::BTreeMap, io, path::Path, sync::Arc, time::Duration};
 
 use emberkeep_client::PeerKey;
-use emberkeep_storage::{Components, Fsync, holds_data, ledger::Ledger, vfs::Vfs};
+use emberkeep_storage::{
+    Components, Fsync, holds_data,
+    ledger::Ledger,
+    vfs::{Vfs, memory::MemoryVfs},
+};
 use futures_util::future::join_all;
 use tokio::time::timeout;
 
@@ -21,10 +25,14 @@ use crate::{
         bootstrap::{ANSWER_DEADLINE, Hello, form},
         driver::{Driver, Options, Start},
         members::Members,
+        rejoin::memory_only_id,
     },
     replication::{follower::Limits, link, peer::Peer},
     tool,
 };
+
+/// A founder without a disk that dies at once never returns, so the others wait for it only this long.
+const FOUNDER_MAX: Duration = Duration::from_secs(30);
 
 /// Finds out which replica set this node belongs to. If the set is not formed yet, waits for all members. `None`: the
 /// node belongs to no set.
@@ -39,7 +47,11 @@ pub(super) fn take_seat(
     loading: &http::Loading,
 ) -> Result<Option<(Opening, Start)>> {
     let greeting = &loading.greeting;
-    let (vfs, data_dir, peers) = (&*components.vfs, &settings.engine.data_dir, &settings.peers);
+    let (data_dir, peers) = (&settings.engine.data_dir, &settings.peers);
+    // Without a disk every start is that of a new node.
+    let is_memory_only = settings.engine.fsync == Fsync::Off && !peers.members.is_empty();
+    let memory = MemoryVfs::new(data_dir);
+    let vfs: &dyn Vfs = if is_memory_only { &memory } else { &*components.vfs };
     let decision = Decision::load(vfs, data_dir)?;
     if decision.membership.is_none() && Ledger::exists(vfs, data_dir).map_err(Error::from_engine)? {
         let what = "this directory belongs to a member of a replica set, but its file ROLE is missing: restore the \
@@ -62,7 +74,11 @@ pub(super) fn take_seat(
                     format!("cannot create the data directory dir={}: {e}", data_dir.display()),
                 )
             })?;
-            let membership = Membership { id: random_id(components), ..Membership::default() };
+            let id = random_id(components);
+            let membership = Membership {
+                id: if is_memory_only { memory_only_id(id) } else { id },
+                ..Membership::default()
+            };
             // Saved before the other nodes learn the id, so that the node keeps it after a crash.
             Decision { membership: Some(membership.clone()), ..decision.clone() }.save(vfs, data_dir)?;
             membership
@@ -73,7 +89,7 @@ pub(super) fn take_seat(
         }
         Some(membership) => membership,
     };
-    if settings.engine.fsync != Fsync::Always {
+    if settings.engine.fsync != Fsync::Always && !is_memory_only {
         let what = "this directory belongs to a member of a replica set, which acknowledges writes when they are on \
                     disk: leave out --fsync";
         return Err(Error::invalid(what));
@@ -125,7 +141,12 @@ pub(super) fn take_seat(
             let mut others: Vec<_> = members.iter().filter(|(id, _)| **id != hello.id).collect();
             others.sort_by_key(|(id, _)| *id != founder);
             let others: Vec<_> = others.iter().filter_map(|(_, member)| member.http.parse().ok()).collect();
-            let status = runtime.block_on(link::first_contact(&others, key, waiting))?;
+            let within = if is_memory_only { FOUNDER_MAX } else { Duration::MAX };
+            let lost =
+                |_| Error::new(Code::Io, "no member of the replica set has its data: start this node again");
+            let status = runtime
+                .block_on(async { timeout(within, link::first_contact(&others, key, waiting)).await })
+                .map_err(lost)??;
             Some(status.data_set().map_err(Error::invalid)?)
         }
     };

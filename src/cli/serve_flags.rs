@@ -112,7 +112,8 @@ pub(super) struct ServeFlags {
     /// When a write is acknowledged [default: always]
     #[arg(long, value_enum, ignore_case = true)]
     fsync: Option<FsyncFlag>,
-    /// Keep no log and no snapshots: all data is lost when the process ends. /save still writes to --data-dir
+    /// Keep no log and no snapshots: all data is lost when the process ends, or with --peers when most nodes do. /save still
+    /// writes to --data-dir
     #[arg(long, conflicts_with_all = ["fsync", "fsync_interval", "segment_size", "checkpoint_size", "checkpoint_interval", "max_replay", "checkpoint_rate", "scrub_rate"])]
     memory_only: bool,
     /// Time between syncs with --fsync interval, such as 100ms; a bare number is seconds [default: 100ms]
@@ -163,7 +164,7 @@ struct PeerFlags {
     replica_of: Option<Address>,
     /// Addresses of the other nodes of a replica set of three or more, separated by commas. The nodes elect a
     /// primary. A write is acknowledged when a majority has it on disk. Any node accepts any request
-    #[arg(long, value_name = "URL", value_delimiter = ',', conflicts_with_all = ["memory_only", "replica_of"])]
+    #[arg(long, value_name = "URL", value_delimiter = ',', conflicts_with = "replica_of")]
     peers: Vec<ListedPeer>,
     /// Address of any node of the cluster that this replica set joins, such as http://localhost:8080. The keys are
     /// then spread over all sets of the cluster. Without --peers this node is a set of its own, and its keys have no

@@ -274,7 +274,7 @@ impl ServerSettings {
         if members.len() == 1 {
             return Err(Error::invalid(TWO_ARE_NO_SET));
         }
-        if !members.is_empty() && self.engine.fsync != Fsync::Always {
+        if !members.is_empty() && !matches!(self.engine.fsync, Fsync::Always | Fsync::Off) {
             return Err(Error::invalid("a replica set needs --fsync always, the default: leave out --fsync"));
         }
         let is_name = |name: &str| {

@@ -25,6 +25,7 @@ pub mod group_commit;
 mod health;
 mod last_backup;
 pub mod live;
+mod memory_only;
 pub(crate) mod messages;
 mod policy;
 pub mod replication;
@@ -88,6 +89,8 @@ const INLINE_MAX: usize = 64 << 10;
 /// The engine, with the state that all protocols share.
 pub struct Node {
     engine: Engine,
+    /// Those of the engine, except for a member without a disk.
+    settings: Settings,
     pub(crate) exports: Arc<Exports>,
     clock: Arc<dyn Clock>,
     started: Duration,
@@ -175,6 +178,12 @@ impl Node {
         progress: &dyn Fn(Progress),
     ) -> Result<Node> {
         let exports = Arc::new(Exports::new(components.vfs.clone(), settings.data_dir.clone()));
+        let given =
+            (settings.fsync == Fsync::Off && matches!(opening, Opening::Member(_))).then(|| settings.clone());
+        let (settings, components) = match given {
+            Some(_) => memory_only::engine_parts(settings, components),
+            None => (settings, components),
+        };
         let (clock, vfs) = (components.clock.clone(), components.vfs.clone());
         let started = clock.monotonic();
         let set_settings = set_settings::SetSettings::new(&settings, scope);
@@ -194,6 +203,7 @@ impl Node {
         let (snapshots, export_turn, closing, replication, names, promotion, deciding, access) =
             Default::default();
         let node = Node {
+            settings: given.unwrap_or_else(|| engine.settings().clone()),
             engine,
             exports,
             clock,
@@ -266,7 +276,7 @@ impl Node {
 
     /// The settings at the start.
     pub fn settings(&self) -> &Settings {
-        self.engine.settings()
+        &self.settings
     }
 
     /// The eviction policy in force.
@@ -375,9 +385,12 @@ impl Node {
     /// `SnapshotRunning`; `StorageFull`, `Io`, `CorruptRecord` (read-back failed): the snapshot is discarded, and the old one
     /// and the log stay. `WalWriteFailed`, `ShuttingDown`.
     pub fn snapshot(&self) -> impl Future<Output = Result<CheckpointReport>> + use<> {
-        let (engine, asked) = (self.engine.clone(), self.snapshots.clone());
+        let (engine, asked, has_disk) = (self.engine.clone(), self.snapshots.clone(), !self.is_memory_only());
         run_blocking(move || {
             let _asked = asked;
+            if !has_disk {
+                return Err(Error::invalid("this engine keeps nothing on a disk, so there are no snapshots"));
+            }
             engine.checkpoint().map_err(|e| match e.kind() {
                 ErrorKind::Busy => Error::new(Code::SnapshotRunning, e.to_string()),
                 _ => Error::from_engine(e),

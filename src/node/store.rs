@@ -110,7 +110,8 @@ impl Node {
     /// `InvalidKey`, `KeyTooLarge`, `ValueTooLarge`, `InvalidArgument`.
     pub fn check(&self, put: &Put<'_>) -> Result<()> {
         page::check_media_type(put.content_type)?;
-        self.engine.check_write(put.key, &put.write()).map_err(Error::from_engine)
+        let write = Write { level: self.engine_level(put.level)?, ..put.write() };
+        self.engine.check_write(put.key, &write).map_err(Error::from_engine)
     }
 
     /// Stores a value, also in place of a collection. On return it is appended and applied; the reply must wait for
@@ -124,18 +125,18 @@ impl Node {
         if page::is_page(&put.value) {
             Box::pin(self.refuse_written_back(put.key)).await?;
         }
-        let moment = self.engine.moment();
+        let (moment, level) = (self.engine.moment(), self.engine_level(put.level)?);
         let expiry = expiry::resolved(put.expiry, moment.now())?;
         let bytes = put.key.len() + put.value.len();
         // Rare waits are boxed here and below: a future of more than 1 KiB needs an allocation that is not cached.
         let prepared = if put.value.len() <= INLINE_MAX {
-            self.engine.prepare(put.key, &put.write()).map_err(Error::from_engine)?
+            self.engine.prepare(put.key, &Write { level, ..put.write() }).map_err(Error::from_engine)?
         } else {
             Box::pin(self.prepare_large(put)).await?
         };
         let (outcome, seq, barrier) = self
             .submit(bytes, || {
-                self.engine.put_prepared(&prepared, for_engine(expiry, moment), put.condition, put.level)
+                self.engine.put_prepared(&prepared, for_engine(expiry, moment), put.condition, level)
             })
             .await?;
         let created = match outcome {
@@ -183,8 +184,9 @@ impl Node {
         condition: Condition<'_>,
         level: Option<Level>,
     ) -> Result<Option<Written>> {
+        let of_engine = self.engine_level(level)?;
         let (outcome, seq, barrier) =
-            self.submit(key.len(), || self.engine.delete(key, condition, level)).await?;
+            self.submit(key.len(), || self.engine.delete(key, condition, of_engine)).await?;
         if outcome == DeleteOutcome::Deleted {
             let (level, barrier) = self.acknowledged_at(level, barrier).await?;
             return Ok(Some(Written { created: false, seq, level, deadline: None, barrier }));

@@ -40,7 +40,12 @@ pub fn block(
         let primary = upstream.primary;
         line(&mut out, "role", &format!("replica of {primary}: serves reads, and forwards writes to it"));
     }
-    line(&mut out, "durability", &durability(settings));
+    let durability = match node.is_memory_only() && node.is_member() {
+        true => "none: a write is acknowledged when a majority has it in memory; nothing is kept on the disk"
+            .to_owned(),
+        false => durability(settings),
+    };
+    line(&mut out, "durability", &durability);
     line(&mut out, "memory", &memory(settings, memory::origin(memory_percent, allowed)));
     line(&mut out, "eviction", node.policy().name());
     line(&mut out, "compression", &compression(settings));

@@ -21,6 +21,7 @@ use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 
+use super::rejoin::is_memory_only;
 use crate::{
     node::{
         Greeting,
@@ -39,6 +40,8 @@ pub(crate) const ANSWER_DEADLINE: Duration = Duration::from_secs(3);
 const AGAIN: Duration = Duration::from_millis(200);
 /// With two members, neither could continue without the other.
 pub(super) const SIZE_MIN: usize = 3;
+
+const MIXED: &str = "either all nodes of a replica set have --memory-only, or none";
 
 /// What a node reports about itself to nodes that form a set with it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -61,8 +64,16 @@ pub struct Hello {
 }
 
 impl Hello {
-    /// Why this node and the one at this address cannot be in the same set, if their limits differ.
+    /// Whether the set lists this node. An earlier release may list one without a disk, which must not count for its quorum.
+    fn belongs_to(&self, set: &Formed) -> bool {
+        set.members.contains_key(&self.id) && is_memory_only(self.id) == is_memory_only(set.founder)
+    }
+
+    /// Why this node and the one at this address cannot be in the same set.
     pub(super) fn refusal(&self, other: &Hello, address: &Address) -> Option<String> {
+        if is_memory_only(self.id) != is_memory_only(other.id) {
+            return Some(format!("{MIXED}, there={address}"));
+        }
         let difference = self.limits.mismatch(other.limits)?;
         Some(format!("all nodes of a replica set need the same limits: {difference}, there={address}"))
     }
@@ -106,7 +117,7 @@ pub async fn form(
         // A set that adds this node asks for its hello first. It may be a set that is not listed in `peers`.
         for caller in greeting.asked_by() {
             let set = ask(&caller).await.ok().and_then(|hello| hello.set);
-            if let Some(set) = set.filter(|set| set.members.contains_key(&own.id)) {
+            if let Some(set) = set.filter(|set| own.belongs_to(set)) {
                 return Ok(set);
             }
         }
@@ -131,10 +142,17 @@ fn judge(own: &Hello, answers: &[(Address, Result<Hello, String>)]) -> Result<Re
         .map(|(address, hello)| (hello.id, (address, hello)))
         .collect();
     let sets = || others.values().filter_map(|(address, hello)| Some((address, hello.set.as_ref()?)));
-    let knows_this_node = |(_, set): &(_, &Formed)| set.members.contains_key(&own.id);
+    let knows_this_node = |(_, set): &(_, &Formed)| own.belongs_to(set);
     if let Some((address, set)) = sets().find(knows_this_node).or_else(|| sets().next()) {
-        return Ok(match set.members.contains_key(&own.id) {
+        return Ok(match own.belongs_to(set) {
             true => Ok(set.clone()),
+            false if is_memory_only(own.id) != is_memory_only(set.founder) => {
+                Err(format!("{MIXED}, there={address}"))
+            }
+            false if is_memory_only(own.id) => Err(format!(
+                "{address} is in a replica set that does not know this node: its primary adds a restarted node in seconds, and \
+                 another one with `cluster add`; if most nodes have restarted, restart the rest too, and the set begins empty"
+            )),
             false => Err(format!(
                 "{address} is in a replica set that does not know this node, so it waits to \
                  replace a dead one; to add it at once, run: cluster add URL-OF-THIS-NODE"

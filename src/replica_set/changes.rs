@@ -124,7 +124,8 @@ impl Answers {
         }
         let flags = Limits { max_memory: self.node.flags().max_bytes, ..Limits::of(self.node.settings()) };
         let in_force = Limits { max_memory: self.node.stats().max_bytes, ..flags };
-        let refusal = |limits| Hello { limits, ..Hello::default() }.refusal(&hello, &address);
+        let refusal =
+            |limits| Hello { id: self.consensus.id(), limits, ..Hello::default() }.refusal(&hello, &address);
         if let Some(differs) = refusal(flags).and(refusal(in_force)).filter(|_| !is_known) {
             return Err(Error::invalid(differs));
         }

@@ -28,7 +28,7 @@ use super::{
     proposer::Proposer,
     publish::{self, Publisher},
     raft::{Consensus, Group},
-    settings,
+    rejoin, settings,
     state_machine::EngineData,
     timing::Timing,
     upgrade,
@@ -161,6 +161,7 @@ impl Driver {
         runtime.spawn(addresses::search(answers.clone(), peers));
         runtime.spawn(addresses::adopt(answers.clone()));
         runtime.spawn(settings::keep(answers.clone()));
+        runtime.spawn(rejoin::replace_restarted(answers.clone()));
         runtime.spawn(upgrade::follow(answers.clone()));
         runtime.spawn(share_hits(answers.clone(), node.clone()));
         let conductor = runtime.spawn(elections::follow(answers.clone()));

@@ -17,7 +17,8 @@
 //! | `addresses`, `settings` | adopt new addresses and settings |
 //! | `upgrade` | raises the format version when all members can read it |
 //! | `recover` | lets one node continue alone, when most members are lost for good |
-//! | `proposer` | the group that the engine of the primary waits for |
+//! | `rejoin` | takes a restarted node back into a set without disks |
+//! | `proposer` | the groups that the engine of the primary waits for |
 //! | `handlers`, `changes` | answer requests of other members, and commands of operators |
 //! | `state_machine` | the engine as the state machine of Raft |
 //! | `raft`, `timing` | consensus, by openraft, and its timeouts |
@@ -43,6 +44,7 @@ mod proposer;
 mod publish;
 mod raft;
 pub mod recover;
+pub(crate) mod rejoin;
 mod report;
 mod settings;
 mod standing;

@@ -1,0 +1,75 @@
+//! Takes a restarted node back into a replica set without disks.
+//!
+//! It has forgotten its votes and its data, so it has a new id, and waits. The primary finds it at the address of a member, and
+//! replaces that member with it. That needs a quorum, so empty nodes cannot outvote one with data.
+
+use std::{sync::Arc, time::Duration};
+
+use emberkeep_client::Address;
+use tokio::time::{sleep, timeout};
+
+use super::{
+    bootstrap::{ANSWER_DEADLINE, Hello},
+    handlers::Answers,
+};
+
+const LOOK_EVERY: Duration = Duration::from_millis(250);
+/// These bits of an id have the value [`MARK`] if its node has no disk. So the membership itself says what kind of set it is.
+/// The id of a directory is odd.
+const MASK: u64 = 0xffff_0000_0000_0001;
+const MARK: u64 = 0xffff_0000_0000_0000;
+
+/// The id of a node without a disk.
+pub(crate) fn memory_only_id(random: u64) -> u64 {
+    random & !MASK | MARK
+}
+
+pub(super) fn is_memory_only(id: u64) -> bool {
+    id & MASK == MARK
+}
+
+/// On the primary: replaces members whose process has restarted.
+pub(super) async fn replace_restarted(answers: Arc<Answers>) {
+    let mut told = String::new();
+    while is_memory_only(answers.consensus.id()) {
+        sleep(LOOK_EVERY).await;
+        for (id, member) in answers.consensus.others() {
+            let is_lost = answers.data.leads().is_some() && answers.links.reports.error(id).is_some();
+            let Some(address) = answers.links.address(id, &member).parse().ok().filter(|_| is_lost) else {
+                continue;
+            };
+            let is_successor = |hello: &Hello| {
+                hello.id != id && (hello.set.is_none() || answers.consensus.members().contains_key(&hello.id))
+            };
+            let Some(new) = ask(&answers, &address).await.filter(is_successor) else { continue };
+            tokio::select! {
+            added = answers.add_node(address.clone(), None) => match added {
+            Ok(()) => tracing::info!("{} has restarted, and is a member again", member.name),
+            Err(error) if error.detail() != told => {
+            error.detail().clone_into(&mut told);
+            tracing::warn!("{} has restarted, and is no member yet: {told}", member.name);
+            }
+            Err(_) => {}
+            },
+            () = until_gone(&answers, &address, new.id) => {}
+            }
+        }
+    }
+}
+
+async fn ask(answers: &Answers, address: &Address) -> Option<Hello> {
+    timeout(ANSWER_DEADLINE, answers.links.network.hello(address, &answers.node.names().http, true))
+        .await
+        .ok()?
+        .ok()
+}
+
+/// Waits until this node no longer answers at its address. It would never catch up.
+async fn until_gone(answers: &Answers, address: &Address, id: u64) {
+    loop {
+        sleep(4 * LOOK_EVERY).await;
+        if ask(answers, address).await.is_none_or(|hello| hello.id != id) {
+            return;
+        }
+    }
+}
