@@ -32,6 +32,9 @@ const PREPARE_EVERY: Duration = Duration::from_millis(20);
 const PREPARE_AGAIN: Duration = Duration::from_millis(50);
 /// Pause between two checks whether a snapshot is due. Writes may wait for it when space is short.
 const CHECKPOINT_EVERY: Duration = Duration::from_millis(100);
+/// In `interval` mode about this many bytes are synced early: writes wait for the rest when a segment is full.
+const SYNC_BYTES: u64 = 2 << 20;
+const SYNC_PAUSE_MIN: Duration = Duration::from_millis(10);
 /// Longest pause between two checks whether a file is due for a scrub. The engine's clock also advances while the
 /// machine is suspended.
 const SCRUB_EVERY: Duration = Duration::from_secs(1);
@@ -117,12 +120,18 @@ fn expire(core: &Core, stopping: &Stopping) {
 }
 
 fn sync(core: &Core, stopping: &Stopping) {
-    // A changed interval takes effect at once, even while this thread sleeps.
-    let pause = || {
+    let (mut sooner, mut synced_at) = (Duration::MAX, core.timeline.monotonic());
+    loop {
+        // A changed interval takes effect at once, even while this thread sleeps.
         let interval = core.wal.fsync_interval();
-        stopping.sleep_while(interval, || core.wal.fsync_interval() == interval)
-    };
-    while pause() {
+        if !stopping.sleep_while(interval.min(sooner), || core.wal.fsync_interval() == interval) {
+            return;
+        }
+        let (bytes, now) = (core.wal.unsynced_bytes(), core.timeline.monotonic());
+        let took = now.saturating_sub(std::mem::replace(&mut synced_at, now));
+        // When that many bytes are written again, at this rate.
+        let due = Duration::try_from_secs_f64(took.as_secs_f64() * SYNC_BYTES as f64 / bytes as f64);
+        sooner = due.unwrap_or(Duration::MAX).max(SYNC_PAUSE_MIN);
         if core.wal.sync_step().is_err() {
             return;
         }
