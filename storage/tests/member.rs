@@ -288,3 +288,32 @@ fn what_was_acknowledged_is_on_every_member_whoever_leads_and_whatever_fails() {
         }
     }
 }
+
+#[test]
+fn groups_that_are_proposed_ahead_are_written_or_lost_in_order() {
+    let mut set = Set::new(2, 6);
+    set.elect(0);
+    let engine = set.members[0].engine.clone();
+    let proposed = || set.majority.lock().unwrap().groups.len();
+    let (mut stored, before) = (engine.stats().appended, proposed());
+    set.majority.lock().unwrap().next = vec![Fate::Lost, Fate::AgreedSilently, Fate::Agreed];
+    let [first, second, third] = ["a", "b", "c"].map(|key| {
+        let put = engine.put(key, Write::new(b"1")).unwrap();
+        let count = proposed();
+        engine.propose_ahead(Lsn(stored.0 - 1)).unwrap();
+        assert_eq!(proposed(), count, "the last group is not stored yet");
+        engine.propose_ahead(std::mem::replace(&mut stored, put.lsn())).unwrap();
+        put
+    });
+    assert_eq!(proposed(), before + 2);
+    assert!(engine.stats().durable < first.lsn(), "nothing was written meanwhile");
+    first.wait().unwrap();
+    for lost in [third, second] {
+        assert_eq!(lost.wait().unwrap_err().kind(), ErrorKind::Unconfirmed);
+    }
+
+    set.elect(1);
+    set.catch_up(0);
+    assert_eq!(["a", "b", "c"].map(|key| values(&engine).contains_key(key)), [true, true, false]);
+    assert_eq!(values(&engine), values(&set.members[1].engine));
+}

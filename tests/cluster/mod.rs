@@ -7,9 +7,11 @@
 
 mod addresses;
 mod copies;
+mod failover;
 mod format;
 mod lease;
 mod messages;
+mod modes;
 mod nemesis;
 mod network;
 mod scripts;

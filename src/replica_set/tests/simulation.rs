@@ -18,6 +18,7 @@
 mod availability;
 mod clients;
 mod member;
+mod memory_only;
 mod network;
 
 use std::{
@@ -82,7 +83,7 @@ struct Set {
 
 /// Runs one set under the faults of this seed. Returns the number of operations.
 fn run(seed: u64, bug: Option<Bug>) -> Result<usize, String> {
-    run_with(seed, bug, |set| {
+    run_with(seed, bug, id, |set| {
         let end = SystemClock.monotonic() + LOAD;
         while SystemClock.monotonic() < end {
             set.fault()?;
@@ -92,17 +93,18 @@ fn run(seed: u64, bug: Option<Bug>) -> Result<usize, String> {
     })
 }
 
-/// The same with other faults.
+/// The same with other faults, and the ids of the members by their numbers.
 fn run_with(
     seed: u64,
     bug: Option<Bug>,
+    id: fn(usize) -> u64,
     disturb: impl FnOnce(&mut Set) -> Result<(), String>,
 ) -> Result<usize, String> {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
     let mut random = Random::from_seed(std::array::from_fn(|at| (seed >> (at % 8 * 8)) as u8));
     let network = Arc::new(Network::new(fork(&mut random), runtime.handle().clone(), bug));
     let clients = Arc::new(Clients::new(network.clone()));
-    let mut set = Set::found(random, network);
+    let mut set = Set::found(random, network, id);
     let outcome = set.test(&clients, disturb);
     clients.are_done.store(true, Ordering::Relaxed);
     let ended = set.end();
@@ -118,14 +120,14 @@ fn fork(random: &mut Random) -> Random {
 
 impl Set {
     /// Three to five members, which form a set.
-    fn found(mut random: Random, network: Arc<Network>) -> Set {
+    fn found(mut random: Random, network: Arc<Network>, id: fn(usize) -> u64) -> Set {
         let member = |at: usize| role::Member {
             name: at.to_string(),
             http: format!("http://localhost:{}", 8000 + at),
             ..role::Member::default()
         };
         let size = 3 + random.below(3) as usize;
-        let all: BTreeMap<u64, role::Member> = (0..size).map(|at| (1 + at as u64, member(at))).collect();
+        let all: BTreeMap<u64, role::Member> = (0..size).map(|at| (id(at), member(at))).collect();
         let start = |at: usize| {
             let hello = Hello { id: id(at), name: at.to_string(), ..Hello::default() };
             Start { hello, me: member(at), founds: (at == 0).then(|| all.clone()) }
@@ -452,7 +454,7 @@ fn a_follower_that_runs_ahead_returns_to_the_time_of_its_primary() {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let mut random = Random::from_seed([1; 32]);
     let network = Arc::new(Network::new(fork(&mut random), runtime.handle().clone(), None));
-    let mut set = Set::found(random, network);
+    let mut set = Set::found(random, network, id);
     set.heal().and_then(|()| set.settle()).unwrap();
     let running = set.network.wires().running.clone();
     let spread_ms = || {

@@ -48,6 +48,19 @@ impl Counter {
         (0..2 * self.nodes.lock().unwrap().len()).map(client).collect()
     }
 
+    /// Starts a client that writes another key at the level ONE, so that the increments share their log with such writes.
+    pub fn disturb(self: &Arc<Self>, http: SocketAddr) -> JoinHandle<()> {
+        let (counter, headers) =
+            (self.clone(), [("x-consistency-level", "ONE"), ("emberkeep-no-forward", "1")]);
+        thread::spawn(move || {
+            while !counter.is_over.load(SeqCst) {
+                let put = |mut node: Connection| node.request("PUT", "/v1/keys/probe", &headers, b"");
+                Connection::open(http, WRITER_PATIENCE).and_then(put).ok();
+                thread::sleep(PAUSE);
+            }
+        })
+    }
+
     /// Works with a node as long as it answers as the primary.
     fn work(&self, node: usize, writes: bool) -> Option<()> {
         let address = self.nodes.lock().unwrap()[node];

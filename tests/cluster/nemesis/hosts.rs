@@ -31,13 +31,15 @@ pub struct Hosts {
     pub megabytes: u64,
     /// The memory limit of the flags.
     pub limit: u64,
+    mode: &'static [&'static str],
     key_file: NamedTempFile,
     counter: Arc<Counter>,
     clients: Vec<JoinHandle<()>>,
 }
 
 impl Hosts {
-    pub fn start() -> Hosts {
+    /// `mode`: further flags of every node.
+    pub fn start(mode: &'static [&'static str]) -> Hosts {
         let (mut lan, megabytes) = (Lan::new(), number("EMBERKEEP_NEMESIS_MEGABYTES").unwrap_or(0));
         let hosts: Vec<_> = (0..3).map(|_| lan.host()).collect();
         let disks = hosts.iter().map(|host| Disk::mount(host, 400 + 6 * megabytes)).collect();
@@ -45,25 +47,34 @@ impl Hosts {
         std::fs::write(key_file.path(), "0123456789abcdef").unwrap();
         let (nodes, counter, clients) = Default::default();
         let limit = (128 + megabytes * 5 / 4) << 20;
-        let mut set = Hosts { nodes, disks, hosts, megabytes, limit, key_file, counter, clients };
+        let mut set = Hosts { nodes, disks, hosts, megabytes, limit, mode, key_file, counter, clients };
         set.start_all();
         set.fill();
         set.clients = set.counter.start();
+        if mode.contains(&"--min-write-level") {
+            set.clients.extend(set.hosts.iter().map(|host| set.counter.disturb(host.address())));
+        }
         set
     }
 
     pub fn start_all(&mut self) {
+        self.nodes = (0..3).map(|node| self.serve(node)).collect();
+        *self.counter.nodes.lock().unwrap() = (0..3).map(|node| self.redis(node)).collect();
+    }
+
+    pub fn start_again(&mut self, node: usize) {
+        self.nodes[node] = self.serve(node);
+    }
+
+    fn serve(&self, node: usize) -> Process {
         let peers: Vec<_> = self.hosts.iter().map(|host| host.address().to_string()).collect();
         let (peers, limit) = (peers.join(","), self.limit.to_string());
         // With long segments a full disk would show only after much more data.
         let segment = if self.megabytes == 0 { "1MiB" } else { "64MiB" };
         let flags = ["--peers", &peers, "--peer-key-file", self.key_file.path().to_str().unwrap()];
-        let limits = ["--max-memory", &limit, "--segment-size", segment];
-        let start = |(node, host): (usize, &Host)| {
-            host.serve(&[&flags[..], &limits, &["--node-id", &format!("node{node}")]].concat())
-        };
-        self.nodes = self.hosts.iter().enumerate().map(start).collect();
-        *self.counter.nodes.lock().unwrap() = (0..3).map(|node| self.redis(node)).collect();
+        let log = if self.mode.contains(&"--memory-only") { &[][..] } else { &["--segment-size", segment] };
+        let own = ["--max-memory", &limit, "--node-id", &format!("node{node}")];
+        self.hosts[node].serve(&[&flags[..], log, &own, self.mode].concat())
     }
 
     pub fn kill_all(&mut self) {

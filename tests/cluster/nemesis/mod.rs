@@ -14,7 +14,8 @@ use std::{thread, time::Duration};
 
 use emberkeep::tool::crash_test::random::Random;
 
-use self::hosts::{Hosts, PATIENCE, noise};
+pub use self::hosts::noise;
+use self::hosts::{Hosts, PATIENCE};
 
 const RESUME_MAX: Duration = Duration::from_secs(5);
 const TELL_MAX: Duration = Duration::from_secs(10);
@@ -32,7 +33,11 @@ fn others(node: usize) -> [usize; 2] {
 
 /// Each fault gets the set when it is healthy, and its primary.
 fn suffer(faults: &[fn(&mut Hosts, usize)]) {
-    let mut set = Hosts::start();
+    suffer_with(&[], faults);
+}
+
+fn suffer_with(mode: &'static [&'static str], faults: &[fn(&mut Hosts, usize)]) {
+    let mut set = Hosts::start(mode);
     for fault in
         faults.iter().cycle().take(faults.len() * number("EMBERKEEP_NEMESIS_ROUNDS").unwrap_or(1) as usize)
     {
@@ -63,6 +68,21 @@ fn a_set_survives_pauses_new_addresses_and_new_limits() {
         the_limit_changes,
         the_primary_steps_down_again_and_again,
     ]);
+}
+
+#[test]
+#[ignore = "needs namespaces and an idle machine: .ci/run nemesis"]
+fn writes_at_the_level_one_cost_quorum_writes_no_promise() {
+    suffer_with(
+        &["--min-write-level", "one"],
+        &[the_disk_of_the_primary_hangs, the_primary_is_paused, the_primary_restarts],
+    );
+}
+
+#[test]
+#[ignore = "needs namespaces and an idle machine: .ci/run nemesis"]
+fn a_set_without_disks_survives_restarts_and_partitions() {
+    suffer_with(&["--memory-only"], &[the_primary_restarts, the_primary_hears_nobody, the_primary_restarts]);
 }
 
 impl Hosts {
@@ -146,6 +166,12 @@ fn the_primary_is_paused(set: &mut Hosts, primary: usize) {
     // The counter grows meanwhile.
     thread::sleep(Duration::from_millis(500));
     set.signal(primary, "CONT");
+}
+
+fn the_primary_restarts(set: &mut Hosts, primary: usize) {
+    set.signal(primary, "KILL");
+    set.writer(RESUME_MAX, "writes resume after a kill", &others(primary));
+    set.start_again(primary);
 }
 
 fn all_addresses_change(set: &mut Hosts, _: usize) {

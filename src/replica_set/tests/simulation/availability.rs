@@ -9,7 +9,7 @@ use std::{sync::atomic::Ordering, thread, time::Duration};
 use emberkeep_storage::{Clock, SystemClock, Write};
 use tokio::time::timeout;
 
-use super::{Set, member::Death, number, run_with};
+use super::{Set, member::Death, network::id, number, run_with};
 use crate::node::Status;
 
 const RESUME_MAX: Duration = Duration::from_secs(5);
@@ -139,7 +139,12 @@ impl Set {
     }
 
     /// Waits until `holds`.
-    fn until(&self, within: Duration, otherwise: &str, holds: impl Fn(&Set) -> bool) -> Result<(), String> {
+    pub(super) fn until(
+        &self,
+        within: Duration,
+        otherwise: &str,
+        holds: impl Fn(&Set) -> bool,
+    ) -> Result<(), String> {
         let end = SystemClock.monotonic() + within;
         loop {
             self.check()?;
@@ -204,7 +209,7 @@ fn writes_resume_while_a_majority_is_healthy_and_otherwise_health_says_so() {
                     .try_for_each(|fault| set.suffer(*fault).map_err(|why| format!("{fault:?}: {why}")))
             };
             let operations =
-                run_with(seed, None, suffer).unwrap_or_else(|broken| panic!("seed={seed} {broken}"));
+                run_with(seed, None, id, suffer).unwrap_or_else(|broken| panic!("seed={seed} {broken}"));
             println!("seed={seed} {faults:?}: {operations} operations");
             if SystemClock.monotonic() >= end {
                 return;

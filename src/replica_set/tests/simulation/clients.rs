@@ -9,7 +9,9 @@ use std::{
     time::Duration,
 };
 
-use emberkeep_storage::{Condition, DeleteOutcome, Entry, Expiry, Role, Write, inner::random::Random};
+use emberkeep_storage::{
+    AckBarrier, Condition, DeleteOutcome, Entry, Expiry, Role, Write, inner::random::Random,
+};
 use tokio::time::{sleep, timeout};
 
 use super::{member::Running, network::Network};
@@ -82,9 +84,18 @@ impl Clients {
         let put = engine.put(key_of(key).as_str(), Write { expiry, ..Write::new(value.as_bytes()) });
         // A write that is refused at once has not happened.
         let Ok(put) = put else { return false };
-        let outcome = match timeout(PATIENCE, put).await {
-            Ok(Ok(done)) if member.is_alive() => {
-                Outcome::Done { version: done.lsn.0, created: None, expires_at: deadline.map(|at| at.0) }
+        let (version, mut barrier) = (put.lsn().0, AckBarrier::default());
+        put.defer(&mut barrier);
+        let committed = async {
+            // As at the level ONE, which puts several groups in flight. Only a quorum makes the outcome known.
+            if write.is_multiple_of(3) {
+                member.node.wait_for_own_disk(barrier).await?;
+            }
+            member.node.wait_for(barrier).await
+        };
+        let outcome = match timeout(PATIENCE, committed).await {
+            Ok(Ok(())) if member.is_alive() => {
+                Outcome::Done { version, created: None, expires_at: deadline.map(|at| at.0) }
             }
             _ => Outcome::Unknown,
         };

@@ -32,6 +32,7 @@ use crate::{
     replica_set::{
         driver::{Driver, Options, Start},
         members::Answer,
+        rejoin::is_memory_only,
     },
 };
 
@@ -116,7 +117,7 @@ impl Member {
             policy: None,
         };
         let settings = Settings {
-            fsync: Fsync::Always,
+            fsync: if is_memory_only(self.start.hello.id) { Fsync::Off } else { Fsync::Always },
             segment_bytes: SEGMENT_BYTES,
             first_segment_bytes: SEGMENT_BYTES,
             staging_bytes: 16 << 10,

@@ -29,6 +29,7 @@ use crate::replica_set::{
         types::Types,
     },
 };
+use crate::replication::follower::Limits;
 
 /// The step of a slow transfer.
 const TICK: Duration = Duration::from_millis(10);
@@ -214,7 +215,8 @@ impl links::Network for Wire {
             let receiver = network.wires().running.get(&to?).cloned()?;
             receiver.node.greeting().searchers().note(own);
             network.travel(to?, from).await?;
-            Some(Hello { id: receiver.answers.id(), ..Hello::default() })
+            let (name, limits) = (to?.to_string(), Limits::of(receiver.node.settings()));
+            Some(Hello { id: receiver.answers.id(), name, limits, ..Hello::default() })
         };
         Box::pin(async move { hello.await.ok_or_else(|| LinkError::NotSent("no answer".to_owned())) })
     }

@@ -1,0 +1,59 @@
+//! Sets without disks: one member at a time restarts and is taken back, while links are cut and leaders hand over.
+
+use std::{thread, time::Duration};
+
+use emberkeep_storage::{Clock, SystemClock};
+
+use super::{SETTLE_MAX, Set, member::Death, network::id, number, run_with};
+use crate::replica_set::rejoin::memory_only_id;
+
+const RESTARTS: u64 = 3;
+
+impl Set {
+    fn restart_without_disk(&mut self, at: usize) -> Result<(), String> {
+        self.end_member(at, &Death::Killed);
+        let start = &mut self.members[at].start;
+        let (old, new) = (start.hello.id, memory_only_id(self.random.next_u64()));
+        (start.hello.id, start.founds) = (new, None);
+        self.start(at)?;
+        // Not enough to lose a majority for good.
+        let other = self.random.below(self.members.len() as u64) as usize;
+        match self.random.below(3) {
+            0 => self.hand_over(),
+            1 => self.network.wires().cut.extend((0..self.members.len()).map(|from| (from, other))),
+            _ => self.network.wires().faulty = 5,
+        }
+        thread::sleep(Duration::from_millis(self.random.below(2500)));
+        self.heal()?;
+        let has_replaced = |set: &Set| {
+            let running = set.network.wires().running.clone();
+            running
+                .values()
+                .map(|member| member.driver.inner().consensus.voters())
+                .all(|voters| voters.contains(&new) && !voters.contains(&old))
+        };
+        self.until(SETTLE_MAX, "the restarted member is not taken back", has_replaced)
+    }
+}
+
+#[test]
+fn a_set_without_disks_keeps_its_promises_while_one_member_at_a_time_restarts() {
+    let first = number("EMBERKEEP_SEED").unwrap_or(1);
+    let end = SystemClock.monotonic() + Duration::from_secs(number("EMBERKEEP_SET_SECONDS").unwrap_or(0) / 4);
+    for seed in first.. {
+        let restart = |set: &mut Set| {
+            (0..RESTARTS).try_for_each(|round| {
+                let any = set.random.below(set.members.len() as u64) as usize;
+                set.restart_without_disk(set.leader().filter(|_| round % 2 == 0).unwrap_or(any))
+            })
+        };
+        let operations = run_with(seed, None, |at| memory_only_id(2 * id(at)), restart);
+        println!(
+            "EMBERKEEP_SEED={seed}: {} operations",
+            operations.unwrap_or_else(|broken| panic!("EMBERKEEP_SEED={seed} {broken}"))
+        );
+        if SystemClock.monotonic() >= end {
+            return;
+        }
+    }
+}

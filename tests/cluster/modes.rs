@@ -1,0 +1,131 @@
+//! The two faster modes of a replica set: `--min-write-level one` and `--memory-only`.
+
+use std::{collections::BTreeMap, thread, time::Duration};
+
+use emberkeep::tool::crash_test::random::Random;
+
+use super::{Set, ask, nemesis::noise};
+use crate::support::{client::connect, wait::eventually};
+
+impl Set {
+    /// The status of a write at this level, and its acknowledgements.
+    fn put_at(&self, node: usize, key: &str, level: &str) -> (u16, String) {
+        let reply = self
+            .ask(node, "PUT", &format!("/v1/keys/{key}"), &[("x-consistency-level", level)], b"1")
+            .unwrap();
+        (reply.status, reply.header("emberkeep-acks").unwrap_or_default().to_owned())
+    }
+
+    fn signal_followers(&self, primary: usize, name: &str) {
+        self.running()
+            .filter(|node| *node != primary)
+            .for_each(|node| self.nodes[node].as_ref().unwrap().signal(name));
+    }
+
+    fn uids(&self, node: usize) -> Vec<String> {
+        let nodes = self.status(node)["nodes"].as_array().cloned().unwrap_or_default();
+        nodes.iter().map(|node| node["uid"].to_string()).collect()
+    }
+
+    /// Restarts a node without a disk, and waits until it has taken its place.
+    fn restart(&mut self, node: usize) {
+        let old = self.uids(node).swap_remove(node);
+        self.kill(node);
+        self.begin(node);
+        eventually(|| {
+            let uids = self.uids(node);
+            uids.len() == 3 && !uids.contains(&old) && self.is_ready(node)
+        });
+    }
+}
+
+#[test]
+fn without_the_flag_a_write_at_the_level_one_waits_for_a_quorum() {
+    let set = Set::start();
+    assert_eq!(set.put_at(set.primary(), "key", "ONE"), (201, "2/3".to_owned()));
+}
+
+#[test]
+fn a_write_at_the_level_one_needs_only_the_disk_of_the_primary_for_a_second() {
+    let mut set = Set::start_with(&["--min-write-level", "one"]);
+    let primary = set.primary();
+    let follower = (primary + 1) % 3;
+    assert_eq!(set.put_at(primary, "quorum", "QUORUM"), (201, "2/3".to_owned()));
+    assert_eq!(set.put_at(follower, "forwarded", "ONE"), (201, "1/3".to_owned()));
+    assert!(set.get(follower, "forwarded").is_some());
+
+    set.signal_followers(primary, "STOP");
+    for key in ["first", "second"] {
+        assert_eq!(set.put_at(primary, key, "ONE"), (201, "1/3".to_owned()));
+    }
+    thread::scope(|scope| {
+        // A failover could still take it back.
+        let port = set.ports[primary].0;
+        let read = scope.spawn(move || ask(port, "GET", "/v1/keys/first", &[], b"").unwrap().status);
+        thread::sleep(Duration::from_millis(1100));
+        assert!(set.put_at(primary, "late", "ONE").0 >= 500);
+        assert_ne!(read.join().unwrap(), 200);
+    });
+
+    // Only the old primary has the writes, so it wins an election of two.
+    (0..3).for_each(|node| set.kill(node));
+    [primary, follower].into_iter().for_each(|node| set.begin(node));
+    set.expect(&["first", "second"].map(|key| (key.to_owned(), b"1".to_vec())).into());
+}
+
+#[test]
+fn a_set_without_disks_takes_back_each_restarted_node() {
+    let mut set = Set::start_with(&["--memory-only"]);
+    let mut written = BTreeMap::new();
+    // More than the members keep for each other, so that a new one copies a snapshot.
+    for n in 0..40 {
+        let value = noise(&mut Random::new(n), 1 << 20);
+        assert!(set.put(set.primary(), &format!("large{n}"), &value));
+        written.insert(format!("large{n}"), value);
+    }
+    for node in 0..3 {
+        set.restart(node);
+        assert!(set.put(node, &format!("after{node}"), b"1"));
+        written.insert(format!("after{node}"), b"1".to_vec());
+    }
+    set.expect(&written);
+    assert_eq!(std::fs::read_dir(set.dir.path()).unwrap().count(), 0, "it has created a directory");
+}
+
+#[test]
+fn empty_nodes_wipe_no_node_with_data_and_form_a_new_set_when_all_are_empty() {
+    let mut set = Set::start_with(&["--memory-only"]);
+    assert!(set.put(0, "key", b"1"));
+    set.expect(&[("key".to_owned(), b"1".to_vec())].into());
+    (0..2).for_each(|node| set.kill(node));
+    (0..2).for_each(|node| set.begin(node));
+    (0..2).for_each(|node| set.says(node, "does not know this node"));
+    set.says(2, "nothing can be written");
+    assert_eq!(set.get(2, "key"), Some(b"1".to_vec()));
+
+    set.kill(2);
+    set.begin(2);
+    let primary = set.settle();
+    assert_eq!(set.ask(primary, "GET", "/v1/keys/key", &[], b"").unwrap().status, 404);
+}
+
+#[test]
+fn a_set_without_disks_claims_none_and_takes_no_node_with_one() {
+    let mut set = Set::start_with(&["--memory-only"]);
+    let primary = set.primary();
+    let put =
+        |level| set.ask(primary, "PUT", "/v1/keys/key", &[("emberkeep-durability", level)], b"1").unwrap();
+    assert_eq!(put("memory").header("emberkeep-durability"), Some("memory"));
+    assert_eq!(put("disk").status, 400);
+    let mut client = connect(([127, 0, 0, 1], set.ports[primary].1).into()).unwrap();
+    for command in [&["WAITAOF", "1", "0", "0"][..], &["BGSAVE"], &["SAVE"]] {
+        assert!(client.command(command).unwrap().to_string().starts_with("-ERR"), "{command:?}");
+    }
+
+    let follower = (primary + 1) % 3;
+    set.kill(follower);
+    set.begin_with(follower, &[]);
+    set.says(follower, "all nodes of a replica set have --memory-only, or none");
+    let url = format!("/cluster/nodes?url=http://localhost:{}", set.ports[follower].0);
+    assert_eq!(set.ask(primary, "POST", &url, &[], b"").unwrap().status, 400);
+}
