@@ -1,0 +1,360 @@
+#!/usr/bin/env python3
+"""A replica set and a single node, beside Valkey and etcd.
+
+Installs the peers and the load generators from conda-forge with micromamba. The servers of each row take turns, and ratios are
+taken within a round. Prints a Markdown table; --write also puts it and its chart into the documentation.
+"""
+
+import argparse
+import base64
+import http.client
+import json
+import re
+import socket
+import statistics
+import subprocess
+import tempfile
+import time
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass
+from functools import partial
+from html import escape
+from pathlib import Path
+
+ROOT = Path(__file__).resolve().parent.parent
+PACKAGES = ["valkey-server=9.1.0", "etcd=3.4.16", "wrk"]
+KEYS = 100_000
+VALUE = "x" * 100
+# No server compacts its log.
+NO_SNAPSHOTS = ["--checkpoint-size", "1TiB"]
+Measure = Callable[[], float]
+
+
+@dataclass
+class Row:
+    load: str
+    peer: str
+    unit: str
+    ours: list[float]
+    theirs: list[float]
+    goal: float | None = None
+
+    @property
+    def is_rate(self) -> bool:
+        return self.unit == "/s"
+
+    @property
+    def ratios(self) -> list[float]:
+        return [own / other for own, other in zip(self.ours, self.theirs, strict=True)]
+
+    @property
+    def ratio(self) -> float:
+        return statistics.median(self.ratios)
+
+    def markdown(self) -> str:
+        figures = (f"{statistics.median(runs):,.{0 if self.is_rate else 2}f}{self.unit}" for runs in (self.ours, self.theirs))
+        goal = ""
+        if self.goal is not None:
+            is_met = self.ratio >= self.goal if self.is_rate else self.ratio <= self.goal
+            goal = f"{self.goal}" + ("" if is_met else " **missed**")
+        spread = f"{self.ratio:.2f} ({min(self.ratios):.2f} to {max(self.ratios):.2f})"
+        return f"| {self.load} | {self.peer} | {' | '.join(figures)} | {spread} | {goal} |"
+
+
+@dataclass
+class Node:
+    command: list[str]
+    http: int
+    resp: int
+    process: subprocess.Popen[bytes]
+
+    def ask(self, method: str, target: str, body: str = "") -> tuple[int, bytes]:
+        """Status 0: no reply."""
+        connection = http.client.HTTPConnection("127.0.0.1", self.http, timeout=10)
+        try:
+            connection.request(method, target, body)
+            reply = connection.getresponse()
+            return reply.status, reply.read()
+        except (OSError, http.client.HTTPException):
+            return 0, b""
+        finally:
+            connection.close()
+
+    def counters(self) -> tuple[float, int]:
+        """Seconds of CPU time and voluntary context switches of its threads."""
+        tasks = list(Path(f"/proc/{self.process.pid}/task").iterdir())
+        nanos = sum(int((task / "schedstat").read_text().split()[0]) for task in tasks)
+        switches = re.findall(r"^voluntary_ctxt_switches:\s+(\d+)", "".join((task / "status").read_text() for task in tasks), re.M)
+        return nanos / 1e9, sum(map(int, switches))
+
+
+def free_ports(count: int) -> list[int]:
+    with ExitStack() as stack:
+        listeners = [stack.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(count)]
+        return [int(listener.getsockname()[1]) for listener in listeners]
+
+
+def wait_until(what: str, holds: Callable[[], bool]) -> None:
+    deadline = time.monotonic() + 60
+    while not holds():
+        if time.monotonic() > deadline:
+            raise TimeoutError(what)
+        time.sleep(0.05)
+
+
+def primary_of(nodes: Sequence[Node]) -> Node:
+    wait_until("the nodes are ready", lambda: all(node.ask("GET", "/readyz")[0] == 200 for node in nodes))
+    if len(nodes) == 1:
+        return nodes[0]
+    name = json.loads(nodes[0].ask("GET", "/cluster/status")[1])["primary"]
+    return next(node for node in nodes if str(node.http) == name)
+
+
+class Bench:
+    """Starts servers, which end with `stack`, and runs loads."""
+
+    def __init__(self, options: argparse.Namespace, stack: ExitStack) -> None:
+        self.binary, self.tools = str(options.binary), Path(options.tools) / "bin"
+        self.rounds, self.seconds = int(options.rounds), int(options.seconds)
+        self.stack = stack
+        self.dir = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+
+    def start(self, command: list[str]) -> subprocess.Popen[bytes]:
+        process = self.stack.enter_context(subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL))
+        self.stack.callback(process.kill)
+        return process
+
+    def emberkeep(self, count: int, *flags: str) -> list[Node]:
+        ports = free_ports(2 * count)
+        peers = ["--peers", ",".join(f"127.0.0.1:{port}" for port in ports[:count])] if count > 1 else []
+        nodes = []
+        for port, resp in zip(ports[:count], ports[count:], strict=True):
+            command = [self.binary, "--port", str(port), "--resp-port", str(resp), "--node-id", str(port), *peers, *flags]
+            command += ["--data-dir", str(self.dir / str(port)), *([] if "--memory-only" in flags else NO_SNAPSHOTS)]
+            nodes.append(Node(command, port, resp, self.start(command)))
+        primary_of(nodes)
+        return nodes
+
+    def valkey(self, replicas: int, fsync: str | None) -> int:
+        """The port of the primary."""
+        ports = free_ports(1 + replicas)
+        for port in ports:
+            (data := self.dir / str(port)).mkdir()
+            flags = ["--bind", "127.0.0.1", "--port", str(port), "--dir", str(data), "--save", "", "--repl-diskless-sync-delay", "0"]
+            flags += ["--appendonly", "yes", "--appendfsync", fsync, "--auto-aof-rewrite-percentage", "0"] if fsync else []
+            flags += [] if port == ports[0] else ["--replicaof", "127.0.0.1", str(ports[0])]
+            self.start([str(self.tools / "valkey-server"), *flags])
+
+        def is_ready() -> bool:
+            command = [str(self.tools / "valkey-cli"), "-p", str(ports[0]), "info", "replication"]
+            info = subprocess.run(command, capture_output=True, text=True, check=False).stdout
+            return "role:master" in info and info.count("state=online") == replicas
+
+        wait_until("Valkey is ready", is_ready)
+        return ports[0]
+
+    def etcd(self) -> int:
+        """The client port of the leader."""
+        ports = free_ports(6)
+        urls = [f"http://127.0.0.1:{port}" for port in ports]
+        cluster = ",".join(f"{number}={url}" for number, url in enumerate(urls[3:]))
+        nodes = []
+        for number, (client, peer) in enumerate(zip(urls[:3], urls[3:], strict=True)):
+            command = [str(self.tools / "etcd"), "--name", str(number), "--data-dir", str(self.dir / str(ports[number]))]
+            command += ["--listen-client-urls", client, "--advertise-client-urls", client, "--initial-cluster", cluster]
+            command += ["--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer]
+            nodes.append(Node(command, ports[number], 0, self.start(command)))
+
+        def leads(node: Node) -> bool:
+            status, body = node.ask("POST", "/v3/maintenance/status", "{}")
+            return status == 200 and (said := json.loads(body)).get("leader") == said["header"]["member_id"]
+
+        wait_until("etcd has a leader", lambda: any(map(leads, nodes)))
+        return next(filter(leads, nodes)).http
+
+    def redis_load(self, port: int, clients: int, pipeline: int, command: Sequence[str]) -> float:
+        """Requests per second. The load ends with an error at the first error reply."""
+        flags = ["-p", str(port), "-c", str(clients), "-P", str(pipeline), "-r", str(KEYS), "--duration", str(self.seconds), "--csv"]
+        output = subprocess.check_output([self.tools / "valkey-benchmark", *flags, "--", *command], text=True, stderr=subprocess.DEVNULL)
+        return float(output.splitlines()[-1].split('","')[1])
+
+    def sets(self, port: int, clients: int, pipeline: int) -> float:
+        return self.redis_load(port, clients, pipeline, ["SET", "key:__rand_int__", VALUE])
+
+    def gets(self, port: int) -> float:
+        return self.redis_load(port, 50, 16, ["GET", "key:__rand_int__"])
+
+    def awaited_sets(self, port: int, clients: int, pipeline: int) -> float:
+        """One WAITAOF per pipeline, for the primary and one replica. The load counts it as a request."""
+        command = [str(pipeline), "SET", "key:__rand_int__", VALUE, ";", "WAITAOF", "1", "1", "0"]
+        return self.redis_load(port, clients, 1, command) * pipeline / (pipeline + 1)
+
+    def http_load(self, port: int, clients: int, request: str) -> float:
+        """Requests per second. `request` has the arguments of `wrk.format`, in Lua."""
+        script = self.dir / "load.lua"
+        script.write_text(f"request = function() local n = math.random({KEYS}) return wrk.format({request}) end")
+        flags = ["-t", "1", "-c", str(clients), "-d", str(self.seconds), "-s", str(script)]
+        output = subprocess.check_output([self.tools / "wrk", *flags, f"http://127.0.0.1:{port}"], text=True)
+        if "Non-2xx" in output or "Socket errors" in output:
+            raise RuntimeError(output)
+        return float(output.split("Requests/sec:")[1].split()[0])
+
+    def puts(self, port: int, clients: int, level: str = "QUORUM") -> float:
+        return self.http_load(port, clients, f'"PUT", "/v1/keys/" .. n, {{["X-Consistency-Level"] = "{level}"}}, "{VALUE}"')
+
+    def etcd_puts(self, port: int, clients: int) -> float:
+        # Eight digits are valid base64.
+        body = f'{{"key":"%08d","value":"{base64.b64encode(VALUE.encode()).decode()}"}}'
+        return self.http_load(port, clients, f"'POST', '/v3/kv/put', {{}}, string.format('{body}', n)")
+
+    def latency(self, port: int, percentile: str, *flags: str) -> float:
+        """Of SET, in milliseconds."""
+        command = [self.binary, "bench", "--json", "--url", f"redis://127.0.0.1:{port}", "--read", "0", "--threads", "1"]
+        output = subprocess.check_output([*command, "-d", f"{self.seconds}s", *flags], stderr=subprocess.DEVNULL)
+        return float(json.loads(output)["latency_us"]["all"][percentile]) / 1000
+
+    def alternate(self, *measures: Measure) -> list[list[float]]:
+        runs: list[list[float]] = [[] for _ in measures]
+        for number in range(self.rounds):
+            for turn in range(len(measures)):
+                at = (number + turn) % len(measures)
+                runs[at].append(measures[at]())
+        return runs
+
+
+LOADS = [(1, 1), (50, 1), (50, 16)]
+
+
+def beside_valkey(bench: Bench) -> Iterator[Row | str]:
+    nodes, valkey = bench.emberkeep(3), bench.valkey(2, "always")
+    port = primary_of(nodes).resp
+    for (clients, pipeline), goal in zip(LOADS, (0.7, 1.0, 1.2), strict=True):
+        loads = ((bench.sets, port), (bench.sets, valkey), (bench.awaited_sets, valkey))
+        ours, plain, awaited = bench.alternate(*(partial(load, to, clients, pipeline) for load, to in loads))
+        yield Row(f"set, SET {clients}x{pipeline}", "Valkey, asynchronous", "/s", ours, plain, goal)
+        yield Row(f"set, SET {clients}x{pipeline}", "Valkey, WAITAOF", "/s", ours, awaited)
+    before = [node.counters() for node in nodes]
+    writes = bench.sets(port, 1, 1) * bench.seconds
+    cpu, switches = (sum(node.counters()[at] - old[at] for node, old in zip(nodes, before, strict=True)) / writes for at in (0, 1))
+    yield f"A write of one client costs the three nodes {cpu * 1e6:.0f} us of CPU time and {switches:.0f} voluntary context switches."
+
+
+def beside_etcd(bench: Bench) -> Iterator[Row | str]:
+    port, etcd = primary_of(bench.emberkeep(3)).http, bench.etcd()
+    for clients, goal in ((1, 2), (64, 6)):
+        ours, theirs = bench.alternate(partial(bench.puts, port, clients), partial(bench.etcd_puts, etcd, clients))
+        yield Row(f"set, HTTP PUT {clients}x1", "etcd", "/s", ours, theirs, goal)
+
+
+def one_node(bench: Bench) -> Iterator[Row | str]:
+    port, valkey = bench.emberkeep(1)[0].resp, bench.valkey(0, "always")
+    for (clients, pipeline), goal in zip(LOADS, (1.3, 1.4, 1.7), strict=True):
+        ours, theirs = bench.alternate(*(partial(bench.sets, to, clients, pipeline) for to in (port, valkey)))
+        yield Row(f"node, SET {clients}x{pipeline}", "Valkey", "/s", ours, theirs, goal)
+    ports = bench.emberkeep(1, "--memory-only")[0].resp, bench.valkey(0, None)
+    ours, theirs = bench.alternate(*(partial(bench.sets, to, 50, 16) for to in ports))
+    yield Row("node in memory, SET 50x16", "Valkey", "/s", ours, theirs, 1.1)
+    ours, theirs = bench.alternate(*(partial(bench.gets, to) for to in ports))
+    yield Row("node in memory, GET 50x16", "Valkey", "/s", ours, theirs, 1.1)
+    ports = bench.emberkeep(1, "--fsync", "interval", "--fsync-interval", "1s")[0].resp, bench.valkey(0, "everysec")
+    ours, theirs = bench.alternate(*(partial(bench.latency, to, "p99_9", "--pipeline", "16") for to in ports))
+    yield Row("node, `interval`, p99.9 of SET 50x16", "Valkey", " ms", ours, theirs, 1.0)
+
+
+def modes(bench: Bench) -> Iterator[Row | str]:
+    one, alone = primary_of(bench.emberkeep(3, "--min-write-level", "one")).http, bench.emberkeep(1)[0].http
+    ours, theirs = bench.alternate(lambda: 1000 / bench.puts(one, 1, "ONE"), lambda: 1000 / bench.puts(alone, 1))
+    yield Row("set, mean of HTTP PUT 1x1 at `ONE`", "one node", " ms", ours, theirs, 1.3)
+    ports = primary_of(bench.emberkeep(3, "--memory-only")).resp, bench.emberkeep(1, "--memory-only")[0].resp
+    ours, theirs = bench.alternate(*(partial(bench.latency, to, "p99", "--rate", "1000") for to in ports))
+    yield Row("set in memory, p99 of 1,000 SET/s", "one node in memory", " ms", ours, theirs)
+
+
+def failover(bench: Bench) -> Iterator[Row | str]:
+    nodes, gaps, errors = bench.emberkeep(3), [], 0
+    time.sleep(1)
+    before = [node.counters()[0] for node in nodes]
+    time.sleep(10)
+    idle = sorted(10 * (node.counters()[0] - old) for node, old in zip(nodes, before, strict=True))
+    yield f"An idle node uses {idle[0]:.1f} to {idle[-1]:.1f} % of a core (goal 1 %)."
+    for number in range(bench.rounds):
+        primary = primary_of(nodes)
+        other = [node for node in nodes if node is not primary][number % 2]
+        # A restarted node votes after a while. The write leaves the followers the whole lease to wait for.
+        time.sleep(1)
+        other.ask("PUT", "/v1/keys/probe")
+        killed = time.monotonic()
+        primary.process.kill()
+        primary.process.wait()
+        while not 200 <= other.ask("PUT", "/v1/keys/probe")[0] < 300:
+            errors += 1
+        gaps.append(time.monotonic() - killed)
+        primary.process = bench.start(primary.command)
+    took = f"{statistics.median(gaps):.2f} s (at most {max(gaps):.2f}; goal 0.5)"
+    yield f"After `kill -9` of the primary, a write through another node succeeds in {took}, with {errors} errors."
+
+
+PARTS = {"valkey": beside_valkey, "etcd": beside_etcd, "node": one_node, "modes": modes, "failover": failover}
+
+
+def chart(rows: Sequence[Row]) -> str:
+    left, top, step = 360, 40, 24
+    unit = 300 / max(row.ratio for row in rows)
+    height = top + step * len(rows) + 8
+    parts = [
+        f'<svg xmlns="http://www.w3.org/2000/svg" width="720" height="{height}" font-family="sans-serif" font-size="13">',
+        '<rect width="100%" height="100%" fill="#fff"/>',
+        '<text x="12" y="24" font-weight="bold">Throughput relative to a peer (clients x pipeline); the line is 1</text>',
+    ]
+    for number, row in enumerate(rows):
+        y, length = top + step * number, row.ratio * unit
+        parts += [
+            f'<text x="{left - 10}" y="{y + 14}" text-anchor="end">{escape(row.load)}, to {escape(row.peer)}</text>',
+            f'<rect x="{left}" y="{y + 2}" width="{length:.1f}" height="16" fill="{"#d9541e" if row.ratio >= 1 else "#8a8a8a"}"/>',
+            f'<text x="{left + max(length, unit) + 6:.1f}" y="{y + 14}">{row.ratio:.2f}</text>',
+        ]
+    parts.append(f'<path d="M{left + unit:.1f} {top - 2}V{height - 6}" stroke="#1a1a1a"/>')
+    return "\n".join([*parts, "</svg>", ""])
+
+
+@contextmanager
+def fresh(options: argparse.Namespace) -> Iterator[Bench]:
+    with ExitStack() as stack:
+        yield Bench(options, stack)
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("parts", nargs="*", help=f"some of: {', '.join(PARTS)}")
+    parser.add_argument("--binary", type=Path, default=ROOT / "target/release/emberkeep")
+    parser.add_argument("--tools", type=Path, default=ROOT / "target/peers", help="where the peers are installed")
+    parser.add_argument("--rounds", type=int, default=7)
+    parser.add_argument("--seconds", type=int, default=3)
+    parser.add_argument("--write", action="store_true", help="update docs/benchmarks.md and docs/quorum.svg")
+    options = parser.parse_args()
+    if set(options.parts) - set(PARTS) or (options.write and options.parts):
+        parser.error(f"the parts are {', '.join(PARTS)}, and --write needs all")
+    if not (options.tools / "bin/wrk").exists():
+        subprocess.run(["micromamba", "create", "-qy", "-p", options.tools, "--override-channels", "-c", "conda-forge", *PACKAGES], check=True)
+
+    table = ["| load | peer | Emberkeep | peer | ratio (range) | goal |", "| --- | --- | ---: | ---: | ---: | --- |"]
+    print(*table, sep="\n")
+    rows: list[Row] = []
+    notes: list[str] = []
+    for part in options.parts or PARTS:
+        with fresh(options) as bench:
+            for result in PARTS[part](bench):
+                if isinstance(result, Row):
+                    rows.append(result)
+                    print(result.markdown(), flush=True)
+                else:
+                    notes.append(f"* {result}")
+    print("", *notes, sep="\n")
+    if options.write:
+        page, results = ROOT / "docs/benchmarks.md", "\n".join([*table, *(row.markdown() for row in rows), "", *notes])
+        page.write_text(re.sub(r"(?s)(?<=<!-- quorum.py -->\n).*?(?=<!-- end -->)", lambda _: f"\n{results}\n\n", page.read_text()))
+        (ROOT / "docs/quorum.svg").write_text(chart([row for row in rows if row.is_rate]))
+
+
+main()
