@@ -443,7 +443,7 @@ mod tests {
         let body = Body::copied(b"frame");
         let mut permit = staging.admit(body.frame_len(), 0, Urgency::Write).unwrap();
         staging.append(&mut permit, Kind::Remove, body, UnixMillis(1));
-        staging.forget(staging.take().unwrap(), &Losses::default());
+        staging.forget(staging.take().unwrap(), vec![], &Losses::default());
         assert!(!staging.append_mark());
     }
 
