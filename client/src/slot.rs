@@ -3,12 +3,12 @@
 //! As in Redis Cluster (its specification, "Key distribution model"): CRC16 of the key, modulo 16,384. If the key has a part in
 //! braces, only that part counts, so that related keys share a slot: `{user:1}:cart` and `{user:1}:name`.
 
-use crc::{CRC_16_XMODEM, Crc};
+use crc::{CRC_16_XMODEM, Crc, Table};
 
 /// The number of slots.
 pub const SLOTS: u16 = 16_384;
 
-const CHECKSUM: Crc<u16> = Crc::<u16>::new(&CRC_16_XMODEM);
+static CHECKSUM: Crc<u16, Table<16>> = Crc::<u16, Table<16>>::new(&CRC_16_XMODEM);
 
 /// The slot of a key, below [`SLOTS`].
 pub fn slot_of(key: &[u8]) -> u16 {

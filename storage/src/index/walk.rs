@@ -13,6 +13,7 @@ use crate::{
         stripe::{Stripe, View},
     },
     lsn::Lsn,
+    prefetch::prefetch,
 };
 
 /// A live entry as a snapshot takes it: the blob is shared, so it can be written without the lock.
@@ -29,6 +30,9 @@ pub(crate) struct SnapshotEntry {
     /// Where it is, to look up its rank.
     pub(crate) slot: Slot,
 }
+
+/// A walk prefetches the entry this many slots ahead.
+const PREFETCH_AHEAD: Slot = 16;
 
 impl Stripe {
     /// Adds to `out` the live entries of the next `max` slots from `from` on. Returns the next slot, or
@@ -54,6 +58,11 @@ impl Stripe {
         let all = self.slab.end();
         let end = (from as usize).saturating_add(max).min(all);
         for slot in from..end as Slot {
+            // Most visitors read the key, which is elsewhere in memory.
+            let ahead = slot + PREFETCH_AHEAD;
+            if (ahead as usize) < all && !self.slab[ahead].is_free() {
+                prefetch(self.slab[ahead].blob().address());
+            }
             if !self.slab[slot].is_free() {
                 visit(slot, self.view(slot));
             }
