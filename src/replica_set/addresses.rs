@@ -13,14 +13,14 @@ use std::{
 use emberkeep_client::Address;
 use tokio::{
     task::{JoinSet, spawn_blocking},
-    time::{Instant, sleep, timeout_at},
+    time::{Instant, timeout_at},
 };
 
 use super::{
     bootstrap::ANSWER_DEADLINE,
     handlers::Answers,
     report::{Answered, Seen},
-    timing::HEARTBEAT,
+    timing::{HEARTBEAT, ticks},
 };
 use crate::node::role::Member;
 
@@ -31,7 +31,7 @@ const ASKED_MAX: usize = 32;
 /// Searches while members are missing. `peers`: the addresses of `--peers`.
 pub(super) async fn search(answers: Arc<Answers>, peers: Vec<Address>) {
     while !answers.links.is_fenced() {
-        sleep(SEARCH_EVERY).await;
+        ticks(SEARCH_EVERY).await;
         follow_advertised(&answers).await;
         let (links, fresh) = (&answers.links, answers.links.reports.fresh());
         let (others, own) = (answers.consensus.others(), answers.consensus.id());
@@ -132,7 +132,7 @@ fn candidates<'a>(
 pub(super) async fn adopt(answers: Arc<Answers>) {
     let mut remembered = BTreeMap::new();
     loop {
-        sleep(SEARCH_EVERY).await;
+        ticks(SEARCH_EVERY).await;
         let changed = answers.moved_members();
         if !changed.is_empty() && answers.data.leads().is_some() {
             match answers.consensus.readdress(changed.clone()).await {

@@ -30,7 +30,7 @@ use super::{
     raft::{Consensus, Group},
     rejoin, settings,
     state_machine::EngineData,
-    timing::Timing,
+    timing::{Timing, ticks},
     upgrade,
 };
 use crate::node::{
@@ -268,7 +268,7 @@ async fn propose(
 /// Sends the followers the keys that were read, so that the next primary evicts the right entries.
 async fn share_hits(answers: Arc<Answers>, node: Arc<Node>) {
     loop {
-        sleep(SHARE_EVERY).await;
+        ticks(SHARE_EVERY).await;
         let keys = node.sample_reads();
         if !keys.is_empty() && answers.leads().is_some() {
             answers.share_hits(&keys).await;
@@ -289,13 +289,13 @@ async fn welcome(answers: Arc<Answers>, invited: BTreeMap<u64, Member>) {
             tracing::warn!("the other members cannot copy the data yet: {why}");
             told = why;
         }
-        sleep(GREET_EVERY).await;
+        ticks(GREET_EVERY).await;
     }
     loop {
         if let Err(error) = consensus.promote_learners().await {
             tracing::debug!("a new member does not vote yet: {error}");
         }
-        sleep(GREET_EVERY).await;
+        ticks(GREET_EVERY).await;
     }
 }
 

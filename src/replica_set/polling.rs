@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use tokio::{
     task::{AbortHandle, JoinSet},
-    time::{Instant, sleep_until},
+    time::Instant,
 };
 
 use super::{
@@ -13,7 +13,7 @@ use super::{
     link::{CONNECT_DEADLINE, LinkError},
     links::Lane,
     report::{ASK_EVERY, Report},
-    timing::tick,
+    timing::{tick, ticks},
 };
 
 /// Asks all other members for their reports, each at its own pace.
@@ -39,7 +39,7 @@ async fn ask(answers: Arc<Answers>, id: u64) {
         if let Some(member) = answers.consensus.members().remove(&id) {
             let http = links.address(id, &member);
             let reply = links.call((id, &member), Lane::Reports, REPORT, vec![], within).await;
-            // Not a timeout, which a slow link or a busy machine may cause.
+            // Any quick failure to connect, but no timeout, which a slow link or a busy machine may cause.
             let is_refused = matches!(reply, Err(LinkError::NotSent(_)))
                 && asked_at.elapsed() < within.min(CONNECT_DEADLINE) / 2;
             let answer = match reply {
@@ -63,6 +63,6 @@ async fn ask(answers: Arc<Answers>, id: u64) {
             }
             links.reports.note(id, http, asked_at, answer);
         }
-        sleep_until(asked_at + ASK_EVERY).await;
+        ticks(ASK_EVERY.saturating_sub(asked_at.elapsed())).await;
     }
 }

@@ -1,4 +1,4 @@
-//! What members report about themselves. Each asks all others four times a second.
+//! What members report about themselves. Each asks all others three times a second.
 //!
 //! A report needs neither Raft nor a disk, so it also comes from a member whose disk hangs. Reports decide no vote and no
 //! commit. They say when to give up the lead or to campaign early, where a member is, and what to tell the operator.
@@ -19,7 +19,8 @@ use super::{
 };
 use crate::node::{replication::view::Trouble, set_settings::Values};
 
-pub(super) const ASK_EVERY: Duration = Duration::from_millis(250);
+/// Less than the `PROMISE`, so that the death of a leader is known when that ends.
+pub(super) const ASK_EVERY: Duration = Duration::from_millis(300);
 
 /// The state of a member. Unknown fields are ignored, and missing ones have their default.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -4,9 +4,8 @@ use std::{sync::Arc, time::Duration};
 
 use emberkeep_storage::Lsn;
 use serde::{Deserialize, Serialize};
-use tokio::time::sleep;
 
-use super::{handlers::Answers, kinds::CHANGE, links::Lane, raft::Role, timing::HEARTBEAT};
+use super::{handlers::Answers, kinds::CHANGE, links::Lane, raft::Role, timing::tick};
 use crate::node::{
     Policy, Status,
     error::{Code, Error, Result},
@@ -31,7 +30,7 @@ pub(super) enum Outcome {
 pub(super) async fn keep(answers: Arc<Answers>) {
     let (node, mut applied, mut decided) = (&answers.node, None, None);
     loop {
-        sleep(HEARTBEAT).await;
+        tick().await;
         let is_primary = answers.is_primary();
         let held = node.held_settings().clone();
         if held != Values::default() && answers.all_can_read().unwrap_or(false) {

@@ -22,6 +22,14 @@ pub(crate) async fn tick() {
     sleep(HEARTBEAT - Duration::from_nanos(past as u64)).await;
 }
 
+/// Waits for about this long, until a [`tick`].
+pub(crate) async fn ticks(span: Duration) {
+    let begun = Instant::now();
+    while begun.elapsed() + HEARTBEAT / 2 < span {
+        tick().await;
+    }
+}
+
 /// The election timeout of a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Timing {
