@@ -184,9 +184,9 @@ impl Answers {
     }
 
     /// Whether this member does not answer the leader. It may have died a moment ago.
-    async fn is_gone(&self, id: u64) -> bool {
+    pub(super) async fn is_gone(&self, id: u64) -> bool {
         let is_silent = async {
-            while !self.consensus.silent().is_some_and(|silent| silent.contains(&id)) {
+            while !self.consensus.has_lost(id) {
                 sleep(POLL).await;
             }
         };

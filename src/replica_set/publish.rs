@@ -11,6 +11,7 @@ use super::{
     bootstrap::Hello,
     handlers::Answers,
     raft::{Ballot, Role, uid},
+    rejoin::is_memory_only,
     report::{Report, State, Verdict},
     timing::{HEARTBEAT, tick},
     view::Facts,
@@ -28,6 +29,7 @@ use crate::node::{
 /// An outage that lasts longer than this, and than any failover, makes the node unready. So do data of this age.
 const UNREADY_AFTER: Duration = Duration::from_secs(5);
 const STARTING: &str = "this member has not caught up with a primary since its start";
+const JOINING: &str = "this member does not vote yet";
 const RELOADING: &str = "this member has lost the lead, and reloads its data";
 /// The least time between two warnings in the log.
 const WARN_EVERY: Duration = Duration::from_secs(5);
@@ -265,6 +267,8 @@ impl Publisher {
                 Some(RELOADING.to_owned())
             }
             _ if !self.has_been_current => Some(STARTING.to_owned()),
+            // Until then the restart of another node would end the set.
+            _ if is_memory_only(facts.own) && !consensus.is_settled_voter() => Some(JOINING.to_owned()),
             _ => age
                 .filter(|age| *age > long)
                 .map(|age| format!("this member is {} s behind its primary", age.as_secs())),
@@ -311,7 +315,7 @@ impl Publisher {
         let finding = view
             .unready
             .as_ref()
-            .filter(|why| ![STARTING, RELOADING].contains(&why.as_str()))
+            .filter(|why| ![STARTING, JOINING, RELOADING].contains(&why.as_str()))
             .or(trouble)
             .or(check)
             .filter(|_| !self.answers.is_removed());

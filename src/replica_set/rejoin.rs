@@ -10,8 +10,9 @@ use tokio::time::{sleep, timeout};
 
 use super::{
     bootstrap::{ANSWER_DEADLINE, Hello},
-    handlers::Answers,
+    handlers::{Answers, unable},
 };
+use crate::node::{error::Result, role::Member};
 
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 /// These bits of an id have the value [`MARK`] if its node has no disk. So the membership itself says what kind of set it is.
@@ -39,22 +40,39 @@ pub(super) async fn replace_restarted(answers: Arc<Answers>) {
                 continue;
             };
             let is_successor = |hello: &Hello| {
-                hello.id != id && (hello.set.is_none() || answers.consensus.members().contains_key(&hello.id))
+                hello.id != id
+                    && is_memory_only(hello.id)
+                    && (hello.set.is_none() || answers.consensus.members().contains_key(&hello.id))
             };
             let Some(new) = ask(&answers, &address).await.filter(is_successor) else { continue };
-            tokio::select! {
-            added = answers.add_node(address.clone(), None) => match added {
-            Ok(()) => tracing::info!("{} has restarted, and is a member again", member.name),
-            Err(error) if error.detail() != told => {
-            error.detail().clone_into(&mut told);
-            tracing::warn!("{} has restarted, and is no member yet: {told}", member.name);
-            }
-            Err(_) => {}
-            },
-            () = until_gone(&answers, &address, new.id) => {}
+            let replaced = tokio::select! {
+                replaced = replace(&answers, (new.id, &address)) => replaced,
+                () = until_gone(&answers, &address, new.id) => continue,
+            };
+            match replaced {
+                Ok(()) => tracing::info!("{} has restarted, and is a member again", member.name),
+                Err(error) if error.detail() != told => {
+                    error.detail().clone_into(&mut told);
+                    tracing::warn!("{} has restarted, and is no member yet: {told}", member.name);
+                }
+                Err(_) => {}
             }
         }
     }
+}
+
+/// The lost members at this address give up their votes first. Otherwise the quorum would grow, and one more restart of the same
+/// node could cost it for good.
+async fn replace(answers: &Answers, (new, address): (u64, &Address)) -> Result<()> {
+    let others = answers.consensus.others();
+    let is_there = |id: u64, member: &Member| answers.links.address(id, member) == address.to_string();
+    for (id, _) in others.iter().filter(|(id, member)| **id != new && is_there(**id, member)) {
+        if !answers.is_gone(*id).await {
+            return Err(unable("the member at its address still answers"));
+        }
+        answers.consensus.demote(*id).await.map_err(unable)?;
+    }
+    answers.add_node(address.clone(), None).await
 }
 
 async fn ask(answers: &Answers, address: &Address) -> Option<Hello> {

@@ -61,7 +61,7 @@ impl Consensus {
         self.change(ChangeMembers::AddNodes(others)).await
     }
 
-    /// If this member leads, makes voters of the learners that have nearly all entries.
+    /// If this member leads, makes voters of the learners that answer and have nearly all entries.
     ///
     /// # Errors
     /// If this member does not lead any more.
@@ -70,7 +70,8 @@ impl Consensus {
         let (Some(known), Some(last)) = (now.replication, now.last_log_index) else { return Ok(()) };
         for id in now.membership_config.membership().learner_ids() {
             let matched = known.get(&id).copied().flatten();
-            if matched.is_some_and(|matched| matched.index + NEARLY >= last) {
+            let answers = self.has_heard(id) && !self.is_silent(id);
+            if answers && matched.is_some_and(|matched| matched.index + NEARLY >= last) {
                 self.change(ChangeMembers::AddVoterIds(BTreeSet::from([id]))).await?;
             }
         }
@@ -98,6 +99,27 @@ impl Consensus {
             self.promote_learners().await?;
         }
         Ok(())
+    }
+
+    /// Takes the vote from a member that will never answer again. It stays listed, with its address.
+    ///
+    /// # Errors
+    /// If this member does not lead.
+    pub async fn demote(&self, id: u64) -> io::Result<()> {
+        self.commit_barrier().await?;
+        let _turn = self.changing.lock().await;
+        if self.voters().contains(&id) {
+            let change = ChangeMembers::RemoveVoters(BTreeSet::from([id]));
+            self.raft.change_membership(change, true).await.map_err(io::Error::other)?;
+        }
+        Ok(())
+    }
+
+    /// Whether this member votes, and no change of the voters is under way.
+    pub fn is_settled_voter(&self) -> bool {
+        let metrics = self.raft.metrics();
+        let now = metrics.borrow_watched();
+        matches!(&now.committed_membership_config.membership().get_joint_config()[..], [voters] if voters.contains(&now.id))
     }
 
     /// Removes a member. Its id must not be used again.
@@ -179,6 +201,12 @@ impl Consensus {
     pub fn silent(&self) -> Option<BTreeSet<u64>> {
         self.raft.metrics().borrow_watched().heartbeat.as_ref()?;
         Some(self.voters().into_iter().filter(|id| self.is_silent(*id)).collect())
+    }
+
+    /// Whether this member leads, and another one has not answered it for a while.
+    pub fn has_lost(&self, id: u64) -> bool {
+        let leads = self.raft.metrics().borrow_watched().heartbeat.is_some();
+        leads && self.is_silent(id)
     }
 
     /// Whether another member has not answered this leader for a while. A new leader waits that long first.

@@ -1,6 +1,6 @@
 //! Sets without disks: one member at a time restarts and is taken back, while links are cut and leaders hand over.
 
-use std::{thread, time::Duration};
+use std::{collections::BTreeSet, thread, time::Duration};
 
 use emberkeep_storage::{Clock, SystemClock};
 
@@ -10,12 +10,28 @@ use crate::replica_set::rejoin::memory_only_id;
 const RESTARTS: u64 = 3;
 
 impl Set {
-    fn restart_without_disk(&mut self, at: usize) -> Result<(), String> {
+    /// Returns the new id.
+    fn restart(&mut self, at: usize) -> Result<u64, String> {
         self.end_member(at, &Death::Killed);
-        let start = &mut self.members[at].start;
-        let (old, new) = (start.hello.id, memory_only_id(self.random.next_u64()));
+        let (start, new) = (&mut self.members[at].start, memory_only_id(self.random.next_u64()));
         (start.hello.id, start.founds) = (new, None);
-        self.start(at)?;
+        self.start(at).map(|()| new)
+    }
+
+    fn voters(&self) -> Vec<BTreeSet<u64>> {
+        let running = self.network.wires().running.clone();
+        running.values().map(|member| member.driver.inner().consensus.voters()).collect()
+    }
+
+    fn restart_without_disk(&mut self, at: usize, is_crash_loop: bool) -> Result<(), String> {
+        let mut new = self.restart(at)?;
+        if is_crash_loop {
+            // Long enough that it dies between two steps of its return.
+            self.network.wires().latency = Duration::from_millis(40);
+            let is_promoted = |set: &Set| set.voters().iter().any(|voters| voters.contains(&new));
+            self.until(SETTLE_MAX, "the restarted member does not vote", is_promoted)?;
+            new = self.restart(at)?;
+        }
         // Not enough to lose a majority for good.
         let other = self.random.below(self.members.len() as u64) as usize;
         match self.random.below(3) {
@@ -26,11 +42,12 @@ impl Set {
         thread::sleep(Duration::from_millis(self.random.below(2500)));
         self.heal()?;
         let has_replaced = |set: &Set| {
-            let running = set.network.wires().running.clone();
-            running
-                .values()
-                .map(|member| member.driver.inner().consensus.voters())
-                .all(|voters| voters.contains(&new) && !voters.contains(&old))
+            set.voters().iter().all(|voters| voters.contains(&new) && voters.len() == set.members.len())
+                && set
+                    .network
+                    .leaders()
+                    .iter()
+                    .any(|leader| leader.driver.inner().consensus.members().len() == set.members.len())
         };
         self.until(SETTLE_MAX, "the restarted member is not taken back", has_replaced)
     }
@@ -44,7 +61,7 @@ fn a_set_without_disks_keeps_its_promises_while_one_member_at_a_time_restarts() 
         let restart = |set: &mut Set| {
             (0..RESTARTS).try_for_each(|round| {
                 let any = set.random.below(set.members.len() as u64) as usize;
-                set.restart_without_disk(set.leader().filter(|_| round % 2 == 0).unwrap_or(any))
+                set.restart_without_disk(set.leader().filter(|_| round % 2 == 0).unwrap_or(any), round > 0)
             })
         };
         let operations = run_with(seed, None, |at| memory_only_id(2 * id(at)), restart);
