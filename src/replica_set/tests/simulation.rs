@@ -30,7 +30,8 @@ use std::{
 
 use emberkeep_client::Address;
 use emberkeep_storage::{
-    Clock, Cursor, DataSet, Engine, Key, SystemClock, inner::random::Random, sim::choice::Choice,
+    AckBarrier, Clock, Cursor, DataSet, Engine, Key, SystemClock, Write, inner::random::Random,
+    sim::choice::Choice,
 };
 
 use self::{
@@ -472,6 +473,33 @@ fn a_follower_that_runs_ahead_returns_to_the_time_of_its_primary() {
             thread::sleep(Duration::from_millis(50));
         }
     }
+    set.end().unwrap();
+}
+
+#[test]
+fn a_write_that_waits_for_the_disk_of_the_primary_survives_its_power_cut() {
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let mut random = Random::from_seed([2; 32]);
+    let network = Arc::new(Network::new(fork(&mut random), runtime.handle().clone(), None));
+    let mut set = Set::found(random, network, id);
+    set.heal().and_then(|()| set.settle()).unwrap();
+    let (primary, size) = (set.leader().unwrap(), set.members.len());
+    let others = || (0..size).filter(move |at| *at != primary);
+    set.members[primary].sync_micros.store(50_000, Ordering::Relaxed);
+    others().for_each(|at| set.end_member(at, &Death::Killed));
+    let node = set.network.wires().running[&primary].node.clone();
+    for key in ["first", "second"] {
+        let mut barrier = AckBarrier::default();
+        node.engine().put(key, Write::new(b"1")).unwrap().defer(&mut barrier);
+        runtime.block_on(node.wait_for_own_disk(barrier)).unwrap();
+    }
+    set.end_member(primary, &Death::PowerCut(Choice::None));
+
+    // The smallest majority elects the longest log.
+    others().take(size / 2).chain([primary]).for_each(|at| set.start(at).unwrap());
+    set.settle().unwrap();
+    let engine = set.network.wires().running[&primary].node.engine().clone();
+    assert_eq!(entries(&engine).unwrap().len(), 2);
     set.end().unwrap();
 }
 

@@ -29,6 +29,8 @@ pub struct Counter {
     highest: AtomicI64,
     increments: Mutex<HashSet<i64>>,
     reads: AtomicU64,
+    /// Writes that were acknowledged at the level ONE.
+    pub early: AtomicU64,
     is_over: AtomicBool,
     broken: Mutex<Option<String>>,
 }
@@ -55,7 +57,9 @@ impl Counter {
         thread::spawn(move || {
             while !counter.is_over.load(SeqCst) {
                 let put = |mut node: Connection| node.request("PUT", "/v1/keys/probe", &headers, b"");
-                Connection::open(http, WRITER_PATIENCE).and_then(put).ok();
+                let reply = Connection::open(http, WRITER_PATIENCE).and_then(put);
+                let is_early = reply.is_ok_and(|reply| reply.header("emberkeep-acks") == Some("1/3"));
+                counter.early.fetch_add(u64::from(is_early), SeqCst);
                 thread::sleep(PAUSE);
             }
         })

@@ -2,7 +2,7 @@
 
 use std::{
     net::SocketAddr,
-    sync::{Arc, mpsc},
+    sync::{Arc, atomic::Ordering::SeqCst, mpsc},
     thread::{self, JoinHandle},
     time::{Duration, Instant},
 };
@@ -203,6 +203,7 @@ impl Hosts {
         let (increments, reads) = self.counter.check();
         println!("{increments} increments and {reads} reads are linearizable");
         assert!(increments > 0 && reads > 0);
+        assert_eq!(self.counter.early.load(SeqCst) > 0, self.mode.contains(&"--min-write-level"));
         let has_all = |node| self.json(node, "/stats")["items"] == 128 * self.megabytes + 2;
         self.within(PATIENCE, "every node has all keys", || (0..3).all(has_all).then_some(()));
     }
