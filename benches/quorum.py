@@ -23,8 +23,12 @@ from html import escape
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
+PAGE = ROOT / "docs/benchmarks.md"
+RESULTS = re.compile(r"(?<=<!-- quorum.py -->\n).*?(?=<!-- end -->)", re.S)
 PACKAGES = ["valkey-server=9.1.0", "etcd=3.4.16", "wrk"]
 KEYS = 100_000
+# Longer bars are cut.
+CHART_MAX = 4
 VALUE = "x" * 100
 # No server compacts its log.
 NO_SNAPSHOTS = ["--checkpoint-size", "1TiB"]
@@ -300,7 +304,7 @@ PARTS = {"valkey": beside_valkey, "etcd": beside_etcd, "node": one_node, "modes"
 
 def chart(rows: Sequence[Row]) -> str:
     left, top, step = 360, 40, 24
-    unit = 300 / max(row.ratio for row in rows)
+    unit = 300 / CHART_MAX
     height = top + step * len(rows) + 8
     parts = [
         f'<svg xmlns="http://www.w3.org/2000/svg" width="720" height="{height}" font-family="sans-serif" font-size="13">',
@@ -308,7 +312,7 @@ def chart(rows: Sequence[Row]) -> str:
         '<text x="12" y="24" font-weight="bold">Throughput relative to a peer (clients x pipeline); the line is 1</text>',
     ]
     for number, row in enumerate(rows):
-        y, length = top + step * number, row.ratio * unit
+        y, length = top + step * number, min(row.ratio, CHART_MAX) * unit
         parts += [
             f'<text x="{left - 10}" y="{y + 14}" text-anchor="end">{escape(row.load)}, to {escape(row.peer)}</text>',
             f'<rect x="{left}" y="{y + 2}" width="{length:.1f}" height="16" fill="{"#d9541e" if row.ratio >= 1 else "#8a8a8a"}"/>',
@@ -335,6 +339,8 @@ def main() -> None:
     options = parser.parse_args()
     if set(options.parts) - set(PARTS) or (options.write and options.parts):
         parser.error(f"the parts are {', '.join(PARTS)}, and --write needs all")
+    if options.write and not RESULTS.search(PAGE.read_text()):
+        parser.error(f"{PAGE} has no place for the results")
     if not (options.tools / "bin/wrk").exists():
         subprocess.run(["micromamba", "create", "-qy", "-p", options.tools, "--override-channels", "-c", "conda-forge", *PACKAGES], check=True)
 
@@ -352,8 +358,8 @@ def main() -> None:
                     notes.append(f"* {result}")
     print("", *notes, sep="\n")
     if options.write:
-        page, results = ROOT / "docs/benchmarks.md", "\n".join([*table, *(row.markdown() for row in rows), "", *notes])
-        page.write_text(re.sub(r"(?s)(?<=<!-- quorum.py -->\n).*?(?=<!-- end -->)", lambda _: f"\n{results}\n\n", page.read_text()))
+        results = "\n".join([*table, *(row.markdown() for row in rows), "", *notes])
+        PAGE.write_text(RESULTS.sub(lambda _: f"\n{results}\n\n", PAGE.read_text()))
         (ROOT / "docs/quorum.svg").write_text(chart([row for row in rows if row.is_rate]))
 
 

@@ -35,9 +35,9 @@ impl Node {
             }
             self.engine.propose_ahead(last).map_err(Error::from_commit)?;
             tokio::select! {
-            biased;
-            done = &mut committed => return done,
-            _ = stored.changed() => {}
+                biased;
+                done = &mut committed => return done,
+                _ = stored.changed() => {}
             }
         }
     }

@@ -154,8 +154,8 @@ async fn renew_lease(answers: &Answers, term: u64) {
         }
         sleep(AGAIN).await;
         tokio::select! {
-        () = roles.news() => {}
-        () = tick() => {}
+            () = roles.news() => {}
+            () = tick() => {}
         }
     }
 }

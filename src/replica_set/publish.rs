@@ -140,10 +140,10 @@ pub(super) async fn publish(answers: Arc<Answers>, hello: Hello) {
         }
         publisher.publish();
         tokio::select! {
-                    _ = roles.after(&role) => {}
-        () = tick() => {}
-                    () = answers.news.notified() => {}
-                }
+            _ = roles.after(&role) => {}
+            () = tick() => {}
+            () = answers.news.notified() => {}
+        }
     }
 }
 

@@ -79,7 +79,8 @@ impl Service {
         if self.is_sharded(cx) {
             let found = timeout(cx.timeout, self.other_set(cx, target)).await;
             if let Some(nodes) = found.map_err(|_| cx.kind.timed_out(SET_IS_SILENT))?? {
-                return self.hop_to_set(&nodes, headers).await.map(Some);
+                let hop = timeout(cx.timeout, self.hop_to_set(&nodes, headers)).await;
+                return hop.map_err(|_| Error::new(Code::Behind, SET_IS_SILENT))?.map(Some);
             }
         }
         if !self.needs_primary(cx) {
@@ -112,9 +113,9 @@ impl Service {
             let is_final = !node.is_member() || begun.elapsed() > UNNOTICED_MAX;
             let is_usable = is_final
                 || tokio::select! {
-                biased;
-                is_reachable = self.is_reachable(&hop, headers) => is_reachable,
-                () = node.until_replaced(&hop.to) => false,
+                    biased;
+                    is_reachable = self.is_reachable(&hop, headers) => is_reachable,
+                    () = node.until_replaced(&hop.to) => false,
                 };
             if is_usable {
                 return Ok(Some(hop));

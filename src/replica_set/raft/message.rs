@@ -10,6 +10,7 @@
 
 use std::io;
 
+use bytes::Bytes;
 use openraft::{
     EntryPayload,
     raft::{
@@ -24,7 +25,6 @@ use super::{
     types::{Entry, Group, SnapshotMeta, Source, Types, Vote, from_json, invalid},
     wire,
 };
-use bytes::Bytes;
 
 /// The highest term that an LSN has room for. With an election every second it is reached in twelve days.
 const TERM_MAX: u64 = (1 << 20) - 1;

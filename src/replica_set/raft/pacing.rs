@@ -42,10 +42,10 @@ impl<S: Stream<Item = Append> + Unpin> Paced<S> {
             let requests = self.requests.as_mut()?;
             let is_holding = self.held.is_some();
             let request = tokio::select! {
-            biased;
-            request = requests.next() => request,
-            () = sleep_until(self.due), if is_holding => return self.release(),
-            Ok(()) = self.awaited.changed(), if is_holding => return self.release(),
+                biased;
+                request = requests.next() => request,
+                () = sleep_until(self.due), if is_holding => return self.release(),
+                Ok(()) = self.awaited.changed(), if is_holding => return self.release(),
             };
             let Some(mut request) = request else {
                 self.requests = None;

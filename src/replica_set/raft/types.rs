@@ -2,12 +2,12 @@
 
 use std::{io, sync::Arc};
 
+use bytes::Bytes;
 use openraft::{Config, SnapshotPolicy};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 pub use crate::node::role::Member;
 use crate::replica_set::timing::Timing;
-use bytes::Bytes;
 
 /// The frames of one commit group: what one Raft entry carries.
 #[derive(Clone, Default, PartialEq, Eq)]

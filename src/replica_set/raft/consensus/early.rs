@@ -58,6 +58,7 @@ impl Consensus {
         mut request: VoteRequest<Types>,
     ) -> Result<VoteResponse<Types>, String> {
         let turn = self.promising.lock().await;
+        // Kept only for a waived promise: no message of the leader may renew it before openraft has the vote.
         let turn = self.is_free().then_some(turn);
         request.leadership_transfer |= turn.is_some();
         self.raft.vote(request).await.map_err(|error| error.to_string())

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use openraft::{
     async_runtime::watch::WatchReceiver,
     raft::{
@@ -16,7 +17,6 @@ use crate::replica_set::raft::{
     message::{Answer, Request},
     types::{LogId, SnapshotMeta, Source, Types, Vote},
 };
-use bytes::Bytes;
 
 /// A heartbeat that waits for the disk for this time is answered without it.
 const SYNC_WAIT: Duration = Duration::from_millis(30);
