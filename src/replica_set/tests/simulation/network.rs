@@ -209,11 +209,12 @@ impl links::Network for Wire {
 
     fn hello(&self, at: &Address, own: &str, _: bool) -> Called<Hello> {
         let (from, to, network) = (self.from, self.network.at(&at.to_string()), self.network.clone());
-        let own: Address = own.parse().unwrap();
+        // `cluster add` names only its port.
+        let own: Option<Address> = own.parse().ok();
         let hello = async move {
             network.travel(from, to?).await?;
             let receiver = network.wires().running.get(&to?).cloned()?;
-            receiver.node.greeting().searchers().note(own);
+            own.into_iter().for_each(|own| receiver.node.greeting().searchers().note(own));
             network.travel(to?, from).await?;
             let (name, limits) = (to?.to_string(), Limits::of(receiver.node.settings()));
             Some(Hello { id: receiver.answers.id(), name, limits, ..Hello::default() })
