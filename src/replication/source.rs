@@ -39,6 +39,8 @@ use crate::node::{
 const FRAMES_LEN: usize = 1 << 20;
 /// Interval of the records with the position and the time of the primary.
 const POSITION_EVERY: Duration = Duration::from_millis(100);
+/// How long the status of a member waits for its last writes.
+const COMMIT_WAIT: Duration = Duration::from_millis(500);
 /// Each replica takes a thread and some open files.
 const REPLICAS_MAX: usize = 16;
 /// How long a snapshot, and the log after it, is kept after its last byte was fetched. A replica loads it before it asks
@@ -95,7 +97,11 @@ impl Source {
     /// # Errors
     /// `InvalidArgument` if it keeps no log; `WalWriteFailed`.
     pub async fn status(&self) -> Result<Status> {
-        let position = self.engine().position().await.map_err(Error::from_engine)?;
+        let position = tokio::select! {
+            position = self.engine().position() => position.map_err(Error::from_engine)?,
+            // The quorum may need the very member that asks, because it has to copy the data.
+            () = tokio::time::sleep(COMMIT_WAIT), if self.node.is_member() => self.engine().agreed_position(),
+        };
         let node = self.node.clone();
         let was_promoted = run_blocking(move || node.was_promoted()).await?;
         Ok(Status {

@@ -383,6 +383,11 @@ impl Staging {
         self.lock().log.last
     }
 
+    /// The last frame that is written, and its checksum.
+    pub(crate) fn written(&self) -> (Lsn, u32) {
+        self.lock().log.written
+    }
+
     pub(crate) fn chain(&self) -> Chain {
         self.lock().log.chain()
     }

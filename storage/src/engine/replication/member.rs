@@ -17,6 +17,7 @@ use crate::{
     error::{Error, ErrorKind, Result},
     lsn::Lsn,
     settings::Level,
+    wal::reader::Position,
 };
 
 /// Pause between two attempts to reload the index while a snapshot is being taken, which ends soon.
@@ -82,6 +83,11 @@ impl Engine {
     /// `Halted`.
     pub fn propose_ahead(&self, stored: Lsn) -> Result<()> {
         self.core.wal.propose_ahead(stored)
+    }
+
+    /// The position of a member without the frames that wait for a majority, which [`position`](Self::position) would wait for.
+    pub fn agreed_position(&self) -> Position {
+        self.core.wal.written_position()
     }
 
     /// Whether this is a member of a replica set.

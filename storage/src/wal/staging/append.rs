@@ -34,6 +34,8 @@ pub(super) struct Appender {
     pub spare_buffer: Vec<u8>,
     pub last: Lsn,
     pub last_crc: u32,
+    /// The last frame of the groups that are written, and its checksum.
+    pub written: (Lsn, u32),
     pub next_lsn: u64,
     pub position: LogPosition,
     /// Length of the active segment. Zero until there is one: then the first frame rotates.
@@ -57,6 +59,7 @@ impl Appender {
             spare_buffer: Vec::new(),
             last: Lsn(tail.lsn),
             last_crc: tail.crc,
+            written: (Lsn(tail.lsn), tail.crc),
             next_lsn: tail.lsn + 1,
             position: tail.end,
             capacity: active.map_or(0, |active| active.capacity),
@@ -78,6 +81,7 @@ impl Appender {
         // There may be a Mark for the old segment in it.
         self.group = Group { last: Lsn(tail.lsn), ..Group::default() };
         (self.last, self.last_crc, self.next_lsn) = (Lsn(tail.lsn), tail.crc, tail.lsn + 1);
+        self.written = (self.last, self.last_crc);
         (self.position, self.capacity, self.ts, self.mark_due) = (tail.end, 0, tail.ts, false);
         self.group.behind = self.end();
     }
@@ -212,6 +216,7 @@ impl Appender {
         let next = Group { last: self.last, behind: self.end(), ..Group::default() };
         let mut group = std::mem::replace(&mut self.group, next);
         group.sync |= sync;
+        group.end = (self.last, self.last_crc);
         self.in_flight += group.bytes;
         self.synced_next = group.sync.then_some(self.last);
         Some(group)
@@ -220,6 +225,7 @@ impl Appender {
     /// The group is written.
     pub(super) fn done(&mut self, mut group: Group) {
         self.in_flight -= group.bytes;
+        self.written = group.end;
         self.synced_next.take_if(|_| self.in_flight == 0);
         if let Some(part) = group.parts.pop() {
             self.spare_buffer = part.bytes;

@@ -102,6 +102,8 @@ pub(super) struct End {
 pub(crate) struct Group {
     /// The end of the log without this group.
     pub(super) behind: End,
+    /// Once it is taken: the last frame of the log with it, and its checksum.
+    pub(super) end: (Lsn, u32),
     /// In order; more than one only if the log rotated.
     pub parts: Vec<Part>,
     /// Number of frames in it, without Marks.
