@@ -93,6 +93,18 @@ pub fn warning(max_bytes: Option<u64>, allowed: Option<Allowed>) -> Option<Strin
     })
 }
 
+/// The same for a member of a replica set without disks, which also keeps its log and its snapshots in memory.
+pub(crate) fn warning_without_disks(max_bytes: Option<u64>, allowed: Option<Allowed>) -> Option<String> {
+    let (planned, allowed) = (max_bytes?.saturating_mul(3).saturating_add(700 << 20), allowed?);
+    (planned > allowed.bytes).then(|| {
+format!(
+"with its log and snapshots a full cache can take {}, more than this process may use, {}: lower --max-memory",
+show_bytes(planned),
+show_bytes(allowed.bytes),
+)
+})
+}
+
 fn share(percent: u8, allowed: Allowed) -> u64 {
     // Divided first, so that no size overflows.
     allowed.bytes / 100 * u64::from(percent)

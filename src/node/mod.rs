@@ -199,6 +199,7 @@ impl Node {
             // It has evicted nothing so far.
             engine.set_scope(scope);
         }
+        given.iter().for_each(|given| engine.limit_held_log(given.replica_log_bytes));
         engine.share_keys(document::share_of);
         let (snapshots, export_turn, closing, replication, names, promotion, deciding, access) =
             Default::default();

@@ -53,7 +53,12 @@ pub fn block(
         line(&mut out, "recovery", &recovery(node.recovery()));
         line(&mut out, "restart", &restart(&node.restart()));
     }
-    let out_of_reach = memory::warning(settings.max_bytes, allowed);
+    let warning = if node.is_memory_only() && node.is_member() {
+        memory::warning_without_disks
+    } else {
+        memory::warning
+    };
+    let out_of_reach = warning(settings.max_bytes, allowed);
     for warning in node.recovery().warnings.iter().chain(&out_of_reach) {
         line(&mut out, "warning", warning);
     }

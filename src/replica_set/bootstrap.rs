@@ -151,7 +151,8 @@ fn judge(own: &Hello, answers: &[(Address, Result<Hello, String>)]) -> Result<Re
             }
             false if is_memory_only(own.id) => Err(format!(
                 "{address} is in a replica set that does not know this node: its primary adds a restarted node in seconds, and \
-                 another one with `cluster add`; if most nodes have restarted, restart the rest too, and the set begins empty"
+                 another one with `cluster add`; if most nodes have restarted, `export` the data of the rest, then restart \
+                 them too: the set begins empty"
             )),
             false => Err(format!(
                 "{address} is in a replica set that does not know this node, so it waits to \

@@ -46,6 +46,7 @@ const REPLICAS_MAX: usize = 16;
 /// How long a snapshot, and the log after it, is kept after its last byte was fetched. A replica loads it before it asks
 /// for the log.
 const SNAPSHOT_KEPT: Duration = Duration::from_secs(15 * 60);
+const SNAPSHOT_KEPT_IN_MEMORY: Duration = Duration::from_secs(60);
 /// How often unused snapshots are released.
 const LOOK_EVERY: Duration = Duration::from_secs(10);
 /// Snapshots that are kept for replicas at the same time.
@@ -169,7 +170,8 @@ impl Source {
                 // One of its files is being sent.
                 known.at = Instant::now();
             }
-            fetched.retain(|known| known.at.elapsed() < SNAPSHOT_KEPT);
+            let kept = if self.node.is_memory_only() { SNAPSHOT_KEPT_IN_MEMORY } else { SNAPSHOT_KEPT };
+            fetched.retain(|known| known.at.elapsed() < kept);
             if fetched.is_empty() {
                 return;
             }

@@ -15,6 +15,8 @@ pub(crate) struct Holds(Mutex<Held>);
 struct Held {
     next: u64,
     from: BTreeMap<u64, u64>,
+    /// A limit beside the free space.
+    bytes_max: Option<u64>,
 }
 
 /// Keeps the log from one segment on. Ends when dropped.
@@ -27,6 +29,10 @@ pub(crate) struct Hold {
 impl Holds {
     fn lock(&self) -> MutexGuard<'_, Held> {
         self.0.lock().expect("no panic with holds")
+    }
+
+    pub(crate) fn limit(&self, bytes: u64) {
+        self.lock().bytes_max = Some(bytes);
     }
 
     /// Keeps the whole log until [`Hold::advance`].
@@ -48,6 +54,7 @@ impl Holds {
         held_max: u64,
     ) -> u64 {
         let from = self.lock().from.values().min().copied().unwrap_or(needed);
+        let held_max = held_max.min(self.lock().bytes_max.unwrap_or(u64::MAX));
         let (mut first, mut kept) = (needed, 0);
         for (segment, bytes) in segments.iter().rev().skip_while(|(segment, _)| *segment >= needed) {
             kept += bytes;

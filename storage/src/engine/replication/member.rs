@@ -90,6 +90,11 @@ impl Engine {
         self.core.wal.written_position()
     }
 
+    /// Lets log readers keep at most this many bytes of old log, and not as many as are free. For a log in memory.
+    pub fn limit_held_log(&self, bytes: u64) {
+        self.core.wal.holds.limit(bytes);
+    }
+
     /// Whether this is a member of a replica set.
     pub fn is_member(&self) -> bool {
         self.core.wal.is_member()
