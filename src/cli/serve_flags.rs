@@ -48,7 +48,7 @@ pub(super) enum FsyncFlag {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum WriteLevelFlag {
-    /// A write that asks for ONE is acknowledged when the primary has it; a failover can lose the last second of them.
+    /// A write that asks for ONE is acknowledged when the primary has it; a failover can lose a second's worth of them.
     One,
     /// Every write is acknowledged when a majority has it.
     Quorum,

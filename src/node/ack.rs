@@ -5,7 +5,7 @@
 
 use std::pin::pin;
 
-use emberkeep_storage::{AckBarrier, MaySync};
+use emberkeep_storage::{AckBarrier, Level, MaySync};
 
 use super::{
     Node,
@@ -63,6 +63,11 @@ impl Node {
     /// A barrier that requires all writes so far to be on the disk.
     pub fn barrier_now(&self) -> AckBarrier {
         self.engine.barrier_now()
+    }
+
+    /// The barrier of a reply that any write so far may have changed.
+    pub(crate) fn barrier_of_counts(&self) -> AckBarrier {
+        if self.commit_level() == Level::Disk { self.barrier_now() } else { AckBarrier::default() }
     }
 
     /// Waits for room for a write of this many bytes, after one was refused as overloaded.

@@ -53,9 +53,12 @@ fn a_write_at_the_level_one_needs_only_the_disk_of_the_primary_for_a_second() {
         // A failover could still take it back.
         let port = set.ports[primary].0;
         let read = scope.spawn(move || ask(port, "GET", "/v1/keys/first", &[], b"").unwrap().status);
+        let mut client = connect(([127, 0, 0, 1], set.ports[primary].1).into()).unwrap();
+        let count = scope.spawn(move || client.command(&["DBSIZE"]).map(|reply| reply.to_string()));
         thread::sleep(Duration::from_millis(1100));
         assert!(set.put_at(primary, "late", "ONE").0 >= 500);
         assert_ne!(read.join().unwrap(), 200);
+        assert!(!count.join().unwrap().is_ok_and(|reply| reply.ends_with('5')));
     });
 
     // Only the old primary has the writes, so it wins an election of two.

@@ -146,7 +146,9 @@ pub fn dbsize(keys: &mut Keys<'_, '_>, _: Args<'_>, reply: &mut Reply<'_>) -> Do
     let count = if keys.is_shared() {
         keys.tx.count(keys.namespace)
     } else {
-        keys.shared.node.count(keys.namespace)?
+        let count = keys.shared.node.count(keys.namespace)?;
+        keys.barrier.and(keys.shared.node.barrier_of_counts());
+        count
     };
     reply.int(count as i64);
     Ok(())

@@ -87,14 +87,11 @@ impl Transaction<'_> {
     pub fn count(&mut self, namespace: u16) -> u64 {
         assert!(usize::from(namespace) < NAMESPACES_COUNTED, "namespace={namespace}");
         self.locks.take_all();
+        let last = self.core.wal.appended();
         let (is_flushed, mut count) = (self.is_flushed(namespace), 0);
         for stripe in self.locks.all().filter(|_| !is_flushed) {
             count += stripe.count(namespace);
-            self.barrier.and(self.core.read_barrier(if stripe.is_loading() {
-                Lsn::LOADING
-            } else {
-                Lsn::ZERO
-            }));
+            self.barrier.and(self.core.read_barrier(if stripe.is_loading() { Lsn::LOADING } else { last }));
         }
         let own =
             self.overlay.states.iter().filter(|state| state.key(&self.overlay.names).namespace == namespace);
