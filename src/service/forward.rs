@@ -1,7 +1,7 @@
 //! Forwards requests that this node cannot answer: to its primary, or to another replica set.
 //!
 //! A request is forwarded to the primary only once: a node that receives a forwarded request answers or refuses it. Exception:
-//! a member of a replica set forwards the request of a replica outside the set once more. Replies are returned unchanged.
+//! a member of a replica set forwards it once more, because the primary may have changed. Replies are returned unchanged.
 //! Bodies are streamed in both directions.
 
 use std::{
@@ -39,6 +39,8 @@ const CLUSTER: HeaderName = HeaderName::from_static(name::header::CLUSTER);
 const COVERED_BY: HeaderName = HeaderName::from_static("emberkeep-covered-by");
 /// A member of a replica set has forwarded the request.
 const MEMBER: HeaderValue = HeaderValue::from_static("member");
+/// A second member has, because it had lost the lead when the request arrived.
+const MEMBER_AGAIN: HeaderValue = HeaderValue::from_static("member-2");
 /// A replica that is in no replica set has forwarded the request.
 const OUTSIDE: HeaderValue = HeaderValue::from_static("replica");
 /// Counts the replica sets that have forwarded the request. Several do if their cluster maps differ.
@@ -97,6 +99,9 @@ impl Hop {
             return Err(Error::new(Code::ReadOnly, format!("{what}: {why}")));
         }
         let to = upstream.takes_writes().clone();
+        if node.is_member() && request.get(FORWARDED_BY).is_some_and(|by| by == MEMBER) {
+            return Ok(Hop { to, by: MEMBER_AGAIN });
+        }
         // A replica outside the replica set does not always know the current primary.
         let may_hop_again = |by: &HeaderValue| node.is_member() && (by == OUTSIDE || SETS.contains(by));
         if !request.get(FORWARDED_BY).is_none_or(may_hop_again) {
@@ -127,7 +132,7 @@ fn forbids_forwarding(request: &HeaderMap) -> bool {
 
 /// Whether another member has forwarded this request.
 pub(crate) fn is_from_member(request: &HeaderMap) -> bool {
-    request.get(FORWARDED_BY).is_some_and(|by| by == MEMBER)
+    request.get(FORWARDED_BY).is_some_and(|by| by == MEMBER || by == MEMBER_AGAIN)
 }
 
 /// `None` for a write of another set, to which the primary has forwarded it.
@@ -205,7 +210,8 @@ impl Service {
                     format!("this node is a replica, and nothing was written: {why}"),
                 ),
             })?;
-        if node.is_member() && kind.changes_state() {
+        // The member that the client has asked waits for the write.
+        if node.is_member() && kind.changes_state() && hop.by != MEMBER_AGAIN {
             // A primary of release 84258ad sends only the LSN of a single write.
             let lsn = reply
                 .headers_mut()
