@@ -102,7 +102,7 @@ fn main() {
     line(
         "longest write after kill -9 of the primary, ms",
         gaps,
-        format!("goals 2000, at most 3000; outcome unknown: {unknown}"),
+        format!("goal 500; outcome unknown: {unknown}"),
     );
     drop(set);
 
