@@ -77,6 +77,10 @@ impl Hosts {
         self.hosts[node].serve(&[&flags[..], log, &own, self.mode].concat())
     }
 
+    pub fn kill(&mut self, node: usize) {
+        self.nodes[node].kill();
+    }
+
     pub fn kill_all(&mut self) {
         self.nodes.clear();
     }

@@ -169,7 +169,7 @@ fn the_primary_is_paused(set: &mut Hosts, primary: usize) {
 }
 
 fn the_primary_restarts(set: &mut Hosts, primary: usize) {
-    set.signal(primary, "KILL");
+    set.kill(primary);
     set.writer(RESUME_MAX, "writes resume after a kill", &others(primary));
     set.start_again(primary);
 }
