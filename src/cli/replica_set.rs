@@ -24,8 +24,8 @@ use crate::{
     replica_set::{
         bootstrap::{ANSWER_DEADLINE, Hello, form},
         driver::{Driver, Options, Start},
+        identity::memory_only_id,
         members::Members,
-        rejoin::memory_only_id,
     },
     replication::{follower::Limits, link, peer::Peer},
     tool,

@@ -21,7 +21,7 @@ use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 
-use super::rejoin::is_memory_only;
+use super::identity::is_memory_only;
 use crate::{
     node::{
         Greeting,

@@ -17,7 +17,7 @@
 //! | `addresses`, `settings` | adopt new addresses and settings |
 //! | `upgrade` | raises the format version when all members can read it |
 //! | `recover` | lets one node continue alone, when most members are lost for good |
-//! | `rejoin` | takes a restarted node back into a set without disks |
+//! | `identity`, `rejoin` | mark the nodes of a set without disks, and take a restarted one back |
 //! | `proposer` | the groups that the engine of the primary waits for |
 //! | `handlers`, `changes` | answer requests of other members, and commands of operators |
 //! | `state_machine` | the engine as the state machine of Raft |
@@ -34,6 +34,7 @@ mod disk;
 pub mod driver;
 mod elections;
 mod handlers;
+pub(crate) mod identity;
 mod kinds;
 pub mod link;
 mod links;
@@ -44,7 +45,7 @@ mod proposer;
 mod publish;
 mod raft;
 pub mod recover;
-pub(crate) mod rejoin;
+mod rejoin;
 mod report;
 mod settings;
 mod standing;

@@ -10,8 +10,8 @@ use tokio::time::Instant;
 use super::{
     bootstrap::Hello,
     handlers::Answers,
+    identity::is_memory_only,
     raft::{Ballot, Role, uid},
-    rejoin::is_memory_only,
     report::{Report, State, Verdict},
     timing::{HEARTBEAT, tick},
     view::Facts,

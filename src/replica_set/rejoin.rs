@@ -11,23 +11,11 @@ use tokio::time::{sleep, timeout};
 use super::{
     bootstrap::{ANSWER_DEADLINE, Hello},
     handlers::{Answers, unable},
+    identity::is_memory_only,
 };
 use crate::node::{error::Result, role::Member};
 
 const LOOK_EVERY: Duration = Duration::from_millis(250);
-/// These bits of an id have the value [`MARK`] if its node has no disk. So the membership itself says what kind of set it is.
-/// The id of a directory is odd.
-const MASK: u64 = 0xffff_0000_0000_0001;
-const MARK: u64 = 0xffff_0000_0000_0000;
-
-/// The id of a node without a disk.
-pub(crate) fn memory_only_id(random: u64) -> u64 {
-    random & !MASK | MARK
-}
-
-pub(super) fn is_memory_only(id: u64) -> bool {
-    id & MASK == MARK
-}
 
 /// On the primary: replaces members whose process has restarted.
 pub(super) async fn replace_restarted(answers: Arc<Answers>) {

@@ -38,10 +38,10 @@ pub use self::{
 };
 use super::{
     ledger::{Found, Ledger},
-    log::{Appended, Log},
+    log::Log,
     machine::{Data, Machine, Shared},
     peer::{Peers, Transport},
-    types::{Group, LogId, Member, Types, Vote, config},
+    types::{Appended, Group, LogId, Member, Types, Vote, config},
 };
 use crate::replica_set::{disk::Disk, timing::Timing};
 
@@ -153,7 +153,10 @@ impl Consensus {
     ) -> io::Result<Consensus> {
         let has_history = !found.state.is_empty();
         let log = Log::new(ledger, found)?;
-        log.activity().data.get_or_init(|| data.clone());
+        let told = data.clone();
+        log.activity()
+            .on_sync
+            .get_or_init(|| Box::new(move |Appended { term, last }| told.synced(term, last)));
         let data = Shared::new(data);
         let machine = Machine::new(data.clone(), log.clone(), me)?;
         let awaited = watch::Sender::new(());

@@ -30,7 +30,7 @@ use tokio::{
 use super::{
     codec::{decode_entry, log_id, place},
     ledger::{Found, Ledger},
-    types::{Covered, Entry, LogId, State, Types, Vote, invalid},
+    types::{Appended, Covered, Entry, LogId, State, Types, Vote, invalid},
     writer::{self, Activity, Command, Done, newer},
 };
 
@@ -51,27 +51,6 @@ pub struct Log {
 #[derive(Clone)]
 pub struct Reader {
     kept: Arc<Mutex<Kept>>,
-}
-
-/// The last group that was appended: its Raft term and its last LSN.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Appended {
-    /// The Raft term.
-    pub term: u64,
-    /// The LSN of the last frame.
-    pub last: u64,
-}
-
-impl Appended {
-    /// The last group among these entries.
-    pub(super) fn last_of(entries: &[Entry]) -> Option<Appended> {
-        entries.iter().rev().find_map(|entry| match &entry.payload {
-            EntryPayload::Normal(group) => {
-                Some(Appended { term: entry.log_id.leader_id.term, last: group.last })
-            }
-            _ => None,
-        })
-    }
 }
 
 /// What a member lacks that this one has.

@@ -3,7 +3,7 @@
 use std::{io, sync::Arc};
 
 use bytes::Bytes;
-use openraft::{Config, SnapshotPolicy};
+use openraft::{Config, EntryPayload, SnapshotPolicy};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 pub use crate::node::role::Member;
@@ -27,6 +27,27 @@ impl std::fmt::Debug for Group {
 impl std::fmt::Display for Group {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         std::fmt::Debug::fmt(self, f)
+    }
+}
+
+/// The last group that was appended: its Raft term and its last LSN.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Appended {
+    /// The Raft term.
+    pub term: u64,
+    /// The LSN of the last frame.
+    pub last: u64,
+}
+
+impl Appended {
+    /// The last group among these entries.
+    pub(super) fn last_of(entries: &[Entry]) -> Option<Appended> {
+        entries.iter().rev().find_map(|entry| match &entry.payload {
+            EntryPayload::Normal(group) => {
+                Some(Appended { term: entry.log_id.leader_id.term, last: group.last })
+            }
+            _ => None,
+        })
     }
 }
 

@@ -20,9 +20,7 @@ use tokio::sync::oneshot;
 use super::{
     codec::encode_entry,
     ledger::{Ledger, Place},
-    log::Appended,
-    machine::Data,
-    types::{Covered, Entry, State, Types, Vote},
+    types::{Appended, Covered, Entry, State, Types, Vote},
 };
 use crate::replica_set::disk::{Disk, Meter};
 
@@ -42,8 +40,8 @@ pub(super) type Done = oneshot::Sender<io::Result<()>>;
 pub(super) struct Activity {
     meter: Meter,
     is_stopping: AtomicBool,
-    /// Is told of each sync.
-    pub(super) data: OnceLock<Arc<dyn Data>>,
+    /// Is told the last group of each sync.
+    pub(super) on_sync: OnceLock<Box<dyn Fn(Appended) + Send + Sync>>,
 }
 
 impl Activity {
@@ -123,10 +121,9 @@ fn append(
     let encoded: Vec<_> = entries.iter().map(encode_entry).collect();
     let bytes = encoded.iter().map(|entry| entry.bytes.len()).sum();
     let failure = activity.write(bytes, || ledger.append(&encoded)).err().map(|error| error.to_string());
-    if let (None, Some(data), Some(Appended { term, last })) =
-        (&failure, activity.data.get(), Appended::last_of(&entries))
+    if let (None, Some(on_sync), Some(last)) = (&failure, activity.on_sync.get(), Appended::last_of(&entries))
     {
-        data.synced(term, last);
+        on_sync(last);
     }
     for done in waiting {
         done.io_completed(failure.clone().map_or(Ok(()), |error| Err(io::Error::other(error))));

@@ -52,7 +52,6 @@ use crate::{
         committer::{Committer, OnDisk, Shared, Turn},
         hold::Holds,
         read::{Chain, Scan},
-        reader::Position,
         rewrite_tail::Active,
         spares::Spares,
         staging::{Body, Group, Permit, RUN_START_FRAME_LEN, SPARES_SET_ASIDE, Space, Staging, Urgency},
@@ -421,12 +420,6 @@ impl Wal {
     pub fn chain(&self) -> (Lsn, u32) {
         let chain = self.staging.chain();
         (Lsn(chain.lsn), chain.crc)
-    }
-
-    /// The position behind the last frame that is written. In the log of a member that is committed.
-    pub(crate) fn written_position(&self) -> Position {
-        let (lsn, crc) = self.staging.written();
-        Position { lsn, crc, run: self.runs_up_to(lsn).last().map_or([0; 16], |run| run.id) }
     }
 
     /// The last appended frame.

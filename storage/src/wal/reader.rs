@@ -350,6 +350,12 @@ impl Wal {
         Position { lsn, crc, run }
     }
 
+    /// The position behind the last frame that is written. In the log of a member that is committed.
+    pub(crate) fn written_position(&self) -> Position {
+        let (lsn, crc) = self.staging.written();
+        Position { lsn, crc, run: self.runs_up_to(lsn).last().map_or([0; 16], |run| run.id) }
+    }
+
     /// The last frame that can have changed anything, and its run: see
     /// [`Engine::last_change`](crate::Engine::last_change).
     pub(crate) fn last_change(&self) -> (Lsn, [u8; 16]) {

@@ -31,8 +31,8 @@ use crate::{
     node::{Node, Opening, replication::Names},
     replica_set::{
         driver::{Driver, Options, Start},
+        identity::is_memory_only,
         members::Answer,
-        rejoin::is_memory_only,
     },
 };
 

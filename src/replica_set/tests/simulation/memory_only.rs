@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, thread, time::Duration};
 use emberkeep_storage::{Clock, SystemClock};
 
 use super::{SETTLE_MAX, Set, member::Death, network::id, number, run_with};
-use crate::replica_set::rejoin::memory_only_id;
+use crate::replica_set::identity::memory_only_id;
 
 const RESTARTS: u64 = 3;
 
