@@ -27,6 +27,7 @@ PAGE = ROOT / "docs/benchmarks.md"
 RESULTS = re.compile(r"(?<=<!-- quorum.py -->\n).*?(?=<!-- end -->)", re.S)
 PACKAGES = ["valkey-server=9.1.0", "etcd=3.4.16", "wrk"]
 KEYS = 100_000
+SLOTS = 16_384
 # Longer bars are cut.
 CHART_MAX = 4
 VALUE = "x" * 100
@@ -42,19 +43,19 @@ class Row:
     unit: str
     ours: list[float]
     theirs: list[float]
+    floor: list[float] | None = None
     goal: float | None = None
 
     @property
     def is_rate(self) -> bool:
         return self.unit == "/s"
 
-    @property
-    def ratios(self) -> list[float]:
-        return [own / other for own, other in zip(self.ours, self.theirs, strict=True)]
+    def ratios(self, runs: list[float]) -> list[float]:
+        return [own / other for own, other in zip(runs, self.theirs, strict=True)]
 
     @property
     def ratio(self) -> float:
-        return statistics.median(self.ratios)
+        return statistics.median(self.ratios(self.ours))
 
     def markdown(self) -> str:
         figures = (f"{statistics.median(runs):,.{0 if self.is_rate else 2}f}{self.unit}" for runs in (self.ours, self.theirs))
@@ -62,8 +63,9 @@ class Row:
         if self.goal is not None:
             is_met = self.ratio >= self.goal if self.is_rate else self.ratio <= self.goal
             goal = f"{self.goal}" + ("" if is_met else " **missed**")
-        spread = f"{self.ratio:.2f} ({min(self.ratios):.2f} to {max(self.ratios):.2f})"
-        return f"| {self.load} | {self.peer} | {' | '.join(figures)} | {spread} | {goal} |"
+        spread = f"{self.ratio:.2f} ({min(self.ratios(self.ours)):.2f} to {max(self.ratios(self.ours)):.2f})"
+        floor = f"{statistics.median(self.ratios(self.floor)):.2f}" if self.floor else ""
+        return f"| {self.load} | {self.peer} | {' | '.join(figures)} | {spread} | {floor} | {goal} |"
 
 
 @dataclass
@@ -73,11 +75,11 @@ class Node:
     resp: int
     process: subprocess.Popen[bytes]
 
-    def ask(self, method: str, target: str, body: str = "") -> tuple[int, bytes]:
+    def ask(self, method: str, target: str, body: str = "", headers: dict[str, str] | None = None) -> tuple[int, bytes]:
         """Status 0: no reply."""
         connection = http.client.HTTPConnection("127.0.0.1", self.http, timeout=10)
         try:
-            connection.request(method, target, body)
+            connection.request(method, target, body, headers or {})
             reply = connection.getresponse()
             return reply.status, reply.read()
         except (OSError, http.client.HTTPException):
@@ -97,6 +99,11 @@ def free_ports(count: int) -> list[int]:
     with ExitStack() as stack:
         listeners = [stack.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(count)]
         return [int(listener.getsockname()[1]) for listener in listeners]
+
+
+def accepts(port: int) -> bool:
+    with socket.socket() as probe:
+        return probe.connect_ex(("127.0.0.1", port)) == 0
 
 
 def wait_until(what: str, holds: Callable[[], bool]) -> None:
@@ -119,7 +126,7 @@ class Bench:
     """Starts servers, which end with `stack`, and runs loads."""
 
     def __init__(self, options: argparse.Namespace, stack: ExitStack) -> None:
-        self.binary, self.tools = str(options.binary), Path(options.tools) / "bin"
+        self.binary, self.floor_binary, self.tools = str(options.binary), str(options.floor), Path(options.tools) / "bin"
         self.rounds, self.seconds = int(options.rounds), int(options.seconds)
         self.stack = stack
         self.dir = Path(stack.enter_context(tempfile.TemporaryDirectory()))
@@ -139,6 +146,19 @@ class Bench:
             nodes.append(Node(command, port, resp, self.start(command)))
         primary_of(nodes)
         return nodes
+
+    def bare(self, role: str, *flags: str, syncs: bool = False) -> Node:
+        """A process of `floor`."""
+        [port] = free_ports(1)
+        command = [self.floor_binary, role, str(port), *flags, *(["--log", str(self.dir / str(port))] if syncs else [])]
+        node = Node(command, port, port, self.start(command))
+        wait_until("the floor listens", lambda: accepts(port))
+        return node
+
+    def floor(self, *, is_set: bool, syncs: bool) -> int:
+        """The port of a bare node, or of a bare primary with its follower."""
+        follower = ["--follower", str(self.bare("follow", syncs=syncs).http)] if is_set else []
+        return self.bare("serve", *follower, syncs=syncs).http
 
     def valkey(self, replicas: int, fsync: str | None) -> int:
         """The port of the primary."""
@@ -231,13 +251,15 @@ LOADS = [(1, 1), (50, 1), (50, 16)]
 
 
 def beside_valkey(bench: Bench) -> Iterator[Row | str]:
-    nodes, valkey = bench.emberkeep(3), bench.valkey(2, "always")
+    nodes, valkey, bare = bench.emberkeep(3), bench.valkey(2, "always"), bench.floor(is_set=True, syncs=True)
     port = primary_of(nodes).resp
     for (clients, pipeline), goal in zip(LOADS, (0.7, 1.0, 1.2), strict=True):
-        loads = ((bench.sets, port), (bench.sets, valkey), (bench.awaited_sets, valkey))
-        ours, plain, awaited = bench.alternate(*(partial(load, to, clients, pipeline) for load, to in loads))
-        yield Row(f"set, SET {clients}x{pipeline}", "Valkey, asynchronous", "/s", ours, plain, goal)
-        yield Row(f"set, SET {clients}x{pipeline}", "Valkey, WAITAOF", "/s", ours, awaited)
+        loads = [partial(bench.sets, to, clients, pipeline) for to in (port, valkey, bare)]
+        # WAITAOF takes a second for a lone client.
+        loads += [partial(bench.awaited_sets, valkey, clients, pipeline)] if clients > 1 else []
+        ours, plain, floor, *awaited = bench.alternate(*loads)
+        yield Row(f"set, SET {clients}x{pipeline}", "Valkey, asynchronous", "/s", ours, plain, floor, goal)
+        yield from (Row(f"set, SET {clients}x{pipeline}", "Valkey, WAITAOF", "/s", ours, theirs, floor) for theirs in awaited)
     before = [node.counters() for node in nodes]
     writes = bench.sets(port, 1, 1) * bench.seconds
     cpu, switches = (sum(node.counters()[at] - old[at] for node, old in zip(nodes, before, strict=True)) / writes for at in (0, 1))
@@ -245,34 +267,67 @@ def beside_valkey(bench: Bench) -> Iterator[Row | str]:
 
 
 def beside_etcd(bench: Bench) -> Iterator[Row | str]:
-    port, etcd = primary_of(bench.emberkeep(3)).http, bench.etcd()
+    port, etcd, bare = primary_of(bench.emberkeep(3)).http, bench.etcd(), bench.floor(is_set=True, syncs=True)
     for clients, goal in ((1, 2), (64, 6)):
-        ours, theirs = bench.alternate(partial(bench.puts, port, clients), partial(bench.etcd_puts, etcd, clients))
-        yield Row(f"set, HTTP PUT {clients}x1", "etcd", "/s", ours, theirs, goal)
+        loads = ((bench.puts, port), (bench.etcd_puts, etcd), (bench.puts, bare))
+        ours, theirs, floor = bench.alternate(*(partial(load, to, clients) for load, to in loads))
+        yield Row(f"set, HTTP PUT {clients}x1", "etcd", "/s", ours, theirs, floor, goal)
 
 
-def one_node(bench: Bench) -> Iterator[Row | str]:
-    port, valkey = bench.emberkeep(1)[0].resp, bench.valkey(0, "always")
+def durable_node(bench: Bench) -> Iterator[Row | str]:
+    ports = bench.emberkeep(1)[0].resp, bench.valkey(0, "always"), bench.floor(is_set=False, syncs=True)
     for (clients, pipeline), goal in zip(LOADS, (1.3, 1.4, 1.7), strict=True):
-        ours, theirs = bench.alternate(*(partial(bench.sets, to, clients, pipeline) for to in (port, valkey)))
-        yield Row(f"node, SET {clients}x{pipeline}", "Valkey", "/s", ours, theirs, goal)
-    ports = bench.emberkeep(1, "--memory-only")[0].resp, bench.valkey(0, None)
-    ours, theirs = bench.alternate(*(partial(bench.sets, to, 50, 16) for to in ports))
-    yield Row("node in memory, SET 50x16", "Valkey", "/s", ours, theirs, 1.1)
-    ours, theirs = bench.alternate(*(partial(bench.gets, to) for to in ports))
-    yield Row("node in memory, GET 50x16", "Valkey", "/s", ours, theirs, 1.1)
+        ours, theirs, floor = bench.alternate(*(partial(bench.sets, to, clients, pipeline) for to in ports))
+        yield Row(f"node, SET {clients}x{pipeline}", "Valkey", "/s", ours, theirs, floor, goal)
+
+
+def node_in_memory(bench: Bench) -> Iterator[Row | str]:
+    ports = bench.emberkeep(1, "--memory-only")[0].resp, bench.valkey(0, None), bench.floor(is_set=False, syncs=False)
+    ours, theirs, floor = bench.alternate(*(partial(bench.sets, to, 50, 16) for to in ports))
+    yield Row("node in memory, SET 50x16", "Valkey", "/s", ours, theirs, floor, 1.1)
+    ours, theirs, floor = bench.alternate(*(partial(bench.gets, to) for to in ports))
+    yield Row("node in memory, GET 50x16", "Valkey", "/s", ours, theirs, floor, 1.1)
+
+
+def interval(bench: Bench) -> Iterator[Row | str]:
     ports = bench.emberkeep(1, "--fsync", "interval", "--fsync-interval", "1s")[0].resp, bench.valkey(0, "everysec")
     ours, theirs = bench.alternate(*(partial(bench.latency, to, "p99_9", "--pipeline", "16") for to in ports))
-    yield Row("node, `interval`, p99.9 of SET 50x16", "Valkey", " ms", ours, theirs, 1.0)
+    yield Row("node, `interval`, p99.9 of SET 50x16", "Valkey", " ms", ours, theirs, goal=1.0)
 
 
 def modes(bench: Bench) -> Iterator[Row | str]:
     one, alone = primary_of(bench.emberkeep(3, "--min-write-level", "one")).http, bench.emberkeep(1)[0].http
     ours, theirs = bench.alternate(lambda: 1000 / bench.puts(one, 1, "ONE"), lambda: 1000 / bench.puts(alone, 1))
-    yield Row("set, mean of HTTP PUT 1x1 at `ONE`", "one node", " ms", ours, theirs, 1.3)
-    ports = primary_of(bench.emberkeep(3, "--memory-only")).resp, bench.emberkeep(1, "--memory-only")[0].resp
-    ours, theirs = bench.alternate(*(partial(bench.latency, to, "p99", "--rate", "1000") for to in ports))
-    yield Row("set in memory, p99 of 1,000 SET/s", "one node in memory", " ms", ours, theirs)
+    yield Row("set, mean of HTTP PUT 1x1 at `ONE`", "one node", " ms", ours, theirs, goal=1.3)
+    nodes = primary_of(bench.emberkeep(3, "--memory-only")), bench.emberkeep(1, "--memory-only")[0]
+    ports = *(node.resp for node in nodes), bench.floor(is_set=True, syncs=False)
+    ours, theirs, floor = bench.alternate(*(partial(bench.latency, to, "p99", "--rate", "1000") for to in ports))
+    yield Row("set in memory, p99 of 1,000 SET/s", "one node in memory", " ms", ours, theirs, floor)
+
+
+def forwarding(bench: Bench) -> Iterator[Row | str]:
+    flags = ["--fsync", "interval"]
+    [owner] = bench.emberkeep(1, *flags)
+    [entry] = bench.emberkeep(1, *flags, "--join", f"http://127.0.0.1:{owner.http}")
+    wait_until("the slots have moved", lambda: slots_of_second_set(owner) == SLOTS // 2)
+    keys = (f"/v1/keys/{number}" for number in range(100))
+    key = next(key for key in keys if owner.ask("PUT", key, VALUE, {"Emberkeep-No-Forward": "1"})[0] < 300)
+    relay = bench.bare("relay", "--to", str(owner.http))
+
+    def cost(node: Node) -> float:
+        """Microseconds of its CPU time per request."""
+        before = node.counters()[0]
+        requests = bench.http_load(node.http, 16, f'"GET", "{key}"') * bench.seconds
+        return (node.counters()[0] - before) * 1e6 / requests
+
+    ours, theirs, floor = bench.alternate(*(partial(cost, node) for node in (entry, owner, relay)))
+    yield Row("cluster, CPU time to forward HTTP GET 16x1", "to answer it", " us", ours, theirs, floor, 2)
+
+
+def slots_of_second_set(node: Node) -> int | None:
+    """`None` while slots move."""
+    cluster = json.loads(node.ask("GET", "/cluster/status")[1]).get("cluster") or {}
+    return int(cluster["sets"][1]["slots"]) if len(cluster.get("sets", [])) > 1 and not cluster["moves"] else None
 
 
 def failover(bench: Bench) -> Iterator[Row | str]:
@@ -299,7 +354,16 @@ def failover(bench: Bench) -> Iterator[Row | str]:
     yield f"After `kill -9` of the primary, a write through another node succeeds in {took}, with {errors} errors."
 
 
-PARTS = {"valkey": beside_valkey, "etcd": beside_etcd, "node": one_node, "modes": modes, "failover": failover}
+PARTS = {
+    "valkey": beside_valkey,
+    "etcd": beside_etcd,
+    "node": durable_node,
+    "memory": node_in_memory,
+    "interval": interval,
+    "modes": modes,
+    "forwarding": forwarding,
+    "failover": failover,
+}
 
 
 def chart(rows: Sequence[Row]) -> str:
@@ -332,6 +396,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("parts", nargs="*", help=f"some of: {', '.join(PARTS)}")
     parser.add_argument("--binary", type=Path, default=ROOT / "target/release/emberkeep")
+    parser.add_argument("--floor", type=Path, default=ROOT / "target/release/floor", help="the bare server of this package")
     parser.add_argument("--tools", type=Path, default=ROOT / "target/peers", help="where the peers are installed")
     parser.add_argument("--rounds", type=int, default=7)
     parser.add_argument("--seconds", type=int, default=3)
@@ -344,7 +409,7 @@ def main() -> None:
     if not (options.tools / "bin/wrk").exists():
         subprocess.run(["micromamba", "create", "-qy", "-p", options.tools, "--override-channels", "-c", "conda-forge", *PACKAGES], check=True)
 
-    table = ["| load | peer | Emberkeep | peer | ratio (range) | goal |", "| --- | --- | ---: | ---: | ---: | --- |"]
+    table = ["| load | peer | Emberkeep | peer | ratio (range) | floor | goal |", "| --- | --- | ---: | ---: | ---: | ---: | --- |"]
     print(*table, sep="\n")
     rows: list[Row] = []
     notes: list[str] = []

@@ -1,0 +1,222 @@
+//! A bare server on loopback, which shows what sockets, syncs and the load generator leave to any server on this machine.
+//!
+//! ```text
+//! floor serve PORT [--log FILE] [--follower PORT]   GET and SET over RESP or HTTP, in one thread
+//! floor follow PORT [--log FILE]                    syncs what it receives, and acknowledges it
+//! floor relay PORT --to PORT                        passes bytes on, without parsing them
+//! ```
+//!
+//! It has no checksums, expiry, eviction, recovery or elections. One follower, which applies nothing, is the least that a quorum of
+//! three needs. `quorum.py` runs it.
+
+mod wire;
+
+use std::{
+    collections::HashMap,
+    fs::File,
+    io::{self, BufReader, ErrorKind, Read, Write},
+    net::{Ipv4Addr, TcpListener, TcpStream},
+    os::{fd::AsRawFd, unix::fs::FileExt},
+};
+
+use mio::{Events, Interest, Poll, Token, unix::SourceFd};
+use wire::Request;
+
+/// The log is written in a circle, over blocks that exist.
+const LOG_LEN: u64 = 64 << 20;
+const BLOCK_LEN: usize = 4096;
+const READ_LEN: usize = 64 << 10;
+
+fn main() -> io::Result<()> {
+    let args: Vec<String> = std::env::args().skip(1).collect();
+    let flag = |name: &str| args.iter().skip_while(|arg| *arg != name).nth(1);
+    let port = |name: &str| flag(name).and_then(|port| port.parse::<u16>().ok());
+    let log = flag("--log").map(|path| Log::create(path)).transpose()?;
+    let listen = |port| TcpListener::bind((Ipv4Addr::LOCALHOST, port));
+    match (port("serve"), port("follow"), port("relay").zip(port("--to"))) {
+        (Some(own), ..) => {
+            let follower = port("--follower").map(connect).transpose()?;
+            serve(Sockets::new(listen(own)?)?, log, follower)
+        }
+        (_, Some(own), _) => follow(&listen(own)?, log),
+        (.., Some((own, to))) => relay(Sockets::new(listen(own)?)?, to),
+        _ => Err(io::Error::other("the first arguments are serve, follow or relay, and a port")),
+    }
+}
+
+fn connect(port: u16) -> io::Result<TcpStream> {
+    let stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port))?;
+    stream.set_nodelay(true).map(|()| stream)
+}
+
+/// Answers all requests that have arrived after one sync, which overlaps that of the follower.
+fn serve(mut sockets: Sockets, mut log: Option<Log>, mut follower: Option<TcpStream>) -> io::Result<()> {
+    let mut entries = HashMap::<Box<[u8]>, Vec<u8>, foldhash::fast::RandomState>::default();
+    let (mut group, mut ready) = (Vec::new(), Vec::new());
+    let is_logged = log.is_some() || follower.is_some();
+    loop {
+        sockets.receive(&mut ready, |_, _| Ok(()))?;
+        // Room for its length.
+        group.clear();
+        group.extend([0; 4]);
+        for id in &ready {
+            let Some(Connection { input, output, .. }) = sockets.open.get_mut(id) else { continue };
+            let mut rest = &input[..];
+            while let Some(request) = Request::take(&mut rest) {
+                let Some(value) = request.value else {
+                    request.reply(entries.get(request.key).map_or(&[], |value| value), output);
+                    continue;
+                };
+                match entries.get_mut(request.key) {
+                    Some(old) => value.clone_into(old),
+                    None => drop(entries.insert(request.key.into(), value.to_vec())),
+                }
+                if is_logged {
+                    group.extend_from_slice(request.key);
+                    group.extend_from_slice(value);
+                }
+                request.reply(&[], output);
+            }
+            input.drain(..input.len() - rest.len());
+        }
+        if group.len() > 4 {
+            let len = group.len() as u32 - 4;
+            group[..4].copy_from_slice(&len.to_le_bytes());
+            follower.iter_mut().try_for_each(|follower| follower.write_all(&group))?;
+            log.iter_mut().try_for_each(|log| log.sync(&mut group))?;
+            follower.iter_mut().try_for_each(|follower| follower.read_exact(&mut [0]))?;
+        }
+        ready.iter().for_each(|id| sockets.send(*id));
+    }
+}
+
+fn follow(listener: &TcpListener, mut log: Option<Log>) -> io::Result<()> {
+    let (mut len, mut group) = ([0; 4], Vec::new());
+    loop {
+        let (stream, _) = listener.accept()?;
+        stream.set_nodelay(true)?;
+        let mut leader = BufReader::new(stream);
+        while leader.read_exact(&mut len).is_ok() {
+            group.resize(u32::from_le_bytes(len) as usize, 0);
+            leader.read_exact(&mut group)?;
+            log.iter_mut().try_for_each(|log| log.sync(&mut group))?;
+            leader.get_mut().write_all(&[0])?;
+        }
+    }
+}
+
+/// Gives each client a connection of its own to the server.
+fn relay(mut sockets: Sockets, to: u16) -> io::Result<()> {
+    let (mut partners, mut ready) = (HashMap::new(), Vec::new());
+    loop {
+        sockets.receive(&mut ready, |sockets, client| {
+            let server = sockets.add(connect(to)?)?;
+            partners.extend([(client, server), (server, client)]);
+            Ok(())
+        })?;
+        for id in &ready {
+            match sockets.open.get_disjoint_mut([id, &partners[id]]) {
+                [Some(from), Some(to)] => to.output.append(&mut from.input),
+                _ => drop(sockets.open.remove(&partners[id])),
+            }
+            sockets.send(partners[id]);
+        }
+    }
+}
+
+struct Log {
+    file: File,
+    end: u64,
+}
+
+impl Log {
+    fn create(path: &str) -> io::Result<Log> {
+        let mut file = File::create(path)?;
+        // In single pages: a sync writes a large page of the cache as a whole.
+        (0..LOG_LEN / BLOCK_LEN as u64).try_for_each(|_| file.write_all(&[0; BLOCK_LEN]))?;
+        file.sync_all().map(|()| Log { file, end: 0 })
+    }
+
+    fn sync(&mut self, group: &mut Vec<u8>) -> io::Result<()> {
+        group.resize(group.len().next_multiple_of(BLOCK_LEN), 0);
+        if self.end + group.len() as u64 > LOG_LEN {
+            self.end = 0;
+        }
+        self.file.write_all_at(group, self.end)?;
+        self.end += group.len() as u64;
+        self.file.sync_data()
+    }
+}
+
+struct Connection {
+    stream: TcpStream,
+    input: Vec<u8>,
+    output: Vec<u8>,
+}
+
+/// The connections of a port. One read or write each is enough: the loads never send more than a socket holds.
+struct Sockets {
+    listener: TcpListener,
+    poll: Poll,
+    events: Events,
+    open: HashMap<usize, Connection, foldhash::fast::RandomState>,
+    last_id: usize,
+    buffer: Vec<u8>,
+}
+
+impl Sockets {
+    const LISTENER: Token = Token(0);
+
+    fn new(listener: TcpListener) -> io::Result<Sockets> {
+        let poll = Poll::new()?;
+        listener.set_nonblocking(true)?;
+        poll.registry().register(&mut SourceFd(&listener.as_raw_fd()), Self::LISTENER, Interest::READABLE)?;
+        let (events, buffer) = (Events::with_capacity(256), vec![0; READ_LEN]);
+        Ok(Sockets { listener, poll, events, open: HashMap::default(), last_id: 0, buffer })
+    }
+
+    fn add(&mut self, stream: TcpStream) -> io::Result<usize> {
+        self.last_id += 1;
+        stream.set_nodelay(true)?;
+        stream.set_nonblocking(true)?;
+        let source = &mut SourceFd(&stream.as_raw_fd());
+        self.poll.registry().register(source, Token(self.last_id), Interest::READABLE)?;
+        self.open.insert(self.last_id, Connection { stream, input: Vec::new(), output: Vec::new() });
+        Ok(self.last_id)
+    }
+
+    /// Waits for input, and lists the connections that have some or have ended.
+    fn receive(
+        &mut self,
+        ready: &mut Vec<usize>,
+        mut accepted: impl FnMut(&mut Sockets, usize) -> io::Result<()>,
+    ) -> io::Result<()> {
+        self.poll.poll(&mut self.events, None)?;
+        ready.clear();
+        ready.extend(self.events.iter().map(|event| event.token().0));
+        if ready.contains(&Self::LISTENER.0) {
+            ready.retain(|id| *id != Self::LISTENER.0);
+            while let Ok((stream, _)) = self.listener.accept() {
+                let id = self.add(stream)?;
+                accepted(self, id)?;
+            }
+        }
+        for id in ready {
+            let Some(connection) = self.open.get_mut(id) else { continue };
+            match connection.stream.read(&mut self.buffer) {
+                Ok(len @ 1..) => connection.input.extend_from_slice(&self.buffer[..len]),
+                Err(error) if error.kind() == ErrorKind::WouldBlock => {}
+                _ => drop(self.open.remove(id)),
+            }
+        }
+        Ok(())
+    }
+
+    fn send(&mut self, id: usize) {
+        let Some(Connection { stream, output, .. }) = self.open.get_mut(&id) else { return };
+        match stream.write_all(output) {
+            Ok(()) => output.clear(),
+            Err(_) => drop(self.open.remove(&id)),
+        }
+    }
+}
