@@ -143,7 +143,7 @@ pub(super) fn run(
         sentinel: sentinel.as_ref().and_then(|listener| listener.local_addr().ok()).map(|at| at.port()),
     };
     if more.allows_one && seat.is_some() {
-        node.replication().allow_one();
+        node.replication().tenure().allow_one();
     }
     let member =
         seat.map(|seat| replica_set::take_part(&node, (seat, options), key.clone(), &loading)).transpose()?;

@@ -3,8 +3,6 @@
 //! An operation that takes or returns an [`AckBarrier`] is complete when the call returns, but its reply must not be sent before
 //! the barrier is reached. For pipelined requests a protocol combines the barriers and waits once, so that they share a sync.
 
-use std::pin::pin;
-
 use emberkeep_storage::{AckBarrier, Level, MaySync};
 
 use super::{
@@ -18,17 +16,19 @@ impl Node {
     /// # Errors
     /// `OutcomeUnknown`: the log has stopped. None of the replies may be sent.
     pub async fn wait_for(&self, barrier: AckBarrier) -> Result<()> {
+        let tenure = self.replication.tenure();
+        let _counted = (tenure.allows_one() && !self.is_reached(barrier)).then(|| tenure.await_quorum());
         self.engine.wait_for(barrier).await.map_err(Error::from_commit)
     }
 
     /// As [`Node::wait_for`] on the primary of a replica set, but its own disk is enough while the quorum is not far behind.
     pub(crate) async fn wait_for_own_disk(&self, barrier: AckBarrier) -> Result<()> {
-        let (mut stored, mut committed) = (self.replication.tenure().stored(), pin!(self.wait_for(barrier)));
+        let (mut stored, mut committed) = (self.replication.tenure().stored(), self.engine.wait_for(barrier));
         loop {
             let last = *stored.borrow_and_update();
             // Checked second: a later tenure may have stored frames behind a lost one.
             if self.is_reached(barrier) {
-                return committed.await;
+                return committed.await.map_err(Error::from_commit);
             }
             if last >= barrier.last_on_disk() {
                 return Ok(());
@@ -36,7 +36,7 @@ impl Node {
             self.engine.propose_ahead(last).map_err(Error::from_commit)?;
             tokio::select! {
                 biased;
-                done = &mut committed => return done,
+                done = &mut committed => return done.map_err(Error::from_commit),
                 _ = stored.changed() => {}
             }
         }

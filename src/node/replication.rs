@@ -55,8 +55,6 @@ pub struct Replication {
     last_primary: Mutex<Option<u64>>,
     /// A new member of a replica set has not copied everything yet.
     is_incomplete: AtomicBool,
-    /// `--min-write-level one`.
-    allows_one: AtomicBool,
     /// When and why this node learned that another server takes writes for the same data.
     rival: Mutex<Option<(Duration, String)>>,
     /// When a backup was last complete, in milliseconds since 1970; 0: not since the start.
@@ -84,7 +82,6 @@ impl Default for Replication {
             alternatives: Mutex::default(),
             last_primary: Mutex::default(),
             is_incomplete: AtomicBool::new(false),
-            allows_one: AtomicBool::new(false),
             rival: Mutex::default(),
             backed_up_at: AtomicU64::new(0),
         }
@@ -194,15 +191,6 @@ impl Replication {
     /// When a backup was last complete; `None`: not since this node started.
     pub fn last_backup_at(&self) -> Option<UnixMillis> {
         Some(self.backed_up_at.load(Ordering::Relaxed)).filter(|at| *at > 0).map(UnixMillis)
-    }
-
-    /// Lets writes that ask for the level ONE be acknowledged without a quorum.
-    pub(crate) fn allow_one(&self) {
-        self.allows_one.store(true, Ordering::Relaxed);
-    }
-
-    pub(crate) fn allows_one(&self) -> bool {
-        self.allows_one.load(Ordering::Relaxed)
     }
 
     /// How many nodes have a write on their disks when it is confirmed, and how many there are.

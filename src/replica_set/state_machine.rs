@@ -15,7 +15,7 @@ use std::{
 
 use emberkeep_client::Address;
 use emberkeep_storage::{Error, ErrorKind, Lsn, UnixMillis};
-use tokio::time::Instant;
+use tokio::{sync::watch, time::Instant};
 
 use super::{
     disk::{Disk, Meter, excess_ms},
@@ -236,6 +236,10 @@ impl Data for EngineData {
 
     fn synced(&self, term: u64, last: u64) {
         self.proposer.synced(term, Lsn(last));
+    }
+
+    fn quorum_waits(&self) -> watch::Receiver<usize> {
+        self.node.replication().tenure().quorum_waits()
     }
 
     fn time(&self) -> Time {

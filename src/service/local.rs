@@ -36,7 +36,7 @@ pub(crate) struct Pending<T> {
 impl Service {
     /// Whether a single write of this request is acknowledged when the primary alone has it.
     pub(crate) fn needs_no_quorum(&self, cx: Context) -> bool {
-        cx.consistency == Some(Consistency::One) && self.node.replication().allows_one()
+        cx.consistency == Some(Consistency::One) && self.node.replication().tenure().allows_one()
     }
 
     /// Runs `work`, and returns its reply when the writes that it depends on are durable, and its consistency level is reached.

@@ -4,7 +4,10 @@
 //! valid when the request had arrived. Then it has every write that was confirmed before the request was sent.
 
 use std::{
-    sync::atomic::{AtomicU64, Ordering},
+    sync::{
+        OnceLock,
+        atomic::{AtomicU64, Ordering},
+    },
     time::Duration,
 };
 
@@ -22,6 +25,17 @@ pub(crate) struct Tenure {
     changed: watch::Sender<()>,
     /// The last frame that may be acknowledged at the level ONE.
     stored: watch::Sender<Lsn>,
+    /// The number of waits for a quorum. `None`: every write needs one, so they are not counted.
+    quorum_waits: OnceLock<watch::Sender<usize>>,
+}
+
+/// A wait for a quorum, counted until this is dropped.
+pub(crate) struct QuorumWait<'a>(&'a watch::Sender<usize>);
+
+impl Drop for QuorumWait<'_> {
+    fn drop(&mut self) {
+        self.0.send_modify(|waits| *waits -= 1);
+    }
 }
 
 impl Default for Tenure {
@@ -31,6 +45,7 @@ impl Default for Tenure {
             lease_end: AtomicU64::new(0),
             changed: watch::Sender::new(()),
             stored: watch::Sender::default(),
+            quorum_waits: OnceLock::new(),
         }
     }
 }
@@ -64,6 +79,25 @@ impl Tenure {
     /// Follows [`note_stored`](Self::note_stored).
     pub fn stored(&self) -> watch::Receiver<Lsn> {
         self.stored.subscribe()
+    }
+
+    /// Lets writes that ask for the level ONE be acknowledged without a quorum. To be called before the member starts.
+    pub fn allow_one(&self) {
+        self.quorum_waits.get_or_init(watch::Sender::default);
+    }
+
+    pub fn allows_one(&self) -> bool {
+        self.quorum_waits.get().is_some()
+    }
+
+    /// Has the followers get entries without delay, until the result is dropped.
+    pub fn await_quorum(&self) -> Option<QuorumWait<'_>> {
+        self.quorum_waits.get().inspect(|waits| waits.send_modify(|waits| *waits += 1)).map(QuorumWait)
+    }
+
+    /// Follows [`await_quorum`](Self::await_quorum). Never zero if every write needs a quorum.
+    pub fn quorum_waits(&self) -> watch::Receiver<usize> {
+        self.quorum_waits.get().map_or_else(|| watch::Sender::new(1).subscribe(), watch::Sender::subscribe)
     }
 
     /// Whether this node was the primary of a replica set, and is not any more.

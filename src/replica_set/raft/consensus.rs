@@ -23,7 +23,7 @@ use openraft::{
     async_runtime::watch::WatchReceiver,
     errors::{ClientWriteError, ForwardReason},
     impls::ProgressResponder,
-    metrics::RaftMetrics,
+    metrics::{RaftMetrics, RaftServerMetrics},
     raft::ClientWriteResult,
     type_config::alias::{InstantOf, StoredMembershipOf, WatchReceiverOf},
 };
@@ -40,6 +40,7 @@ use super::{
     ledger::{Found, Ledger},
     log::Log,
     machine::{Data, Machine, Shared},
+    pacing::Demand,
     peer::{Peers, Transport},
     types::{Appended, Group, LogId, Member, Types, Vote, config},
 };
@@ -69,10 +70,10 @@ pub struct Consensus {
     copying: Arc<Mutex<()>>,
     /// Held while the members change.
     changing: Arc<Mutex<()>>,
-    /// Held while a message of the leader is noted, and from finding the promise to it over until openraft has the vote.
+    /// Keeps a message of the leader from renewing the promise to it, between the check that the promise has ended and the vote.
     promising: Arc<Mutex<()>>,
     leader_gone: Arc<Notify>,
-    /// See [`Peers::awaited`].
+    /// See [`Demand::followers`].
     awaited: watch::Sender<()>,
 }
 
@@ -128,6 +129,8 @@ pub enum Role {
 /// Follows the role of a member.
 pub struct Roles {
     metrics: WatchReceiverOf<Types, RaftMetrics<Types>>,
+    /// Changes with the role, and not with each entry.
+    server: WatchReceiverOf<Types, RaftServerMetrics<Types>>,
     /// openraft has ended, perhaps by a panic, and reports nothing any more.
     is_over: bool,
 }
@@ -157,10 +160,12 @@ impl Consensus {
         log.activity()
             .on_sync
             .get_or_init(|| Box::new(move |Appended { term, last }| told.synced(term, last)));
+        let (awaited, quorum_waits) = (watch::Sender::new(()), data.quorum_waits());
         let data = Shared::new(data);
         let machine = Machine::new(data.clone(), log.clone(), me)?;
-        let awaited = watch::Sender::new(());
-        let peers = Peers { transport: transport.clone(), log: log.clone(), awaited: awaited.clone() };
+        let demand =
+            Demand { followers: awaited.subscribe(), quorum_waits, applied: machine.applied_index() };
+        let peers = Peers { transport: transport.clone(), log: log.clone(), demand };
         let raft =
             Raft::new(id, config(timing), peers, log.clone(), machine).await.map_err(io::Error::other)?;
         let member = Consensus {
@@ -202,7 +207,7 @@ impl Consensus {
 
     /// Follows the role of this member.
     pub fn roles(&self) -> Roles {
-        Roles { metrics: self.raft.metrics(), is_over: false }
+        Roles { metrics: self.raft.metrics(), server: self.raft.server_metrics(), is_over: false }
     }
 
     /// Proposes the next group of this term. Returns when it is appended, after the groups that were
@@ -412,12 +417,20 @@ impl Roles {
 
     /// Waits for a role that is not this one.
     pub async fn after(&mut self, old: &Role) -> Role {
+        let mut is_announced = true;
         loop {
+            drop(self.metrics.borrow_and_update());
             let now = self.now();
             if now != *old {
                 return now;
             }
-            self.news().await;
+            // openraft updates `server` just before `metrics`.
+            if std::mem::take(&mut is_announced) {
+                self.news().await;
+            } else {
+                self.server.changed().await.ok();
+                is_announced = true;
+            }
         }
     }
 

@@ -21,7 +21,10 @@ use std::{
     future::poll_fn,
     io,
     pin::Pin,
-    sync::{Arc, Mutex},
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicU64, Ordering},
+    },
     time::Duration,
 };
 
@@ -32,6 +35,7 @@ use openraft::{
     type_config::alias::{SmSnapshotOf, StoredMembershipOf},
 };
 use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
 
 use super::{
     log::Log,
@@ -61,6 +65,11 @@ pub trait Data: Send + Sync + 'static {
     fn writes_itself(&self, term: u64, group: &Group) -> bool;
     /// The ledger of this member has synced the group of this term that ends with the frame `last`. Does not block.
     fn synced(&self, _term: u64, _last: u64) {}
+
+    /// How many clients wait for a quorum. Never zero, unless some may wait for less.
+    fn quorum_waits(&self) -> watch::Receiver<usize> {
+        watch::Sender::new(1).subscribe()
+    }
 
     /// The time that deadlines are compared with. Does not block.
     fn time(&self) -> Time;
@@ -144,6 +153,7 @@ pub struct Machine {
     log: Log,
     me: Member,
     applied: Option<LogId>,
+    applied_index: Arc<AtomicU64>,
     membership: StoredMembershipOf<Types>,
 }
 
@@ -160,7 +170,12 @@ impl Machine {
         }
         let SnapshotMeta { last_log_id: applied, last_membership: membership } =
             covered.map(|covered| covered.meta).unwrap_or_default();
-        Ok(Machine { data, log, me, applied, membership })
+        Ok(Machine { data, log, me, applied, applied_index: Arc::default(), membership })
+    }
+
+    /// Follows the index of the last entry that was applied since the start.
+    pub(super) fn applied_index(&self) -> Arc<AtomicU64> {
+        self.applied_index.clone()
     }
 
     fn builder(&self) -> Builder {
@@ -196,6 +211,7 @@ impl RaftStateMachine<Types> for Machine {
                 }
             }
             self.applied = Some(entry.log_id);
+            self.applied_index.store(entry.log_id.index, Ordering::Relaxed);
             waiting.extend(responder);
         }
         // After an error openraft stops this member, so `applied` is never read before the data have the

@@ -1,10 +1,20 @@
-//! How often a leader tells a follower what is committed.
+//! How often a leader sends a message to a follower.
 //!
-//! openraft announces each commit with a message of its own. The next entries would wait for its answer, and the follower would
-//! apply each group alone. So a commit is announced at most once per [`INTERVAL`], unless a client waits for it on the follower.
-//! That delays no commit, only what reads at the level ONE see.
+//! openraft sends each entry and each commit to every follower at once. Each message costs both sides some context switches, and
+//! one with entries costs a sync. So what no client waits for is sent at most once per [`INTERVAL`]:
+//!
+//! * commits. That delays only what reads at the level ONE see.
+//! * entries for a follower whose last answer came after their commit, so that the others were a quorum. If one of those stalls,
+//!   a write waits for the rest of the interval. Then this follower's answer comes in time, and it gets entries at once again.
+//! * entries while clients wait only for the disk of the leader.
 
-use std::time::Duration;
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
 
 use futures_util::{Stream, StreamExt as _};
 use openraft::raft::AppendEntriesRequest;
@@ -19,25 +29,63 @@ const INTERVAL: Duration = Duration::from_millis(5);
 
 type Append = AppendEntriesRequest<Types>;
 
+/// What clients wait for.
+#[derive(Clone)]
+pub(super) struct Demand {
+    /// Changes when a client waits until the followers apply a commit.
+    pub followers: watch::Receiver<()>,
+    /// See [`Data::quorum_waits`](super::Data::quorum_waits).
+    pub quorum_waits: watch::Receiver<usize>,
+    /// The index of the last entry that the leader has applied.
+    pub applied: Arc<AtomicU64>,
+}
+
 /// The requests of openraft to one follower.
 pub(super) struct Paced<S> {
     /// `None` after its end.
     requests: Option<S>,
-    /// Changes when a client waits for the followers.
-    awaited: watch::Receiver<()>,
+    demand: Demand,
     /// A request without entries, which has the commit that the follower does not know.
     held: Option<Append>,
     announced: Option<LogId>,
     due: Instant,
+    /// If the last request had entries: the index of the last one, and when it was sent.
+    sent: Option<(u64, Instant)>,
 }
 
 impl<S: Stream<Item = Append> + Unpin> Paced<S> {
-    pub fn new(requests: S, awaited: watch::Receiver<()>) -> Paced<S> {
-        Paced { requests: Some(requests), awaited, held: None, announced: None, due: Instant::now() }
+    pub fn new(requests: S, demand: Demand) -> Paced<S> {
+        Paced {
+            requests: Some(requests),
+            demand,
+            held: None,
+            announced: None,
+            due: Instant::now(),
+            sent: None,
+        }
     }
 
-    /// The next request to send. Its answer also answers those that were left out.
+    /// The next request to send, when the last one is answered. Its answer also answers those that were left out.
     pub async fn next(&mut self) -> Option<Append> {
+        self.let_entries_gather().await;
+        let request = self.next_due().await?;
+        self.sent = request.entries.last().map(|entry| (entry.log_id.index, Instant::now()));
+        Some(request)
+    }
+
+    async fn let_entries_gather(&mut self) {
+        let Some((last, sent_at)) = self.sent.filter(|(_, at)| at.elapsed() < INTERVAL) else { return };
+        let Demand { followers, quorum_waits, applied } = &mut self.demand;
+        let was_needed = applied.load(Ordering::Relaxed) < last;
+        tokio::select! {
+            biased;
+            _ = quorum_waits.wait_for(|waits| *waits > 0), if was_needed => {}
+            Ok(()) = followers.changed() => self.due = sent_at,
+            () = sleep_until(sent_at + INTERVAL) => {}
+        }
+    }
+
+    async fn next_due(&mut self) -> Option<Append> {
         loop {
             let requests = self.requests.as_mut()?;
             let is_holding = self.held.is_some();
@@ -45,7 +93,7 @@ impl<S: Stream<Item = Append> + Unpin> Paced<S> {
                 biased;
                 request = requests.next() => request,
                 () = sleep_until(self.due), if is_holding => return self.release(),
-                Ok(()) = self.awaited.changed(), if is_holding => return self.release(),
+                Ok(()) = self.demand.followers.changed(), if is_holding => return self.release(),
             };
             let Some(mut request) = request else {
                 self.requests = None;
@@ -57,7 +105,7 @@ impl<S: Stream<Item = Append> + Unpin> Paced<S> {
             let may_wait = request.leader_commit > self.announced
                 && last.is_some_and(|last| last.leader_id.term == request.vote.leader_id.term)
                 && Instant::now() < self.due
-                && !self.awaited.has_changed().unwrap_or_default();
+                && !self.demand.followers.has_changed().unwrap_or_default();
             if !may_wait {
                 return Some(self.announce(request));
             }
@@ -76,7 +124,7 @@ impl<S: Stream<Item = Append> + Unpin> Paced<S> {
     fn announce(&mut self, request: Append) -> Append {
         if request.leader_commit > self.announced {
             (self.announced, self.due) = (request.leader_commit, Instant::now() + INTERVAL);
-            self.awaited.mark_unchanged();
+            self.demand.followers.mark_unchanged();
         }
         request
     }
@@ -111,11 +159,70 @@ mod tests {
         (request.prev_log_id.unwrap().index, request.entries.len(), request.leader_commit.map(|at| at.index))
     }
 
+    /// The other ends of a [`Demand`]. At first one client waits for a quorum.
+    struct Clients {
+        followers: watch::Sender<()>,
+        quorum_waits: watch::Sender<usize>,
+        applied: Arc<AtomicU64>,
+    }
+
+    fn paced<S: Stream<Item = Append> + Unpin>(requests: S) -> (Paced<S>, Clients) {
+        let (followers, quorum_waits, applied) =
+            (watch::Sender::new(()), watch::Sender::new(1), Arc::<AtomicU64>::default());
+        let demand = Demand {
+            followers: followers.subscribe(),
+            quorum_waits: quorum_waits.subscribe(),
+            applied: applied.clone(),
+        };
+        (Paced::new(requests, demand), Clients { followers, quorum_waits, applied })
+    }
+
+    /// One entry per request, and no new commit.
+    fn entries() -> impl Stream<Item = Append> + Unpin {
+        stream::iter((1..).map(|prev| append(prev, prev + 1, 1)))
+    }
+
+    /// For how long the next request waits, if `event` happens after a millisecond.
+    async fn delay(paced: &mut Paced<impl Stream<Item = Append> + Unpin>, event: impl FnOnce()) -> Duration {
+        let begun = Instant::now();
+        let event = async {
+            sleep_until(begun + Duration::from_millis(1)).await;
+            event();
+            std::future::pending().await
+        };
+        tokio::select! {
+            request = paced.next() => assert_eq!(request.unwrap().entries.len(), 1),
+            () = event => {}
+        }
+        begun.elapsed()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn entries_gather_for_a_follower_only_while_the_quorum_does_without_it() {
+        let (mut paced, clients) = paced(entries());
+        assert_eq!(delay(&mut paced, || ()).await, Duration::ZERO);
+        clients.applied.store(2, Ordering::Relaxed);
+        assert_eq!(delay(&mut paced, || ()).await, INTERVAL);
+        assert_eq!(delay(&mut paced, || ()).await, Duration::ZERO, "entry 3 has needed its answer");
+        clients.applied.store(4, Ordering::Relaxed);
+        assert_eq!(delay(&mut paced, || clients.followers.send_replace(())).await, Duration::from_millis(1));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn entries_gather_until_a_client_waits_for_a_quorum() {
+        let (mut paced, clients) = paced(entries());
+        clients.quorum_waits.send_replace(0);
+        assert_eq!(delay(&mut paced, || ()).await, Duration::ZERO);
+        assert_eq!(delay(&mut paced, || ()).await, INTERVAL);
+        let arrives = || clients.quorum_waits.send_modify(|waits| *waits += 1);
+        assert_eq!(delay(&mut paced, arrives).await, Duration::from_millis(1));
+    }
+
     #[tokio::test(start_paused = true)]
     async fn commits_wait_for_their_interval_and_entries_do_not() {
-        let (awaited, begun) = (watch::Sender::new(()), Instant::now());
+        let begun = Instant::now();
         let requests = stream::iter([append(1, 1, 1), append(1, 2, 1), append(2, 2, 2), append(2, 3, 2)]);
-        let mut paced = Paced::new(requests.chain(stream::pending()), awaited.subscribe());
+        let (mut paced, _clients) = paced(requests.chain(stream::pending()));
         assert_eq!(shape(paced.next().await), (1, 0, Some(1)));
         assert_eq!(shape(paced.next().await), (1, 1, Some(1)));
         assert_eq!(shape(paced.next().await), (2, 1, None));
@@ -126,11 +233,11 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_waiting_client_or_the_end_of_the_requests_releases_a_commit() {
-        let (awaited, begun) = (watch::Sender::new(()), Instant::now());
+        let begun = Instant::now();
         let requests = stream::iter([append(1, 1, 1), append(2, 3, 2), append(3, 3, 3)]);
-        let mut paced = Paced::new(requests, awaited.subscribe());
+        let (mut paced, clients) = paced(requests);
         paced.next().await;
-        awaited.send_replace(());
+        clients.followers.send_replace(());
         assert_eq!(shape(paced.next().await), (2, 1, Some(2)));
         assert_eq!(shape(paced.next().await), (3, 0, Some(3)));
         assert!(paced.next().await.is_none());

@@ -18,13 +18,13 @@ use openraft::{
     type_config::alias::SmSnapshotOf,
 };
 
-use tokio::{sync::watch, time::sleep};
+use tokio::time::sleep;
 
 use super::{
     log::Log,
     machine::Machine,
     message::{Answer, Request},
-    pacing::Paced,
+    pacing::{Demand, Paced},
     types::{LogId, Member, Source, Types, Vote},
 };
 
@@ -66,15 +66,14 @@ pub trait Transport: Send + Sync + 'static {
 pub struct Peers {
     pub transport: Arc<dyn Transport>,
     pub log: Log,
-    /// Changes when a client waits until the followers apply a commit.
-    pub awaited: watch::Sender<()>,
+    pub(super) demand: Demand,
 }
 
 /// One other member.
 pub struct Peer {
     transport: Arc<dyn Transport>,
     log: Log,
-    awaited: watch::Sender<()>,
+    demand: Demand,
     id: u64,
     member: Member,
     /// An entry that the member had when this leader first asked. `None`: not asked yet.
@@ -85,8 +84,8 @@ impl RaftNetworkFactory<Types> for Peers {
     type Network = Peer;
 
     async fn new_client(&mut self, id: u64, member: &Member) -> Peer {
-        let (transport, log, awaited) = (self.transport.clone(), self.log.clone(), self.awaited.clone());
-        Peer { transport, log, awaited, id, member: member.clone(), found: None }
+        let (transport, log, demand) = (self.transport.clone(), self.log.clone(), self.demand.clone());
+        Peer { transport, log, demand, id, member: member.clone(), found: None }
     }
 }
 
@@ -225,7 +224,7 @@ impl RaftNetworkV2<Types> for Peer {
     where
         S: Stream<Item = Append> + OptionalSend + Unpin + 'static,
     {
-        let paced = Paced::new(input, self.awaited.subscribe());
+        let paced = Paced::new(input, self.demand.clone());
         let requests = unfold(paced, |mut paced| async move { Some((paced.next().await?, paced)) });
         stream_append_sequential(self, requests.boxed(), option)
     }
