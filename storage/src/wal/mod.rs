@@ -252,9 +252,10 @@ impl Wal {
         Ok(())
     }
 
-    /// Says whether the log grows by large groups from now on. If so, new segments are not filled with zeros first.
+    /// Says whether the log grows by large groups from now on. If so, new segments are not filled with zeros first. Nor are those
+    /// of a member, which syncs its ledger for each group, and its log rarely.
     pub(crate) fn expect_bulk(&self, is_bulk: bool) {
-        self.spares.is_bulk.store(is_bulk, Ordering::Relaxed);
+        self.spares.is_bulk.store(is_bulk || self.is_member(), Ordering::Relaxed);
     }
 
     /// Reads frames that are to continue this log.
