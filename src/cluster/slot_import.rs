@@ -103,7 +103,7 @@ impl Cluster {
         let (reply, _) =
             ask(&*self.transport, old, Some(&placement.map.cluster), &Request::Freeze(id)).await?;
         let Reply::Frozen(last) = reply else { return Err(unexpected()) };
-        while self.copy_piece(placement, source, id, taken).await?.0 < last {
+        while self.copy_piece(placement, source, id, taken).await? < last {
             if frozen_at.elapsed() > FROZEN_MAX {
                 return Err(Error::new(Code::Behind, "the old set does not send its last changes"));
             }
@@ -133,7 +133,7 @@ impl Cluster {
     ) -> Result<Address> {
         let mut last = Error::new(Code::Behind, "the old set has no nodes");
         for node in nodes {
-            let first = match self.fetch(placement, &node.http, NextPiece { id, begins: true }).await {
+            let mut piece = match self.fetch(placement, &node.http, NextPiece { id, begins: true }).await {
                 Ok(first) => first,
                 Err(error) => {
                     last = error;
@@ -141,10 +141,13 @@ impl Cluster {
                 }
             };
             // No other node may continue from here: it would not delete the keys that have gone since they were copied.
-            let (mut reached, mut len) = self.store(placement, first, taken).await?;
-            while reached == 0 || len >= NEARLY {
-                (reached, len) = self.copy_piece(placement, &node.http, id, taken).await?;
+            while piece.reached == 0 || piece.entries.len() >= NEARLY {
+                // The old set reads the next piece while this one is stored.
+                let next = self.fetch(placement, &node.http, NextPiece { id, begins: false });
+                let (next, stored) = tokio::join!(next, self.store(placement, piece, taken));
+                piece = stored.and(next)?;
             }
+            let reached = self.store(placement, piece, taken).await?;
             // Begins a new term if necessary, while the old set still serves the slots.
             self.number_above(Lsn(reached)).await?;
             return Ok(node.http.clone());
@@ -152,14 +155,14 @@ impl Cluster {
         Err(last)
     }
 
-    /// Copies the next piece. Returns the LSN as in [`Piece`], and the length of the entries.
+    /// Copies the next piece. Returns the LSN as in [`Piece`].
     async fn copy_piece(
         &self,
         placement: &Placement,
         from: &Address,
         id: u64,
         taken: &mut Taken,
-    ) -> Result<(u64, usize)> {
+    ) -> Result<u64> {
         let piece = self.fetch(placement, from, NextPiece { id, begins: false }).await?;
         self.store(placement, piece, taken).await
     }
@@ -172,13 +175,13 @@ impl Cluster {
             .map_err(|why| Error::new(Code::Behind, format!("{from} does not send the entries: {why}")))
     }
 
-    async fn store(&self, placement: &Placement, piece: Piece, taken: &mut Taken) -> Result<(u64, usize)> {
+    async fn store(&self, placement: &Placement, piece: Piece, taken: &mut Taken) -> Result<u64> {
         let Piece { reached, entries } = piece;
         let len = entries.len();
         taken.bytes += len;
         self.check_piece(placement, len)?;
         self.take_in(taken.attempt, entries).await?;
-        Ok((reached, len))
+        Ok(reached)
     }
 
     async fn take_in(&self, attempt: u64, entries: Bytes) -> Result<()> {
