@@ -2,7 +2,10 @@
 
 use std::{fmt, time::Duration};
 
-use axum::{body::Body, http::HeaderMap};
+use axum::{
+    body::Body,
+    http::{HeaderMap, HeaderValue},
+};
 use bytes::Bytes;
 
 use crate::node::{
@@ -161,6 +164,8 @@ pub(crate) struct Receipt {
     pub created: bool,
     pub durability: Option<Level>,
     pub expires_at: Option<u64>,
+    /// As `Service::acks`.
+    pub acks: Option<HeaderValue>,
 }
 
 /// An operation of a batch.

@@ -48,7 +48,7 @@ impl Service {
     pub(crate) async fn put(&self, call: &Call, put: Put<'_>) -> Result<Receipt> {
         let put = &Put { level: call.durability, ..put };
         call.check(Right::Writer, put.key)?;
-        let local = || async { Ok(self.receipt(self.node.put(put).await?)) };
+        let local = || async { Ok(self.receipt(call, self.node.put(put).await?)) };
         let target = Target::Key(Bytes::copy_from_slice(put.key));
         self.execute((call, Kind::Write, target), local, |hop| self.remote_put(call, hop, put)).await
     }
@@ -58,7 +58,7 @@ impl Service {
         call.check(Right::Writer, key)?;
         let local = || async {
             let deleted = self.node.delete(key, condition, call.durability).await?;
-            Ok(self.receipt(deleted.ok_or_else(Error::key_not_found)?))
+            Ok(self.receipt(call, deleted.ok_or_else(Error::key_not_found)?))
         };
         let remote = |hop| self.remote_delete(call, hop, key, condition);
         self.execute((call, Kind::Write, Target::Key(key.clone())), local, remote).await
@@ -97,12 +97,13 @@ impl Service {
         share.map_err(|_| Error::new(Code::Overloaded, what))
     }
 
-    fn receipt(&self, written: Written) -> Pending<Receipt> {
+    fn receipt(&self, call: &Call, written: Written) -> Pending<Receipt> {
         let reply = Receipt {
             seq: Seq::of(&self.node, written.seq),
             created: written.created,
             durability: Some(written.level),
             expires_at: written.deadline.map(|at| at.0),
+            acks: self.acks(self.context(call, Kind::Write), true),
         };
         Pending { reply, effect: Effect::Wrote, barrier: Some(written.barrier) }
     }

@@ -8,6 +8,7 @@ use std::{
     time::Duration,
 };
 
+use axum::http::HeaderValue;
 use tokio::time::timeout;
 
 pub(crate) use super::consistency::Effect;
@@ -37,6 +38,17 @@ impl Service {
     /// Whether a single write of this request is acknowledged when the primary alone has it.
     pub(crate) fn needs_no_quorum(&self, cx: Context) -> bool {
         cx.consistency == Some(Consistency::One) && self.node.replication().tenure().allows_one()
+    }
+
+    /// How many nodes have a write when it is acknowledged, such as `2/3`, if its client has asked for a level.
+    pub(crate) fn acks(&self, cx: Context, is_single: bool) -> Option<HeaderValue> {
+        let (level, (most, of)) = (cx.consistency?, self.node.replication().acks());
+        let reached = match level {
+            Consistency::All => of,
+            _ if is_single && self.needs_no_quorum(cx) => 1,
+            _ => most,
+        };
+        Some(HeaderValue::try_from(format!("{reached}/{of}")).expect("digits are a valid header"))
     }
 
     /// Runs `work`, and returns its reply when the writes that it depends on are durable, and its consistency level is reached.

@@ -20,7 +20,7 @@ use super::{
     forward::Hop,
 };
 use crate::{
-    name::header::{CONSISTENCY, DURABILITY, EXPIRES_AT, MIN_SEQ, SEQ, STALENESS_MS},
+    name::header::{ACKS, CONSISTENCY, DURABILITY, EXPIRES_AT, MIN_SEQ, SEQ, STALENESS_MS},
     node::{
         Condition, Expiry, Level, Put,
         error::{Code, Error, Result},
@@ -212,6 +212,7 @@ fn receipt(reply: &Response<Body>) -> Result<Receipt> {
         created: reply.status() == StatusCode::CREATED,
         durability: [Level::Memory, Level::Os, Level::Disk].into_iter().find(is_reached),
         expires_at: field(map, EXPIRES_AT),
+        acks: map.get(ACKS).cloned(),
     })
 }
 

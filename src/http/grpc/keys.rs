@@ -2,7 +2,7 @@
 
 use std::{future::ready, sync::Arc};
 
-use axum::{extract::Request, response::Response};
+use axum::{extract::Request, http::HeaderValue, response::Response};
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream::once};
 
@@ -16,7 +16,7 @@ use super::{
     wire::{SHORT_MAX, decode, framed, framed_before, reply, stream},
 };
 use crate::{
-    http::App,
+    http::{App, message::headers::ACKS},
     node::{
         Condition, Expiry, Level, Put,
         error::{Code, Error, Result},
@@ -72,9 +72,9 @@ pub(super) async fn put(app: Arc<App>, request: Request) -> Result<Response> {
     };
     let content_type = Some(if content_type.is_empty() { BYTES } else { &content_type });
     let put = Put { key: &key, value, content_type, expiry, condition, level: None };
-    let Receipt { seq, created, durability, expires_at } = app.service.put(&call, put).await?;
+    let Receipt { seq, created, durability, expires_at, acks } = app.service.put(&call, put).await?;
     let (version, seq, durability) = (seq.lsn, seq.to_string(), number_of(durability));
-    Ok(reply(framed(&PutResponse { version, created, seq, durability, expires_at_ms: expires_at })))
+    Ok(confirm(framed(&PutResponse { version, created, seq, durability, expires_at_ms: expires_at }), acks))
 }
 
 pub(super) async fn delete(app: Arc<App>, request: Request) -> Result<Response> {
@@ -82,8 +82,14 @@ pub(super) async fn delete(app: Arc<App>, request: Request) -> Result<Response> 
     let DeleteRequest { key, if_version, durability, consistency } = decode(message)?;
     let (call, guard) =
         (with_levels(call, durability, consistency)?, if_version.map_or(Guard::Always, Guard::Version));
-    let Receipt { seq, durability, .. } = app.service.delete(&call, &key, guard.condition()).await?;
-    Ok(reply(framed(&DeleteResponse { seq: seq.to_string(), durability: number_of(durability) })))
+    let Receipt { seq, durability, acks, .. } = app.service.delete(&call, &key, guard.condition()).await?;
+    Ok(confirm(framed(&DeleteResponse { seq: seq.to_string(), durability: number_of(durability) }), acks))
+}
+
+fn confirm(frame: Bytes, acks: Option<HeaderValue>) -> Response {
+    let mut response = reply(frame);
+    response.headers_mut().extend(acks.map(|acks| (ACKS, acks)));
+    response
 }
 
 fn number_of(level: Option<Level>) -> i32 {

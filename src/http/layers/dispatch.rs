@@ -38,7 +38,7 @@ use crate::{
         error::{Code, Error, Result},
     },
     service::{
-        call::{Consistency, Context, Kind},
+        call::{Context, Kind},
         forward::{self, Hop},
         local::{Effect, Pending},
         routing::Target,
@@ -129,16 +129,8 @@ async fn here(
 /// Says how many nodes have a write whose client has asked for a level.
 fn put_acks(app: &App, cx: Context, response: &mut Response) {
     if cx.kind.changes_state() && cx.consistency.is_some() && response.status().is_success() {
-        let (most, of) = app.node.replication().acks();
-        let reached = match cx.consistency {
-            Some(Consistency::All) => of,
-            _ if app.service.needs_no_quorum(cx) && response.extensions().get::<Written>().is_some() => 1,
-            _ => most,
-        };
-        response.headers_mut().insert(
-            headers::ACKS,
-            HeaderValue::try_from(format!("{reached}/{of}")).expect("digits are a valid header"),
-        );
+        let acks = app.service.acks(cx, response.extensions().get::<Written>().is_some());
+        response.headers_mut().extend(acks.map(|acks| (headers::ACKS, acks)));
     }
 }
 
