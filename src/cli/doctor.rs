@@ -8,7 +8,10 @@ use std::{
 use clap::Args;
 
 use super::{exit::Failed, files, serve_flags::ServeFlags};
-use crate::tool::doctor::{self, Verdict};
+use crate::{
+    node::Fsync,
+    tool::doctor::{self, Verdict},
+};
 
 pub(super) const ABOUT: &str = "\
 Check whether this machine suits a server: sync latency of the disk, free space, limits, memory, clock, ports.
@@ -33,7 +36,9 @@ pub(super) struct DoctorFlags {
 
 pub(super) fn run(flags: DoctorFlags) -> Result<ExitCode, Failed> {
     let settings = flags.server.into_settings().map_err(Failed::usage)?;
-    let checks = doctor::judge(&doctor::facts(&settings, files::allowed_and_needed(&settings)));
+    let is_without_disks = settings.engine.fsync == Fsync::Off && !settings.peers.members.is_empty();
+    let judge = if is_without_disks { doctor::judge_without_disks } else { doctor::judge };
+    let checks = judge(&doctor::facts(&settings, files::allowed_and_needed(&settings)));
     let text = if flags.json { format!("{:#}\n", doctor::json(&checks)) } else { doctor::text(&checks) };
     // If stdout is closed, the exit code still reports the worst verdict.
     io::stdout().write_all(text.as_bytes()).ok();

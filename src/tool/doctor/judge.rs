@@ -6,7 +6,10 @@ use super::{
     Check, Facts, PortFacts, Refused,
     Verdict::{self, Fail, Ok, Warn},
 };
-use crate::{config::units::show_bytes, name};
+use crate::{
+    config::{memory::warning_without_disks, units::show_bytes},
+    name,
+};
 
 /// Above this, clients notice the latency: each write waits for a sync.
 const SYNC_WARN: Duration = Duration::from_millis(10);
@@ -29,6 +32,17 @@ pub fn judge(facts: &Facts) -> Vec<Check> {
         clock(facts),
     ];
     checks.extend(facts.ports.iter().map(port));
+    checks
+}
+
+/// The same for a member of a replica set without disks, which needs more memory.
+pub(crate) fn judge_without_disks(facts: &Facts) -> Vec<Check> {
+    let mut checks = judge(facts);
+    if let Some(reason) = warning_without_disks(facts.max_memory, facts.allowed)
+        && let Some(memory) = checks.iter_mut().find(|check| check.name == "memory" && check.verdict != Fail)
+    {
+        *memory = check("memory", Warn, reason, "plan three times --max-memory, plus 700 MiB");
+    }
     checks
 }
 
@@ -272,6 +286,16 @@ mod tests {
         assert_eq!(found(|facts| facts.max_memory = Some(7 * GIB)), ("memory", Warn));
         assert_eq!(found(|facts| facts.max_memory = None), ("memory", Warn));
         assert_eq!(found(|facts| facts.swap = Some((GIB, GIB))), ("swap", Warn));
+    }
+
+    #[test]
+    fn a_set_without_disks_needs_memory_for_its_log_and_snapshots() {
+        let warnings = |judge: fn(&Facts) -> Vec<Check>, max| {
+            let checks = judge(&Facts { max_memory: Some(max), ..good() }).into_iter();
+            checks.filter(|check| check.verdict != Ok).map(|check| check.name).collect::<Vec<_>>()
+        };
+        assert!(warnings(judge, 3 * GIB).is_empty() && warnings(judge_without_disks, 2 * GIB).is_empty());
+        assert_eq!(warnings(judge_without_disks, 3 * GIB), ["memory"]);
     }
 
     #[test]

@@ -21,6 +21,7 @@ use emberkeep_storage::{
 };
 use serde_json::{Value, json};
 
+pub(crate) use self::judge::judge_without_disks;
 pub use self::{judge::judge, probe::SyncTimes};
 use crate::{
     config::ServerSettings,
