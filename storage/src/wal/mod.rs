@@ -13,6 +13,7 @@ pub(crate) mod blocks;
 pub mod committer;
 pub mod config;
 pub(crate) mod hold;
+mod member;
 mod pipeline;
 pub mod prefix;
 pub mod read;
@@ -35,7 +36,7 @@ use std::{
 };
 
 use crate::{
-    agreement::{Agree, Losses, unconfirmed},
+    agreement::{Losses, unconfirmed},
     clock::UnixMillis,
     error::{Error, ErrorKind, Result},
     format::{
@@ -54,7 +55,7 @@ use crate::{
         read::{Chain, Scan},
         rewrite_tail::Active,
         spares::Spares,
-        staging::{Body, Group, Permit, RUN_START_FRAME_LEN, SPARES_SET_ASIDE, Space, Staging, Urgency},
+        staging::{Body, Permit, RUN_START_FRAME_LEN, SPARES_SET_ASIDE, Space, Staging, Urgency},
     },
     watermark::Watermark,
 };
@@ -182,46 +183,6 @@ impl Wal {
         let (start, lsn) = self.staging.append_run_start(&mut permit, first, run_id, node_id, now);
         run::begin(&mut runs, &start, lsn.0);
         Ok(lsn)
-    }
-
-    /// Makes this the log of a replica set's member. From now on a frame counts as durable when a majority has it.
-    pub(crate) fn join(&self, agreement: Arc<dyn Agree>) {
-        self.shared.agreement.set(agreement).expect("a log is joined once");
-    }
-
-    /// Whether this log is that of a member of a replica set.
-    pub(crate) fn is_member(&self) -> bool {
-        self.shared.agreement.get().is_some()
-    }
-
-    /// Proposes the open group of a leader in this thread, without waiting for a majority for earlier ones. Does nothing while a
-    /// frame after `stored` is proposed, so that groups grow with the load.
-    pub(crate) fn propose_ahead(&self, stored: Lsn) -> Result<()> {
-        let mut pipeline = self.shared.pipeline();
-        if self.is_member() && self.has_run() && pipeline.proposed <= stored && self.appended() > stored {
-            self.shared.take(&self.staging, &mut pipeline).map_err(|e| self.raise_halt(e))?;
-            drop(pipeline);
-            self.staging.wake_committer();
-        }
-        Ok(())
-    }
-
-    /// Appended frames that never reached the log.
-    pub(crate) fn losses(&self) -> &Losses {
-        &self.shared.losses
-    }
-
-    /// Another node leads: drops this group and all later frames, and wakes their waiters.
-    fn forget(&self, group: Group) {
-        self.has_run.store(false, Ordering::SeqCst);
-        self.shared.leads.store(false, Ordering::SeqCst);
-        self.staging.wait_for_permits();
-        let mut pipeline = self.shared.pipeline();
-        let kept = self.staging.forget(group, pipeline.clear(), &self.shared.losses);
-        drop(pipeline);
-        self.lock_runs().retain(|run| run.first <= kept.0);
-        self.shared.wake_all();
-        self.staging.wake_for_room();
     }
 
     /// Ends the run: refuses new frames. When this returns, all appended frames are durable.

@@ -345,14 +345,15 @@ fn conflict(after: Lsn) -> Error {
 impl Wal {
     /// Behind the last frame that was appended.
     pub(crate) fn last_position(&self) -> Position {
-        let (lsn, crc) = self.chain();
-        let run = self.runs_up_to(lsn).last().map_or([0; 16], |run| run.id);
-        Position { lsn, crc, run }
+        self.position_behind(self.chain())
     }
 
     /// The position behind the last frame that is written. In the log of a member that is committed.
     pub(crate) fn written_position(&self) -> Position {
-        let (lsn, crc) = self.staging.written();
+        self.position_behind(self.staging.written())
+    }
+
+    fn position_behind(&self, (lsn, crc): (Lsn, u32)) -> Position {
         Position { lsn, crc, run: self.runs_up_to(lsn).last().map_or([0; 16], |run| run.id) }
     }
 
