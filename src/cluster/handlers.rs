@@ -28,7 +28,7 @@ use super::{
 };
 use crate::{
     node::{
-        Fsync, Node,
+        Node,
         cluster::Common,
         error::{Code, Error, Result},
         replication::{Advertised, show_id},
@@ -279,7 +279,7 @@ impl Cluster {
     }
 
     async fn join(&self, data_set: &str, nodes: Vec<Advertised>, asked: &Address) -> Result<Reply> {
-        if self.node.settings().fsync == Fsync::Off {
+        if self.node.is_memory_only() {
             let what = "the first set of a cluster keeps its map on disks: start it without --memory-only";
             return Err(Error::invalid(what));
         }

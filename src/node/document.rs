@@ -9,7 +9,7 @@ use emberkeep_storage::{Level, Scope, Settings, Share};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    AckBarrier, Fsync, Node,
+    AckBarrier, Node,
     error::{Code, Error, Result},
     policy::Policy,
     set_settings::{Chosen, Stored, is_nearly},
@@ -173,7 +173,7 @@ impl Node {
                 Error::invalid(format!("the new configuration of the data set is invalid: {e}"))
             })?;
             // The placement of keys must survive a power failure, even if this server rarely syncs.
-            let level = (self.settings().fsync != Fsync::Off).then_some(Level::Disk);
+            let level = (!self.is_memory_only()).then_some(Level::Disk);
             self.engine.set_config(&bytes, level).map_err(Error::from_engine)?.defer(&mut barrier);
         }
         Ok((outcome, barrier))

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use emberkeep_storage::{Eviction, Fsync, Role, ScrubStats, Stats};
+use emberkeep_storage::{Eviction, Role, ScrubStats, Stats};
 
 use super::{Node, error::Code, replication::Link};
 
@@ -30,7 +30,7 @@ impl Node {
     /// Runs all health checks.
     pub fn health(&self) -> Health {
         let stats = self.stats();
-        let keeps_log = self.settings().fsync != Fsync::Off;
+        let keeps_log = !self.is_memory_only();
         let log = match &stats.halted {
             Some(cause) => ("log", Status::Fail, format!("stopped, restart to recover: {cause}")),
             None if !keeps_log => ("log", Status::Ok, "off: nothing survives this process".to_owned()),

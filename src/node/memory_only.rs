@@ -41,6 +41,10 @@ impl Node {
         self.settings.fsync == Fsync::Off
     }
 
+    pub(crate) fn is_member_without_disk(&self) -> bool {
+        self.is_memory_only() && self.is_member()
+    }
+
     /// The level at which the engine lets others see a write. Without a disk, that of a member still means a quorum.
     pub(crate) fn commit_level(&self) -> Level {
         self.engine.settings().fsync.level()
@@ -49,7 +53,7 @@ impl Node {
     /// The level to ask of the engine for a client's write.
     pub(super) fn engine_level(&self, asked: Option<Level>) -> Result<Option<Level>> {
         match asked {
-            _ if !self.is_memory_only() || !self.is_member() => Ok(asked),
+            _ if !self.is_member_without_disk() => Ok(asked),
             None | Some(Level::Memory) => Ok(None),
             Some(_) => {
                 Err(Error::invalid("this replica set keeps nothing on a disk, so no write can reach one"))

@@ -238,7 +238,7 @@ impl Node {
                 node.follow(primary)?;
             }
             // Without a log the file `ROLE` is ignored: it may belong to another node.
-            Opening::Primary if node.settings().fsync == Fsync::Off => {}
+            Opening::Primary if node.is_memory_only() => {}
             Opening::Primary => node.continue_to_lead()?,
             Opening::Member(_) => node.replication.applied(node.engine.stats().appended),
         }

@@ -40,7 +40,7 @@ pub fn block(
         let primary = upstream.primary;
         line(&mut out, "role", &format!("replica of {primary}: serves reads, and forwards writes to it"));
     }
-    let durability = match node.is_memory_only() && node.is_member() {
+    let durability = match node.is_member_without_disk() {
         true => "none: a write is acknowledged when a majority has it in memory; nothing is kept on the disk"
             .to_owned(),
         false => durability(settings),
@@ -53,11 +53,7 @@ pub fn block(
         line(&mut out, "recovery", &recovery(node.recovery()));
         line(&mut out, "restart", &restart(&node.restart()));
     }
-    let warning = if node.is_memory_only() && node.is_member() {
-        memory::warning_without_disks
-    } else {
-        memory::warning
-    };
+    let warning = if node.is_member_without_disk() { memory::warning_without_disks } else { memory::warning };
     let out_of_reach = warning(settings.max_bytes, allowed);
     for warning in node.recovery().warnings.iter().chain(&out_of_reach) {
         line(&mut out, "warning", warning);

@@ -76,6 +76,7 @@ impl Answers {
             idle_ms: self.consensus.idle().as_millis() as u64,
             durable: self.consensus.durable_index(),
             flags: self.node.flags(),
+            allows_one: self.node.replication().tenure().allows_one(),
             format: self.node.format_version(),
             fault,
             sees: self.links.reports.seen(),

@@ -1,7 +1,7 @@
 //! What members report about themselves. Each asks all others three times a second.
 //!
 //! A report needs neither Raft nor a disk, so it also comes from a member whose disk hangs. Reports decide no vote and no
-//! commit. They say when to give up the lead or to campaign early, where a member is, and what to tell the operator.
+//! commit. A member uses them to give up the lead, to campaign early, to find the others, and to tell the operator what is wrong.
 
 use std::{
     collections::BTreeMap,
@@ -40,6 +40,8 @@ pub(super) struct Report {
     /// As `Consensus::durable_index`.
     pub durable: u64,
     pub flags: Values,
+    /// It has `--min-write-level one`.
+    pub allows_one: bool,
     /// The format version of its data directory.
     pub format: u16,
     /// Why it must not vote.

@@ -206,16 +206,26 @@ impl Answers {
                     .zip(other.max_bytes)
                     .map_or(own.max_bytes == other.max_bytes, |(a, b)| is_nearly(a, b))
         };
-        let differs = self.links.reports.fresh().into_iter().find_map(|(id, answered)| {
-            Some((&members.get(&id)?.name, answered.report?.flags)).filter(|(_, flags)| !is_alike(flags))
-        });
+        let reports = self.links.reports.fresh().into_iter();
+        let reports: Vec<_> =
+            reports.filter_map(|(id, answered)| Some((&members.get(&id)?.name, answered.report?))).collect();
+        let differs =
+            reports.iter().map(|(name, report)| (name, &report.flags)).find(|(_, flags)| !is_alike(flags));
+        let allows_one = self.node.replication().tenure().allows_one();
+        if let (None, Some((name, _))) =
+            (differs, reports.iter().find(|(_, report)| report.allows_one != allows_one))
+        {
+            let (here, there) = if allows_one { ("one", "quorum") } else { ("quorum", "one") };
+            let what = "so a failover changes what a write at ONE waits for";
+            return (Status::Warn, format!("--min-write-level is {here} here and {there} on {name}, {what}"));
+        }
         let (set, here) = (show(&in_force), show(&own));
         match differs {
             Some((name, flags)) => (
                 Status::Warn,
                 format!(
                     "the set uses {set}, but its members have different flags: {here} here, {} on {name}",
-                    show(&flags)
+                    show(flags)
                 ),
             ),
             None if is_alike(&in_force) => (Status::Ok, format!("the set uses {set}")),

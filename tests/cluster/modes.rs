@@ -5,7 +5,14 @@ use std::{collections::BTreeMap, thread, time::Duration};
 use emberkeep::tool::crash_test::random::Random;
 
 use super::{Set, ask, nemesis::noise};
-use crate::support::{client::connect, wait::eventually};
+use crate::{
+    grpc::{
+        client,
+        messages::{Consistency, PutRequest},
+        put,
+    },
+    support::{client::connect, wait::eventually},
+};
 
 impl Set {
     /// The status of a write at this level, and its acknowledgements.
@@ -65,6 +72,29 @@ fn a_write_at_the_level_one_needs_only_the_disk_of_the_primary_for_a_second() {
     (0..3).for_each(|node| set.kill(node));
     [primary, follower].into_iter().for_each(|node| set.begin(node));
     set.expect(&["first", "second"].map(|key| (key.to_owned(), b"1".to_vec())).into());
+}
+
+#[tokio::test]
+async fn a_write_over_grpc_says_how_many_nodes_have_it() {
+    let set = Set::start_with(&["--min-write-level", "one"]);
+    for node in 0..3 {
+        let mut cache = client(([127, 0, 0, 1], set.ports[node].0).into()).await;
+        for (level, acks) in
+            [(Consistency::One, "1/3"), (Consistency::Quorum, "2/3"), (Consistency::All, "3/3")]
+        {
+            let reply = cache.put(PutRequest { consistency: level.into(), ..put("key", "1") }).await.unwrap();
+            assert_eq!(reply.metadata().get("emberkeep-acks").unwrap(), acks);
+        }
+    }
+}
+
+#[test]
+fn members_warn_if_only_some_allow_the_level_one() {
+    let mut set = Set::start();
+    set.kill(0);
+    set.begin_with(0, &["--min-write-level", "one"]);
+    set.says(0, "--min-write-level is one here and quorum on");
+    set.says(1, "--min-write-level is quorum here and one on");
 }
 
 #[test]

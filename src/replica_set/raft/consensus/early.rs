@@ -1,12 +1,11 @@
 //! Elects a leader before the election timeout, when the process of the last one is gone.
 //!
-//! A refused connection tells that from a slow link or a busy machine, but proves nothing: a firewall refuses too. So it only
-//! shortens the wait to the [`PROMISE`] that covers the leader's lease, and a majority must see it. openraft's own promise lasts an
-//! election timeout. Each voter waives the rest with the flag of a leadership transfer.
+//! A refused connection suggests that the process has ended, and that the leader is not merely slow. It is no proof, because a
+//! firewall refuses too. So each voter still keeps its [`PROMISE`], which covers the leader's lease, and a majority of them must
+//! see the refusal. openraft would have them wait for a whole election timeout; the flag of a leadership transfer skips that.
 
 use std::time::Duration;
 
-use futures_util::{StreamExt as _, future::ready, stream::FuturesUnordered};
 use openraft::{
     async_runtime::watch::WatchReceiver,
     raft::{VoteRequest, VoteResponse},
@@ -84,9 +83,7 @@ impl Consensus {
                 && let Some(at) = self.free_at().filter(|at| at.elapsed() + PROMISE < self.timing.election)
             {
                 sleep_until(at + SKEW + STEP * rank as u32).await;
-                let is_deferred =
-                    self.heard().deferred_at.is_some_and(|at| at.elapsed() < self.timing.jitter());
-                if self.is_free() && !is_deferred && self.may_lead() && !self.disk().is_busy {
+                if self.is_free() && !self.is_deferred() && self.may_lead() && !self.disk().is_busy {
                     self.try_early().await;
                 }
                 sleep(2 * STEP).await;
@@ -97,7 +94,7 @@ impl Consensus {
     /// Campaigns if a majority grants a pre-vote.
     async fn try_early(&self) {
         self.heard().campaigned_at.get_or_insert_with(Instant::now);
-        let (voters, vote) = (self.voters(), Vote::new(self.term() + 1, self.id()));
+        let vote = Vote::new(self.term() + 1, self.id());
         let request = Request::PreVote(VoteRequest::new(vote, self.log.last())).encode();
         let ask = |(id, member): (u64, Member)| {
             let reply =
@@ -107,10 +104,7 @@ impl Consensus {
                 matches!(answer, Ok(Answer::PreVote(answer)) if answer.vote_granted)
             }
         };
-        let asked: FuturesUnordered<_> =
-            self.others().into_iter().filter(|(id, _)| voters.contains(id)).map(ask).collect();
-        let needed = voters.len() / 2;
-        if asked.filter(|is_granted| ready(*is_granted)).take(needed).count().await == needed {
+        if self.has_majority(ask).await {
             let _turn = self.promising.lock().await;
             if self.is_free() {
                 self.raft.trigger().elect(false).await.ok();

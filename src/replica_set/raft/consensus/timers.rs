@@ -114,8 +114,7 @@ impl Consensus {
                 since = now;
             }
             let reluctance = if self.ballot().is_reluctant { 2 * timing.jitter() } else { Duration::ZERO };
-            let is_deferred = self.heard().deferred_at.is_some_and(|at| now < at + timing.jitter());
-            if now >= since + wait + reluctance && !is_deferred && self.may_lead() {
+            if now >= since + wait + reluctance && !self.is_deferred() && self.may_lead() {
                 self.heard().campaigned_at.get_or_insert(now);
                 let may_be_slow = lost_terms == DOUBLINGS_MAX
                     || Duration::from_millis(self.disk().worst_ms) > timing.jitter();
@@ -134,7 +133,6 @@ impl Consensus {
     async fn ask_ahead(&self) -> bool {
         let (term, heard_at, begun) = (self.term(), self.heard().at, Instant::now());
         let last = self.log.last();
-        let voters = self.voters();
         let ask = |(id, member): (u64, Member)| async move {
             let request = || Request::Vote(VoteRequest::new(Vote::new(term + 1, self.id()), last)).encode();
             while begun.elapsed() < VOTE_MAX && self.term() == term && self.heard().at == heard_at {
@@ -150,11 +148,24 @@ impl Consensus {
             }
             false
         };
+        self.has_majority(ask).await && self.term() == term
+    }
+
+    /// Asks all other voters at once. Returns as soon as those that agree are a majority with this member.
+    pub(super) async fn has_majority<F: Future<Output = bool>>(
+        &self,
+        ask: impl Fn((u64, Member)) -> F,
+    ) -> bool {
+        let voters = self.voters();
         let asked: FuturesUnordered<_> =
             self.others().into_iter().filter(|(id, _)| voters.contains(id)).map(ask).collect();
         let needed = voters.len() / 2;
-        asked.filter(|is_granted| ready(*is_granted)).take(needed).count().await == needed
-            && self.term() == term
+        asked.filter(|agrees| ready(*agrees)).take(needed).count().await == needed
+    }
+
+    /// Whether this member has just granted a pre-vote, and lets that candidate go first.
+    pub(super) fn is_deferred(&self) -> bool {
+        self.heard().deferred_at.is_some_and(|at| at.elapsed() < self.timing.jitter())
     }
 
     /// Answers a pre-vote. On a long link the first campaigns of two followers often cross, and would split the vote. So one that

@@ -7,7 +7,7 @@ use tokio::time::timeout;
 
 use super::config;
 use crate::{
-    node::{Fsync, Role, error::Code},
+    node::{Role, error::Code},
     resp::{
         fail::{Done, Fail},
         shared::Shared,
@@ -89,7 +89,7 @@ pub fn wait_aof<'a>(shared: &'a Arc<Shared>, args: Args<'a>, reply: &'a mut Repl
             return Err(Fail::text("ERR value is out of range, value must between 0 and 1"));
         }
         let within = within(millis(&args[3])?);
-        if shared.node.settings().fsync == Fsync::Off {
+        if shared.node.is_memory_only() {
             return Err(Fail::text(
                 "ERR WAITAOF cannot be used when numlocal is set but appendonly is disabled.",
             ));
@@ -148,7 +148,7 @@ pub fn bgrewriteaof<'a>(shared: &'a Arc<Shared>, _: Args<'a>, reply: &'a mut Rep
 
 /// The snapshot continues if the client disconnects. Its errors are in the log of the server.
 fn begin_snapshot(shared: &Shared, started: &str, reply: &mut Reply<'_>) -> Done {
-    if shared.node.settings().fsync == Fsync::Off {
+    if shared.node.is_memory_only() {
         return Err(Fail::text("ERR this server keeps nothing on a disk, so there are no snapshots"));
     }
     if shared.node.is_snapshot_running() {
