@@ -22,6 +22,9 @@ use super::{AckBarrier, MaySync, Node, error::Result};
 /// A thread whose connections have read nothing for this long serves writers only.
 const NO_READS_FOR: Duration = Duration::from_secs(1);
 
+/// Turns of the event loop for which a commit is put off while connections keep joining.
+const GATHER_TURNS_MAX: usize = 3;
+
 thread_local!(static OF_THREAD: Rc<GroupCommit> = Rc::new(GroupCommit::never_inline()));
 
 /// Hands the waker of this task to `register`, and waits for the next poll.
@@ -139,6 +142,20 @@ impl GroupCommit {
                 .acknowledgements
                 .add_many(node.uptime_since(since).as_nanos() as u64, wakers.len() as u64);
             wakers.into_iter().for_each(Waker::wake);
+            self.gather().await;
+        }
+    }
+
+    /// If other connections wait already, lets the answered ones join them with their next writes. Otherwise two halves of the
+    /// clients would take turns for ever, and pay for two commits.
+    async fn gather(&self) {
+        let mut joined = 0;
+        for _ in 0..GATHER_TURNS_MAX {
+            if std::mem::replace(&mut joined, self.waiting.borrow().wakers.len()) == joined {
+                return;
+            }
+            // Returns after the sockets were polled, and waits for nothing.
+            tokio::task::yield_now().await;
         }
     }
 
@@ -174,6 +191,7 @@ impl GroupCommit {
 mod tests {
     use std::rc::Rc;
 
+    use futures_util::FutureExt as _;
     use tokio::task::{LocalSet, spawn_local, yield_now};
 
     use super::*;
@@ -237,6 +255,25 @@ mod tests {
         let waiting = ["a", "b", "c"].map(|key| thread.write(key));
         assert_eq!(thread.answered(waiting.into()), 3);
         assert_eq!(thread.node.stats().syncs, syncs + 1);
+    }
+
+    #[tokio::test]
+    async fn answered_connections_join_those_that_wait_but_nobody_waits_for_them_alone() {
+        let thread = Thread::new(3);
+        let (group_commit, node) = (&thread.group_commit, &thread.node);
+        let join = |key| group_commit.add(node, thread.write(key), Waker::noop());
+        assert!(group_commit.gather().now_or_never().is_some());
+        join("waiting");
+        let answered = async {
+            join("first");
+            yield_now().await;
+            join("second");
+        };
+        let next = async {
+            group_commit.gather().await;
+            group_commit.next().await.wakers.len()
+        };
+        assert_eq!(tokio::join!(biased; next, answered).0, 3);
     }
 
     #[test]
