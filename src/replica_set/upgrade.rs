@@ -6,17 +6,14 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use emberkeep_client::Address;
 use futures_util::future::join_all;
-use tokio::{
-    sync::MutexGuard,
-    time::{sleep, timeout},
-};
+use tokio::{sync::MutexGuard, time::timeout};
 
 use super::{
     handlers::{Answers, unable},
     kinds::{CAN_UPGRADE, UPGRADE},
     link::LinkError,
     links::Lane,
-    timing::HEARTBEAT,
+    timing::tick,
 };
 use crate::node::{
     error::{Error, Result},
@@ -30,7 +27,7 @@ const MARK_MAX: Duration = Duration::from_secs(3);
 /// Marks this member when another one is marked: it is new, or has missed the request.
 pub(super) async fn follow(answers: Arc<Answers>) {
     while !answers.node.is_upgraded() {
-        sleep(HEARTBEAT).await;
+        tick().await;
         if answers.is_upgraded()
             && let Err(error) = answers.node.mark_format().await
         {

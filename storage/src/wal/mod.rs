@@ -662,6 +662,16 @@ impl Wal {
         self.spares.step(&self.config, &self.staging)
     }
 
+    /// Sleeps for `at_most` while no segment can become due.
+    pub(crate) fn sleep_while_idle(&self, at_most: Duration) {
+        self.staging.sleep_while_idle(at_most);
+    }
+
+    /// Ends such sleeps for good.
+    pub(crate) fn stay_awake(&self) {
+        self.staging.stay_awake();
+    }
+
     /// Refuses frames from now on.
     pub(crate) fn close(&self) {
         self.staging.close();

@@ -59,6 +59,8 @@ struct State {
 pub(crate) struct Staging {
     state: Mutex<State>,
     work: Condvar,
+    /// Wakes the thread that prepares segments.
+    in_use: Condvar,
     clock: Arc<dyn Clock>,
     halt: Halt,
 }
@@ -109,6 +111,7 @@ impl Staging {
         Staging {
             state: Mutex::new(state),
             work: Condvar::new(),
+            in_use: Condvar::new(),
             clock: config.clock.clone(),
             halt: config.halt.clone(),
         }
@@ -311,10 +314,32 @@ impl Staging {
         (s, timed_out)
     }
 
-    /// Wakes the committer if that helps it.
+    /// Sleeps for `at_most` if the log is idle, until a frame arrives or waits for room.
+    pub(crate) fn sleep_while_idle(&self, at_most: Duration) {
+        let mut s = self.lock();
+        if s.log.is_idle() && s.admission.waiting.is_empty() && !s.wakeup.is_ending {
+            s.wakeup.is_preparer_asleep = true;
+            drop(
+                self.in_use
+                    .wait_timeout(s, at_most)
+                    .unwrap_or_else(|poisoned| self.halt.take_poisoned(poisoned)),
+            );
+        }
+    }
+
+    /// Ends [`sleep_while_idle`](Self::sleep_while_idle) for good.
+    pub(crate) fn stay_awake(&self) {
+        self.lock().wakeup.is_ending = true;
+        self.in_use.notify_one();
+    }
+
+    /// Wakes the committer if that helps it, and the thread that prepares segments.
     fn wake(&self, mut s: MutexGuard<'_, State>, helps: impl Fn(Sleep) -> bool) {
-        let wakes = s.wakeup.wakes(helps);
+        let (wakes, was_idle) = (s.wakeup.wakes(helps), std::mem::take(&mut s.wakeup.is_preparer_asleep));
         drop(s);
+        if was_idle {
+            self.in_use.notify_one();
+        }
         if wakes {
             self.work.notify_one();
         }

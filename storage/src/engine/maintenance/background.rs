@@ -28,6 +28,8 @@ const EXPIRE_PAUSE_RATIO: u32 = 1;
 const EXPIRE_PAUSE_MIN: Duration = Duration::from_millis(1);
 /// Pause between two checks whether a segment must be prepared.
 const PREPARE_EVERY: Duration = Duration::from_millis(20);
+/// Added to that while the log is idle: then only other programs change the free space.
+const PREPARE_WHEN_IDLE: Duration = Duration::from_millis(500);
 /// Pause after a segment could not be prepared. Writes resume this soon after there is space.
 const PREPARE_AGAIN: Duration = Duration::from_millis(50);
 /// Pause between two checks whether a snapshot is due. Writes may wait for it when space is short.
@@ -93,7 +95,12 @@ fn prepare(core: &Core, stopping: &Stopping) {
                 full = false;
                 Duration::ZERO
             }
-            Ok(false) => PREPARE_EVERY,
+            Ok(false) => {
+                if core.wal.space() == Space::Free {
+                    core.wal.sleep_while_idle(PREPARE_WHEN_IDLE);
+                }
+                PREPARE_EVERY
+            }
             Err(e) => {
                 if !std::mem::replace(&mut full, true) {
                     tracing::info!(error = %e, why = e.why(), "no log segment can be prepared; a snapshot may free space");

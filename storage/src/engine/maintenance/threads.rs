@@ -94,6 +94,7 @@ impl Threads {
     pub(crate) fn stop(&self, wal: &Wal) {
         *self.stopping.stop.lock().expect("no panic while sleeping") = true;
         self.stopping.wake.notify_all();
+        wal.stay_awake();
         join(&self.others);
         wal.stop();
         join(&self.committer);

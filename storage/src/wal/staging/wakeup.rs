@@ -42,6 +42,10 @@ pub(super) struct Wakeup {
     /// The committer writes the last group and ends.
     pub stop: bool,
     pub sleep: Sleep,
+    /// The thread that prepares segments may sleep until the log is used.
+    pub is_preparer_asleep: bool,
+    /// That thread ends, and must not sleep.
+    pub is_ending: bool,
 }
 
 impl Wakeup {
