@@ -18,8 +18,8 @@ const SETS_MAX: usize = 100;
 const EPOCH_MAX: u64 = 1 << 60;
 /// The most nodes of a set.
 const NODES_MAX: usize = 20;
-/// The most slots of one move, so that little is repeated after an interruption.
-const MOVE_SLOTS_MAX: usize = 1024;
+/// The most slots of one move, so that little is repeated after an interruption. Not fewer: each move scans both indexes.
+const MOVE_SLOTS_MAX: usize = 2048;
 const WEIGHT_MAX: u32 = 100;
 
 /// Which set has which slots.

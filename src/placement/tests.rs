@@ -137,16 +137,16 @@ fn a_slot_has_one_owner_at_every_step_of_a_move_and_whatever_a_set_has_heard() {
     assert!(!other.freeze(id), "it does not know the move, and does not have the slots");
     assert!(other.learn(first.map.clone()) && !other.learn(first.map.clone()));
     assert!(first.freeze(id) && first.is_changing() && other.is_changing());
-    assert_eq!(owners(&first, &other), (16_384 - 1024, 0));
+    assert_eq!(owners(&first, &other), (16_384 - 2048, 0));
     assert_eq!(first.owner(slot), Owner::Undecided);
     // The move is ended, and another one completed.
     let mut ended = first.clone();
     assert!(ended.map.end(id) && !ended.map.complete(id));
     assert_eq!((owners(&ended, &other), ended.owner(slot)), ((16_384, 0), Owner::Own));
     assert!(first.map.complete(id) && !first.map.end(id));
-    assert_eq!(owners(&first, &other), (16_384 - 1024, 0), "no set serves them until the other set knows");
+    assert_eq!(owners(&first, &other), (16_384 - 2048, 0), "no set serves them until the other set knows");
     assert!(matches!(first.owner(slot), Owner::Other(2, _)));
     other.learn(first.map.clone());
-    assert_eq!(owners(&first, &other), (16_384 - 1024, 1024));
+    assert_eq!(owners(&first, &other), (16_384 - 2048, 2048));
     assert!(!other.learn(ended.map), "an older map changes nothing");
 }
