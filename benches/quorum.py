@@ -315,13 +315,14 @@ def forwarding(bench: Bench) -> Iterator[Row | str]:
     relay = bench.bare("relay", "--to", str(owner.http))
 
     def cost(node: Node) -> float:
-        """Microseconds of its CPU time per request."""
-        before = node.counters()[0]
+        """Microseconds of CPU time of all servers for a request to this one."""
+        before = sum(server.counters()[0] for server in (owner, entry, relay))
         requests = bench.http_load(node.http, 16, f'"GET", "{key}"') * bench.seconds
-        return (node.counters()[0] - before) * 1e6 / requests
+        return (sum(server.counters()[0] for server in (owner, entry, relay)) - before) * 1e6 / requests
 
-    ours, theirs, floor = bench.alternate(*(partial(cost, node) for node in (entry, owner, relay)))
-    yield Row("cluster, CPU time to forward HTTP GET 16x1", "to answer it", " us", ours, theirs, floor, 2)
+    direct, *indirect = bench.alternate(*(partial(cost, node) for node in (owner, entry, relay)))
+    ours, floor = ([total - answer for total, answer in zip(runs, direct, strict=True)] for runs in indirect)
+    yield Row("cluster, CPU time added by forwarding HTTP GET 16x1", "answering it", " us", ours, direct, floor, 2)
 
 
 def slots_of_second_set(node: Node) -> int | None:
