@@ -74,7 +74,7 @@ pub struct Consensus {
     promising: Arc<Mutex<()>>,
     leader_gone: Arc<Notify>,
     /// See [`Demand::followers`].
-    awaited: watch::Sender<()>,
+    awaited: watch::Sender<Option<Instant>>,
 }
 
 /// What a follower has heard from its leader.
@@ -160,7 +160,7 @@ impl Consensus {
         log.activity()
             .on_sync
             .get_or_init(|| Box::new(move |Appended { term, last }| told.synced(term, last)));
-        let (awaited, quorum_waits) = (watch::Sender::new(()), data.quorum_waits());
+        let (awaited, quorum_waits) = (watch::Sender::new(None), data.quorum_waits());
         let data = Shared::new(data);
         let machine = Machine::new(data.clone(), log.clone(), me)?;
         let demand =
@@ -257,7 +257,7 @@ impl Consensus {
 
     /// Tells the followers at once what is committed: a client waits until they have applied it.
     pub fn announce_commit(&self) {
-        self.awaited.send_replace(());
+        self.awaited.send_replace(Some(Instant::now()));
     }
 
     /// Asks a quorum whether this member still leads in this term (ReadIndex). If so, an answer that was

@@ -26,14 +26,17 @@ use tokio::{
 use super::types::{LogId, Types};
 
 const INTERVAL: Duration = Duration::from_millis(5);
+/// After a client has waited for the followers, entries do not gather for this long. It would say so only after their commit, and
+/// wait for two syncs in a row.
+const AWAITED_FOR: Duration = Duration::from_millis(100);
 
 type Append = AppendEntriesRequest<Types>;
 
 /// What clients wait for.
 #[derive(Clone)]
 pub(super) struct Demand {
-    /// Changes when a client waits until the followers apply a commit.
-    pub followers: watch::Receiver<()>,
+    /// When a client last began to wait until the followers apply a commit.
+    pub followers: watch::Receiver<Option<Instant>>,
     /// See [`Data::quorum_waits`](super::Data::quorum_waits).
     pub quorum_waits: watch::Receiver<usize>,
     /// The index of the last entry that the leader has applied.
@@ -76,11 +79,16 @@ impl<S: Stream<Item = Append> + Unpin> Paced<S> {
     async fn let_entries_gather(&mut self) {
         let Some((last, sent_at)) = self.sent.filter(|(_, at)| at.elapsed() < INTERVAL) else { return };
         let Demand { followers, quorum_waits, applied } = &mut self.demand;
+        if followers.borrow().is_some_and(|at| at.elapsed() < AWAITED_FOR) {
+            return;
+        }
+        // Raft has one thread, so the answer that has just arrived cannot have been counted yet.
         let was_needed = applied.load(Ordering::Relaxed) < last;
         tokio::select! {
             biased;
             _ = quorum_waits.wait_for(|waits| *waits > 0), if was_needed => {}
-            Ok(()) = followers.changed() => self.due = sent_at,
+            // The commit must not wait either.
+            Ok(()) = followers.changed() => followers.mark_changed(),
             () = sleep_until(sent_at + INTERVAL) => {}
         }
     }
@@ -161,14 +169,14 @@ mod tests {
 
     /// The other ends of a [`Demand`]. At first one client waits for a quorum.
     struct Clients {
-        followers: watch::Sender<()>,
+        followers: watch::Sender<Option<Instant>>,
         quorum_waits: watch::Sender<usize>,
         applied: Arc<AtomicU64>,
     }
 
     fn paced<S: Stream<Item = Append> + Unpin>(requests: S) -> (Paced<S>, Clients) {
         let (followers, quorum_waits, applied) =
-            (watch::Sender::new(()), watch::Sender::new(1), Arc::<AtomicU64>::default());
+            (watch::Sender::new(None), watch::Sender::new(1), Arc::<AtomicU64>::default());
         let demand = Demand {
             followers: followers.subscribe(),
             quorum_waits: quorum_waits.subscribe(),
@@ -205,7 +213,10 @@ mod tests {
         assert_eq!(delay(&mut paced, || ()).await, INTERVAL);
         assert_eq!(delay(&mut paced, || ()).await, Duration::ZERO, "entry 3 has needed its answer");
         clients.applied.store(4, Ordering::Relaxed);
-        assert_eq!(delay(&mut paced, || clients.followers.send_replace(())).await, Duration::from_millis(1));
+        let waits = || clients.followers.send_modify(|at| *at = Some(Instant::now()));
+        assert_eq!(delay(&mut paced, waits).await, Duration::from_millis(1));
+        clients.applied.store(5, Ordering::Relaxed);
+        assert_eq!(delay(&mut paced, || ()).await, Duration::ZERO, "that client may write again");
     }
 
     #[tokio::test(start_paused = true)]
@@ -237,7 +248,7 @@ mod tests {
         let requests = stream::iter([append(1, 1, 1), append(2, 3, 2), append(3, 3, 3)]);
         let (mut paced, clients) = paced(requests);
         paced.next().await;
-        clients.followers.send_replace(());
+        clients.followers.send_replace(Some(begun));
         assert_eq!(shape(paced.next().await), (2, 1, Some(2)));
         assert_eq!(shape(paced.next().await), (3, 0, Some(3)));
         assert!(paced.next().await.is_none());

@@ -132,6 +132,9 @@ impl Member {
             Node::open(settings, components, Opening::Member(of), &|_| {}).map_err(|e| e.to_string())?;
         let node = Arc::new(node);
         node.set_names(Names { http: self.start.me.http.clone(), resp: None });
+        if seed % 2 == 1 {
+            node.replication().tenure().allow_one();
+        }
         let ledger =
             Ledger::open_with(node.vfs(), Path::new(DIR), SEGMENT_BYTES, seed).map_err(|e| e.to_string())?;
         self.old_votes = self.votes();
