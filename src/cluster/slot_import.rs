@@ -99,11 +99,12 @@ impl Cluster {
         taken: &mut Taken,
     ) -> Result<()> {
         let (_receiving, frozen_at) = (self.node.receives(), Instant::now());
+        let _awaited = self.node.replication().tenure().await_quorum();
         let old = placement.map.nodes(listed.from);
         let (reply, _) =
             ask(&*self.transport, old, Some(&placement.map.cluster), &Request::Freeze(id)).await?;
         let Reply::Frozen(last) = reply else { return Err(unexpected()) };
-        while self.copy_piece(placement, source, id, taken).await? < last {
+        while self.copy_piece(placement, source, id, taken).await?.0 < last {
             if frozen_at.elapsed() > FROZEN_MAX {
                 return Err(Error::new(Code::Behind, "the old set does not send its last changes"));
             }
@@ -147,7 +148,13 @@ impl Cluster {
                 let (next, stored) = tokio::join!(next, self.store(placement, piece, taken));
                 piece = stored.and(next)?;
             }
-            let reached = self.store(placement, piece, taken).await?;
+            self.store(placement, piece, taken).await?;
+            // That piece was read before two stores. What has changed since must not be left for the freeze.
+            let reached = loop {
+                if let (reached @ 1.., ..NEARLY) = self.copy_piece(placement, &node.http, id, taken).await? {
+                    break reached;
+                }
+            };
             // Begins a new term if necessary, while the old set still serves the slots.
             self.number_above(Lsn(reached)).await?;
             return Ok(node.http.clone());
@@ -155,14 +162,14 @@ impl Cluster {
         Err(last)
     }
 
-    /// Copies the next piece. Returns the LSN as in [`Piece`].
+    /// Copies the next piece. Returns the LSN as in [`Piece`], and the length of the entries.
     async fn copy_piece(
         &self,
         placement: &Placement,
         from: &Address,
         id: u64,
         taken: &mut Taken,
-    ) -> Result<u64> {
+    ) -> Result<(u64, usize)> {
         let piece = self.fetch(placement, from, NextPiece { id, begins: false }).await?;
         self.store(placement, piece, taken).await
     }
@@ -175,13 +182,13 @@ impl Cluster {
             .map_err(|why| Error::new(Code::Behind, format!("{from} does not send the entries: {why}")))
     }
 
-    async fn store(&self, placement: &Placement, piece: Piece, taken: &mut Taken) -> Result<u64> {
+    async fn store(&self, placement: &Placement, piece: Piece, taken: &mut Taken) -> Result<(u64, usize)> {
         let Piece { reached, entries } = piece;
         let len = entries.len();
         taken.bytes += len;
         self.check_piece(placement, len)?;
         self.take_in(taken.attempt, entries).await?;
-        Ok(reached)
+        Ok((reached, len))
     }
 
     async fn take_in(&self, attempt: u64, entries: Bytes) -> Result<()> {
@@ -223,7 +230,7 @@ impl Cluster {
         bytes: usize,
         change: impl Fn(&Engine) -> emberkeep_storage::Result<Commit<T>> + Send + Sync + 'static,
     ) -> Result<T> {
-        let change = Arc::new(change);
+        let (change, _awaited) = (Arc::new(change), self.node.replication().tenure().await_quorum());
         loop {
             let (engine, attempts, change) =
                 (self.node.engine().clone(), self.attempts.clone(), change.clone());

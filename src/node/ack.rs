@@ -88,3 +88,24 @@ impl Node {
         Ok(())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+
+    use super::*;
+    use crate::node::{Condition, Key};
+
+    #[test]
+    fn a_wait_for_a_quorum_is_counted_until_it_ends() {
+        let node = Node::simulated();
+        node.replication.tenure().allow_one();
+        let (waits, mut tx) = (node.replication.tenure().quorum_waits(), node.tx());
+        tx.put_only(Key::from("key"), b"v", None, Condition::Always).unwrap();
+        let mut waiting = Box::pin(node.wait_for(tx.abandon()));
+        assert!((&mut waiting).now_or_never().is_none());
+        assert_eq!(*waits.borrow(), 1);
+        drop(waiting);
+        assert_eq!(*waits.borrow(), 0);
+    }
+}
