@@ -216,7 +216,7 @@ impl Wal {
     /// Says whether the log grows by large groups from now on. If so, new segments are not filled with zeros first. Nor are those
     /// of a member, which syncs its ledger for each group, and its log rarely.
     pub(crate) fn expect_bulk(&self, is_bulk: bool) {
-        self.spares.is_bulk.store(is_bulk || self.is_member(), Ordering::Relaxed);
+        self.spares.skips_zeros.store(is_bulk || self.is_member(), Ordering::Relaxed);
     }
 
     /// Reads frames that are to continue this log.
@@ -662,9 +662,9 @@ impl Wal {
         self.spares.step(&self.config, &self.staging)
     }
 
-    /// Sleeps for `at_most` while no segment can become due.
-    pub(crate) fn sleep_while_idle(&self, at_most: Duration) {
-        self.staging.sleep_while_idle(at_most);
+    /// Sleeps for `at_most` while no segment can become due, unless the log has left this one.
+    pub(crate) fn sleep_while_idle(&self, segment: u64, at_most: Duration) {
+        self.staging.sleep_while_idle(segment, at_most);
     }
 
     /// Ends such sleeps for good.

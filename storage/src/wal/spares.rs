@@ -26,8 +26,8 @@ pub(crate) struct Spares {
     next_number: AtomicU64,
     /// Bytes of the disk that new files may take; the rest is kept for the next snapshot.
     spendable: AtomicU64,
-    /// The log grows by large groups: new files are reserved, and not filled with zeros.
-    pub(crate) is_bulk: AtomicBool,
+    /// Small syncs are rare: new files are reserved, and not filled with zeros.
+    pub(crate) skips_zeros: AtomicBool,
 }
 
 impl Spares {
@@ -68,7 +68,7 @@ impl Spares {
         let next_number = AtomicU64::new(next_number);
         let spendable = AtomicU64::new(u64::MAX);
         let (ready, used) = (Mutex::new(ready), Mutex::new(used));
-        let spares = Spares { ready, used, next_number, spendable, is_bulk: AtomicBool::new(false) };
+        let spares = Spares { ready, used, next_number, spendable, skips_zeros: AtomicBool::new(false) };
         Ok((spares, segment_bytes))
     }
 
@@ -118,7 +118,7 @@ impl Spares {
             let number = self.next_number.fetch_add(1, Ordering::Relaxed);
             let path = config.data_dir.join(WAL_DIR).join(file_name::spare(number));
             // Zeros would double what the disk has to write.
-            let is_written = !self.is_bulk.load(Ordering::Relaxed);
+            let is_written = !self.skips_zeros.load(Ordering::Relaxed);
             return create_spare(vfs, path, capacity, is_written, in_haste);
         };
         renew(vfs, &used, capacity, in_haste).inspect_err(|e| {

@@ -314,10 +314,14 @@ impl Staging {
         (s, timed_out)
     }
 
-    /// Sleeps for `at_most` if the log is idle, until a frame arrives or waits for room.
-    pub(crate) fn sleep_while_idle(&self, at_most: Duration) {
+    /// Sleeps for `at_most` if the log is idle in this segment, until a frame arrives or waits for room.
+    pub(crate) fn sleep_while_idle(&self, segment: u64, at_most: Duration) {
         let mut s = self.lock();
-        if s.log.is_idle() && s.admission.waiting.is_empty() && !s.wakeup.is_ending {
+        if s.log.is_idle()
+            && s.log.position.segment == segment
+            && s.admission.waiting.is_empty()
+            && !s.wakeup.is_ending
+        {
             s.wakeup.is_preparer_asleep = true;
             drop(
                 self.in_use
@@ -475,6 +479,31 @@ mod tests {
         staging.append(&mut permit, Kind::Remove, body, UnixMillis(1));
         staging.forget(staging.take().unwrap(), vec![], &Losses::default());
         assert!(!staging.append_mark());
+    }
+
+    #[test]
+    fn the_sleep_of_an_idle_log_ends_with_a_frame_a_wait_for_room_or_the_end() {
+        let append = |staging: &Staging| {
+            let body = Body::copied(b"frame");
+            let mut permit = staging.admit(body.frame_len(), 0, Urgency::Write).unwrap();
+            staging.append(&mut permit, Kind::Remove, body, UnixMillis(1));
+        };
+        let events: [fn(&Staging); 3] =
+            [append, |staging| staging.register_for_room(Waker::noop()), Staging::stay_awake];
+        for event in events {
+            let (staging, (woken, wakes)) = (Arc::new(staging()), std::sync::mpsc::channel());
+            let sleeper = staging.clone();
+            std::thread::spawn(move || {
+                sleeper.sleep_while_idle(0, Duration::from_secs(3600));
+                woken.send(())
+            });
+            while !staging.lock().wakeup.is_preparer_asleep {
+                assert!(wakes.try_recv().is_err(), "it has not slept");
+                std::thread::yield_now();
+            }
+            event(&staging);
+            wakes.recv_timeout(Duration::from_secs(60)).expect("it was woken");
+        }
     }
 
     /// Regression: a replica prepares spares in two threads, and a late short one was counted as a long one.

@@ -86,6 +86,7 @@ fn prepare(core: &Core, stopping: &Stopping) {
     let mut pause = Duration::ZERO;
     let mut full = false;
     while stopping.sleep(pause) {
+        let noted = core.wal.active_segment();
         if core.note_rotation().is_err() {
             return;
         }
@@ -97,7 +98,7 @@ fn prepare(core: &Core, stopping: &Stopping) {
             }
             Ok(false) => {
                 if core.wal.space() == Space::Free {
-                    core.wal.sleep_while_idle(PREPARE_WHEN_IDLE);
+                    core.wal.sleep_while_idle(noted, PREPARE_WHEN_IDLE);
                 }
                 PREPARE_EVERY
             }
