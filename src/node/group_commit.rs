@@ -142,12 +142,11 @@ impl GroupCommit {
                 .acknowledgements
                 .add_many(node.uptime_since(since).as_nanos() as u64, wakers.len() as u64);
             wakers.into_iter().for_each(Waker::wake);
-            self.gather().await;
         }
     }
 
     /// If other connections wait already, lets the answered ones join them with their next writes. Otherwise two halves of the
-    /// clients would take turns for ever, and pay for two commits.
+    /// clients would take turns for ever, and pay for two commits. Only near clients are back in time.
     async fn gather(&self) {
         let mut joined = 0;
         for _ in 0..GATHER_TURNS_MAX {
@@ -161,6 +160,7 @@ impl GroupCommit {
 
     /// All connections that have joined, once there is one.
     async fn next(&self) -> Waiting {
+        self.gather().await;
         poll_fn(|cx| {
             let mut waiting = self.waiting.borrow_mut();
             if waiting.wakers.is_empty() {
@@ -269,11 +269,7 @@ mod tests {
             yield_now().await;
             join("second");
         };
-        let next = async {
-            group_commit.gather().await;
-            group_commit.next().await.wakers.len()
-        };
-        assert_eq!(tokio::join!(biased; next, answered).0, 3);
+        assert_eq!(tokio::join!(biased; group_commit.next(), answered).0.wakers.len(), 3);
     }
 
     #[test]
