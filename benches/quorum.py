@@ -325,6 +325,26 @@ def forwarding(bench: Bench) -> Iterator[Row | str]:
     yield Row("cluster, CPU time added by forwarding HTTP GET 16x1", "answering it", " us", ours, direct, floor, 2)
 
 
+def moves(bench: Bench) -> Iterator[Row | str]:
+    keys, flags, rates = 1_000_000, ["--fsync", "interval"], []
+    [first] = bench.emberkeep(1, *flags)
+    fill = ["bench", "--url", f"redis://127.0.0.1:{first.resp}", "--keys", str(keys), "--fill", "--pipeline", "16", "-d", "1s"]
+    subprocess.run([bench.binary, *fill], check=True, capture_output=True)
+    bench.emberkeep(1, *flags, "--join", f"http://127.0.0.1:{first.http}")
+
+    def has_moved(share: float) -> bool:
+        return abs((slots_of_second_set(first) or 0) / SLOTS - share) < 0.02
+
+    wait_until("the slots have moved", partial(has_moved, 0.5))
+    for weight, share in [(100, 0.99), (1, 0.5)] * 3:
+        before, begun = slots_of_second_set(first) or 0, time.monotonic()
+        first.ask("POST", f"/cluster/sets/2?weight={weight}")
+        wait_until("the slots have moved", partial(has_moved, share))
+        rates.append(abs((slots_of_second_set(first) or 0) - before) / SLOTS * keys / (time.monotonic() - begun))
+    rate = f"{statistics.median(rates):,.0f} keys/s ({min(rates):,.0f} to {max(rates):,.0f}; goal 100,000)"
+    yield f"Half of 1 M keys move back and forth between two otherwise idle nodes with `interval` at {rate}."
+
+
 def slots_of_second_set(node: Node) -> int | None:
     """`None` while slots move."""
     cluster = json.loads(node.ask("GET", "/cluster/status")[1]).get("cluster") or {}
@@ -363,6 +383,7 @@ PARTS = {
     "interval": interval,
     "modes": modes,
     "forwarding": forwarding,
+    "moves": moves,
     "failover": failover,
 }
 

@@ -1,4 +1,4 @@
-//! A bare server on loopback, which shows what sockets, syncs and the load generator leave to any server on this machine.
+//! A bare server on loopback, which shows what sockets, syncs and the load generator cost on this machine.
 //!
 //! ```text
 //! floor serve PORT [--log FILE] [--follower PORT]   GET and SET over RESP or HTTP, in one thread
@@ -7,7 +7,9 @@
 //! ```
 //!
 //! It has no checksums, expiry, eviction, recovery or elections. One follower, which applies nothing, is the least that a quorum of
-//! three needs. `quorum.py` runs it.
+//! three needs. It has one group in flight, so with many clients another design could be faster. `quorum.py` runs it.
+
+#![expect(clippy::disallowed_methods, reason = "it measures the real disk")]
 
 mod wire;
 

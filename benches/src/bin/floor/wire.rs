@@ -1,4 +1,4 @@
-//! Just enough of RESP and HTTP for the load generators. Other input ends the process.
+//! Just enough of RESP and HTTP for the load generators. Every command but `SET` is taken for `GET`, and nothing is validated.
 
 /// A request. Without a value it reads.
 pub struct Request<'a> {
