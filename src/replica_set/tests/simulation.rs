@@ -103,7 +103,9 @@ fn run_with(
 ) -> Result<usize, String> {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
     let mut random = Random::from_seed(std::array::from_fn(|at| (seed >> (at % 8 * 8)) as u8));
-    let network = Arc::new(Network::new(fork(&mut random), runtime.handle().clone(), bug));
+    let mut network = Network::new(fork(&mut random), runtime.handle().clone(), bug);
+    network.allows_one = seed % 2 == 1;
+    let network = Arc::new(network);
     let clients = Arc::new(Clients::new(network.clone()));
     let mut set = Set::found(random, network, id);
     let outcome = set.test(&clients, disturb);

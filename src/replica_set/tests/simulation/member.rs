@@ -132,7 +132,7 @@ impl Member {
             Node::open(settings, components, Opening::Member(of), &|_| {}).map_err(|e| e.to_string())?;
         let node = Arc::new(node);
         node.set_names(Names { http: self.start.me.http.clone(), resp: None });
-        if seed % 2 == 1 {
+        if network.allows_one {
             node.replication().tenure().allow_one();
         }
         let ledger =

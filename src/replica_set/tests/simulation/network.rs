@@ -36,6 +36,8 @@ const TICK: Duration = Duration::from_millis(10);
 
 pub struct Network {
     pub bug: Option<Bug>,
+    /// All members have `--min-write-level one`.
+    pub allows_one: bool,
     /// Delivers messages, also if the sender has died since.
     pub courier: Handle,
     wires: Mutex<Wires>,
@@ -79,7 +81,7 @@ impl Network {
             leaders,
             broken,
         };
-        Network { bug, courier, wires: Mutex::new(wires) }
+        Network { bug, allows_one: false, courier, wires: Mutex::new(wires) }
     }
 
     pub fn wires(&self) -> MutexGuard<'_, Wires> {
