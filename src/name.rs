@@ -55,7 +55,7 @@ pub mod header {
     pub const NO_FORWARD: &str = "emberkeep-no-forward";
     /// The cluster in which a request was forwarded.
     pub const CLUSTER: &str = "emberkeep-cluster";
-    /// What kind of node has forwarded the request. That decides whether it may be forwarded again.
+    /// The forwarding node names its kind here. The receiver uses it to decide whether it may forward the request again.
     pub const FORWARDED_BY: &str = "emberkeep-forwarded-by";
     /// How many nodes have the write, and how many there are.
     pub const ACKS: &str = "emberkeep-acks";

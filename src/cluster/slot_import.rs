@@ -149,7 +149,7 @@ impl Cluster {
                 piece = stored.and(next)?;
             }
             self.store(placement, piece, taken).await?;
-            // That piece was read before two stores. What has changed since must not be left for the freeze.
+            // A slow store makes the last piece stale. Copy the changes since then now, not while the slots are frozen.
             let reached = loop {
                 if let (reached @ 1.., ..NEARLY) = self.copy_piece(placement, &node.http, id, taken).await? {
                     break reached;

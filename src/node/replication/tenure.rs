@@ -25,7 +25,7 @@ pub(crate) struct Tenure {
     changed: watch::Sender<()>,
     /// The last frame that may be acknowledged at the level ONE.
     stored: watch::Sender<Lsn>,
-    /// The number of waits for a quorum. `None`: every write needs one, so they are not counted.
+    /// The number of waits for a quorum. Unset: every write needs one, so they are not counted.
     quorum_waits: OnceLock<watch::Sender<usize>>,
 }
 
@@ -90,7 +90,7 @@ impl Tenure {
         self.quorum_waits.get().is_some()
     }
 
-    /// Has the followers get entries without delay, until the result is dropped.
+    /// Counts a wait for a quorum until the caller drops the result. Meanwhile the leader delays no entry that the quorum needs.
     pub fn await_quorum(&self) -> Option<QuorumWait<'_>> {
         self.quorum_waits.get().inspect(|waits| waits.send_modify(|waits| *waits += 1)).map(QuorumWait)
     }

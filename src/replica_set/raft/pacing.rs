@@ -26,13 +26,13 @@ use tokio::{
 use super::types::{LogId, Types};
 
 const INTERVAL: Duration = Duration::from_millis(5);
-/// After a client has waited for the followers, entries do not gather for this long. It would say so only after their commit, and
-/// wait for two syncs in a row.
+/// After a client has waited for the followers, the leader delays no entries for this long. Such a client signals its wait only
+/// after the commit, so a delayed entry would cost it two syncs in a row.
 const AWAITED_FOR: Duration = Duration::from_millis(100);
 
 type Append = AppendEntriesRequest<Types>;
 
-/// What clients wait for.
+/// The leader reads these signals to decide whether it may delay a message to a follower.
 #[derive(Clone)]
 pub(super) struct Demand {
     /// When a client last began to wait until the followers apply a commit.

@@ -662,12 +662,12 @@ impl Wal {
         self.spares.step(&self.config, &self.staging)
     }
 
-    /// Sleeps for `at_most` while no segment can become due, unless the log has left this one.
+    /// Blocks the caller for up to `at_most` while the log is idle. Returns at once if the log has moved on from `segment`.
     pub(crate) fn sleep_while_idle(&self, segment: u64, at_most: Duration) {
         self.staging.sleep_while_idle(segment, at_most);
     }
 
-    /// Ends such sleeps for good.
+    /// Wakes the caller of `sleep_while_idle`, and makes later calls return at once.
     pub(crate) fn stay_awake(&self) {
         self.staging.stay_awake();
     }
