@@ -28,6 +28,7 @@ RESULTS = re.compile(r"(?<=<!-- quorum.py -->\n).*?(?=<!-- end -->)", re.S)
 PACKAGES = ["valkey-server=9.1.0", "etcd=3.4.16", "wrk"]
 KEYS = 100_000
 SLOTS = 16_384
+ROUND_TRIP_MS = 40
 # Longer bars are cut.
 CHART_MAX = 4
 VALUE = "x" * 100
@@ -136,13 +137,16 @@ class Bench:
         self.stack.callback(process.kill)
         return process
 
-    def emberkeep(self, count: int, *flags: str) -> list[Node]:
+    def emberkeep(self, count: int, *flags: str, round_trip_ms: int = 0) -> list[Node]:
         ports = free_ports(2 * count)
-        peers = ["--peers", ",".join(f"127.0.0.1:{port}" for port in ports[:count])] if count > 1 else []
+        delay = ["--ms", str(round_trip_ms // 2)]
+        names = [f"127.0.0.1:{self.bare('delay', '--to', str(port), *delay).http if round_trip_ms else port}" for port in ports[:count]]
+        peers = ["--peers", ",".join(names)] if count > 1 else []
         nodes = []
-        for port, resp in zip(ports[:count], ports[count:], strict=True):
+        for port, resp, name in zip(ports[:count], ports[count:], names, strict=True):
             command = [self.binary, "--port", str(port), "--resp-port", str(resp), "--node-id", str(port), *peers, *flags]
             command += ["--data-dir", str(self.dir / str(port)), *([] if "--memory-only" in flags else NO_SNAPSHOTS)]
+            command += ["--advertise", name] if round_trip_ms else []
             nodes.append(Node(command, port, resp, self.start(command)))
         primary_of(nodes)
         return nodes
@@ -305,6 +309,13 @@ def modes(bench: Bench) -> Iterator[Row | str]:
     yield Row("set in memory, p99 of 1,000 SET/s", "one node in memory", " ms", ours, theirs, floor)
 
 
+def long_link(bench: Bench) -> Iterator[Row | str]:
+    port = primary_of(bench.emberkeep(3, round_trip_ms=ROUND_TRIP_MS)).resp
+    for name, flags in (("one client", ["-c", "1"]), ("500 SET/s", ["-c", "100", "--rate", "500"])):
+        [ours] = bench.alternate(partial(bench.latency, port, "p50", *flags))
+        yield Row(f"set on a long link, p50 of {name}", "its round trip", " ms", ours, [ROUND_TRIP_MS] * len(ours))
+
+
 def forwarding(bench: Bench) -> Iterator[Row | str]:
     flags = ["--fsync", "interval"]
     [owner] = bench.emberkeep(1, *flags)
@@ -382,6 +393,7 @@ PARTS = {
     "memory": node_in_memory,
     "interval": interval,
     "modes": modes,
+    "link": long_link,
     "forwarding": forwarding,
     "moves": moves,
     "failover": failover,

@@ -4,6 +4,7 @@
 //! floor serve PORT [--log FILE] [--follower PORT]   GET and SET over RESP or HTTP, in one thread
 //! floor follow PORT [--log FILE]                    syncs what it receives, and acknowledges it
 //! floor relay PORT --to PORT                        passes bytes on, without parsing them
+//! floor delay PORT --to PORT --ms DELAY             the same, later: a long link
 //! ```
 //!
 //! It has no checksums, expiry, eviction, recovery or elections. One follower, which applies nothing, is the least that a quorum of
@@ -11,6 +12,7 @@
 
 #![expect(clippy::disallowed_methods, reason = "it measures the real disk")]
 
+mod delay;
 mod wire;
 
 use std::{
@@ -19,6 +21,7 @@ use std::{
     io::{self, BufReader, ErrorKind, Read, Write},
     net::{Ipv4Addr, TcpListener, TcpStream},
     os::{fd::AsRawFd, unix::fs::FileExt},
+    time::Duration,
 };
 
 use mio::{Events, Interest, Poll, Token, unix::SourceFd};
@@ -35,6 +38,9 @@ fn main() -> io::Result<()> {
     let port = |name: &str| flag(name).and_then(|port| port.parse::<u16>().ok());
     let log = flag("--log").map(|path| Log::create(path)).transpose()?;
     let listen = |port| TcpListener::bind((Ipv4Addr::LOCALHOST, port));
+    if let (Some(own), Some(to), Some(ms)) = (port("delay"), port("--to"), port("--ms")) {
+        return delay::serve(&listen(own)?, || connect(to), Duration::from_millis(ms.into()));
+    }
     match (port("serve"), port("follow"), port("relay").zip(port("--to"))) {
         (Some(own), ..) => {
             let follower = port("--follower").map(connect).transpose()?;
@@ -42,7 +48,7 @@ fn main() -> io::Result<()> {
         }
         (_, Some(own), _) => follow(&listen(own)?, log),
         (.., Some((own, to))) => relay(Sockets::new(listen(own)?)?, to),
-        _ => Err(io::Error::other("the first arguments are serve, follow or relay, and a port")),
+        _ => Err(io::Error::other("the first arguments are serve, follow, relay or delay, and a port")),
     }
 }
 
