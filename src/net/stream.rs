@@ -86,7 +86,11 @@ impl AsyncWrite for Stream {
         cx: &mut Context<'_>,
         bufs: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        delegate!(self, poll_write_vectored(cx, bufs))
+        match bufs {
+            // `send` is cheaper than `writev`, which goes through the kernel's VFS layer.
+            [buf] => self.poll_write(cx, buf),
+            _ => delegate!(self, poll_write_vectored(cx, bufs)),
+        }
     }
 
     fn is_write_vectored(&self) -> bool {

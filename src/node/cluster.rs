@@ -5,7 +5,7 @@
 //! [`crate::cluster`] changes it.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, HashMap},
     sync::{
         Arc, OnceLock, PoisonError, RwLock,
         atomic::{AtomicBool, Ordering},
@@ -54,7 +54,7 @@ pub struct Known {
     /// The old set of a move has frozen its slots, and this set will have them in a moment.
     is_receiving: AtomicBool,
     /// Nodes of other sets that could not be reached, and when.
-    unreachable: RwLock<BTreeMap<String, Duration>>,
+    unreachable: RwLock<HashMap<Address, Duration>>,
     /// As in the configuration that `placement` was read from.
     is_fenced: AtomicBool,
     /// See [`Node::distrust_map`].
@@ -298,7 +298,7 @@ impl Node {
     /// Whether a node of another set has not answered lately.
     pub(crate) fn is_avoided(&self, node: &Advertised) -> bool {
         let unreachable = self.cluster.unreachable.read().unwrap_or_else(PoisonError::into_inner);
-        let since = unreachable.get(&node.http.to_string());
+        let since = unreachable.get(&node.http);
         since.is_some_and(|since| self.monotonic().saturating_sub(*since) < AVOIDED_FOR)
     }
 
@@ -343,7 +343,7 @@ impl Node {
     /// Records that a node of another set could not be reached.
     pub fn avoid(&self, node: &Address) {
         let mut unreachable = self.cluster.unreachable.write().unwrap_or_else(PoisonError::into_inner);
-        unreachable.insert(node.to_string(), self.monotonic());
+        unreachable.insert(node.clone(), self.monotonic());
     }
 
     /// Changes the placement, if this node takes writes. The change counts when the barrier is reached.

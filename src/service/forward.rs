@@ -6,6 +6,7 @@
 
 use std::{
     collections::HashMap,
+    pin::pin,
     sync::{Arc, Mutex, PoisonError},
     thread::{self, ThreadId},
 };
@@ -51,7 +52,7 @@ pub(super) const SET_IS_SILENT: &str = "the replica set that has this key does n
 
 /// Headers of a single connection (RFC 9110, section 7.6.1), and headers that this node has already checked: the primary would
 /// take this node's own pages for pages of another site.
-const NOT_FORWARDED: [HeaderName; 12] = [
+static NOT_FORWARDED: [HeaderName; 12] = [
     header::CONNECTION,
     header::TRANSFER_ENCODING,
     header::TE,
@@ -67,7 +68,7 @@ const NOT_FORWARDED: [HeaderName; 12] = [
 ];
 
 /// Connections to other nodes. Each thread has its own, so that a reply wakes no other thread.
-pub(super) type Clients = Mutex<HashMap<(ThreadId, String), Arc<Client>>>;
+pub(super) type Clients = Mutex<HashMap<(ThreadId, Address), Arc<Client>>>;
 
 /// The node that a request is forwarded to.
 #[derive(Debug)]
@@ -126,6 +127,13 @@ pub(crate) fn check_received(node: &Node, kind: Kind, request: &HeaderMap) -> Re
     Err(Error::new(Code::Behind, what))
 }
 
+/// Removes the headers that are not forwarded. Most messages have one or none, and a search by name would hash each.
+fn strip(headers: &mut HeaderMap) {
+    while let Some(name) = headers.keys().find_map(|name| NOT_FORWARDED.iter().find(|known| *known == name)) {
+        headers.remove(name);
+    }
+}
+
 fn forbids_forwarding(request: &HeaderMap) -> bool {
     request.get(NO_FORWARD).is_some_and(|value| value == "1")
 }
@@ -171,9 +179,9 @@ impl Service {
             return Err(Error::new(Code::Misdirected, format!("another node answers this, node={}", hop.to)));
         }
         let (reply, late) = match SETS.contains(&hop.by) {
-            true => (timeout(cx.timeout, self.send_to_set(cx.kind, hop, request)).await, SET_IS_SILENT),
+            true => (timeout(cx.timeout, pin!(self.send_to_set(cx.kind, hop, request))).await, SET_IS_SILENT),
             false => (
-                timeout(cx.timeout, self.send_to_primary(cx.kind, hop, request)).await,
+                timeout(cx.timeout, pin!(self.send_to_primary(cx.kind, hop, request))).await,
                 "the primary of this node does not answer",
             ),
         };
@@ -231,20 +239,20 @@ impl Service {
         request: Request<Body>,
     ) -> Result<Response<Body>, emberkeep_client::Error> {
         let (mut parts, body) = request.into_parts();
-        NOT_FORWARDED.iter().for_each(|name| drop(parts.headers.remove(name)));
+        strip(&mut parts.headers);
         parts.headers.insert(FORWARDED_BY, hop.by.clone());
         parts.uri = parts.uri.path_and_query().cloned().map(Into::into).unwrap_or_default();
         parts.extensions.clear();
         let body = body.map_err(Into::into).boxed_unsync();
         let mut response = self.client(&hop.to).send(Request::from_parts(parts, body)).await?;
-        NOT_FORWARDED.iter().for_each(|name| drop(response.headers_mut().remove(name)));
+        strip(response.headers_mut());
         Ok(response.map(Body::new))
     }
 
     fn client(&self, to: &Address) -> Arc<Client> {
         let mut clients = self.clients.lock().unwrap_or_else(PoisonError::into_inner);
         clients
-            .entry((thread::current().id(), to.to_string()))
+            .entry((thread::current().id(), to.clone()))
             .or_insert_with(|| Arc::new(Client::new(to.clone(), None)))
             .clone()
     }

@@ -102,11 +102,28 @@ async fn speak(
     Ok(sender)
 }
 
+/// Drops the connections that are closed, idle for too long, or too many.
+fn close_unneeded(idle: &mut Vec<(Instant, SendRequest<Body>)>, now: Instant) {
+    let ready = idle.iter().filter(|(_, connection)| connection.is_ready()).count();
+    let mut excess = ready.saturating_sub(IDLE_MAX);
+    idle.retain(|(since, connection)| {
+        if !connection.is_ready() {
+            // It still receives a reply, perhaps an endless stream. Such connections are not limited here.
+            return !connection.is_closed();
+        }
+        let is_excess = excess > 0;
+        excess -= usize::from(is_excess);
+        !is_excess && now - *since < IDLE_FOR
+    });
+}
+
 /// Connections to one node, for servers and tools. **Applications want [`Cache`](crate::Cache)**, which finds the right node and
 /// retries.
 #[derive(Debug)]
 pub struct Client {
     address: Address,
+    /// The `Host` header, or why the address makes none.
+    host: std::result::Result<HeaderValue, String>,
     peer_key: Option<PeerKey>,
     api_key: Option<HeaderValue>,
     connect_deadline: Duration,
@@ -118,6 +135,7 @@ impl Client {
     /// Connects at the first request. `peer_key` is for [`send_as_peer`](Self::send_as_peer).
     pub fn new(address: Address, peer_key: Option<PeerKey>) -> Client {
         Client {
+            host: HeaderValue::try_from(address.authority()).map_err(|e| e.to_string()),
             address,
             peer_key,
             api_key: None,
@@ -163,8 +181,7 @@ impl Client {
         mut request: Request<Body>,
     ) -> Result<Response<Incoming>> {
         let late = || Error::sent(format!("{} has not answered in time", self.address));
-        let host =
-            HeaderValue::try_from(self.address.authority()).map_err(|e| Error::not_sent(e.to_string()))?;
+        let host = self.host.clone().map_err(Error::not_sent)?;
         request.headers_mut().insert(HOST, host);
         if let Some(key) = &self.api_key {
             request.headers_mut().entry(AUTHORIZATION).or_insert_with(|| key.clone());
@@ -178,7 +195,8 @@ impl Client {
                 },
             }
         }
-        let connected = before(deadline, self.connect()).await;
+        // Boxed: otherwise the future of every request has the size of a TLS handshake.
+        let connected = before(deadline, Box::pin(self.connect())).await;
         let mut connection = connected
             .unwrap_or_else(|| Err(Error::not_sent(format!("cannot connect to {} in time", self.address))))?;
         match before(deadline, connection.send_request(request)).await.ok_or_else(late)? {
@@ -196,7 +214,7 @@ impl Client {
         if idle().iter().any(|(since, connection)| connection.is_ready() && since.elapsed() < IDLE_FOR) {
             return Ok(());
         }
-        let mut connection = self.connect().await?;
+        let mut connection = Box::pin(self.connect()).await?;
         connection
             .ready()
             .await
@@ -268,17 +286,11 @@ impl Client {
 
     fn take_idle(&self) -> Option<SendRequest<Body>> {
         let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
-        let ready = idle.iter().filter(|(_, connection)| connection.is_ready()).count();
-        let mut excess = ready.saturating_sub(IDLE_MAX);
-        idle.retain(|(since, connection)| {
-            if !connection.is_ready() {
-                // It still receives a reply, perhaps an endless stream. Such connections are not limited here.
-                return !connection.is_closed();
-            }
-            let is_excess = excess > 0;
-            excess -= usize::from(is_excess);
-            !is_excess && since.elapsed() < IDLE_FOR
-        });
+        let now = Instant::now();
+        // The oldest one is the first.
+        if idle.len() > IDLE_MAX || idle.first().is_some_and(|(since, _)| now - *since >= IDLE_FOR) {
+            close_unneeded(&mut idle, now);
+        }
         // The most recent one, so that surplus connections expire.
         let at = idle.iter().rposition(|(_, connection)| connection.is_ready())?;
         Some(idle.remove(at).1)
