@@ -14,3 +14,10 @@ pub(crate) fn prefetch<T>(at: *const T) {
     #[cfg(not(all(target_arch = "x86_64", not(miri))))]
     let _ = at;
 }
+
+/// The same for `len` bytes.
+#[inline]
+pub(crate) fn prefetch_bytes(at: *const u8, len: usize) {
+    const LINE_LEN: usize = 64;
+    (0..len).step_by(LINE_LEN).for_each(|offset| prefetch(at.wrapping_add(offset)));
+}

@@ -222,6 +222,7 @@ impl Blob {
     }
 
     /// The key.
+    #[inline]
     pub fn key(&self) -> Key<'_> {
         let bytes = self.0.bytes();
         match self.0.form() {
@@ -231,6 +232,7 @@ impl Blob {
     }
 
     /// The stored bytes of the value, compressed if [`encoding`](Self::encoding) says so.
+    #[inline]
     pub fn value(&self) -> &[u8] {
         let bytes = self.0.bytes();
         match self.0.form() {
@@ -240,26 +242,31 @@ impl Blob {
     }
 
     /// The media type that the writer set; empty if none.
+    #[inline]
     pub fn content_type(&self) -> &[u8] {
         self.tagged().map_or(&[], Tagged::content_type)
     }
 
     /// What kind of value: 0 for bytes.
+    #[inline]
     pub fn type_tag(&self) -> u8 {
         self.tagged().map_or(0, Tagged::type_tag)
     }
 
     /// The version, if it is not the LSN of the entry.
+    #[inline]
     pub fn explicit_version(&self) -> Option<u64> {
         self.tagged().and_then(Tagged::explicit_version)
     }
 
     /// How the value is compressed; `None` not at all.
+    #[inline]
     pub fn encoding(&self) -> Option<Encoding> {
         self.tagged().and_then(Tagged::encoding)
     }
 
     /// The op that makes this entry. That of a [`large`](Self::large) collection lacks the value.
+    #[inline]
     pub fn as_put(&self, deadline: Option<UnixMillis>) -> Put<'_> {
         Put {
             key: self.key(),
@@ -273,6 +280,7 @@ impl Blob {
     }
 
     /// The bytes that the allocator uses for this blob, see [`allocated_bytes`].
+    #[inline]
     pub fn charge_bytes(&self) -> u64 {
         allocated_bytes(self.0.allocated_len() as u64) + self.large().map_or(0, Large::charge)
     }

@@ -41,6 +41,7 @@ use crate::{
     halt::Halt,
     index::{budget::Budget, share::Share, stripe::Stripe},
     lsn::Lsn,
+    prefetch::prefetch_bytes,
     settings::{Eviction, Scope, Settings},
     sync::{AtomicU64, Mutex, MutexGuard, Ordering},
 };
@@ -156,8 +157,14 @@ impl Index {
     }
 
     /// Prefetches the memory for operations on keys with these hashes, so that their cache misses
-    /// overlap. The second pass reads what the first one has fetched.
+    /// overlap. Each pass reads what the one before has fetched.
     pub(crate) fn prefetch(&self, hashes: &[u64]) {
+        for &hash in hashes {
+            prefetch_bytes((&raw const self.stripes[self.stripe_of(hash)]).cast(), size_of::<Padded>());
+        }
+        for &hash in hashes {
+            self.lock(self.stripe_of(hash)).prefetch_slot(hash);
+        }
         for &hash in hashes {
             self.lock(self.stripe_of(hash)).prefetch_entry(hash);
         }

@@ -14,7 +14,7 @@
 
 use std::ops::{Index, IndexMut};
 
-use crate::{index::blob::Blob, lsn::Lsn};
+use crate::{index::blob::Blob, lsn::Lsn, prefetch::prefetch};
 
 /// The number of an entry in its stripe.
 pub type Slot = u32;
@@ -179,6 +179,11 @@ impl Slab {
     /// The queue that holds the entry, 0 if none does.
     pub fn queue(&self, slot: Slot) -> u8 {
         self[slot].queue
+    }
+
+    /// Prefetches the addresses of the first chunks.
+    pub(crate) fn prefetch_chunks(&self) {
+        prefetch(self.chunks.as_ptr());
     }
 
     /// Slots in use, live and tombstones.

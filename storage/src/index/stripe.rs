@@ -37,7 +37,7 @@ use crate::{
         wheel::Wheel,
     },
     lsn::Lsn,
-    prefetch::prefetch,
+    prefetch::{prefetch, prefetch_bytes},
     settings::{Eviction, Scope},
 };
 
@@ -230,23 +230,33 @@ impl Stripe {
         self.find(hash, key).map_or(Lookup::Missing { hash }, Lookup::Found)
     }
 
-    /// Prefetches the entry that a key with this hash probably has.
-    pub(crate) fn prefetch_entry(&self, hash: u64) {
+    /// Prefetches the number of the slot that a key with this hash probably has.
+    pub(crate) fn prefetch_slot(&self, hash: u64) {
+        self.slab.prefetch_chunks();
         if let Some(slot) = self.candidate(hash) {
+            prefetch(slot);
+        }
+    }
+
+    /// Prefetches the entry in that slot.
+    pub(crate) fn prefetch_entry(&self, hash: u64) {
+        if let Some(&slot) = self.candidate(hash) {
             prefetch(&raw const self.slab[slot]);
         }
     }
 
-    /// Prefetches the key and the value of that entry.
+    /// Prefetches the key and a short value of that entry. After an overwrite the allocator gives them to the next write.
     pub(crate) fn prefetch_blob(&self, hash: u64) {
-        if let Some(slot) = self.candidate(hash) {
-            prefetch(self.slab[slot].blob().address());
+        const SHORT_BLOB_LEN: usize = 192;
+        if let Some(&slot) = self.candidate(hash) {
+            // The header of the allocation comes first.
+            prefetch_bytes(self.slab[slot].blob().address().wrapping_sub(size_of::<usize>()), SHORT_BLOB_LEN);
         }
     }
 
     /// The first slot that the table finds, without a check of the entry.
-    fn candidate(&self, hash: u64) -> Option<Slot> {
-        self.table.find(spread(kept(hash)), |_| true).copied()
+    fn candidate(&self, hash: u64) -> Option<&Slot> {
+        self.table.find(spread(kept(hash)), |_| true)
     }
 
     /// The state of the entry in `slot`, which was found in this stripe under the same lock.
@@ -267,6 +277,9 @@ impl Stripe {
 
     /// Frees the tombstones whose LSN is durable. Returns how many.
     pub(crate) fn reap(&mut self, durable: Lsn) -> usize {
+        if self.tombstones.is_empty() {
+            return 0;
+        }
         self.tracked(|stripe| {
             let mut reaped = 0;
             while let Some(&(lsn, slot)) = stripe.tombstones.front()
@@ -281,6 +294,11 @@ impl Stripe {
             }
             reaped
         })
+    }
+
+    /// Whether it has deadlines or tombstones, which a round of expiry looks after.
+    pub(crate) fn needs_expiry(&self) -> bool {
+        self.wheel.len() > 0 || !self.field_timers.is_empty() || !self.tombstones.is_empty()
     }
 
     /// Reports a use of a live entry to the policy.
