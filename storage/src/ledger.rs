@@ -39,7 +39,7 @@ use std::{
     sync::Arc,
 };
 
-pub use crate::format::ledger::{Entry, Place};
+pub use crate::format::ledger::{Entry, EntryRef, Place};
 use crate::{
     error::{Error, ErrorKind, Result},
     format::{
@@ -48,7 +48,7 @@ use crate::{
         file_name::{self, SET_DIR, SET_STATES},
         ledger::{
             ENTRY_LEN_MAX, LEDGER_HEADER_LEN, LedgerHeader, RECORD_ALIGN, RecordHeader, STATE_LEN_MAX, State,
-            decode_record, encode_record, record_len,
+            borrowed_record_len, decode_record, encode_borrowed_record,
         },
     },
     halt::Halt,
@@ -239,6 +239,14 @@ impl Ledger {
     /// # Errors
     /// `Invalid` if an index does not continue or an entry is longer than 1 GiB; `DiskFull`; `Halted`.
     pub fn append(&mut self, entries: &[Entry]) -> Result<()> {
+        self.append_borrowed(&EntryRef::all(entries))
+    }
+
+    /// As [`append`](Self::append), for a caller that would have to copy the contents.
+    ///
+    /// # Errors
+    /// As `append`.
+    pub fn append_borrowed(&mut self, entries: &[EntryRef<'_>]) -> Result<()> {
         self.halt.check()?;
         let Some(first) = entries.first().map(|entry| entry.place.index) else { return Ok(()) };
         let continues = self.last.map_or(first <= 1, |last| last.checked_add(1) == Some(first))
@@ -247,8 +255,8 @@ impl Ledger {
         if !continues {
             return Err(Error::invalid(format!("an index is missing first={first} last={:?}", self.last)));
         }
-        if let Some(entry) = entries.iter().find(|entry| entry.bytes.len() > ENTRY_LEN_MAX) {
-            return Err(Error::invalid(format!("an entry is too long len={}", entry.bytes.len())));
+        if let Some(entry) = entries.iter().find(|entry| entry.content_len() > ENTRY_LEN_MAX) {
+            return Err(Error::invalid(format!("an entry is too long len={}", entry.content_len())));
         }
         self.write(first, entries)
     }
@@ -310,8 +318,8 @@ impl Ledger {
     // ---- writing ----
 
     /// Writes one record, which replaces all entries from `first` on.
-    fn write(&mut self, first: u64, entries: &[Entry]) -> Result<()> {
-        let len = record_len(entries);
+    fn write(&mut self, first: u64, entries: &[EntryRef<'_>]) -> Result<()> {
+        let len = borrowed_record_len(entries);
         let room =
             self.segments.back().map_or(0, |segment| segment.len.saturating_sub(self.state.end.offset));
         let needs_segment = self.active.is_none() || len > room;
@@ -324,8 +332,8 @@ impl Ledger {
     }
 
     /// Writes the record to a new segment, else to the active one.
-    fn write_to(&mut self, spare: Option<Spare>, first: u64, entries: &[Entry]) -> Result<()> {
-        let (salt, len) = (self.state.salt, record_len(entries));
+    fn write_to(&mut self, spare: Option<Spare>, first: u64, entries: &[EntryRef<'_>]) -> Result<()> {
+        let (salt, len) = (self.state.salt, borrowed_record_len(entries));
         let (file, at, mut bytes, begun) = match spare {
             None => (self.active.clone().expect("it has room"), self.state.end, Vec::new(), None),
             Some(spare) => {
@@ -336,22 +344,24 @@ impl Ledger {
             }
         };
         let offset = at.offset - bytes.len() as u64;
-        let (record, crc) = encode_record(at, salt, self.crc, first, entries);
+        let (record, crc) = encode_borrowed_record(at, salt, self.crc, first, entries);
         bytes.extend(record);
         let mut bufs = vec![IoSlice::new(&bytes)];
-        bufs.extend(entries.iter().map(|entry| IoSlice::new(&entry.bytes)));
-        let path = self.path(at.segment);
+        bufs.extend(entries.iter().flat_map(|entry| entry.parts).map(IoSlice::new));
         self.blocks
             .append(&*file, offset, &bufs)
             .and_then(|()| file.sync_data())
             .and_then(|()| match &begun {
                 // Only now: a file with the name of a segment always begins with a whole record.
-                Some(spare) => {
-                    self.vfs.rename(&spare.path, &path).and_then(|()| self.vfs.sync_dir(&self.dir))
-                }
+                Some(spare) => self
+                    .vfs
+                    .rename(&spare.path, &self.path(at.segment))
+                    .and_then(|()| self.vfs.sync_dir(&self.dir)),
                 None => Ok(()),
             })
-            .map_err(|e| Error::io(format!("cannot write the ledger file={}", path.display()), e))?;
+            .map_err(|e| {
+                Error::io(format!("cannot write the ledger file={}", self.path(at.segment).display()), e)
+            })?;
         let end = LogPosition { offset: at.offset + len, ..at };
         let Some(Spare { capacity: len, .. }) = begun else {
             self.advance(end, crc, first, entries.len());

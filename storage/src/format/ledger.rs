@@ -168,9 +168,39 @@ impl RecordHeader {
     }
 }
 
+/// An [`Entry`] whose content is borrowed, in two parts that follow each other.
+#[derive(Clone, Copy, Debug)]
+pub struct EntryRef<'a> {
+    /// Its position.
+    pub place: Place,
+    /// Its content.
+    pub parts: [&'a [u8]; 2],
+}
+
+impl EntryRef<'_> {
+    pub(crate) fn all(entries: &[Entry]) -> Vec<EntryRef<'_>> {
+        entries.iter().map(|entry| EntryRef { place: entry.place, parts: [&entry.bytes, &[]] }).collect()
+    }
+
+    /// The length of its content.
+    pub fn content_len(&self) -> usize {
+        self.parts.iter().map(|part| part.len()).sum()
+    }
+}
+
+impl From<&EntryRef<'_>> for Entry {
+    fn from(entry: &EntryRef<'_>) -> Entry {
+        Entry { place: entry.place, bytes: entry.parts.concat().into() }
+    }
+}
+
 /// The length of a record with these entries on the disk.
 pub fn record_len(entries: &[Entry]) -> u64 {
-    let contents: usize = entries.iter().map(|entry| ENTRY_HEAD_LEN + entry.bytes.len()).sum();
+    borrowed_record_len(&EntryRef::all(entries))
+}
+
+pub(crate) fn borrowed_record_len(entries: &[EntryRef<'_>]) -> u64 {
+    let contents: usize = entries.iter().map(|entry| ENTRY_HEAD_LEN + entry.content_len()).sum();
     (RECORD_HEADER_LEN + contents).next_multiple_of(RECORD_ALIGN) as u64
 }
 
@@ -182,13 +212,23 @@ pub fn encode_record(
     first: u64,
     entries: &[Entry],
 ) -> (Vec<u8>, u32) {
+    encode_borrowed_record(at, salt, prev, first, &EntryRef::all(entries))
+}
+
+pub(crate) fn encode_borrowed_record(
+    at: LogPosition,
+    salt: Salt,
+    prev: u32,
+    first: u64,
+    entries: &[EntryRef<'_>],
+) -> (Vec<u8>, u32) {
     let mut heads = Vec::with_capacity(entries.len() * ENTRY_HEAD_LEN);
     for entry in entries {
         heads.extend_from_slice(&entry.place.term.to_le_bytes());
-        heads.extend_from_slice(&(entry.bytes.len() as u32).to_le_bytes());
+        heads.extend_from_slice(&(entry.content_len() as u32).to_le_bytes());
     }
     let mut body = vec![&heads[..]];
-    body.extend(entries.iter().map(|entry| &*entry.bytes));
+    body.extend(entries.iter().flat_map(|entry| entry.parts));
     let body_len: usize = body.iter().map(|part| part.len()).sum();
     let mut out = vec![0; 4];
     out.extend_from_slice(&prev.to_le_bytes());
