@@ -17,6 +17,9 @@ use crate::{
     },
 };
 
+/// Zeros save each sync a write of metadata. With groups of this length they cost more than that.
+const LONG_GROUP_BYTES: u64 = 32 << 10;
+
 /// The prepared segments.
 #[derive(Debug, Default)]
 pub(crate) struct Spares {
@@ -28,6 +31,8 @@ pub(crate) struct Spares {
     spendable: AtomicU64,
     /// Small syncs are rare: new files are reserved, and not filled with zeros.
     pub(crate) skips_zeros: AtomicBool,
+    /// Moving average of the length of a group.
+    group_bytes: AtomicU64,
 }
 
 impl Spares {
@@ -68,7 +73,7 @@ impl Spares {
         let next_number = AtomicU64::new(next_number);
         let spendable = AtomicU64::new(u64::MAX);
         let (ready, used) = (Mutex::new(ready), Mutex::new(used));
-        let spares = Spares { ready, used, next_number, spendable, skips_zeros: AtomicBool::new(false) };
+        let spares = Spares { ready, used, next_number, spendable, ..Spares::default() };
         Ok((spares, segment_bytes))
     }
 
@@ -81,10 +86,23 @@ impl Spares {
         self.spendable.store(bytes, Ordering::Relaxed);
     }
 
-    /// Takes the spare of this capacity, which staging has planned to use.
+    /// Notes the length of a group that was written.
+    pub(crate) fn note_group(&self, bytes: u64) {
+        // One large value must not decide for a whole segment.
+        let average = (15 * self.group_bytes.load(Ordering::Relaxed) + bytes.min(4 * LONG_GROUP_BYTES)) / 16;
+        self.group_bytes.store(average, Ordering::Relaxed);
+    }
+
+    /// Zeros double what the disk has to write, so they pay only for short syncs.
+    fn wants_zeros(&self) -> bool {
+        !self.skips_zeros.load(Ordering::Relaxed)
+            && self.group_bytes.load(Ordering::Relaxed) < LONG_GROUP_BYTES
+    }
+
+    /// Takes a spare of this capacity, which staging has planned to use: the newest, which was prepared for the present load.
     pub(crate) fn take(&self, capacity: u64) -> Spare {
         let mut ready = self.ready.lock().expect("no panic with spares");
-        let at = ready.iter().position(|s| s.capacity == capacity);
+        let at = ready.iter().rposition(|s| s.capacity == capacity);
         // Staging counts the spares, so a rotation without one is a bug.
         at.and_then(|at| ready.remove(at)).expect("staging rotates only to a spare that is ready")
     }
@@ -117,9 +135,7 @@ impl Spares {
             }
             let number = self.next_number.fetch_add(1, Ordering::Relaxed);
             let path = config.data_dir.join(WAL_DIR).join(file_name::spare(number));
-            // Zeros would double what the disk has to write.
-            let is_written = !self.skips_zeros.load(Ordering::Relaxed);
-            return create_spare(vfs, path, capacity, is_written, in_haste);
+            return create_spare(vfs, path, capacity, self.wants_zeros(), in_haste);
         };
         renew(vfs, &used, capacity, in_haste).inspect_err(|e| {
             // Overwriting can need space on some file systems: retry later. After other
@@ -171,4 +187,19 @@ fn length_in_use(config: &Config, active: u64, files: &[DirEntry]) -> u64 {
         .filter(|len| *len >= least && (*len <= config.segment_bytes || *len == active))
         .max_by_key(|len| (is_complete(*len), *len))
         .unwrap_or(least)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn zeros_are_left_out_only_while_groups_are_long() {
+        let spares = Spares::default();
+        let wants_after = |(groups, bytes)| {
+            (0..groups).for_each(|_| spares.note_group(bytes));
+            spares.wants_zeros()
+        };
+        assert_eq!([(1, 16 << 20), (50, 64 << 10), (50, 200)].map(wants_after), [true, false, true]);
+    }
 }
