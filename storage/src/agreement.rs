@@ -8,7 +8,7 @@
 //!
 //! Not here: how the members agree.
 
-use std::fmt;
+use std::{fmt, task::Waker};
 
 use crate::{
     error::{Error, ErrorKind, Result},
@@ -38,6 +38,12 @@ pub trait Agree: fmt::Debug + Send + Sync {
     /// As `agree`.
     fn wait(&self, _last: Lsn) -> Result<()> {
         Ok(())
+    }
+
+    /// Wakes `waker` at the latest when [`wait`](Self::wait) no longer blocks for this group. An implementation may wake it
+    /// early, and may keep only the latest waker.
+    fn wake_when_decided(&self, _last: Lsn, waker: &Waker) {
+        waker.wake_by_ref();
     }
 }
 

@@ -317,3 +317,20 @@ fn groups_that_are_proposed_ahead_are_written_or_lost_in_order() {
     assert_eq!(["a", "b", "c"].map(|key| values(&engine).contains_key(key)), [true, true, false]);
     assert_eq!(values(&engine), values(&set.members[1].engine));
 }
+
+#[test]
+fn a_group_is_proposed_inline_only_if_no_other_is_in_flight() {
+    let mut set = Set::new(1, 7);
+    set.elect(0);
+    let engine = &set.members[0].engine;
+    let before = set.majority.lock().unwrap().groups.len();
+    let proposed =
+        || engine.propose_inline(None).map(|()| set.majority.lock().unwrap().groups.len() - before).unwrap();
+    let first = engine.put("a", Write::new(b"1")).unwrap();
+    assert_eq!(proposed(), 1);
+    let second = engine.put("b", Write::new(b"1")).unwrap();
+    assert_eq!(proposed(), 1);
+    first.wait().unwrap();
+    assert_eq!(proposed(), 2);
+    second.wait().unwrap();
+}

@@ -119,6 +119,11 @@ pub const fn disk_len(payload_len: usize) -> usize {
     HEADER_LEN + payload_len.next_multiple_of(ALIGN)
 }
 
+/// The checksum of the payload of the frame that was decoded from the start of `bytes`.
+pub(crate) fn payload_crc(bytes: &[u8]) -> u32 {
+    u32::from_le_bytes(bytes[4..8].try_into().expect("four bytes"))
+}
+
 impl Header {
     /// The 48 bytes before a payload with this length and checksum.
     pub fn encode(&self, payload_len: usize, payload_crc: u32, salt: Salt) -> [u8; HEADER_LEN] {

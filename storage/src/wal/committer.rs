@@ -8,11 +8,13 @@
 //! durable. A failed write or sync raises [`Halt`].
 //!
 //! In `interval` mode the syncer thread calls `OnDisk::sync` on a timer while the committer keeps
-//! writing. The committer enforces the limit on un-synced data before it acknowledges more.
+//! writing. The committer enforces the limit on un-synced data before it acknowledges more. It also wakes that thread
+//! for a backlog, which is its only job on a member of a replica set.
 
 use std::{
     io::IoSlice,
     sync::{Arc, OnceLock, PoisonError},
+    task::Waker,
     time::Duration,
 };
 
@@ -44,6 +46,9 @@ const GATHER_SHARE: u32 = 4;
 const GATHER_MAX: Duration = Duration::from_micros(500);
 /// Un-synced bytes at which `interval` mode syncs before it acknowledges more.
 const UNSYNCED_BYTES_MAX: u64 = 64 << 20;
+/// Un-synced bytes at which the syncer thread begins early. Writes wait for a sync when a segment is full, and the ledger of a
+/// member queues behind one, so each must be short.
+pub(super) const BACKLOG_BYTES: u64 = 512 << 10;
 
 /// What committer, syncer and waiters share.
 #[derive(Debug)]
@@ -63,6 +68,8 @@ pub(crate) struct Shared {
     pub agreement: OnceLock<Arc<dyn Agree>>,
     /// This member leads, so a majority must have its frames before they are written here.
     pub leads: AtomicBool,
+    /// Wakes the syncer thread, if there is one.
+    pub syncer: OnceLock<Waker>,
     pub losses: Losses,
     pub pipeline: Mutex<Pipeline>,
 }
@@ -272,6 +279,7 @@ impl Committer {
             self.write(part, group.last, spares)?;
         }
         if group.frames > 0 {
+            spares.note_group(group.bytes);
             self.shared.group_sizes.add(group.frames as u64);
             self.want = group.frames.max(self.want - self.want.div_ceil(8));
         }
@@ -311,7 +319,12 @@ impl Committer {
         })?;
         let mut s = self.shared.on_disk.lock();
         s.written_to = LogPosition { offset: part.at.offset + part.len, ..part.at };
+        let before = s.unsynced_bytes;
         s.unsynced_bytes += part.len;
+        drop(s);
+        if before < BACKLOG_BYTES && before + part.len >= BACKLOG_BYTES {
+            self.shared.syncer.get().into_iter().for_each(Waker::wake_by_ref);
+        }
         Ok(())
     }
 

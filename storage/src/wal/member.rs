@@ -1,14 +1,29 @@
 //! The log of a member of a replica set: a leader writes a group only when a majority has it, and may lose it before.
 
-use std::sync::Arc;
+use std::{
+    sync::{Arc, Weak},
+    task::{Wake, Waker},
+};
 
 use crate::{
     agreement::{Agree, Losses},
     error::Result,
     lsn::Lsn,
-    sync::Ordering,
-    wal::{Wal, staging::Group},
+    sync::{MutexGuard, Ordering},
+    wal::{Wal, pipeline::Pipeline, staging::Group},
 };
+
+/// The longest group that `propose_inline` copies.
+const INLINE_BYTES_MAX: u64 = 1 << 20;
+
+/// Wakes the committer for a group that another thread has proposed.
+struct Decided(Weak<Wal>);
+
+impl Wake for Decided {
+    fn wake(self: Arc<Self>) {
+        self.0.upgrade().inspect(|wal| wal.staging.wake_for_proposed());
+    }
+}
 
 impl Wal {
     /// Makes this the log of a replica set's member. From now on a frame counts as durable when a majority has it.
@@ -23,12 +38,28 @@ impl Wal {
 
     /// Proposes the open group of a leader in this thread, without waiting for a majority for earlier ones. Does nothing while a
     /// frame after `stored` is proposed, so that groups grow with the load.
-    pub(crate) fn propose_ahead(&self, stored: Lsn) -> Result<()> {
-        let mut pipeline = self.shared.pipeline();
-        if self.is_member() && self.has_run() && pipeline.proposed <= stored && self.appended() > stored {
+    pub(crate) fn propose_ahead(self: &Arc<Self>, stored: Lsn) -> Result<()> {
+        self.propose_locked(self.shared.pipeline(), stored)
+    }
+
+    fn propose_locked(self: &Arc<Self>, mut pipeline: MutexGuard<'_, Pipeline>, stored: Lsn) -> Result<()> {
+        let Some(agreement) = self.shared.agreement.get() else { return Ok(()) };
+        if self.has_run() && pipeline.proposed <= stored && self.appended() > stored {
             self.shared.take(&self.staging, &mut pipeline).map_err(|e| self.raise_halt(e))?;
+            let last = pipeline.proposed;
             drop(pipeline);
-            self.staging.wake_committer();
+            agreement.wake_when_decided(last, &Waker::from(Arc::new(Decided(Arc::downgrade(self)))));
+        }
+        Ok(())
+    }
+
+    /// The same, unless this thread would copy a long group, or wait for one that does. `None`: no group may be in flight.
+    pub(crate) fn propose_inline(self: &Arc<Self>, stored: Option<Lsn>) -> Result<()> {
+        if self.is_member()
+            && self.staging.open_bytes() <= INLINE_BYTES_MAX
+            && let Ok(pipeline) = self.shared.pipeline.try_lock()
+        {
+            self.propose_locked(pipeline, stored.unwrap_or_else(|| self.shared.durable.get()))?;
         }
         Ok(())
     }

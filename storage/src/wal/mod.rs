@@ -20,6 +20,7 @@ pub mod read;
 pub mod reader;
 pub mod recover;
 pub mod rewrite_tail;
+mod room;
 pub mod run;
 pub mod segment;
 mod spares;
@@ -50,7 +51,7 @@ use crate::{
     settings::{Fsync, Level},
     sync::{AtomicBool, AtomicU64, Mutex, MutexGuard, Ordering},
     wal::{
-        committer::{Committer, OnDisk, Shared, Turn},
+        committer::{BACKLOG_BYTES, Committer, OnDisk, Shared, Turn},
         hold::Holds,
         read::{Chain, Scan},
         rewrite_tail::Active,
@@ -118,6 +119,7 @@ impl Wal {
             interval_nanos: AtomicU64::new(config.fsync_interval.as_nanos() as u64),
             agreement: OnceLock::new(),
             leads: AtomicBool::new(false),
+            syncer: OnceLock::new(),
             losses: Losses::default(),
             pipeline: Mutex::default(),
         });
@@ -229,7 +231,7 @@ impl Wal {
     ///
     /// # Errors
     /// `DiskFull`, `Conflict`, `Halted`, `Closed`: it was not appended.
-    pub(crate) fn follow(&self, frame: &Frame<'_>, payload: &Payload<'_>) -> Result<()> {
+    pub(crate) fn follow(&self, frame: &Frame<'_>, payload_crc: u32, payload: &Payload<'_>) -> Result<()> {
         // The fence of a repair is above the frames that were given up, and recovery would refuse them in it.
         if frame.header.lsn < self.staging.position().segment {
             let what = "a repair has given up this frame: start this node with an empty directory";
@@ -243,82 +245,14 @@ impl Wal {
             self.staging.skip_to(Lsn(header.lsn), start.run_id);
             run::begin(&mut self.lock_runs(), start, header.lsn);
         }
-        let body = Body::copied(frame.payload);
+        let body = Body::verified(frame.payload, payload_crc);
         let lsn = self.staging.append(&mut permit, header.kind, body, header.ts);
         assert_eq!((lsn, self.chain().1), (Lsn(header.lsn), frame.header_crc), "the bytes of the primary");
         self.losses().found(lsn);
         Ok(())
     }
 
-    /// Reserves room for one frame, and makes room in this thread if there is none. For frames that the log needs
-    /// while no thread of the engine runs.
-    ///
-    /// # Errors
-    /// `DiskFull`, `Overloaded`, `Halted`, `Closed`.
-    pub(crate) fn admit_inline(&self, frame: u64, urgency: Urgency) -> Result<Permit<'_>> {
-        // With nothing to do here, another thread may just have made the room: in the buffer, by longer segments, or by a spare.
-        const IDLE_ROUNDS_MAX: u32 = 3;
-        let (mut was_full, mut idle_rounds) = (false, 0);
-        loop {
-            match self.staging.admit(frame, 0, urgency) {
-                Err(e) if e.kind() == ErrorKind::Overloaded => {
-                    if idle_rounds == IDLE_ROUNDS_MAX {
-                        return Err(e);
-                    }
-                    let has_written = self.commit_step()?;
-                    idle_rounds = if self.prepare_step()? || has_written { 0 } else { idle_rounds + 1 };
-                }
-                // The disk may have space again that no thread has noticed yet.
-                Err(e) if e.kind() == ErrorKind::DiskFull && !was_full => {
-                    was_full = true;
-                    self.prepare_step()?;
-                }
-                outcome => return outcome,
-            }
-        }
-    }
-
-    /// Reserves room for one frame of up to `frame` bytes and for small ones of up to `extra` bytes
-    /// in all. Call it before locking a stripe, so that nothing blocks or fails under a lock.
-    ///
-    /// # Errors
-    /// `Overloaded` if the staging buffer or the prepared segments are full at the moment;
-    /// `DiskFull` if the disk has no room; `Halted`; `Closed`.
-    pub fn admit(&self, frame: u64, extra: u64, urgency: Urgency) -> Result<Permit<'_>> {
-        self.shared.halt.check()?;
-        self.check_run()?;
-        if self.discards() {
-            return Ok(self.staging.no_room());
-        }
-        let mut outcome = self.staging.admit(frame, extra, urgency);
-        if self.config.manual {
-            // No background thread makes room, so do it here: first in the buffer, then
-            // prepare a segment.
-            for _ in 0..2 {
-                match &outcome {
-                    Err(e) if matches!(e.kind(), ErrorKind::Overloaded | ErrorKind::DiskFull) => {}
-                    _ => break,
-                }
-                self.commit_step()?;
-                while self.prepare_step().unwrap_or(false) {}
-                outcome = self.staging.admit(frame, extra, urgency);
-            }
-        }
-        let permit = outcome?;
-        // The run may have ended since the first check. Its end waits for the permits granted before.
-        self.check_run().map(|()| permit)
-    }
-
-    /// As [`admit`](Self::admit), but never does I/O, so the caller may hold stripes.
-    pub(crate) fn try_admit(&self, frame: u64, extra: u64, urgency: Urgency) -> Result<Permit<'_>> {
-        if !self.config.manual || self.discards() {
-            return self.admit(frame, extra, urgency);
-        }
-        self.shared.halt.check()?;
-        let permit = self.staging.admit(frame, extra, urgency)?;
-        self.check_run().map(|()| permit)
-    }
-
+    #[inline]
     pub(crate) fn check_run(&self) -> Result<()> {
         if self.has_run() {
             return Ok(());
@@ -327,11 +261,13 @@ impl Wal {
     }
 
     /// Appends a frame and returns its LSN. Never blocks on I/O. The frame must fit the permit.
+    #[inline]
     pub fn append(&self, permit: &mut Permit<'_>, kind: Kind, body: Body<'_>, now: UnixMillis) -> Lsn {
         self.discard().unwrap_or_else(|| self.staging.append(permit, kind, body, now))
     }
 
     /// Numbers a frame, if this log keeps nothing. The caller then need not encode it.
+    #[inline]
     pub(crate) fn discard(&self) -> Option<Lsn> {
         self.discards.as_ref().map(|last| Lsn(last.fetch_add(1, Ordering::Relaxed) + 1))
     }
@@ -355,6 +291,7 @@ impl Wal {
     /// The last LSN that this level has reached.
     ///
     /// Without a log every level counts as reached.
+    #[inline]
     pub fn reached(&self, level: Level) -> Lsn {
         match level {
             _ if self.discards() => Lsn(u64::MAX),
@@ -606,8 +543,9 @@ impl Wal {
         let gather = self.lock_committer().gather();
         match self.staging.wait_for_work(gather) {
             staging::Work::Group => self.commit_step().map(|_| true),
+            staging::Work::Proposed => Ok(true),
             staging::Work::Idle => self.idle_step().map(|_| true),
-            staging::Work::Stop => Ok(false),
+            staging::Work::Stop => Ok(!self.shared.pipeline().waiting.is_empty()),
         }
     }
 
@@ -651,6 +589,16 @@ impl Wal {
         self.shared.on_disk.unsynced_bytes()
     }
 
+    /// Whether so much is not synced that the syncer thread should not wait for its timer.
+    pub(crate) fn has_backlog(&self) -> bool {
+        self.unsynced_bytes() >= BACKLOG_BYTES
+    }
+
+    /// Wakes `syncer` whenever a write makes a backlog.
+    pub(crate) fn wake_at_backlog(&self, syncer: Waker) {
+        self.shared.syncer.get_or_init(|| syncer);
+    }
+
     /// Prepares one segment if one is missing. True if it should be called again.
     ///
     /// # Errors
@@ -662,12 +610,17 @@ impl Wal {
         self.spares.step(&self.config, &self.staging)
     }
 
-    /// Blocks the caller for up to `at_most` while the log is idle. Returns at once if the log has moved on from `segment`.
-    pub(crate) fn sleep_while_idle(&self, segment: u64, at_most: Duration) {
-        self.staging.sleep_while_idle(segment, at_most);
+    /// The active segment and the last frame.
+    pub(crate) fn progress(&self) -> (u64, Lsn) {
+        (self.active_segment(), self.appended())
     }
 
-    /// Wakes the caller of `sleep_while_idle`, and makes later calls return at once.
+    /// Blocks the caller for up to `at_most` while the log is idle. Returns at once if the log has moved on from `progress`.
+    pub(crate) fn sleep_while_idle(&self, progress: (u64, Lsn), at_most: Duration) {
+        self.staging.sleep_while_idle(progress, at_most);
+    }
+
+    /// Wakes the callers of `sleep_while_idle`, and makes later calls return at once.
     pub(crate) fn stay_awake(&self) {
         self.staging.stay_awake();
     }

@@ -59,7 +59,7 @@ struct State {
 pub(crate) struct Staging {
     state: Mutex<State>,
     work: Condvar,
-    /// Wakes the thread that prepares segments.
+    /// Wakes the threads that sleep while the log is idle.
     in_use: Condvar,
     clock: Arc<dyn Clock>,
     halt: Halt,
@@ -77,6 +77,7 @@ pub struct Permit<'a> {
 
 impl Permit<'_> {
     /// The group of these frames is synced even if the mode does not ask for it.
+    #[inline]
     pub fn at_level(mut self, level: Level) -> Self {
         self.level = level;
         self
@@ -84,6 +85,7 @@ impl Permit<'_> {
 }
 
 impl Drop for Permit<'_> {
+    #[inline]
     fn drop(&mut self) {
         if self.bytes > 0 {
             let admission = &mut self.staging.lock().admission;
@@ -122,6 +124,7 @@ impl Staging {
     }
 
     /// Reserves room for one frame of up to `frame` bytes and, beside it, small ones of up to `extra`.
+    #[inline]
     pub(crate) fn admit(&self, frame: u64, extra: u64, urgency: Urgency) -> Result<Permit<'_>> {
         let State { log, admission, .. } = &mut *self.lock();
         let free = log.capacity.saturating_sub(log.position.offset);
@@ -210,10 +213,15 @@ impl Staging {
     }
 
     /// Requests a turn of the committer, for a group that another thread has taken.
-    pub(crate) fn wake_committer(&self) {
+    pub(crate) fn wake_for_proposed(&self) {
         let mut s = self.lock();
-        s.wakeup.commit = true;
+        s.wakeup.proposed = true;
         self.wake(s, |_| true);
+    }
+
+    /// The length of the open group.
+    pub(crate) fn open_bytes(&self) -> u64 {
+        self.lock().log.group.bytes
     }
 
     /// Whether the next turn begins a segment or syncs.
@@ -255,6 +263,9 @@ impl Staging {
     pub(crate) fn wait_for_work(&self, gather: Gather) -> Work {
         let mut s = self.lock();
         while !s.wakeup.is_requested() {
+            if std::mem::take(&mut s.wakeup.proposed) {
+                return Work::Proposed;
+            }
             let is_empty = s.log.group.parts.is_empty();
             if s.wakeup.stop {
                 return if is_empty { Work::Stop } else { Work::Group };
@@ -272,7 +283,7 @@ impl Staging {
             }
             let group = &s.log.group;
             if s.log.last == last && group.parts.is_empty() {
-                return Work::Idle;
+                return if s.log.in_flight > 0 { Work::Proposed } else { Work::Idle };
             }
             // If an inline commit took the old group, these frames are newer: wait again.
             if !is_empty && group.first() == oldest && !group.parts.is_empty() {
@@ -314,15 +325,15 @@ impl Staging {
         (s, timed_out)
     }
 
-    /// Sleeps for `at_most` if the log is idle in this segment, until a frame arrives or waits for room.
-    pub(crate) fn sleep_while_idle(&self, segment: u64, at_most: Duration) {
+    /// Sleeps for `at_most` if the log is idle in this segment and at this frame, until a frame arrives or waits for room.
+    pub(crate) fn sleep_while_idle(&self, (segment, last): (u64, Lsn), at_most: Duration) {
         let mut s = self.lock();
         if s.log.is_idle()
-            && s.log.position.segment == segment
+            && (s.log.position.segment, s.log.last) == (segment, last)
             && s.admission.waiting.is_empty()
             && !s.wakeup.is_ending
         {
-            s.wakeup.is_preparer_asleep = true;
+            s.wakeup.has_idle_sleepers = true;
             drop(
                 self.in_use
                     .wait_timeout(s, at_most)
@@ -334,15 +345,15 @@ impl Staging {
     /// Ends [`sleep_while_idle`](Self::sleep_while_idle) for good.
     pub(crate) fn stay_awake(&self) {
         self.lock().wakeup.is_ending = true;
-        self.in_use.notify_one();
+        self.in_use.notify_all();
     }
 
-    /// Wakes the committer if that helps it, and the thread that prepares segments.
+    /// Wakes the committer if that helps it, and the threads that sleep while the log is idle.
     fn wake(&self, mut s: MutexGuard<'_, State>, helps: impl Fn(Sleep) -> bool) {
-        let (wakes, was_idle) = (s.wakeup.wakes(helps), std::mem::take(&mut s.wakeup.is_preparer_asleep));
+        let (wakes, was_idle) = (s.wakeup.wakes(helps), std::mem::take(&mut s.wakeup.has_idle_sleepers));
         drop(s);
         if was_idle {
-            self.in_use.notify_one();
+            self.in_use.notify_all();
         }
         if wakes {
             self.work.notify_one();
@@ -433,7 +444,7 @@ impl Staging {
     pub(crate) fn buffer_bytes(&self) -> u64 {
         let log = &self.lock().log;
         let filling: usize = log.group.parts.iter().map(|part| part.bytes.capacity()).sum();
-        (filling + log.spare_buffer.capacity()) as u64 + log.in_flight
+        (filling + log.spare_buffers.iter().map(Vec::capacity).sum::<usize>()) as u64 + log.in_flight
     }
 }
 
@@ -494,10 +505,10 @@ mod tests {
             let (staging, (woken, wakes)) = (Arc::new(staging()), std::sync::mpsc::channel());
             let sleeper = staging.clone();
             std::thread::spawn(move || {
-                sleeper.sleep_while_idle(0, Duration::from_secs(3600));
+                sleeper.sleep_while_idle((0, Lsn::ZERO), Duration::from_secs(3600));
                 woken.send(())
             });
-            while !staging.lock().wakeup.is_preparer_asleep {
+            while !staging.lock().wakeup.has_idle_sleepers {
                 assert!(wakes.try_recv().is_err(), "it has not slept");
                 std::thread::yield_now();
             }

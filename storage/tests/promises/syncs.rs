@@ -86,6 +86,25 @@ fn a_shorter_interval_counts_at_once_for_writes_and_for_the_thread_that_sleeps()
     assert!(error.to_string().contains("fsync=always"), "{error}");
 }
 
+/// After a pause the syncer slept for a whole interval, and writes then waited for all of it at the end of the segment.
+#[test]
+fn each_burst_of_writes_is_synced_before_the_interval_ends() {
+    let dir = tempfile::tempdir().unwrap();
+    let settings = Settings {
+        fsync: Fsync::Interval,
+        fsync_interval: Duration::from_secs(60),
+        compress: None,
+        ..Settings::new(dir.path().join("data"))
+    };
+    let engine = Engine::open(settings, Components::os().unwrap()).unwrap();
+    for _ in 0..2 {
+        let first = put(&engine, "short", b"v");
+        assert!(engine.stats().durable < first);
+        put(&engine, "long", &vec![7; 600 << 10]);
+        in_time("the burst is not synced", || engine.stats().durable >= first);
+    }
+}
+
 #[test]
 fn a_sync_vouches_only_for_what_was_written_before_it_began() {
     let lab = Lab::new(small(Fsync::Interval));

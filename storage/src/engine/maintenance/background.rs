@@ -28,15 +28,14 @@ const EXPIRE_PAUSE_RATIO: u32 = 1;
 const EXPIRE_PAUSE_MIN: Duration = Duration::from_millis(1);
 /// Pause between two checks whether a segment must be prepared.
 const PREPARE_EVERY: Duration = Duration::from_millis(20);
-/// Added to that while the log is idle: then only other programs change the free space.
-const PREPARE_WHEN_IDLE: Duration = Duration::from_millis(500);
+/// Added to pauses while the log is idle: then nothing grows, and only other programs change the free space.
+const WHEN_IDLE: Duration = Duration::from_millis(500);
 /// Pause after a segment could not be prepared. Writes resume this soon after there is space.
 const PREPARE_AGAIN: Duration = Duration::from_millis(50);
 /// Pause between two checks whether a snapshot is due. Writes may wait for it when space is short.
 const CHECKPOINT_EVERY: Duration = Duration::from_millis(100);
-/// In `interval` mode about this many bytes are synced early: writes wait for the rest when a segment is full.
-const SYNC_BYTES: u64 = 2 << 20;
-const SYNC_PAUSE_MIN: Duration = Duration::from_millis(10);
+/// The log of a member needs no timer, because its ledger is synced.
+const MEMBER_SYNC_EVERY: Duration = Duration::from_secs(3600);
 /// Longest pause between two checks whether a file is due for a scrub. The engine's clock also advances while the
 /// machine is suspended.
 const SCRUB_EVERY: Duration = Duration::from_secs(1);
@@ -71,7 +70,8 @@ impl Core {
         if self.settings.scrub_bytes_per_sec > 0 {
             spawn(Kind::Other, "scrubber", scrub)?;
         }
-        if self.settings.fsync == Fsync::Interval {
+        if self.settings.fsync == Fsync::Interval || self.wal.is_member() {
+            self.wal.wake_at_backlog(threads.waker());
             spawn(Kind::Other, "syncer", sync)?;
         }
         Ok(())
@@ -86,7 +86,7 @@ fn prepare(core: &Core, stopping: &Stopping) {
     let mut pause = Duration::ZERO;
     let mut full = false;
     while stopping.sleep(pause) {
-        let noted = core.wal.active_segment();
+        let noted = core.wal.progress();
         if core.note_rotation().is_err() {
             return;
         }
@@ -98,7 +98,7 @@ fn prepare(core: &Core, stopping: &Stopping) {
             }
             Ok(false) => {
                 if core.wal.space() == Space::Free {
-                    core.wal.sleep_while_idle(noted, PREPARE_WHEN_IDLE);
+                    core.wal.sleep_while_idle(noted, WHEN_IDLE);
                 }
                 PREPARE_EVERY
             }
@@ -121,26 +121,25 @@ fn expire(core: &Core, stopping: &Stopping) {
                 let took = core.timeline.monotonic().saturating_sub(begin);
                 (took * EXPIRE_PAUSE_RATIO).clamp(EXPIRE_PAUSE_MIN, EXPIRE_EVERY)
             }
-            Ok(Backlog::Empty) => EXPIRE_EVERY,
+            Ok(Backlog::Empty) => {
+                let noted = core.wal.progress();
+                if core.has_log() && !core.needs_expiry() {
+                    core.wal.sleep_while_idle(noted, WHEN_IDLE);
+                }
+                EXPIRE_EVERY
+            }
             Err(_) => return,
         };
     }
 }
 
 fn sync(core: &Core, stopping: &Stopping) {
-    let (mut sooner, mut synced_at) = (Duration::MAX, core.timeline.monotonic());
     loop {
         // A changed interval takes effect at once, even while this thread sleeps.
         let interval = core.wal.fsync_interval();
-        if !stopping.sleep_while(interval.min(sooner), || core.wal.fsync_interval() == interval) {
-            return;
-        }
-        let (bytes, now) = (core.wal.unsynced_bytes(), core.timeline.monotonic());
-        let took = now.saturating_sub(std::mem::replace(&mut synced_at, now));
-        // When that many bytes are written again, at this rate.
-        let due = Duration::try_from_secs_f64(took.as_secs_f64() * SYNC_BYTES as f64 / bytes as f64);
-        sooner = due.unwrap_or(Duration::MAX).max(SYNC_PAUSE_MIN);
-        if core.wal.sync_step().is_err() {
+        let pause = if core.settings.fsync == Fsync::Interval { interval } else { MEMBER_SYNC_EVERY };
+        let may_sleep = || core.wal.fsync_interval() == interval && !core.wal.has_backlog();
+        if !stopping.sleep_while(pause, may_sleep) || core.wal.sync_step().is_err() {
             return;
         }
     }
@@ -172,7 +171,7 @@ fn checkpoint(core: &Core, stopping: &Stopping) {
     let mut rest = Duration::ZERO;
     while stopping.sleep(CHECKPOINT_EVERY) {
         rest = rest.saturating_sub(CHECKPOINT_EVERY);
-        let space = core.wal.space();
+        let (noted, space) = (core.wal.progress(), core.wal.space());
         // While it is short, writes wait for this snapshot.
         if !rest.is_zero() && space != Space::Short {
             continue;
@@ -182,6 +181,8 @@ fn checkpoint(core: &Core, stopping: &Stopping) {
             if space == Space::Short {
                 // Log readers may hold segments that no start needs.
                 compacted(core, core.prune_log() > 0);
+            } else if !for_space {
+                core.wal.sleep_while_idle(noted, WHEN_IDLE);
             }
             continue;
         }

@@ -58,6 +58,12 @@ impl Core {
         }
     }
 
+    /// Whether a later round may find work although nothing is written until then.
+    pub(crate) fn needs_expiry(&self) -> bool {
+        self.wal.has_run()
+            && (0..self.index.stripe_count()).any(|stripe| self.index.lock(stripe).needs_expiry())
+    }
+
     /// One portion of one stripe.
     pub(crate) fn expire_portion(&self, number: usize) -> Result<Backlog> {
         let keys = self.expire_keys(number)?;

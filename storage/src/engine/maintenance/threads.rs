@@ -2,6 +2,7 @@
 
 use std::{
     sync::{Arc, OnceLock},
+    task::{Wake, Waker},
     time::Duration,
 };
 
@@ -58,6 +59,14 @@ impl Stopping {
     }
 }
 
+impl Wake for Stopping {
+    fn wake(self: Arc<Self>) {
+        // Takes the lock, so that no thread is between its check and its sleep.
+        drop(self.stop.lock().expect("no panic while sleeping"));
+        self.wake.notify_all();
+    }
+}
+
 impl Threads {
     /// Returns true once, to the caller that must start the threads. If that fails the log must stop, because there is no
     /// second attempt.
@@ -85,9 +94,12 @@ impl Threads {
 
     /// Makes sleeping threads check their conditions again.
     pub(crate) fn wake(&self) {
-        // Takes the lock, so that no thread is between its check and its sleep.
-        let _sleeping = self.stopping.stop.lock().expect("no panic while sleeping");
-        self.stopping.wake.notify_all();
+        self.stopping.wake_by_ref();
+    }
+
+    /// Does the same when it is woken.
+    pub(crate) fn waker(&self) -> Waker {
+        self.stopping.clone().into()
     }
 
     /// Stops the threads. The content of the staging buffer is written first.

@@ -29,6 +29,8 @@ use crate::{
 
 /// With syncs up to this long, a thread may sync although its other connections wait meanwhile.
 const SHORT_SYNC: Duration = Duration::from_millis(1);
+/// Less work is not worth the context switches of a commit in the background.
+const OVERLAP_MIN: Duration = Duration::from_micros(500);
 
 /// What must be safe before replies may be sent. The default requires nothing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -59,6 +61,7 @@ impl AckBarrier {
     }
 
     /// Adds the requirements of `other`.
+    #[inline]
     pub fn and(&mut self, other: AckBarrier) {
         self.first = match (self.disk, other.disk) {
             (Lsn::ZERO, _) => other.first,
@@ -152,6 +155,15 @@ impl Engine {
         Ok(barrier.missing(wal)?.is_none())
     }
 
+    /// Whether a thread whose oldest reply has waited this long should request the commit, and serve the next ones during the
+    /// sync. Earlier, a second sync would cost more than the overlap gains.
+    pub fn is_commit_due(&self, waited: Duration) -> bool {
+        let wal = &self.core.wal;
+        waited >= wal.sync_time().max(OVERLAP_MIN)
+            && self.core.settings.fsync == Fsync::Always
+            && !wal.is_member()
+    }
+
     /// Requires that everything appended until now is on the disk, whatever the mode.
     pub fn barrier_now(&self) -> AckBarrier {
         AckBarrier::new(self.core.wal.appended(), Level::Disk)
@@ -195,6 +207,7 @@ impl Core {
     }
 
     /// The outcome of a write, which depends on the frame `lsn`.
+    #[inline]
     pub(crate) fn commit<T>(&self, outcome: T, lsn: Lsn, level: Level) -> Commit<T> {
         let mut wait = Wait::new(self.wal.clone(), AckBarrier::new(lsn, level));
         if level == Level::Memory {
@@ -239,9 +252,10 @@ impl Wait {
     }
 
     /// Requests the commit, once.
+    #[inline]
     fn ask(&mut self) {
         let AckBarrier { os, disk, .. } = std::mem::take(&mut self.request);
-        if disk >= Lsn::ELSEWHERE {
+        if os.max(disk) == Lsn::ZERO || disk >= Lsn::ELSEWHERE {
             return;
         }
         self.wal.ask(os, Level::Os);
@@ -327,6 +341,7 @@ impl<T> Commit<T> {
     /// Returns the outcome now and adds its requirements to `barrier`. Do not send the reply before
     /// the barrier is reached. For callers that wait once for many writes; the commit is requested
     /// when they wait.
+    #[inline]
     pub fn defer(mut self, barrier: &mut AckBarrier) -> T {
         self.wait.request = AckBarrier::default();
         barrier.and(self.wait.barrier);

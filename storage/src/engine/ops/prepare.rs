@@ -69,6 +69,7 @@ impl Engine {
 
 impl Core {
     /// Creates the blob of a put.
+    #[inline]
     pub(crate) fn prepare(&self, key: Key<'_>, write: &Write<'_>) -> Result<Blob> {
         self.check_write(key, write)?;
         let Packed { stored, encoding } =
@@ -85,6 +86,7 @@ impl Core {
     }
 
     /// The limits apply to uncompressed values.
+    #[inline]
     pub(crate) fn check_write(&self, key: Key<'_>, write: &Write<'_>) -> Result<()> {
         self.check_key(key)?;
         self.check_value_len(write.value.len())?;

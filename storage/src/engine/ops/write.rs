@@ -243,6 +243,7 @@ impl Core {
 
     /// The current state of a key for a write. An expired entry is removed first, by a frame of its own,
     /// so that replay reaches the same outcome without a clock. Its value goes to `freed`.
+    #[inline]
     pub(crate) fn current(
         &self,
         stripe: &mut Stripe,

@@ -87,7 +87,7 @@ impl Core {
                 if !frame.header.kind.is_replicated() {
                     return Err(refusal(Bad::Chain));
                 }
-                self.wal.follow(&frame, &payload)?;
+                self.wal.follow(&frame, frame::payload_crc(&frames[len..]), &payload)?;
                 len += frame.disk_len();
                 Ok((Lsn(frame.header.lsn), payload))
             }) {

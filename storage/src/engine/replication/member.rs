@@ -85,6 +85,15 @@ impl Engine {
         self.core.wal.propose_ahead(stored)
     }
 
+    /// As [`propose_ahead`](Self::propose_ahead), for a thread that must stay responsive: it leaves long writes to the committer,
+    /// so their commit must also be requested. Without `stored`, writes gather while any group is in flight.
+    ///
+    /// # Errors
+    /// `Halted`.
+    pub fn propose_inline(&self, stored: Option<Lsn>) -> Result<()> {
+        self.core.wal.propose_inline(stored)
+    }
+
     /// The position of a member without the frames that wait for a majority, which [`position`](Self::position) would wait for.
     pub fn agreed_position(&self) -> Position {
         self.core.wal.written_position()

@@ -21,6 +21,9 @@ use crate::{
     },
 };
 
+/// Buffers of this size in all are kept beside the last one. Groups overlap, and a new buffer costs a fault per page.
+const SPARE_BYTES_MAX: usize = 1 << 20;
+
 /// The open group, and where the next frame goes.
 #[derive(Debug)]
 pub(super) struct Appender {
@@ -30,8 +33,8 @@ pub(super) struct Appender {
     pub in_flight: u64,
     /// The end of the last of them, if it will be synced.
     pub synced_next: Option<Lsn>,
-    /// Memory that the next group uses.
-    pub spare_buffer: Vec<u8>,
+    /// Memory that the next groups use.
+    pub spare_buffers: Vec<Vec<u8>>,
     pub last: Lsn,
     pub last_crc: u32,
     /// The last frame of the groups that are written, and its checksum.
@@ -56,7 +59,7 @@ impl Appender {
             group: Group { last: Lsn(tail.lsn), ..Group::default() },
             in_flight: 0,
             synced_next: None,
-            spare_buffer: Vec::new(),
+            spare_buffers: Vec::new(),
             last: Lsn(tail.lsn),
             last_crc: tail.crc,
             written: (Lsn(tail.lsn), tail.crc),
@@ -127,6 +130,7 @@ impl Appender {
     }
 
     /// Appends a frame, to a new segment of the length `rotate_to` if that is given.
+    #[inline]
     pub(super) fn append(
         &mut self,
         kind: Kind,
@@ -178,7 +182,7 @@ impl Appender {
 
     /// Begins the part of the group that goes to one segment, with room for its Mark.
     fn begin_part(&mut self, begins: Option<SegmentHeader>) {
-        let mut bytes = std::mem::take(&mut self.spare_buffer);
+        let mut bytes = self.spare_buffers.pop().unwrap_or_default();
         bytes.clear();
         bytes.resize(MARK_FRAME_LEN as usize, 0);
         let (lsn, prev) = (self.last.0, self.last_crc);
@@ -228,7 +232,10 @@ impl Appender {
         self.written = group.end;
         self.synced_next.take_if(|_| self.in_flight == 0);
         if let Some(part) = group.parts.pop() {
-            self.spare_buffer = part.bytes;
+            if self.spare_buffers.iter().map(Vec::capacity).sum::<usize>() > SPARE_BYTES_MAX {
+                self.spare_buffers.clear();
+            }
+            self.spare_buffers.push(part.bytes);
         }
     }
 }

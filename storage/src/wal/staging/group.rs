@@ -35,6 +35,11 @@ impl<'a> Body<'a> {
         Body { head: payload, tail: &[], shared: None, crc: crc32(&[payload]) }
     }
 
+    /// The same, if its checksum is known.
+    pub(crate) fn verified(payload: &'a [u8], crc: u32) -> Self {
+        Body { head: payload, tail: &[], shared: None, crc }
+    }
+
     /// A payload of two pieces that are copied.
     pub(crate) fn joined(head: &'a [u8], tail: &'a [u8]) -> Self {
         Body { head, tail, shared: None, crc: crc32(&[head, tail]) }
@@ -42,6 +47,7 @@ impl<'a> Body<'a> {
 
     /// A payload whose second piece is the value; `share` returns a handle on the same bytes. If
     /// the value is large, the handle is kept instead of a copy.
+    #[inline]
     pub fn with_value(head: &'a [u8], value: &'a [u8], share: impl FnOnce() -> SharedBytes) -> Self {
         let shared = (value.len() >= SHARE_LEN_MIN).then(share);
         Body { head, tail: value, shared, crc: crc32(&[head, value]) }
@@ -138,6 +144,7 @@ impl Group {
     }
 
     /// Appends a frame to the last part.
+    #[inline]
     pub(super) fn push(&mut self, head: &[u8], body: Body<'_>, frame_len: u64) {
         let part = self.parts.last_mut().expect("placed before");
         let payload_len = body.len();

@@ -6,6 +6,8 @@ use std::time::Duration;
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Work {
     Group,
+    /// Look for groups that other threads have proposed.
+    Proposed,
     Idle,
     Stop,
 }
@@ -39,12 +41,14 @@ pub(super) struct Wakeup {
     pub commit: bool,
     /// A caller waits for the disk to have what was written before.
     pub sync: bool,
+    /// A group that another thread has proposed may be ready.
+    pub proposed: bool,
     /// The committer writes the last group and ends.
     pub stop: bool,
     pub sleep: Sleep,
-    /// The thread that prepares segments may sleep until the log is used.
-    pub is_preparer_asleep: bool,
-    /// That thread ends, and must not sleep.
+    /// Background threads may sleep until the log is used.
+    pub has_idle_sleepers: bool,
+    /// Those threads end, and must not sleep.
     pub is_ending: bool,
 }
 
