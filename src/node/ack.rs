@@ -60,6 +60,15 @@ impl Node {
         drop(self.engine.wait_for(barrier));
     }
 
+    /// Starts the commit for replies that wait. The primary of a replica set proposes their writes in this thread.
+    pub(super) fn begin_commit(&self, barrier: AckBarrier) {
+        if !self.is_reached(barrier) {
+            // The waiting replies learn of a halted log.
+            self.engine.propose_inline(None).ok();
+            self.request(barrier);
+        }
+    }
+
     /// A barrier that requires all writes so far to be on the disk.
     pub fn barrier_now(&self) -> AckBarrier {
         self.engine.barrier_now()

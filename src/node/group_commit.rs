@@ -3,12 +3,14 @@
 //! A connection joins when its replies must wait for the log. Once all ready connections have run their requests, the
 //! thread's commit loop waits once for all of them. If blocking cannot delay another connection, this thread
 //! commits inline, which saves two context switches. Otherwise the committer does it, and this thread
-//! continues to serve.
+//! continues to serve. So does a thread whose ready connections take longer than a sync: it requests the commit of the first
+//! ones, and serves the others meanwhile.
 //!
 //! Not here: the group commit of the log itself (`wal::committer`).
 
 use std::{
     cell::{Cell, RefCell},
+    collections::VecDeque,
     future::poll_fn,
     rc::Rc,
     task::{Poll, Waker},
@@ -17,7 +19,7 @@ use std::{
 
 use tokio::time::Instant;
 
-use super::{AckBarrier, MaySync, Node, error::Result};
+use super::{AckBarrier, Lsn, MaySync, Node, error::Result};
 
 /// A thread whose connections have read nothing for this long serves writers only.
 const NO_READS_FOR: Duration = Duration::from_secs(1);
@@ -64,11 +66,30 @@ impl Drop for Connected {
 
 #[derive(Debug, Default)]
 struct Waiting {
-    /// When the first of them has joined.
+    /// In the order in which they have joined.
+    waiters: VecDeque<Waiter>,
+    /// For this many of the oldest, a commit is requested.
+    requested: usize,
+    /// A commit became due while connections were still joining.
+    is_busy: bool,
+    commit_loop: Option<Waker>,
+}
+
+#[derive(Debug)]
+struct Waiter {
     since: Duration,
     barrier: AckBarrier,
-    wakers: Vec<Waker>,
-    commit_loop: Option<Waker>,
+    waker: Waker,
+}
+
+impl Waiting {
+    /// The barrier of the waiters without a commit. The caller requests one.
+    fn take_unrequested(&mut self) -> AckBarrier {
+        let mut barrier = AckBarrier::default();
+        self.waiters.range(self.requested..).for_each(|waiter| barrier.and(waiter.barrier));
+        self.requested = self.waiters.len();
+        barrier
+    }
 }
 
 impl GroupCommit {
@@ -104,11 +125,12 @@ impl GroupCommit {
 
     fn add(&self, node: &Node, barrier: AckBarrier, waker: &Waker) {
         let mut waiting = self.waiting.borrow_mut();
-        if waiting.wakers.is_empty() {
-            waiting.since = node.monotonic();
+        let now = node.monotonic();
+        waiting.waiters.push_back(Waiter { since: now, barrier, waker: waker.clone() });
+        if node.engine.is_commit_due(now.saturating_sub(waiting.waiters[waiting.requested].since)) {
+            node.begin_commit(waiting.take_unrequested());
+            waiting.is_busy = true;
         }
-        waiting.barrier.and(barrier);
-        waiting.wakers.push(waker.clone());
         if let Some(commit_loop) = waiting.commit_loop.take() {
             commit_loop.wake();
         }
@@ -130,27 +152,50 @@ impl GroupCommit {
     /// The commit loop of the thread. It ends with the thread.
     pub async fn run(&self, node: &Node) {
         loop {
-            let Waiting { since, barrier, wakers, .. } = self.next().await;
+            let oldest = self.next().await;
+            self.commit(node);
             // Each connection gets an error when it checks its own barrier.
-            let is_reached =
-                !self.leaves_all && node.wait_inline(barrier, self.may_sync()).is_ok_and(|reached| reached);
-            if !is_reached {
-                node.wait_for(barrier).await.ok();
-            }
-            // Reads the clock once for all of them.
-            node.traffic()
-                .acknowledgements
-                .add_many(node.uptime_since(since).as_nanos() as u64, wakers.len() as u64);
-            wakers.into_iter().for_each(Waker::wake);
+            node.wait_for(oldest).await.ok();
+            self.release(node);
         }
     }
 
-    /// If other connections wait already, lets the answered ones join them with their next writes. Otherwise two halves of the
+    /// Commits for the connections that have joined, or requests that. They gather further while an earlier commit is running,
+    /// unless the thread is busy.
+    fn commit(&self, node: &Node) {
+        let mut waiting = self.waiting.borrow_mut();
+        let is_busy = std::mem::take(&mut waiting.is_busy);
+        if is_busy || waiting.requested == 0 {
+            let barrier = waiting.take_unrequested();
+            if !is_busy && !self.leaves_all {
+                node.wait_inline(barrier, self.may_sync()).ok();
+            }
+            node.begin_commit(barrier);
+        }
+    }
+
+    /// Wakes the oldest connections whose replies may leave.
+    fn release(&self, node: &Node) {
+        let (mut waiting, mut released, mut since) = (self.waiting.borrow_mut(), 0, None);
+        while let Some(waiter) = waiting.waiters.pop_front_if(|waiter| node.is_reached(waiter.barrier)) {
+            since.get_or_insert(waiter.since);
+            released += 1;
+            waiter.waker.wake();
+        }
+        waiting.requested = waiting.requested.saturating_sub(released as usize);
+        if let Some(since) = since {
+            // Reads the clock once for all of them.
+            node.traffic().acknowledgements.add_many(node.uptime_since(since).as_nanos() as u64, released);
+        }
+    }
+
+    /// Lets the answered connections join those that wait, with their next writes. Otherwise two halves of the
     /// clients would take turns for ever, and pay for two commits. Only near clients are back in time.
     async fn gather(&self) {
         let mut joined = 0;
         for _ in 0..GATHER_TURNS_MAX {
-            if std::mem::replace(&mut joined, self.waiting.borrow().wakers.len()) == joined {
+            let before = std::mem::replace(&mut joined, self.waiting.borrow().waiters.len());
+            if before == joined || self.waiting.borrow().requested > 0 {
                 return;
             }
             // Returns after the sockets were polled, and waits for nothing.
@@ -158,18 +203,23 @@ impl GroupCommit {
         }
     }
 
-    /// All connections that have joined, once there is one.
-    async fn next(&self) -> Waiting {
-        self.gather().await;
-        poll_fn(|cx| {
+    /// The barrier of the oldest connection that waits, once there is one and the others have gathered.
+    async fn next(&self) -> AckBarrier {
+        let has_waited = !self.waiting.borrow().waiters.is_empty();
+        let (oldest, count) = poll_fn(|cx| {
             let mut waiting = self.waiting.borrow_mut();
-            if waiting.wakers.is_empty() {
+            let Some(oldest) = waiting.waiters.front() else {
                 waiting.commit_loop = Some(cx.waker().clone());
                 return Poll::Pending;
-            }
-            Poll::Ready(std::mem::take(&mut *waiting))
+            };
+            Poll::Ready((oldest.barrier, waiting.waiters.len()))
         })
-        .await
+        .await;
+        // A lone client waits for no other, and a write without a sync is not worth a wait.
+        if has_waited || count > 1 && oldest.last_on_disk() > Lsn::ZERO {
+            self.gather().await;
+        }
+        oldest
     }
 
     /// Whether this thread may wait for the disk. Its writers wait anyway, but reads do not wait for the
@@ -189,8 +239,9 @@ impl GroupCommit {
 
 #[cfg(test)]
 mod tests {
-    use std::rc::Rc;
+    use std::{rc::Rc, sync::Arc};
 
+    use emberkeep_storage::sim::{clock::SimClock, disk::SimDisk};
     use futures_util::FutureExt as _;
     use tokio::task::{LocalSet, spawn_local, yield_now};
 
@@ -269,7 +320,42 @@ mod tests {
             yield_now().await;
             join("second");
         };
-        assert_eq!(tokio::join!(biased; group_commit.next(), answered).0.wakers.len(), 3);
+        let gathered = group_commit.next().map(|_| group_commit.waiting.borrow().waiters.len());
+        assert_eq!(tokio::join!(biased; gathered, answered).0, 3);
+    }
+
+    /// On a long link, a reply waited for the commit of all writes that had arrived in the round trip after it.
+    #[test]
+    fn a_reply_waits_for_no_later_write() {
+        let thread = Thread::new(2);
+        let (group_commit, node) = (GroupCommit::never_inline(), &thread.node);
+        group_commit.add(node, thread.write("early"), Waker::noop());
+        node.engine().step().unwrap();
+        let late = thread.write("late");
+        group_commit.add(node, late, Waker::noop());
+        let mut running = std::pin::pin!(group_commit.run(node));
+        (0..=GATHER_TURNS_MAX).for_each(|_| assert!((&mut running).now_or_never().is_none()));
+        let left: Vec<_> =
+            group_commit.waiting.borrow().waiters.iter().map(|waiter| waiter.barrier).collect();
+        assert_eq!(left, [late]);
+    }
+
+    #[test]
+    fn a_busy_thread_leaves_the_sync_to_the_committer() {
+        let clock = Arc::new(SimClock::new());
+        let thread =
+            Thread { node: Rc::new(Node::simulated_with(&SimDisk::new(), clock.clone())), ..Thread::new(3) };
+        let (group_commit, node) = (&thread.group_commit, &thread.node);
+        let syncs = node.stats().syncs;
+        let requested_after = |key| {
+            group_commit.add(node, thread.write(key), Waker::noop());
+            group_commit.waiting.borrow().requested
+        };
+        assert_eq!(requested_after("a"), 0);
+        clock.advance(Duration::from_millis(1));
+        assert_eq!(["b", "c"].map(requested_after), [2, 2]);
+        group_commit.commit(node);
+        assert_eq!((group_commit.waiting.borrow().requested, node.stats().syncs), (3, syncs));
     }
 
     #[test]

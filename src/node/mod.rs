@@ -518,11 +518,19 @@ impl Node {
 
     /// The same, with the data on this disk.
     pub(crate) fn simulated_on(disk: &emberkeep_storage::sim::disk::SimDisk) -> Node {
-        use emberkeep_storage::{Background, sim::clock::SimClock};
+        Node::simulated_with(disk, Arc::new(emberkeep_storage::sim::clock::SimClock::new()))
+    }
+
+    /// The same, with this clock.
+    pub(crate) fn simulated_with(
+        disk: &emberkeep_storage::sim::disk::SimDisk,
+        clock: Arc<dyn Clock>,
+    ) -> Node {
+        use emberkeep_storage::Background;
 
         let components = Components {
             vfs: Arc::new(disk.clone()),
-            clock: Arc::new(SimClock::new()),
+            clock,
             seed: [1; 32],
             background: Background::Manual,
             policy: None,
