@@ -38,6 +38,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 use super::{
+    applier::Applier,
     log::Log,
     types::{Covered, Group, LogId, Member, SnapshotMeta, Source, Types, invalid},
 };
@@ -125,12 +126,9 @@ impl Shared {
         self.data.set_time(reported, age_max);
     }
 
-    async fn apply(&self, groups: Vec<Group>) -> io::Result<()> {
-        self.run(move |shared| {
-            let _turn = shared.turn.lock().map_err(|_| "an earlier call has panicked")?;
-            shared.data.apply(&groups)
-        })
-        .await
+    fn apply(&self, groups: &[Group]) -> Result<(), String> {
+        let _turn = self.turn.lock().map_err(|_| "an earlier call has panicked")?;
+        self.data.apply(groups)
     }
 
     async fn sync(&self) -> io::Result<u64> {
@@ -149,6 +147,7 @@ impl Shared {
 
 /// The state machine of openraft.
 pub struct Machine {
+    applier: Applier,
     data: Shared,
     log: Log,
     me: Member,
@@ -170,7 +169,15 @@ impl Machine {
         }
         let SnapshotMeta { last_log_id: applied, last_membership: membership } =
             covered.map(|covered| covered.meta).unwrap_or_default();
-        Ok(Machine { data, log, me, applied, applied_index: Arc::default(), membership })
+        Ok(Machine {
+            applier: Applier::start()?,
+            data,
+            log,
+            me,
+            applied,
+            applied_index: Arc::default(),
+            membership,
+        })
     }
 
     /// Follows the index of the last entry that was applied since the start.
@@ -217,7 +224,8 @@ impl RaftStateMachine<Types> for Machine {
         // After an error openraft stops this member, so `applied` is never read before the data have the
         // groups.
         if !groups.is_empty() {
-            self.data.apply(groups).await?;
+            let data = self.data.clone();
+            self.applier.run(move || data.apply(&groups)).await?;
         }
         waiting.into_iter().for_each(|responder| responder.send(()));
         Ok(())

@@ -6,6 +6,7 @@
 //! [`Consensus`] is what the server drives. It needs a [`Ledger`](ledger::Ledger), the [`Data`], and a [`Transport`] for
 //! messages.
 
+mod applier;
 mod codec;
 pub mod consensus;
 mod format;
