@@ -57,6 +57,8 @@ pub struct Replication {
     is_incomplete: AtomicBool,
     /// When and why this node learned that another server takes writes for the same data.
     rival: Mutex<Option<(Duration, String)>>,
+    /// Changes when this member has another primary, or has stopped being it.
+    pub(crate) failovers: watch::Sender<()>,
     /// When a backup was last complete, in milliseconds since 1970; 0: not since the start.
     backed_up_at: AtomicU64,
 }
@@ -83,6 +85,7 @@ impl Default for Replication {
             last_primary: Mutex::default(),
             is_incomplete: AtomicBool::new(false),
             rival: Mutex::default(),
+            failovers: watch::Sender::new(()),
             backed_up_at: AtomicU64::new(0),
         }
     }

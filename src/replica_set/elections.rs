@@ -62,6 +62,13 @@ pub(super) async fn give_way(answers: Arc<Answers>) {
     loop {
         tick().await;
         let Role::Leader { term } = roles.now() else { continue };
+        // The usual case, which needs no view of the set.
+        if answers.data.leads().is_some()
+            && answers.data.waiting().is_none()
+            && answers.disk().problem(answers.consensus.timing()).is_none()
+        {
+            continue;
+        }
         let facts = answers.facts();
         let Some(handicap) = facts.handicap() else { continue };
         if gave_way
@@ -143,19 +150,22 @@ async fn renew_lease(answers: &Answers, term: u64) {
         // The clock of the node also runs while the machine is suspended. Read first, so that a pause shortens the lease.
         let now = node.monotonic();
         let awake = suspends.awake_for(now);
-        if let Some(lease) = answers.consensus.lease(term)
-            && renewed.replace(lease) != Some(lease)
-            && awake.is_none_or(|awake| lease.age() < awake)
-        {
+        let lease = answers.consensus.lease(term).filter(|lease| renewed.replace(*lease) != Some(*lease));
+        let lease = lease.filter(|lease| awake.is_none_or(|awake| lease.age() < awake));
+        if let Some(lease) = lease {
             node.replication().tenure().renew((now + LEASE).saturating_sub(lease.age()));
         }
         if answers.data.leads().is_some() {
             led_at = Instant::now();
         }
-        sleep(AGAIN).await;
-        tokio::select! {
-            () = roles.news() => {}
-            () = tick() => {}
+        match lease {
+            // It outlasts the next heartbeat by far.
+            Some(lease) if lease.age() < AGAIN => tick().await,
+            Some(_) => sleep(AGAIN).await,
+            None => tokio::select! {
+                () = roles.news() => {}
+                () = tick() => {}
+            },
         }
     }
 }

@@ -1,9 +1,11 @@
-//! Publishes this member's view of its set to the node, ten times a second and at each election.
+//! Publishes this member's view of its set to the node, ten times a second and at each election. In an idle and healthy
+//! set only reports change it, which come less often.
 //!
 //! It waits for no disk and no other member, so the view stays true while they hang.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use emberkeep_client::Address;
 use emberkeep_storage::Lsn;
 use tokio::time::Instant;
 
@@ -12,8 +14,8 @@ use super::{
     handlers::Answers,
     identity::is_memory_only,
     raft::{Ballot, Role, uid},
-    report::{Report, State, Verdict},
-    timing::{HEARTBEAT, tick},
+    report::{ASK_EVERY, Report, State, Verdict},
+    timing::{HEARTBEAT, tick, ticks},
     view::Facts,
 };
 use crate::node::{
@@ -31,6 +33,8 @@ const UNREADY_AFTER: Duration = Duration::from_secs(5);
 const STARTING: &str = "this member has not caught up with a primary since its start";
 const JOINING: &str = "this member does not vote yet";
 const RELOADING: &str = "this member has lost the lead, and reloads its data";
+/// A set is idle when its log has not grown for this long.
+const IDLE_AFTER: Duration = Duration::from_secs(1);
 /// The least time between two warnings in the log.
 const WARN_EVERY: Duration = Duration::from_secs(5);
 
@@ -142,10 +146,18 @@ pub(super) async fn publish(answers: Arc<Answers>, hello: Hello) {
         publisher.publish();
         tokio::select! {
             _ = roles.after(&role) => {}
-            () = tick() => {}
+            () = publisher.until_outdated() => {}
             () = answers.news.notified() => {}
         }
     }
+}
+
+/// Changes with each failover that this member sees.
+#[derive(PartialEq)]
+struct Leadership {
+    role: node::Role,
+    ended_tenures: u64,
+    follows: Option<Address>,
 }
 
 /// What was published before.
@@ -158,6 +170,9 @@ pub(super) struct Publisher {
     outage_since: Option<Instant>,
     resigning_since: Option<Instant>,
     has_been_current: bool,
+    leadership: Option<Leadership>,
+    /// While the set is healthy: the last entry of the log, and since when it is that.
+    last_entry: Option<(u64, Instant)>,
     /// The last warning, and its time.
     warned: Option<(String, Instant)>,
 }
@@ -165,7 +180,18 @@ pub(super) struct Publisher {
 impl Publisher {
     pub fn new(answers: Arc<Answers>, hello: Hello) -> Publisher {
         let (members, stored, outage_since, resigning_since, has_been_current, warned) = Default::default();
-        Publisher { answers, hello, members, stored, outage_since, resigning_since, has_been_current, warned }
+        Publisher {
+            answers,
+            hello,
+            members,
+            stored,
+            outage_since,
+            resigning_since,
+            has_been_current,
+            leadership: None,
+            last_entry: None,
+            warned,
+        }
     }
 
     pub fn publish(&mut self) {
@@ -175,7 +201,49 @@ impl Publisher {
         self.publish_members(&facts, &verdict);
         let view = self.view(&facts, verdict);
         self.warn(&view);
-        self.answers.node.replication().set_view(view);
+        let (last, is_healthy) = (
+            self.answers.consensus.last_index(),
+            view.trouble.is_none() && view.unready.is_none() && facts.errors.is_empty(),
+        );
+        self.last_entry = is_healthy
+            .then(|| self.last_entry.filter(|(known, _)| *known == last).unwrap_or((last, Instant::now())));
+        let node = &self.answers.node;
+        node.replication().set_view(view);
+        let leadership = Some(Leadership {
+            role: node.role(),
+            ended_tenures: node.replication().tenure().ended(),
+            follows: node.upstream().map(|upstream| upstream.primary),
+        });
+        if self.leadership != leadership {
+            self.leadership = leadership;
+            node.replication().failovers.send_replace(());
+        }
+    }
+
+    /// Waits for the first tick at which the view may have changed.
+    async fn until_outdated(&self) {
+        let Answers { consensus, links, .. } = &*self.answers;
+        let (published_at, reported_at) = (Instant::now(), links.reports.latest());
+        loop {
+            tick().await;
+            let is_idle = self
+                .last_entry
+                .is_some_and(|(last, since)| last == consensus.last_index() && since.elapsed() > IDLE_AFTER);
+            let is_in_touch = consensus
+                .since_quorum()
+                .or(consensus.since_leader())
+                .is_some_and(|silence| silence < 2 * HEARTBEAT);
+            if !is_idle
+                || !is_in_touch
+                || links.reports.latest() != reported_at
+                || published_at.elapsed() > ASK_EVERY
+            {
+                return;
+            }
+            if let Some(Leadership { follows: Some(primary), .. }) = &self.leadership {
+                self.publish_contact(primary);
+            }
+        }
     }
 
     /// Tells the node who leads, and how old its data is. A quiet leader counts as none, so that requests wait for the next one.
@@ -203,12 +271,17 @@ impl Publisher {
             replication.set_complete(true);
         }
         if let Some(primary) = primary {
-            let at = |since| node.monotonic().saturating_sub(since);
-            let (heard_at, current_at) = (consensus.since_leader().map(at), since_current.map(at));
-            replication.report(&primary.http, |upstream| {
-                (upstream.heard_at, upstream.current_at) = (heard_at, current_at)
-            });
+            self.publish_contact(&primary.http);
         }
+    }
+
+    /// Tells the node when it has last heard its primary, and last had all of its data.
+    fn publish_contact(&self, primary: &Address) {
+        let Answers { node, consensus, .. } = &*self.answers;
+        let at = |since| node.monotonic().saturating_sub(since);
+        let (heard_at, current_at) = (consensus.since_leader().map(at), consensus.since_current().map(at));
+        node.replication()
+            .report(primary, |upstream| (upstream.heard_at, upstream.current_at) = (heard_at, current_at));
     }
 
     /// Publishes the members, for clients and for nodes that join this set.
@@ -344,7 +417,7 @@ pub(super) async fn notice_removal(answers: Arc<Answers>) {
         !status["primary"].is_null() && nodes.is_some_and(|nodes| nodes.iter().all(|node| node["uid"] != own))
     };
     loop {
-        tick().await;
+        ticks(ASK_EVERY).await;
         if answers.consensus.has_leader() {
             had_leader_at = Instant::now();
             answers.set_removed(false);

@@ -163,6 +163,23 @@ impl Reports {
         self.lock().get(&id)?.error.clone()
     }
 
+    /// When the latest answer has arrived.
+    pub fn latest(&self) -> Option<Instant> {
+        self.lock()
+            .values()
+            .filter_map(|known| known.answered.as_ref())
+            .map(|answered| answered.asked_at + answered.round_trip)
+            .max()
+    }
+
+    /// The round trip to a member, and the time that its disk needs for a write at worst.
+    pub fn delays(&self, id: u64) -> Option<(Duration, Duration)> {
+        let known = self.lock();
+        let answered = known.get(&id)?.answered.as_ref()?;
+        let disk = answered.report.as_ref()?.disk;
+        Some((answered.round_trip, Duration::from_millis(disk.worst_ms.max(disk.pending_ms))))
+    }
+
     /// How long a working member can be expected to be quiet.
     pub fn patience(&self, id: u64) -> Duration {
         let round_trip = self.lock().get(&id).and_then(|known| Some(known.answered.as_ref()?.round_trip));

@@ -29,12 +29,19 @@ pub(super) enum Outcome {
 /// Applies the settings of the set whenever they change. On the primary it also follows the flags of the members.
 pub(super) async fn keep(answers: Arc<Answers>) {
     let (node, mut applied, mut decided) = (&answers.node, None, None);
+    let mut seen = None;
     loop {
         tick().await;
         let is_primary = answers.is_primary();
         let held = node.held_settings().clone();
         if held != Values::default() && answers.all_can_read().unwrap_or(false) {
             answers.change(held).await.ok();
+        }
+        // The flags of the others come with their reports.
+        let inputs =
+            Some((node.engine().config_lsn(), node.flags(), answers.links.reports.latest(), is_primary));
+        if std::mem::replace(&mut seen, inputs) == seen {
+            continue;
         }
         let state = (node.engine().config_lsn(), answers.common_flags(), is_primary);
         if applied.replace(state.clone()).as_ref() != Some(&state) {
@@ -51,10 +58,11 @@ pub(super) async fn keep(answers: Arc<Answers>) {
         }
         let Some(flags) = answers.all_flags().filter(|_| is_primary) else { continue };
         let facts = Some((state.0, flags.clone()));
-        if facts != decided
-            && node.store_settings(|stored| follow_flags(stored, &flags)).map(|b| node.request(b)).is_ok()
-        {
-            decided = facts;
+        if facts != decided {
+            match node.store_settings(|stored| follow_flags(stored, &flags)).map(|b| node.request(b)) {
+                Ok(()) => decided = facts,
+                Err(_) => seen = None,
+            }
         }
     }
 }

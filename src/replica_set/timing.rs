@@ -2,7 +2,7 @@
 
 use std::{sync::LazyLock, time::Duration};
 
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep_until};
 
 /// Interval of the leader's heartbeats. On a longer round trip, each is sent when the one before is answered.
 pub(crate) const HEARTBEAT: Duration = Duration::from_millis(100);
@@ -18,8 +18,9 @@ pub(crate) const PROMISE: Duration = Duration::from_millis(400);
 /// Waits for up to a [`HEARTBEAT`]. All callers wake together, so an idle member wakes rarely.
 pub(crate) async fn tick() {
     static FIRST: LazyLock<Instant> = LazyLock::new(Instant::now);
-    let past = FIRST.elapsed().as_nanos() % HEARTBEAT.as_nanos();
-    sleep(HEARTBEAT - Duration::from_nanos(past as u64)).await;
+    let (first, now) = (*FIRST, Instant::now());
+    let past = (now - first).as_nanos() % HEARTBEAT.as_nanos();
+    sleep_until(now + (HEARTBEAT - Duration::from_nanos(past as u64))).await;
 }
 
 /// Waits for about this long, until a [`tick`].

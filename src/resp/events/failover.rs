@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use tokio::time::sleep;
+use tokio::time::timeout;
 
 use super::sentinel::SWITCH_MASTER;
 use crate::{
@@ -15,12 +15,13 @@ use crate::{
     resp::shared::Shared,
 };
 
-/// The interval between two checks of the primary.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+/// The interval between two checks whether the primary has a new address.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// Publishes each new primary. Returns if this node is in no replica set.
 pub async fn publish_primaries(shared: &Shared) {
     let (tenure, mut last, mut ended) = (shared.node.replication().tenure(), None, 0);
+    let mut failovers = shared.node.replication().failovers.subscribe();
     while shared.node.is_member() {
         let set = shared.node.replica_set();
         let has_stepped_down = std::mem::replace(&mut ended, tenure.ended()) != ended;
@@ -42,6 +43,6 @@ pub async fn publish_primaries(shared: &Shared) {
                 barrier: AckBarrier::default(),
             });
         }
-        sleep(LOOK_EVERY).await;
+        timeout(LOOK_EVERY, failovers.changed()).await.ok();
     }
 }
