@@ -14,7 +14,7 @@ use tokio::{
     runtime::Runtime,
     sync::mpsc::UnboundedReceiver,
     task::{JoinHandle, spawn_blocking},
-    time::sleep,
+    time::{sleep, timeout},
 };
 
 use super::{
@@ -27,7 +27,10 @@ use super::{
     polling,
     proposer::Proposer,
     publish::{self, Publisher},
-    raft::{Consensus, Group},
+    raft::{
+        Consensus, Group,
+        ledger::{self, NoLedger},
+    },
     rejoin, settings,
     state_machine::EngineData,
     timing::{Timing, ticks},
@@ -90,8 +93,12 @@ impl Driver {
         start: Start,
         options: Options,
     ) -> io::Result<Driver> {
+        let network = Arc::new(Sockets::new(key));
+        if node.is_memory_only() {
+            return Driver::start_on(node, start, options, (NoLedger, Found::default()), network);
+        }
         let ledger = open_ledger(node).map_err(|error| io::Error::other(error.detail().to_owned()))?;
-        Driver::start_on(node, start, options, ledger, Arc::new(Sockets::new(key)))
+        Driver::start_on(node, start, options, ledger, network)
     }
 
     /// The same with an open ledger, on any network.
@@ -99,7 +106,7 @@ impl Driver {
         node: &Arc<Node>,
         start: Start,
         Options { timing, peers, sentinel }: Options,
-        ledger: (Ledger, Found),
+        ledger: (impl ledger::Ledger, Found),
         network: Arc<dyn Network>,
     ) -> io::Result<Driver> {
         let Start { hello, me, founds } = start;
@@ -152,7 +159,7 @@ impl Driver {
         Publisher::new(answers.clone(), hello.clone()).publish();
         let consensus = &answers.consensus;
         runtime.spawn(welcome(answers.clone(), invited));
-        runtime.spawn(propose(consensus.clone(), proposer, proposed));
+        runtime.spawn(propose(node.clone(), consensus.clone(), proposer, proposed));
         runtime.spawn(data.watch_room());
         runtime.spawn(polling::collect(answers.clone()));
         runtime.spawn(publish::publish(answers.clone(), hello));
@@ -252,17 +259,35 @@ fn open_ledger(node: &Node) -> Result<(Ledger, Found)> {
 
 /// Proposes the engine's groups. [`EngineData`] reports to the proposer when one is committed.
 async fn propose(
+    node: Arc<Node>,
     consensus: Consensus,
     proposer: Arc<Proposer>,
     mut proposed: UnboundedReceiver<(u64, Group)>,
 ) {
-    while let Some((term, group)) = proposed.recv().await {
+    while let Some((term, group)) = next_proposal(&node, &proposer, &mut proposed).await {
         let last = Lsn(group.last);
         let is_wanted = || proposer.wants(term, last);
         if consensus.propose(term, group, is_wanted).await.is_err() && is_wanted() {
             proposer.leave();
         }
     }
+}
+
+/// Waits for the next group. If commits are slow, fetches it from the engine, so that no write waits for two round trips.
+async fn next_proposal(
+    node: &Node,
+    proposer: &Proposer,
+    proposed: &mut UnboundedReceiver<(u64, Group)>,
+) -> Option<(u64, Group)> {
+    while let Some(pause) = proposer.ahead_every() {
+        if let Ok(proposal) = timeout(pause, proposed.recv()).await {
+            return proposal;
+        }
+        let stored = *node.replication().tenure().stored().borrow();
+        // The waiting clients learn of a halted log.
+        node.engine().propose_inline(Some(stored)).ok();
+    }
+    proposed.recv().await
 }
 
 /// Sends the followers the keys that were read, so that the next primary evicts the right entries.

@@ -25,7 +25,10 @@ use tokio::{
     time::{Instant, timeout_at},
 };
 
-use super::message::{self, ANSWERED, BODY_LEN_MAX, Message, PROTOCOL};
+use super::{
+    body::Body,
+    message::{self, ANSWERED, BODY_LEN_MAX, Message, PROTOCOL},
+};
 use crate::replication::peer::Peer;
 
 /// How long a member may take to accept a connection. Short, because TCP waits ever longer between its own attempts.
@@ -81,7 +84,7 @@ struct Connection {
 #[derive(Debug)]
 struct Request {
     kind: u8,
-    body: Vec<u8>,
+    body: Body,
     answer: oneshot::Sender<Message>,
 }
 
@@ -103,6 +106,16 @@ impl Link {
     /// # Errors
     /// [`LinkError`] says whether the request may have arrived.
     pub async fn call(&self, kind: u8, request: Vec<u8>, within: Duration) -> Result<Bytes, LinkError> {
+        self.call_with(kind, request.into(), within).await
+    }
+
+    /// As [`call`](Self::call), with a request in pieces.
+    pub(super) async fn call_with(
+        &self,
+        kind: u8,
+        request: Body,
+        within: Duration,
+    ) -> Result<Bytes, LinkError> {
         if request.len() > BODY_LEN_MAX {
             return Err(NotSent(message::too_long(request.len())));
         }
@@ -207,7 +220,7 @@ async fn send_requests(
             continue;
         }
         waiting.lock().unwrap_or_else(PoisonError::into_inner).insert(number, answer);
-        if let Err(error) = message::send(&mut to, kind, number, &body).await {
+        if let Err(error) = message::send(&mut to, kind, number, body).await {
             return error.to_string();
         }
     }

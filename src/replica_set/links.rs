@@ -16,10 +16,11 @@ use emberkeep_client::{Address, PeerKey};
 use tokio::time::{Instant, sleep};
 
 use super::{
+    body::Body,
     bootstrap::Hello,
     kinds::{MESSAGE, MESSAGE_WITH_TIME},
     link::{Link, LinkError, route_to},
-    raft::{Cargo, Reply, Transport},
+    raft::{Cargo, Reply, Transport, Window},
     report::Reports,
     state_machine::EngineData,
     timing::{HEARTBEAT, Timing},
@@ -56,14 +57,7 @@ pub(super) type Called<T> = Pin<Box<dyn Future<Output = Result<T, LinkError>> + 
 /// The network: sockets, or a simulation. A member is named by its id and its address.
 pub(super) trait Network: Send + Sync + 'static {
     /// As [`Link::call`].
-    fn call(
-        &self,
-        to: (u64, &str),
-        lane: Lane,
-        kind: u8,
-        request: Vec<u8>,
-        within: Duration,
-    ) -> Called<Bytes>;
+    fn call(&self, to: (u64, &str), lane: Lane, kind: u8, request: Body, within: Duration) -> Called<Bytes>;
 
     /// Connects ahead of need.
     fn connect(&self, _to: (u64, &str), _lane: Lane) {}
@@ -103,16 +97,9 @@ impl Sockets {
 }
 
 impl Network for Sockets {
-    fn call(
-        &self,
-        to: (u64, &str),
-        lane: Lane,
-        kind: u8,
-        request: Vec<u8>,
-        within: Duration,
-    ) -> Called<Bytes> {
+    fn call(&self, to: (u64, &str), lane: Lane, kind: u8, request: Body, within: Duration) -> Called<Bytes> {
         let link = self.link(to, lane);
-        Box::pin(async move { link?.call(kind, request, within).await })
+        Box::pin(async move { link?.call_with(kind, request, within).await })
     }
 
     fn connect(&self, to: (u64, &str), lane: Lane) {
@@ -181,11 +168,11 @@ impl Links {
         (id, to): (u64, &Member),
         lane: Lane,
         kind: u8,
-        request: Vec<u8>,
+        request: impl Into<Body>,
         within: Duration,
     ) -> Called<Bytes> {
         let (network, begun) = (self.network.clone(), Instant::now());
-        let answer = network.call((id, &self.address(id, to)), lane, kind, request, within);
+        let answer = network.call((id, &self.address(id, to)), lane, kind, request.into(), within);
         let is_patient = lane != Lane::Waits && within > self.timing.election / 2;
         Box::pin(async move {
             let answer = answer.await;
@@ -197,7 +184,7 @@ impl Links {
     }
 
     /// Sends entries. Fails only if the member reports that it has received and stored nothing for a while.
-    fn send_entries(&self, (id, to): (u64, &Member), kind: u8, request: Vec<u8>) -> Called<Bytes> {
+    fn send_entries(&self, (id, to): (u64, &Member), kind: u8, request: Body) -> Called<Bytes> {
         let (network, reports, mut http) = (self.network.clone(), self.reports.clone(), self.address(id, to));
         let patience = self.timing.patience();
         Box::pin(async move {
@@ -224,14 +211,17 @@ impl Links {
 }
 
 impl Transport for Links {
-    fn send(&self, to: (u64, &Member), request: Vec<u8>, cargo: Cargo) -> Reply {
+    fn send(&self, to: (u64, &Member), mut request: Body, cargo: Cargo) -> Reply {
         if self.is_fenced() {
             return Box::pin(std::future::ready(Err(io::Error::other(FENCED))));
         }
         // Heartbeats are short, so the followers get the time often enough.
-        let (kind, request) = match self.data.time_of_primary().filter(|_| request.len() <= SHORT) {
-            Some(now) => (MESSAGE_WITH_TIME, [&now.to_le_bytes(), &*request].concat()),
-            None => (MESSAGE, request),
+        let kind = match self.data.time_of_primary().filter(|_| request.len() <= SHORT) {
+            Some(now) => {
+                request.head.splice(..0, now.to_le_bytes());
+                MESSAGE_WITH_TIME
+            }
+            None => MESSAGE,
         };
         let answer = match cargo {
             Cargo::Signal(within) => self.call(to, Lane::Signals, kind, request, within),
@@ -239,6 +229,10 @@ impl Transport for Links {
             Cargo::Copy => self.call(to, Lane::Copy, kind, request, UNTIL_ANSWERED),
         };
         Box::pin(async move { answer.await.map(|bytes| bytes.to_vec()).map_err(io::Error::other) })
+    }
+
+    fn window(&self, id: u64) -> Window {
+        self.reports.delays(id).map_or(Window::ONE, |(round_trip, sync)| Window::of(round_trip, sync))
     }
 
     fn locate(&self, (id, member): (u64, &Member)) -> Member {

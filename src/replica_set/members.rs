@@ -184,6 +184,6 @@ pub async fn answer_all(
             Ok(body) => (ANSWERED, body),
             Err(why) => (REFUSED, why.into_bytes()),
         };
-        message::send(&mut io, status, number, &body).await?;
+        message::send(&mut io, status, number, body.into()).await?;
     }
 }

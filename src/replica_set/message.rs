@@ -9,7 +9,11 @@
 //!
 //! There is no checksum: TCP and TLS have their own, and frames carry theirs with them.
 
-use std::{io, sync::Arc, time::Duration};
+use std::{
+    io::{self, IoSlice},
+    sync::Arc,
+    time::Duration,
+};
 
 use bytes::{Buf, BufMut, Bytes};
 use tokio::{
@@ -17,6 +21,8 @@ use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
     time::timeout,
 };
+
+use super::body::Body;
 
 /// The name and version of this layout, in the `Upgrade` header. A release with a newer one offers both, and uses the one that
 /// the reply names. Unknown fields are ignored, and unknown requests are refused.
@@ -61,7 +67,7 @@ pub(super) async fn send(
     to: &mut (impl AsyncWrite + Unpin),
     tag: u8,
     number: u64,
-    body: &[u8],
+    body: Body,
 ) -> io::Result<()> {
     if body.len() > BODY_LEN_MAX {
         return Err(io::Error::new(io::ErrorKind::InvalidInput, too_long(body.len())));
@@ -71,7 +77,14 @@ pub(super) async fn send(
     head[4] = tag;
     head[5..].copy_from_slice(&number.to_le_bytes());
     // One system call for a short message, and no copy of a long one.
-    to.write_all_buf(&mut Buf::chain(&head[..], body)).await?;
+    let mut slices: Vec<_> = [&head[..]].into_iter().chain(body.pieces()).map(IoSlice::new).collect();
+    let mut rest = &mut slices[..];
+    while !rest.is_empty() {
+        match to.write_vectored(rest).await? {
+            0 => return Err(io::ErrorKind::WriteZero.into()),
+            written => IoSlice::advance_slices(&mut rest, written),
+        }
+    }
     to.flush().await
 }
 

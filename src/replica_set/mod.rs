@@ -22,12 +22,13 @@
 //! | `handlers`, `changes` | answer requests of other members, and commands of operators |
 //! | `state_machine` | the engine as the state machine of Raft |
 //! | `raft`, `timing` | consensus, by openraft, and its timeouts |
-//! | `message`, `link`, `links`, `members` | the connections: encoding, client side, their use, server side |
+//! | `message`, `body`, `link`, `links`, `members` | the connections: encoding, client side, their use, server side |
 //!
 //! A connection begins as `GET /v1/set/link` on the HTTP port (`http::peer::links`), so it has the same proof of the peer
 //! key and the same TLS as replication.
 
 mod addresses;
+mod body;
 pub mod bootstrap;
 mod changes;
 mod disk;

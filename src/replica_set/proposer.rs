@@ -9,6 +9,7 @@
 use std::{
     collections::VecDeque,
     sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError},
+    task::Waker,
     time::Duration,
 };
 
@@ -23,6 +24,10 @@ use crate::node::replication::tenure::Tenure;
 
 /// No write is acknowledged without a quorum while an earlier one has waited this long for it.
 const LAG_MAX: Duration = Duration::from_secs(1);
+/// Groups are pipelined when a commit takes this long …
+const SLOW_COMMIT: Duration = Duration::from_millis(4);
+/// … up to about this many.
+const GROUPS_IN_FLIGHT: u32 = 16;
 
 /// Shared by the engine, the state machine, and the task that follows the elections.
 #[derive(Debug)]
@@ -45,6 +50,10 @@ struct State {
     last_len: usize,
     /// When this member last stopped leading.
     left_at: Option<Instant>,
+    /// How long the last group has waited for its quorum.
+    last_took: Duration,
+    /// Woken by the next decision.
+    committer: Option<Waker>,
 }
 
 #[derive(Debug)]
@@ -55,6 +64,10 @@ struct Proposal {
 }
 
 impl State {
+    fn is_pending(&self, last: Lsn) -> bool {
+        self.pending.front().is_some_and(|oldest| oldest.last <= last)
+    }
+
     fn wants(&self, term: u64, last: Lsn) -> bool {
         self.leads == Some(term) && self.pending.binary_search_by_key(&last, |proposal| proposal.last).is_ok()
     }
@@ -95,8 +108,24 @@ impl Proposer {
             state.left_at = Some(Instant::now());
             state.pending.clear();
             self.tenure.end();
-            self.decided.notify_all();
+            self.announce(state);
         }
+    }
+
+    /// Wakes the threads that wait for a decision.
+    fn announce(&self, mut state: MutexGuard<'_, State>) {
+        let committer = state.committer.take();
+        drop(state);
+        committer.into_iter().for_each(Waker::wake);
+        self.decided.notify_all();
+    }
+
+    /// How often further groups are proposed while one is in flight. `None`: none is, or commits are so fast that fewer
+    /// groups gain more.
+    pub(super) fn ahead_every(&self) -> Option<Duration> {
+        let state = self.lock();
+        let is_slow = !state.pending.is_empty() && state.last_took >= SLOW_COMMIT;
+        is_slow.then(|| state.last_took.min(LAG_MAX) / GROUPS_IN_FLIGHT)
     }
 
     /// The time since this member last led.
@@ -121,17 +150,13 @@ impl Proposer {
         if state.leads != Some(term) {
             return false;
         }
-        let is_next = state.pending.pop_front_if(|oldest| oldest.last == last).is_some();
-        if is_next {
-            state.last_agreed = last;
-        }
-        let is_own = last <= state.last_agreed;
-        drop(state);
-        if is_next {
-            self.decided.notify_all();
-            self.tenure.note_stored(last);
-        }
-        is_own
+        let Some(proposal) = state.pending.pop_front_if(|oldest| oldest.last == last) else {
+            return last <= state.last_agreed;
+        };
+        (state.last_agreed, state.last_took) = (last, proposal.at.elapsed());
+        self.announce(state);
+        self.tenure.note_stored(last);
+        true
     }
 
     /// Notes that the ledger of this member has synced this group.
@@ -167,16 +192,26 @@ impl Agree for Proposer {
     }
 
     fn wait(&self, last: Lsn) -> Result<()> {
-        let is_pending = |state: &mut State| state.pending.front().is_some_and(|oldest| oldest.last <= last);
+        let is_pending = |state: &mut State| state.is_pending(last);
         let state = self.decided.wait_while(self.lock(), is_pending).unwrap_or_else(PoisonError::into_inner);
         // A committed group counts, even if another member leads by now.
         if last <= state.last_agreed { Ok(()) } else { Err(unconfirmed()) }
+    }
+
+    fn wake_when_decided(&self, last: Lsn, waker: &Waker) {
+        let mut state = self.lock();
+        if state.is_pending(last) {
+            state.committer = Some(waker.clone());
+        } else {
+            drop(state);
+            waker.wake_by_ref();
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::thread;
+    use std::{sync::mpsc, task::Wake, thread};
 
     use super::*;
 
@@ -205,6 +240,40 @@ mod tests {
         proposer.take(7);
         assert!(!proposer.agreed(7, Lsn(3)), "also if this member leads again in the same term");
         assert!(proposer.agreed(7, Lsn(2)), "a repeated group is not applied");
+    }
+
+    #[test]
+    fn the_committer_is_woken_by_each_kind_of_decision_and_not_before() {
+        struct Sends(mpsc::Sender<()>);
+        impl Wake for Sends {
+            fn wake(self: Arc<Self>) {
+                self.0.send(()).unwrap();
+            }
+        }
+        let decisions: [fn(&Proposer); 2] = [|proposer| assert!(proposer.agreed(7, Lsn(1))), Proposer::leave];
+        for decide in decisions {
+            let ((proposer, _proposed), (sender, wakes)) = (Proposer::new(Arc::default()), mpsc::channel());
+            let waker = Arc::new(Sends(sender)).into();
+            proposer.take(7);
+            proposer.propose(Lsn(1), vec![1]).unwrap();
+            proposer.wake_when_decided(Lsn(1), &waker);
+            assert_eq!(wakes.try_iter().count(), 0);
+            decide(&proposer);
+            assert_eq!(wakes.try_iter().count(), 1);
+            proposer.wake_when_decided(Lsn(1), &waker);
+            assert_eq!(wakes.try_iter().count(), 1, "the decision came first");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn groups_are_pipelined_only_while_one_is_in_flight_to_a_far_quorum() {
+        let (proposer, _proposed) = Proposer::new(Arc::default());
+        proposer.take(7);
+        (1..=3).for_each(|last| proposer.propose(Lsn(last), vec![1]).unwrap());
+        let after = |last| proposer.agreed(7, Lsn(last)).then(|| proposer.ahead_every()).unwrap();
+        assert_eq!(after(1), None);
+        tokio::time::advance(Duration::from_millis(80)).await;
+        assert_eq!([2, 3].map(after), [Some(Duration::from_millis(5)), None]);
     }
 
     #[test]

@@ -8,7 +8,7 @@
 //! membership   1 2  JSON
 //! ```
 
-use std::{io, iter::repeat_n, sync::Arc};
+use std::io;
 
 use openraft::EntryPayload;
 
@@ -22,27 +22,31 @@ const BLANK: u8 = 0;
 const GROUP: u8 = 1;
 const MEMBERSHIP: u8 = 2;
 
-/// Encodes an entry for the ledger. This copies the frames.
-pub fn encode_entry(entry: &Entry) -> ledger::Entry {
-    let bytes = match &entry.payload {
-        EntryPayload::Blank => joined(&[&[VERSION, BLANK]]),
-        EntryPayload::Normal(group) => joined(&[&[VERSION, GROUP], &group.last.to_le_bytes(), &group.frames]),
-        EntryPayload::Membership(membership) => {
-            let json = serde_json::to_vec(&format::Membership::from(membership));
-            joined(&[&[VERSION, MEMBERSHIP], &json.expect("writing to memory cannot fail")])
-        }
-    };
-    ledger::Entry { place: place(&entry.log_id), bytes }
+/// An entry as the ledger stores it. The frames are not copied.
+pub struct Encoded<'a> {
+    place: ledger::Place,
+    head: Vec<u8>,
+    frames: &'a [u8],
 }
 
-/// Copies the parts once; a `Vec` would be copied again.
-fn joined(parts: &[&[u8]]) -> Arc<[u8]> {
-    let mut bytes: Arc<[u8]> = repeat_n(0, parts.iter().map(|part| part.len()).sum()).collect();
-    let mut rest = Arc::get_mut(&mut bytes).expect("it is new");
-    for part in parts {
-        rest.split_off_mut(..part.len()).expect("it was counted").copy_from_slice(part);
+impl Encoded<'_> {
+    pub fn borrowed(&self) -> ledger::EntryRef<'_> {
+        ledger::EntryRef { place: self.place, parts: [&self.head, self.frames] }
     }
-    bytes
+}
+
+/// Encodes an entry for the ledger.
+pub fn encode_entry(entry: &Entry) -> Encoded<'_> {
+    let head = |kind, body: &[u8]| [&[VERSION, kind], body].concat();
+    let (head, frames): (_, &[u8]) = match &entry.payload {
+        EntryPayload::Blank => (head(BLANK, &[]), &[]),
+        EntryPayload::Normal(group) => (head(GROUP, &group.last.to_le_bytes()), &group.frames),
+        EntryPayload::Membership(membership) => {
+            let json = serde_json::to_vec(&format::Membership::from(membership));
+            (head(MEMBERSHIP, &json.expect("writing to memory cannot fail")), &[])
+        }
+    };
+    Encoded { place: place(&entry.log_id), head, frames }
 }
 
 /// Decodes an entry of the ledger.
@@ -125,7 +129,7 @@ mod tests {
         ];
         for (payload, bytes) in encoded {
             let entry = Entry { log_id: LogId::new(3.into(), 4), payload };
-            let written = encode_entry(&entry);
+            let written = ledger::Entry::from(&encode_entry(&entry).borrowed());
             assert!(written.bytes.starts_with(bytes), "{:?}", written.bytes);
             assert_eq!(decode_entry(&written).unwrap(), entry);
         }

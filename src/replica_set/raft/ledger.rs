@@ -1,11 +1,16 @@
 //! What [`Log`](crate::replica_set::raft::log::Log) needs from the disk.
 
-pub use emberkeep_storage::ledger::{Entry, Found, Place};
+pub use emberkeep_storage::ledger::{Entry, EntryRef, Found, Place};
 use emberkeep_storage::{Result, ledger};
 
 /// A ledger. All calls block, and their effect is durable when they return. After an error other than `DiskFull`
 /// every later call fails.
 pub trait Ledger: Send + 'static {
+    /// Whether it stores anything. If not, an append is complete at once.
+    fn is_stored(&self) -> bool {
+        true
+    }
+
     /// Replaces the state.
     ///
     /// # Errors
@@ -15,7 +20,7 @@ pub trait Ledger: Send + 'static {
     ///
     /// # Errors
     /// Of the disk.
-    fn append(&mut self, entries: &[Entry]) -> Result<()>;
+    fn append(&mut self, entries: &[EntryRef<'_>]) -> Result<()>;
     /// Removes the entries after this index, all for `None`.
     ///
     /// # Errors
@@ -33,8 +38,8 @@ impl Ledger for ledger::Ledger {
         self.save_state(state)
     }
 
-    fn append(&mut self, entries: &[Entry]) -> Result<()> {
-        self.append(entries)
+    fn append(&mut self, entries: &[EntryRef<'_>]) -> Result<()> {
+        self.append_borrowed(entries)
     }
 
     fn truncate_after(&mut self, index: Option<u64>) -> Result<()> {
@@ -43,5 +48,30 @@ impl Ledger for ledger::Ledger {
 
     fn purge(&mut self, upto: Place) -> Result<()> {
         self.purge(upto)
+    }
+}
+
+/// The ledger of a member without a disk. Only a restart would read it, and that makes the node a new member.
+pub struct NoLedger;
+
+impl Ledger for NoLedger {
+    fn is_stored(&self) -> bool {
+        false
+    }
+
+    fn save_state(&mut self, _: &[u8]) -> Result<()> {
+        Ok(())
+    }
+
+    fn append(&mut self, _: &[EntryRef<'_>]) -> Result<()> {
+        Ok(())
+    }
+
+    fn truncate_after(&mut self, _: Option<u64>) -> Result<()> {
+        Ok(())
+    }
+
+    fn purge(&mut self, _: Place) -> Result<()> {
+        Ok(())
     }
 }

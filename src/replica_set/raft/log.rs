@@ -36,7 +36,7 @@ use super::{
 
 /// Limit for one message to a follower. A lost message is sent again, so it should take milliseconds only. A
 /// longer entry is sent alone.
-const READ_BYTES_MAX: u64 = 4 << 20;
+pub(super) const READ_BYTES_MAX: u64 = 4 << 20;
 
 /// The log of a member. Clones share it.
 #[derive(Clone)]
@@ -45,6 +45,8 @@ pub struct Log {
     commands: mpsc::Sender<Command>,
     appended: Arc<watch::Sender<Appended>>,
     activity: Arc<Activity>,
+    /// See [`Ledger::is_stored`].
+    is_stored: bool,
 }
 
 /// Reads the log.
@@ -101,9 +103,10 @@ impl Log {
     }
 
     fn start(ledger: impl Ledger, kept: Kept) -> io::Result<Log> {
+        let is_stored = ledger.is_stored();
         let (commands, activity) = writer::start(ledger, kept.state.clone())?;
         let kept = Arc::new(Mutex::new(kept));
-        Ok(Log { kept, commands, appended: Arc::new(watch::Sender::default()), activity })
+        Ok(Log { kept, commands, appended: Arc::new(watch::Sender::default()), activity, is_stored })
     }
 
     /// What the disk is doing.
@@ -114,6 +117,11 @@ impl Log {
     /// The last entry, also if it was purged.
     pub(super) fn last(&self) -> Option<LogId> {
         self.kept().last()
+    }
+
+    /// The entry with this index, if it is kept.
+    pub(super) fn id_at(&self, index: u64) -> Option<LogId> {
+        Reader { kept: self.kept.clone() }.read(index..=index, 0).first().map(|entry| entry.log_id)
     }
 
     /// Ends the replication of the entries up to this index. openraft purges no entry that it is sending, so a slow follower
@@ -259,7 +267,12 @@ impl RaftLogStorage<Types> for Log {
             let last = entries.last().map(|entry| (entry.log_id.index, Instant::now()));
             kept.times.extend(last);
         }
-        self.send(Command::Append(entries, done))?;
+        if self.is_stored {
+            self.send(Command::Append(entries, done))?;
+        } else {
+            self.activity.note_synced(&entries);
+            done.io_completed(Ok(()));
+        }
         if let Some(last) = last {
             self.appended.send_replace(last);
         }
@@ -301,7 +314,9 @@ impl Reader {
             Bound::Excluded(before) => before + 1,
             Bound::Unbounded => 0,
         };
-        let from = kept.entries.partition_point(|entry| entry.log_id.index < start);
+        // The indexes are consecutive.
+        let first = kept.entries.front().map_or(0, |first| first.log_id.index);
+        let from = start.saturating_sub(first).min(kept.entries.len() as u64) as usize;
         let mut bytes = 0;
         let read = kept.entries.range(from..).take_while(|entry| {
             let first = bytes == 0;
@@ -330,7 +345,7 @@ impl RaftLogReader<Types> for Reader {
 }
 
 /// Memory that an entry uses. Includes the struct, so that many empty entries are purged too.
-fn len(entry: &Entry) -> u64 {
+pub(super) fn len(entry: &Entry) -> u64 {
     let frames = if let EntryPayload::Normal(group) = &entry.payload { group.frames.len() } else { 0 };
     (frames + size_of::<Entry>()) as u64
 }

@@ -4,7 +4,7 @@
 //! u32 length of the head, little-endian   head: JSON without frames   frames of all groups in a row
 //! ```
 //!
-//! `wire` defines the head. Frames are copied when a message is made; long ones are not copied when it is read.
+//! `wire` defines the head. Frames are not copied when a message is made, nor long ones when it is read.
 //!
 //! Each message is checked before openraft gets it: openraft panics on entries that are not consecutive.
 
@@ -25,12 +25,15 @@ use super::{
     types::{Entry, Group, SnapshotMeta, Source, Types, Vote, from_json, invalid},
     wire,
 };
+use crate::replica_set::body::Body;
 
 /// The highest term that an LSN has room for. With an election every second it is reached in twelve days.
 const TERM_MAX: u64 = (1 << 20) - 1;
 
 /// Shorter groups are copied, so that they do not keep their message in memory.
 const SHARED_LEN_MIN: usize = 16 << 10;
+/// Enough for a message with one entry.
+const USUAL_HEAD_LEN: usize = 512;
 
 /// A request to another member.
 #[derive(Clone, Debug)]
@@ -64,12 +67,11 @@ pub enum Answer {
 
 impl Request {
     /// Encodes the message.
-    pub fn encode(&self) -> Vec<u8> {
-        let groups = || self.entries().iter().filter_map(group);
-        let lens: Vec<usize> = groups().map(|group| group.frames.len()).collect();
-        let mut bytes = encode(&(&lens, self.head()), lens.iter().sum());
-        groups().for_each(|group| bytes.extend_from_slice(&group.frames));
-        bytes
+    pub fn encode(&self) -> Body {
+        let rest: Vec<_> =
+            self.entries().iter().filter_map(group).map(|group| group.frames.clone()).collect();
+        let lens: Vec<_> = rest.iter().map(Bytes::len).collect();
+        Body { head: encode(&(lens, self.head())), rest }
     }
 
     /// Decodes a message.
@@ -167,7 +169,7 @@ impl Answer {
             Answer::Time(time) => wire::Answer::Time(*time),
             Answer::Failed(why) => wire::Answer::Failed(why.clone()),
         };
-        encode(&head, 0)
+        encode(&head)
     }
 
     /// Decodes an answer.
@@ -191,12 +193,13 @@ fn group(entry: &Entry) -> Option<&Group> {
     if let EntryPayload::Normal(group) = &entry.payload { Some(group) } else { None }
 }
 
-/// The head, with room for the frames.
-fn encode(head: &impl Serialize, frames_len: usize) -> Vec<u8> {
-    let head = serde_json::to_vec(head).expect("the messages have only keys that JSON knows");
-    let mut bytes = Vec::with_capacity(4 + head.len() + frames_len);
-    bytes.extend((head.len() as u32).to_le_bytes());
-    bytes.extend(head);
+/// The head, after its length.
+fn encode(head: &impl Serialize) -> Vec<u8> {
+    let mut bytes = Vec::with_capacity(USUAL_HEAD_LEN);
+    bytes.extend([0; 4]);
+    serde_json::to_writer(&mut bytes, head).expect("the messages have only keys that JSON knows");
+    let len = bytes.len() as u32 - 4;
+    bytes[..4].copy_from_slice(&len.to_le_bytes());
     bytes
 }
 
@@ -230,7 +233,7 @@ mod tests {
 
     #[test]
     fn frames_arrive_with_their_entries() {
-        let Ok(Request::Append(read)) = Request::decode(Request::Append(append()).encode()) else {
+        let Ok(Request::Append(read)) = Request::decode(Request::Append(append()).encode().to_vec()) else {
             panic!("another message");
         };
         assert_eq!(read.entries, append().entries);
@@ -238,7 +241,7 @@ mod tests {
 
     #[test]
     fn a_message_that_is_cut_or_too_long_is_refused() {
-        let mut bytes = Request::Append(append()).encode();
+        let mut bytes = Request::Append(append()).encode().to_vec();
         for len in 0..bytes.len() {
             assert!(Request::decode(bytes[..len].to_vec()).is_err(), "{len} of {} bytes", bytes.len());
         }
@@ -249,10 +252,10 @@ mod tests {
     #[test]
     fn a_voter_without_an_address_is_refused() {
         let (sent, nodes) =
-            (Request::Append(append()).encode(), serde_json::json!({"configs": [[1]], "nodes": {}}));
+            (Request::Append(append()).encode().to_vec(), serde_json::json!({"configs": [[1]], "nodes": {}}));
         let (mut head, frames): (serde_json::Value, _) = decode(&sent).unwrap();
         head[1]["Append"]["entries"][1]["payload"] = serde_json::json!({ "Membership": nodes });
-        let error = Request::decode([&encode(&head, 0), frames].concat()).unwrap_err();
+        let error = Request::decode([&encode(&head), frames].concat()).unwrap_err();
         assert!(error.to_string().contains("impossible membership"), "{error}");
     }
 
@@ -269,7 +272,7 @@ mod tests {
         for (at, spoil) in spoil.iter().enumerate() {
             let mut request = append();
             spoil(&mut request);
-            assert!(Request::decode(Request::Append(request).encode()).is_err(), "{at}");
+            assert!(Request::decode(Request::Append(request).encode().to_vec()).is_err(), "{at}");
         }
     }
 }

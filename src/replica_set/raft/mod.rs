@@ -19,6 +19,7 @@ pub mod peer;
 #[cfg(test)]
 mod tests;
 pub mod types;
+mod window;
 mod wire;
 mod writer;
 
@@ -29,4 +30,5 @@ pub use self::{
     machine::{Data, Time},
     peer::{Cargo, Reply, Transport},
     types::Group,
+    window::Window,
 };

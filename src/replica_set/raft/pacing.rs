@@ -16,7 +16,7 @@ use std::{
     time::Duration,
 };
 
-use futures_util::{Stream, StreamExt as _};
+use futures_util::{Stream, StreamExt as _, stream::Fuse};
 use openraft::raft::AppendEntriesRequest;
 use tokio::{
     sync::watch,
@@ -45,8 +45,7 @@ pub(super) struct Demand {
 
 /// The requests of openraft to one follower.
 pub(super) struct Paced<S> {
-    /// `None` after its end.
-    requests: Option<S>,
+    requests: Fuse<S>,
     demand: Demand,
     /// A request without entries, which has the commit that the follower does not know.
     held: Option<Append>,
@@ -59,7 +58,7 @@ pub(super) struct Paced<S> {
 impl<S: Stream<Item = Append> + Unpin> Paced<S> {
     pub fn new(requests: S, demand: Demand) -> Paced<S> {
         Paced {
-            requests: Some(requests),
+            requests: requests.fuse(),
             demand,
             held: None,
             announced: None,
@@ -72,8 +71,20 @@ impl<S: Stream<Item = Append> + Unpin> Paced<S> {
     pub async fn next(&mut self) -> Option<Append> {
         self.let_entries_gather().await;
         let request = self.next_due().await?;
+        Some(self.note_sent(request))
+    }
+
+    /// The next request of openraft, while earlier ones are in flight. A held commit would overtake their entries.
+    pub async fn next_ahead(&mut self) -> Option<Append> {
+        self.let_entries_gather().await;
+        let request = self.requests.next().await?;
+        let request = self.hold_commit(request);
+        Some(self.note_sent(request))
+    }
+
+    fn note_sent(&mut self, request: Append) -> Append {
         self.sent = request.entries.last().map(|entry| (entry.log_id.index, Instant::now()));
-        Some(request)
+        request
     }
 
     async fn let_entries_gather(&mut self) {
@@ -95,34 +106,35 @@ impl<S: Stream<Item = Append> + Unpin> Paced<S> {
 
     async fn next_due(&mut self) -> Option<Append> {
         loop {
-            let requests = self.requests.as_mut()?;
             let is_holding = self.held.is_some();
             let request = tokio::select! {
                 biased;
-                request = requests.next() => request,
+                request = self.requests.next() => request,
                 () = sleep_until(self.due), if is_holding => return self.release(),
                 Ok(()) = self.demand.followers.changed(), if is_holding => return self.release(),
             };
-            let Some(mut request) = request else {
-                self.requests = None;
-                return self.release();
-            };
-            self.held = None;
-            let last = request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id);
-            // `Peer::append_missing` needs the commit beside the entries of earlier terms.
-            let may_wait = request.leader_commit > self.announced
-                && last.is_some_and(|last| last.leader_id.term == request.vote.leader_id.term)
-                && Instant::now() < self.due
-                && !self.demand.followers.has_changed().unwrap_or_default();
-            if !may_wait {
-                return Some(self.announce(request));
-            }
-            self.held = Some(Append { prev_log_id: last, entries: vec![], ..request });
-            if !request.entries.is_empty() {
-                request.leader_commit = None;
+            let Some(request) = request else { return self.release() };
+            let request = self.hold_commit(request);
+            if self.held.is_none() || !request.entries.is_empty() {
                 return Some(request);
             }
         }
+    }
+
+    /// Takes the commit out of a request, if that may wait.
+    fn hold_commit(&mut self, request: Append) -> Append {
+        self.held = None;
+        let last = request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id);
+        // `Peer::append_missing` needs the commit beside the entries of earlier terms.
+        let may_wait = request.leader_commit > self.announced
+            && last.is_some_and(|last| last.leader_id.term == request.vote.leader_id.term)
+            && Instant::now() < self.due
+            && !self.demand.followers.has_changed().unwrap_or_default();
+        if !may_wait {
+            return self.announce(request);
+        }
+        self.held = Some(Append { prev_log_id: last, entries: vec![], ..request });
+        Append { leader_commit: None, ..request }
     }
 
     fn release(&mut self) -> Option<Append> {
@@ -139,18 +151,18 @@ impl<S: Stream<Item = Append> + Unpin> Paced<S> {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use futures_util::stream;
     use openraft::EntryPayload;
 
     use super::*;
     use crate::replica_set::raft::types::{Entry, Vote};
 
-    fn id(index: u64) -> LogId {
+    pub fn id(index: u64) -> LogId {
         LogId::new(1.into(), index)
     }
 
-    fn append(prev: u64, last: u64, commit: u64) -> Append {
+    pub fn append(prev: u64, last: u64, commit: u64) -> Append {
         let entries =
             (prev + 1..=last).map(|index| Entry { log_id: id(index), payload: EntryPayload::Blank });
         Append {
@@ -168,13 +180,15 @@ mod tests {
     }
 
     /// The other ends of a [`Demand`]. At first one client waits for a quorum.
-    struct Clients {
+    pub struct Clients {
         followers: watch::Sender<Option<Instant>>,
         quorum_waits: watch::Sender<usize>,
         applied: Arc<AtomicU64>,
     }
 
-    fn paced<S: Stream<Item = Append> + Unpin>(requests: S) -> (Paced<S>, Clients) {
+    pub(in crate::replica_set::raft) fn paced<S: Stream<Item = Append> + Unpin>(
+        requests: S,
+    ) -> (Paced<S>, Clients) {
         let (followers, quorum_waits, applied) =
             (watch::Sender::new(None), watch::Sender::new(1), Arc::<AtomicU64>::default());
         let demand = Demand {

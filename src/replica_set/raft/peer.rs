@@ -1,6 +1,12 @@
 //! Sends the messages of openraft to the other members.
 
-use std::{future::Future, io, pin::Pin, sync::Arc, time::Duration};
+use std::{
+    future::Future,
+    io,
+    pin::Pin,
+    sync::{Arc, Mutex, MutexGuard, PoisonError, atomic::Ordering},
+    time::Duration,
+};
 
 use futures_util::{
     Stream, StreamExt as _,
@@ -10,7 +16,7 @@ use futures_util::{
 use openraft::{
     OptionalSend, RaftNetworkFactory, RaftNetworkV2,
     errors::{RPCError, ReplicationClosed, StreamingError, Unreachable},
-    network::{RPCOption, stream_append_sequential},
+    network::RPCOption,
     raft::{
         AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
         TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
@@ -26,7 +32,9 @@ use super::{
     message::{Answer, Request},
     pacing::{Demand, Paced},
     types::{LogId, Member, Source, Types, Vote},
+    window::{Answered, Follower, Pipeline, Sent, Window},
 };
+use crate::replica_set::body::Body;
 
 /// A message times out this much before openraft would drop it, so that the transport learns of the timeout.
 const MARGIN: Duration = Duration::from_millis(20);
@@ -54,7 +62,12 @@ pub type Reply = Pin<Box<dyn Future<Output = io::Result<Vec<u8>>> + Send>>;
 pub trait Transport: Send + Sync + 'static {
     /// Sends a request to the member with this id and address, where [`Consensus::answer`](crate::replica_set::raft::Consensus::answer)
     /// handles it.
-    fn send(&self, to: (u64, &Member), request: Vec<u8>, cargo: Cargo) -> Reply;
+    fn send(&self, to: (u64, &Member), request: Body, cargo: Cargo) -> Reply;
+
+    /// How many messages with entries the link to this member takes at a time.
+    fn window(&self, _id: u64) -> Window {
+        Window::ONE
+    }
 
     /// A member with its current address, if that is newer than the one in the membership.
     fn locate(&self, (_, member): (u64, &Member)) -> Member {
@@ -77,7 +90,7 @@ pub struct Peer {
     id: u64,
     member: Member,
     /// An entry that the member had when this leader first asked. `None`: not asked yet.
-    found: Option<Option<LogId>>,
+    found: Mutex<Option<Option<LogId>>>,
 }
 
 impl RaftNetworkFactory<Types> for Peers {
@@ -85,7 +98,7 @@ impl RaftNetworkFactory<Types> for Peers {
 
     async fn new_client(&mut self, id: u64, member: &Member) -> Peer {
         let (transport, log, demand) = (self.transport.clone(), self.log.clone(), self.demand.clone());
-        Peer { transport, log, demand, id, member: member.clone(), found: None }
+        Peer { transport, log, demand, id, member: member.clone(), found: Mutex::default() }
     }
 }
 
@@ -98,8 +111,7 @@ impl Peer {
         expected: impl FnOnce(Answer) -> Option<T>,
     ) -> Result<T, Unreachable<Types>> {
         let reply = self.transport.send((self.id, &self.member), request.encode(), cargo);
-        // The message has a copy of the frames. Holding them until the answer would keep purged entries
-        // alive.
+        // Holding the frames until the answer would keep purged entries alive.
         drop(request);
         let answer =
             reply.await.and_then(|bytes| Answer::decode(&bytes)).map_err(|e| Unreachable::new(&e))?;
@@ -127,21 +139,44 @@ impl Peer {
         self.ask(Request::Append(request), cargo, only!(Append)).await
     }
 
+    fn found(&self) -> MutexGuard<'_, Option<Option<LogId>>> {
+        self.found.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Sends a request, and waits for the answer as long as the log keeps its entries.
+    async fn replicate(&self, request: Append, option: RPCOption) -> Answered {
+        if request.entries.is_empty() {
+            return Ok(self.append(request, &option).await?);
+        }
+        let last = request.prev_log_id;
+        let given_up = async {
+            while !self.log.has_given_up(last) {
+                sleep(WANTED_POLL).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = given_up => Err(Unreachable::from_string("the member is too far behind").into()),
+            answer = self.append_missing(request, &option) => Ok(answer?),
+        }
+    }
+
     /// Leaves out the entries that the member has.
     ///
     /// A new leader finds the end of a follower's log by bisection, and sends entries with each step. On a long and narrow link
     /// that would delay the first commit by many seconds.
     async fn append_missing(
-        &mut self,
+        &self,
         request: Append,
         option: &RPCOption,
     ) -> Result<Appended, Unreachable<Types>> {
         let is_search =
             request.entries.iter().any(|entry| entry.log_id.leader_id.term < request.vote.leader_id.term);
-        if self.found.is_none() && is_search {
-            self.found = Some(self.find_end(&request, option).await?);
+        if self.found().is_none() && is_search {
+            let end = self.find_end(&request, option).await?;
+            *self.found() = Some(end);
         }
-        let found = self.found.flatten();
+        let found = self.found().flatten();
         let had = request
             .entries
             .iter()
@@ -160,7 +195,7 @@ impl Peer {
         match self.append(rest, option).await? {
             // It has lost them since.
             Appended::Conflict => {
-                self.found = Some(None);
+                *self.found() = Some(None);
                 self.append(request, option).await
             }
             answer => Ok(answer),
@@ -189,6 +224,45 @@ impl Peer {
     }
 }
 
+/// A peer, and openraft's timeout for the requests of a stream.
+#[derive(Clone, Copy)]
+struct Streamed<'a>(&'a Peer, Duration);
+
+impl<'a> Follower for Streamed<'a> {
+    type Answer = BoxFuture<'a, Answered>;
+
+    fn send(self, request: Append) -> Self::Answer {
+        Box::pin(self.0.replicate(request, RPCOption::new(self.1)))
+    }
+
+    fn window(self) -> Window {
+        self.0.transport.window(self.0.id)
+    }
+
+    async fn announce_commit(self, Sent { vote, last, at, .. }: Sent) {
+        let Peer { transport, log, demand, id, member, .. } = self.0;
+        // An applied entry is committed. If it is of this term, so are those that the follower has accepted before it.
+        let commit = || {
+            let applied = log.id_at(demand.applied.load(Ordering::Relaxed));
+            applied.filter(|applied| applied.leader_id.term == vote.leader_id.term)
+        };
+        if demand.followers.clone().wait_for(|since| *since > Some(at) && commit() >= last).await.is_ok() {
+            let request = Append { vote, prev_log_id: last, entries: vec![], leader_commit: commit() };
+            tokio::spawn(transport.send(
+                (*id, member),
+                Request::Append(request).encode(),
+                Cargo::Signal(self.1),
+            ));
+        }
+    }
+
+    async fn until_log_passes(self, last: Option<LogId>) {
+        let log = &self.0.log;
+        // The sender lives in the log.
+        log.appended().wait_for(|_| log.last() > last).await.ok();
+    }
+}
+
 impl RaftNetworkV2<Types> for Peer {
     type SnapshotData = Source;
 
@@ -197,20 +271,7 @@ impl RaftNetworkV2<Types> for Peer {
         request: AppendEntriesRequest<Types>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
-        if request.entries.is_empty() {
-            return Ok(self.append(request, &option).await?);
-        }
-        let (log, last) = (self.log.clone(), request.prev_log_id);
-        let given_up = async {
-            while !log.has_given_up(last) {
-                sleep(WANTED_POLL).await;
-            }
-        };
-        tokio::select! {
-            biased;
-            () = given_up => Err(Unreachable::from_string("the member is too far behind").into()),
-            answer = self.append_missing(request, &option) => Ok(answer?),
-        }
+        self.replicate(request, option).await
     }
 
     fn stream_append<'s, S>(
@@ -225,8 +286,10 @@ impl RaftNetworkV2<Types> for Peer {
         S: Stream<Item = Append> + OptionalSend + Unpin + 'static,
     {
         let paced = Paced::new(input, self.demand.clone());
-        let requests = unfold(paced, |mut paced| async move { Some((paced.next().await?, paced)) });
-        stream_append_sequential(self, requests.boxed(), option)
+        let pipeline = Box::new(Pipeline::new(Streamed(self, option.hard_ttl()), paced));
+        let answers =
+            unfold(pipeline, |mut pipeline| async move { Some((pipeline.next().await?, pipeline)) });
+        Box::pin(std::future::ready(Ok(answers.boxed())))
     }
 
     async fn vote(

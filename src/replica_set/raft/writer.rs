@@ -18,7 +18,7 @@ use openraft::storage::IOFlushed;
 use tokio::sync::oneshot;
 
 use super::{
-    codec::encode_entry,
+    codec::{Encoded, encode_entry},
     ledger::{Ledger, Place},
     types::{Appended, Covered, Entry, State, Types, Vote},
 };
@@ -52,6 +52,13 @@ impl Activity {
     /// From now on a full disk is an error, so that the member can stop.
     pub(super) fn stop_waiting(&self) {
         self.is_stopping.store(true, Ordering::Relaxed);
+    }
+
+    /// Reports that these entries are durable.
+    pub(super) fn note_synced(&self, entries: &[Entry]) {
+        if let (Some(on_sync), Some(last)) = (self.on_sync.get(), Appended::last_of(entries)) {
+            on_sync(last);
+        }
     }
 
     fn write(&self, bytes: usize, write: impl FnMut() -> Result<()>) -> Result<()> {
@@ -119,11 +126,11 @@ fn append(
         }
     };
     let encoded: Vec<_> = entries.iter().map(encode_entry).collect();
-    let bytes = encoded.iter().map(|entry| entry.bytes.len()).sum();
+    let encoded: Vec<_> = encoded.iter().map(Encoded::borrowed).collect();
+    let bytes = encoded.iter().map(|entry| entry.content_len()).sum();
     let failure = activity.write(bytes, || ledger.append(&encoded)).err().map(|error| error.to_string());
-    if let (None, Some(on_sync), Some(last)) = (&failure, activity.on_sync.get(), Appended::last_of(&entries))
-    {
-        on_sync(last);
+    if failure.is_none() {
+        activity.note_synced(&entries);
     }
     for done in waiting {
         done.io_completed(failure.clone().map_or(Ok(()), |error| Err(io::Error::other(error))));

@@ -16,9 +16,10 @@ use emberkeep_storage::Result;
 
 use super::{
     Cargo, Consensus, Data, Group, Reply, Time, Transport,
-    ledger::{Entry, Found, Ledger, Place},
+    ledger::{EntryRef, Found, Ledger, Place},
     types::Member,
 };
+use crate::replica_set::body::Body;
 
 /// A ledger in memory. Clones share the content, as two openings of one directory do.
 #[derive(Clone, Default)]
@@ -36,13 +37,13 @@ impl Ledger for Memory {
         Ok(())
     }
 
-    fn append(&mut self, entries: &[Entry]) -> Result<()> {
+    fn append(&mut self, entries: &[EntryRef<'_>]) -> Result<()> {
         let mut kept = self.0.lock().unwrap();
         for entry in entries {
             // openraft's suite begins empty logs at any index.
             let last = kept.entries.last().map(|last| last.place.index);
             assert!(last.is_none_or(|last| last + 1 == entry.place.index), "a gap behind {last:?}");
-            kept.entries.push(entry.clone());
+            kept.entries.push(entry.into());
         }
         Ok(())
     }
@@ -127,7 +128,7 @@ struct From {
 }
 
 impl Transport for From {
-    fn send(&self, (_, to): (u64, &Member), request: Vec<u8>, cargo: Cargo) -> Reply {
+    fn send(&self, (_, to): (u64, &Member), request: Body, cargo: Cargo) -> Reply {
         let within = if let Cargo::Signal(within) = cargo { within } else { Duration::from_secs(3600) };
         let (from, to, calls) = (self.name.clone(), to.name.clone(), self.calls.clone());
         let lost = || io::Error::new(io::ErrorKind::ConnectionReset, "cut off");
@@ -138,7 +139,7 @@ impl Transport for From {
             };
             let member = calls.members.lock().unwrap().get(&to).cloned();
             let member = member.filter(|_| !cut(&calls)).ok_or_else(lost)?;
-            let answer = tokio::time::timeout(within, member.answer(request.into(), None)).await?;
+            let answer = tokio::time::timeout(within, member.answer(request.to_vec().into(), None)).await?;
             if cut(&calls) { Err(lost()) } else { Ok(answer) }
         })
     }

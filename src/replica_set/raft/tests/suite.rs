@@ -17,7 +17,7 @@ use openraft::{
 
 use super::{Groups, Memory};
 use crate::replica_set::raft::{
-    ledger::{self, Entry, Found, Place},
+    ledger::{self, EntryRef, Found, Place},
     log::Log,
     machine::{Machine, Shared},
     types::{LogId, Member, Types, Vote},
@@ -64,7 +64,7 @@ impl ledger::Ledger for PowerCuts {
         self.call(|ledger| ledger.save_state(state))
     }
 
-    fn append(&mut self, entries: &[Entry]) -> Result<()> {
+    fn append(&mut self, entries: &[EntryRef<'_>]) -> Result<()> {
         // openraft's suite begins empty logs at any index.
         let first = entries[0].place.index;
         let Found { entries: known, purged, .. } = self.expected.open().1;

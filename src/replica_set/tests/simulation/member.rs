@@ -33,6 +33,7 @@ use crate::{
         driver::{Driver, Options, Start},
         identity::is_memory_only,
         members::Answer,
+        raft::ledger::NoLedger,
     },
 };
 
@@ -135,13 +136,19 @@ impl Member {
         if network.allows_one {
             node.replication().tenure().allow_one();
         }
-        let ledger =
-            Ledger::open_with(node.vfs(), Path::new(DIR), SEGMENT_BYTES, seed).map_err(|e| e.to_string())?;
+        let open =
+            || Ledger::open_with(node.vfs(), Path::new(DIR), SEGMENT_BYTES, seed).map_err(|e| e.to_string());
+        let ledger = (!node.is_memory_only()).then(open).transpose()?;
         self.old_votes = self.votes();
         let wire = Arc::new(Wire { from: self.at, life: life.clone(), network: network.clone() });
         let options = Options { peers, ..Options::default() };
-        let driver =
-            Driver::start_on(&node, self.start.clone(), options, ledger, wire).map_err(|e| e.to_string())?;
+        let driver = match ledger {
+            Some(ledger) => Driver::start_on(&node, self.start.clone(), options, ledger, wire),
+            None => {
+                Driver::start_on(&node, self.start.clone(), options, (NoLedger, Default::default()), wire)
+            }
+        }
+        .map_err(|e| e.to_string())?;
         driver.inner().data.keeps_index.store(network.bug == Some(Bug::IndexKept), Ordering::Relaxed);
         let answers = driver.answers();
         Ok(Arc::new(Running { node, driver, answers, life }))

@@ -20,6 +20,7 @@ use super::{
     member::{Life, Running},
 };
 use crate::replica_set::{
+    body::Body,
     bootstrap::Hello,
     kinds::{MESSAGE, MESSAGE_WITH_TIME},
     link::LinkError,
@@ -150,7 +151,7 @@ impl Wire {
             Some(Bug::OwnClock) if matches!(request, Request::Time) => return None,
             Some(Bug::OwnClock) => (MESSAGE, message.to_vec()),
             Some(Bug::GroupsOvertake) if swap_groups(&mut request) => {
-                (kind, [time, &request.encode()].concat())
+                (kind, [time, &request.encode().to_vec()].concat())
             }
             _ => (kind, bytes),
         };
@@ -164,11 +165,12 @@ impl links::Network for Wire {
         (id, http): (u64, &str),
         lane: Lane,
         kind: u8,
-        request: Vec<u8>,
+        request: Body,
         within: Duration,
     ) -> Called<Bytes> {
         let (from, to, network) = (self.from, self.network.at(http), self.network.clone());
-        let sent = self.life.is_alive.load(Ordering::SeqCst).then(|| self.inspect(kind, request)).flatten();
+        let sent =
+            self.life.is_alive.load(Ordering::SeqCst).then(|| self.inspect(kind, request.to_vec())).flatten();
         if lane == Lane::Entries && network.wires().loses_entries == Some(from) {
             return Box::pin(std::future::pending());
         }

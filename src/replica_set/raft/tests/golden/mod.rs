@@ -9,6 +9,7 @@ use std::fmt::Debug;
 
 use crate::replica_set::raft::{
     codec::{decode_entry, encode_entry},
+    ledger::Entry,
     message::{Answer, Request},
     types::State,
 };
@@ -29,9 +30,12 @@ fn check<T: Debug>(golden: &str, samples: &[T], encode: fn(&T) -> Vec<u8>, decod
 
 #[test]
 fn requests_have_the_released_bytes() {
-    check(include_str!("v1/requests.txt"), &samples::requests(), Request::encode, |bytes| {
-        Request::decode(bytes.to_vec()).unwrap()
-    });
+    check(
+        include_str!("v1/requests.txt"),
+        &samples::requests(),
+        |request| request.encode().to_vec(),
+        |bytes| Request::decode(bytes.to_vec()).unwrap(),
+    );
 }
 
 #[test]
@@ -53,7 +57,7 @@ fn ledger_entries_have_the_released_bytes() {
     let (golden, samples) = (include_str!("v1/entries.txt"), samples::entries());
     assert_eq!(golden.lines().count(), samples.len());
     for (line, sample) in golden.lines().zip(samples) {
-        let written = encode_entry(&sample);
+        let written = Entry::from(&encode_entry(&sample).borrowed());
         assert_eq!(written.bytes.escape_ascii().to_string(), line);
         assert_eq!(decode_entry(&written).unwrap(), sample);
     }
