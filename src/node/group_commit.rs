@@ -287,6 +287,8 @@ mod tests {
                 for _ in 0..20 {
                     yield_now().await;
                 }
+                // The unanswered connections end with this runtime.
+                self.group_commit.waiting.take();
                 answered.get()
             })
         }
