@@ -264,6 +264,12 @@ impl Node {
         self.replication.set().is_removed
     }
 
+    /// Whether this member is new or restarted, and has yet to receive the API keys that its set has added.
+    pub(super) fn may_lack_keys(&self) -> bool {
+        self.role() == Role::Replica
+            && (self.replication.is_incomplete.load(Ordering::Relaxed) || self.is_catching_up())
+    }
+
     /// Whether this member of a replica set still has to copy the data of the others. Its readers would miss entries.
     pub fn is_incomplete(&self) -> bool {
         self.role() == Role::Replica

@@ -287,7 +287,8 @@ impl Node {
     /// Authenticates a client that sends this key, or none.
     ///
     /// # Errors
-    /// `Unauthenticated` if a key is needed and it is missing or wrong; `RateLimited` after many wrong ones from this address.
+    /// `Unauthenticated` if a key is needed and it is missing or wrong; `RateLimited` after many wrong ones from this address;
+    /// `Recovering` for an unknown key on a member that may not have received it yet.
     pub fn pass(&self, secret: Option<&[u8]>, from: IpAddr) -> Result<Pass> {
         let access = &self.access;
         if !self.requires_key() {
@@ -301,7 +302,13 @@ impl Node {
         let table = self.keys();
         if secret.starts_with(keys::BEGIN.as_bytes()) {
             // These keys are too long to guess, so attempts are not limited. A limit would let an attacker lock out clients.
-            return table.find(secret).ok_or_else(refused);
+            return table.find(secret).ok_or_else(|| match self.may_lack_keys() {
+                true => Error::new(
+                    Code::Recovering,
+                    "this node still copies the API keys of its replica set: try again",
+                ),
+                false => refused(),
+            });
         }
         let now = self.monotonic();
         access.wrong.check(&from, now).map_err(|wait| {
@@ -462,6 +469,19 @@ mod tests {
         node.request(node.revoke_key("shop", "a test").unwrap());
         assert!(!node.is_current(&pass) && node.renewed(&pass).is_none());
         assert!(node.pass(Some(secret.as_bytes()), HERE).is_err());
+    }
+
+    /// A restarted member without a disk answered 401 to valid keys, which clients do not retry.
+    #[test]
+    fn a_member_calls_no_key_wrong_before_it_has_the_data() {
+        let node = Node::simulated();
+        node.protect(Some(OPERATOR_KEY), false);
+        node.engine().demote().unwrap();
+        let refusal = |is_complete| {
+            node.replication().set_complete(is_complete);
+            node.pass(Some(b"ek_00000000_x"), HERE).unwrap_err().code()
+        };
+        assert_eq!([false, true].map(refusal), [Code::Recovering, Code::Unauthenticated]);
     }
 
     #[test]
