@@ -20,7 +20,7 @@ use super::{
 
 /// The most messages per round trip. If a disk turns slow, as many syncs queue up once.
 const PER_ROUND_TRIP_MAX: u128 = 8;
-/// What a message costs a follower beside its sync, rounded up to the resolution of timers.
+/// The time that a follower needs for a message beside its sync, rounded up to the resolution of timers.
 const MESSAGE_TIME: Duration = Duration::from_millis(2);
 
 type Append = AppendEntriesRequest<Types>;
