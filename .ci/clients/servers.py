@@ -74,6 +74,13 @@ class Emberkeep(Server):
         return int(re.search(r"^listening on http://[^ ]*:(\d+)$", self.said(), re.MULTILINE)[1])
 
 
+def knows_its_set(node: Emberkeep) -> bool:
+    """Whether the node names a primary, and two replicas that follow it."""
+    with socket.create_connection(("127.0.0.1", node.port()), PATIENCE) as client, client.makefile("rb") as replies:
+        client.sendall(b"SENTINEL REPLICAS mymaster\r\nQUIT\r\n")
+        return replies.read().count(b"master-link-status\r\n$2\r\nok\r\n") == 2
+
+
 class ReplicaSet:
     """Three nodes. They wait for each other, so they are started at the same time."""
 
@@ -83,11 +90,14 @@ class ReplicaSet:
         with ThreadPoolExecutor() as pool:
             self.nodes = list(pool.map(lambda port: Emberkeep(binary, "--peers", peers, port=port), ports))
         self.url = ",".join(node.url for node in self.nodes)
-        # They listen before they have elected a primary, and clients ask for it once.
-        until = time.monotonic() + 30
-        while "this member is the primary now" not in self.said() and time.monotonic() < until:
+        # They listen before the primary has reached them all, and clients ask for the members once.
+        until = time.monotonic() + PATIENCE
+        while not all(map(knows_its_set, self.nodes)):
+            if time.monotonic() > until:
+                said = self.said()
+                self.__exit__()
+                raise SystemExit(f"the replica set does not form\n{said}")
             time.sleep(0.05)
-        time.sleep(1)
 
     def said(self):
         return "\n".join(node.said() for node in self.nodes)
