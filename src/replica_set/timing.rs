@@ -17,18 +17,21 @@ pub(crate) const PROMISE: Duration = Duration::from_millis(400);
 
 /// Waits for up to a [`HEARTBEAT`]. All callers wake together, so an idle member wakes rarely.
 pub(crate) async fn tick() {
-    static FIRST: LazyLock<Instant> = LazyLock::new(Instant::now);
-    let (first, now) = (*FIRST, Instant::now());
-    let past = (now - first).as_nanos() % HEARTBEAT.as_nanos();
-    sleep_until(now + (HEARTBEAT - Duration::from_nanos(past as u64))).await;
+    tick_after(Duration::ZERO).await;
 }
 
 /// Waits for about this long, until a [`tick`].
 pub(crate) async fn ticks(span: Duration) {
-    let begun = Instant::now();
-    while begun.elapsed() + HEARTBEAT / 2 < span {
-        tick().await;
+    if span > HEARTBEAT / 2 {
+        tick_after(span - HEARTBEAT / 2).await;
     }
+}
+
+async fn tick_after(pause: Duration) {
+    static FIRST: LazyLock<Instant> = LazyLock::new(Instant::now);
+    let (first, earliest) = (*FIRST, Instant::now() + pause);
+    let past = (earliest - first).as_nanos() % HEARTBEAT.as_nanos();
+    sleep_until(earliest + (HEARTBEAT - Duration::from_nanos(past as u64))).await;
 }
 
 /// The election timeout of a member.
