@@ -17,7 +17,15 @@ need_namespaces() { "${isolated[@]}" true 2>/dev/null || skip "$1: namespaces ne
 
 # Runs a filtered `cargo test`, which would also succeed if the filter matched nothing.
 some_tests() {
-  "$@" | awk '{ print; fflush() } /^test result: ok\. [1-9]/ { ran = 1 } END { if (!ran) { print "no test passed"; exit 1 } }'
+  # Not awk: that of Debian holds its input back, so a long step would show no progress.
+  "$@" | {
+    local line ran=
+    while IFS= read -r line || [ -n "$line" ]; do
+      printf '%s\n' "$line"
+      if [[ $line == "test result: ok. "[1-9]* ]]; then ran=1; fi
+    done
+    [ -n "$ran" ] || { echo "no test passed" && exit 1; }
+  }
 }
 
 # prepare <step>: its packages, and the build of the tests.
