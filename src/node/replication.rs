@@ -264,10 +264,13 @@ impl Node {
         self.replication.set().is_removed
     }
 
-    /// Whether this member is new or restarted, and has yet to receive the API keys that its set has added.
+    /// Whether this replica may have yet to receive API keys that its primary has added.
     pub(super) fn may_lack_keys(&self) -> bool {
+        const LAG_MAX: Duration = Duration::from_secs(1);
+        let current_at = self.upstream().and_then(|upstream| upstream.current_at);
         self.role() == Role::Replica
-            && (self.replication.is_incomplete.load(Ordering::Relaxed) || self.is_catching_up())
+            && (self.replication.is_incomplete.load(Ordering::Relaxed)
+                || current_at.is_none_or(|at| self.uptime_since(at) > LAG_MAX))
     }
 
     /// Whether this member of a replica set still has to copy the data of the others. Its readers would miss entries.

@@ -288,7 +288,7 @@ impl Node {
     ///
     /// # Errors
     /// `Unauthenticated` if a key is needed and it is missing or wrong; `RateLimited` after many wrong ones from this address;
-    /// `Recovering` for an unknown key on a member that may not have received it yet.
+    /// `Recovering` for an unknown key on a replica that may not have received it yet.
     pub fn pass(&self, secret: Option<&[u8]>, from: IpAddr) -> Result<Pass> {
         let access = &self.access;
         if !self.requires_key() {
@@ -305,7 +305,7 @@ impl Node {
             return table.find(secret).ok_or_else(|| match self.may_lack_keys() {
                 true => Error::new(
                     Code::Recovering,
-                    "this node still copies the API keys of its replica set: try again",
+                    "this node does not know the key, but it is not up to date with a primary: try again",
                 ),
                 false => refused(),
             });
@@ -426,8 +426,11 @@ fn hash(secret: &[u8]) -> [u8; 32] {
 
 #[cfg(test)]
 mod tests {
+    use emberkeep_client::Address;
+    use emberkeep_storage::sim::{clock::SimClock, disk::SimDisk};
+
     use super::*;
-    use crate::node::Node;
+    use crate::node::{Node, replication::Advertised};
 
     const HERE: IpAddr = IpAddr::V4(std::net::Ipv4Addr::LOCALHOST);
     const OPERATOR_KEY: &str = "0123456789abcdef";
@@ -471,17 +474,25 @@ mod tests {
         assert!(node.pass(Some(secret.as_bytes()), HERE).is_err());
     }
 
-    /// A restarted member without a disk answered 401 to valid keys, which clients do not retry.
+    /// Clients retry a 503, but no 401.
     #[test]
-    fn a_member_calls_no_key_wrong_before_it_has_the_data() {
-        let node = Node::simulated();
+    fn a_replica_calls_a_key_wrong_only_while_it_is_up_to_date() {
+        let clock = Arc::new(SimClock::new());
+        let node = Node::simulated_with(&SimDisk::new(), clock.clone());
         node.protect(Some(OPERATOR_KEY), false);
         node.engine().demote().unwrap();
-        let refusal = |is_complete| {
-            node.replication().set_complete(is_complete);
-            node.pass(Some(b"ek_00000000_x"), HERE).unwrap_err().code()
-        };
-        assert_eq!([false, true].map(refusal), [Code::Recovering, Code::Unauthenticated]);
+        let refusal = || node.pass(Some(b"ek_00000000_x"), HERE).unwrap_err().code();
+        let (replication, primary) = (node.replication(), Address::new("primary", 8080));
+        assert_eq!(refusal(), Code::Recovering, "it knows no primary");
+        replication.elected(Some(Advertised { http: primary.clone(), resp: None }));
+        assert_eq!(refusal(), Code::Recovering, "it has not caught up");
+        replication.report(&primary, |upstream| upstream.current_at = Some(node.monotonic()));
+        replication.set_complete(false);
+        assert_eq!(refusal(), Code::Recovering, "it copies the data");
+        replication.set_complete(true);
+        assert_eq!(refusal(), Code::Unauthenticated);
+        clock.advance(Duration::from_secs(2));
+        assert_eq!(refusal(), Code::Recovering, "it lags");
     }
 
     #[test]
