@@ -25,6 +25,7 @@ pub mod run;
 pub mod segment;
 mod spares;
 pub mod staging;
+mod steps;
 pub(crate) mod verify;
 
 pub use self::config::{Config, Tail};
@@ -37,7 +38,7 @@ use std::{
 };
 
 use crate::{
-    agreement::{Losses, unconfirmed},
+    agreement::Losses,
     clock::UnixMillis,
     error::{Error, ErrorKind, Result},
     format::{
@@ -51,7 +52,7 @@ use crate::{
     settings::{Fsync, Level},
     sync::{AtomicBool, AtomicU64, Mutex, MutexGuard, Ordering},
     wal::{
-        committer::{BACKLOG_BYTES, Committer, OnDisk, Shared, Turn},
+        committer::{BACKLOG_BYTES, Committer, OnDisk, Shared},
         hold::Holds,
         read::{Chain, Scan},
         rewrite_tail::Active,
@@ -453,42 +454,6 @@ impl Wal {
         self.shared.on_disk.segment()
     }
 
-    /// Writes and syncs, in this thread, until `lsn` has reached `level`. For runs without
-    /// threads, and for the end of a run.
-    ///
-    /// # Errors
-    /// `Halted`, `Unconfirmed`.
-    pub fn drive_until(&self, level: Level, lsn: Lsn) -> Result<()> {
-        if self.reached(level) < lsn {
-            self.staging.claim(lsn, level);
-        }
-        while self.reached(level) < lsn {
-            // The frame was lost meanwhile. Only a member's log can lose appended frames.
-            if self.is_member() && self.appended() < lsn {
-                return Err(unconfirmed());
-            }
-            let progress = self.commit_step()?;
-            assert!(progress || self.reached(level) >= lsn || !self.config.manual, "no progress, lsn={lsn}");
-        }
-        Ok(())
-    }
-
-    /// Writes what has gathered, in this thread, if that is a single write: no sync and no new segment is
-    /// due, and no other thread commits. Otherwise does nothing, and the committer has to be asked.
-    ///
-    /// # Errors
-    /// `Halted`.
-    pub fn write_inline(&self, lsn: Lsn) -> Result<()> {
-        if self.reached(Level::Os) < lsn
-            && let Ok(mut committer) = self.committer.try_lock()
-            && !committer.window_is_full()
-            && !self.staging.is_more_than_a_write()
-        {
-            self.step(&mut committer)?;
-        }
-        Ok(())
-    }
-
     /// Moving average of the duration of a sync; zero before the first.
     pub fn sync_time(&self) -> Duration {
         Duration::from_nanos(self.shared.sync_nanos.load(Ordering::Relaxed))
@@ -502,86 +467,6 @@ impl Wal {
     /// Changes the time between syncs. It applies to writes at once. The caller wakes the syncer thread.
     pub fn set_fsync_interval(&self, interval: Duration) {
         self.shared.interval_nanos.store(interval.as_nanos() as u64, Ordering::Relaxed);
-    }
-
-    /// One turn of the committer: takes the open group, writes it, and syncs if that was requested.
-    /// False if there was nothing to do.
-    ///
-    /// # Errors
-    /// `Halted`.
-    pub fn commit_step(&self) -> Result<bool> {
-        self.step(&mut self.lock_committer())
-    }
-
-    fn lock_committer(&self) -> MutexGuard<'_, Committer> {
-        self.committer.lock().unwrap_or_else(|poisoned| self.halt().take_poisoned(poisoned))
-    }
-
-    fn step(&self, committer: &mut Committer) -> Result<bool> {
-        // Checked under the lock: the previous holder may have failed, and a failed log is not
-        // written again.
-        let runs = self.shared.halt.check();
-        // Caught here, while the lock is held: the caller may be a thread that serves clients.
-        let outcome = runs.and_then(|()| self.shared.contain(|| committer.step(&self.staging, &self.spares)));
-        // Also wakes the waiters of a group that was taken and not written.
-        match outcome.map_err(|e| self.raise_halt(e))? {
-            Turn::Nothing => return Ok(false),
-            Turn::Written => {}
-            Turn::Lost(group) => self.forget(group),
-        }
-        Ok(true)
-    }
-
-    /// Waits for work, gathers a group and commits it. False once the log is stopped.
-    ///
-    /// # Errors
-    /// `Halted`.
-    pub(crate) fn commit_turn(&self) -> Result<bool> {
-        if self.is_member() && !self.shared.pipeline().waiting.is_empty() {
-            return self.commit_step().map(|_| true);
-        }
-        let gather = self.lock_committer().gather();
-        match self.staging.wait_for_work(gather) {
-            staging::Work::Group => self.commit_step().map(|_| true),
-            staging::Work::Proposed => Ok(true),
-            staging::Work::Idle => self.idle_step().map(|_| true),
-            staging::Work::Stop => Ok(!self.shared.pipeline().waiting.is_empty()),
-        }
-    }
-
-    /// Once everything is durable, appends a synced Mark that says so. Without it, later damage to
-    /// the last group would look like a torn tail.
-    ///
-    /// # Errors
-    /// `Halted`.
-    pub fn idle_step(&self) -> Result<()> {
-        match self.config.fsync {
-            Fsync::Never | Fsync::Off => return Ok(()),
-            // Some writes may have requested a lower level than `Disk`: sync them now.
-            Fsync::Always => self.sync_step()?,
-            // The syncer thread syncs on a timer.
-            Fsync::Interval => {}
-        }
-        if self.reached(Level::Disk) < self.reached(Level::Os) {
-            return Ok(());
-        }
-        if self.staging.append_mark() {
-            self.commit_step()?;
-        }
-        Ok(())
-    }
-
-    /// Syncs what was written before this call. `interval` mode calls it on a timer.
-    ///
-    /// # Errors
-    /// `Halted`.
-    pub fn sync_step(&self) -> Result<()> {
-        self.shared.halt.check()?;
-        let begin = self.config.clock.monotonic();
-        if self.shared.contain(|| self.shared.on_disk.sync(&self.shared))? {
-            self.shared.sync_times.add_time(self.config.clock.monotonic().saturating_sub(begin));
-        }
-        Ok(())
     }
 
     /// Written bytes that are not synced yet.
