@@ -80,10 +80,23 @@ impl Mirror {
             _ => {
                 let width = 1 + usize::from(has(args, "WITHVALUES") || has(args, "WITHSCORES"));
                 let may_repeat = args.get(2).is_some_and(|count| count.starts_with(b"-"));
+                let mut all = leaves(all);
+                if has(args, "WITHSCORES") {
+                    all.iter_mut().skip(1).step_by(2).for_each(drop_sign_of_zero);
+                }
                 has_same_shape(ours, theirs)
-                    && is_part(&rows(&leaves(ours), width), &rows(&leaves(all), width), may_repeat)
+                    && is_part(&rows(&leaves(ours), width), &rows(&all, width), may_repeat)
             }
         }
+    }
+}
+
+/// Valkey keeps a score of -0 in large sets.
+fn drop_sign_of_zero(score: &mut Value) {
+    match score {
+        Value::Bulk(text) if text == b"-0" => *text = b"0".to_vec(),
+        Value::Double(number) => *number += 0.0,
+        _ => {}
     }
 }
 
@@ -236,6 +249,9 @@ fn a_reply_that_the_protocol_does_not_allow_is_a_difference() {
         ("SRANDMEMBER s -2", "a a", &["a b c", "a b"], true),
         ("SRANDMEMBER s -2", "a d", &["a b c", "a b"], false),
         ("HRANDFIELD h 1 WITHVALUES", "a 2", &["a 1 b 2", "b 2"], false),
+        ("ZRANDMEMBER z 1 WITHSCORES", "a 0", &["a -0 b 2", "b 2"], true),
+        ("ZRANDMEMBER z 1 WITHSCORES", "a 1", &["a -1 b 2", "b 2"], false),
+        ("ZRANDMEMBER z 1 WITHSCORES", "0 1", &["-0 1 b 2", "b 2"], false),
     ] {
         let (ours, theirs) = (array(ours), theirs.iter().map(|line| array(line)).collect::<Vec<_>>());
         assert_eq!(Mirror::of(&words(line), &ours).agrees(&ours, &theirs), agrees, "{line}: {ours}");

@@ -96,13 +96,17 @@ const KNOWN_FROM_VALKEY: &[(&str, Rule)] = &[
                 && theirs.is_array()
         },
     ),
-    ("PFCOUNT writes nothing, so the count is not cached in the value", |args, ours, theirs| {
-        let (Value::Bulk(ours), Value::Bulk(theirs)) = (ours, theirs) else { return false };
-        named(args, "GET")
-            && ours.starts_with(b"HYLL")
-            && ours.get(..8) == theirs.get(..8)
-            && ours.len() > 16
-            && ours.get(16..) == theirs.get(16..)
+    (
+        "a HyperLogLog has no cached count, and its runs do not depend on the order of PFADD",
+        |args, ours, theirs| {
+            ["GET", "MGET", "GETSET", "GETDEL", "GETEX", "SET"].iter().any(|name| named(args, name))
+                && same_but_for_sketches(ours, theirs)
+        },
+    ),
+    ("the set `ss` has no order that SORT could keep", |args, ours, theirs| {
+        named(args, "SORT")
+            && args.get(1..4).is_some_and(|words| words == [&b"ss"[..], b"BY", b"nosort"])
+            && sorted(ours) == sorted(theirs)
     }),
     ("there is no search by polygon, which is newer than 7.2", |_, ours, theirs| {
         ours.is_error()
@@ -182,6 +186,33 @@ fn same_but_for_digits(ours: &Value, theirs: &Value) -> bool {
     }
 }
 
+fn same_but_for_sketches(ours: &Value, theirs: &Value) -> bool {
+    match (ours, theirs) {
+        (Value::Array(a), Value::Array(b)) => {
+            a.len() == b.len() && a.iter().zip(b).all(|(a, b)| same_but_for_sketches(a, b))
+        }
+        (Value::Bulk(a), Value::Bulk(b)) if a.starts_with(b"HYLL") && a.len() > 16 && a.len() == b.len() => {
+            let is_sparse = a[4] == 1;
+            a[..8] == b[..8]
+                && (a[16..] == b[16..] || is_sparse && single_ranks(&a[16..]) == single_ranks(&b[16..]))
+        }
+        _ => ours == theirs,
+    }
+}
+
+/// The runs of a sparse HyperLogLog, with one for each register that is not zero.
+fn single_ranks(runs: &[u8]) -> Vec<u8> {
+    let (mut runs, mut single) = (runs.iter().copied(), Vec::new());
+    while let Some(run) = runs.next() {
+        match run >> 6 {
+            0 => single.push(run),
+            1 => single.extend([run].into_iter().chain(runs.next())),
+            _ => single.extend((0..=run & 3).map(|_| run & !3)),
+        }
+    }
+    single
+}
+
 fn is_too_long_for_lcs(ours: &Value) -> bool {
     ours.to_string().starts_with("-ERR these values are too long for LCS")
 }
@@ -195,4 +226,14 @@ fn is_latest(ours: &Value, theirs: &Value) -> bool {
 /// A payload of `DUMP`: a string, two bytes of version, eight of checksum.
 fn is_dump(value: &Value) -> bool {
     matches!(value, Value::Bulk(bytes) if bytes.first() == Some(&0) && bytes.len() > 10)
+}
+
+#[test]
+fn sketches_with_other_registers_differ() {
+    let sketch = |count, runs: &[u8]| Value::Bulk([&b"HYLL\x01\0\0\0"[..], &[count; 8], runs].concat());
+    let agrees = |theirs: &[u8]| same_but_for_sketches(&sketch(0, b"\x83\x80\x40\x81"), &sketch(1, theirs));
+    assert!(agrees(b"\x81\x82\x40\x81"), "five ones, cut elsewhere");
+    assert!(!agrees(b"\x81\x81\x40\x81"), "four ones");
+    assert!(!agrees(b"\x83\x84\x40\x81"), "another rank");
+    assert!(!agrees(b"\x83\x80\x40\x80"), "fewer zeros");
 }
