@@ -17,7 +17,7 @@ import tempfile
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from html import escape
 from pathlib import Path
@@ -163,6 +163,12 @@ class Bench:
         """The port of a bare node, or of a bare primary with its follower."""
         follower = ["--follower", str(self.bare("follow", syncs=syncs).http)] if is_set else []
         return self.bare("serve", *follower, syncs=syncs).http
+
+    def raft_floor(self, *, syncs: bool) -> Node:
+        """The leader of a bare set on openraft and axum."""
+        first, second = (str(self.bare("raft-follow", "--id", number, syncs=syncs).http) for number in "12")
+        [resp] = free_ports(1)
+        return replace(self.bare("raft-lead", "--resp", str(resp), "--first", first, "--second", second, syncs=syncs), resp=resp)
 
     def valkey(self, replicas: int, fsync: str | None) -> int:
         """The port of the primary."""

@@ -5,14 +5,17 @@
 //! floor follow PORT [--log FILE]                    syncs what it receives, and acknowledges it
 //! floor relay PORT --to PORT                        passes bytes on, without parsing them
 //! floor delay PORT --to PORT --ms DELAY             the same, later: a long link
+//! floor raft-lead PORT --resp PORT --first PORT --second PORT [--log FILE]   the leader of a set on openraft and axum
+//! floor raft-follow PORT --id 1|2 [--log FILE]                               one of its two followers
 //! ```
 //!
-//! It has no checksums, expiry, eviction, recovery or elections. One follower, which applies nothing, is the least that a quorum of
-//! three needs. It has one group in flight, so with many clients another design could be faster. `quorum.py` runs it.
+//! It has no checksums, expiry, eviction, recovery or elections. `serve` has one follower, which applies nothing: the least that a
+//! quorum of three needs. It has one group in flight, so with many clients another design could be faster. `quorum.py` runs it.
 
 #![expect(clippy::disallowed_methods, reason = "it measures the real disk")]
 
 mod delay;
+mod raft;
 mod wire;
 
 use std::{
@@ -41,6 +44,14 @@ fn main() -> io::Result<()> {
     if let (Some(own), Some(to), Some(ms)) = (port("delay"), port("--to"), port("--ms")) {
         return delay::serve(&listen(own)?, || connect(to), Duration::from_millis(ms.into()));
     }
+    if let [Some(http), Some(resp), Some(first), Some(second)] =
+        ["raft-lead", "--resp", "--first", "--second"].map(port)
+    {
+        return raft::lead(listen(http)?, listen(resp)?, [first, second], log);
+    }
+    if let (Some(own), Some(id @ 1..=2)) = (port("raft-follow"), port("--id")) {
+        return raft::follow(listen(own)?, id.into(), log);
+    }
     match (port("serve"), port("follow"), port("relay").zip(port("--to"))) {
         (Some(own), ..) => {
             let follower = port("--follower").map(connect).transpose()?;
@@ -48,7 +59,9 @@ fn main() -> io::Result<()> {
         }
         (_, Some(own), _) => follow(&listen(own)?, log),
         (.., Some((own, to))) => relay(Sockets::new(listen(own)?)?, to),
-        _ => Err(io::Error::other("the first arguments are serve, follow, relay or delay, and a port")),
+        _ => Err(io::Error::other(
+            "the first arguments are serve, follow, relay, delay, raft-lead or raft-follow, and a port",
+        )),
     }
 }
 
@@ -59,7 +72,7 @@ fn connect(port: u16) -> io::Result<TcpStream> {
 
 /// Answers all requests that have arrived after one sync, which overlaps that of the follower.
 fn serve(mut sockets: Sockets, mut log: Option<Log>, mut follower: Option<TcpStream>) -> io::Result<()> {
-    let mut entries = HashMap::<Box<[u8]>, Vec<u8>, foldhash::fast::RandomState>::default();
+    let mut map = Map::default();
     let (mut group, mut ready) = (Vec::new(), Vec::new());
     let is_logged = log.is_some() || follower.is_some();
     loop {
@@ -72,13 +85,10 @@ fn serve(mut sockets: Sockets, mut log: Option<Log>, mut follower: Option<TcpStr
             let mut rest = &input[..];
             while let Some(request) = Request::take(&mut rest) {
                 let Some(value) = request.value else {
-                    request.reply(entries.get(request.key).map_or(&[], |value| value), output);
+                    request.reply(map.0.get(request.key).map_or(&[], |value| value), output);
                     continue;
                 };
-                match entries.get_mut(request.key) {
-                    Some(old) => value.clone_into(old),
-                    None => drop(entries.insert(request.key.into(), value.to_vec())),
-                }
+                map.put(request.key, value);
                 if is_logged {
                     group.extend_from_slice(request.key);
                     group.extend_from_slice(value);
@@ -128,6 +138,18 @@ fn relay(mut sockets: Sockets, to: u16) -> io::Result<()> {
                 _ => drop(sockets.open.remove(&partners[id])),
             }
             sockets.send(partners[id]);
+        }
+    }
+}
+
+#[derive(Default)]
+struct Map(HashMap<Box<[u8]>, Vec<u8>, foldhash::fast::RandomState>);
+
+impl Map {
+    fn put(&mut self, key: &[u8], value: &[u8]) {
+        match self.0.get_mut(key) {
+            Some(old) => value.clone_into(old),
+            None => drop(self.0.insert(key.into(), value.to_vec())),
         }
     }
 }
