@@ -377,6 +377,7 @@ struct Head {
 }
 
 impl Head {
+    #[inline]
     fn of(put: &Put<'_>) -> Head {
         let mut head = Head { flags: 0, bytes: [0; HEAD_LEN_MAX], len: FIXED_LEN };
         let key_len = u16::try_from(put.key.bytes.len()).expect("checked before: at most 16,384 bytes");

@@ -95,9 +95,14 @@ impl Index {
     /// The hash of a key, as all other methods expect it. Part of the format: see `SnapshotMeta::seen`.
     pub(crate) fn hash(&self, key: Key<'_>) -> u64 {
         let mut hasher = self.hasher;
-        hasher.write(&key.namespace.to_le_bytes());
-        hasher.write(key.bytes);
-        hasher.finish()
+        let Some(start) = key.bytes.first_chunk() else {
+            hasher.write(&key.namespace.to_le_bytes());
+            return hasher.hash(key.bytes);
+        };
+        // The same bytes. After a whole word, the hasher buffers nothing.
+        let word = u64::from(key.namespace) | u64::from_le_bytes(*start) << 16;
+        hasher.write_u64(word.to_le());
+        hasher.hash(&key.bytes[6..])
     }
 
     /// The stripe of a hash: its upper bits. Entries keep the lower 32.
@@ -263,6 +268,16 @@ pub(crate) fn stripe_count(settings: &Settings, cores: usize) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_hash_is_that_of_namespace_and_key_at_every_length() {
+        let (secret, bytes) = ([7; 16], Vec::from_iter(200..240));
+        let index = Index::new(&Settings::new("unused"), &secret, 1, None);
+        for len in 0..=bytes.len() {
+            let whole = SipHasher13::new_with_key(&secret).hash(&[&[0x01, 0xf2], &bytes[..len]].concat());
+            assert_eq!(index.hash(Key { namespace: 0xf201, bytes: &bytes[..len] }), whole, "{len}");
+        }
+    }
 
     #[test]
     fn a_small_cache_has_few_stripes() {

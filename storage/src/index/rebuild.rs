@@ -233,7 +233,9 @@ impl Stripe {
     /// `records`.
     pub(crate) fn replay(&mut self, records: &mut Vec<Record>) {
         assert!(self.loaded.is_empty(), "frames are applied after finish_load");
-        self.warm_up(records);
+        if records.len() > 1 {
+            self.warm_up(records);
+        }
         let mut records = records.drain(..);
         // A flush updates the budget itself, so it must not run inside `tracked`.
         while let Some(Record { lsn, what }) =

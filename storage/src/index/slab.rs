@@ -131,6 +131,7 @@ impl Entry {
 }
 
 /// The charge of a live entry with this blob, in bytes.
+#[inline]
 pub(crate) fn charge_of(blob: &Blob, timed: bool) -> u64 {
     blob.charge_bytes() + ENTRY_CHARGE + if timed { TIMER_CHARGE } else { 0 }
 }

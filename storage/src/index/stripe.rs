@@ -226,11 +226,13 @@ impl Stripe {
     }
 
     /// Looks `key` up, for [`apply`](Stripe::apply).
+    #[inline]
     pub(crate) fn look_up(&self, hash: u64, key: Key<'_>) -> Lookup {
         self.find(hash, key).map_or(Lookup::Missing { hash }, Lookup::Found)
     }
 
     /// Prefetches the number of the slot that a key with this hash probably has.
+    #[inline]
     pub(crate) fn prefetch_slot(&self, hash: u64) {
         self.slab.prefetch_chunks();
         if let Some(slot) = self.candidate(hash) {
@@ -239,15 +241,18 @@ impl Stripe {
     }
 
     /// Prefetches the entry in that slot.
+    #[inline]
     pub(crate) fn prefetch_entry(&self, hash: u64) {
         if let Some(&slot) = self.candidate(hash) {
-            prefetch(&raw const self.slab[slot]);
+            // A chunk need not begin a cache line, so an entry may span two.
+            prefetch_bytes((&raw const self.slab[slot]).cast(), size_of::<Entry>());
         }
     }
 
     /// Prefetches the key and a short value of that entry. After an overwrite the allocator gives them to the next write.
+    #[inline]
     pub(crate) fn prefetch_blob(&self, hash: u64) {
-        const SHORT_BLOB_LEN: usize = 192;
+        const SHORT_BLOB_LEN: usize = 160;
         if let Some(&slot) = self.candidate(hash) {
             // The header of the allocation comes first.
             prefetch_bytes(self.slab[slot].blob().address().wrapping_sub(size_of::<usize>()), SHORT_BLOB_LEN);
@@ -260,6 +265,7 @@ impl Stripe {
     }
 
     /// The state of the entry in `slot`, which was found in this stripe under the same lock.
+    #[inline]
     pub(crate) fn view(&self, slot: Slot) -> View<'_> {
         let entry = &self.slab[slot];
         View {

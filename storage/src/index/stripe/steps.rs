@@ -217,11 +217,9 @@ impl Stripe {
     /// Changes a live entry, and updates the sums and its queue, if it is in one yet.
     fn recharged<R>(&mut self, slot: Slot, change: impl FnOnce(&mut Stripe) -> R) -> R {
         assert!(self.slab[slot].is_live(), "only a live entry changes");
-        let old = self.slab.charge(slot);
-        self.uncharge(slot);
+        let old = self.uncharge(slot);
         let result = change(self);
-        self.charge_new(slot);
-        let new = self.slab.charge(slot);
+        let new = self.charge_new(slot);
         if self.slab[slot].is_protected() {
             self.protected_bytes = self.protected_bytes + new - old;
         }
@@ -241,7 +239,9 @@ impl Stripe {
         entry.lsn = lsn;
     }
 
-    fn charge_new(&mut self, slot: Slot) {
+    /// Returns the charge.
+    #[inline]
+    fn charge_new(&mut self, slot: Slot) -> u64 {
         if let Some(deadline) = self.slab[slot].blob().field_deadline() {
             self.field_timers.insert((deadline, slot));
         }
@@ -252,9 +252,12 @@ impl Stripe {
         if let Some(count) = self.count_of(slot) {
             *count += part.items as u32;
         }
+        part.bytes
     }
 
-    pub(super) fn uncharge(&mut self, slot: Slot) {
+    /// Returns the charge.
+    #[inline]
+    pub(super) fn uncharge(&mut self, slot: Slot) -> u64 {
         if !self.field_timers.is_empty()
             && let Some(deadline) = self.slab[slot].blob().field_deadline()
         {
@@ -267,6 +270,7 @@ impl Stripe {
         if let Some(count) = self.count_of(slot) {
             *count -= part.items as u32;
         }
+        part.bytes
     }
 
     fn count_of(&mut self, slot: Slot) -> Option<&mut u32> {
