@@ -34,9 +34,9 @@ impl Node {
         write: Write<'_>,
         barrier: &mut AckBarrier,
     ) -> Result<bool, Refused> {
-        let commit =
-            self.engine.put(key, write).map_err(|e| refused(e, key.bytes.len() + write.value.len()))?;
-        Ok(!matches!(commit.defer(barrier), PutOutcome::Refused { .. }))
+        let outcome = self.engine.put_deferred(key, &write, barrier);
+        let outcome = outcome.map_err(|e| refused(e, key.bytes.len() + write.value.len()))?;
+        Ok(!matches!(outcome, PutOutcome::Refused { .. }))
     }
 
     /// Adds to a counter. An absent one counts from 0.

@@ -68,8 +68,12 @@ pub struct Place {
 }
 
 /// An error of the storage engine. Cheap to clone: one failed sync is reported to many waiters.
-#[derive(Clone, Debug)]
-pub struct Error {
+#[derive(Clone)]
+pub struct Error(Box<Details>);
+
+/// Boxed, so that a result without an error is cheap to return.
+#[derive(Clone)]
+struct Details {
     kind: ErrorKind,
     message: String,
     place: Option<Place>,
@@ -81,7 +85,7 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 
 impl Error {
     pub(crate) fn new(kind: ErrorKind, message: impl Into<String>) -> Self {
-        Error { kind, message: message.into(), place: None, source: None }
+        Error(Box::new(Details { kind, message: message.into(), place: None, source: None }))
     }
 
     pub(crate) fn invalid(message: impl Into<String>) -> Self {
@@ -97,17 +101,22 @@ impl Error {
             io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => ErrorKind::DiskFull,
             _ => ErrorKind::Io,
         };
-        Error { kind, message: message.into(), place: None, source: Some(Arc::new(source)) }
+        Error(Box::new(Details {
+            kind,
+            message: message.into(),
+            place: None,
+            source: Some(Arc::new(source)),
+        }))
     }
 
     pub(crate) fn corrupt(file: impl Into<PathBuf>, offset: u64, message: impl Into<String>) -> Self {
-        let place = Place { file: file.into(), offset, lsns: None };
-        Error { place: Some(place), ..Self::new(ErrorKind::Corrupt, message) }
+        let place = Some(Place { file: file.into(), offset, lsns: None });
+        Error(Box::new(Details { kind: ErrorKind::Corrupt, message: message.into(), place, source: None }))
     }
 
     /// Adds the LSNs that are at risk. Does nothing if the error is not about damage.
     pub(crate) fn with_lsns(mut self, first: u64, last: u64) -> Self {
-        if let Some(place) = &mut self.place {
+        if let Some(place) = &mut self.0.place {
             // The last known LSN may be before the damage.
             place.lsns = Some((first, last.max(first)));
         }
@@ -115,17 +124,18 @@ impl Error {
     }
 
     /// Puts `context` before the message.
-    pub(crate) fn in_context(self, context: &str) -> Self {
-        Error { message: format!("{context}: {}", self.message), ..self }
+    pub(crate) fn in_context(mut self, context: &str) -> Self {
+        self.0.message = format!("{context}: {}", self.0.message);
+        self
     }
 
     pub(crate) fn halted(cause: &Error) -> Self {
-        Error {
+        Error(Box::new(Details {
             kind: ErrorKind::Halted,
             message: format!("outcome unknown, the log has stopped: {cause}"),
             place: None,
-            source: cause.source.clone(),
-        }
+            source: cause.0.source.clone(),
+        }))
     }
 
     /// A panic of the current thread, with its message.
@@ -140,7 +150,7 @@ impl Error {
 
     /// Whether the cause is a missing file.
     pub(crate) fn is_not_found(&self) -> bool {
-        self.source.as_ref().is_some_and(|e| e.kind() == io::ErrorKind::NotFound)
+        self.0.source.as_ref().is_some_and(|e| e.kind() == io::ErrorKind::NotFound)
     }
 
     /// The error of the operating system, for a log line; empty if there is none.
@@ -150,19 +160,31 @@ impl Error {
 
     /// What the caller can do about it.
     pub fn kind(&self) -> ErrorKind {
-        self.kind
+        self.0.kind
     }
 
     /// Where damage was found, if this is about damage.
     pub fn place(&self) -> Option<&Place> {
-        self.place.as_ref()
+        self.0.place.as_ref()
+    }
+}
+
+impl fmt::Debug for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Details { kind, message, place, source } = &*self.0;
+        f.debug_struct("Error")
+            .field("kind", kind)
+            .field("message", message)
+            .field("place", place)
+            .field("source", source)
+            .finish()
     }
 }
 
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.message)?;
-        if let Some(place) = &self.place {
+        f.write_str(&self.0.message)?;
+        if let Some(place) = &self.0.place {
             write!(f, " file={} offset={}", place.file.display(), place.offset)?;
             if let Some((first, last)) = place.lsns {
                 match last {
@@ -177,6 +199,6 @@ impl fmt::Display for Error {
 
 impl std::error::Error for Error {
     fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
-        self.source.as_deref().map(|e| e as _)
+        self.0.source.as_deref().map(|e| e as _)
     }
 }

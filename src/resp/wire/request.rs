@@ -327,17 +327,19 @@ fn header(buf: &[u8], at: usize, too_long: &str) -> Result<Option<(Option<i64>, 
 
 /// A line of one to nine digits, as nearly all are, and its length: these lines are a tenth of the work for a `GET` in a
 /// pipeline.
-#[inline]
+#[inline(always)]
 fn short_number(line: &[u8]) -> Option<(i64, usize)> {
-    let mut number = 0;
-    for (len, byte) in line.iter().enumerate().take(10) {
-        match byte {
-            b'0'..=b'9' if len < 9 => number = number * 10 + i64::from(byte - b'0'),
-            b'\r' if len > 0 && line.get(len + 1) == Some(&b'\n') => return Some((number, len + 2)),
-            _ => return None,
-        }
+    let of = |digits: &[u8]| {
+        let add = |number, digit: &u8| digit.is_ascii_digit().then(|| number * 10 + i64::from(digit - b'0'));
+        Some((digits.iter().try_fold(0, add)?, digits.len() + 2))
+    };
+    // With a constant length the loop unrolls.
+    match line {
+        [_, b'\r', b'\n', ..] => of(&line[..1]),
+        [_, _, b'\r', b'\n', ..] => of(&line[..2]),
+        [_, _, _, b'\r', b'\n', ..] => of(&line[..3]),
+        _ => of(&line[..(4..=9).find(|&len| line.get(len..len + 2) == Some(b"\r\n"))?]),
     }
-    None
 }
 
 /// Whether the line comes from a browser or another HTTP client. As with redis-server, `POST` and `Host:`

@@ -45,7 +45,7 @@ impl Wal {
     /// # Errors
     /// `Overloaded` if the staging buffer or the prepared segments are full at the moment;
     /// `DiskFull` if the disk has no room; `Halted`; `Closed`.
-    #[inline]
+    #[inline(always)]
     pub fn admit(&self, frame: u64, extra: u64, urgency: Urgency) -> Result<Permit<'_>> {
         self.shared.halt.check()?;
         self.check_run()?;

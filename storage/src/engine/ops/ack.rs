@@ -192,6 +192,7 @@ impl Core {
     /// The result of a read, which depends on the frame `lsn`. In `always` mode, and after the log has stopped, a
     /// value is shown only if it is committed. A removal is held back in `always` mode only: the other modes keep no
     /// tombstones.
+    #[inline]
     pub(crate) fn gate<T>(&self, seen: T, lsn: Lsn) -> Gate<T> {
         Gate::new(seen, self.read_barrier(lsn), &self.wal)
     }
@@ -390,6 +391,7 @@ pub struct Gate<T> {
 }
 
 impl<T> Gate<T> {
+    #[inline]
     pub(crate) fn new(seen: T, barrier: AckBarrier, wal: &Arc<Wal>) -> Gate<T> {
         let is_reached = matches!(barrier.missing(wal), Ok(None));
         let wait = (!is_reached).then(|| Wait::new(wal.clone(), barrier));

@@ -63,7 +63,7 @@ impl Engine {
         condition: Condition<'_>,
         level: Option<Level>,
     ) -> Result<Commit<PutOutcome>> {
-        self.core.put_blob(&prepared.0, expiry, condition, level)
+        self.core.put_blob(&prepared.0, expiry, condition, level, Core::commit)
     }
 }
 

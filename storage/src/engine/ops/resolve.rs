@@ -53,6 +53,7 @@ pub(crate) struct LiveEntry {
 
 impl Current {
     /// Looks the key up, if it is served here.
+    #[inline(always)]
     pub(crate) fn of(stripe: &Stripe, hash: u64, key: Key<'_>, now: UnixMillis) -> Current {
         match stripe.serves(key) {
             true => Current::held(stripe, hash, key, now),
@@ -61,6 +62,7 @@ impl Current {
     }
 
     /// Looks the key up, even if another data set serves it.
+    #[inline(always)]
     pub(crate) fn held(stripe: &Stripe, hash: u64, key: Key<'_>, now: UnixMillis) -> Current {
         let lookup = stripe.look_up(hash, key);
         if stripe.is_loading() {
@@ -154,6 +156,7 @@ impl Times {
     }
 }
 
+#[inline]
 pub(crate) fn put(
     current: Option<&LiveEntry>,
     blob: &Blob,

@@ -9,7 +9,7 @@ use crate::{
         core::{Core, Engine},
         maintenance::eviction::{LARGE_NEED, Need, ROOM_ATTEMPTS, outrun},
         ops::{
-            ack::{Commit, elsewhere},
+            ack::{AckBarrier, Commit, elsewhere},
             apply::OP_OVERHEAD_MAX,
             resolve::{self, Current, Decision, LiveEntry, Times},
         },
@@ -46,6 +46,23 @@ impl Engine {
     /// `CacheFull`, `TooLarge`; `NotPrimary`; `Elsewhere`; `Halted`; `Closed`. Nothing was written then.
     pub fn put<'k>(&self, key: impl Into<Key<'k>>, write: Write<'_>) -> Result<Commit<PutOutcome>> {
         self.core.put(key.into(), write)
+    }
+
+    /// As [`put`](Self::put) followed by [`Commit::defer`], and cheaper.
+    ///
+    /// # Errors
+    /// As [`put`](Self::put).
+    pub fn put_deferred(
+        &self,
+        key: Key<'_>,
+        write: &Write<'_>,
+        barrier: &mut AckBarrier,
+    ) -> Result<PutOutcome> {
+        let blob = self.core.prepare(key, write)?;
+        self.core.put_blob(&blob, write.expiry, write.condition, write.level, |_, outcome, lsn, level| {
+            barrier.and(AckBarrier::new(lsn, level));
+            outcome
+        })
     }
 
     /// Deletes a key.
@@ -95,18 +112,19 @@ impl Engine {
 impl Core {
     fn put(&self, key: Key<'_>, write: Write<'_>) -> Result<Commit<PutOutcome>> {
         let blob = self.prepare(key, &write)?;
-        self.put_blob(&blob, write.expiry, write.condition, write.level)
+        self.put_blob(&blob, write.expiry, write.condition, write.level, Core::commit)
     }
 
-    pub(crate) fn put_blob(
+    pub(crate) fn put_blob<R>(
         &self,
         blob: &Blob,
         expiry: Expiry,
         condition: Condition<'_>,
         level: Option<Level>,
-    ) -> Result<Commit<PutOutcome>> {
+        answer: impl FnOnce(&Core, PutOutcome, Lsn, Level) -> R,
+    ) -> Result<R> {
         let bytes = blob.key().bytes.len() + blob.content_type().len() + blob.value().len();
-        self.write(blob.key(), bytes, Urgency::Write, level, |current, now| {
+        self.write(blob.key(), bytes, Urgency::Write, level, answer, |current, now| {
             resolve::put(current, blob, expiry, condition, self.times(now))
         })
     }
@@ -114,7 +132,7 @@ impl Core {
     fn incr(&self, key: Key<'_>, by: i64, options: Incr) -> Result<Commit<IncrOutcome>> {
         self.check_key(key)?;
         let bytes = key.bytes.len() + CONTENT_TYPE_LEN_MAX + COUNTER_LEN_MAX;
-        self.write(key, bytes, Urgency::Write, options.level, |current, now| {
+        self.write(key, bytes, Urgency::Write, options.level, Core::commit, |current, now| {
             resolve::incr(key, current, by, options, self.times(now))
         })
     }
@@ -126,7 +144,7 @@ impl Core {
         level: Option<Level>,
     ) -> Result<Commit<DeleteOutcome>> {
         self.check_key(key)?;
-        self.write(key, key.bytes.len(), Urgency::Delete, level, |current, _| {
+        self.write(key, key.bytes.len(), Urgency::Delete, level, Core::commit, |current, _| {
             resolve::delete(current, condition)
         })
     }
@@ -139,21 +157,23 @@ impl Core {
         level: Option<Level>,
     ) -> Result<Commit<TouchOutcome>> {
         self.check_key(key)?;
-        self.write(key, key.bytes.len(), Urgency::Write, level, |current, now| {
+        self.write(key, key.bytes.len(), Urgency::Write, level, Core::commit, |current, now| {
             resolve::touch(current, expiry, condition, self.times(now))
         })
     }
 
     /// Writes to one key: resolve, append and apply under one lock of the stripe.
-    /// `bytes` is the maximum length of key, content type and value together.
-    fn write<T>(
+    /// `bytes` is the maximum length of key, content type and value together. `answer` gets the outcome, and the
+    /// frame and the level that it depends on.
+    fn write<T, R>(
         &self,
         key: Key<'_>,
         bytes: usize,
         urgency: Urgency,
         level: Option<Level>,
+        answer: impl FnOnce(&Core, T, Lsn, Level) -> R,
         resolve: impl Fn(Option<&LiveEntry>, UnixMillis) -> Decision<T>,
-    ) -> Result<Commit<T>> {
+    ) -> Result<R> {
         let level = self.level(level)?;
         let hash = self.index.hash(key);
         let own = self.index.stripe_of(hash);
@@ -172,7 +192,7 @@ impl Core {
             }
             let (change, outcome) = match resolve(current.live(), now) {
                 Decision::Write(change, outcome) => (change, outcome),
-                Decision::Keep(outcome) => return Ok(self.commit(outcome, current.rests_on(), level)),
+                Decision::Keep(outcome) => return Ok(answer(self, outcome, current.rests_on(), level)),
             };
             let mut lookup = current.lookup();
             if let Change::Put(blob, deadline) = &change {
@@ -196,7 +216,7 @@ impl Core {
             drop(stripe);
             drop(permit);
             drop(old);
-            return Ok(self.commit(outcome, lsn, level));
+            return Ok(answer(self, outcome, lsn, level));
         }
         Err(outrun())
     }
@@ -243,7 +263,7 @@ impl Core {
 
     /// The current state of a key for a write. An expired entry is removed first, by a frame of its own,
     /// so that replay reaches the same outcome without a clock. Its value goes to `freed`.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn current(
         &self,
         stripe: &mut Stripe,
