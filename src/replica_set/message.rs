@@ -16,6 +16,7 @@ use std::{
 };
 
 use bytes::{Buf, BufMut, Bytes};
+use emberkeep_storage::allocator::reserve_resident;
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
     sync::{OwnedSemaphorePermit, Semaphore},
@@ -41,7 +42,7 @@ const LONG: usize = 64 << 10;
 /// The longest pause within a message.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 /// The first allocation for a longer body.
-const READ_LEN: usize = 64 << 10;
+const READ_LEN: usize = 256 << 10;
 
 /// A request or an answer.
 #[derive(Debug)]
@@ -116,7 +117,8 @@ pub(super) async fn receive(
     while body.len() < len {
         if body.len() == body.capacity() {
             // Grows with the received bytes: an announced length alone must not allocate memory.
-            body.reserve_exact((len - body.len()).min(body.len().max(READ_LEN)));
+            let more = (len - body.len()).min(body.len().max(READ_LEN));
+            reserve_resident(&mut body, more);
         }
         let left = len - body.len();
         if timeout(SILENCE_MAX, from.read_buf(&mut (&mut body).limit(left))).await?? == 0 {

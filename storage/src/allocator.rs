@@ -9,7 +9,7 @@
 
 #![cfg_attr(
     all(target_os = "linux", target_env = "gnu"),
-    expect(unsafe_code, reason = "mallopt and malloc_trim have no safe wrapper")
+    expect(unsafe_code, reason = "mallopt, malloc_trim and madvise have no safe wrapper")
 )]
 
 /// An allocation of at least this many bytes gets a mapping of its own, in whole pages. A lower
@@ -32,6 +32,22 @@ pub fn tune() {
             libc::mallopt(libc::M_MMAP_THRESHOLD, MAPPED_MIN as i32);
             libc::mallopt(libc::M_MMAP_MAX, MAPPINGS_MAX);
         }
+    }
+}
+
+/// Reserves space for exactly `additional` more bytes, which the caller is about to write. The pages of a new mapping are
+/// requested with one system call instead of a fault for each.
+pub fn reserve_resident(buffer: &mut Vec<u8>, additional: usize) {
+    buffer.reserve_exact(additional);
+    #[cfg(all(target_os = "linux", target_env = "gnu", not(miri)))]
+    // The call blocks other mappings of the process, so it must be short.
+    if (MAPPED_MIN..=1 << 20).contains(&additional) {
+        const PAGE_LEN: usize = 4096;
+        let spare = buffer.spare_capacity_mut().as_mut_ptr();
+        let skipped = spare.addr().next_multiple_of(PAGE_LEN) - spare.addr();
+        // SAFETY: the range is within the allocation, and this advice changes no byte. It fails before Linux 5.14 and with
+        // larger pages, which changes nothing.
+        unsafe { libc::madvise(spare.add(skipped).cast(), additional - skipped, libc::MADV_POPULATE_WRITE) };
     }
 }
 

@@ -17,6 +17,7 @@ use crate::{
     error::{Error, ErrorKind, Result},
     evict::PolicyFactory,
     format::op::Key,
+    format::payload::Payload,
     index::Index,
     lsn::Lsn,
     manifest::ManifestStore,
@@ -152,6 +153,8 @@ pub(crate) struct Following {
     pub(super) complete_at: Lsn,
     /// How often this member of a replica set had lost frames when its index was last loaded.
     pub(super) losses: u64,
+    /// An empty list for decoded frames. A new one would cost a fault per page.
+    pub(super) spare: Vec<(Lsn, Payload<'static>)>,
 }
 
 /// Without what is secret: salts and hash keys.

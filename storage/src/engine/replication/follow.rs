@@ -77,7 +77,7 @@ impl Core {
         let is_bulk = frames.len() >= BULK_LEN;
         self.wal.expect_bulk(is_bulk);
         let mut scan = self.wal.scan_next(frames);
-        let (mut taken, mut outcome, mut len) = (Vec::new(), Ok(None), 0);
+        let (mut taken, mut outcome, mut len) = (std::mem::take(&mut following.spare), Ok(None), 0);
         while let Some(next) = scan.next() {
             if !self.is_upgraded() && next.as_ref().is_ok_and(|(_, payload)| payload.needs_version_2()) {
                 outcome = Ok(Some(&frames[len..]));
@@ -114,6 +114,10 @@ impl Core {
                 prepared.into_iter().try_for_each(|changes| self.apply_followed(changes))?;
                 self.apply_all(rest)?;
             }
+        }
+        if !is_bulk {
+            // Collecting in place keeps the allocation, and ends the borrow.
+            following.spare = taken.into_iter().filter_map(|_| None).collect();
         }
         if following.complete_at > Lsn::ZERO && self.wal.appended() >= following.complete_at {
             following.complete_at = Lsn::ZERO;

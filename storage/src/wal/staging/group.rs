@@ -1,6 +1,7 @@
 //! A group: the frames that the committer writes in one turn, encoded as in the segments.
 
 use crate::{
+    allocator::reserve_resident,
     clock::UnixMillis,
     format::{
         checksum::crc32,
@@ -125,7 +126,8 @@ pub(crate) struct Group {
 impl Group {
     /// Its frames, one behind the other, without Marks.
     pub(crate) fn frame_bytes(&self) -> Vec<u8> {
-        let mut out = Vec::with_capacity(self.bytes as usize);
+        let mut out = Vec::new();
+        reserve_resident(&mut out, self.bytes as usize);
         for part in &self.parts {
             let mut from = MARK_FRAME_LEN as usize;
             for (at, shared) in &part.shared {
