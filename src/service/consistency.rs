@@ -59,6 +59,11 @@ impl<'a> ConsistencyBarrier<'a> {
         Ok(Some(ConsistencyBarrier { members, of_all, term: members.own().leads() }))
     }
 
+    /// Whether there is nothing to wait for: the commit of a write has proved the majority.
+    pub(super) fn is_met_by(&self, effect: Effect) -> bool {
+        effect == Effect::Wrote && !self.of_all
+    }
+
     /// Waits until the reply may be sent.
     ///
     /// # Errors

@@ -88,7 +88,9 @@ impl Service {
         let done = within(cx, committed).await;
         if let Some(consistency) = consistency {
             let effect = done.as_ref().map_or_else(Effect::of_error, |pending| pending.effect);
-            Box::pin(consistency.wait(effect)).await?;
+            if !consistency.is_met_by(effect) {
+                Box::pin(consistency.wait(effect)).await?;
+            }
         }
         done.map(|pending| pending.reply)
     }

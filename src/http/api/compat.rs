@@ -31,6 +31,7 @@ use crate::{
                 json_reply, json_text, object, present, put_text,
             },
             query::Query,
+            reply,
         },
     },
     node::{
@@ -169,7 +170,7 @@ async fn store(app: &App, request: &axum::http::HeaderMap, set: Set) -> Result<R
     fields.insert("ttl".into(), ttl);
     fields.insert("durability".into(), level_name(written.level).into());
     let body = Body::from(Value::Object(fields).to_string());
-    let mut response = values::put_reply(app, StatusCode::OK, &written, body);
+    let mut response = values::put_reply(app, reply(StatusCode::OK, body), &written);
     response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(JSON));
     Ok(response)
 }

@@ -26,7 +26,7 @@ use crate::{
             error::Result,
             headers,
             query::Query,
-            reply,
+            reply, reply_reusing,
             representation::{self, Form},
         },
     },
@@ -64,11 +64,13 @@ pub(crate) fn put(State(app): Shared, request: Request) -> impl Future<Output = 
     async move {
         let key = key_of(&request)?;
         let (parts, body) = request.into_parts();
-        store(&app, key, &parts, body).await
+        let written = store(&app, key, &parts, body).await?;
+        let status = if written.created { StatusCode::CREATED } else { StatusCode::NO_CONTENT };
+        Ok(put_reply(&app, reply_reusing(parts, status), &written))
     }
 }
 
-async fn store(app: &App, key: Vec<u8>, parts: &Parts, body: Body) -> Result<Response> {
+async fn store(app: &App, key: Vec<u8>, parts: &Parts, body: Body) -> Result<Written> {
     let (query, request) =
         (Query::parse(parts.uri.query(), &["ttl", "expires_at", "keepttl"])?, &parts.headers);
     let mut versions = Vec::new();
@@ -84,9 +86,7 @@ async fn store(app: &App, key: Vec<u8>, parts: &Parts, body: Body) -> Result<Res
     app.node.check(&put)?;
     let within = app.settings.body_deadline;
     let received = app.bodies.read(parts, body, app.node.value_len_max(), within).await?;
-    let written = app.node.put(&Put { value: received.bytes.clone(), ..put }).await?;
-    let status = if written.created { StatusCode::CREATED } else { StatusCode::NO_CONTENT };
-    Ok(put_reply(app, status, &written, Body::empty()))
+    Ok(app.node.put(&Put { value: received.bytes.clone(), ..put }).await?)
 }
 
 pub(crate) async fn delete(State(app): Shared, request: Request) -> Result<Response> {
@@ -151,8 +151,7 @@ fn judged(app: &App, request: &HeaderMap, found: Option<Entry>) -> Result<Judged
 }
 
 /// The reply to a write, with its version and durability.
-pub(crate) fn put_reply(app: &App, status: StatusCode, written: &Written, body: Body) -> Response {
-    let mut response = reply(status, body);
+pub(crate) fn put_reply(app: &App, mut response: Response, written: &Written) -> Response {
     response.headers_mut().insert(header::ETAG, representation::etag(written.seq, None));
     headers::put_written(&mut response, written, &app.node);
     response

@@ -9,7 +9,7 @@ pub(super) mod representation;
 
 use axum::{
     body::Body,
-    http::{HeaderValue, StatusCode, header},
+    http::{HeaderValue, StatusCode, header, request::Parts},
     response::Response,
 };
 
@@ -23,6 +23,16 @@ pub(crate) fn reply(status: StatusCode, body: Body) -> Response {
     *response.status_mut() = status;
     // The headers of a value fit, so the map does not grow.
     response.headers_mut().reserve(HEADERS_USUAL);
+    response
+}
+
+/// A reply without a body, in the emptied maps of its request. hyper parses the next request into the same map of headers.
+pub(crate) fn reply_reusing(mut request: Parts, status: StatusCode) -> Response {
+    request.headers.clear();
+    request.extensions.clear();
+    let mut response = Response::default();
+    *response.status_mut() = status;
+    (*response.headers_mut(), *response.extensions_mut()) = (request.headers, request.extensions);
     response
 }
 
