@@ -20,7 +20,8 @@ use super::{
 use crate::{
     cli::redis_flags::RedisFlags,
     config::{
-        AccessSettings, PeerSettings, RespSettings, ServerSettings, TlsFiles, memory::MemoryLimit, units,
+        AccessSettings, PeerSettings, RespSettings, ServerSettings, TlsFiles, memory::MemoryLimit,
+        threads_on, units,
     },
     node::{
         Codec, Fsync, Policy, Scope, Settings,
@@ -74,6 +75,9 @@ pub(super) struct ServeFlags {
     /// Port of HTTP, such as 8080 or :8080; 0 lets the system choose [default: 8080]
     #[arg(long, value_parser = parse_port)]
     port: Option<u16>,
+    /// Threads that serve HTTP and gRPC, 1 to 256 [default: one per core; 1 with --peers on two cores]
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..=256))]
+    http_threads: Option<u16>,
     /// Port of the Redis protocol, on the same address; 0 lets the system choose, off disables it. Without this flag,
     /// if 6379 is in use, the server starts with HTTP only [default: 6379]
     #[arg(long, value_name = "PORT", value_parser = parse_resp_port)]
@@ -400,6 +404,11 @@ impl ServeFlags {
             let own = node_id.clone().unwrap_or_else(|| settings.listen.port().to_string());
             settings.engine.data_dir = settings.engine.data_dir.join(own);
         }
+        if !members.is_empty() {
+            // Raft and the log need the second core, and two threads would halve the commit groups.
+            settings.http.threads = threads_on(settings.http.threads);
+        }
+        replace(&mut settings.http.threads, self.http_threads.map(usize::from));
         settings.peers = PeerSettings {
             replica_of,
             members,
@@ -598,6 +607,17 @@ mod tests {
             assert_eq!(settings(&["--fsync", argv]).unwrap().engine.fsync, fsync, "{argv}");
         }
         assert_eq!(settings(&["--eviction", "allkeys-lru"]).unwrap().engine.eviction, Eviction::Lru);
+    }
+
+    #[test]
+    fn threads_of_the_http_port_follow_the_flag_or_the_cores() {
+        let threads = |argv: &[&str]| settings(argv).map(|settings| settings.http.threads);
+        let (cores, peers) =
+            (std::thread::available_parallelism().unwrap().get(), "--peers=localhost:1,localhost:2");
+        assert_eq!(threads(&[]).unwrap(), cores);
+        assert_eq!(threads(&[peers]).unwrap(), if cores == 2 { 1 } else { cores });
+        assert_eq!(threads(&[peers, "--http-threads", "2"]).unwrap(), 2);
+        assert!(threads(&["--http-threads", "0"]).unwrap_err().detail().contains("1..=256"));
     }
 
     #[test]

@@ -173,7 +173,8 @@ impl Default for RespSettings {
     }
 }
 
-fn threads_on(cores: usize) -> usize {
+/// The serving threads of a port that leaves the second of two cores to the log.
+pub(crate) fn threads_on(cores: usize) -> usize {
     if cores <= 2 { 1 } else { cores }
 }
 
