@@ -15,10 +15,9 @@ pub(crate) fn prefetch<T>(at: *const T) {
     let _ = at;
 }
 
-/// The same for `len` bytes, which need not begin a line.
+/// The same for `len` bytes.
 #[inline]
 pub(crate) fn prefetch_bytes(at: *const u8, len: usize) {
     const LINE_LEN: usize = 64;
     (0..len).step_by(LINE_LEN).for_each(|offset| prefetch(at.wrapping_add(offset)));
-    prefetch(at.wrapping_add(len.saturating_sub(1)));
 }

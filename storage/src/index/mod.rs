@@ -41,7 +41,7 @@ use crate::{
     halt::Halt,
     index::{budget::Budget, share::Share, stripe::Stripe},
     lsn::Lsn,
-    prefetch::prefetch_bytes,
+    prefetch::{prefetch, prefetch_bytes},
     settings::{Eviction, Scope, Settings},
     sync::{AtomicU64, Mutex, MutexGuard, Ordering},
 };
@@ -55,6 +55,8 @@ const BYTES_PER_STRIPE_MIN: u64 = 1 << 20;
 /// million entries each stripe holds 40,000, and growing takes a millisecond.
 const STRIPES_MIN: usize = 256;
 const STRIPES_PER_CORE: usize = 8;
+/// Keys whose entries are prefetched together: a core can wait for some ten cache misses in parallel.
+pub(crate) const PREFETCH_AT_ONCE: usize = 16;
 
 /// All entries.
 #[derive(Debug)]
@@ -164,18 +166,27 @@ impl Index {
     /// Prefetches the memory for operations on keys with these hashes, so that their cache misses
     /// overlap. Each pass reads what the one before has fetched.
     pub(crate) fn prefetch(&self, hashes: &[u64]) {
-        for &hash in hashes {
-            prefetch_bytes((&raw const self.stripes[self.stripe_of(hash)]).cast(), size_of::<Padded>());
+        for hashes in hashes.chunks(PREFETCH_AT_ONCE) {
+            for &hash in hashes {
+                prefetch_bytes((&raw const self.stripes[self.stripe_of(hash)]).cast(), size_of::<Padded>());
+            }
+            self.prefetch_pass(hashes, |stripe, hash| Some(stripe.table_lines(hash)));
+            self.prefetch_pass(hashes, Stripe::entry_lines);
+            self.prefetch_pass(hashes, Stripe::blob_lines);
         }
-        for &hash in hashes {
-            self.lock(self.stripe_of(hash)).prefetch_slot(hash);
+    }
+
+    /// Collects all addresses first. A lock waits for the page walks of earlier prefetches, so these would not overlap.
+    fn prefetch_pass<const N: usize>(
+        &self,
+        hashes: &[u64],
+        lines_of: impl Fn(&Stripe, u64) -> Option<[usize; N]>,
+    ) {
+        let mut all = [None; PREFETCH_AT_ONCE];
+        for (lines, &hash) in all.iter_mut().zip(hashes) {
+            *lines = lines_of(&self.lock(self.stripe_of(hash)), hash);
         }
-        for &hash in hashes {
-            self.lock(self.stripe_of(hash)).prefetch_entry(hash);
-        }
-        for &hash in hashes {
-            self.lock(self.stripe_of(hash)).prefetch_blob(hash);
-        }
+        all.iter().flatten().flatten().for_each(|&line| prefetch(std::ptr::without_provenance::<u8>(line)));
     }
 
     /// An empty stripe, to replace one in a flush.

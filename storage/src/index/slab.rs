@@ -14,7 +14,7 @@
 
 use std::ops::{Index, IndexMut};
 
-use crate::{index::blob::Blob, lsn::Lsn, prefetch::prefetch};
+use crate::{index::blob::Blob, lsn::Lsn};
 
 /// The number of an entry in its stripe.
 pub type Slot = u32;
@@ -182,9 +182,9 @@ impl Slab {
         self[slot].queue
     }
 
-    /// Prefetches the addresses of the first chunks.
-    pub(crate) fn prefetch_chunks(&self) {
-        prefetch(self.chunks.as_ptr());
+    /// The address of the list of chunks, for a prefetch.
+    pub(crate) fn address(&self) -> usize {
+        self.chunks.as_ptr().addr()
     }
 
     /// Slots in use, live and tombstones.

@@ -12,6 +12,7 @@
 //! the choice of the stripe (`index`), starts and snapshots (`index::rebuild`, `index::walk`).
 
 mod check;
+mod prefetch;
 mod steps;
 
 use std::{
@@ -21,6 +22,7 @@ use std::{
 
 use hashbrown::HashTable;
 
+use self::prefetch::TableAddress;
 use crate::{
     clock::UnixMillis,
     evict::{AnyPolicy, policy::Policy},
@@ -37,7 +39,6 @@ use crate::{
         wheel::Wheel,
     },
     lsn::Lsn,
-    prefetch::{prefetch, prefetch_bytes},
     settings::{Eviction, Scope},
 };
 
@@ -49,6 +50,7 @@ pub(crate) const NAMESPACES_COUNTED: usize = 16;
 pub(crate) struct Stripe {
     pub(super) slab: Slab,
     table: HashTable<Slot>,
+    table_address: TableAddress,
     pub(super) policy: AnyPolicy,
     /// Which entries are in the queues of the policy.
     pub(super) scope: Scope,
@@ -135,6 +137,7 @@ impl Stripe {
         Stripe {
             slab: Slab::new(),
             table: HashTable::new(),
+            table_address: TableAddress::default(),
             policy,
             scope: Scope::default(),
             spares_collections: false,
@@ -229,39 +232,6 @@ impl Stripe {
     #[inline]
     pub(crate) fn look_up(&self, hash: u64, key: Key<'_>) -> Lookup {
         self.find(hash, key).map_or(Lookup::Missing { hash }, Lookup::Found)
-    }
-
-    /// Prefetches the number of the slot that a key with this hash probably has.
-    #[inline]
-    pub(crate) fn prefetch_slot(&self, hash: u64) {
-        self.slab.prefetch_chunks();
-        if let Some(slot) = self.candidate(hash) {
-            prefetch(slot);
-        }
-    }
-
-    /// Prefetches the entry in that slot.
-    #[inline]
-    pub(crate) fn prefetch_entry(&self, hash: u64) {
-        if let Some(&slot) = self.candidate(hash) {
-            // A chunk need not begin a cache line, so an entry may span two.
-            prefetch_bytes((&raw const self.slab[slot]).cast(), size_of::<Entry>());
-        }
-    }
-
-    /// Prefetches the key and a short value of that entry. After an overwrite the allocator gives them to the next write.
-    #[inline]
-    pub(crate) fn prefetch_blob(&self, hash: u64) {
-        const SHORT_BLOB_LEN: usize = 160;
-        if let Some(&slot) = self.candidate(hash) {
-            // The header of the allocation comes first.
-            prefetch_bytes(self.slab[slot].blob().address().wrapping_sub(size_of::<usize>()), SHORT_BLOB_LEN);
-        }
-    }
-
-    /// The first slot that the table finds, without a check of the entry.
-    fn candidate(&self, hash: u64) -> Option<&Slot> {
-        self.table.find(spread(kept(hash)), |_| true)
     }
 
     /// The state of the entry in `slot`, which was found in this stripe under the same lock.

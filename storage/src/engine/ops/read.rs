@@ -14,7 +14,10 @@ use crate::{
     },
     error::{Error, Result},
     format::op::Key,
-    index::stripe::{NAMESPACES_COUNTED, Stripe, View},
+    index::{
+        PREFETCH_AT_ONCE,
+        stripe::{NAMESPACES_COUNTED, Stripe, View},
+    },
     lsn::Lsn,
     random::Random,
     sync::Ordering,
@@ -29,9 +32,6 @@ pub struct About {
     /// count uses in the lower bits.
     pub hint: u8,
 }
-
-/// Keys whose entries are prefetched together: a core can wait for some ten cache misses in parallel.
-const PREFETCH_AT_ONCE: usize = 16;
 
 /// Random slots that are tried for an entry before all slots of the stripe are visited.
 const RANDOM_SLOTS: usize = 64;

@@ -16,7 +16,7 @@ use crate::{
     },
     error::{Error, ErrorKind, Result},
     format::{frame, payload::Payload},
-    index::rebuild::Record,
+    index::{PREFETCH_AT_ONCE, rebuild::Record},
     lsn::Lsn,
     settings::Level,
     sync::MutexGuard,
@@ -26,9 +26,6 @@ use crate::{
 /// A replica that receives at least this many bytes of frames at once is catching up. Then index entries are prepared
 /// while the frames are synced: both take about as long.
 const BULK_LEN: usize = 1 << 20;
-
-/// How many entries are prefetched together.
-const PREFETCHED: usize = 16;
 
 /// What a frame changes in each stripe.
 type Changes = BTreeMap<usize, Vec<Record>>;
@@ -167,7 +164,9 @@ impl Core {
     fn apply_all(&self, frames: &[(Lsn, Payload<'_>)]) -> Result<()> {
         let is_op = |(_, payload): &(Lsn, Payload<'_>)| matches!(payload, Payload::Op(_));
         let (mut batch, mut hashes, mut one) = (Vec::new(), Vec::new(), Vec::new());
-        for frames in frames.chunk_by(|a, b| is_op(a) && is_op(b)).flat_map(|run| run.chunks(PREFETCHED)) {
+        for frames in
+            frames.chunk_by(|a, b| is_op(a) && is_op(b)).flat_map(|run| run.chunks(PREFETCH_AT_ONCE))
+        {
             if let [(lsn, payload)] = frames {
                 self.apply_followed(self.changes(*lsn, payload))?;
                 continue;

@@ -1,6 +1,6 @@
 //! The steps that change an entry. They update the sums of the stripe; [`tracked`](Stripe::tracked) around them updates the budget.
 
-use super::Stripe;
+use super::{Stripe, TableAddress};
 use crate::{
     clock::UnixMillis,
     evict::policy::Policy,
@@ -88,7 +88,8 @@ impl Stripe {
         let hash = kept(hash);
         let slot = self.slab.take(hash, blob, lsn);
         let slab = &self.slab;
-        self.table.insert_unique(spread(hash), slot, |&slot| spread(slab[slot].hash));
+        let bucket = self.table.insert_unique(spread(hash), slot, |&slot| spread(slab[slot].hash));
+        self.table_address = TableAddress::of(&bucket);
         self.arm(slot, deadline);
         self.charge_new(slot);
         slot
