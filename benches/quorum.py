@@ -46,6 +46,7 @@ class Row:
     theirs: list[float]
     floor: list[float] | None = None
     goal: float | None = None
+    library_floor: list[float] | None = None
 
     @property
     def is_rate(self) -> bool:
@@ -65,8 +66,8 @@ class Row:
             is_met = self.ratio >= self.goal if self.is_rate else self.ratio <= self.goal
             goal = f"{self.goal}" + ("" if is_met else " **missed**")
         spread = f"{self.ratio:.2f} ({min(self.ratios(self.ours)):.2f} to {max(self.ratios(self.ours)):.2f})"
-        floor = f"{statistics.median(self.ratios(self.floor)):.2f}" if self.floor else ""
-        return f"| {self.load} | {self.peer} | {' | '.join(figures)} | {spread} | {floor} | {goal} |"
+        floors = (f"{statistics.median(self.ratios(runs)):.2f}" if runs else "" for runs in (self.library_floor, self.floor))
+        return f"| {self.load} | {self.peer} | {' | '.join(figures)} | {spread} | {' | '.join(floors)} | {goal} |"
 
 
 @dataclass
@@ -164,11 +165,14 @@ class Bench:
         follower = ["--follower", str(self.bare("follow", syncs=syncs).http)] if is_set else []
         return self.bare("serve", *follower, syncs=syncs).http
 
-    def raft_floor(self, *, syncs: bool) -> Node:
-        """The leader of a bare set on openraft and axum."""
-        first, second = (str(self.bare("raft-follow", "--id", number, syncs=syncs).http) for number in "12")
+    def library_floor(self, *, is_set: bool) -> Node:
+        """A bare node on tokio and axum, or the leader of three on openraft."""
+        role, flags = "tokio", []
+        if is_set:
+            first, second = (str(self.bare("raft-follow", "--id", number, syncs=True).http) for number in "12")
+            role, flags = "raft-lead", ["--first", first, "--second", second]
         [resp] = free_ports(1)
-        return replace(self.bare("raft-lead", "--resp", str(resp), "--first", first, "--second", second, syncs=syncs), resp=resp)
+        return replace(self.bare(role, "--resp", str(resp), *flags, syncs=True), resp=resp)
 
     def valkey(self, replicas: int, fsync: str | None) -> int:
         """The port of the primary."""
@@ -262,14 +266,14 @@ LOADS = [(1, 1), (50, 1), (50, 16)]
 
 def beside_valkey(bench: Bench) -> Iterator[Row | str]:
     nodes, valkey, bare = bench.emberkeep(3), bench.valkey(2, "always"), bench.floor(is_set=True, syncs=True)
-    port = primary_of(nodes).resp
+    port, raft = primary_of(nodes).resp, bench.library_floor(is_set=True).resp
     for (clients, pipeline), goal in zip(LOADS, (0.7, 1.0, 1.2), strict=True):
-        loads = [partial(bench.sets, to, clients, pipeline) for to in (port, valkey, bare)]
+        loads = [partial(bench.sets, to, clients, pipeline) for to in (port, valkey, bare, raft)]
         # WAITAOF takes a second for a lone client.
         loads += [partial(bench.awaited_sets, valkey, clients, pipeline)] if clients > 1 else []
-        ours, plain, floor, *awaited = bench.alternate(*loads)
-        yield Row(f"set, SET {clients}x{pipeline}", "Valkey, asynchronous", "/s", ours, plain, floor, goal)
-        yield from (Row(f"set, SET {clients}x{pipeline}", "Valkey, WAITAOF", "/s", ours, theirs, floor) for theirs in awaited)
+        ours, plain, floor, library, *awaited = bench.alternate(*loads)
+        yield Row(f"set, SET {clients}x{pipeline}", "Valkey, asynchronous", "/s", ours, plain, floor, goal, library)
+        yield from (Row(f"set, SET {clients}x{pipeline}", "Valkey, WAITAOF", "/s", ours, theirs) for theirs in awaited)
     before = [node.counters() for node in nodes]
     writes = bench.sets(port, 1, 1) * bench.seconds
     cpu, switches = (sum(node.counters()[at] - old[at] for node, old in zip(nodes, before, strict=True)) / writes for at in (0, 1))
@@ -278,17 +282,19 @@ def beside_valkey(bench: Bench) -> Iterator[Row | str]:
 
 def beside_etcd(bench: Bench) -> Iterator[Row | str]:
     port, etcd, bare = primary_of(bench.emberkeep(3)).http, bench.etcd(), bench.floor(is_set=True, syncs=True)
+    raft = bench.library_floor(is_set=True).http
     for clients, goal in ((1, 2), (64, 6)):
-        loads = ((bench.puts, port), (bench.etcd_puts, etcd), (bench.puts, bare))
-        ours, theirs, floor = bench.alternate(*(partial(load, to, clients) for load, to in loads))
-        yield Row(f"set, HTTP PUT {clients}x1", "etcd", "/s", ours, theirs, floor, goal)
+        loads = ((bench.puts, port), (bench.etcd_puts, etcd), (bench.puts, bare), (bench.puts, raft))
+        ours, theirs, floor, library = bench.alternate(*(partial(load, to, clients) for load, to in loads))
+        yield Row(f"set, HTTP PUT {clients}x1", "etcd", "/s", ours, theirs, floor, goal, library)
 
 
 def durable_node(bench: Bench) -> Iterator[Row | str]:
-    ports = bench.emberkeep(1)[0].resp, bench.valkey(0, "always"), bench.floor(is_set=False, syncs=True)
+    floors = bench.floor(is_set=False, syncs=True), bench.library_floor(is_set=False).resp
+    ports = bench.emberkeep(1)[0].resp, bench.valkey(0, "always"), *floors
     for (clients, pipeline), goal in zip(LOADS, (1.3, 1.4, 1.7), strict=True):
-        ours, theirs, floor = bench.alternate(*(partial(bench.sets, to, clients, pipeline) for to in ports))
-        yield Row(f"node, SET {clients}x{pipeline}", "Valkey", "/s", ours, theirs, floor, goal)
+        ours, theirs, floor, library = bench.alternate(*(partial(bench.sets, to, clients, pipeline) for to in ports))
+        yield Row(f"node, SET {clients}x{pipeline}", "Valkey", "/s", ours, theirs, floor, goal, library)
 
 
 def node_in_memory(bench: Bench) -> Iterator[Row | str]:
@@ -449,7 +455,7 @@ def main() -> None:
     if not (options.tools / "bin/wrk").exists():
         subprocess.run(["micromamba", "create", "-qy", "-p", options.tools, "--override-channels", "-c", "conda-forge", *PACKAGES], check=True)
 
-    table = ["| load | peer | Emberkeep | peer | ratio (range) | floor | goal |", "| --- | --- | ---: | ---: | ---: | ---: | --- |"]
+    table = ["| load | peer | Emberkeep | peer | ratio (range) | library floor | bare floor | goal |", f"| --- | --- |{' ---: |' * 5} --- |"]
     print(*table, sep="\n")
     rows: list[Row] = []
     notes: list[str] = []

@@ -5,6 +5,7 @@
 //! floor follow PORT [--log FILE]                    syncs what it receives, and acknowledges it
 //! floor relay PORT --to PORT                        passes bytes on, without parsing them
 //! floor delay PORT --to PORT --ms DELAY             the same, later: a long link
+//! floor tokio PORT --resp PORT [--log FILE]                                  writes, on tokio and axum
 //! floor raft-lead PORT --resp PORT --first PORT --second PORT [--log FILE]   the leader of a set on openraft and axum
 //! floor raft-follow PORT --id 1|2 [--log FILE]                               one of its two followers
 //! ```
@@ -14,6 +15,7 @@
 
 #![expect(clippy::disallowed_methods, reason = "it measures the real disk")]
 
+mod clients;
 mod delay;
 mod raft;
 mod wire;
@@ -39,10 +41,15 @@ fn main() -> io::Result<()> {
     let args: Vec<String> = std::env::args().skip(1).collect();
     let flag = |name: &str| args.iter().skip_while(|arg| *arg != name).nth(1);
     let port = |name: &str| flag(name).and_then(|port| port.parse::<u16>().ok());
-    let log = flag("--log").map(|path| Log::create(path)).transpose()?;
+    let mut log = flag("--log").map(|path| Log::create(path)).transpose()?;
     let listen = |port| TcpListener::bind((Ipv4Addr::LOCALHOST, port));
     if let (Some(own), Some(to), Some(ms)) = (port("delay"), port("--to"), port("--ms")) {
         return delay::serve(&listen(own)?, || connect(to), Duration::from_millis(ms.into()));
+    }
+    if let (Some(http), Some(resp)) = (port("tokio"), port("--resp")) {
+        let sync =
+            move |group: &mut _| std::future::ready(log.iter_mut().try_for_each(|log| log.sync(group)));
+        return clients::serve(listen(http)?, listen(resp)?, sync);
     }
     if let [Some(http), Some(resp), Some(first), Some(second)] =
         ["raft-lead", "--resp", "--first", "--second"].map(port)
@@ -60,7 +67,7 @@ fn main() -> io::Result<()> {
         (_, Some(own), _) => follow(&listen(own)?, log),
         (.., Some((own, to))) => relay(Sockets::new(listen(own)?)?, to),
         _ => Err(io::Error::other(
-            "the first arguments are serve, follow, relay, delay, raft-lead or raft-follow, and a port",
+            "the first arguments are serve, follow, relay, delay, tokio, raft-lead or raft-follow, and a port",
         )),
     }
 }

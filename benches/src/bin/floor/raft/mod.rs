@@ -3,7 +3,6 @@
 //! It keeps the threads that the guarantees need: clients cannot delay Raft, and a sync delays neither. All three members apply to
 //! a map. It writes each byte once, checks nothing, and member 0 leads for ever.
 
-mod clients;
 mod network;
 mod store;
 
@@ -11,9 +10,11 @@ use std::{collections::BTreeMap, fmt, io, net::TcpListener, sync::Arc, thread};
 
 use axum::body::Bytes;
 use openraft::{Config, EmptyNode, SnapshotPolicy, type_config::alias};
-use tokio::runtime::{Builder, Runtime};
 
-use crate::Log;
+use crate::{
+    Log,
+    clients::{self, register, runtime},
+};
 
 /// Keys and values, each after its length.
 #[derive(Clone, Debug)]
@@ -52,7 +53,10 @@ pub(crate) fn lead(
         io::Result::Ok(raft)
     })?;
     thread::Builder::new().name("raft".into()).spawn(move || own.block_on(std::future::pending::<()>()))?;
-    runtime()?.block_on(clients::serve(raft, http, resp))
+    clients::serve(http, resp, move |group| {
+        let (raft, group) = (raft.clone(), Group(Bytes::copy_from_slice(group)));
+        async move { raft.client_write(group).await.map(drop).map_err(io::Error::other) }
+    })
 }
 
 /// Runs member 1 or 2.
@@ -83,13 +87,4 @@ async fn start(id: u64, followers: [u16; 2], log: Option<Log>) -> io::Result<Raf
 
 fn members() -> BTreeMap<u64, EmptyNode> {
     (0..3).map(|id| (id, EmptyNode::default())).collect()
-}
-
-fn runtime() -> io::Result<Runtime> {
-    Builder::new_current_thread().enable_all().build()
-}
-
-fn register(listener: TcpListener) -> io::Result<tokio::net::TcpListener> {
-    listener.set_nonblocking(true)?;
-    tokio::net::TcpListener::from_std(listener)
 }

@@ -1,4 +1,4 @@
-//! Serves writes over HTTP and RESP, and proposes all that wait as one group.
+//! Serves writes over HTTP and RESP with tokio and axum, in one thread, and commits all that wait as one group.
 
 use std::{
     io,
@@ -15,14 +15,14 @@ use axum::{
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::TcpStream,
+    runtime::{Builder, Runtime},
     sync::{Notify, oneshot},
 };
 
-use super::{Group, Raft, register};
 use crate::{Map, READ_LEN, wire::Request};
 
 #[derive(Default)]
-struct Leader {
+struct Server {
     state: Mutex<State>,
     joined: Notify,
 }
@@ -34,23 +34,33 @@ struct State {
     waiting: Vec<oneshot::Sender<()>>,
 }
 
-pub(super) async fn serve(raft: Raft, http: TcpListener, resp: TcpListener) -> io::Result<()> {
-    let (leader, resp): (&Leader, _) = (Box::leak(Box::default()), register(resp)?);
+/// `commit` makes a group durable: keys and values, each after its length.
+pub(crate) fn serve<F>(
+    http: TcpListener,
+    resp: TcpListener,
+    commit: impl FnMut(&mut Vec<u8>) -> F + Send + 'static,
+) -> io::Result<()>
+where
+    F: Future<Output = io::Result<()>> + Send + 'static,
+{
+    let runtime = runtime()?;
+    let _entered = runtime.enter();
+    let (server, resp): (&Server, _) = (Box::leak(Box::default()), register(resp)?);
     let put = move |uri: Uri, value: Bytes| async move {
-        leader.put(uri.path().as_bytes(), &value);
-        leader.commit().await.map_or(StatusCode::SERVICE_UNAVAILABLE, |()| StatusCode::NO_CONTENT)
+        server.put(uri.path().as_bytes(), &value);
+        server.wait().await.map_or(StatusCode::SERVICE_UNAVAILABLE, |()| StatusCode::NO_CONTENT)
     };
     let http = register(http)?.tap_io(|stream| _ = stream.set_nodelay(true));
     tokio::spawn(axum::serve(http, put.into_make_service()).into_future());
     tokio::spawn(async move {
         while let Ok((stream, _)) = resp.accept().await {
-            tokio::spawn(leader.serve_resp(stream));
+            tokio::spawn(server.serve_resp(stream));
         }
     });
-    tokio::spawn(leader.propose(raft)).await?
+    runtime.block_on(tokio::spawn(server.commit_all(commit)))?
 }
 
-impl Leader {
+impl Server {
     fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().expect("no holder panics")
     }
@@ -64,15 +74,18 @@ impl Leader {
         }
     }
 
-    /// Waits until a quorum has all writes so far.
-    async fn commit(&self) -> io::Result<()> {
+    /// Waits until all writes so far are durable.
+    async fn wait(&self) -> io::Result<()> {
         let (done, committed) = oneshot::channel();
         self.lock().waiting.push(done);
         self.joined.notify_one();
         committed.await.map_err(io::Error::other)
     }
 
-    async fn propose(&self, raft: Raft) -> io::Result<()> {
+    async fn commit_all<F: Future<Output = io::Result<()>>>(
+        &self,
+        mut commit: impl FnMut(&mut Vec<u8>) -> F,
+    ) -> io::Result<()> {
         loop {
             self.joined.notified().await;
             // Lets the answered clients join. A lone client waits for no other.
@@ -83,8 +96,9 @@ impl Leader {
             }
             let waiting = std::mem::take(&mut self.lock().waiting);
             if !waiting.is_empty() {
-                let group = Group(Bytes::copy_from_slice(self.lock().group.drain(..).as_slice()));
-                raft.client_write(group).await.map_err(io::Error::other)?;
+                let committed = commit(&mut self.lock().group);
+                self.lock().group.clear();
+                committed.await?;
                 waiting.into_iter().for_each(|done| _ = done.send(()));
             }
         }
@@ -100,10 +114,19 @@ impl Leader {
                 request.reply(&[], &mut output);
             }
             input.drain(..input.len() - rest.len());
-            self.commit().await?;
+            self.wait().await?;
             stream.write_all(&output).await?;
             output.clear();
         }
         Ok(())
     }
+}
+
+pub(crate) fn runtime() -> io::Result<Runtime> {
+    Builder::new_current_thread().enable_all().build()
+}
+
+pub(crate) fn register(listener: TcpListener) -> io::Result<tokio::net::TcpListener> {
+    listener.set_nonblocking(true)?;
+    tokio::net::TcpListener::from_std(listener)
 }
