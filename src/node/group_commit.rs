@@ -25,7 +25,7 @@ use super::{AckBarrier, Lsn, MaySync, Node, error::Result};
 const NO_READS_FOR: Duration = Duration::from_secs(1);
 
 /// Turns of the event loop for which a commit is put off while connections keep joining.
-const GATHER_TURNS_MAX: usize = 3;
+const GATHER_TURNS_MAX: usize = 8;
 
 thread_local!(static OF_THREAD: Rc<GroupCommit> = Rc::new(GroupCommit::never_inline()));
 
