@@ -273,7 +273,7 @@ def beside_valkey(bench: Bench) -> Iterator[Row | str]:
         loads += [partial(bench.awaited_sets, valkey, clients, pipeline)] if clients > 1 else []
         ours, plain, floor, library, *awaited = bench.alternate(*loads)
         yield Row(f"set, SET {clients}x{pipeline}", "Valkey, asynchronous", "/s", ours, plain, floor, goal, library)
-        yield from (Row(f"set, SET {clients}x{pipeline}", "Valkey, WAITAOF", "/s", ours, theirs) for theirs in awaited)
+        yield from (Row(f"set, SET {clients}x{pipeline}", "Valkey, WAITAOF", "/s", ours, theirs, floor, None, library) for theirs in awaited)
     before = [node.counters() for node in nodes]
     writes = bench.sets(port, 1, 1) * bench.seconds
     cpu, switches = (sum(node.counters()[at] - old[at] for node, old in zip(nodes, before, strict=True)) / writes for at in (0, 1))

@@ -110,7 +110,11 @@ impl Server {
         while stream.read_buf(&mut input).await? > 0 {
             let mut rest = &input[..];
             while let Some(request) = Request::take(&mut rest) {
-                request.value.inspect(|value| self.put(request.key, value));
+                let Some(value) = request.value else {
+                    output.extend(b"-ERR only SET\r\n");
+                    continue;
+                };
+                self.put(request.key, value);
                 request.reply(&[], &mut output);
             }
             input.drain(..input.len() - rest.len());

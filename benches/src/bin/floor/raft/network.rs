@@ -18,7 +18,8 @@ use tokio::{
 
 use super::{Entry, Group, LogId, Raft, Types, Vote, members, store::Machine};
 
-/// The quorum does not need member 2, so it gets entries at this interval, as in the real set.
+/// The quorum does not need member 2, so it gets entries at the interval of the real set. Unlike there, it does not take
+/// over when member 1 is slow.
 const PACE: Duration = Duration::from_millis(5);
 
 type Append = AppendEntriesRequest<Types>;
