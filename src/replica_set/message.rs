@@ -116,7 +116,7 @@ pub(super) async fn receive(
     let mut body = Vec::new();
     while body.len() < len {
         if body.len() == body.capacity() {
-            // Grows with the received bytes: an announced length alone must not allocate memory.
+            // Grows with the received bytes: an announced length alone takes no more than `READ_LEN`.
             let more = (len - body.len()).min(body.len().max(READ_LEN));
             reserve_resident(&mut body, more);
         }

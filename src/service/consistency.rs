@@ -59,7 +59,7 @@ impl<'a> ConsistencyBarrier<'a> {
         Ok(Some(ConsistencyBarrier { members, of_all, term: members.own().leads() }))
     }
 
-    /// Whether there is nothing to wait for: the commit of a write has proved the majority.
+    /// Whether the commit of a write has proved the level. The caller then need not allocate the future of [`wait`](Self::wait).
     pub(super) fn is_met_by(&self, effect: Effect) -> bool {
         effect == Effect::Wrote && !self.of_all
     }

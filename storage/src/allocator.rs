@@ -21,6 +21,10 @@ pub const MAPPED_MIN: usize = 16 << 10;
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
 const MAPPINGS_MAX: i32 = 32 << 10;
 
+/// Populating pages blocks other mappings of the process, so it must be short.
+#[cfg(all(target_os = "linux", target_env = "gnu", not(miri)))]
+const POPULATED_MAX: usize = 1 << 20;
+
 /// Configures the allocator of the whole process. A library must not call it. Does nothing if the C
 /// library is not glibc.
 pub fn tune() {
@@ -35,13 +39,12 @@ pub fn tune() {
     }
 }
 
-/// Reserves space for exactly `additional` more bytes, which the caller is about to write. The pages of a new mapping are
-/// requested with one system call instead of a fault for each.
+/// Reserves space for exactly `additional` more bytes, which the caller is about to write. From [`MAPPED_MIN`] to 1 MiB, their
+/// pages are requested with one system call instead of a fault for each.
 pub fn reserve_resident(buffer: &mut Vec<u8>, additional: usize) {
     buffer.reserve_exact(additional);
     #[cfg(all(target_os = "linux", target_env = "gnu", not(miri)))]
-    // The call blocks other mappings of the process, so it must be short.
-    if (MAPPED_MIN..=1 << 20).contains(&additional) {
+    if (MAPPED_MIN..=POPULATED_MAX).contains(&additional) {
         const PAGE_LEN: usize = 4096;
         let spare = buffer.spare_capacity_mut().as_mut_ptr();
         let skipped = spare.addr().next_multiple_of(PAGE_LEN) - spare.addr();
@@ -58,5 +61,21 @@ pub fn trim() {
     {
         // SAFETY: malloc_trim takes a number, locks the heap itself, and changes no allocation that is in use.
         unsafe { libc::malloc_trim(0) };
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reserving_resident_space_changes_no_byte() {
+        for len in [0, 1, 5000] {
+            for additional in [0, MAPPED_MIN - 1, MAPPED_MIN, 1 << 20, (1 << 20) + 1] {
+                let mut buffer = vec![7; len];
+                reserve_resident(&mut buffer, additional);
+                assert_eq!((buffer.capacity(), buffer), (len + additional, vec![7; len]));
+            }
+        }
     }
 }

@@ -1,6 +1,9 @@
 //! Fetching memory before it is needed.
 #![cfg_attr(target_arch = "x86_64", expect(unsafe_code, reason = "the instruction has no safe name"))]
 
+/// The length of a cache line.
+pub(crate) const LINE_LEN: usize = 64;
+
 /// Asks the processor to fetch the cache line at `at`. A hint without any visible effect, whatever the
 /// address is. Does nothing on other processors than x86-64.
 #[inline]
@@ -18,6 +21,5 @@ pub(crate) fn prefetch<T>(at: *const T) {
 /// The same for `len` bytes.
 #[inline]
 pub(crate) fn prefetch_bytes(at: *const u8, len: usize) {
-    const LINE_LEN: usize = 64;
     (0..len).step_by(LINE_LEN).for_each(|offset| prefetch(at.wrapping_add(offset)));
 }

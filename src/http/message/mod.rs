@@ -41,3 +41,22 @@ pub(crate) fn text(body: impl Into<Body>) -> Response {
     response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(TEXT));
     response
 }
+
+#[cfg(test)]
+mod tests {
+    use axum::http::Request;
+
+    use super::*;
+
+    #[test]
+    fn a_reply_keeps_nothing_of_the_request_whose_maps_it_uses() {
+        let request =
+            Request::put("/").header("authorization", "Bearer k").header("cookie", "a").header("cookie", "b");
+        let (parts, ()) = request.extension(1).body(()).unwrap().into_parts();
+        let reply = reply_reusing(parts, StatusCode::CREATED);
+        assert_eq!(
+            (reply.status(), reply.headers().len(), reply.extensions().len()),
+            (StatusCode::CREATED, 0, 0)
+        );
+    }
+}

@@ -459,6 +459,19 @@ mod tests {
         parse(buf).unwrap_err().to_string()
     }
 
+    #[test]
+    fn a_short_number_is_a_whole_line_of_one_to_nine_digits() {
+        for digits in (0..=10).map(|len| &"9081726354"[..len]) {
+            let line = format!("{digits}\r\n").into_bytes();
+            let number = digits.parse().ok().filter(|_| digits.len() < 10);
+            assert_eq!(short_number(&line.repeat(2)), number.map(|number| (number, line.len())), "{digits}");
+            for at in 0..line.len() {
+                assert_eq!(short_number(&line[..at]), None);
+                assert_eq!(short_number(&[&line[..at], b"-", &line[at + 1..]].concat()), None);
+            }
+        }
+    }
+
     proptest! {
         #[test]
         fn a_request_is_read_whole_however_it_was_cut(

@@ -101,7 +101,7 @@ impl Index {
             hasher.write(&key.namespace.to_le_bytes());
             return hasher.hash(key.bytes);
         };
-        // The same bytes. After a whole word, the hasher buffers nothing.
+        // The namespace and six bytes of the key fill one word, after which the hasher buffers nothing.
         let word = u64::from(key.namespace) | u64::from_le_bytes(*start) << 16;
         hasher.write_u64(word.to_le());
         hasher.hash(&key.bytes[6..])

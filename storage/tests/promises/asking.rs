@@ -191,3 +191,19 @@ fn who_waits_for_room_is_woken_when_the_log_has_stopped() {
     assert_eq!(wal.commit_step().unwrap_err().kind(), ErrorKind::Halted);
     assert_eq!(woken.0.load(Ordering::SeqCst), 1);
 }
+
+#[test]
+fn a_deferred_put_rests_on_the_same_frame_as_its_commit() {
+    let labs = [(); 2].map(|()| Lab::new(small(Fsync::Always)));
+    let [one, other] = labs.each_ref().map(|lab| lab.open().unwrap());
+    for level in [None, Some(Level::Memory), Some(Level::Os), Some(Level::Disk)] {
+        for condition in [Condition::Always, Condition::Absent] {
+            let write = || Write { level, condition, ..Write::new(b"v") };
+            let (mut expected, mut barrier) = Default::default();
+            let outcome = one.put("k", write()).unwrap().defer(&mut expected);
+            assert_eq!(other.put_deferred("k".into(), &write(), &mut barrier).unwrap(), outcome);
+            assert_eq!(barrier, expected);
+            assert_eq!(barrier == AckBarrier::default(), level == Some(Level::Memory));
+        }
+    }
+}

@@ -27,6 +27,9 @@ use crate::{
 /// while the frames are synced: both take about as long.
 const BULK_LEN: usize = 1 << 20;
 
+/// A list of decoded frames up to this capacity is used again.
+const SPARE_FRAMES_MAX: usize = 4096;
+
 /// What a frame changes in each stripe.
 type Changes = BTreeMap<usize, Vec<Record>>;
 
@@ -112,9 +115,8 @@ impl Core {
                 self.apply_all(rest)?;
             }
         }
-        if !is_bulk {
-            // Collecting in place keeps the allocation, and ends the borrow.
-            following.spare = taken.into_iter().filter_map(|_| None).collect();
+        if taken.capacity() <= SPARE_FRAMES_MAX {
+            following.spare = emptied(taken);
         }
         if following.complete_at > Lsn::ZERO && self.wal.appended() >= following.complete_at {
             following.complete_at = Lsn::ZERO;
@@ -214,6 +216,11 @@ impl Core {
     }
 }
 
+/// Ends the borrow. Collecting in place keeps the allocation.
+fn emptied(frames: Vec<(Lsn, Payload<'_>)>) -> Vec<(Lsn, Payload<'static>)> {
+    frames.into_iter().map_while(|_| None).collect()
+}
+
 /// Runs both at the same time, if the system permits another thread.
 fn apart<A: Send, B>(sync: impl Fn() -> A + Sync, prepare: impl FnOnce() -> B) -> (A, B) {
     thread::scope(|scope| match thread::Builder::new().spawn_scoped(scope, &sync) {
@@ -232,4 +239,16 @@ fn refusal(bad: Bad) -> Error {
         Bad::Unsupported(defect) => (ErrorKind::Unsupported, format!("a frame of a newer version: {defect}")),
     };
     Error::new(kind, what)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The standard library does not promise this.
+    #[test]
+    fn an_emptied_list_keeps_its_allocation() {
+        let list = emptied(vec![(Lsn(1), Payload::Flush(None)), (Lsn(2), Payload::Flush(None))]);
+        assert_eq!((list.len(), list.capacity()), (0, 2));
+    }
 }

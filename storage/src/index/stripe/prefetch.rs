@@ -5,10 +5,16 @@
 use hashbrown::hash_table::OccupiedEntry;
 
 use super::Stripe;
-use crate::index::{
-    hash::{kept, spread},
-    slab::{Entry, Slot},
+use crate::{
+    index::{
+        hash::{kept, spread},
+        slab::{Entry, Slot},
+    },
+    prefetch::LINE_LEN,
 };
+
+/// hashbrown reads this many control bytes at once.
+const GROUP_LEN: usize = 16;
 
 /// Where a table was at its last insertion. hashbrown has its control bytes from this address upwards, and its buckets downwards.
 #[derive(Clone, Copy, Debug, Default)]
@@ -31,7 +37,7 @@ impl Stripe {
         [
             table.wrapping_sub((bucket + 1) * size_of::<Slot>()),
             table + bucket,
-            table + bucket + 15,
+            table + bucket + GROUP_LEN - 1,
             self.slab.address(),
         ]
     }
@@ -48,7 +54,7 @@ impl Stripe {
     pub(crate) fn blob_lines(&self, hash: u64) -> Option<[usize; 3]> {
         // The header of the allocation comes first.
         let header = self.slab[self.candidate(hash)?].blob().address().addr() - size_of::<usize>();
-        Some([header, header + 64, header + 128])
+        Some([header, header + LINE_LEN, header + 2 * LINE_LEN])
     }
 
     /// The first slot that the table finds, without a check of the entry.
