@@ -30,6 +30,7 @@ struct Rest {
 }
 
 /// The result of a start in a damaged directory.
+#[expect(clippy::large_enum_variant, reason = "a test holds one at a time")]
 enum Start {
     /// The start reports the damage and has changed nothing.
     Refused(Error),
