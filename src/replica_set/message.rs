@@ -42,7 +42,7 @@ const LONG: usize = 64 << 10;
 /// The longest pause within a message.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 /// The first allocation for a longer body.
-const READ_LEN: usize = 256 << 10;
+const READ_LEN: usize = 64 << 10;
 
 /// A request or an answer.
 #[derive(Debug)]
