@@ -37,8 +37,18 @@ const WORDS: &str = "k0 k1 k2 k3 {k}4 * k? 0 1 2 -1 3 10 100 1.5 -0.5 9223372036
     REFCOUNT USAGE DOCTOR CHANNELS NUMSUB NUMPAT LOAD EXISTS FLUSH WHOAMI MYID KEYSLOT NODES SLOTS SHARDS \
     RESET LATEST HISTORY HELP AUTH default yes no 16 appendonly save *";
 /// Commands that have several replies or none, or that receive events of other clients.
-const ODD: [&[u8]; 8] =
-    [b"client", b"monitor", b"subscribe", b"psubscribe", b"unsubscribe", b"punsubscribe", b"hello", b"reset"];
+const ODD: [&[u8]; 10] = [
+    b"client",
+    b"monitor",
+    b"subscribe",
+    b"psubscribe",
+    b"ssubscribe",
+    b"unsubscribe",
+    b"punsubscribe",
+    b"sunsubscribe",
+    b"hello",
+    b"reset",
+];
 /// No reply takes longer.
 const PATIENCE: Duration = Duration::from_secs(20);
 
