@@ -194,7 +194,7 @@ fn who_waits_for_room_is_woken_when_the_log_has_stopped() {
 
 #[test]
 fn a_deferred_put_rests_on_the_same_frame_as_its_commit() {
-    let labs = [(); 2].map(|()| Lab::new(small(Fsync::Always)));
+    let labs = [(); 2].map(|()| Lab::new(Settings { allow_downgrade: true, ..small(Fsync::Always) }));
     let [one, other] = labs.each_ref().map(|lab| lab.open().unwrap());
     for level in [None, Some(Level::Memory), Some(Level::Os), Some(Level::Disk)] {
         for condition in [Condition::Always, Condition::Absent] {
