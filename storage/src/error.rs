@@ -101,17 +101,15 @@ impl Error {
             io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => ErrorKind::DiskFull,
             _ => ErrorKind::Io,
         };
-        Error(Box::new(Details {
-            kind,
-            message: message.into(),
-            place: None,
-            source: Some(Arc::new(source)),
-        }))
+        let mut error = Self::new(kind, message);
+        error.0.source = Some(Arc::new(source));
+        error
     }
 
     pub(crate) fn corrupt(file: impl Into<PathBuf>, offset: u64, message: impl Into<String>) -> Self {
-        let place = Some(Place { file: file.into(), offset, lsns: None });
-        Error(Box::new(Details { kind: ErrorKind::Corrupt, message: message.into(), place, source: None }))
+        let mut error = Self::new(ErrorKind::Corrupt, message);
+        error.0.place = Some(Place { file: file.into(), offset, lsns: None });
+        error
     }
 
     /// Adds the LSNs that are at risk. Does nothing if the error is not about damage.
