@@ -4,7 +4,7 @@ use std::fmt;
 
 /// The number of a frame: `term << 44 | n`. It is also the version (ETag) of the entry that the frame wrote.
 ///
-/// A standalone node is in term 0, so its numbers are 1, 2, 3, … They are dense within a run. `wal::run`
+/// A standalone node is in term 0, so with a disk its numbers are 1, 2, 3, … They are dense within a run. `wal::run`
 /// decides where the next run begins, so that an LSN never names two contents.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Lsn(pub u64);

@@ -67,6 +67,10 @@ struct WrappedFile {
 }
 
 impl Vfs for Wrapped {
+    fn is_persistent(&self) -> bool {
+        self.inner.is_persistent()
+    }
+
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn File>> {
         let inner = self.inner.open(path, mode)?;
         Ok(Arc::new(WrappedFile { path: path.to_owned(), inner, around: self.around.clone() }))

@@ -99,6 +99,10 @@ impl MemoryVfs {
 }
 
 impl Vfs for MemoryVfs {
+    fn is_persistent(&self) -> bool {
+        false
+    }
+
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn File>> {
         let mut names = lock(&self.names);
         if mode == OpenMode::CreateNew {

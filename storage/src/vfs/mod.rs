@@ -84,6 +84,10 @@ pub trait Vfs: Send + Sync + fmt::Debug {
     }
     /// Bytes that can still be written on the file system of `path`.
     fn free_space(&self, path: &Path) -> io::Result<u64>;
+    /// Whether its files outlive the process.
+    fn is_persistent(&self) -> bool {
+        true
+    }
 }
 
 /// The largest [`File::sync_step`].

@@ -92,12 +92,12 @@ impl Wal {
         Ok(Wal::new(config, tail, active.as_ref(), runs, spares, segment_bytes))
     }
 
-    /// A log that keeps nothing. It numbers frames and drops them, and every level counts as reached.
-    pub(crate) fn discarding(config: Config) -> Wal {
+    /// A log that keeps nothing. It numbers frames from `first` on and drops them, and every level counts as reached.
+    pub(crate) fn discarding(config: Config, first: Lsn) -> Wal {
         assert!(config.fsync == Fsync::Off, "the other modes promise more");
         let wal = Wal::new(config, Tail::default(), None, Vec::new(), Spares::default(), 0);
         // No frame begins a run here, so the run has begun already.
-        Wal { discards: Some(AtomicU64::new(0)), has_run: AtomicBool::new(true), ..wal }
+        Wal { discards: Some(AtomicU64::new(first.0 - 1)), has_run: AtomicBool::new(true), ..wal }
     }
 
     fn new(

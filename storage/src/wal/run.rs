@@ -11,6 +11,8 @@
 //!   least the hours since 2026: two promotions an hour apart get different terms. Closer ones are distinguished by
 //!   their run ids, and neither node follows the other.
 //!
+//! A data set without a disk forgets which LSNs it has used, but its clients do not. So its runs begin at a random number.
+//!
 //! Not here: elections. There the term comes from the vote.
 
 use crate::{
@@ -18,6 +20,7 @@ use crate::{
     error::{Error, ErrorKind, Result},
     format::{manifest::Run, payload::RunStart},
     lsn::Lsn,
+    random::Random,
 };
 
 /// Runs that a snapshot lists: some 32 KiB of the MANIFEST.
@@ -53,6 +56,11 @@ pub(crate) fn first_of_new_term(last: Lsn, now: UnixMillis) -> Result<Lsn> {
         return Err(Error::new(ErrorKind::Unsupported, format!("the log has used up its LSNs, last={last}")));
     }
     Ok(Lsn::first_of(term))
+}
+
+/// The first LSN of a term in a data set without a disk. A version from before a restart matches with a chance of 2^-42.
+pub(crate) fn first_without_disk(term: u64, random: &mut Random) -> Lsn {
+    Lsn(Lsn::first_of(term).0 + random.below(WITHIN_TERM_MAX / 2))
 }
 
 /// Notes in `runs` that a run has begun with the frame `first`.

@@ -46,7 +46,7 @@ pub(crate) fn open(settings: Settings, components: Components) -> Result<Core> {
         settings,
         vfs,
         index,
-        wal: Arc::new(Wal::discarding(config)),
+        wal: Arc::new(Wal::discarding(config, wal::run::first_without_disk(0, &mut random))),
         timeline: Timeline::start(clock, UnixMillis(0)),
         random: Mutex::new(random),
         manifest: None,

@@ -17,7 +17,7 @@ use crate::{
     error::{Error, ErrorKind, Result},
     lsn::Lsn,
     settings::Level,
-    wal::reader::Position,
+    wal::{reader::Position, run::first_without_disk},
 };
 
 /// Pause between two attempts to reload the index while a snapshot is being taken, which ends soon.
@@ -42,9 +42,12 @@ impl Engine {
             let what = "the log has LSNs of a later term";
             return Err(Error::invalid(format!("{what}, last={last} term={term}")));
         }
+        let first = match core.vfs.is_persistent() {
+            true => Lsn::first_of(term),
+            false => first_without_disk(term, &mut core.random.lock().expect("no panic with random numbers")),
+        };
         // A member may lead twice in one term. An LSN is never used again, even if its frame was lost.
-        let first = Lsn::first_of(term).max(last.next());
-        core.begin_run(first)?;
+        core.begin_run(first.max(last.next()))?;
         core.start_threads(&self.running.threads)
     }
 
