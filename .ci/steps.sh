@@ -178,7 +178,7 @@ step_differential() {
 }
 
 # Every tool on two sets while slots move. `cargo test` has the other topologies.
-step_clusters() { some_tests "${server_tests[@]}" -- --ignored topologies::every_tool topologies::backups; }
+step_clusters() { some_tests "${server_tests[@]}" -- --ignored topologies::every_tool topologies::backups topologies::moving; }
 
 with_s3=("${isolated[@]}" .ci/with-s3)
 

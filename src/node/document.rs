@@ -9,12 +9,12 @@ use emberkeep_storage::{Level, Scope, Settings, Share};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    AckBarrier, Node,
+    AckBarrier, Lsn, Node,
     error::{Code, Error, Result},
     policy::Policy,
     set_settings::{Chosen, Stored, is_nearly},
 };
-use crate::placement::{Placement, Slots};
+use crate::placement::{Placement, ServedSince, Slots};
 
 /// The content of the configuration. An unknown field is an error: it comes from a newer release.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -93,6 +93,30 @@ impl Document {
     }
 }
 
+/// What this process has seen of the changes of the document.
+#[derive(Debug, Default)]
+pub(super) struct History {
+    /// The last document that `served` knows.
+    lsn: Option<Lsn>,
+    served: ServedSince,
+}
+
+impl History {
+    /// Notes the current document. This node did not write an unknown one, and may have missed others before it.
+    fn catch_up(&mut self, lsn: Lsn, document: &Document) {
+        if self.lsn != Some(lsn) {
+            self.served.interrupt();
+            self.note(lsn, document);
+        }
+    }
+
+    /// Notes the document that directly follows the last one.
+    fn note(&mut self, lsn: Lsn, document: &Document) {
+        self.lsn = Some(lsn);
+        self.served.change_to(document.placement.as_ref().map_or_else(Slots::all, Placement::served));
+    }
+}
+
 /// The keys that a set serves according to its configuration.
 #[derive(Debug)]
 struct Served {
@@ -153,6 +177,15 @@ impl Node {
         Document::parse(&self.engine.config().bytes)
     }
 
+    /// The slots of this primary, and since when it has served them. None if the document cannot be read.
+    pub(crate) fn served_since(&self) -> ServedSince {
+        let mut history = self.configuring.lock().unwrap_or_else(PoisonError::into_inner);
+        let config = self.engine.config();
+        let Ok(document) = Document::parse(&config.bytes) else { return ServedSince::default() };
+        history.catch_up(config.lsn, &document);
+        history.served.clone()
+    }
+
     /// Changes the document; an error changes nothing. The reply must wait for the barrier: then the change is on the disk.
     ///
     /// # Errors
@@ -161,13 +194,14 @@ impl Node {
         &self,
         change: impl FnOnce(&mut Document) -> Result<T>,
     ) -> Result<(T, AckBarrier)> {
-        let _turn = self.configuring.lock().unwrap_or_else(PoisonError::into_inner);
-        let before = self.engine.config().bytes;
-        let mut document = Document::parse(&before)?;
+        let mut history = self.configuring.lock().unwrap_or_else(PoisonError::into_inner);
+        let before = self.engine.config();
+        let mut document = Document::parse(&before.bytes)?;
+        history.catch_up(before.lsn, &document);
         let outcome = change(&mut document)?;
         let bytes = serde_json::to_vec(&document).expect("names and numbers are valid JSON");
         let mut barrier = AckBarrier::new(self.engine.config_lsn(), Level::Disk);
-        if bytes != *before {
+        if bytes != *before.bytes {
             // An unreadable document would lock out every client, also after a restart.
             serde_json::from_slice::<Document>(&bytes).map_err(|e| {
                 Error::invalid(format!("the new configuration of the data set is invalid: {e}"))
@@ -175,6 +209,7 @@ impl Node {
             // The placement of keys must survive a power failure, even if this server rarely syncs.
             let level = (!self.is_memory_only()).then_some(Level::Disk);
             self.engine.set_config(&bytes, level).map_err(Error::from_engine)?.defer(&mut barrier);
+            history.note(self.engine.config_lsn(), &document);
         }
         Ok((outcome, barrier))
     }

@@ -114,7 +114,7 @@ pub struct Node {
     /// Held while the file `ROLE` is changed.
     deciding: Mutex<()>,
     /// Held while the configuration of the data set is changed.
-    configuring: Mutex<()>,
+    configuring: Mutex<document::History>,
     cluster: cluster::Known,
     access: Access,
     set_log_level: OnceLock<live::SetLogLevel>,

@@ -17,12 +17,14 @@
 
 mod map;
 mod ring;
+mod served;
 mod slots;
 
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::served::ServedSince;
 pub use self::{
     map::{Advertised, FIRST, Map, Move, Set},
     ring::target,

@@ -55,6 +55,11 @@ impl Slots {
         self.0.iter_mut().zip(&*others.0).for_each(|(own, other)| *own &= !other);
     }
 
+    /// Removes all slots but these.
+    pub(crate) fn keep(&mut self, others: &Slots) {
+        self.0.iter_mut().zip(&*others.0).for_each(|(own, other)| *own &= other);
+    }
+
     /// In ascending order.
     pub fn iter(&self) -> impl Iterator<Item = u16> {
         (0u16..).step_by(64).zip(*self.0).flat_map(|(first, mut word)| {

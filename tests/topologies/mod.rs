@@ -8,6 +8,7 @@ mod collections;
 mod contents;
 mod deployment;
 mod foreign;
+mod moving;
 mod readers;
 mod scale;
 mod site;

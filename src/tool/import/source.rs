@@ -9,7 +9,7 @@ use super::{
     address::Address,
     connection::{Connection, Trouble},
 };
-use crate::placement::Slots;
+use crate::placement::{ServedSince, Slots};
 
 /// The server that is copied from.
 #[derive(Debug)]
@@ -160,11 +160,11 @@ impl Source {
         self.connection.ask(&[b"READONLY"]).map(drop)
     }
 
-    /// The slots that this server has as a primary, without those that are moving.
-    pub fn settled_slots(&mut self) -> Result<Slots, Trouble> {
-        let settled = settled_slots(&mut self.connection)?;
-        self.is_cluster = settled.is_some();
-        Ok(settled.unwrap_or_else(Slots::all))
+    /// The slots that this server has as a primary. Redis does not say since when, so its migrating ones are left out.
+    pub(crate) fn served_slots(&mut self) -> Result<ServedSince, Trouble> {
+        let served = served_slots(&mut self.connection)?;
+        self.is_cluster = served.is_some();
+        Ok(served.unwrap_or_else(|| Slots::all().into()))
     }
 
     /// As [`is_only_primary`].
@@ -337,12 +337,12 @@ fn field<'a>(info: &'a str, name: &str) -> Option<&'a str> {
 }
 
 /// `None` outside a cluster.
-fn settled_slots(connection: &mut Connection) -> Result<Option<Slots>, Trouble> {
+fn served_slots(connection: &mut Connection) -> Result<Option<ServedSince>, Trouble> {
     let info = connection.text("INFO", "cluster")?;
-    match field(&info, "emberkeep_settled_slots") {
+    match field(&info, "emberkeep_served_slots") {
         Some(slots) => slots.parse().map(Some).map_err(Trouble::fatal),
         None if field(&info, "cluster_enabled") == Some("1") => {
-            Ok(Some(own_slots(&connection.text("CLUSTER", "NODES")?)))
+            Ok(Some(own_slots(&connection.text("CLUSTER", "NODES")?).into()))
         }
         None => Ok(None),
     }
@@ -350,7 +350,7 @@ fn settled_slots(connection: &mut Connection) -> Result<Option<Slots>, Trouble> 
 
 /// Whether this server is the only primary of its cluster. It may know itself by an address that does not work from here.
 pub fn is_only_primary(connection: &mut Connection, shards: &Shards) -> Result<bool, Trouble> {
-    Ok(shards.nodes().len() == 1 && settled_slots(connection)?.is_none_or(|slots| !slots.is_empty()))
+    Ok(shards.nodes().len() == 1 && served_slots(connection)?.is_none_or(|served| !served.all().is_empty()))
 }
 
 /// Reads the line of `CLUSTER NODES` about the node itself. A slot that it gives away is also listed as `[7->-ID]`.

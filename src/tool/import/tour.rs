@@ -1,7 +1,8 @@
 //! Reads each slot of a source once, from the primary that has it. A single server is a cluster with one primary.
 //!
 //! A *visit* scans one primary. A slot is done only if it has stayed there from the beginning of the scan to its end. One that has
-//! moved is read again at its new primary, so a key that exists all the time is never missed, but may come twice.
+//! moved is read again at its new primary, so a key that exists all the time is never missed, but may come twice. While slots
+//! move faster than they are read, visits take fewer of them, and so end sooner.
 
 use std::{
     thread,
@@ -16,7 +17,10 @@ use super::{
     connection::Trouble,
     source::{About, Source},
 };
-use crate::{name, placement::Slots};
+use crate::{
+    name,
+    placement::{ServedSince, Slots},
+};
 
 /// How long it waits while all remaining slots are moving, and how often it looks.
 const MOVING_MAX: Duration = Duration::from_secs(120);
@@ -31,6 +35,10 @@ pub struct Tour {
     done: Slots,
     /// The slots of the current visit that have not moved so far.
     visiting: Slots,
+    /// The last change of the primary's slots that the current visit knows.
+    since: u64,
+    /// A visit takes one in 2 to this power of the slots that it could.
+    halvings: u32,
     /// Slots that had no primary at the last look. The next run looks again.
     #[serde(skip)]
     uncovered: Slots,
@@ -87,7 +95,8 @@ impl Tour {
         let about = source.about()?;
         if !about.is_cluster {
             self.uncovered = Slots::default();
-            self.visit(Slots::all());
+            self.halvings = 0;
+            self.visit(&Slots::all().into());
             self.stale = self.stale.take().or(about.doubt(seed));
             return Ok(Some(Visit { source, about, is_one_of_many: false }));
         }
@@ -105,7 +114,7 @@ impl Tour {
             let address = if is_seed { seed.clone() } else { seed.at(node) };
             let mut source = Source::open(&address)?;
             let about = source.about()?;
-            if self.visit(source.settled_slots()?) {
+            if self.visit(&source.served_slots()?) {
                 self.stale = self.stale.take().or(about.doubt(&address));
                 return Ok(Some(Visit { source, about, is_one_of_many }));
             }
@@ -114,19 +123,18 @@ impl Tour {
     }
 
     /// False if none of these slots is left to read.
-    fn visit(&mut self, mut settled: Slots) -> bool {
-        settled.remove(&self.done);
+    fn visit(&mut self, served: &ServedSince) -> bool {
         // A cursor is valid only for the slots with which its scan began.
         if self.visiting.is_empty() {
-            self.visiting = settled
+            let mut left = served.all();
+            left.remove(&self.done);
+            let count = left.len().checked_shr(self.halvings).unwrap_or_default().max(1);
+            self.visiting = left.iter().take(count).collect();
         } else {
-            self.keep(&settled)
+            self.visiting.keep(&served.since(self.since));
         }
+        self.since = served.last_change();
         !self.visiting.is_empty()
-    }
-
-    fn keep(&mut self, settled: &Slots) {
-        self.visiting = self.visiting.iter().filter(|slot| settled.has(*slot)).collect();
     }
 
     /// Whether a visit is under way, and has slots left.
@@ -156,14 +164,11 @@ impl Tour {
         self.visiting.has(slot)
     }
 
-    /// Gives up the slots that have moved, or are moving. To be called after each page.
+    /// Gives up the slots that have moved, even if they are back. To be called after each page.
     pub fn watch(&mut self, visit: &mut Visit) -> Result<(), Trouble> {
         // Another set may join a single Emberkeep at any time.
         if visit.about.is_cluster || visit.about.server_name == name::PRODUCT {
-            let settled = visit.source.settled_slots()?;
-            if settled.len() < SLOTS.into() {
-                self.keep(&settled);
-            }
+            self.visiting.keep(&visit.source.served_slots()?.since(self.since));
         }
         self.visiting.remove(&visit.source.take_redirected());
         Ok(())
@@ -171,7 +176,10 @@ impl Tour {
 
     /// Ends a visit whose scan is complete.
     pub fn finish(&mut self) {
-        self.fruitless = if self.visiting.is_empty() { self.fruitless + 1 } else { 0 };
+        (self.fruitless, self.halvings) = match self.visiting.is_empty() {
+            true => (self.fruitless + 1, self.halvings + 1),
+            false => (0, self.halvings.saturating_sub(1)),
+        };
         self.done.add(&std::mem::take(&mut self.visiting));
     }
 }
@@ -180,14 +188,34 @@ impl Tour {
 mod tests {
     use super::*;
 
+    fn served(text: &str) -> ServedSince {
+        text.parse().unwrap()
+    }
+
     #[test]
     fn a_cursor_counts_only_for_the_slots_with_which_its_scan_began() {
         let mut tour = Tour::default();
-        assert!(tour.visit("0-9".parse().unwrap()));
+        assert!(tour.visit(&served("0:0-9")));
         let before = tour.clone();
-        assert!(tour.visit("5-20".parse().unwrap()) && tour.continues(&before) && !tour.has(20));
+        assert!(tour.visit(&served("0:5-20")) && tour.continues(&before) && !tour.has(20));
         // The node has served nothing for a moment.
-        assert!(!tour.visit(Slots::default()));
-        assert!(tour.visit("5-20".parse().unwrap()) && !tour.continues(&before));
+        assert!(!tour.visit(&served("")));
+        assert!(tour.visit(&served("0:5-20")) && !tour.continues(&before));
+        assert!(tour.visit(&served("0:5-9;2:10-20")) && !tour.has(10), "it has left and returned");
+    }
+
+    #[test]
+    fn a_visit_takes_half_as_many_slots_after_one_without_success() {
+        let mut tour = Tour::default();
+        let widths = [false, false, true, true, true].map(|succeeds| {
+            assert!(tour.visit(&served("0:0-15")));
+            let width = tour.visiting.len();
+            if !succeeds {
+                tour.visiting = Slots::default();
+            }
+            tour.finish();
+            width
+        });
+        assert_eq!(widths, [16, 8, 4, 6, 6]);
     }
 }

@@ -255,13 +255,13 @@ fn cpu(_: &Shared, out: &mut String) {
 
 fn cluster(shared: &Shared, out: &mut String) {
     line(out, "cluster_enabled", u8::from(seen(shared).is_some()));
-    // For tools that scan: these slots are served here, and no move concerns them.
+    // For tools that scan: these slots are served here, each since the change that brought it.
     if let Some(placement) = shared.node.placement() {
         let serves =
             (shared.node.role() == Role::Primary || shared.node.is_detached()) && !shared.node.is_fenced();
-        let mut settled = if serves { placement.served() } else { Default::default() };
-        placement.map.moves.values().for_each(|listed| settled.remove(&listed.slots));
-        line(out, "emberkeep_settled_slots", settled);
+        let served =
+            if serves && !placement.is_awaited() { shared.node.served_since() } else { Default::default() };
+        line(out, "emberkeep_served_slots", served);
         // Its set has these, and hides the keys of so many of them.
         let own = placement.map.sets.get(&placement.own).map(|set| set.slots.clone()).unwrap_or_default();
         let served = if shared.node.is_fenced() { 0 } else { placement.served().len() };
