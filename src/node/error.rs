@@ -208,7 +208,13 @@ impl Error {
             ErrorKind::NeedsUpgrade => Code::NeedsUpgrade,
             _ => Code::Io,
         };
-        Error { source: Some(Box::new(error.clone())), ..Self::new(code, error.to_string()) }
+        let detail = match code {
+            Code::Behind => {
+                "the result depends on a write that a failover may have taken back: try again".to_owned()
+            }
+            _ => error.to_string(),
+        };
+        Error { source: Some(Box::new(error)), ..Self::new(code, detail) }
     }
 
     /// The error of a write that was already appended. Whatever the cause, the write may reappear after a restart, so it must not
@@ -218,7 +224,7 @@ impl Error {
         if error.kind() == ErrorKind::Loading {
             return Self::from_engine(error);
         }
-        Error { code: Code::OutcomeUnknown, ..Self::from_engine(error) }
+        Error { source: Some(Box::new(error.clone())), ..Self::new(Code::OutcomeUnknown, error.to_string()) }
     }
 
     /// The code of the error.
@@ -257,8 +263,10 @@ mod tests {
     /// Regression: reads were answered with status 500 while a replica set changed its primary.
     #[test]
     fn a_read_of_a_write_that_may_be_lost_is_to_be_repeated() {
-        assert_eq!(Error::from_engine(emberkeep_storage::unconfirmed()).code(), Code::Behind);
-        assert_eq!(Error::from_commit(emberkeep_storage::unconfirmed()).code(), Code::OutcomeUnknown);
+        let [read, write] =
+            [Error::from_engine, Error::from_commit].map(|of| of(emberkeep_storage::unconfirmed()));
+        assert_eq!((read.code(), write.code()), (Code::Behind, Code::OutcomeUnknown));
+        assert!(read.detail().ends_with("try again") && write.detail().ends_with("happened or not"));
     }
 
     #[test]
