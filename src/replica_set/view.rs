@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 
 use super::{
     disk::Disk,
+    identity::is_memory_only,
     raft::{Lag, Progress, uid},
     report::{Condition, Report, State, Verdict},
     timing::Timing,
@@ -142,8 +143,9 @@ impl Facts {
                     0 => "this member waits until the primary of its replica set reaches it".to_owned(),
                     _ => format!(
                         "nothing can be written, because this replica set has no primary: {answering} of its {size} nodes \
-                     answer, {needed} are needed; {}",
-                        listed()
+                     answer, {needed} are needed; {}{}",
+                        listed(),
+                        self.rescue(answering)
                     ),
                 },
             );
@@ -159,7 +161,8 @@ impl Facts {
         let able = self.voters.iter().filter(|id| is_able(id) || is_known(id)).count();
         if able < needed {
             let what = format!("only {able} of the {size} nodes can store writes, {needed} are needed");
-            return trouble(Cause::Outage, format!("nothing can be written, because {what}; {}", listed()));
+            let why = format!("nothing can be written, because {what}; {}{}", listed(), self.rescue(able));
+            return trouble(Cause::Outage, why);
         }
         if disk.is_blocked(self.timing) || disk.is_full {
             let cause = if disk.is_blocked(self.timing) { Cause::Outage } else { Cause::Full };
@@ -186,6 +189,15 @@ impl Facts {
                 format!("nothing can be written: {what}, and does not reach it; {}", listed()),
             ),
         }
+    }
+
+    /// What to do if only `left` members of a set without disks remain: waiting helps only if the others still run.
+    fn rescue(&self, left: usize) -> &'static str {
+        if left >= self.quorum() || !is_memory_only(self.own) {
+            return "";
+        }
+        ". Without disks this is final if the processes of the silent nodes have ended: `export` the data from the Redis \
+         port of a remaining node, restart all nodes, and `import` it"
     }
 
     fn list(&self, members: &BTreeMap<u64, Condition>) -> String {

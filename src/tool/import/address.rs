@@ -35,7 +35,9 @@ impl Address {
             Some(("rediss", rest)) => (true, rest),
             // With a colon it is not a scheme, but may be a password.
             Some((scheme, _)) if !scheme.contains(':') => {
-                return Err(Error::invalid(format!("an address must start with redis://, got={scheme}://")));
+                return Err(Error::invalid(format!(
+                    "an address must start with redis://, or rediss:// for TLS, and name the Redis port, got={scheme}://"
+                )));
             }
             _ => (false, text),
         };
@@ -150,7 +152,7 @@ mod tests {
             ("redis://h/one", "such as /0"),
             ("redis://secret@h", "user:password"),
             ("redis://a:%4@h", "user:password"),
-            ("http://localhost:6391", "must start with redis://"),
+            ("http://localhost:6391", "must start with redis://, or rediss://"),
         ] {
             let error = Address::parse(text).expect_err(text).to_string();
             assert!(error.contains(right), "{text}: {error}");
