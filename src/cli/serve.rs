@@ -27,7 +27,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use super::{exit::Failed, files, notify, peers, pressure, reload, replica_set, serve_flags::MoreSettings};
 use crate::{
     cluster,
-    config::{ServerSettings, TlsFiles},
+    config::{ServerSettings, TlsFiles, threads_on},
     http, name,
     net::{
         budget::Budget,
@@ -144,6 +144,10 @@ pub(super) fn run(
     };
     if more.allows_one && seat.is_some() {
         node.replication().tenure().allow_one();
+    }
+    if seat.is_some() && !more.has_http_threads {
+        // On two cores a second thread would compete with Raft, and halve the commit groups.
+        settings.http.threads = threads_on(settings.http.threads);
     }
     let member =
         seat.map(|seat| replica_set::take_part(&node, (seat, options), key.clone(), &loading)).transpose()?;
@@ -272,12 +276,12 @@ async fn serve(
         tls,
         others,
     )?);
-    let block = startup::block(
+    let block = startup::block_with(
         node,
         address,
         settings.tls.is_some(),
         &redis_line,
-        redis_threads,
+        (redis_threads, Some(settings.http.threads)),
         settings.memory_percent,
     );
     // A closed stdout must not stop the server.

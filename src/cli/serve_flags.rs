@@ -20,8 +20,7 @@ use super::{
 use crate::{
     cli::redis_flags::RedisFlags,
     config::{
-        AccessSettings, PeerSettings, RespSettings, ServerSettings, TlsFiles, memory::MemoryLimit,
-        threads_on, units,
+        AccessSettings, PeerSettings, RespSettings, ServerSettings, TlsFiles, memory::MemoryLimit, units,
     },
     node::{
         Codec, Fsync, Policy, Scope, Settings,
@@ -75,7 +74,7 @@ pub(super) struct ServeFlags {
     /// Port of HTTP, such as 8080 or :8080; 0 lets the system choose [default: 8080]
     #[arg(long, value_parser = parse_port)]
     port: Option<u16>,
-    /// Threads that serve HTTP and gRPC, 1 to 256 [default: one per core; 1 with --peers on two cores]
+    /// Threads that serve HTTP and gRPC, 1 to 256 [default: one per core; 1 in a replica set on two cores]
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..=256))]
     http_threads: Option<u16>,
     /// Port of the Redis protocol, on the same address; 0 lets the system choose, off disables it. Without this flag,
@@ -306,6 +305,8 @@ pub(super) struct MoreSettings {
     pub timing: Timing,
     /// `--min-write-level one`.
     pub allows_one: bool,
+    /// `--http-threads` was given.
+    pub has_http_threads: bool,
     pub sentinel_port: Option<u16>,
     pub checkpoint_interval: Option<Duration>,
     pub idle_timeout: Duration,
@@ -324,6 +325,7 @@ impl ServeFlags {
         MoreSettings {
             timing,
             allows_one: self.peers.min_write_level == Some(WriteLevelFlag::One),
+            has_http_threads: self.http_threads.is_some(),
             sentinel_port: self.peers.sentinel_port,
             checkpoint_interval,
             idle_timeout,
@@ -403,10 +405,6 @@ impl ServeFlags {
             // Nodes that start in the same working directory need data directories of their own.
             let own = node_id.clone().unwrap_or_else(|| settings.listen.port().to_string());
             settings.engine.data_dir = settings.engine.data_dir.join(own);
-        }
-        if !members.is_empty() {
-            // Raft and the log need the second core, and two threads would halve the commit groups.
-            settings.http.threads = threads_on(settings.http.threads);
         }
         replace(&mut settings.http.threads, self.http_threads.map(usize::from));
         settings.peers = PeerSettings {
@@ -615,7 +613,6 @@ mod tests {
         let (cores, peers) =
             (std::thread::available_parallelism().unwrap().get(), "--peers=localhost:1,localhost:2");
         assert_eq!(threads(&[]).unwrap(), cores);
-        assert_eq!(threads(&[peers]).unwrap(), if cores == 2 { 1 } else { cores });
         assert_eq!(threads(&[peers, "--http-threads", "2"]).unwrap(), 2);
         assert!(threads(&["--http-threads", "0"]).unwrap_err().detail().contains("1..=256"));
     }

@@ -173,7 +173,7 @@ impl Default for RespSettings {
     }
 }
 
-/// The serving threads of a port that leaves the second of two cores to the log.
+/// How many threads serve a port: one per core, but only one on two cores, because the log needs the other.
 pub(crate) fn threads_on(cores: usize) -> usize {
     if cores <= 2 { 1 } else { cores }
 }

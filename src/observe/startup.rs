@@ -26,6 +26,18 @@ pub fn block(
     redis_threads: Option<usize>,
     memory_percent: Option<u8>,
 ) -> String {
+    block_with(node, address, is_encrypted, redis, (redis_threads, None), memory_percent)
+}
+
+/// As [`block`], also with the number of HTTP threads.
+pub(crate) fn block_with(
+    node: &Node,
+    address: SocketAddr,
+    is_encrypted: bool,
+    redis: &str,
+    (redis_threads, http_threads): (Option<usize>, Option<usize>),
+    memory_percent: Option<u8>,
+) -> String {
     let settings = node.settings();
     let allowed = system::allowed_memory();
     let mut out = format!("{} {}\n", name::PRODUCT, name::VERSION);
@@ -40,11 +52,7 @@ pub fn block(
         let primary = upstream.primary;
         line(&mut out, "role", &format!("replica of {primary}: serves reads, and forwards writes to it"));
     }
-    let durability = match node.is_member_without_disk() {
-        true => "none: a write is acknowledged when a majority has it in memory; nothing is kept on the disk"
-            .to_owned(),
-        false => durability(settings),
-    };
+    let durability = if node.is_member() { durability_of_set(node) } else { durability(settings) };
     line(&mut out, "durability", &durability);
     line(&mut out, "memory", &memory(settings, memory::origin(memory_percent, allowed)));
     line(&mut out, "eviction", node.policy().name());
@@ -61,8 +69,11 @@ pub fn block(
     line(&mut out, "ready", "yes");
     // Near the end, where it is read: if another server has the port, clients reach that one.
     line(&mut out, "redis", redis);
-    if let Some(threads) = redis_threads {
-        line(&mut out, "threads", &format!("{threads} for the Redis protocol"));
+    let threads = [(redis_threads, "the Redis protocol"), (http_threads, "HTTP and gRPC")];
+    let threads: Vec<_> =
+        threads.iter().filter_map(|(count, port)| Some(format!("{} for {port}", (*count)?))).collect();
+    if !threads.is_empty() {
+        line(&mut out, "threads", &threads.join(", "));
     }
     let access = match (node.requires_key(), node.has_keys()) {
         (false, _) => "clients need no key",
@@ -99,6 +110,22 @@ pub fn progress(progress: &Progress, elapsed: Duration) -> String {
 
 fn line(out: &mut String, name: &str, text: &str) {
     writeln!(out, "  {name:<11} {text}").expect("writing to a string does not fail");
+}
+
+/// The guarantee of a replica set.
+fn durability_of_set(node: &Node) -> String {
+    let usual = match node.is_memory_only() {
+        true => "none: a write is acknowledged when a majority has it in memory; nothing is kept on the disk",
+        false => {
+            "always: a write is acknowledged when a majority has it on disk; no kill, power cut or failover loses such a write"
+        }
+    };
+    match node.replication().tenure().allows_one() {
+        true => format!(
+            "{usual}. A write at the level ONE waits only for the primary, and a failover can lose it"
+        ),
+        false => usual.to_owned(),
+    }
 }
 
 /// The durability mode and its guarantee.

@@ -11,7 +11,7 @@ use crate::{
         messages::{Consistency, PutRequest},
         put,
     },
-    support::{client::connect, wait::eventually},
+    support::{client::connect, process::Process, wait::eventually},
 };
 
 impl Set {
@@ -125,6 +125,7 @@ fn empty_nodes_wipe_no_node_with_data_and_form_a_new_set_when_all_are_empty() {
     (0..2).for_each(|node| set.begin(node));
     (0..2).for_each(|node| set.says(node, "does not know this node"));
     set.says(2, "nothing can be written");
+    set.says(2, "Without disks this is final");
     assert_eq!(set.get(2, "key"), Some(b"1".to_vec()));
 
     set.kill(2);
@@ -152,4 +153,38 @@ fn a_set_without_disks_claims_none_and_takes_no_node_with_one() {
     set.says(follower, "all nodes of a replica set have --memory-only, or none");
     let url = format!("/cluster/nodes?url=http://localhost:{}", set.ports[follower].0);
     assert_eq!(set.ask(primary, "POST", &url, &[], b"").unwrap().status, 400);
+}
+
+/// Versions began at the same number after each restart, so a client's old `ETag` matched another value.
+#[test]
+fn without_a_disk_no_version_returns_after_a_restart() {
+    let put = |port, headers: &[(&str, &str)]| ask(port, "PUT", "/v1/keys/key", headers, b"1").unwrap();
+    let mut old: Option<String> = None;
+    let mut check = |port| {
+        let version = put(port, &[]).header("etag").unwrap().to_owned();
+        if let Some(old) = old.replace(version) {
+            assert_eq!(put(port, &[("if-match", &old)]).status, 412);
+        }
+    };
+    for _ in 0..2 {
+        let dir = tempfile::tempdir().unwrap();
+        let mut node = Process::serve(dir.path(), &["--memory-only"]);
+        check(node.address().unwrap().port());
+    }
+    for _ in 0..2 {
+        let set = Set::start_with(&["--memory-only"]);
+        check(set.ports[set.primary()].0);
+    }
+}
+
+#[test]
+fn startup_says_what_a_failover_can_lose_and_counts_the_http_threads() {
+    let mut set = Set::start_with(&["--min-write-level", "one"]);
+    let cores = thread::available_parallelism().unwrap().get();
+    set.says(0, "A write at the level ONE waits only for the primary");
+    set.says(0, &format!("{} for HTTP", if cores == 2 { 1 } else { cores }));
+    set.kill(0);
+    set.begin_with(0, &["--http-threads", "2"]);
+    set.says(0, "2 for HTTP");
+    assert!(!set.nodes[0].as_ref().unwrap().output().contains("level ONE"));
 }
