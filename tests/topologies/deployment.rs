@@ -85,6 +85,15 @@ impl Deployment {
 
     /// Runs `work` while a client writes, and slots move back and forth.
     pub fn busy<T>(&self, load: &Load, work: impl FnOnce() -> T) -> T {
+        self.beside(Some(load), Duration::ZERO, work)
+    }
+
+    /// Runs `work` while slots move back and forth, with this `rest` at each end.
+    pub fn moving<T>(&self, rest: Duration, work: impl FnOnce() -> T) -> T {
+        self.beside(None, rest, work)
+    }
+
+    fn beside<T>(&self, load: Option<&Load>, rest: Duration, work: impl FnOnce() -> T) -> T {
         /// Also ends the threads if `work` panics.
         struct Stop<'a>(&'a AtomicBool);
         impl Drop for Stop<'_> {
@@ -96,10 +105,13 @@ impl Deployment {
         let weight = (self.topology == Topology::TwoSets).then(|| self.weight());
         let result = thread::scope(|scope| {
             let _stop = Stop(&is_over);
-            scope.spawn(|| load.write(first, &is_over));
+            let is_over = &is_over;
+            if let Some(load) = load {
+                scope.spawn(move || load.write(first, is_over));
+            }
             if let Some(weight) = weight {
-                let (epoch, is_over) = (first.status()["cluster"]["epoch"].as_u64().unwrap(), &is_over);
-                scope.spawn(move || move_slots(first, weight, is_over));
+                let epoch = first.status()["cluster"]["epoch"].as_u64().unwrap();
+                scope.spawn(move || move_slots(first, weight, rest, is_over));
                 // The new weight, and the first move.
                 eventually(|| first.status()["cluster"]["epoch"].as_u64() > Some(epoch + 1));
             }
@@ -112,9 +124,10 @@ impl Deployment {
     }
 }
 
-fn move_slots(first: At, mut weight: u64, is_over: &AtomicBool) {
+fn move_slots(first: At, mut weight: u64, rest: Duration, is_over: &AtomicBool) {
     while !is_over.load(SeqCst) {
         if first.is_settled([1, weight]) {
+            thread::sleep(rest);
             weight = 3 - weight;
             wait_for("a weight", || first.http()("POST", &format!("/cluster/sets/2?weight={weight}"), b""));
         }

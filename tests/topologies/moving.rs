@@ -1,17 +1,19 @@
 //! A tool reads a cluster more slowly than its slots move.
 
-use super::{Deployment, Load, Security, Site, Topology, compare, contents, without_drift};
+use std::time::Duration;
 
-/// No slot that moved back and forth stayed for a whole scan, so the import gave up.
+use super::{Deployment, Security, Site, Topology, compare, contents, without_drift};
+
+/// The keys of the moving slots take longer to copy than they stay. Nobody writes, because the import is slower than a client.
 #[test]
 #[ignore = "would starve the tests beside it: .ci/run clusters"]
-fn a_slow_import_ends_although_slots_never_rest() {
+fn a_slow_import_ends_although_slots_keep_moving() {
     let site = Site::new(Security::Plain);
     let (live, seed) = (Deployment::start(&site, Topology::TwoSets), site.start("seed", &["--memory-only"]));
     let filled = contents::fill(&mut seed.at.redis(), 0);
     let (from, target) = (live.entry().redis_url(), site.start("copy", &["--memory-only"]));
     site.run(&format!("import {} --to {from}", seed.at.redis_url())).is(0, &[]);
     let line = format!("import {from} --to {} --rate 60", target.at.redis_url());
-    live.busy(&Load::default(), || site.run(&line).is(0, &[]));
+    live.moving(Duration::from_secs(1), || site.run(&line).is(0, &[]));
     compare("import", without_drift(contents::read([target.at.redis()]), &filled), &filled, 0);
 }

@@ -215,12 +215,10 @@ impl<'o> Copy<'o> {
     fn database(&mut self, visit: &mut Visit, target: &mut Target) -> Result<(), Trouble> {
         let db = self.state.db;
         while self.state.db == db && self.state.tour.is_visiting() {
-            let mut page = visit.source.scan(
-                db,
-                self.state.cursor,
-                self.options.pattern.as_deref(),
-                self.page_keys(),
-            )?;
+            // The rate limits the keys that are copied, not the names that are passed over.
+            let names = self.page_keys().saturating_mul(self.state.tour.names_per_key()).min(PAGE_KEYS);
+            let mut page =
+                visit.source.scan(db, self.state.cursor, self.options.pattern.as_deref(), names)?;
             page.keys.retain(|key| self.state.tour.wants(key));
             let (mut storing, _) = self.storing(target);
             storing.copy_keys(&mut visit.source, db, &page.keys)?;

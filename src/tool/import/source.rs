@@ -405,7 +405,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slot_that_is_migrating_is_not_settled() {
+    fn a_slot_that_is_migrating_is_left_out() {
         let nodes = "a h:1@2 master - 0 0 1 connected 20-30\nb h:3@4 myself,master - 0 0 2 connected 0-9 12 [5->-a] [20-<-a]\n";
         assert_eq!(own_slots(nodes).to_string(), "0-4,6-9,12");
     }

@@ -37,7 +37,11 @@ pub struct Tour {
     visiting: Slots,
     /// The last change of the primary's slots that the current visit knows.
     since: u64,
-    /// A visit takes one in 2 to this power of the slots that it could.
+    /// The number of slots that the primary had when the current visit began.
+    served: usize,
+    /// The number of visits that were begun.
+    visits: u64,
+    /// How often the number of slots in a visit is halved.
     halvings: u32,
     /// Slots that had no primary at the last look. The next run looks again.
     #[serde(skip)]
@@ -127,6 +131,7 @@ impl Tour {
         // A cursor is valid only for the slots with which its scan began.
         if self.visiting.is_empty() {
             let mut left = served.all();
+            (self.served, self.visits) = (left.len(), self.visits + 1);
             left.remove(&self.done);
             let count = left.len().checked_shr(self.halvings).unwrap_or_default().max(1);
             self.visiting = left.iter().take(count).collect();
@@ -145,13 +150,17 @@ impl Tour {
     /// Whether the current visit is the one that was under way `before`, so that its cursor still counts. A state of release 84258ad
     /// has a cursor, and no slots.
     pub fn continues(&self, before: &Tour) -> bool {
-        self.visiting.iter().all(|slot| before.visiting.has(slot))
-            || *before == Tour::default() && self.visiting == Slots::all()
+        self.visits == before.visits || *before == Tour::default() && self.visiting == Slots::all()
     }
 
     /// Whether no slot is done.
     pub fn is_at_start(&self) -> bool {
         self.done.is_empty()
+    }
+
+    /// Of how many keys of its primary this visit reads one, if they are spread evenly.
+    pub(crate) fn names_per_key(&self) -> u64 {
+        (self.served / self.visiting.len().max(1)).max(1) as u64
     }
 
     /// Whether this visit reads the key.
@@ -202,6 +211,9 @@ mod tests {
         assert!(!tour.visit(&served("")));
         assert!(tour.visit(&served("0:5-20")) && !tour.continues(&before));
         assert!(tour.visit(&served("0:5-9;2:10-20")) && !tour.has(10), "it has left and returned");
+        let before = tour.clone();
+        assert!(!tour.visit(&served("3:5-9")) && tour.visit(&served("3:5-9")));
+        assert!(!tour.continues(&before), "all have left and returned");
     }
 
     #[test]
@@ -210,6 +222,7 @@ mod tests {
         let widths = [false, false, true, true, true].map(|succeeds| {
             assert!(tour.visit(&served("0:0-15")));
             let width = tour.visiting.len();
+            assert_eq!(tour.names_per_key(), 16 / width as u64);
             if !succeeds {
                 tour.visiting = Slots::default();
             }
