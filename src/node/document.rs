@@ -2,10 +2,10 @@
 //!
 //! It is in the log, so it is the same in all copies of the data set. Each change replaces the whole document with one frame.
 
-use std::sync::{Arc, PoisonError};
+use std::sync::{Arc, MutexGuard, PoisonError};
 
 use emberkeep_client::slot_of;
-use emberkeep_storage::{Level, Scope, Settings, Share};
+use emberkeep_storage::{Config, Level, Scope, Settings, Share};
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -91,6 +91,10 @@ impl Document {
         *nodes = serde_json::from_str(&nodes.to_string().replace("://:", "://localhost:")).ok()?;
         serde_json::from_value(document).ok()
     }
+
+    fn served(&self) -> Slots {
+        self.placement.as_ref().map_or_else(Slots::all, Placement::served)
+    }
 }
 
 /// What this process has seen of the changes of the document.
@@ -99,21 +103,25 @@ pub(super) struct History {
     /// The last document that `served` knows.
     lsn: Option<Lsn>,
     served: ServedSince,
+    /// The document that this node is writing, and its slots.
+    writing: Option<(Arc<[u8]>, Slots)>,
 }
 
 impl History {
-    /// Notes the current document. This node did not write an unknown one, and may have missed others before it.
-    fn catch_up(&mut self, lsn: Lsn, document: &Document) {
-        if self.lsn != Some(lsn) {
-            self.served.interrupt();
-            self.note(lsn, document);
+    /// Notes the current document. One that cannot be read serves nothing.
+    fn catch_up(&mut self, config: &Config) {
+        if self.lsn.replace(config.lsn) == Some(config.lsn) {
+            return;
         }
-    }
-
-    /// Notes the document that directly follows the last one.
-    fn note(&mut self, lsn: Lsn, document: &Document) {
-        self.lsn = Some(lsn);
-        self.served.change_to(document.placement.as_ref().map_or_else(Slots::all, Placement::served));
+        let slots = match self.writing.take() {
+            Some((bytes, slots)) if bytes == config.bytes => slots,
+            // Another node has written it, and perhaps others before it.
+            _ => {
+                self.served.interrupt();
+                Document::parse(&config.bytes).map(|document| document.served()).unwrap_or_default()
+            }
+        };
+        self.served.change_to(slots);
     }
 }
 
@@ -177,13 +185,16 @@ impl Node {
         Document::parse(&self.engine.config().bytes)
     }
 
-    /// The slots of this primary, and since when it has served them. None if the document cannot be read.
+    /// The slots of this primary, and since when it has served them.
     pub(crate) fn served_since(&self) -> ServedSince {
-        let mut history = self.configuring.lock().unwrap_or_else(PoisonError::into_inner);
-        let config = self.engine.config();
-        let Ok(document) = Document::parse(&config.bytes) else { return ServedSince::default() };
-        history.catch_up(config.lsn, &document);
-        history.served.clone()
+        self.history().served.clone()
+    }
+
+    /// Never hold this while waiting for keys: a script reads it while it has some locked.
+    fn history(&self) -> MutexGuard<'_, History> {
+        let mut history = self.history.lock().unwrap_or_else(PoisonError::into_inner);
+        history.catch_up(&self.engine.config());
+        history
     }
 
     /// Changes the document; an error changes nothing. The reply must wait for the barrier: then the change is on the disk.
@@ -194,23 +205,57 @@ impl Node {
         &self,
         change: impl FnOnce(&mut Document) -> Result<T>,
     ) -> Result<(T, AckBarrier)> {
-        let mut history = self.configuring.lock().unwrap_or_else(PoisonError::into_inner);
-        let before = self.engine.config();
-        let mut document = Document::parse(&before.bytes)?;
-        history.catch_up(before.lsn, &document);
+        let _turn = self.configuring.lock().unwrap_or_else(PoisonError::into_inner);
+        let before = self.engine.config().bytes;
+        let mut document = Document::parse(&before)?;
         let outcome = change(&mut document)?;
         let bytes = serde_json::to_vec(&document).expect("names and numbers are valid JSON");
         let mut barrier = AckBarrier::new(self.engine.config_lsn(), Level::Disk);
-        if bytes != *before.bytes {
+        if bytes != *before {
             // An unreadable document would lock out every client, also after a restart.
             serde_json::from_slice::<Document>(&bytes).map_err(|e| {
                 Error::invalid(format!("the new configuration of the data set is invalid: {e}"))
             })?;
             // The placement of keys must survive a power failure, even if this server rarely syncs.
             let level = (!self.is_memory_only()).then_some(Level::Disk);
-            self.engine.set_config(&bytes, level).map_err(Error::from_engine)?.defer(&mut barrier);
-            history.note(self.engine.config_lsn(), &document);
+            self.history().writing = Some((bytes[..].into(), document.served()));
+            let written = self.engine.set_config(&bytes, level);
+            self.history().writing = None;
+            written.map_err(Error::from_engine)?.defer(&mut barrier);
         }
         Ok((outcome, barrier))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{sync::mpsc, thread, time::Duration};
+
+    use super::*;
+    use crate::node::Key;
+
+    /// A script that held a key and called `INFO` deadlocked with a change, which waited for that key.
+    #[test]
+    fn the_served_slots_are_known_while_a_change_waits_for_a_transaction() {
+        let node = Node::simulated();
+        let before = node.served_since();
+        let (has_begun, (ask, asked)) = (mpsc::channel(), mpsc::channel());
+        thread::scope(|scope| {
+            let served = node.transact(&mut AckBarrier::default(), |tx| {
+                tx.peek(Key::from("key"));
+                scope.spawn(|| {
+                    let change = node.change_document(|document| {
+                        document.settings.max_bytes = Some(Chosen { value: 2 << 30, flag: 1 << 30 });
+                        Ok(has_begun.0.send(()))
+                    });
+                    change.unwrap().0.unwrap();
+                });
+                has_begun.1.recv().unwrap();
+                scope.spawn(|| ask.send(node.served_since()));
+                asked.recv_timeout(Duration::from_secs(10))
+            });
+            assert_eq!(served.unwrap(), before);
+        });
+        assert_eq!(node.served_since().since(before.last_change()), Slots::all());
     }
 }

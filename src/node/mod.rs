@@ -114,7 +114,8 @@ pub struct Node {
     /// Held while the file `ROLE` is changed.
     deciding: Mutex<()>,
     /// Held while the configuration of the data set is changed.
-    configuring: Mutex<document::History>,
+    configuring: Mutex<()>,
+    history: Mutex<document::History>,
     cluster: cluster::Known,
     access: Access,
     set_log_level: OnceLock<live::SetLogLevel>,
@@ -218,6 +219,7 @@ impl Node {
             promotion,
             deciding,
             configuring: Mutex::default(),
+            history: Mutex::default(),
             explaining: Arc::default(),
             log_reads: Arc::new(tokio::sync::Semaphore::new(changes::READS_MAX)),
             cluster: cluster::Known::default(),
