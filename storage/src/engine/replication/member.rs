@@ -42,7 +42,7 @@ impl Engine {
             let what = "the log has LSNs of a later term";
             return Err(Error::invalid(format!("{what}, last={last} term={term}")));
         }
-        let first = match core.vfs.is_persistent() {
+        let first = match core.vfs.is_persistent() || last.term() == term {
             true => Lsn::first_of(term),
             false => first_without_disk(term, &mut core.random.lock().expect("no panic with random numbers")),
         };
