@@ -245,8 +245,11 @@ impl Export<'_> {
             self.page(&mut visit.source, db, &page.keys, output)?;
             self.tour.iter_mut().try_for_each(|tour| tour.watch(visit))?;
             let next = Cursor(page.cursor);
-            if next == Cursor::START {
+            if next == Cursor::START || self.tour.as_ref().is_some_and(|tour| !tour.is_visiting()) {
                 return Ok(());
+            }
+            if cursor != Cursor::START && next.generation() != cursor.generation() {
+                return Err(Trouble::Lost(format!("a node of {} has reloaded its data", self.seed)));
             }
             if next.part() != cursor.part() {
                 // The page may end in the middle of the next part.

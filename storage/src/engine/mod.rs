@@ -26,6 +26,7 @@
 mod config;
 mod core;
 mod counters;
+mod cursor;
 mod lifecycle;
 mod maintenance;
 mod ops;
@@ -41,6 +42,7 @@ mod value;
 pub use self::{
     config::Config,
     core::{Background, Components, Engine, Role},
+    cursor::Cursor,
     maintenance::{checkpoint::CheckpointReport, restart::Restart, scrubber::ScrubStats},
     ops::{
         ack::{AckBarrier, Commit, Committed, Gate, MaySync},
@@ -62,7 +64,7 @@ pub use self::{
     stats::Stats,
     transaction::{Aborted, Editor, Transaction, Waiter, Watch},
     value::{
-        Action, ActionOutcome, BatchOp, BatchOutcome, Condition, Cursor, DeleteOutcome, Entry, Expiry, Incr,
+        Action, ActionOutcome, BatchOp, BatchOutcome, Condition, DeleteOutcome, Entry, Expiry, Incr,
         IncrOutcome, PATCHED_LEN_MIN, PutOutcome, ScanPage, TouchOutcome, Value, Write,
     },
 };

@@ -14,6 +14,7 @@ use crate::{
     clock::{Moment, UnixMillis},
     collection::Collection,
     compress,
+    engine::cursor::Cursor,
     error::{Error, Result},
     format::{
         collection::DataType,
@@ -361,21 +362,6 @@ pub enum ActionOutcome {
     Incr(IncrOutcome),
     /// Of a check: whether it holds.
     Check(bool),
-}
-
-/// Where a scan continues. Valid while the engine is open; opaque.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Cursor(pub u64);
-
-impl Cursor {
-    /// The beginning.
-    pub const START: Cursor = Cursor(0);
-
-    /// The part of the index that is being scanned; parts come in ascending order. A key always belongs to the
-    /// same part. One that is deleted and written again during a scan may be returned twice, but only within its part.
-    pub fn part(self) -> u32 {
-        (self.0 >> 32) as u32
-    }
 }
 
 /// A piece of a scan.

@@ -66,6 +66,7 @@ pub(crate) struct Index {
     budget: Arc<Budget>,
     custom: Option<PolicyFactory>,
     halt: Halt,
+    resets: AtomicU64,
 }
 
 /// Stripes share no cache lines. Aligned to two lines, because processors fetch them in pairs.
@@ -91,7 +92,14 @@ impl Index {
         let stripe = || Padded(Mutex::new(Stripe::new(policy(), budget.clone())), AtomicU64::new(0));
         let count = stripe_count(settings, cores);
         let stripes = std::iter::repeat_with(stripe).take(count).collect();
-        Index { stripes, hasher: SipHasher13::new_with_key(hash_key), budget, custom, halt: Halt::default() }
+        Index {
+            stripes,
+            hasher: SipHasher13::new_with_key(hash_key),
+            budget,
+            custom,
+            halt: Halt::default(),
+            resets: AtomicU64::new(0),
+        }
     }
 
     /// The hash of a key, as all other methods expect it. Part of the format: see `SnapshotMeta::seen`.
@@ -221,10 +229,16 @@ impl Index {
 
     /// Drops all entries, before the index is filled from the disk.
     pub(crate) fn reset(&self, eviction: Eviction) {
+        self.resets.fetch_add(1, Ordering::SeqCst);
         for stripe in 0..self.stripes.len() {
             let dropped = self.lock(stripe).flush_all(self.empty_stripe(eviction), Lsn::ZERO);
             drop(dropped);
         }
+    }
+
+    /// The number of calls of [`reset`](Self::reset).
+    pub(crate) fn resets(&self) -> u64 {
+        self.resets.load(Ordering::SeqCst)
     }
 
     /// Switches to another policy, one stripe after the other; the order of eviction is carried over.

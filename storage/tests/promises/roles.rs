@@ -165,6 +165,43 @@ fn while_an_index_is_loaded_again_readers_are_told_so_and_never_that_a_key_is_ab
     }
 }
 
+/// A reload may put entries in other places, so a scan that continued at its place could miss keys.
+#[test]
+fn a_scan_begins_again_after_a_reload() {
+    let lab = Lab::new(Settings { stripes: Some(1), ..small(Fsync::Never) });
+    let (engine, key) = (lab.open().unwrap(), |n: u32| format!("k{n}"));
+    (0..3000).for_each(|n| drop(engine.put(&*key(n), Write::new(b"v")).unwrap().wait().unwrap()));
+    engine.close().unwrap();
+    let replica = lab.open_replica().unwrap();
+    let of_engine = |cursor| {
+        let page = replica.scan(cursor, Key::from(""), 10).wait().unwrap();
+        (page.entries.iter().map(|entry| entry.key().bytes.to_vec()).collect(), page.next)
+    };
+    let of_transaction = |cursor| {
+        let page = replica.transact(&mut AckBarrier::default(), |tx| {
+            let mut keys = Vec::new();
+            let next = tx.scan(cursor, 0, 10, |key, _| keys.push(key.to_vec()));
+            Ok::<_, ()>((keys, next))
+        });
+        page.unwrap()
+    };
+    for page in [&of_engine as &dyn Fn(Cursor) -> (Vec<Vec<u8>>, Option<Cursor>), &of_transaction] {
+        // More reloads than a cursor can count.
+        for _ in 0..40 {
+            let (_, before) = page(Cursor::START);
+            replica.reload(&|_| {}).unwrap();
+            let (mut keys, mut cursor) = (Vec::new(), before);
+            while let Some(from) = cursor {
+                assert!(from != Cursor::START && from.0 < 1 << 53, "Redis clients end at 0, and round");
+                let found;
+                (found, cursor) = page(from);
+                keys.extend(found);
+            }
+            assert_eq!(keys.len(), 3000);
+        }
+    }
+}
+
 #[test]
 fn an_index_that_cannot_be_loaded_again_answers_nothing_until_it_can() {
     let lab = filled(Fsync::Always);

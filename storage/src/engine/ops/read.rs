@@ -5,12 +5,13 @@ use std::sync::Arc;
 use crate::{
     engine::{
         core::{Core, Engine},
+        cursor::Cursor,
         ops::{
             ack::{Gate, loading},
             hits,
             resolve::{Current, LiveEntry},
         },
-        value::{Cursor, Entry, ScanPage},
+        value::{Entry, ScanPage},
     },
     error::{Error, Result},
     format::op::Key,
@@ -259,27 +260,28 @@ impl Core {
         let now = self.timeline.now();
         let mut page = ScanPage { entries: Vec::new(), next: None, scanned: 0 };
         let mut rests_on = Lsn::ZERO;
-        let (mut stripe_no, mut slot) = (cursor.part() as usize, cursor.0 as u32);
-        while stripe_no < self.index.stripe_count() {
-            if page.entries.len() >= limit.max(1) || page.scanned >= SCAN_CALL_MAX {
-                page.next = Some(Cursor((stripe_no as u64) << 32 | u64::from(slot)));
-                break;
+        page.next = cursor.advance(&self.index, |(mut stripe_no, mut slot)| {
+            while stripe_no < self.index.stripe_count() {
+                if page.entries.len() >= limit.max(1) || page.scanned >= SCAN_CALL_MAX {
+                    return Some((stripe_no, slot));
+                }
+                let stripe = self.index.lock(stripe_no);
+                rests_on = rests_on.max(if stripe.is_loading() { Lsn::LOADING } else { stripe.flushed_at() });
+                let next = stripe.visit(slot, SCAN_CHUNK, |_, view| {
+                    if !is_wanted(&stripe, view.blob.key()) {
+                        return;
+                    }
+                    // The absence of a key from the page depends on its removal or its deadline.
+                    rests_on = rests_on.max(view.lsn);
+                    if !view.is_hidden(now) {
+                        page.entries.push(Entry::new(view.blob.clone(), view.lsn, view.deadline));
+                    }
+                });
+                page.scanned += SCAN_CHUNK.min(stripe.slots().saturating_sub(slot as usize));
+                (stripe_no, slot) = next.map_or((stripe_no + 1, 0), |slot| (stripe_no, slot));
             }
-            let stripe = self.index.lock(stripe_no);
-            rests_on = rests_on.max(if stripe.is_loading() { Lsn::LOADING } else { stripe.flushed_at() });
-            let next = stripe.visit(slot, SCAN_CHUNK, |_, view| {
-                if !is_wanted(&stripe, view.blob.key()) {
-                    return;
-                }
-                // The absence of a key from the page depends on its removal or its deadline.
-                rests_on = rests_on.max(view.lsn);
-                if !view.is_hidden(now) {
-                    page.entries.push(Entry::new(view.blob.clone(), view.lsn, view.deadline));
-                }
-            });
-            page.scanned += SCAN_CHUNK.min(stripe.slots().saturating_sub(slot as usize));
-            (stripe_no, slot) = next.map_or((stripe_no + 1, 0), |slot| (stripe_no, slot));
-        }
+            None
+        });
         self.gate(page, rests_on)
     }
 }

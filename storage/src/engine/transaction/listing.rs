@@ -2,7 +2,7 @@
 
 use super::Transaction;
 use crate::{
-    engine::{About, Cursor},
+    engine::{About, Cursor, cursor::Place},
     format::{collection::DataType, op::Key},
     index::{
         blob::Blob,
@@ -29,11 +29,21 @@ impl Transaction<'_> {
                 visit(name, state.value.as_ref().and_then(Blob::data_type));
             }
         }
+        cursor.advance(&self.core.index, |place| self.scan_from(place, namespace, limit, visit))
+    }
+
+    fn scan_from(
+        &mut self,
+        (mut number, mut slot): Place,
+        namespace: u16,
+        limit: usize,
+        mut visit: impl FnMut(&[u8], Option<DataType>),
+    ) -> Option<Place> {
         let (core, now, is_flushed) = (self.core, self.now(), self.is_flushed(namespace));
-        let (mut number, mut slot, mut seen) = (cursor.part() as usize, cursor.0 as u32, 0);
+        let mut seen = 0;
         while number < core.index.stripe_count() && !is_flushed {
             if seen >= limit.max(1) {
-                return Some(Cursor((number as u64) << 32 | u64::from(slot)));
+                return Some((number, slot));
             }
             let stripe = &*self.locks.take(number)?;
             let mut rests_on = if stripe.is_loading() { Lsn::LOADING } else { stripe.flushed_at() };
@@ -71,10 +81,9 @@ impl Transaction<'_> {
         let number = (seed >> 32) as usize % self.core.index.stripe_count();
         let slot = seed as u32 as usize % self.locks.take(number)?.slots().max(1);
         let mut names = Vec::new();
-        for from in [Cursor((number as u64) << 32 | slot as u64), Cursor::START] {
-            if names.is_empty() {
-                self.scan(from, namespace, 1, |name, _| names.push(name.to_vec()));
-            }
+        self.scan_from((number, slot as u32), namespace, 1, |name, _| names.push(name.to_vec()));
+        if names.is_empty() {
+            self.scan(Cursor::START, namespace, 1, |name, _| names.push(name.to_vec()));
         }
         let chosen = ((seed >> 16) as usize).checked_rem(names.len())?;
         Some(names.swap_remove(chosen))

@@ -10,9 +10,10 @@ use crate::{
     clock::UnixMillis,
     engine::{
         core::{Core, Engine},
+        cursor::Cursor,
         maintenance::eviction::{Need, ROOM_ATTEMPTS, outrun},
         ops::{ack::Commit, apply::OP_OVERHEAD_MAX, batch::Locked},
-        value::{Cursor, version_of},
+        value::version_of,
     },
     error::{Error, ErrorKind, Result},
     format::{

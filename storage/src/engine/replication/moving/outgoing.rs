@@ -15,8 +15,9 @@ use crate::{
     clock::Moment,
     engine::{
         core::{Core, Engine},
+        cursor::Cursor,
         ops::resolve::Current,
-        value::{Cursor, Entry, PATCHED_LEN_MIN, is_moved_by_edits},
+        value::{Entry, PATCHED_LEN_MIN, is_moved_by_edits},
     },
     error::{Error, ErrorKind, Result},
     format::{

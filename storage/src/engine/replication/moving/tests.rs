@@ -5,7 +5,8 @@ use crate::{
     clock::UnixMillis,
     engine::{
         core::{Background, Components},
-        value::{Condition, Cursor, Expiry, Write},
+        cursor::Cursor,
+        value::{Condition, Expiry, Write},
     },
     error::ErrorKind,
     format::op::Key,
