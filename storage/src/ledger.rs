@@ -339,7 +339,7 @@ impl Ledger {
             Some(spare) => {
                 let header = LedgerHeader { number: self.next_number(), len: spare.capacity };
                 let at = LogPosition { segment: header.number, offset: LEDGER_HEADER_LEN as u64 };
-                self.blocks = Blocks::direct(spare.capacity);
+                self.blocks = Blocks::new(spare.capacity);
                 (spare.file.clone(), at, header.encode(salt), Some(spare))
             }
         };

@@ -11,16 +11,11 @@
 
 use std::io::{self, IoSlice};
 
-use crate::{
-    vfs::{DIRECT_ALIGN, File, write_all_at},
-    wal::segment::write_past_cache,
-};
+use crate::vfs::{File, write_all_at};
 
 /// Blocks of file systems, and pages, mostly have this size.
 const BLOCK_LEN: u64 = 4096;
 const ZEROS: [u8; BLOCK_LEN as usize] = [0; BLOCK_LEN as usize];
-/// The longest write that bypasses the page cache, and so the size of the buffer for that.
-const DIRECT_LEN_MAX: usize = 1 << 20;
 
 /// Appends to one segment.
 #[derive(Debug)]
@@ -30,18 +25,11 @@ pub(crate) struct Blocks {
     /// The content of the last block up to the end of the log. Empty if the log ends between two
     /// blocks, or if another run wrote it.
     tail: Vec<u8>,
-    /// The buffer for direct I/O, which needs an aligned address. `None`: writes go through the page cache.
-    direct: Option<Vec<u8>>,
 }
 
 impl Blocks {
     pub(crate) fn new(capacity: u64) -> Blocks {
-        Blocks { capacity, tail: Vec::new(), direct: None }
-    }
-
-    /// For a file of one thread that syncs each write and reads none. Direct I/O halves the CPU time of such a write.
-    pub(crate) fn direct(capacity: u64) -> Blocks {
-        Blocks { direct: Some(Vec::new()), ..Blocks::new(capacity) }
+        Blocks { capacity, tail: Vec::new() }
     }
 
     /// Writes `bytes` at `offset`, where the log ends, and zeros up to the end of the block.
@@ -62,23 +50,8 @@ impl Blocks {
             self.tail = last(&slices, tail_len as usize);
         }
         slices.push(IoSlice::new(&ZEROS[..(padded - end) as usize]));
-        match (&mut self.direct, (padded - begin) as usize) {
-            (Some(buffer), len @ ..=DIRECT_LEN_MAX) => {
-                write_past_cache(file, begin, aligned(buffer, &slices, len))
-            }
-            _ => write_all_at(file, begin, &mut slices),
-        }
+        write_all_at(file, begin, &mut slices)
     }
-}
-
-/// Concatenates slices of `len` bytes in all, at an aligned address in `buffer`.
-fn aligned<'b>(buffer: &'b mut Vec<u8>, slices: &[IoSlice<'_>], len: usize) -> &'b [u8] {
-    buffer.clear();
-    buffer.reserve(DIRECT_ALIGN + len);
-    let skipped = buffer.as_ptr().align_offset(DIRECT_ALIGN);
-    buffer.resize(skipped, 0);
-    slices.iter().for_each(|slice| buffer.extend_from_slice(slice));
-    &buffer[skipped..]
 }
 
 /// The last `len` bytes of the concatenated slices.
@@ -105,7 +78,7 @@ mod tests {
             disk::SimDisk,
         },
         sync::Mutex,
-        vfs::{OpenMode, Vfs, os::OsVfs, read_exact_at},
+        vfs::{OpenMode, read_exact_at},
     };
 
     /// Notes where writes begin and end.
@@ -155,41 +128,6 @@ mod tests {
         for seed in 0..20 {
             fill(100_000, 0, seed);
             fill(100_000, 5000, seed);
-        }
-    }
-
-    /// Long writes and the end of the file go through the page cache, and each read fills it: no stale page may win.
-    #[test]
-    fn direct_and_cached_writes_mix_on_a_real_disk() {
-        let dir = tempfile::tempdir().unwrap();
-        let file = OsVfs.open(&dir.path().join("file"), OpenMode::CreateNew).unwrap();
-        let lens = [100, 5000, 3092, DIRECT_LEN_MAX, 7, DIRECT_LEN_MAX + 1, 9000, 24];
-        let mut expected = vec![0; lens.iter().sum()];
-        file.set_len(expected.len() as u64).unwrap();
-        let (mut blocks, mut offset) = (Blocks::direct(expected.len() as u64), 0);
-        for (byte, len) in (1..).zip(lens) {
-            let piece = &mut expected[offset..offset + len];
-            piece.fill(byte);
-            blocks.append(&*file, offset as u64, &[IoSlice::new(piece)]).unwrap();
-            file.sync_data().unwrap();
-            offset += len;
-            let mut found = vec![0; expected.len()];
-            read_exact_at(&*file, 0, &mut found).unwrap();
-            assert!(found == expected, "offset={offset}");
-        }
-        file.drop_cache().unwrap();
-        assert!(**file.map().unwrap() == expected[..]);
-    }
-
-    #[test]
-    fn the_bytes_of_a_direct_write_are_aligned() {
-        let mut buffer = Vec::new();
-        for len in [1, 100_000, 4096] {
-            let piece = vec![7; len];
-            let bytes = aligned(&mut buffer, &[IoSlice::new(b"a"), IoSlice::new(&piece)], 1 + len);
-            assert!(
-                bytes.as_ptr().addr().is_multiple_of(DIRECT_ALIGN) && bytes[0] == b'a' && bytes[1..] == piece
-            );
         }
     }
 

@@ -103,8 +103,8 @@ pub(crate) fn write_zeros(file: &dyn File, range: Range<u64>, in_haste: Haste<'_
     Ok(())
 }
 
-/// Writes all of `buf` past the page cache, for pages that are not read soon.
-pub(super) fn write_past_cache(file: &dyn File, mut offset: u64, mut buf: &[u8]) -> io::Result<()> {
+/// Writes all of `buf` past the page cache: these pages are overwritten and never read.
+fn write_past_cache(file: &dyn File, mut offset: u64, mut buf: &[u8]) -> io::Result<()> {
     while !buf.is_empty() {
         // A partial block is written through the cache.
         let whole = buf.len() - buf.len() % DIRECT_ALIGN;
