@@ -79,7 +79,8 @@ pub(crate) fn instant(ms: u64) -> SystemTime {
 
 impl Cache {
     /// Lists the keys that begin with these bytes, of all nodes, in no particular order. A key that exists during the whole list
-    /// is returned at least once, and again if a node fails meanwhile. A key that is created or deleted meanwhile may be missing.
+    /// is returned at least once, and again if a node fails or reloads its data meanwhile. A key that is created or deleted
+    /// meanwhile may be missing.
     ///
     /// ```no_run
     /// # async fn example(cache: emberkeep_client::Cache) -> emberkeep_client::Result<()> {

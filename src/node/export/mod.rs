@@ -292,6 +292,9 @@ fn entries_of(engine: &Engine, database: u16, each: &mut Visit<'_>) -> Result<()
     let mut next = Some(Cursor::START);
     while let Some(cursor) = next {
         let page = engine.scan(cursor, all, PAGE).wait().map_err(Error::from_engine)?;
+        if page.next.is_some_and(Cursor::is_restart) {
+            return Err(Error::new(Code::Recovering, "this node has reloaded its data meanwhile: try again"));
+        }
         let moment = engine.moment();
         for entry in page.entries.iter().filter(|e| e.deadline().is_none_or(|at| at > moment.engine_now())) {
             items_of(entry, moment, each)?;

@@ -67,6 +67,9 @@ fn write(node: &Node, mut out: impl Write) -> io::Result<()> {
             for (entry, _) in page.entries.iter().zip(names()).filter(|(_, name)| seen.insert(name.clone())) {
                 add(node, &mut file, entry)?;
             }
+            if page.next.is_some_and(Cursor::is_restart) {
+                return Err(io::Error::other("this node has reloaded its data meanwhile"));
+            }
             if page.next.is_some_and(|next| next.part() != cursor.part()) {
                 seen = names().collect();
             }

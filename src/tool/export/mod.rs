@@ -248,7 +248,7 @@ impl Export<'_> {
             if next == Cursor::START || self.tour.as_ref().is_some_and(|tour| !tour.is_visiting()) {
                 return Ok(());
             }
-            if cursor != Cursor::START && next.generation() != cursor.generation() {
+            if next.is_restart() {
                 return Err(Trouble::Lost(format!("a node of {} has reloaded its data", self.seed)));
             }
             if next.part() != cursor.part() {

@@ -190,6 +190,7 @@ fn a_scan_begins_again_after_a_reload() {
         for _ in 0..40 {
             let (_, before) = page(Cursor::START);
             replica.reload(&|_| {}).unwrap();
+            assert!(!before.unwrap().is_restart() && page(before.unwrap()).1.unwrap().is_restart());
             let (mut keys, mut cursor) = (Vec::new(), before);
             while let Some(from) = cursor {
                 assert!(from != Cursor::START && from.0 < 1 << 53, "Redis clients end at 0, and round");
