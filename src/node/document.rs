@@ -220,6 +220,7 @@ impl Node {
             let level = (!self.is_memory_only()).then_some(Level::Disk);
             self.history().writing = Some((bytes[..].into(), document.served()));
             let written = self.engine.set_config(&bytes, level);
+            // `history` first notes the new document, if it was written.
             self.history().writing = None;
             written.map_err(Error::from_engine)?.defer(&mut barrier);
         }

@@ -220,12 +220,18 @@ impl<'o> Copy<'o> {
             let mut page =
                 visit.source.scan(db, self.state.cursor, self.options.pattern.as_deref(), names)?;
             page.keys.retain(|key| self.state.tour.wants(key));
-            let (mut storing, _) = self.storing(target);
-            storing.copy_keys(&mut visit.source, db, &page.keys)?;
-            let counts = storing.counts;
+            let (mut counts, mut burst) = (self.state.counts.clone(), 0);
+            // Keys that share a hash tag can fill the whole page.
+            for keys in page.keys.chunks(self.options.rate.map_or(usize::MAX, |_| self.page_keys() as usize))
+            {
+                self.pace.wait(std::mem::replace(&mut burst, keys.len()) as u64);
+                let mut storing = Storing { counts, ..self.storing(target).0 };
+                storing.copy_keys(&mut visit.source, db, keys)?;
+                counts = storing.counts;
+            }
             self.state.tour.watch(visit)?;
             let next = if page.cursor == 0 { (db + 1, 0) } else { (db, page.cursor) };
-            self.done(target, counts, next, page.keys.len())?;
+            self.done(target, counts, next, burst)?;
         }
         Ok(())
     }
@@ -235,8 +241,8 @@ impl<'o> Copy<'o> {
         self.options.rate.map_or(PAGE_KEYS, |rate| (rate / 4).clamp(1, PAGE_KEYS))
     }
 
-    /// Notes that the target has acknowledged a page of `keys` keys. The following page begins at `next`, a database
-    /// and a cursor.
+    /// Notes that the target has acknowledged a page, whose last burst had `keys` keys. The following page begins at
+    /// `next`, a database and a cursor.
     fn done(
         &mut self,
         target: &mut Target,

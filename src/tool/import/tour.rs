@@ -158,7 +158,7 @@ impl Tour {
         self.done.is_empty()
     }
 
-    /// Of how many keys of its primary this visit reads one, if they are spread evenly.
+    /// How many keys the primary has for each one that this visit reads, if they are spread evenly.
     pub(crate) fn names_per_key(&self) -> u64 {
         (self.served / self.visiting.len().max(1)).max(1) as u64
     }
