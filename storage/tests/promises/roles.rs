@@ -170,7 +170,9 @@ fn while_an_index_is_loaded_again_readers_are_told_so_and_never_that_a_key_is_ab
 fn a_scan_begins_again_after_a_reload() {
     let lab = Lab::new(Settings { stripes: Some(1), ..small(Fsync::Never) });
     let (engine, key) = (lab.open().unwrap(), |n: u32| format!("k{n}"));
-    (0..3000).for_each(|n| drop(engine.put(&*key(n), Write::new(b"v")).unwrap().wait().unwrap()));
+    for n in 0..3000 {
+        engine.put(&*key(n), Write::new(b"v")).unwrap().wait().unwrap();
+    }
     engine.close().unwrap();
     let replica = lab.open_replica().unwrap();
     let of_engine = |cursor| {
