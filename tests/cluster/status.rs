@@ -20,6 +20,8 @@ fn a_dead_member_and_a_lost_majority_show_everywhere() {
         format!("MOVED 15495 localhost:{}", set.ports[primary].1),
         "it makes cluster clients look again"
     );
+    let script = set.redis(last).run(&["EVAL", "return redis.call('incr', KEYS[1])", "1", "a"]);
+    assert_eq!(script.text(), refusal);
 
     set.kill(dead);
     let port = set.ports[dead].1;

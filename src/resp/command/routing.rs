@@ -54,11 +54,13 @@ pub fn check(control: &mut Control<'_>, placement: &Placement, command: &Command
 
 /// Refuses a command that needs the primary. Only `MOVED` makes a client of Redis Cluster look for it.
 pub fn to_primary(shared: &Shared, command: &Command, args: Args<'_>) -> Fail {
+    redirect(shared, command, args).unwrap_or(Fail::READ_ONLY)
+}
+
+/// `MOVED` to the primary, if the command has a key and this member speaks Redis Cluster.
+pub(crate) fn redirect(shared: &Shared, command: &Command, args: Args<'_>) -> Option<Fail> {
     let is_cluster = shared.settings.redis_cluster && shared.node.is_member() && !shared.node.is_detached();
-    match keys_of(command, args).first().filter(|_| is_cluster) {
-        Some(key) => moved_to_primary(slot_of(key), shared),
-        None => Fail::READ_ONLY,
-    }
+    keys_of(command, args).first().filter(|_| is_cluster).map(|key| moved_to_primary(slot_of(key), shared))
 }
 
 fn moved_to_primary(slot: u16, shared: &Shared) -> Fail {

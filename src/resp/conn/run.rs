@@ -248,6 +248,13 @@ fn check_on_replica(control: &Control<'_>, command: &Command, args: Args<'_>) ->
     if command.writes() || (command.reads_keys() || command.name == "exec") && is_deposed() {
         return Err(routing::to_primary(shared, command, args));
     }
+    // Whether a script writes shows only while it runs, too late for `MOVED`.
+    if ["eval", "evalsha", "fcall"].contains(&command.name)
+        && !session.reads_replica
+        && let Some(moved) = routing::redirect(shared, command, args)
+    {
+        return Err(moved);
+    }
     // A client of Redis Cluster that only reads would never look for the new primary.
     let is_cut_off = || {
         shared.settings.redis_cluster && !session.reads_replica && shared.node.set_view().unready.is_some()
