@@ -14,6 +14,7 @@ use super::{
 
 const REMOVED_ELSEWHERE: &str =
     "The key was removed while another replica set served it, or while this request ran.";
+const NO_LOG: &str = "The key does not exist. With --memory-only this node keeps no log that could say why.";
 
 /// The state of a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,6 +60,14 @@ impl Node {
             return Ok(Explained {
                 state: State::Present,
                 text: format!("The key exists: it {holds}has version {} and {until}.", entry.version()),
+                last: None,
+                since: None,
+            });
+        }
+        if self.is_memory_only() && !self.is_member_without_disk() {
+            return Ok(Explained {
+                state: State::NeverSeen,
+                text: NO_LOG.to_owned(),
                 last: None,
                 since: None,
             });

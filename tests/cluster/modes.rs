@@ -142,6 +142,9 @@ fn a_set_without_disks_claims_none_and_takes_no_node_with_one() {
         |level| set.ask(primary, "PUT", "/v1/keys/key", &[("emberkeep-durability", level)], b"1").unwrap();
     assert_eq!(put("memory").header("emberkeep-durability"), Some("memory"));
     assert_eq!(put("disk").status, 400);
+    let stored = set.json(primary, "/v1/durability");
+    assert_eq!([&stored["os_seq"], &stored["durable_seq"]], ["0", "0"]);
+    assert_eq!(stored["unsynced_bytes"], 0);
     let mut client = connect(([127, 0, 0, 1], set.ports[primary].1).into()).unwrap();
     for command in [&["WAITAOF", "1", "0", "0"][..], &["BGSAVE"], &["SAVE"]] {
         assert!(client.command(command).unwrap().to_string().starts_with("-ERR"), "{command:?}");
@@ -175,6 +178,16 @@ fn without_a_disk_no_version_returns_after_a_restart() {
         let set = Set::start_with(&["--memory-only"]);
         check(set.ports[set.primary()].0);
     }
+}
+
+#[test]
+fn a_node_without_a_log_explains_no_key_by_one() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut node = Process::serve(dir.path(), &["--memory-only"]);
+    let reply = ask(node.address().unwrap().port(), "GET", "/v1/explain/key", &[], b"").unwrap();
+    let explained: serde_json::Value = serde_json::from_slice(&reply.body).unwrap();
+    assert!(explained["oldest_seq"].is_null(), "{explained}");
+    assert!(explained["explanation"].as_str().unwrap().contains("keeps no log"));
 }
 
 #[test]
