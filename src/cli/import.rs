@@ -36,8 +36,8 @@ Exit codes:
 ";
 
 pub(super) const ABOUT: &str = "\
-Copies the strings, hashes, lists, sets and sorted sets of a Redis-compatible server, or of a file, into a running \
-emberkeep, with their TTLs. Databases keep their numbers. The types of modules are counted and skipped.
+Copies the strings, hashes, lists, sets, sorted sets and streams of a Redis-compatible server, or of a file, into a \
+running emberkeep, with their TTLs. Databases keep their numbers. The types of modules are counted and skipped.
 
 Both servers can be in use during the import. A key that is in the source from the beginning to the end is copied. A key \
 that the target has already is not changed, unless --overwrite is given. If the import is interrupted, the same command \
