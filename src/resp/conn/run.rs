@@ -248,8 +248,9 @@ fn check_on_replica(control: &Control<'_>, command: &Command, args: Args<'_>) ->
     if command.writes() || (command.reads_keys() || command.name == "exec") && is_deposed() {
         return Err(routing::to_primary(shared, command, args));
     }
-    // Whether a script writes shows only while it runs, too late for `MOVED`.
-    if ["eval", "evalsha", "fcall"].contains(&command.name)
+    // Redirect a script that may write before it starts: its first write is too late for `MOVED`.
+    if command.group == "scripting"
+        && command.needs == Right::Writer
         && !session.reads_replica
         && let Some(moved) = routing::redirect(shared, command, args)
     {
