@@ -23,10 +23,10 @@ impl Set {
         (reply.status, reply.header("emberkeep-acks").unwrap_or_default().to_owned())
     }
 
-    fn signal_followers(&self, primary: usize, name: &str) {
+    fn freeze_followers(&self, primary: usize) {
         self.running()
             .filter(|node| *node != primary)
-            .for_each(|node| self.nodes[node].as_ref().unwrap().signal(name));
+            .for_each(|node| self.nodes[node].as_ref().unwrap().freeze());
     }
 
     /// Restarts a node as the manual says.
@@ -52,7 +52,7 @@ fn a_write_at_the_level_one_needs_only_the_disk_of_the_primary_for_a_second() {
     assert_eq!(set.put_at(follower, "forwarded", "ONE"), (201, "1/3".to_owned()));
     assert!(set.get(follower, "forwarded").is_some());
 
-    set.signal_followers(primary, "STOP");
+    set.freeze_followers(primary);
     for key in ["first", "second"] {
         assert_eq!(set.put_at(primary, key, "ONE"), (201, "1/3".to_owned()));
     }

@@ -8,6 +8,7 @@ use std::{
 
 use emberkeep::tool::crash_test::server::Server;
 use hyper::Method;
+use rustix::process::{Pid, WaitId, WaitIdOptions, waitid};
 
 use super::client::{Reply, connect};
 
@@ -68,6 +69,14 @@ impl Process {
             _ => panic!("no such signal here: {name}"),
         };
         sent.expect("the signal can be sent");
+    }
+
+    /// Sends SIGSTOP, and waits until every thread has stopped. On a busy machine some run on for milliseconds.
+    pub fn freeze(&self) {
+        self.signal("STOP");
+        let process = Pid::from_raw(self.id().try_into().unwrap()).unwrap();
+        let events = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
+        assert!(waitid(WaitId::Pid(process), events).unwrap().unwrap().stopped());
     }
 
     /// Waits for its end, and until all its output has been read.
