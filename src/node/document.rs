@@ -190,7 +190,7 @@ impl Node {
         self.history().served.clone()
     }
 
-    /// Never hold this while waiting for keys: a script reads it while it has some locked.
+    /// Locks the history and updates it. Do not lock keys while holding the guard: a script locks keys first, then calls this.
     fn history(&self) -> MutexGuard<'_, History> {
         let mut history = self.history.lock().unwrap_or_else(PoisonError::into_inner);
         history.catch_up(&self.engine.config());

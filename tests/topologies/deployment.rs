@@ -127,6 +127,7 @@ impl Deployment {
 fn move_slots(first: At, mut weight: u64, rest: Duration, is_over: &AtomicBool) {
     while !is_over.load(SeqCst) {
         if first.is_settled([1, weight]) {
+            // Part of the load, not a wait for an event: it sets how long the slots stay.
             thread::sleep(rest);
             weight = 3 - weight;
             wait_for("a weight", || first.http()("POST", &format!("/cluster/sets/2?weight={weight}"), b""));

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use super::{Deployment, Security, Site, Topology, compare, contents, without_drift};
 
-/// The keys of the moving slots take longer to copy than they stay. Nobody writes, because the import is slower than a client.
+/// Slots change their set every second or so, and the import needs longer than that to copy their keys. The test has no writing
+/// client, which would add keys faster than the import copies them.
 #[test]
 #[ignore = "would starve the tests beside it: .ci/run clusters"]
 fn a_slow_import_ends_although_slots_keep_moving() {
