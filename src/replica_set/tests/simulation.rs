@@ -376,7 +376,7 @@ impl Set {
         Ok(())
     }
 
-    /// Waits until all members have the same data, memory limit and addresses, and one leads.
+    /// Waits until all members have the same data, memory limit and addresses, and one takes writes.
     fn settle(&self) -> Result<(), String> {
         let running: Vec<_> = self.network.wires().running.values().cloned().collect();
         let end = SystemClock.monotonic() + SETTLE_MAX;
@@ -387,11 +387,13 @@ impl Set {
                 let members = member.driver.inner().consensus.members();
                 Some((engine.position().wait().ok()?, (entries(engine)?, engine.stats().max_bytes, members)))
             };
+            // Checked first: an elected member takes writes only after the first frame of its term.
+            let has_primary = running.iter().any(|member| member.driver.inner().is_primary());
             let contents: Vec<_> = running.iter().map(content).collect();
             let is_same = contents[0].is_some() && contents.iter().all(|content| *content == contents[0]);
             let leaders = self.network.leaders().len();
             match leaders {
-                1 if is_same => return Ok(()),
+                1 if has_primary && is_same => return Ok(()),
                 _ if SystemClock.monotonic() > end => {
                     let positions =
                         contents.iter().map(|content| content.as_ref().map(|(position, _)| position));
