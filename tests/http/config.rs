@@ -16,6 +16,7 @@ fn the_settings_in_force_are_told() {
         "eviction": "s3fifo", "eviction_at_start": "s3fifo", "eviction_scope": "standard",
         "max_bytes": 1 << 30, "max_items": 100, "rate_limit": null, "fsync": "always",
         "fsync_interval_ms": null, "max_key_bytes": 1024, "max_value_bytes": 256 << 10,
+        "min_write_level": null,
     });
     assert_eq!(config, expected);
 }

@@ -49,6 +49,7 @@ pub(crate) async fn patch(State(app): Shared, by: Extension<Pass>, request: Requ
 
 fn config(app: &App) -> Value {
     let settings = app.node.settings();
+    let min_write_level = if app.node.replication().tenure().allows_one() { "one" } else { "quorum" };
     json!({
         "eviction": policy_name(app.node.eviction()),
         "eviction_at_start": policy_name(settings.eviction),
@@ -60,6 +61,7 @@ fn config(app: &App) -> Value {
         "rate_limit": app.node.rate_limit(),
         "fsync": settings.fsync,
         "fsync_interval_ms": app.node.fsync_interval().map(|interval| interval.as_millis()),
+        "min_write_level": app.node.is_member().then_some(min_write_level),
     })
 }
 
