@@ -56,7 +56,7 @@ impl<'a> Reading<'a> {
         let traffic = node.traffic();
         Reading {
             node,
-            stats: node.stats(),
+            stats: node.reported_stats(),
             requests: traffic.http().map(|requests| requests.report()).unwrap_or_default(),
             commands: traffic.redis().map(|redis| redis.by_command.report()).unwrap_or_default(),
         }

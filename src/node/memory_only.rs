@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use emberkeep_storage::{Components, Fsync, Level, Settings, vfs::memory::MemoryVfs};
+use emberkeep_storage::{Components, Fsync, Level, Settings, Stats, vfs::memory::MemoryVfs};
 
 use super::{
     Node,
@@ -43,6 +43,17 @@ impl Node {
 
     pub(crate) fn is_member_without_disk(&self) -> bool {
         self.is_memory_only() && self.is_member()
+    }
+
+    /// [`Node::stats`] for operators. A log or a snapshot in memory counts as none.
+    pub(crate) fn reported_stats(&self) -> Stats {
+        let mut stats = self.stats();
+        if self.is_member_without_disk() {
+            (stats.written, stats.durable, stats.unsynced_bytes, stats.syncs, stats.log_bytes) =
+                Default::default();
+            (stats.checkpoints, stats.last_checkpoint, stats.last_checkpoint_at) = Default::default();
+        }
+        stats
     }
 
     /// The level at which the engine lets others see a write. Without a disk, that of a member still means a quorum.

@@ -26,7 +26,7 @@ impl Set {
     fn freeze_followers(&self, primary: usize) {
         self.running()
             .filter(|node| *node != primary)
-            .for_each(|node| self.nodes[node].as_ref().unwrap().freeze());
+            .for_each(|node| self.nodes[node].as_ref().unwrap().signal("STOP"));
     }
 
     /// Restarts a node as the manual says.
@@ -41,6 +41,7 @@ impl Set {
 fn without_the_flag_a_write_at_the_level_one_waits_for_a_quorum() {
     let set = Set::start();
     assert_eq!(set.put_at(set.primary(), "key", "ONE"), (201, "2/3".to_owned()));
+    assert_eq!(set.json(0, "/v1/config")["min_write_level"], "quorum");
 }
 
 #[test]
@@ -48,6 +49,7 @@ fn a_write_at_the_level_one_needs_only_the_disk_of_the_primary_for_a_second() {
     let mut set = Set::start_with(&["--min-write-level", "one"]);
     let primary = set.primary();
     let follower = (primary + 1) % 3;
+    assert_eq!(set.json(follower, "/v1/config")["min_write_level"], "one");
     assert_eq!(set.put_at(primary, "quorum", "QUORUM"), (201, "2/3".to_owned()));
     assert_eq!(set.put_at(follower, "forwarded", "ONE"), (201, "1/3".to_owned()));
     assert!(set.get(follower, "forwarded").is_some());
@@ -145,7 +147,14 @@ fn a_set_without_disks_claims_none_and_takes_no_node_with_one() {
     let stored = set.json(primary, "/v1/durability");
     assert_eq!([&stored["os_seq"], &stored["durable_seq"]], ["0", "0"]);
     assert_eq!(stored["unsynced_bytes"], 0);
+    let log = &set.json(primary, "/v1/stats")["log"];
+    assert_eq!([&log["written_seq"], &log["durable_seq"]], ["0", "0"]);
+    assert_eq!([&log["syncs"], &log["log_bytes"]], [0, 0]);
+    let metrics = String::from_utf8(set.ask(primary, "GET", "/metrics", &[], b"").unwrap().body).unwrap();
+    assert!(metrics.contains("wal_append_bytes_total 0\n"), "{metrics}");
     let mut client = connect(([127, 0, 0, 1], set.ports[primary].1).into()).unwrap();
+    let info = client.command(&["INFO"]).unwrap().to_string();
+    assert!(info.contains("emberkeep_durable_seq:0") && info.contains("emberkeep_syncs:0"), "{info}");
     for command in [&["WAITAOF", "1", "0", "0"][..], &["BGSAVE"], &["SAVE"]] {
         assert!(client.command(command).unwrap().to_string().starts_with("-ERR"), "{command:?}");
     }

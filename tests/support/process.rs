@@ -59,7 +59,8 @@ impl Process {
         self.0.kill().expect("it can be killed")
     }
 
-    /// Sends SIGTERM, SIGINT, SIGSTOP or SIGCONT, and does not wait.
+    /// Sends SIGTERM, SIGINT, SIGSTOP or SIGCONT. Waits only for SIGSTOP to take effect: on a busy machine some threads run
+    /// on for milliseconds.
     pub fn signal(&self, name: &str) {
         let sent = match name {
             "TERM" => self.0.terminate(),
@@ -69,14 +70,11 @@ impl Process {
             _ => panic!("no such signal here: {name}"),
         };
         sent.expect("the signal can be sent");
-    }
-
-    /// Sends SIGSTOP, and waits until every thread has stopped. On a busy machine some run on for milliseconds.
-    pub fn freeze(&self) {
-        self.signal("STOP");
-        let process = Pid::from_raw(self.id().try_into().unwrap()).unwrap();
-        let events = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
-        assert!(waitid(WaitId::Pid(process), events).unwrap().unwrap().stopped());
+        if name == "STOP" {
+            let process = Pid::from_raw(self.id().try_into().unwrap()).unwrap();
+            let events = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
+            assert!(waitid(WaitId::Pid(process), events).unwrap().unwrap().stopped());
+        }
     }
 
     /// Waits for its end, and until all its output has been read.

@@ -15,11 +15,7 @@ use crate::http::{
 /// survives a power failure. LSNs are strings, because a double may not hold them.
 pub(crate) async fn durability(State(app): Shared, request: Request) -> Result<Response> {
     Query::parse(request.uri().query(), &[])?;
-    let (mut stats, restart) = (app.node.stats(), app.node.restart());
-    if app.node.is_member_without_disk() {
-        // Its log is in memory.
-        (stats.written, stats.durable, stats.unsynced_bytes) = Default::default();
-    }
+    let (stats, restart) = (app.node.reported_stats(), app.node.restart());
     Ok(json_reply(json!({
         "fsync": app.node.settings().fsync,
         "applied_seq": stats.appended.to_string(),

@@ -71,7 +71,7 @@ pub(crate) async fn stats(State(app): Shared, request: Request) -> Result<Respon
 
 /// LSNs are strings, as everywhere in JSON, because a double may not hold them.
 pub(crate) fn stats_json(app: &App) -> Value {
-    let (stats, settings) = (app.node.stats(), app.node.settings());
+    let (stats, settings) = (app.node.reported_stats(), app.node.settings());
     let reads = stats.hits + stats.misses;
     let (acks, nodes) = app.node.replication().acks();
     let hit_ratio = if reads == 0 { 0.0 } else { stats.hits as f64 / reads as f64 };

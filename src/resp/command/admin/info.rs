@@ -87,7 +87,7 @@ fn command_stats(shared: &Shared, out: &mut String) {
 /// the log.
 pub fn last_save(shared: &Shared) -> u64 {
     let started = shared.node.now().0 / 1000 - shared.node.uptime().as_secs();
-    shared.node.stats().last_checkpoint_at.map_or(started, |at| at.0 / 1000)
+    shared.node.reported_stats().last_checkpoint_at.map_or(started, |at| at.0 / 1000)
 }
 
 fn line(out: &mut String, field: &str, value: impl std::fmt::Display) {
@@ -155,7 +155,7 @@ fn memory(shared: &Shared, out: &mut String) {
 }
 
 fn persistence(shared: &Shared, out: &mut String) {
-    let (stats, fsync) = (shared.node.stats(), shared.node.settings().fsync);
+    let (stats, fsync) = (shared.node.reported_stats(), shared.node.settings().fsync);
     let logs = fsync != Fsync::Off;
     // A snapshot replaces the log, so `BGSAVE` and `BGREWRITEAOF` both start one.
     let saves = u8::from(shared.node.is_snapshot_running());
@@ -189,7 +189,7 @@ fn persistence(shared: &Shared, out: &mut String) {
 }
 
 fn stats(shared: &Shared, out: &mut String) {
-    let (stats, counters) = (shared.node.stats(), &shared.counters);
+    let (stats, counters) = (shared.node.reported_stats(), &shared.counters);
     let count = |counter: &std::sync::atomic::AtomicU64| counter.load(Ordering::Relaxed);
     line(out, "total_connections_received", count(&counters.connections));
     line(out, "total_commands_processed", count(&counters.commands));
