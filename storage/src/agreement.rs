@@ -40,6 +40,11 @@ pub trait Agree: fmt::Debug + Send + Sync {
         Ok(())
     }
 
+    /// Whether [`wait`](Self::wait) would succeed at once for this group. False if that is not known.
+    fn is_agreed(&self, _last: Lsn) -> bool {
+        false
+    }
+
     /// Wakes `waker` at the latest when [`wait`](Self::wait) no longer blocks for this group. An implementation may wake it
     /// early, and may keep only the latest waker.
     fn wake_when_decided(&self, _last: Lsn, waker: &Waker) {

@@ -7,7 +7,7 @@ use std::{
 
 use emberkeep_storage::{
     Agree, Condition, Engine, ErrorKind, Fsync, Lsn, Result, Write, inner::random::Random,
-    sim::choice::Choice, unconfirmed,
+    sim::choice::Choice, unconfirmed, vfs::memory::MemoryVfs,
 };
 
 use crate::{
@@ -333,4 +333,41 @@ fn a_group_is_proposed_inline_only_if_no_other_is_in_flight() {
     first.wait().unwrap();
     assert_eq!(proposed(), 2);
     second.wait().unwrap();
+}
+
+#[test]
+fn only_a_short_agreed_group_for_a_log_in_memory_is_written_without_the_committer() {
+    /// Agrees to every group, and may say so before it is waited for.
+    #[derive(Debug)]
+    struct Alone(bool);
+    impl Agree for Alone {
+        fn agree(&self, _: Lsn, _: Vec<u8>) -> Result<()> {
+            Ok(())
+        }
+
+        fn is_agreed(&self, _: Lsn) -> bool {
+            self.0
+        }
+    }
+    let is_written = |is_in_memory: bool, is_agreed: bool, len: usize| {
+        let mut lab = Lab::new(settings(Fsync::Always));
+        (lab.settings.first_segment_bytes, lab.settings.segment_bytes) = (1 << 20, 1 << 20);
+        lab.settings.max_value_bytes = 100 << 10;
+        let mut components = lab.components(1);
+        if is_in_memory {
+            components.vfs = Arc::new(MemoryVfs::new(&lab.settings.data_dir));
+        }
+        let engine = Engine::open_replica(lab.settings.clone(), components, None, &|_| {}).unwrap();
+        engine.join(Arc::new(Alone(is_agreed)));
+        engine.lead(1).unwrap();
+        let put = engine.put("a", Write::new(&vec![1; len])).unwrap();
+        engine.propose_inline(None).unwrap();
+        let is_written = engine.stats().durable == put.lsn();
+        put.wait().unwrap();
+        is_written
+    };
+    assert!(is_written(true, true, 1));
+    assert!(!is_written(false, true, 1), "a disk may hang");
+    assert!(!is_written(true, false, 1), "the wait for a majority would block");
+    assert!(!is_written(true, true, 100 << 10));
 }

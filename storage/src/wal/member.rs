@@ -16,12 +16,19 @@ use crate::{
 /// The longest group that `propose_inline` copies.
 const INLINE_BYTES_MAX: u64 = 1 << 20;
 
-/// Wakes the committer for a group that another thread has proposed.
+/// The longest group that `write_agreed_inline` writes.
+const WRITTEN_INLINE_BYTES_MAX: u64 = 64 << 10;
+
+/// Has a group written that a thread other than the committer has proposed.
 struct Decided(Weak<Wal>);
 
 impl Wake for Decided {
     fn wake(self: Arc<Self>) {
-        self.0.upgrade().inspect(|wal| wal.staging.wake_for_proposed());
+        if let Some(wal) = self.0.upgrade()
+            && !wal.write_agreed_inline()
+        {
+            wal.staging.wake_for_proposed();
+        }
     }
 }
 
@@ -62,6 +69,24 @@ impl Wal {
             self.propose_locked(pipeline, stored.unwrap_or_else(|| self.shared.durable.get()))?;
         }
         Ok(())
+    }
+
+    /// Writes the only group in flight in this thread, which saves a context switch. Returns false if that could block: a disk
+    /// may hang, so the log must be in memory.
+    fn write_agreed_inline(&self) -> bool {
+        let Some(agreement) = self.shared.agreement.get() else { return false };
+        let is_quick = |group: &Group| {
+            group.bytes <= WRITTEN_INLINE_BYTES_MAX
+                && group.parts.iter().all(|part| part.begins.is_none())
+                && agreement.is_agreed(group.last)
+        };
+        let is_ready = |pipeline: MutexGuard<'_, Pipeline>| {
+            pipeline.waiting.len() == 1 && is_quick(&pipeline.waiting[0].group)
+        };
+        !self.config.vfs.is_persistent()
+            && self.committer.try_lock().is_ok_and(|mut committer| {
+                self.shared.pipeline.try_lock().is_ok_and(is_ready) && self.step(&mut committer).is_ok()
+            })
     }
 
     /// Appended frames that never reached the log.
