@@ -337,19 +337,21 @@ fn a_group_is_proposed_inline_only_if_no_other_is_in_flight() {
 
 #[test]
 fn only_a_short_agreed_group_for_a_log_in_memory_is_written_without_the_committer() {
-    /// Agrees to every group, and may say so before it is waited for.
+    /// Agrees to every group. Says so before it is waited for only from this number of proposals on.
     #[derive(Debug)]
-    struct Alone(bool);
+    struct Alone(Mutex<usize>, usize);
     impl Agree for Alone {
         fn agree(&self, _: Lsn, _: Vec<u8>) -> Result<()> {
+            *self.0.lock().unwrap() += 1;
             Ok(())
         }
 
         fn is_agreed(&self, _: Lsn) -> bool {
-            self.0
+            *self.0.lock().unwrap() >= self.1
         }
     }
-    let is_written = |is_in_memory: bool, is_agreed: bool, len: usize| {
+    // Proposes a group for each length, behind the one that begins the term.
+    let is_written = |is_in_memory: bool, agreed_from: usize, lens: &[usize]| {
         let mut lab = Lab::new(settings(Fsync::Always));
         (lab.settings.first_segment_bytes, lab.settings.segment_bytes) = (1 << 20, 1 << 20);
         lab.settings.max_value_bytes = 100 << 10;
@@ -358,16 +360,19 @@ fn only_a_short_agreed_group_for_a_log_in_memory_is_written_without_the_committe
             components.vfs = Arc::new(MemoryVfs::new(&lab.settings.data_dir));
         }
         let engine = Engine::open_replica(lab.settings.clone(), components, None, &|_| {}).unwrap();
-        engine.join(Arc::new(Alone(is_agreed)));
+        engine.join(Arc::new(Alone(Mutex::new(0), 1 + agreed_from)));
         engine.lead(1).unwrap();
-        let put = engine.put("a", Write::new(&vec![1; len])).unwrap();
-        engine.propose_inline(None).unwrap();
-        let is_written = engine.stats().durable == put.lsn();
-        put.wait().unwrap();
-        is_written
+        let before = engine.stats().durable;
+        for len in lens {
+            let stored = engine.stats().appended;
+            let _unawaited = engine.put("a", Write::new(&vec![1; *len])).unwrap();
+            engine.propose_inline(Some(stored)).unwrap();
+        }
+        engine.stats().durable > before
     };
-    assert!(is_written(true, true, 1));
-    assert!(!is_written(false, true, 1), "a disk may hang");
-    assert!(!is_written(true, false, 1), "the wait for a majority would block");
-    assert!(!is_written(true, true, 100 << 10));
+    assert!(is_written(true, 1, &[1]));
+    assert!(!is_written(false, 1, &[1]), "a disk may hang");
+    assert!(!is_written(true, 2, &[1]), "the wait for a majority would block");
+    assert!(!is_written(true, 1, &[100 << 10]));
+    assert!(!is_written(true, 2, &[1, 1]), "the second group needs the committer");
 }

@@ -19,7 +19,7 @@ const INLINE_BYTES_MAX: u64 = 1 << 20;
 /// The longest group that `write_agreed_inline` writes.
 const WRITTEN_INLINE_BYTES_MAX: u64 = 64 << 10;
 
-/// Has a group written that a thread other than the committer has proposed.
+/// Writes a group that another thread has proposed, or wakes the committer for it.
 struct Decided(Weak<Wal>);
 
 impl Wake for Decided {
@@ -71,8 +71,8 @@ impl Wal {
         Ok(())
     }
 
-    /// Writes the only group in flight in this thread, which saves a context switch. Returns false if that could block: a disk
-    /// may hang, so the log must be in memory.
+    /// Writes the only group in flight in this thread, which saves a context switch. Returns false if the committer has to: a
+    /// disk may hang, a long group or a new segment takes time, and a second group would be left without a waker.
     fn write_agreed_inline(&self) -> bool {
         let Some(agreement) = self.shared.agreement.get() else { return false };
         let is_quick = |group: &Group| {
