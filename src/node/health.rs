@@ -48,7 +48,7 @@ impl Node {
             true => ("serving", Status::Fail, "shutting down".to_owned()),
             false => ("serving", Status::Ok, "yes".to_owned()),
         };
-        let restart = self.restart();
+        let restart = self.engine.restart();
         let behind = format!("log_bytes_behind={} due_at={}", restart.log_bytes, restart.due_at_log_bytes);
         let snapshot = match restart.snapshot_overdue() {
             is_overdue if let Some(why) = self.engine.checkpoint_failure() => {

@@ -350,7 +350,11 @@ impl Node {
 
     /// What a restart would cost now.
     pub fn restart(&self) -> Restart {
-        self.engine.restart()
+        let restart = self.engine.restart();
+        match self.is_member_without_disk() {
+            true => Restart { snapshot_bytes: 0, log_bytes: 0, took: Duration::ZERO, ..restart },
+            false => restart,
+        }
     }
 
     /// Writes every live entry into a file of the exports directory, replacing it atomically:
@@ -413,7 +417,8 @@ impl Node {
 
     /// Whether a snapshot is being taken, also by the server itself, or was requested and is about to begin.
     pub fn is_snapshot_running(&self) -> bool {
-        Arc::strong_count(&self.snapshots) > 1 || self.engine.is_checkpointing()
+        !self.is_member_without_disk()
+            && (Arc::strong_count(&self.snapshots) > 1 || self.engine.is_checkpointing())
     }
 
     /// Waits until the log has halted, and then for `grace`, while reads of durable entries continue. Returns the cause. With

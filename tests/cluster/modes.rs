@@ -144,14 +144,22 @@ fn a_set_without_disks_claims_none_and_takes_no_node_with_one() {
         |level| set.ask(primary, "PUT", "/v1/keys/key", &[("emberkeep-durability", level)], b"1").unwrap();
     assert_eq!(put("memory").header("emberkeep-durability"), Some("memory"));
     assert_eq!(put("disk").status, 400);
+    // Enough for a snapshot in memory.
+    for _ in 0..200 {
+        assert_eq!(set.ask(primary, "PUT", "/v1/keys/key", &[], &[1; 200 << 10]).unwrap().status / 100, 2);
+    }
+    thread::sleep(Duration::from_secs(1));
     let stored = set.json(primary, "/v1/durability");
+    assert!(stored["last_snapshot_seq"].is_null() && stored["replay_estimate"]["bytes"] == 0, "{stored}");
     assert_eq!([&stored["os_seq"], &stored["durable_seq"]], ["0", "0"]);
     assert_eq!(stored["unsynced_bytes"], 0);
     let log = &set.json(primary, "/v1/stats")["log"];
     assert_eq!([&log["written_seq"], &log["durable_seq"]], ["0", "0"]);
     assert_eq!([&log["syncs"], &log["log_bytes"]], [0, 0]);
     let metrics = String::from_utf8(set.ask(primary, "GET", "/metrics", &[], b"").unwrap().body).unwrap();
-    assert!(metrics.contains("wal_append_bytes_total 0\n"), "{metrics}");
+    for name in ["wal_append_bytes_total", "wal_fsync_duration_seconds_count", "snapshots_total"] {
+        assert!(metrics.contains(&format!("{name} 0\n")), "{name} {metrics}");
+    }
     let mut client = connect(([127, 0, 0, 1], set.ports[primary].1).into()).unwrap();
     let info = client.command(&["INFO"]).unwrap().to_string();
     assert!(info.contains("emberkeep_durable_seq:0") && info.contains("emberkeep_syncs:0"), "{info}");

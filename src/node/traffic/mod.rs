@@ -88,7 +88,9 @@ impl Node {
 
     /// How long each sync of the log took, in nanoseconds.
     pub fn sync_times(&self) -> Distribution {
-        self.engine.sync_times()
+        let times = self.engine.sync_times();
+        // Empty: a log in memory counts as none.
+        if self.is_member_without_disk() { times.since(&times) } else { times }
     }
 
     /// How many frames each group of the log had.
