@@ -337,17 +337,21 @@ fn a_group_is_proposed_inline_only_if_no_other_is_in_flight() {
 
 #[test]
 fn only_a_short_agreed_group_for_a_log_in_memory_is_written_without_the_committer() {
-    /// Agrees to every group. Says so before it is waited for only from this number of proposals on.
+    /// Agrees to every group.
     #[derive(Debug)]
-    struct Alone(Mutex<usize>, usize);
+    struct Alone {
+        proposals: Mutex<usize>,
+        /// `is_agreed` is false until there are this many proposals.
+        agreed_from: usize,
+    }
     impl Agree for Alone {
         fn agree(&self, _: Lsn, _: Vec<u8>) -> Result<()> {
-            *self.0.lock().unwrap() += 1;
+            *self.proposals.lock().unwrap() += 1;
             Ok(())
         }
 
         fn is_agreed(&self, _: Lsn) -> bool {
-            *self.0.lock().unwrap() >= self.1
+            *self.proposals.lock().unwrap() >= self.agreed_from
         }
     }
     // Proposes a group for each length, behind the one that begins the term.
@@ -360,7 +364,7 @@ fn only_a_short_agreed_group_for_a_log_in_memory_is_written_without_the_committe
             components.vfs = Arc::new(MemoryVfs::new(&lab.settings.data_dir));
         }
         let engine = Engine::open_replica(lab.settings.clone(), components, None, &|_| {}).unwrap();
-        engine.join(Arc::new(Alone(Mutex::new(0), 1 + agreed_from)));
+        engine.join(Arc::new(Alone { proposals: Mutex::new(0), agreed_from: 1 + agreed_from }));
         engine.lead(1).unwrap();
         let before = engine.stats().durable;
         for len in lens {

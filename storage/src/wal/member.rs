@@ -71,22 +71,26 @@ impl Wal {
         Ok(())
     }
 
-    /// Writes the only group in flight in this thread, which saves a context switch. Returns false if the committer has to: a
-    /// disk may hang, a long group or a new segment takes time, and a second group would be left without a waker.
+    /// Writes the group in flight in this thread, which saves a context switch. Returns false if the committer must write it.
     fn write_agreed_inline(&self) -> bool {
+        // A disk may hang.
+        if self.config.vfs.is_persistent() {
+            return false;
+        }
+        let Ok(mut committer) = self.committer.try_lock() else { return false };
+        self.has_one_quick_group() && self.step(&mut committer).is_ok()
+    }
+
+    /// Whether exactly one group is in flight, and writing it waits for neither a majority nor a long copy.
+    fn has_one_quick_group(&self) -> bool {
         let Some(agreement) = self.shared.agreement.get() else { return false };
-        let is_quick = |group: &Group| {
-            group.bytes <= WRITTEN_INLINE_BYTES_MAX
-                && group.parts.iter().all(|part| part.begins.is_none())
-                && agreement.is_agreed(group.last)
+        let Ok(pipeline) = self.shared.pipeline.try_lock() else { return false };
+        // A decision uses up the only waker, so nothing would wake the committer for a second group.
+        let Some(only) = pipeline.waiting.front().filter(|_| pipeline.waiting.len() == 1) else {
+            return false;
         };
-        let is_ready = |pipeline: MutexGuard<'_, Pipeline>| {
-            pipeline.waiting.len() == 1 && is_quick(&pipeline.waiting[0].group)
-        };
-        !self.config.vfs.is_persistent()
-            && self.committer.try_lock().is_ok_and(|mut committer| {
-                self.shared.pipeline.try_lock().is_ok_and(is_ready) && self.step(&mut committer).is_ok()
-            })
+        let group = &only.group;
+        group.bytes <= WRITTEN_INLINE_BYTES_MAX && !group.begins_segment() && agreement.is_agreed(group.last)
     }
 
     /// Appended frames that never reached the log.

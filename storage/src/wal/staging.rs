@@ -228,7 +228,7 @@ impl Staging {
     pub(crate) fn is_more_than_a_write(&self) -> bool {
         let s = self.lock();
         let group = &s.log.group;
-        s.wakeup.sync || group.sync || group.parts.iter().any(|part| part.begins.is_some())
+        s.wakeup.sync || group.sync || group.begins_segment()
     }
 
     /// Takes the gathered frames. The committer returns the group with [`done`](Self::done).

@@ -140,6 +140,11 @@ impl Group {
         out
     }
 
+    /// Whether writing it begins a segment.
+    pub(crate) fn begins_segment(&self) -> bool {
+        self.parts.iter().any(|part| part.begins.is_some())
+    }
+
     /// The first LSN that can be in it.
     pub(super) fn first(&self) -> Lsn {
         Lsn(self.parts.first().map_or(self.last.0, |p| p.mark.lsn) + 1)
