@@ -144,11 +144,10 @@ fn a_set_without_disks_claims_none_and_takes_no_node_with_one() {
         |level| set.ask(primary, "PUT", "/v1/keys/key", &[("emberkeep-durability", level)], b"1").unwrap();
     assert_eq!(put("memory").header("emberkeep-durability"), Some("memory"));
     assert_eq!(put("disk").status, 400);
-    // Enough for a snapshot in memory.
+    // Enough to fill several segments of the log in memory.
     for _ in 0..200 {
         assert_eq!(set.ask(primary, "PUT", "/v1/keys/key", &[], &[1; 200 << 10]).unwrap().status / 100, 2);
     }
-    thread::sleep(Duration::from_secs(1));
     let stored = set.json(primary, "/v1/durability");
     assert!(stored["last_snapshot_seq"].is_null() && stored["replay_estimate"]["bytes"] == 0, "{stored}");
     assert_eq!([&stored["os_seq"], &stored["durable_seq"]], ["0", "0"]);

@@ -54,6 +54,25 @@ impl Set {
 }
 
 #[test]
+fn a_member_without_a_disk_reports_none_of_its_snapshots_and_syncs() {
+    let check = |set: &mut Set| {
+        let node = set.network.wires().running[&0].node.clone();
+        let engine = node.engine();
+        engine.checkpoint().unwrap();
+        engine.sync_log().unwrap();
+        assert!(
+            engine.stats().checkpoints > 0 && engine.restart().bytes() > 0 && engine.sync_times().count() > 0
+        );
+        let stats = node.reported_stats();
+        assert_eq!((stats.checkpoints, stats.last_checkpoint, stats.last_checkpoint_at), (0, None, None));
+        assert_eq!(node.sync_times().count(), 0);
+        assert_eq!(node.restart().bytes(), 0);
+        Ok(())
+    };
+    run_with(1, None, |at| memory_only_id(2 * id(at)), check).unwrap();
+}
+
+#[test]
 fn a_set_without_disks_keeps_its_promises_while_one_member_at_a_time_restarts() {
     let first = number("EMBERKEEP_SEED").unwrap_or(1);
     let end = SystemClock.monotonic() + Duration::from_secs(number("EMBERKEEP_SET_SECONDS").unwrap_or(0) / 4);
