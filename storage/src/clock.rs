@@ -13,7 +13,7 @@ use std::{
     fmt,
     sync::{
         Arc,
-        atomic::{AtomicI64, AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering},
     },
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
@@ -119,6 +119,10 @@ pub struct Timeline {
     start_monotonic: Duration,
     /// How far this time was ahead of the system clock when a change of that clock was last noticed.
     ahead_ms: AtomicI64,
+    /// The latest time in the stored data.
+    floor_ms: AtomicU64,
+    /// This is the time of the data set, and not only that of this machine's clock.
+    is_confirmed: AtomicBool,
 }
 
 /// Both clocks are rounded down to milliseconds and read one after the other, so their difference varies
@@ -134,6 +138,8 @@ impl Clone for Timeline {
             start_wall: self.start_wall.load(Ordering::Relaxed).into(),
             start_monotonic: self.start_monotonic,
             ahead_ms: self.ahead_ms.load(Ordering::Relaxed).into(),
+            floor_ms: self.floor_ms.load(Ordering::Relaxed).into(),
+            is_confirmed: self.is_confirmed.load(Ordering::Acquire).into(),
         }
     }
 }
@@ -144,7 +150,14 @@ impl Timeline {
     pub fn start(clock: Arc<dyn Clock>, floor: UnixMillis) -> Self {
         let start_wall = AtomicU64::new(clock.wall().max(floor).0);
         let start_monotonic = clock.monotonic();
-        Timeline { clock, start_wall, start_monotonic, ahead_ms: AtomicI64::new(0) }
+        Timeline {
+            clock,
+            start_wall,
+            start_monotonic,
+            ahead_ms: AtomicI64::new(0),
+            floor_ms: floor.0.into(),
+            is_confirmed: false.into(),
+        }
     }
 
     /// Now. Never goes back within a run, unless it is [set](Self::set).
@@ -159,6 +172,26 @@ impl Timeline {
         let elapsed = self.monotonic().saturating_sub(self.start_monotonic).as_millis() as u64;
         self.start_wall.fetch_max(reported.0.saturating_sub(elapsed), Ordering::Relaxed);
         self.start_wall.fetch_min(reported.after(age_max).0.saturating_sub(elapsed), Ordering::Relaxed);
+        self.confirm();
+    }
+
+    /// Makes this the time of the data set.
+    pub(crate) fn confirm(&self) {
+        self.is_confirmed.store(true, Ordering::Release);
+    }
+
+    /// A time that the data set has reached, even if this machine's clock is wrong.
+    pub(crate) fn floor(&self) -> UnixMillis {
+        if self.is_confirmed.load(Ordering::Acquire) {
+            self.now()
+        } else {
+            UnixMillis(self.floor_ms.load(Ordering::Relaxed))
+        }
+    }
+
+    /// Notes the time of a frame of the primary.
+    pub(crate) fn raise_floor(&self, written_at: UnixMillis) {
+        self.floor_ms.fetch_max(written_at.0, Ordering::Relaxed);
     }
 
     /// Reads this time and the system clock. The difference stays the same until one of the clocks was

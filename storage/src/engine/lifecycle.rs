@@ -510,7 +510,7 @@ impl Core {
         }
         let Some(end) = self.wal.seal()? else { return Ok(()) };
         let mut manifest = store.current().clone();
-        manifest.clock_floor_ms = self.timeline.now().0;
+        manifest.clock_floor_ms = self.timeline.floor().0;
         let known = manifest.segments.iter_mut().find(|s| s.first_lsn == end.segment);
         if let Some(active) = known {
             active.end = end.end;

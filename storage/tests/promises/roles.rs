@@ -25,6 +25,15 @@ fn filled(fsync: Fsync) -> Lab {
     lab
 }
 
+fn ship(from: &Engine, to: &Engine) {
+    let mut frames = Vec::new();
+    let mut reader = from.read_log(to.position().wait().unwrap()).unwrap();
+    while reader.read(&mut frames, 5000).is_ok() && !frames.is_empty() {
+        to.follow(&frames).unwrap();
+    }
+    assert!(values(from) == values(to));
+}
+
 fn refuses_writes(engine: &Engine) {
     let put = engine.put("new", Write::new(b"x")).map(drop);
     let delete = engine.delete("k2", Condition::Always, None).map(drop);
@@ -342,14 +351,6 @@ fn a_demoted_primary_refuses_writes_and_follows_its_successor_which_has_everythi
     refuses_writes(&old);
     assert_eq!(values(&old)["last"], b"x");
 
-    let ship = |from: &Engine, to: &Engine| {
-        let mut frames = Vec::new();
-        let mut reader = from.read_log(to.position().wait().unwrap()).unwrap();
-        while reader.read(&mut frames, 5000).is_ok() && !frames.is_empty() {
-            to.follow(&frames).unwrap();
-        }
-        assert!(values(from) == values(to));
-    };
     ship(&old, &new);
     assert_eq!(new.position().wait().unwrap(), end, "nothing is lost");
     new.promote().unwrap();
@@ -378,4 +379,26 @@ fn a_replica_holds_deadlines_against_the_time_of_its_primary() {
     assert_eq!(values(&replica).len(), before);
     replica.promote().unwrap();
     assert_eq!(replica.set_time(now, Duration::ZERO).unwrap_err().kind(), ErrorKind::Invalid);
+}
+
+/// A replica stored its wrong clock as the earliest time of the next startup, so a correction of the clock did not help.
+#[test]
+fn a_replica_stores_the_time_of_its_primary_and_never_its_own_clock() {
+    let primary = Lab::new(small(Fsync::Always)).open().unwrap();
+    let lab = Lab::new(small(Fsync::Always));
+    let right = primary.now();
+    lab.clock.jump_wall(3_600_000);
+    let replica = lab.open_copy(primary.data_set().unwrap(), 2).unwrap();
+    ship(&primary, &replica);
+    replica.close().unwrap();
+    lab.clock.jump_wall(-3_600_000);
+    let replica = lab.open_replica().unwrap();
+    assert_eq!(replica.now(), right);
+
+    let later = right.after(Duration::from_secs(50));
+    replica.set_time(later, Duration::ZERO).unwrap();
+    primary.put("more", Write::new(b"x")).unwrap().wait().unwrap();
+    ship(&primary, &replica);
+    replica.close().unwrap();
+    assert_eq!(lab.open_replica().unwrap().now(), later);
 }

@@ -60,7 +60,7 @@ impl Core {
         }
         change(&mut manifest);
         manifest.segments = self.segments_behind(manifest.snapshot.as_ref().map_or(0, |s| s.begin))?;
-        manifest.clock_floor_ms = self.timeline.now().0;
+        manifest.clock_floor_ms = self.timeline.floor().0;
         store.commit(manifest).map_err(|e| self.wal.raise_halt(e))
     }
 

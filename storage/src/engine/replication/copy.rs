@@ -484,13 +484,14 @@ impl Core {
 
     /// Restarts the log behind a snapshot that is already published.
     pub(crate) fn replace_log(&self, store: &mut ManifestStore, meta: &SnapshotMeta) -> Result<()> {
+        self.timeline.raise_floor(UnixMillis(meta.end_ms));
         let copied = Manifest {
             snapshot: Some(meta.clone()),
             segments: Vec::new(),
             log_after: meta.begin,
             is_copy: true,
             clean: None,
-            clock_floor_ms: self.timeline.now().0,
+            clock_floor_ms: self.timeline.floor().0,
             ..store.current().clone()
         };
         // If the power fails before this is durable, a start finds the old content, afterwards the new one.

@@ -86,6 +86,12 @@ impl Engine {
         Ok(())
     }
 
+    /// A time that the data set has reached, even if this machine's clock is wrong: the latest in the stored data. Once this node
+    /// has begun to write a log, or its time was [set](Self::set_time), it is [`now`](Self::now).
+    pub fn time_floor(&self) -> UnixMillis {
+        self.core.timeline.floor()
+    }
+
     /// Drops the index of a replica and fills it again from the disk, as at a start, while the log stays open.
     /// Meanwhile every read fails with `Loading`. After an error reads keep failing until another call succeeds.
     ///
@@ -136,6 +142,7 @@ impl Core {
         let node_id = store.current().node_id;
         let run_id = self.random.lock().expect("no panic with random numbers").next_id();
         self.wal.begin_run(first, run_id, node_id, self.timeline.now())?;
+        self.timeline.confirm();
         // If the power fails before this is durable, the next start finds the new segment by the chain.
         match self.record(&mut store, |manifest| manifest.is_copy = false) {
             Err(e) if e.kind() == ErrorKind::Halted => return Err(e),
