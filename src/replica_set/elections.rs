@@ -17,7 +17,7 @@ use tokio::{
 
 use super::{
     handlers::Answers,
-    raft::{Consensus, Role, Roles},
+    raft::{Consensus, Data as _, Role, Roles},
     timing::{LEASE, tick},
 };
 
@@ -97,6 +97,12 @@ async fn lead(answers: &Answers, term: u64, role: Role, roles: &mut Roles) {
         return sleep(AGAIN).await;
     }
     consensus.agree_on_time().await;
+    if !data.time().is_agreed {
+        tracing::warn!(
+            "this member does not become the primary until a majority reports its time, term={term}"
+        );
+        return tick().await;
+    }
     let (leads, base) = (data.clone(), consensus.base());
     let mut leading = spawn_blocking(move || leads.lead(term, base));
     let begun = tokio::select! {

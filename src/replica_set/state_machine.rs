@@ -243,14 +243,23 @@ impl Data for EngineData {
     }
 
     fn time(&self) -> Time {
-        Time { now: self.node.engine().now().0, is_agreed: self.knows_time.load(Ordering::Relaxed) }
+        // The flag first: a time that is read before it is set must not count as agreed.
+        let (is_agreed, engine) = (self.knows_time.load(Ordering::Acquire), self.node.engine());
+        // The system clock may have been corrected since startup.
+        let now = if is_agreed { engine.now() } else { engine.moment().now().max(engine.time_floor()) };
+        Time { now: now.0, is_agreed }
     }
 
     /// Deadlines are compared with this time, also after this member becomes the primary: a wrong clock would expire everything.
     fn set_time(&self, reported: u64, age_max: Duration) {
+        let (engine, mut reported) = (self.node.engine(), UnixMillis(reported));
+        if !self.knows_time.load(Ordering::Acquire) {
+            // The first report may be late, or come from a slow clock.
+            reported = reported.max(engine.time_floor());
+        }
         // A primary keeps its own time: another one that still sends its time was replaced.
-        if self.node.engine().set_time(UnixMillis(reported), age_max).is_ok() {
-            self.knows_time.store(true, Ordering::Relaxed);
+        if engine.set_time(reported, age_max).is_ok() {
+            self.knows_time.store(true, Ordering::Release);
         }
     }
 

@@ -449,6 +449,10 @@ impl Follower {
     }
 
     fn set_time(&mut self, reported: UnixMillis) {
+        // A member gets the time through Raft. The source of its copy may be a new leader that has only its own clock so far.
+        if self.engine.is_member() {
+            return;
+        }
         let age_max = match self.reported.replace(reported) {
             // The report may have waited behind frames, or while this process was frozen. So it corrects only drift.
             Some(last) if last <= reported => self.engine.now().since(reported).saturating_sub(DRIFT_MAX),

@@ -20,6 +20,7 @@ mod clients;
 mod member;
 mod memory_only;
 mod network;
+mod time;
 
 use std::{
     collections::BTreeMap,
@@ -453,40 +454,19 @@ fn a_replica_set_keeps_its_promises_whatever_fails() {
 
 const LANES: u64 = 4;
 
-/// Heartbeats do not correct a follower whose clock runs fast. As the next primary it would expire entries early.
-#[test]
-fn a_follower_that_runs_ahead_returns_to_the_time_of_its_primary() {
+/// A set with a primary and without clients, and the runtime of its network.
+fn settled(seed: u8) -> (tokio::runtime::Runtime, Set) {
     let runtime = tokio::runtime::Runtime::new().unwrap();
-    let mut random = Random::from_seed([1; 32]);
+    let mut random = Random::from_seed([seed; 32]);
     let network = Arc::new(Network::new(fork(&mut random), runtime.handle().clone(), None));
     let mut set = Set::found(random, network, id);
     set.heal().and_then(|()| set.settle()).unwrap();
-    let running = set.network.wires().running.clone();
-    let spread_ms = || {
-        let times: Vec<u64> = running.values().map(|member| member.node.engine().now().0).collect();
-        times.iter().max().unwrap() - times.iter().min().unwrap()
-    };
-    // Twice, because a follower must keep asking.
-    for _ in 0..2 {
-        let hurry =
-            |engine: &Engine| engine.set_time(engine.now().after(Duration::from_secs(3600)), Duration::ZERO);
-        assert!(running.values().any(|member| hurry(member.node.engine()).is_ok()), "only a primary refuses");
-        let end = SystemClock.monotonic() + SETTLE_MAX;
-        while spread_ms() > 1000 {
-            assert!(SystemClock.monotonic() < end, "the members differ by {} ms", spread_ms());
-            thread::sleep(Duration::from_millis(50));
-        }
-    }
-    set.end().unwrap();
+    (runtime, set)
 }
 
 #[test]
 fn a_write_that_waits_for_the_disk_of_the_primary_survives_its_power_cut() {
-    let runtime = tokio::runtime::Runtime::new().unwrap();
-    let mut random = Random::from_seed([2; 32]);
-    let network = Arc::new(Network::new(fork(&mut random), runtime.handle().clone(), None));
-    let mut set = Set::found(random, network, id);
-    set.heal().and_then(|()| set.settle()).unwrap();
+    let (runtime, mut set) = settled(2);
     let (primary, size) = (set.leader().unwrap(), set.members.len());
     let others = || (0..size).filter(move |at| *at != primary);
     set.members[primary].sync_micros.store(50_000, Ordering::Relaxed);

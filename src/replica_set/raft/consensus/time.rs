@@ -64,6 +64,8 @@ impl Consensus {
     /// Decides which time a new leader continues. If no member has heard a primary since its start, the leader takes the median
     /// of their clocks, so that a single wrong clock has no effect. Of two clocks it takes the earlier one, because too late a
     /// time would expire everything.
+    ///
+    /// Decides nothing if none of those that answer has heard a primary, and they are no majority.
     pub async fn agree_on_time(&self) {
         if self.data.time().is_agreed {
             return;
@@ -83,6 +85,8 @@ impl Consensus {
         });
         if readings.iter().any(|reading| reading.time.is_agreed) {
             readings.retain(|reading| reading.time.is_agreed);
+        } else if 2 * readings.len() <= self.voters().len() {
+            return;
         }
         let now = Instant::now();
         readings.sort_by_key(|reading| reading.earliest(now));

@@ -60,6 +60,8 @@ pub struct Wires {
     pub bytes_per_tick: Option<usize>,
     /// Requests of this member with entries are lost, as long packets are on a link with a wrong MTU.
     pub loses_entries: Option<usize>,
+    /// By member, how many of its next queries for the time are lost.
+    pub time_queries_to_lose: BTreeMap<usize, usize>,
     /// The leader of each term.
     leaders: BTreeMap<u64, usize>,
     /// The first promise that was broken.
@@ -79,6 +81,7 @@ impl Network {
             latency,
             bytes_per_tick,
             loses_entries,
+            time_queries_to_lose: BTreeMap::new(),
             leaders,
             broken,
         };
@@ -117,6 +120,12 @@ impl Network {
         (fate >= faulty).then_some(wires.latency + Duration::from_micros(delay))
     }
 
+    fn loses_time_query(&self, from: usize) -> bool {
+        let mut wires = self.wires();
+        let left = wires.time_queries_to_lose.entry(from).or_default();
+        std::mem::replace(left, left.saturating_sub(1)) > 0
+    }
+
     /// Only the leader of a term sends entries.
     fn check_leader(&self, from: usize, request: &Request) {
         if let Request::Append(append) = request {
@@ -148,7 +157,7 @@ impl Wire {
         let mut request = Request::decode(message.to_vec()).unwrap();
         self.network.check_leader(self.from, &request);
         let (kind, bytes) = match self.network.bug {
-            Some(Bug::OwnClock) if matches!(request, Request::Time) => return None,
+            _ if matches!(request, Request::Time) && self.network.loses_time_query(self.from) => return None,
             Some(Bug::OwnClock) => (MESSAGE, message.to_vec()),
             Some(Bug::GroupsOvertake) if swap_groups(&mut request) => {
                 (kind, [time, &request.encode().to_vec()].concat())
@@ -192,6 +201,10 @@ impl links::Network for Wire {
                 receiver.answers.receiving(kind);
                 sleep(TICK).await;
             }
+            let receiver = match (network.bug, &decoded) {
+                (Some(Bug::OwnClock), Some(Request::Time)) => network.wires().running.get(&from).cloned()?,
+                _ => receiver,
+            };
             let answer = receiver.answers.answer(kind, bytes.into()).await;
             network.travel(to, from).await?;
             let planted = decoded.as_ref().filter(|_| network.bug == Some(Bug::TwoLeaders)).and_then(grant);

@@ -1,0 +1,117 @@
+//! One wrong clock does not become the time of the set.
+
+use emberkeep_storage::{Expiry, Lsn};
+
+use super::*;
+use crate::{
+    replica_set::raft::Data,
+    replication::{follower::Follower, record::Record},
+};
+
+const HOUR: Duration = Duration::from_millis(HOUR_MS as u64);
+
+impl Set {
+    fn engine(&self, at: usize) -> Engine {
+        self.network.wires().running[&at].node.engine().clone()
+    }
+
+    /// Writes a key with a TTL, and kills all members. Returns a smallest majority, which can elect only its first member.
+    fn kill_all(&mut self) -> Vec<usize> {
+        let (primary, size) = (self.leader().unwrap(), self.members.len());
+        let node = self.network.wires().running[&primary].node.clone();
+        let write = Write { expiry: Expiry::In(HOUR / 2), ..Write::new(b"1") };
+        node.engine().put("session", write).unwrap().wait().unwrap();
+        let others = || (0..size).filter(move |at| *at != primary);
+        others().for_each(|at| self.end_member(at, &Death::Killed));
+        let mut barrier = AckBarrier::default();
+        node.engine().put("longest log", Write::new(b"1")).unwrap().defer(&mut barrier);
+        self.network.courier.block_on(node.wait_for_own_disk(barrier)).unwrap();
+        self.end_member(primary, &Death::Killed);
+        [primary].into_iter().chain(others().take(size / 2)).collect()
+    }
+
+    fn start_with_clock(&mut self, at: usize, wrong_ms: i64) {
+        self.members[at].clock.0.store(wrong_ms, Ordering::Relaxed);
+        self.start(at).unwrap();
+    }
+
+    fn expect_session(mut self) {
+        self.settle().unwrap();
+        let session = self.engine(self.leader().unwrap()).get("session").wait().unwrap();
+        self.end().unwrap();
+        assert!(session.is_some(), "it has expired early");
+    }
+}
+
+#[test]
+fn a_new_leader_that_reads_no_other_clock_does_not_take_its_own() {
+    let (_runtime, mut set) = settled(3);
+    let majority = set.kill_all();
+    set.network.wires().time_queries_to_lose.insert(majority[0], 2 * set.members.len());
+    set.start_with_clock(majority[0], HOUR_MS);
+    majority[1..].iter().for_each(|at| set.start(*at).unwrap());
+    set.expect_session();
+}
+
+#[test]
+fn a_clock_that_was_corrected_before_the_election_counts_as_right() {
+    let (_runtime, mut set) = settled(4);
+    let majority = set.kill_all();
+    set.network.wires().faulty = 100;
+    for at in majority {
+        set.start_with_clock(at, HOUR_MS);
+        set.members[at].clock.0.store(0, Ordering::Relaxed);
+    }
+    set.network.wires().faulty = 0;
+    set.expect_session();
+}
+
+#[test]
+fn slow_clocks_do_not_set_the_time_back_behind_the_log() {
+    let (_runtime, mut set) = settled(5);
+    let primary = set.leader().unwrap();
+    let written_after = set.engine(primary).now();
+    let majority = set.kill_all();
+    set.start(majority[0]).unwrap();
+    // As the answer of a member whose clock is unset and whose log is old.
+    let data = set.network.wires().running[&primary].driver.inner().data.clone();
+    data.set_time(written_after.0 - HOUR_MS as u64, Duration::ZERO);
+    let now = set.engine(primary).now();
+    set.end().unwrap();
+    assert!(now >= written_after, "behind={:?}", written_after.since(now));
+}
+
+/// A new leader serves copies before it knows the time of the set.
+#[test]
+fn a_member_does_not_take_the_time_from_the_source_of_a_copy() {
+    let (_runtime, mut set) = settled(6);
+    let engine = set.engine((set.leader().unwrap() + 1) % set.members.len());
+    let fast = engine.now().after(HOUR);
+    Follower::new(engine.clone()).take(Record::Position(Lsn::ZERO, fast, Duration::ZERO)).unwrap();
+    let now = engine.now();
+    set.end().unwrap();
+    assert!(fast.since(now) > HOUR / 2);
+}
+
+/// Heartbeats do not correct a follower whose clock runs fast. As the next primary it would expire entries early.
+#[test]
+fn a_follower_that_runs_ahead_returns_to_the_time_of_its_primary() {
+    let (_runtime, mut set) = settled(1);
+    let running = set.network.wires().running.clone();
+    let spread_ms = || {
+        let times: Vec<u64> = running.values().map(|member| member.node.engine().now().0).collect();
+        times.iter().max().unwrap() - times.iter().min().unwrap()
+    };
+    // Twice, because a follower must keep asking.
+    for _ in 0..2 {
+        let hurry =
+            |engine: &Engine| engine.set_time(engine.now().after(Duration::from_secs(3600)), Duration::ZERO);
+        assert!(running.values().any(|member| hurry(member.node.engine()).is_ok()), "only a primary refuses");
+        let end = SystemClock.monotonic() + SETTLE_MAX;
+        while spread_ms() > 1000 {
+            assert!(SystemClock.monotonic() < end, "the members differ by {} ms", spread_ms());
+            thread::sleep(Duration::from_millis(50));
+        }
+    }
+    set.end().unwrap();
+}
