@@ -33,6 +33,8 @@ const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 /// An upper bound on clock drift between two reports of the primary.
 const DRIFT_MAX: Duration = Duration::from_millis(1);
+/// A source with older data may have heard no primary, and then reports its own clock. If that is fast, its data look old.
+const SOURCE_AGE_MAX: Duration = Duration::from_secs(1);
 /// After this many damaged deliveries in a row, the frames must be damaged on the primary.
 const DAMAGED_MAX: u32 = 3;
 
@@ -433,7 +435,7 @@ impl Follower {
             },
             Record::Position(lsn, now, age) => {
                 (self.failures, self.link) = (0, Link::Following);
-                self.set_time(now);
+                self.set_time(now, age);
                 Ok(if self.has(lsn) { Taken::Current(age) } else { Taken::Nothing })
             }
             Record::End(why) => Err(format!("the primary has ended the connection: {why}")),
@@ -448,9 +450,12 @@ impl Follower {
         self.engine.stats().appended >= lsn
     }
 
-    fn set_time(&mut self, reported: UnixMillis) {
+    fn set_time(&mut self, reported: UnixMillis, source_age: Duration) {
         // A member gets the time through Raft. The source of its copy may be a new leader that has only its own clock so far.
         if self.engine.is_member() {
+            return;
+        }
+        if source_age > SOURCE_AGE_MAX && reported > self.engine.now() {
             return;
         }
         let age_max = match self.reported.replace(reported) {

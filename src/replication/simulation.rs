@@ -503,3 +503,13 @@ fn a_late_report_moves_the_time_of_a_replica_back_by_a_millisecond_at_most() {
     assert_eq!(time_after(1_005_100), 1_005_100);
     assert_eq!(time_after(900_000), 900_000, "reports arrive in order, so the sender has corrected its time");
 }
+
+/// A source that has restarted without a primary has only its own clock. If that is fast, it reports data as old.
+#[test]
+fn a_source_with_old_data_does_not_move_the_time_of_a_replica_forward() {
+    let mut world = World::new(0, None);
+    let Node { engine, follower, .. } = &mut world.nodes[1];
+    let (right, hour) = (engine.now(), Duration::from_secs(3600));
+    follower.as_mut().unwrap().take(Record::Position(Lsn::ZERO, right.after(hour), hour)).unwrap();
+    assert_eq!(engine.now(), right);
+}
