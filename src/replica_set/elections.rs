@@ -12,7 +12,7 @@ use std::{sync::Arc, time::Duration};
 use emberkeep_storage::ErrorKind;
 use tokio::{
     task::spawn_blocking,
-    time::{Instant, sleep},
+    time::{Instant, sleep, timeout},
 };
 
 use super::{
@@ -23,6 +23,8 @@ use super::{
 
 /// Pause before a member whose engine cannot lead hands over: the number of terms is limited.
 const CANNOT_LEAD_PAUSE: Duration = Duration::from_secs(1);
+/// Pause before a new leader asks for the time again.
+const TIME_RETRY_PAUSE: Duration = Duration::from_millis(500);
 /// Pause before a new leader asks the members again, and between two renewals of the lease.
 const AGAIN: Duration = Duration::from_millis(20);
 /// A member gives way for mere slowness at most once in this time, so that disks that are slow in turn cause no storm.
@@ -99,9 +101,9 @@ async fn lead(answers: &Answers, term: u64, role: Role, roles: &mut Roles) {
     consensus.agree_on_time().await;
     if !data.time().is_agreed {
         tracing::warn!(
-            "this member does not become the primary until a majority reports its time, term={term}"
+            "this member does not become the primary until a quorum has reported the time, term={term}"
         );
-        return tick().await;
+        return drop(timeout(TIME_RETRY_PAUSE, roles.after(&role)).await);
     }
     let (leads, base) = (data.clone(), consensus.base());
     let mut leading = spawn_blocking(move || leads.lead(term, base));

@@ -252,11 +252,13 @@ impl Data for EngineData {
 
     /// Deadlines are compared with this time, also after this member becomes the primary: a wrong clock would expire everything.
     fn set_time(&self, reported: u64, age_max: Duration) {
-        let (engine, mut reported) = (self.node.engine(), UnixMillis(reported));
-        if !self.knows_time.load(Ordering::Acquire) {
-            // The first report may be late, or come from a slow clock.
-            reported = reported.max(engine.time_floor());
-        }
+        let engine = self.node.engine();
+        let (reported, age_max) = match self.knows_time.load(Ordering::Acquire) {
+            true => (UnixMillis(reported), age_max),
+            // The first report replaces the system clock, which may be hours fast. Only the log is a lower bound: earlier
+            // releases stored that clock in the MANIFEST.
+            false => (UnixMillis(reported).max(engine.last_frame_at()), Duration::ZERO),
+        };
         // A primary keeps its own time: another one that still sends its time was replaced.
         if engine.set_time(reported, age_max).is_ok() {
             self.knows_time.store(true, Ordering::Release);

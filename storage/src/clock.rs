@@ -119,8 +119,8 @@ pub struct Timeline {
     start_monotonic: Duration,
     /// How far this time was ahead of the system clock when a change of that clock was last noticed.
     ahead_ms: AtomicI64,
-    /// The latest time in the stored data.
-    floor_ms: AtomicU64,
+    /// The latest time in the stored data at the start.
+    floor: UnixMillis,
     /// This is the time of the data set, and not only that of this machine's clock.
     is_confirmed: AtomicBool,
 }
@@ -138,7 +138,7 @@ impl Clone for Timeline {
             start_wall: self.start_wall.load(Ordering::Relaxed).into(),
             start_monotonic: self.start_monotonic,
             ahead_ms: self.ahead_ms.load(Ordering::Relaxed).into(),
-            floor_ms: self.floor_ms.load(Ordering::Relaxed).into(),
+            floor: self.floor,
             is_confirmed: self.is_confirmed.load(Ordering::Acquire).into(),
         }
     }
@@ -155,7 +155,7 @@ impl Timeline {
             start_wall,
             start_monotonic,
             ahead_ms: AtomicI64::new(0),
-            floor_ms: floor.0.into(),
+            floor,
             is_confirmed: false.into(),
         }
     }
@@ -182,16 +182,7 @@ impl Timeline {
 
     /// A time that the data set has reached, even if this machine's clock is wrong.
     pub(crate) fn floor(&self) -> UnixMillis {
-        if self.is_confirmed.load(Ordering::Acquire) {
-            self.now()
-        } else {
-            UnixMillis(self.floor_ms.load(Ordering::Relaxed))
-        }
-    }
-
-    /// Notes the time of a frame of the primary.
-    pub(crate) fn raise_floor(&self, written_at: UnixMillis) {
-        self.floor_ms.fetch_max(written_at.0, Ordering::Relaxed);
+        if self.is_confirmed.load(Ordering::Acquire) { self.now() } else { self.floor }
     }
 
     /// Reads this time and the system clock. The difference stays the same until one of the clocks was

@@ -74,7 +74,8 @@ pub trait Data: Send + Sync + 'static {
 
     /// The time that deadlines are compared with. Does not block.
     fn time(&self) -> Time;
-    /// Takes the time of the set: clamps the time to `reported..=reported + age_max`. Does not block.
+    /// Takes the time of the set: clamps the time to `reported..=reported + age_max`. The first report sets it, but not
+    /// behind the log. Does not block.
     fn set_time(&self, reported: u64, age_max: Duration);
     /// The last frame that is applied and in the engine's log.
     fn last(&self) -> u64;

@@ -42,9 +42,7 @@ impl Reading {
 impl Consensus {
     /// Takes the time that came with a message of the primary.
     pub(super) fn hear_time(&self, sent_at: u64) {
-        // The first message replaces the system clock: it may be seconds late, but the clock may be hours fast.
-        let age_max = if self.data.time().is_agreed { Duration::MAX } else { Duration::ZERO };
-        self.data.set_time(sent_at, age_max);
+        self.data.set_time(sent_at, Duration::MAX);
     }
 
     /// Keeps the time of this follower from running ahead of its leader's. Never returns.
@@ -65,16 +63,18 @@ impl Consensus {
     /// of their clocks, so that a single wrong clock has no effect. Of two clocks it takes the earlier one, because too late a
     /// time would expire everything.
     ///
-    /// Decides nothing if none of those that answer has heard a primary, and they are no majority.
+    /// Leaves the time unagreed unless a quorum answers, or one member that has heard a primary.
     pub async fn agree_on_time(&self) {
         if self.data.time().is_agreed {
             return;
         }
-        let others = self.others();
+        let (mut others, voters) = (self.others(), self.voters());
+        others.retain(|id, _| voters.contains(id));
+        let quorum = voters.len() / 2 + 1;
         let mut asked: JoinSet<_> = others.iter().map(|(id, member)| self.ask_time(*id, member)).collect();
         let mut readings: Vec<Reading> = Vec::new();
         loop {
-            let within = if 2 * readings.len() >= others.len() { GRACE } else { self.timing.election };
+            let within = if readings.len() + 1 >= quorum { GRACE } else { self.timing.election };
             let Ok(Some(reading)) = timeout(within, asked.join_next()).await else { break };
             readings.extend(reading.ok().flatten());
         }
@@ -85,7 +85,7 @@ impl Consensus {
         });
         if readings.iter().any(|reading| reading.time.is_agreed) {
             readings.retain(|reading| reading.time.is_agreed);
-        } else if 2 * readings.len() <= self.voters().len() {
+        } else if readings.len() < quorum {
             return;
         }
         let now = Instant::now();

@@ -202,6 +202,7 @@ impl links::Network for Wire {
                 sleep(TICK).await;
             }
             let receiver = match (network.bug, &decoded) {
+                // The sender answers its own query.
                 (Some(Bug::OwnClock), Some(Request::Time)) => network.wires().running.get(&from).cloned()?,
                 _ => receiver,
             };

@@ -50,6 +50,8 @@ fn a_new_leader_that_reads_no_other_clock_does_not_take_its_own() {
     set.network.wires().time_queries_to_lose.insert(majority[0], 2 * set.members.len());
     set.start_with_clock(majority[0], HOUR_MS);
     majority[1..].iter().for_each(|at| set.start(*at).unwrap());
+    set.settle().unwrap();
+    assert_eq!(set.leader(), Some(majority[0]));
     set.expect_session();
 }
 
@@ -67,25 +69,27 @@ fn a_clock_that_was_corrected_before_the_election_counts_as_right() {
 }
 
 #[test]
-fn slow_clocks_do_not_set_the_time_back_behind_the_log() {
+fn the_first_report_replaces_a_fast_clock_but_does_not_go_behind_the_log() {
     let (_runtime, mut set) = settled(5);
-    let primary = set.leader().unwrap();
-    let written_after = set.engine(primary).now();
-    let majority = set.kill_all();
-    set.start(majority[0]).unwrap();
-    // As the answer of a member whose clock is unset and whose log is old.
-    let data = set.network.wires().running[&primary].driver.inner().data.clone();
-    data.set_time(written_after.0 - HOUR_MS as u64, Duration::ZERO);
-    let now = set.engine(primary).now();
+    let at = set.kill_all()[0];
+    set.start_with_clock(at, HOUR_MS);
+    let engine = set.engine(at);
+    // Makes the fast time the floor, as the MANIFEST of an earlier release can.
+    engine.set_time(engine.now(), Duration::ZERO).unwrap();
+    let data = set.network.wires().running[&at].driver.inner().data.clone();
+    data.set_time(0, Duration::MAX);
+    let (logged, now) = (engine.last_frame_at(), engine.now());
     set.end().unwrap();
-    assert!(now >= written_after, "behind={:?}", written_after.since(now));
+    assert!((logged..logged.after(HOUR / 2)).contains(&now), "logged={logged} now={now}");
 }
 
 /// A new leader serves copies before it knows the time of the set.
 #[test]
 fn a_member_does_not_take_the_time_from_the_source_of_a_copy() {
     let (_runtime, mut set) = settled(6);
-    let engine = set.engine((set.leader().unwrap() + 1) % set.members.len());
+    let at = set.kill_all()[1];
+    set.start(at).unwrap();
+    let engine = set.engine(at);
     let fast = engine.now().after(HOUR);
     Follower::new(engine.clone()).take(Record::Position(Lsn::ZERO, fast, Duration::ZERO)).unwrap();
     let now = engine.now();

@@ -134,7 +134,10 @@ pub(crate) fn open(
         store.commit(Manifest { snapshot: None, ..store.current().clone() })?;
     }
 
-    let floor = found.clock.max(UnixMillis(store.current().clock_floor_ms));
+    // A snapshot that was just copied has no log behind it.
+    let stored_at =
+        UnixMillis(store.current().clock_floor_ms.max(snapshot.as_ref().map_or(0, |meta| meta.end_ms)));
+    let floor = found.clock.max(stored_at);
     let clock_ahead = floor.since(clock.wall());
     if clock_ahead > CLOCK_AHEAD_WARNING {
         let ahead = clock_ahead.as_secs();
@@ -160,7 +163,7 @@ pub(crate) fn open(
     warnings.append(&mut report.warnings);
 
     // If the log has no frames, the MANIFEST was written with the snapshot, or soon after it.
-    let snapshot_at = found.snapshot_at.unwrap_or(UnixMillis(store.current().clock_floor_ms));
+    let snapshot_at = found.snapshot_at.unwrap_or(stored_at);
     let snapshot_at = if snapshot.is_some() { snapshot_at } else { timeline.now() };
     let took = timeline.monotonic().saturating_sub(begun);
     let counters = Counters::default();

@@ -484,7 +484,6 @@ impl Core {
 
     /// Restarts the log behind a snapshot that is already published.
     pub(crate) fn replace_log(&self, store: &mut ManifestStore, meta: &SnapshotMeta) -> Result<()> {
-        self.timeline.raise_floor(UnixMillis(meta.end_ms));
         let copied = Manifest {
             snapshot: Some(meta.clone()),
             segments: Vec::new(),

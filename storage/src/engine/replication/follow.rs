@@ -104,7 +104,6 @@ impl Core {
             let (synced, prepared) =
                 if in_parallel { apart(sync, || self.first_changes(&taken)) } else { (sync(), Vec::new()) };
             synced?;
-            self.timeline.raise_floor(self.wal.last().ts);
             for (lsn, payload) in &taken {
                 if let Payload::Config(bytes) = payload {
                     self.take_config(Config { lsn: *lsn, bytes: (*bytes).into() });

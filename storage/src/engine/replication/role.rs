@@ -86,7 +86,7 @@ impl Engine {
         Ok(())
     }
 
-    /// A time that the data set has reached, even if this machine's clock is wrong: the latest in the stored data. Once this node
+    /// A time that the data set has reached, even if this machine's clock is wrong: the latest that startup found. Once this node
     /// has begun to write a log, or its time was [set](Self::set_time), it is [`now`](Self::now).
     pub fn time_floor(&self) -> UnixMillis {
         self.core.timeline.floor()
