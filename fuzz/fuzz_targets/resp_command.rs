@@ -49,12 +49,14 @@ const ODD: [&[u8]; 10] = [
     b"hello",
     b"reset",
 ];
+/// Commands that close the connection, or connect to another host.
+const LEFT_OUT: [&[u8]; 3] = [b"quit", b"replicaof", b"slaveof"];
 /// No reply takes longer.
 const PATIENCE: Duration = Duration::from_secs(20);
 
 struct Server {
     address: SocketAddr,
-    /// Names of all commands except those that close the connection.
+    /// Names of all commands except [`LEFT_OUT`].
     names: Vec<Vec<u8>>,
 }
 
@@ -116,9 +118,29 @@ fn requests(names: &[Vec<u8>], data: &[u8]) -> Vec<Request> {
                 None => bytes.by_ref().take(usize::from(what) - words.len()).collect(),
             });
         }
+        shorten_timeouts(&mut request);
         requests.push(request);
     }
     requests
+}
+
+/// Sets each timeout that may be valid to a millisecond, so that only a hang exceeds [`PATIENCE`].
+fn shorten_timeouts(request: &mut Request) {
+    for at in 1..request.len() {
+        let is_last = at + 1 == request.len();
+        let follows = |word: &[u8]| request[at - 1].eq_ignore_ascii_case(word);
+        let short = match &request[0][..] {
+            b"blpop" | b"brpop" | b"blmove" | b"brpoplpush" | b"bzpopmin" | b"bzpopmax" if is_last => "0.001",
+            b"blmpop" | b"bzmpop" if at == 1 => "0.001",
+            b"wait" | b"waitaof" if is_last => "1",
+            b"xread" | b"xreadgroup" if follows(b"BLOCK") => "1",
+            b"client" if follows(b"PAUSE") => "1",
+            _ => continue,
+        };
+        if request[at].iter().any(u8::is_ascii_digit) && request[at] != b"-1" {
+            request[at] = short.into();
+        }
+    }
 }
 
 fn start() -> Server {
@@ -145,7 +167,8 @@ fn names(address: SocketAddr) -> Vec<Vec<u8>> {
         panic!("no list of commands");
     };
     let name = |value| if let Value::Bulk(name) = value { name } else { panic!("no name: {value}") };
-    let mut names: Vec<Vec<u8>> = known.into_iter().map(name).filter(|name| name != b"quit").collect();
+    let mut names: Vec<Vec<u8>> =
+        known.into_iter().map(name).filter(|name| !LEFT_OUT.contains(&&name[..])).collect();
     // Sorted, so that an input means the same in each process.
     names.sort();
     assert!((50..256).contains(&names.len()), "{} names", names.len());
