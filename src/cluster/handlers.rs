@@ -479,7 +479,7 @@ impl Cluster {
     }
 
     /// The next entries of a move from this set.
-    async fn next_piece(&self, NextPiece { id, begins }: NextPiece) -> Result<Vec<u8>> {
+    async fn next_piece(&self, NextPiece { id, begins, wants_time }: NextPiece) -> Result<Vec<u8>> {
         if !self.leads() {
             return Err(Error::new(Code::Behind, "this node does not lead its replica set"));
         }
@@ -503,8 +503,10 @@ impl Cluster {
         })?;
         run_blocking(move || {
             let mut outgoing = outgoing.lock().unwrap_or_else(PoisonError::into_inner);
+            // Before the entries: a later reading would hide more of a slow clock, which shortens TTLs.
+            let now = wants_time.then(|| outgoing.now());
             let entries = outgoing.next(PIECE_LEN).map_err(Error::from_engine)?;
-            Ok(Piece::encode(outgoing.reached().map(|lsn| lsn.0), &entries))
+            Ok(Piece::encode(now, outgoing.reached().map(|lsn| lsn.0), &entries))
         })
         .await
     }

@@ -4,6 +4,7 @@
 
 use bytes::{Buf, BufMut, Bytes};
 use emberkeep_client::Address;
+use emberkeep_storage::UnixMillis;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::node::{cluster::Common, replication::Advertised};
@@ -95,17 +96,28 @@ pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
     serde_json::from_slice(bytes).map_err(|e| format!("malformed message, perhaps from another release: {e}"))
 }
 
-/// Asks the old set of a move for the next entries: the number of the move, u64, little-endian, and whether to begin, u8.
+/// Asks the old set of a move for the next entries: the number of the move, u64, little-endian, whether to begin, u8, and whether
+/// to send the time, u8. Release 84258ad omits and ignores the last.
 pub(super) struct NextPiece {
     pub id: u64,
     pub begins: bool,
+    pub wants_time: bool,
 }
 
 impl NextPiece {
+    pub fn first(id: u64) -> NextPiece {
+        NextPiece { id, begins: true, wants_time: true }
+    }
+
+    pub fn further(id: u64) -> NextPiece {
+        NextPiece { begins: false, ..NextPiece::first(id) }
+    }
+
     pub fn encode(&self) -> Vec<u8> {
-        let mut bytes = Vec::with_capacity(9);
+        let mut bytes = Vec::with_capacity(10);
         bytes.put_u64_le(self.id);
         bytes.put_u8(self.begins.into());
+        bytes.put_u8(self.wants_time.into());
         bytes
     }
 
@@ -114,27 +126,57 @@ impl NextPiece {
         Ok(NextPiece {
             id: bytes.try_get_u64_le().map_err(cut)?,
             begins: bytes.try_get_u8().map_err(cut)? != 0,
+            wants_time: bytes.try_get_u8().is_ok_and(|flag| flag != 0),
         })
     }
 }
 
 /// Entries of a move: the LSN up to which everything was sent, u64, little-endian, 0 while whole entries remain to be sent; then
-/// `Outgoing::next`.
+/// `Outgoing::next`. If the time was requested, [`HAS_TIME`] and `Outgoing::now`, both u64, come first.
+#[derive(Debug, PartialEq, Eq)]
 pub(super) struct Piece {
+    pub now: Option<UnixMillis>,
     pub reached: u64,
     pub entries: Bytes,
 }
 
+/// No frame has this LSN.
+const HAS_TIME: u64 = u64::MAX;
+
 impl Piece {
-    pub fn encode(reached: Option<u64>, entries: &[u8]) -> Vec<u8> {
-        let mut bytes = Vec::with_capacity(8 + entries.len());
+    pub fn encode(now: Option<UnixMillis>, reached: Option<u64>, entries: &[u8]) -> Vec<u8> {
+        let mut bytes = Vec::with_capacity(24 + entries.len());
+        if let Some(now) = now {
+            bytes.put_u64_le(HAS_TIME);
+            bytes.put_u64_le(now.0);
+        }
         bytes.put_u64_le(reached.unwrap_or(0));
         bytes.extend_from_slice(entries);
         bytes
     }
 
     pub fn decode(mut bytes: Bytes) -> Result<Piece, String> {
-        let reached = bytes.try_get_u64_le().map_err(|_| "the message is cut off".to_owned())?;
-        Ok(Piece { reached, entries: bytes })
+        let mut number = || bytes.try_get_u64_le().map_err(|_| "the message is cut off".to_owned());
+        let (now, reached) = match number()? {
+            HAS_TIME => (Some(UnixMillis(number()?)), number()?),
+            reached => (None, reached),
+        };
+        Ok(Piece { now, reached, entries: bytes })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pieces_without_the_time_are_those_of_release_84258ad() {
+        let next = NextPiece::decode(Bytes::from_static(b"\x07\0\0\0\0\0\0\0\x01")).unwrap();
+        assert_eq!((next.id, next.begins, next.wants_time), (7, true, false));
+        assert_eq!(Piece::encode(None, Some(9), b"ops"), b"\x09\0\0\0\0\0\0\0ops");
+        for now in [None, Some(UnixMillis(5))] {
+            let piece = Piece::decode(Piece::encode(now, Some(9), b"ops").into());
+            assert_eq!(piece, Ok(Piece { now, reached: 9, entries: "ops".into() }));
+        }
     }
 }

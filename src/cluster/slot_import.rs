@@ -19,7 +19,7 @@ use std::{
 
 use bytes::Bytes;
 use emberkeep_client::{Address, slot_of};
-use emberkeep_storage::{Chosen, Commit, Cursor, Engine, ErrorKind, Lsn};
+use emberkeep_storage::{Chosen, Commit, Cursor, Engine, ErrorKind, Lsn, Moment};
 use tokio::time::Instant;
 
 use super::{
@@ -33,6 +33,7 @@ use crate::{
         error::{Code, Error, Result},
         replication::Advertised,
         run_blocking,
+        skew::Skew,
     },
     placement::{Move, Placement},
 };
@@ -49,6 +50,15 @@ pub(super) struct Taken {
     pub bytes: usize,
     /// How long no set has served the slots.
     pub frozen: Duration,
+}
+
+/// A [`Piece`], and what converts its deadlines.
+struct Fetched {
+    reached: u64,
+    entries: Bytes,
+    /// Of the old set, against the system clock of `moment`.
+    skew: Skew,
+    moment: Moment,
 }
 
 impl Cluster {
@@ -134,7 +144,7 @@ impl Cluster {
     ) -> Result<Address> {
         let mut last = Error::new(Code::Behind, "the old set has no nodes");
         for node in nodes {
-            let mut piece = match self.fetch(placement, &node.http, NextPiece { id, begins: true }).await {
+            let mut piece = match self.fetch(placement, &node.http, NextPiece::first(id)).await {
                 Ok(first) => first,
                 Err(error) => {
                     last = error;
@@ -144,7 +154,7 @@ impl Cluster {
             // No other node may continue from here: it would not delete the keys that have gone since they were copied.
             while piece.reached == 0 || piece.entries.len() >= NEARLY {
                 // The old set reads the next piece while this one is stored.
-                let next = self.fetch(placement, &node.http, NextPiece { id, begins: false });
+                let next = self.fetch(placement, &node.http, NextPiece::further(id));
                 let (next, stored) = tokio::join!(next, self.store(placement, piece, taken));
                 piece = stored.and(next)?;
             }
@@ -170,30 +180,30 @@ impl Cluster {
         id: u64,
         taken: &mut Taken,
     ) -> Result<(u64, usize)> {
-        let piece = self.fetch(placement, from, NextPiece { id, begins: false }).await?;
+        let piece = self.fetch(placement, from, NextPiece::further(id)).await?;
         self.store(placement, piece, taken).await
     }
 
-    async fn fetch(&self, placement: &Placement, from: &Address, next: NextPiece) -> Result<Piece> {
-        let of = Some(&*placement.map.cluster);
+    async fn fetch(&self, placement: &Placement, from: &Address, next: NextPiece) -> Result<Fetched> {
+        let (of, moment) = (Some(&*placement.map.cluster), self.node.engine().moment());
         let piece = self.transport.call(from, of, NEXT_PIECE, next.encode(), PIECE_MAX).await;
-        piece
+        let Piece { now, reached, entries } = piece
             .and_then(Piece::decode)
-            .map_err(|why| Error::new(Code::Behind, format!("{from} does not send the entries: {why}")))
+            .map_err(|why| Error::new(Code::Behind, format!("{from} does not send the entries: {why}")))?;
+        let answered = moment.to_system(self.node.engine().now());
+        let skew = now.map(|now| Skew::measure(moment.now(), now, answered)).unwrap_or_default();
+        Ok(Fetched { reached, entries, skew, moment })
     }
 
-    async fn store(&self, placement: &Placement, piece: Piece, taken: &mut Taken) -> Result<(u64, usize)> {
-        let Piece { reached, entries } = piece;
+    async fn store(&self, placement: &Placement, piece: Fetched, taken: &mut Taken) -> Result<(u64, usize)> {
+        let Fetched { reached, entries, skew, moment } = piece;
         let len = entries.len();
         taken.bytes += len;
         self.check_piece(placement, len)?;
-        self.take_in(taken.attempt, entries).await?;
+        let to_engine = move |deadline| moment.to_engine(skew.to_local(deadline));
+        self.change_entries(taken.attempt, len, move |engine| engine.take_in_with(&entries, to_engine))
+            .await?;
         Ok((reached, len))
-    }
-
-    async fn take_in(&self, attempt: u64, entries: Bytes) -> Result<()> {
-        let piece = entries.clone();
-        self.change_entries(attempt, entries.len(), move |engine| engine.take_in(&piece)).await
     }
 
     /// Removes these keys. This set must not serve them.

@@ -17,7 +17,7 @@ use std::{
 
 use emberkeep_client::{Address, SLOTS, slot_of};
 use emberkeep_storage::{
-    Background, Components, Condition, Expiry, Settings,
+    Background, Components, Condition, Expiry, Settings, Write,
     inner::random::Random,
     sim::{choice::Choice, clock::SimClock, disk::SimDisk},
 };
@@ -101,6 +101,8 @@ struct Shape {
 
 struct Machine {
     disk: SimDisk,
+    /// How far its system clock is ahead.
+    skew_ms: i64,
     running: Option<Running>,
 }
 
@@ -134,6 +136,7 @@ impl World {
     fn start(self: &Arc<Self>, at: usize) {
         let disk = self.state().machines[at].disk.clone();
         let clock = SimClock::new();
+        clock.jump_wall(self.state().machines[at].skew_ms);
         let components = Components {
             vfs: Arc::new(disk),
             clock: Arc::new(clock.clone()),
@@ -363,7 +366,7 @@ fn run(seed: u64, fault: Option<Fault>, bug: Option<Bug>) -> Result<(u64, usize)
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build().unwrap();
     runtime.block_on(async {
-        let machine = || Machine { disk: SimDisk::new(), running: None };
+        let machine = || Machine { disk: SimDisk::new(), skew_ms: 0, running: None };
         let state = Shape { machines: vec![machine(), machine()], fault, messages: 0, cut: None };
         let world = Arc::new(World { seed, bug, state: Mutex::new(state) });
         let clock = Clock::start();
@@ -478,5 +481,33 @@ fn the_simulation_finds_planted_bugs() {
             "{bug:?}: {}",
             broken.lines().next().unwrap_or_default().chars().take(200).collect::<String>()
         );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_moved_key_keeps_its_ttl_whatever_the_clocks_say() {
+    const TTL: Duration = Duration::from_secs(3600);
+    for skew_ms in [0, 86_400_000, -86_400_000] {
+        let machines = [0, skew_ms].map(|skew_ms| Machine { disk: SimDisk::new(), skew_ms, running: None });
+        let state = Shape { machines: machines.into(), fault: None, messages: 0, cut: None };
+        let world = Arc::new(World { seed: 0, bug: None, state: Mutex::new(state) });
+        (0..2).for_each(|at| world.start(at));
+        let [old, new] = [0, 1].map(|at| world.running(at).unwrap().0.node.engine().clone());
+        let (keys, deadline) = ((0..KEYS).map(|key| key.to_string()), old.now().after(TTL));
+        for key in keys.clone() {
+            old.put(&*key, Write { expiry: Expiry::At(deadline), ..Write::new(b"v") })
+                .unwrap()
+                .wait()
+                .unwrap();
+        }
+        settle(&world, 2).await.unwrap();
+        let moved: Vec<_> = keys.filter_map(|key| new.get(&*key).wait().ok()).collect();
+        assert!(!moved.is_empty());
+        for entry in moved {
+            let found = entry.expect("it has not expired").deadline().unwrap();
+            let error_ms = found.0.abs_diff(deadline.0.saturating_add_signed(skew_ms));
+            assert!(error_ms <= if skew_ms == 0 { 0 } else { 50 }, "skew_ms={skew_ms} error_ms={error_ms}");
+        }
+        (0..2).for_each(|at| drop(world.state().machines[at].running.take()));
     }
 }

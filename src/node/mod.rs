@@ -31,6 +31,7 @@ mod policy;
 pub mod replication;
 pub mod role;
 pub(crate) mod set_settings;
+pub(crate) mod skew;
 pub(crate) mod store;
 pub mod text;
 pub mod traffic;

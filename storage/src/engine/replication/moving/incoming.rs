@@ -47,6 +47,20 @@ impl Engine {
     /// `Invalid` if it is damaged; `Conflict` if this data set serves one of the keys, or has evicted one that the piece edits;
     /// `NeedsUpgrade`; else as [`put`](Self::put). A part may have been applied.
     pub fn take_in(&self, entries: &[u8]) -> Result<Commit<()>> {
+        let moment = self.moment();
+        self.take_in_with(entries, |deadline| moment.to_engine(deadline))
+    }
+
+    /// As [`take_in`](Self::take_in), from a machine whose clock may differ. `to_engine` converts a deadline from the clock of
+    /// [`Outgoing::now`](super::Outgoing::now) to that of [`now`](Self::now).
+    ///
+    /// # Errors
+    /// As `take_in`.
+    pub fn take_in_with(
+        &self,
+        entries: &[u8],
+        to_engine: impl Fn(UnixMillis) -> UnixMillis,
+    ) -> Result<Commit<()>> {
         let core = &self.core;
         let damaged =
             |defect| Error::invalid(format!("the entries of another data set are damaged: {defect:?}"));
@@ -54,7 +68,7 @@ impl Engine {
         // An op that a later one replaces is left out: if the piece is repeated, its base may be gone.
         let replaced: HashMap<Key<'_>, usize> =
             ops.iter().enumerate().filter(|(_, op)| !needs_base(op)).map(|(at, op)| (op.key(), at)).collect();
-        let (moment, mut converted) = (core.timeline.moment(), Vec::with_capacity(entries.len()));
+        let mut converted = Vec::with_capacity(entries.len());
         for (at, op) in ops.iter().enumerate() {
             core.check_op(op)?;
             match op {
@@ -63,7 +77,7 @@ impl Engine {
                     return Err(damaged(Defect::Malformed));
                 }
                 _ if replaced.get(&op.key()).is_some_and(|last| *last > at) => {}
-                Op::Put(put) => encode_converted(*put, |deadline| moment.to_engine(deadline), &mut converted),
+                Op::Put(put) => encode_converted(*put, &to_engine, &mut converted),
                 Op::Delete(_) => op.encode(&mut converted),
             }
         }

@@ -12,7 +12,7 @@ use std::{
 
 use super::{Chosen, encode_converted};
 use crate::{
-    clock::Moment,
+    clock::{Moment, UnixMillis},
     engine::{
         core::{Core, Engine},
         cursor::Cursor,
@@ -47,6 +47,8 @@ pub struct Outgoing {
     log: LogReader,
     frames: Vec<u8>,
     sent: Sent,
+    /// Converts all deadlines, even if the system clock is set meanwhile.
+    moment: Moment,
 }
 
 enum Queued {
@@ -124,6 +126,7 @@ impl Engine {
             log,
             frames,
             sent,
+            moment: self.moment(),
         })
     }
 }
@@ -135,14 +138,13 @@ impl Outgoing {
     /// `Pruned`, or `Conflict` if many entries were removed at once: begin again. `Unconfirmed`, `Loading`, `Halted`,
     /// `Corrupt`, `Io`.
     pub fn next(&mut self, bytes_max: usize) -> Result<Vec<u8>> {
-        let moment = self.core.timeline.moment();
         let mut piece = Vec::new();
         while piece.len() < bytes_max {
             match (self.queue.front(), self.scan) {
                 (Some(Queued::Entry(entry)), _) => match self.splitter.next(entry.blob()) {
                     Some(put) => write_put(
                         Put { deadline: entry.deadline(), version: Some(entry.version()), ..put },
-                        moment,
+                        self.moment,
                         &mut piece,
                     ),
                     None => drop(self.queue.pop_front()),
@@ -159,7 +161,7 @@ impl Outgoing {
                     self.scan = page.next;
                 }
                 (None, None) => {
-                    if !self.read_log(bytes_max - piece.len(), moment)? {
+                    if !self.read_log(bytes_max - piece.len())? {
                         break;
                     }
                 }
@@ -168,17 +170,22 @@ impl Outgoing {
         Ok(piece)
     }
 
+    /// The current time by the clock of the deadlines in the pieces.
+    pub fn now(&self) -> UnixMillis {
+        self.moment.to_system(self.core.timeline.now())
+    }
+
     /// Everything up to this frame was returned. `None`: entries are still being read.
     pub fn reached(&self) -> Option<Lsn> {
         (self.scan.is_none() && self.queue.is_empty()).then(|| self.log.position().lsn)
     }
 
     /// Queues the changes of the chosen keys in the next frames. Returns whether there were any frames.
-    fn read_log(&mut self, bytes_max: usize, moment: Moment) -> Result<bool> {
+    fn read_log(&mut self, bytes_max: usize) -> Result<bool> {
         let Outgoing { core, is_chosen, queue, log, frames, sent, .. } = self;
         log.read(frames, bytes_max)?;
         for (frame, payload) in log.frames(frames) {
-            let mut changes = Changes { core, queue, sent, lsn: frame.header.lsn, moment };
+            let mut changes = Changes { core, queue, sent, lsn: frame.header.lsn, moment: self.moment };
             let mut add = |op: Op<'_>| if is_chosen(op.key().bytes) { changes.add(op) } else { Ok(()) };
             match payload {
                 Payload::Op(op) => add(op)?,
