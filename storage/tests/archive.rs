@@ -200,3 +200,15 @@ fn a_power_cut_while_an_archive_is_set_aside_leaves_the_data_or_room_for_a_new_c
     }
     assert!(kept > 3 && moved > 3, "kept={kept} moved={moved}");
 }
+
+/// A server would begin at that time, and expire the restored keys.
+#[test]
+fn a_restore_does_not_store_the_clock_of_its_machine() {
+    let past = past(1, false);
+    let (lab, day_ms) = (past.lab_on(&SimDisk::new()), 86_400_000);
+    let right = past.restored(&past.archive(), PointInTime::Last).1.now();
+    lab.clock.jump_wall(day_ms);
+    past.archive().restore(PointInTime::Last, Path::new(DIR), lab.components(60), &|_| {}).unwrap();
+    lab.clock.jump_wall(-day_ms);
+    assert_eq!(lab.open().unwrap().now(), right);
+}

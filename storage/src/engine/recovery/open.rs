@@ -144,10 +144,6 @@ pub(crate) fn open(
         warnings.push(format!("the time in the log is ahead of the system clock, ahead_secs={ahead}"));
     }
     let timeline = Timeline::start(clock.clone(), floor);
-    if is_archive {
-        // Its MANIFEST records when it was last brought up to date.
-        timeline.confirm();
-    }
     let first = match store.current().is_copy {
         true => first_of_new_term(found.last_known, timeline.now())?,
         false => first_after_restart(found.last_known, found.lost_max, timeline.now())?,

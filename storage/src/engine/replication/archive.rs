@@ -235,6 +235,8 @@ impl Archive {
     /// `Halted`; `Closed`.
     pub fn note_time(&self) -> Result<()> {
         let core = &self.0.core;
+        // Only here: a restore also writes an archive, whose server must not begin at the time of this machine.
+        core.timeline.confirm();
         core.record(&mut *core.lock_manifest()?, |_| {})
     }
 
