@@ -29,6 +29,8 @@ use crate::node::{self, Node, replication::Order, role::Member, run_blocking};
 const SHORTLY: Duration = Duration::from_millis(1);
 /// A copy without progress for this time is abandoned. It is retried, perhaps from another member.
 const STALLED_AFTER: Duration = Duration::from_secs(10);
+/// After stepping down, replies wait this long for the disk.
+const ABANDON_AFTER: Duration = Duration::from_secs(1);
 /// How often the progress of another thread is checked.
 const AGAIN: Duration = Duration::from_millis(10);
 
@@ -171,6 +173,13 @@ impl EngineData {
     /// Stops the engine from waiting for a majority.
     pub(super) fn leave(&self) {
         self.proposer.leave();
+    }
+
+    /// Fails the replies that still wait for the disk of a former primary, so that their clients try the new one.
+    pub(super) fn abandon_stuck_replies(&self) {
+        if self.leads().is_none() && self.since_leading().is_some_and(|since| since >= ABANDON_AFTER) {
+            self.node.engine().abandon_waits();
+        }
     }
 
     /// Steps down when a majority has every accepted write on disk.

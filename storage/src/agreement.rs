@@ -59,6 +59,8 @@ pub(crate) struct Losses {
     count: AtomicU64,
     /// The highest LSN that was ever lost.
     last: AtomicU64,
+    /// Nobody waits for a frame up to this LSN, although it may still be written.
+    abandoned: AtomicU64,
     /// Each range excludes its first LSN and includes its last.
     ranges: Mutex<Vec<(Lsn, Lsn)>>,
 }
@@ -75,6 +77,14 @@ impl Losses {
         ranges.push((kept, last));
         self.last.fetch_max(last.0, Ordering::AcqRel);
         self.count.fetch_add(1, Ordering::Release);
+    }
+
+    pub(crate) fn abandon(&self, last: Lsn) {
+        self.abandoned.fetch_max(last.0, Ordering::AcqRel);
+    }
+
+    pub(crate) fn is_abandoned(&self, lsn: Lsn) -> bool {
+        lsn.0 <= self.abandoned.load(Ordering::Acquire)
     }
 
     /// The highest LSN that was lost since the start.
@@ -112,6 +122,12 @@ impl Losses {
             false => Ok(()),
         }
     }
+}
+
+/// The error for callers that wait for an abandoned frame.
+pub(crate) fn abandoned() -> Error {
+    let what = "this node has stepped down before its disk had this write: it may have happened or not";
+    Error::new(ErrorKind::Unconfirmed, what)
 }
 
 /// The error for callers that wait for a lost frame.

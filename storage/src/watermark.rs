@@ -53,6 +53,12 @@ impl Watermark {
         self.wake_where(|_| true);
     }
 
+    /// Wakes all waiters, and keeps them registered: some will fail, and the others go on waiting.
+    pub(crate) fn interrupt(&self) {
+        let waiting = self.waiting.lock().expect("no panic while waiting").clone();
+        waiting.into_iter().for_each(|(_, waker)| waker.wake());
+    }
+
     fn wake_where(&self, concerned: impl Fn(Lsn) -> bool) {
         let woken: Vec<(Lsn, Waker)> = {
             let mut waiting = self.waiting.lock().expect("no panic while waiting");

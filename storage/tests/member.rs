@@ -2,7 +2,9 @@
 
 use std::{
     collections::HashMap,
-    sync::{Arc, Mutex},
+    pin::pin,
+    sync::{Arc, Mutex, mpsc},
+    task::{Context, Wake},
 };
 
 use emberkeep_storage::{
@@ -379,4 +381,28 @@ fn only_a_short_agreed_group_for_a_log_in_memory_is_written_without_the_committe
     assert!(!is_written(true, 2, &[1]), "the wait for a majority would block");
     assert!(!is_written(true, 1, &[100 << 10]));
     assert!(!is_written(true, 2, &[1, 1]), "the second group needs the committer");
+}
+
+/// A loss woke the reader and dropped its waker, so a watcher slept through the frames of the next leader.
+#[test]
+fn a_log_reader_is_woken_by_the_first_frame_after_a_loss() {
+    struct Sends(mpsc::Sender<()>);
+    impl Wake for Sends {
+        fn wake(self: Arc<Self>) {
+            self.0.send(()).ok();
+        }
+    }
+    let mut set = Set::new(1, 9);
+    set.elect(0);
+    let engine = set.members[0].engine.clone();
+    let mut log = engine.read_log(engine.position().wait().unwrap()).unwrap();
+    let (sender, wakes) = mpsc::channel();
+    let (waker, mut ready) = (Arc::new(Sends(sender)).into(), pin!(log.ready()));
+    let mut is_ready = || ready.as_mut().poll(&mut Context::from_waker(&waker)).is_ready();
+    assert!(!is_ready());
+    set.majority.lock().unwrap().next = vec![Fate::Lost];
+    engine.put("a", Write::new(b"1")).unwrap().wait().unwrap_err();
+    wakes.try_iter().for_each(|()| assert!(!is_ready()));
+    set.elect(0);
+    assert!(wakes.try_recv().is_ok() && is_ready());
 }

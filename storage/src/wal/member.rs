@@ -98,6 +98,14 @@ impl Wal {
         &self.shared.losses
     }
 
+    /// Fails the waits for the frames that this leader has appended and not written.
+    pub(crate) fn abandon_waits(&self) {
+        if self.shared.leads.load(Ordering::SeqCst) {
+            self.shared.losses.abandon(self.appended());
+            self.shared.durable.interrupt();
+        }
+    }
+
     /// Another node leads: drops this group and all later frames, and wakes their waiters.
     pub(super) fn forget(&self, group: Group) {
         self.has_run.store(false, Ordering::SeqCst);
@@ -107,7 +115,8 @@ impl Wal {
         let kept = self.staging.forget(group, pipeline.clear(), &self.shared.losses);
         drop(pipeline);
         self.lock_runs().retain(|run| run.first <= kept.0);
-        self.shared.wake_all();
+        self.shared.written.interrupt();
+        self.shared.durable.interrupt();
         self.staging.wake_for_room();
     }
 }

@@ -220,7 +220,7 @@ impl Drop for Hosts {
 }
 
 /// Asks this very node.
-fn ask(node: SocketAddr, method: &str, target: &str, body: &[u8], within: Duration) -> Option<Reply> {
+pub fn ask(node: SocketAddr, method: &str, target: &str, body: &[u8], within: Duration) -> Option<Reply> {
     Connection::open(node, within).ok()?.request(method, target, &[("emberkeep-no-forward", "1")], body).ok()
 }
 

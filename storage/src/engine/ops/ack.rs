@@ -19,6 +19,7 @@ use std::{
 };
 
 use crate::{
+    agreement::abandoned,
     engine::core::{Core, Engine},
     error::{Error, ErrorKind, Result},
     lsn::Lsn,
@@ -92,7 +93,7 @@ impl AckBarrier {
     ///
     /// # Errors
     /// `Loading`: one of the answers was read while the index was reloaded, and must not be sent. `Elsewhere`: another data
-    /// set serves the key of one of them. `Unconfirmed`: one of them depends on a lost frame.
+    /// set serves the key of one of them. `Unconfirmed`: one of them depends on a lost or abandoned frame.
     fn missing(self, wal: &Wal) -> Result<Option<(Level, Lsn)>> {
         if self.disk == Lsn::LOADING {
             return Err(loading());
@@ -102,6 +103,9 @@ impl AckBarrier {
         }
         let levels = [(Level::Disk, self.disk), (Level::Os, self.os)];
         let missing = levels.into_iter().find(|&(level, lsn)| wal.reached(level) < lsn);
+        if missing.is_some_and(|(_, lsn)| wal.losses().is_abandoned(lsn)) {
+            return Err(abandoned());
+        }
         // Checked last: meanwhile frames of another leader, behind the lost ones, may have reached the level.
         wal.losses().check(self.first, self.disk).map(|()| missing)
     }

@@ -78,6 +78,13 @@ impl Engine {
         Ok(())
     }
 
+    /// For a leader that cannot [`resign`](Self::resign) because its disk hangs: callers that wait for its frames get
+    /// `Unconfirmed`. Call it repeatedly, since it may miss a wait that is just beginning. Never blocks, and does nothing on a
+    /// follower.
+    pub fn abandon_waits(&self) {
+        self.core.wal.abandon_waits();
+    }
+
     /// Proposes the writes that have gathered on a leader, although a majority may still lack earlier ones. For a caller that waits
     /// only for this member. `stored`: the last proposed frame that this member has stored; until it has all, writes gather.
     /// [`Agree::propose`] must not block.
