@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use emberkeep_storage::UnixMillis;
 use tokio::{
     task::{AbortHandle, JoinSet},
     time::Instant,
@@ -15,6 +16,7 @@ use super::{
     report::{ASK_EVERY, Report},
     timing::{tick, ticks},
 };
+use crate::node::skew::Skew;
 
 /// Asks all other members for their reports, each at its own pace.
 pub(super) async fn collect(answers: Arc<Answers>) {
@@ -31,21 +33,27 @@ pub(super) async fn collect(answers: Arc<Answers>) {
     }
 }
 
+/// Decodes a report that was made between two readings of the system clock.
+fn read(bytes: &[u8], asked: UnixMillis, answered: UnixMillis) -> Result<Report, String> {
+    let report: Report = serde_json::from_slice(bytes).map_err(|error| error.to_string())?;
+    let skew = report.clock_ms.map(|remote| Skew::measure(asked, UnixMillis(remote), answered));
+    Ok(Report { skew: skew.unwrap_or_default(), ..report })
+}
+
 async fn ask(answers: Arc<Answers>, id: u64) {
     let (links, within) = (&answers.links, answers.consensus.timing().election);
+    let clock = || answers.node.engine().moment().now();
     let mut run = None;
     loop {
         let asked_at = Instant::now();
         if let Some(member) = answers.consensus.members().remove(&id) {
-            let http = links.address(id, &member);
+            let (http, asked) = (links.address(id, &member), clock());
             let reply = links.call((id, &member), Lane::Reports, REPORT, vec![], within).await;
             // Any quick failure to connect, but no timeout, which a slow link or a busy machine may cause.
             let is_refused = matches!(reply, Err(LinkError::NotSent(_)))
                 && asked_at.elapsed() < within.min(CONNECT_DEADLINE) / 2;
             let answer = match reply {
-                Ok(bytes) => {
-                    serde_json::from_slice::<Report>(&bytes).map(Some).map_err(|error| error.to_string())
-                }
+                Ok(bytes) => read(&bytes, asked, clock()).map(Some),
                 Err(LinkError::Refused(_)) => Ok(None),
                 Err(error) => Err(error.to_string()),
             };

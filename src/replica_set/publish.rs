@@ -82,6 +82,8 @@ impl Answers {
             flags: self.node.flags(),
             allows_one: self.node.replication().tenure().allows_one(),
             format: self.node.format_version(),
+            clock_ms: Some(self.node.engine().moment().now().0),
+            skew: Default::default(),
             fault,
             sees: self.links.reports.seen(),
             primary: None,

@@ -17,7 +17,7 @@ use super::{
     raft::Lag,
     timing::{HEARTBEAT, Timing},
 };
-use crate::node::{replication::view::Trouble, set_settings::Values};
+use crate::node::{replication::view::Trouble, set_settings::Values, skew::Skew};
 
 /// Less than the `PROMISE`, so that the death of a leader is known when that ends.
 pub(super) const ASK_EVERY: Duration = Duration::from_millis(300);
@@ -44,6 +44,11 @@ pub(super) struct Report {
     pub allows_one: bool,
     /// The format version of its data directory.
     pub format: u16,
+    /// Its system clock.
+    pub clock_ms: Option<u64>,
+    /// Of that clock, as the receiver has measured it.
+    #[serde(skip)]
+    pub skew: Skew,
     /// Why it must not vote.
     pub fault: Option<String>,
     /// It has been the leader for an election timeout without taking writes.

@@ -23,6 +23,7 @@ use crate::node::{
         view::{Cause, Trouble},
     },
     role::Member,
+    skew::Skew,
 };
 
 /// A member is fit to take over if its disk is this many times faster.
@@ -227,9 +228,21 @@ impl Facts {
                 let what = "has no Redis port, so Redis clients cannot write: give each node a --resp-port of its own";
                 (Status::Warn, format!("the primary {} {what}", self.name(primary)))
             }
+            _ if let Some(clocks) = self.skewed_clocks() => (Status::Warn, clocks),
             _ if unwell.is_empty() => (Status::Ok, format!("all {} answer", self.members.len())),
             _ => (Status::Ok, self.list(&unwell)),
         }
+    }
+
+    /// Names no measured skew, because each change of the text is logged.
+    fn skewed_clocks(&self) -> Option<String> {
+        let describe = |id: &u64| {
+            let (skew, max) = (self.report(*id)?.skew, Skew::BETWEEN_NODES_MAX);
+            let (other, direction, own) = (self.name(*id), skew.direction(), self.name(self.own));
+            (skew.span() > max).then(|| format!("{other} is over {} s {direction} {own}", max.as_secs()))
+        };
+        let skewed: Vec<String> = self.members.keys().filter_map(describe).collect();
+        (!skewed.is_empty()).then(|| format!("synchronise the system clocks: {}", skewed.join(", ")))
     }
 
     /// The members that could take over from this leader, the best one first.

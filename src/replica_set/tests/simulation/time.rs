@@ -119,3 +119,23 @@ fn a_follower_that_runs_ahead_returns_to_the_time_of_its_primary() {
     }
     set.end().unwrap();
 }
+
+#[test]
+fn every_member_warns_of_a_wrong_clock_until_it_is_corrected() {
+    let (_runtime, mut set) = settled(7);
+    let running = set.network.wires().running.clone();
+    for wrong_ms in [HOUR_MS, 0, -HOUR_MS] {
+        for (at, member) in set.members.iter().enumerate() {
+            member.clock.0.store(if at == 0 { wrong_ms } else { 0 }, Ordering::Relaxed);
+        }
+        let end = SystemClock.monotonic() + SETTLE_MAX;
+        for member in running.values() {
+            let health = || format!("{:?}", member.node.health());
+            while health().contains("synchronise the system clocks") != (wrong_ms != 0) {
+                assert!(SystemClock.monotonic() < end, "wrong_ms={wrong_ms} {}", health());
+                thread::sleep(Duration::from_millis(50));
+            }
+        }
+    }
+    set.end().unwrap();
+}
