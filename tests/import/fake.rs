@@ -36,6 +36,8 @@ pub struct Inner {
     /// A SET of this key is refused with this error.
     pub refuses: Option<(Vec<u8>, String)>,
     pub password: Option<String>,
+    /// It is a replica of the server at this port.
+    pub primary: Option<u16>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -221,6 +223,9 @@ fn info(inner: &Inner, section: &str) -> Vec<u8> {
             return format!("# Server\r\n{name}run_id:{}\r\n", inner.run_id).into_bytes();
         }
         "stats" => return b"# Stats\r\nevicted_keys:0\r\n".to_vec(),
+        "replication" if let Some(port) = inner.primary => {
+            return format!("role:slave\r\nmaster_host:127.0.0.1\r\nmaster_port:{port}\r\n").into_bytes();
+        }
         _ => {}
     }
     let line = |(db, keys): (&u32, &BTreeMap<_, _>)| format!("db{db}:keys={},expires=0\r\n", keys.len());

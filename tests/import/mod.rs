@@ -3,6 +3,7 @@
 
 #![expect(clippy::disallowed_methods, reason = "these tests look at real files from outside")]
 
+mod clocks;
 mod collections;
 mod fake;
 pub mod files;

@@ -33,6 +33,11 @@ pub(crate) struct Part {
 }
 
 impl Part {
+    /// Whether the key or one of these elements expires.
+    pub(crate) fn has_deadlines(&self) -> bool {
+        self.deadline.is_some() || self.elements.iter().any(|element| element.deadline.is_some())
+    }
+
     /// The first part, without elements so far.
     pub(crate) fn first(
         database: u32,

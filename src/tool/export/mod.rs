@@ -142,6 +142,8 @@ struct Export<'o> {
     doubt: Option<String>,
     /// A field of a hash in the file has a deadline.
     has_timed_fields: bool,
+    /// The current visit has written a deadline.
+    has_deadlines: bool,
 }
 
 impl Export<'_> {
@@ -168,6 +170,7 @@ impl Export<'_> {
             exported: Exported::default(),
             doubt,
             has_timed_fields: false,
+            has_deadlines: false,
         })
     }
 
@@ -175,8 +178,10 @@ impl Export<'_> {
     fn copy<W: Write>(&mut self, format: Format, dialect: Dialect, out: W) -> Result<W, Trouble> {
         let unwritten = |e: io::Error| Trouble::Fatal(unwritten(&e));
         let mut output = Output::new(format, dialect, out).map_err(unwritten)?;
+        let mut clock_doubt = None;
         while let Some(mut visit) = self.next()? {
             let visible = visit.source.visible_slots()?;
+            let skewed = visit.source.clock_doubt()?;
             let mut databases = std::mem::take(&mut visit.about.keys);
             databases.retain(|db, _| self.seed.db.is_none_or(|only| only == *db));
             self.progress.stage(
@@ -187,6 +192,9 @@ impl Export<'_> {
             for (db, keys) in databases {
                 output.database(db, keys).map_err(unwritten)?;
                 self.database(&mut visit, db, &mut output)?;
+            }
+            if std::mem::take(&mut self.has_deadlines) {
+                clock_doubt = clock_doubt.or(skewed);
             }
             if let Some(tour) = &mut self.tour {
                 tour.watch(&mut visit)?;
@@ -199,7 +207,8 @@ impl Export<'_> {
                     Some(format!("{} has keys that it does not serve, because slots are moving", self.seed));
             }
         }
-        self.doubt = self.doubt.take().or_else(|| self.tour.as_ref()?.doubt(self.seed));
+        let doubt = self.doubt.take().or_else(|| self.tour.as_ref()?.doubt(self.seed));
+        self.doubt = doubt.into_iter().chain(clock_doubt).reduce(|one, other| format!("{one}; {other}"));
         if self.has_timed_fields && (format, dialect) == (Format::Rdb, Dialect::Redis) {
             self.progress.say(ONLY_FOR_REDIS);
         }
@@ -298,6 +307,7 @@ impl Export<'_> {
             for (key, value) in batch.iter().zip(source.values(&batch, Lifetime::End)?) {
                 match value {
                     Value::Text(value, expires) => {
+                        self.has_deadlines |= expires.is_some();
                         output.entry(db, key, &value, expires).map_err(|e| Trouble::Fatal(unwritten(&e)))?;
                         self.count(db, key, value.len() as u64)?;
                     }
@@ -313,6 +323,7 @@ impl Export<'_> {
                 match fetched {
                     Fetched::Collection(spool, expires) => {
                         self.has_timed_fields |= spool.encoder.earliest.is_some();
+                        self.has_deadlines |= expires.is_some() || spool.encoder.earliest.is_some();
                         self.count(db, key, output.collection(db, key, spool, expires)?)?;
                     }
                     Fetched::Changed => changed.push(key.to_vec()),

@@ -41,7 +41,7 @@ impl Trouble {
 #[derive(Debug)]
 pub struct Connection {
     /// The name of the server in messages: its role and its address.
-    name: String,
+    pub(super) name: String,
     place: client::Address,
     socket: client::Connection,
     /// The next pipeline, and the number of its commands.

@@ -50,6 +50,8 @@ pub(super) struct Copy<'o> {
     begun: Instant,
     /// Time of earlier runs.
     before: Duration,
+    /// Why the target may have misread the deadlines of a file.
+    clock_doubt: Option<String>,
 }
 
 impl<'o> Copy<'o> {
@@ -70,6 +72,7 @@ impl<'o> Copy<'o> {
             begun: Instant::now(),
             before: Duration::from_millis(state.elapsed_ms),
             state,
+            clock_doubt: None,
         }
     }
 
@@ -154,7 +157,10 @@ impl<'o> Copy<'o> {
 
     /// At the end: why keys may be missing.
     pub(super) fn doubt(&self) -> Option<String> {
-        if let Origin::Server(address) = &self.options.source { self.state.tour.doubt(address) } else { None }
+        match &self.options.source {
+            Origin::Server(address) => self.state.tour.doubt(address),
+            Origin::File(_) | Origin::Stdin => self.clock_doubt.clone(),
+        }
     }
 
     /// Pages that were done by this process.
@@ -302,11 +308,15 @@ impl<'o> Copy<'o> {
         self.was_connected = true;
         self.begin(&about, evicted);
         let (page_keys, db) = (self.page_keys(), self.options.db);
+        let clock_doubt = target.named().clock_doubt()?;
         while let Some(file) = &mut self.file {
             if let Err(error) = file.fill(self.state.cursor, page_keys, db) {
                 return Err(self.unreadable(&error));
             }
             let Some(last) = file.page.last() else { break };
+            if clock_doubt.is_some() && file.page.iter().any(input::Entry::has_deadlines) {
+                self.clock_doubt.clone_from(&clock_doubt);
+            }
             let (next, keys) = ((last.db, file.read), file.page.len());
             let (mut storing, page) = self.storing(&mut target);
             storing.copy_entries(page)?;

@@ -55,6 +55,12 @@ pub enum Fetched {
     Restless,
 }
 
+impl Fetched {
+    pub fn has_timed_fields(&self) -> bool {
+        matches!(self, Fetched::Collection(spool, _) if spool.encoder.earliest.is_some())
+    }
+}
+
 /// Why reading in pages has ended early.
 pub(super) enum Stop {
     Moved,

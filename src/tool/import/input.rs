@@ -60,6 +60,11 @@ pub enum Value {
 }
 
 impl Entry {
+    /// Whether the key or one of its fields expires.
+    pub fn has_deadlines(&self) -> bool {
+        self.expires.is_some() || matches!(&self.value, Value::Part(part) if part.has_deadlines())
+    }
+
     fn of_part(mut part: Part) -> Entry {
         part.deadline = part.deadline.map(|at| at.min(UnixMillis(DEADLINE_MAX)));
         let expires = part.deadline.map(|at| at.0);

@@ -35,6 +35,7 @@
 )]
 
 pub mod address;
+mod clock;
 pub(super) mod connection;
 mod copy;
 pub(super) mod fetch;

@@ -2,6 +2,8 @@
 
 use std::borrow::Cow;
 
+use emberkeep_storage::Element;
+
 use super::{
     connection::Trouble,
     fetch::{Fetched, RESTLESS},
@@ -10,7 +12,7 @@ use super::{
     storing::{Batch, Storing},
     target::Entry,
 };
-use crate::node::error::Error;
+use crate::node::{error::Error, export::Part, skew::Skew};
 
 /// A file that is being read.
 pub struct Reading {
@@ -102,14 +104,18 @@ impl Storing<'_> {
         }
         for keys in source.plan(&collections)? {
             let (now, mut batch) = (self.target.now(), Batch::new());
-            for (key, fetched) in
-                keys.iter().map(|wanted| wanted.key).zip(source.collections(&keys, Lifetime::Left)?)
-            {
+            let fetched = source.collections(&keys, Lifetime::Left)?;
+            // Fields come with deadlines, not with TTLs.
+            let skew = match fetched.iter().any(Fetched::has_timed_fields) {
+                true => self.target.skew_of(&mut source.connection)?,
+                false => Skew::default(),
+            };
+            for (key, fetched) in keys.iter().map(|wanted| wanted.key).zip(fetched) {
                 match fetched {
                     Fetched::Collection(spool, left) => {
-                        spool
-                            .into_parts(db, key, end(now, left))
-                            .try_for_each(|part| self.part(key, &part?, &mut batch))?;
+                        for part in spool.into_parts(db, key, end(now, left)) {
+                            self.part(key, &without_skew(part?, skew), &mut batch)?;
+                        }
                     }
                     Fetched::Gone => self.counts.expired += 1,
                     Fetched::Moved => {}
@@ -127,4 +133,15 @@ const CHANGED: &str = "changed its type";
 
 fn end(now: u64, left: Option<u64>) -> Option<u64> {
     left.map(|left| now.saturating_add(left))
+}
+
+/// Converts the deadlines of fields to the clock of the target.
+fn without_skew(mut part: Part, skew: Skew) -> Part {
+    if skew != Skew::default() {
+        for element in part.elements.take().iter() {
+            part.elements
+                .push(&Element { deadline: element.deadline.map(|at| skew.to_local(at)), ..element });
+        }
+    }
+    part
 }

@@ -155,6 +155,11 @@ impl Source {
         self.connection.shards()
     }
 
+    /// As [`Connection::clock_doubt`].
+    pub fn clock_doubt(&mut self) -> Result<Option<String>, Trouble> {
+        self.connection.clock_doubt()
+    }
+
     /// Lets a replica in a cluster answer reads itself.
     pub fn read_here(&mut self) -> Result<(), Trouble> {
         self.connection.ask(&[b"READONLY"]).map(drop)

@@ -19,7 +19,7 @@ use super::{
     origin::Origin,
     source::{self, About},
 };
-use crate::name;
+use crate::{name, node::skew::Skew};
 
 /// Refusals that are not about one key: every other key would meet them too.
 const FOR_ALL: [&str; 7] = ["OOM", "MISCONF", "NOAUTH", "NOPERM", "LOADING", "MASTERDOWN", "BUSY"];
@@ -70,6 +70,8 @@ impl Witness {
 pub(super) struct Node {
     pub(super) connection: Connection,
     db: Option<u32>,
+    /// Against the node that was named.
+    skew: Skew,
 }
 
 /// An entry to store.
@@ -115,14 +117,12 @@ impl Target {
         let mut connection = Connection::open("target", &options.target)?;
         let about = source::about(&mut connection, &["server", "replication"])?;
         check(options, source, &about)?;
-        let reply = connection.ask(&[b"TIME"])?;
-        let time = millis(&reply).ok_or_else(|| connection.unexpected("TIME", &reply))?;
-        let clock = (time, Instant::now());
+        let clock = (connection.time()?.0, Instant::now());
         let reply = connection.ask(&[b"CONFIG", b"GET", b"proto-max-bulk-len"])?;
         let bulk_len_max = parameter(&reply).ok_or_else(|| connection.unexpected("CONFIG GET", &reply))?;
         let seed = options.target.clone();
         let shards = shards(&mut connection, &seed, &about)?;
-        let nodes = [(seed.place(), Node { connection, db: None })].into();
+        let nodes = [(seed.place(), Node { connection, db: None, skew: Skew::default() })].into();
         let mut target = Target {
             seed,
             shards,
@@ -141,16 +141,33 @@ impl Target {
 
     pub(super) fn node(&mut self, place: &Place) -> Result<&mut Node, Trouble> {
         if !self.nodes.contains_key(place) {
-            let connection = Connection::open("target", &self.seed.at(place))?;
-            self.nodes.insert(place.clone(), Node { connection, db: None });
+            let mut connection = Connection::open("target", &self.seed.at(place))?;
+            let skew = self.skew_of(&mut connection)?;
+            self.nodes.insert(place.clone(), Node { connection, db: None, skew });
         }
         Ok(self.nodes.get_mut(place).expect("it was just added"))
+    }
+
+    /// The connection to the node that was named.
+    pub(super) fn named(&mut self) -> &mut Connection {
+        &mut self.nodes.get_mut(&self.seed.place()).expect("it is never removed").connection
+    }
+
+    /// How the clock of a server differs from that of [`now`](Self::now). Zero if it refuses `TIME`, as Redis does for a user without
+    /// `+time`.
+    pub(super) fn skew_of(&mut self, server: &mut Connection) -> Result<Skew, Trouble> {
+        // Not `now`, whose lag on a slow link would look like a skew.
+        let (asked, remote, answered) = (self.named().time()?, server.time(), self.named().time()?);
+        match remote {
+            Err(Trouble::Fatal(_)) => Ok(Skew::default()),
+            remote => Ok(Skew::measure(asked, remote?, answered)),
+        }
     }
 
     /// Asks again which node takes which key.
     pub(super) fn refresh(&mut self) -> Result<(), Trouble> {
         let seed = self.seed.clone();
-        let connection = &mut self.node(&seed.place())?.connection;
+        let connection = self.named();
         let about = source::about(connection, &["server", "replication"])?;
         self.shards = shards(connection, &seed, &about)?;
         Ok(())
@@ -207,6 +224,9 @@ impl Target {
             }
             for (place, places) in by_node {
                 let (node, mut redirected) = (self.node(&place)?, HashSet::new());
+                if places.iter().any(|at| entries[*at].lasts_until.is_some()) {
+                    node.check_clock()?;
+                }
                 let replies = node.set(db, places.iter().map(|at| &entries[*at]), overwrite)?;
                 for (at, reply) in places.into_iter().zip(replies) {
                     match reply {
@@ -287,6 +307,15 @@ fn shards(connection: &mut Connection, seed: &Address, about: &About) -> Result<
 }
 
 impl Node {
+    /// Fails if this node would misread deadlines.
+    pub(super) fn check_clock(&self) -> Result<(), Trouble> {
+        if self.skew.span() <= Skew::BETWEEN_NODES_MAX {
+            return Ok(());
+        }
+        let what = "that of the node in --to, which would change TTLs: synchronise the clocks";
+        Err(Trouble::fatal(format!("the clock of {} is {} {what}", self.connection.name, self.skew)))
+    }
+
     pub(super) fn select(&mut self, db: u32) -> Result<(), Trouble> {
         if db >= crate::node::DATABASES.into() {
             return Err(Trouble::fatal(format!(
@@ -373,27 +402,4 @@ fn parameter(reply: &Reply) -> Option<u64> {
     let Reply::Array(parts) = reply else { return None };
     let [_, Reply::Bulk(value)] = &parts[..] else { return None };
     std::str::from_utf8(value).ok()?.parse().ok()
-}
-
-/// The time in a reply to TIME: seconds and microseconds.
-fn millis(reply: &Reply) -> Option<u64> {
-    let Reply::Array(parts) = reply else { return None };
-    let [Reply::Bulk(seconds), Reply::Bulk(micros)] = &parts[..] else { return None };
-    let number = |bytes| std::str::from_utf8(bytes).ok()?.parse::<u64>().ok();
-    number(seconds)?.checked_mul(1000)?.checked_add(number(micros)? / 1000)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_time_is_seconds_and_microseconds() {
-        let of =
-            |parts: &[&str]| millis(&Reply::Array(parts.iter().map(|p| Reply::Bulk((*p).into())).collect()));
-        assert_eq!(of(&["1700000000", "123999"]), Some(1_700_000_000_123));
-        for parts in [&["1"][..], &["-1", "0"], &["18446744073709551615", "0"], &["now", "0"]] {
-            assert_eq!(of(parts), None, "{parts:?}");
-        }
-    }
 }

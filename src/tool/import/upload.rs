@@ -72,6 +72,9 @@ impl Target {
             if found.exists && !found.is_unfinished(is_claimed) && !(is_first && overwrite) {
                 return Ok(Ok(Stored::AlreadyThere));
             }
+            if part.has_deadlines() {
+                node.check_clock()?;
+            }
             if is_first {
                 claim()?;
             } else if appends && is_repeated && found.len.checked_sub(part.offset) == Some(appended) {

@@ -1,0 +1,78 @@
+//! A wrong system clock changes no TTL unnoticed.
+
+use std::{fs, sync::Arc};
+
+use emberkeep_storage::{
+    Clock, Components, Settings, SystemClock,
+    sim::{clock::SimClock, disk::SimDisk},
+};
+
+use super::{Item, Place, files::emberkeep, run};
+use crate::resp::{
+    fixture::{Local, Server},
+    wire::ValueExt,
+};
+
+const DAY_MS: i64 = 86_400_000;
+
+fn server_with_skew(ahead_ms: i64) -> Local {
+    let clock = SimClock::at(SystemClock.wall());
+    clock.jump_wall(ahead_ms);
+    let components =
+        Components { vfs: Arc::new(SimDisk::new()), clock: Arc::new(clock), ..Components::os().unwrap() };
+    Local::on(Settings::new("/data"), components)
+}
+
+#[test]
+fn an_export_of_deadlines_by_a_wrong_clock_exits_with_1() {
+    let expiring = [
+        ("EXPIRE s 3600", -DAY_MS, "behind"),
+        ("EXPIRE h 3600", DAY_MS, "ahead"),
+        ("HEXPIRE h 3600 FIELDS 1 f", -DAY_MS, "behind"),
+    ];
+    for (expire, ahead_ms, word) in expiring {
+        let (dir, server) = (tempfile::tempdir().unwrap(), server_with_skew(ahead_ms));
+        let export = |file| emberkeep(dir.path(), &["export", file, "--from", &server.address.to_string()]);
+        let mut client = server.connect();
+        client.say("SET s v");
+        client.say("HSET h f v");
+        export("lasting.ndjson").is(0, &["exported 2 keys"]);
+        client.say(expire);
+        export("timed.ndjson").is(1, &["exported 2 keys", "the clock of", word]);
+    }
+}
+
+#[test]
+fn an_import_of_deadlines_from_a_file_by_a_wrong_clock_exits_with_1() {
+    let (dir, server) = (tempfile::tempdir().unwrap(), server_with_skew(DAY_MS));
+    let source = Server::start();
+    source.connect().say("SET s v EX 3600");
+    emberkeep(dir.path(), &["export", "all.ndjson", "--from", &source.address.to_string()]).is(0, &[]);
+    run(dir.path(), &["all.ndjson", "--to", &server.address.to_string()]).is(1, &["the clock of", "ahead"]);
+    fs::write(dir.path().join("lasting.ndjson"), "{\"key\":\"k\",\"value\":\"v\"}\n").unwrap();
+    run(dir.path(), &["lasting.ndjson", "--to", &server.address.to_string()]).is(0, &[]);
+}
+
+#[test]
+fn a_field_keeps_its_ttl_between_servers_whose_clocks_differ() {
+    for ahead_ms in [-DAY_MS, DAY_MS] {
+        let (dir, source, target) =
+            (tempfile::tempdir().unwrap(), server_with_skew(ahead_ms), Server::start());
+        source.connect().say("HSETEX h EX 3600 FIELDS 1 f v");
+        run(dir.path(), &[&format!("redis://{}", source.address), "--to", &target.address.to_string()])
+            .is(0, &[]);
+        let ttl = target.connect().say("HTTL h FIELDS 1 f").items()[0].int();
+        assert!((3500..=3601).contains(&ttl), "ahead_ms={ahead_ms} ttl={ttl}");
+    }
+}
+
+#[test]
+fn no_deadline_goes_to_a_primary_whose_clock_differs_from_that_of_the_named_node() {
+    let (place, primary) = (Place::new(), Server::start());
+    place.target.lock().primary = Some(primary.address.port());
+    place.source.put(0, "lasting", Item::text("v"));
+    place.import(&[]).is(0, &["copied         1 key"]);
+    place.source.put(0, "session", Item { left: 3_600_000, ..Item::text("v") });
+    place.import(&[]).is(5, &["the clock of", "behind"]);
+    assert_eq!(primary.connect().say("EXISTS session").int(), 0);
+}
