@@ -98,10 +98,10 @@ impl Hosts {
 fn the_disk_of_the_primary_hangs(set: &mut Hosts, primary: usize) {
     let _frozen = set.disks[primary].freeze();
     let address = set.hosts[primary].address();
-    let stuck = thread::spawn(move || hosts::ask(address, "PUT", "/v1/keys/stuck", b"", TELL_MAX));
+    let stuck = thread::spawn(move || hosts::ask(address, "PUT", "/v1/keys/probe", b"", TELL_MAX));
     set.writer(RESUME_MAX, "writes resume beside a frozen disk", &others(primary));
     assert!(stuck.join().unwrap().is_some(), "a write waits for the frozen disk");
-    assert!(set.ask(primary, "GET", "/v1/keys/stuck", b"", RESUME_MAX).is_some(), "a read waits for it");
+    assert!(set.ask(primary, "GET", "/v1/keys/probe", b"", RESUME_MAX).is_some(), "a read waits for it");
     set.tells(&ALL, "has not completed a write");
     set.within(TELL_MAX, "it names the new primary", || {
         set.health(primary).contains("\"follows ").then_some(())
