@@ -41,7 +41,7 @@ impl Skew {
 
 impl fmt::Display for Skew {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:.0} s {}", self.span().as_secs_f64(), self.direction())
+        write!(f, "{:.1} s {}", self.span().as_secs_f64(), self.direction())
     }
 }
 

@@ -32,13 +32,14 @@ fn an_export_of_deadlines_by_a_wrong_clock_exits_with_1() {
     ];
     for (expire, ahead_ms, word) in expiring {
         let (dir, server) = (tempfile::tempdir().unwrap(), server_with_skew(ahead_ms));
-        let export = |file| emberkeep(dir.path(), &["export", file, "--from", &server.address.to_string()]);
+        let export =
+            || emberkeep(dir.path(), &["export", "all.ndjson", "--from", &server.address.to_string()]);
         let mut client = server.connect();
         client.say("SET s v");
         client.say("HSET h f v");
-        export("lasting.ndjson").is(0, &["exported 2 keys"]);
+        export().is(0, &["exported 2 keys"]);
         client.say(expire);
-        export("timed.ndjson").is(1, &["exported 2 keys", "the clock of", word]);
+        export().is(1, &["exported 2 keys", "the clock of", word]);
     }
 }
 
@@ -75,4 +76,22 @@ fn no_deadline_goes_to_a_primary_whose_clock_differs_from_that_of_the_named_node
     place.source.put(0, "session", Item { left: 3_600_000, ..Item::text("v") });
     place.import(&[]).is(5, &["the clock of", "behind"]);
     assert_eq!(primary.connect().say("EXISTS session").int(), 0);
+}
+
+#[test]
+fn a_jump_of_the_clock_of_the_target_is_reported_also_by_a_resumed_import() {
+    let place = Place::new();
+    place.target.lock().has_clock_jump = true;
+    place.source.put(0, "session", Item { left: 60_000, ..Item::text("v") });
+    place.import(&["--retries", "0"]).is(5, &["has jumped"]);
+    place.import(&[]).is(1, &["has jumped", "--overwrite"]);
+    place.import(&["--overwrite"]).is(0, &[]);
+}
+
+#[test]
+fn a_server_that_refuses_time_is_asked_with_info() {
+    let place = Place::new();
+    place.target.lock().refuses_time = true;
+    place.target.put(0, "session", Item { left: 60_000, ..Item::text("v") });
+    emberkeep(place.dir.path(), &["export", "all.ndjson", "--from", &place.target.url()]).is(1, &["ahead"]);
 }

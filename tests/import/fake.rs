@@ -6,6 +6,7 @@ use std::{
     net::{SocketAddr, TcpListener},
     sync::{Arc, Mutex, MutexGuard},
     thread,
+    time::Instant,
 };
 
 use emberkeep_client::{Connection, resp::Value};
@@ -38,6 +39,11 @@ pub struct Inner {
     pub password: Option<String>,
     /// It is a replica of the server at this port.
     pub primary: Option<u16>,
+    /// Its clock jumps by an hour when it has a key.
+    pub has_clock_jump: bool,
+    /// When its clock was first read.
+    clock_started: Option<Instant>,
+    pub refuses_time: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -169,7 +175,15 @@ impl Session {
             }
             "INFO" => bulk(&info(inner, &text[1])),
             "CONFIG" => array(&[bulk(b"proto-max-bulk-len"), bulk(b"16777216")]),
-            "TIME" => array(&[bulk(TIME.to_string().as_bytes()), bulk(b"0")]),
+            "TIME" if inner.refuses_time => b"-NOPERM no permission\r\n".to_vec(),
+            "TIME" => {
+                let since = inner.clock_started.get_or_insert_with(Instant::now).elapsed();
+                let jump = if inner.has_clock_jump && !inner.dbs.is_empty() { 3600 } else { 0 };
+                array(
+                    &[TIME + jump + since.as_secs(), since.subsec_micros().into()]
+                        .map(|part| bulk(part.to_string().as_bytes())),
+                )
+            }
             "SELECT" if text[1].parse::<u32>().unwrap() > 15 => b"-ERR DB index is out of range\r\n".to_vec(),
             "SELECT" => {
                 self.db = text[1].parse().unwrap();
@@ -220,7 +234,8 @@ fn info(inner: &Inner, section: &str) -> Vec<u8> {
     match section {
         "server" => {
             let name = inner.server_name.map_or(String::new(), |name| format!("server_name:{name}\r\n"));
-            return format!("# Server\r\n{name}run_id:{}\r\n", inner.run_id).into_bytes();
+            return format!("# Server\r\n{name}server_time_usec:{TIME}000000\r\nrun_id:{}\r\n", inner.run_id)
+                .into_bytes();
         }
         "stats" => return b"# Stats\r\nevicted_keys:0\r\n".to_vec(),
         "replication" if let Some(port) = inner.primary => {

@@ -28,6 +28,7 @@ use self::{output::Output, written::Written};
 use super::{
     import::{
         address::Address,
+        all_doubts,
         connection::Trouble,
         fetch::{Fetched, RESTLESS},
         source::{Kind, Lifetime, PAGE_KEYS, Source, Value, batches},
@@ -82,7 +83,7 @@ pub struct Exported {
 ///
 /// # Errors
 /// `Io`: there is no new file, and an older one is unchanged. Stdout may have received a part. `Behind`: keys may be
-/// missing, so the file is only written if there was none.
+/// missing, so the file is only written if there was none; or it is written, but a clock may have made its deadlines wrong.
 pub fn run(options: &Options) -> Result<Exported> {
     let (exported, doubt) = run_on(options, false, Dialect::Redis)?;
     doubt.map_or(Ok(exported), |why| {
@@ -90,7 +91,7 @@ pub fn run(options: &Options) -> Result<Exported> {
     })
 }
 
-/// The same. `one_set`: only the keys of the node that is named. Also returns why keys may be missing.
+/// The same. `one_set`: only the keys of the node that is named. Also returns why keys may be missing, or have wrong deadlines.
 pub(crate) fn run_on(
     options: &Options,
     one_set: bool,
@@ -113,7 +114,8 @@ pub(crate) fn run_on(
             file.publish().map_err(|e| unwritten(&e))?;
         }
     }
-    Ok((Exported { elapsed: begun.elapsed(), ..export.exported }, export.doubt))
+    let clock = export.clock_doubt.map(|why| format!("{why}: correct the clock, and export again"));
+    Ok((Exported { elapsed: begun.elapsed(), ..export.exported }, all_doubts([export.doubt, clock])))
 }
 
 fn failed(trouble: Trouble) -> Error {
@@ -140,6 +142,8 @@ struct Export<'o> {
     exported: Exported,
     /// Why keys may be missing.
     doubt: Option<String>,
+    /// Why deadlines may be wrong.
+    clock_doubt: Option<String>,
     /// A field of a hash in the file has a deadline.
     has_timed_fields: bool,
     /// The current visit has written a deadline.
@@ -169,6 +173,7 @@ impl Export<'_> {
             progress: Bar::new(Unit::Keys, false),
             exported: Exported::default(),
             doubt,
+            clock_doubt: None,
             has_timed_fields: false,
             has_deadlines: false,
         })
@@ -178,7 +183,6 @@ impl Export<'_> {
     fn copy<W: Write>(&mut self, format: Format, dialect: Dialect, out: W) -> Result<W, Trouble> {
         let unwritten = |e: io::Error| Trouble::Fatal(unwritten(&e));
         let mut output = Output::new(format, dialect, out).map_err(unwritten)?;
-        let mut clock_doubt = None;
         while let Some(mut visit) = self.next()? {
             let visible = visit.source.visible_slots()?;
             let skewed = visit.source.clock_doubt()?;
@@ -194,7 +198,7 @@ impl Export<'_> {
                 self.database(&mut visit, db, &mut output)?;
             }
             if std::mem::take(&mut self.has_deadlines) {
-                clock_doubt = clock_doubt.or(skewed);
+                self.clock_doubt = self.clock_doubt.take().or(skewed);
             }
             if let Some(tour) = &mut self.tour {
                 tour.watch(&mut visit)?;
@@ -207,8 +211,7 @@ impl Export<'_> {
                     Some(format!("{} has keys that it does not serve, because slots are moving", self.seed));
             }
         }
-        let doubt = self.doubt.take().or_else(|| self.tour.as_ref()?.doubt(self.seed));
-        self.doubt = doubt.into_iter().chain(clock_doubt).reduce(|one, other| format!("{one}; {other}"));
+        self.doubt = self.doubt.take().or_else(|| self.tour.as_ref()?.doubt(self.seed));
         if self.has_timed_fields && (format, dialect) == (Format::Rdb, Dialect::Redis) {
             self.progress.say(ONLY_FOR_REDIS);
         }

@@ -1,27 +1,61 @@
 //! The system clock of a server, by which it sends and takes deadlines.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use emberkeep_client::resp::Value as Reply;
 use emberkeep_storage::{Clock, SystemClock, UnixMillis};
 
-use super::connection::{Connection, Trouble};
+use super::{
+    connection::{Connection, Trouble},
+    source::field,
+};
 use crate::node::skew::Skew;
 
 /// A file ages anyway, so a smaller skew between a server and this machine is not reported.
 const FILE_SKEW_MAX: Duration = Duration::from_secs(30);
 
+/// A server's time, and when it was read.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct ServerTime {
+    time: UnixMillis,
+    asked: Instant,
+    answered: Instant,
+}
+
+impl ServerTime {
+    /// Its time now, late by at most the round trip.
+    pub fn now(&self) -> UnixMillis {
+        self.time.after(self.answered.elapsed())
+    }
+
+    /// How the clock of a later reading differs from this one.
+    pub fn skew_of(&self, later: &ServerTime) -> Skew {
+        let [earliest, latest] =
+            [later.asked - self.answered, later.answered - self.asked].map(|span| self.time.after(span));
+        Skew::measure(earliest, later.time, latest)
+    }
+}
+
 impl Connection {
-    /// The server's time.
-    pub(super) fn time(&mut self) -> Result<UnixMillis, Trouble> {
-        let reply = self.ask(&[b"TIME"])?;
-        millis(&reply).map(UnixMillis).ok_or_else(|| self.unexpected("TIME", &reply))
+    pub(super) fn time(&mut self) -> Result<ServerTime, Trouble> {
+        let asked = Instant::now();
+        self.stage(&[b"TIME"]);
+        let reply = self.send()?.pop().expect("one command has one reply");
+        let time = match &reply {
+            // A user of Redis may lack `+time`.
+            Reply::Error(text) => {
+                let micros = field(&self.text("INFO", "server")?, "server_time_usec").map(str::parse::<u64>);
+                micros.and_then(Result::ok).ok_or_else(|| self.refused(text))? / 1000
+            }
+            _ => millis(&reply).ok_or_else(|| self.unexpected("TIME", &reply))?,
+        };
+        Ok(ServerTime { time: UnixMillis(time), asked, answered: Instant::now() })
     }
 
     /// Why it may write or read the deadlines of a file wrongly. The wrong clock may be this machine's, so nothing is converted.
     pub fn clock_doubt(&mut self) -> Result<Option<String>, Trouble> {
-        let skew = Skew::measure(SystemClock.wall(), self.time()?, SystemClock.wall());
-        let what = "this machine's, so TTLs may be wrong: correct the clock, and run this again";
+        let skew = Skew::measure(SystemClock.wall(), self.time()?.time, SystemClock.wall());
+        let what = "this machine's, so TTLs may be wrong";
         Ok((skew.span() > FILE_SKEW_MAX).then(|| format!("the clock of {} is {skew} {what}", self.name)))
     }
 }

@@ -9,6 +9,7 @@ use std::{
 use super::{
     Options,
     address::Address,
+    all_doubts,
     connection::Trouble,
     input::{self, Input},
     origin::Origin,
@@ -50,8 +51,6 @@ pub(super) struct Copy<'o> {
     begun: Instant,
     /// Time of earlier runs.
     before: Duration,
-    /// Why the target may have misread the deadlines of a file.
-    clock_doubt: Option<String>,
 }
 
 impl<'o> Copy<'o> {
@@ -72,7 +71,6 @@ impl<'o> Copy<'o> {
             begun: Instant::now(),
             before: Duration::from_millis(state.elapsed_ms),
             state,
-            clock_doubt: None,
         }
     }
 
@@ -120,7 +118,8 @@ impl<'o> Copy<'o> {
             )));
         }
         self.progress.say(&format!("{what}: starting over"));
-        (self.state, self.file) = (State::new(self.options), None);
+        self.start_over();
+        self.file = None;
         Ok(())
     }
 
@@ -155,12 +154,26 @@ impl<'o> Copy<'o> {
         Ok(())
     }
 
-    /// At the end: why keys may be missing.
+    /// At the end: why keys may be missing, or have wrong TTLs.
     pub(super) fn doubt(&self) -> Option<String> {
-        match &self.options.source {
-            Origin::Server(address) => self.state.tour.doubt(address),
-            Origin::File(_) | Origin::Stdin => self.clock_doubt.clone(),
-        }
+        let missing = if let Origin::Server(address) = &self.options.source {
+            self.state.tour.doubt(address)
+        } else {
+            None
+        };
+        let clock = self
+            .state
+            .clock_doubt
+            .as_ref()
+            .map(|why| format!("{why}: with correct clocks, import again with --overwrite"));
+        all_doubts([missing, clock])
+    }
+
+    /// The keys that were copied stay in the target, and so does the doubt about their TTLs.
+    fn start_over(&mut self) {
+        let clock_doubt = self.state.clock_doubt.take();
+        self.state = State::new(self.options);
+        self.state.clock_doubt = clock_doubt;
     }
 
     /// Pages that were done by this process.
@@ -203,7 +216,7 @@ impl<'o> Copy<'o> {
                 );
             }
             let tour = std::mem::take(&mut self.state.tour);
-            self.state = State::new(self.options);
+            self.start_over();
             self.state.tour = tour;
             self.state.run_id.clone_from(&about.run_id);
             self.state.evicted_seen = evicted;
@@ -256,6 +269,13 @@ impl<'o> Copy<'o> {
         next: (u32, u64),
         keys: usize,
     ) -> Result<(), Trouble> {
+        if let Some(why) = target.clock_jump()? {
+            self.state.clock_doubt = Some(why.clone());
+            if self.keeps_state {
+                self.state.save(&self.options.state).map_err(Trouble::Fatal)?;
+            }
+            return Err(Trouble::Lost(why));
+        }
         let evicted = target.evicted()?;
         self.state.counts = counts;
         if !target.witnesses.is_empty() {
@@ -315,7 +335,7 @@ impl<'o> Copy<'o> {
             }
             let Some(last) = file.page.last() else { break };
             if clock_doubt.is_some() && file.page.iter().any(input::Entry::has_deadlines) {
-                self.clock_doubt.clone_from(&clock_doubt);
+                self.state.clock_doubt.clone_from(&clock_doubt);
             }
             let (next, keys) = ((last.db, file.read), file.page.len());
             let (mut storing, page) = self.storing(&mut target);

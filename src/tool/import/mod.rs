@@ -96,7 +96,7 @@ pub fn run(options: &Options) -> Result<Report> {
     })
 }
 
-/// The same. Also returns why keys may be missing.
+/// The same. Also returns why keys may be missing, or have wrong TTLs.
 pub(crate) fn run_with_doubt(options: &Options) -> Result<(Report, Option<String>)> {
     let keeps_state = options.source.is_repeatable();
     let earlier = if keeps_state { State::load(options)? } else { None };
@@ -134,6 +134,11 @@ pub(crate) fn run_with_doubt(options: &Options) -> Result<(Report, Option<String
     }
     let doubt = copy.doubt();
     Ok((copy.report(), doubt))
+}
+
+/// One text for those that there are.
+pub(super) fn all_doubts(doubts: [Option<String>; 2]) -> Option<String> {
+    doubts.into_iter().flatten().reduce(|one, other| format!("{one}; {other}"))
 }
 
 fn pause(tries: u32) -> Duration {

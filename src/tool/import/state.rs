@@ -53,6 +53,9 @@ pub struct State {
     /// A collection of which the target may have only some parts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unfinished: Option<Witness>,
+    /// Why TTLs in the target may be wrong.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub clock_doubt: Option<String>,
     /// The results for the keys so far.
     pub counts: Counts,
     /// Time that all runs took together.
@@ -142,6 +145,7 @@ impl State {
             evicted_seen: 0,
             witnesses: Vec::new(),
             unfinished: None,
+            clock_doubt: None,
             counts: Counts::default(),
             elapsed_ms: 0,
         }

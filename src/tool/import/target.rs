@@ -3,7 +3,7 @@
 use std::{
     borrow::Cow,
     collections::{HashMap, HashSet},
-    thread,
+    mem, thread,
     time::{Duration, Instant},
 };
 
@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     Options,
     address::Address,
+    clock::ServerTime,
     connection::{Connection, Trouble},
     origin::Origin,
     source::{self, About},
@@ -41,8 +42,8 @@ pub struct Target {
     evicted: (HashMap<Place, u64>, u64),
     /// Of the last entries that it has stored.
     pub witnesses: Vec<Witness>,
-    /// Its clock when the connection was made, in milliseconds since 1970, and ours then.
-    clock: (u64, Instant),
+    /// The clock of the named node when the connection was made. All deadlines are by it.
+    clock: ServerTime,
     /// The longest key or value that it reads, in bytes.
     bulk_len_max: u64,
 }
@@ -72,6 +73,8 @@ pub(super) struct Node {
     db: Option<u32>,
     /// Against the node that was named.
     skew: Skew,
+    /// It has received deadlines since its clock was last read.
+    has_new_deadlines: bool,
 }
 
 /// An entry to store.
@@ -117,12 +120,12 @@ impl Target {
         let mut connection = Connection::open("target", &options.target)?;
         let about = source::about(&mut connection, &["server", "replication"])?;
         check(options, source, &about)?;
-        let clock = (connection.time()?.0, Instant::now());
+        let clock = connection.time()?;
         let reply = connection.ask(&[b"CONFIG", b"GET", b"proto-max-bulk-len"])?;
         let bulk_len_max = parameter(&reply).ok_or_else(|| connection.unexpected("CONFIG GET", &reply))?;
         let seed = options.target.clone();
         let shards = shards(&mut connection, &seed, &about)?;
-        let nodes = [(seed.place(), Node { connection, db: None, skew: Skew::default() })].into();
+        let nodes = [(seed.place(), Node::new(connection, Skew::default()))].into();
         let mut target = Target {
             seed,
             shards,
@@ -143,7 +146,7 @@ impl Target {
         if !self.nodes.contains_key(place) {
             let mut connection = Connection::open("target", &self.seed.at(place))?;
             let skew = self.skew_of(&mut connection)?;
-            self.nodes.insert(place.clone(), Node { connection, db: None, skew });
+            self.nodes.insert(place.clone(), Node::new(connection, skew));
         }
         Ok(self.nodes.get_mut(place).expect("it was just added"))
     }
@@ -153,15 +156,24 @@ impl Target {
         &mut self.nodes.get_mut(&self.seed.place()).expect("it is never removed").connection
     }
 
-    /// How the clock of a server differs from that of [`now`](Self::now). Zero if it refuses `TIME`, as Redis does for a user without
-    /// `+time`.
-    pub(super) fn skew_of(&mut self, server: &mut Connection) -> Result<Skew, Trouble> {
-        // Not `now`, whose lag on a slow link would look like a skew.
-        let (asked, remote, answered) = (self.named().time()?, server.time(), self.named().time()?);
-        match remote {
-            Err(Trouble::Fatal(_)) => Ok(Skew::default()),
-            remote => Ok(Skew::measure(asked, remote?, answered)),
+    /// How the clock of a server differs from that of [`now`](Self::now).
+    pub(super) fn skew_of(&self, server: &mut Connection) -> Result<Skew, Trouble> {
+        Ok(self.clock.skew_of(&server.time()?))
+    }
+
+    /// Why a node may have misread the deadlines since the last call. After that, open the target again.
+    pub(super) fn clock_jump(&mut self) -> Result<Option<String>, Trouble> {
+        for Node { connection, has_new_deadlines, .. } in self.nodes.values_mut() {
+            if mem::take(has_new_deadlines)
+                && self.clock.skew_of(&connection.time()?).span() > Skew::BETWEEN_NODES_MAX
+            {
+                return Ok(Some(format!(
+                    "the clock of {} has jumped, so TTLs may be wrong",
+                    connection.name
+                )));
+            }
         }
+        Ok(None)
     }
 
     /// Asks again which node takes which key.
@@ -202,8 +214,7 @@ impl Target {
     /// The target's time in milliseconds since 1970, late by at most one network delay. With it, neither a wrong
     /// clock here nor a repeated copy makes a lifetime longer.
     pub fn now(&self) -> u64 {
-        let (time, told) = self.clock;
-        time.saturating_add(told.elapsed().as_millis() as u64)
+        self.clock.now().0
     }
 
     /// Stores entries in a database, and returns the result of each, in order. Without `overwrite`, an existing key
@@ -225,7 +236,7 @@ impl Target {
             for (place, places) in by_node {
                 let (node, mut redirected) = (self.node(&place)?, HashSet::new());
                 if places.iter().any(|at| entries[*at].lasts_until.is_some()) {
-                    node.check_clock()?;
+                    node.admit_deadlines()?;
                 }
                 let replies = node.set(db, places.iter().map(|at| &entries[*at]), overwrite)?;
                 for (at, reply) in places.into_iter().zip(replies) {
@@ -307,8 +318,13 @@ fn shards(connection: &mut Connection, seed: &Address, about: &About) -> Result<
 }
 
 impl Node {
-    /// Fails if this node would misread deadlines.
-    pub(super) fn check_clock(&self) -> Result<(), Trouble> {
+    fn new(connection: Connection, skew: Skew) -> Node {
+        Node { connection, db: None, skew, has_new_deadlines: false }
+    }
+
+    /// Call it before deadlines are sent. Fails if this node would misread them.
+    pub(super) fn admit_deadlines(&mut self) -> Result<(), Trouble> {
+        self.has_new_deadlines = true;
         if self.skew.span() <= Skew::BETWEEN_NODES_MAX {
             return Ok(());
         }

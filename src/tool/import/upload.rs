@@ -73,7 +73,7 @@ impl Target {
                 return Ok(Ok(Stored::AlreadyThere));
             }
             if part.has_deadlines() {
-                node.check_clock()?;
+                node.admit_deadlines()?;
             }
             if is_first {
                 claim()?;
