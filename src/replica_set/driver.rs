@@ -160,6 +160,7 @@ impl Driver {
         let consensus = &answers.consensus;
         runtime.spawn(welcome(answers.clone(), invited));
         runtime.spawn(propose(node.clone(), consensus.clone(), proposer, proposed));
+        runtime.spawn(data.clone().abandon_stuck_replies());
         runtime.spawn(data.watch_room());
         runtime.spawn(polling::collect(answers.clone()));
         runtime.spawn(publish::publish(answers.clone(), hello));

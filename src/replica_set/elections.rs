@@ -63,7 +63,6 @@ pub(super) async fn give_way(answers: Arc<Answers>) {
     let (roles, mut gave_way) = (answers.consensus.roles(), None::<(u64, Instant)>);
     loop {
         tick().await;
-        answers.data.abandon_stuck_replies();
         let Role::Leader { term } = roles.now() else { continue };
         // The usual case, which needs no view of the set.
         if answers.data.leads().is_some()

@@ -176,9 +176,12 @@ impl EngineData {
     }
 
     /// Fails the replies that still wait for the disk of a former primary, so that their clients try the new one.
-    pub(super) fn abandon_stuck_replies(&self) {
-        if self.leads().is_none() && self.since_leading().is_some_and(|since| since >= ABANDON_AFTER) {
-            self.node.engine().abandon_waits();
+    pub(super) async fn abandon_stuck_replies(self: Arc<Self>) {
+        loop {
+            tick().await;
+            if self.leads().is_none() && self.since_leading().is_some_and(|since| since >= ABANDON_AFTER) {
+                self.node.engine().abandon_waits();
+            }
         }
     }
 

@@ -406,3 +406,20 @@ fn a_log_reader_is_woken_by_the_first_frame_after_a_loss() {
     set.elect(0);
     assert!(wakes.try_recv().is_ok() && is_ready());
 }
+
+#[test]
+fn abandoned_waits_fail_and_the_member_keeps_the_write_and_leads_again() {
+    let mut set = Set::new(1, 10);
+    set.elect(0);
+    let engine = set.members[0].engine.clone();
+    engine.put("written", Write::new(b"1")).unwrap().wait().unwrap();
+    let stuck = engine.put("stuck", Write::new(b"1")).unwrap();
+    engine.abandon_waits();
+    assert_eq!(stuck.wait().unwrap_err().kind(), ErrorKind::Unconfirmed);
+    assert_eq!(engine.get("stuck").wait().unwrap_err().kind(), ErrorKind::Unconfirmed);
+    assert!(engine.get("written").wait().unwrap().is_some());
+    engine.resign(&|_| {}).unwrap();
+    set.elect(0);
+    assert!(engine.get("stuck").wait().unwrap().is_some());
+    engine.put("later", Write::new(b"1")).unwrap().wait().unwrap();
+}
