@@ -1,10 +1,13 @@
 //! What an acknowledgement means on this port, and that both ports serve the same keys.
 
+use std::sync::Arc;
+
+use emberkeep_storage::{Components, Settings, sim::disk::SimDisk};
 use hyper::Method;
 
 use super::{
     answers::check,
-    fixture::{Server, redis_line},
+    fixture::{Local, Server, redis_line},
     wire::{Client, Value, ValueExt, request},
 };
 use crate::support::{place::Place, process::Process};
@@ -141,4 +144,16 @@ fn a_stop_in_order_answers_what_runs_and_closes() {
     server.process.signal("TERM");
     assert!(client.is_closed());
     assert!(server.process.wait().success());
+}
+
+#[test]
+fn waitaof_does_not_count_a_disk_that_has_failed() {
+    let disk = SimDisk::new();
+    let components = Components { vfs: Arc::new(disk.clone()), ..Components::os().unwrap() };
+    let server = Local::on(Settings::new("/data"), components);
+    let (mut writer, mut other) = (server.connect(), server.connect());
+    check(&mut other, &[("WAITAOF 0 0 0", "[:1, :0]")]);
+    disk.set_read_only(true);
+    assert!(writer.say("SET k v").is_error());
+    check(&mut other, &[("WAITAOF 0 0 0", "[:0, :0]")]);
 }
