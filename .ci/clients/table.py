@@ -36,18 +36,18 @@ def clients(place):
     yield "redis-rs", [place.parent / "programs/debug/emberkeep-client-redis-rs"]
 
 
-def run(command, server):
-    """Runs a client. Returns its row as (name, version, what it did), or prints its output and returns None."""
+def run(command, server, errors: list[str]):
+    """Runs a client. Returns its row as (name, version, what it did), or adds its output to `errors` and returns None."""
     try:
         said = subprocess.run([*command, server.url], capture_output=True, text=True, timeout=PATIENCE)
     except subprocess.TimeoutExpired as hangs:
-        print(f"no end after {PATIENCE} s\n{hangs.stdout}\n{hangs.stderr}", file=sys.stderr)
+        errors.append(f"no end after {PATIENCE} s\n{hangs.stdout}\n{hangs.stderr}")
         return None
     lines = said.stdout.splitlines()
     row = lines[-1].split(" | ") if lines else []
     if said.returncode == 0 and len(row) == 3:
         return row
-    print(said.stdout, said.stderr, f"exit code {said.returncode}", sep="\n", file=sys.stderr)
+    errors.append(f"{said.stdout}\n{said.stderr}\nexit code {said.returncode}")
     return None
 
 
@@ -87,12 +87,13 @@ def main():
         parse.error("--only does not make a complete table")
 
     table, failed, passed = HEAD, [], 0
+    errors: list[str] = []
     for name, command in clients(args.place):
         if args.only and not any(only in name for only in args.only):
             continue
         # A server for each, so that no client finds data of another.
         with start(args, name) as server:
-            row = run(command, server)
+            row = run(command, server, errors)
             if row is None:
                 print(f"FAILED: {name}\n{server.said()}", file=sys.stderr)
                 failed.append(name)
@@ -107,8 +108,10 @@ def main():
             print(f"emberkeep import: {importing.check(args.emberkeep, server)}")
         passed += 1
 
-    print(f"\n{table}\n{passed} passed, {len(failed)} failed")
+    print(f"\n{table}\n{passed} passed, {len(failed)} failed", flush=True)
     if failed:
+        # Last, so that a truncated log still has the causes.
+        print(*errors, sep="\n", file=sys.stderr)
         sys.exit(f"these clients fail: {', '.join(failed)}")
     if args.write or args.check:
         put(args.write or args.check, table, check=args.check is not None)
