@@ -34,6 +34,10 @@ impl ServerTime {
             [later.asked - self.answered, later.answered - self.asked].map(|span| self.time.after(span));
         Skew::measure(earliest, later.time, latest)
     }
+
+    pub fn has_jumped(&self, later: &ServerTime) -> bool {
+        self.skew_of(later).span() > Skew::BETWEEN_NODES_MAX
+    }
 }
 
 impl Connection {
@@ -50,6 +54,10 @@ impl Connection {
             _ => millis(&reply).ok_or_else(|| self.unexpected("TIME", &reply))?,
         };
         Ok(ServerTime { time: UnixMillis(time), asked, answered: Instant::now() })
+    }
+
+    pub(super) fn jump_doubt(&self) -> String {
+        format!("the clock of {} has jumped, so TTLs may be wrong", self.name)
     }
 
     /// Why it may write or read the deadlines of a file wrongly. The wrong clock may be this machine's, so nothing is converted.

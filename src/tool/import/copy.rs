@@ -10,6 +10,7 @@ use super::{
     Options,
     address::Address,
     all_doubts,
+    clock::ServerTime,
     connection::Trouble,
     input::{self, Input},
     origin::Origin,
@@ -46,6 +47,8 @@ pub(super) struct Copy<'o> {
     /// This run continues an earlier one, and has not reported that yet.
     is_resumed: bool,
     was_connected: bool,
+    /// Of the last connection that copied.
+    target_clock: Option<ServerTime>,
     pages: u64,
     pace: Pace,
     begun: Instant,
@@ -66,6 +69,7 @@ impl<'o> Copy<'o> {
             progress: Bar::new(Unit::Keys, false),
             is_resumed,
             was_connected: false,
+            target_clock: None,
             pages: 0,
             pace: Pace::new(options.rate),
             begun: Instant::now(),
@@ -85,6 +89,15 @@ impl<'o> Copy<'o> {
             Origin::Server(address) => self.copy_server(address),
             Origin::File(_) | Origin::Stdin => self.copy_file(),
         }
+    }
+
+    /// The last connection may have ended between a jump of the clock and its check.
+    fn open_target(&mut self, source: &About) -> Result<Target, Trouble> {
+        let mut target = Target::open(self.options, source)?;
+        if self.target_clock.replace(target.clock).is_some_and(|earlier| earlier.has_jumped(&target.clock)) {
+            self.state.clock_doubt = Some(target.named().jump_doubt());
+        }
+        Ok(target)
     }
 
     fn discard_unfinished(&mut self) -> Result<(), Trouble> {
@@ -130,7 +143,7 @@ impl<'o> Copy<'o> {
             if !self.state.tour.continues(&tour) {
                 (self.state.db, self.state.cursor) = (0, 0);
             }
-            let mut target = Target::open(self.options, &visit.about)?;
+            let mut target = self.open_target(&visit.about)?;
             let evicted = target.evicted()?;
             self.was_connected = true;
             self.begin(&visit.about, evicted);
@@ -323,7 +336,7 @@ impl<'o> Copy<'o> {
             self.progress.stage("copying", self.state.counts.keys(), None);
         }
         let about = self.file.as_ref().map(|file| file.about.clone()).unwrap_or_default();
-        let mut target = Target::open(self.options, &about)?;
+        let mut target = self.open_target(&about)?;
         let evicted = target.evicted()?;
         self.was_connected = true;
         self.begin(&about, evicted);

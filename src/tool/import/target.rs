@@ -43,7 +43,7 @@ pub struct Target {
     /// Of the last entries that it has stored.
     pub witnesses: Vec<Witness>,
     /// The clock of the named node when the connection was made. All deadlines are by it.
-    clock: ServerTime,
+    pub(super) clock: ServerTime,
     /// The longest key or value that it reads, in bytes.
     bulk_len_max: u64,
 }
@@ -164,13 +164,8 @@ impl Target {
     /// Why a node may have misread the deadlines since the last call. After that, open the target again.
     pub(super) fn clock_jump(&mut self) -> Result<Option<String>, Trouble> {
         for Node { connection, has_new_deadlines, .. } in self.nodes.values_mut() {
-            if mem::take(has_new_deadlines)
-                && self.clock.skew_of(&connection.time()?).span() > Skew::BETWEEN_NODES_MAX
-            {
-                return Ok(Some(format!(
-                    "the clock of {} has jumped, so TTLs may be wrong",
-                    connection.name
-                )));
+            if mem::take(has_new_deadlines) && self.clock.has_jumped(&connection.time()?) {
+                return Ok(Some(connection.jump_doubt()));
             }
         }
         Ok(None)
