@@ -54,6 +54,8 @@ const LONG_START: Duration = Duration::from_secs(1);
 const CLOSING_EVERY: Duration = Duration::from_secs(2);
 /// How long a stop waits for jobs that no client waits for any more, such as an export. The log is closed by then.
 const JOBS_DEADLINE: Duration = Duration::from_secs(1);
+/// How long a stop waits until a change of the system clock is stored.
+const CLOCK_DEADLINE: Duration = Duration::from_secs(3);
 
 pub(super) fn run(
     mut settings: ServerSettings,
@@ -152,6 +154,10 @@ pub(super) fn run(
     let member =
         seat.map(|seat| replica_set::take_part(&node, (seat, options), key.clone(), &loading)).transpose()?;
     let (member, members) = member.unzip();
+    runtime.spawn(node.clone().watch_clock());
+    if member.is_none() {
+        runtime.spawn(node.clone().watch_disk());
+    }
     if is_attached && settings.peers.join.is_some() {
         node.await_cluster();
     }
@@ -301,6 +307,10 @@ async fn serve(
         std::process::exit(130);
     });
     node.announce_shutdown();
+    // The operator may have just corrected the clock.
+    if !matches!(tokio::time::timeout(CLOCK_DEADLINE, node.store_clock_lag()).await, Ok(Ok(()))) {
+        tracing::warn!("a change of the system clock is not stored, so the next startup may change TTLs");
+    }
     if let Some(member) = member {
         member.hand_over().await;
     }

@@ -2,7 +2,10 @@
 //!
 //! It is in the log, so it is the same in all copies of the data set. Each change replaces the whole document with one frame.
 
-use std::sync::{Arc, MutexGuard, PoisonError};
+use std::{
+    sync::{Arc, MutexGuard, PoisonError},
+    time::Duration,
+};
 
 use emberkeep_client::slot_of;
 use emberkeep_storage::{Config, Level, Scope, Settings, Share};
@@ -10,6 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     AckBarrier, Lsn, Node,
+    clock_lag::ClockLag,
     error::{Code, Error, Result},
     policy::Policy,
     set_settings::{Chosen, Stored, is_nearly},
@@ -39,6 +43,9 @@ pub(super) struct Document {
     /// The libraries of `FUNCTION LOAD`, as `functions` encodes them. Only in format version 2.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub functions: Option<String>,
+    /// Only in format version 2.
+    #[serde(default, skip_serializing_if = "ClockLag::is_empty")]
+    pub clock_lag: ClockLag,
 }
 
 /// The key of a client.
@@ -150,6 +157,11 @@ pub(super) fn share_of(config: &[u8]) -> Option<Arc<dyn Share>> {
         Err(_) => (Slots::default(), true),
     };
     Some(Arc::new(Served { slots, is_changing }))
+}
+
+/// How far the time of the log is behind the system clock.
+pub(super) fn clock_lag_of(config: &[u8]) -> Duration {
+    Document::parse(config).map(|document| document.clock_lag.current()).unwrap_or_default()
 }
 
 /// Replaces the flags that a set had overridden, on a node that continues alone with its data: they would evict it.

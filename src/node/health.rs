@@ -1,10 +1,23 @@
 //! The health of a node, for `/health` and the metrics.
 
-use std::sync::atomic::Ordering;
+use std::{
+    pin::pin,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
-use emberkeep_storage::{Eviction, Role, ScrubStats, Stats};
+use emberkeep_storage::{AckBarrier, Eviction, Level, Role, ScrubStats, Stats};
+use tokio::time::{sleep, timeout};
 
 use super::{Node, error::Code, replication::Link};
+
+/// A disk that completes no write for this long hangs.
+const HUNG_AFTER: Duration = Duration::from_secs(5);
+const CHECK_DISK_EVERY: Duration = Duration::from_secs(2);
+
+fn hung_disk() -> String {
+    format!("the disk has not completed a write for over {} s", HUNG_AFTER.as_secs())
+}
 
 /// The state of a node, or of a part of it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,6 +52,7 @@ impl Node {
         let view = self.set_view();
         let disk = match &view.disk {
             Some(problem) => ("disk", Status::Warn, format!("the disk {problem}")),
+            None if self.is_disk_hung.load(Ordering::Relaxed) => ("disk", Status::Warn, hung_disk()),
             None if stats.disk_full => {
                 ("disk", Status::Warn, "full: writes are refused, deletes work".to_owned())
             }
@@ -65,11 +79,29 @@ impl Node {
         };
         let mut checks = vec![log, disk, snapshot, scrub(&stats.scrub), serving];
         checks.extend(self.memory_check(&stats));
+        checks.extend(self.clock_check());
         checks.extend(self.following());
         checks.extend(view.checks());
         checks.extend(self.cluster_check());
         let status = checks.iter().map(|check| check.1).max_by_key(|c| *c as u8).unwrap_or(Status::Ok);
         Health { status, checks }
+    }
+
+    /// Notices a hung disk outside a replica set, whose members time their own writes. Never returns.
+    pub(crate) async fn watch_disk(self: Arc<Self>) {
+        loop {
+            sleep(CHECK_DISK_EVERY).await;
+            // It requests no sync that the mode would not make.
+            let level = if self.commit_level() == Level::Disk { Level::Disk } else { Level::Os };
+            let mut written = pin!(self.wait_for(AckBarrier::new(self.stats().appended, level)));
+            if timeout(HUNG_AFTER, &mut written).await.is_err() {
+                tracing::warn!("{}", hung_disk());
+                self.is_disk_hung.store(true, Ordering::Relaxed);
+                // The check `log` reports an error.
+                written.await.ok();
+                self.is_disk_hung.store(false, Ordering::Relaxed);
+            }
+        }
     }
 
     /// Bytes of the entries that the eviction policy never removes.
@@ -161,6 +193,21 @@ mod tests {
         assert_eq!(readiness.checks[0], ("disk", true, "full".to_owned()));
         assert_eq!(readiness.checks[1].1, readiness.refusal.is_none());
         readiness.refusal
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_node_warns_while_a_write_does_not_reach_its_disk() {
+        let node = Arc::new(Node::simulated());
+        tokio::spawn(node.clone().watch_disk());
+        let warns = async || {
+            sleep(2 * HUNG_AFTER).await;
+            node.health().checks.contains(&("disk", Status::Warn, hung_disk()))
+        };
+        assert!(!warns().await);
+        drop(node.engine.put("key", emberkeep_storage::Write::new(b"v")).unwrap());
+        assert!(warns().await);
+        node.engine.step().unwrap();
+        assert!(!warns().await);
     }
 
     #[test]

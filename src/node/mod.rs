@@ -12,6 +12,7 @@
 pub mod access;
 mod ack;
 pub mod changes;
+pub(crate) mod clock_lag;
 pub mod cluster;
 pub mod date;
 mod document;
@@ -96,6 +97,7 @@ pub struct Node {
     clock: Arc<dyn Clock>,
     started: Duration,
     closing: AtomicBool,
+    is_disk_hung: AtomicBool,
     /// Each requested snapshot holds a clone until it ends.
     snapshots: Arc<()>,
     certificate: CertificateExpiry,
@@ -191,7 +193,10 @@ impl Node {
         let set_settings = set_settings::SetSettings::new(&settings, scope);
         let engine = match &opening {
             Opening::Primary => {
-                Engine::open_scoped(settings, scope, components, progress, &document::inherit)
+                Engine::open_scoped(settings, scope, components, progress, &|config, settings, scope| {
+                    document::inherit(config, settings, scope);
+                    document::clock_lag_of(config)
+                })
             }
             Opening::Replica(_, of) => Engine::open_replica(settings, components, *of, progress),
             Opening::Member(of) => Engine::open_member(settings, components, *of, progress),
@@ -200,6 +205,7 @@ impl Node {
         if engine.role() == Role::Replica {
             // It has evicted nothing so far.
             engine.set_scope(scope);
+            engine.rewind_time(document::clock_lag_of(&engine.config().bytes));
         }
         given.iter().for_each(|given| engine.limit_held_log(given.replica_log_bytes));
         engine.share_keys(document::share_of);
@@ -212,6 +218,7 @@ impl Node {
             clock,
             started,
             closing,
+            is_disk_hung: AtomicBool::new(false),
             snapshots,
             export_turn,
             vfs,

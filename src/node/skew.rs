@@ -8,7 +8,7 @@ use emberkeep_storage::UnixMillis;
 const IGNORED_MS: u64 = 100;
 
 /// By how many milliseconds another clock is ahead of the local one.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Skew(i64);
 
 impl Skew {
@@ -26,6 +26,11 @@ impl Skew {
     /// The local time at an instant of the other clock.
     pub(crate) fn to_local(self, remote: UnixMillis) -> UnixMillis {
         UnixMillis(remote.0.saturating_sub_signed(self.0))
+    }
+
+    /// The reverse of [`to_local`](Self::to_local).
+    pub(crate) fn to_remote(self, local: UnixMillis) -> UnixMillis {
+        UnixMillis(local.0.saturating_add_signed(self.0))
     }
 
     /// Its size, in either direction.

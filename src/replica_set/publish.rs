@@ -375,6 +375,7 @@ impl Publisher {
             settings: Some(self.answers.settings_check(stored)),
             disk: disk.problem(facts.timing),
             disk_delay: disk.delay(),
+            quorum_skews: facts.quorum_skews(),
             trouble: verdict.trouble,
         }
     }

@@ -257,9 +257,12 @@ impl Data for EngineData {
     fn time(&self) -> Time {
         // The flag first: a time that is read before it is set must not count as agreed.
         let (is_agreed, engine) = (self.knows_time.load(Ordering::Acquire), self.node.engine());
+        if is_agreed {
+            return Time { now: engine.now().0, is_agreed };
+        }
         // The system clock may have been corrected since startup.
-        let now = if is_agreed { engine.now() } else { engine.moment().now().max(engine.time_floor()) };
-        Time { now: now.0, is_agreed }
+        let now = engine.moment().now().0.saturating_sub(self.node.clock_lag().current().as_millis() as u64);
+        Time { now: now.max(engine.time_floor().0), is_agreed }
     }
 
     /// Deadlines are compared with this time, also after this member becomes the primary: a wrong clock would expire everything.

@@ -234,6 +234,13 @@ impl Facts {
         }
     }
 
+    /// As `SetView::quorum_skews`. `None` if too few members answer.
+    pub fn quorum_skews(&self) -> Option<[Skew; 2]> {
+        let mut skews: Vec<Skew> = self.voters.iter().filter_map(|id| Some(self.report(*id)?.skew)).collect();
+        skews.sort_unstable();
+        Some([skews[skews.len().checked_sub(self.quorum())?], skews[self.quorum() - 1]])
+    }
+
     /// Names no measured skew, because each change of the text is logged.
     fn skewed_clocks(&self) -> Option<String> {
         let describe = |id: &u64| {

@@ -175,6 +175,14 @@ impl Timeline {
         self.confirm();
     }
 
+    /// Moves this time back, but not behind the stored data. Does nothing once it is that of the data set.
+    pub(crate) fn rewind(&self, span: Duration) {
+        if !self.is_confirmed.load(Ordering::Acquire) {
+            let start = self.start_wall.load(Ordering::Relaxed).saturating_sub(span.as_millis() as u64);
+            self.start_wall.store(start.max(self.floor.0), Ordering::Relaxed);
+        }
+    }
+
     /// Makes this the time of the data set.
     pub(crate) fn confirm(&self) {
         self.is_confirmed.store(true, Ordering::Release);

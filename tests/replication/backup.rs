@@ -5,9 +5,14 @@ use std::{
     net::TcpStream,
     path::Path,
     process::Command,
+    sync::Arc,
+    thread,
+    time::Duration,
 };
 
-use emberkeep_storage::inner::random::Random;
+use emberkeep_storage::{
+    Clock, Components, Engine, Settings, SystemClock, UnixMillis, inner::random::Random, sim::clock::SimClock,
+};
 use hyper::Method;
 
 use super::fixture::{Node, eventually};
@@ -218,4 +223,31 @@ fn a_backup_works_with_both_an_api_key_and_the_peer_key() {
     backup.args(["backup", &node.url(), path(&backups), "--peer-key-file", path(&peer)]);
     let output = backup.env("EMBERKEEP_KEY", KEY).output().unwrap();
     assert!(output.status.success(), "{output:?}");
+}
+
+#[test]
+fn a_backup_of_a_log_that_lags_the_system_clock_keeps_ttls_and_times() {
+    let dir = tempfile::tempdir().unwrap();
+    let [data, backups, restored] = ["data", "backups", "restored"].map(|name| dir.path().join(name));
+    // What a server leaves whose clock was a day slow, and was then corrected.
+    let slow = UnixMillis(SystemClock.wall().0 - 86_400_000);
+    let components = Components { clock: Arc::new(SimClock::at(slow)), ..Components::os().unwrap() };
+    let engine = Engine::open(Settings::new(&data), components).unwrap();
+    engine.upgrade_format().unwrap();
+    let config = format!(r#"{{"keys":[],"clock_lag":[{{"since":{slow},"lag_ms":86400000}}]}}"#);
+    engine.set_config(config.as_bytes(), None).unwrap().wait().unwrap();
+    engine.close().unwrap();
+
+    let mut node = Node::on(&data, &[]);
+    assert_eq!(run(&["backup", &node.url(), path(&backups)]).0, 0);
+    seq_of_put(&mut node, "cart?ttl=1h", b"early");
+    thread::sleep(Duration::from_millis(1100));
+    let between = emberkeep::node::date::time(SystemClock.wall()).to_string();
+    thread::sleep(Duration::from_millis(1100));
+    seq_of_put(&mut node, "cart?ttl=1h", b"late");
+    assert_eq!(run(&["backup", &node.url(), path(&backups)]).0, 0);
+    let (code, said) = run(&["restore", path(&backups), "--to", path(&restored), "--at", &between]);
+    assert_eq!(code, 0, "{said}");
+    assert_eq!(Node::on(&restored, &[]).get("cart"), Some(b"early".to_vec()));
+    assert_eq!(Node::on(&backups, &[]).get("cart"), Some(b"late".to_vec()));
 }

@@ -9,7 +9,7 @@ use std::{
 use serde::{Deserialize, Serialize};
 
 use super::Replication;
-use crate::node::{Node, Status};
+use crate::node::{Node, Status, skew::Skew};
 
 /// Why writes cannot commit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -52,6 +52,8 @@ pub(crate) struct SetView {
     /// What is wrong with the disk of this member.
     pub disk: Option<String>,
     pub disk_delay: Duration,
+    /// A quorum's clocks have at least the first skew against this one, and a quorum's at most the second.
+    pub quorum_skews: Option<[Skew; 2]>,
 }
 
 impl Replication {

@@ -11,6 +11,7 @@ use tokio::{
 use super::{Source, Status, newer_snapshot};
 use crate::{
     node::{
+        clock_lag::ClockLag,
         error::{Error, Result},
         role_name, run_blocking,
     },
@@ -42,6 +43,7 @@ pub(crate) struct ForBackup {
     pub snapshot_written: u64,
     pub snapshot_failures: u64,
     pub snapshot_failure: Option<String>,
+    pub clock_lag: ClockLag,
 }
 
 impl Source {
@@ -71,6 +73,7 @@ impl Source {
             snapshot_written: engine.checkpoint_progress(),
             snapshot_failures: engine.checkpoint_failures(),
             snapshot_failure: engine.checkpoint_failure(),
+            clock_lag: node.clock_lag(),
         };
         Ok((status, more))
     }

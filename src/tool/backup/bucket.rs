@@ -193,7 +193,7 @@ impl Bucket {
             let end = match spans.get(at + 1) {
                 Some((next, _)) if next.first <= spans[at].0.last => next.from,
                 Some(_) => continue,
-                None => UnixMillis(self.catalog.current_at),
+                None => self.catalog.current_in_log(set),
             };
             spans[at].0.to = spans[at].0.to.max(end);
         }
@@ -241,6 +241,7 @@ impl Destination for Bucket {
     const CAN_RESUME: bool = true;
 
     async fn catch_up(&mut self, set: u16, source: &Source, progress: &Progress<'_>) -> Result<()> {
+        self.catalog.note_clock_lag(set, &source.more.clock_lag);
         self.check_history(set, source)?;
         self.drop_incomplete(set, progress).await?;
         let follows = self.follow_to(set, source, source.until, progress).await?;
@@ -289,6 +290,7 @@ impl Destination for Bucket {
         let mut dropped = Vec::new();
         for set in self.catalog.sets.keys().copied().collect::<Vec<_>>() {
             let needed = self.catalog.needs(set);
+            let forget_before = self.catalog.clock_lag(set).first_reached(forget_before);
             let is_enough = |kept: &Generation| {
                 kept.span().is_some_and(|span| {
                     span.from <= forget_before && needed.is_none_or(|needed| span.first <= needed)
@@ -306,6 +308,7 @@ impl Destination for Bucket {
         self.save().await?;
         self.delete(&dropped).await?;
         let spans = if is_cluster { vec![] } else { self.joined_spans(FIRST) };
+        let spans = self.catalog.by_system_clock(FIRST, &spans);
         Ok(Outcome { spans, points: self.catalog.times(), has_gap: self.has_gap, ..Outcome::default() })
     }
 }
@@ -338,7 +341,8 @@ impl Shelf for Reading {
     ) -> Result<(Position, UnixMillis)> {
         let Reading(bucket, runtime) = self;
         let found = bucket.spans(set).into_iter().rfind(|(span, _)| covers(span, at));
-        let (_, generation) = found.ok_or_else(|| uncovered(&bucket.joined_spans(set)))?;
+        let (_, generation) = found
+            .ok_or_else(|| uncovered(&bucket.catalog.by_system_clock(set, &bucket.joined_spans(set))))?;
         let folder = &generation.folder;
         let read = |name: &str| runtime.block_on(bucket.store.read(&format!("{folder}/{name}")));
         let id = u128::from_str_radix(&generation.data_set, 16)

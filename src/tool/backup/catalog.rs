@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     node::{
+        clock_lag::ClockLag,
         date::time,
         error::{Code, Error, Result},
     },
@@ -38,6 +39,9 @@ pub(super) struct Catalog {
     /// In a bucket: the data of each set, oldest first.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub sets: BTreeMap<u16, Vec<Generation>>,
+    /// Of the sets whose system clock was set. Spans and generations have times of the log.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    clock_lags: BTreeMap<u16, ClockLag>,
 }
 
 /// A state of a whole cluster.
@@ -114,8 +118,18 @@ impl Generation {
 
 impl Default for Catalog {
     fn default() -> Catalog {
-        let (of, current_at, alone_until, points, maps, sets) = Default::default();
-        Catalog { version: VERSION, is_stored: false, of, current_at, alone_until, points, maps, sets }
+        let (of, current_at, alone_until, points, maps, sets, clock_lags) = Default::default();
+        Catalog {
+            version: VERSION,
+            is_stored: false,
+            of,
+            current_at,
+            alone_until,
+            points,
+            maps,
+            sets,
+            clock_lags,
+        }
     }
 }
 
@@ -192,6 +206,30 @@ impl Catalog {
         let old = self.points.iter().rposition(|point| point.at <= forget_before.0);
         self.points.drain(..old.unwrap_or(0));
         self.maps.retain(|epoch, _| self.points.iter().any(|point| point.epoch == *epoch));
+    }
+
+    pub fn clock_lag(&self, set: u16) -> ClockLag {
+        self.clock_lags.get(&set).cloned().unwrap_or_default()
+    }
+
+    pub fn note_clock_lag(&mut self, set: u16, lag: &ClockLag) {
+        if !lag.is_empty() {
+            self.clock_lags.entry(set).or_default().merge(lag);
+        }
+    }
+
+    /// [`current_at`](Self::current_at) as a time of the log of a set.
+    pub fn current_in_log(&self, set: u16) -> UnixMillis {
+        self.clock_lag(set).to_log(UnixMillis(self.current_at))
+    }
+
+    /// Spans of a set by the system clock.
+    pub fn by_system_clock(&self, set: u16, spans: &[Span]) -> Vec<Span> {
+        let lag = self.clock_lag(set);
+        spans
+            .iter()
+            .map(|span| Span { from: lag.to_system(span.from), to: lag.to_system(span.to), ..*span })
+            .collect()
     }
 
     /// The oldest frame of a set that a point needs.

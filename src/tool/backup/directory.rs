@@ -143,7 +143,7 @@ impl Directory {
 
     /// The archive takes the end of its last copy for the end of its history. The node may have been behind by then.
     fn spans(&mut self, set: u16) -> Result<Vec<Span>> {
-        let current_at = UnixMillis(self.catalog.current_at);
+        let current_at = self.catalog.current_in_log(set);
         let is_known = self.catalog.current_at > 0 || self.catalog.of.is_some();
         let archive = self.archive(set, None)?;
         let mut spans = archive.spans().map_err(Error::from_engine)?;
@@ -210,6 +210,7 @@ impl Destination for Directory {
     const CAN_RESUME: bool = true;
 
     async fn catch_up(&mut self, set: u16, source: &Source, progress: &Progress<'_>) -> Result<()> {
+        self.catalog.note_clock_lag(set, &source.more.clock_lag);
         let before = self.archive(set, Some(source))?.position().map_err(Error::from_engine)?;
         // Tells a restore that the first backup has not ended.
         if before.lsn == Lsn::ZERO && !self.catalog.is_stored {
@@ -265,13 +266,16 @@ impl Destination for Directory {
     ) -> Result<Outcome> {
         let is_cluster = point.is_some();
         self.archives.iter().try_for_each(|(set, archive)| check_restorable(archive, &self.path(*set)))?;
-        self.archives.values().try_for_each(Archive::note_time).map_err(Error::from_engine)?;
+        for (set, archive) in &self.archives {
+            archive.note_time_at(self.catalog.clock_lag(*set).to_log(at)).map_err(Error::from_engine)?;
+        }
         let before: Vec<u16> =
             self.catalog.points.iter().flat_map(|point| point.ends.keys().copied()).collect();
         self.catalog.add(at, point, forget_before);
         self.save()?;
         for (set, archive) in &self.archives {
             let snapshots = archive.snapshots().map_err(Error::from_engine)?;
+            let forget_before = self.catalog.clock_lag(*set).first_reached(forget_before);
             let is_too_new = |end| self.catalog.needs(*set).is_some_and(|needed| end > needed);
             let limit = snapshots
                 .iter()
@@ -286,6 +290,7 @@ impl Destination for Directory {
             fs::remove_dir_all(set_dir(&self.dir, set)).ok();
         }
         let spans = if is_cluster { vec![] } else { self.spans(FIRST)? };
+        let spans = self.catalog.by_system_clock(FIRST, &spans);
         Ok(Outcome { spans, points: self.catalog.times(), has_gap: self.has_gap, ..Outcome::default() })
     }
 }
@@ -304,7 +309,7 @@ impl Shelf for Directory {
     ) -> Result<(Position, UnixMillis)> {
         let spans = self.spans(set)?;
         if !spans.iter().any(|span| covers(span, at)) {
-            return Err(uncovered(&spans));
+            return Err(uncovered(&self.catalog.by_system_clock(set, &spans)));
         }
         progress.stage(&format!("restoring {}", self.path(set).display()), None);
         let (before, components) = (progress.bytes(), Components::os().map_err(Error::from_engine)?);

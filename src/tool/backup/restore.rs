@@ -158,8 +158,11 @@ fn take(
     }
     let point = if set.is_none() { catalog.point(at)? } else { None };
     let Some((point, map)) = point.map(|(point, map)| (point.clone(), map.clone())) else {
-        let (position, at) = shelf.restore(set.unwrap_or(FIRST), at, to, progress)?;
-        return Ok((position, at, None));
+        let set = set.unwrap_or(FIRST);
+        let lag = catalog.clock_lag(set);
+        let at = if let PointInTime::Time(time) = at { PointInTime::Time(lag.to_log(time)) } else { at };
+        let (position, at) = shelf.restore(set, at, to, progress)?;
+        return Ok((position, lag.to_system(at), None));
     };
     let mut ends = Vec::new();
     for (set, end) in &point.ends {

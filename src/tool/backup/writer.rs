@@ -17,6 +17,7 @@ pub(super) type Written = (Position, UnixMillis, Option<Map>);
 pub(super) trait Shelf {
     fn catalog(&self) -> &Catalog;
 
+    /// Takes and returns times of the log.
     fn restore(
         &mut self,
         set: u16,

@@ -62,11 +62,13 @@ impl Engine {
         revise: &dyn Fn(&[u8], &mut Settings),
     ) -> Result<Engine> {
         Self::open_scoped(settings, Scope::default(), components, progress, &|config, settings, _| {
-            revise(config, settings)
+            revise(config, settings);
+            Duration::ZERO
         })
     }
 
-    /// As [`open_revised`](Self::open_revised), with the scope of eviction, which the configuration may change too.
+    /// As [`open_revised`](Self::open_revised), with the scope of eviction, which the configuration may change too. `revise`
+    /// returns how far the time of the data set is behind the system clock.
     ///
     /// # Errors
     /// As [`open`](Self::open).
@@ -75,7 +77,7 @@ impl Engine {
         scope: Scope,
         components: Components,
         progress: &dyn Fn(Progress),
-        revise: &dyn Fn(&[u8], &mut Settings, &mut Scope),
+        revise: &dyn Fn(&[u8], &mut Settings, &mut Scope) -> Duration,
     ) -> Result<Engine> {
         let core = match settings.fsync {
             Fsync::Off => {
@@ -89,7 +91,7 @@ impl Engine {
                 let (mut core, mut first) =
                     open::open(settings.clone(), components.clone(), purpose, progress)?;
                 let mut revised = settings.clone();
-                revise(&core.config.get().bytes, &mut revised, &mut purpose.scope);
+                let lag = revise(&core.config.get().bytes, &mut revised, &mut purpose.scope);
                 if (revised.max_bytes, revised.eviction, purpose.scope)
                     != (settings.max_bytes, settings.eviction, scope)
                 {
@@ -97,6 +99,7 @@ impl Engine {
                     drop(core);
                     (core, first) = open::open(revised, components, purpose, progress)?;
                 }
+                core.rewind_time(lag);
                 let begun = core.begin_run(first);
                 begun.map_err(|e| core.wal.halt().cause().cloned().unwrap_or(e))?;
                 core.report.run = first;

@@ -13,7 +13,9 @@ fn limited(max_bytes: u64) -> Settings {
 }
 
 fn open_in(lab: &Lab, settings: Settings, scope: Scope) -> Engine {
-    let engine = Engine::open_scoped(settings, scope, lab.components(7), &|_| {}, &|_, _, _| {}).unwrap();
+    let engine =
+        Engine::open_scoped(settings, scope, lab.components(7), &|_| {}, &|_, _, _| Default::default())
+            .unwrap();
     engine.upgrade_format().unwrap();
     engine
 }

@@ -139,3 +139,37 @@ fn every_member_warns_of_a_wrong_clock_until_it_is_corrected() {
     }
     set.end().unwrap();
 }
+
+#[test]
+fn a_restart_after_all_clocks_were_set_forward_expires_nothing() {
+    let (_runtime, mut set) = settled(8);
+    let primary = set.leader().unwrap();
+    let node = set.network.wires().running[&primary].node.clone();
+    let lag_after = |is_set: &dyn Fn(usize) -> bool| {
+        for (at, member) in set.members.iter().enumerate() {
+            member.clock.0.store(if is_set(at) { HOUR_MS } else { 0 }, Ordering::Relaxed);
+        }
+        let (end, differ) = (SystemClock.monotonic() + SETTLE_MAX, !(0..set.members.len()).all(is_set));
+        while !node
+            .set_view()
+            .quorum_skews
+            .is_some_and(|skews| skews.iter().all(|skew| (skew.span() > HOUR / 2) == differ))
+        {
+            assert!(SystemClock.monotonic() < end, "the clocks are not compared");
+            thread::sleep(Duration::from_millis(50));
+        }
+        set.network.courier.block_on(node.store_clock_lag()).unwrap();
+        node.clock_lag().current()
+    };
+    let write = Write { expiry: Expiry::In(HOUR / 2), ..Write::new(b"1") };
+    node.engine().put("session", write).unwrap().wait().unwrap();
+    assert_eq!(lag_after(&|at| at == primary), Duration::ZERO, "one clock proves nothing");
+    let end = SystemClock.monotonic() + SETTLE_MAX;
+    while lag_after(&|_| true) < HOUR / 2 {
+        assert!(SystemClock.monotonic() < end, "the lag is not stored");
+        thread::sleep(Duration::from_millis(50));
+    }
+    drop(node);
+    set.kill_all().into_iter().for_each(|at| set.start_with_clock(at, HOUR_MS));
+    set.expect_session();
+}

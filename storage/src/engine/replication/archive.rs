@@ -12,6 +12,7 @@
 use std::{
     io,
     path::{Path, PathBuf},
+    time::Duration,
 };
 
 use crate::{
@@ -234,9 +235,16 @@ impl Archive {
     /// # Errors
     /// `Halted`; `Closed`.
     pub fn note_time(&self) -> Result<()> {
+        self.note_time_at(self.0.now())
+    }
+
+    /// The same for this time of the log. A server that starts on the archive begins no earlier.
+    ///
+    /// # Errors
+    /// `Halted`; `Closed`.
+    pub fn note_time_at(&self, at: UnixMillis) -> Result<()> {
         let core = &self.0.core;
-        // Only here: a restore also writes an archive, whose server must not begin at the time of this machine.
-        core.timeline.confirm();
+        core.timeline.set(at.max(core.timeline.floor()), Duration::ZERO);
         core.record(&mut *core.lock_manifest()?, |_| {})
     }
 

@@ -20,6 +20,7 @@ use crate::{
     error::{Error, ErrorKind, Result},
     lsn::Lsn,
     manifest::ManifestStore,
+    sync::Ordering,
     wal::{reader::Position, run::first_of_new_term},
 };
 
@@ -86,6 +87,12 @@ impl Engine {
         Ok(())
     }
 
+    /// For a replica that was just opened: its data set's time is this far behind the system clock. Does not go behind
+    /// [`time_floor`](Self::time_floor).
+    pub fn rewind_time(&self, lag: Duration) {
+        self.core.rewind_time(lag);
+    }
+
     /// A time that the data set has reached, even if this machine's clock is wrong: the latest that startup found. Once this node
     /// has begun to write a log, or its time was [set](Self::set_time), it is [`now`](Self::now).
     pub fn time_floor(&self) -> UnixMillis {
@@ -104,6 +111,12 @@ impl Engine {
 }
 
 impl Core {
+    pub(crate) fn rewind_time(&self, lag: Duration) {
+        self.timeline.rewind(lag);
+        // Without a snapshot it is the time of the startup.
+        self.checkpointer.last_at.fetch_min(self.timeline.now().0, Ordering::Relaxed);
+    }
+
     /// # Errors
     /// `Loading` if the index is incomplete, and so must not be used.
     pub(crate) fn check_loaded(&self) -> Result<()> {
