@@ -90,15 +90,17 @@ fn a_jump_of_the_clock_of_the_target_is_reported_also_by_a_resumed_import() {
 
 #[test]
 fn a_jump_is_reported_if_the_connection_ends_before_the_clock_is_read_again() {
-    let import = |cut_after| {
-        let place = Place::new();
-        place.target.lock().has_clock_jump = true;
-        place.target.lock().cut_after = cut_after;
-        place.source.put(0, "session", Item { left: 60_000, ..Item::text("v") });
-        place.import(&[]).is(1, &["has jumped"]);
-        place.target.lock().seen.iter().position(|command| command.starts_with("SET")).unwrap()
-    };
-    import(Some(import(None) + 1));
+    for (left, code, words) in [(60_000, 1, "has jumped"), (-1, 0, "copied")] {
+        let import = |cut_after| {
+            let place = Place::new();
+            place.target.lock().has_clock_jump = true;
+            place.target.lock().cut_after = cut_after;
+            place.source.put(0, "session", Item { left, ..Item::text("v") });
+            place.import(&[]).is(code, &[words]);
+            place.target.lock().seen.iter().position(|command| command.starts_with("SET")).unwrap()
+        };
+        import(Some(import(None) + 1));
+    }
 }
 
 #[test]

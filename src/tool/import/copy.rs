@@ -47,8 +47,8 @@ pub(super) struct Copy<'o> {
     /// This run continues an earlier one, and has not reported that yet.
     is_resumed: bool,
     was_connected: bool,
-    /// Of the last connection that copied.
-    target_clock: Option<ServerTime>,
+    /// Of a target that was lost with deadlines in flight.
+    unchecked_clock: Option<ServerTime>,
     pages: u64,
     pace: Pace,
     begun: Instant,
@@ -69,7 +69,7 @@ impl<'o> Copy<'o> {
             progress: Bar::new(Unit::Keys, false),
             is_resumed,
             was_connected: false,
-            target_clock: None,
+            unchecked_clock: None,
             pages: 0,
             pace: Pace::new(options.rate),
             begun: Instant::now(),
@@ -94,10 +94,19 @@ impl<'o> Copy<'o> {
     /// The last connection may have ended between a jump of the clock and its check.
     fn open_target(&mut self, source: &About) -> Result<Target, Trouble> {
         let mut target = Target::open(self.options, source)?;
-        if self.target_clock.replace(target.clock).is_some_and(|earlier| earlier.has_jumped(&target.clock)) {
-            self.state.clock_doubt = Some(target.named().jump_doubt());
+        if self.unchecked_clock.take().is_some_and(|earlier| earlier.has_jumped(&target.clock)) {
+            self.doubt_clock(target.named().jump_doubt())?;
         }
         Ok(target)
+    }
+
+    fn doubt_clock(&mut self, why: String) -> Result<(), Trouble> {
+        self.state.clock_doubt = Some(why);
+        self.save()
+    }
+
+    fn save(&self) -> Result<(), Trouble> {
+        if self.keeps_state { self.state.save(&self.options.state).map_err(Trouble::Fatal) } else { Ok(()) }
     }
 
     fn discard_unfinished(&mut self) -> Result<(), Trouble> {
@@ -105,7 +114,7 @@ impl<'o> Copy<'o> {
             return Ok(());
         }
         self.state.discard_unfinished(&mut Target::open(self.options, &About::default())?)?;
-        if self.keeps_state { self.state.save(&self.options.state).map_err(Trouble::Fatal) } else { Ok(()) }
+        self.save()
     }
 
     /// Ends the run with an error. Leaves no unfinished collection in the target, or else names it.
@@ -157,7 +166,9 @@ impl<'o> Copy<'o> {
                     (self.state.db, self.state.cursor) = (db, 0);
                 }
                 if db == self.state.db {
-                    self.database(&mut visit, &mut target)?;
+                    let copied = self.database(&mut visit, &mut target);
+                    self.unchecked_clock = target.unchecked_clock();
+                    copied?;
                 }
             }
             self.state.tour.watch(&mut visit)?;
@@ -283,10 +294,7 @@ impl<'o> Copy<'o> {
         keys: usize,
     ) -> Result<(), Trouble> {
         if let Some(why) = target.clock_jump()? {
-            self.state.clock_doubt = Some(why.clone());
-            if self.keeps_state {
-                self.state.save(&self.options.state).map_err(Trouble::Fatal)?;
-            }
+            self.doubt_clock(why.clone())?;
             return Err(Trouble::Lost(why));
         }
         let evicted = target.evicted()?;
@@ -352,9 +360,10 @@ impl<'o> Copy<'o> {
             }
             let (next, keys) = ((last.db, file.read), file.page.len());
             let (mut storing, page) = self.storing(&mut target);
-            storing.copy_entries(page)?;
-            let counts = storing.counts;
-            self.done(&mut target, counts, next, keys)?;
+            let counts = storing.copy_entries(page).map(|()| storing.counts);
+            let copied = counts.and_then(|counts| self.done(&mut target, counts, next, keys));
+            self.unchecked_clock = target.unchecked_clock();
+            copied?;
             self.file.iter_mut().for_each(|file| file.page.clear());
         }
         Ok(())

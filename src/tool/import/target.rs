@@ -3,7 +3,7 @@
 use std::{
     borrow::Cow,
     collections::{HashMap, HashSet},
-    mem, thread,
+    thread,
     time::{Duration, Instant},
 };
 
@@ -164,11 +164,17 @@ impl Target {
     /// Why a node may have misread the deadlines since the last call. After that, open the target again.
     pub(super) fn clock_jump(&mut self) -> Result<Option<String>, Trouble> {
         for Node { connection, has_new_deadlines, .. } in self.nodes.values_mut() {
-            if mem::take(has_new_deadlines) && self.clock.has_jumped(&connection.time()?) {
+            if *has_new_deadlines && self.clock.has_jumped(&connection.time()?) {
                 return Ok(Some(connection.jump_doubt()));
             }
+            *has_new_deadlines = false;
         }
         Ok(None)
+    }
+
+    /// Its clock, if deadlines were sent that [`clock_jump`](Self::clock_jump) has not cleared.
+    pub(super) fn unchecked_clock(&self) -> Option<ServerTime> {
+        self.nodes.values().any(|node| node.has_new_deadlines).then_some(self.clock)
     }
 
     /// Asks again which node takes which key.
