@@ -160,7 +160,7 @@ impl Timeline {
         }
     }
 
-    /// Now. Never goes back within a run, unless it is [set](Self::set).
+    /// Now. Never goes back within a run, unless it is [set](Self::set), or rewound during startup.
     pub fn now(&self) -> UnixMillis {
         let start = UnixMillis(self.start_wall.load(Ordering::Relaxed));
         start.after(self.monotonic().saturating_sub(self.start_monotonic))

@@ -2,7 +2,7 @@
 //!
 //! It contains the access rights, so it must be the same on every replica and in every backup, and it is never evicted,
 //! flushed or scanned. Each change is one frame with the whole new content. Snapshots carry the last one. The engine
-//! does not interpret it.
+//! reads only whether it needs format version 2.
 //!
 //! After a crash the configuration is that of the last recovered frame. No change that was acknowledged as durable is
 //! lost.

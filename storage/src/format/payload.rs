@@ -219,9 +219,15 @@ impl Payload<'_> {
         match *self {
             Payload::Op(op) => is_tagged(op),
             Payload::Txn(ops) | Payload::Move(ops) => ops.iter().any(is_tagged),
+            Payload::Config(bytes) => config_needs_version_2(bytes),
             _ => false,
         }
     }
+}
+
+/// The server begins a configuration like this if releases of format version 1 cannot read it.
+pub(crate) fn config_needs_version_2(bytes: &[u8]) -> bool {
+    bytes.starts_with(br#"{"format":2,"#)
 }
 
 /// The frame kind of a single op.

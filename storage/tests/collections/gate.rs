@@ -102,6 +102,20 @@ fn both_generations_of_the_manifest_are_marked_before_the_first_collection() {
 }
 
 #[test]
+fn a_replica_takes_the_version_that_the_configuration_needs() {
+    for (config, version) in [(r#"{"keys":[]}"#, 1), (r#"{"format":2,"keys":[]}"#, 2)] {
+        let primary = upgraded(&Lab::new(short_segments()));
+        primary.set_config(config.as_bytes(), None).unwrap().wait().unwrap();
+        let [follows, copies] =
+            [(); 2].map(|()| Lab::new(short_segments()).open_copy(primary.data_set().unwrap(), 100).unwrap());
+        follows.follow(&log(&primary, Default::default())).unwrap();
+        primary.checkpoint().unwrap();
+        copy_whole(&primary.snapshot_source().unwrap().unwrap(), &copies);
+        assert_eq!([follows.format_version(), copies.format_version()], [version; 2]);
+    }
+}
+
+#[test]
 fn a_replica_marks_its_manifest_before_it_follows_or_copies_a_collection() {
     let primary = upgraded(&Lab::new(short_segments()));
     put(&primary, "string", b"1");

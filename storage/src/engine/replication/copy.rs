@@ -31,6 +31,7 @@ use crate::{
         file_name::{self, COPY, SNAP_DIR},
         frame,
         manifest::{Manifest, SnapshotMeta},
+        payload::config_needs_version_2,
         payload::{self, Payload},
         snapshot::SnapshotEntry,
     },
@@ -417,7 +418,7 @@ impl SnapshotCopy {
             let mut each = |entry: SnapshotEntry<'_>| has_collections |= entry.put.type_tag != 0;
             self.core.read_group(&self.dir, &self.meta, group, &mut each, &mut |_| self.core.check_open())?;
         }
-        Ok(has_collections)
+        Ok(has_collections || config_needs_version_2(&self.meta.config.bytes))
     }
 
     fn discard(&self) -> Result<()> {
