@@ -54,8 +54,6 @@ const LONG_START: Duration = Duration::from_secs(1);
 const CLOSING_EVERY: Duration = Duration::from_secs(2);
 /// How long a stop waits for jobs that no client waits for any more, such as an export. The log is closed by then.
 const JOBS_DEADLINE: Duration = Duration::from_secs(1);
-/// How long a stop waits until a change of the system clock is stored.
-const CLOCK_DEADLINE: Duration = Duration::from_secs(3);
 
 pub(super) fn run(
     mut settings: ServerSettings,
@@ -307,10 +305,7 @@ async fn serve(
         std::process::exit(130);
     });
     node.announce_shutdown();
-    // The operator may have just corrected the clock.
-    if !matches!(tokio::time::timeout(CLOCK_DEADLINE, node.store_clock_lag()).await, Ok(Ok(()))) {
-        tracing::warn!("a change of the system clock is not stored, so the next startup may change TTLs");
-    }
+    node.flush_clock_lag().await;
     if let Some(member) = member {
         member.hand_over().await;
     }

@@ -3,86 +3,50 @@
 //! A running server ignores a clock that is set forward, so its deadlines lag from then on. A startup at the system clock would shorten
 //! every TTL by that lag. So the primary stores it in the configuration, where replicas and backups have it too.
 
-use std::{iter, mem, ops::Range, sync::Arc, time::Duration};
+use std::{mem, sync::Arc, time::Duration};
 
 use emberkeep_storage::UnixMillis;
 use serde::{Deserialize, Serialize};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
-use super::{DATABASES, Node, Role, Status, error::Result};
+use super::{Node, Role, Status, error::Result};
 
 /// A smaller change is not stored.
 const CHANGE_MIN_MS: u64 = 2000;
 /// A smaller lag is not worth an upgrade of the format, from which there is no way back.
 const UPGRADE_MIN_MS: u64 = 60_000;
-/// Older changes are forgotten.
-const CHANGES_MAX: usize = 64;
 const CHECK_EVERY: Duration = Duration::from_secs(1);
+const FLUSH_DEADLINE: Duration = Duration::from_secs(3);
 /// After this time the members' clocks have been compared again.
 const SET_SETTLES: Duration = Duration::from_secs(2);
 
-/// The changes of the lag, oldest first.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct ClockLag(Vec<Change>);
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Change {
-    /// A time of the log.
-    since: u64,
-    lag_ms: u64,
-}
+/// In milliseconds. The time of the log does not jump, so the latest lag converts all its times to the corrected clock.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ClockLag(u64);
 
 impl ClockLag {
-    pub(crate) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+    pub(crate) fn is_zero(&self) -> bool {
+        self.0 == 0
     }
 
-    pub(crate) fn current(&self) -> Duration {
-        Duration::from_millis(self.0.last().map_or(0, |change| change.lag_ms))
+    pub(crate) fn span(self) -> Duration {
+        Duration::from_millis(self.0)
     }
 
-    /// What the system clock showed at a time of the log.
-    pub(crate) fn to_system(&self, at: UnixMillis) -> UnixMillis {
-        let change = self.0.iter().rfind(|change| change.since <= at.0);
-        UnixMillis(at.0.saturating_add(change.map_or(0, |change| change.lag_ms)))
+    pub(crate) fn to_system(self, at: UnixMillis) -> UnixMillis {
+        at.after(self.span())
     }
 
-    /// The time of the log when the system clock last showed this, or else jumped over it.
-    pub(crate) fn to_log(&self, at: UnixMillis) -> UnixMillis {
-        let shown = self
-            .periods()
-            .filter_map(|(times, lag_ms)| at.0.checked_sub(lag_ms).filter(|at| times.contains(at)));
-        shown.last().map_or_else(|| self.first_reached(at), UnixMillis)
+    pub(crate) fn to_log(self, at: UnixMillis) -> UnixMillis {
+        UnixMillis(at.0.saturating_sub(self.0))
     }
 
-    /// The time of the log when the system clock first showed this, or jumped over it.
-    pub(crate) fn first_reached(&self, at: UnixMillis) -> UnixMillis {
-        let reached = self.periods().find_map(|(times, lag_ms)| {
-            let at = at.0.saturating_sub(lag_ms);
-            (at < times.end).then(|| at.max(times.start.saturating_sub(1)))
-        });
-        reached.map_or(at, UnixMillis)
-    }
-
-    /// The times of the log that share a lag, oldest first.
-    fn periods(&self) -> impl Iterator<Item = (Range<u64>, u64)> {
-        let changes = iter::once(&Change { since: 0, lag_ms: 0 }).chain(&self.0);
-        let ends = self.0.iter().map(|change| change.since).chain([u64::MAX]);
-        changes.zip(ends).map(|(change, end)| (change.since..end, change.lag_ms))
-    }
-
-    /// Adds a later copy of this history, which may have forgotten the oldest changes.
-    pub(crate) fn merge(&mut self, later: &ClockLag) {
-        let Some(first) = later.0.first() else { return };
-        self.0.retain(|change| change.since < first.since);
-        self.0.extend(&later.0);
-    }
-
-    fn push(&mut self, change: Change) {
-        // Two tasks may store the same change, in either order.
-        self.0.retain(|earlier| earlier.since < change.since);
-        self.0.push(change);
-        self.0.drain(..self.0.len().saturating_sub(CHANGES_MAX));
+    /// The part that a second clock confirms, which is this far ahead of the log. The rest may be an error of the first.
+    pub(crate) fn confirmed_by(self, ahead: Duration) -> ClockLag {
+        match ahead.as_millis() as u64 {
+            ..CHANGE_MIN_MS => ClockLag(0),
+            ahead_ms => ClockLag(ahead_ms.min(self.0)),
+        }
     }
 }
 
@@ -98,13 +62,16 @@ impl Node {
             return None;
         }
         let skews = if self.engine.is_member() { self.set_view().quorum_skews? } else { Default::default() };
-        let (moment, stored) = (self.engine.moment(), self.clock_lag().current().as_millis() as u64);
+        let (moment, stored) = (self.engine.moment(), self.clock_lag().0);
         let [least, most] =
             skews.map(|skew| skew.to_remote(moment.now()).0.saturating_sub(moment.engine_now().0));
+        // It moves only as far as a whole quorum of clocks has moved.
         let lag_ms = stored.max(least).min(most);
-        let is_needed =
-            || self.is_upgraded() || (0..DATABASES).any(|db| self.count_timed(db).is_ok_and(|keys| keys > 0));
-        (lag_ms.abs_diff(stored) >= CHANGE_MIN_MS && is_needed()).then_some(lag_ms)
+        (lag_ms.abs_diff(stored) >= CHANGE_MIN_MS).then_some(lag_ms)
+    }
+
+    fn may_store(&self, lag_ms: u64) -> bool {
+        self.is_upgraded() || lag_ms >= UPGRADE_MIN_MS
     }
 
     /// Stores the lag if it has changed.
@@ -112,9 +79,8 @@ impl Node {
     /// # Errors
     /// `NeedsUpgrade`; those of a write.
     pub(crate) async fn store_clock_lag(&self) -> Result<()> {
-        let wanted = || self.unstored_lag().filter(|lag_ms| self.is_upgraded() || *lag_ms >= UPGRADE_MIN_MS);
+        let wanted = || self.unstored_lag().filter(|lag_ms| self.may_store(*lag_ms));
         let Some(mut lag_ms) = wanted() else { return Ok(()) };
-        let since = self.engine.now().0;
         while self.engine.is_member() {
             sleep(SET_SETTLES).await;
             let Some(again) = wanted() else { return Ok(()) };
@@ -124,7 +90,7 @@ impl Node {
         }
         self.upgrade_format().await?;
         let ((), barrier) = self.change_document(|document| {
-            document.clock_lag.push(Change { since, lag_ms });
+            document.clock_lag = ClockLag(lag_ms);
             Ok(())
         })?;
         self.wait_for(barrier).await?;
@@ -145,10 +111,21 @@ impl Node {
         }
     }
 
+    /// For a shutdown: the operator may have just corrected the clock.
+    pub(crate) async fn flush_clock_lag(&self) {
+        // A set may lose its quorum meanwhile, and then knows of no change.
+        let outdated = self.unstored_lag().map(|_| self.clock_lag());
+        let stored = timeout(FLUSH_DEADLINE, self.store_clock_lag()).await;
+        if !matches!(stored, Ok(Ok(()))) || outdated == Some(self.clock_lag()) {
+            tracing::warn!("a change of the system clock is not stored, so the next startup may change TTLs");
+        }
+    }
+
     pub(super) fn clock_check(&self) -> Option<(&'static str, Status, String)> {
         let what = "a change of the system clock is not stored yet, so a restart would change TTLs";
-        let remedy = if self.is_upgraded() { "" } else { ": run `emberkeep cluster upgrade`" };
-        self.unstored_lag().map(|lag_ms| ("clock", Status::Warn, format!("{what}{remedy}, lag_ms={lag_ms}")))
+        let lag_ms = self.unstored_lag()?;
+        let remedy = if self.may_store(lag_ms) { "" } else { ": run `emberkeep cluster upgrade`" };
+        Some(("clock", Status::Warn, format!("{what}{remedy}, lag_ms={lag_ms}")))
     }
 }
 
@@ -183,12 +160,11 @@ mod tests {
         let mut node = Node::simulated_with(&disk, Arc::new(clock.clone()));
         clock.jump_wall(HOUR_MS);
         store(&node).await;
-        assert_eq!(node.format_version(), 1, "nothing expires");
         let write = Write { expiry: Expiry::In(30 * MINUTE), ..Write::new(b"v") };
         node.engine.put("session", write).unwrap().wait().unwrap();
         for (restarts, jump_ms) in (1..).zip([0, HOUR_MS, -2 * HOUR_MS]) {
             clock.jump_wall(jump_ms);
-            assert!(node.clock_check().is_some());
+            assert_eq!(node.clock_check().is_some(), jump_ms != 0);
             store(&node).await;
             assert!(node.clock_check().is_none());
             disk = disk.after_kill();
@@ -211,36 +187,12 @@ mod tests {
         assert!(node.clock_check().unwrap().2.contains("cluster upgrade"));
         node.upgrade_format().await.unwrap();
         store(&node).await;
-        assert_eq!(node.clock_lag().current(), Duration::from_secs(5));
-    }
-
-    fn history(changes: &[(u64, u64)]) -> ClockLag {
-        ClockLag(changes.iter().map(|&(since, lag_ms)| Change { since, lag_ms }).collect())
+        assert_eq!(node.clock_lag().span(), Duration::from_secs(5));
     }
 
     #[test]
-    fn a_time_that_the_clock_has_shown_wins_over_a_later_jump_across_it() {
-        let lag = history(&[(0, 1000), (500, 0), (510, 1000)]);
-        assert_eq!(lag.to_log(UnixMillis(1200)).0, 200);
-    }
-
-    #[test]
-    fn a_time_that_the_clock_has_shown_twice_was_first_reached_before_it_was_set_back() {
-        let lag = history(&[(0, 1000), (500, 0)]);
-        assert_eq!([lag.first_reached(UnixMillis(1200)).0, lag.to_log(UnixMillis(1200)).0], [200, 1200]);
-    }
-
-    #[test]
-    fn a_merge_keeps_the_changes_that_the_server_has_forgotten() {
-        let mut kept = history(&[(1, 10), (2, 20)]);
-        kept.merge(&history(&[(2, 20), (3, 30)]));
-        assert_eq!(kept, history(&[(1, 10), (2, 20), (3, 30)]));
-    }
-
-    #[test]
-    fn a_time_that_the_clock_has_skipped_is_the_moment_before_the_jump() {
-        let lag = history(&[(100, 50), (200, 20)]);
-        assert_eq!([99, 100, 200].map(|at| lag.to_system(UnixMillis(at)).0), [99, 150, 220]);
-        assert_eq!([10, 149, 150, 219, 220].map(|at| lag.to_log(UnixMillis(at)).0), [10, 99, 100, 169, 200]);
+    fn a_second_clock_can_only_lower_a_lag() {
+        let confirmed = |ahead_ms| ClockLag(9000).confirmed_by(Duration::from_millis(ahead_ms)).0;
+        assert_eq!([40, 5000, 9040].map(confirmed), [0, 5000, 9000]);
     }
 }

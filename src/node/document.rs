@@ -24,6 +24,9 @@ use crate::placement::{Placement, ServedSince, Slots};
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Document {
+    /// 2 if another field needs that format version. It comes first, where the storage of replicas and backups looks for it.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub format: u64,
     /// Its primary was started with an operator's key, so every copy requires keys too.
     #[serde(default)]
     pub is_protected: bool,
@@ -44,7 +47,7 @@ pub(super) struct Document {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub functions: Option<String>,
     /// Only in format version 2.
-    #[serde(default, skip_serializing_if = "ClockLag::is_empty")]
+    #[serde(default, skip_serializing_if = "ClockLag::is_zero")]
     pub clock_lag: ClockLag,
 }
 
@@ -161,7 +164,7 @@ pub(super) fn share_of(config: &[u8]) -> Option<Arc<dyn Share>> {
 
 /// How far the time of the log is behind the system clock.
 pub(super) fn clock_lag_of(config: &[u8]) -> Duration {
-    Document::parse(config).map(|document| document.clock_lag.current()).unwrap_or_default()
+    Document::parse(config).map(|document| document.clock_lag.span()).unwrap_or_default()
 }
 
 /// Replaces the flags that a set had overridden, on a node that continues alone with its data: they would evict it.
@@ -221,6 +224,7 @@ impl Node {
         let before = self.engine.config().bytes;
         let mut document = Document::parse(&before)?;
         let outcome = change(&mut document)?;
+        document.format = if document.functions.is_some() || !document.clock_lag.is_zero() { 2 } else { 0 };
         let bytes = serde_json::to_vec(&document).expect("names and numbers are valid JSON");
         let mut barrier = AckBarrier::new(self.engine.config_lsn(), Level::Disk);
         if bytes != *before {

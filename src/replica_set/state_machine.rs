@@ -261,8 +261,8 @@ impl Data for EngineData {
             return Time { now: engine.now().0, is_agreed };
         }
         // The system clock may have been corrected since startup.
-        let now = engine.moment().now().0.saturating_sub(self.node.clock_lag().current().as_millis() as u64);
-        Time { now: now.max(engine.time_floor().0), is_agreed }
+        let now = self.node.clock_lag().to_log(engine.moment().now());
+        Time { now: now.max(engine.time_floor()).0, is_agreed }
     }
 
     /// Deadlines are compared with this time, also after this member becomes the primary: a wrong clock would expire everything.

@@ -234,8 +234,7 @@ fn a_backup_of_a_log_that_lags_the_system_clock_keeps_ttls_and_times() {
     let components = Components { clock: Arc::new(SimClock::at(slow)), ..Components::os().unwrap() };
     let engine = Engine::open(Settings::new(&data), components).unwrap();
     engine.upgrade_format().unwrap();
-    let config = format!(r#"{{"keys":[],"clock_lag":[{{"since":{slow},"lag_ms":86400000}}]}}"#);
-    engine.set_config(config.as_bytes(), None).unwrap().wait().unwrap();
+    engine.set_config(br#"{"format":2,"keys":[],"clock_lag":86400000}"#, None).unwrap().wait().unwrap();
     engine.close().unwrap();
 
     let mut node = Node::on(&data, &[]);

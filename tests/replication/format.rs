@@ -44,6 +44,19 @@ fn an_old_replica_keeps_the_gate_closed_and_gets_nothing_once_it_is_open() {
     eventually(|| replica.redis("LLEN queue") == ":1");
 }
 
+#[test]
+fn a_replica_is_upgraded_by_a_function() {
+    let mut primary = Node::start(&[]);
+    let mut replica = Node::replica_of(&mut primary, &[]);
+    let snapshot_for_old = |node: &mut Node| node.request(Method::GET, "/v1/log/snapshot", &[], b"").status;
+    assert_ne!(snapshot_for_old(&mut replica), 400);
+    let load =
+        r##"FUNCTION LOAD "#!lua name=shop\nredis.register_function('one', function() return 1 end)""##;
+    assert!(primary.redis(load).ends_with("shop"));
+    eventually(|| replica.redis("FUNCTION LIST").contains("shop"));
+    assert_eq!(snapshot_for_old(&mut replica), 400);
+}
+
 fn is_listed(primary: &mut Node) -> bool {
     let report = primary.request(Method::GET, "/v1/replication", &[], b"");
     String::from_utf8_lossy(&report.body).contains("\"http://localhost:1\"")

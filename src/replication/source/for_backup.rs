@@ -44,6 +44,8 @@ pub(crate) struct ForBackup {
     pub snapshot_failures: u64,
     pub snapshot_failure: Option<String>,
     pub clock_lag: ClockLag,
+    /// The time of the log.
+    pub now_ms: u64,
 }
 
 impl Source {
@@ -74,6 +76,7 @@ impl Source {
             snapshot_failures: engine.checkpoint_failures(),
             snapshot_failure: engine.checkpoint_failure(),
             clock_lag: node.clock_lag(),
+            now_ms: engine.now().0,
         };
         Ok((status, more))
     }

@@ -241,8 +241,8 @@ impl Destination for Bucket {
     const CAN_RESUME: bool = true;
 
     async fn catch_up(&mut self, set: u16, source: &Source, progress: &Progress<'_>) -> Result<()> {
-        self.catalog.note_clock_lag(set, &source.more.clock_lag);
         self.check_history(set, source)?;
+        self.catalog.note_clock_lag(set, source.clock_lag);
         self.drop_incomplete(set, progress).await?;
         let follows = self.follow_to(set, source, source.until, progress).await?;
         let last = self.generations(set).last();
@@ -290,7 +290,7 @@ impl Destination for Bucket {
         let mut dropped = Vec::new();
         for set in self.catalog.sets.keys().copied().collect::<Vec<_>>() {
             let needed = self.catalog.needs(set);
-            let forget_before = self.catalog.clock_lag(set).first_reached(forget_before);
+            let forget_before = self.catalog.clock_lag(set).to_log(forget_before);
             let is_enough = |kept: &Generation| {
                 kept.span().is_some_and(|span| {
                     span.from <= forget_before && needed.is_none_or(|needed| span.first <= needed)

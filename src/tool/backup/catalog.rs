@@ -209,13 +209,12 @@ impl Catalog {
     }
 
     pub fn clock_lag(&self, set: u16) -> ClockLag {
-        self.clock_lags.get(&set).cloned().unwrap_or_default()
+        self.clock_lags.get(&set).copied().unwrap_or_default()
     }
 
-    pub fn note_clock_lag(&mut self, set: u16, lag: &ClockLag) {
-        if !lag.is_empty() {
-            self.clock_lags.entry(set).or_default().merge(lag);
-        }
+    pub fn note_clock_lag(&mut self, set: u16, lag: ClockLag) {
+        self.clock_lags.insert(set, lag);
+        self.clock_lags.retain(|_, lag| !lag.is_zero());
     }
 
     /// [`current_at`](Self::current_at) as a time of the log of a set.

@@ -210,14 +210,14 @@ impl Destination for Directory {
     const CAN_RESUME: bool = true;
 
     async fn catch_up(&mut self, set: u16, source: &Source, progress: &Progress<'_>) -> Result<()> {
-        self.catalog.note_clock_lag(set, &source.more.clock_lag);
         let before = self.archive(set, Some(source))?.position().map_err(Error::from_engine)?;
         // Tells a restore that the first backup has not ended.
         if before.lsn == Lsn::ZERO && !self.catalog.is_stored {
             self.save()?;
         }
+        source.check_history(before, &self.archive(set, Some(source))?.runs())?;
+        self.catalog.note_clock_lag(set, source.clock_lag);
         let archive = self.archive(set, Some(source))?;
-        source.check_history(before, &archive.runs())?;
         let follows = follow(source, archive, source.until, progress).await?;
         // A restore replays the log after the last snapshot.
         let (snapshot, log) = archive.restore_bytes();
@@ -275,7 +275,7 @@ impl Destination for Directory {
         self.save()?;
         for (set, archive) in &self.archives {
             let snapshots = archive.snapshots().map_err(Error::from_engine)?;
-            let forget_before = self.catalog.clock_lag(*set).first_reached(forget_before);
+            let forget_before = self.catalog.clock_lag(*set).to_log(forget_before);
             let is_too_new = |end| self.catalog.needs(*set).is_some_and(|needed| end > needed);
             let limit = snapshots
                 .iter()

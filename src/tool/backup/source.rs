@@ -14,7 +14,10 @@ use tokio::{
 
 use super::progress::Progress;
 use crate::{
-    node::error::{Code, Error, Result},
+    node::{
+        clock_lag::ClockLag,
+        error::{Code, Error, Result},
+    },
     replication::{
         follower::{Refusal, Status, last_in_common},
         peer::{NoReply, Peer, Records},
@@ -37,6 +40,8 @@ pub(super) struct Source {
     pub until: Lsn,
     /// It had every write up to this time.
     pub current_at: UnixMillis,
+    /// As far as this machine's clock confirms it.
+    pub clock_lag: ClockLag,
 }
 
 /// A node, asked with the peer key or else with the API key.
@@ -52,7 +57,8 @@ impl Source {
             peer.status_for_backup::<ForBackup>().await.map_err(|no_reply| error(node, no_reply))?;
         let (until, current_at) =
             (position(&status)?.lsn, UnixMillis(asked_at.0.saturating_sub(more.staleness_ms)));
-        Ok(Source { peer, status, more, until, current_at })
+        let clock_lag = more.clock_lag.confirmed_by(SystemClock.wall().since(UnixMillis(more.now_ms)));
+        Ok(Source { peer, status, more, until, current_at, clock_lag })
     }
 
     pub fn address(&self) -> &Address {

@@ -159,7 +159,7 @@ fn a_restart_after_all_clocks_were_set_forward_expires_nothing() {
             thread::sleep(Duration::from_millis(50));
         }
         set.network.courier.block_on(node.store_clock_lag()).unwrap();
-        node.clock_lag().current()
+        node.clock_lag().span()
     };
     let write = Write { expiry: Expiry::In(HOUR / 2), ..Write::new(b"1") };
     node.engine().put("session", write).unwrap().wait().unwrap();
