@@ -5,7 +5,7 @@
 
 use std::{mem, sync::Arc, time::Duration};
 
-use emberkeep_storage::UnixMillis;
+use emberkeep_storage::{Moment, UnixMillis};
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 
@@ -17,6 +17,7 @@ const CHANGE_MIN_MS: u64 = 2000;
 const UPGRADE_MIN_MS: u64 = 60_000;
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 const FLUSH_DEADLINE: Duration = Duration::from_secs(3);
+const FLUSH_POLL: Duration = Duration::from_millis(100);
 /// After this time the members' clocks have been compared again.
 const SET_SETTLES: Duration = Duration::from_secs(2);
 
@@ -113,11 +114,26 @@ impl Node {
 
     /// For a shutdown: the operator may have just corrected the clock.
     pub(crate) async fn flush_clock_lag(&self) {
+        if self.engine.is_member() && self.role() != Role::Primary && !self.is_memory_only() {
+            // If all members stop at once, the primary needs this one for its quorum.
+            timeout(FLUSH_DEADLINE, self.own_lag_stored()).await.ok();
+            return;
+        }
         // A set may lose its quorum meanwhile, and then knows of no change.
         let outdated = self.unstored_lag().map(|_| self.clock_lag());
         let stored = timeout(FLUSH_DEADLINE, self.store_clock_lag()).await;
         if !matches!(stored, Ok(Ok(()))) || outdated == Some(self.clock_lag()) {
             tracing::warn!("a change of the system clock is not stored, so the next startup may change TTLs");
+        }
+    }
+
+    /// Waits until the stored lag covers this node's clock.
+    async fn own_lag_stored(&self) {
+        let is_ahead = |moment: Moment| {
+            moment.now().0 >= self.clock_lag().to_system(moment.engine_now()).0 + CHANGE_MIN_MS
+        };
+        while is_ahead(self.engine.moment()) {
+            sleep(FLUSH_POLL).await;
         }
     }
 

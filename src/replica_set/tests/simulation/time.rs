@@ -2,6 +2,8 @@
 
 use emberkeep_storage::{Expiry, Lsn};
 
+use futures_util::FutureExt;
+
 use super::*;
 use crate::{
     replica_set::raft::Data,
@@ -172,4 +174,17 @@ fn a_restart_after_all_clocks_were_set_forward_expires_nothing() {
     drop(node);
     set.kill_all().into_iter().for_each(|at| set.start_with_clock(at, HOUR_MS));
     set.expect_session();
+}
+
+#[test]
+fn a_stopping_follower_waits_for_the_primary_to_store_a_change_of_its_clock() {
+    let (_runtime, mut set) = settled(9);
+    let follower = (set.leader().unwrap() + 1) % set.members.len();
+    let node = set.network.wires().running[&follower].node.clone();
+    for ahead_ms in [-HOUR_MS, HOUR_MS] {
+        set.members[follower].clock.0.store(ahead_ms, Ordering::Relaxed);
+        let flushed = set.network.courier.block_on(async { node.flush_clock_lag().now_or_never() });
+        assert_eq!(flushed.is_none(), ahead_ms > 0);
+    }
+    set.end().unwrap();
 }
