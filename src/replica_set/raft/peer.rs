@@ -111,14 +111,45 @@ impl Peer {
         expected: impl FnOnce(Answer) -> Option<T>,
     ) -> Result<T, Unreachable<Types>> {
         let reply = self.transport.send((self.id, &self.member), request.encode(), cargo);
+        let own = own_vote(&request);
         // Holding the frames until the answer would keep purged entries alive.
         drop(request);
-        let answer =
+        let mut answer =
             reply.await.and_then(|bytes| Answer::decode(&bytes)).map_err(|e| Unreachable::new(&e))?;
         if let Answer::Failed(why) = answer {
             return Err(Unreachable::from_string(why));
         }
+        if let Some(own) = own {
+            disown_later_vote(&mut answer, own, self.id);
+        }
         expected(answer).ok_or_else(|| Unreachable::from_string("the answer belongs to another request"))
+    }
+}
+
+/// The sender of a request and its term, if the answer can name a vote.
+fn own_vote(request: &Request) -> Option<Vote> {
+    match request {
+        Request::Append(Append { vote, .. })
+        | Request::Vote(VoteRequest { vote, .. })
+        | Request::Snapshot(vote, ..) => Some(*vote),
+        Request::PreVote(VoteRequest { vote, .. }) => {
+            Some(Vote::new(vote.leader_id.term - 1, vote.leader_id.voted_for))
+        }
+        Request::Transfer(_) | Request::Time => None,
+    }
+}
+
+/// A voter may have voted for this member in a term that it has not reached (`ask_ahead`). openraft would adopt that vote, and still
+/// lead or campaign in the old term. It does step down for a vote for the voter, which cannot campaign in that term.
+fn disown_later_vote(answer: &mut Answer, own: Vote, voter: u64) {
+    if let Answer::Append(Appended::HigherVote(vote))
+    | Answer::Vote(VoteResponse { vote, .. })
+    | Answer::PreVote(VoteResponse { vote, .. })
+    | Answer::Snapshot(SnapshotResponse { vote }) = answer
+        && vote.leader_id.voted_for == own.leader_id.voted_for
+        && vote.leader_id.term > own.leader_id.term
+    {
+        *vote = Vote::new(vote.leader_id.term, voter);
     }
 }
 

@@ -2,11 +2,17 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use openraft::{raft::VoteRequest, vote::RaftLeaderId as _};
+
 use super::{Calls, From, Groups, Memory};
 use crate::{
     node::role::Member,
     replica_set::{
-        raft::{Consensus, Data, Group, Role},
+        raft::{
+            Consensus, Data, Group, Role,
+            message::{Answer, Request},
+            types::{LogId, Vote},
+        },
         timing::Timing,
     },
 };
@@ -220,4 +226,25 @@ async fn an_entry_does_not_count_as_applied_because_of_its_number() {
     cluster.start(old).await;
     cluster.write((new, later), 3..5, 100).await;
     cluster.same(later, 4).await;
+}
+
+/// A candidate asks ahead for the next term, and late votes then elect it in the current one.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_steps_down_if_a_member_has_voted_for_it_in_a_later_term() {
+    let cluster = Cluster::of(3).await;
+    let (leader, term) = cluster.leader(0).await;
+    cluster.write((leader, term), 1..3, 100).await;
+    cluster.same(term, 2).await;
+    let voter = cluster.member(cluster.nodes.iter().find(|node| node.id != leader.id).unwrap());
+    let vote = Vote::new(term + 1, leader.id);
+    let last = LogId::new(Vote::new(term, leader.id).leader_id.to_committed(), voter.last_index());
+    // The flag overrides the lease.
+    let ahead =
+        Request::Vote(VoteRequest { leadership_transfer: true, ..VoteRequest::new(vote, Some(last)) });
+    let answer = Answer::decode(&voter.answer(ahead.encode().to_vec().into(), None).await);
+    assert!(matches!(answer, Ok(Answer::Vote(answer)) if answer.vote_granted));
+
+    let (next, later) = cluster.leader(term).await;
+    cluster.write((next, later), 1..3, 100).await;
+    cluster.same(later, 2).await;
 }
