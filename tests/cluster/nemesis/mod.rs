@@ -145,8 +145,13 @@ fn all_links_are_long_and_narrow(set: &mut Hosts, primary: usize) {
     let value = noise(&mut Random::new(3), if set.megabytes > 0 { 16 << 20 } else { 4 << 20 });
     assert!(set.put(primary, &value, PATIENCE), "{}", set.said());
     set.within(RESUME_MAX, "a write after a long one at 10 Mbit/s", || {
-        set.put(primary, b"", RESUME_MAX).then_some(())
+        set.put(primary, b"after", RESUME_MAX).then_some(())
     });
+    // The next quorum needs both followers, and the link could not carry the value again within the limit.
+    let has_it = |node| {
+        set.ask(node, "GET", "/v1/keys/probe", b"", RESUME_MAX).is_some_and(|reply| reply.body == b"after")
+    };
+    set.within(PATIENCE, "the slower follower has it too", || ALL.into_iter().all(has_it).then_some(()));
     assert_eq!(set.term(primary), term, "{}", set.said());
     set.settle();
     set.signal(primary, "STOP");
