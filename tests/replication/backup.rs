@@ -229,7 +229,7 @@ fn a_backup_works_with_both_an_api_key_and_the_peer_key() {
 fn a_backup_of_a_log_that_lags_the_system_clock_keeps_ttls_and_times() {
     let dir = tempfile::tempdir().unwrap();
     let [data, backups, restored] = ["data", "backups", "restored"].map(|name| dir.path().join(name));
-    // What a server leaves whose clock was a day slow, and was then corrected.
+    // Builds the data directory of a server whose clock was a day slow until an operator corrected it.
     let slow = UnixMillis(SystemClock.wall().0 - 86_400_000);
     let components = Components { clock: Arc::new(SimClock::at(slow)), ..Components::os().unwrap() };
     let engine = Engine::open(Settings::new(&data), components).unwrap();

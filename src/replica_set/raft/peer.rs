@@ -139,8 +139,8 @@ fn own_vote(request: &Request) -> Option<Vote> {
     }
 }
 
-/// A voter may have voted for this member in a term that it has not reached (`ask_ahead`). openraft would adopt that vote, and still
-/// lead or campaign in the old term. It does step down for a vote for the voter, which cannot campaign in that term.
+/// After `ask_ahead`, an answer may hold a vote for this member in a later term. openraft would adopt it without stepping down, so
+/// this names the voter as the candidate instead. That is safe: the voter has used its vote, and cannot campaign in that term.
 fn disown_later_vote(answer: &mut Answer, own: Vote, voter: u64) {
     if let Answer::Append(Appended::HigherVote(vote))
     | Answer::Vote(VoteResponse { vote, .. })

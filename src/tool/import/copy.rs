@@ -306,8 +306,8 @@ impl<'o> Copy<'o> {
         self.state.elapsed_ms = self.elapsed().as_millis() as u64;
         (self.state.db, self.state.cursor) = next;
         // An empty page is not worth a write: repeating it costs little.
-        if self.keeps_state && keys > 0 {
-            self.state.save(&self.options.state).map_err(Trouble::Fatal)?;
+        if keys > 0 {
+            self.save()?;
         }
         self.pages += 1;
         self.progress.at(self.state.counts.keys());
