@@ -64,7 +64,7 @@ impl Answers {
         Err(unable(format!("that node {obstacle}, name={}", facts.members[&successor].name)))
     }
 
-    /// Steps down, and returns when this member leads.
+    /// Steps down, and returns when the successor leads.
     pub(super) async fn hand_over_to(&self, successor: u64) -> Result<()> {
         let (mut roles, timing) = (self.consensus.roles(), self.consensus.timing());
         let name = &self.consensus.members().remove(&successor).unwrap_or_default().name;

@@ -132,6 +132,7 @@ fn own_vote(request: &Request) -> Option<Vote> {
         Request::Append(Append { vote, .. })
         | Request::Vote(VoteRequest { vote, .. })
         | Request::Snapshot(vote, ..) => Some(*vote),
+        // A pre-vote names the next term.
         Request::PreVote(VoteRequest { vote, .. }) => {
             Some(Vote::new(vote.leader_id.term - 1, vote.leader_id.voted_for))
         }
@@ -361,5 +362,31 @@ impl RaftNetworkV2<Types> for Peer {
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<Types>, RPCError<Types>> {
         Ok(self.ask(Request::Transfer(request), signal(&option), only!(Transfer)).await?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_later_vote_for_the_sender_is_disowned() {
+        let (sender, voter, third) = (1, 2, 3);
+        let own = Vote::new(5, sender);
+        assert_eq!(own_vote(&Request::Vote(VoteRequest::new(own, None))), Some(own));
+        assert_eq!(own_vote(&Request::PreVote(VoteRequest::new(Vote::new(6, sender), None))), Some(own));
+        let kinds: [fn(Vote) -> Answer; 4] = [
+            |vote| Answer::Append(Appended::HigherVote(vote)),
+            |vote| Answer::Vote(VoteResponse::new(vote, None, false)),
+            |vote| Answer::PreVote(VoteResponse::new(vote, None, false)),
+            |vote| Answer::Snapshot(SnapshotResponse::new(vote)),
+        ];
+        for kind in kinds {
+            for (term, named, expected) in [(6, sender, voter), (5, sender, sender), (6, third, third)] {
+                let mut answer = kind(Vote::new(term, named));
+                disown_later_vote(&mut answer, own, voter);
+                assert_eq!(answer.encode(), kind(Vote::new(term, expected)).encode());
+            }
+        }
     }
 }

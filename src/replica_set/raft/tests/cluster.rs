@@ -104,7 +104,9 @@ impl Cluster {
         for number in numbers {
             self.propose((leader, term), number, bytes).await;
             let last = group(term, number, 0).last;
+            let begun = tokio::time::Instant::now();
             while !leader.data.applied.lock().unwrap().contains_key(&last) {
+                assert!(begun.elapsed() < PATIENCE, "group {number} is not committed");
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
         }
@@ -236,6 +238,8 @@ async fn a_leader_steps_down_if_a_member_has_voted_for_it_in_a_later_term() {
     cluster.write((leader, term), 1..3, 100).await;
     cluster.same(term, 2).await;
     let voter = cluster.member(cluster.nodes.iter().find(|node| node.id != leader.id).unwrap());
+    // So the next election needs the leader.
+    cluster.stop(cluster.nodes.iter().rfind(|node| node.id != leader.id).unwrap()).await;
     let vote = Vote::new(term + 1, leader.id);
     let last = LogId::new(Vote::new(term, leader.id).leader_id.to_committed(), voter.last_index());
     // The flag overrides the lease.

@@ -38,10 +38,12 @@ enum Fault {
     AllCut,
     // A vote takes longer than an election timeout.
     DeathWhileAllSlow,
+    // A vote takes most of an election timeout, and the candidate's own is faster.
+    DeathWhileUneven,
 }
 use Fault::*;
 
-const FAULTS: [Fault; 13] = [
+const FAULTS: [Fault; 14] = [
     Stall,
     AllSlow,
     MostStall,
@@ -55,6 +57,7 @@ const FAULTS: [Fault; 13] = [
     LostEntries,
     Move,
     DeathWhileAllSlow,
+    DeathWhileUneven,
 ];
 
 impl Set {
@@ -81,6 +84,13 @@ impl Set {
             }
             DeathWhileAllSlow => {
                 self.members.iter().for_each(|member| member.sync_micros.store(900_000, Ordering::Relaxed));
+                self.end_member(old, &Death::Killed);
+            }
+            DeathWhileUneven => {
+                self.members.iter().for_each(|member| member.sync_micros.store(550_000, Ordering::Relaxed));
+                self.members[(old + 1) % size].sync_micros.store(270_000, Ordering::Relaxed);
+                // Until the slower ones know it, and let that one campaign first.
+                thread::sleep(WATCHED);
                 self.end_member(old, &Death::Killed);
             }
             FarAndNarrow => {
@@ -113,7 +123,7 @@ impl Set {
                 self.until(RESUME_MAX, "no other member takes writes", |set| set.write(Some(old)))?;
             }
             Move => self.until(RESUME_MAX, "no member takes writes", |set| set.write(None))?,
-            DeathWhileAllSlow => {
+            DeathWhileAllSlow | DeathWhileUneven => {
                 self.until(4 * TELL_MAX, "no member is elected", |set| set.write_within(None, TELL_MAX))?;
             }
             AllSlow | FarAndNarrow | Resize => {
