@@ -66,7 +66,7 @@ impl Answers {
             let standing = self.standing();
             (standing.run, standing.fault.clone(), standing.unable_since)
         };
-        let http = &self.node.names().http;
+        let (http, durable) = (&self.node.names().http, self.consensus.durable_entry());
         Report {
             run,
             // Without `--advertise` it has no host.
@@ -78,7 +78,8 @@ impl Answers {
             sentinel: self.sentinel,
             disk: self.disk(),
             idle_ms: self.consensus.idle().as_millis() as u64,
-            durable: self.consensus.durable_index(),
+            durable: durable.index,
+            durable_term: durable.term,
             flags: self.node.flags(),
             allows_one: self.node.replication().tenure().allows_one(),
             format: self.node.format_version(),
@@ -138,7 +139,7 @@ pub(super) async fn publish(answers: Arc<Answers>, hello: Hello) {
         let is_unable = matches!(role, Role::Leader { .. }) && answers.data.leads().is_none();
         {
             let mut standing = answers.standing();
-            standing.update(&answers.links.reports.fresh(), consensus.voters().len(), consensus.last_index());
+            standing.update(&answers.links.reports.fresh(), consensus.voters().len(), consensus.last_entry());
             consensus.set_ballot(Ballot { is_reluctant, ..standing.ballot() });
             standing.unable_since = is_unable.then(|| standing.unable_since.unwrap_or_else(Instant::now));
             if standing.is_twin() {

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use super::{
     disk::Disk,
-    raft::Lag,
+    raft::{Lag, ledger::Place},
     timing::{HEARTBEAT, Timing},
 };
 use crate::node::{replication::view::Trouble, set_settings::Values, skew::Skew};
@@ -37,8 +37,9 @@ pub(super) struct Report {
     pub disk: Disk,
     /// The time since it last received or stored entries.
     pub idle_ms: u64,
-    /// As `Consensus::durable_index`.
+    /// The index and the term of `Consensus::durable_entry`.
     pub durable: u64,
+    pub durable_term: u64,
     pub flags: Values,
     /// It has `--min-write-level one`.
     pub allows_one: bool,
@@ -103,8 +104,9 @@ pub(super) struct Seen {
     pub run: u64,
     /// The time since that request was sent.
     pub age_ms: u64,
-    /// The highest `durable` that it has reported.
+    /// The highest `durable` that it has reported, with its term.
     pub durable: u64,
+    pub durable_term: u64,
 }
 
 /// The last answer of a member.
@@ -115,7 +117,7 @@ pub(super) struct Answered {
     pub http: String,
     pub asked_at: Instant,
     pub round_trip: Duration,
-    durable_max: u64,
+    durable_max: Place,
 }
 
 impl Answered {
@@ -205,7 +207,8 @@ impl Reports {
     pub fn seen(&self) -> BTreeMap<u64, Seen> {
         let seen = |(id, answered): (u64, Answered)| {
             let (run, age_ms) = (answered.report?.run, answered.asked_at.elapsed().as_millis() as u64);
-            Some((id, Seen { http: answered.http, run, age_ms, durable: answered.durable_max }))
+            let Place { term: durable_term, index: durable } = answered.durable_max;
+            Some((id, Seen { http: answered.http, run, age_ms, durable, durable_term }))
         };
         self.all().into_iter().filter_map(seen).collect()
     }
@@ -221,8 +224,10 @@ impl Reports {
         let known = all.entry(id).or_default();
         known.error = answer.as_ref().err().cloned();
         if let Ok(report) = answer {
-            let before = known.answered.as_ref().map_or(0, |answered| answered.durable_max);
-            let durable_max = before.max(report.as_ref().map_or(0, |report| report.durable));
+            let before = known.answered.as_ref().map(|answered| answered.durable_max);
+            let now =
+                report.as_ref().map(|report| Place { term: report.durable_term, index: report.durable });
+            let durable_max = before.max(now).unwrap_or_default();
             known.answered =
                 Some(Answered { report, http, asked_at, round_trip: asked_at.elapsed(), durable_max });
         }

@@ -11,7 +11,7 @@ use std::{
 use tokio::time::Instant;
 
 use super::{
-    raft::Ballot,
+    raft::{Ballot, ledger::Place},
     report::{Answered, Seen},
     timing::Timing,
 };
@@ -60,11 +60,13 @@ impl Standing {
         self.twin.is_some()
     }
 
-    /// Takes the recent answers of the others. `last_index`: the end of its log.
-    pub fn update(&mut self, answers: &BTreeMap<u64, Answered>, voters: usize, last_index: u64) {
+    /// Takes the recent answers of the others. `last`: the end of its log.
+    pub fn update(&mut self, answers: &BTreeMap<u64, Answered>, voters: usize, last: Place) {
         for (id, answered) in answers {
             let seen = answered.report.as_ref().and_then(|report| report.sees.get(&self.id));
-            self.ballot.index_min = self.ballot.index_min.max(seen.map_or(0, |seen| seen.durable));
+            if let Some(seen) = seen {
+                self.ballot.had = self.ballot.had.max(Place { term: seen.durable_term, index: seen.durable });
+            }
             let age = |seen: &Seen| Duration::from_millis(seen.age_ms);
             match seen.filter(|seen| seen.run != self.run && age(seen) < self.timing.patience()) {
                 // It was asked after this start, so it is not the process before this one.
@@ -84,7 +86,7 @@ impl Standing {
                 "another process has answered as the same member at {at}, so this one takes no part: stop this one, or stop \
                  the other one and restart this one"
             )),
-            None => (last_index < self.ballot.index_min).then(|| {
+            None => (!self.ballot.admits(last)).then(|| {
                 "its directory is an old copy that lacks confirmed writes, so it gets them again before it votes".to_owned()
             }),
         };
@@ -98,10 +100,17 @@ mod tests {
 
     const OWN: u64 = 1;
     const RUN: u64 = 7;
+    const TERM: u64 = 2;
+
+    fn entry(index: u64) -> Place {
+        Place { term: TERM, index }
+    }
 
     /// Another member has last reached this process of member 1, this long ago.
     fn saw(run: u64, age_ms: u64, durable: u64) -> BTreeMap<u64, Answered> {
-        let sees = [(OWN, Seen { http: "http://old:1".to_owned(), run, age_ms, durable })].into();
+        let sees =
+            [(OWN, Seen { http: "http://old:1".to_owned(), run, age_ms, durable, durable_term: TERM })]
+                .into();
         [(2, Answered::now(Report { sees, ..Report::default() }))].into()
     }
 
@@ -110,7 +119,7 @@ mod tests {
         let mut standing = Standing::new(OWN, RUN, Timing::default(), true);
         tokio::time::advance(Duration::from_millis(500)).await;
         let mut after = |answers| {
-            standing.update(&answers, 3, 10);
+            standing.update(&answers, 3, entry(10));
             (standing.ballot().abstains, standing.fault.is_some())
         };
         assert_eq!(after(BTreeMap::new()), (true, false));
@@ -124,11 +133,13 @@ mod tests {
     #[tokio::test]
     async fn an_old_copy_supports_no_log_that_lacks_what_it_had() {
         let mut standing = Standing::new(OWN, RUN, Timing::default(), true);
-        standing.update(&saw(RUN, 0, 300), 3, 100);
-        assert!(standing.ballot().index_min == 300 && standing.fault.as_ref().unwrap().contains("old copy"));
-        standing.update(&BTreeMap::new(), 3, 299);
+        standing.update(&saw(RUN, 0, 300), 3, entry(100));
+        assert!(standing.ballot().had == entry(300) && standing.fault.as_ref().unwrap().contains("old copy"));
+        standing.update(&BTreeMap::new(), 3, entry(299));
         assert!(standing.fault.is_some(), "the member that knew it may be dead");
-        standing.update(&BTreeMap::new(), 3, 300);
+        standing.update(&BTreeMap::new(), 3, Place { term: TERM - 1, index: 310 });
+        assert!(standing.fault.is_some(), "those entries were never committed");
+        standing.update(&BTreeMap::new(), 3, entry(300));
         assert_eq!(standing.fault, None);
     }
 }

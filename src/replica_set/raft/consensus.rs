@@ -37,7 +37,8 @@ pub use self::{
     timers::Ballot,
 };
 use super::{
-    ledger::{Found, Ledger},
+    codec,
+    ledger::{Found, Ledger, Place},
     log::Log,
     machine::{Data, Machine, Shared},
     pacing::Demand,
@@ -363,10 +364,11 @@ impl Consensus {
     }
 
     /// The last entry that is committed and on this disk. It never decreases, unless the disk is restored from a copy.
-    pub fn durable_index(&self) -> u64 {
+    pub fn durable_entry(&self) -> Place {
         let flushed = self.raft.watch_log_progress().get().and_then(|flushed| flushed.last_log_id);
         let applied = self.raft.metrics().borrow_watched().last_applied;
-        flushed.zip(applied).map_or(0, |(flushed, applied)| flushed.index.min(applied.index))
+        let (flushed, applied) = (place(flushed), place(applied));
+        Place { term: flushed.term.min(applied.term), index: flushed.index.min(applied.index) }
     }
 
     fn is_running(&self) -> bool {
@@ -374,6 +376,13 @@ impl Consensus {
     }
 
     /// The last entry of this member's log.
+    pub fn last_entry(&self) -> Place {
+        // After a copy, the ledger is behind the data until it is purged.
+        let applied = self.raft.metrics().borrow_watched().last_applied;
+        place(self.log.last().max(applied))
+    }
+
+    /// The index of the last entry.
     pub fn last_index(&self) -> u64 {
         self.raft.metrics().borrow_watched().last_log_index.unwrap_or_default()
     }
@@ -396,6 +405,10 @@ impl Consensus {
         self.raft.shutdown().await?;
         self.log.close().await
     }
+}
+
+fn place(entry: Option<LogId>) -> Place {
+    entry.as_ref().map(codec::place).unwrap_or_default()
 }
 
 impl Roles {

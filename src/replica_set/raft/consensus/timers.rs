@@ -11,9 +11,10 @@ use openraft::{
 };
 use tokio::time::{Instant, sleep};
 
-use super::Consensus;
+use super::{Consensus, place};
 use crate::replica_set::{
     raft::{
+        ledger::Place,
         message::{Answer, Request},
         peer::Cargo,
         types::{LogId, Member, Types, Vote},
@@ -33,10 +34,17 @@ const VOTE_MAX: Duration = Duration::from_secs(8);
 pub struct Ballot {
     /// It neither votes nor campaigns.
     pub abstains: bool,
-    /// It once had the entries up to this index, so it supports no log that lacks them, not even its own.
-    pub index_min: u64,
+    /// It once had the entries up to this one, so it supports no log that ends before it, not even its own.
+    pub had: Place,
     /// It lets the others campaign first.
     pub is_reluctant: bool,
+}
+
+impl Ballot {
+    /// Whether a log with this last entry can contain what the member had.
+    pub fn admits(self, last: Place) -> bool {
+        last.term >= self.had.term && last.index >= self.had.index
+    }
 }
 
 impl Consensus {
@@ -51,19 +59,19 @@ impl Consensus {
 
     /// Whether this member may support a candidate whose log ends here.
     pub(super) fn supports(&self, last: Option<LogId>) -> bool {
-        self.supports_index(last.map_or(0, |last| last.index))
+        self.supports_log(place(last))
     }
 
     /// Whether this member may become the leader.
     pub(super) fn may_lead(&self) -> bool {
-        self.supports_index(self.last_index())
+        self.supports_log(self.last_entry())
     }
 
-    fn supports_index(&self, index: u64) -> bool {
+    fn supports_log(&self, last: Place) -> bool {
         let ballot = self.ballot();
         // openraft forgets at a restart which lease it has granted. That lease is over by then.
         let is_free = !self.has_history || self.started.elapsed() >= Timing::ELECTION_MIN;
-        is_free && !ballot.abstains && index >= ballot.index_min
+        is_free && !ballot.abstains && ballot.admits(last)
     }
 
     pub(super) async fn send_heartbeats(self) {
@@ -113,29 +121,38 @@ impl Consensus {
             if self.disk().is_busy {
                 since = now;
             }
-            let reluctance = if self.ballot().is_reluctant { 2 * timing.jitter() } else { Duration::ZERO };
-            if now >= since + wait + reluctance && !self.is_deferred() && self.may_lead() {
+            let may_be_slow =
+                lost_terms == DOUBLINGS_MAX || Duration::from_millis(self.disk().worst_ms) > timing.jitter();
+            let asks_ahead = state == ServerState::Candidate && may_be_slow;
+            // It can win its term for an election timeout, and votes for the next one would depose it.
+            let holds_back = self.ballot().is_reluctant || asks_ahead && wait < timing.election;
+            let delay = if holds_back { timing.election - timing.jitter() } else { Duration::ZERO };
+            if now >= since + wait + delay && !self.is_deferred() && self.may_lead() {
                 self.heard().campaigned_at.get_or_insert(now);
-                let may_be_slow = lost_terms == DOUBLINGS_MAX
-                    || Duration::from_millis(self.disk().worst_ms) > timing.jitter();
-                let has_votes = state == ServerState::Candidate && may_be_slow && self.ask_ahead().await;
-                // Otherwise with a pre-vote, which disturbs no leader that the others still hear.
-                if has_votes || self.term() == term {
-                    self.raft.trigger().elect(!has_votes).await.ok();
+                let has_votes = asks_ahead && self.ask_ahead(term, heard).await;
+                // Without a pre-vote, openraft ignores a promise that this member has made meanwhile.
+                let _turn = self.promising.lock().await;
+                if self.is_unchanged(term, heard) && self.may_lead() {
+                    let needs_pre_vote = !has_votes;
+                    self.raft.trigger().elect(needs_pre_vote).await.ok();
                 }
                 (since, wait) = (Instant::now(), timing.jitter() + jitter());
             }
         }
     }
 
+    /// Whether no new term has begun, and no leader was heard again.
+    fn is_unchanged(&self, term: u64, heard_at: Option<Instant>) -> bool {
+        self.term() == term && self.heard().at == heard_at
+    }
+
     /// Lets a majority save its votes for the next term before this member campaigns in it. openraft waits for a vote only for an
-    /// election timeout, which slow disks would always miss. The answers count for nothing: openraft asks again.
-    async fn ask_ahead(&self) -> bool {
-        let (term, heard_at, begun) = (self.term(), self.heard().at, Instant::now());
-        let last = self.log.last();
+    /// election timeout, which slow disks would always miss. This replaces the pre-vote; openraft then asks for the votes again.
+    async fn ask_ahead(&self, term: u64, heard_at: Option<Instant>) -> bool {
+        let (begun, last) = (Instant::now(), self.log.last());
         let ask = |(id, member): (u64, Member)| async move {
             let request = || Request::Vote(VoteRequest::new(Vote::new(term + 1, self.id()), last)).encode();
-            while begun.elapsed() < VOTE_MAX && self.term() == term && self.heard().at == heard_at {
+            while begun.elapsed() < VOTE_MAX && self.is_unchanged(term, heard_at) {
                 let asked_at = Instant::now();
                 let reply =
                     self.transport.send((id, &member), request(), Cargo::Signal(self.timing.election)).await;
@@ -148,7 +165,7 @@ impl Consensus {
             }
             false
         };
-        self.has_majority(ask).await && self.term() == term
+        self.has_majority(ask).await
     }
 
     /// Asks all other voters at once. Returns as soon as those that agree are a majority with this member.

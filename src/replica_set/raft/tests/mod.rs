@@ -2,6 +2,7 @@
 
 mod cluster;
 mod cost;
+mod elections;
 mod golden;
 mod suite;
 
@@ -23,22 +24,26 @@ use crate::replica_set::body::Body;
 
 /// A ledger in memory. Clones share the content, as two openings of one directory do.
 #[derive(Clone, Default)]
-struct Memory(Arc<Mutex<Found>>);
+struct Memory {
+    found: Arc<Mutex<Found>>,
+    vote_takes: Duration,
+}
 
 impl Memory {
     fn open(&self) -> (Memory, Found) {
-        (self.clone(), self.0.lock().unwrap().clone())
+        (self.clone(), self.found.lock().unwrap().clone())
     }
 }
 
 impl Ledger for Memory {
     fn save_state(&mut self, state: &[u8]) -> Result<()> {
-        self.0.lock().unwrap().state = state.to_vec();
+        std::thread::sleep(self.vote_takes);
+        self.found.lock().unwrap().state = state.to_vec();
         Ok(())
     }
 
     fn append(&mut self, entries: &[EntryRef<'_>]) -> Result<()> {
-        let mut kept = self.0.lock().unwrap();
+        let mut kept = self.found.lock().unwrap();
         for entry in entries {
             // openraft's suite begins empty logs at any index.
             let last = kept.entries.last().map(|last| last.place.index);
@@ -49,12 +54,12 @@ impl Ledger for Memory {
     }
 
     fn truncate_after(&mut self, index: Option<u64>) -> Result<()> {
-        self.0.lock().unwrap().entries.retain(|entry| Some(entry.place.index) <= index);
+        self.found.lock().unwrap().entries.retain(|entry| Some(entry.place.index) <= index);
         Ok(())
     }
 
     fn purge(&mut self, upto: Place) -> Result<()> {
-        let mut kept = self.0.lock().unwrap();
+        let mut kept = self.found.lock().unwrap();
         kept.entries.retain(|entry| entry.place.index > upto.index);
         kept.purged = Some(upto);
         Ok(())

@@ -1,0 +1,128 @@
+//! One member in an election. The test plays the other two.
+
+use std::{io, sync::Arc, time::Duration};
+
+use openraft::{
+    raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, VoteResponse},
+    vote::RaftLeaderId as _,
+};
+use tokio::{
+    sync::{mpsc, oneshot},
+    time::{Instant, sleep, timeout},
+};
+
+use super::{Groups, Memory};
+use crate::replica_set::{
+    body::Body,
+    raft::{
+        Ballot, Cargo, Consensus, Reply, Transport,
+        ledger::Place,
+        message::{Answer, Request},
+        types::{LogId, Member, Types, Vote},
+    },
+    timing::{HEARTBEAT, Timing},
+};
+
+const OWN: u64 = 1;
+const RIVAL: u64 = 2;
+const VOTER: u64 = 3;
+/// With this time for a vote, a candidate asks ahead.
+const SLOW: Duration = Duration::from_millis(550);
+
+/// A request for a vote.
+struct Asked {
+    vote: Vote,
+    at: Instant,
+    reply: oneshot::Sender<Vec<u8>>,
+}
+
+impl Asked {
+    fn grant(self) {
+        self.reply.send(Answer::Vote(VoteResponse::new(self.vote, None, true)).encode()).unwrap();
+    }
+}
+
+/// Passes on the requests for the vote of `VOTER`. All other messages fail.
+struct Outbox(mpsc::UnboundedSender<Asked>);
+
+impl Transport for Outbox {
+    fn send(&self, (to, _): (u64, &Member), request: Body, _cargo: Cargo) -> Reply {
+        let (reply, answer) = oneshot::channel();
+        if let (VOTER, Ok(Request::Vote(request))) = (to, Request::decode(request.to_vec())) {
+            self.0.send(Asked { vote: request.vote, at: Instant::now(), reply }).ok();
+        }
+        Box::pin(async { answer.await.map_err(io::Error::other) })
+    }
+}
+
+struct Candidate {
+    member: Consensus,
+    asked: mpsc::UnboundedReceiver<Asked>,
+}
+
+impl Candidate {
+    /// It campaigns in term 1.
+    async fn start(vote_takes: Duration) -> Candidate {
+        let (outbox, asked) = mpsc::unbounded_channel();
+        let (ledger, data) = (Memory { vote_takes, ..Memory::default() }, Arc::new(Groups::default()));
+        let me = (OWN, Member::default());
+        let member = Consensus::start(me, Timing::default(), ledger.open(), data, Arc::new(Outbox(outbox)))
+            .await
+            .unwrap();
+        member.form([OWN, RIVAL, VOTER].map(|id| (id, Member::default())).into()).await.unwrap();
+        Candidate { member, asked }
+    }
+
+    async fn asks_for(&mut self, term: u64) -> Asked {
+        let asked = timeout(Duration::from_secs(30), self.asked.recv()).await.unwrap().unwrap();
+        assert_eq!(asked.vote, Vote::new(term, OWN));
+        asked
+    }
+
+    async fn answer(&self, request: Request) -> Answer {
+        Answer::decode(&self.member.answer(request.encode().to_vec().into(), None).await).unwrap()
+    }
+
+    async fn heartbeat(&self, vote: Vote) -> AppendEntriesResponse<Types> {
+        let heartbeat =
+            AppendEntriesRequest { vote, prev_log_id: None, entries: vec![], leader_commit: None };
+        let Answer::Append(answer) = self.answer(Request::Append(heartbeat)).await else {
+            panic!("no answer")
+        };
+        answer
+    }
+}
+
+#[tokio::test]
+async fn a_candidate_does_not_ask_ahead_while_it_can_still_win_its_term() {
+    let mut candidate = Candidate::start(SLOW).await;
+    let (first, ahead) = (candidate.asks_for(1).await, candidate.asks_for(2).await);
+    assert!(first.reply.is_closed(), "it asked ahead after {:?}", ahead.at - first.at);
+    ahead.grant();
+    candidate.asks_for(2).await.grant();
+    candidate.member.raft.wait(Some(Duration::from_secs(30))).current_leader(OWN, "elected").await.unwrap();
+}
+
+#[tokio::test]
+async fn late_votes_do_not_make_a_follower_break_the_lease_of_its_leader() {
+    let mut candidate = Candidate::start(SLOW).await;
+    let (_first, ahead) = (candidate.asks_for(1).await, candidate.asks_for(2).await);
+    let leader = Vote::new_committed(1, RIVAL);
+    assert_eq!(candidate.heartbeat(leader).await, AppendEntriesResponse::Success);
+    ahead.grant();
+    sleep(HEARTBEAT).await;
+    assert_eq!(candidate.heartbeat(leader).await, AppendEntriesResponse::Success);
+}
+
+#[tokio::test]
+async fn an_old_copy_does_not_vote_for_a_longer_log_of_an_earlier_term() {
+    let candidate = Candidate::start(Duration::ZERO).await;
+    candidate.member.set_ballot(Ballot { had: Place { term: 2, index: 105 }, ..Ballot::default() });
+    for (term, index, expected) in
+        [(1, 110, false), (2, 104, false), (3, 104, false), (2, 105, true), (3, 106, true)]
+    {
+        let last = LogId::new(Vote::new(term, RIVAL).leader_id.to_committed(), index);
+        let answer = candidate.answer(Request::Vote(VoteRequest::new(Vote::new(4, RIVAL), Some(last)))).await;
+        assert_eq!(matches!(answer, Answer::Vote(answer) if answer.vote_granted), expected, "{last}");
+    }
+}
