@@ -12,9 +12,12 @@ use openraft::{ChangeMembers, Instant as _, async_runtime::watch::WatchReceiver}
 use tokio::time::{Instant, sleep};
 
 use super::{Consensus, REFUSED_PAUSE, Role, purge::SNAPSHOT_TIME_MAX};
-use crate::replica_set::raft::{
-    log::Lag,
-    types::{LogId, Member},
+use crate::replica_set::{
+    identity::is_memory_only,
+    raft::{
+        log::Lag,
+        types::{LogId, Member},
+    },
 };
 
 /// A new member becomes a voter when it lacks at most this many entries: a moment of load.
@@ -61,13 +64,16 @@ impl Consensus {
         self.change(ChangeMembers::AddNodes(others)).await
     }
 
-    /// If this member leads, makes voters of the learners that answer and have nearly all entries.
+    /// If this member leads, finishes an interrupted change, and makes voters of the learners that answer and have nearly all entries.
     ///
     /// # Errors
     /// If this member does not lead any more.
     pub async fn promote_learners(&self) -> io::Result<()> {
         let now = self.raft.metrics().borrow_watched().clone();
         let (Some(known), Some(last)) = (now.replication, now.last_log_index) else { return Ok(()) };
+        if self.is_joint() {
+            return self.finish_change().await;
+        }
         for id in now.membership_config.membership().learner_ids() {
             let matched = known.get(&id).copied().flatten();
             let answers = self.has_heard(id) && !self.is_silent(id);
@@ -97,6 +103,30 @@ impl Consensus {
             }
             sleep(REFUSED_PAUSE).await;
             self.promote_learners().await?;
+        }
+        self.finish_change().await
+    }
+
+    /// Whether a change of the voters has begun, and its second step is not committed.
+    fn is_joint(&self) -> bool {
+        let metrics = self.raft.metrics();
+        let now = metrics.borrow_watched();
+        [&now.membership_config, &now.committed_membership_config]
+            .iter()
+            .any(|config| config.membership().get_joint_config().len() > 1)
+    }
+
+    /// Leaves a joint configuration, which needs a quorum of both the old and the new voters. openraft stays in it if a change is
+    /// interrupted.
+    async fn finish_change(&self) -> io::Result<()> {
+        let _turn = self.changing.lock().await;
+        if self.is_joint() {
+            self.commit_barrier().await?;
+            // The new voters, unless this member was being removed: then the old ones.
+            let change = ChangeMembers::AddVoterIds(BTreeSet::from([self.id()]));
+            // Without disks the change may be that of `demote`.
+            let stays_listed = is_memory_only(self.id());
+            self.raft.change_membership(change, stays_listed).await.map_err(io::Error::other)?;
         }
         Ok(())
     }
@@ -133,6 +163,7 @@ impl Consensus {
         if id == self.id() {
             return Err(io::Error::other("the leader cannot remove itself: hand over first"));
         }
+        self.finish_change().await?;
         let mut voters = self.voters();
         let is_voter = voters.remove(&id);
         let answering = voters.iter().filter(|id| !self.is_silent(**id)).count();

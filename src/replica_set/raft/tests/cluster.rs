@@ -2,7 +2,8 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use openraft::{raft::VoteRequest, vote::RaftLeaderId as _};
+use futures_util::FutureExt as _;
+use openraft::{ChangeMembers, raft::VoteRequest, vote::RaftLeaderId as _};
 
 use super::{Calls, From, Groups, Memory};
 use crate::{
@@ -251,4 +252,50 @@ async fn a_leader_steps_down_if_a_member_has_voted_for_it_in_a_later_term() {
     let (next, later) = cluster.leader(term).await;
     cluster.write((next, later), 1..3, 100).await;
     cluster.same(later, 2).await;
+}
+
+impl Cluster {
+    /// Commits only the first of the two steps that remove a member.
+    async fn remove_halfway(&self, leader: &Node, id: u64) {
+        let leader = self.member(leader);
+        leader.commit_barrier().await.unwrap();
+        let change = leader.raft.change_membership(ChangeMembers::RemoveVoters([id].into()), false);
+        assert!(tokio::task::unconstrained(change).now_or_never().is_none());
+        leader.commit_barrier().await.unwrap();
+        let wait = leader.raft.wait(Some(PATIENCE));
+        wait.metrics(
+            |now| now.committed_membership_config.membership().get_joint_config().len() == 2,
+            "joint",
+        )
+        .await
+        .unwrap();
+    }
+}
+
+#[tokio::test]
+async fn an_interrupted_removal_is_finished_so_that_a_majority_of_the_rest_commits() {
+    let cluster = Cluster::of(4).await;
+    let (leader, term) = cluster.leader(0).await;
+    cluster.write((leader, term), 1..3, 100).await;
+    let others: Vec<_> = cluster.nodes.iter().filter(|node| node.id != leader.id).collect();
+    cluster.remove_halfway(leader, others[0].id).await;
+
+    cluster.member(leader).promote_learners().await.unwrap();
+    cluster.stop(others[0]).await;
+    cluster.stop(others[1]).await;
+    cluster.write((leader, term), 3..5, 100).await;
+    assert!(!cluster.member(leader).members().contains_key(&others[0].id));
+}
+
+#[tokio::test]
+async fn an_interrupted_removal_is_undone_if_that_member_leads() {
+    let cluster = Cluster::of(4).await;
+    let (leader, term) = cluster.leader(0).await;
+    cluster.write((leader, term), 1..3, 100).await;
+    cluster.remove_halfway(leader, leader.id).await;
+
+    cluster.member(leader).promote_learners().await.unwrap();
+    cluster.write((leader, term), 3..5, 100).await;
+    assert!(cluster.member(leader).is_settled_voter());
+    assert_eq!(cluster.member(leader).voters().len(), 4);
 }
