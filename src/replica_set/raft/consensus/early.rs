@@ -15,9 +15,8 @@ use tokio::time::{Instant, sleep, sleep_until};
 use super::Consensus;
 use crate::replica_set::{
     raft::{
-        message::{Answer, Request},
-        peer::Cargo,
-        types::{Member, Types, Vote},
+        message::Request,
+        types::{Types, Vote},
     },
     timing::PROMISE,
 };
@@ -96,15 +95,7 @@ impl Consensus {
         self.heard().campaigned_at.get_or_insert_with(Instant::now);
         let vote = Vote::new(self.term() + 1, self.id());
         let request = Request::PreVote(VoteRequest::new(vote, self.log.last())).encode();
-        let ask = |(id, member): (u64, Member)| {
-            let reply =
-                self.transport.send((id, &member), request.clone(), Cargo::Signal(self.timing.election));
-            async move {
-                let answer = reply.await.and_then(|bytes| Answer::decode(&bytes));
-                matches!(answer, Ok(Answer::PreVote(answer)) if answer.vote_granted)
-            }
-        };
-        if self.has_majority(ask).await {
+        if self.majority_grants(&request).await {
             let _turn = self.promising.lock().await;
             if self.is_free() {
                 self.raft.trigger().elect(false).await.ok();

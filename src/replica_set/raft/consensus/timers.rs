@@ -13,6 +13,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{Consensus, place};
 use crate::replica_set::{
+    body::Body,
     raft::{
         ledger::Place,
         message::{Answer, Request},
@@ -125,7 +126,9 @@ impl Consensus {
                 lost_terms == DOUBLINGS_MAX || Duration::from_millis(self.disk().worst_ms) > timing.jitter();
             let asks_ahead = state == ServerState::Candidate && may_be_slow;
             // It can win its term for an election timeout, and votes for the next one would depose it.
-            let holds_back = self.ballot().is_reluctant || asks_ahead && wait < timing.election;
+            let is_too_early = asks_ahead && wait < timing.election;
+            let holds_back = is_too_early || self.ballot().is_reluctant;
+            // This makes the shortest wait an election timeout.
             let delay = if holds_back { timing.election - timing.jitter() } else { Duration::ZERO };
             if now >= since + wait + delay && !self.is_deferred() && self.may_lead() {
                 self.heard().campaigned_at.get_or_insert(now);
@@ -149,30 +152,32 @@ impl Consensus {
     /// Lets a majority save its votes for the next term before this member campaigns in it. openraft waits for a vote only for an
     /// election timeout, which slow disks would always miss. This replaces the pre-vote; openraft then asks for the votes again.
     async fn ask_ahead(&self, term: u64, heard_at: Option<Instant>) -> bool {
-        let (begun, last) = (Instant::now(), self.log.last());
-        let ask = |(id, member): (u64, Member)| async move {
-            let request = || Request::Vote(VoteRequest::new(Vote::new(term + 1, self.id()), last)).encode();
-            while begun.elapsed() < VOTE_MAX && self.is_unchanged(term, heard_at) {
-                let asked_at = Instant::now();
-                let reply =
-                    self.transport.send((id, &member), request(), Cargo::Signal(self.timing.election)).await;
-                match reply.and_then(|bytes| Answer::decode(&bytes)) {
-                    Ok(Answer::Vote(answer)) => return answer.vote_granted,
-                    // Only a timeout may mean a slow disk.
-                    _ if asked_at.elapsed() < self.timing.election / 2 => return false,
-                    _ => {}
-                }
+        let request =
+            Request::Vote(VoteRequest::new(Vote::new(term + 1, self.id()), self.log.last())).encode();
+        let begun = Instant::now();
+        while begun.elapsed() < VOTE_MAX && self.is_unchanged(term, heard_at) {
+            let asked_at = Instant::now();
+            if self.majority_grants(&request).await {
+                return true;
             }
-            false
-        };
-        self.has_majority(ask).await
+            // Only a timeout may mean a slow disk.
+            if asked_at.elapsed() < self.timing.election / 2 {
+                break;
+            }
+        }
+        false
     }
 
-    /// Asks all other voters at once. Returns as soon as those that agree are a majority with this member.
-    pub(super) async fn has_majority<F: Future<Output = bool>>(
-        &self,
-        ask: impl Fn((u64, Member)) -> F,
-    ) -> bool {
+    /// Asks all other voters for a vote or a pre-vote. Returns as soon as those that grant it are a majority with this member.
+    pub(super) async fn majority_grants(&self, request: &Body) -> bool {
+        let ask = |(id, member): (u64, Member)| {
+            let reply =
+                self.transport.send((id, &member), request.clone(), Cargo::Signal(self.timing.election));
+            async move {
+                let answer = reply.await.and_then(|bytes| Answer::decode(&bytes));
+                matches!(answer, Ok(Answer::Vote(answer) | Answer::PreVote(answer)) if answer.vote_granted)
+            }
+        };
         let voters = self.voters();
         let asked: FuturesUnordered<_> =
             self.others().into_iter().filter(|(id, _)| voters.contains(id)).map(ask).collect();

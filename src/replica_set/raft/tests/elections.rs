@@ -1,6 +1,6 @@
 //! One member in an election. The test plays the other two.
 
-use std::{io, sync::Arc, time::Duration};
+use std::{future::pending, io, sync::Arc, time::Duration};
 
 use openraft::{
     raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, VoteResponse},
@@ -42,11 +42,14 @@ impl Asked {
     }
 }
 
-/// Passes on the requests for the vote of `VOTER`. All other messages fail.
+/// Passes on the requests for the vote of `VOTER`. `RIVAL` is silent, and all other messages fail.
 struct Outbox(mpsc::UnboundedSender<Asked>);
 
 impl Transport for Outbox {
-    fn send(&self, (to, _): (u64, &Member), request: Body, _cargo: Cargo) -> Reply {
+    fn send(&self, (to, _): (u64, &Member), request: Body, cargo: Cargo) -> Reply {
+        if let (RIVAL, Cargo::Signal(within)) = (to, cargo) {
+            return Box::pin(async move { timeout(within, pending()).await? });
+        }
         let (reply, answer) = oneshot::channel();
         if let (VOTER, Ok(Request::Vote(request))) = (to, Request::decode(request.to_vec())) {
             self.0.send(Asked { vote: request.vote, at: Instant::now(), reply }).ok();
@@ -101,6 +104,16 @@ async fn a_candidate_does_not_ask_ahead_while_it_can_still_win_its_term() {
     ahead.grant();
     candidate.asks_for(2).await.grant();
     candidate.member.raft.wait(Some(Duration::from_secs(30))).current_leader(OWN, "elected").await.unwrap();
+}
+
+#[tokio::test]
+async fn a_silent_member_does_not_delay_the_retry_at_one_that_has_restarted() {
+    let mut candidate = Candidate::start(SLOW).await;
+    candidate.asks_for(1).await;
+    let failed_at = candidate.asks_for(2).await.at;
+    tokio::time::pause();
+    let again = candidate.asks_for(2).await;
+    assert!(again.at - failed_at < Timing::default().patience(), "{:?}", again.at - failed_at);
 }
 
 #[tokio::test]
