@@ -1,7 +1,7 @@
 //! What members report about themselves. Each asks all others three times a second.
 //!
-//! A report needs neither Raft nor a disk, so it also comes from a member whose disk hangs. Reports decide no vote and no
-//! commit. A member uses them to give up the lead, to campaign early, to find the others, and to tell the operator what is wrong.
+//! A report needs neither Raft nor a disk, so it also comes from a member whose disk hangs. Reports grant no vote and no
+//! commit. A member uses them to abstain, give up the lead, campaign early, find the others, and tell the operator what is wrong.
 
 use std::{
     collections::BTreeMap,
@@ -107,6 +107,11 @@ pub(super) struct Seen {
     /// The highest `durable` that it has reported, with its term.
     pub durable: u64,
     pub durable_term: u64,
+}
+
+/// By each field, because a report may lack the term.
+pub(super) fn highest(one: Place, other: Place) -> Place {
+    Place { term: one.term.max(other.term), index: one.index.max(other.index) }
 }
 
 /// The last answer of a member.
@@ -227,7 +232,7 @@ impl Reports {
             let before = known.answered.as_ref().map(|answered| answered.durable_max);
             let now =
                 report.as_ref().map(|report| Place { term: report.durable_term, index: report.durable });
-            let durable_max = before.max(now).unwrap_or_default();
+            let durable_max = highest(before.unwrap_or_default(), now.unwrap_or_default());
             known.answered =
                 Some(Answered { report, http, asked_at, round_trip: asked_at.elapsed(), durable_max });
         }
@@ -239,5 +244,23 @@ impl Answered {
     pub fn now(report: Report) -> Answered {
         let (http, round_trip, durable_max) = Default::default();
         Answered { report: Some(report), http, asked_at: Instant::now(), round_trip, durable_max }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_highest_entry_of_a_member_is_remembered_with_or_without_its_term() {
+        let reports = Reports::new(Timing::default());
+        let after = |json| {
+            reports.note(1, String::new(), Instant::now(), Ok(serde_json::from_str(json).unwrap()));
+            let seen = &reports.seen()[&1];
+            (seen.durable_term, seen.durable)
+        };
+        assert_eq!(after(r#"{"durable":100,"durable_term":5}"#), (5, 100));
+        assert_eq!(after(r#"{"durable":50,"durable_term":4}"#), (5, 100));
+        assert_eq!(after(r#"{"durable":900}"#), (5, 900));
     }
 }

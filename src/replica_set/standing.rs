@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use super::{
     raft::{Ballot, ledger::Place},
-    report::{Answered, Seen},
+    report::{Answered, Seen, highest},
     timing::Timing,
 };
 
@@ -65,7 +65,8 @@ impl Standing {
         for (id, answered) in answers {
             let seen = answered.report.as_ref().and_then(|report| report.sees.get(&self.id));
             if let Some(seen) = seen {
-                self.ballot.had = self.ballot.had.max(Place { term: seen.durable_term, index: seen.durable });
+                self.ballot.had =
+                    highest(self.ballot.had, Place { term: seen.durable_term, index: seen.durable });
             }
             let age = |seen: &Seen| Duration::from_millis(seen.age_ms);
             match seen.filter(|seen| seen.run != self.run && age(seen) < self.timing.patience()) {

@@ -363,7 +363,7 @@ impl Consensus {
         self.log.activity().disk()
     }
 
-    /// The last entry that is committed and on this disk. It never decreases, unless the disk is restored from a copy.
+    /// A lower bound of the last entry that is committed and on this disk. It decreases only if the disk is restored from a copy.
     pub fn durable_entry(&self) -> Place {
         let flushed = self.raft.watch_log_progress().get().and_then(|flushed| flushed.last_log_id);
         let applied = self.raft.metrics().borrow_watched().last_applied;
@@ -382,7 +382,7 @@ impl Consensus {
         place(self.log.last().max(applied))
     }
 
-    /// The index of the last entry.
+    /// The index of the last entry, as openraft last reported it.
     pub fn last_index(&self) -> u64 {
         self.raft.metrics().borrow_watched().last_log_index.unwrap_or_default()
     }
