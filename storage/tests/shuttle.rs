@@ -16,6 +16,8 @@
 //! Not here: weak memory (shuttle runs one thread at a time, so every atomic is sequentially consistent), time (a wait under
 //! shuttle never times out), and all images that a disk may hold after a cut (the crash laboratory).
 
+#[path = "shuttle/member.rs"]
+mod member;
 #[path = "shuttle/transactions.rs"]
 mod transactions;
 

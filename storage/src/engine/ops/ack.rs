@@ -248,9 +248,11 @@ impl Wait {
             if self.wal.register(level, lsn, cx.waker()) {
                 self.registered = Some((level, cx.waker().clone()));
                 self.ask();
-                // A halt between the check above and this line has not woken this task.
-                self.wal.halt().check()?;
-                return Poll::Pending;
+                // A loss or a halt since the checks above has not woken this task.
+                if self.barrier.missing(&self.wal)? == Some((level, lsn)) {
+                    self.wal.halt().check()?;
+                    return Poll::Pending;
+                }
             }
         }
         Poll::Ready(Ok(()))

@@ -79,7 +79,7 @@ impl Engine {
     }
 
     /// For a leader that cannot [`resign`](Self::resign) because its disk hangs: callers that wait for its frames get
-    /// `Unconfirmed`. Call it repeatedly, since it may miss a wait that is just beginning. Never blocks, and does nothing on a
+    /// `Unconfirmed`. Call it repeatedly, since it misses frames that are appended later. Never blocks, and does nothing on a
     /// follower.
     pub fn abandon_waits(&self) {
         self.core.wal.abandon_waits();
