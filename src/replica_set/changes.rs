@@ -176,7 +176,7 @@ impl Answers {
             self.consensus.add(hello.id, member).await.map_err(unable)?;
         }
         for id in old {
-            let removed = self.consensus.remove(id).await;
+            let removed = self.consensus.remove(id, 1).await;
             removed
                 .map_err(|e| unable(format!("the new node votes, but the old one was not removed: {e}")))?;
         }
@@ -220,7 +220,7 @@ impl Answers {
         if id == self.consensus.id() {
             return Err(Error::invalid(format!("{name} {IS_PRIMARY}")));
         }
-        self.consensus.remove(id).await.map_err(unable)
+        self.consensus.remove(id, SIZE_MIN).await.map_err(unable)
     }
 }
 

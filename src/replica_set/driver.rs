@@ -318,8 +318,8 @@ async fn welcome(answers: Arc<Answers>, invited: BTreeMap<u64, Member>) {
         ticks(GREET_EVERY).await;
     }
     loop {
-        if let Err(error) = consensus.promote_learners().await {
-            tracing::debug!("a new member does not vote yet: {error}");
+        if let Err(error) = consensus.settle_voters().await {
+            tracing::debug!("the voters have not changed yet: {error}");
         }
         ticks(GREET_EVERY).await;
     }

@@ -109,7 +109,7 @@ pub(super) struct Seen {
     pub durable_term: u64,
 }
 
-/// By each field, because a report may lack the term.
+/// The highest term and the highest index, taken separately because a report may lack the term.
 pub(super) fn highest(one: Place, other: Place) -> Place {
     Place { term: one.term.max(other.term), index: one.index.max(other.index) }
 }

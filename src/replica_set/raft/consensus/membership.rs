@@ -9,7 +9,10 @@ use std::{
 
 use emberkeep_storage::Lsn;
 use openraft::{ChangeMembers, Instant as _, async_runtime::watch::WatchReceiver};
-use tokio::time::{Instant, sleep};
+use tokio::{
+    sync::MutexGuard,
+    time::{Instant, sleep},
+};
 
 use super::{Consensus, REFUSED_PAUSE, Role, purge::SNAPSHOT_TIME_MAX};
 use crate::replica_set::{
@@ -38,7 +41,7 @@ pub struct Progress {
 
 impl Consensus {
     /// Invites the other members to a set that this one has formed alone, because it had data before. They copy that data first,
-    /// because the Raft log does not contain it. [`promote_learners`](Self::promote_learners) then makes them voters.
+    /// because the Raft log does not contain it. [`settle_voters`](Self::settle_voters) then makes them voters.
     ///
     /// # Errors
     /// If this member does not lead yet.
@@ -68,16 +71,13 @@ impl Consensus {
     ///
     /// # Errors
     /// If this member does not lead any more.
-    pub async fn promote_learners(&self) -> io::Result<()> {
+    pub async fn settle_voters(&self) -> io::Result<()> {
         let now = self.raft.metrics().borrow_watched().clone();
         let (Some(known), Some(last)) = (now.replication, now.last_log_index) else { return Ok(()) };
-        if self.is_joint() {
-            return self.finish_change().await;
-        }
+        self.finish_change().await?;
         for id in now.membership_config.membership().learner_ids() {
             let matched = known.get(&id).copied().flatten();
-            let answers = self.has_heard(id) && !self.is_silent(id);
-            if answers && matched.is_some_and(|matched| matched.index + NEARLY >= last) {
+            if self.answers(id) && matched.is_some_and(|matched| matched.index + NEARLY >= last) {
                 self.change(ChangeMembers::AddVoterIds(BTreeSet::from([id]))).await?;
             }
         }
@@ -87,10 +87,9 @@ impl Consensus {
     /// Adds a voter. Returns when it has the data and votes.
     ///
     /// # Errors
-    /// If this member does not lead, or another change is under way.
+    /// If this member does not lead, or the new one does not answer.
     pub async fn add(&self, id: u64, member: Member) -> io::Result<()> {
-        self.commit_barrier().await?;
-        self.raft.add_learner(id, member, false).await.map_err(io::Error::other)?;
+        self.change(ChangeMembers::AddNodes(BTreeMap::from([(id, member)]))).await?;
         let (begun, mut has_answered) = (Instant::now(), false);
         while !self.voters().contains(&id) {
             if !matches!(self.roles().now(), Role::Leader { .. }) {
@@ -102,33 +101,9 @@ impl Consensus {
                 return Err(io::Error::other("the new node does not answer this one, so it was not added"));
             }
             sleep(REFUSED_PAUSE).await;
-            self.promote_learners().await?;
+            self.settle_voters().await?;
         }
         self.finish_change().await
-    }
-
-    /// Whether a change of the voters has begun, and its second step is not committed.
-    fn is_joint(&self) -> bool {
-        let metrics = self.raft.metrics();
-        let now = metrics.borrow_watched();
-        [&now.membership_config, &now.committed_membership_config]
-            .iter()
-            .any(|config| config.membership().get_joint_config().len() > 1)
-    }
-
-    /// Leaves a joint configuration, which needs a quorum of both the old and the new voters. openraft stays in it if a change is
-    /// interrupted.
-    async fn finish_change(&self) -> io::Result<()> {
-        let _turn = self.changing.lock().await;
-        if self.is_joint() {
-            self.commit_barrier().await?;
-            // The new voters, unless this member was being removed: then the old ones.
-            let change = ChangeMembers::AddVoterIds(BTreeSet::from([self.id()]));
-            // Without disks the change may be that of `demote`.
-            let stays_listed = is_memory_only(self.id());
-            self.raft.change_membership(change, stays_listed).await.map_err(io::Error::other)?;
-        }
-        Ok(())
     }
 
     /// Takes the vote from a member that will never answer again. It stays listed, with its address.
@@ -136,8 +111,7 @@ impl Consensus {
     /// # Errors
     /// If this member does not lead.
     pub async fn demote(&self, id: u64) -> io::Result<()> {
-        self.commit_barrier().await?;
-        let _turn = self.changing.lock().await;
+        let _turn = self.begin_change().await?;
         if self.voters().contains(&id) {
             let change = ChangeMembers::RemoveVoters(BTreeSet::from([id]));
             self.raft.change_membership(change, true).await.map_err(io::Error::other)?;
@@ -156,29 +130,33 @@ impl Consensus {
     ///
     /// # Errors
     /// If this member does not lead, or is to be removed itself: it has to hand over first. If too few others answer: without the
-    /// removed member they would be no quorum.
-    pub async fn remove(&self, id: u64) -> io::Result<()> {
+    /// removed member they would be no quorum. If fewer than `voters_min` would remain.
+    pub async fn remove(&self, id: u64, voters_min: usize) -> io::Result<()> {
         // If the member with the newest log leaves, the others may be unable to elect a leader (openraft
         // #2091).
         if id == self.id() {
             return Err(io::Error::other("the leader cannot remove itself: hand over first"));
         }
-        self.finish_change().await?;
+        let _turn = self.begin_change().await?;
         let mut voters = self.voters();
         let is_voter = voters.remove(&id);
+        if is_voter && voters.len() < voters_min {
+            return Err(io::Error::other(format!(
+                "the set has changed meanwhile, and needs {voters_min} nodes"
+            )));
+        }
         let answering = voters.iter().filter(|id| !self.is_silent(**id)).count();
         if is_voter && answering <= voters.len() / 2 {
             let what = format!("only {answering} of the other {} nodes answer, no majority", voters.len());
             return Err(io::Error::other(format!("{what}: first bring back those that do not answer")));
         }
-        self.commit_barrier().await?;
         let id_only = BTreeSet::from([id]);
-        self.change(match is_voter {
+        let change = match is_voter {
             true => ChangeMembers::RemoveVoters(id_only),
             // It does not vote yet.
             false => ChangeMembers::RemoveNodes(id_only),
-        })
-        .await
+        };
+        self.raft.change_membership(change, false).await.map(drop).map_err(io::Error::other)
     }
 
     /// The other members, by their ids.
@@ -204,8 +182,7 @@ impl Consensus {
     /// # Errors
     /// If this member does not lead.
     pub async fn readdress(&self, members: BTreeMap<u64, Member>) -> io::Result<()> {
-        self.commit_barrier().await?;
-        let _turn = self.changing.lock().await;
+        let _turn = self.begin_change().await?;
         // One of them may have been removed meanwhile, and would come back.
         let known = self.members();
         let members: BTreeMap<_, _> = members.into_iter().filter(|(id, _)| known.contains_key(id)).collect();
@@ -223,7 +200,7 @@ impl Consensus {
         let progress = |(id, matched): (u64, Option<LogId>)| {
             let index = matched.map(|matched| matched.index);
             let behind = index.and_then(|index| self.log.lag_behind(index));
-            (id, Progress { answers: self.has_heard(id) && !self.is_silent(id), index, behind })
+            (id, Progress { answers: self.answers(id), index, behind })
         };
         others.map(progress).collect()
     }
@@ -252,6 +229,11 @@ impl Consensus {
         id != now.id && heard.map_or_else(|| led.1.elapsed(), |at| at.elapsed()) > self.timing.election
     }
 
+    /// Whether another member has answered this leader recently.
+    fn answers(&self, id: u64) -> bool {
+        self.has_heard(id) && !self.is_silent(id)
+    }
+
     /// Whether another member has answered this leader at all.
     fn has_heard(&self, id: u64) -> bool {
         let metrics = self.raft.metrics();
@@ -270,8 +252,32 @@ impl Consensus {
     }
 
     async fn change(&self, change: ChangeMembers<u64, Member>) -> io::Result<()> {
-        let _turn = self.changing.lock().await;
+        let _turn = self.begin_change().await?;
         self.raft.change_membership(change, false).await.map(drop).map_err(io::Error::other)
+    }
+
+    /// Excludes other changes, and leaves a joint configuration. openraft stays in that if a change is interrupted, and then needs a
+    /// quorum of both the old and the new voters.
+    async fn begin_change(&self) -> io::Result<MutexGuard<'_, ()>> {
+        let turn = self.changing.lock().await;
+        self.commit_barrier().await?;
+        let config = self.raft.metrics().borrow_watched().membership_config.clone();
+        if let [old, new] = &config.membership().get_joint_config()[..] {
+            // It applies to the new voters. If this member was being removed, that gives the old ones.
+            let change = ChangeMembers::AddVoterIds(BTreeSet::from([self.id()]));
+            let was_demoted = is_memory_only(self.id()) && old.difference(new).any(|id| !self.answers(*id));
+            self.raft.change_membership(change, was_demoted).await.map_err(io::Error::other)?;
+        }
+        Ok(turn)
+    }
+
+    /// Waits for a change of the voters that is under way, and completes one that was interrupted.
+    async fn finish_change(&self) -> io::Result<()> {
+        let config = self.raft.metrics().borrow_watched().membership_config.clone();
+        match config.membership().get_joint_config().len() {
+            ..2 => Ok(()),
+            _ => self.begin_change().await.map(drop),
+        }
     }
 }
 

@@ -128,7 +128,7 @@ impl Consensus {
             // It can win its term for an election timeout, and votes for the next one would depose it.
             let is_too_early = asks_ahead && wait < timing.election;
             let holds_back = is_too_early || self.ballot().is_reluctant;
-            // This makes the shortest wait an election timeout.
+            // `wait` is at least the jitter, so the sum is at least an election timeout.
             let delay = if holds_back { timing.election - timing.jitter() } else { Duration::ZERO };
             if now >= since + wait + delay && !self.is_deferred() && self.may_lead() {
                 self.heard().campaigned_at.get_or_insert(now);

@@ -9,6 +9,7 @@ use super::{Calls, From, Groups, Memory};
 use crate::{
     node::role::Member,
     replica_set::{
+        identity::memory_only_id,
         raft::{
             Consensus, Data, Group, Role,
             message::{Answer, Request},
@@ -35,8 +36,12 @@ struct Node {
 
 impl Cluster {
     async fn of(count: u64) -> Cluster {
+        Cluster::with_ids(1..=count).await
+    }
+
+    async fn with_ids(ids: impl Iterator<Item = u64>) -> Cluster {
         let others = Groups::default().others;
-        let nodes = (1..=count).map(|id| {
+        let nodes = ids.map(|id| {
             let me = Member { name: format!("n{id}"), ..Member::default() };
             let data = Groups { others: others.clone(), ..Groups::default() };
             others.lock().unwrap().insert(me.name.clone(), data.clone());
@@ -260,6 +265,7 @@ impl Cluster {
         let leader = self.member(leader);
         leader.commit_barrier().await.unwrap();
         let change = leader.raft.change_membership(ChangeMembers::RemoveVoters([id].into()), false);
+        // One poll sends the first step, and the drop cancels the second.
         assert!(tokio::task::unconstrained(change).now_or_never().is_none());
         leader.commit_barrier().await.unwrap();
         let wait = leader.raft.wait(Some(PATIENCE));
@@ -280,7 +286,7 @@ async fn an_interrupted_removal_is_finished_so_that_a_majority_of_the_rest_commi
     let others: Vec<_> = cluster.nodes.iter().filter(|node| node.id != leader.id).collect();
     cluster.remove_halfway(leader, others[0].id).await;
 
-    cluster.member(leader).promote_learners().await.unwrap();
+    cluster.member(leader).settle_voters().await.unwrap();
     cluster.stop(others[0]).await;
     cluster.stop(others[1]).await;
     cluster.write((leader, term), 3..5, 100).await;
@@ -294,8 +300,58 @@ async fn an_interrupted_removal_is_undone_if_that_member_leads() {
     cluster.write((leader, term), 1..3, 100).await;
     cluster.remove_halfway(leader, leader.id).await;
 
-    cluster.member(leader).promote_learners().await.unwrap();
+    cluster.member(leader).settle_voters().await.unwrap();
     cluster.write((leader, term), 3..5, 100).await;
     assert!(cluster.member(leader).is_settled_voter());
     assert_eq!(cluster.member(leader).voters().len(), 4);
+}
+
+#[tokio::test]
+async fn another_change_by_the_next_leader_does_not_undo_an_interrupted_removal() {
+    let cluster = Cluster::of(4).await;
+    let (old, term) = cluster.leader(0).await;
+    cluster.write((old, term), 1..3, 100).await;
+    let others: Vec<_> = cluster.nodes.iter().filter(|node| node.id != old.id).collect();
+    cluster.remove_halfway(old, others[0].id).await;
+    cluster.stop(others[0]).await;
+    cluster.member(old).hand_over(others[1].id).await.unwrap();
+    let (next, later) = cluster.leader(term).await;
+    cluster.write((next, later), 1..3, 100).await;
+
+    cluster.member(next).readdress([(old.id, old.me.clone())].into()).await.unwrap();
+    assert!(!cluster.member(next).members().contains_key(&others[0].id));
+}
+
+#[tokio::test]
+async fn without_disks_an_interrupted_removal_keeps_only_the_address_of_a_lost_member() {
+    for is_lost in [false, true] {
+        let cluster = Cluster::with_ids((1..=4).map(|at| memory_only_id(2 * at))).await;
+        let (leader, term) = cluster.leader(0).await;
+        cluster.write((leader, term), 1..3, 100).await;
+        cluster.same(term, 2).await;
+        let (member, other) =
+            (cluster.member(leader), cluster.nodes.iter().find(|node| node.id != leader.id).unwrap());
+        if is_lost {
+            cluster.stop(other).await;
+        }
+        while member.progress()[&other.id].answers == is_lost {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+        cluster.remove_halfway(leader, other.id).await;
+
+        member.settle_voters().await.unwrap();
+        assert_eq!((member.voters().len(), member.members().contains_key(&other.id)), (3, is_lost));
+    }
+}
+
+#[tokio::test]
+async fn of_two_concurrent_removals_the_second_sees_the_first() {
+    let cluster = Cluster::of(4).await;
+    let (leader, term) = cluster.leader(0).await;
+    cluster.write((leader, term), 1..3, 100).await;
+    let leader = cluster.member(leader);
+    let others: Vec<_> = leader.others().into_keys().collect();
+    let (first, second) = tokio::join!(leader.remove(others[0], 3), leader.remove(others[1], 3));
+    assert_ne!(first.is_ok(), second.is_ok(), "{first:?} {second:?}");
+    assert_eq!(leader.voters().len(), 3);
 }

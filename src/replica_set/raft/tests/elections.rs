@@ -110,7 +110,8 @@ async fn a_candidate_does_not_ask_ahead_while_it_can_still_win_its_term() {
 async fn a_silent_member_does_not_delay_the_retry_at_one_that_has_restarted() {
     let mut candidate = Candidate::start(SLOW).await;
     candidate.asks_for(1).await;
-    let failed_at = candidate.asks_for(2).await.at;
+    let Asked { at: failed_at, reply, .. } = candidate.asks_for(2).await;
+    drop(reply);
     tokio::time::pause();
     let again = candidate.asks_for(2).await;
     assert!(again.at - failed_at < Timing::default().patience(), "{:?}", again.at - failed_at);
