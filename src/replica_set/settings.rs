@@ -4,6 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use emberkeep_storage::Lsn;
 use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
 
 use super::{handlers::Answers, kinds::CHANGE, links::Lane, raft::Role, timing::tick};
 use crate::node::{
@@ -158,6 +159,18 @@ impl Answers {
         }
     }
 
+    /// After a restart at new addresses, a member may follow its primary seconds before it has found the others.
+    async fn wait_for_reports(&self) {
+        let deadline = Instant::now() + 2 * self.consensus.timing().patience();
+        let reaches_leader = || match self.consensus.roles().now() {
+            Role::Follower { leader: Some((id, _)) } => self.links.reports.all().contains_key(&id),
+            _ => true,
+        };
+        while !(self.all_can_read().is_ok() && reaches_leader()) && Instant::now() < deadline {
+            tick().await;
+        }
+    }
+
     /// Stores a change on the primary, and applies it.
     pub(super) async fn store_change(&self, change: Values) -> Result<Outcome> {
         if !self.all_can_read()? {
@@ -245,6 +258,7 @@ impl Answers {
 impl ChangeSet for Answers {
     fn change(&self, change: Values) -> Changed<'_> {
         Box::pin(async move {
+            self.wait_for_reports().await;
             self.node.wait_for_election().await;
             let outcome = match self.is_primary() {
                 true => self.store_change(change.clone()).await?,

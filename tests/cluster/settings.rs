@@ -1,8 +1,10 @@
 //! The memory limit, the eviction policy and the notifications belong to the set.
 
+use std::{thread, time::Duration};
+
 use hyper::Method;
 
-use super::{Process, Set, connect};
+use super::{Process, Set, ask, connect};
 use crate::{
     replication::fixture::Node,
     resp::wire::{Client, ValueExt},
@@ -136,4 +138,19 @@ fn the_scope_of_eviction_outlasts_a_failover_a_restart_and_the_set() {
     replica.kill();
     replica.restart(FLAGS);
     assert!(replica.redis("CONFIG GET maxmemory-policy").ends_with("volatile-lru"));
+}
+
+#[test]
+fn the_first_change_after_a_restart_waits_for_a_member_that_has_not_answered_yet() {
+    let mut set = Set::start_with(&["--max-memory", "2MiB"]);
+    set.nodes[2].as_ref().unwrap().signal("STOP");
+    (0..2).for_each(|node| set.kill(node));
+    (0..2).for_each(|node| set.begin(node));
+    let port = set.ports[1 - set.primary_of(&[0, 1])].0;
+    let change = thread::spawn(move || ask(port, "PATCH", "/v1/config", &[], br#"{"max_memory":"32MiB"}"#));
+    thread::sleep(Duration::from_millis(300));
+    set.nodes[2].as_ref().unwrap().signal("CONT");
+    let reply = change.join().unwrap().unwrap();
+    assert_eq!(reply.status, 200, "{}", String::from_utf8_lossy(&reply.body));
+    set.all_have(32 * MIB);
 }

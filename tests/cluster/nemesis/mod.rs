@@ -195,10 +195,8 @@ fn all_addresses_change(set: &mut Hosts, _: usize) {
 fn the_limit_changes(set: &mut Hosts, primary: usize) {
     for max in [2 * set.limit, set.limit] {
         let body = format!(r#"{{"max_memory":"{max}"}}"#);
-        assert_eq!(
-            set.ask(others(primary)[0], "PATCH", "/v1/config", body.as_bytes(), PATIENCE).unwrap().status,
-            200
-        );
+        let reply = set.ask(others(primary)[0], "PATCH", "/v1/config", body.as_bytes(), PATIENCE).unwrap();
+        assert_eq!(reply.status, 200, "{}\n{}", String::from_utf8_lossy(&reply.body), set.said());
         let has_it = |node| set.json(node, "/v1/config")["max_bytes"] == max;
         set.within(RESUME_MAX, "all nodes have the new limit", || (0..3).all(has_it).then_some(()));
     }
