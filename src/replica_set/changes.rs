@@ -176,9 +176,12 @@ impl Answers {
             self.consensus.add(hello.id, member).await.map_err(unable)?;
         }
         for id in old {
-            let removed = self.consensus.remove(id, 1).await;
-            removed
+            let removed = self.consensus.remove(id, SIZE_MIN.min(voters.len())).await;
+            let was_member = removed
                 .map_err(|e| unable(format!("the new node votes, but the old one was not removed: {e}")))?;
+            if !was_member && replaces.is_some() && !is_known {
+                return Err(unable("the new node votes, but another command has removed the old one"));
+            }
         }
         Ok(())
     }
@@ -213,14 +216,14 @@ impl Answers {
         let id = find(&self.consensus.members(), &name)?;
         let voters = self.consensus.voters();
         if voters.contains(&id) && voters.len() <= SIZE_MIN {
-            let what = "a replica set needs three nodes, so this one can only be replaced: run `cluster add` for the new one, \
-                            which may have the same name or address";
+            let what =
+                "a replica set needs three nodes, so this one can only be replaced: run `cluster replace`";
             return Err(Error::invalid(format!("{what}, name={name}")));
         }
         if id == self.consensus.id() {
             return Err(Error::invalid(format!("{name} {IS_PRIMARY}")));
         }
-        self.consensus.remove(id, SIZE_MIN).await.map_err(unable)
+        self.consensus.remove(id, SIZE_MIN).await.map(drop).map_err(unable)
     }
 }
 

@@ -10,6 +10,7 @@ mod copies;
 mod failover;
 mod format;
 mod lease;
+mod members;
 mod messages;
 mod modes;
 mod nemesis;

@@ -327,7 +327,7 @@ impl Set {
                 consensus.add(hello.id, me.clone()).await?;
             }
             match consensus.members().contains_key(&old) {
-                true => consensus.remove(old, 1).await,
+                true => consensus.remove(old, 1).await.map(drop),
                 false => Ok(()),
             }
         };

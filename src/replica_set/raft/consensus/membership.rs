@@ -8,7 +8,11 @@ use std::{
 };
 
 use emberkeep_storage::Lsn;
-use openraft::{ChangeMembers, Instant as _, async_runtime::watch::WatchReceiver};
+use openraft::{
+    ChangeMembers, Instant as _,
+    async_runtime::watch::WatchReceiver,
+    errors::{ClientWriteError, RaftError},
+};
 use tokio::{
     sync::MutexGuard,
     time::{Instant, sleep},
@@ -19,7 +23,7 @@ use crate::replica_set::{
     identity::is_memory_only,
     raft::{
         log::Lag,
-        types::{LogId, Member},
+        types::{LogId, Member, Types},
     },
 };
 
@@ -95,6 +99,9 @@ impl Consensus {
             if !matches!(self.roles().now(), Role::Leader { .. }) {
                 return Err(io::Error::other("another node leads now: ask again"));
             }
+            if !self.members().contains_key(&id) {
+                return Err(io::Error::other("another command has removed the new node"));
+            }
             has_answered |= self.has_heard(id);
             if !has_answered && begun.elapsed() > FIRST_ANSWER_MAX {
                 self.change(ChangeMembers::RemoveNodes(BTreeSet::from([id]))).await?;
@@ -114,7 +121,7 @@ impl Consensus {
         let _turn = self.begin_change().await?;
         if self.voters().contains(&id) {
             let change = ChangeMembers::RemoveVoters(BTreeSet::from([id]));
-            self.raft.change_membership(change, true).await.map_err(io::Error::other)?;
+            self.raft.change_membership(change, true).await.map_err(explain)?;
         }
         Ok(())
     }
@@ -126,18 +133,21 @@ impl Consensus {
         matches!(&now.committed_membership_config.membership().get_joint_config()[..], [voters] if voters.contains(&now.id))
     }
 
-    /// Removes a member. Its id must not be used again.
+    /// Removes a member. Its id must not be used again. False: it was removed already.
     ///
     /// # Errors
     /// If this member does not lead, or is to be removed itself: it has to hand over first. If too few others answer: without the
     /// removed member they would be no quorum. If fewer than `voters_min` would remain.
-    pub async fn remove(&self, id: u64, voters_min: usize) -> io::Result<()> {
+    pub async fn remove(&self, id: u64, voters_min: usize) -> io::Result<bool> {
         // If the member with the newest log leaves, the others may be unable to elect a leader (openraft
         // #2091).
         if id == self.id() {
             return Err(io::Error::other("the leader cannot remove itself: hand over first"));
         }
         let _turn = self.begin_change().await?;
+        if !self.members().contains_key(&id) {
+            return Ok(false);
+        }
         let mut voters = self.voters();
         let is_voter = voters.remove(&id);
         if is_voter && voters.len() < voters_min {
@@ -156,7 +166,7 @@ impl Consensus {
             // It does not vote yet.
             false => ChangeMembers::RemoveNodes(id_only),
         };
-        self.raft.change_membership(change, false).await.map(drop).map_err(io::Error::other)
+        self.raft.change_membership(change, false).await.map(|_| true).map_err(explain)
     }
 
     /// The other members, by their ids.
@@ -186,11 +196,7 @@ impl Consensus {
         // One of them may have been removed meanwhile, and would come back.
         let known = self.members();
         let members: BTreeMap<_, _> = members.into_iter().filter(|(id, _)| known.contains_key(id)).collect();
-        self.raft
-            .change_membership(ChangeMembers::SetNodes(members), true)
-            .await
-            .map(drop)
-            .map_err(io::Error::other)
+        self.raft.change_membership(ChangeMembers::SetNodes(members), true).await.map(drop).map_err(explain)
     }
 
     /// If this member leads: how far each other member has come, by its id.
@@ -248,12 +254,12 @@ impl Consensus {
     /// If this member does not lead.
     pub async fn commit_barrier(&self) -> io::Result<()> {
         let _turn = self.proposing.lock().await;
-        self.raft.write_blank().await.map(drop).map_err(io::Error::other)
+        self.raft.write_blank().await.map(drop).map_err(explain)
     }
 
     async fn change(&self, change: ChangeMembers<u64, Member>) -> io::Result<()> {
         let _turn = self.begin_change().await?;
-        self.raft.change_membership(change, false).await.map(drop).map_err(io::Error::other)
+        self.raft.change_membership(change, false).await.map(drop).map_err(explain)
     }
 
     /// Excludes other changes, and leaves a joint configuration. openraft stays in that if a change is interrupted, and then needs a
@@ -266,7 +272,7 @@ impl Consensus {
             // It applies to the new voters. If this member was being removed, that gives the old ones.
             let change = ChangeMembers::AddVoterIds(BTreeSet::from([self.id()]));
             let was_demoted = is_memory_only(self.id()) && old.difference(new).any(|id| !self.answers(*id));
-            self.raft.change_membership(change, was_demoted).await.map_err(io::Error::other)?;
+            self.raft.change_membership(change, was_demoted).await.map_err(explain)?;
         }
         Ok(turn)
     }
@@ -278,6 +284,15 @@ impl Consensus {
             ..2 => Ok(()),
             _ => self.begin_change().await.map(drop),
         }
+    }
+}
+
+fn explain(error: RaftError<Types, ClientWriteError<Types>>) -> io::Error {
+    match error {
+        RaftError::APIError(ClientWriteError::ForwardToLeader(_)) => {
+            io::Error::other("this node has lost the lead or its quorum: check `cluster status`, and retry")
+        }
+        error => io::Error::other(error),
     }
 }
 

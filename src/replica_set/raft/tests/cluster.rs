@@ -355,3 +355,14 @@ async fn of_two_concurrent_removals_the_second_sees_the_first() {
     assert_ne!(first.is_ok(), second.is_ok(), "{first:?} {second:?}");
     assert_eq!(leader.voters().len(), 3);
 }
+
+#[tokio::test]
+async fn adding_a_member_fails_when_it_is_removed_meanwhile() {
+    let cluster = Cluster::of(3).await;
+    let (leader, term) = cluster.leader(0).await;
+    cluster.write((leader, term), 1..3, 100).await;
+    let leader = cluster.member(leader);
+    let (added, removed) = tokio::join!(leader.add(4, Member::default()), leader.remove(4, 3));
+    assert!(removed.unwrap());
+    assert_eq!(added.unwrap_err().to_string(), "another command has removed the new node");
+}
