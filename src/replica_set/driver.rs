@@ -11,7 +11,6 @@ use emberkeep_storage::{
     random::{Random, os_seed},
 };
 use tokio::{
-    runtime::Runtime,
     sync::mpsc::UnboundedReceiver,
     task::{JoinHandle, spawn_blocking},
     time::{sleep, timeout},
@@ -28,7 +27,7 @@ use super::{
     proposer::Proposer,
     publish::{self, Publisher},
     raft::{
-        Consensus, Group,
+        Consensus, Executor, Group,
         ledger::{self, NoLedger},
     },
     rejoin, settings,
@@ -52,8 +51,7 @@ pub struct Driver {
     answers: Arc<Answers>,
     /// The task that follows the elections.
     conductor: JoinHandle<()>,
-    /// `None` only while it is dropped.
-    runtime: Option<Runtime>,
+    executor: Executor,
 }
 
 /// How this node takes part in its set.
@@ -112,14 +110,8 @@ impl Driver {
         let Start { hello, me, founds } = start;
         // An empty directory is incomplete until it has copied the data.
         node.replication().set_complete(hello.has_data || founds.is_some());
-        let runtime = tokio::runtime::Builder::new_multi_thread()
-            // The tasks of one write wake each other about ten times. With two threads each wake-up is a system call, and a write
-            // of a single client takes a fifth longer. More threads could also expose a race in this openraft release: the
-            // stream of a deposed leader can carry a later commit position.
-            .worker_threads(1)
-            .thread_name("raft")
-            .enable_all()
-            .build()?;
+        let executor = Executor::start()?;
+        let runtime = executor.handle();
         let (proposer, proposed) = Proposer::new(node.replication().tenure().clone());
         let proposer = Arc::new(proposer);
         node.engine().join(proposer.clone());
@@ -173,7 +165,7 @@ impl Driver {
         runtime.spawn(upgrade::follow(answers.clone()));
         runtime.spawn(share_hits(answers.clone(), node.clone()));
         let conductor = runtime.spawn(elections::follow(answers.clone()));
-        Ok(Driver { answers, conductor, runtime: Some(runtime) })
+        Ok(Driver { answers, conductor, executor })
     }
 
     /// For tests that look inside.
@@ -189,7 +181,7 @@ impl Driver {
 
     /// Serves the connections of the other members.
     pub(crate) fn members(&self) -> Members {
-        Members::on(self.runtime.as_ref().expect("only the drop takes it").handle().clone(), self.answers())
+        Members::on(self.executor.handle().clone(), self.answers())
     }
 
     /// Before a clean stop: hands the leadership to another member, if this one leads. No confirmed write is lost, and no write
@@ -225,9 +217,6 @@ impl Drop for Driver {
     fn drop(&mut self) {
         self.answers.data.leave();
         self.answers.data.stop_waiting();
-        if let Some(runtime) = self.runtime.take() {
-            runtime.shutdown_background();
-        }
     }
 }
 

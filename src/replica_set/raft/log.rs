@@ -6,14 +6,14 @@
 //! called. When `save_vote` returns, the vote and all earlier appends are durable: a vote is granted on the
 //! strength of the local log, so a power cut must not shorten that log afterwards.
 //!
-//! Not here: the thread that writes (`writer`), and the files (`emberkeep_storage::ledger`).
+//! Not here: the writing (`writer`), and the files (`emberkeep_storage::ledger`).
 
 use std::{
     collections::VecDeque,
     fmt::Debug,
     io,
     ops::{Bound, RangeBounds},
-    sync::{Arc, Mutex, MutexGuard, mpsc},
+    sync::{Arc, Mutex, MutexGuard},
 };
 
 use emberkeep_storage::Lsn;
@@ -30,8 +30,8 @@ use tokio::{
 use super::{
     codec::{decode_entry, log_id, place},
     ledger::{Found, Ledger},
-    types::{Appended, Covered, Entry, LogId, State, Types, Vote, invalid},
-    writer::{self, Activity, Command, Done, newer},
+    types::{Appended, Covered, Entry, LogId, State, Types, Vote, invalid, memory_of},
+    writer::{Activity, Command, Done, Queue, newer},
 };
 
 /// Limit for one message to a follower. A lost message is sent again, so it should take milliseconds only. A
@@ -42,9 +42,8 @@ pub(super) const READ_BYTES_MAX: u64 = 4 << 20;
 #[derive(Clone)]
 pub struct Log {
     kept: Arc<Mutex<Kept>>,
-    commands: mpsc::Sender<Command>,
+    queue: Queue,
     appended: Arc<watch::Sender<Appended>>,
-    activity: Arc<Activity>,
     /// See [`Ledger::is_stored`].
     is_stored: bool,
 }
@@ -98,20 +97,20 @@ impl Log {
             return Err(invalid(format!("entries were purged that the data may lack purged={purged:?}")));
         }
         let entries = found.entries.iter().map(decode_entry).collect::<io::Result<VecDeque<_>>>()?;
-        let bytes = entries.iter().map(len).sum();
+        let bytes = entries.iter().map(memory_of).sum();
         Self::start(ledger, Kept { state, purged, entries, bytes, ..Kept::default() })
     }
 
     fn start(ledger: impl Ledger, kept: Kept) -> io::Result<Log> {
         let is_stored = ledger.is_stored();
-        let (commands, activity) = writer::start(ledger, kept.state.clone())?;
+        let queue = Queue::start(ledger, kept.state.clone())?;
         let kept = Arc::new(Mutex::new(kept));
-        Ok(Log { kept, commands, appended: Arc::new(watch::Sender::default()), activity, is_stored })
+        Ok(Log { kept, queue, appended: Arc::new(watch::Sender::default()), is_stored })
     }
 
     /// What the disk is doing.
     pub(super) fn activity(&self) -> &Activity {
-        &self.activity
+        self.queue.activity()
     }
 
     /// The last entry, also if it was purged.
@@ -156,7 +155,7 @@ impl Log {
         let mut left = kept.bytes;
         let fits = kept.entries.iter().position(|entry| {
             let before = left;
-            left -= len(entry);
+            left -= memory_of(entry);
             before <= bytes
         });
         let purge = fits.unwrap_or(kept.entries.len());
@@ -178,7 +177,7 @@ impl Log {
         let own = kept.entries.range(..missing).rev().find_map(last);
         let (mut before, mut lag) = (own, Lag::default());
         for entry in kept.entries.range(missing..) {
-            lag.bytes += len(entry);
+            lag.bytes += memory_of(entry);
             let Some(last) = last(entry) else { continue };
             // Each term counts its LSNs from the start.
             let is_same_term = |before: &Lsn| before.term() == last.term();
@@ -216,7 +215,7 @@ impl Log {
     /// # Errors
     /// `BrokenPipe` if it is closed already.
     pub async fn close(&self) -> io::Result<()> {
-        self.activity.stop_waiting();
+        self.activity().stop_waiting();
         self.ask(Command::Close).await
     }
 
@@ -227,7 +226,7 @@ impl Log {
     }
 
     fn send(&self, command: Command) -> io::Result<()> {
-        self.commands.send(command).map_err(|_| closed())
+        if self.queue.push(command) { Ok(()) } else { Err(closed()) }
     }
 
     fn kept(&self) -> MutexGuard<'_, Kept> {
@@ -262,7 +261,7 @@ impl RaftLogStorage<Types> for Log {
         let last = Appended::last_of(&entries);
         {
             let mut kept = self.kept();
-            kept.bytes += entries.iter().map(len).sum::<u64>();
+            kept.bytes += entries.iter().map(memory_of).sum::<u64>();
             kept.entries.extend(entries.iter().cloned());
             let last = entries.last().map(|entry| (entry.log_id.index, Instant::now()));
             kept.times.extend(last);
@@ -270,7 +269,7 @@ impl RaftLogStorage<Types> for Log {
         if self.is_stored {
             self.send(Command::Append(entries, done))?;
         } else {
-            self.activity.note_synced(&entries);
+            self.activity().note_synced(&entries);
             done.io_completed(Ok(()));
         }
         if let Some(last) = last {
@@ -284,7 +283,7 @@ impl RaftLogStorage<Types> for Log {
         {
             let mut kept = self.kept();
             let stay = kept.entries.partition_point(|entry| Some(entry.log_id.index) <= last);
-            let removed: u64 = kept.entries.drain(stay..).map(|entry| len(&entry)).sum();
+            let removed: u64 = kept.entries.drain(stay..).map(|entry| memory_of(&entry)).sum();
             kept.bytes -= removed;
             kept.times.retain(|(appended, _)| Some(*appended) <= last);
         }
@@ -295,7 +294,7 @@ impl RaftLogStorage<Types> for Log {
         {
             let mut kept = self.kept();
             let go = kept.entries.partition_point(|entry| entry.log_id.index <= upto.index);
-            let removed: u64 = kept.entries.drain(..go).map(|entry| len(&entry)).sum();
+            let removed: u64 = kept.entries.drain(..go).map(|entry| memory_of(&entry)).sum();
             kept.bytes -= removed;
             kept.times.retain(|(appended, _)| *appended > upto.index);
             kept.purged = kept.purged.max(Some(upto));
@@ -320,7 +319,7 @@ impl Reader {
         let mut bytes = 0;
         let read = kept.entries.range(from..).take_while(|entry| {
             let first = bytes == 0;
-            bytes += len(entry);
+            bytes += memory_of(entry);
             range.contains(&entry.log_id.index) && (first || bytes <= bytes_max)
         });
         read.cloned().collect()
@@ -342,12 +341,6 @@ impl RaftLogReader<Types> for Reader {
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
         Ok(lock(&self.kept).state.vote)
     }
-}
-
-/// Memory that an entry uses. Includes the struct, so that many empty entries are purged too.
-pub(super) fn len(entry: &Entry) -> u64 {
-    let frames = if let EntryPayload::Normal(group) = &entry.payload { group.frames.len() } else { 0 };
-    (frames + size_of::<Entry>()) as u64
 }
 
 fn lock(kept: &Mutex<Kept>) -> MutexGuard<'_, Kept> {

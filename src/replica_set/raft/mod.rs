@@ -9,6 +9,7 @@
 mod applier;
 mod codec;
 pub mod consensus;
+mod executor;
 mod format;
 pub mod ledger;
 pub mod log;
@@ -26,6 +27,7 @@ mod writer;
 pub use self::{
     codec::groups,
     consensus::{Ballot, Consensus, Progress, Role, Roles, uid},
+    executor::Executor,
     log::Lag,
     machine::{Data, Time},
     peer::{Cargo, Reply, Transport},

@@ -51,6 +51,12 @@ impl Appended {
     }
 }
 
+/// Memory that an entry uses. Includes the struct, so that many empty entries are purged too.
+pub(super) fn memory_of(entry: &Entry) -> u64 {
+    let frames = if let EntryPayload::Normal(group) = &entry.payload { group.frames.len() } else { 0 };
+    (frames + size_of::<Entry>()) as u64
+}
+
 /// The content of a snapshot: no data, only which member has them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Source {

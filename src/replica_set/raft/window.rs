@@ -13,9 +13,9 @@ use openraft::{
 use tokio::time::{Instant, sleep_until};
 
 use super::{
-    log::{self, READ_BYTES_MAX},
+    log::READ_BYTES_MAX,
     pacing::Paced,
-    types::{LogId, Types, Vote},
+    types::{LogId, Types, Vote, memory_of},
 };
 
 /// The most messages per round trip. If a disk turns slow, as many syncs queue up once.
@@ -149,7 +149,7 @@ impl<S: Stream<Item = Append> + Unpin, F: Follower> Pipeline<S, F> {
             vote: request.vote,
             prev: request.prev_log_id,
             last: request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id),
-            bytes: request.entries.iter().map(log::len).sum(),
+            bytes: request.entries.iter().map(memory_of).sum(),
             at: Instant::now(),
             is_ahead: !self.sent.is_empty(),
         });
