@@ -3,7 +3,7 @@
 //! openraft sends each entry and each commit to every follower at once. Each message costs both sides some context switches, and
 //! one with entries costs a sync. So what no client waits for is sent at most once per [`INTERVAL`]:
 //!
-//! * commits. That delays only what reads at the level ONE see.
+//! * commits. That delays only what reads at the level ONE see. Under load they travel with entries, and need no message.
 //! * entries for a follower whose last answer came after their commit, so that the others were a quorum. If one of those stalls,
 //!   a write waits for the rest of the interval. Then this follower's answer comes in time, and it gets entries at once again.
 //! * entries while clients wait only for the disk of the leader.
@@ -50,7 +50,10 @@ pub(super) struct Paced<S> {
     /// A request without entries, which has the commit that the follower does not know.
     held: Option<Append>,
     announced: Option<LogId>,
+    /// From then on a commit is sent with the next entries, or at once if none is held.
     due: Instant,
+    /// When the oldest held commit has waited for an interval.
+    held_until: Option<Instant>,
     /// If the last request had entries: the index of the last one, and when it was sent.
     sent: Option<(u64, Instant)>,
 }
@@ -63,6 +66,7 @@ impl<S: Stream<Item = Append> + Unpin> Paced<S> {
             held: None,
             announced: None,
             due: Instant::now(),
+            held_until: None,
             sent: None,
         }
     }
@@ -110,7 +114,7 @@ impl<S: Stream<Item = Append> + Unpin> Paced<S> {
             let request = tokio::select! {
                 biased;
                 request = self.requests.next() => request,
-                () = sleep_until(self.due), if is_holding => return self.release(),
+                () = sleep_until(self.held_until.unwrap_or(self.due)), if is_holding => return self.release(),
                 Ok(()) = self.demand.followers.changed(), if is_holding => return self.release(),
             };
             let Some(request) = request else { return self.release() };
@@ -124,15 +128,19 @@ impl<S: Stream<Item = Append> + Unpin> Paced<S> {
     /// Takes the commit out of a request, if that may wait.
     fn hold_commit(&mut self, request: Append) -> Append {
         self.held = None;
+        // A commit alone would cost a message, so it gives the next entries the time to carry it.
         let last = request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id);
+        let (now, due) =
+            (Instant::now(), self.held_until.filter(|_| request.entries.is_empty()).unwrap_or(self.due));
         // `Peer::append_missing` needs the commit beside the entries of earlier terms.
         let may_wait = request.leader_commit > self.announced
             && last.is_some_and(|last| last.leader_id.term == request.vote.leader_id.term)
-            && Instant::now() < self.due
+            && now < due
             && !self.demand.followers.has_changed().unwrap_or_default();
         if !may_wait {
             return self.announce(request);
         }
+        self.held_until.get_or_insert(now + INTERVAL);
         self.held = Some(Append { prev_log_id: last, entries: vec![], ..request });
         Append { leader_commit: None, ..request }
     }
@@ -144,6 +152,7 @@ impl<S: Stream<Item = Append> + Unpin> Paced<S> {
     fn announce(&mut self, request: Append) -> Append {
         if request.leader_commit > self.announced {
             (self.announced, self.due) = (request.leader_commit, Instant::now() + INTERVAL);
+            self.held_until = None;
             self.demand.followers.mark_unchanged();
         }
         request
@@ -254,6 +263,34 @@ pub(super) mod tests {
         assert_eq!(begun.elapsed(), Duration::ZERO);
         assert_eq!(shape(paced.next().await), (3, 0, Some(2)));
         assert!(begun.elapsed() >= INTERVAL);
+    }
+
+    /// The shapes of the first messages and their milliseconds, if openraft has these requests at these milliseconds.
+    async fn messages<const N: usize>(
+        requests: Vec<(u64, Append)>,
+    ) -> [(u128, (u64, usize, Option<u64>)); N] {
+        let begun = Instant::now();
+        let in_time = move |(ms, request)| async move {
+            sleep_until(begun + Duration::from_millis(ms)).await;
+            request
+        };
+        let (mut paced, _clients) =
+            paced(stream::iter(requests).then(in_time).chain(stream::pending()).boxed());
+        let mut messages = Vec::new();
+        for _ in 0..N {
+            let shape = shape(paced.next().await);
+            messages.push((begun.elapsed().as_millis(), shape));
+        }
+        messages.try_into().unwrap()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_held_commit_waits_for_entries_but_no_longer_than_an_interval() {
+        let commits = [(0, append(3, 3, 1)), (2, append(3, 3, 2)), (6, append(3, 3, 3))];
+        let [_, carried] = messages([&commits[..], &[(6, append(3, 4, 3))]].concat()).await;
+        assert_eq!(carried, (6, (3, 1, Some(3))));
+        let [_, alone, after_a_pause] = messages([&commits[..], &[(13, append(4, 4, 4))]].concat()).await;
+        assert_eq!([alone, after_a_pause], [(7, (3, 0, Some(3))), (13, (4, 0, Some(4)))]);
     }
 
     #[tokio::test(start_paused = true)]
