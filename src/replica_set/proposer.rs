@@ -54,6 +54,8 @@ struct State {
     last_took: Duration,
     /// Woken by the next decision.
     committer: Option<Waker>,
+    /// A thread may wait for `decided`.
+    is_awaited: bool,
 }
 
 #[derive(Debug)]
@@ -114,10 +116,13 @@ impl Proposer {
 
     /// Wakes the threads that wait for a decision.
     fn announce(&self, mut state: MutexGuard<'_, State>) {
-        let committer = state.committer.take();
+        let (committer, is_awaited) = (state.committer.take(), std::mem::take(&mut state.is_awaited));
         drop(state);
         committer.into_iter().for_each(Waker::wake);
-        self.decided.notify_all();
+        // It is a system call even without a waiter.
+        if is_awaited {
+            self.decided.notify_all();
+        }
     }
 
     /// How often further groups are proposed while one is in flight. `None`: none is, or commits are so fast that fewer
@@ -192,7 +197,11 @@ impl Agree for Proposer {
     }
 
     fn wait(&self, last: Lsn) -> Result<()> {
-        let is_pending = |state: &mut State| state.is_pending(last);
+        let is_pending = |state: &mut State| {
+            let is_pending = state.is_pending(last);
+            state.is_awaited |= is_pending;
+            is_pending
+        };
         let state = self.decided.wait_while(self.lock(), is_pending).unwrap_or_else(PoisonError::into_inner);
         // A committed group counts, even if another member leads by now.
         if last <= state.last_agreed { Ok(()) } else { Err(unconfirmed()) }
