@@ -31,7 +31,7 @@ use crate::{
         },
     },
     node::{
-        Entry, Expiry, Put, UnixMillis, Written,
+        Entry, Expiry, Node, Put, Written,
         error::{Error, Result as NodeResult},
         expiry::{parse_expires_at, parse_ttl},
         store::page::Paging,
@@ -78,7 +78,7 @@ async fn store(app: &App, key: Vec<u8>, parts: &Parts, body: Body) -> Result<Wri
         key: &key,
         value: Bytes::new(),
         content_type: headers::content_type(request)?,
-        expiry: expiry(&query, app.node.now())?,
+        expiry: expiry(&query, &app.node)?,
         condition: conditional::of_write(request, &mut versions)?,
         level: headers::durability(request)?,
     };
@@ -174,13 +174,13 @@ fn key_of(request: &Request) -> NodeResult<Vec<u8>> {
 }
 
 /// At most one of `ttl`, `expires_at` and `keepttl`.
-fn expiry(query: &Query, now: UnixMillis) -> NodeResult<Expiry> {
+fn expiry(query: &Query, node: &Node) -> NodeResult<Expiry> {
     let keep = query.flag("keepttl")?;
     match (query.text("ttl")?, query.text("expires_at")?, keep) {
         (None, None, true) => Ok(Expiry::Keep),
         (None, None, false) => Ok(Expiry::Never),
         (Some(ttl), None, false) => parse_ttl(ttl),
-        (None, Some(at), false) => parse_expires_at(at, now),
+        (None, Some(at), false) => parse_expires_at(at, node.now()),
         _ => Err(Error::invalid("only one of ttl, expires_at and keepttl=true may be given")),
     }
 }

@@ -62,7 +62,8 @@ pub(crate) fn dispatch<S: Next>(
         let is_from_member = cx.kind.changes_state() && forward::is_from_member(request.headers());
         (cx, Step::Here { is_from_member, handler: next.call(request) })
     });
-    async move {
+    // Boxed: otherwise each outer layer copies it.
+    Box::pin(async move {
         let (cx, replied) = match step {
             Ok((cx, Step::Here { is_from_member, handler })) => {
                 (cx, here(&scope.state, cx, is_from_member, handler).await)
@@ -75,7 +76,7 @@ pub(crate) fn dispatch<S: Next>(
             response.headers_mut().insert(headers::CONSISTENCY, HeaderValue::from_static(level.as_str()));
         }
         Ok(response)
-    }
+    })
 }
 
 enum Step<H, R> {

@@ -416,7 +416,12 @@ impl Connection {
                 }
             };
             if ahead == 0 {
-                ahead = prefetch::fetch(&self.shared.node, self.session.namespace, &self.pending[at..]);
+                let is_alone = len == rest.len();
+                ahead = if is_alone {
+                    1
+                } else {
+                    prefetch::fetch(&self.shared.node, self.session.namespace, rest)
+                };
                 self.read_clock();
                 ends_at = ends_at.min(self.session.timed_until + BATCH_MAX);
             }
