@@ -82,8 +82,18 @@ impl Consensus {
         for id in now.membership_config.membership().learner_ids() {
             let matched = known.get(&id).copied().flatten();
             if self.answers(id) && matched.is_some_and(|matched| matched.index + NEARLY >= last) {
-                self.change(ChangeMembers::AddVoterIds(BTreeSet::from([id]))).await?;
+                self.promote(id).await?;
             }
+        }
+        Ok(())
+    }
+
+    /// Makes a learner a voter, unless another command has removed it meanwhile.
+    async fn promote(&self, id: u64) -> io::Result<()> {
+        let _turn = self.begin_change().await?;
+        if self.members().contains_key(&id) {
+            let change = ChangeMembers::AddVoterIds(BTreeSet::from([id]));
+            self.raft.change_membership(change, false).await.map_err(explain)?;
         }
         Ok(())
     }
@@ -152,7 +162,7 @@ impl Consensus {
         let is_voter = voters.remove(&id);
         if is_voter && voters.len() < voters_min {
             return Err(io::Error::other(format!(
-                "the set has changed meanwhile, and needs {voters_min} nodes"
+                "fewer than {voters_min} nodes would remain: check `cluster status`"
             )));
         }
         let answering = voters.iter().filter(|id| !self.is_silent(**id)).count();
@@ -262,22 +272,23 @@ impl Consensus {
         self.raft.change_membership(change, false).await.map(drop).map_err(explain)
     }
 
-    /// Excludes other changes, and leaves a joint configuration. openraft stays in that if a change is interrupted, and then needs a
+    /// Excludes other changes, and ends a joint configuration. openraft stays in that if a change is interrupted, and then needs a
     /// quorum of both the old and the new voters.
     async fn begin_change(&self) -> io::Result<MutexGuard<'_, ()>> {
         let turn = self.changing.lock().await;
         self.commit_barrier().await?;
         let config = self.raft.metrics().borrow_watched().membership_config.clone();
         if let [old, new] = &config.membership().get_joint_config()[..] {
-            // It applies to the new voters. If this member was being removed, that gives the old ones.
+            // Adds this member to the new voters, which cancels its own removal and otherwise changes nothing.
             let change = ChangeMembers::AddVoterIds(BTreeSet::from([self.id()]));
+            // A guess: `demote` takes only silent members. If it was a removal, that member votes again once it answers.
             let was_demoted = is_memory_only(self.id()) && old.difference(new).any(|id| !self.answers(*id));
             self.raft.change_membership(change, was_demoted).await.map_err(explain)?;
         }
         Ok(turn)
     }
 
-    /// Waits for a change of the voters that is under way, and completes one that was interrupted.
+    /// Ends a joint configuration: waits for the change that has begun it, or completes one that was interrupted.
     async fn finish_change(&self) -> io::Result<()> {
         let config = self.raft.metrics().borrow_watched().membership_config.clone();
         match config.membership().get_joint_config().len() {

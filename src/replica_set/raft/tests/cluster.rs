@@ -334,7 +334,9 @@ async fn without_disks_an_interrupted_removal_keeps_only_the_address_of_a_lost_m
         if is_lost {
             cluster.stop(other).await;
         }
+        let begun = tokio::time::Instant::now();
         while member.progress()[&other.id].answers == is_lost {
+            assert!(begun.elapsed() < PATIENCE, "the leader has not noticed, is_lost={is_lost}");
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
         cluster.remove_halfway(leader, other.id).await;
@@ -354,6 +356,21 @@ async fn of_two_concurrent_removals_the_second_sees_the_first() {
     let (first, second) = tokio::join!(leader.remove(others[0], 3), leader.remove(others[1], 3));
     assert_ne!(first.is_ok(), second.is_ok(), "{first:?} {second:?}");
     assert_eq!(leader.voters().len(), 3);
+}
+
+#[tokio::test]
+async fn a_learner_that_is_removed_meanwhile_is_not_promoted_and_that_is_no_error() {
+    let cluster = Cluster::of(4).await;
+    let (leader, term) = cluster.leader(0).await;
+    cluster.write((leader, term), 1..3, 100).await;
+    cluster.same(term, 2).await;
+    let leader = cluster.member(leader);
+    let learner = leader.others().into_keys().next().unwrap();
+    leader.demote(learner).await.unwrap();
+    let (removed, settled) = tokio::join!(biased; leader.remove(learner, 3), leader.settle_voters());
+    assert!(removed.unwrap());
+    settled.unwrap();
+    assert!(!leader.members().contains_key(&learner));
 }
 
 #[tokio::test]
