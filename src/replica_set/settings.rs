@@ -160,7 +160,7 @@ impl Answers {
     }
 
     /// After a restart at new addresses, a member may follow its primary seconds before it has found the others.
-    async fn wait_for_reports(&self) {
+    pub(super) async fn wait_for_reports(&self) {
         let deadline = Instant::now() + 2 * self.consensus.timing().patience();
         let reaches_leader = || match self.consensus.roles().now() {
             Role::Follower { leader: Some((id, _)) } => self.links.reports.all().contains_key(&id),
