@@ -165,14 +165,14 @@ class Bench:
         follower = ["--follower", str(self.bare("follow", syncs=syncs).http)] if is_set else []
         return self.bare("serve", *follower, syncs=syncs).http
 
-    def library_floor(self, *, is_set: bool) -> Node:
+    def library_floor(self, *, is_set: bool, syncs: bool = True) -> Node:
         """A bare node on tokio and axum, or the leader of three on openraft."""
         role, flags = "tokio", []
         if is_set:
-            first, second = (str(self.bare("raft-follow", "--id", number, syncs=True).http) for number in "12")
+            first, second = (str(self.bare("raft-follow", "--id", number, syncs=syncs).http) for number in "12")
             role, flags = "raft-lead", ["--first", first, "--second", second]
         [resp] = free_ports(1)
-        return replace(self.bare(role, "--resp", str(resp), *flags, syncs=True), resp=resp)
+        return replace(self.bare(role, "--resp", str(resp), *flags, syncs=syncs), resp=resp)
 
     def valkey(self, replicas: int, fsync: str | None) -> int:
         """The port of the primary."""
@@ -316,9 +316,10 @@ def modes(bench: Bench) -> Iterator[Row | str]:
     ours, theirs = bench.alternate(lambda: 1000 / bench.puts(one, 1, "ONE"), lambda: 1000 / bench.puts(alone, 1))
     yield Row("set, mean of HTTP PUT 1x1 at `ONE`", "one node", " ms", ours, theirs, goal=1.3)
     nodes = primary_of(bench.emberkeep(3, "--memory-only")), bench.emberkeep(1, "--memory-only")[0]
-    ports = *(node.resp for node in nodes), bench.floor(is_set=True, syncs=False)
-    ours, theirs, floor = bench.alternate(*(partial(bench.latency, to, "p99", "--rate", "1000") for to in ports))
-    yield Row("set in memory, p99 of 1,000 SET/s", "one node in memory", " ms", ours, theirs, floor)
+    floors = bench.floor(is_set=True, syncs=False), bench.library_floor(is_set=True, syncs=False).resp
+    ports = *(node.resp for node in nodes), *floors
+    ours, theirs, floor, library = bench.alternate(*(partial(bench.latency, to, "p99", "--rate", "1000") for to in ports))
+    yield Row("set in memory, p99 of 1,000 SET/s", "one node in memory", " ms", ours, theirs, floor, None, library)
 
 
 def long_link(bench: Bench) -> Iterator[Row | str]:

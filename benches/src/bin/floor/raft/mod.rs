@@ -1,7 +1,7 @@
 //! A bare replica set on the libraries of the real one: openraft, tokio and axum.
 //!
-//! It keeps the threads that the guarantees need: clients cannot delay Raft, and a sync delays neither. All three members apply to
-//! a map. It writes each byte once, checks nothing, and member 0 leads for ever.
+//! Raft has a thread of its own, so that clients cannot delay it. All three members apply to a map. It writes each byte once, checks
+//! nothing, and member 0 leads for ever.
 
 mod network;
 mod store;
@@ -79,7 +79,7 @@ async fn start(id: u64, followers: [u16; 2], log: Option<Log>) -> io::Result<Raf
         max_in_snapshot_log_to_keep: 500,
         ..Config::default()
     };
-    let (network, log) = (network::Followers(followers), store::Entries::new(log)?);
+    let (network, log) = (network::Followers(followers), store::Entries::new(log));
     Raft::new(id, Arc::new(config), network, log, store::Machine::new(id != 0))
         .await
         .map_err(io::Error::other)

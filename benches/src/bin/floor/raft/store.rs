@@ -4,8 +4,7 @@ use std::{
     collections::BTreeMap,
     io,
     ops::RangeBounds,
-    sync::{Arc, Mutex, MutexGuard, mpsc},
-    thread,
+    sync::{Arc, Mutex, MutexGuard},
 };
 
 use futures_util::{Stream, TryStreamExt};
@@ -14,6 +13,7 @@ use openraft::{
     storage::{EntryResponder, IOFlushed, RaftLogStorage, RaftStateMachine},
     type_config::alias::{SmSnapshotOf, SnapshotMetaOf, StoredMembershipOf},
 };
+use tokio::sync::mpsc;
 
 use super::{Entry, Group, LogId, Types, Vote};
 use crate::{Log, Map};
@@ -24,7 +24,7 @@ type Unsynced = (Vec<Group>, IOFlushed<Types>);
 pub(super) struct Entries {
     kept: Arc<Mutex<Kept>>,
     /// `None`: there is no disk.
-    syncer: Option<mpsc::Sender<Unsynced>>,
+    syncer: Option<mpsc::UnboundedSender<Unsynced>>,
 }
 
 #[derive(Default)]
@@ -34,11 +34,13 @@ struct Kept {
 }
 
 impl Entries {
-    pub(super) fn new(log: Option<Log>) -> io::Result<Entries> {
-        let (syncer, unsynced) = mpsc::channel();
-        let thread =
-            log.map(|log| thread::Builder::new().name("log".into()).spawn(move || sync(log, &unsynced)));
-        Ok(Entries { kept: Arc::default(), syncer: thread.transpose()?.map(|_| syncer) })
+    pub(super) fn new(log: Option<Log>) -> Entries {
+        let syncer = log.map(|log| {
+            let (syncer, unsynced) = mpsc::unbounded_channel();
+            tokio::spawn(sync(log, unsynced));
+            syncer
+        });
+        Entries { kept: Arc::default(), syncer }
     }
 
     fn kept(&self) -> MutexGuard<'_, Kept> {
@@ -46,9 +48,12 @@ impl Entries {
     }
 }
 
-fn sync(mut log: Log, unsynced: &mpsc::Receiver<Unsynced>) {
+/// Blocks the Raft thread, as the real set does while syncs are quick.
+async fn sync(mut log: Log, mut unsynced: mpsc::UnboundedReceiver<Unsynced>) {
     let mut bytes = Vec::new();
-    for (groups, done) in unsynced {
+    while let Some((groups, done)) = unsynced.recv().await {
+        // The entries leave for the followers first.
+        tokio::task::yield_now().await;
         bytes.clear();
         groups.iter().for_each(|group| bytes.extend_from_slice(&group.0));
         done.io_completed(log.sync(&mut bytes));
