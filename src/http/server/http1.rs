@@ -5,17 +5,14 @@
 
 use std::{cell::Cell, future::pending, pin::pin, sync::Arc};
 
-use axum::{
-    body::Body,
-    http::{HeaderName, HeaderValue, Request, header},
-};
+use axum::http::{HeaderName, HeaderValue, Request, header};
 use futures_util::{TryFutureExt, future::Either};
 use hyper::{body::Incoming, server::conn::http1, service::service_fn};
 use hyper_util::rt::TokioTimer;
 use tokio::time::sleep;
 use tower::Service as _;
 
-use super::{HEADER_BYTES_MAX, Http, Thread, guarded::Guarded, without_empty_length};
+use super::{HEADER_BYTES_MAX, Http, Thread, guarded::Guarded, unread, without_empty_length};
 use crate::{
     http::layers::caller::Caller,
     net::{port::Stop, stream::Stream},
@@ -31,7 +28,7 @@ pub(super) async fn run(stream: Stream, caller: &Arc<Caller>, thread: &Thread, m
     let has_request = Cell::new(false);
     let handler = service_fn(|request: Request<Incoming>| {
         has_request.set(true);
-        let mut request = request.map(Body::new);
+        let (mut request, unread) = unread::watch(request);
         request.extensions_mut().insert(caller.clone());
         // Clients that read the header send this one (RFC 2068, section 19.7.1).
         let wants_keep_alive = request
@@ -44,11 +41,14 @@ pub(super) async fn run(stream: Stream, caller: &Arc<Caller>, thread: &Thread, m
                 thread.routers.http.clone().call(request).map_ok(without_empty_length),
             )),
         };
-        reply.map_ok(move |mut response| {
+        reply.and_then(move |mut response| async move {
+            if let Some(unread) = unread {
+                unread.settle(&mut response).await;
+            }
             if wants_keep_alive && !response.headers().contains_key(header::CONNECTION) {
                 response.headers_mut().insert(KEEP_ALIVE, keep_alive.clone());
             }
-            response
+            Ok(response)
         })
     });
     let connection = http1::Builder::new()

@@ -10,6 +10,7 @@ pub(super) mod guarded;
 mod http1;
 mod http2;
 pub(super) mod recovering;
+mod unread;
 
 use std::{
     io,
