@@ -264,13 +264,14 @@ impl Node {
         self.replication.set().is_removed
     }
 
-    /// Whether this replica may have yet to receive API keys that its primary has added.
+    /// Whether this node may have yet to receive API keys: from its primary, or from the cluster that its set joins.
     pub(super) fn may_lack_keys(&self) -> bool {
         const LAG_MAX: Duration = Duration::from_secs(1);
         let current_at = self.upstream().and_then(|upstream| upstream.current_at);
-        self.role() == Role::Replica
-            && (self.replication.is_incomplete.load(Ordering::Relaxed)
-                || current_at.is_none_or(|at| self.uptime_since(at) > LAG_MAX))
+        let is_behind = self.replication.is_incomplete.load(Ordering::Relaxed)
+            || current_at.is_none_or(|at| self.uptime_since(at) > LAG_MAX);
+        self.role() == Role::Replica && is_behind
+            || self.placement().is_some_and(|placement| placement.is_awaited())
     }
 
     /// Whether this member of a replica set still has to copy the data of the others. Its readers would miss entries.

@@ -305,7 +305,7 @@ impl Node {
             return table.find(secret).ok_or_else(|| match self.may_lack_keys() {
                 true => Error::new(
                     Code::Recovering,
-                    "this node does not know the key, but it is not up to date with a primary: try again",
+                    "this node does not know the key, but it is not up to date with its primary or cluster: try again",
                 ),
                 false => refused(),
             });
@@ -493,6 +493,14 @@ mod tests {
         assert_eq!(refusal(), Code::Unauthenticated);
         clock.advance(Duration::from_secs(2));
         assert_eq!(refusal(), Code::Recovering, "it lags");
+    }
+
+    #[test]
+    fn a_set_that_waits_to_join_a_cluster_calls_no_key_wrong() {
+        let node = Node::simulated();
+        node.protect(Some(OPERATOR_KEY), false);
+        node.await_cluster();
+        assert_eq!(node.pass(Some(b"ek_00000000_x"), HERE).unwrap_err().code(), Code::Recovering);
     }
 
     #[test]
