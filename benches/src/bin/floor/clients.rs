@@ -111,7 +111,8 @@ impl Server {
             let mut rest = &input[..];
             while let Some(request) = Request::take(&mut rest) {
                 let Some(value) = request.value else {
-                    output.extend(b"-ERR only SET\r\n");
+                    // Also for the `INFO` with which `emberkeep bench` begins.
+                    request.reply(self.lock().map.0.get(request.key).map_or(&[], |value| value), &mut output);
                     continue;
                 };
                 self.put(request.key, value);
