@@ -81,10 +81,13 @@ fn after_a_reply_before_the_body_a_connection_works_or_says_that_it_ends() {
     let server = Server::start();
     let refused = "PUT /v1/keys/k?nonsense HTTP/1.1\r\nHost: localhost\r\n";
     // More than hyper reads at once.
-    let mut client = server.connect();
-    client.send(format!("{refused}Content-Length: 100000\r\n\r\n{}", "x".repeat(100_000)));
-    assert_eq!(client.reply("PUT").is(400).header("connection"), None);
-    client.request("GET", "/v1/keys/k", &[], b"").is(404);
+    let long = format!("Content-Length: 100000\r\n\r\n{}", "x".repeat(100_000));
+    for rest in [&long, "Transfer-Encoding: chunked\r\n\r\n1\r\nx\r\n0\r\n\r\n"] {
+        let mut client = server.connect();
+        client.send(format!("{refused}{rest}"));
+        assert_eq!(client.reply("PUT").is(400).header("connection"), None);
+        client.request("GET", "/v1/keys/k", &[], b"").is(404);
+    }
     for rest in [
         "Content-Length: 10\r\n\r\nabc",
         "Content-Length: 10\r\nExpect: 100-continue\r\n\r\n",

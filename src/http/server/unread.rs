@@ -30,7 +30,7 @@ const WAIT_MAX: Duration = Duration::from_millis(250);
 /// Gets the body of a request if that is dropped before its end.
 pub(super) struct Unread {
     rest: oneshot::Receiver<Incoming>,
-    /// The client sends its body only when it is read, and a refused one must not.
+    /// The client waits for `100 Continue`. Reading would ask it to send a body that is refused.
     expects_continue: bool,
 }
 
@@ -59,15 +59,18 @@ impl Unread {
         }
     }
 
-    /// Returns whether the body has ended. Without `dropped`, it is still being read, such as by a forward.
+    /// Returns whether the body has ended. `dropped` is `None` while another task, such as a forward, still holds it.
     async fn discard(self, dropped: Option<Incoming>) -> bool {
         let dropped = if dropped.is_some() { dropped } else { self.rest.await.ok() };
         let Some(mut rest) = dropped else { return true };
-        if self.expects_continue || rest.size_hint().exact().is_none_or(|len| len > DISCARDED_MAX) {
-            return false;
+        let mut discarded = 0u64;
+        while !self.expects_continue && discarded.saturating_add(rest.size_hint().lower()) <= DISCARDED_MAX {
+            match rest.frame().await {
+                Some(Ok(frame)) => discarded += frame.data_ref().map_or(0, |data| data.len() as u64),
+                end => return end.is_none(),
+            }
         }
-        while let Some(Ok(_)) = rest.frame().await {}
-        rest.is_end_stream()
+        false
     }
 }
 
