@@ -288,7 +288,7 @@ impl Node {
     ///
     /// # Errors
     /// `Unauthenticated` if a key is needed and it is missing or wrong; `RateLimited` after many wrong ones from this address;
-    /// `Recovering` for an unknown key on a replica that may not have received it yet.
+    /// `Recovering` for an unknown key on a replica, or in a joining set, that may not have received it yet.
     pub fn pass(&self, secret: Option<&[u8]>, from: IpAddr) -> Result<Pass> {
         let access = &self.access;
         if !self.requires_key() {
@@ -302,7 +302,12 @@ impl Node {
         let table = self.keys();
         if secret.starts_with(keys::BEGIN.as_bytes()) {
             // These keys are too long to guess, so attempts are not limited. A limit would let an attacker lock out clients.
-            return table.find(secret).ok_or_else(|| match self.may_lack_keys() {
+            if let Some(pass) = table.find(secret) {
+                return Ok(pass);
+            }
+            // Before a second look: the keys may have arrived meanwhile.
+            let may_lack_keys = self.may_lack_keys();
+            return self.keys().find(secret).ok_or_else(|| match may_lack_keys {
                 true => Error::new(
                     Code::Recovering,
                     "this node does not know the key, but it is not up to date with its primary or cluster: try again",
