@@ -161,7 +161,8 @@ impl Answers {
 
     /// After a restart at new addresses, a member may follow its primary seconds before it has found the others.
     pub(super) async fn wait_for_reports(&self) {
-        let deadline = Instant::now() + 2 * self.consensus.timing().patience();
+        // The primary must answer a forwarded change before its caller gives up.
+        let deadline = Instant::now() + (2 * self.consensus.timing().patience()).min(CHANGE_MAX / 2);
         let reaches_leader = || match self.consensus.roles().now() {
             Role::Follower { leader: Some((id, _)) } => self.links.reports.all().contains_key(&id),
             _ => true,
