@@ -181,7 +181,7 @@ impl Answers {
                 .map_err(|e| unable(format!("the new node votes, but the old one was not removed: {e}")))?;
             if !was_member && replaces.is_some() && !is_known {
                 return Err(unable(
-                    "the new node votes, but another command has removed the old one: `cluster remove` takes out a node too many",
+                    "the new node votes, but another command has removed the old one: if that is a node too many, run `cluster remove`",
                 ));
             }
         }

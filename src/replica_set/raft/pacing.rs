@@ -128,8 +128,8 @@ impl<S: Stream<Item = Append> + Unpin> Paced<S> {
     /// Takes the commit out of a request, if that may wait.
     fn hold_commit(&mut self, request: Append) -> Append {
         self.held = None;
-        // A commit alone would cost a message, so it gives the next entries the time to carry it.
         let last = request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id);
+        // A request without entries waits until `held_until`, so that the next entries can carry its commit.
         let (now, due) =
             (Instant::now(), self.held_until.filter(|_| request.entries.is_empty()).unwrap_or(self.due));
         // `Peer::append_missing` needs the commit beside the entries of earlier terms.

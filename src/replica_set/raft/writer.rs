@@ -28,9 +28,9 @@ use super::{
 };
 use crate::replica_set::disk::{Disk, Meter};
 
-/// Beside a longer sync two context switches do not matter, and messages would wait for it.
+/// A longer sync would delay Raft's messages, and two context switches are small in comparison.
 const QUICK_APPEND: Duration = Duration::from_millis(1);
-/// Longer entries may still be on their way to the followers when the sync begins.
+/// A longer append does not begin an inline sync, which would delay sending its entries. It may join one that is about to begin.
 const INLINE_BYTES_MAX: u64 = 256 << 10;
 
 pub(super) enum Command {
@@ -51,7 +51,7 @@ pub(super) struct Activity {
     is_stopping: AtomicBool,
     /// The last append has taken at most [`QUICK_APPEND`].
     is_quick: AtomicBool,
-    /// Is told the last group of each sync.
+    /// Called with the last group of each sync.
     pub(super) on_sync: OnceLock<Box<dyn Fn(Appended) + Send + Sync>>,
 }
 
@@ -140,7 +140,7 @@ impl Queue {
         let mut fallback = WakeOnDrop(Some(&self.wakes));
         let written =
             self.writer.upgrade().and_then(|writer| Some(writer.try_lock().ok()?.as_mut()?.append()));
-        // Otherwise the thread has the lock, and may be past its last look at the queue.
+        // If the thread has the lock, it is woken: it may already have made its last check of the queue.
         fallback.0.take_if(|_| written.is_some());
         written.unwrap_or_default()
     }

@@ -281,7 +281,7 @@ impl Consensus {
         if let [old, new] = &config.membership().get_joint_config()[..] {
             // Adds this member to the new voters, which cancels its own removal and otherwise changes nothing.
             let change = ChangeMembers::AddVoterIds(BTreeSet::from([self.id()]));
-            // A guess: `demote` takes only silent members. If it was a removal, that member votes again once it answers.
+            // Guesses a demotion if the member is silent. After a wrong guess it stays a learner, and votes again once it answers.
             let was_demoted = is_memory_only(self.id()) && old.difference(new).any(|id| !self.answers(*id));
             self.raft.change_membership(change, was_demoted).await.map_err(explain)?;
         }
