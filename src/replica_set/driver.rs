@@ -84,7 +84,7 @@ impl Driver {
         Driver::start_with(node, key, start, Options::default())
     }
 
-    /// The same with other options than the defaults.
+    /// Starts the member with other options than the defaults.
     pub(crate) fn start_with(
         node: &Arc<Node>,
         key: Option<PeerKey>,
@@ -99,7 +99,7 @@ impl Driver {
         Driver::start_on(node, start, options, ledger, network)
     }
 
-    /// The same with an open ledger, on any network.
+    /// Starts the member with an open ledger, on any network.
     pub(super) fn start_on(
         node: &Arc<Node>,
         start: Start,
@@ -110,7 +110,7 @@ impl Driver {
         let Start { hello, me, founds } = start;
         // An empty directory is incomplete until it has copied the data.
         node.replication().set_complete(hello.has_data || founds.is_some());
-        let executor = Executor::start()?;
+        let executor = Executor::start(network.has_sockets())?;
         let runtime = executor.handle();
         let (proposer, proposed) = Proposer::new(node.replication().tenure().clone());
         let proposer = Arc::new(proposer);

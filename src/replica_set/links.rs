@@ -59,6 +59,11 @@ pub(super) trait Network: Send + Sync + 'static {
     /// As [`Link::call`].
     fn call(&self, to: (u64, &str), lane: Lane, kind: u8, request: Body, within: Duration) -> Called<Bytes>;
 
+    /// Whether the runtime of the member must poll sockets.
+    fn has_sockets(&self) -> bool {
+        true
+    }
+
     /// Connects ahead of need.
     fn connect(&self, _to: (u64, &str), _lane: Lane) {}
 

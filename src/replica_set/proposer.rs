@@ -207,11 +207,6 @@ impl Agree for Proposer {
         if last <= state.last_agreed { Ok(()) } else { Err(unconfirmed()) }
     }
 
-    fn is_agreed(&self, last: Lsn) -> bool {
-        let state = self.lock();
-        !state.is_pending(last) && last <= state.last_agreed
-    }
-
     fn wake_when_decided(&self, last: Lsn, waker: &Waker) {
         let mut state = self.lock();
         if state.is_pending(last) {
@@ -242,14 +237,14 @@ mod tests {
         let waiting = agree(2);
         assert_eq!(proposed.blocking_recv().unwrap().1.last, 2);
         assert!(!proposer.agreed(6, Lsn(2)), "a group of another leader is applied by this member");
-        assert!(!waiting.is_finished() && !proposer.is_agreed(Lsn(2)));
-        assert!(proposer.agreed(7, Lsn(2)) && proposer.is_agreed(Lsn(2)));
+        assert!(!waiting.is_finished());
+        assert!(proposer.agreed(7, Lsn(2)));
         waiting.join().unwrap().unwrap();
 
         let waiting = agree(3);
         assert_eq!(proposed.blocking_recv().unwrap().0, 7);
         proposer.leave();
-        assert!(waiting.join().unwrap().is_err() && !proposer.is_agreed(Lsn(3)));
+        assert!(waiting.join().unwrap().is_err());
         assert!(!proposer.agreed(7, Lsn(3)), "then it comes back as a group to apply");
         proposer.take(7);
         assert!(!proposer.agreed(7, Lsn(3)), "also if this member leads again in the same term");

@@ -40,7 +40,7 @@ pub trait Agree: fmt::Debug + Send + Sync {
         Ok(())
     }
 
-    /// Whether [`wait`](Self::wait) would succeed at once for this group. False if that is not known.
+    /// Whether [`wait`](Self::wait) would succeed at once for this group. False if that is not known. The engine does not ask.
     fn is_agreed(&self, _last: Lsn) -> bool {
         false
     }

@@ -9,7 +9,7 @@ use std::{
 
 use emberkeep_storage::{
     Agree, Condition, Engine, ErrorKind, Fsync, Lsn, Result, Write, inner::random::Random,
-    sim::choice::Choice, unconfirmed, vfs::memory::MemoryVfs,
+    sim::choice::Choice, unconfirmed,
 };
 
 use crate::{
@@ -335,52 +335,6 @@ fn a_group_is_proposed_inline_only_if_no_other_is_in_flight() {
     first.wait().unwrap();
     assert_eq!(proposed(), 2);
     second.wait().unwrap();
-}
-
-#[test]
-fn only_a_short_agreed_group_for_a_log_in_memory_is_written_without_the_committer() {
-    /// Agrees to every group.
-    #[derive(Debug)]
-    struct Alone {
-        proposals: Mutex<usize>,
-        /// `is_agreed` is false until there are this many proposals.
-        agreed_from: usize,
-    }
-    impl Agree for Alone {
-        fn agree(&self, _: Lsn, _: Vec<u8>) -> Result<()> {
-            *self.proposals.lock().unwrap() += 1;
-            Ok(())
-        }
-
-        fn is_agreed(&self, _: Lsn) -> bool {
-            *self.proposals.lock().unwrap() >= self.agreed_from
-        }
-    }
-    // Proposes a group for each length, behind the one that begins the term.
-    let is_written = |is_in_memory: bool, agreed_from: usize, lens: &[usize]| {
-        let mut lab = Lab::new(settings(Fsync::Always));
-        (lab.settings.first_segment_bytes, lab.settings.segment_bytes) = (1 << 20, 1 << 20);
-        lab.settings.max_value_bytes = 100 << 10;
-        let mut components = lab.components(1);
-        if is_in_memory {
-            components.vfs = Arc::new(MemoryVfs::new(&lab.settings.data_dir));
-        }
-        let engine = Engine::open_replica(lab.settings.clone(), components, None, &|_| {}).unwrap();
-        engine.join(Arc::new(Alone { proposals: Mutex::new(0), agreed_from: 1 + agreed_from }));
-        engine.lead(1).unwrap();
-        let before = engine.stats().durable;
-        for len in lens {
-            let stored = engine.stats().appended;
-            let _unawaited = engine.put("a", Write::new(&vec![1; *len])).unwrap();
-            engine.propose_inline(Some(stored)).unwrap();
-        }
-        engine.stats().durable > before
-    };
-    assert!(is_written(true, 1, &[1]));
-    assert!(!is_written(false, 1, &[1]), "a disk may hang");
-    assert!(!is_written(true, 2, &[1]), "the wait for a majority would block");
-    assert!(!is_written(true, 1, &[100 << 10]));
-    assert!(!is_written(true, 2, &[1, 1]), "the second group needs the committer");
 }
 
 /// A loss woke the reader and dropped its waker, so a watcher slept through the frames of the next leader.

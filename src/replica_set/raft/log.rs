@@ -13,7 +13,7 @@ use std::{
     fmt::Debug,
     io,
     ops::{Bound, RangeBounds},
-    sync::{Arc, Mutex, MutexGuard},
+    sync::{Arc, Mutex, MutexGuard, mpsc},
 };
 
 use emberkeep_storage::Lsn;
@@ -31,7 +31,7 @@ use super::{
     codec::{decode_entry, log_id, place},
     ledger::{Found, Ledger},
     types::{Appended, Covered, Entry, LogId, State, Types, Vote, invalid, memory_of},
-    writer::{Activity, Command, Done, Queue, newer},
+    writer::{self, Activity, Command, Done, newer},
 };
 
 /// Limit for one message to a follower. A lost message is sent again, so it should take milliseconds only. A
@@ -42,7 +42,8 @@ pub(super) const READ_BYTES_MAX: u64 = 4 << 20;
 #[derive(Clone)]
 pub struct Log {
     kept: Arc<Mutex<Kept>>,
-    queue: Queue,
+    commands: mpsc::Sender<Command>,
+    activity: Arc<Activity>,
     appended: Arc<watch::Sender<Appended>>,
     /// See [`Ledger::is_stored`].
     is_stored: bool,
@@ -103,14 +104,14 @@ impl Log {
 
     fn start(ledger: impl Ledger, kept: Kept) -> io::Result<Log> {
         let is_stored = ledger.is_stored();
-        let queue = Queue::start(ledger, kept.state.clone())?;
+        let (commands, activity) = writer::start(ledger, kept.state.clone())?;
         let kept = Arc::new(Mutex::new(kept));
-        Ok(Log { kept, queue, appended: Arc::new(watch::Sender::default()), is_stored })
+        Ok(Log { kept, commands, activity, appended: Arc::new(watch::Sender::default()), is_stored })
     }
 
-    /// What the disk is doing.
+    /// The state of the ledger's thread.
     pub(super) fn activity(&self) -> &Activity {
-        self.queue.activity()
+        &self.activity
     }
 
     /// The last entry, also if it was purged.
@@ -226,7 +227,7 @@ impl Log {
     }
 
     fn send(&self, command: Command) -> io::Result<()> {
-        if self.queue.push(command) { Ok(()) } else { Err(closed()) }
+        self.commands.send(command).map_err(|_| closed())
     }
 
     fn kept(&self) -> MutexGuard<'_, Kept> {

@@ -79,7 +79,7 @@ impl State {
         state
     }
 
-    /// The same disk for another process: the page cache is unchanged, handles and locks are gone.
+    /// This disk as the next process finds it: the page cache is unchanged, handles and locks are gone.
     pub(super) fn for_next_process(&self) -> Self {
         let mut next = self.clone();
         next.locked.clear();

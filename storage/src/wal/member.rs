@@ -16,17 +16,12 @@ use crate::{
 /// The longest group that `propose_inline` copies.
 const INLINE_BYTES_MAX: u64 = 1 << 20;
 
-/// The longest group that `write_agreed_inline` writes.
-const WRITTEN_INLINE_BYTES_MAX: u64 = 64 << 10;
-
-/// Writes a group that another thread has proposed, or wakes the committer for it.
+/// Wakes the committer for a group that another thread has proposed.
 struct Decided(Weak<Wal>);
 
 impl Wake for Decided {
     fn wake(self: Arc<Self>) {
-        if let Some(wal) = self.0.upgrade()
-            && !wal.write_agreed_inline()
-        {
+        if let Some(wal) = self.0.upgrade() {
             wal.staging.wake_for_proposed();
         }
     }
@@ -60,7 +55,8 @@ impl Wal {
         Ok(())
     }
 
-    /// The same, unless this thread would copy a long group, or wait for one that does. `None`: no group may be in flight.
+    /// As [`propose_ahead`](Self::propose_ahead), unless this thread would copy a long group, or wait for one that does. `None`: no
+    /// group may be in flight.
     pub(crate) fn propose_inline(self: &Arc<Self>, stored: Option<Lsn>) -> Result<()> {
         if self.is_member()
             && self.staging.open_bytes() <= INLINE_BYTES_MAX
@@ -69,28 +65,6 @@ impl Wal {
             self.propose_locked(pipeline, stored.unwrap_or_else(|| self.shared.durable.get()))?;
         }
         Ok(())
-    }
-
-    /// Writes the group in flight in this thread, which saves a context switch. Returns false if the committer must write it.
-    fn write_agreed_inline(&self) -> bool {
-        // A disk may hang.
-        if self.config.vfs.is_persistent() {
-            return false;
-        }
-        let Ok(mut committer) = self.committer.try_lock() else { return false };
-        self.has_one_quick_group() && self.step(&mut committer).is_ok()
-    }
-
-    /// Whether exactly one group is in flight, and writing it waits for neither a majority nor a long copy.
-    fn has_one_quick_group(&self) -> bool {
-        let Some(agreement) = self.shared.agreement.get() else { return false };
-        let Ok(pipeline) = self.shared.pipeline.try_lock() else { return false };
-        // A decision uses up the only waker, so nothing would wake the committer for a second group.
-        let Some(only) = pipeline.waiting.front().filter(|_| pipeline.waiting.len() == 1) else {
-            return false;
-        };
-        let group = &only.group;
-        group.bytes <= WRITTEN_INLINE_BYTES_MAX && !group.begins_segment() && agreement.is_agreed(group.last)
     }
 
     /// Appended frames that never reached the log.

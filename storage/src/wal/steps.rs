@@ -63,7 +63,7 @@ impl Wal {
         self.committer.lock().unwrap_or_else(|poisoned| self.halt().take_poisoned(poisoned))
     }
 
-    pub(super) fn step(&self, committer: &mut Committer) -> Result<bool> {
+    fn step(&self, committer: &mut Committer) -> Result<bool> {
         // Checked under the lock: the previous holder may have failed, and a failed log is not
         // written again.
         let runs = self.shared.halt.check();
