@@ -119,6 +119,11 @@ impl Log {
         self.kept().last()
     }
 
+    /// The term of the last vote that was saved.
+    pub(super) fn term(&self) -> u64 {
+        self.kept().state.vote.map_or(0, |vote| vote.leader_id.term)
+    }
+
     /// The entry with this index, if it is kept.
     pub(super) fn id_at(&self, index: u64) -> Option<LogId> {
         Reader { kept: self.kept.clone() }.read(index..=index, 0).first().map(|entry| entry.log_id)

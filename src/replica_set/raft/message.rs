@@ -14,7 +14,7 @@ use bytes::Bytes;
 use openraft::{
     EntryPayload,
     raft::{
-        AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
+        AppendEntriesRequest, SnapshotResponse, TransferLeaderRequest,
         TransferLeaderResponse, VoteRequest, VoteResponse,
     },
 };
@@ -22,7 +22,7 @@ use serde::{Serialize, de::DeserializeOwned};
 
 use super::{
     machine::Time,
-    types::{Entry, Group, SnapshotMeta, Source, Types, Vote, from_json, invalid},
+    types::{AppendReply, Entry, Group, SnapshotMeta, Source, Types, Vote, from_json, invalid},
     wire,
 };
 use crate::replica_set::body::Body;
@@ -55,7 +55,7 @@ pub enum Request {
 /// The answers, in the same order.
 #[derive(Clone, Debug)]
 pub enum Answer {
-    Append(AppendEntriesResponse<Types>),
+    Append(AppendReply),
     PreVote(VoteResponse<Types>),
     Vote(VoteResponse<Types>),
     Snapshot(SnapshotResponse<Types>),

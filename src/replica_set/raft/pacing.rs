@@ -23,7 +23,7 @@ use tokio::{
     time::{Instant, sleep_until},
 };
 
-use super::types::{LogId, Types};
+use super::types::{LogId, Types, end_of};
 
 const INTERVAL: Duration = Duration::from_millis(5);
 /// After a client has waited for the followers, the leader delays no entries for this long. Such a client signals its wait only
@@ -128,7 +128,7 @@ impl<S: Stream<Item = Append> + Unpin> Paced<S> {
     /// Takes the commit out of a request, if that may wait.
     fn hold_commit(&mut self, request: Append) -> Append {
         self.held = None;
-        let last = request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id);
+        let last = end_of(&request);
         // A request without entries waits until `held_until`, so that the next entries can carry its commit.
         let (now, due) =
             (Instant::now(), self.held_until.filter(|_| request.entries.is_empty()).unwrap_or(self.due));

@@ -18,7 +18,7 @@ use openraft::{
     errors::{RPCError, ReplicationClosed, StreamingError, Unreachable},
     network::RPCOption,
     raft::{
-        AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
+        AppendEntriesRequest, SnapshotResponse, AppendResult,
         TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
     },
     type_config::alias::SmSnapshotOf,
@@ -31,7 +31,7 @@ use super::{
     machine::Machine,
     message::{Answer, Request},
     pacing::{Demand, Paced},
-    types::{LogId, Member, Source, Types, Vote},
+    types::{AppendReply, LogId, Member, Source, Types, Vote, end_of},
     window::{Answered, Follower, Pipeline, Sent, Window},
 };
 use crate::replica_set::body::Body;
@@ -53,7 +53,6 @@ pub enum Cargo {
 }
 
 type Append = AppendEntriesRequest<Types>;
-type Appended = AppendEntriesResponse<Types>;
 
 /// A future with the answer.
 pub type Reply = Pin<Box<dyn Future<Output = io::Result<Vec<u8>>> + Send>>;
@@ -143,7 +142,7 @@ fn own_vote(request: &Request) -> Option<Vote> {
 /// After `ask_ahead`, an answer may hold a vote for this member in a later term. openraft would adopt it without stepping down, so
 /// this names the voter as the candidate instead. That is safe: the voter has used its vote, and cannot campaign in that term.
 fn disown_later_vote(answer: &mut Answer, own: Vote, voter: u64) {
-    if let Answer::Append(Appended::HigherVote(vote))
+    if let Answer::Append(AppendReply::HigherVote(vote))
     | Answer::Vote(VoteResponse { vote, .. })
     | Answer::PreVote(VoteResponse { vote, .. })
     | Answer::Snapshot(SnapshotResponse { vote }) = answer
@@ -166,7 +165,7 @@ macro_rules! only {
 }
 
 impl Peer {
-    async fn append(&self, request: Append, option: &RPCOption) -> Result<Appended, Unreachable<Types>> {
+    async fn append(&self, request: Append, option: &RPCOption) -> Result<AppendReply, Unreachable<Types>> {
         let cargo = if request.entries.is_empty() { signal(option) } else { Cargo::Entries };
         self.ask(Request::Append(request), cargo, only!(Append)).await
     }
@@ -175,20 +174,21 @@ impl Peer {
         self.found.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Sends a request, and waits for the answer as long as the log keeps its entries.
+    /// Sends a request, and waits for the answer as long as the log keeps its entries and the term lasts. openraft
+    /// does not cancel the requests of a former leader, which would pile up for a dead member.
     async fn replicate(&self, request: Append, option: RPCOption) -> Answered {
         if request.entries.is_empty() {
             return Ok(self.append(request, &option).await?);
         }
-        let last = request.prev_log_id;
+        let (last, term) = (request.prev_log_id, request.vote.leader_id.term);
         let given_up = async {
-            while !self.log.has_given_up(last) {
+            while !self.log.has_given_up(last) && self.log.term() <= term {
                 sleep(WANTED_POLL).await;
             }
         };
         tokio::select! {
             biased;
-            () = given_up => Err(Unreachable::from_string("the member is too far behind").into()),
+            () = given_up => Err(Unreachable::from_string("the entries are no longer sent").into()),
             answer = self.append_missing(request, &option) => Ok(answer?),
         }
     }
@@ -201,7 +201,7 @@ impl Peer {
         &self,
         request: Append,
         option: &RPCOption,
-    ) -> Result<Appended, Unreachable<Types>> {
+    ) -> Result<AppendReply, Unreachable<Types>> {
         let is_search =
             request.entries.iter().any(|entry| entry.log_id.leader_id.term < request.vote.leader_id.term);
         if self.found().is_none() && is_search {
@@ -221,12 +221,12 @@ impl Peer {
         let has_committed =
             request.leader_commit.is_some_and(|at| at.leader_id.term == request.vote.leader_id.term);
         if count == request.entries.len() && !has_committed {
-            return Ok(Appended::Success);
+            return Ok(AppendReply::Success);
         }
         let rest = Append { prev_log_id: Some(last), entries: request.entries[count..].to_vec(), ..request };
         match self.append(rest, option).await? {
             // It has lost them since.
-            Appended::Conflict => {
+            AppendReply::Conflict => {
                 *self.found() = Some(None);
                 self.append(request, option).await
             }
@@ -248,7 +248,7 @@ impl Peer {
             )
         };
         for (answer, id) in join_all(candidates.iter().map(has)).await.into_iter().zip(&candidates) {
-            if matches!(answer?, Appended::Success) {
+            if matches!(answer?, AppendReply::Success) {
                 return Ok(Some(*id));
             }
         }
@@ -302,8 +302,9 @@ impl RaftNetworkV2<Types> for Peer {
         &mut self,
         request: AppendEntriesRequest<Types>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
-        self.replicate(request, option).await
+    ) -> Result<AppendResult<Types>, RPCError<Types>> {
+        let (prev, last) = (request.prev_log_id, end_of(&request));
+        Ok(self.replicate(request, option).await?.into_result(prev, last))
     }
 
     fn stream_append<'s, S>(
@@ -312,7 +313,7 @@ impl RaftNetworkV2<Types> for Peer {
         option: RPCOption,
     ) -> BoxFuture<
         's,
-        Result<BoxStream<'s, Result<StreamAppendResult<Types>, RPCError<Types>>>, RPCError<Types>>,
+        Result<BoxStream<'s, Result<AppendResult<Types>, RPCError<Types>>>, RPCError<Types>>,
     >
     where
         S: Stream<Item = Append> + OptionalSend + Unpin + 'static,
@@ -376,7 +377,7 @@ mod tests {
         assert_eq!(own_vote(&Request::Vote(VoteRequest::new(own, None))), Some(own));
         assert_eq!(own_vote(&Request::PreVote(VoteRequest::new(Vote::new(6, sender), None))), Some(own));
         let kinds: [fn(Vote) -> Answer; 4] = [
-            |vote| Answer::Append(Appended::HigherVote(vote)),
+            |vote| Answer::Append(AppendReply::HigherVote(vote)),
             |vote| Answer::Vote(VoteResponse::new(vote, None, false)),
             |vote| Answer::PreVote(VoteResponse::new(vote, None, false)),
             |vote| Answer::Snapshot(SnapshotResponse::new(vote)),

@@ -3,7 +3,7 @@
 use std::{io, sync::Arc};
 
 use bytes::Bytes;
-use openraft::{Config, EntryPayload, SnapshotPolicy};
+use openraft::{Config, EntryPayload, SnapshotPolicy, raft::{AppendEntriesRequest, AppendError, AppendResult}};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 pub use crate::node::role::Member;
@@ -89,6 +89,47 @@ pub type Membership = openraft::Membership<u64, Member>;
 /// The position and the members that a snapshot covers.
 pub type SnapshotMeta = openraft::type_config::alias::SnapshotMetaOf<Types>;
 
+/// The reply of a follower to entries or a heartbeat. Unlike openraft's result, it does not repeat the positions of the request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AppendReply {
+    /// The follower's log is durable up to the last entry of the request, or its `prev_log_id` if it has no entries.
+    Success,
+    /// The follower's log is durable up to this entry only.
+    PartialSuccess(Option<LogId>),
+    /// The follower lacks the `prev_log_id` of the request.
+    Conflict,
+    /// The follower has seen a later election.
+    HigherVote(Vote),
+}
+
+impl AppendReply {
+    /// The result for a request whose entries follow `prev` and end at `last`.
+    pub(super) fn into_result(self, prev: Option<LogId>, last: Option<LogId>) -> AppendResult<Types> {
+        match self {
+            Self::Success => Ok(last),
+            Self::PartialSuccess(matched) => Ok(matched),
+            // The start of the log cannot conflict, so such a reply confirms no entry.
+            Self::Conflict => prev.map_or(Ok(None), |log_id| Err(AppendError::Conflict { log_id, hint: None })),
+            Self::HigherVote(vote) => Err(AppendError::HigherVote(vote)),
+        }
+    }
+}
+
+impl From<AppendResult<Types>> for AppendReply {
+    fn from(result: AppendResult<Types>) -> Self {
+        match result {
+            Ok(_) => Self::Success,
+            Err(AppendError::Conflict { .. }) => Self::Conflict,
+            Err(AppendError::HigherVote(vote)) => Self::HigherVote(vote),
+        }
+    }
+}
+
+/// The last entry that a follower has once it has accepted this request.
+pub(super) fn end_of(request: &AppendEntriesRequest<Types>) -> Option<LogId> {
+    request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id)
+}
+
 /// The settings of openraft.
 ///
 /// Its timers are off, and `consensus::timers` triggers heartbeats and elections instead. openraft uses one number both as the
@@ -109,8 +150,7 @@ pub(crate) fn config(timing: Timing) -> Arc<Config> {
         allow_log_reversion: Some(true),
         // Without pre-vote a member that returns from a partition would depose a healthy leader.
         enable_pre_vote: Some(true),
-        // By default a restarted leader resumes its term. If the crash cost it unsynced entries that a
-        // follower has, it would reuse their positions for other entries (openraft #2167).
+        // By default a restarted leader campaigns at once. Its directory may be an old copy, which must not lead.
         enable_leader_restore: Some(false),
         // Sends entries to the followers as soon as they are readable, while the leader's own sync runs.
         broadcast_submitted_on_append: Some(true),

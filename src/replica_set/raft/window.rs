@@ -1,21 +1,21 @@
 //! Pipelined replication: on a long link, entries leave before the answer to earlier ones has arrived.
 //!
-//! **The lease.** openraft credits an answer to every request that it has handed out and that ends at the same entry, and
-//! counts the latest of them for the lease. So while an answer is missing, only requests with further entries are taken from it.
+//! **The lease.** openraft matches an answer to its request by the last entry alone, and counts that request for the lease. So
+//! while an answer is missing, only requests with further entries are taken from it.
 
 use std::{collections::VecDeque, time::Duration};
 
 use futures_util::{Stream, StreamExt as _, future::OptionFuture, stream::FuturesOrdered};
 use openraft::{
     errors::RPCError,
-    raft::{AppendEntriesRequest, AppendEntriesResponse, StreamAppendResult},
+    raft::{AppendEntriesRequest, AppendResult},
 };
 use tokio::time::{Instant, sleep_until};
 
 use super::{
     log::READ_BYTES_MAX,
     pacing::Paced,
-    types::{LogId, Types, Vote, memory_of},
+    types::{AppendReply, LogId, Types, Vote, end_of, memory_of},
 };
 
 /// The most messages per round trip. If a disk turns slow, as many syncs queue up once.
@@ -24,7 +24,7 @@ const PER_ROUND_TRIP_MAX: u128 = 8;
 const MESSAGE_TIME: Duration = Duration::from_millis(2);
 
 type Append = AppendEntriesRequest<Types>;
-pub(super) type Answered = Result<AppendEntriesResponse<Types>, RPCError<Types>>;
+pub(super) type Answered = Result<AppendReply, RPCError<Types>>;
 
 /// How many messages with entries may be in flight to a follower, and how far apart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -101,7 +101,7 @@ impl<S: Stream<Item = Append> + Unpin, F: Follower> Pipeline<S, F> {
     }
 
     /// Sends requests until the oldest one is answered. `None` ends the stream.
-    pub async fn next(&mut self) -> Option<Result<StreamAppendResult<Types>, RPCError<Types>>> {
+    pub async fn next(&mut self) -> Option<Result<AppendResult<Types>, RPCError<Types>>> {
         if self.is_over {
             return None;
         }
@@ -127,7 +127,7 @@ impl<S: Stream<Item = Append> + Unpin, F: Follower> Pipeline<S, F> {
                 request = ahead, if self.may_send_ahead => request,
             };
             match request {
-                // Drops the answers in flight: one of them would count for the lease of this request.
+                // Drops the answers in flight: one of them ends at the same entry as this request.
                 Some(request) if request.entries.is_empty() => return None,
                 Some(request) => self.send(request),
                 None => self.may_send_ahead = false,
@@ -135,20 +135,20 @@ impl<S: Stream<Item = Append> + Unpin, F: Follower> Pipeline<S, F> {
         };
         let oldest @ Sent { prev, last, is_ahead, .. } = self.sent.pop_front()?;
         self.unannounced = Some(oldest).filter(|oldest| oldest.bytes > 0 && !self.sent.is_empty());
-        self.is_over = !matches!(answer, Ok(AppendEntriesResponse::Success));
+        self.is_over = !matches!(answer, Ok(AppendReply::Success));
         self.may_send_ahead = true;
         // It may have overtaken the request before it. openraft would conclude that the follower has lost its log.
-        if is_ahead && matches!(answer, Ok(AppendEntriesResponse::Conflict)) {
+        if is_ahead && matches!(answer, Ok(AppendReply::Conflict)) {
             return None;
         }
-        Some(answer.map(|answer| answer.into_stream_result(prev, last)))
+        Some(answer.map(|answer| answer.into_result(prev, last)))
     }
 
     fn send(&mut self, request: Append) {
         self.sent.push_back(Sent {
             vote: request.vote,
             prev: request.prev_log_id,
-            last: request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id),
+            last: end_of(&request),
             bytes: request.entries.iter().map(memory_of).sum(),
             at: Instant::now(),
             is_ahead: !self.sent.is_empty(),
@@ -210,7 +210,7 @@ mod tests {
             let is_accepted = request.prev_log_id != self.lacks;
             Box::pin(async move {
                 sleep(ROUND_TRIP).await;
-                Ok(if is_accepted { AppendEntriesResponse::Success } else { AppendEntriesResponse::Conflict })
+                Ok(if is_accepted { AppendReply::Success } else { AppendReply::Conflict })
             })
         }
 

@@ -7,14 +7,14 @@ use std::io;
 
 use openraft::{
     EntryPayload,
-    raft::{self, AppendEntriesRequest, AppendEntriesResponse, TransferLeaderError, TransferLeaderRequest},
+    raft::{self, AppendEntriesRequest, TransferLeaderError, TransferLeaderRequest},
 };
 use serde::{Deserialize, Serialize};
 
 use super::{
     format::{LogId, Membership, SnapshotMeta, Vote},
     machine::Time,
-    types::{self, Group, Source, Types},
+    types::{AppendReply, self, Group, Source, Types},
 };
 
 #[derive(Serialize, Deserialize)]
@@ -111,27 +111,24 @@ impl Entry {
 
 #[derive(Serialize, Deserialize)]
 pub(super) enum Appended {
-    /// The follower's log is durable up to the last entry of the request, or its `prev_log_id` if it has no entries.
     Success,
-    /// The same up to this entry only.
     PartialSuccess(Option<LogId>),
-    /// The follower lacks the `prev_log_id` of the request.
     Conflict,
     HigherVote(Vote),
 }
 
-impl From<&AppendEntriesResponse<Types>> for Appended {
-    fn from(answer: &AppendEntriesResponse<Types>) -> Self {
+impl From<&AppendReply> for Appended {
+    fn from(answer: &AppendReply) -> Self {
         match *answer {
-            AppendEntriesResponse::Success => Self::Success,
-            AppendEntriesResponse::PartialSuccess(last) => Self::PartialSuccess(last.map(Into::into)),
-            AppendEntriesResponse::Conflict => Self::Conflict,
-            AppendEntriesResponse::HigherVote(vote) => Self::HigherVote(vote.into()),
+            AppendReply::Success => Self::Success,
+            AppendReply::PartialSuccess(last) => Self::PartialSuccess(last.map(Into::into)),
+            AppendReply::Conflict => Self::Conflict,
+            AppendReply::HigherVote(vote) => Self::HigherVote(vote.into()),
         }
     }
 }
 
-impl From<Appended> for AppendEntriesResponse<Types> {
+impl From<Appended> for AppendReply {
     fn from(answer: Appended) -> Self {
         match answer {
             Appended::Success => Self::Success,
@@ -153,14 +150,19 @@ pub(super) struct VoteRequest {
 
 impl From<&raft::VoteRequest<Types>> for VoteRequest {
     fn from(request: &raft::VoteRequest<Types>) -> Self {
-        let raft::VoteRequest { vote, last_log_id, leadership_transfer } = *request;
+        let raft::VoteRequest { vote, last_log_id, leadership_transfer_from } = *request;
+        let leadership_transfer = leadership_transfer_from.is_some();
         Self { vote: vote.into(), last_log_id: last_log_id.map(Into::into), leadership_transfer }
     }
 }
 
 impl From<VoteRequest> for raft::VoteRequest<Types> {
     fn from(VoteRequest { vote, last_log_id, leadership_transfer }: VoteRequest) -> Self {
-        Self { vote: vote.into(), last_log_id: last_log_id.map(Into::into), leadership_transfer }
+        let vote = types::Vote::from(vote);
+        // A term has one leader, so the term identifies it. `Consensus::take_vote` fills in its id.
+        let previous_term = vote.leader_id.term.checked_sub(1).filter(|_| leadership_transfer);
+        let leadership_transfer_from = previous_term.map(|term| types::Vote::new_committed(term, 0));
+        Self { vote, last_log_id: last_log_id.map(Into::into), leadership_transfer_from }
     }
 }
 

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use openraft::{
     async_runtime::watch::WatchReceiver,
     raft::{
-        AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
+        AppendEntriesRequest, SnapshotResponse, TransferLeaderRequest,
         TransferLeaderResponse,
     },
 };
@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::Consensus;
 use crate::replica_set::raft::{
     message::{Answer, Request},
-    types::{LogId, SnapshotMeta, Source, Types, Vote},
+    types::{AppendReply, LogId, SnapshotMeta, Source, Types, Vote},
 };
 
 /// A heartbeat that waits for the disk for this time is answered without it.
@@ -120,7 +120,7 @@ impl Consensus {
         &self,
         heartbeat: AppendEntriesRequest<Types>,
         time: Option<u64>,
-    ) -> Result<AppendEntriesResponse<Types>, String> {
+    ) -> Result<AppendReply, String> {
         self.hear(&heartbeat, time).await;
         if self.disk().pending() >= HUNG_MAX {
             return Err(WAITS.to_owned());
@@ -139,8 +139,8 @@ impl Consensus {
         };
         tokio::select! {
             biased;
-            answer = self.raft.append_entries(heartbeat) => answer.map_err(text),
-            true = without_sync => Ok(AppendEntriesResponse::Success),
+            answer = self.raft.append_entries(heartbeat) => answer.map(AppendReply::from).map_err(text),
+            true = without_sync => Ok(AppendReply::Success),
         }
     }
 
@@ -175,7 +175,7 @@ impl Consensus {
         }
         let answer = self.raft.append_entries(request).await;
         self.note_entries();
-        answer.map(Answer::Append).map_err(text)
+        answer.map(|result| Answer::Append(result.into())).map_err(text)
     }
 
     /// Copies the data before openraft installs the snapshot. During an installation openraft neither votes

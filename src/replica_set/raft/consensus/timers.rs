@@ -70,7 +70,7 @@ impl Consensus {
 
     fn supports_log(&self, last: Place) -> bool {
         let ballot = self.ballot();
-        // openraft forgets at a restart which lease it has granted. That lease is over by then.
+        // A lease that it granted before the restart is over by then, even if its disk was rolled back.
         let is_free = !self.has_history || self.started.elapsed() >= Timing::ELECTION_MIN;
         is_free && !ballot.abstains && ballot.admits(last)
     }

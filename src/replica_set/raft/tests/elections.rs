@@ -3,7 +3,7 @@
 use std::{future::pending, io, sync::Arc, time::Duration};
 
 use openraft::{
-    raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, VoteResponse},
+    raft::{AppendEntriesRequest, VoteRequest, VoteResponse},
     vote::RaftLeaderId as _,
 };
 use tokio::{
@@ -18,7 +18,7 @@ use crate::replica_set::{
         Ballot, Cargo, Consensus, Reply, Transport,
         ledger::Place,
         message::{Answer, Request},
-        types::{LogId, Member, Types, Vote},
+        types::{AppendReply, LogId, Member, Types, Vote},
     },
     timing::{HEARTBEAT, Timing},
 };
@@ -86,7 +86,7 @@ impl Candidate {
         Answer::decode(&self.member.answer(request.encode().to_vec().into(), None).await).unwrap()
     }
 
-    async fn heartbeat(&self, vote: Vote) -> AppendEntriesResponse<Types> {
+    async fn heartbeat(&self, vote: Vote) -> AppendReply {
         let heartbeat =
             AppendEntriesRequest { vote, prev_log_id: None, entries: vec![], leader_commit: None };
         let Answer::Append(answer) = self.answer(Request::Append(heartbeat)).await else {
@@ -122,10 +122,10 @@ async fn late_votes_do_not_make_a_follower_break_the_lease_of_its_leader() {
     let mut candidate = Candidate::start(SLOW).await;
     let (_first, ahead) = (candidate.asks_for(1).await, candidate.asks_for(2).await);
     let leader = Vote::new_committed(1, RIVAL);
-    assert_eq!(candidate.heartbeat(leader).await, AppendEntriesResponse::Success);
+    assert_eq!(candidate.heartbeat(leader).await, AppendReply::Success);
     ahead.grant();
     sleep(HEARTBEAT).await;
-    assert_eq!(candidate.heartbeat(leader).await, AppendEntriesResponse::Success);
+    assert_eq!(candidate.heartbeat(leader).await, AppendReply::Success);
 }
 
 #[tokio::test]
@@ -138,5 +138,20 @@ async fn an_old_copy_does_not_vote_for_a_longer_log_of_an_earlier_term() {
         let last = LogId::new(Vote::new(term, RIVAL).leader_id.to_committed(), index);
         let answer = candidate.answer(Request::Vote(VoteRequest::new(Vote::new(4, RIVAL), Some(last)))).await;
         assert_eq!(matches!(answer, Answer::Vote(answer) if answer.vote_granted), expected, "{last}");
+    }
+}
+
+#[tokio::test]
+async fn a_transfer_ends_only_the_lease_of_the_leader_that_has_asked_for_it() {
+    let follower = Candidate::start(Duration::ZERO).await;
+    assert_eq!(follower.heartbeat(Vote::new_committed(5, RIVAL)).await, AppendReply::Success);
+    follower.member.raft.wait(None).current_leader(RIVAL, "it follows").await.unwrap();
+    for (term, is_transfer, expected) in [(6, false, false), (7, true, false), (6, true, true)] {
+        let request = VoteRequest {
+            leadership_transfer_from: is_transfer.then(|| Vote::new_committed(term - 1, RIVAL)),
+            ..VoteRequest::new(Vote::new(term, VOTER), Some(LogId::new(5.into(), 1)))
+        };
+        let answer = follower.answer(Request::Vote(request)).await;
+        assert_eq!(matches!(answer, Answer::Vote(answer) if answer.vote_granted), expected, "term={term}");
     }
 }

@@ -7,7 +7,7 @@ use openraft::{
     EmptyNode, EntryPayload, Membership, RaftNetworkFactory, RaftNetworkV2,
     errors::{RPCError, ReplicationClosed, StreamingError, Unreachable},
     network::RPCOption,
-    raft::{AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse},
+    raft::{AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, VoteRequest, VoteResponse},
     type_config::alias::{CommittedLeaderIdOf, SmSnapshotOf},
 };
 use tokio::{
@@ -81,10 +81,13 @@ impl RaftNetworkV2<Types> for Follower {
         &mut self,
         request: Append,
         _: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
+    ) -> Result<AppendResult<Types>, RPCError<Types>> {
         let is_stored =
             request.entries.is_empty() || self.send(&request).await.map_err(|e| Unreachable::new(&e))?;
-        Ok(if is_stored { AppendEntriesResponse::Success } else { AppendEntriesResponse::Conflict })
+        Ok(match request.prev_log_id {
+            Some(log_id) if !is_stored => Err(AppendError::Conflict { log_id, hint: None }),
+            prev => Ok(request.entries.last().map(|entry| entry.log_id).or(prev)),
+        })
     }
 
     async fn vote(
@@ -116,7 +119,7 @@ pub(super) async fn answer(raft: Raft, listener: TcpListener) -> io::Result<()> 
         let mut leader = BufReader::new(stream);
         while let Ok(request) = receive(&mut leader).await {
             let answer = raft.append_entries(request).await.map_err(io::Error::other)?;
-            leader.write_u8(answer.is_success().into()).await?;
+            leader.write_u8(answer.is_ok().into()).await?;
         }
     }
 }

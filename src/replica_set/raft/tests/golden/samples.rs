@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use openraft::{
     EntryPayload, Membership, StoredMembership,
     raft::{
-        AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderError,
+        AppendEntriesRequest, SnapshotResponse, TransferLeaderError,
         TransferLeaderRequest, VoteRequest, VoteResponse,
     },
 };
@@ -13,7 +13,7 @@ use openraft::{
 use crate::replica_set::raft::{
     machine::Time,
     message::{Answer, Request},
-    types::{Covered, Entry, Group, LogId, Member, SnapshotMeta, Source, State, Vote},
+    types::{AppendReply, Covered, Entry, Group, LogId, Member, SnapshotMeta, Source, State, Vote},
 };
 
 /// Ids are random, and do not fit into a float.
@@ -28,7 +28,7 @@ pub fn requests() -> Vec<Request> {
         append(at(6, 19), entries(), at(5, 18)),
         Request::PreVote(VoteRequest::new(candidate(), at(7, 23))),
         Request::Vote(VoteRequest::new(candidate(), None)),
-        Request::Vote(VoteRequest { vote: candidate(), last_log_id: at(7, 23), leadership_transfer: true }),
+        Request::Vote(VoteRequest { vote: candidate(), last_log_id: at(7, 23), leadership_transfer_from: Some(Vote::new_committed(7, 0)) }),
         Request::Snapshot(leader(), meta(), Source { last: 7 << 44 | 9, member: member(1) }),
         Request::Transfer(TransferLeaderRequest::new(leader(), 3, at(7, 23))),
         Request::Transfer(TransferLeaderRequest::new(leader(), 3, None)),
@@ -38,11 +38,11 @@ pub fn requests() -> Vec<Request> {
 
 pub fn answers() -> Vec<Answer> {
     vec![
-        Answer::Append(AppendEntriesResponse::Success),
-        Answer::Append(AppendEntriesResponse::PartialSuccess(at(7, 21))),
-        Answer::Append(AppendEntriesResponse::PartialSuccess(None)),
-        Answer::Append(AppendEntriesResponse::Conflict),
-        Answer::Append(AppendEntriesResponse::HigherVote(candidate())),
+        Answer::Append(AppendReply::Success),
+        Answer::Append(AppendReply::PartialSuccess(at(7, 21))),
+        Answer::Append(AppendReply::PartialSuccess(None)),
+        Answer::Append(AppendReply::Conflict),
+        Answer::Append(AppendReply::HigherVote(candidate())),
         Answer::PreVote(VoteResponse::new(leader(), at(7, 23), false)),
         Answer::Vote(VoteResponse::new(candidate(), None, true)),
         Answer::Snapshot(SnapshotResponse::new(leader())),
