@@ -11,6 +11,7 @@ use emberkeep_storage::{
     random::{Random, os_seed},
 };
 use tokio::{
+    runtime::Handle,
     sync::mpsc::UnboundedReceiver,
     task::{JoinHandle, spawn_blocking},
     time::{sleep, timeout},
@@ -174,6 +175,11 @@ impl Driver {
         &self.answers
     }
 
+    /// The runtime in which the member answers requests.
+    pub(super) fn runtime(&self) -> &Handle {
+        self.executor.handle()
+    }
+
     /// Answers the requests of other members and operators.
     pub fn answers(&self) -> Arc<dyn Answer> {
         self.answers.clone()
@@ -181,7 +187,7 @@ impl Driver {
 
     /// Serves the connections of the other members.
     pub(crate) fn members(&self) -> Members {
-        Members::on(self.executor.handle().clone(), self.answers())
+        Members::on(self.runtime().clone(), self.answers())
     }
 
     /// Before a clean stop: hands the leadership to another member, if this one leads. No confirmed write is lost, and no write

@@ -1,5 +1,6 @@
 //! Links over real sockets, through the HTTP port of a node.
 
+#[cfg(all(target_os = "linux", target_env = "gnu", target_pointer_width = "64"))]
 mod simulation;
 
 use std::{

@@ -3,7 +3,10 @@
 use std::{io, sync::Arc};
 
 use bytes::Bytes;
-use openraft::{Config, EntryPayload, SnapshotPolicy, raft::{AppendEntriesRequest, AppendError, AppendResult}};
+use openraft::{
+    Config, EntryPayload, SnapshotPolicy,
+    raft::{AppendEntriesRequest, AppendError, AppendResult},
+};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 pub use crate::node::role::Member;
@@ -109,7 +112,9 @@ impl AppendReply {
             Self::Success => Ok(last),
             Self::PartialSuccess(matched) => Ok(matched),
             // The start of the log cannot conflict, so such a reply confirms no entry.
-            Self::Conflict => prev.map_or(Ok(None), |log_id| Err(AppendError::Conflict { log_id, hint: None })),
+            Self::Conflict => {
+                prev.map_or(Ok(None), |log_id| Err(AppendError::Conflict { log_id, hint: None }))
+            }
             Self::HigherVote(vote) => Err(AppendError::HigherVote(vote)),
         }
     }

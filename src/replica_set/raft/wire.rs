@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     format::{LogId, Membership, SnapshotMeta, Vote},
     machine::Time,
-    types::{AppendReply, self, Group, Source, Types},
+    types::{self, AppendReply, Group, Source, Types},
 };
 
 #[derive(Serialize, Deserialize)]

@@ -60,7 +60,8 @@ impl Consensus {
         // Kept only for a waived promise: no message of the leader may renew it before openraft has the vote.
         let turn = self.is_free().then_some(turn);
         // openraft waives only the lease of the vote that is named, so a late transfer cannot end that of a newer leader.
-        let is_transferred = request.leadership_transfer_from.is_some_and(|from| from.leader_id.term == own.leader_id.term);
+        let is_transferred =
+            request.leadership_transfer_from.is_some_and(|from| from.leader_id.term == own.leader_id.term);
         request.leadership_transfer_from = (is_transferred || turn.is_some()).then_some(own);
         self.raft.vote(request).await.map_err(|error| error.to_string())
     }

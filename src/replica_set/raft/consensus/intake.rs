@@ -5,10 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use openraft::{
     async_runtime::watch::WatchReceiver,
-    raft::{
-        AppendEntriesRequest, SnapshotResponse, TransferLeaderRequest,
-        TransferLeaderResponse,
-    },
+    raft::{AppendEntriesRequest, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse},
 };
 use tokio::time::{Instant, sleep, timeout};
 

@@ -6,10 +6,11 @@
 
 use std::{sync::atomic::Ordering, thread, time::Duration};
 
-use emberkeep_storage::{Clock, SystemClock, Write};
+use emberkeep_lockstep::elapsed;
+use emberkeep_storage::Write;
 use tokio::time::timeout;
 
-use super::{Set, member::Death, network::id, number, run_with};
+use super::{Set, member::Death, network::id, run_with, seeds};
 use crate::node::Status;
 
 const RESUME_MAX: Duration = Duration::from_secs(5);
@@ -40,10 +41,12 @@ enum Fault {
     DeathWhileAllSlow,
     // A vote takes most of an election timeout, and the candidate's own is faster.
     DeathWhileUneven,
+    // The successor is dead, and the smallest majority is left, in which the old primary has the longest log.
+    FailedHandOver,
 }
 use Fault::*;
 
-const FAULTS: [Fault; 14] = [
+const FAULTS: [Fault; 15] = [
     Stall,
     AllSlow,
     MostStall,
@@ -58,16 +61,16 @@ const FAULTS: [Fault; 14] = [
     Move,
     DeathWhileAllSlow,
     DeathWhileUneven,
+    FailedHandOver,
 ];
 
 impl Set {
     fn suffer(&mut self, fault: Fault) -> Result<(), String> {
-        self.until(RESUME_MAX + TELL_MAX, "the set is not healthy", |set| {
-            set.is_healthy() && set.write(None)
-        })?;
+        self.until_healthy()?;
         let (old, size) = (self.leader().ok_or("no member leads")?, self.members.len());
         let most = || (0..size).filter(move |at| *at != old).take(size.div_ceil(2));
         let term = self.term();
+        tracing::info!("{fault:?} primary={old}");
         match fault {
             Stall => self.members[old].is_stalled.store(true, Ordering::Relaxed),
             Slowness => self.members[old].sync_micros.store(800_000, Ordering::Relaxed),
@@ -92,6 +95,16 @@ impl Set {
                 // Until the slower ones know it, and let that one campaign first.
                 thread::sleep(WATCHED);
                 self.end_member(old, &Death::Killed);
+            }
+            FailedHandOver => {
+                (1..size.div_ceil(2)).for_each(|after| self.end_member((old + after) % size, &Death::Killed));
+                self.network.wires().loses_entries = Some(old);
+                self.write_within(None, POLL);
+                let primary = self.network.wires().running[&old].clone();
+                let primary = primary.driver.inner();
+                primary.data.leave();
+                self.network.courier.block_on(primary.consensus.hand_over(id((old + 1) % size))).unwrap();
+                self.network.wires().loses_entries = None;
             }
             FarAndNarrow => {
                 let mut wires = self.network.wires();
@@ -122,7 +135,9 @@ impl Set {
             Stall | Slowness | FullDisk | Deafness | LostEntries => {
                 self.until(RESUME_MAX, "no other member takes writes", |set| set.write(Some(old)))?;
             }
-            Move => self.until(RESUME_MAX, "no member takes writes", |set| set.write(None))?,
+            Move | FailedHandOver => {
+                self.until(RESUME_MAX, "no member takes writes", |set| set.write(None))?
+            }
             DeathWhileAllSlow | DeathWhileUneven => {
                 self.until(4 * TELL_MAX, "no member is elected", |set| set.write_within(None, TELL_MAX))?;
             }
@@ -145,7 +160,12 @@ impl Set {
                 self.until(RESUME_MAX, "writes do not resume", |set| set.write(None))?;
             }
         }
-        self.heal()
+        self.heal()?;
+        self.until_healthy()
+    }
+
+    fn until_healthy(&self) -> Result<(), String> {
+        self.until(RESUME_MAX + TELL_MAX, "the set is not healthy", |set| set.is_healthy() && set.write(None))
     }
 
     /// Waits until `holds`.
@@ -155,11 +175,11 @@ impl Set {
         otherwise: &str,
         holds: impl Fn(&Set) -> bool,
     ) -> Result<(), String> {
-        let end = SystemClock.monotonic() + within;
+        let end = elapsed() + within;
         loop {
             self.check()?;
             let has_held = holds(self);
-            if SystemClock.monotonic() > end {
+            if elapsed() > end {
                 let running = self.network.wires().running.clone();
                 let views: Vec<_> = running.values().map(|member| member.node.set_view()).collect();
                 return Err(format!("{otherwise} after {within:?}: {views:#?}"));
@@ -204,29 +224,11 @@ impl Set {
     }
 }
 
-/// Timed, so it needs a machine that is not overloaded.
 #[test]
-#[ignore = "needs an idle machine: .ci/run availability"]
+#[ignore = "many seeds: .ci/run sets"]
 fn writes_resume_while_a_majority_is_healthy_and_otherwise_health_says_so() {
-    let (first, seconds) =
-        (number("EMBERKEEP_SEED").unwrap_or(1), number("EMBERKEEP_SET_SECONDS").unwrap_or(0));
-    let end = SystemClock.monotonic() + Duration::from_secs(seconds / 2);
-    let lane = |lane: usize, faults: &[Fault]| {
-        for seed in (first + lane as u64..).step_by(FAULTS.len()) {
-            let suffer = |set: &mut Set| {
-                faults
-                    .iter()
-                    .try_for_each(|fault| set.suffer(*fault).map_err(|why| format!("{fault:?}: {why}")))
-            };
-            let operations =
-                run_with(seed, None, id, suffer).unwrap_or_else(|broken| panic!("seed={seed} {broken}"));
-            println!("seed={seed} {faults:?}: {operations} operations");
-            if SystemClock.monotonic() >= end {
-                return;
-            }
-        }
-    };
-    thread::scope(|scope| {
-        FAULTS.chunks(3).enumerate().for_each(|(at, faults)| drop(scope.spawn(move || lane(at, faults))))
+    seeds::check(seeds::many(4), |seed| {
+        let fault = FAULTS[seed as usize % FAULTS.len()];
+        run_with(seed, None, id, |set| set.suffer(fault).map_err(|why| format!("{fault:?}: {why}")))
     });
 }

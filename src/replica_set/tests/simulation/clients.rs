@@ -9,12 +9,13 @@ use std::{
     time::Duration,
 };
 
+use emberkeep_lockstep::elapsed;
 use emberkeep_storage::{
     AckBarrier, Condition, DeleteOutcome, Entry, Expiry, Role, Write, inner::random::Random,
 };
 use tokio::time::{sleep, timeout};
 
-use super::{member::Running, network::Network};
+use super::{Bug, member::Running, network::Network};
 use crate::tool::crash_test::{
     clock::Clock,
     history::{Ask, Call, Condition as Asked, KeyId, Lifetime, Outcome},
@@ -24,16 +25,21 @@ use crate::tool::crash_test::{
 
 /// Keys that are written at a time. After a while others take their place: each operation of unknown outcome doubles the
 /// work of the check.
-const KEYS: u64 = 6;
+const KEYS: u64 = 3;
 const KEYS_LIVE: Duration = Duration::from_secs(2);
 /// After this time a client asks another member. A leader that is cut off believes for longer that it leads: only clients that
 /// are not stuck there can see that its answers are stale.
-const PATIENCE: Duration = Duration::from_millis(300);
+pub const PATIENCE: Duration = Duration::from_millis(300);
 /// Longer than a run, and shorter than the jumps of the wall clocks.
 const LONG_LIFE: Duration = Duration::from_secs(1000);
 /// A member that starts with a slow clock continues from the time of the last change. If the others take over its time, the time
 /// since then is missing. Late messages add a little.
 const DRIFT: Duration = Duration::from_secs(20);
+/// Operations take most of the real time of a run. So clients work at full speed only for this long around each fault.
+pub const BURST: Duration = Duration::from_millis(20);
+/// The longest pause between two operations of a client, during a burst and otherwise.
+const BURST_PAUSE_MICROS: u64 = 4000;
+const PAUSE_MICROS: u64 = 600_000;
 
 pub struct Clients {
     pub network: Arc<Network>,
@@ -53,8 +59,15 @@ impl Clients {
 
     /// One client, which works until all are done.
     pub async fn work(self: Arc<Self>, mut random: Random, writes: bool) {
-        while !self.are_done.load(Ordering::Relaxed) {
-            sleep(Duration::from_micros(random.below(4000))).await;
+        let mut burst_end = elapsed() + BURST;
+        loop {
+            let pause = random.below(if elapsed() < burst_end { BURST_PAUSE_MICROS } else { PAUSE_MICROS });
+            if timeout(Duration::from_micros(pause), self.network.bursts.notified()).await.is_ok() {
+                burst_end = elapsed() + BURST;
+            }
+            if self.are_done.load(Ordering::Relaxed) {
+                return;
+            }
             let leaders = self.network.leaders();
             if leaders.is_empty() {
                 continue;
@@ -79,7 +92,7 @@ impl Clients {
         let deadline = ttl.map(|ttl| engine.now().after(ttl));
         let lifetime = ttl.map_or(Lifetime::Forever, Lifetime::Ttl);
         let asked = self.clock.now();
-        let value = format!("{write} {}", "x".repeat(write as usize % 500));
+        let value = format!("{write} {}", "x".repeat(write as usize * 337 % 2000));
         let expiry = deadline.map_or(Expiry::Never, Expiry::At);
         let put = engine.put(key_of(key).as_str(), Write { expiry, ..Write::new(value.as_bytes()) });
         // A write that is refused at once has not happened.
@@ -135,7 +148,9 @@ impl Clients {
         let (asked, node) = (self.clock.now(), &member.node);
         let read = async {
             node.replication().tenure().is_running().then_some(())?;
-            node.wait_for_lease().await;
+            if self.network.bug != Some(Bug::LeaseIgnored) {
+                node.wait_for_lease().await;
+            }
             (node.role() == Role::Primary).then_some(())?;
             node.engine().get(key_of(key).as_str()).await.ok()
         };

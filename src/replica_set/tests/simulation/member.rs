@@ -8,12 +8,13 @@ use std::{
         atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering},
     },
     thread::{self, JoinHandle},
-    time::Duration,
+    time::{Duration, UNIX_EPOCH},
 };
 
 use emberkeep_client::Address;
+use emberkeep_lockstep::elapsed;
 use emberkeep_storage::{
-    Background, Clock, Components, DataSet, Fsync, Settings, SystemClock, UnixMillis,
+    Background, Clock, Components, DataSet, Fsync, Settings, UnixMillis,
     ledger::Ledger,
     sim::{
         around::{Around, wrap},
@@ -33,7 +34,7 @@ use crate::{
         driver::{Driver, Options, Start},
         identity::is_memory_only,
         members::Answer,
-        raft::ledger::NoLedger,
+        raft::{ledger::NoLedger, types::State},
     },
 };
 
@@ -79,6 +80,7 @@ impl Running {
 }
 
 /// Why a process ends.
+#[derive(Debug)]
 pub enum Death {
     Killed,
     PowerCut(Choice),
@@ -112,7 +114,7 @@ impl Member {
         let disk = Arc::new(self.disk.clone());
         let components = Components {
             vfs: if network.bug == Some(Bug::EarlyCallback) { wrap(disk, NoLedgerSync) } else { disk },
-            clock: self.clock.clone(),
+            clock: if network.bug == Some(Bug::LongLease) { Arc::new(HalfSpeed) } else { self.clock.clone() },
             seed: [seed as u8; 32],
             background: Background::Threads,
             policy: None,
@@ -139,6 +141,10 @@ impl Member {
         let open =
             || Ledger::open_with(node.vfs(), Path::new(DIR), SEGMENT_BYTES, seed).map_err(|e| e.to_string());
         let ledger = (!node.is_memory_only()).then(open).transpose()?;
+        if let Some((_, found)) = &ledger {
+            let vote = State::decode(&found.state).map_err(|e| e.to_string())?.vote;
+            network.check_term(self.start.hello.id, vote.map_or(0, |vote| vote.leader_id.term))?;
+        }
         self.old_votes = self.votes();
         let wire = Arc::new(Wire { from: self.at, life: life.clone(), network: network.clone() });
         let options = Options { peers, ..Options::default() };
@@ -198,17 +204,18 @@ impl Member {
     }
 }
 
-/// The clocks of the system, with a wall clock that is wrong by some milliseconds.
+/// The virtual clocks, with a wall clock that is wrong by some milliseconds.
 #[derive(Debug, Default)]
 pub struct Wall(pub AtomicI64);
 
 impl Clock for Wall {
     fn wall(&self) -> UnixMillis {
-        UnixMillis(SystemClock.wall().0.saturating_add_signed(self.0.load(Ordering::Relaxed)))
+        let now = UNIX_EPOCH.elapsed().unwrap().as_millis() as u64;
+        UnixMillis(now.saturating_add_signed(self.0.load(Ordering::Relaxed)))
     }
 
     fn monotonic(&self) -> Duration {
-        SystemClock.monotonic()
+        elapsed()
     }
 }
 
@@ -221,5 +228,19 @@ impl Around for NoLedgerSync {
         let is_entries = path.parent().is_some_and(|dir| dir.ends_with("set"))
             && !path.to_string_lossy().contains("STATE");
         if is_entries { Ok(()) } else { inner.sync_data() }
+    }
+}
+
+/// A planted bug: the clock that measures the lease runs at half the speed of the clock of elections.
+#[derive(Debug)]
+struct HalfSpeed;
+
+impl Clock for HalfSpeed {
+    fn wall(&self) -> UnixMillis {
+        Wall::default().wall()
+    }
+
+    fn monotonic(&self) -> Duration {
+        elapsed() / 2
     }
 }

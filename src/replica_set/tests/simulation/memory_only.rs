@@ -2,9 +2,7 @@
 
 use std::{collections::BTreeSet, thread, time::Duration};
 
-use emberkeep_storage::{Clock, SystemClock};
-
-use super::{SETTLE_MAX, Set, member::Death, network::id, number, run_with};
+use super::{SETTLE_MAX, Set, member::Death, network::id, run_with, seeds};
 use crate::replica_set::identity::memory_only_id;
 
 const RESTARTS: u64 = 3;
@@ -69,27 +67,19 @@ fn a_member_without_a_disk_reports_none_of_its_snapshots_and_syncs() {
         assert_eq!(node.restart().bytes(), 0);
         Ok(())
     };
-    run_with(1, None, |at| memory_only_id(2 * id(at)), check).unwrap();
+    seeds::check(1..2, move |seed| run_with(seed, None, |at| memory_only_id(2 * id(at)), check));
 }
 
 #[test]
+#[ignore = "many seeds: .ci/run sets"]
 fn a_set_without_disks_keeps_its_promises_while_one_member_at_a_time_restarts() {
-    let first = number("EMBERKEEP_SEED").unwrap_or(1);
-    let end = SystemClock.monotonic() + Duration::from_secs(number("EMBERKEEP_SET_SECONDS").unwrap_or(0) / 4);
-    for seed in first.. {
+    seeds::check(seeds::many(10), |seed| {
         let restart = |set: &mut Set| {
             (0..RESTARTS).try_for_each(|round| {
                 let any = set.random.below(set.members.len() as u64) as usize;
                 set.restart_without_disk(set.leader().filter(|_| round % 2 == 0).unwrap_or(any), round > 0)
             })
         };
-        let operations = run_with(seed, None, |at| memory_only_id(2 * id(at)), restart);
-        println!(
-            "EMBERKEEP_SEED={seed}: {} operations",
-            operations.unwrap_or_else(|broken| panic!("EMBERKEEP_SEED={seed} {broken}"))
-        );
-        if SystemClock.monotonic() >= end {
-            return;
-        }
-    }
+        run_with(seed, None, |at| memory_only_id(2 * id(at)), restart)
+    });
 }

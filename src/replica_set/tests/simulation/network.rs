@@ -12,11 +12,12 @@ use emberkeep_storage::inner::random::Random;
 use openraft::raft::{VoteRequest, VoteResponse};
 use tokio::{
     runtime::Handle,
+    sync::Notify,
     time::{sleep, timeout},
 };
 
 use super::{
-    Bug,
+    Bug, Violation,
     member::{Life, Running},
 };
 use crate::replica_set::{
@@ -27,7 +28,7 @@ use crate::replica_set::{
     links::{self, Called, Lane},
     raft::{
         message::{Answer, Request},
-        types::Types,
+        types::{AppendReply, Types},
     },
 };
 use crate::replication::follower::Limits;
@@ -41,6 +42,8 @@ pub struct Network {
     pub allows_one: bool,
     /// Delivers messages, also if the sender has died since.
     pub courier: Handle,
+    /// Wakes all clients for a burst of operations.
+    pub bursts: Notify,
     wires: Mutex<Wires>,
 }
 
@@ -64,6 +67,8 @@ pub struct Wires {
     pub time_queries_to_lose: BTreeMap<usize, usize>,
     /// The leader of each term.
     leaders: BTreeMap<u64, usize>,
+    /// By the id of a member, the highest term in which it has accepted a leader or granted a vote.
+    terms: BTreeMap<u64, u64>,
     /// The first promise that was broken.
     pub broken: Option<String>,
 }
@@ -83,9 +88,10 @@ impl Network {
             loses_entries,
             time_queries_to_lose: BTreeMap::new(),
             leaders,
+            terms: BTreeMap::new(),
             broken,
         };
-        Network { bug, allows_one: false, courier, wires: Mutex::new(wires) }
+        Network { bug, allows_one: false, courier, bursts: Notify::new(), wires: Mutex::new(wires) }
     }
 
     pub fn wires(&self) -> MutexGuard<'_, Wires> {
@@ -126,15 +132,50 @@ impl Network {
         std::mem::replace(left, left.saturating_sub(1)) > 0
     }
 
-    /// Only the leader of a term sends entries.
+    /// Checks the sender of entries or a heartbeat: a term has one leader, and the leases of earlier ones are over.
     fn check_leader(&self, from: usize, request: &Request) {
-        if let Request::Append(append) = request {
-            let mut wires = self.wires();
-            let term = append.vote.leader_id.term;
-            let leader = *wires.leaders.entry(term).or_insert(from);
-            if leader != from {
-                wires.broken.get_or_insert(format!("members {leader} and {from} lead in term {term}"));
+        let Request::Append(append) = request else { return };
+        let term = append.vote.leader_id.term;
+        let known = self.wires().leaders.insert(term, from);
+        let has_old_lease = |member: &Arc<Running>| {
+            member.node.has_lease() && member.answers.leads().is_some_and(|own| own < term)
+        };
+        let broken = match known {
+            Some(other) if other != from => {
+                Violation::TwoLeaders.because(format!("{other} and {from} lead in term {term}"))
             }
+            None if self.leaders().iter().any(has_old_lease) => {
+                Violation::LeaseOverlap.because(format!("{from} leads in term {term}"))
+            }
+            _ => return,
+        };
+        self.wires().broken.get_or_insert(broken);
+    }
+
+    /// Notes the term of a request that a member has accepted.
+    fn note_term(&self, id: u64, request: &Request, answer: &[u8]) {
+        let term = match request {
+            Request::Append(request) => request.vote.leader_id.term,
+            Request::Vote(request) => request.vote.leader_id.term,
+            _ => return,
+        };
+        let mut wires = self.wires();
+        if wires.terms.get(&id) < Some(&term)
+            && let Ok(
+                Answer::Append(AppendReply::Success) | Answer::Vote(VoteResponse { vote_granted: true, .. }),
+            ) = Answer::decode(answer)
+        {
+            wires.terms.insert(id, term);
+        }
+    }
+
+    /// Checks that a restarted member remembers the terms that it has confirmed.
+    pub fn check_term(&self, id: u64, term: u64) -> Result<(), String> {
+        match self.wires().terms.get(&id) {
+            Some(confirmed) if term < *confirmed => {
+                Err(Violation::TermWentBack.because(format!("id={id} confirmed={confirmed} now={term}")))
+            }
+            _ => Ok(()),
         }
     }
 }
@@ -149,6 +190,7 @@ pub struct Wire {
 impl Wire {
     /// Checks a message of Raft, and plants the bugs. Returns it as it is sent, and decoded.
     fn inspect(&self, kind: u8, bytes: Vec<u8>) -> Option<(u8, Vec<u8>, Option<Request>)> {
+        emberkeep_lockstep::record(&bytes);
         let (time, message) = match kind {
             MESSAGE => bytes.split_at(0),
             MESSAGE_WITH_TIME => bytes.split_at(8),
@@ -169,6 +211,10 @@ impl Wire {
 }
 
 impl links::Network for Wire {
+    fn has_sockets(&self) -> bool {
+        false
+    }
+
     fn call(
         &self,
         (id, http): (u64, &str),
@@ -206,7 +252,16 @@ impl links::Network for Wire {
                 (Some(Bug::OwnClock), Some(Request::Time)) => network.wires().running.get(&from).cloned()?,
                 _ => receiver,
             };
-            let answer = receiver.answers.answer(kind, bytes.into()).await;
+            let own = receiver.answers.clone();
+            let answer = receiver
+                .driver
+                .runtime()
+                .spawn(async move { own.answer(kind, bytes.into()).await })
+                .await
+                .ok()?;
+            if let (Some(request), Ok(answer), true) = (&decoded, &answer, receiver.is_alive()) {
+                network.note_term(id, request, answer);
+            }
             network.travel(to, from).await?;
             let planted = decoded.as_ref().filter(|_| network.bug == Some(Bug::TwoLeaders)).and_then(grant);
             let answer = planted.map_or(answer, Ok);

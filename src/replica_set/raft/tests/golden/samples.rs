@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use openraft::{
     EntryPayload, Membership, StoredMembership,
     raft::{
-        AppendEntriesRequest, SnapshotResponse, TransferLeaderError,
-        TransferLeaderRequest, VoteRequest, VoteResponse,
+        AppendEntriesRequest, SnapshotResponse, TransferLeaderError, TransferLeaderRequest, VoteRequest,
+        VoteResponse,
     },
 };
 
@@ -28,7 +28,11 @@ pub fn requests() -> Vec<Request> {
         append(at(6, 19), entries(), at(5, 18)),
         Request::PreVote(VoteRequest::new(candidate(), at(7, 23))),
         Request::Vote(VoteRequest::new(candidate(), None)),
-        Request::Vote(VoteRequest { vote: candidate(), last_log_id: at(7, 23), leadership_transfer_from: Some(Vote::new_committed(7, 0)) }),
+        Request::Vote(VoteRequest {
+            vote: candidate(),
+            last_log_id: at(7, 23),
+            leadership_transfer_from: Some(Vote::new_committed(7, 0)),
+        }),
         Request::Snapshot(leader(), meta(), Source { last: 7 << 44 | 9, member: member(1) }),
         Request::Transfer(TransferLeaderRequest::new(leader(), 3, at(7, 23))),
         Request::Transfer(TransferLeaderRequest::new(leader(), 3, None)),

@@ -1,0 +1,63 @@
+//! The simulation finds each planted bug, by the promise that the bug breaks.
+
+use super::{Violation, run, seeds};
+
+/// A bug must show within this many seeds.
+const SEEDS_MAX: u64 = 100;
+
+/// A planted bug.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Bug {
+    /// A power cut takes the votes since the last start.
+    VoteForgotten,
+    /// Entries are acknowledged before they are synced.
+    EarlyCallback,
+    /// A member that does not lead any more keeps the writes that were lost.
+    IndexKept,
+    /// Two groups change places on the way to a follower.
+    GroupsOvertake,
+    /// Members do not take over the time of the primary.
+    OwnClock,
+    /// Members grant every vote.
+    TwoLeaders,
+    /// The lease lasts twice as long.
+    LongLease,
+    /// A primary answers reads without a lease.
+    LeaseIgnored,
+}
+
+/// Another failure, such as a timeout or a panic, does not count.
+fn assert_found(bug: Bug, expected: Violation, detail: &str) {
+    let (simulation, mut others) = (seeds::simulation(move |seed| run(seed, Some(bug))), Vec::new());
+    for seed in 1..=SEEDS_MAX {
+        let Err(why) = simulation.run(seed).result else { continue };
+        let why = why.lines().take(2).collect::<String>();
+        if why.starts_with(&expected.because("")) && why.contains(detail) {
+            return println!("{bug:?}: seed {seed}: {why}");
+        }
+        println!("DBG {bug:?} {seed} {why}");
+        others.push(why);
+    }
+    panic!("no seed shows {expected:?}; other failures: {others:#?}");
+}
+
+macro_rules! planted {
+    ($($test:ident: $bug:ident => $violation:ident $detail:literal,)*) => {$(
+        #[test]
+        #[ignore = "many seeds: .ci/run sets"]
+        fn $test() {
+            assert_found(Bug::$bug, Violation::$violation, $detail);
+        }
+    )*};
+}
+
+planted! {
+    a_forgotten_vote_is_found: VoteForgotten => TermWentBack "",
+    an_acknowledgement_before_the_sync_is_found: EarlyCallback => NotLinearizable "",
+    a_lost_write_in_the_index_is_found: IndexKept => Diverged "",
+    groups_in_the_wrong_order_are_found: GroupsOvertake => Stopped "",
+    a_member_on_its_own_clock_is_found: OwnClock => NotLinearizable "",
+    a_second_leader_is_found: TwoLeaders => TwoLeaders "",
+    a_lease_that_is_too_long_is_found: LongLease => LeaseOverlap "",
+    a_read_without_a_lease_is_found: LeaseIgnored => NotLinearizable "",
+}
