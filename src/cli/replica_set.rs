@@ -22,10 +22,11 @@ use crate::{
         role::{Decision, Formed, Membership},
     },
     replica_set::{
-        bootstrap::{ANSWER_DEADLINE, Hello, form},
+        bootstrap::{Hello, form},
         driver::{Driver, Options, Start},
         identity::memory_only_id,
         members::Members,
+        timing::HELLO_DEADLINE,
     },
     replication::{follower::Limits, link, peer::Peer},
     tool,
@@ -179,7 +180,7 @@ fn upgrade_new_set(node: &Node, start: &Start, key: Option<&PeerKey>) -> Result<
     let Some(members) = start.founds.as_ref().filter(|_| !start.hello.has_data) else { return Ok(()) };
     let is_new = async |http: &str| {
         let peer = Peer::new(http.parse().ok()?, key.cloned());
-        timeout(ANSWER_DEADLINE, peer.reads_latest_format(&node.names().http)).await.ok()?.ok()
+        timeout(HELLO_DEADLINE, peer.reads_latest_format(&node.names().http)).await.ok()?.ok()
     };
     let others = members.iter().filter(|(id, _)| **id != start.hello.id);
     let answers = tool::runtime()?.block_on(join_all(others.map(|(_, member)| is_new(&member.http))));

@@ -7,7 +7,6 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
-    time::Duration,
 };
 
 use emberkeep_client::Address;
@@ -17,14 +16,12 @@ use tokio::{
 };
 
 use super::{
-    bootstrap::ANSWER_DEADLINE,
     handlers::Answers,
     report::{Answered, Seen},
-    timing::{HEARTBEAT, ticks},
+    timing::{HEARTBEAT, HELLO_DEADLINE, SEARCH_EVERY, ticks},
 };
 use crate::node::role::Member;
 
-const SEARCH_EVERY: Duration = Duration::from_millis(500);
 /// The most addresses that one search asks.
 const ASKED_MAX: usize = 32;
 
@@ -95,7 +92,7 @@ async fn ask_all(
         let hello = answers.links.network.hello(at, &answers.node.names().http, true);
         asked.spawn(async move { (number, hello.await) });
     }
-    let (mut ids, mut deadline) = (BTreeMap::new(), begun + ANSWER_DEADLINE);
+    let (mut ids, mut deadline) = (BTreeMap::new(), begun + HELLO_DEADLINE);
     while let Ok(Some(answer)) = timeout_at(deadline, asked.join_next()).await {
         if let Ok((number, Ok(hello))) = answer
             && is_wanted(&hello.id)

@@ -11,10 +11,7 @@
 //! If the others are in a set already, this node joins it if that set lists its number. Otherwise it waits, and never forms a
 //! second set. While it waits it is a spare: any set of the cluster may replace a dead member with it.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 use emberkeep_client::{Address, PeerKey};
 use futures_util::future::join_all;
@@ -22,6 +19,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 
 use super::identity::is_memory_only;
+use crate::replica_set::timing::{BOOTSTRAP_PAUSE, HELLO_DEADLINE};
 use crate::{
     node::{
         Greeting,
@@ -34,10 +32,6 @@ use crate::{
     },
 };
 
-/// How long a node may take to answer. With TLS and a peer key that takes four round trips.
-pub(crate) const ANSWER_DEADLINE: Duration = Duration::from_secs(3);
-/// Pause between two rounds of questions.
-const AGAIN: Duration = Duration::from_millis(200);
 /// With two members, neither could continue without the other.
 pub(super) const SIZE_MIN: usize = 3;
 
@@ -97,7 +91,7 @@ pub async fn form(
 ) -> Result<Formed> {
     let ask = async |address: &Address| {
         let peer = Peer::new(address.clone(), key.cloned());
-        let hello = timeout(ANSWER_DEADLINE, peer.hello::<Hello>(http)).await;
+        let hello = timeout(HELLO_DEADLINE, peer.hello::<Hello>(http)).await;
         hello.unwrap_or_else(|_| Err(NoReply::Lost("timed out".to_owned())))
     };
     let mut told = String::new();
@@ -129,7 +123,7 @@ pub async fn form(
             }
             Err(_) => {}
         }
-        sleep(AGAIN).await;
+        sleep(BOOTSTRAP_PAUSE).await;
     }
 }
 

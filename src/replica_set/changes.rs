@@ -1,9 +1,6 @@
 //! The commands of operators: another primary, one more member, one less.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 use emberkeep_client::Address;
 use tokio::{
@@ -17,6 +14,7 @@ use super::{
     raft::{Role, uid},
     report::State,
 };
+use crate::replica_set::timing::{ADDRESS_ADOPTED_WITHIN, COMMAND_POLL};
 use crate::{
     node::{
         error::{Code, Error, Result},
@@ -24,11 +22,6 @@ use crate::{
     },
     replication::follower::Limits,
 };
-
-/// How often a command checks what it waits for.
-const POLL: Duration = Duration::from_millis(50);
-/// How long `cluster add` waits until the set has adopted the new address of a member.
-const ADOPTED_WITHIN: Duration = Duration::from_secs(10);
 
 /// Why the leader cannot be removed.
 const IS_PRIMARY: &str = "is the primary: let another node lead first, with `cluster transfer`";
@@ -73,7 +66,7 @@ impl Answers {
             while self.disk().pending() < timing.election
                 && self.facts().handicap().is_none_or(|handicap| !handicap.is_stuck)
             {
-                sleep(POLL).await;
+                sleep(COMMAND_POLL).await;
             }
         };
         tokio::select! {
@@ -100,7 +93,7 @@ impl Answers {
                     Role::Stopped { cause } => return Err(unable(cause)),
                     // Raft learns nothing while this disk hangs.
                     _ if self.facts().primary == Some(successor) => return Ok(()),
-                    _ => role = timeout(POLL, roles.after(&role)).await.unwrap_or(role),
+                    _ => role = timeout(COMMAND_POLL, roles.after(&role)).await.unwrap_or(role),
                 }
             }
         };
@@ -192,7 +185,7 @@ impl Answers {
     pub(super) async fn is_gone(&self, id: u64) -> bool {
         let is_silent = async {
             while !self.consensus.has_lost(id) {
-                sleep(POLL).await;
+                sleep(COMMAND_POLL).await;
             }
         };
         timeout(self.consensus.timing().patience(), is_silent).await.is_ok()
@@ -206,12 +199,12 @@ impl Answers {
         self.links.found(id, address);
         let adopted = async {
             while self.consensus.members().get(&id) == Some(known) {
-                sleep(POLL).await;
+                sleep(COMMAND_POLL).await;
             }
         };
         let late =
             |_| unable(format!("{address} is a member, but does not answer as one, old={}", known.http));
-        timeout(ADOPTED_WITHIN, adopted).await.map_err(late)
+        timeout(ADDRESS_ADOPTED_WITHIN, adopted).await.map_err(late)
     }
 
     pub(super) async fn remove_node(&self, name: String) -> Result<()> {

@@ -13,16 +13,12 @@ use emberkeep_storage::{ErrorKind, Result};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use super::timing::Timing;
+use super::timing::{DISK_FULL_PAUSE, DISK_TIMES_KEPT_FOR, Timing};
 
 /// A write may take one millisecond longer for this many bytes: 20 MB/s is not a fault.
 const BYTES_PER_MS: usize = 20_000;
 /// A disk is slow if several writes in a row take this long.
 const SLOW_MS: u64 = 300;
-/// How long a measurement counts.
-const REMEMBERED: Duration = Duration::from_secs(10);
-/// Pause between two attempts to write to a full disk.
-const FULL_PAUSE: Duration = Duration::from_millis(250);
 
 /// The state of a disk. Times are without the allowance for the length of a write.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -128,7 +124,7 @@ impl Meter {
                 return written;
             }
             drop(writes);
-            thread::sleep(FULL_PAUSE);
+            thread::sleep(DISK_FULL_PAUSE);
         }
     }
 
@@ -152,7 +148,7 @@ impl Meter {
 
 impl Writes {
     fn recent(&self) -> [u64; 3] {
-        if self.ended.is_some_and(|at| at.elapsed() < REMEMBERED) { self.last_ms } else { [0; 3] }
+        if self.ended.is_some_and(|at| at.elapsed() < DISK_TIMES_KEPT_FOR) { self.last_ms } else { [0; 3] }
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! All its tasks run in separate threads, so that client load cannot cause an election.
 
-use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, io, sync::Arc};
 
 use emberkeep_client::{Address, PeerKey};
 use emberkeep_storage::{
@@ -33,7 +33,7 @@ use super::{
     },
     rejoin, settings,
     state_machine::EngineData,
-    timing::{Timing, ticks},
+    timing::{PROMOTE_EVERY, SHARE_HITS_EVERY, STEP_DOWN_POLL, Timing, ticks},
     upgrade,
 };
 use crate::node::{
@@ -41,11 +41,6 @@ use crate::node::{
     error::{Code, Error, Result},
     role::{Decision, Member, Membership},
 };
-
-/// How often the leader looks after new members.
-const GREET_EVERY: Duration = Duration::from_millis(500);
-/// How often the followers receive the keys that were read.
-const SHARE_EVERY: Duration = Duration::from_secs(1);
 
 /// A running member. Dropping it stops it as if the process were killed.
 pub struct Driver {
@@ -205,7 +200,7 @@ impl Driver {
         self.conductor.abort();
         // A running conductor would take the end of openraft for a failure, and halt the log.
         while !self.conductor.is_finished() {
-            sleep(Duration::from_millis(1)).await;
+            sleep(STEP_DOWN_POLL).await;
         }
         let data = self.answers.data.clone();
         data.stop_waiting();
@@ -289,7 +284,7 @@ async fn next_proposal(
 /// Sends the followers the keys that were read, so that the next primary evicts the right entries.
 async fn share_hits(answers: Arc<Answers>, node: Arc<Node>) {
     loop {
-        ticks(SHARE_EVERY).await;
+        ticks(SHARE_HITS_EVERY).await;
         let keys = node.sample_reads();
         if !keys.is_empty() && answers.leads().is_some() {
             answers.share_hits(&keys).await;
@@ -310,13 +305,13 @@ async fn welcome(answers: Arc<Answers>, invited: BTreeMap<u64, Member>) {
             tracing::warn!("the other members cannot copy the data yet: {why}");
             told = why;
         }
-        ticks(GREET_EVERY).await;
+        ticks(PROMOTE_EVERY).await;
     }
     loop {
         if let Err(error) = consensus.settle_voters().await {
             tracing::debug!("the voters have not changed yet: {error}");
         }
-        ticks(GREET_EVERY).await;
+        ticks(PROMOTE_EVERY).await;
     }
 }
 

@@ -18,17 +18,8 @@ use tokio::{
 use super::{
     handlers::Answers,
     raft::{Consensus, Data as _, Role, Roles},
-    timing::{LEASE, tick},
+    timing::{CANNOT_LEAD_PAUSE, LEADER_PAUSE, LEASE, SLOW_HANDOVER_PAUSE, TIME_RETRY_PAUSE, tick},
 };
-
-/// Pause before a member whose engine cannot lead hands over: the number of terms is limited.
-const CANNOT_LEAD_PAUSE: Duration = Duration::from_secs(1);
-/// Pause before a new leader asks for the time again.
-const TIME_RETRY_PAUSE: Duration = Duration::from_millis(500);
-/// Pause before a new leader asks the members again, and between two renewals of the lease.
-const AGAIN: Duration = Duration::from_millis(20);
-/// A member gives way for mere slowness at most once in this time, so that disks that are slow in turn cause no storm.
-const SLOW_PAUSE: Duration = Duration::from_secs(30);
 
 pub(super) async fn follow(answers: Arc<Answers>) {
     let mut roles = answers.consensus.roles();
@@ -73,9 +64,9 @@ pub(super) async fn give_way(answers: Arc<Answers>) {
         }
         let facts = answers.facts();
         let Some(handicap) = facts.handicap() else { continue };
-        if gave_way
-            .is_some_and(|(before, at)| before == term || handicap.is_slow_only && at.elapsed() < SLOW_PAUSE)
-        {
+        if gave_way.is_some_and(|(before, at)| {
+            before == term || handicap.is_slow_only && at.elapsed() < SLOW_HANDOVER_PAUSE
+        }) {
             continue;
         }
         gave_way = Some((term, Instant::now()));
@@ -96,7 +87,7 @@ async fn lead(answers: &Answers, term: u64, role: Role, roles: &mut Roles) {
         _ = roles.after(&role) => false,
     };
     if !is_settled || roles.now() != role {
-        return sleep(AGAIN).await;
+        return sleep(LEADER_PAUSE).await;
     }
     consensus.agree_on_time().await;
     if !data.time().is_agreed {
@@ -128,7 +119,7 @@ async fn lead(answers: &Answers, term: u64, role: Role, roles: &mut Roles) {
                     tracing::warn!("this member cannot hand over either: {error}");
                 }
             }
-            return sleep(AGAIN).await;
+            return sleep(LEADER_PAUSE).await;
         }
         Err(panic) => tracing::error!("this member does not become the primary: {panic}"),
     }
@@ -168,8 +159,8 @@ async fn renew_lease(answers: &Answers, term: u64) {
         }
         match lease {
             // It outlasts the next heartbeat by far.
-            Some(lease) if lease.age() < AGAIN => tick().await,
-            Some(_) => sleep(AGAIN).await,
+            Some(lease) if lease.age() < LEADER_PAUSE => tick().await,
+            Some(_) => sleep(LEADER_PAUSE).await,
             None => tokio::select! {
                 () = roles.news() => {}
                 () = tick() => {}
@@ -193,7 +184,7 @@ impl Suspends {
     /// The time since the last suspend, if there was one. `now`: the clock of the node, just read.
     fn awake_for(&mut self, now: Duration) -> Option<Duration> {
         let (before, at) = std::mem::replace(&mut self.last, (now, Instant::now()));
-        if now.saturating_sub(before) > self.last.1 - at + AGAIN {
+        if now.saturating_sub(before) > self.last.1 - at + LEADER_PAUSE {
             self.woke_at = Some(self.last.1);
         }
         self.woke_at.map(|at| at.elapsed())

@@ -7,7 +7,6 @@ use std::{
         Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicBool, Ordering},
     },
-    time::Duration,
 };
 
 use bytes::{Buf, Bytes};
@@ -31,10 +30,7 @@ use crate::node::{
     error::{Code, Error, Result},
     role::Member,
 };
-
-/// How long a write or read at the level ALL waits for a member that makes no progress, and for one that does.
-const ALL_MAX: Duration = Duration::from_secs(5);
-const ALL_WITH_PROGRESS_MAX: Duration = Duration::from_secs(60);
+use crate::replica_set::timing::{LEVEL_ALL_MAX, LEVEL_ALL_WITH_PROGRESS_MAX};
 
 /// The request is valid, but the set cannot carry it out now.
 pub(super) fn unable(why: impl ToString) -> Error {
@@ -106,7 +102,7 @@ impl Answers {
         loop {
             let asked = Instant::now();
             let Err(why) =
-                self.links.call(to, Lane::Waits, WAIT, index.to_le_bytes().to_vec(), ALL_MAX).await
+                self.links.call(to, Lane::Waits, WAIT, index.to_le_bytes().to_vec(), LEVEL_ALL_MAX).await
             else {
                 return Ok(());
             };
@@ -115,7 +111,8 @@ impl Answers {
             let is_working = report.is_some_and(|report| {
                 u128::from(report.idle_ms) < timing.election.as_millis() && !report.disk.is_blocked(timing)
             });
-            if !is_working || asked.elapsed() < ALL_MAX || begun.elapsed() > ALL_WITH_PROGRESS_MAX {
+            if !is_working || asked.elapsed() < LEVEL_ALL_MAX || begun.elapsed() > LEVEL_ALL_WITH_PROGRESS_MAX
+            {
                 return Err(unable(format!("{}: {why}", to.1.name)));
             }
         }
@@ -252,7 +249,7 @@ impl Respond for Answers {
                 }
                 WAIT => {
                     let index = request.try_get_u64_le().map_err(cut)?;
-                    return self.consensus.wait_for(index, ALL_MAX).await.map(|()| vec![]);
+                    return self.consensus.wait_for(index, LEVEL_ALL_MAX).await.map(|()| vec![]);
                 }
                 MESSAGE_WITH_TIME => Some(request.try_get_u64_le().map_err(cut)?),
                 MESSAGE => None,

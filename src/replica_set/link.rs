@@ -29,10 +29,8 @@ use super::{
     body::Body,
     message::{self, ANSWERED, BODY_LEN_MAX, Message, PROTOCOL},
 };
+use crate::replica_set::timing::CONNECT_DEADLINE;
 use crate::replication::peer::Peer;
-
-/// How long a member may take to accept a connection. Short, because TCP waits ever longer between its own attempts.
-pub(super) const CONNECT_DEADLINE: Duration = Duration::from_secs(2);
 
 /// Why a call has no answer.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -23,17 +23,13 @@ use super::{
     raft::{Cargo, Reply, Transport, Window},
     report::Reports,
     state_machine::EngineData,
-    timing::{HEARTBEAT, Timing},
+    timing::{HEARTBEAT, MEMBER_BACK_POLL, Timing, UNTIL_ANSWERED},
 };
 use crate::{node::role::Member, replication::peer::Peer};
 
 pub(super) const FENCED: &str = "this member runs twice";
 /// Only shorter messages carry the time of the primary.
 const SHORT: usize = 16 << 10;
-/// How often entries check whether a silent member is back.
-const BACK_POLL: Duration = Duration::from_millis(20);
-/// In effect no timeout. The system closes a connection whose data are not acknowledged.
-const UNTIL_ANSWERED: Duration = Duration::from_secs(24 * 3600);
 
 /// The requests of one connection are answered in order. So each kind has its own, and none waits for a slower kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -195,7 +191,7 @@ impl Links {
         Box::pin(async move {
             // A member that cannot answer may still receive. Entries would keep it from replacing this leader.
             while reports.error(id).is_some() {
-                sleep(BACK_POLL).await;
+                sleep(MEMBER_BACK_POLL).await;
                 http = reports.all().remove(&id).map_or(http, |answered| answered.http);
             }
             let (answer, begun) =

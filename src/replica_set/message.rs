@@ -12,7 +12,6 @@
 use std::{
     io::{self, IoSlice},
     sync::Arc,
-    time::Duration,
 };
 
 use bytes::{Buf, BufMut, Bytes};
@@ -24,6 +23,7 @@ use tokio::{
 };
 
 use super::body::Body;
+use crate::replica_set::timing::MESSAGE_SILENCE_MAX;
 
 /// The name and version of this layout, in the `Upgrade` header. A release with a newer one offers both, and uses the one that
 /// the reply names. Unknown fields are ignored, and unknown requests are refused.
@@ -39,8 +39,6 @@ pub const REFUSED: u8 = 1;
 const HEAD_LEN: usize = 13;
 /// Shorter messages do not count towards [`memory`]: the number of connections limits them.
 const LONG: usize = 64 << 10;
-/// The longest pause within a message.
-const SILENCE_MAX: Duration = Duration::from_secs(10);
 /// The first allocation for a longer body.
 const READ_LEN: usize = 64 << 10;
 
@@ -121,7 +119,7 @@ pub(super) async fn receive(
             reserve_resident(&mut body, more);
         }
         let left = len - body.len();
-        if timeout(SILENCE_MAX, from.read_buf(&mut (&mut body).limit(left))).await?? == 0 {
+        if timeout(MESSAGE_SILENCE_MAX, from.read_buf(&mut (&mut body).limit(left))).await?? == 0 {
             return Err(closed());
         }
         if body.len() < len {

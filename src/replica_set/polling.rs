@@ -11,10 +11,10 @@ use tokio::{
 use super::{
     handlers::Answers,
     kinds::REPORT,
-    link::{CONNECT_DEADLINE, LinkError},
+    link::LinkError,
     links::Lane,
-    report::{ASK_EVERY, Report},
-    timing::{tick, ticks},
+    report::Report,
+    timing::{CONNECT_DEADLINE, REPORT_EVERY, tick, ticks},
 };
 use crate::node::skew::Skew;
 
@@ -71,6 +71,6 @@ async fn ask(answers: Arc<Answers>, id: u64) {
             }
             links.reports.note(id, http, asked_at, answer);
         }
-        ticks(ASK_EVERY.saturating_sub(asked_at.elapsed())).await;
+        ticks(REPORT_EVERY.saturating_sub(asked_at.elapsed())).await;
     }
 }

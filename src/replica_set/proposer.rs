@@ -21,12 +21,9 @@ use tokio::{
 
 use super::raft::Group;
 use crate::node::replication::tenure::Tenure;
+use crate::replica_set::timing::{QUORUM_LAG_MAX, SLOW_COMMIT};
 
-/// No write is acknowledged without a quorum while an earlier one has waited this long for it.
-const LAG_MAX: Duration = Duration::from_secs(1);
-/// Groups are pipelined when a commit takes this long …
-const SLOW_COMMIT: Duration = Duration::from_millis(4);
-/// … up to about this many.
+/// About this many groups are pipelined when commits are slow.
 const GROUPS_IN_FLIGHT: u32 = 16;
 
 /// Shared by the engine, the state machine, and the task that follows the elections.
@@ -130,7 +127,7 @@ impl Proposer {
     pub(super) fn ahead_every(&self) -> Option<Duration> {
         let state = self.lock();
         let is_slow = !state.pending.is_empty() && state.last_took >= SLOW_COMMIT;
-        is_slow.then(|| state.last_took.min(LAG_MAX) / GROUPS_IN_FLIGHT)
+        is_slow.then(|| state.last_took.min(QUORUM_LAG_MAX) / GROUPS_IN_FLIGHT)
     }
 
     /// The time since this member last led.
@@ -167,7 +164,7 @@ impl Proposer {
     /// Notes that the ledger of this member has synced this group.
     pub(super) fn synced(&self, term: u64, last: Lsn) {
         let state = self.lock();
-        let is_near = state.pending.front().is_some_and(|oldest| oldest.at.elapsed() < LAG_MAX);
+        let is_near = state.pending.front().is_some_and(|oldest| oldest.at.elapsed() < QUORUM_LAG_MAX);
         if is_near && state.wants(term, last) {
             self.tenure.note_stored(last);
         }
@@ -295,7 +292,7 @@ mod tests {
         assert_eq!(*tenure.stored().borrow(), Lsn::ZERO, "the entry of another leader");
         proposer.synced(7, Lsn(2));
         assert_eq!(*tenure.stored().borrow(), Lsn(2));
-        proposer.lock().pending[0].at -= LAG_MAX;
+        proposer.lock().pending[0].at -= QUORUM_LAG_MAX;
         proposer.synced(7, Lsn(3));
         assert_eq!(*tenure.stored().borrow(), Lsn(2));
 

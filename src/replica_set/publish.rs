@@ -14,8 +14,8 @@ use super::{
     handlers::Answers,
     identity::is_memory_only,
     raft::{Ballot, Role, uid},
-    report::{ASK_EVERY, Report, State, Verdict},
-    timing::{HEARTBEAT, tick, ticks},
+    report::{Report, State, Verdict},
+    timing::{HEARTBEAT, IDLE_AFTER, REPORT_EVERY, UNREADY_AFTER, WARN_EVERY, tick, ticks},
     view::Facts,
 };
 use crate::node::{
@@ -28,15 +28,9 @@ use crate::node::{
     set_settings::Stored,
 };
 
-/// An outage that lasts longer than this, and than any failover, makes the node unready. So do data of this age.
-const UNREADY_AFTER: Duration = Duration::from_secs(5);
 const STARTING: &str = "this member has not caught up with a primary since its start";
 const JOINING: &str = "this member does not vote yet";
 const RELOADING: &str = "this member has lost the lead, and reloads its data";
-/// A set is idle when its log has not grown for this long.
-const IDLE_AFTER: Duration = Duration::from_secs(1);
-/// The least time between two warnings in the log.
-const WARN_EVERY: Duration = Duration::from_secs(5);
 
 impl Answers {
     /// Whether this member takes writes.
@@ -239,7 +233,7 @@ impl Publisher {
             if !is_idle
                 || !is_in_touch
                 || links.reports.latest() != reported_at
-                || published_at.elapsed() > ASK_EVERY
+                || published_at.elapsed() > REPORT_EVERY
             {
                 return;
             }
@@ -421,7 +415,7 @@ pub(super) async fn notice_removal(answers: Arc<Answers>) {
         !status["primary"].is_null() && nodes.is_some_and(|nodes| nodes.iter().all(|node| node["uid"] != own))
     };
     loop {
-        ticks(ASK_EVERY).await;
+        ticks(REPORT_EVERY).await;
         if answers.consensus.has_leader() {
             had_leader_at = Instant::now();
             answers.set_removed(false);

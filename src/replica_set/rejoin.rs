@@ -3,25 +3,24 @@
 //! It has forgotten its votes and its data, so it has a new id, and waits. The primary finds it at the address of a member, and
 //! replaces that member with it. That needs a quorum, so empty nodes cannot outvote one with data.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use emberkeep_client::Address;
 use tokio::time::{sleep, timeout};
 
 use super::{
-    bootstrap::{ANSWER_DEADLINE, Hello},
+    bootstrap::Hello,
     handlers::{Answers, unable},
     identity::is_memory_only,
 };
 use crate::node::{error::Result, role::Member};
-
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+use crate::replica_set::timing::{HELLO_DEADLINE, REJOIN_EVERY};
 
 /// On the primary: replaces members whose process has restarted.
 pub(super) async fn replace_restarted(answers: Arc<Answers>) {
     let mut told = String::new();
     while is_memory_only(answers.consensus.id()) {
-        sleep(LOOK_EVERY).await;
+        sleep(REJOIN_EVERY).await;
         for (id, member) in answers.consensus.others() {
             let is_lost = answers.data.leads().is_some() && answers.links.reports.error(id).is_some();
             let Some(address) = answers.links.address(id, &member).parse().ok().filter(|_| is_lost) else {
@@ -64,7 +63,7 @@ async fn replace(answers: &Answers, (new, address): (u64, &Address)) -> Result<(
 }
 
 async fn ask(answers: &Answers, address: &Address) -> Option<Hello> {
-    timeout(ANSWER_DEADLINE, answers.links.network.hello(address, &answers.node.names().http, true))
+    timeout(HELLO_DEADLINE, answers.links.network.hello(address, &answers.node.names().http, true))
         .await
         .ok()?
         .ok()
@@ -73,7 +72,7 @@ async fn ask(answers: &Answers, address: &Address) -> Option<Hello> {
 /// Waits until this node no longer answers at its address. It would never catch up.
 async fn until_gone(answers: &Answers, address: &Address, id: u64) {
     loop {
-        sleep(4 * LOOK_EVERY).await;
+        sleep(4 * REJOIN_EVERY).await;
         if ask(answers, address).await.is_none_or(|hello| hello.id != id) {
             return;
         }

@@ -15,12 +15,9 @@ use tokio::time::Instant;
 use super::{
     disk::Disk,
     raft::{Lag, ledger::Place},
-    timing::{HEARTBEAT, Timing},
+    timing::{HEARTBEAT, REPORT_EVERY, Timing},
 };
 use crate::node::{replication::view::Trouble, set_settings::Values, skew::Skew};
-
-/// Less than the `PROMISE`, so that the death of a leader is known when that ends.
-pub(super) const ASK_EVERY: Duration = Duration::from_millis(300);
 
 /// The state of a member. Unknown fields are ignored, and missing ones have their default.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -162,7 +159,7 @@ impl Reports {
 
     /// The members that answer.
     pub fn fresh(&self) -> BTreeMap<u64, Answered> {
-        let is_fresh = |answered: &&Answered| answered.age() < self.timing.election + ASK_EVERY;
+        let is_fresh = |answered: &&Answered| answered.age() < self.timing.election + REPORT_EVERY;
         let known = self.lock();
         let answering = known.iter().filter(|(_, known)| known.error.is_none());
         answering

@@ -1,22 +1,24 @@
 //! Keeps the settings of a set the same on all members (`node::set_settings`).
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use emberkeep_storage::Lsn;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use super::{handlers::Answers, kinds::CHANGE, links::Lane, raft::Role, timing::tick};
+use super::{
+    handlers::Answers,
+    kinds::CHANGE,
+    links::Lane,
+    raft::Role,
+    timing::{SETTINGS_ARRIVAL_MAX, SETTINGS_CHANGE_MAX, tick},
+};
 use crate::node::{
     Policy, Status,
     error::{Code, Error, Result},
     run_blocking,
     set_settings::{ChangeSet, Changed, Chosen, Stored, Values, is_nearly},
 };
-
-/// How long a follower waits for the primary to store a change and to evict, and then for its own copy of the change.
-const CHANGE_MAX: Duration = Duration::from_secs(50);
-const ARRIVAL_MAX: Duration = Duration::from_secs(5);
 
 /// The answer of the primary to a change.
 #[derive(Debug, Serialize, Deserialize)]
@@ -162,7 +164,7 @@ impl Answers {
     /// After a restart at new addresses, a member may follow its primary seconds before it has found the others.
     pub(super) async fn wait_for_reports(&self) {
         // The primary must answer a forwarded change before its caller gives up.
-        let deadline = Instant::now() + (2 * self.consensus.timing().patience()).min(CHANGE_MAX / 2);
+        let deadline = Instant::now() + (2 * self.consensus.timing().patience()).min(SETTINGS_CHANGE_MAX / 2);
         let reaches_leader = || match self.consensus.roles().now() {
             Role::Follower { leader: Some((id, _)) } => self.links.reports.all().contains_key(&id),
             _ => true,
@@ -206,7 +208,7 @@ impl Answers {
             return Ok(Outcome::NotYet);
         }
         let request = serde_json::to_vec(&change).expect("names and numbers are valid JSON");
-        let answer = self.links.call((id, &leader), Lane::Waits, CHANGE, request, CHANGE_MAX).await;
+        let answer = self.links.call((id, &leader), Lane::Waits, CHANGE, request, SETTINGS_CHANGE_MAX).await;
         let unknown = |why: &dyn std::fmt::Display| {
             Error::new(Code::OutcomeUnknown, format!("the primary has not confirmed the change: {why}"))
         };
@@ -270,7 +272,7 @@ impl ChangeSet for Answers {
                 Outcome::Stored(lsn, excess) => {
                     if node.engine().config_lsn() < Lsn(lsn) {
                         // The set has the change in any case, and this member applies it when it arrives.
-                        node.wait_for_seq(lsn, ARRIVAL_MAX).await.ok();
+                        node.wait_for_seq(lsn, SETTINGS_ARRIVAL_MAX).await.ok();
                     }
                     node.held_settings().forget(&change);
                     excess

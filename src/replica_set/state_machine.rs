@@ -21,18 +21,9 @@ use super::{
     disk::{Disk, Meter, excess_ms},
     proposer::Proposer,
     raft::{Data, Group, Time},
-    timing::tick,
+    timing::{ABANDON_REPLIES_AFTER, COPY_STALLED_AFTER, ENGINE_POLL, STEP_DOWN_POLL, tick},
 };
 use crate::node::{self, Node, replication::Order, role::Member, run_blocking};
-
-/// Pause between two attempts to take a lock.
-const SHORTLY: Duration = Duration::from_millis(1);
-/// A copy without progress for this time is abandoned. It is retried, perhaps from another member.
-const STALLED_AFTER: Duration = Duration::from_secs(10);
-/// After stepping down, replies wait this long for the disk.
-const ABANDON_AFTER: Duration = Duration::from_secs(1);
-/// How often the progress of another thread is checked.
-const AGAIN: Duration = Duration::from_millis(10);
 
 /// Up to this many groups of up to this length are applied together.
 const JOINED_MAX: usize = 64;
@@ -179,7 +170,9 @@ impl EngineData {
     pub(super) async fn abandon_stuck_replies(self: Arc<Self>) {
         loop {
             tick().await;
-            if self.leads().is_none() && self.since_leading().is_some_and(|since| since >= ABANDON_AFTER) {
+            if self.leads().is_none()
+                && self.since_leading().is_some_and(|since| since >= ABANDON_REPLIES_AFTER)
+            {
                 self.node.engine().abandon_waits();
             }
         }
@@ -201,7 +194,7 @@ impl EngineData {
             match self.changing.try_lock() {
                 Ok(changing) => break changing,
                 Err(TryLockError::Poisoned(poisoned)) => break poisoned.into_inner(),
-                Err(TryLockError::WouldBlock) => thread::sleep(SHORTLY),
+                Err(TryLockError::WouldBlock) => thread::sleep(STEP_DOWN_POLL),
             }
         };
         #[cfg(test)]
@@ -288,7 +281,7 @@ impl Data for EngineData {
         // The engine of a leader writes a group only after it is committed, so it may still be writing.
         while self.node.stats().durable < self.proposer.last_agreed() {
             self.node.engine().sync_log().map_err(|error| error.to_string())?;
-            thread::sleep(AGAIN);
+            thread::sleep(ENGINE_POLL);
         }
         self.node.engine().sync_log().map(|last| last.0).map_err(|error| error.to_string())
     }
@@ -318,10 +311,12 @@ impl EngineData {
             if progress() != seen {
                 (seen, seen_at) = (progress(), self.node.monotonic());
             }
-            if self.node.uptime_since(seen_at) > STALLED_AFTER || self.is_stopping.load(Ordering::Relaxed) {
+            if self.node.uptime_since(seen_at) > COPY_STALLED_AFTER
+                || self.is_stopping.load(Ordering::Relaxed)
+            {
                 return Err(format!("{primary} does not send the missing data"));
             }
-            thread::sleep(AGAIN);
+            thread::sleep(ENGINE_POLL);
         }
         Ok(())
     }

@@ -2,7 +2,7 @@
 //!
 //! No member is marked before all have agreed. So a marked member proves that the gate is open, and the others follow it.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc};
 
 use emberkeep_client::Address;
 use futures_util::future::join_all;
@@ -13,16 +13,13 @@ use super::{
     kinds::{CAN_UPGRADE, UPGRADE},
     link::LinkError,
     links::Lane,
-    timing::tick,
+    timing::{FORMAT_MARK_MAX, tick},
 };
 use crate::node::{
     error::{Error, Result},
     role::Member,
     upgrade::{FORMAT_MAX, TOO_NEW, UpgradeSet, Upgraded, refuse_upgrade},
 };
-
-/// How long a member may take to sync its mark.
-const MARK_MAX: Duration = Duration::from_secs(3);
 
 /// Marks this member when another one is marked: it is new, or has missed the request.
 pub(super) async fn follow(answers: Arc<Answers>) {
@@ -90,7 +87,7 @@ impl Answers {
     }
 
     async fn mark(&self, id: u64, member: &Member) -> Option<String> {
-        let marked = self.links.call((id, member), Lane::Waits, UPGRADE, vec![], MARK_MAX).await;
+        let marked = self.links.call((id, member), Lane::Waits, UPGRADE, vec![], FORMAT_MARK_MAX).await;
         marked.err().map(|why| format!("{} has not confirmed the upgrade ({why})", member.name))
     }
 }

@@ -45,10 +45,10 @@ use super::{
     peer::{Peers, Transport},
     types::{Appended, Group, LogId, Member, Types, Vote, config},
 };
-use crate::replica_set::{disk::Disk, timing::Timing};
-
-/// Pause before a refused proposal is retried: a tenth of a heartbeat, because a heartbeat renews the lease.
-const REFUSED_PAUSE: Duration = Duration::from_millis(10);
+use crate::replica_set::{
+    disk::Disk,
+    timing::{PROPOSAL_RETRY_PAUSE, Timing},
+};
 
 /// A member of a replica set. Clones share it.
 #[derive(Clone)]
@@ -71,8 +71,8 @@ pub struct Consensus {
     copying: Arc<Mutex<()>>,
     /// Held while the members change.
     changing: Arc<Mutex<()>>,
-    /// Keeps a message of the leader from renewing the promise to it, between the check that the promise has ended and the vote.
-    promising: Arc<Mutex<()>>,
+    /// Keeps a message of the leader from renewing the vote holdoff, between the check that it has ended and the vote.
+    holdoff: Arc<Mutex<()>>,
     leader_gone: Arc<Notify>,
     /// See [`Demand::followers`].
     awaited: watch::Sender<Option<Instant>>,
@@ -183,7 +183,7 @@ impl Consensus {
             led: Arc::new(std::sync::Mutex::new((0, Instant::now()))),
             copying: Arc::default(),
             changing: Arc::default(),
-            promising: Arc::default(),
+            holdoff: Arc::default(),
             leader_gone: Arc::default(),
             awaited,
         };
@@ -246,7 +246,7 @@ impl Consensus {
             };
             match refused {
                 Err(ClientWriteError::ForwardToLeader(why)) if why.reason != ForwardReason::NotLeader => {
-                    sleep(REFUSED_PAUSE).await;
+                    sleep(PROPOSAL_RETRY_PAUSE).await;
                 }
                 Err(ClientWriteError::ForwardToLeader(_)) => return Err(NotProposed),
                 // It was appended, and is committed or discarded already.

@@ -1,19 +1,16 @@
 //! How often a leader sends a message to a follower.
 //!
 //! openraft sends each entry and each commit to every follower at once. Each message costs both sides some context switches, and
-//! one with entries costs a sync. So what no client waits for is sent at most once per [`INTERVAL`]:
+//! one with entries costs a sync. So what no client waits for is sent at most once per [`PACING_INTERVAL`]:
 //!
 //! * commits. That delays only what reads at the level ONE see. Under load they travel with entries, and need no message.
 //! * entries for a follower whose last answer came after their commit, so that the others were a quorum. If one of those stalls,
 //!   a write waits for the rest of the interval. Then this follower's answer comes in time, and it gets entries at once again.
 //! * entries while clients wait only for the disk of the leader.
 
-use std::{
-    sync::{
-        Arc,
-        atomic::{AtomicU64, Ordering},
-    },
-    time::Duration,
+use std::sync::{
+    Arc,
+    atomic::{AtomicU64, Ordering},
 };
 
 use futures_util::{Stream, StreamExt as _, stream::Fuse};
@@ -24,11 +21,7 @@ use tokio::{
 };
 
 use super::types::{LogId, Types, end_of};
-
-const INTERVAL: Duration = Duration::from_millis(5);
-/// After a client has waited for the followers, the leader delays no entries for this long. Such a client signals its wait only
-/// after the commit, so a delayed entry would cost it two syncs in a row.
-const AWAITED_FOR: Duration = Duration::from_millis(100);
+use crate::replica_set::timing::{PACING_INTERVAL, UNPACED_FOR};
 
 type Append = AppendEntriesRequest<Types>;
 
@@ -92,9 +85,11 @@ impl<S: Stream<Item = Append> + Unpin> Paced<S> {
     }
 
     async fn let_entries_gather(&mut self) {
-        let Some((last, sent_at)) = self.sent.filter(|(_, at)| at.elapsed() < INTERVAL) else { return };
+        let Some((last, sent_at)) = self.sent.filter(|(_, at)| at.elapsed() < PACING_INTERVAL) else {
+            return;
+        };
         let Demand { followers, quorum_waits, applied } = &mut self.demand;
-        if followers.borrow().is_some_and(|at| at.elapsed() < AWAITED_FOR) {
+        if followers.borrow().is_some_and(|at| at.elapsed() < UNPACED_FOR) {
             return;
         }
         // Raft has one thread, so the answer that has just arrived cannot have been counted yet.
@@ -104,7 +99,7 @@ impl<S: Stream<Item = Append> + Unpin> Paced<S> {
             _ = quorum_waits.wait_for(|waits| *waits > 0), if was_needed => {}
             // The commit must not wait either.
             Ok(()) = followers.changed() => followers.mark_changed(),
-            () = sleep_until(sent_at + INTERVAL) => {}
+            () = sleep_until(sent_at + PACING_INTERVAL) => {}
         }
     }
 
@@ -140,7 +135,7 @@ impl<S: Stream<Item = Append> + Unpin> Paced<S> {
         if !may_wait {
             return self.announce(request);
         }
-        self.held_until.get_or_insert(now + INTERVAL);
+        self.held_until.get_or_insert(now + PACING_INTERVAL);
         self.held = Some(Append { prev_log_id: last, entries: vec![], ..request });
         Append { leader_commit: None, ..request }
     }
@@ -151,7 +146,7 @@ impl<S: Stream<Item = Append> + Unpin> Paced<S> {
 
     fn announce(&mut self, request: Append) -> Append {
         if request.leader_commit > self.announced {
-            (self.announced, self.due) = (request.leader_commit, Instant::now() + INTERVAL);
+            (self.announced, self.due) = (request.leader_commit, Instant::now() + PACING_INTERVAL);
             self.held_until = None;
             self.demand.followers.mark_unchanged();
         }
@@ -161,6 +156,8 @@ impl<S: Stream<Item = Append> + Unpin> Paced<S> {
 
 #[cfg(test)]
 pub(super) mod tests {
+    use std::time::Duration;
+
     use futures_util::stream;
     use openraft::EntryPayload;
 
@@ -233,7 +230,7 @@ pub(super) mod tests {
         let (mut paced, clients) = paced(entries());
         assert_eq!(delay(&mut paced, || ()).await, Duration::ZERO);
         clients.applied.store(2, Ordering::Relaxed);
-        assert_eq!(delay(&mut paced, || ()).await, INTERVAL);
+        assert_eq!(delay(&mut paced, || ()).await, PACING_INTERVAL);
         assert_eq!(delay(&mut paced, || ()).await, Duration::ZERO, "entry 3 has needed its answer");
         clients.applied.store(4, Ordering::Relaxed);
         let waits = || clients.followers.send_modify(|at| *at = Some(Instant::now()));
@@ -247,7 +244,7 @@ pub(super) mod tests {
         let (mut paced, clients) = paced(entries());
         clients.quorum_waits.send_replace(0);
         assert_eq!(delay(&mut paced, || ()).await, Duration::ZERO);
-        assert_eq!(delay(&mut paced, || ()).await, INTERVAL);
+        assert_eq!(delay(&mut paced, || ()).await, PACING_INTERVAL);
         let arrives = || clients.quorum_waits.send_modify(|waits| *waits += 1);
         assert_eq!(delay(&mut paced, arrives).await, Duration::from_millis(1));
     }
@@ -262,7 +259,7 @@ pub(super) mod tests {
         assert_eq!(shape(paced.next().await), (2, 1, None));
         assert_eq!(begun.elapsed(), Duration::ZERO);
         assert_eq!(shape(paced.next().await), (3, 0, Some(2)));
-        assert!(begun.elapsed() >= INTERVAL);
+        assert!(begun.elapsed() >= PACING_INTERVAL);
     }
 
     /// The shapes of the first messages and their milliseconds, if openraft has these requests at these milliseconds.

@@ -35,11 +35,7 @@ use super::{
     window::{Answered, Follower, Pipeline, Sent, Window},
 };
 use crate::replica_set::body::Body;
-
-/// A message times out this much before openraft would drop it, so that the transport learns of the timeout.
-const MARGIN: Duration = Duration::from_millis(20);
-/// How often a message with entries checks whether they are still wanted.
-const WANTED_POLL: Duration = Duration::from_millis(100);
+use crate::replica_set::timing::{ENTRIES_WANTED_POLL, TIMEOUT_MARGIN};
 
 /// What a message carries. Messages of one kind never wait for those of another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -154,7 +150,7 @@ fn disown_later_vote(answer: &mut Answer, own: Vote, voter: u64) {
 }
 
 fn signal(option: &RPCOption) -> Cargo {
-    Cargo::Signal(option.hard_ttl() - MARGIN)
+    Cargo::Signal(option.hard_ttl() - TIMEOUT_MARGIN)
 }
 
 /// Extracts the expected kind of answer.
@@ -183,7 +179,7 @@ impl Peer {
         let (last, term) = (request.prev_log_id, request.vote.leader_id.term);
         let given_up = async {
             while !self.log.has_given_up(last) && self.log.term() <= term {
-                sleep(WANTED_POLL).await;
+                sleep(ENTRIES_WANTED_POLL).await;
             }
         };
         tokio::select! {

@@ -17,11 +17,10 @@ use super::{
     pacing::Paced,
     types::{AppendReply, LogId, Types, Vote, end_of, memory_of},
 };
+use crate::replica_set::timing::MESSAGE_TIME;
 
 /// The most messages per round trip. If a disk turns slow, as many syncs queue up once.
 const PER_ROUND_TRIP_MAX: u128 = 8;
-/// The time that a follower needs for a message beside its sync, rounded up to the resolution of timers.
-const MESSAGE_TIME: Duration = Duration::from_millis(2);
 
 type Append = AppendEntriesRequest<Types>;
 pub(super) type Answered = Result<AppendReply, RPCError<Types>>;

@@ -1,10 +1,8 @@
 //! Elects a leader before the election timeout, when the process of the last one is gone.
 //!
 //! A refused connection suggests that the process has ended, and that the leader is not merely slow. It is no proof, because a
-//! firewall refuses too. So each voter still keeps its [`PROMISE`], which covers the leader's lease, and a majority of them must
+//! firewall refuses too. So each voter still keeps its [`VOTE_HOLDOFF`], which covers the leader's lease, and a majority of them must
 //! see the refusal. openraft would have them wait for a whole election timeout; the flag of a leadership transfer skips that.
-
-use std::time::Duration;
 
 use openraft::{
     async_runtime::watch::WatchReceiver,
@@ -18,13 +16,8 @@ use crate::replica_set::{
         message::Request,
         types::{Types, Vote},
     },
-    timing::PROMISE,
+    timing::{EARLY_ELECTION_SKEW, EARLY_ELECTION_STEP, VOTE_HOLDOFF},
 };
-
-/// The others may have heard the leader this much later.
-const SKEW: Duration = Duration::from_millis(5);
-/// Members campaign this far apart, in the order of their ids, and retry after twice as long.
-const STEP: Duration = Duration::from_millis(30);
 
 impl Consensus {
     /// Notes that no process answers as this member any more.
@@ -40,10 +33,10 @@ impl Consensus {
         self.raft.metrics().borrow_watched().vote
     }
 
-    /// When the promise to the leader ends, if that is gone.
+    /// When the vote holdoff ends, if the leader is gone.
     fn free_at(&self) -> Option<Instant> {
         let (vote, heard) = (self.vote(), self.heard());
-        (heard.gone == Some(vote)).then(|| heard.at.unwrap_or(self.started) + PROMISE)
+        (heard.gone == Some(vote)).then(|| heard.at.unwrap_or(self.started) + VOTE_HOLDOFF)
     }
 
     fn is_free(&self) -> bool {
@@ -55,9 +48,9 @@ impl Consensus {
         &self,
         mut request: VoteRequest<Types>,
     ) -> Result<VoteResponse<Types>, String> {
-        let turn = self.promising.lock().await;
+        let turn = self.holdoff.lock().await;
         let own = self.vote();
-        // Kept only for a waived promise: no message of the leader may renew it before openraft has the vote.
+        // Kept only for a waived lease: no message of the leader may renew it before openraft has the vote.
         let turn = self.is_free().then_some(turn);
         // openraft waives only the lease of the vote that is named, so a late transfer cannot end that of a newer leader.
         let is_transferred =
@@ -83,13 +76,14 @@ impl Consensus {
                 false => voters.iter().filter(|id| **id != leader && **id < self.id()).count(),
             };
             while voters.contains(&self.id())
-                && let Some(at) = self.free_at().filter(|at| at.elapsed() + PROMISE < self.timing.election)
+                && let Some(at) =
+                    self.free_at().filter(|at| at.elapsed() + VOTE_HOLDOFF < self.timing.election)
             {
-                sleep_until(at + SKEW + STEP * rank as u32).await;
+                sleep_until(at + EARLY_ELECTION_SKEW + EARLY_ELECTION_STEP * rank as u32).await;
                 if self.is_free() && !self.is_deferred() && self.may_lead() && !self.disk().is_busy {
                     self.try_early().await;
                 }
-                sleep(2 * STEP).await;
+                sleep(2 * EARLY_ELECTION_STEP).await;
             }
         }
     }
@@ -100,7 +94,7 @@ impl Consensus {
         let vote = Vote::new(self.term() + 1, self.id());
         let request = Request::PreVote(VoteRequest::new(vote, self.log.last())).encode();
         if self.majority_grants(&request).await {
-            let _turn = self.promising.lock().await;
+            let _turn = self.holdoff.lock().await;
             if self.is_free() {
                 self.raft.trigger().elect(false).await.ok();
             }

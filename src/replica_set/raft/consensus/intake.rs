@@ -14,16 +14,10 @@ use crate::replica_set::raft::{
     message::{Answer, Request},
     types::{AppendReply, LogId, SnapshotMeta, Source, Types, Vote},
 };
+use crate::replica_set::timing::{
+    DISK_HUNG_MAX, HANDOVER_ENTRIES_WAIT, HEARTBEAT_SYNC_WAIT, ROOM_POLL, ROOM_WAIT,
+};
 
-/// A heartbeat that waits for the disk for this time is answered without it.
-const SYNC_WAIT: Duration = Duration::from_millis(30);
-/// Heartbeats are refused when the disk has hung or been full for this time, because openraft keeps each of them in memory.
-const HUNG_MAX: Duration = Duration::from_secs(60);
-/// How long entries wait for room before they are refused. The leader may have given them up, and sent them again.
-const ROOM_WAIT: Duration = Duration::from_secs(5);
-/// Entries that were sent before a hand-over begin to arrive within this time after it.
-const ENTRIES_WAIT: Duration = Duration::from_millis(300);
-const ROOM_POLL: Duration = Duration::from_millis(10);
 const WAITS: &str = "this member waits for its disk";
 
 impl Consensus {
@@ -86,7 +80,7 @@ impl Consensus {
     ) -> Result<TransferLeaderResponse<Types>, String> {
         let at_once = TransferLeaderRequest::new(*request.from_leader(), *request.to_node_id(), None);
         let is_cut_off = async {
-            sleep(ENTRIES_WAIT).await;
+            sleep(HANDOVER_ENTRIES_WAIT).await;
             self.idle() >= self.timing.silence()
         };
         tokio::select! {
@@ -97,7 +91,7 @@ impl Consensus {
     }
 
     async fn hear(&self, request: &AppendEntriesRequest<Types>, time: Option<u64>) {
-        let _turn = self.promising.lock().await;
+        let _turn = self.holdoff.lock().await;
         // A leader that was frozen may not know yet that it was replaced.
         if request.vote >= self.raft.metrics().borrow_watched().vote {
             let (now, mut heard) = (Instant::now(), self.heard());
@@ -119,12 +113,12 @@ impl Consensus {
         time: Option<u64>,
     ) -> Result<AppendReply, String> {
         self.hear(&heartbeat, time).await;
-        if self.disk().pending() >= HUNG_MAX {
+        if self.disk().pending() >= DISK_HUNG_MAX {
             return Err(WAITS.to_owned());
         }
         let (vote, prev) = (heartbeat.vote, heartbeat.prev_log_id);
         let without_sync = async {
-            sleep(SYNC_WAIT).await;
+            sleep(HEARTBEAT_SYNC_WAIT).await;
             // openraft handles this after the heartbeat, so it has renewed the lease of this vote.
             // In a task, because it logs an error if the question is dropped.
             let raft = self.raft.clone();

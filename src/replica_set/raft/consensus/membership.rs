@@ -4,7 +4,6 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     io,
     sync::PoisonError,
-    time::Duration,
 };
 
 use emberkeep_storage::Lsn;
@@ -18,7 +17,8 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use super::{Consensus, REFUSED_PAUSE, Role, purge::SNAPSHOT_TIME_MAX};
+use super::{Consensus, Role};
+use crate::replica_set::timing::{FIRST_ANSWER_MAX, PROPOSAL_RETRY_PAUSE, SNAPSHOT_TIME_MAX};
 use crate::replica_set::{
     identity::is_memory_only,
     raft::{
@@ -29,8 +29,6 @@ use crate::replica_set::{
 
 /// A new member becomes a voter when it lacks at most this many entries: a moment of load.
 const NEARLY: u64 = 1000;
-/// How long a new member may take to answer for the first time.
-const FIRST_ANSWER_MAX: Duration = Duration::from_secs(10);
 
 /// What a leader knows of another member.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -117,7 +115,7 @@ impl Consensus {
                 self.change(ChangeMembers::RemoveNodes(BTreeSet::from([id]))).await?;
                 return Err(io::Error::other("the new node does not answer this one, so it was not added"));
             }
-            sleep(REFUSED_PAUSE).await;
+            sleep(PROPOSAL_RETRY_PAUSE).await;
             self.settle_voters().await?;
         }
         self.finish_change().await

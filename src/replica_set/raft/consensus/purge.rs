@@ -1,11 +1,11 @@
 //! Keeps the Raft log small. Its entries are in memory.
 
-use std::{io, time::Duration};
+use std::io;
 
 use openraft::async_runtime::watch::WatchReceiver;
 
 use super::Consensus;
-use crate::replica_set::timing::tick;
+use crate::replica_set::timing::{SNAPSHOT_TIME_MAX, tick};
 
 /// The ledger is purged when its entries use more memory than this.
 const KEPT_BYTES_MAX: u64 = 16 << 20;
@@ -15,8 +15,6 @@ const KEPT_BYTES_AFTER: u64 = 8 << 20;
 const LAG_BYTES_MAX: u64 = 40 << 20;
 /// A follower takes no entries while it holds this much, and could purge.
 const BACKLOG_BYTES_MAX: u64 = 48 << 20;
-/// How long a purge waits for the sync of the data before it gives up until the next check.
-pub(super) const SNAPSHOT_TIME_MAX: Duration = Duration::from_secs(10);
 
 impl Consensus {
     /// Syncs the data and purges old entries, if the entries use too much memory.

@@ -19,11 +19,7 @@ use crate::replica_set::raft::{
     peer::Cargo,
     types::Member,
 };
-
-/// How long a new leader waits for further answers once a majority has answered, and the pause before a follower asks again.
-const GRACE: Duration = Duration::from_millis(200);
-/// How often a follower asks its leader. Even bad clocks drift apart by only a few milliseconds in between.
-const ASK_EVERY: Duration = Duration::from_secs(3);
+use crate::replica_set::timing::{TIME_QUERY_EVERY, TIME_QUERY_GRACE};
 
 /// The time of a member, read between `asked_at` and `answered_at`.
 struct Reading {
@@ -52,9 +48,9 @@ impl Consensus {
             match self.ask_time(*id, leader).await {
                 Some(reading) if reading.time.is_agreed => {
                     self.adopt(&reading);
-                    sleep(ASK_EVERY).await;
+                    sleep(TIME_QUERY_EVERY).await;
                 }
-                _ => sleep(GRACE).await,
+                _ => sleep(TIME_QUERY_GRACE).await,
             }
         }
     }
@@ -74,7 +70,7 @@ impl Consensus {
         let mut asked: JoinSet<_> = others.iter().map(|(id, member)| self.ask_time(*id, member)).collect();
         let mut readings: Vec<Reading> = Vec::new();
         loop {
-            let within = if readings.len() + 1 >= quorum { GRACE } else { self.timing.election };
+            let within = if readings.len() + 1 >= quorum { TIME_QUERY_GRACE } else { self.timing.election };
             let Ok(Some(reading)) = timeout(within, asked.join_next()).await else { break };
             readings.extend(reading.ok().flatten());
         }

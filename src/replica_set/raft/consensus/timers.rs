@@ -20,15 +20,11 @@ use crate::replica_set::{
         peer::Cargo,
         types::{LogId, Member, Types, Vote},
     },
-    timing::{HEARTBEAT, Timing, tick},
+    timing::{ELECTION_POLL, HEARTBEAT, Timing, VOTE_SYNC_MAX, tick},
 };
 
-/// Resolution of the election timer.
-const POLL: Duration = Duration::from_millis(20);
 /// After each lost term a candidate waits twice as long, up to this many times: slow disks and links need longer for a vote.
 const DOUBLINGS_MAX: u32 = 2;
-/// The longest that a disk is expected to need for a vote.
-const VOTE_MAX: Duration = Duration::from_secs(8);
 
 /// How a member takes part in elections.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -98,7 +94,7 @@ impl Consensus {
             if is_calm {
                 tick().await
             } else {
-                sleep(POLL).await
+                sleep(ELECTION_POLL).await
             }
             let (state, current_term) = {
                 let metrics = self.raft.metrics();
@@ -115,7 +111,7 @@ impl Consensus {
                 lost_terms = DOUBLINGS_MAX.min(lost_terms + 1);
             } else if is_new_term {
                 // It has voted for another member, whose disk may be as slow, and which saves two votes before its first heartbeat.
-                let vote_takes = Duration::from_millis(self.disk().worst_ms).min(VOTE_MAX);
+                let vote_takes = Duration::from_millis(self.disk().worst_ms).min(VOTE_SYNC_MAX);
                 (since, wait) = (now, timing.election + jitter() + 3 * vote_takes);
             }
             // While its vote is being saved, it hears nobody.
@@ -133,8 +129,8 @@ impl Consensus {
             if now >= since + wait + delay && !self.is_deferred() && self.may_lead() {
                 self.heard().campaigned_at.get_or_insert(now);
                 let has_votes = asks_ahead && self.ask_ahead(term, heard).await;
-                // Without a pre-vote, openraft ignores a promise that this member has made meanwhile.
-                let _turn = self.promising.lock().await;
+                // Without a pre-vote, openraft ignores a holdoff that has begun meanwhile.
+                let _turn = self.holdoff.lock().await;
                 if self.is_unchanged(term, heard) && self.may_lead() {
                     let needs_pre_vote = !has_votes;
                     self.raft.trigger().elect(needs_pre_vote).await.ok();
@@ -155,7 +151,7 @@ impl Consensus {
         let request =
             Request::Vote(VoteRequest::new(Vote::new(term + 1, self.id()), self.log.last())).encode();
         let begun = Instant::now();
-        while begun.elapsed() < VOTE_MAX && self.is_unchanged(term, heard_at) {
+        while begun.elapsed() < VOTE_SYNC_MAX && self.is_unchanged(term, heard_at) {
             let asked_at = Instant::now();
             if self.majority_grants(&request).await {
                 return true;
