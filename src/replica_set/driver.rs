@@ -18,22 +18,19 @@ use tokio::{
 };
 
 use super::{
-    addresses,
-    bootstrap::Hello,
     elections,
-    handlers::Answers,
-    links::{Links, Network, Sockets},
-    members::{Answer, Members},
-    polling,
+    handlers::PeerHandlers,
+    health::{polling, publish, publish::Publisher},
+    membership::{addresses, bootstrap::Hello, rejoin},
     proposer::Proposer,
-    publish::{self, Publisher},
-    raft::{
-        Consensus, Executor, Group,
-        ledger::{self, NoLedger},
-    },
-    rejoin, settings,
+    raft::{Consensus, Executor, Group, ledger, ledger::NoLedger},
+    settings,
     state_machine::EngineData,
     timing::{PROMOTE_EVERY, SHARE_HITS_EVERY, STEP_DOWN_POLL, Timing, ticks},
+    transport::{
+        links::{Links, Network, Sockets},
+        peer_server::{Answer, Members},
+    },
     upgrade,
 };
 use crate::node::{
@@ -44,7 +41,7 @@ use crate::node::{
 
 /// A running member. Dropping it stops it as if the process were killed.
 pub struct Driver {
-    answers: Arc<Answers>,
+    handlers: Arc<PeerHandlers>,
     /// The task that follows the elections.
     conductor: JoinHandle<()>,
     executor: Executor,
@@ -123,13 +120,13 @@ impl Driver {
             false => BTreeMap::new(),
         };
         let run = Random::from_seed(os_seed()?).next_u64();
-        let answers = runtime.block_on(async {
+        let handlers = runtime.block_on(async {
             let consensus =
                 Consensus::start((hello.id, me), timing, ledger, data.clone(), links.clone()).await?;
             if !founded.is_empty() {
                 consensus.form(founded).await?;
             }
-            Ok::<_, io::Error>(Arc::new(Answers::new(
+            Ok::<_, io::Error>(Arc::new(PeerHandlers::new(
                 node.clone(),
                 consensus,
                 data.clone(),
@@ -138,36 +135,36 @@ impl Driver {
                 sentinel,
             )))
         })?;
-        node.share_settings(Arc::<Answers>::downgrade(&answers));
-        node.share_gate(Arc::<Answers>::downgrade(&answers));
+        node.share_settings(Arc::<PeerHandlers>::downgrade(&handlers));
+        node.share_gate(Arc::<PeerHandlers>::downgrade(&handlers));
         if let Err(error) = node.apply_set_settings() {
             tracing::warn!("this member does not use the settings of its set: {error}");
         }
         // Before clients are served.
-        Publisher::new(answers.clone(), hello.clone()).publish();
-        let consensus = &answers.consensus;
-        runtime.spawn(welcome(answers.clone(), invited));
+        Publisher::new(handlers.clone(), hello.clone()).publish();
+        let consensus = &handlers.consensus;
+        runtime.spawn(welcome(handlers.clone(), invited));
         runtime.spawn(propose(node.clone(), consensus.clone(), proposer, proposed));
         runtime.spawn(data.clone().abandon_stuck_replies());
         runtime.spawn(data.watch_room());
-        runtime.spawn(polling::collect(answers.clone()));
-        runtime.spawn(publish::publish(answers.clone(), hello));
-        runtime.spawn(publish::notice_removal(answers.clone()));
-        runtime.spawn(elections::give_way(answers.clone()));
-        runtime.spawn(addresses::search(answers.clone(), peers));
-        runtime.spawn(addresses::adopt(answers.clone()));
-        runtime.spawn(settings::keep(answers.clone()));
-        runtime.spawn(rejoin::replace_restarted(answers.clone()));
-        runtime.spawn(upgrade::follow(answers.clone()));
-        runtime.spawn(share_hits(answers.clone(), node.clone()));
-        let conductor = runtime.spawn(elections::follow(answers.clone()));
-        Ok(Driver { answers, conductor, executor })
+        runtime.spawn(polling::collect(handlers.clone()));
+        runtime.spawn(publish::publish(handlers.clone(), hello));
+        runtime.spawn(publish::notice_removal(handlers.clone()));
+        runtime.spawn(elections::give_way(handlers.clone()));
+        runtime.spawn(addresses::search(handlers.clone(), peers));
+        runtime.spawn(addresses::adopt(handlers.clone()));
+        runtime.spawn(settings::keep(handlers.clone()));
+        runtime.spawn(rejoin::replace_restarted(handlers.clone()));
+        runtime.spawn(upgrade::follow(handlers.clone()));
+        runtime.spawn(share_hits(handlers.clone(), node.clone()));
+        let conductor = runtime.spawn(elections::follow(handlers.clone()));
+        Ok(Driver { handlers, conductor, executor })
     }
 
     /// For tests that look inside.
     #[cfg(test)]
-    pub(super) fn inner(&self) -> &Answers {
-        &self.answers
+    pub(super) fn inner(&self) -> &PeerHandlers {
+        &self.handlers
     }
 
     /// The runtime in which the member answers requests.
@@ -177,7 +174,7 @@ impl Driver {
 
     /// Answers the requests of other members and operators.
     pub fn answers(&self) -> Arc<dyn Answer> {
-        self.answers.clone()
+        self.handlers.clone()
     }
 
     /// Serves the connections of the other members.
@@ -188,8 +185,8 @@ impl Driver {
     /// Before a clean stop: hands the leadership to another member, if this one leads. No confirmed write is lost, and no write
     /// that waits for a majority.
     pub async fn hand_over(&self) {
-        if self.answers.leads().is_some()
-            && let Err(why) = self.answers.hand_over(None).await
+        if self.handlers.leads().is_some()
+            && let Err(why) = self.handlers.hand_over(None).await
         {
             tracing::warn!("this primary has not handed over: {why}");
         }
@@ -202,13 +199,13 @@ impl Driver {
         while !self.conductor.is_finished() {
             sleep(STEP_DOWN_POLL).await;
         }
-        let data = self.answers.data.clone();
+        let data = self.handlers.data.clone();
         data.stop_waiting();
         let resigned = spawn_blocking(move || data.resign()).await;
         if let Ok(Err(error)) = resigned {
             tracing::warn!("this member did not step down cleanly: {error}");
         }
-        if let Err(error) = self.answers.consensus.stop().await {
+        if let Err(error) = self.handlers.consensus.stop().await {
             tracing::warn!("this member has not closed its ledger: {error}");
         }
     }
@@ -216,8 +213,8 @@ impl Driver {
 
 impl Drop for Driver {
     fn drop(&mut self) {
-        self.answers.data.leave();
-        self.answers.data.stop_waiting();
+        self.handlers.data.leave();
+        self.handlers.data.stop_waiting();
     }
 }
 
@@ -282,21 +279,21 @@ async fn next_proposal(
 }
 
 /// Sends the followers the keys that were read, so that the next primary evicts the right entries.
-async fn share_hits(answers: Arc<Answers>, node: Arc<Node>) {
+async fn share_hits(handlers: Arc<PeerHandlers>, node: Arc<Node>) {
     loop {
         ticks(SHARE_HITS_EVERY).await;
         let keys = node.sample_reads();
-        if !keys.is_empty() && answers.leads().is_some() {
-            answers.share_hits(&keys).await;
+        if !keys.is_empty() && handlers.leads().is_some() {
+            handlers.share_hits(&keys).await;
         }
     }
 }
 
 /// Invites the other members, and makes added members voters when they have the data. The primary that added them may be dead.
-async fn welcome(answers: Arc<Answers>, invited: BTreeMap<u64, Member>) {
-    let (consensus, mut told, mut is_first) = (&answers.consensus, String::new(), true);
+async fn welcome(handlers: Arc<PeerHandlers>, invited: BTreeMap<u64, Member>) {
+    let (consensus, mut told, mut is_first) = (&handlers.consensus, String::new(), true);
     while !invited.is_empty()
-        && let Err(why) = invite(&answers, &invited).await
+        && let Err(why) = invite(&handlers, &invited).await
     {
         // Just after the start it is normal that this member does not lead yet.
         if std::mem::replace(&mut is_first, false) {
@@ -315,7 +312,7 @@ async fn welcome(answers: Arc<Answers>, invited: BTreeMap<u64, Member>) {
     }
 }
 
-async fn invite(answers: &Answers, invited: &BTreeMap<u64, Member>) -> std::result::Result<(), String> {
-    let _closed = answers.admit_all(invited).await.map_err(|error| error.detail().to_owned())?;
-    answers.consensus.invite(invited.clone()).await.map_err(|error| error.to_string())
+async fn invite(handlers: &PeerHandlers, invited: &BTreeMap<u64, Member>) -> std::result::Result<(), String> {
+    let _closed = handlers.admit_all(invited).await.map_err(|error| error.detail().to_owned())?;
+    handlers.consensus.invite(invited.clone()).await.map_err(|error| error.to_string())
 }

@@ -16,33 +16,33 @@ use tokio::{
 };
 
 use super::{
-    handlers::Answers,
+    handlers::PeerHandlers,
     raft::{Consensus, Data as _, Role, Roles},
     timing::{CANNOT_LEAD_PAUSE, LEADER_PAUSE, LEASE, SLOW_HANDOVER_PAUSE, TIME_RETRY_PAUSE, tick},
 };
 
-pub(super) async fn follow(answers: Arc<Answers>) {
-    let mut roles = answers.consensus.roles();
+pub(super) async fn follow(handlers: Arc<PeerHandlers>) {
+    let mut roles = handlers.consensus.roles();
     loop {
         let role = roles.now();
         match &role {
             Role::Leader { term } => {
-                lead(&answers, *term, role.clone(), &mut roles).await;
-                resign(&answers).await;
+                lead(&handlers, *term, role.clone(), &mut roles).await;
+                resign(&handlers).await;
             }
             Role::Follower { leader } => {
-                resign(&answers).await;
+                resign(&handlers).await;
                 if let Some((id, leader)) = leader {
-                    tracing::info!("this member follows {}", answers.links.address(*id, leader));
+                    tracing::info!("this member follows {}", handlers.links.address(*id, leader));
                 }
                 tokio::select! {
                     _ = roles.after(&role) => {}
-                    () = answers.consensus.follow_time(leader.as_ref()) => {}
+                    () = handlers.consensus.follow_time(leader.as_ref()) => {}
                 }
             }
             Role::Stopped { cause } => {
                 // A failed write is final: the server stops, and reports the cause.
-                answers.node.run_thread(|| panic!("this member of the replica set has stopped: {cause}"));
+                handlers.node.run_thread(|| panic!("this member of the replica set has stopped: {cause}"));
                 return;
             }
         }
@@ -50,19 +50,19 @@ pub(super) async fn follow(answers: Arc<Answers>) {
 }
 
 /// Hands over whenever this member leads and the others would do better. A task of its own, because the others may hang on the disk.
-pub(super) async fn give_way(answers: Arc<Answers>) {
-    let (roles, mut gave_way) = (answers.consensus.roles(), None::<(u64, Instant)>);
+pub(super) async fn give_way(handlers: Arc<PeerHandlers>) {
+    let (roles, mut gave_way) = (handlers.consensus.roles(), None::<(u64, Instant)>);
     loop {
         tick().await;
         let Role::Leader { term } = roles.now() else { continue };
         // The usual case, which needs no view of the set.
-        if answers.data.leads().is_some()
-            && answers.data.waiting().is_none()
-            && answers.disk().problem(answers.consensus.timing()).is_none()
+        if handlers.data.leads().is_some()
+            && handlers.data.waiting().is_none()
+            && handlers.disk().problem(handlers.consensus.timing()).is_none()
         {
             continue;
         }
-        let facts = answers.facts();
+        let facts = handlers.facts();
         let Some(handicap) = facts.handicap() else { continue };
         if gave_way.is_some_and(|(before, at)| {
             before == term || handicap.is_slow_only && at.elapsed() < SLOW_HANDOVER_PAUSE
@@ -72,15 +72,15 @@ pub(super) async fn give_way(answers: Arc<Answers>) {
         gave_way = Some((term, Instant::now()));
         let successor = &facts.members[&handicap.successor].name;
         tracing::warn!("this primary hands over to {successor}, because {}, term={term}", handicap.why);
-        if let Err(error) = answers.hand_over_to(handicap.successor).await {
+        if let Err(error) = handlers.hand_over_to(handicap.successor).await {
             tracing::warn!("{successor} has not taken over, so the members elect a primary: {error}");
         }
     }
 }
 
 /// Leads until another member does, or no majority answers. Returns early if it cannot begin.
-async fn lead(answers: &Answers, term: u64, role: Role, roles: &mut Roles) {
-    let Answers { consensus, data, .. } = answers;
+async fn lead(handlers: &PeerHandlers, term: u64, role: Role, roles: &mut Roles) {
+    let PeerHandlers { consensus, data, .. } = handlers;
     // When an entry of this term is committed, everything that was committed before is applied.
     let is_settled = tokio::select! {
         settled = consensus.commit_barrier() => settled.is_ok(),
@@ -112,7 +112,7 @@ async fn lead(answers: &Answers, term: u64, role: Role, roles: &mut Roles) {
             // Its engine cannot lead, perhaps for a long time. Another member can.
             if error.kind() != ErrorKind::Unconfirmed {
                 sleep(CANNOT_LEAD_PAUSE).await;
-                let facts = answers.facts();
+                let facts = handlers.facts();
                 if let Some(successor) = facts.successors().first().filter(|id| facts.problem(**id).is_none())
                     && let Err(error) = consensus.hand_over(*successor).await
                 {
@@ -123,13 +123,13 @@ async fn lead(answers: &Answers, term: u64, role: Role, roles: &mut Roles) {
         }
         Err(panic) => tracing::error!("this member does not become the primary: {panic}"),
     }
-    answers.news.notify_one();
+    handlers.news.notify_one();
     tokio::select! {
         () = is_over(consensus, &role, roles) => {}
-        () = renew_lease(answers, term) => {}
+        () = renew_lease(handlers, term) => {}
     }
     // At once: it must not answer reads any more, and its index may hold lost writes.
-    resign(answers).await;
+    resign(handlers).await;
     if roles.now() == role && is_alone(consensus) {
         tracing::warn!(
             "most members do not answer this primary: it takes no writes until they do, term={term}"
@@ -142,19 +142,19 @@ async fn lead(answers: &Answers, term: u64, role: Role, roles: &mut Roles) {
 
 /// Passes the lease of openraft on to the node. Returns if a hand-over has ended the run and no other member took over: then this
 /// one has to begin again.
-async fn renew_lease(answers: &Answers, term: u64) {
-    let (node, mut renewed, mut led_at) = (&answers.node, None, Instant::now());
-    let (mut suspends, mut roles) = (Suspends::new(node.monotonic()), answers.consensus.roles());
-    while led_at.elapsed() < answers.consensus.timing().patience() {
+async fn renew_lease(handlers: &PeerHandlers, term: u64) {
+    let (node, mut renewed, mut led_at) = (&handlers.node, None, Instant::now());
+    let (mut suspends, mut roles) = (Suspends::new(node.monotonic()), handlers.consensus.roles());
+    while led_at.elapsed() < handlers.consensus.timing().patience() {
         // The clock of the node also runs while the machine is suspended. Read first, so that a pause shortens the lease.
         let now = node.monotonic();
         let awake = suspends.awake_for(now);
-        let lease = answers.consensus.lease(term).filter(|lease| renewed.replace(*lease) != Some(*lease));
+        let lease = handlers.consensus.lease(term).filter(|lease| renewed.replace(*lease) != Some(*lease));
         let lease = lease.filter(|lease| awake.is_none_or(|awake| lease.age() < awake));
         if let Some(lease) = lease {
             node.replication().tenure().renew((now + LEASE).saturating_sub(lease.age()));
         }
-        if answers.data.leads().is_some() {
+        if handlers.data.leads().is_some() {
             led_at = Instant::now();
         }
         match lease {
@@ -206,10 +206,10 @@ fn is_alone(consensus: &Consensus) -> bool {
     consensus.since_quorum().is_some_and(|silence| silence > consensus.timing().silence())
 }
 
-async fn resign(answers: &Answers) {
-    let data = answers.data.clone();
+async fn resign(handlers: &PeerHandlers) {
+    let data = handlers.data.clone();
     data.leave();
-    answers.news.notify_one();
+    handlers.news.notify_one();
     if let Ok(Err(error)) = spawn_blocking(move || data.resign()).await {
         tracing::error!("this member cannot follow: {error}");
     }

@@ -17,20 +17,21 @@ use serde_json::Value;
 use tokio::{sync::Notify, task::spawn_blocking, time::Instant};
 
 use super::{
-    disk::Disk,
-    kinds::{CAN_UPGRADE, CHANGE, HITS, MESSAGE, MESSAGE_WITH_TIME, REPORT, STATUS, UPGRADE, WAIT},
-    links::{Lane, Links},
-    members::{Answer, Answering, Changing, Reporting, Respond},
+    health::{disk::Disk, standing::Standing},
     raft::{Consensus, Role},
-    standing::Standing,
     state_machine::EngineData,
+    timing::{LEVEL_ALL_MAX, LEVEL_ALL_WITH_PROGRESS_MAX},
+    transport::{
+        kinds::{CAN_UPGRADE, CHANGE, HITS, MESSAGE, MESSAGE_WITH_TIME, REPORT, STATUS, UPGRADE, WAIT},
+        links::{Lane, Links},
+        peer_server::{Answer, Answering, Changing, Reporting, Respond},
+    },
 };
 use crate::node::{
     Node,
     error::{Code, Error, Result},
     role::Member,
 };
-use crate::replica_set::timing::{LEVEL_ALL_MAX, LEVEL_ALL_WITH_PROGRESS_MAX};
 
 /// The request is valid, but the set cannot carry it out now.
 pub(super) fn unable(why: impl ToString) -> Error {
@@ -38,7 +39,7 @@ pub(super) fn unable(why: impl ToString) -> Error {
 }
 
 /// This member, as others see it.
-pub(super) struct Answers {
+pub(crate) struct PeerHandlers {
     pub(super) node: Arc<Node>,
     pub(super) consensus: Consensus,
     pub(super) data: Arc<EngineData>,
@@ -53,7 +54,7 @@ pub(super) struct Answers {
     is_removed: AtomicBool,
 }
 
-impl Answers {
+impl PeerHandlers {
     /// `run` names this process.
     pub(super) fn new(
         node: Arc<Node>,
@@ -62,11 +63,11 @@ impl Answers {
         links: Arc<Links>,
         run: u64,
         sentinel: Option<u16>,
-    ) -> Answers {
+    ) -> PeerHandlers {
         let standing = Standing::new(consensus.id(), run, consensus.timing(), consensus.has_history());
         consensus.set_ballot(standing.ballot());
         let (news, gate, is_removed) = Default::default();
-        Answers {
+        PeerHandlers {
             node,
             consensus,
             data,
@@ -153,7 +154,7 @@ impl Answers {
     }
 }
 
-impl Answer for Answers {
+impl Answer for PeerHandlers {
     fn id(&self) -> u64 {
         self.consensus.id()
     }
@@ -219,7 +220,7 @@ impl Answer for Answers {
     }
 }
 
-impl Respond for Answers {
+impl Respond for PeerHandlers {
     fn answer(&self, kind: u8, mut request: Bytes) -> Answering<'_> {
         Box::pin(async move {
             let cut = |_| "the message is cut off".to_owned();
@@ -257,7 +258,7 @@ impl Respond for Answers {
                 _ => return Err(format!("this release does not support this request, kind={kind}")),
             };
             if self.links.is_fenced() {
-                return Err(crate::replica_set::links::FENCED.to_owned());
+                return Err(crate::replica_set::transport::links::FENCED.to_owned());
             }
             Ok(self.consensus.answer(request, time).await)
         })

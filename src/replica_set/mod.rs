@@ -6,56 +6,39 @@
 //! engine of every member  its own log, which holds only committed frames and is never rolled back
 //! ```
 //!
-//! | file | holds |
+//! | module | holds |
 //! |---|---|
-//! | `bootstrap` | how nodes that were started with `--peers` find each other |
 //! | `driver` | starts and stops the tasks of a member |
-//! | `elections` | applies elections to the engine: it leads, follows, or gives way |
-//! | `report`, `disk` | what members tell each other about themselves |
-//! | `view`, `publish` | the one view of the set that follows from that, and its way to the node |
-//! | `standing` | keeps an old copy or a clone from voting |
-//! | `addresses`, `settings` | adopt new addresses and settings |
-//! | `upgrade` | raises the format version when all members can read it |
-//! | `recover` | lets one node continue alone, when most members are lost for good |
-//! | `identity`, `rejoin` | mark the nodes of a set without disks, and take a restarted one back |
 //! | `proposer` | the groups that the engine of the primary waits for |
-//! | `handlers`, `changes` | answer requests of other members, and commands of operators |
+//! | `raft` | consensus, by openraft |
 //! | `state_machine` | the engine as the state machine of Raft |
-//! | `raft`, `timing` | consensus, by openraft, and its timeouts |
-//! | `message`, `body`, `link`, `links`, `members` | the connections: encoding, client side, their use, server side |
-//!
-//! A connection begins as `GET /v1/set/link` on the HTTP port (`http::peer::links`), so it has the same proof of the peer
-//! key and the same TLS as replication.
+//! | `elections` | applies elections to the engine: it leads, follows, or gives way |
+//! | `transport`, `handlers` | the connections between members, and the answers to their requests |
+//! | `membership` | forms the set, and adds, moves and removes members |
+//! | `health` | how each member is doing, and what follows for the set |
+//! | `settings`, `upgrade` | keep the settings and the format version the same on all members |
+//! | `timing` | every interval and timeout |
 
-mod addresses;
-mod body;
-pub mod bootstrap;
-mod changes;
-mod disk;
 pub mod driver;
 mod elections;
 mod handlers;
-pub(crate) mod identity;
-mod kinds;
-pub mod link;
-mod links;
-pub mod members;
-pub mod message;
-mod polling;
+mod health;
+mod membership;
 mod proposer;
-mod publish;
 mod raft;
-pub mod recover;
-mod rejoin;
-mod report;
 mod settings;
-mod standing;
 mod state_machine;
 #[cfg(test)]
 mod tests;
 pub(crate) mod timing;
+mod transport;
 mod upgrade;
-mod view;
 
-/// The earlier name of [`bootstrap`].
-pub use self::bootstrap as form;
+pub(crate) use self::membership::identity;
+pub use self::{
+    membership::{bootstrap, recover},
+    transport::{link, message, peer_server},
+};
+
+// The names of earlier releases.
+pub use self::{bootstrap as form, peer_server as members};

@@ -19,9 +19,11 @@ use tokio::{
     time::Instant,
 };
 
-use super::raft::Group;
+use super::{
+    raft::Group,
+    timing::{QUORUM_LAG_MAX, SLOW_COMMIT},
+};
 use crate::node::replication::tenure::Tenure;
-use crate::replica_set::timing::{QUORUM_LAG_MAX, SLOW_COMMIT};
 
 /// About this many groups are pipelined when commits are slow.
 const GROUPS_IN_FLIGHT: u32 = 16;

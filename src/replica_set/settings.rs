@@ -7,11 +7,10 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::{
-    handlers::Answers,
-    kinds::CHANGE,
-    links::Lane,
+    handlers::PeerHandlers,
     raft::Role,
     timing::{SETTINGS_ARRIVAL_MAX, SETTINGS_CHANGE_MAX, tick},
+    transport::{kinds::CHANGE, links::Lane},
 };
 use crate::node::{
     Policy, Status,
@@ -30,23 +29,23 @@ pub(super) enum Outcome {
 }
 
 /// Applies the settings of the set whenever they change. On the primary it also follows the flags of the members.
-pub(super) async fn keep(answers: Arc<Answers>) {
-    let (node, mut applied, mut decided) = (&answers.node, None, None);
+pub(super) async fn keep(handlers: Arc<PeerHandlers>) {
+    let (node, mut applied, mut decided) = (&handlers.node, None, None);
     let mut seen = None;
     loop {
         tick().await;
-        let is_primary = answers.is_primary();
+        let is_primary = handlers.is_primary();
         let held = node.held_settings().clone();
-        if held != Values::default() && answers.all_can_read().unwrap_or(false) {
-            answers.change(held).await.ok();
+        if held != Values::default() && handlers.all_can_read().unwrap_or(false) {
+            handlers.change(held).await.ok();
         }
         // The flags of the others come with their reports.
         let inputs =
-            Some((node.engine().config_lsn(), node.flags(), answers.links.reports.latest(), is_primary));
+            Some((node.engine().config_lsn(), node.flags(), handlers.links.reports.latest(), is_primary));
         if std::mem::replace(&mut seen, inputs) == seen {
             continue;
         }
-        let state = (node.engine().config_lsn(), answers.common_flags(), is_primary);
+        let state = (node.engine().config_lsn(), handlers.common_flags(), is_primary);
         if applied.replace(state.clone()).as_ref() != Some(&state) {
             let node = node.clone();
             let apply = move || {
@@ -59,7 +58,7 @@ pub(super) async fn keep(answers: Arc<Answers>) {
                 tracing::debug!("the data exceeds the memory limit of the set: {error}");
             }
         }
-        let Some(flags) = answers.all_flags().filter(|_| is_primary) else { continue };
+        let Some(flags) = handlers.all_flags().filter(|_| is_primary) else { continue };
         let facts = Some((state.0, flags.clone()));
         if facts != decided {
             match node.store_settings(|stored| follow_flags(stored, &flags)).map(|b| node.request(b)) {
@@ -130,7 +129,7 @@ fn common_flags(flags: &[Values]) -> Values {
     }
 }
 
-impl Answers {
+impl PeerHandlers {
     /// The flags of all members, if all have reported them.
     fn all_flags(&self) -> Option<Vec<Values>> {
         let mut fresh = self.links.reports.fresh();
@@ -258,7 +257,7 @@ impl Answers {
     }
 }
 
-impl ChangeSet for Answers {
+impl ChangeSet for PeerHandlers {
     fn change(&self, change: Values) -> Changed<'_> {
         Box::pin(async move {
             self.wait_for_reports().await;

@@ -18,19 +18,22 @@ use emberkeep_storage::{Error, ErrorKind, Lsn, UnixMillis};
 use tokio::{sync::watch, time::Instant};
 
 use super::{
-    disk::{Disk, Meter, excess_ms},
+    health::disk::{Disk, Meter, excess_ms},
     proposer::Proposer,
     raft::{Data, Group, Time},
     timing::{ABANDON_REPLIES_AFTER, COPY_STALLED_AFTER, ENGINE_POLL, STEP_DOWN_POLL, tick},
 };
-use crate::node::{self, Node, replication::Order, role::Member, run_blocking};
+use crate::{
+    node,
+    node::{Node, replication::Order, role::Member, run_blocking},
+};
 
 /// Up to this many groups of up to this length are applied together.
 const JOINED_MAX: usize = 64;
 const JOINED_LEN_MAX: usize = 8 << 10;
 
 /// The data of this node.
-pub(super) struct EngineData {
+pub(crate) struct EngineData {
     node: Arc<Node>,
     proposer: Arc<Proposer>,
     /// Held while the role of the engine changes.

@@ -19,14 +19,15 @@ use tokio::{
     task::JoinSet,
 };
 
-use super::{
+use super::transport::{
     link::{
         Link,
         LinkError::{Lost, NotSent, Refused},
         route_to,
     },
-    members::{Answer, Answering, Members, Respond},
-    message::{self, BODY_LEN_MAX, PROTOCOL},
+    message,
+    message::{BODY_LEN_MAX, PROTOCOL},
+    peer_server::{Answer, Answering, Members, Respond},
 };
 use crate::{
     config::HttpSettings,

@@ -9,11 +9,13 @@ use futures_util::future::join_all;
 use tokio::{sync::MutexGuard, time::timeout};
 
 use super::{
-    handlers::{Answers, unable},
-    kinds::{CAN_UPGRADE, UPGRADE},
-    link::LinkError,
-    links::Lane,
+    handlers::{PeerHandlers, unable},
     timing::{FORMAT_MARK_MAX, tick},
+    transport::{
+        kinds::{CAN_UPGRADE, UPGRADE},
+        link::LinkError,
+        links::Lane,
+    },
 };
 use crate::node::{
     error::{Error, Result},
@@ -22,18 +24,18 @@ use crate::node::{
 };
 
 /// Marks this member when another one is marked: it is new, or has missed the request.
-pub(super) async fn follow(answers: Arc<Answers>) {
-    while !answers.node.is_upgraded() {
+pub(super) async fn follow(handlers: Arc<PeerHandlers>) {
+    while !handlers.node.is_upgraded() {
         tick().await;
-        if answers.is_upgraded()
-            && let Err(error) = answers.node.mark_format().await
+        if handlers.is_upgraded()
+            && let Err(error) = handlers.node.mark_format().await
         {
             tracing::debug!("this member has not upgraded its format yet: {error}");
         }
     }
 }
 
-impl Answers {
+impl PeerHandlers {
     /// Whether any member is known to be marked.
     fn is_upgraded(&self) -> bool {
         let mut reports = self.links.reports.all().into_values().filter_map(|answered| answered.report);
@@ -92,7 +94,7 @@ impl Answers {
     }
 }
 
-impl UpgradeSet for Answers {
+impl UpgradeSet for PeerHandlers {
     fn upgrade(&self) -> Upgraded<'_> {
         Box::pin(async {
             let Ok(_gate) = timeout(self.consensus.timing().election, self.gate.lock()).await else {

@@ -46,7 +46,7 @@ use super::{
     types::{Appended, Group, LogId, Member, Types, Vote, config},
 };
 use crate::replica_set::{
-    disk::Disk,
+    health::disk::Disk,
     timing::{PROPOSAL_RETRY_PAUSE, Timing},
 };
 

@@ -15,7 +15,10 @@ use std::{
 use openraft::StoredMembership;
 use serde::{Deserialize, Serialize};
 
-use super::types::{self, Member, invalid};
+use super::{
+    types,
+    types::{Member, invalid},
+};
 
 /// The position of an entry.
 #[derive(Serialize, Deserialize)]

@@ -31,7 +31,8 @@ use super::{
     codec::{decode_entry, log_id, place},
     ledger::{Found, Ledger},
     types::{Appended, Covered, Entry, LogId, State, Types, Vote, invalid, memory_of},
-    writer::{self, Activity, Command, Done, newer},
+    writer,
+    writer::{Activity, Command, Done, newer},
 };
 
 /// Limit for one message to a follower. A lost message is sent again, so it should take milliseconds only. A

@@ -25,7 +25,7 @@ use super::{
     types::{AppendReply, Entry, Group, SnapshotMeta, Source, Types, Vote, from_json, invalid},
     wire,
 };
-use crate::replica_set::body::Body;
+use crate::replica_set::transport::body::Body;
 
 /// The highest term that an LSN has room for. With an election every second it is reached in twelve days.
 const TERM_MAX: u64 = (1 << 20) - 1;

@@ -30,7 +30,7 @@ pub use self::{
     executor::Executor,
     log::Lag,
     machine::{Data, Time},
-    peer::{Cargo, Reply, Transport},
+    peer::{MessageClass, Reply, Transport},
     types::Group,
     window::Window,
 };

@@ -34,12 +34,14 @@ use super::{
     types::{AppendReply, LogId, Member, Source, Types, Vote, end_of},
     window::{Answered, Follower, Pipeline, Sent, Window},
 };
-use crate::replica_set::body::Body;
-use crate::replica_set::timing::{ENTRIES_WANTED_POLL, TIMEOUT_MARGIN};
+use crate::replica_set::{
+    timing::{ENTRIES_WANTED_POLL, TIMEOUT_MARGIN},
+    transport::body::Body,
+};
 
 /// What a message carries. Messages of one kind never wait for those of another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Cargo {
+pub enum MessageClass {
     /// A heartbeat, a vote or a question, which fails after this time.
     Signal(Duration),
     /// Entries. They take as long as the link and the disk need, and fail only for lack of progress.
@@ -57,7 +59,7 @@ pub type Reply = Pin<Box<dyn Future<Output = io::Result<Vec<u8>>> + Send>>;
 pub trait Transport: Send + Sync + 'static {
     /// Sends a request to the member with this id and address, where [`Consensus::answer`](crate::replica_set::raft::Consensus::answer)
     /// handles it.
-    fn send(&self, to: (u64, &Member), request: Body, cargo: Cargo) -> Reply;
+    fn send(&self, to: (u64, &Member), request: Body, class: MessageClass) -> Reply;
 
     /// How many messages with entries the link to this member takes at a time.
     fn window(&self, _id: u64) -> Window {
@@ -102,10 +104,10 @@ impl Peer {
     async fn ask<T>(
         &self,
         request: Request,
-        cargo: Cargo,
+        class: MessageClass,
         expected: impl FnOnce(Answer) -> Option<T>,
     ) -> Result<T, Unreachable<Types>> {
-        let reply = self.transport.send((self.id, &self.member), request.encode(), cargo);
+        let reply = self.transport.send((self.id, &self.member), request.encode(), class);
         let own = own_vote(&request);
         // Holding the frames until the answer would keep purged entries alive.
         drop(request);
@@ -149,8 +151,8 @@ fn disown_later_vote(answer: &mut Answer, own: Vote, voter: u64) {
     }
 }
 
-fn signal(option: &RPCOption) -> Cargo {
-    Cargo::Signal(option.hard_ttl() - TIMEOUT_MARGIN)
+fn signal(option: &RPCOption) -> MessageClass {
+    MessageClass::Signal(option.hard_ttl() - TIMEOUT_MARGIN)
 }
 
 /// Extracts the expected kind of answer.
@@ -162,8 +164,8 @@ macro_rules! only {
 
 impl Peer {
     async fn append(&self, request: Append, option: &RPCOption) -> Result<AppendReply, Unreachable<Types>> {
-        let cargo = if request.entries.is_empty() { signal(option) } else { Cargo::Entries };
-        self.ask(Request::Append(request), cargo, only!(Append)).await
+        let class = if request.entries.is_empty() { signal(option) } else { MessageClass::Entries };
+        self.ask(Request::Append(request), class, only!(Append)).await
     }
 
     fn found(&self) -> MutexGuard<'_, Option<Option<LogId>>> {
@@ -279,7 +281,7 @@ impl<'a> Follower for Streamed<'a> {
             tokio::spawn(transport.send(
                 (*id, member),
                 Request::Append(request).encode(),
-                Cargo::Signal(self.1),
+                MessageClass::Signal(self.1),
             ));
         }
     }
@@ -345,7 +347,7 @@ impl RaftNetworkV2<Types> for Peer {
         let request = Request::Snapshot(vote, snapshot.meta, snapshot.snapshot);
         tokio::select! {
             closed = cancel => Err(closed.into()),
-            answer = self.ask(request, Cargo::Copy, only!(Snapshot)) => Ok(answer?),
+            answer = self.ask(request, MessageClass::Copy, only!(Snapshot)) => Ok(answer?),
         }
     }
 

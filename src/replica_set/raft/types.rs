@@ -151,7 +151,7 @@ pub(crate) fn config(timing: Timing) -> Arc<Config> {
         election_timeout_max: election_ms,
         // A leader that is heard, but hears no majority, pauses its heartbeats. Otherwise no follower would campaign.
         quorum_loss_probe_interval: Some(2 * election_ms),
-        // A member that was restored from an old copy gets the log again. Until it has it, it does not vote (`replica_set::standing`).
+        // A member that was restored from an old copy gets the log again. Until it has it, it does not vote (`replica_set::health::standing`).
         allow_log_reversion: Some(true),
         // Without pre-vote a member that returns from a partition would depose a healthy leader.
         enable_pre_vote: Some(true),

@@ -14,7 +14,8 @@ use serde::{Deserialize, Serialize};
 use super::{
     format::{LogId, Membership, SnapshotMeta, Vote},
     machine::Time,
-    types::{self, AppendReply, Group, Source, Types},
+    types,
+    types::{AppendReply, Group, Source, Types},
 };
 
 #[derive(Serialize, Deserialize)]

@@ -22,7 +22,7 @@ use super::{
     ledger::{Ledger, Place},
     types::{Appended, Covered, Entry, State, Types, Vote},
 };
-use crate::replica_set::disk::{Disk, Meter};
+use crate::replica_set::health::disk::{Disk, Meter};
 
 pub(super) enum Command {
     Append(Vec<Entry>, IOFlushed<Types>),

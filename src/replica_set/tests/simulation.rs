@@ -46,7 +46,7 @@ use self::{
 };
 use crate::{
     node::role,
-    replica_set::{bootstrap::Hello, driver::Start, raft::Executor},
+    replica_set::{driver::Start, membership::bootstrap::Hello, raft::Executor},
 };
 
 /// A broken promise.
@@ -195,7 +195,7 @@ impl Set {
 
     fn leader(&self) -> Option<usize> {
         let wires = self.network.wires();
-        wires.running.iter().find(|(_, member)| member.answers.leads().is_some()).map(|(at, _)| *at)
+        wires.running.iter().find(|(_, member)| member.handlers.leads().is_some()).map(|(at, _)| *at)
     }
 
     /// Ends all faults.

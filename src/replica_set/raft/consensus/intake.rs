@@ -10,12 +10,12 @@ use openraft::{
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Consensus;
-use crate::replica_set::raft::{
-    message::{Answer, Request},
-    types::{AppendReply, LogId, SnapshotMeta, Source, Types, Vote},
-};
-use crate::replica_set::timing::{
-    DISK_HUNG_MAX, HANDOVER_ENTRIES_WAIT, HEARTBEAT_SYNC_WAIT, ROOM_POLL, ROOM_WAIT,
+use crate::replica_set::{
+    raft::{
+        message::{Answer, Request},
+        types::{AppendReply, LogId, SnapshotMeta, Source, Types, Vote},
+    },
+    timing::{DISK_HUNG_MAX, HANDOVER_ENTRIES_WAIT, HEARTBEAT_SYNC_WAIT, ROOM_POLL, ROOM_WAIT},
 };
 
 const WAITS: &str = "this member waits for its disk";

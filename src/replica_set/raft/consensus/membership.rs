@@ -18,13 +18,13 @@ use tokio::{
 };
 
 use super::{Consensus, Role};
-use crate::replica_set::timing::{FIRST_ANSWER_MAX, PROPOSAL_RETRY_PAUSE, SNAPSHOT_TIME_MAX};
 use crate::replica_set::{
-    identity::is_memory_only,
+    membership::identity::is_memory_only,
     raft::{
         log::Lag,
         types::{LogId, Member, Types},
     },
+    timing::{FIRST_ANSWER_MAX, PROPOSAL_RETRY_PAUSE, SNAPSHOT_TIME_MAX},
 };
 
 /// A new member becomes a voter when it lacks at most this many entries: a moment of load.

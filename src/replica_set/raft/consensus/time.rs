@@ -13,13 +13,15 @@ use tokio::{
 };
 
 use super::Consensus;
-use crate::replica_set::raft::{
-    machine::Time,
-    message::{Answer, Request},
-    peer::Cargo,
-    types::Member,
+use crate::replica_set::{
+    raft::{
+        machine::Time,
+        message::{Answer, Request},
+        peer::MessageClass,
+        types::Member,
+    },
+    timing::{TIME_QUERY_EVERY, TIME_QUERY_GRACE},
 };
-use crate::replica_set::timing::{TIME_QUERY_EVERY, TIME_QUERY_GRACE};
 
 /// The time of a member, read between `asked_at` and `answered_at`.
 struct Reading {
@@ -92,8 +94,11 @@ impl Consensus {
     /// `None` if the member does not answer in time.
     fn ask_time(&self, id: u64, member: &Member) -> impl Future<Output = Option<Reading>> + use<> {
         let asked_at = Instant::now();
-        let reply =
-            self.transport.send((id, member), Request::Time.encode(), Cargo::Signal(self.timing.election));
+        let reply = self.transport.send(
+            (id, member),
+            Request::Time.encode(),
+            MessageClass::Signal(self.timing.election),
+        );
         async move {
             let Ok(Answer::Time(time)) = Answer::decode(&reply.await.ok()?) else { return None };
             Some(Reading { time, asked_at, answered_at: Instant::now() })

@@ -13,14 +13,14 @@ use tokio::time::{Instant, sleep};
 
 use super::{Consensus, place};
 use crate::replica_set::{
-    body::Body,
     raft::{
         ledger::Place,
         message::{Answer, Request},
-        peer::Cargo,
+        peer::MessageClass,
         types::{LogId, Member, Types, Vote},
     },
     timing::{ELECTION_POLL, HEARTBEAT, Timing, VOTE_SYNC_MAX, tick},
+    transport::body::Body,
 };
 
 /// After each lost term a candidate waits twice as long, up to this many times: slow disks and links need longer for a vote.
@@ -167,8 +167,11 @@ impl Consensus {
     /// Asks all other voters for a vote or a pre-vote. Returns as soon as those that grant it are a majority with this member.
     pub(super) async fn majority_grants(&self, request: &Body) -> bool {
         let ask = |(id, member): (u64, Member)| {
-            let reply =
-                self.transport.send((id, &member), request.clone(), Cargo::Signal(self.timing.election));
+            let reply = self.transport.send(
+                (id, &member),
+                request.clone(),
+                MessageClass::Signal(self.timing.election),
+            );
             async move {
                 let answer = reply.await.and_then(|bytes| Answer::decode(&bytes));
                 matches!(answer, Ok(Answer::Vote(answer) | Answer::PreVote(answer)) if answer.vote_granted)

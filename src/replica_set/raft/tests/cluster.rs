@@ -9,7 +9,7 @@ use super::{Calls, From, Groups, Memory};
 use crate::{
     node::role::Member,
     replica_set::{
-        identity::memory_only_id,
+        membership::identity::memory_only_id,
         raft::{
             Consensus, Data, Group, Role,
             message::{Answer, Request},

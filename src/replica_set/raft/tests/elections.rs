@@ -13,14 +13,14 @@ use tokio::{
 
 use super::{Groups, Memory};
 use crate::replica_set::{
-    body::Body,
     raft::{
-        Ballot, Cargo, Consensus, Reply, Transport,
+        Ballot, Consensus, MessageClass, Reply, Transport,
         ledger::Place,
         message::{Answer, Request},
         types::{AppendReply, LogId, Member, Types, Vote},
     },
     timing::{HEARTBEAT, Timing},
+    transport::body::Body,
 };
 
 const OWN: u64 = 1;
@@ -46,8 +46,8 @@ impl Asked {
 struct Outbox(mpsc::UnboundedSender<Asked>);
 
 impl Transport for Outbox {
-    fn send(&self, (to, _): (u64, &Member), request: Body, cargo: Cargo) -> Reply {
-        if let (RIVAL, Cargo::Signal(within)) = (to, cargo) {
+    fn send(&self, (to, _): (u64, &Member), request: Body, class: MessageClass) -> Reply {
+        if let (RIVAL, MessageClass::Signal(within)) = (to, class) {
             return Box::pin(async move { timeout(within, pending()).await? });
         }
         let (reply, answer) = oneshot::channel();

@@ -16,11 +16,11 @@ use std::{
 use emberkeep_storage::Result;
 
 use super::{
-    Cargo, Consensus, Data, Group, Reply, Time, Transport,
+    Consensus, Data, Group, MessageClass, Reply, Time, Transport,
     ledger::{EntryRef, Found, Ledger, Place},
     types::Member,
 };
-use crate::replica_set::body::Body;
+use crate::replica_set::transport::body::Body;
 
 /// A ledger in memory. Clones share the content, as two openings of one directory do.
 #[derive(Clone, Default)]
@@ -133,8 +133,9 @@ struct From {
 }
 
 impl Transport for From {
-    fn send(&self, (_, to): (u64, &Member), request: Body, cargo: Cargo) -> Reply {
-        let within = if let Cargo::Signal(within) = cargo { within } else { Duration::from_secs(3600) };
+    fn send(&self, (_, to): (u64, &Member), request: Body, class: MessageClass) -> Reply {
+        let within =
+            if let MessageClass::Signal(within) = class { within } else { Duration::from_secs(3600) };
         let (from, to, calls) = (self.name.clone(), to.name.clone(), self.calls.clone());
         let lost = || io::Error::new(io::ErrorKind::ConnectionReset, "cut off");
         Box::pin(async move {

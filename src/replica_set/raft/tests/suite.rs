@@ -17,7 +17,8 @@ use openraft::{
 
 use super::{Groups, Memory};
 use crate::replica_set::raft::{
-    ledger::{self, EntryRef, Found, Place},
+    ledger,
+    ledger::{EntryRef, Found, Place},
     log::Log,
     machine::{Machine, Shared},
     types::{LogId, Member, Types, Vote},

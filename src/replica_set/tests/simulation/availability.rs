@@ -216,7 +216,7 @@ impl Set {
     fn write_within(&self, except: Option<usize>, within: Duration) -> bool {
         let running = self.network.wires().running.clone();
         let leaders =
-            running.iter().filter(|(at, member)| Some(**at) != except && member.answers.leads().is_some());
+            running.iter().filter(|(at, member)| Some(**at) != except && member.handlers.leads().is_some());
         leaders.into_iter().any(|(_, member)| {
             let Ok(put) = member.node.engine().put("probe", Write::new(&[7; 4000])) else { return false };
             matches!(self.network.courier.block_on(async { timeout(within, put).await }), Ok(Ok(_)))

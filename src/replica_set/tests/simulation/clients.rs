@@ -19,7 +19,8 @@ use super::{Bug, member::Running, network::Network};
 use crate::tool::crash_test::{
     clock::Clock,
     history::{Ask, Call, Condition as Asked, KeyId, Lifetime, Outcome},
-    linear::{self, Ending, Possible},
+    linear,
+    linear::{Ending, Possible},
     model::{Model, State},
 };
 
@@ -116,7 +117,7 @@ impl Clients {
     }
 
     async fn delete(&self, key: KeyId, member: &Running) -> bool {
-        let (asked, term) = (self.clock.now(), member.answers.leads());
+        let (asked, term) = (self.clock.now(), member.handlers.leads());
         let delete = member.node.engine().delete(key_of(key).as_str(), Condition::Always, None);
         let Ok(delete) = delete else { return false };
         let outcome = match timeout(PATIENCE, delete).await {
@@ -137,7 +138,7 @@ impl Clients {
 
     /// Reads at QUORUM, as the HTTP port does. False if no majority answers.
     async fn read(&self, key: KeyId, member: &Running) -> bool {
-        let (asked, term) = (self.clock.now(), member.answers.leads());
+        let (asked, term) = (self.clock.now(), member.handlers.leads());
         let read = timeout(PATIENCE, member.node.engine().get(key_of(key).as_str()));
         let Ok(Ok(entry)) = read.await else { return false };
         self.is_newest(member, term).await && self.note_read(key, entry, asked)
@@ -169,7 +170,7 @@ impl Clients {
 
     async fn is_newest(&self, member: &Running, term: Option<u64>) -> bool {
         let Some(term) = term else { return false };
-        member.answers.confirm(term).await && member.is_alive()
+        member.handlers.confirm(term).await && member.is_alive()
     }
 
     fn note(&self, key: KeyId, ask: Ask, asked: u64, outcome: Outcome) -> bool {

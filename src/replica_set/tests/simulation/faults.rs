@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{
     node::live::Change,
-    replica_set::{bootstrap::Hello, driver::Start},
+    replica_set::{driver::Start, membership::bootstrap::Hello},
 };
 
 /// One attempt to replace a member.

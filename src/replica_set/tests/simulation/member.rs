@@ -32,9 +32,9 @@ use crate::{
     node::{Node, Opening, replication::Names},
     replica_set::{
         driver::{Driver, Options, Start},
-        identity::is_memory_only,
-        members::Answer,
+        membership::identity::is_memory_only,
         raft::{ledger::NoLedger, types::State},
+        transport::peer_server::Answer,
     },
 };
 
@@ -62,7 +62,7 @@ pub struct Member {
 pub struct Running {
     pub node: Arc<Node>,
     pub driver: Driver,
-    pub answers: Arc<dyn Answer>,
+    pub handlers: Arc<dyn Answer>,
     pub life: Arc<Life>,
 }
 
@@ -156,8 +156,8 @@ impl Member {
         }
         .map_err(|e| e.to_string())?;
         driver.inner().data.keeps_index.store(network.bug == Some(Bug::IndexKept), Ordering::Relaxed);
-        let answers = driver.answers();
-        Ok(Arc::new(Running { node, driver, answers, life }))
+        let handlers = driver.answers();
+        Ok(Arc::new(Running { node, driver, handlers, life }))
     }
 
     /// Leaves no room for another file.

@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, thread, time::Duration};
 
 use super::{SETTLE_MAX, Set, member::Death, network::id, run_with, seeds};
-use crate::replica_set::identity::memory_only_id;
+use crate::replica_set::membership::identity::memory_only_id;
 
 const RESTARTS: u64 = 3;
 

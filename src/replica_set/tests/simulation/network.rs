@@ -20,18 +20,23 @@ use super::{
     Bug, Violation,
     member::{Life, Running},
 };
-use crate::replica_set::{
-    body::Body,
-    bootstrap::Hello,
-    kinds::{MESSAGE, MESSAGE_WITH_TIME},
-    link::LinkError,
-    links::{self, Called, Lane},
-    raft::{
-        message::{Answer, Request},
-        types::{AppendReply, Types},
+use crate::{
+    replica_set::{
+        membership::bootstrap::Hello,
+        raft::{
+            message::{Answer, Request},
+            types::{AppendReply, Types},
+        },
+        transport::{
+            body::Body,
+            kinds::{MESSAGE, MESSAGE_WITH_TIME},
+            link::LinkError,
+            links,
+            links::{Called, Lane},
+        },
     },
+    replication::follower::Limits,
 };
-use crate::replication::follower::Limits;
 
 /// The step of a slow transfer.
 const TICK: Duration = Duration::from_millis(10);
@@ -100,7 +105,7 @@ impl Network {
 
     /// The members that believe that they lead.
     pub fn leaders(&self) -> Vec<Arc<Running>> {
-        let leads = |member: &&Arc<Running>| member.answers.leads().is_some();
+        let leads = |member: &&Arc<Running>| member.handlers.leads().is_some();
         self.wires().running.values().filter(leads).cloned().collect()
     }
 
@@ -138,7 +143,7 @@ impl Network {
         let term = append.vote.leader_id.term;
         let known = self.wires().leaders.insert(term, from);
         let has_old_lease = |member: &Arc<Running>| {
-            member.node.has_lease() && member.answers.leads().is_some_and(|own| own < term)
+            member.node.has_lease() && member.handlers.leads().is_some_and(|own| own < term)
         };
         let broken = match known {
             Some(other) if other != from => {
@@ -241,10 +246,10 @@ impl links::Network for Wire {
             network.travel(from, to).await?;
             let receiver = network.wires().running.get(&to).cloned()?;
             // As `/v1/set/link` does: a new member may have the address of the old one.
-            let receiver = Some(receiver).filter(|receiver| receiver.answers.id() == id)?;
+            let receiver = Some(receiver).filter(|receiver| receiver.handlers.id() == id)?;
             let rate = network.wires().bytes_per_tick;
             for _ in 0..rate.map_or(0, |rate| bytes.len() / rate) {
-                receiver.answers.receiving(kind);
+                receiver.handlers.receiving(kind);
                 sleep(TICK).await;
             }
             let receiver = match (network.bug, &decoded) {
@@ -252,7 +257,7 @@ impl links::Network for Wire {
                 (Some(Bug::OwnClock), Some(Request::Time)) => network.wires().running.get(&from).cloned()?,
                 _ => receiver,
             };
-            let own = receiver.answers.clone();
+            let own = receiver.handlers.clone();
             let answer = receiver
                 .driver
                 .runtime()
@@ -290,7 +295,7 @@ impl links::Network for Wire {
             own.into_iter().for_each(|own| receiver.node.greeting().searchers().note(own));
             network.travel(to?, from).await?;
             let (name, limits) = (to?.to_string(), Limits::of(receiver.node.settings()));
-            Some(Hello { id: receiver.answers.id(), name, limits, ..Hello::default() })
+            Some(Hello { id: receiver.handlers.id(), name, limits, ..Hello::default() })
         };
         Box::pin(async move { hello.await.ok_or_else(|| LinkError::NotSent("no answer".to_owned())) })
     }

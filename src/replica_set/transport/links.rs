@@ -17,23 +17,28 @@ use tokio::time::{Instant, sleep};
 
 use super::{
     body::Body,
-    bootstrap::Hello,
     kinds::{MESSAGE, MESSAGE_WITH_TIME},
     link::{Link, LinkError, route_to},
-    raft::{Cargo, Reply, Transport, Window},
-    report::Reports,
-    state_machine::EngineData,
-    timing::{HEARTBEAT, MEMBER_BACK_POLL, Timing, UNTIL_ANSWERED},
 };
-use crate::{node::role::Member, replication::peer::Peer};
+use crate::{
+    node::role::Member,
+    replica_set::{
+        health::report::Reports,
+        membership::bootstrap::Hello,
+        raft::{MessageClass, Reply, Transport, Window},
+        state_machine::EngineData,
+        timing::{HEARTBEAT, MEMBER_BACK_POLL, Timing, UNTIL_ANSWERED},
+    },
+    replication::peer::Peer,
+};
 
-pub(super) const FENCED: &str = "this member runs twice";
+pub(crate) const FENCED: &str = "this member runs twice";
 /// Only shorter messages carry the time of the primary.
 const SHORT: usize = 16 << 10;
 
 /// The requests of one connection are answered in order. So each kind has its own, and none waits for a slower kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Lane {
+pub(crate) enum Lane {
     /// Heartbeats and votes.
     Signals,
     Entries,
@@ -48,10 +53,10 @@ pub(super) enum Lane {
 }
 
 /// A future with an answer.
-pub(super) type Called<T> = Pin<Box<dyn Future<Output = Result<T, LinkError>> + Send>>;
+pub(crate) type Called<T> = Pin<Box<dyn Future<Output = Result<T, LinkError>> + Send>>;
 
 /// The network: sockets, or a simulation. A member is named by its id and its address.
-pub(super) trait Network: Send + Sync + 'static {
+pub(crate) trait Network: Send + Sync + 'static {
     /// As [`Link::call`].
     fn call(&self, to: (u64, &str), lane: Lane, kind: u8, request: Body, within: Duration) -> Called<Bytes>;
 
@@ -74,7 +79,7 @@ pub(super) trait Network: Send + Sync + 'static {
 }
 
 /// The real network.
-pub(super) struct Sockets {
+pub(crate) struct Sockets {
     key: Option<PeerKey>,
     links: Mutex<BTreeMap<(u64, Lane), (String, Link)>>,
 }
@@ -127,7 +132,7 @@ impl Network for Sockets {
 }
 
 /// Reaches the other members.
-pub(super) struct Links {
+pub(crate) struct Links {
     pub network: Arc<dyn Network>,
     pub reports: Arc<Reports>,
     data: Arc<EngineData>,
@@ -212,7 +217,7 @@ impl Links {
 }
 
 impl Transport for Links {
-    fn send(&self, to: (u64, &Member), mut request: Body, cargo: Cargo) -> Reply {
+    fn send(&self, to: (u64, &Member), mut request: Body, class: MessageClass) -> Reply {
         if self.is_fenced() {
             return Box::pin(std::future::ready(Err(io::Error::other(FENCED))));
         }
@@ -224,10 +229,10 @@ impl Transport for Links {
             }
             None => MESSAGE,
         };
-        let answer = match cargo {
-            Cargo::Signal(within) => self.call(to, Lane::Signals, kind, request, within),
-            Cargo::Entries => self.send_entries(to, kind, request),
-            Cargo::Copy => self.call(to, Lane::Copy, kind, request, UNTIL_ANSWERED),
+        let answer = match class {
+            MessageClass::Signal(within) => self.call(to, Lane::Signals, kind, request, within),
+            MessageClass::Entries => self.send_entries(to, kind, request),
+            MessageClass::Copy => self.call(to, Lane::Copy, kind, request, UNTIL_ANSWERED),
         };
         Box::pin(async move { answer.await.map(|bytes| bytes.to_vec()).map_err(io::Error::other) })
     }

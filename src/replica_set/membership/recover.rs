@@ -10,11 +10,13 @@ use std::sync::Arc;
 
 use emberkeep_storage::{Agree, Components, Lsn, Position, Settings, holds_data, ledger::Ledger};
 
-use super::raft;
-use crate::node::{
-    Node, Opening,
-    error::{Code, Error, Result},
-    role::{Decision, Membership},
+use crate::{
+    node::{
+        Node, Opening,
+        error::{Code, Error, Result},
+        role::{Decision, Membership},
+    },
+    replica_set::raft,
 };
 
 /// Commits every group at once: no other member is left.

@@ -8,26 +8,26 @@ use tokio::{
     time::Instant,
 };
 
-use super::{
-    handlers::Answers,
-    kinds::REPORT,
-    link::LinkError,
-    links::Lane,
-    report::Report,
-    timing::{CONNECT_DEADLINE, REPORT_EVERY, tick, ticks},
+use super::report::Report;
+use crate::{
+    node::skew::Skew,
+    replica_set::{
+        handlers::PeerHandlers,
+        timing::{CONNECT_DEADLINE, REPORT_EVERY, tick, ticks},
+        transport::{kinds::REPORT, link::LinkError, links::Lane},
+    },
 };
-use crate::node::skew::Skew;
 
 /// Asks all other members for their reports, each at its own pace.
-pub(super) async fn collect(answers: Arc<Answers>) {
+pub(crate) async fn collect(handlers: Arc<PeerHandlers>) {
     let (mut tasks, mut asking) = (JoinSet::new(), BTreeMap::<u64, AbortHandle>::new());
     loop {
-        let others = answers.consensus.others();
+        let others = handlers.consensus.others();
         asking.extract_if(.., |id, _| !others.contains_key(id)).for_each(|(_, task)| task.abort());
-        answers.links.reports.retain(|id| others.contains_key(id));
+        handlers.links.reports.retain(|id| others.contains_key(id));
         while tasks.try_join_next().is_some() {}
         for id in others.into_keys() {
-            asking.entry(id).or_insert_with(|| tasks.spawn(ask(answers.clone(), id)));
+            asking.entry(id).or_insert_with(|| tasks.spawn(ask(handlers.clone(), id)));
         }
         tick().await;
     }
@@ -40,13 +40,13 @@ fn read(bytes: &[u8], asked: UnixMillis, answered: UnixMillis) -> Result<Report,
     Ok(Report { skew: skew.unwrap_or_default(), ..report })
 }
 
-async fn ask(answers: Arc<Answers>, id: u64) {
-    let (links, within) = (&answers.links, answers.consensus.timing().election);
-    let clock = || answers.node.engine().moment().now();
+async fn ask(handlers: Arc<PeerHandlers>, id: u64) {
+    let (links, within) = (&handlers.links, handlers.consensus.timing().election);
+    let clock = || handlers.node.engine().moment().now();
     let mut run = None;
     loop {
         let asked_at = Instant::now();
-        if let Some(member) = answers.consensus.members().remove(&id) {
+        if let Some(member) = handlers.consensus.members().remove(&id) {
             let (http, asked) = (links.address(id, &member), clock());
             let reply = links.call((id, &member), Lane::Reports, REPORT, vec![], within).await;
             // Any quick failure to connect, but no timeout, which a slow link or a busy machine may cause.
@@ -61,7 +61,7 @@ async fn ask(answers: Arc<Answers>, id: u64) {
             let has_restarted = report
                 .is_some_and(|report| run.replace(report.run).is_some_and(|before| before != report.run));
             if is_refused || has_restarted {
-                answers.consensus.note_gone(id);
+                handlers.consensus.note_gone(id);
             }
             if answer.is_ok() {
                 // A connection takes up to five round trips, which an election has no time for.

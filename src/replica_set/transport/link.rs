@@ -27,10 +27,10 @@ use tokio::{
 
 use super::{
     body::Body,
-    message::{self, ANSWERED, BODY_LEN_MAX, Message, PROTOCOL},
+    message,
+    message::{ANSWERED, BODY_LEN_MAX, Message, PROTOCOL},
 };
-use crate::replica_set::timing::CONNECT_DEADLINE;
-use crate::replication::peer::Peer;
+use crate::{replica_set::timing::CONNECT_DEADLINE, replication::peer::Peer};
 
 /// Why a call has no answer.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -108,7 +108,7 @@ impl Link {
     }
 
     /// As [`call`](Self::call), with a request in pieces.
-    pub(super) async fn call_with(
+    pub(crate) async fn call_with(
         &self,
         kind: u8,
         request: Body,
@@ -144,12 +144,12 @@ impl Link {
     }
 
     /// Connects, unless there is a connection.
-    pub(super) fn connect(&self) {
+    pub(crate) fn connect(&self) {
         self.connection();
     }
 
     /// Closes the connection. Its calls fail.
-    pub(super) fn reset(&self) {
+    pub(crate) fn reset(&self) {
         if let Some(connection) = self.0.connection.lock().unwrap_or_else(PoisonError::into_inner).take() {
             connection.end.get_or_init(|| format!("the connection to {} was stuck", self.0.address));
             connection.task.abort();

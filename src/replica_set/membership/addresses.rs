@@ -15,23 +15,25 @@ use tokio::{
     time::{Instant, timeout_at},
 };
 
-use super::{
-    handlers::Answers,
-    report::{Answered, Seen},
-    timing::{HEARTBEAT, HELLO_DEADLINE, SEARCH_EVERY, ticks},
+use crate::{
+    node::role::Member,
+    replica_set::{
+        handlers::PeerHandlers,
+        health::report::{Answered, Seen},
+        timing::{HEARTBEAT, HELLO_DEADLINE, SEARCH_EVERY, ticks},
+    },
 };
-use crate::node::role::Member;
 
 /// The most addresses that one search asks.
 const ASKED_MAX: usize = 32;
 
 /// Searches while members are missing. `peers`: the addresses of `--peers`.
-pub(super) async fn search(answers: Arc<Answers>, peers: Vec<Address>) {
-    while !answers.links.is_fenced() {
+pub(crate) async fn search(handlers: Arc<PeerHandlers>, peers: Vec<Address>) {
+    while !handlers.links.is_fenced() {
         ticks(SEARCH_EVERY).await;
-        follow_advertised(&answers).await;
-        let (links, fresh) = (&answers.links, answers.links.reports.fresh());
-        let (others, own) = (answers.consensus.others(), answers.consensus.id());
+        follow_advertised(&handlers).await;
+        let (links, fresh) = (&handlers.links, handlers.links.reports.fresh());
+        let (others, own) = (handlers.consensus.others(), handlers.consensus.id());
         let is_missing = |id: &u64| !fresh.contains_key(id) && links.reports.error(*id).is_some();
         let missing: Vec<&Member> =
             others.iter().filter(|(id, _)| is_missing(id)).map(|(_, member)| member).collect();
@@ -39,20 +41,20 @@ pub(super) async fn search(answers: Arc<Answers>, peers: Vec<Address>) {
             answered
                 .report
                 .as_ref()
-                .is_some_and(|report| !report.sees.get(&own).is_some_and(|seen| answers.is_own(seen)))
+                .is_some_and(|report| !report.sees.get(&own).is_some_and(|seen| handlers.is_own(seen)))
         };
         let overlooking =
             fresh.values().filter(is_overlooked).filter_map(|answered| answered.http.parse().ok());
         let mut asked: Vec<Address> = overlooking.collect();
         if !missing.is_empty() {
             let is_taken = |at: &Address| fresh.values().any(|answered| answered.http == at.to_string());
-            let callers = answers.node.greeting().searchers().recent();
+            let callers = handlers.node.greeting().searchers().recent();
             asked.extend(candidates(&peers, &missing, &callers).filter(|at| !is_taken(at)));
         }
         let mut seen = BTreeSet::new();
         asked.retain(|at| seen.insert(at.to_string()));
         asked.truncate(ASKED_MAX);
-        let found = ask_all(&answers, asked, |id| others.contains_key(id) && is_missing(id)).await;
+        let found = ask_all(&handlers, asked, |id| others.contains_key(id) && is_missing(id)).await;
         for (id, member) in others.iter().filter(|(id, _)| is_missing(id)) {
             let known = links.address(*id, member);
             // At its known address it is still loading its data.
@@ -66,30 +68,30 @@ pub(super) async fn search(answers: Arc<Answers>, peers: Vec<Address>) {
 }
 
 /// Calls members at the address of their `--advertise`, if they answer there.
-async fn follow_advertised(answers: &Answers) {
+async fn follow_advertised(handlers: &PeerHandlers) {
     let renamed = |(id, answered): (u64, Answered)| {
         let at: Address = answered.report?.advertise?.parse().ok()?;
         (at.to_string() != answered.http).then_some((id, at))
     };
     let renamed: BTreeMap<u64, Address> =
-        answers.links.reports.fresh().into_iter().filter_map(renamed).collect();
+        handlers.links.reports.fresh().into_iter().filter_map(renamed).collect();
     for (id, found) in
-        ask_all(answers, renamed.values().cloned().collect(), |id| renamed.contains_key(id)).await
+        ask_all(handlers, renamed.values().cloned().collect(), |id| renamed.contains_key(id)).await
     {
-        found.iter().filter(|at| **at == renamed[&id]).for_each(|at| answers.links.found(id, at));
+        found.iter().filter(|at| **at == renamed[&id]).for_each(|at| handlers.links.found(id, at));
     }
 }
 
 /// The addresses at which wanted members answer, in the given order. Old addresses may swallow packets, so once a member is
 /// found, it waits only as long again.
 async fn ask_all(
-    answers: &Answers,
+    handlers: &PeerHandlers,
     addresses: Vec<Address>,
     is_wanted: impl Fn(&u64) -> bool,
 ) -> BTreeMap<u64, Vec<Address>> {
     let (mut asked, begun) = (JoinSet::new(), Instant::now());
     for (number, at) in addresses.iter().enumerate() {
-        let hello = answers.links.network.hello(at, &answers.node.names().http, true);
+        let hello = handlers.links.network.hello(at, &handlers.node.names().http, true);
         asked.spawn(async move { (number, hello.await) });
     }
     let (mut ids, mut deadline) = (BTreeMap::new(), begun + HELLO_DEADLINE);
@@ -126,22 +128,22 @@ fn candidates<'a>(
 }
 
 /// On the primary: stores changed addresses. On every member: keeps those in the file `ROLE` current, which recognise a copy.
-pub(super) async fn adopt(answers: Arc<Answers>) {
+pub(crate) async fn adopt(handlers: Arc<PeerHandlers>) {
     let mut remembered = BTreeMap::new();
     loop {
         ticks(SEARCH_EVERY).await;
-        let changed = answers.moved_members();
-        if !changed.is_empty() && answers.data.leads().is_some() {
-            match answers.consensus.readdress(changed.clone()).await {
+        let changed = handlers.moved_members();
+        if !changed.is_empty() && handlers.data.leads().is_some() {
+            match handlers.consensus.readdress(changed.clone()).await {
                 Ok(()) => changed.values().for_each(|Member { name, http, resp, .. }| {
                     tracing::info!("{name} is at {http} now, redis={}", resp.as_deref().unwrap_or("off"));
                 }),
                 Err(error) => tracing::debug!("new addresses are not stored yet: {error}"),
             }
         }
-        let members = answers.consensus.members();
+        let members = handlers.consensus.members();
         if members != remembered {
-            let (node, current) = (answers.node.clone(), members.clone());
+            let (node, current) = (handlers.node.clone(), members.clone());
             if let Ok(Ok(())) = spawn_blocking(move || node.remember_addresses(&current)).await {
                 remembered = members;
             }
@@ -149,7 +151,7 @@ pub(super) async fn adopt(answers: Arc<Answers>) {
     }
 }
 
-impl Answers {
+impl PeerHandlers {
     /// Whether another member has recently reached this very process.
     fn is_own(&self, seen: &Seen) -> bool {
         seen.run == self.standing().run
@@ -157,7 +159,7 @@ impl Answers {
     }
 
     /// The members that answer at other addresses than those in the membership, with the new ones.
-    pub(super) fn moved_members(&self) -> BTreeMap<u64, Member> {
+    pub(crate) fn moved_members(&self) -> BTreeMap<u64, Member> {
         let (fresh, own) = (self.links.reports.fresh(), self.consensus.id());
         let moved = |(id, member): (u64, Member)| {
             let (http, resp) = if id == own {

@@ -13,7 +13,7 @@ use emberkeep_storage::{ErrorKind, Result};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use super::timing::{DISK_FULL_PAUSE, DISK_TIMES_KEPT_FOR, Timing};
+use crate::replica_set::timing::{DISK_FULL_PAUSE, DISK_TIMES_KEPT_FOR, Timing};
 
 /// A write may take one millisecond longer for this many bytes: 20 MB/s is not a fault.
 const BYTES_PER_MS: usize = 20_000;
@@ -81,7 +81,7 @@ impl Disk {
 }
 
 /// The milliseconds of a write of this length that a working disk would not have needed.
-pub(super) fn excess_ms(took: Duration, bytes: usize) -> u64 {
+pub(crate) fn excess_ms(took: Duration, bytes: usize) -> u64 {
     (took.as_millis() as u64).saturating_sub((bytes / BYTES_PER_MS) as u64)
 }
 
@@ -102,7 +102,7 @@ impl Meter {
     /// Runs a write of this length. On a full disk it repeats the write until there is room, or `is_stopping`.
     ///
     /// # Errors
-    /// Those of `write`.
+    /// If `write` fails.
     pub fn write(
         &self,
         bytes: usize,

@@ -10,6 +10,6 @@ pub(crate) fn memory_only_id(random: u64) -> u64 {
     random & !MASK | MARK
 }
 
-pub(super) fn is_memory_only(id: u64) -> bool {
+pub(crate) fn is_memory_only(id: u64) -> bool {
     id & MASK == MARK
 }

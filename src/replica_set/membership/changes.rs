@@ -8,17 +8,17 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use super::{
-    bootstrap::{Hello, SIZE_MIN},
-    handlers::{Answers, unable},
-    raft::{Role, uid},
-    report::State,
-};
-use crate::replica_set::timing::{ADDRESS_ADOPTED_WITHIN, COMMAND_POLL};
+use super::bootstrap::{Hello, SIZE_MIN};
 use crate::{
     node::{
         error::{Code, Error, Result},
         role::Member,
+    },
+    replica_set::{
+        handlers::{PeerHandlers, unable},
+        health::report::State,
+        raft::{Role, uid},
+        timing::{ADDRESS_ADOPTED_WITHIN, COMMAND_POLL},
     },
     replication::follower::Limits,
 };
@@ -26,10 +26,10 @@ use crate::{
 /// Why the leader cannot be removed.
 const IS_PRIMARY: &str = "is the primary: let another node lead first, with `cluster transfer`";
 
-impl Answers {
+impl PeerHandlers {
     /// Hands the leadership to the member of this name, else to the one that has most of the log. Returns when that one leads.
     /// Commits all accepted writes first.
-    pub(super) async fn hand_over(&self, to: Option<&str>) -> Result<()> {
+    pub(crate) async fn hand_over(&self, to: Option<&str>) -> Result<()> {
         if !matches!(self.consensus.roles().now(), Role::Leader { .. }) {
             return Err(Error::invalid("this node is not the primary"));
         }
@@ -58,7 +58,7 @@ impl Answers {
     }
 
     /// Steps down, and returns when the successor leads.
-    pub(super) async fn hand_over_to(&self, successor: u64) -> Result<()> {
+    pub(crate) async fn hand_over_to(&self, successor: u64) -> Result<()> {
         let (mut roles, timing) = (self.consensus.roles(), self.consensus.timing());
         let name = &self.consensus.members().remove(&successor).unwrap_or_default().name;
         let data = self.data.clone();
@@ -102,7 +102,7 @@ impl Answers {
         timeout(timing.patience(), next).await.map_err(late)?
     }
 
-    pub(super) async fn add_node(&self, address: Address, replaces: Option<String>) -> Result<()> {
+    pub(crate) async fn add_node(&self, address: Address, replaces: Option<String>) -> Result<()> {
         let own = self.consensus.members().remove(&self.consensus.id());
         let own =
             own.and_then(|own| own.http.parse().ok()).map_or_else(String::new, |own: Address| own.to_name());
@@ -136,7 +136,7 @@ impl Answers {
         }
         let mut old = match &replaces {
             Some(name) => BTreeSet::from([find(&members, name)?]),
-            // The same name or address: that was this node, before its directory was emptied.
+            // A member with its name or address was this node, before its directory was emptied.
             None => {
                 let is_same = |old: &Member| old.name == member.name || old.http == member.http;
                 members.iter().filter(|(_, old)| is_same(old)).map(|(id, _)| *id).collect()
@@ -182,7 +182,7 @@ impl Answers {
     }
 
     /// Whether this member does not answer the leader. It may have died a moment ago.
-    pub(super) async fn is_gone(&self, id: u64) -> bool {
+    pub(crate) async fn is_gone(&self, id: u64) -> bool {
         let is_silent = async {
             while !self.consensus.has_lost(id) {
                 sleep(COMMAND_POLL).await;
@@ -207,7 +207,7 @@ impl Answers {
         timeout(ADDRESS_ADOPTED_WITHIN, adopted).await.map_err(late)
     }
 
-    pub(super) async fn remove_node(&self, name: String) -> Result<()> {
+    pub(crate) async fn remove_node(&self, name: String) -> Result<()> {
         let id = find(&self.consensus.members(), &name)?;
         let voters = self.consensus.voters();
         if voters.contains(&id) && voters.len() <= SIZE_MIN {

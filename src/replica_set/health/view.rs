@@ -11,19 +11,23 @@ use serde_json::{Value, json};
 
 use super::{
     disk::Disk,
-    identity::is_memory_only,
-    raft::{Lag, Progress, uid},
     report::{Condition, Report, State, Verdict},
-    timing::Timing,
 };
-use crate::node::{
-    Status,
-    replication::{
-        REMOVED,
-        view::{Cause, Trouble},
+use crate::{
+    node::{
+        Status,
+        replication::{
+            REMOVED,
+            view::{Cause, Trouble},
+        },
+        role::Member,
+        skew::Skew,
     },
-    role::Member,
-    skew::Skew,
+    replica_set::{
+        membership::identity::is_memory_only,
+        raft::{Lag, Progress, uid},
+        timing::Timing,
+    },
 };
 
 /// A member is fit to take over if its disk is this many times faster.
@@ -31,7 +35,7 @@ const FASTER: u32 = 4;
 
 /// What one member knows at one moment.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Facts {
+pub(crate) struct Facts {
     pub own: u64,
     pub timing: Timing,
     pub term: u64,
@@ -53,7 +57,7 @@ pub(super) struct Facts {
 
 /// Why a leader gives way.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Handicap {
+pub(crate) struct Handicap {
     pub why: String,
     /// Writes still commit.
     pub is_slow_only: bool,

@@ -44,13 +44,13 @@ const READ_LEN: usize = 64 << 10;
 
 /// A request or an answer.
 #[derive(Debug)]
-pub(super) struct Message {
+pub(crate) struct Message {
     /// The kind of a request, or the status of an answer.
-    pub(super) tag: u8,
-    pub(super) number: u64,
-    pub(super) body: Bytes,
+    pub(crate) tag: u8,
+    pub(crate) number: u64,
+    pub(crate) body: Bytes,
     /// Its part of the memory for long messages.
-    pub(super) memory: Option<OwnedSemaphorePermit>,
+    pub(crate) memory: Option<OwnedSemaphorePermit>,
 }
 
 /// The memory that all long messages share: enough for the longest one.
@@ -62,7 +62,7 @@ pub fn memory() -> Arc<Semaphore> {
 ///
 /// # Errors
 /// `InvalidInput` if the body is too long; else the system's.
-pub(super) async fn send(
+pub(crate) async fn send(
     to: &mut (impl AsyncWrite + Unpin),
     tag: u8,
     number: u64,
@@ -93,7 +93,7 @@ pub(super) async fn send(
 /// # Errors
 /// `UnexpectedEof` if the connection was closed; `InvalidData` if the body would be too long; `TimedOut` if its rest does not
 /// arrive; else the system's.
-pub(super) async fn receive(
+pub(crate) async fn receive(
     from: &mut (impl AsyncRead + Unpin),
     memory: Option<&Arc<Semaphore>>,
     receiving: impl Fn(u8),
@@ -134,6 +134,6 @@ fn closed() -> io::Error {
 }
 
 /// Why a body is refused.
-pub(super) fn too_long(len: usize) -> String {
+pub(crate) fn too_long(len: usize) -> String {
     format!("the message is too long, len={len} max={BODY_LEN_MAX}")
 }

@@ -10,15 +10,15 @@ use std::{
 
 use tokio::time::Instant;
 
-use super::{
+use super::report::{Answered, Seen, highest};
+use crate::replica_set::{
     raft::{Ballot, ledger::Place},
-    report::{Answered, Seen, highest},
     timing::Timing,
 };
 
 /// What this process has learnt about itself.
 #[derive(Debug)]
-pub(super) struct Standing {
+pub(crate) struct Standing {
     id: u64,
     pub run: u64,
     started: Instant,
@@ -97,7 +97,7 @@ impl Standing {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::replica_set::report::Report;
+    use crate::replica_set::health::report::Report;
 
     const OWN: u64 = 1;
     const RUN: u64 = 7;

@@ -12,17 +12,19 @@ use std::{
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use super::{
-    disk::Disk,
-    raft::{Lag, ledger::Place},
-    timing::{HEARTBEAT, REPORT_EVERY, Timing},
+use super::disk::Disk;
+use crate::{
+    node::{replication::view::Trouble, set_settings::Values, skew::Skew},
+    replica_set::{
+        raft::{Lag, ledger::Place},
+        timing::{HEARTBEAT, REPORT_EVERY, Timing},
+    },
 };
-use crate::node::{replication::view::Trouble, set_settings::Values, skew::Skew};
 
 /// The state of a member. Unknown fields are ignored, and missing ones have their default.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct Report {
+pub(crate) struct Report {
     /// Random, and new at each start.
     pub run: u64,
     /// The address of its `--advertise`.
@@ -62,7 +64,7 @@ pub(super) struct Report {
 /// The state of a member, as `cluster status` shows it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(super) enum State {
+pub(crate) enum State {
     /// It is the primary.
     Ready,
     Following,
@@ -79,7 +81,7 @@ pub(super) enum State {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct Condition {
+pub(crate) struct Condition {
     pub state: State,
     pub problem: Option<String>,
     pub lag: Option<Lag>,
@@ -87,7 +89,7 @@ pub(super) struct Condition {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct Verdict {
+pub(crate) struct Verdict {
     pub members: BTreeMap<u64, Condition>,
     pub trouble: Option<Trouble>,
 }
@@ -95,7 +97,7 @@ pub(super) struct Verdict {
 /// What one member knows of another.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct Seen {
+pub(crate) struct Seen {
     /// Where it last answered, and which process.
     pub http: String,
     pub run: u64,
@@ -107,13 +109,13 @@ pub(super) struct Seen {
 }
 
 /// The highest term and the highest index, taken separately because a report may lack the term.
-pub(super) fn highest(one: Place, other: Place) -> Place {
+pub(crate) fn highest(one: Place, other: Place) -> Place {
     Place { term: one.term.max(other.term), index: one.index.max(other.index) }
 }
 
 /// The last answer of a member.
 #[derive(Clone, Debug)]
-pub(super) struct Answered {
+pub(crate) struct Answered {
     /// `None`: it runs a release without reports.
     pub report: Option<Report>,
     pub http: String,
@@ -138,7 +140,7 @@ struct Known {
 
 /// The last reports of the other members.
 #[derive(Debug)]
-pub(super) struct Reports {
+pub(crate) struct Reports {
     timing: Timing,
     known: Mutex<BTreeMap<u64, Known>>,
 }

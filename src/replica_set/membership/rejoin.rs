@@ -8,33 +8,34 @@ use std::sync::Arc;
 use emberkeep_client::Address;
 use tokio::time::{sleep, timeout};
 
-use super::{
-    bootstrap::Hello,
-    handlers::{Answers, unable},
-    identity::is_memory_only,
+use super::{bootstrap::Hello, identity::is_memory_only};
+use crate::{
+    node::{error::Result, role::Member},
+    replica_set::{
+        handlers::{PeerHandlers, unable},
+        timing::{HELLO_DEADLINE, REJOIN_EVERY},
+    },
 };
-use crate::node::{error::Result, role::Member};
-use crate::replica_set::timing::{HELLO_DEADLINE, REJOIN_EVERY};
 
 /// On the primary: replaces members whose process has restarted.
-pub(super) async fn replace_restarted(answers: Arc<Answers>) {
+pub(crate) async fn replace_restarted(handlers: Arc<PeerHandlers>) {
     let mut told = String::new();
-    while is_memory_only(answers.consensus.id()) {
+    while is_memory_only(handlers.consensus.id()) {
         sleep(REJOIN_EVERY).await;
-        for (id, member) in answers.consensus.others() {
-            let is_lost = answers.data.leads().is_some() && answers.links.reports.error(id).is_some();
-            let Some(address) = answers.links.address(id, &member).parse().ok().filter(|_| is_lost) else {
+        for (id, member) in handlers.consensus.others() {
+            let is_lost = handlers.data.leads().is_some() && handlers.links.reports.error(id).is_some();
+            let Some(address) = handlers.links.address(id, &member).parse().ok().filter(|_| is_lost) else {
                 continue;
             };
             let is_successor = |hello: &Hello| {
                 hello.id != id
                     && is_memory_only(hello.id)
-                    && (hello.set.is_none() || answers.consensus.members().contains_key(&hello.id))
+                    && (hello.set.is_none() || handlers.consensus.members().contains_key(&hello.id))
             };
-            let Some(new) = ask(&answers, &address).await.filter(is_successor) else { continue };
+            let Some(new) = ask(&handlers, &address).await.filter(is_successor) else { continue };
             let replaced = tokio::select! {
-                replaced = replace(&answers, (new.id, &address)) => replaced,
-                () = until_gone(&answers, &address, new.id) => continue,
+                replaced = replace(&handlers, (new.id, &address)) => replaced,
+                () = until_gone(&handlers, &address, new.id) => continue,
             };
             match replaced {
                 Ok(()) => tracing::info!("{} has restarted, and is a member again", member.name),
@@ -50,30 +51,30 @@ pub(super) async fn replace_restarted(answers: Arc<Answers>) {
 
 /// The lost members at this address give up their votes first. Otherwise the quorum would grow, and one more restart of the same
 /// node could cost it for good.
-async fn replace(answers: &Answers, (new, address): (u64, &Address)) -> Result<()> {
-    let others = answers.consensus.others();
-    let is_there = |id: u64, member: &Member| answers.links.address(id, member) == address.to_string();
+async fn replace(handlers: &PeerHandlers, (new, address): (u64, &Address)) -> Result<()> {
+    let others = handlers.consensus.others();
+    let is_there = |id: u64, member: &Member| handlers.links.address(id, member) == address.to_string();
     for (id, _) in others.iter().filter(|(id, member)| **id != new && is_there(**id, member)) {
-        if !answers.is_gone(*id).await {
+        if !handlers.is_gone(*id).await {
             return Err(unable("the member at its address still answers"));
         }
-        answers.consensus.demote(*id).await.map_err(unable)?;
+        handlers.consensus.demote(*id).await.map_err(unable)?;
     }
-    answers.add_node(address.clone(), None).await
+    handlers.add_node(address.clone(), None).await
 }
 
-async fn ask(answers: &Answers, address: &Address) -> Option<Hello> {
-    timeout(HELLO_DEADLINE, answers.links.network.hello(address, &answers.node.names().http, true))
+async fn ask(handlers: &PeerHandlers, address: &Address) -> Option<Hello> {
+    timeout(HELLO_DEADLINE, handlers.links.network.hello(address, &handlers.node.names().http, true))
         .await
         .ok()?
         .ok()
 }
 
 /// Waits until this node no longer answers at its address. It would never catch up.
-async fn until_gone(answers: &Answers, address: &Address, id: u64) {
+async fn until_gone(handlers: &PeerHandlers, address: &Address, id: u64) {
     loop {
         sleep(4 * REJOIN_EVERY).await;
-        if ask(answers, address).await.is_none_or(|hello| hello.id != id) {
+        if ask(handlers, address).await.is_none_or(|hello| hello.id != id) {
             return;
         }
     }

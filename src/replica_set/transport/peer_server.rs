@@ -14,8 +14,11 @@ use tokio::{
     sync::Semaphore,
 };
 
-use super::message::{self, ANSWERED, Message, REFUSED};
-use crate::node::{self, error::Error};
+use super::{
+    message,
+    message::{ANSWERED, Message, REFUSED},
+};
+use crate::{node, node::error::Error};
 
 /// One thread may be busy with a long request: freeing 256 MiB alone took 150 ms. Heartbeats then use the other one.
 const THREADS: usize = 2;
@@ -132,7 +135,7 @@ impl Members {
         Members { answer, memory: message::memory(), handle, runtime: None }
     }
 
-    /// The same answers, for callers in this process.
+    /// The handlers of this member, for callers in this process.
     pub fn own(&self) -> &dyn Answer {
         &*self.answer
     }

@@ -10,31 +10,35 @@ use emberkeep_storage::Lsn;
 use tokio::time::Instant;
 
 use super::{
-    bootstrap::Hello,
-    handlers::Answers,
-    identity::is_memory_only,
-    raft::{Ballot, Role, uid},
     report::{Report, State, Verdict},
-    timing::{HEARTBEAT, IDLE_AFTER, REPORT_EVERY, UNREADY_AFTER, WARN_EVERY, tick, ticks},
     view::Facts,
 };
-use crate::node::{
-    self, Status,
-    replication::{
-        Advertised, REMOVED, Replica, ReplicaSet,
-        view::{Cause, SetView},
+use crate::{
+    node,
+    node::{
+        Status,
+        replication::{
+            Advertised, REMOVED, Replica, ReplicaSet,
+            view::{Cause, SetView},
+        },
+        role::{Formed, Member},
+        set_settings::Stored,
     },
-    role::{Formed, Member},
-    set_settings::Stored,
+    replica_set::{
+        handlers::PeerHandlers,
+        membership::{bootstrap::Hello, identity::is_memory_only},
+        raft::{Ballot, Role, uid},
+        timing::{HEARTBEAT, IDLE_AFTER, REPORT_EVERY, UNREADY_AFTER, WARN_EVERY, tick, ticks},
+    },
 };
 
 const STARTING: &str = "this member has not caught up with a primary since its start";
 const JOINING: &str = "this member does not vote yet";
 const RELOADING: &str = "this member has lost the lead, and reloads its data";
 
-impl Answers {
+impl PeerHandlers {
     /// Whether this member takes writes.
-    pub(super) fn is_primary(&self) -> bool {
+    pub(crate) fn is_primary(&self) -> bool {
         self.node.role() == node::Role::Primary
     }
 
@@ -86,11 +90,11 @@ impl Answers {
     }
 
     /// The answer to a request for a report.
-    pub(super) fn report(&self) -> Report {
+    pub(crate) fn report(&self) -> Report {
         Report { primary: self.data.leads().map(|term| (term, self.facts().verdict())), ..self.own_report() }
     }
 
-    pub(super) fn facts(&self) -> Facts {
+    pub(crate) fn facts(&self) -> Facts {
         let (consensus, reports) = (&self.consensus, &self.links.reports);
         let (own, timing) = (consensus.id(), consensus.timing());
         let locate =
@@ -120,31 +124,35 @@ impl Answers {
 }
 
 /// Publishes until the member stops.
-pub(super) async fn publish(answers: Arc<Answers>, hello: Hello) {
-    let (consensus, mut roles) = (&answers.consensus, answers.consensus.roles());
-    let mut publisher = Publisher::new(answers.clone(), hello);
+pub(crate) async fn publish(handlers: Arc<PeerHandlers>, hello: Hello) {
+    let (consensus, mut roles) = (&handlers.consensus, handlers.consensus.roles());
+    let mut publisher = Publisher::new(handlers.clone(), hello);
     loop {
         let role = roles.now();
         if matches!(role, Role::Stopped { .. }) {
             return;
         }
         let is_reluctant =
-            answers.disk().problem(consensus.timing()).is_some() || answers.data.is_resigning();
-        let is_unable = matches!(role, Role::Leader { .. }) && answers.data.leads().is_none();
+            handlers.disk().problem(consensus.timing()).is_some() || handlers.data.is_resigning();
+        let is_unable = matches!(role, Role::Leader { .. }) && handlers.data.leads().is_none();
         {
-            let mut standing = answers.standing();
-            standing.update(&answers.links.reports.fresh(), consensus.voters().len(), consensus.last_entry());
+            let mut standing = handlers.standing();
+            standing.update(
+                &handlers.links.reports.fresh(),
+                consensus.voters().len(),
+                consensus.last_entry(),
+            );
             consensus.set_ballot(Ballot { is_reluctant, ..standing.ballot() });
             standing.unable_since = is_unable.then(|| standing.unable_since.unwrap_or_else(Instant::now));
             if standing.is_twin() {
-                answers.links.fence();
+                handlers.links.fence();
             }
         }
         publisher.publish();
         tokio::select! {
             _ = roles.after(&role) => {}
             () = publisher.until_outdated() => {}
-            () = answers.news.notified() => {}
+            () = handlers.news.notified() => {}
         }
     }
 }
@@ -158,8 +166,8 @@ struct Leadership {
 }
 
 /// What was published before.
-pub(super) struct Publisher {
-    answers: Arc<Answers>,
+pub(crate) struct Publisher {
+    handlers: Arc<PeerHandlers>,
     hello: Hello,
     members: BTreeMap<u64, Member>,
     /// The stored settings, and the LSN of the configuration that they are from.
@@ -175,10 +183,10 @@ pub(super) struct Publisher {
 }
 
 impl Publisher {
-    pub fn new(answers: Arc<Answers>, hello: Hello) -> Publisher {
+    pub fn new(handlers: Arc<PeerHandlers>, hello: Hello) -> Publisher {
         let (members, stored, outage_since, resigning_since, has_been_current, warned) = Default::default();
         Publisher {
-            answers,
+            handlers,
             hello,
             members,
             stored,
@@ -192,19 +200,19 @@ impl Publisher {
     }
 
     pub fn publish(&mut self) {
-        let facts = self.answers.facts();
+        let facts = self.handlers.facts();
         let verdict = facts.verdict();
         self.publish_primary(&facts);
         self.publish_members(&facts, &verdict);
         let view = self.view(&facts, verdict);
         self.warn(&view);
         let (last, is_healthy) = (
-            self.answers.consensus.last_index(),
+            self.handlers.consensus.last_index(),
             view.trouble.is_none() && view.unready.is_none() && facts.errors.is_empty(),
         );
         self.last_entry = is_healthy
             .then(|| self.last_entry.filter(|(known, _)| *known == last).unwrap_or((last, Instant::now())));
-        let node = &self.answers.node;
+        let node = &self.handlers.node;
         node.replication().set_view(view);
         let leadership = Some(Leadership {
             role: node.role(),
@@ -219,7 +227,7 @@ impl Publisher {
 
     /// Waits for the first tick at which the view may have changed.
     async fn until_outdated(&self) {
-        let Answers { consensus, links, .. } = &*self.answers;
+        let PeerHandlers { consensus, links, .. } = &*self.handlers;
         let (published_at, reported_at) = (Instant::now(), links.reports.latest());
         loop {
             tick().await;
@@ -245,19 +253,19 @@ impl Publisher {
 
     /// Tells the node who leads, and how old its data is. A quiet leader counts as none, so that requests wait for the next one.
     fn publish_primary(&mut self, facts: &Facts) {
-        let Answers { node, consensus, links, .. } = &*self.answers;
+        let PeerHandlers { node, consensus, links, .. } = &*self.handlers;
         let replication = node.replication();
         let primary = facts.primary.filter(|id| *id != facts.own);
-        let primary = primary.and_then(|_| self.answers.other_primary(|id| links.reports.patience(id)));
+        let primary = primary.and_then(|_| self.handlers.other_primary(|id| links.reports.patience(id)));
         let primary = primary.and_then(|id| advertised(facts.members.get(&id)?));
         let known =
             node.upstream().map(|upstream| Advertised { http: upstream.primary, resp: upstream.resp });
         // While it copies, the thread that copies describes the primary.
-        if known != primary && !self.answers.data.is_copying() {
+        if known != primary && !self.handlers.data.is_copying() {
             replication.elected(primary.clone());
         }
         let since_current = consensus.since_current();
-        if self.answers.standing().fault.is_some() {
+        if self.handlers.standing().fault.is_some() {
             // Its readers would see values of long ago.
             self.has_been_current = false;
             replication.set_complete(false);
@@ -274,7 +282,7 @@ impl Publisher {
 
     /// Tells the node when it has last heard its primary, and last had all of its data.
     fn publish_contact(&self, primary: &Address) {
-        let Answers { node, consensus, .. } = &*self.answers;
+        let PeerHandlers { node, consensus, .. } = &*self.handlers;
         let at = |since| node.monotonic().saturating_sub(since);
         let (heard_at, current_at) = (consensus.since_leader().map(at), consensus.since_current().map(at));
         node.replication()
@@ -283,7 +291,7 @@ impl Publisher {
 
     /// Publishes the members, for clients and for nodes that join this set.
     fn publish_members(&mut self, facts: &Facts, verdict: &Verdict) {
-        let node = &self.answers.node;
+        let node = &self.handlers.node;
         let known: BTreeMap<u64, Advertised> =
             facts.members.iter().filter_map(|(id, member)| Some((*id, advertised(member)?))).collect();
         let replicas = facts.progress.iter().filter_map(|(id, progress)| {
@@ -305,7 +313,7 @@ impl Publisher {
             replicas: replicas.collect(),
             own: facts.own,
             silent: silent.map(|(id, _)| *id).collect(),
-            is_removed: self.answers.is_removed(),
+            is_removed: self.handlers.is_removed(),
             members: known,
             ..ReplicaSet::default()
         });
@@ -318,17 +326,17 @@ impl Publisher {
     }
 
     fn view(&mut self, facts: &Facts, verdict: Verdict) -> SetView {
-        let Answers { node, consensus, .. } = &*self.answers;
+        let PeerHandlers { node, consensus, .. } = &*self.handlers;
         let outage = verdict.trouble.as_ref().filter(|trouble| trouble.cause == Cause::Outage);
         self.outage_since = outage.map(|_| self.outage_since.unwrap_or_else(Instant::now));
-        let is_resigning = self.answers.data.is_resigning();
+        let is_resigning = self.handlers.data.is_resigning();
         self.resigning_since = is_resigning.then(|| self.resigning_since.unwrap_or_else(Instant::now));
         let long = UNREADY_AFTER.max(facts.timing.patience());
         let own = verdict.members.get(&facts.own).filter(|own| own.state == State::Broken);
         // An old primary was current until a moment ago.
         let age =
             consensus.since_current().filter(|_| facts.primary.is_some_and(|primary| primary != facts.own));
-        let age = age.map(|age| age.min(self.answers.data.since_leading().unwrap_or(age)));
+        let age = age.map(|age| age.min(self.handlers.data.since_leading().unwrap_or(age)));
         let unready = match (outage, own.and_then(|own| own.problem.as_ref())) {
             (Some(outage), _) if self.outage_since.is_some_and(|since| since.elapsed() > long) => {
                 Some(outage.why.clone())
@@ -348,7 +356,7 @@ impl Publisher {
         self.stored.take_if(|(known, _)| *known != lsn);
         let (_, stored) = self.stored.get_or_insert_with(|| (lsn, node.stored_settings()));
         let disk = facts.disk(facts.own);
-        let reports = self.answers.links.reports.all().into_iter();
+        let reports = self.handlers.links.reports.all().into_iter();
         let sentinels = reports.filter_map(|(id, answered)| Some((id, answered.report?.sentinel?)));
         SetView {
             name: facts.members.get(&facts.own).map_or(&self.hello.name, |own| &own.name).clone(),
@@ -365,9 +373,9 @@ impl Publisher {
                 .filter(|(_, member)| member.state == State::Copying)
                 .map(|(id, _)| *id)
                 .collect(),
-            sentinels: sentinels.chain(self.answers.sentinel.map(|port| (facts.own, port))).collect(),
+            sentinels: sentinels.chain(self.handlers.sentinel.map(|port| (facts.own, port))).collect(),
             members: Some(facts.members_check(&verdict)),
-            settings: Some(self.answers.settings_check(stored)),
+            settings: Some(self.handlers.settings_check(stored)),
             disk: disk.problem(facts.timing),
             disk_delay: disk.delay(),
             quorum_skews: facts.quorum_skews(),
@@ -390,7 +398,7 @@ impl Publisher {
             .filter(|why| ![STARTING, JOINING, RELOADING].contains(&why.as_str()))
             .or(trouble)
             .or(check)
-            .filter(|_| !self.answers.is_removed());
+            .filter(|_| !self.handlers.is_removed());
         if self.warned.as_ref().is_some_and(|(text, at)| Some(text) == finding || at.elapsed() < WARN_EVERY) {
             return;
         }
@@ -408,24 +416,24 @@ impl Publisher {
 }
 
 /// Finds out whether this member was removed: it is not notified of that.
-pub(super) async fn notice_removal(answers: Arc<Answers>) {
-    let (own, mut had_leader_at) = (uid(answers.consensus.id()), Instant::now());
+pub(crate) async fn notice_removal(handlers: Arc<PeerHandlers>) {
+    let (own, mut had_leader_at) = (uid(handlers.consensus.id()), Instant::now());
     let has_other_members = |status: &serde_json::Value| {
         let nodes = status["nodes"].as_array();
         !status["primary"].is_null() && nodes.is_some_and(|nodes| nodes.iter().all(|node| node["uid"] != own))
     };
     loop {
         ticks(REPORT_EVERY).await;
-        if answers.consensus.has_leader() {
+        if handlers.consensus.has_leader() {
             had_leader_at = Instant::now();
-            answers.set_removed(false);
+            handlers.set_removed(false);
         } else if had_leader_at.elapsed() > UNREADY_AFTER {
             had_leader_at = Instant::now();
-            let is_removed = answers.ask_all().await.values().any(has_other_members);
+            let is_removed = handlers.ask_all().await.values().any(has_other_members);
             if is_removed {
                 tracing::warn!("{REMOVED}");
             }
-            answers.set_removed(is_removed);
+            handlers.set_removed(is_removed);
         }
     }
 }

@@ -19,13 +19,13 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 
 use super::identity::is_memory_only;
-use crate::replica_set::timing::{BOOTSTRAP_PAUSE, HELLO_DEADLINE};
 use crate::{
     node::{
         Greeting,
         error::{Error, Result},
         role::{Formed, Member, TWO_ARE_NO_SET},
     },
+    replica_set::timing::{BOOTSTRAP_PAUSE, HELLO_DEADLINE},
     replication::{
         follower::Limits,
         peer::{NoReply, Peer},
@@ -33,7 +33,7 @@ use crate::{
 };
 
 /// With two members, neither could continue without the other.
-pub(super) const SIZE_MIN: usize = 3;
+pub(crate) const SIZE_MIN: usize = 3;
 
 const MIXED: &str = "either all nodes of a replica set have --memory-only, or none";
 
@@ -64,7 +64,7 @@ impl Hello {
     }
 
     /// Why this node and the one at this address cannot be in the same set.
-    pub(super) fn refusal(&self, other: &Hello, address: &Address) -> Option<String> {
+    pub(crate) fn refusal(&self, other: &Hello, address: &Address) -> Option<String> {
         if is_memory_only(self.id) != is_memory_only(other.id) {
             return Some(format!("{MIXED}, there={address}"));
         }

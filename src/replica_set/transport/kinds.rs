@@ -1,20 +1,20 @@
 //! The kinds of requests between members.
 
 /// A request of openraft, decoded by `raft::message`.
-pub(super) const MESSAGE: u8 = 1;
-/// The same, after the time of the primary that sends it: milliseconds since 1970, u64, little-endian.
-pub(super) const MESSAGE_WITH_TIME: u8 = 2;
+pub(crate) const MESSAGE: u8 = 1;
+/// A request of openraft, after the time of the primary that sends it: milliseconds since 1970, u64, little-endian.
+pub(crate) const MESSAGE_WITH_TIME: u8 = 2;
 /// Asks for the reply to `GET /cluster/status`.
-pub(super) const STATUS: u8 = 3;
+pub(crate) const STATUS: u8 = 3;
 /// Waits until the entries up to an index are applied: u64, little-endian.
-pub(super) const WAIT: u8 = 4;
+pub(crate) const WAIT: u8 = 4;
 /// Keys that were read on the primary, as `Engine::take_hits` returns them.
-pub(super) const HITS: u8 = 5;
+pub(crate) const HITS: u8 = 5;
 /// Asks for a `Report`, in JSON. Release 84258ad refuses this and the next one.
-pub(super) const REPORT: u8 = 6;
+pub(crate) const REPORT: u8 = 6;
 /// Asks the primary to change settings: `Values`, answered with an `Outcome`, both in JSON.
-pub(super) const CHANGE: u8 = 7;
+pub(crate) const CHANGE: u8 = 7;
 /// Asks whether a member reads format version 2. Answered with its replicas that do not, as texts in JSON. Release 84258ad refuses it.
-pub(super) const CAN_UPGRADE: u8 = 8;
+pub(crate) const CAN_UPGRADE: u8 = 8;
 /// Lets a member mark its directory with that version.
-pub(super) const UPGRADE: u8 = 9;
+pub(crate) const UPGRADE: u8 = 9;

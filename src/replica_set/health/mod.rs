@@ -1,0 +1,14 @@
+//! How each member is doing, and what follows for the set.
+//!
+//! | file | holds |
+//! |---|---|
+//! | `disk`, `report`, `polling` | what members measure, and tell each other about themselves |
+//! | `view`, `publish` | the one view of the set that follows from that, and its way to the node |
+//! | `standing` | keeps an old copy or a clone from voting |
+
+pub(super) mod disk;
+pub(super) mod polling;
+pub(super) mod publish;
+pub(super) mod report;
+pub(super) mod standing;
+pub(super) mod view;

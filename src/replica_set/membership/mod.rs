@@ -1,0 +1,16 @@
+//! Which nodes belong to the set, and where they are.
+//!
+//! | file | holds |
+//! |---|---|
+//! | `bootstrap` | how nodes that were started with `--peers` find each other |
+//! | `changes` | the commands of operators |
+//! | `addresses` | finds members that have moved |
+//! | `identity`, `rejoin` | mark the nodes of a set without disks, and take a restarted one back |
+//! | `recover` | lets one node continue alone, when most members are lost for good |
+
+pub(super) mod addresses;
+pub mod bootstrap;
+pub(super) mod changes;
+pub(crate) mod identity;
+pub mod recover;
+pub(super) mod rejoin;

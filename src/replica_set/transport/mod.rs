@@ -1,0 +1,17 @@
+//! The connections between members.
+//!
+//! | file | holds |
+//! |---|---|
+//! | `message`, `body`, `kinds` | the encoding of requests and answers |
+//! | `link`, `peer_server` | the client side and the server side of a connection |
+//! | `links` | which request takes which connection, and when one is stuck |
+//!
+//! A connection begins as `GET /v1/set/link` on the HTTP port (`http::peer::links`), so it has the same proof of the peer
+//! key and the same TLS as replication.
+
+pub(super) mod body;
+pub(super) mod kinds;
+pub mod link;
+pub(super) mod links;
+pub mod message;
+pub mod peer_server;
