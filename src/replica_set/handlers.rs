@@ -235,10 +235,8 @@ impl Respond for PeerHandlers {
                 REPORT => return serde_json::to_vec(&self.report()).map_err(|error| error.to_string()),
                 CHANGE => {
                     let change = serde_json::from_slice(&request).map_err(|error| error.to_string())?;
-                    // The member that forwards it may have heard the others sooner.
-                    self.wait_for_reports().await;
                     let outcome =
-                        self.store_change(change).await.map_err(|error| error.detail().to_owned())?;
+                        self.store_forwarded(change).await.map_err(|error| error.detail().to_owned())?;
                     return serde_json::to_vec(&outcome).map_err(|error| error.to_string());
                 }
                 CAN_UPGRADE => {

@@ -161,7 +161,7 @@ impl PeerHandlers {
     }
 
     /// After a restart at new addresses, a member may follow its primary seconds before it has found the others.
-    pub(super) async fn wait_for_reports(&self) {
+    async fn wait_for_reports(&self) {
         // The primary must answer a forwarded change before its caller gives up.
         let deadline = Instant::now() + (2 * self.consensus.timing().patience()).min(SETTINGS_CHANGE_MAX / 2);
         let reaches_leader = || match self.consensus.roles().now() {
@@ -173,8 +173,14 @@ impl PeerHandlers {
         }
     }
 
+    /// Stores the change of a follower, which may have heard the others sooner than this primary.
+    pub(super) async fn store_forwarded(&self, change: Values) -> Result<Outcome> {
+        self.wait_for_reports().await;
+        self.store_change(change).await
+    }
+
     /// Stores a change on the primary, and applies it.
-    pub(super) async fn store_change(&self, change: Values) -> Result<Outcome> {
+    async fn store_change(&self, change: Values) -> Result<Outcome> {
         if !self.all_can_read()? {
             return Ok(Outcome::NotYet);
         }

@@ -112,7 +112,7 @@ impl Server {
             while let Some(request) = Request::take(&mut rest) {
                 let Some(value) = request.value else {
                     // Also for the `INFO` with which `emberkeep bench` begins.
-                    request.reply(self.lock().map.0.get(request.key).map_or(&[], |value| value), &mut output);
+                    request.reply(self.lock().map.get(request.key), &mut output);
                     continue;
                 };
                 self.put(request.key, value);

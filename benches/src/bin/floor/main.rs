@@ -92,7 +92,7 @@ fn serve(mut sockets: Sockets, mut log: Option<Log>, mut follower: Option<TcpStr
             let mut rest = &input[..];
             while let Some(request) = Request::take(&mut rest) {
                 let Some(value) = request.value else {
-                    request.reply(map.0.get(request.key).map_or(&[], |value| value), output);
+                    request.reply(map.get(request.key), output);
                     continue;
                 };
                 map.put(request.key, value);
@@ -153,6 +153,10 @@ fn relay(mut sockets: Sockets, to: u16) -> io::Result<()> {
 struct Map(HashMap<Box<[u8]>, Vec<u8>, foldhash::fast::RandomState>);
 
 impl Map {
+    fn get(&self, key: &[u8]) -> &[u8] {
+        self.0.get(key).map_or(&[], |value| value)
+    }
+
     fn put(&mut self, key: &[u8], value: &[u8]) {
         match self.0.get_mut(key) {
             Some(old) => value.clone_into(old),

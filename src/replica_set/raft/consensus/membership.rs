@@ -77,7 +77,7 @@ impl Consensus {
         let now = self.raft.metrics().borrow_watched().clone();
         let (Some(known), Some(last)) = (now.replication, now.last_log_index) else { return Ok(()) };
         self.finish_change().await?;
-        for id in now.membership_config.membership().learner_ids() {
+        for id in now.membership_config.membership().non_write_voter_ids() {
             let matched = known.get(&id).copied().flatten();
             if self.answers(id) && matched.is_some_and(|matched| matched.index + NEARLY >= last) {
                 self.promote(id).await?;
@@ -88,12 +88,7 @@ impl Consensus {
 
     /// Makes a learner a voter, unless another command has removed it meanwhile.
     async fn promote(&self, id: u64) -> io::Result<()> {
-        let _turn = self.begin_change().await?;
-        if self.members().contains_key(&id) {
-            let change = ChangeMembers::AddVoterIds(BTreeSet::from([id]));
-            self.raft.change_membership(change, false).await.map_err(explain)?;
-        }
-        Ok(())
+        self.change_if(|| self.members().contains_key(&id), ChangeMembers::AddVoterIds([id].into())).await
     }
 
     /// Adds a voter. Returns when it has the data and votes.
@@ -266,8 +261,20 @@ impl Consensus {
     }
 
     async fn change(&self, change: ChangeMembers<u64, Member>) -> io::Result<()> {
+        self.change_if(|| true, change).await
+    }
+
+    /// Makes a change, if it still applies when earlier ones have ended.
+    async fn change_if(
+        &self,
+        applies: impl Fn() -> bool,
+        change: ChangeMembers<u64, Member>,
+    ) -> io::Result<()> {
         let _turn = self.begin_change().await?;
-        self.raft.change_membership(change, false).await.map(drop).map_err(explain)
+        if applies() {
+            self.raft.change_membership(change, false).await.map_err(explain)?;
+        }
+        Ok(())
     }
 
     /// Excludes other changes, and ends a joint configuration. openraft stays in that if a change is interrupted, and then needs a
