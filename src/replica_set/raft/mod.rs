@@ -5,6 +5,16 @@
 //!
 //! [`Consensus`] is what the server drives. It needs a [`Ledger`](ledger::Ledger), the [`Data`], and a [`Transport`] for
 //! messages.
+//!
+//! The lease rests on behaviour of openraft that its types do not show. Check each row when you upgrade it:
+//!
+//! | openraft | relied on in | test |
+//! |---|---|---|
+//! | dates an answer by the sending of its request, or earlier | `window`, `pacing` | `a_lease_begins_when…` |
+//! | refuses votes while it follows a leader, unless a transfer names that leader | `consensus::early` | `a_transfer_ends_only…` |
+//! | campaigns only when it is told to | `consensus::timers` | `a_member_that_abstains…` |
+//!
+//! The simulation checks the result at every election: no other member has a lease.
 
 mod applier;
 mod codec;

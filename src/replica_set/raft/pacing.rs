@@ -7,6 +7,13 @@
 //! * entries for a follower whose last answer came after their commit, so that the others were a quorum. If one of those stalls,
 //!   a write waits for the rest of the interval. Then this follower's answer comes in time, and it gets entries at once again.
 //! * entries while clients wait only for the disk of the leader.
+//!
+//! | a new commit comes | with entries | alone |
+//! |---|---|---|
+//! | within the interval after the last that was sent | the entries leave, the commit is held | it is held |
+//! | later, while one is held | both leave | it is held, until the oldest has waited for an interval |
+//! | later, while none is held | both leave | it leaves |
+//! | while a client waits for the followers, or beside entries of an earlier term | both leave | it leaves |
 
 use std::sync::{
     Arc,

@@ -352,3 +352,23 @@ fn a_write_that_waits_for_the_disk_of_the_primary_survives_its_power_cut() {
         set.end().unwrap();
     });
 }
+
+#[test]
+fn a_lease_begins_when_its_message_is_sent() {
+    on_settled_set(3, |mut set| {
+        let (latency, primary) = (Duration::from_millis(40), set.network.leaders().remove(0));
+        let consensus = &primary.driver.inner().consensus;
+        set.network.wires().latency = latency;
+        thread::sleep(4 * latency);
+        // Entries, commits and heartbeats are in flight together.
+        let ages = (0..1000).map(|_| {
+            if set.random.below(20) == 0 {
+                drop(primary.node.engine().put("key", Write::new(b"1")).unwrap());
+            }
+            thread::sleep(Duration::from_millis(1));
+            consensus.lease(consensus.term()).unwrap().age()
+        });
+        let youngest = ages.min().unwrap();
+        assert!((2 * latency..3 * latency).contains(&youngest), "{youngest:?}");
+    });
+}

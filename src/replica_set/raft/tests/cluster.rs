@@ -11,7 +11,7 @@ use crate::{
     replica_set::{
         membership::identity::memory_only_id,
         raft::{
-            Consensus, Data, Group, Role,
+            Ballot, Consensus, Data, Group, Role,
             message::{Answer, Request},
             types::{LogId, Vote},
         },
@@ -248,9 +248,11 @@ async fn a_leader_steps_down_if_a_member_has_voted_for_it_in_a_later_term() {
     cluster.stop(cluster.nodes.iter().rfind(|node| node.id != leader.id).unwrap()).await;
     let vote = Vote::new(term + 1, leader.id);
     let last = LogId::new(Vote::new(term, leader.id).leader_id.to_committed(), voter.last_index());
-    // The flag overrides the lease.
-    let ahead =
-        Request::Vote(VoteRequest { leadership_transfer: true, ..VoteRequest::new(vote, Some(last)) });
+    // A transfer overrides the lease.
+    let ahead = Request::Vote(VoteRequest {
+        leadership_transfer_from: Some(Vote::new_committed(term, leader.id)),
+        ..VoteRequest::new(vote, Some(last))
+    });
     let answer = Answer::decode(&voter.answer(ahead.encode().to_vec().into(), None).await);
     assert!(matches!(answer, Ok(Answer::Vote(answer)) if answer.vote_granted));
 
@@ -382,4 +384,21 @@ async fn adding_a_member_fails_when_it_is_removed_meanwhile() {
     let (added, removed) = tokio::join!(leader.add(4, Member::default()), leader.remove(4, 3));
     assert!(removed.unwrap());
     assert_eq!(added.unwrap_err().to_string(), "another command has removed the new node");
+}
+
+/// With its own timers, openraft would elect the only voter at once.
+#[tokio::test]
+async fn a_member_that_abstains_begins_no_term() {
+    let cluster = Cluster::of(1).await;
+    let (node, term) = cluster.leader(0).await;
+    cluster.stop(node).await;
+    cluster.start(node).await;
+    let member = cluster.member(node);
+    member.set_ballot(Ballot { abstains: true, ..Ballot::default() });
+    tokio::time::pause();
+    tokio::time::sleep(PATIENCE).await;
+    tokio::time::resume();
+    assert_eq!(member.raft.with_raft_state(|state| state.vote_ref().leader_id.term).await.unwrap(), term);
+    member.set_ballot(Ballot::default());
+    cluster.leader(term).await;
 }

@@ -17,7 +17,7 @@ use crate::replica_set::{
         Ballot, Consensus, MessageClass, Reply, Transport,
         ledger::Place,
         message::{Answer, Request},
-        types::{AppendReply, LogId, Member, Types, Vote},
+        types::{AppendReply, LogId, Member, Vote},
     },
     timing::{HEARTBEAT, Timing},
     transport::body::Body,
@@ -154,4 +154,15 @@ async fn a_transfer_ends_only_the_lease_of_the_leader_that_has_asked_for_it() {
         let answer = follower.answer(Request::Vote(request)).await;
         assert_eq!(matches!(answer, Answer::Vote(answer) if answer.vote_granted), expected, "term={term}");
     }
+}
+
+/// The leader may have asked ahead before it won its term. A follower that granted this would be free to vote for any other member.
+#[tokio::test]
+async fn a_late_request_of_the_leader_itself_does_not_end_its_lease() {
+    let (follower, leader) = (Candidate::start(Duration::ZERO).await, Vote::new_committed(5, RIVAL));
+    follower.heartbeat(leader).await;
+    follower.member.raft.wait(None).current_leader(RIVAL, "it follows").await.unwrap();
+    let late = VoteRequest::new(Vote::new(6, RIVAL), Some(LogId::new(5.into(), 1)));
+    let (_, answer) = tokio::join!(biased; follower.heartbeat(leader), follower.answer(Request::Vote(late)));
+    assert!(matches!(answer, Answer::Vote(VoteResponse { vote_granted: false, .. })), "{answer:?}");
 }
