@@ -4,6 +4,9 @@
 # A step that cannot run prints "skipped: WHY". That fails it if CI is set. The summary repeats such lines, and those
 # that begin with "notice: ".
 
+# The directory of recorded passes. Empty unless the script has called `resume_from`.
+passes=
+
 in_ci() { [[ -n ${CI:-} && $CI != false && $CI != 0 ]]; }
 
 skip() {
@@ -11,23 +14,58 @@ skip() {
   exit 0
 }
 
-# Runs one step and records its result. Its output is held back, so that concurrent steps do not interleave.
+# resume_from <directory> <command that prints the settings>: the run continues after a failure, and leaves out the steps
+# that have passed with the same source and settings.
+resume_from() { passes=$1 print_settings=$2; }
+
+# Prints a digest of the last commit's tree, the uncommitted changes and the settings.
+current_state() {
+  {
+    git rev-parse 'HEAD^{tree}' &&
+      git diff-index --patch --binary HEAD &&
+      git ls-files -z --others --exclude-standard | xargs -0r sha256sum -- &&
+      "$print_settings"
+  } | sha256sum | cut -c 1-32
+}
+
+# report <step> <seconds> <result>. Output is held back until now, so that concurrent steps do not interleave.
+report() {
+  {
+    flock 9
+    echo "== $1"
+    cat "$logs/$1.log"
+    printf '%-14s %5d s  %s\n' "$@" | tee -a "$logs/summary"
+  } 9>"$logs/lock"
+}
+
+# run_step <[nice:]step>. With the prefix, the step gets little more than the CPU time that the others leave.
 run_step() {
-  local name=$1 log=$logs/$1.log begun=$SECONDS result=passed code=0
-  timeout --kill-after 10 "$step_seconds_max" bash "$script" --step "$name" >"$log" 2>&1 </dev/null &
+  local name=${1#nice:} begun=$SECONDS result=passed code=0 niceness=0 state
+  local log=$logs/$name.log
+  if [ "$name" != "$1" ]; then niceness=15; fi
+  if [ -n "$passes" ]; then
+    state=$(current_state)
+    if [ -f "$passes/$name/$state" ]; then
+      cp "$passes/$name/$state" "$log"
+      report "$name" 0 "passed earlier, $(date -r "$passes/$name/$state" '+%F %R')"
+      return
+    fi
+  fi
+  timeout --kill-after 10 "$step_seconds_max" nice -n "$niceness" bash "$script" --step "$name" >"$log" 2>&1 </dev/null &
   wait $! || code=$?
   if [ "$code" = 124 ]; then echo "no end after $step_seconds_max s" >>"$log"; fi
   if [ "$code" != 0 ]; then
     result=FAILED
   elif grep -aq '^skipped: ' "$log"; then
     if in_ci; then result=FAILED; else result=skipped; fi
+  elif [ -n "$passes" ]; then
+    if [ "$(current_state)" = "$state" ]; then
+      install -Dm644 "$log" "$passes/$name/$state"
+    else
+      echo "notice: the source changed while $name ran, so its pass is not recorded" >>"$log"
+    fi
   fi
-  {
-    flock 9
-    echo "== $name"
-    cat "$log"
-    printf '%-14s %5d s  %s\n' "$name" $((SECONDS - begun)) "$result" | tee -a "$logs/summary"
-  } 9>"$logs/lock"
+  report "$name" $((SECONDS - begun)) "$result"
 }
 
 stop_jobs() {
@@ -50,7 +88,7 @@ run_stage() {
   for pid in "${pids[@]}"; do wait "$pid"; done
 }
 
-count() { grep -c " $1\$" "$logs/summary" || true; }
+count() { grep -c " s  $1" "$logs/summary" || true; }
 
 # Failures come last, so that a truncated record still has their seeds.
 summarise() {
@@ -65,22 +103,32 @@ summarise() {
   echo "steps: $(count passed) passed, $(count FAILED) failed, $(count skipped) skipped"
 }
 
-# main <script> <seconds that a step may take> <directory for logs> <stages, one per line> [step…]
+# main <script> <seconds that a step may take> <directory for logs> <stages, one per line> [--fresh] [step…]
 main() {
   script=$1 step_seconds_max=$2 logs=$3
-  local plan=$4 stages stage name known
+  local plan=$4 stages stage name known fresh=
   shift 4
   if [ "${1:-}" = --step ]; then
-    "step_$2"
+    # The share of a core shows which steps can run beside each other.
+    TIMEFORMAT="$2: %0R s at %P %% of a core"
+    time "step_$2"
     return
   fi
-  known=$(xargs <<<"${plan//|/}")
+  if [[ -n $passes && ${1:-} == --fresh ]]; then
+    fresh=1
+    shift
+  fi
+  known=$(sed -E 's/[|]|nice://g' <<<"$plan" | xargs)
   for name in "$@"; do
     if [[ " $known " != *" $name "* ]]; then
       echo "no such step: $name; there are: $known" >&2
       exit 2
     fi
   done
+  if [ -n "$fresh" ]; then
+    local chosen=${*:-$known}
+    for name in $chosen; do rm -rf "${passes:?}/$name"; done
+  fi
   mapfile -t stages <<<"${*:-$plan}"
   mkdir -p "$logs"
   logs=$(mktemp -d "$logs/$(date +%F-%H%M)-XXX")
@@ -89,7 +137,7 @@ main() {
   trap stop_jobs INT TERM
   for stage in "${stages[@]}"; do
     run_stage "$stage"
-    if [ "$(count FAILED)" != 0 ]; then break; fi
+    if [[ -z $passes && $(count FAILED) != 0 ]]; then break; fi
   done
   summarise
   [ "$(count FAILED)" = 0 ]
