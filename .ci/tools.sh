@@ -16,6 +16,7 @@ declare -A packages_of=(
   [fuzz]='c++:g++'
   [grpc]='openssl:openssl protobuf-compiler protobuf-compiler-grpc python3-grpcio python3-protobuf'
   [kubernetes]='ip:iproute2 strip:binutils python3-yaml'
+  [linters]='lua-check rubocop'
   [manual]='curl:curl redis-cli:redis-tools python3:python3'
   [metrics]='curl:curl promtool:prometheus'
   [network]='ip:iproute2 nft:nftables'
@@ -27,6 +28,22 @@ declare -A packages_of=(
   [syscalls]='strace:strace'
   [tls]='curl:curl openssl:openssl redis-cli:redis-tools python3-redis'
   [trace]='curl:curl zstd:zstd'
+)
+
+# The packages of conda-forge, by the directory that they are installed in.
+declare -A conda_packages_of=(
+  [deny]='cargo-deny=0.19.0'
+  [grpcurl]='grpcurl=1.9.3'
+  [macos]='rust=1.96.0 rust-std-aarch64-apple-darwin=1.96.0 zig=0.15.2'
+  [redis8]='redis-server=8.8.0'
+  [s3]='seaweedfs=4.18'
+  [valkey9]='valkey-server=9.1.0'
+)
+
+# The packages of PyPI, by their virtual environment.
+declare -A python_packages_of=(
+  [openapi]='schemathesis==4.32.5'
+  [python]='ruff==0.14.0 mypy==1.18.2'
 )
 
 # install_for <step…>
@@ -41,14 +58,27 @@ cargo_tool() {
   CARGO_PROFILE_DEV_DEBUG=none cargo install "$1@$2" --locked --debug --force --root "$tools" --target-dir "$tools/build"
 }
 
-# conda_tools <name> <package…>: puts packages of conda-forge on the PATH.
-conda_tools() {
+# install_once <name> <what it must hold> <function>: unless the directory holds that, empties it and calls the function with both.
+install_once() {
   local prefix=$tools/$1
-  shift
-  if [ "$(cat "$prefix/installed" 2>/dev/null)" != "$*" ]; then
-    rm -rf "$prefix"
-    micromamba create --quiet --yes --prefix "$prefix" --override-channels --channel conda-forge "$@"
-    echo "$*" >"$prefix/installed"
-  fi
-  PATH=$prefix/bin:$PATH
+  if [ "$(cat "$prefix/installed" 2>/dev/null)" = "$2" ]; then return; fi
+  rm -rf "$prefix"
+  "$3" "$prefix" "$2"
+  echo "$2" >"$prefix/installed"
 }
+
+from_conda() { xargs micromamba create --quiet --yes --prefix "$1" --override-channels --channel conda-forge <<<"$2"; }
+
+from_pypi() {
+  python3 -m venv "$1"
+  xargs "$1/bin/pip" install --quiet --disable-pip-version-check <<<"$2"
+}
+
+# conda_tools <name>: puts these packages of conda-forge on the PATH.
+conda_tools() {
+  install_once "$1" "${conda_packages_of[$1]}" from_conda
+  PATH=$tools/$1/bin:$PATH
+}
+
+# python_tools <name>: installs these packages of PyPI in $tools/<name>.
+python_tools() { install_once "$1" "${python_packages_of[$1]}" from_pypi; }

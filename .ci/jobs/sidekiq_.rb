@@ -1,13 +1,16 @@
+# frozen_string_literal: true
+
 # Sidekiq with its basic fetch, BRPOP: a running job is only in the worker's memory. The worker loads this file too.
 require "sidekiq"
 
 sentinels = ENV["SENTINELS"].split(",").map { |port| { host: "127.0.0.1", port: port.to_i } }
-redis = { url: "redis://mymaster/#{ENV["DATABASE"]}", sentinels: sentinels, role: :master }
+redis = { url: "redis://mymaster/#{ENV["DATABASE"]}", sentinels:, role: :master }
 Sidekiq.configure_client { |config| config.redis = redis }
 Sidekiq.configure_server { |config| config.redis = redis }
 
 def record(number) = File.write(ENV["RECORD"], "#{number}\n", mode: "a")
 
+# Appends its number to the record, which shows lost and repeated jobs.
 class Record
   include Sidekiq::Job
 

@@ -1,15 +1,19 @@
+# frozen_string_literal: true
+
 # Sidekiq: a worker process runs jobs from two queues. It loads this file too.
 require "sidekiq"
 require "sidekiq/api"
 
 PATIENCE = 60
 
+# Stores its result in the server, where the check reads it.
 class Square
   include Sidekiq::Job
 
   def perform(number) = Sidekiq.redis { |redis| redis.hset("squares", number, number * number) }
 end
 
+# Passes through the retry set into the dead set.
 class Failing
   include Sidekiq::Job
   sidekiq_options retry: 1
