@@ -5,26 +5,16 @@
 //! and is emptied before each.
 #![no_main]
 
-use std::{
-    cell::RefCell,
-    io::ErrorKind,
-    net::{SocketAddr, TcpListener},
-    sync::{Arc, OnceLock},
-    time::Duration,
-};
+use std::{cell::RefCell, io::ErrorKind, net::SocketAddr, sync::OnceLock};
 
-use emberkeep::{
-    config::RespSettings,
-    net::budget::Budget,
-    node::{Node, Opening},
-    resp,
-};
 use emberkeep_client::{
     Connection,
     resp::{Value, write_command},
 };
-use emberkeep_fuzz::replies::{Found, read};
-use emberkeep_storage::{Components, Fsync, Settings, sim::disk::SimDisk};
+use emberkeep_fuzz::{
+    replies::{Found, read},
+    server::{connect, serve},
+};
 use libfuzzer_sys::fuzz_target;
 
 /// Words for arguments: options, subcommands, keys, numbers.
@@ -51,8 +41,6 @@ const ODD: [&[u8]; 10] = [
 ];
 /// Commands that close the connection, or connect to another host.
 const LEFT_OUT: [&[u8]; 3] = [b"quit", b"replicaof", b"slaveof"];
-/// No reply takes longer.
-const PATIENCE: Duration = Duration::from_secs(20);
 
 struct Server {
     address: SocketAddr,
@@ -124,7 +112,7 @@ fn requests(names: &[Vec<u8>], data: &[u8]) -> Vec<Request> {
     requests
 }
 
-/// Sets each timeout that may be valid to a millisecond, so that only a hang exceeds [`PATIENCE`].
+/// Sets each timeout that may be valid to a millisecond, so that only a hang makes the client give up.
 fn shorten_timeouts(request: &mut Request) {
     for at in 1..request.len() {
         let is_last = at + 1 == request.len();
@@ -144,20 +132,7 @@ fn shorten_timeouts(request: &mut Request) {
 }
 
 fn start() -> Server {
-    let disk = SimDisk::new();
-    disk.stop_recording();
-    let components = Components { vfs: Arc::new(disk), ..Components::os().expect("a seed") };
-    let settings = Settings { fsync: Fsync::Off, max_bytes: Some(64 << 20), ..Settings::new("/memory") };
-    let node = Arc::new(
-        Node::open(settings, components, Opening::Primary, &|_| ()).expect("an empty directory opens"),
-    );
-    let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
-    let address = listener.local_addr().expect("it is bound");
-    // It serves until the process ends.
-    let requests = Arc::new(Budget::new(512 << 20));
-    std::mem::forget(
-        resp::serve(listener, node, requests, RespSettings::default(), None).expect("threads can be started"),
-    );
+    let address = serve();
     Server { address, names: names(address) }
 }
 
@@ -173,8 +148,4 @@ fn names(address: SocketAddr) -> Vec<Vec<u8>> {
     names.sort();
     assert!((50..256).contains(&names.len()), "{} names", names.len());
     names
-}
-
-fn connect(address: SocketAddr) -> Connection {
-    Connection::open(address, PATIENCE).expect("it takes connections")
 }

@@ -5,6 +5,8 @@ pub mod collections;
 pub mod history;
 #[cfg(feature = "server")]
 pub mod replies;
+#[cfg(feature = "server")]
+pub mod server;
 
 use emberkeep_storage::{
     UnixMillis,

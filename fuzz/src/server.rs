@@ -1,0 +1,43 @@
+//! A Redis port in this process, over an engine in memory.
+
+use std::{
+    net::{SocketAddr, TcpListener},
+    sync::Arc,
+    time::Duration,
+};
+
+use emberkeep::{
+    config::RespSettings,
+    net::budget::Budget,
+    node::{Node, Opening},
+    resp,
+};
+use emberkeep_client::Connection;
+use emberkeep_storage::{Components, Fsync, Settings, sim::disk::SimDisk};
+
+/// No reply takes longer.
+const PATIENCE: Duration = Duration::from_secs(20);
+
+/// Starts a server on a free loopback port, and returns its address.
+pub fn serve() -> SocketAddr {
+    let disk = SimDisk::new();
+    disk.stop_recording();
+    let components = Components { vfs: Arc::new(disk), ..Components::os().expect("a seed") };
+    let settings = Settings { fsync: Fsync::Off, max_bytes: Some(64 << 20), ..Settings::new("/memory") };
+    let node = Arc::new(
+        Node::open(settings, components, Opening::Primary, &|_| ()).expect("an empty directory opens"),
+    );
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let address = listener.local_addr().expect("it is bound");
+    // It serves until the process ends.
+    let requests = Arc::new(Budget::new(512 << 20));
+    std::mem::forget(
+        resp::serve(listener, node, requests, RespSettings::default(), None).expect("threads can be started"),
+    );
+    address
+}
+
+/// Opens a connection whose reads fail if the server hangs.
+pub fn connect(address: SocketAddr) -> Connection {
+    Connection::open(address, PATIENCE).expect("it takes connections")
+}
