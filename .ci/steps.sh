@@ -5,11 +5,21 @@ CARGO_TARGET_DIR=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 export CARGO_TARGET_DIR CARGO_TERM_COLOR=${CARGO_TERM_COLOR:-never}
 source .ci/tools.sh
 
-built=$CARGO_TARGET_DIR/debug
-server=$built/emberkeep
-# Always the whole workspace: for one package cargo chooses other features, and builds everything again.
-unit_tests=(cargo test --workspace --locked --lib)
-server_tests=(cargo test --workspace --locked --test main)
+# use_profile <cargo profile>: selects the build of the tests and of the server.
+use_profile() {
+  # Always the whole workspace: for one package cargo chooses other features, and builds everything again.
+  all_tests=(cargo test --workspace --locked)
+  built=$CARGO_TARGET_DIR/debug
+  if [ "$1" != dev ]; then
+    all_tests+=(--profile "$1")
+    built=$CARGO_TARGET_DIR/$1
+  fi
+  server=$built/emberkeep
+  unit_tests=("${all_tests[@]}" --lib)
+  server_tests=("${all_tests[@]}" --test main)
+}
+use_profile dev
+
 # Ports, mounts and processes in these namespaces end with the command.
 isolated=(unshare --net --mount --pid --fork --kill-child --mount-proc)
 
@@ -38,6 +48,10 @@ prepare() {
 step_tools() {
   install_for "${!packages_of[@]}"
   .ci/clients/run --install
+  python_tools openapi
+  command -v micromamba >/dev/null || return 0
+  local name
+  for name in grpcurl redis8 s3 valkey9; do conda_tools "$name"; done
 }
 
 # The lock files are complete, and everything in them can be downloaded.
@@ -48,9 +62,11 @@ step_lock() {
 
 step_layers() { .ci/layers; }
 
+step_features() { .ci/features; }
+
 step_dependencies() {
-  local version=0.19.0 check=(cargo deny --workspace --locked check --config .ci/deny.toml)
-  if command -v micromamba >/dev/null; then conda_tools deny "cargo-deny=$version"; else cargo_tool cargo-deny "$version"; fi
+  local version=${conda_packages_of[deny]#*=} check=(cargo deny --workspace --locked check --config .ci/deny.toml)
+  if command -v micromamba >/dev/null; then conda_tools deny; else cargo_tool cargo-deny "$version"; fi
   "${check[@]}" bans licenses sources
   if timeout 60 cargo deny fetch --config .ci/deny.toml db; then
     "${check[@]}" advisories
@@ -73,13 +89,15 @@ step_scripts() {
   .ci/runner-test
 }
 
+step_linters() { .ci/linters/run; }
+
 # Also checks that the benchmarks compile.
 step_clippy() { cargo clippy --workspace --all-targets --locked -- -D warnings; }
 
 step_docs() { RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps --locked; }
 
 # The one build of the server, which all later steps use.
-step_build() { cargo test --workspace --locked --no-run --quiet; }
+step_build() { "${all_tests[@]}" --no-run --quiet; }
 
 # The redis-rs client and the protobuf generator, built here so that no compiler runs beside the steps that use them.
 step_programs() {
@@ -105,19 +123,14 @@ step_explore() {
   some_tests "${server_tests[@]}" api::crash_explore -- --ignored
 }
 
-# Replica sets in one process, with power cuts, a bad network and injected bugs.
+# Replica sets in virtual time, with power cuts, a bad network and injected bugs. With one fault at a time, writes resume
+# within 5 s, or health says why not.
 step_sets() {
-  EMBERKEEP_SET_SECONDS=${SET_SECONDS:-30} EMBERKEEP_SEED=${EXPLORE_SEED:-1} \
-    some_tests "${unit_tests[@]}" replica_set::tests::simulation -- --include-ignored --skip availability --nocapture --test-threads 1
+  EMBERKEEP_SET_SEEDS=${SET_SEEDS:-200} EMBERKEEP_SEED=${EXPLORE_SEED:-1} \
+    some_tests "${unit_tests[@]}" replica_set::tests::simulation -- --ignored --nocapture
 }
 
-# The same with one fault at a time: writes resume within 5 s, or health says why not.
-step_availability() {
-  EMBERKEEP_SET_SECONDS=${SET_SECONDS:-0} EMBERKEEP_SEED=${EXPLORE_SEED:-1} \
-    some_tests "${unit_tests[@]}" simulation::availability -- --ignored --nocapture
-}
-
-# The same promises with real processes: frozen and full disks, slow links, new addresses and limits.
+# Replica sets of real processes: frozen and full disks, slow links, new addresses and limits.
 step_nemesis() {
   need_namespaces "the nemesis"
   prepare nemesis
@@ -172,7 +185,7 @@ step_differential() {
   some_tests "${server_tests[@]}" differential -- --ignored --skip differential::collections --skip differential::scripts
   command -v micromamba >/dev/null || skip "Valkey 9 needs micromamba"
   # Only now, because Valkey's package also has the names of Redis.
-  conda_tools valkey9 valkey-server=9.1.0
+  conda_tools valkey9
   EMBERKEEP_DIFFERENTIAL_ROUNDS=${DIFFERENTIAL_ROUNDS:-10} EMBERKEEP_SEED=${EXPLORE_SEED:-1} \
     some_tests "${server_tests[@]}" -- --ignored differential::collections differential::scripts
 }
@@ -186,7 +199,7 @@ need_s3() {
   need_namespaces "object storage"
   install_for s3
   command -v micromamba >/dev/null || skip "object storage: SeaweedFS needs micromamba"
-  conda_tools s3 seaweedfs=4.18
+  conda_tools s3
 }
 
 # Backups in a real S3-compatible server.
@@ -199,8 +212,8 @@ step_s3() {
 # Dumps and clusters of the current Redis and Valkey.
 step_foreign() {
   command -v micromamba >/dev/null || skip "Redis 8 and Valkey 9 need micromamba"
-  conda_tools redis8 redis-server=8.8.0
-  conda_tools valkey9 valkey-server=9.1.0
+  conda_tools redis8
+  conda_tools valkey9
   # Valkey's package also has the names of Redis.
   PATH=$tools/redis8/bin:$PATH some_tests "${server_tests[@]}" topologies::foreign -- --ignored
 }
@@ -266,18 +279,23 @@ step_grpc() { check_server grpc; }
 step_conventions() {
   command -v micromamba >/dev/null || skip "grpcurl needs micromamba"
   install_for conventions
-  conda_tools grpcurl grpcurl=1.9.3
-  [ -x "$tools/openapi/bin/pip" ] || python3 -m venv "$tools/openapi"
-  "$tools/openapi/bin/pip" install --quiet --disable-pip-version-check schemathesis==4.32.5
+  conda_tools grpcurl
+  python_tools openapi
   PATH=$PATH:$tools/openapi/bin check_server conventions
 }
 step_browser() { check_server browser; }
 step_dashboard() { check_server dashboard; }
 
-# fuzz_with <debug|release>
-fuzz_with() {
+# fuzz_targets <storage|all>
+fuzz_targets() {
   install_for fuzz
   cargo_tool cargo-fuzz 0.13.2
   .ci/fuzz "$1"
 }
-step_fuzz() { fuzz_with debug; }
+step_fuzz() { fuzz_targets storage; }
+
+# The server's fuzz targets on their corpus. `.ci/deep fuzz` searches for new inputs.
+step_replay() {
+  install_for fuzz
+  .ci/fuzz replay
+}
