@@ -66,7 +66,7 @@ pub fn fill_engine(engine: &Engine, entries: u64, value_len: usize) {
     engine.sync().wait().expect("the disk works");
 }
 
-/// The same entries, over a connection to redis.
+/// Puts the entries of [`fill_engine`] over a connection to Redis.
 ///
 /// # Panics
 /// If a value is refused.

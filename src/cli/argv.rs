@@ -3,7 +3,7 @@
 
 use std::ffi::OsString;
 
-/// The same arguments with two dashes in front of every long flag.
+/// Returns the arguments with two dashes in front of every long flag.
 pub(super) fn normalised(argv: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
     let mut literal = false;
     argv.into_iter()

@@ -24,7 +24,7 @@ use crate::{
     },
     tool::{
         self,
-        backup::{self, Event, Job, Outcome, Place, Progress, Restored, restore_from},
+        backup::{self, Event, Job, Location, Outcome, Progress, Restored, restore_from},
         progress::{Bar, Unit},
     },
 };
@@ -70,10 +70,10 @@ pub(super) struct BackupFlags {
     node: Address,
     /// Directory of the backup, which is created if it does not exist; or s3://BUCKET/PREFIX
     #[arg(value_name = "DIR", required_unless_present = "file", conflicts_with = "file")]
-    place: Option<Place>,
+    place: Option<Location>,
     /// Write the current data into this compressed file, instead of a directory
     #[arg(long, value_name = "FILE")]
-    file: Option<Place>,
+    file: Option<Location>,
     /// In a cluster, copy only the replica set of this node
     #[arg(long)]
     one_set: bool,
@@ -93,7 +93,7 @@ pub(super) struct BackupFlags {
 pub(super) struct RestoreFlags {
     /// Directory, file or s3://BUCKET/PREFIX that `backup` wrote
     #[arg(value_name = "BACKUP")]
-    from: Place,
+    from: Location,
     /// Data directory to create; it must be missing or empty
     #[arg(long, value_name = "DIR")]
     to: PathBuf,
@@ -126,7 +126,7 @@ pub(super) fn backup(flags: BackupFlags) -> Result<ExitCode, Failed> {
         let show = |event: Event<'_>| show_on(&bar, event);
         let progress = Progress::new(&show);
         match (&flags.file, &flags.place) {
-            (Some(Place::Path(file)), _) => {
+            (Some(Location::Path(file)), _) => {
                 let (outcome, len) = job.to_file(file, &progress).await?;
                 Ok((
                     format!(

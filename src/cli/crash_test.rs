@@ -94,7 +94,7 @@ pub(super) struct CrashTestFlags {
     seed: Option<u64>,
     #[command(flatten)]
     limits: LimitFlags,
-    /// The same as `crash-explore --self-check`: plant known bugs on a simulated disk, and see that each is found
+    /// Run `crash-explore --self-check`: plant known bugs on a simulated disk, and see that each is found
     #[arg(long, conflicts_with_all = ["rounds", "seconds", "nodes"])]
     self_check: bool,
     /// Print the verdict as JSON

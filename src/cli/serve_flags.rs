@@ -474,7 +474,7 @@ impl From<FsyncFlag> for Fsync {
     }
 }
 
-/// The same error with the name of the flag instead of that of the setting.
+/// Rewrites `error` to name the flag instead of the setting.
 pub(super) fn by_flag(error: Error) -> Error {
     let flags = [
         ("allow_hosts ", "--allow-host "),

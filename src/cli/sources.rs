@@ -54,12 +54,12 @@ pub(super) enum Source {
     Flag,
     /// In this variable.
     Environment(String),
-    File(Place),
+    File(FileSpan),
 }
 
 /// A line of a file, for messages.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Place {
+pub(super) struct FileSpan {
     file: String,
     line: usize,
     text: String,
@@ -201,7 +201,7 @@ fn in_file(path: &Path, all: &[Arg]) -> Result<Vec<Given>> {
     entries.sort_by_key(|entry| entry.name_at);
     let mut found = Vec::new();
     for Entry { name, name_at, value, value_at } in entries {
-        let place = |(from, to)| Place::of(&shown, &text, from, to);
+        let place = |(from, to)| FileSpan::of(&shown, &text, from, to);
         let flag = name.replace('_', "-");
         let flag =
             ALIASES.iter().find(|(alias, _)| *alias == flag).map_or(flag, |(_, flag)| (*flag).to_owned());
@@ -276,7 +276,7 @@ impl Unreadable {
             true => "this looks like a redis.conf, not TOML; docs/from-redis.md translates its settings",
             false => &self.why,
         };
-        Place::of(file, text, self.at, self.at + 1).error(why)
+        FileSpan::of(file, text, self.at, self.at + 1).error(why)
     }
 }
 
@@ -360,13 +360,13 @@ fn of_json(text: &str) -> Result<Vec<Entry>, Unreadable> {
     Ok(table.iter().map(entry).collect())
 }
 
-impl Place {
-    fn of(file: &str, text: &str, from: usize, to: usize) -> Place {
+impl FileSpan {
+    fn of(file: &str, text: &str, from: usize, to: usize) -> FileSpan {
         // An offset in bytes can be inside a character.
         let (from, to) = (text.floor_char_boundary(from), text.ceil_char_boundary(to));
         let begin = text[..from].rfind('\n').map_or(0, |at| at + 1);
         let end = text[from..].find('\n').map_or(text.len(), |at| from + at);
-        Place {
+        FileSpan {
             file: file.to_owned(),
             line: text[..from].matches('\n').count() + 1,
             text: shortened(text[begin..end].trim_end_matches('\r')),
@@ -376,7 +376,7 @@ impl Place {
     }
 
     fn error(&self, why: &str) -> Error {
-        let Place { file, line, text, before, len } = self;
+        let FileSpan { file, line, text, before, len } = self;
         let (number, gap) = (line.to_string(), " ".repeat(line.to_string().len()));
         let caret = " ".repeat(*before) + &"^".repeat(*len);
         let why = if why.len() > 3 * SHOWN_MAX { &shortened(why) } else { why };

@@ -9,7 +9,7 @@
 //! | `directory`, `bucket`, `file` | the three places of a backup, to write and to read |
 //! | `store` | the requests to S3 |
 //! | `catalog` | what a directory or a bucket can restore |
-//! | `place`, `progress` | the choice among them; the bytes that were copied |
+//! | `location`, `progress` | the choice among them; the bytes that were copied |
 //! | `restore`, `writer` | the new data directories |
 
 mod bucket;
@@ -17,7 +17,7 @@ mod catalog;
 mod copy;
 mod directory;
 pub mod file;
-mod place;
+mod location;
 mod progress;
 mod restore;
 mod source;
@@ -36,7 +36,7 @@ pub use self::catalog::show_span;
 use self::progress::only_bytes;
 pub(crate) use self::{
     copy::{Job, Outcome},
-    place::Place,
+    location::Location,
     progress::{Event, Progress},
     restore::{Restored, check_restored, restore_from},
 };
@@ -79,7 +79,7 @@ pub async fn back_up(
 ) -> Result<BackUp> {
     let (job, report) = (Job { node: node.clone(), key, keep, one_set: true }, only_bytes(progress));
     let progress = Progress::new(&report);
-    let Outcome { spans, has_gap, doubt, .. } = job.to(&Place::Path(dir.to_owned()), &progress).await?;
+    let Outcome { spans, has_gap, doubt, .. } = job.to(&Location::Path(dir.to_owned()), &progress).await?;
     doubt.map_or(Ok(BackUp { copied_bytes: progress.bytes(), spans, has_gap }), |why| {
         Err(Error::new(Code::Behind, why))
     })
@@ -92,7 +92,7 @@ pub async fn back_up(
 /// `InvalidArgument` if the target is not empty; `TooOld` if the backup does not cover the moment, with the moments
 /// that it covers; `CorruptRecord` if it is damaged.
 pub fn restore(restore: &Restore, progress: &dyn Fn(u64)) -> Result<(Position, UnixMillis)> {
-    let from = Place::Path(restore.from.clone());
+    let from = Location::Path(restore.from.clone());
     let restored = restore_from(&from, &restore.to, restore.at, None, &Progress::new(&only_bytes(progress)))?;
     Ok((restored.position, restored.at))
 }

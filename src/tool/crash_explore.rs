@@ -59,7 +59,7 @@ pub struct Finding {
     pub scenario: u64,
     /// The failure as it was found.
     pub failure: Box<Failure>,
-    /// The same failure with fewer steps, as far as it could be shrunk.
+    /// The failure, shrunk to as few steps as possible.
     pub short: Box<Failure>,
 }
 

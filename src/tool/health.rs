@@ -64,7 +64,7 @@ impl Answer {
         self.checks.iter().map(line).collect()
     }
 
-    /// The same for programs.
+    /// The report as JSON, for programs.
     pub fn json(&self) -> Value {
         let check = |(name, status, text): &(String, Status, String)| {
             let (ok, warns) = (*status != Status::Fail, *status == Status::Warn);

@@ -51,7 +51,7 @@ impl Startup<'_> {
     /// for which it calls other nodes.
     ///
     /// # Errors
-    /// Those of `open`; `Io` if a copy cannot be marked.
+    /// The errors of `open`; `Io` if a copy cannot be marked.
     pub(super) fn open(&self, open: impl Fn(Option<Opening>) -> Result<Opened>) -> Result<Opened> {
         if self.settings.engine.fsync == Fsync::Off {
             return open(None);

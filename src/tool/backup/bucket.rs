@@ -200,7 +200,7 @@ impl Bucket {
         spans
     }
 
-    /// The same without overlaps.
+    /// The spans of `set`, merged where they overlap.
     fn joined_spans(&self, set: u16) -> Vec<Span> {
         let mut joined: Vec<Span> = Vec::new();
         for (span, _) in self.spans(set) {

@@ -17,7 +17,7 @@ use super::{
     bucket,
     directory::Directory,
     file,
-    place::Place,
+    location::Location,
     progress::Progress,
     writer::{Shelf, Written, no_cluster, set_dir},
 };
@@ -58,7 +58,7 @@ pub(crate) struct Restored {
 
 /// Restores a backup into `to`, which must be missing or empty. `set`: only that set of a cluster, as a detached copy.
 pub(crate) fn restore_from(
-    from: &Place,
+    from: &Location,
     to: &Path,
     at: PointInTime,
     set: Option<u16>,
@@ -107,24 +107,24 @@ pub(crate) fn restore_from(
 }
 
 fn write(
-    from: &Place,
+    from: &Location,
     to: &Path,
     at: PointInTime,
     set: Option<u16>,
     progress: &Progress<'_>,
 ) -> Result<Written> {
     let written = match from {
-        Place::Path(path) if path.is_file() && at != PointInTime::Last => {
+        Location::Path(path) if path.is_file() && at != PointInTime::Last => {
             return Err(Error::invalid("a backup in one file has only one moment: leave out --at"));
         }
-        Place::Path(path) if path.is_file() => file::unpack(path, to, set, progress)?,
-        Place::Path(path) => {
+        Location::Path(path) if path.is_file() => file::unpack(path, to, set, progress)?,
+        Location::Path(path) => {
             let mut directory = Directory::read(path)?;
             let written = take(&mut directory, to, at, set, progress);
             let closed = directory.close();
             written.and_then(|written| closed.map(|()| written))?
         }
-        Place::Bucket(url) => take(&mut bucket::Reading::open(url)?, to, at, set, progress)?,
+        Location::Bucket(url) => take(&mut bucket::Reading::open(url)?, to, at, set, progress)?,
     };
     let Some(map) = &written.2 else { return Origin::restored().save(&OsVfs, to, None).map(|()| written) };
     let map = restored::new_cluster(map);

@@ -21,7 +21,7 @@ use super::{
 };
 use crate::tool::crash_test::random::Random;
 
-/// The same requests in every run.
+/// A fixed seed, so that every run sends the same requests.
 const SEED: u64 = 0x0E4B_E12B_E7C4;
 /// Time between two progress reports.
 const SHOW_EVERY: Duration = Duration::from_millis(500);

@@ -14,7 +14,7 @@ use super::{
 
 /// How far the server's clock may be from ours, beyond what was measured.
 const SLACK: Duration = Duration::from_millis(300);
-/// The same for a new primary: it continues the time of the last one, which it received over a bad network.
+/// The clock slack of a new primary: it continues the time of the last one, which it received over a bad network.
 const SET_SLACK: Duration = Duration::from_secs(1);
 
 /// What a key holds.

@@ -112,7 +112,7 @@ enum Stop {
     Interrupted,
 }
 
-type Step<T = ()> = std::result::Result<T, Stop>;
+type RoundResult<T = ()> = std::result::Result<T, Stop>;
 
 struct Run {
     options: Options,
@@ -156,7 +156,7 @@ impl Run {
         }
     }
 
-    async fn all(&mut self, progress: &mut dyn FnMut(&Counts)) -> Step {
+    async fn all(&mut self, progress: &mut dyn FnMut(&Counts)) -> RoundResult {
         if let Some(set) = self.options.set.take() {
             return self.all_with_set(set, progress).await;
         }
@@ -180,7 +180,7 @@ impl Run {
             && self.options.stop_after.is_none_or(|most| begun.elapsed() < most)
     }
 
-    async fn round(&mut self, mode: Fsync) -> Step {
+    async fn round(&mut self, mode: Fsync) -> RoundResult {
         if self.random.chance(30) {
             self.kill_some_starts(mode).await?;
         }
@@ -212,7 +212,7 @@ impl Run {
     }
 
     /// Starts that are killed while they recover, or just when they begin to serve.
-    async fn kill_some_starts(&mut self, mode: Fsync) -> Step {
+    async fn kill_some_starts(&mut self, mode: Fsync) -> RoundResult {
         for _ in 0..self.random.within(1..4) {
             let mut server = self.start(mode)?;
             let latest = self.start_took.as_micros() as u64 * 3 / 2;
@@ -242,7 +242,7 @@ impl Run {
         if self.is_heavy() { "none" } else { ["zstd", "gzip", "none"][(self.counts.rounds % 3) as usize] }
     }
 
-    fn start(&self, mode: Fsync) -> Step<Server> {
+    fn start(&self, mode: Fsync) -> RoundResult<Server> {
         let flags = [
             "serve",
             "--port",
@@ -261,7 +261,7 @@ impl Run {
         Server::start(&self.options.program, arguments).map_err(|e| trouble("cannot start the server", &e))
     }
 
-    async fn start_and_verify(&mut self, mode: Fsync) -> Step<(Server, SocketAddr)> {
+    async fn start_and_verify(&mut self, mode: Fsync) -> RoundResult<(Server, SocketAddr)> {
         let begun = Instant::now();
         let mut server = self.start(mode)?;
         let address = server.address_async().await;
@@ -317,7 +317,7 @@ impl Run {
         end: End,
         mode: Fsync,
         clients: Vec<tokio::task::JoinHandle<Vec<Call>>>,
-    ) -> Step {
+    ) -> RoundResult {
         self.shared.ending.store(true, SeqCst);
         let ended = end::finish(&mut server, end).await;
         let at = self.shared.clock.now();
@@ -363,7 +363,7 @@ impl Run {
         self.judge.judge(&self.calls, piece, mode == Fsync::Always, drift)
     }
 
-    fn settle(&mut self, judged: Judged) -> Step {
+    fn settle(&mut self, judged: Judged) -> RoundResult {
         self.counts.evicted += judged.evicted;
         let mut broken = judged.broken;
         broken.append(&mut self.shared.broken.lock().expect("no panic with the findings"));

@@ -132,7 +132,7 @@ mod tests {
         let parent = dir.path().join("scratch");
         let failed = Scratch::create(&parent, 1).unwrap();
         let kept = failed.keep(&[("why.txt", "because")]).unwrap();
-        // The same seed again, beside it.
+        // A second run with this seed leaves the kept directory alone.
         Scratch::create(&parent, 1).unwrap().remove().unwrap();
         assert_eq!(fs::read_to_string(kept.join("why.txt")).unwrap(), "because");
         fs::remove_dir_all(&kept).unwrap();

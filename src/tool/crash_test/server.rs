@@ -83,7 +83,7 @@ impl Server {
         self.address.ok_or_else(|| self.silent())
     }
 
-    /// The same, letting other tasks run.
+    /// Waits like [`Server::address`], but lets other tasks run.
     ///
     /// # Errors
     /// Its output, if it does not serve.
@@ -182,7 +182,7 @@ impl Server {
         }
     }
 
-    /// The same, letting other tasks run.
+    /// Waits like [`Server::wait`], but lets other tasks run.
     ///
     /// # Errors
     /// The system's, or that it does not end.

@@ -14,7 +14,7 @@ pub struct Counts {
     pub rounds: u64,
     /// Kills while clients wrote and read.
     pub kills_under_load: u64,
-    /// Those of them that hit while a snapshot was being written.
+    /// Kills under load that hit while a snapshot was being written.
     pub kills_in_checkpoint: u64,
     /// Kills of a server that had been asked to stop and had not stopped yet.
     pub kills_in_shutdown: u64,

@@ -35,7 +35,7 @@ pub fn judge(facts: &Facts) -> Vec<Check> {
     checks
 }
 
-/// The same for a member of a replica set without disks, which needs more memory.
+/// Judges the facts for a member of a replica set without disks, which needs more memory.
 pub(crate) fn judge_without_disks(facts: &Facts) -> Vec<Check> {
     let mut checks = judge(facts);
     if let Some(reason) = warning_without_disks(facts.max_memory, facts.allowed)

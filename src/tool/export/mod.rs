@@ -31,8 +31,8 @@ use super::{
         all_doubts,
         connection::Trouble,
         fetch::{Fetched, RESTLESS},
+        slot_scan::{SlotScan, Visit},
         source::{Kind, Lifetime, PAGE_KEYS, Source, Value, batches},
-        tour::{Tour, Visit},
     },
     new_file,
     progress::{Bar, Unit},
@@ -91,7 +91,7 @@ pub fn run(options: &Options) -> Result<Exported> {
     })
 }
 
-/// The same. `one_set`: only the keys of the node that is named. Also returns why keys may be missing, or have wrong deadlines.
+/// Runs an export. `one_set`: only the keys of the named node. Also returns why keys may be missing, or have wrong deadlines.
 pub(crate) fn run_on(
     options: &Options,
     one_set: bool,
@@ -135,7 +135,7 @@ struct Export<'o> {
     /// The node that was named, until it is read.
     named: Option<Visit>,
     /// `None`: only that node is read.
-    tour: Option<Tour>,
+    slot_scan: Option<SlotScan>,
     /// `None`: there is only one visit.
     written: Option<Written>,
     progress: Bar,
@@ -169,7 +169,7 @@ impl Export<'_> {
             seed,
             written: (about.is_cluster && !one_set).then(Written::default),
             named: one_set.then_some(Visit { source, about, is_one_of_many: false }),
-            tour: (!one_set).then(Tour::default),
+            slot_scan: (!one_set).then(SlotScan::default),
             progress: Bar::new(Unit::Keys, false),
             exported: Exported::default(),
             doubt,
@@ -200,9 +200,9 @@ impl Export<'_> {
             if std::mem::take(&mut self.has_deadlines) {
                 self.clock_doubt = self.clock_doubt.take().or(skewed);
             }
-            if let Some(tour) = &mut self.tour {
-                tour.watch(&mut visit)?;
-                tour.finish();
+            if let Some(slot_scan) = &mut self.slot_scan {
+                slot_scan.watch(&mut visit)?;
+                slot_scan.finish();
             } else if visible.is_none()
                 || visible != visit.source.visible_slots()?
                 || !visit.source.take_redirected().is_empty()
@@ -211,7 +211,7 @@ impl Export<'_> {
                     Some(format!("{} has keys that it does not serve, because slots are moving", self.seed));
             }
         }
-        self.doubt = self.doubt.take().or_else(|| self.tour.as_ref()?.doubt(self.seed));
+        self.doubt = self.doubt.take().or_else(|| self.slot_scan.as_ref()?.doubt(self.seed));
         if self.has_timed_fields && (format, dialect) == (Format::Rdb, Dialect::Redis) {
             self.progress.say(ONLY_FOR_REDIS);
         }
@@ -219,15 +219,15 @@ impl Export<'_> {
     }
 
     fn next(&mut self) -> Result<Option<Visit>, Trouble> {
-        let Some(tour) = &mut self.tour else { return Ok(self.named.take()) };
-        let visit = tour.next(self.seed).map_err(|trouble| match trouble {
+        let Some(slot_scan) = &mut self.slot_scan else { return Ok(self.named.take()) };
+        let visit = slot_scan.next(self.seed).map_err(|trouble| match trouble {
             Trouble::Lost(why) => {
                 Trouble::Lost(format!("{why}\nif a set is lost, export each of the others with --one-set"))
             }
             fatal => fatal,
         })?;
         match &mut self.written {
-            Some(written) => written.recall(|slot| tour.has(slot)).map_err(Trouble::no_scratch)?,
+            Some(written) => written.recall(|slot| slot_scan.has(slot)).map_err(Trouble::no_scratch)?,
             None if visit.is_some() && self.exported.keys > 0 => {
                 return Err(Trouble::Lost(format!("another replica set has joined {}", self.seed)));
             }
@@ -250,14 +250,16 @@ impl Export<'_> {
             let mut page = visit.source.scan(db, cursor.0, None, PAGE_KEYS)?;
             let is_new = |key: &[u8]| !self.written.as_ref().is_some_and(|written| written.has(db, key));
             page.keys.retain(|key| {
-                self.tour.as_ref().is_none_or(|tour| tour.wants(key))
+                self.slot_scan.as_ref().is_none_or(|slot_scan| slot_scan.wants(key))
                     && is_new(key)
                     && seen.insert(key.clone())
             });
             self.page(&mut visit.source, db, &page.keys, output)?;
-            self.tour.iter_mut().try_for_each(|tour| tour.watch(visit))?;
+            self.slot_scan.iter_mut().try_for_each(|slot_scan| slot_scan.watch(visit))?;
             let next = Cursor(page.cursor);
-            if next == Cursor::START || self.tour.as_ref().is_some_and(|tour| !tour.is_visiting()) {
+            if next == Cursor::START
+                || self.slot_scan.as_ref().is_some_and(|slot_scan| !slot_scan.is_visiting())
+            {
                 return Ok(());
             }
             if next.is_restart() {

@@ -63,7 +63,7 @@ impl Address {
         emberkeep_client::Address::new(&*self.host, self.port).encrypted(self.is_encrypted)
     }
 
-    /// The same login at another node.
+    /// The address of another node, with this login.
     pub(crate) fn at(&self, node: &emberkeep_client::Address) -> Address {
         Address { host: node.host().to_owned(), port: node.port(), ..self.clone() }
     }

@@ -16,11 +16,11 @@ use super::{
     origin::Origin,
     page::Reading,
     report::Report,
+    slot_scan::Visit,
     source::{About, PAGE_KEYS},
     state::{Counts, State},
     storing::{Progress, Storing},
     target::Target,
-    tour::Visit,
 };
 use crate::{
     node::error::Error,
@@ -129,8 +129,8 @@ impl<'o> Copy<'o> {
 
     /// Starts over if the target was emptied during an interruption.
     fn check_target(&mut self) -> Result<(), Trouble> {
-        let witnesses = &self.state.witnesses;
-        if witnesses.is_empty() || !Target::open(self.options, &About::default())?.has_lost(witnesses)? {
+        let probes = &self.state.probes;
+        if probes.is_empty() || !Target::open(self.options, &About::default())?.has_lost(probes)? {
             return Ok(());
         }
         let what = "keys that were copied are no longer in the target";
@@ -147,9 +147,9 @@ impl<'o> Copy<'o> {
 
     fn copy_server(&mut self, address: &Address) -> Result<(), Trouble> {
         loop {
-            let tour = self.state.tour.clone();
-            let Some(mut visit) = self.state.tour.next(address)? else { break };
-            if !self.state.tour.continues(&tour) {
+            let slot_scan = self.state.slot_scan.clone();
+            let Some(mut visit) = self.state.slot_scan.next(address)? else { break };
+            if !self.state.slot_scan.continues(&slot_scan) {
                 (self.state.db, self.state.cursor) = (0, 0);
             }
             let mut target = self.open_target(&visit.about)?;
@@ -171,8 +171,8 @@ impl<'o> Copy<'o> {
                     copied?;
                 }
             }
-            self.state.tour.watch(&mut visit)?;
-            self.state.tour.finish();
+            self.state.slot_scan.watch(&mut visit)?;
+            self.state.slot_scan.finish();
             self.state.run_id = BETWEEN_VISITS.to_owned();
         }
         Ok(())
@@ -181,7 +181,7 @@ impl<'o> Copy<'o> {
     /// At the end: why keys may be missing, or have wrong TTLs.
     pub(super) fn doubt(&self) -> Option<String> {
         let missing = if let Origin::Server(address) = &self.options.source {
-            self.state.tour.doubt(address)
+            self.state.slot_scan.doubt(address)
         } else {
             None
         };
@@ -228,7 +228,7 @@ impl<'o> Copy<'o> {
         let keys = self.state.counts.keys();
         let is_resumed = std::mem::take(&mut self.is_resumed);
         if self.state.run_id == BETWEEN_VISITS
-            || self.state.run_id != about.run_id && !self.state.tour.is_at_start()
+            || self.state.run_id != about.run_id && !self.state.slot_scan.is_at_start()
         {
             // Only the scan of this node begins again.
             (self.state.db, self.state.cursor) = (0, 0);
@@ -239,9 +239,9 @@ impl<'o> Copy<'o> {
                     "the source was restarted or has changed: starting over; the keys that were copied stay in the target",
                 );
             }
-            let tour = std::mem::take(&mut self.state.tour);
+            let slot_scan = std::mem::take(&mut self.state.slot_scan);
             self.start_over();
-            self.state.tour = tour;
+            self.state.slot_scan = slot_scan;
             self.state.run_id.clone_from(&about.run_id);
             self.state.evicted_seen = evicted;
         } else if is_resumed {
@@ -257,12 +257,12 @@ impl<'o> Copy<'o> {
     /// The pages of the current database, from its cursor to the end.
     fn database(&mut self, visit: &mut Visit, target: &mut Target) -> Result<(), Trouble> {
         let db = self.state.db;
-        while self.state.db == db && self.state.tour.is_visiting() {
+        while self.state.db == db && self.state.slot_scan.is_visiting() {
             // The rate limits the keys that are copied, not the names that are passed over.
-            let names = self.page_keys().saturating_mul(self.state.tour.names_per_key()).min(PAGE_KEYS);
+            let names = self.page_keys().saturating_mul(self.state.slot_scan.names_per_key()).min(PAGE_KEYS);
             let mut page =
                 visit.source.scan(db, self.state.cursor, self.options.pattern.as_deref(), names)?;
-            page.keys.retain(|key| self.state.tour.wants(key));
+            page.keys.retain(|key| self.state.slot_scan.wants(key));
             let (mut counts, mut burst) = (self.state.counts.clone(), 0);
             // Keys that share a hash tag can fill the whole page.
             for keys in page.keys.chunks(self.options.rate.map_or(usize::MAX, |_| self.page_keys() as usize))
@@ -272,7 +272,7 @@ impl<'o> Copy<'o> {
                 storing.copy_keys(&mut visit.source, db, keys)?;
                 counts = storing.counts;
             }
-            self.state.tour.watch(visit)?;
+            self.state.slot_scan.watch(visit)?;
             let next = if page.cursor == 0 { (db + 1, 0) } else { (db, page.cursor) };
             self.done(target, counts, next, burst)?;
         }
@@ -299,8 +299,8 @@ impl<'o> Copy<'o> {
         }
         let evicted = target.evicted()?;
         self.state.counts = counts;
-        if !target.witnesses.is_empty() {
-            self.state.witnesses.clone_from(&target.witnesses);
+        if !target.probes.is_empty() {
+            self.state.probes.clone_from(&target.probes);
         }
         self.state.count_evicted(evicted);
         self.state.elapsed_ms = self.elapsed().as_millis() as u64;

@@ -20,7 +20,7 @@
 //! | `origin`, `input` | a server or a file; the formats of files |
 //! | `source`, `target` | the requests to each side |
 //! | `fetch`, `spool`, `upload` | collections: reading them, keeping them meanwhile, writing large ones |
-//! | `tour` | the primaries of a source that is a cluster |
+//! | `slot_scan` | the primaries of a source that is a cluster |
 //! | `connection`, `address` | pipelines over one blocking connection; addresses |
 //! | `state`, `report` | the progress: saved for the next run, and at the end |
 //!
@@ -43,13 +43,13 @@ mod input;
 pub mod origin;
 mod page;
 mod report;
+pub(super) mod slot_scan;
 pub(super) mod source;
 pub(super) mod spool;
 mod state;
 mod storing;
 mod stream;
 mod target;
-pub(super) mod tour;
 mod upload;
 
 use std::{path::PathBuf, thread, time::Duration};
@@ -96,7 +96,7 @@ pub fn run(options: &Options) -> Result<Report> {
     })
 }
 
-/// The same. Also returns why keys may be missing, or have wrong TTLs.
+/// Runs an import. Also returns why keys may be missing, or have wrong TTLs.
 pub(crate) fn run_with_doubt(options: &Options) -> Result<(Report, Option<String>)> {
     let keeps_state = options.source.is_repeatable();
     let earlier = if keeps_state { State::load(options)? } else { None };

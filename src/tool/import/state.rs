@@ -19,8 +19,8 @@ use serde::{Deserialize, Serialize};
 use super::{
     Options,
     connection::Trouble,
-    target::{Target, Witness},
-    tour::Tour,
+    slot_scan::SlotScan,
+    target::{ResumeProbe, Target},
 };
 use crate::node::error::{Code, Error, Result};
 
@@ -39,8 +39,8 @@ pub struct State {
     /// The run of the source that the cursor belongs to; for a file, its length and its time.
     pub run_id: String,
     /// The slots that are done, and those of that run.
-    #[serde(default)]
-    pub tour: Tour,
+    #[serde(default, rename = "tour")]
+    pub slot_scan: SlotScan,
     /// The database that is being copied; smaller ones are done.
     pub db: u32,
     /// Where its next page begins; 0 at its start.
@@ -48,11 +48,11 @@ pub struct State {
     /// The target's counter of evicted keys when it was last read.
     pub evicted_seen: u64,
     /// Some of the last keys that the target has acknowledged.
-    #[serde(default)]
-    pub witnesses: Vec<Witness>,
+    #[serde(default, rename = "witnesses")]
+    pub probes: Vec<ResumeProbe>,
     /// A collection of which the target may have only some parts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub unfinished: Option<Witness>,
+    pub unfinished: Option<ResumeProbe>,
     /// Why TTLs in the target may be wrong.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub clock_doubt: Option<String>,
@@ -139,11 +139,11 @@ impl State {
             version: VERSION,
             job: Job::of(options),
             run_id: String::new(),
-            tour: Tour::default(),
+            slot_scan: SlotScan::default(),
             db: 0,
             cursor: 0,
             evicted_seen: 0,
-            witnesses: Vec::new(),
+            probes: Vec::new(),
             unfinished: None,
             clock_doubt: None,
             counts: Counts::default(),
@@ -153,7 +153,7 @@ impl State {
 
     /// Deletes the unfinished collection from the target, if there is one.
     pub fn discard_unfinished(&mut self, target: &mut Target) -> Result<(), Trouble> {
-        if let Some((db, key)) = self.unfinished.as_ref().map(Witness::key) {
+        if let Some((db, key)) = self.unfinished.as_ref().map(ResumeProbe::key) {
             target.discard(db, &key)?;
         }
         self.unfinished = None;

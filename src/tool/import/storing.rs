@@ -7,7 +7,7 @@ use emberkeep_storage::Element;
 use super::{
     connection::Trouble,
     state::{Counts, State},
-    target::{Entry, Stored, Target, Witness},
+    target::{Entry, ResumeProbe, Stored, Target},
     upload::{CHANGED, Upload},
 };
 use crate::{node::export::Part, rdb::payload};
@@ -36,7 +36,7 @@ pub struct Storing<'a> {
     pub state_file: Option<&'a Path>,
     pub overwrite: bool,
     pub progress: &'a mut Progress,
-    /// Those of the state, with this page so far.
+    /// The counts of the state, with this page so far.
     pub counts: Counts,
 }
 
@@ -100,7 +100,7 @@ impl Storing<'_> {
             }
             _ => return Ok(()),
         };
-        let claim = Some(Witness::new(part.database, &part.key, None));
+        let claim = Some(ResumeProbe::new(part.database, &part.key, None));
         let is_claimed = self.state.unfinished == claim;
         let upload = Upload { part, elements, is_first, is_claimed, is_repeated, overwrite: self.overwrite };
         let stored = match self.target.too_long(&part.key, part.elements.longest() as u64) {

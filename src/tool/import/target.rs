@@ -7,7 +7,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use emberkeep_client::{Address as Place, resp::Value as Reply, slot_of, transport::Shards};
+use emberkeep_client::{Address as NodeAddress, resp::Value as Reply, slot_of, transport::Shards};
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use serde::{Deserialize, Serialize};
@@ -29,7 +29,7 @@ pub(super) const REDIRECTED_MAX: Duration = Duration::from_secs(10);
 pub(super) const REDIRECTED_PAUSE: Duration = Duration::from_millis(50);
 
 /// Enough to meet several sets of a cluster.
-const WITNESSES: usize = 8;
+const PROBES: usize = 8;
 
 /// The server that is copied to.
 #[derive(Debug)]
@@ -37,11 +37,11 @@ pub struct Target {
     /// The node that was named.
     seed: Address,
     pub(super) shards: Shards,
-    nodes: HashMap<Place, Node>,
+    nodes: HashMap<NodeAddress, Node>,
     /// The evictions of the primaries when they were last asked, and the sum of the increases.
-    evicted: (HashMap<Place, u64>, u64),
+    evicted: (HashMap<NodeAddress, u64>, u64),
     /// Of the last entries that it has stored.
-    pub witnesses: Vec<Witness>,
+    pub probes: Vec<ResumeProbe>,
     /// The clock of the named node when the connection was made. All deadlines are by it.
     pub(super) clock: ServerTime,
     /// The longest key or value that it reads, in bytes.
@@ -50,15 +50,15 @@ pub struct Target {
 
 /// A key that the target had. If it is gone after an interruption, so may be the others.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Witness {
+pub struct ResumeProbe {
     db: u32,
     key64: String,
     expires: Option<u64>,
 }
 
-impl Witness {
-    pub fn new(db: u32, key: &[u8], expires: Option<u64>) -> Witness {
-        Witness { db, key64: URL_SAFE_NO_PAD.encode(key), expires }
+impl ResumeProbe {
+    pub fn new(db: u32, key: &[u8], expires: Option<u64>) -> ResumeProbe {
+        ResumeProbe { db, key64: URL_SAFE_NO_PAD.encode(key), expires }
     }
 
     /// Its database and its key.
@@ -90,7 +90,7 @@ pub struct Entry<'k> {
     pub bytes: u64,
     /// When it expires by the target's clock, in milliseconds since 1970.
     pub expires: Option<u64>,
-    /// The same, or when the first of its fields expires.
+    /// When the key or the first of its fields expires.
     pub lasts_until: Option<u64>,
 }
 
@@ -131,7 +131,7 @@ impl Target {
             shards,
             nodes,
             evicted: Default::default(),
-            witnesses: Vec::new(),
+            probes: Vec::new(),
             clock,
             bulk_len_max,
         };
@@ -142,7 +142,7 @@ impl Target {
         Ok(target)
     }
 
-    pub(super) fn node(&mut self, place: &Place) -> Result<&mut Node, Trouble> {
+    pub(super) fn node(&mut self, place: &NodeAddress) -> Result<&mut Node, Trouble> {
         if !self.nodes.contains_key(place) {
             let mut connection = Connection::open("target", &self.seed.at(place))?;
             let skew = self.skew_of(&mut connection)?;
@@ -227,7 +227,7 @@ impl Target {
         let (mut results, begun): (Vec<_>, _) = (entries.iter().map(|_| None).collect(), Instant::now());
         let mut why = "no node has the slot of a key".to_owned();
         loop {
-            let mut by_node = HashMap::<Place, Vec<usize>>::new();
+            let mut by_node = HashMap::<NodeAddress, Vec<usize>>::new();
             for at in (0..entries.len()).filter(|at| results[*at].is_none()) {
                 self.shards
                     .owner(slot_of(entries[at].key))
@@ -254,7 +254,7 @@ impl Target {
             }
             if results.iter().all(Option::is_some) {
                 let results: Vec<_> = results.into_iter().flatten().collect();
-                self.note_witnesses(db, entries, &results);
+                self.note_probes(db, entries, &results);
                 return Ok(results);
             }
             if begun.elapsed() > REDIRECTED_MAX {
@@ -265,24 +265,24 @@ impl Target {
         }
     }
 
-    fn note_witnesses(&mut self, db: u32, entries: &[Entry<'_>], results: &[Stored]) {
+    fn note_probes(&mut self, db: u32, entries: &[Entry<'_>], results: &[Stored]) {
         let is_there = |(_, stored): &(_, &Stored)| !matches!(stored, Stored::Refused(_));
         let mut stored: Vec<_> =
             entries.iter().zip(results).filter(is_there).map(|(entry, _)| entry).collect();
         // Those that live longest.
         stored.sort_by_key(|entry| entry.lasts_until.unwrap_or(u64::MAX));
-        let witness = |entry: &Entry<'_>| Witness::new(db, entry.key, entry.lasts_until);
-        self.witnesses.splice(..0, stored.into_iter().rev().take(WITNESSES).map(witness));
-        self.witnesses.truncate(WITNESSES);
+        let probe = |entry: &Entry<'_>| ResumeProbe::new(db, entry.key, entry.lasts_until);
+        self.probes.splice(..0, stored.into_iter().rev().take(PROBES).map(probe));
+        self.probes.truncate(PROBES);
     }
 
     /// Whether one of these keys is gone, although it has not expired.
     ///
     /// # Errors
     /// `Lost` or `Fatal`.
-    pub fn has_lost(&mut self, witnesses: &[Witness]) -> Result<bool, Trouble> {
-        for witness @ Witness { expires, .. } in witnesses {
-            let (db, key) = witness.key();
+    pub fn has_lost(&mut self, probes: &[ResumeProbe]) -> Result<bool, Trouble> {
+        for probe @ ResumeProbe { expires, .. } in probes {
+            let (db, key) = probe.key();
             let owner = self.shards.owner(slot_of(&key)).cloned();
             let node = self
                 .node(&owner.ok_or_else(|| {
@@ -313,7 +313,7 @@ fn shards(connection: &mut Connection, seed: &Address, about: &About) -> Result<
         }
     }
     Ok(Shards::of_one(match &about.primary {
-        (host, port @ 1..) if about.is_replica => Place::new(host, *port).encrypted(seed.is_encrypted),
+        (host, port @ 1..) if about.is_replica => NodeAddress::new(host, *port).encrypted(seed.is_encrypted),
         _ => seed.place(),
     }))
 }

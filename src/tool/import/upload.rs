@@ -29,7 +29,7 @@ pub const CHANGED: &str = "it was evicted or changed in the target during its co
 /// One part on its way to the target.
 pub struct Upload<'p> {
     pub part: &'p Part,
-    /// Those of its elements that have not expired.
+    /// The elements of the part that have not expired.
     pub elements: Vec<Element<'p>>,
     /// No earlier part was written.
     pub is_first: bool,

@@ -27,7 +27,7 @@ impl Tool<'_> {
     /// `wal ls`: the files of the log in order. If one is broken, the exit code is that of `verify`.
     ///
     /// # Errors
-    /// Those of [`emberkeep_storage::offline`], and `Io` for the output.
+    /// The errors of [`emberkeep_storage::offline`], and `Io` for the output.
     pub fn wal_ls(&mut self) -> Result<u8> {
         let directory = self.directory()?;
         let files = log_files(&directory).map_err(Error::from_engine)?;

@@ -16,7 +16,11 @@ const STRAY_MAX: Duration = Duration::from_millis(300);
 const OVERLAP_PERCENT: u64 = 30;
 
 impl Run {
-    pub(super) async fn all_with_set(&mut self, set: ReplicaSet, progress: &mut dyn FnMut(&Counts)) -> Step {
+    pub(super) async fn all_with_set(
+        &mut self,
+        set: ReplicaSet,
+        progress: &mut dyn FnMut(&Counts),
+    ) -> RoundResult {
         let (program, flags) = (self.options.program.clone(), self.options.server_flags.clone());
         let mut nodes = Nodes::new(program, flags, self.data_dir.clone().into(), set, self.shared.clock);
         self.counts.set = Some(SetCounts { nodes: nodes.count() as u64, ..SetCounts::default() });
@@ -25,7 +29,7 @@ impl Run {
         ended
     }
 
-    async fn rounds_with(&mut self, nodes: &mut Nodes, progress: &mut dyn FnMut(&Counts)) -> Step {
+    async fn rounds_with(&mut self, nodes: &mut Nodes, progress: &mut dyn FnMut(&Counts)) -> RoundResult {
         let begun = Instant::now();
         nodes.start().map_err(|e| trouble("cannot start a node", &e))?;
         while self.goes_on(begun) {
@@ -43,7 +47,7 @@ impl Run {
     }
 
     /// Reads every key, when no request is in flight.
-    async fn verify_set(&mut self, nodes: &mut Nodes) -> Step {
+    async fn verify_set(&mut self, nodes: &mut Nodes) -> RoundResult {
         sleep(STRAY_MAX).await;
         nodes.take_writes().await.map_err(|failed| self.failed(failed))?;
         let addresses = nodes.addresses();
@@ -53,7 +57,7 @@ impl Run {
     }
 
     /// Clients work while faults come and go.
-    async fn disturb_set(&mut self, nodes: &mut Nodes) -> Step {
+    async fn disturb_set(&mut self, nodes: &mut Nodes) -> RoundResult {
         self.shared.ending.store(true, SeqCst);
         nodes.move_slots(1 + 2 * (self.counts.rounds % 2));
         let value_len_max = if self.is_heavy() { HEAVY_VALUE_LEN_MAX } else { VALUE_LEN_MAX };
@@ -78,7 +82,7 @@ impl Run {
     }
 
     /// Disturbs the nodes. Returns the moments when a primary was killed that the others could replace.
-    async fn faults(&mut self, nodes: &mut Nodes) -> Step<Vec<Moment>> {
+    async fn faults(&mut self, nodes: &mut Nodes) -> RoundResult<Vec<Moment>> {
         let mut killed = Vec::new();
         loop {
             let load = self.random.within(0..(self.options.load_max.as_micros() as u64).max(1));

@@ -31,7 +31,7 @@ const FRUITLESS_MAX: u32 = 20;
 /// Which slots were read.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Tour {
+pub struct SlotScan {
     done: Slots,
     /// The slots of the current visit that have not moved so far.
     visiting: Slots,
@@ -59,7 +59,7 @@ pub struct Visit {
     pub is_one_of_many: bool,
 }
 
-impl Tour {
+impl SlotScan {
     /// Begins the next visit, or continues an interrupted one. `None`: all slots are done.
     pub fn next(&mut self, seed: &Address) -> Result<Option<Visit>, Trouble> {
         let begun = Instant::now();
@@ -149,8 +149,8 @@ impl Tour {
 
     /// Whether the current visit is the one that was under way `before`, so that its cursor still counts. A state of release 84258ad
     /// has a cursor, and no slots.
-    pub fn continues(&self, before: &Tour) -> bool {
-        self.visits == before.visits || *before == Tour::default() && self.visiting == Slots::all()
+    pub fn continues(&self, before: &SlotScan) -> bool {
+        self.visits == before.visits || *before == SlotScan::default() && self.visiting == Slots::all()
     }
 
     /// Whether no slot is done.
@@ -203,30 +203,30 @@ mod tests {
 
     #[test]
     fn a_cursor_counts_only_for_the_slots_with_which_its_scan_began() {
-        let mut tour = Tour::default();
-        assert!(tour.visit(&served("0:0-9")));
-        let before = tour.clone();
-        assert!(tour.visit(&served("0:5-20")) && tour.continues(&before) && !tour.has(20));
+        let mut scan = SlotScan::default();
+        assert!(scan.visit(&served("0:0-9")));
+        let before = scan.clone();
+        assert!(scan.visit(&served("0:5-20")) && scan.continues(&before) && !scan.has(20));
         // The node has served nothing for a moment.
-        assert!(!tour.visit(&served("")));
-        assert!(tour.visit(&served("0:5-20")) && !tour.continues(&before));
-        assert!(tour.visit(&served("0:5-9;2:10-20")) && !tour.has(10), "it has left and returned");
-        let before = tour.clone();
-        assert!(!tour.visit(&served("3:5-9")) && tour.visit(&served("3:5-9")));
-        assert!(!tour.continues(&before), "all have left and returned");
+        assert!(!scan.visit(&served("")));
+        assert!(scan.visit(&served("0:5-20")) && !scan.continues(&before));
+        assert!(scan.visit(&served("0:5-9;2:10-20")) && !scan.has(10), "it has left and returned");
+        let before = scan.clone();
+        assert!(!scan.visit(&served("3:5-9")) && scan.visit(&served("3:5-9")));
+        assert!(!scan.continues(&before), "all have left and returned");
     }
 
     #[test]
     fn a_visit_takes_half_as_many_slots_after_one_without_success() {
-        let mut tour = Tour::default();
+        let mut scan = SlotScan::default();
         let widths = [false, false, true, true, true].map(|succeeds| {
-            assert!(tour.visit(&served("0:0-15")));
-            let width = tour.visiting.len();
-            assert_eq!(tour.names_per_key(), 16 / width as u64);
+            assert!(scan.visit(&served("0:0-15")));
+            let width = scan.visiting.len();
+            assert_eq!(scan.names_per_key(), 16 / width as u64);
             if !succeeds {
-                tour.visiting = Slots::default();
+                scan.visiting = Slots::default();
             }
-            tour.finish();
+            scan.finish();
             width
         });
         assert_eq!(widths, [16, 8, 4, 6, 6]);

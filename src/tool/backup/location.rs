@@ -1,4 +1,4 @@
-//! The place of a backup: a directory or a bucket.
+//! The location of a backup: a directory or a bucket.
 
 use std::{fmt, path::PathBuf, str::FromStr};
 
@@ -12,23 +12,23 @@ use crate::node::error::{Error, Result};
 
 /// Where a backup is.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Place {
+pub(crate) enum Location {
     Path(PathBuf),
     /// `s3://bucket/prefix`.
     Bucket(String),
 }
 
-impl FromStr for Place {
+impl FromStr for Location {
     type Err = Error;
 
-    fn from_str(text: &str) -> Result<Place> {
+    fn from_str(text: &str) -> Result<Location> {
         // A shell or a script may have collapsed the two slashes.
         let is_scheme =
             |scheme: &str| scheme.len() > 1 && scheme.chars().all(|c| c.is_ascii_alphanumeric() || c == '+');
         match text.split_once(":/").filter(|(scheme, _)| is_scheme(scheme)) {
-            None => Ok(Place::Path(text.into())),
+            None => Ok(Location::Path(text.into())),
             Some(("s3", rest)) if rest.len() > 1 && rest.starts_with('/') => {
-                Ok(Place::Bucket(text.to_owned()))
+                Ok(Location::Bucket(text.to_owned()))
             }
             Some(_) => Err(Error::invalid(
                 "a backup is at a path or at s3://BUCKET/PREFIX; for a path with a colon write ./PATH",
@@ -37,32 +37,32 @@ impl FromStr for Place {
     }
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for Location {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Place::Path(path) => path.display().fmt(f),
-            Place::Bucket(url) => f.write_str(url),
+            Location::Path(path) => path.display().fmt(f),
+            Location::Bucket(url) => f.write_str(url),
         }
     }
 }
 
 impl Job {
     /// Backs up into a directory or a bucket.
-    pub async fn to(&self, place: &Place, progress: &Progress<'_>) -> Result<Outcome> {
+    pub async fn to(&self, location: &Location, progress: &Progress<'_>) -> Result<Outcome> {
         let source = self.find_current().await?;
         let cluster = self.cluster_of(&source).map(|map| map.cluster.clone());
-        match place {
-            Place::Bucket(url) => {
+        match location {
+            Location::Bucket(url) => {
                 let mut bucket = Bucket::open(url).await?;
                 bucket.claim(cluster.as_ref().unwrap_or(&source.status.data_set), cluster.is_some())?;
                 self.run(&mut bucket, source, None, progress).await
             }
-            Place::Path(dir) => {
+            Location::Path(dir) => {
                 let whole =
                     cluster.as_ref().map(|cluster| Directory::for_cluster(dir, cluster)).transpose()?;
                 let shortfall = matches!(whole, Some(None)).then(|| {
                     format!(
-                        "{place} holds the backup of one set, so the others were not copied: use a new directory for the whole \
+                        "{location} holds the backup of one set, so the others were not copied: use a new directory for the whole \
                          cluster, or pass --one-set"
                     )
                 });
@@ -82,12 +82,12 @@ mod tests {
 
     #[test]
     fn a_url_is_never_taken_for_a_path() {
-        assert_eq!("s3://b/x".parse::<Place>().unwrap(), Place::Bucket("s3://b/x".to_owned()));
+        assert_eq!("s3://b/x".parse::<Location>().unwrap(), Location::Bucket("s3://b/x".to_owned()));
         for path in ["a/b", "./s3://b", "/mnt/09:00/x", "shop-09:00"] {
-            assert_eq!(path.parse::<Place>().unwrap(), Place::Path(path.into()));
+            assert_eq!(path.parse::<Location>().unwrap(), Location::Path(path.into()));
         }
         for url in ["gs://b/x", "https://h/b", "s3:/b/x", "s3://", "S3://b"] {
-            assert!(url.parse::<Place>().is_err(), "{url}");
+            assert!(url.parse::<Location>().is_err(), "{url}");
         }
     }
 }
