@@ -10,6 +10,7 @@ use std::{
 use clap::Args;
 use emberkeep_client::Address;
 use emberkeep_storage::{Clock, Lsn, PointInTime, SystemClock, UnixMillis};
+use futures_util::FutureExt;
 
 use super::{exit::Failed, node::print, peers};
 use crate::{
@@ -122,7 +123,7 @@ pub(super) fn backup(flags: BackupFlags) -> Result<ExitCode, Failed> {
     let (job, begun) =
         (Job { node: flags.node, key, keep: flags.keep, one_set: flags.one_set }, SystemClock.monotonic());
     let bar = Bar::new(Unit::Bytes, flags.quiet);
-    let done = tool::runtime()?.block_on(async {
+    let copy = async {
         let show = |event: Event<'_>| show_on(&bar, event);
         let progress = Progress::new(&show);
         match (&flags.file, &flags.place) {
@@ -147,7 +148,8 @@ pub(super) fn backup(flags: BackupFlags) -> Result<ExitCode, Failed> {
             }
             _ => Err(Error::invalid("--file needs a path; a backup in s3:// takes no --file")),
         }
-    });
+    };
+    let done = tool::runtime()?.block_on(copy.boxed_local());
     drop(bar);
     let (mut text, Outcome { spans, points, sets, part, has_gap, is_of_earlier_release, doubt }) = match done
     {

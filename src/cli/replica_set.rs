@@ -8,7 +8,7 @@ use emberkeep_storage::{
     ledger::Ledger,
     vfs::{Vfs, memory::MemoryVfs},
 };
-use futures_util::future::join_all;
+use futures_util::{FutureExt, future::join_all};
 use tokio::time::timeout;
 
 use super::notify;
@@ -119,8 +119,9 @@ pub(super) fn take_seat(
             return Err(Error::invalid(format!("{what}, dir={}", data_dir.display())));
         }
         None => {
-            let set =
-                runtime.block_on(form(hello.clone(), &names.http, &peers.members, key, greeting, waiting))?;
+            let set = runtime.block_on(
+                form(hello.clone(), &names.http, &peers.members, key, greeting, waiting).boxed_local(),
+            )?;
             let membership = Membership { id: hello.id, set: Some(set.clone()), ..Membership::default() };
             Decision { membership: Some(membership), ..decision }.save(vfs, data_dir)?;
             set

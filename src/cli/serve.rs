@@ -22,6 +22,7 @@ use std::{
 
 use emberkeep_client::PeerKey;
 use emberkeep_storage::{Components, Fsync, Role, vfs::os::OsVfs};
+use futures_util::FutureExt;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use super::{exit::Failed, files, notify, peers, pressure, reload, replica_set, serve_flags::MoreSettings};
@@ -79,10 +80,10 @@ pub(super) fn run(
         .map_err(no_threads)?;
     // The first process of a container needs handlers: without one the kernel ignores the signal.
     let stopped_early = runtime.block_on(async { Signals::new() }).map_err(no_threads)?;
-    let stopped_early = runtime.spawn(exit_at_once(stopped_early));
+    let stopped_early = runtime.spawn(exit_at_once(stopped_early).boxed());
     // From here on SIGHUP does not end the process.
     let hangups = runtime.block_on(async { signal(SignalKind::hangup()) }).map_err(no_threads)?;
-    runtime.spawn(notify::watchdog());
+    runtime.spawn(notify::watchdog().boxed());
     if settings.engine.fsync != Fsync::Off {
         crate::tool::backup::check_restored(&settings.engine.data_dir)?;
     }
@@ -127,9 +128,9 @@ pub(super) fn run(
     }
     node.engine().set_checkpoint_interval(more.checkpoint_interval);
     let node = Arc::new(node);
-    runtime.spawn(pressure::watch(node.clone()));
-    runtime.spawn(sample_traffic(node.clone()));
-    runtime.spawn(reload::on_hangup(hangups, node.clone(), (read, more.clone()), reread));
+    runtime.spawn(pressure::watch(node.clone()).boxed());
+    runtime.spawn(sample_traffic(node.clone()).boxed());
+    runtime.spawn(reload::on_hangup(hangups, node.clone(), (read, more.clone()), reread).boxed());
     node.set_names(names);
     more.resp.notifications.iter().for_each(|letters| node.start_notifications(letters));
     settings.peers.node_id.iter().for_each(|name| node.set_name(name));
@@ -152,9 +153,9 @@ pub(super) fn run(
     let member =
         seat.map(|seat| replica_set::take_part(&node, (seat, options), key.clone(), &loading)).transpose()?;
     let (member, members) = member.unzip();
-    runtime.spawn(node.clone().watch_clock());
+    runtime.spawn(node.clone().watch_clock().boxed());
     if member.is_none() {
-        runtime.spawn(node.clone().watch_disk());
+        runtime.spawn(node.clone().watch_disk().boxed());
     }
     if is_attached && settings.peers.join.is_some() {
         node.await_cluster();
@@ -174,15 +175,10 @@ pub(super) fn run(
     let signals = runtime.block_on(async { Signals::new() }).map_err(no_threads)?;
     stopped_early.abort();
     let redis = Redis { listener: resp_listener, refusal: resp_refusal, sentinel };
-    let jobs = runtime.block_on(serve(
-        listener,
-        redis,
-        &node,
-        (settings, more),
-        (key, others, member.as_ref()),
-        tls,
-        signals,
-    ))?;
+    let jobs = runtime.block_on(
+        serve(listener, redis, &node, (settings, more), (key, others, member.as_ref()), tls, signals)
+            .boxed_local(),
+    )?;
     if let Some(member) = member {
         runtime.block_on(member.stop());
     }
@@ -292,7 +288,7 @@ async fn serve(
     io::stdout().write_all(block.as_bytes()).ok();
     io::stdout().flush().ok();
     notify::ready();
-    let status = tokio::spawn(notify::follow_set(node.clone()));
+    let status = tokio::spawn(notify::follow_set(node.clone()).boxed());
     let why = tokio::select! {
         signal = signals.next() => signal,
         _ = node.halted(settings.halt_grace) => "the log has stopped",
@@ -300,10 +296,11 @@ async fn serve(
     tracing::info!("stopping: running requests finish, a second signal exits at once because={why}");
     status.abort();
     notify::stopping("finishing running requests");
-    tokio::spawn(async move {
+    let second_signal = async move {
         signals.next().await;
         std::process::exit(130);
-    });
+    };
+    tokio::spawn(second_signal.boxed());
     node.announce_shutdown();
     node.flush_clock_lag().await;
     if let Some(member) = member {
