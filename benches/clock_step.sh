@@ -10,7 +10,7 @@
 # redis-server: libfaketime and its allocator call each other.)
 set -euo pipefail
 
-binary=${1:-target/release/emberkeep}
+binary=${1:-target/${EMBERKEEP_PROFILE:-release}/emberkeep}
 library=$(ls /usr/lib/*/faketime/libfaketimeMT.so.1 2>/dev/null | head -1)
 [ -n "$library" ] || { echo "libfaketime is missing: apt-get install faketime" >&2; exit 2; }
 dir=$(mktemp -d)

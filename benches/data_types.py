@@ -3,6 +3,7 @@
 
     benches/data_types.py EMBERKEEP VALKEY_DIR [speed] [memory] [pauses] [script] [bullmq=NODE_MODULES] [strings=OTHER_EMBERKEEP]
 
+EMBERKEEP is target/release/emberkeep, or target/fast/emberkeep for figures that will not be published.
 VALKEY_DIR has valkey-server and valkey-benchmark. Prints Markdown tables.
 """
 

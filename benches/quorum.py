@@ -3,12 +3,14 @@
 
 Installs the peers and the load generators from conda-forge with micromamba. The servers of each row take turns, and ratios are
 taken within a round. Prints a Markdown table; --write also puts it and its chart into the documentation.
+EMBERKEEP_PROFILE=fast measures the programs in target/fast.
 """
 
 import argparse
 import base64
 import http.client
 import json
+import os
 import re
 import socket
 import statistics
@@ -23,6 +25,7 @@ from html import escape
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
+BUILD = ROOT / "target" / (os.environ.get("EMBERKEEP_PROFILE") or "release")
 PAGE = ROOT / "docs/benchmarks.md"
 RESULTS = re.compile(r"(?<=<!-- quorum.py -->\n).*?(?=<!-- end -->)", re.S)
 PACKAGES = ["valkey-server=9.1.0", "etcd=3.4.16", "wrk"]
@@ -442,8 +445,8 @@ def fresh(options: argparse.Namespace) -> Iterator[Bench]:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("parts", nargs="*", help=f"some of: {', '.join(PARTS)}")
-    parser.add_argument("--binary", type=Path, default=ROOT / "target/release/emberkeep")
-    parser.add_argument("--floor", type=Path, default=ROOT / "target/release/floor", help="the bare server of this package")
+    parser.add_argument("--binary", type=Path, default=BUILD / "emberkeep")
+    parser.add_argument("--floor", type=Path, default=BUILD / "floor", help="the bare server of this package")
     parser.add_argument("--tools", type=Path, default=ROOT / "target/peers", help="where the peers are installed")
     parser.add_argument("--rounds", type=int, default=7)
     parser.add_argument("--seconds", type=int, default=3)
@@ -451,6 +454,8 @@ def main() -> None:
     options = parser.parse_args()
     if set(options.parts) - set(PARTS) or (options.write and options.parts):
         parser.error(f"the parts are {', '.join(PARTS)}, and --write needs all")
+    if options.write and any(program.resolve().parent.name != "release" for program in (options.binary, options.floor)):
+        parser.error("--write publishes figures: --binary and --floor must be in target/release")
     if options.write and not RESULTS.search(PAGE.read_text()):
         parser.error(f"{PAGE} has no place for the results")
     if not (options.tools / "bin/wrk").exists():

@@ -1,14 +1,20 @@
 //! Shared by the measurements: an engine, real servers, and keys.
 
 pub mod peer;
+pub mod profile;
 pub mod report;
+
+// Files of the server. A dependency on its crate would link every benchmark again after each edit.
+#[path = "../../src/tool/bench/key.rs"]
+mod key;
+#[path = "../../src/tool/svg.rs"]
+pub mod svg;
 
 use std::{path::Path, sync::Arc};
 
 use emberkeep_storage::{Background, Components, Engine, ErrorKind, Settings, Write, vfs::Vfs};
 
-pub use emberkeep::tool::bench::{KEY_LEN, key};
-
+pub use self::key::{KEY_LEN, key};
 use self::peer::Client;
 
 /// The default settings, but without a memory limit, snapshots and compression.

@@ -2,6 +2,8 @@
 
 use std::{collections::HashMap, str::FromStr, thread};
 
+use crate::profile;
+
 /// Flags without a value.
 const SWITCHES: [&str; 2] = ["markdown", "quick"];
 
@@ -38,11 +40,14 @@ impl Flags {
         self.given.remove(name).is_some()
     }
 
-    /// Whether `--markdown` was given; all other flags have been taken.
+    /// Whether `--markdown` was given; all other flags have been taken. Only release builds accept it.
     pub fn markdown(mut self) -> bool {
         let markdown = self.given.remove("markdown").is_some();
         if let Some(unknown) = self.given.keys().next() {
             usage(self.bin, unknown);
+        }
+        if markdown {
+            profile::require_release("--markdown");
         }
         markdown
     }
@@ -63,7 +68,6 @@ pub fn machine(binary: &str) -> String {
     let read = |path: &str| std::fs::read_to_string(path).unwrap_or_default();
     let cpu = read("/proc/cpuinfo");
     let cpu = cpu.lines().find_map(|line| line.strip_prefix("model name")).unwrap_or_default();
-    let arguments: Vec<String> = std::env::args().skip(1).collect();
     format!(
         "Machine: {} cores, {}; Linux {}. Load when it began: {}.\n\
          Command: `{}`.",
@@ -71,7 +75,7 @@ pub fn machine(binary: &str) -> String {
         cpu.trim_start_matches([':', '\t', ' ']).split('@').next().unwrap_or_default().trim(),
         read("/proc/sys/kernel/osrelease").trim(),
         read("/proc/loadavg").split(' ').next().unwrap_or_default(),
-        format!("cargo run --release -p emberkeep-benches --bin {binary} -- {}", arguments.join(" ")).trim(),
+        profile::command(binary),
     )
 }
 

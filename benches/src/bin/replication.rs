@@ -12,7 +12,8 @@
 
 use std::{
     fs::File,
-    io::Write,
+    io::{Read, Write},
+    net::TcpStream,
     path::Path,
     process::Command,
     sync::atomic::{AtomicBool, Ordering},
@@ -20,15 +21,12 @@ use std::{
     time::{Duration, Instant},
 };
 
-use emberkeep::replication::peer::{Peer, Records};
 use emberkeep_benches::{
     draw, key,
     peer::{Kind, Server, emberkeep},
     report::{self, Flags, circumstances},
 };
-use emberkeep_client::Address;
 use emberkeep_storage::Position;
-use tokio::{io::AsyncReadExt, runtime::Runtime};
 
 const VALUE_LEN: usize = 64 << 10;
 /// Bytes of each synced write: a replica appends as many at once.
@@ -41,7 +39,6 @@ fn main() {
     let mut flags = Flags::parse("replication.rs");
     let mib = flags.take("mib", 1024u64);
     let markdown = flags.markdown();
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     let dir = tempfile::tempdir().expect("a directory");
     let mut lines = vec![["what", "result", "beside"].map(str::to_owned).to_vec()];
     let mut line =
@@ -50,7 +47,7 @@ fn main() {
     let disk = disk(dir.path(), mib);
     let primary = start(&dir.path().join("a"), &["--replica-log", "8GiB", "--max-memory", "none"]);
     fill(&primary, mib);
-    let discarded = discard(&runtime, &primary, mib);
+    let discarded = discard(&primary, mib);
     let (replica, shipped) = ship(&primary, &dir.path().join("b"), mib);
     let best = discarded.min(disk);
     line(
@@ -61,7 +58,7 @@ fn main() {
     replica.kill();
 
     let before = primary.rss(false);
-    let stuck = connect(&runtime, &primary);
+    let stuck = connect(&primary);
     fill(&primary, mib / 4);
     let grown = primary.rss(false).saturating_sub(before) as f64 / f64::from(1 << 20);
     drop(stuck);
@@ -134,18 +131,30 @@ fn fill(server: &Server, mib: u64) {
     }
 }
 
-fn connect(runtime: &Runtime, server: &Server) -> Records {
-    let peer = Peer::new(Address::new("127.0.0.1", server.port()), None);
-    runtime.block_on(peer.log(Position::default(), None)).expect("the whole log is there")
+/// Requests the whole log, as a replica does.
+fn connect(server: &Server) -> TcpStream {
+    let mut stream = TcpStream::connect(("127.0.0.1", server.port())).expect("the server listens");
+    let request = format!(
+        "GET /v1/log?after={} HTTP/1.1\r\nhost: 127.0.0.1\r\nconnection: upgrade\r\n\
+         upgrade: emberkeep-log/1\r\nemberkeep-format: {}\r\n\r\n",
+        Position::default(),
+        // The records are never decoded, so any format will do.
+        u16::MAX,
+    );
+    stream.write_all(request.as_bytes()).expect("the server reads");
+    let mut status = [0; 12];
+    stream.read_exact(&mut status).expect("the server answers");
+    assert_eq!(String::from_utf8_lossy(&status), "HTTP/1.1 101", "the server refuses its log");
+    stream
 }
 
 /// Reads the log and drops it, MiB/s.
-fn discard(runtime: &Runtime, server: &Server, mib: u64) -> f64 {
-    let mut records = connect(runtime, server);
+fn discard(server: &Server, mib: u64) -> f64 {
+    let mut records = connect(server);
     let mut buffer = vec![0; 1 << 20];
     let (begun, mut left) = (Instant::now(), mib << 20);
     while left > 0 {
-        let read = runtime.block_on(records.read(&mut buffer)).expect("the log comes");
+        let read = records.read(&mut buffer).expect("the log comes");
         left = left.saturating_sub(read as u64);
     }
     mib as f64 / begun.elapsed().as_secs_f64()
@@ -154,13 +163,12 @@ fn discard(runtime: &Runtime, server: &Server, mib: u64) -> f64 {
 /// Reads the whole log again and again, at the speed of a network of 1 Gbit/s. It does not write: the disk of a replica is not
 /// on this machine.
 fn copy_slowly(server: &Server, is_over: &AtomicBool) {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     let mut buffer = vec![0; NETWORK_BYTES_PER_MS * 10];
     while !is_over.load(Ordering::Relaxed) {
-        let mut records = connect(&runtime, server);
+        let mut records = connect(server);
         let (begun, mut taken) = (Instant::now(), 0);
         while !is_over.load(Ordering::Relaxed) && begun.elapsed() < Duration::from_secs(5) {
-            taken += runtime.block_on(records.read(&mut buffer)).expect("the log comes");
+            taken += records.read(&mut buffer).expect("the log comes");
             let due = Duration::from_millis((taken / NETWORK_BYTES_PER_MS) as u64);
             thread::sleep(due.saturating_sub(begun.elapsed()));
         }

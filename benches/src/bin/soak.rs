@@ -20,7 +20,7 @@ use std::{
 };
 
 use emberkeep_benches::{
-    key, open,
+    key, open, profile,
     report::{self, Flags, anonymous_bytes, circumstances},
     settings,
 };
@@ -88,7 +88,15 @@ impl Options {
     /// Builds this program with an allocator and runs it.
     fn built_with(&self, (allocator, name, value): &(&str, &str, &str)) -> Vec<String> {
         let mut cargo = Command::new(env!("CARGO"));
-        cargo.args(["run", "--release", "--quiet", "-p", "emberkeep-benches", "--bin", "soak"]);
+        cargo.args([
+            "run",
+            &profile::flag(&profile::chosen()),
+            "--quiet",
+            "-p",
+            "emberkeep-benches",
+            "--bin",
+            "soak",
+        ]);
         if *allocator != "system" {
             cargo.args(["--features", allocator]);
         }

@@ -24,6 +24,7 @@ use std::{
 use emberkeep_benches::{
     key,
     peer::{Client, Kind, Server, is_there},
+    profile,
 };
 
 /// Trace, and how many entries the cache holds: about a twentieth of the ids.
@@ -89,7 +90,7 @@ fn main() {
     let mut args = std::env::args().skip(1);
     while let Some(flag) = args.next() {
         match flag.as_str() {
-            "--markdown" => {}
+            "--markdown" => profile::require_release("--markdown"),
             "--traces" => traces = args.next().map(PathBuf::from),
             "--only" => only = args.next(),
             _ => panic!("no such flag: {flag}"),

@@ -11,6 +11,7 @@ use std::{
 };
 
 use super::Client;
+use crate::profile;
 
 /// The unit of CPU times in `/proc`, on every Linux.
 const TICK_MS: u64 = 10;
@@ -177,13 +178,11 @@ pub fn program(kind: Kind) -> Result<PathBuf, String> {
         Kind::Valkey => return installed("valkey-server"),
         Kind::Emberkeep => {}
     }
-    let given = std::env::var_os("EMBERKEEP_BIN").map(PathBuf::from);
-    let beside = || Some(std::env::current_exe().ok()?.with_file_name("emberkeep"));
-    let path = given.or_else(beside).expect("the running program has a path");
+    let path = profile::server();
     if path.is_file() {
         return Ok(path);
     }
-    Err(format!("{} is missing: cargo build --release", path.display()))
+    Err(format!("{} is missing: cargo build {}", path.display(), profile::flag(&profile::chosen())))
 }
 
 fn installed(name: &str) -> Result<PathBuf, String> {

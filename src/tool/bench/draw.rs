@@ -3,8 +3,6 @@
 use super::{Load, zipf::Zipf};
 use crate::tool::crash_test::random::Random;
 
-/// Length of a key.
-pub const KEY_LEN: usize = 16;
 /// Values are slices of one pool of random bytes, which is this many bytes longer than a value.
 const POOL_SPARE: usize = 64 << 10;
 
@@ -79,18 +77,6 @@ impl Values {
     }
 }
 
-/// The key of a number below 10^12: `key:` and twelve digits.
-pub fn key(number: u64) -> [u8; KEY_LEN] {
-    let mut key = *b"key:000000000000";
-    let (mut at, mut rest) = (KEY_LEN, number);
-    while rest > 0 && at > 4 {
-        at -= 1;
-        key[at] = b'0' + (rest % 10) as u8;
-        rest /= 10;
-    }
-    key
-}
-
 #[cfg(test)]
 pub(super) mod tests {
     use std::time::Duration;
@@ -113,13 +99,6 @@ pub(super) mod tests {
             ttl: None,
             fill: false,
         }
-    }
-
-    #[test]
-    fn keys_have_one_length_and_are_distinct() {
-        assert_eq!(&key(0), b"key:000000000000");
-        assert_eq!(&key(123), b"key:000000000123");
-        assert_eq!(&key(999_999_999_999), b"key:999999999999");
     }
 
     #[test]

@@ -12,7 +12,7 @@
 //! |---|---|
 //! | `target`, `subject` | an address; the server behind it, and how durable its writes are |
 //! | `wire` | encodes requests, decodes replies |
-//! | `draw`, `zipf` | which request comes next |
+//! | `draw`, `zipf`, `key` | which request comes next |
 //! | `worker`, `connection`, `events` | a thread's loop, one connection, waiting |
 //! | `tally` | the counts |
 //! | `report`, `compare`, `chart` | text and JSON, a table of two servers, a chart |
@@ -26,6 +26,7 @@ mod compare;
 mod connection;
 mod draw;
 mod events;
+mod key;
 mod report;
 mod run;
 mod subject;
@@ -40,7 +41,7 @@ use std::time::Duration;
 pub use self::{
     chart::latencies,
     compare::{Comparison, compare},
-    draw::{KEY_LEN, key},
+    key::{KEY_LEN, key},
     report::Report,
     run::{Progress, run},
     subject::{Durability, Subject},

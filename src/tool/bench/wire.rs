@@ -12,7 +12,8 @@ use emberkeep_client::{
 
 use super::{
     Load,
-    draw::{KEY_LEN, Request, Values, key},
+    draw::{Request, Values},
+    key::{KEY_LEN, key},
     target::{Protocol, Target},
 };
 use crate::tool;

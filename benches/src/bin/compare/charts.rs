@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use emberkeep::tool::svg::{BESIDE, Bar, Head, OURS, bars};
+use emberkeep_benches::svg::{BESIDE, Bar, Head, OURS, bars};
 
 use crate::{cell::Measured, mode::Mode, tables::median};
 

@@ -37,7 +37,10 @@ use std::{
     path::PathBuf,
 };
 
-use emberkeep_benches::report::{self, Flags};
+use emberkeep_benches::{
+    profile,
+    report::{self, Flags},
+};
 
 use crate::{
     cell::{Cell, Measured},
@@ -131,6 +134,9 @@ impl Options {
         let resp_threads = flags.take("resp-threads", String::new());
         let cells = flags.take("cells", String::new());
         let svg = flags.take("svg", String::new());
+        if !svg.is_empty() {
+            profile::require_release("--svg");
+        }
         let options = Options {
             rounds: flags.take("rounds", if quick { 1 } else { 3 }).max(1),
             secs: flags.take("secs", if quick { 1.0 } else { 2.0 }),

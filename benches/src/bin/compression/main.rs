@@ -20,7 +20,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use emberkeep_benches::{key, open, settings};
+use emberkeep_benches::{key, open, profile, settings};
 use emberkeep_storage::{Background, Codec, Engine, Fsync, Settings, Write, compress, vfs::os::OsVfs};
 
 use crate::payload::Kind;
@@ -154,7 +154,10 @@ impl Options {
         while let Some(flag) = args.next() {
             let mut value = || args.next().unwrap_or_else(|| usage(&format!("{flag} needs a value")));
             match flag.as_str() {
-                "--markdown" => options.markdown = true,
+                "--markdown" => {
+                    profile::require_release("--markdown");
+                    options.markdown = true;
+                }
                 "--secs" => match value().parse() {
                     Ok(secs) if secs > 0.0 && secs < 3600.0 => options.span = Duration::from_secs_f64(secs),
                     _ => usage("--secs needs a number above zero"),

@@ -24,7 +24,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use emberkeep_benches::{key, open, settings};
+use emberkeep_benches::{key, open, profile, settings};
 use emberkeep_storage::{
     Background, Write,
     inner::format::{frame, payload::MARK_LEN},
@@ -231,7 +231,7 @@ impl Options {
             self.dir.display(),
             file_system(&self.dir),
             load.split(' ').next().unwrap_or_default(),
-            command(),
+            profile::command("durable"),
             self.threads,
             self.span.as_secs_f64(),
             self.rounds,
@@ -245,6 +245,7 @@ impl Options {
         while let Some(argument) = arguments.next() {
             let Some(name) = argument.strip_prefix("--") else { usage(&argument) };
             let value = if name == "markdown" {
+                profile::require_release("--markdown");
                 String::new()
             } else {
                 arguments.next().unwrap_or_else(|| usage(name))
@@ -281,13 +282,6 @@ impl Options {
 fn usage(wrong: &str) -> ! {
     eprintln!("not an argument: {wrong}; the head of benches/src/bin/durable/main.rs lists them");
     std::process::exit(2);
-}
-
-fn command() -> String {
-    let arguments: Vec<String> = std::env::args().skip(1).collect();
-    format!("cargo run --release -p emberkeep-benches --bin durable -- {}", arguments.join(" "))
-        .trim_end()
-        .to_owned()
 }
 
 /// The kind of the file system that a directory is on.

@@ -21,6 +21,7 @@ use std::process::Command;
 use emberkeep_benches::{
     KEY_LEN,
     peer::{Kind, is_there},
+    profile,
     report::{machine, table},
 };
 
@@ -43,7 +44,10 @@ fn main() {
     while let Some(argument) = rest.next() {
         let mut value = || rest.next().unwrap_or_else(|| usage(argument)).as_str();
         match argument.as_str() {
-            "--markdown" => markdown = true,
+            "--markdown" => {
+                profile::require_release("--markdown");
+                markdown = true;
+            }
             "--keys" => keys = value().parse().unwrap_or_else(|_| usage(argument)),
             "--only" => only = Some(Subject::parse(value()).unwrap_or_else(|| usage(argument))),
             _ => usage(argument),

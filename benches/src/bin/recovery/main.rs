@@ -19,6 +19,7 @@ use std::{path::PathBuf, process::Command, thread, time::Duration};
 
 use emberkeep_benches::{
     peer::{Kind, is_there},
+    profile,
     report::{self, Flags},
     settings,
 };
@@ -57,7 +58,7 @@ fn main() {
     if is_there(Kind::Redis) && is_there(Kind::Emberkeep) {
         println!("{}", report::table("To the first answer", &options.servers(), options.markdown));
     } else {
-        println!("No servers: redis-server or target/release/emberkeep is missing.");
+        println!("No servers: redis-server or target/{}/emberkeep is missing.", profile::chosen());
     }
 }
 

@@ -28,7 +28,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use emberkeep_benches::report::{machine, table};
+use emberkeep_benches::{
+    profile,
+    report::{machine, table},
+};
 
 use crate::{
     grow::{Grown, grow},
@@ -121,7 +124,10 @@ impl Options {
             let mut value = || arguments.next().unwrap_or_else(|| usage(&argument));
             let number = |text: &str| text.parse::<f64>().unwrap_or_else(|_| usage(text));
             match argument.as_str() {
-                "--markdown" => options.markdown = true,
+                "--markdown" => {
+                    profile::require_release("--markdown");
+                    options.markdown = true;
+                }
                 "--one" => options.one = true,
                 "--secs" => options.span = Duration::from_secs_f64(number(&value())),
                 "--keys" => options.keys = value().split(',').map(|n| number(n) as u64).collect(),
