@@ -45,7 +45,7 @@ impl Address {
         }
     }
 
-    /// The same address with or without TLS.
+    /// Returns this address with TLS switched on or off.
     #[must_use]
     pub fn encrypted(self, is_encrypted: bool) -> Address {
         Address { is_encrypted, ..self }

@@ -67,7 +67,7 @@ pub struct Page {
     pub len: u64,
     /// As [`Entry::version`](crate::Entry::version).
     pub version: u64,
-    /// Those of a list, a sorted set or a stream are in their order. A page may have none although more follow.
+    /// The elements of this page, in order for a list, a sorted set or a stream. A page may have none although more follow.
     pub elements: Vec<Element>,
 }
 

@@ -52,7 +52,7 @@ impl Error {
         Error::new(ErrorKind::OutcomeUnknown, what)
     }
 
-    /// The same error with another kind.
+    /// Returns this error with another kind.
     pub(crate) fn with_kind(self, kind: ErrorKind) -> Error {
         Error { kind, ..self }
     }

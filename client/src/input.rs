@@ -60,7 +60,7 @@ pub fn read_bytes(path: &Path) -> Result<Vec<u8>, String> {
     Ok(without_bom(&bytes).to_vec())
 }
 
-/// The same for text.
+/// Reads UTF-8 text from a file or a pipe of at most [`FILE_LEN_MAX`] bytes, without its byte order mark.
 ///
 /// # Errors
 /// As [`read_bytes`], and if it is not UTF-8.

@@ -49,7 +49,7 @@ const SAMPLE_EVERY: Duration = Duration::from_secs(1);
 pub(super) const FROZEN_MAX: Duration = Duration::from_secs(4);
 /// Pause between a failed move and the next one.
 const PAUSE: Duration = Duration::from_secs(2);
-/// The same if it failed for lack of memory.
+/// Pause after a move that failed for lack of memory.
 const SHORTAGE_PAUSE: Duration = Duration::from_secs(20);
 
 /// Starts the thread. `join`: any node of the cluster that this set is to join. `replace_after`: how long a member of this set

@@ -434,7 +434,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// The same, and returns the new map.
+    /// Changes the placement on the first set, and returns the new map once it is committed.
     pub(super) async fn decide(&self, change: impl FnOnce(&mut Placement)) -> Result<Reply> {
         self.change(|placement| {
             change(placement);

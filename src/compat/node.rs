@@ -23,7 +23,7 @@ impl Node {
     /// Writes a value. The reply must wait for `barrier`.
     ///
     /// # Errors
-    /// Those of [`Engine::put`](emberkeep_storage::Engine::put); nothing was written then.
+    /// The errors of [`Engine::put`](emberkeep_storage::Engine::put); nothing was written then.
     #[deprecated(note = "use `put` or a `Tx`")]
     pub fn write(
         &self,

@@ -93,7 +93,7 @@ pub fn warning(max_bytes: Option<u64>, allowed: Option<Allowed>) -> Option<Strin
     })
 }
 
-/// The same for a member of a replica set without disks, which also keeps its log and its snapshots in memory.
+/// A warning if a member without disks may outgrow the memory of its process: it also keeps its log and snapshots there.
 pub(crate) fn warning_without_disks(max_bytes: Option<u64>, allowed: Option<Allowed>) -> Option<String> {
     let (planned, allowed) = (max_bytes?.saturating_mul(3).saturating_add(700 << 20), allowed?);
     (planned > allowed.bytes).then(|| {

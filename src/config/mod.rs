@@ -121,7 +121,7 @@ pub struct PeerSettings {
     pub key_file: Option<PathBuf>,
     /// Where clients and nodes reach HTTP: `host:port`. `None`: the address by which other nodes reach this one.
     pub advertise: Option<Address>,
-    /// The same for the Redis port.
+    /// Where clients reach the Redis port: `host:port`.
     pub advertise_resp: Option<Address>,
 }
 
@@ -191,7 +191,7 @@ pub struct HttpSettings {
     pub body_deadline: Duration,
     /// Until the reply begins; then 504 for a write, 503 for a read. Default 60 s.
     pub request_deadline: Duration,
-    /// The same for `/save`, `/load` and `/v1/snapshots`, which continue after it. Default 10 min.
+    /// The time until the reply to `/save`, `/load` or `/v1/snapshots` begins. Their work continues after it. Default 10 min.
     pub export_deadline: Duration,
     /// How long a client may read nothing while a reply waits; then the connection is closed. Default 30 s.
     pub stall_deadline: Duration,

@@ -75,10 +75,10 @@ pub(super) enum Subject {
 /// The time for the reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Timeout {
-    /// That of a request.
+    /// The deadline of an ordinary request.
     Request,
-    /// That of an export, which continues if the client disconnects.
+    /// The deadline of an export, which continues if the client disconnects.
     Export,
-    /// That of a request for the beginning of the reply, which then has no end.
+    /// The reply must begin within the deadline of a request, and then has no end.
     Stream,
 }

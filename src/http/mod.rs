@@ -115,7 +115,7 @@ pub fn serve(
     serve_with(listener, node, requests, (settings, idle_timeout), peer_key, tls, others)
 }
 
-/// The same, with another time than `header_deadline` between two requests of a connection.
+/// Serves HTTP like [`serve`], and closes a connection that has no next request within `idle_timeout`.
 pub(crate) fn serve_with(
     listener: TcpListener,
     node: Arc<Node>,

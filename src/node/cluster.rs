@@ -218,7 +218,7 @@ impl Node {
         is_new
     }
 
-    /// The same for another set.
+    /// Records whether another set is too small for its share.
     pub(crate) fn hear_shortage(&self, set: u16, why: Option<String>) {
         self.set_shortage(Some(set), why);
     }
@@ -349,7 +349,7 @@ impl Node {
     /// Changes the placement, if this node takes writes. The change counts when the barrier is reached.
     ///
     /// # Errors
-    /// Those of `change`; the errors of a write.
+    /// The errors of `change`, and of a write.
     pub(crate) fn change_placement<T>(
         &self,
         change: impl FnOnce(&mut Option<Placement>) -> Result<T>,

@@ -40,7 +40,7 @@ pub(super) struct Document {
     /// The set began from a copy, or was refused as one. It serves no key until the cluster confirms its map.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_fenced: bool,
-    /// Those of the replica set that has, or had, this data.
+    /// The settings of the replica set that has, or had, this data.
     #[serde(default, skip_serializing_if = "Stored::is_empty")]
     pub settings: Stored,
     /// The libraries of `FUNCTION LOAD`, as `functions` encodes them. Only in format version 2.
@@ -215,7 +215,7 @@ impl Node {
     /// Changes the document; an error changes nothing. The reply must wait for the barrier: then the change is on the disk.
     ///
     /// # Errors
-    /// Those of `change`; `ReadOnly` on a replica; the errors of a write.
+    /// The errors of `change`, and of a write; `ReadOnly` on a replica.
     pub(super) fn change_document<T>(
         &self,
         change: impl FnOnce(&mut Document) -> Result<T>,

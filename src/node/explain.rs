@@ -36,7 +36,7 @@ pub enum State {
 pub struct Explained {
     /// The state of the key.
     pub state: State,
-    /// The same as a sentence for people.
+    /// The state of the key as a sentence for people.
     pub text: String,
     /// The last change of the key, and when it happened.
     pub last: Option<(Lsn, UnixMillis)>,

@@ -129,7 +129,7 @@ impl Node {
     /// [`upgrade_format`](Self::upgrade_format).
     ///
     /// # Errors
-    /// Those of `change`; `InvalidArgument` if the libraries are too long; `NeedsUpgrade`; the errors of a write.
+    /// The errors of `change`, and of a write; `InvalidArgument` if the libraries are too long; `NeedsUpgrade`.
     pub(crate) async fn change_functions(
         &self,
         change: impl FnOnce(&mut Vec<Library>) -> Result<()>,

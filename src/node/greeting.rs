@@ -56,7 +56,7 @@ impl Greeting {
         self.callers.recent()
     }
 
-    /// The same for members that look for the others of their set. They are no spares.
+    /// The members that have asked in search of the others of their set. They are not spares.
     pub(crate) fn searchers(&self) -> &Callers {
         &self.searchers
     }

@@ -62,7 +62,7 @@ impl Node {
         self.change_with(change, Scope::Standard, None, by).await
     }
 
-    /// The same, with the scope of a new policy, and new letters of `notify-keyspace-events`.
+    /// Changes settings like [`Node::change`], with the scope of a new policy, and new letters of `notify-keyspace-events`.
     pub(crate) async fn change_with(
         &self,
         change: Change,

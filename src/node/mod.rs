@@ -91,7 +91,7 @@ const INLINE_MAX: usize = 64 << 10;
 /// The engine, with the state that all protocols share.
 pub struct Node {
     engine: Engine,
-    /// Those of the engine, except for a member without a disk.
+    /// The settings at the start. The engine of a member without a disk has different ones.
     settings: Settings,
     pub(crate) exports: Arc<Exports>,
     clock: Arc<dyn Clock>,
@@ -173,7 +173,7 @@ impl Node {
         Node::open_scoped(settings, Scope::default(), components, opening, progress)
     }
 
-    /// The same, with the scope of eviction.
+    /// Opens the engine like [`Node::open`], with this scope of eviction.
     pub(crate) fn open_scoped(
         settings: Settings,
         scope: Scope,
@@ -295,7 +295,7 @@ impl Node {
         self.engine.eviction()
     }
 
-    /// The same, with its scope.
+    /// The eviction policy in force, with its scope.
     pub(crate) fn policy(&self) -> Policy {
         Policy::of(&self.engine)
     }
@@ -531,12 +531,12 @@ impl Node {
         Node::simulated_on(&emberkeep_storage::sim::disk::SimDisk::new())
     }
 
-    /// The same, with the data on this disk.
+    /// A node for unit tests, with its data on this disk.
     pub(crate) fn simulated_on(disk: &emberkeep_storage::sim::disk::SimDisk) -> Node {
         Node::simulated_with(disk, Arc::new(emberkeep_storage::sim::clock::SimClock::new()))
     }
 
-    /// The same, with this clock.
+    /// A node for unit tests, with this disk and this clock.
     pub(crate) fn simulated_with(
         disk: &emberkeep_storage::sim::disk::SimDisk,
         clock: Arc<dyn Clock>,

@@ -205,7 +205,7 @@ impl Tx<'_> {
         Some(held.map(|deadline| self.moment().to_system(deadline)))
     }
 
-    /// The same by the engine's clock.
+    /// The deadline of a key that exists, by the engine's clock; does not count as an access.
     fn held(&mut self, key: Key<'_>) -> Option<Option<UnixMillis>> {
         let place = self.place(key, false);
         let state = &self.keys[place];

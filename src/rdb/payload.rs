@@ -16,7 +16,7 @@ use super::{
     string,
 };
 
-/// That of Redis 7.2, the last one that both products accept.
+/// The RDB version of Redis 7.2, the last one that both Redis and Valkey accept.
 pub(crate) const VERSION: u16 = 11;
 /// The first one of Valkey alone.
 const VALKEY_VERSION: u16 = 80;

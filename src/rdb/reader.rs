@@ -37,7 +37,7 @@ pub struct Reader<R> {
     /// The end is read and verified.
     is_over: bool,
     reads_collections: bool,
-    /// That of the last entry.
+    /// The decoder of the last entry, if that is a collection.
     collection: Option<Decoder>,
 }
 

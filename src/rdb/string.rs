@@ -28,7 +28,7 @@ pub fn read(input: &mut impl Read, len_max: u64) -> io::Result<Vec<u8>> {
     read_or_skip(input, len_max, len_max).map(|read| read.expect("none is skipped"))
 }
 
-/// The same, and skips a string that is longer than `wanted_max`. Then it returns the length.
+/// Reads a string like [`read`], but skips one that is longer than `wanted_max` and returns its length.
 pub(super) fn read_or_skip(
     input: &mut impl Read,
     wanted_max: u64,
@@ -117,7 +117,7 @@ fn bytes(input: &mut impl Read, len: u64) -> io::Result<Vec<u8>> {
 /// Writes a string without compression.
 ///
 /// # Errors
-/// Those of `out`.
+/// The errors of `out`.
 pub fn write(out: &mut impl Write, bytes: &[u8]) -> io::Result<()> {
     write_length(out, bytes.len() as u64)?;
     out.write_all(bytes)

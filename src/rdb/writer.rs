@@ -26,12 +26,12 @@ impl<W: Write> Writer<W> {
     /// Writes the header.
     ///
     /// # Errors
-    /// Those of `out`, here and below.
+    /// The errors of `out`, as in every method of this type.
     pub fn new(out: W) -> io::Result<Writer<W>> {
         Writer::of_dialect(out, Dialect::Redis)
     }
 
-    /// The same, for a file whose encoders have this dialect.
+    /// Writes the header of a file whose encoders have this dialect.
     pub(crate) fn of_dialect(out: W, dialect: Dialect) -> io::Result<Writer<W>> {
         let mut out = Summed::new(out);
         out.write_all(if dialect == Dialect::Valkey { VALKEY_HEADER } else { HEADER })?;

@@ -125,7 +125,7 @@ impl Limits {
         }
     }
 
-    /// The same after a change of the memory limit.
+    /// The current limits of an engine, whose memory limit may have changed since the start.
     fn in_force(engine: &Engine) -> Limits {
         Limits { max_memory: engine.stats().max_bytes, ..Limits::of(engine.settings()) }
     }
@@ -150,7 +150,8 @@ impl Limits {
         self.first(other, |own, its| own != its)
     }
 
-    /// The same for two members of a replica set, whose memory may differ slightly: the set uses the lowest limit.
+    /// The first limit that differs between two members of a replica set. Their memory may differ slightly: the
+    /// set uses the lowest limit.
     pub(crate) fn mismatch(self, other: Limits) -> Option<String> {
         let is_close = self.max_memory.zip(other.max_memory).is_some_and(|(own, its)| is_nearly(own, its));
         if is_close { Limits { max_memory: other.max_memory, ..self } } else { self }.difference(other)

@@ -86,7 +86,7 @@ impl Peer {
         serde_json::from_slice(&body).map_err(|e| self.unexpected(&e.to_string()))
     }
 
-    /// The same, with what a backup needs.
+    /// The [`Status`] of the node, and the further fields that a backup needs.
     pub(crate) async fn status_for_backup<T: serde::de::DeserializeOwned>(
         &self,
     ) -> Result<(Status, T), NoReply> {
@@ -109,7 +109,8 @@ impl Peer {
         self.greet(own, false).await
     }
 
-    /// The same. `is_member`: the caller looks for the other members of its set, and must not be taken for a spare.
+    /// Asks the node to describe itself. `is_member`: the caller looks for the other members of its set, and must
+    /// not be taken for a spare.
     pub(crate) async fn greet<T: serde::de::DeserializeOwned>(
         &self,
         own: &str,
@@ -137,7 +138,7 @@ impl Peer {
         }
     }
 
-    /// The same for a snapshot that it has verified. `Pending` while it works on that.
+    /// The description of a verified snapshot that is newer than `after`, if there is one. `Pending` while the node verifies it.
     pub(crate) async fn verified_snapshot(&self, after: Lsn) -> Result<Poll<Option<Vec<u8>>>, NoReply> {
         let prefer = (header::HeaderName::from_static("prefer"), "respond-async");
         let response = self.ask(&format!("/v1/log/snapshot?after={after}"), &[prefer]).await?;

@@ -215,7 +215,8 @@ impl Source {
         self.ship_to(io, log, reader, false).await;
     }
 
-    /// The same. `is_old`: the reader cannot read the latest format, so an upgrade ends the connection.
+    /// Sends the log until the connection ends. `is_old`: the reader cannot read the latest format, so an upgrade
+    /// ends the connection.
     async fn ship_to(&self, io: impl AsyncRead + AsyncWrite, log: LogReader, reader: Reader, is_old: bool) {
         let Reader { replica, pass } = reader;
         let address = replica.as_ref().map(|replica| replica.http.clone());
@@ -396,7 +397,7 @@ pub fn ship_in_thread<C: AsyncRead + AsyncWrite>(
     ship_in_thread_to(source, open, log, (reader, false), place)
 }
 
-/// The same. `is_old`: the reader cannot read the latest format.
+/// Sends the log from a thread of its own. `is_old`: the reader cannot read the latest format.
 pub(crate) fn ship_in_thread_to<C: AsyncRead + AsyncWrite>(
     source: Arc<Source>,
     open: impl FnOnce() -> io::Result<C> + Send + 'static,

@@ -50,7 +50,7 @@ pub struct About {
     pub is_resp3: bool,
     pub no_touch: bool,
     pub reads_replica: bool,
-    /// That of its key.
+    /// The rights of the client's API key.
     pub grant: Option<Arc<Grant>>,
     /// `CLIENT NO-EVICT`: if unread replies take too much memory, other clients are disconnected first.
     pub no_evict: bool,

@@ -187,7 +187,7 @@ impl Session {
         self.placement.1.clone()
     }
 
-    /// The same, as it was when the current command was checked.
+    /// The placement as it was when the current command was checked.
     pub fn known_placement(&self) -> Option<&Placement> {
         self.placement.1.as_deref()
     }

@@ -84,7 +84,7 @@ impl Service {
         self.execute((call, Kind::Write, Target::Any), local, remote).await
     }
 
-    /// The same for a request that is inside [`Service::run_local`].
+    /// Runs a batch on this node, for a request that is inside [`Service::run_local`].
     pub(crate) async fn batch_here(&self, call: &Call, ops: &[Result<Op>]) -> Pending<Outcomes> {
         let (node, room, mut barrier) = (&self.node, Room::new(&self.requests), AckBarrier::default());
         let moving = || Error::new(Code::Moving, IS_MOVING);

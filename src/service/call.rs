@@ -147,7 +147,7 @@ impl Call {
 /// An entry that was read. Times are milliseconds.
 #[derive(Debug)]
 pub(crate) struct Found {
-    /// That of another node is streamed.
+    /// The value. It is streamed if it comes from another node.
     pub value: Body,
     pub len: u64,
     pub version: u64,

@@ -55,7 +55,7 @@ impl Service {
     /// `work` is pinned by the caller, so that this future does not hold a second copy of it.
     ///
     /// # Errors
-    /// Those of `work`; `Behind`, `Overloaded`; `OutcomeUnknown` if a write may have happened.
+    /// The errors of `work`; `Behind`, `Overloaded`; `OutcomeUnknown` if a write may have happened.
     pub(crate) async fn run_local<T>(
         &self,
         cx: Context,

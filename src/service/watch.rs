@@ -52,7 +52,7 @@ impl Service {
         self.execute((call, Kind::Read, Target::Watched(wanted.set)), local, remote).await
     }
 
-    /// The same for a request that is inside [`Service::run_local`].
+    /// Follows the changes of this node, for a request that is inside [`Service::run_local`].
     pub(crate) async fn watch_here(&self, call: &Call, wanted: &Subscription) -> Result<Events> {
         call.check(Right::Reader, &wanted.prefix)?;
         if let Some(set) = wanted.set.filter(|set| *set != FIRST && self.node.placement().is_none()) {

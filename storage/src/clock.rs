@@ -88,7 +88,7 @@ impl Moment {
         self.engine_now
     }
 
-    /// The same conversion at another time of the engine.
+    /// The moment at another time of the engine, with the offset between the clocks unchanged.
     pub(crate) fn at(self, engine_now: UnixMillis) -> Moment {
         Moment { engine_now, ..self }
     }

@@ -140,7 +140,7 @@ impl Wal {
 }
 
 impl Found {
-    /// The same as [`rewrite_tail`](Self::rewrite_tail).
+    /// The earlier name of [`rewrite_tail`](Self::rewrite_tail).
     ///
     /// # Errors
     /// `Io`, `DiskFull`.

@@ -14,7 +14,7 @@ impl Lsn {
     pub const ZERO: Lsn = Lsn(0);
     /// Stands for "wait for this LSN" in a reply that was made while the index is reloaded. `engine::ops::ack` refuses it.
     pub(crate) const LOADING: Lsn = Lsn(u64::MAX - 1);
-    /// The same if another data set serves the key.
+    /// Stands for "wait for this LSN" in a reply about a key that another data set serves. `engine::ops::ack` refuses it.
     pub(crate) const ELSEWHERE: Lsn = Lsn(u64::MAX - 2);
 
     /// The bits below the term hold the number within it.

@@ -18,7 +18,7 @@ pub(crate) fn prefetch<T>(at: *const T) {
     let _ = at;
 }
 
-/// The same for `len` bytes.
+/// Asks the processor to fetch the cache lines of `len` bytes from `at` on.
 #[inline]
 pub(crate) fn prefetch_bytes(at: *const u8, len: usize) {
     (0..len).step_by(LINE_LEN).for_each(|offset| prefetch(at.wrapping_add(offset)));

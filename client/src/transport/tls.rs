@@ -103,7 +103,7 @@ pub(crate) fn explain(error: &(dyn std::error::Error + 'static)) -> Option<Strin
     })
 }
 
-/// The same error with its [explanation](explain).
+/// Replaces the message of a TLS error with its [explanation](explain). Other errors are unchanged.
 pub(crate) fn explained(error: io::Error) -> io::Error {
     match explain(&error) {
         Some(why) => io::Error::new(error.kind(), why),
@@ -124,7 +124,7 @@ pub(crate) fn config() -> Result<Arc<ClientConfig>, String> {
 #[derive(Debug)]
 struct Trusted {
     roots: RootCertStore,
-    /// Those of `SSL_CERT_FILE`.
+    /// The certificates in `SSL_CERT_FILE`.
     named: Vec<CertificateDer<'static>>,
 }
 

@@ -74,7 +74,7 @@ async fn with_page(app: &App, read: Read<'_>, entry: &Entry, page: Page) -> Resu
     Ok(response)
 }
 
-/// The same request with the next cursor (RFC 8288). It has no path, which a proxy may have changed.
+/// A link that repeats the request with the next cursor (RFC 8288). It has no path, which a proxy may have changed.
 fn link(uri: &Uri, next: &PageCursor) -> Option<HeaderValue> {
     let pairs = uri.query().unwrap_or_default().split('&');
     let kept = pairs.filter(|pair| !pair.is_empty() && !pair.starts_with("cursor="));

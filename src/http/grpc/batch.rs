@@ -37,7 +37,7 @@ pub(super) async fn batch(app: Arc<App>, request: Request) -> Result<Response> {
     if operations.iter().any(|operation| operation.kind() == Kind::Unspecified) {
         return Err(Error::invalid("each operation needs a kind: get, put or delete"));
     }
-    // The same on every node, also where it need not be forwarded.
+    // The limit of a forwarded batch applies on every node, so that all give the same answer.
     if operations.iter().map(forwarded_len).sum::<usize>() as u64 > len_max {
         return Err(Error::new(
             Code::ValueTooLarge,

@@ -75,7 +75,7 @@ pub(super) fn framed(message: &impl Message) -> Bytes {
     framed_before(message, 0)
 }
 
-/// The same for a message whose field 1 follows, with so many bytes: a value is not copied.
+/// Encodes a message with its frame, except for the `first_len` bytes of field 1. The caller sends them next, without a copy.
 pub(super) fn framed_before(message: &impl Message, first_len: usize) -> Bytes {
     let field_len = if first_len > 0 { 1 + prost::length_delimiter_len(first_len) } else { 0 };
     let len = message.encoded_len() + field_len;

@@ -62,7 +62,7 @@ pub(super) struct Http {
     pub tls: Option<Arc<Tls>>,
 }
 
-/// The same while it serves, with one permit for each request over HTTP/2. Over HTTP/1.1 a connection has one at a time.
+/// A running port, with one permit for each request over HTTP/2. Over HTTP/1.1 a connection has one request at a time.
 struct Serving(Http, Arc<Semaphore>);
 
 /// The state that the connections of a thread share.

@@ -90,7 +90,7 @@ pub fn write_line(out: &mut impl Write, record: &Record<'_>) -> io::Result<()> {
     Ok(serde_json::to_writer(out, &line)?)
 }
 
-/// The same for a part of a collection.
+/// Writes a part of a collection as one JSON object, without the end of the line.
 pub(crate) fn write_part(out: &mut impl Write, part: &Part) -> io::Result<()> {
     let data_type = part.elements.data_type();
     let elements = match data_type {

@@ -54,7 +54,7 @@ impl Part {
         self.offset == 0 && !self.has_more
     }
 
-    /// The same elements in parts of the usual size. Another program may have written more of them into one line.
+    /// Divides the elements into parts of the usual size. Another program may have written more of them into one line.
     pub(crate) fn divided(mut self) -> Vec<Part> {
         let mut parts = Vec::new();
         for element in self.elements.take().iter() {

@@ -102,7 +102,7 @@ impl Node {
     /// number.
     pub(crate) fn replica_joined(&self, at: Advertised, lsn: Lsn, missing_bytes: u64, is_old: bool) -> u64 {
         let mut replicas = self.replication.replicas();
-        // The same replica may have an older connection, whose end was not noticed. It must not count as a second replica.
+        // This replica may have an older connection, whose end was not noticed. It must not count as a second replica.
         replicas.connected.retain(|_, known| known.at.http != at.http);
         replicas.next += 1;
         let id = replicas.next;

@@ -63,7 +63,7 @@ pub enum Link {
     Following,
     /// This node does not follow it, for this reason. It keeps and serves its own data.
     Refused(String),
-    /// The same, because the primary has another data set. Nothing is forwarded to it.
+    /// This node does not follow the primary, which has another data set. Nothing is forwarded to it.
     OtherData(String),
 }
 

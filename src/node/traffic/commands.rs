@@ -85,7 +85,7 @@ struct Counts {
     /// Calls that are not in `times`.
     untimed: AtomicU64,
     errors: AtomicU64,
-    /// Those of the errors for which the command has not run.
+    /// How many of the errors were refusals before the command ran.
     rejected: AtomicU64,
 }
 

@@ -25,8 +25,9 @@ use crate::{
 
 /// The interval of looking for new nodes, and of connecting again.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
-/// The same while a subscriber waits, and without any subscriber so far.
+/// The interval of checking the connections while a subscriber waits for them.
 const LOOK_SOON: Duration = Duration::from_millis(5);
+/// The interval of looking for new nodes before the first subscriber.
 const LOOK_SELDOM: Duration = Duration::from_secs(1);
 /// The first subscriber waits this long for a node that does not answer.
 const CONNECTING_MAX: Duration = Duration::from_secs(2);

@@ -62,7 +62,7 @@ pub struct Keys<'a, 'n> {
 #[derive(Debug, Default)]
 pub struct Afterwards {
     pub events: Vec<Event>,
-    /// Those of scripts.
+    /// The messages that scripts have published.
     pub messages: Vec<Message>,
     pub tickets: Vec<Ticket>,
     /// What the client waits for.
@@ -142,7 +142,7 @@ impl<'a, 'n> Keys<'a, 'n> {
         self.tx.moment()
     }
 
-    /// The same by the system clock, which all deadlines in this type use.
+    /// The time of the transaction by the system clock, which all deadlines in this type use.
     pub fn now(&self) -> UnixMillis {
         self.moment().now()
     }
@@ -171,7 +171,7 @@ impl<'a, 'n> Keys<'a, 'n> {
         self.look_up(key, true).is_some()
     }
 
-    /// The same, without counting as an access.
+    /// The entry of a key, of any type. Does not count as an access.
     pub fn peek(&mut self, key: &[u8]) -> Option<Entry> {
         self.look_up(key, false)
     }
@@ -205,7 +205,7 @@ impl<'a, 'n> Keys<'a, 'n> {
         Ok(Found { entry, data_type, now })
     }
 
-    /// The same, for changes.
+    /// An editor for the collection of a key, which must have this type if it exists.
     pub fn edit<'t>(&'t mut self, key: &'t [u8], data_type: DataType) -> Result<Editor<'t>, Fail> {
         let key = self.key(key);
         self.tx.edit(key, data_type).map_err(|_| Fail::WRONG_TYPE)
@@ -220,7 +220,7 @@ impl<'a, 'n> Keys<'a, 'n> {
         }
     }
 
-    /// The same, after the writes of the command are committed.
+    /// Makes the client wait for elements after the writes of the command are committed. Inside `MULTI` nothing waits.
     pub fn block_afterwards(&mut self, block: Block) {
         self.afterwards.get_or_insert_default().blocks = (self.mode != Mode::Multi).then(|| Box::new(block));
     }
@@ -320,7 +320,7 @@ impl<'a, 'n> Keys<'a, 'n> {
         Some(self.held(key)?.map(|deadline| self.moment().to_system(deadline)))
     }
 
-    /// The same by the engine's clock.
+    /// The deadline of a key by the engine's clock; `None` if the key is absent.
     fn held(&mut self, key: &[u8]) -> Option<Option<UnixMillis>> {
         match self.mode {
             Mode::Lookup => self.peek(key).map(|entry| entry.deadline()),
@@ -408,7 +408,7 @@ impl<'a, 'n> Keys<'a, 'n> {
         was_there
     }
 
-    /// The same without an event.
+    /// Deletes a key without a keyspace event. Returns whether it existed.
     pub fn clear(&mut self, key: &[u8]) -> bool {
         self.tx.delete(self.key(key))
     }

@@ -68,7 +68,7 @@ pub fn timeout(word: &[u8]) -> Result<Option<Duration>, Fail> {
     }
 }
 
-/// The same in milliseconds.
+/// The milliseconds that a command may block. 0 is `None`: without end.
 pub fn timeout_millis(word: &[u8]) -> Result<Option<Duration>, Fail> {
     match number::integer(word).ok_or(Fail::text("ERR timeout is not an integer or out of range"))? {
         ..0 => Err(Fail::text("ERR timeout is negative")),

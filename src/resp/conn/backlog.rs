@@ -34,7 +34,7 @@ const PIECE_LEN: usize = 64 << 10;
 pub enum Until {
     /// All replies are sent.
     Sent,
-    /// The same, or requests have arrived that should run first.
+    /// All replies are sent, or requests have arrived that should run first.
     SentOrAhead,
 }
 

@@ -45,7 +45,7 @@ const SHORT_WORDS_MAX: usize = 4;
 pub enum Next {
     /// The next command.
     Go,
-    /// The same command, when the cause of this failure has ended.
+    /// This command runs again when the cause of the failure has ended.
     Again(Fail),
     /// Await this command before the next one runs.
     Wait(Waits),

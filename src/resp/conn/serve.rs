@@ -60,7 +60,7 @@ pub fn serve(
     serve_with(listener, node, requests, (settings, Options::default()), tls)
 }
 
-/// The same with further settings.
+/// Serves the Redis protocol like [`serve`], with further settings.
 ///
 /// # Errors
 /// `Io` if no thread can be started.
@@ -74,7 +74,7 @@ pub(crate) fn serve_with(
     serve_as(false, listener, node, requests, settings, tls)
 }
 
-/// The same for the port of `--sentinel-port`.
+/// Serves the port of `--sentinel-port` until [`Port::stop`].
 ///
 /// # Errors
 /// `Io` if no thread can be started.

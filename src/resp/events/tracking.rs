@@ -15,8 +15,9 @@ use crate::node::{Key, Lsn, access::Grant};
 
 /// The memory for the keys of all clients. Beyond it an eighth of them is invalidated.
 const BYTES_MAX: usize = 128 << 20;
-/// That of a key besides its name, and of each of its clients.
+/// The bytes charged for a tracked key, besides its name.
 const KEY_OVERHEAD: usize = 112;
+/// The bytes charged for each client of a tracked key.
 const CLIENT_OVERHEAD: usize = 16;
 
 /// The options of `CLIENT TRACKING`.
@@ -52,7 +53,7 @@ pub struct Tracking {
 #[derive(Debug, Default)]
 struct State {
     trackers: HashMap<u64, Tracker>,
-    /// Those of them that broadcast.
+    /// The ids of the trackers in broadcast mode.
     broadcast: Vec<u64>,
     /// The clients that have read each key since its last change, in the order of their ids.
     keys: HashMap<Arc<[u8]>, Vec<u64>>,

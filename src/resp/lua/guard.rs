@@ -94,7 +94,7 @@ impl Guard {
         if is_too_long { Err(self.abort(Abort::Memory)) } else { Ok(()) }
     }
 
-    /// The same for a buffer that stays while other functions run.
+    /// Charges a buffer to the script's memory until the result is dropped. Fails if it does not fit.
     pub fn hold(&self, len: usize) -> Result<Held<'_>> {
         self.check_len(len)?;
         self.held.update(|held| held + len);

@@ -138,7 +138,7 @@ impl<'a> Stream<'a> {
         as_pending(self.of.get(&name(PENDING, &[group], Some(id)))?)
     }
 
-    /// Those of a group from this id on, in their order.
+    /// The pending entries of a group from this id on, in their order.
     pub fn pending_from(
         &self,
         group: &[u8],

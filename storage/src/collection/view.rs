@@ -125,7 +125,7 @@ impl<'a> Collection<'a> {
         self.below(&(u64::from_be_bytes(score_bytes(score)) + u64::from(or_equal)).to_be_bytes())
     }
 
-    /// The same by name, in a sorted set whose scores are all equal.
+    /// How many members have a lower name, or with `or_equal` no higher one, in a sorted set whose scores are all equal.
     pub fn count_below_name(self, name: &[u8], or_equal: bool) -> usize {
         let score = self.at(0).map_or(0.0, |first| first.score);
         self.below(&[&score_bytes(score)[..], name, if or_equal { &[0] } else { &[] }].concat())

@@ -112,7 +112,7 @@ impl Entry {
         self.deadline
     }
 
-    /// The same entry, with its deadline as an instant of the system clock.
+    /// Returns this entry with its deadline as an instant of the system clock.
     pub fn in_system_time(mut self, moment: Moment) -> Entry {
         self.deadline = self.deadline.map(|deadline| moment.to_system(deadline));
         self

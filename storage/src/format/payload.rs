@@ -93,7 +93,7 @@ pub enum Payload<'a> {
     Op(Op<'a>),
     /// Several ops, all or nothing.
     Txn(Ops<'a>),
-    /// The same on entries of another data set, which move here or have moved away.
+    /// Several ops, all or nothing, on entries of another data set, which move here or have moved away.
     Move(Ops<'a>),
     /// Entries that expired or were evicted.
     Remove(Reason, Removals<'a>),

@@ -157,7 +157,7 @@ pub struct Consumer<'a> {
 pub struct Pending<'a> {
     /// The name of the group.
     pub group: &'a [u8],
-    /// That of the entry, which may have been removed.
+    /// The id of the entry, which may have been removed.
     pub id: StreamId,
     /// Who has it.
     pub consumer: &'a [u8],
@@ -190,7 +190,7 @@ impl<'a> Record<'a> {
         (fields.by_ref().count() > 0 && fields.0.is_empty()).then_some(record)
     }
 
-    /// The same, without checking the fields of an entry.
+    /// Decodes a record from the name and the value of an element, without checking the fields of an entry.
     #[inline]
     pub(crate) fn read(name: &'a [u8], value: &'a [u8]) -> Result<Record<'a>, Defect> {
         let (n, v) = (&mut Reader::new(name), &mut Reader::new(value));

@@ -70,7 +70,7 @@ impl Change {
         op_kind(&op)
     }
 
-    /// The same op, unless it puts a large collection.
+    /// The op that the log stores for this change. A put of a large collection needs [`encode`](Self::encode) instead.
     pub(crate) fn op<'a>(&'a self, key: Key<'a>) -> Op<'a> {
         match self {
             Change::Put(blob, deadline) | Change::Edit(blob, deadline) => Op::Put(blob.as_put(*deadline)),
@@ -128,7 +128,7 @@ impl Stripe {
             .for_each(|observer| observer.0(Observed { key, effect: Effect::Flush, lsn, is_own: false }));
     }
 
-    /// The same within [`tracked`](Stripe::tracked), for many changes.
+    /// Applies one change. The caller wraps one or many such calls in [`tracked`](Stripe::tracked).
     pub(super) fn apply_one(
         &mut self,
         lookup: Lookup,
@@ -193,7 +193,7 @@ impl Stripe {
         self.remove_older(before, |blob| namespace.is_none_or(|namespace| blob.key().namespace == namespace))
     }
 
-    /// The same for the chosen entries.
+    /// Removes the chosen entries that are older than `before`.
     pub(super) fn remove_older(&mut self, before: Lsn, is_chosen: impl Fn(&Blob) -> bool) -> usize {
         self.flushed_at = self.flushed_at.max(before);
         let live = self.len();

@@ -77,7 +77,7 @@ impl Blob {
         Some(self.renamed(self.key()))
     }
 
-    /// The same value under this key, without an explicit version.
+    /// A copy of the value under this key, without an explicit version.
     pub(crate) fn renamed(&self, key: Key<'_>) -> Blob {
         match self.large() {
             Some(large) => Blob::of_draft(key, None, Draft::Large(large.clone())),

@@ -75,7 +75,7 @@ impl Budget {
         exceeds(items, extra_items, self.max_items) || self.over_bytes(extra_bytes)
     }
 
-    /// The same, if the limit of bytes were higher by `slack`.
+    /// Whether a limit is exceeded once `extra_bytes` and `extra_items` are added, if the limit of bytes were higher by `slack`.
     pub(crate) fn over_by(&self, extra_bytes: u64, extra_items: u64, slack: u64) -> bool {
         let over_bytes =
             |max: u64| exceeds(self.used().counted(max), extra_bytes, Some(max.saturating_add(slack)));

@@ -119,7 +119,7 @@ impl Thin {
         self.pointer().map(|pointer| unsafe { &*pointer.read_unaligned() })
     }
 
-    /// The same, if there is no clone.
+    /// The owned collection, for changes in place. `None` if a clone shares it.
     pub(super) fn large_mut(&mut self) -> Option<&mut Large> {
         let pointer = self.pointer().filter(|_| self.is_unique())?;
         // SAFETY: as in `large`. There is no other owner, and this one is borrowed mutably.
@@ -219,7 +219,7 @@ impl Thin {
         unsafe { self.0.as_ptr().add(at).cast::<[u8; N]>().read() }
     }
 
-    /// The same bytes in an allocation of their own.
+    /// Copies the bytes into an allocation of their own.
     #[cold]
     fn copy(&self) -> Thin {
         match self.form() {

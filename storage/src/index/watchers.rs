@@ -65,7 +65,7 @@ struct Watched {
     watchers: Signals,
     /// Apart, so that a push does not visit every idle worker of its queue.
     waiters: Signals,
-    /// Those of them that wait for a stream.
+    /// How many of the waiters wait for a stream.
     readers: usize,
     /// The [`news_of`] its stream after the last change.
     news: Cell<Option<u64>>,

@@ -19,7 +19,7 @@ pub enum Content<'a> {
         total: usize,
         /// The number of those in the parts before.
         offset: usize,
-        /// Those of this part.
+        /// The elements of this part.
         elements: Vec<Element<'a>>,
     },
     /// Changes of a value.

@@ -103,7 +103,7 @@ fn id(name: &'static str, id: [u8; 16]) -> (&'static str, Fact) {
     (name, Fact::Text(id.iter().map(|b| format!("{b:02x}")).collect()))
 }
 
-/// That of the headers of segments and snapshots. Only the MANIFEST has the version of the data set.
+/// The format version in the headers of segments and snapshots. Only the MANIFEST has the version of the data set.
 fn version() -> (&'static str, Fact) {
     number("format_version", u64::from(FORMAT_VERSION))
 }

@@ -75,7 +75,7 @@ const KNOWN: &[(&str, Rule)] = &[
     }),
 ];
 
-/// The same for Valkey and the commands on collections.
+/// The known differences from Valkey, in the commands on collections.
 ///
 /// Two differences would change the contents, so `forms/collections.txt` names and avoids them.
 const KNOWN_FROM_VALKEY: &[(&str, Rule)] = &[
@@ -133,7 +133,7 @@ pub fn difference(args: &[Vec<u8>], ours: &Value, theirs: &Value) -> Option<&'st
     KNOWN.iter().find(|(_, holds)| holds(args, ours, theirs)).map(|(reason, _)| *reason)
 }
 
-/// The same for a reply of Valkey.
+/// Returns why a reply may differ from Valkey's, or `None` if they must be the same.
 pub fn difference_from_valkey(args: &[Vec<u8>], ours: &Value, theirs: &Value) -> Option<&'static str> {
     KNOWN_FROM_VALKEY.iter().find(|(_, holds)| holds(args, ours, theirs)).map(|(reason, _)| *reason)
 }

@@ -210,7 +210,7 @@ pub fn redis_address(at: &Advertised) -> (String, u16) {
     (at.resp.as_ref().unwrap_or(&at.http).host().to_owned(), port)
 }
 
-/// The same of the primary.
+/// The Redis port of the primary; port 0 if it has none.
 pub fn primary_address(upstream: &Upstream) -> (String, u16) {
     redis_address(&Advertised { http: upstream.primary.clone(), resp: upstream.resp.clone() })
 }

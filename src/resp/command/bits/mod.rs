@@ -106,7 +106,7 @@ pub fn between(len: i64, start: i64, end: i64) -> (u64, u64) {
     if start < 0 && end < 0 && start > end { (0, 0) } else { clamp(len, start, end) }
 }
 
-/// The same, but two numbers before the beginning mean the first unit in either order, as they do in `BITPOS`.
+/// Converts a range like [`between`], but two numbers before the beginning mean the first unit in either order, as in `BITPOS`.
 fn clamp(len: i64, start: i64, end: i64) -> (u64, u64) {
     let from_start = |n: i64| if n < 0 { len.saturating_add(n).max(0) } else { n };
     let (start, end) = (from_start(start), from_start(end).min(len - 1) + 1);

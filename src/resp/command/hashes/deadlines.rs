@@ -190,7 +190,7 @@ struct Options<'a> {
     keeps_deadlines: bool,
     /// Whether the key must exist (`XX`) or be absent (`NX`).
     key_exists: Option<bool>,
-    /// The same for all fields: `FXX`, `FNX`.
+    /// Whether all fields must exist (`FXX`) or be absent (`FNX`).
     fields_exist: Option<bool>,
 }
 

@@ -35,7 +35,7 @@ pub fn no_group(key: &[u8], group: &[u8]) -> Fail {
     )
 }
 
-/// The same if the key may be absent too.
+/// The error for an absent key or group, where the command does not distinguish them.
 pub fn no_key_or_group(key: &[u8], group: &[u8], more: &str) -> Fail {
     Fail::Text(
         format!("NOGROUP No such key '{}' or consumer group '{}'{more}", shown(key), shown(group)).into(),

@@ -31,7 +31,7 @@ pub fn strict(word: &[u8]) -> Result<StreamId, Fail> {
     parse(word, 0)
 }
 
-/// The same, or `-` or `+` for the lowest and the highest id.
+/// Parses `MILLIS-SEQ`, `MILLIS`, or `-` or `+` for the lowest and the highest id.
 pub fn loose(word: &[u8], missing_seq: u64) -> Result<StreamId, Fail> {
     match word {
         b"-" => Ok(StreamId::MIN),

@@ -216,7 +216,7 @@ fn read(
     !ranks.is_empty()
 }
 
-/// The same for a consumer: new entries, or those that it has not acknowledged.
+/// Writes the entries for a consumer: new ones, or those that it has not acknowledged.
 fn read_as(
     keys: &mut Keys<'_, '_>,
     request: &Request<'_>,

@@ -27,7 +27,7 @@ pub(super) struct Matcher<'a> {
     pattern: &'a [u8],
     guard: &'a Guard,
     steps: usize,
-    /// Those of the last match.
+    /// The captures of the last match.
     pub captures: Vec<Capture>,
 }
 

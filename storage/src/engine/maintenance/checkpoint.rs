@@ -308,7 +308,7 @@ impl Core {
         self.read_group(dir, meta, group, &mut |_| {}, pace)
     }
 
-    /// The same, and calls `each` with every entry.
+    /// Reads and checks one file of a snapshot. Calls `each` with every entry, and `pace` after each block with its length.
     pub(crate) fn read_group(
         &self,
         dir: &Path,

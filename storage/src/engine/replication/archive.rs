@@ -238,7 +238,7 @@ impl Archive {
         self.note_time_at(self.0.now())
     }
 
-    /// The same for this time of the log. A server that starts on the archive begins no earlier.
+    /// Records that the archive is complete up to this time of the log. A server that starts on the archive begins no earlier.
     ///
     /// # Errors
     /// `Halted`; `Closed`.

@@ -1,4 +1,4 @@
-//! The same data elsewhere: replicas, replica sets, slot moves, backups and the change stream.
+//! Copies of the data: replicas, replica sets, slot moves, backups and the change stream.
 
 pub(super) mod archive;
 pub(super) mod changes;

@@ -252,7 +252,7 @@ impl<'e> Transaction<'e> {
         *self.now.get_or_init(|| self.core.timeline.now())
     }
 
-    /// The same with the system clock, which takes three more readings.
+    /// The time of the transaction by both clocks. The first call takes three more clock readings.
     pub fn moment(&self) -> Moment {
         *self.moment.get_or_init(|| self.core.timeline.moment().at(self.now()))
     }
@@ -288,7 +288,7 @@ impl<'e> Transaction<'e> {
         self.entry(place)
     }
 
-    /// The same, without counting as an access.
+    /// The entry of a key, with the writes of this transaction. Does not count as an access.
     pub fn peek(&mut self, key: Key<'_>) -> Option<Entry> {
         let place = self.place(key);
         self.entry(place)

@@ -36,7 +36,7 @@ impl<'a> Body<'a> {
         Body { head: payload, tail: &[], shared: None, crc: crc32(&[payload]) }
     }
 
-    /// The same, if its checksum is known.
+    /// A payload that is copied, and whose checksum is known.
     pub(crate) fn verified(payload: &'a [u8], crc: u32) -> Self {
         Body { head: payload, tail: &[], shared: None, crc }
     }
