@@ -32,12 +32,12 @@ pub(super) enum Layout {
 pub(super) struct Packed {
     layout: Layout,
     bytes: Vec<u8>,
-    place: Place,
+    place: ReadState,
 }
 
 /// The fields of the header, and the position of the reader. Its methods return `None` for damage.
 #[derive(Debug, Default)]
-struct Place {
+struct ReadState {
     /// The offsets of the next entry and of the one before it.
     at: usize,
     last: usize,
@@ -58,7 +58,7 @@ enum Entry<'a> {
 
 impl Packed {
     pub(super) fn new(layout: Layout, bytes: Vec<u8>) -> io::Result<Packed> {
-        let place = Place::first(layout, &bytes).ok_or_else(|| damaged(layout))?;
+        let place = ReadState::first(layout, &bytes).ok_or_else(|| damaged(layout))?;
         Ok(Packed { layout, bytes, place })
     }
 
@@ -123,9 +123,9 @@ fn damaged(layout: Layout) -> io::Error {
     wrong(format!("a packed collection is malformed, layout={layout:?}").to_lowercase())
 }
 
-impl Place {
-    fn first(layout: Layout, bytes: &[u8]) -> Option<Place> {
-        let (rest, mut place) = (&mut &*bytes, Place::default());
+impl ReadState {
+    fn first(layout: Layout, bytes: &[u8]) -> Option<ReadState> {
+        let (rest, mut place) = (&mut &*bytes, ReadState::default());
         match layout {
             Layout::Listpack | Layout::Ziplist => {
                 require(unsigned(rest, 4)? == bytes.len())?;
@@ -143,7 +143,7 @@ impl Place {
             }
         }
         let at = bytes.len() - rest.len();
-        Some(Place { at, last: at, ..place })
+        Some(ReadState { at, last: at, ..place })
     }
 
     fn next<'a>(&mut self, layout: Layout, bytes: &'a [u8]) -> Option<Entry<'a>> {

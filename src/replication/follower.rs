@@ -229,7 +229,7 @@ pub enum Refusal {
 #[derive(Debug)]
 pub struct Follower {
     engine: Engine,
-    step: Step,
+    step: Phase,
     /// Failures in a row.
     failures: u32,
     damaged: u32,
@@ -243,7 +243,7 @@ pub struct Follower {
 }
 
 #[derive(Debug)]
-enum Step {
+enum Phase {
     Meet,
     Follow,
     Describe,
@@ -269,7 +269,7 @@ impl Follower {
     pub fn new(engine: Engine) -> Follower {
         Follower {
             engine,
-            step: Step::Meet,
+            step: Phase::Meet,
             failures: 0,
             damaged: 0,
             link: Link::Connecting(NOT_TRIED.to_owned()),
@@ -288,14 +288,14 @@ impl Follower {
     pub fn what_next(&mut self) -> Next {
         let position = self.engine.position().wait();
         match &self.step {
-            Step::Stopped => Next::Stop,
-            Step::Meet => Next::Ask(Request::Status),
-            Step::Describe => Next::Ask(Request::Snapshot(self.engine.stats().appended)),
-            Step::Follow => match position {
+            Phase::Stopped => Next::Stop,
+            Phase::Meet => Next::Ask(Request::Status),
+            Phase::Describe => Next::Ask(Request::Snapshot(self.engine.stats().appended)),
+            Phase::Follow => match position {
                 Ok(position) => self.ask_for_log(position),
                 Err(error) => self.stop(&error),
             },
-            Step::Copy(copy) => match copy.missing() {
+            Phase::Copy(copy) => match copy.missing() {
                 Some((file, from, _)) => Next::Ask(Request::File(copy.begin(), file, from)),
                 None => self.finish_copy(),
             },
@@ -341,7 +341,7 @@ impl Follower {
         match refusal {
             Some(what) => Err(Refusal::Other(what)),
             None => {
-                self.step = Step::Follow;
+                self.step = Phase::Follow;
                 Ok(())
             }
         }
@@ -373,17 +373,17 @@ impl Follower {
     pub fn described(&mut self, description: Option<&[u8]>) {
         let Some(description) = description else {
             // The log holds everything after all.
-            self.step = Step::Follow;
+            self.step = Phase::Follow;
             return;
         };
         match self.engine.copy_snapshot(description) {
             Ok(copy) => {
                 self.link = Link::Copying(copy.progress().0, copy.progress().1);
-                self.step = Step::Copy(copy);
+                self.step = Phase::Copy(copy);
             }
             // This node already has everything that is in the snapshot: ask for the log again.
             Err(error) if error.kind() == ErrorKind::Invalid => {
-                self.step = Step::Follow;
+                self.step = Phase::Follow;
                 self.failures += 1;
             }
             Err(error) => self.failed_here(&error),
@@ -392,7 +392,7 @@ impl Follower {
 
     /// Handles the next bytes of the requested file. Returns whether to read on.
     pub fn received(&mut self, bytes: &[u8]) -> bool {
-        let Step::Copy(copy) = &mut self.step else { return false };
+        let Phase::Copy(copy) = &mut self.step else { return false };
         match copy.write(bytes) {
             Ok(()) => {
                 let (done, total) = copy.progress();
@@ -407,12 +407,12 @@ impl Follower {
     }
 
     fn finish_copy(&mut self) -> Next {
-        let Step::Copy(copy) = std::mem::replace(&mut self.step, Step::Follow) else { return Next::Stop };
+        let Phase::Copy(copy) = std::mem::replace(&mut self.step, Phase::Follow) else { return Next::Stop };
         match copy.finish(&|_| {}) {
             Ok(position) => self.ask_for_log(position),
             Err(error) => {
                 self.failed_here(&error);
-                if matches!(self.step, Step::Stopped) { Next::Stop } else { Next::Pause(self.pause()) }
+                if matches!(self.step, Phase::Stopped) { Next::Stop } else { Next::Pause(self.pause()) }
             }
         }
     }
@@ -474,11 +474,11 @@ impl Follower {
     pub fn refused(&mut self, refusal: Refusal) {
         match refusal {
             Refusal::TooOld => {
-                self.step = Step::Describe;
+                self.step = Phase::Describe;
                 self.failures += 1;
             }
             Refusal::Fork(_) if self.has_only_begun() => {
-                self.step = Step::Describe;
+                self.step = Phase::Describe;
                 self.failures += 1;
             }
             Refusal::Fork(what) => {
@@ -502,8 +502,8 @@ impl Follower {
     /// Handles a connection that has failed or ended.
     pub fn lost(&mut self, why: &str) {
         self.failures += 1;
-        if !matches!(self.step, Step::Copy(_) | Step::Stopped) {
-            self.step = Step::Meet;
+        if !matches!(self.step, Phase::Copy(_) | Phase::Stopped) {
+            self.step = Phase::Meet;
         }
         if !matches!(self.link, Link::Refused(_) | Link::OtherData(_)) {
             self.link = Link::Connecting(why.to_owned());
@@ -511,7 +511,7 @@ impl Follower {
     }
 
     fn refuse(&mut self, what: String) {
-        self.step = Step::Meet;
+        self.step = Phase::Meet;
         self.failures += 1;
         self.link = Link::Refused(what);
     }
@@ -519,12 +519,12 @@ impl Follower {
     /// Handles an error of this node's engine.
     fn failed_here(&mut self, error: &Error) {
         self.failures += 1;
-        self.step = Step::Meet;
+        self.step = Phase::Meet;
         match error.kind() {
             ErrorKind::Corrupt => {
                 self.damaged += 1;
                 if self.damaged >= DAMAGED_MAX {
-                    self.step = Step::Stopped;
+                    self.step = Phase::Stopped;
                     self.link = Link::Refused(format!(
                         "the primary sends damaged data again and again: check its disk with `wal \
                          verify`, then restart this node: {error}"
@@ -541,7 +541,7 @@ impl Follower {
     }
 
     fn stop(&mut self, error: &Error) -> Next {
-        self.step = Step::Stopped;
+        self.step = Phase::Stopped;
         self.link = Link::Refused(error.to_string());
         Next::Stop
     }

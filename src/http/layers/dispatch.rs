@@ -57,18 +57,18 @@ pub(crate) fn dispatch<S: Next>(
     let step = context(&scope, &request).map(|cx| {
         let service = &scope.state.service;
         if service.is_sharded(cx) || service.needs_primary(cx) {
-            return (cx, Step::Route(Box::pin(anywhere(scope.clone(), cx, request, next.clone()))));
+            return (cx, Dispatch::Route(Box::pin(anywhere(scope.clone(), cx, request, next.clone()))));
         }
         let is_from_member = cx.kind.changes_state() && forward::is_from_member(request.headers());
-        (cx, Step::Here { is_from_member, handler: next.call(request) })
+        (cx, Dispatch::Here { is_from_member, handler: next.call(request) })
     });
     // Boxed: otherwise each outer layer copies it.
     Box::pin(async move {
         let (cx, replied) = match step {
-            Ok((cx, Step::Here { is_from_member, handler })) => {
+            Ok((cx, Dispatch::Here { is_from_member, handler })) => {
                 (cx, here(&scope.state, cx, is_from_member, handler).await)
             }
-            Ok((cx, Step::Route(anywhere))) => (cx, anywhere.await),
+            Ok((cx, Dispatch::Route(anywhere))) => (cx, anywhere.await),
             Err(error) => return Ok(Failure(error).into_response()),
         };
         let mut response = replied.unwrap_or_else(|error| Failure(error).into_response());
@@ -79,7 +79,7 @@ pub(crate) fn dispatch<S: Next>(
     })
 }
 
-enum Step<H, R> {
+enum Dispatch<H, R> {
     /// This node answers, whatever the key.
     Here { is_from_member: bool, handler: H },
     /// Boxed: otherwise the future of every request has the size of this one.

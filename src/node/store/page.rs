@@ -52,10 +52,10 @@ impl Paging {
 
 /// Where a page begins, on any node. As text: `TYPE.PLACE`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct PageCursor(DataType, Place);
+pub(crate) struct PageCursor(DataType, PageStart);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Place {
+enum PageStart {
     /// In a list or a sorted set.
     Rank(usize),
     /// In a small hash or set: at the first name that is not less than this. In a stream: the same for its ids.
@@ -69,9 +69,9 @@ impl PageCursor {
         let (name, place) = text.split_once('.')?;
         let data_type = DataType::ALL.into_iter().find(|known| known.as_str() == name)?;
         let place = match (is_ranked(data_type), place.split_at_checked(1)?) {
-            (true, ("r", rank)) => Place::Rank(rank.parse().ok()?),
-            (false, ("n", name)) => Place::Name(decode64(name)?),
-            (false, ("s", cursor)) => Place::Scan(cursor.parse().ok()?),
+            (true, ("r", rank)) => PageStart::Rank(rank.parse().ok()?),
+            (false, ("n", name)) => PageStart::Name(decode64(name)?),
+            (false, ("s", cursor)) => PageStart::Scan(cursor.parse().ok()?),
             _ => return None,
         };
         Some(PageCursor(data_type, place))
@@ -82,9 +82,9 @@ impl fmt::Display for PageCursor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let data_type = self.0.as_str();
         match &self.1 {
-            Place::Rank(rank) => write!(f, "{data_type}.r{rank}"),
-            Place::Name(name) => write!(f, "{data_type}.n{}", encode64(name)),
-            Place::Scan(cursor) => write!(f, "{data_type}.s{cursor}"),
+            PageStart::Rank(rank) => write!(f, "{data_type}.r{rank}"),
+            PageStart::Name(name) => write!(f, "{data_type}.n{}", encode64(name)),
+            PageStart::Scan(cursor) => write!(f, "{data_type}.s{cursor}"),
         }
     }
 }
@@ -245,38 +245,38 @@ struct Chosen<'a> {
 
 impl<'a> Chosen<'a> {
     /// Takes elements from a place on, and returns the next place. A hash or set that has changed its form begins again.
-    fn fill(&mut self, collection: Collection<'a>, from: Option<&Place>) -> Option<Place> {
+    fn fill(&mut self, collection: Collection<'a>, from: Option<&PageStart>) -> Option<PageStart> {
         if let Some(stream) = collection.stream() {
-            self.by_id(collection, &stream, if let Some(Place::Name(id)) = from { id } else { &[] })
+            self.by_id(collection, &stream, if let Some(PageStart::Name(id)) = from { id } else { &[] })
         } else if is_ranked(collection.data_type()) {
-            let rank = if let Some(Place::Rank(rank)) = from { *rank } else { 0 };
+            let rank = if let Some(PageStart::Rank(rank)) = from { *rank } else { 0 };
             collection.range(rank..usize::MAX).find(|element| !self.take(&[*element]))?;
-            Some(Place::Rank(rank + self.elements.len()))
+            Some(PageStart::Rank(rank + self.elements.len()))
         } else if collection.is_small() {
-            self.by_name(collection, if let Some(Place::Name(name)) = from { name } else { &[] })
+            self.by_name(collection, if let Some(PageStart::Name(name)) = from { name } else { &[] })
         } else {
-            self.by_scan(collection, if let Some(Place::Scan(cursor)) = from { *cursor } else { 0 })
+            self.by_scan(collection, if let Some(PageStart::Scan(cursor)) = from { *cursor } else { 0 })
         }
     }
 
-    fn by_id(&mut self, collection: Collection<'a>, stream: &Stream<'a>, from: &[u8]) -> Option<Place> {
+    fn by_id(&mut self, collection: Collection<'a>, stream: &Stream<'a>, from: &[u8]) -> Option<PageStart> {
         let rank = stream.rank_of(from.try_into().map_or(StreamId::MIN, StreamId::from_bytes));
         // Short fields grow more in JSON than any escaped byte does.
         self.bytes = BYTES_MAX / 2;
         collection.range(rank..stream.len()).find(|element| !self.take(&[*element]))?;
-        Some(Place::Name(stream.id_at(rank + self.elements.len())?.to_bytes().into()))
+        Some(PageStart::Name(stream.id_at(rank + self.elements.len())?.to_bytes().into()))
     }
 
-    fn by_name(&mut self, collection: Collection<'a>, from: &[u8]) -> Option<Place> {
+    fn by_name(&mut self, collection: Collection<'a>, from: &[u8]) -> Option<PageStart> {
         let mut rest = Vec::from_iter(collection.iter().filter(|element| element.name >= from));
         rest.sort_unstable_by_key(|element| element.name);
         let next = rest.into_iter().find(|element| !self.take(&[*element]))?.name;
         // The shortest name that separates the pages keeps the cursor short.
         let common = self.elements.last()?.name.iter().zip(next).take_while(|(a, b)| a == b).count();
-        Some(Place::Name(next[..=common].to_vec()))
+        Some(PageStart::Name(next[..=common].to_vec()))
     }
 
-    fn by_scan(&mut self, collection: Collection<'a>, mut cursor: u32) -> Option<Place> {
+    fn by_scan(&mut self, collection: Collection<'a>, mut cursor: u32) -> Option<PageStart> {
         let mut same_hash = Vec::new();
         // Expired fields count too, which bounds the work.
         for _ in 0..self.limit {
@@ -287,7 +287,7 @@ impl<'a> Chosen<'a> {
             }
             cursor = u32::try_from(next).ok().filter(|next| *next != 0)?;
         }
-        Some(Place::Scan(cursor))
+        Some(PageStart::Scan(cursor))
     }
 
     /// Takes all of these, or none. The first ones always fit, so that paging advances.

@@ -53,7 +53,7 @@ pub type Waits =
 pub enum Run {
     Keys(OnKeys),
     Server(OnServer),
-    Transaction(Step),
+    Transaction(TransactionCommand),
     /// A script or a function. It calls other commands, so it cannot be named here.
     Script,
     /// It waits for something, so the connection polls it after the replies of the commands before it.
@@ -64,7 +64,7 @@ pub enum Run {
 
 /// The commands of a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Step {
+pub enum TransactionCommand {
     Multi,
     Exec,
     Discard,

@@ -9,7 +9,7 @@ use std::sync::LazyLock;
 use super::{
     admin::{acl, client, cluster, inspect, latency, sentinel, server, sync, waiting},
     bits, dump, expiry, generic, geo, hashes, hyperloglog, lcs, lists, pubsub,
-    row::{Command, NO_KEYS, ONE_KEY, Run, Step, commands},
+    row::{Command, NO_KEYS, ONE_KEY, Run, TransactionCommand, commands},
     scan, script, sets, sort, sorted_sets, streams, strings,
 };
 use crate::resp::events::hub::Kind;
@@ -64,9 +64,9 @@ const COMMANDS: &[Command] = commands! {
     "decrby" 3 ONE_KEY, "string" "1.0.0" ["write" "denyoom" "fast"] Run::Keys(strings::decrby), "Subtracts from a counter.";
     "del" -2 (1, -1, 1), "generic" "1.0.0" ["write"] Run::Keys(generic::del), "Deletes keys.";
     "delifeq" 3 ONE_KEY, "string" "9.0.0" ["write" "fast"] Run::Keys(strings::delifeq), "Deletes a key if it has this value.";
-    "discard" 1 NO_KEYS, "transactions" "2.0.0" ["noscript" "loading" "stale" "fast" "allow_busy"] Run::Transaction(Step::Discard), "Drops the queued commands.";
+    "discard" 1 NO_KEYS, "transactions" "2.0.0" ["noscript" "loading" "stale" "fast" "allow_busy"] Run::Transaction(TransactionCommand::Discard), "Drops the queued commands.";
     "echo" 2 NO_KEYS, "connection" "1.0.0" ["loading" "stale" "fast"] Run::Server(client::echo), "Returns its argument.";
-    "exec" 1 NO_KEYS, "transactions" "1.2.0" ["noscript" "loading" "stale" "skip_slowlog"] Run::Transaction(Step::Exec), "Runs the queued commands as one transaction.";
+    "exec" 1 NO_KEYS, "transactions" "1.2.0" ["noscript" "loading" "stale" "skip_slowlog"] Run::Transaction(TransactionCommand::Exec), "Runs the queued commands as one transaction.";
     "exists" -2 (1, -1, 1), "generic" "1.0.0" ["readonly" "fast"] Run::Keys(generic::exists), "Counts how many of the keys exist.";
     "expire" -3 ONE_KEY, "generic" "1.0.0" ["write" "fast"] Run::Keys(expiry::expire), "Sets the lifetime of a key in seconds.";
     "expireat" -3 ONE_KEY, "generic" "1.2.0" ["write" "fast"] Run::Keys(expiry::expireat), "Sets the deadline of a key in seconds since 1970.";
@@ -94,7 +94,7 @@ const COMMANDS: &[Command] = commands! {
     "mset" -3 (1, -1, 2), "string" "1.0.1" ["write" "denyoom"] Run::Keys(strings::mset), "Sets several values, all or none.";
     "msetex" -4 NO_KEYS, "string" "8.4.0" ["write" "denyoom" "movablekeys"] Run::Keys(strings::msetex), "Sets several values with one deadline, all or none.";
     "msetnx" -3 (1, -1, 2), "string" "1.0.1" ["write" "denyoom"] Run::Keys(strings::msetnx), "Sets several values if none of the keys exists.";
-    "multi" 1 NO_KEYS, "transactions" "1.2.0" ["noscript" "loading" "stale" "fast" "allow_busy"] Run::Transaction(Step::Multi), "Begins a transaction: the commands that follow are queued.";
+    "multi" 1 NO_KEYS, "transactions" "1.2.0" ["noscript" "loading" "stale" "fast" "allow_busy"] Run::Transaction(TransactionCommand::Multi), "Begins a transaction: the commands that follow are queued.";
     "object" -2 (2, 2, 1), "generic" "2.2.3" ["readonly"] Run::Keys(inspect::object), "Returns how a value is stored.";
     "persist" 2 ONE_KEY, "generic" "2.2.0" ["write" "fast"] Run::Keys(expiry::persist), "Removes the deadline of a key.";
     "pexpire" -3 ONE_KEY, "generic" "2.6.0" ["write" "fast"] Run::Keys(expiry::pexpire), "Sets the lifetime of a key in milliseconds.";
@@ -144,7 +144,7 @@ const COMMANDS: &[Command] = commands! {
     "unwatch" 1 NO_KEYS, "transactions" "2.2.0" ["noscript" "loading" "stale" "fast" "allow_busy"] Run::Server(client::unwatch), "Forgets the watched keys.";
     "wait" 3 NO_KEYS, "generic" "3.0.0" ["noscript"] Run::Waits(waiting::wait), "Waits until replicas have the writes on their disks.";
     "waitaof" 4 NO_KEYS, "generic" "7.2.0" ["noscript"] Run::Waits(waiting::wait_aof), "Waits until the writes are on the disk.";
-    "watch" -2 (1, -1, 1), "transactions" "2.2.0" ["noscript" "loading" "stale" "fast" "allow_busy"] Run::Transaction(Step::Watch), "Makes the next EXEC fail if one of the keys changes before it.";
+    "watch" -2 (1, -1, 1), "transactions" "2.2.0" ["noscript" "loading" "stale" "fast" "allow_busy"] Run::Transaction(TransactionCommand::Watch), "Makes the next EXEC fail if one of the keys changes before it.";
 };
 
 #[cfg(test)]

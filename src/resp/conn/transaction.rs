@@ -13,7 +13,7 @@ use crate::{
             control::Control,
             keys::{Afterwards, Keys, Mode},
             listing,
-            row::{Command, OnKeys, Run, Step},
+            row::{Command, OnKeys, Run, TransactionCommand},
             script,
             table::find,
         },
@@ -86,17 +86,24 @@ pub fn queue(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) -
 }
 
 /// Runs a step of a transaction.
-pub fn run(control: &mut Control<'_>, step: Step, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub fn run(
+    control: &mut Control<'_>,
+    step: TransactionCommand,
+    args: Args<'_>,
+    reply: &mut Reply<'_>,
+) -> Done {
     let is_open = control.session.queue.is_some();
     match step {
-        Step::Multi if is_open => return Err(Fail::text("ERR MULTI calls can not be nested")),
-        Step::Watch if is_open => return Err(Fail::text("ERR WATCH inside MULTI is not allowed")),
-        Step::Exec if !is_open => return Err(Fail::text("ERR EXEC without MULTI")),
-        Step::Discard if !is_open => return Err(Fail::text("ERR DISCARD without MULTI")),
-        Step::Multi => control.session.queue = Some(Queue::default()),
-        Step::Watch => watch(control, args)?,
-        Step::Exec => return exec(control, reply),
-        Step::Discard => {
+        TransactionCommand::Multi if is_open => return Err(Fail::text("ERR MULTI calls can not be nested")),
+        TransactionCommand::Watch if is_open => {
+            return Err(Fail::text("ERR WATCH inside MULTI is not allowed"));
+        }
+        TransactionCommand::Exec if !is_open => return Err(Fail::text("ERR EXEC without MULTI")),
+        TransactionCommand::Discard if !is_open => return Err(Fail::text("ERR DISCARD without MULTI")),
+        TransactionCommand::Multi => control.session.queue = Some(Queue::default()),
+        TransactionCommand::Watch => watch(control, args)?,
+        TransactionCommand::Exec => return exec(control, reply),
+        TransactionCommand::Discard => {
             control.session.queue = None;
             control.session.watched = None;
         }

@@ -6,7 +6,7 @@ use crate::index::Index;
 const GENERATION_MAX: u16 = 31;
 
 /// A stripe, and a slot in it.
-pub(super) type Place = (usize, u32);
+pub(super) type ScanPosition = (usize, u32);
 
 /// Where a scan continues. Valid while the engine is open; opaque.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -27,7 +27,7 @@ impl Cursor {
         self != Cursor::START && self == Cursor::at(self.generation(), (0, 0))
     }
 
-    fn at(generation: u16, (stripe, slot): Place) -> Cursor {
+    fn at(generation: u16, (stripe, slot): ScanPosition) -> Cursor {
         Cursor(u64::from(generation) << 48 | (stripe as u64) << 32 | u64::from(slot))
     }
 
@@ -37,7 +37,11 @@ impl Cursor {
 
     /// Reads one page with `page`, which returns the place of the next. After a reload the entries are in other places, so the
     /// next page is the first.
-    pub(super) fn advance(self, index: &Index, page: impl FnOnce(Place) -> Option<Place>) -> Option<Cursor> {
+    pub(super) fn advance(
+        self,
+        index: &Index,
+        page: impl FnOnce(ScanPosition) -> Option<ScanPosition>,
+    ) -> Option<Cursor> {
         let own = generation_of(index);
         // A later generation is that of another node. It is kept, so that a scan that alternates between nodes ends.
         let generation = if self == Cursor::START { own } else { self.generation() };

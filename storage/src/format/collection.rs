@@ -372,7 +372,7 @@ impl<'a> Part<'a> {
     }
 }
 
-/// A step of an edit.
+/// A step of an edit, with its elements still encoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Step<'a> {
     /// An item.

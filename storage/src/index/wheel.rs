@@ -364,7 +364,7 @@ mod tests {
     }
 
     #[derive(Clone, Copy, Debug)]
-    enum Step {
+    enum WheelOp {
         Set(Slot, u64),
         Clear(Slot),
         /// The time that passes, the units of work, and whether the due entries are removed.
@@ -376,11 +376,11 @@ mod tests {
         (0u32..42, any::<u64>()).prop_map(|(bits, n)| n & ((1 << bits) - 1))
     }
 
-    fn step() -> impl Strategy<Value = Step> {
+    fn step() -> impl Strategy<Value = WheelOp> {
         prop_oneof![
-            4 => (0u32..600, span()).prop_map(|(slot, span)| Step::Set(slot, span)),
-            1 => (0u32..600).prop_map(Step::Clear),
-            3 => (span(), 0usize..40, prop::bool::weighted(0.9)).prop_map(|(s, b, r)| Step::Due(s, b, r)),
+            4 => (0u32..600, span()).prop_map(|(slot, span)| WheelOp::Set(slot, span)),
+            1 => (0u32..600).prop_map(WheelOp::Clear),
+            3 => (span(), 0usize..40, prop::bool::weighted(0.9)).prop_map(|(s, b, r)| WheelOp::Due(s, b, r)),
         ]
     }
 
@@ -394,16 +394,16 @@ mod tests {
             for step in steps {
                 match step {
                     // Some deadlines are in the past.
-                    Step::Set(slot, span) => {
+                    WheelOp::Set(slot, span) => {
                         let deadline = (now + span).saturating_sub(1000);
                         wheel.set(slot, UnixMillis(deadline));
                         model.insert(slot, (deadline, now));
                     }
-                    Step::Clear(slot) => {
+                    WheelOp::Clear(slot) => {
                         wheel.clear(slot);
                         model.remove(&slot);
                     }
-                    Step::Due(span, budget, remove) => {
+                    WheelOp::Due(span, budget, remove) => {
                         now += span;
                         let mut named = Vec::new();
                         let more = wheel.due(UnixMillis(now), budget, &mut named);

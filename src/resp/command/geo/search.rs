@@ -16,7 +16,7 @@ use crate::{
 };
 
 /// A member inside of the area.
-struct Place<'a> {
+struct Hit<'a> {
     name: &'a [u8],
     score: f64,
     /// From the center.
@@ -70,17 +70,17 @@ fn search(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>, form: 
     )
 }
 
-fn select<'a>(set: Collection<'a>, area: Area, query: &Query<'_>) -> Vec<Place<'a>> {
+fn select<'a>(set: Collection<'a>, area: Area, query: &Query<'_>) -> Vec<Hit<'a>> {
     let rank = |score: u64| set.count_below_score(score as f64, false);
     let candidates =
         area.score_ranges().into_iter().flat_map(|scores| set.range(rank(scores.start)..rank(scores.end)));
     let inside = candidates.filter_map(|Element { name, score, .. }| {
-        area.distance_within(Point::of_score(score)).map(|meters| Place { name, score, meters })
+        area.distance_within(Point::of_score(score)).map(|meters| Hit { name, score, meters })
     });
     let count = query.count.unwrap_or(usize::MAX);
     let mut places: Vec<_> = inside.take(if query.takes_any { count } else { usize::MAX }).collect();
     let Some(order) = query.order else { return places };
-    let compare = |a: &Place<'_>, b: &Place<'_>| {
+    let compare = |a: &Hit<'_>, b: &Hit<'_>| {
         let nearer = a.meters.total_cmp(&b.meters);
         if order == Order::NearestFirst { nearer } else { nearer.reverse() }.then_with(|| a.name.cmp(b.name))
     };
@@ -92,7 +92,7 @@ fn select<'a>(set: Collection<'a>, area: Area, query: &Query<'_>) -> Vec<Place<'
     places
 }
 
-fn write(reply: &mut Reply<'_>, places: &[Place<'_>], query: &Query<'_>) {
+fn write(reply: &mut Reply<'_>, places: &[Hit<'_>], query: &Query<'_>) {
     reply.array(places.len());
     for place in places {
         if reply.is_full() {

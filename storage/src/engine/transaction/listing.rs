@@ -2,7 +2,7 @@
 
 use super::Transaction;
 use crate::{
-    engine::{About, Cursor, cursor::Place},
+    engine::{About, Cursor, cursor::ScanPosition},
     format::{collection::DataType, op::Key},
     index::{
         blob::Blob,
@@ -34,11 +34,11 @@ impl Transaction<'_> {
 
     fn scan_from(
         &mut self,
-        (mut number, mut slot): Place,
+        (mut number, mut slot): ScanPosition,
         namespace: u16,
         limit: usize,
         mut visit: impl FnMut(&[u8], Option<DataType>),
-    ) -> Option<Place> {
+    ) -> Option<ScanPosition> {
         let (core, now, is_flushed) = (self.core, self.now(), self.is_flushed(namespace));
         let mut seen = 0;
         while number < core.index.stripe_count() && !is_flushed {

@@ -25,7 +25,7 @@ struct Known {
 }
 
 #[derive(Clone, Debug)]
-enum Step {
+enum StripeOp {
     Put(u16, usize, Option<u64>),
     Remove(u16, bool),
     Forget(u16),
@@ -142,15 +142,15 @@ impl Fixture {
         assert!(more || self.model.values().find(late).is_none(), "no entry is missed");
     }
 
-    fn run(&mut self, step: &Step) {
+    fn run(&mut self, step: &StripeOp) {
         match *step {
-            Step::Put(id, len, ttl) => self.put(id, len, ttl.map(|ttl| UnixMillis(self.now + ttl))),
-            Step::Remove(id, evicted) => {
+            StripeOp::Put(id, len, ttl) => self.put(id, len, ttl.map(|ttl| UnixMillis(self.now + ttl))),
+            StripeOp::Remove(id, evicted) => {
                 if let Some(slot) = self.live(id) {
                     self.remove(slot, evicted);
                 }
             }
-            Step::Forget(id) => {
+            StripeOp::Forget(id) => {
                 if let Some(slot) = self.find(id) {
                     self.stripe.apply(
                         Lookup::Found(slot),
@@ -161,7 +161,7 @@ impl Fixture {
                     self.model.remove(&id);
                 }
             }
-            Step::Touch(id, ttl) => {
+            StripeOp::Touch(id, ttl) => {
                 if self.live(id).is_some() {
                     self.lsn = self.lsn.next();
                     let deadline = ttl.map(|ttl| UnixMillis(self.now + ttl));
@@ -170,30 +170,30 @@ impl Fixture {
                     (known.lsn, known.deadline) = (self.lsn, deadline);
                 }
             }
-            Step::Hit(id) => {
+            StripeOp::Hit(id) => {
                 if let Some(slot) = self.live(id) {
                     self.stripe.hit(slot);
                 }
             }
-            Step::Evict => match self.stripe.victim() {
+            StripeOp::Evict => match self.stripe.victim() {
                 Some(slot) => self.remove(slot, true),
                 None => assert!(self.stripe.len() == 0 || self.stripe.never_evicts()),
             },
-            Step::Switch(eviction) => {
+            StripeOp::Switch(eviction) => {
                 let by_bytes = self.budget.max_bytes().is_some();
                 self.stripe.set_policy(AnyPolicy::new(eviction, by_bytes, None));
             }
-            Step::EvictSeveral(n) => self.evict_several(n),
-            Step::Reap(back) => {
+            StripeOp::EvictSeveral(n) => self.evict_several(n),
+            StripeOp::Reap(back) => {
                 let durable = Lsn(self.lsn.0.saturating_sub(back));
                 self.stripe.reap(durable);
                 self.model.retain(|_, known| known.value.is_some() || known.lsn > durable);
             }
-            Step::Due(span, budget) => {
+            StripeOp::Due(span, budget) => {
                 self.now += span;
                 self.due(budget);
             }
-            Step::Clear(namespace) => {
+            StripeOp::Clear(namespace) => {
                 self.lsn = self.lsn.next();
                 match namespace {
                     Some(_) => drop(self.stripe.flush(namespace, self.lsn)),
@@ -221,21 +221,21 @@ impl Fixture {
     }
 }
 
-fn step() -> impl Strategy<Value = Step> {
+fn step() -> impl Strategy<Value = StripeOp> {
     let id = || 0u16..40;
     let ttl = || prop::option::of(prop_oneof![0u64..2000, 0u64..10_000_000]);
     prop_oneof![
-        8 => (id(), 0usize..200, ttl()).prop_map(|(id, len, ttl)| Step::Put(id, len, ttl)),
-        3 => (id(), any::<bool>()).prop_map(|(id, evicted)| Step::Remove(id, evicted)),
-        1 => id().prop_map(Step::Forget),
-        2 => (id(), ttl()).prop_map(|(id, ttl)| Step::Touch(id, ttl)),
-        3 => id().prop_map(Step::Hit),
-        3 => Just(Step::Evict),
-        1 => (1usize..5).prop_map(Step::EvictSeveral),
-        2 => (0u64..20).prop_map(Step::Reap),
-        2 => (0u64..5000, 0usize..20).prop_map(|(span, budget)| Step::Due(span, budget)),
-        1 => prop::option::weighted(0.8, 0u16..2).prop_map(Step::Clear),
-        1 => eviction().prop_map(Step::Switch),
+        8 => (id(), 0usize..200, ttl()).prop_map(|(id, len, ttl)| StripeOp::Put(id, len, ttl)),
+        3 => (id(), any::<bool>()).prop_map(|(id, evicted)| StripeOp::Remove(id, evicted)),
+        1 => id().prop_map(StripeOp::Forget),
+        2 => (id(), ttl()).prop_map(|(id, ttl)| StripeOp::Touch(id, ttl)),
+        3 => id().prop_map(StripeOp::Hit),
+        3 => Just(StripeOp::Evict),
+        1 => (1usize..5).prop_map(StripeOp::EvictSeveral),
+        2 => (0u64..20).prop_map(StripeOp::Reap),
+        2 => (0u64..5000, 0usize..20).prop_map(|(span, budget)| StripeOp::Due(span, budget)),
+        1 => prop::option::weighted(0.8, 0u16..2).prop_map(StripeOp::Clear),
+        1 => eviction().prop_map(StripeOp::Switch),
     ]
 }
 
@@ -270,7 +270,7 @@ proptest! {
                 snapshot = snapshot_of(&fixture.stripe);
             }
             // These remove entries without a frame, or by a frame that is tested elsewhere.
-            if matches!(step, Step::Forget(_) | Step::Clear(_)) {
+            if matches!(step, StripeOp::Forget(_) | StripeOp::Clear(_)) {
                 continue;
             }
             let before = fixture.model.clone();
@@ -474,7 +474,7 @@ fn a_switch_carries_the_order_over() {
             (0..30).for_each(|id| fixture.put(id, 1, None));
             let mut before = Vec::new();
             fixture.stripe.walk(None, 30, &mut before);
-            fixture.run(&Step::Switch(to));
+            fixture.run(&StripeOp::Switch(to));
             fixture.check();
             let mut after = Vec::new();
             while let Some(slot) = fixture.stripe.victim() {
@@ -523,6 +523,6 @@ fn a_switch_away_from_a_careless_policy_loses_nothing() {
     let mut fixture = Fixture::new(Eviction::Lru, false);
     fixture.stripe.policy = AnyPolicy::Custom(Box::new(Careless(crate::evict::List::new(1))));
     (0..10).for_each(|id| fixture.put(id, 1, None));
-    fixture.run(&Step::Switch(Eviction::Lru));
+    fixture.run(&StripeOp::Switch(Eviction::Lru));
     fixture.check();
 }
