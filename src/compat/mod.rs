@@ -1,6 +1,6 @@
-//! Names of release 36d5ad6 that were renamed or moved, as wrappers and re-exports of today's items.
+//! Public items of earlier releases that the server no longer uses: old names, and the optimistic transaction `Tx`.
 //!
-//! Each module here is re-exported by the module of the same name. Nothing else in the crate uses them.
+//! Each module here is re-exported by the module of the same name. In this crate only tests use them.
 //! `docs/upgrading.md` lists the items that cannot be kept.
 
 #![expect(deprecated, reason = "deprecated items refer to each other")]

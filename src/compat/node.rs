@@ -1,5 +1,7 @@
 //! Earlier names in `node`.
 
+pub mod tx;
+
 use std::{path::PathBuf, time::Duration};
 
 use emberkeep_storage::{Error as EngineError, Incr, PutOutcome, Write};
@@ -9,7 +11,7 @@ use crate::node::{
     error::{Error, Result},
     policy_name,
     store::for_engine,
-    tx::Refused,
+    transaction::Refused,
 };
 
 impl Node {

@@ -37,7 +37,6 @@ pub(crate) mod store;
 pub mod text;
 pub mod traffic;
 pub(crate) mod transaction;
-pub mod tx;
 pub(crate) mod upgrade;
 
 use std::{

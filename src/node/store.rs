@@ -1,7 +1,7 @@
 //! Reads and writes of single entries, and scans.
 //!
 //! A read returns when its result is as durable as the server promises. A write returns at once, with an [`AckBarrier`] that its
-//! reply must wait for; see `ack`. A [`Tx`](super::tx::Tx) combines several reads and writes.
+//! reply must wait for; see `ack`. `transaction` combines several reads and writes.
 //!
 //! The engine checks limits, levels and content types, in one place for all protocols.
 

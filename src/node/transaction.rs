@@ -2,12 +2,20 @@
 //! to a barrier.
 
 pub(crate) use emberkeep_storage::{Aborted, Transaction, Waiter, Watch, Write};
-use emberkeep_storage::{Incr, PutOutcome};
+use emberkeep_storage::{Error as EngineError, ErrorKind, Incr, PutOutcome};
 
-use super::{
-    AckBarrier, DataType, Entry, IncrOutcome, Key, Node,
-    tx::{Refused, refused},
-};
+use super::{AckBarrier, DataType, Entry, IncrOutcome, Key, Node, error::Error};
+
+/// Why a transaction was not written.
+#[derive(Debug)]
+pub enum Refused {
+    /// A key has changed since it was read: retry.
+    Conflict,
+    /// There is no room for a write of this many bytes at the moment: wait with [`Node::room`], and retry.
+    NoRoom(usize),
+    /// Another error.
+    Error(Error),
+}
 
 impl Node {
     /// See [`Engine::transact`](emberkeep_storage::Engine::transact).
@@ -63,5 +71,13 @@ impl Node {
     /// Whether the key has elements that a waiting client is about to take.
     pub(crate) fn is_awaited(&self, key: Key<'_>) -> bool {
         self.engine.is_awaited(key)
+    }
+}
+
+/// Converts the error of a write of this many bytes.
+pub(crate) fn refused(error: EngineError, bytes: usize) -> Refused {
+    match error.kind() {
+        ErrorKind::Overloaded => Refused::NoRoom(bytes),
+        _ => Refused::Error(Error::from_engine(error)),
     }
 }

@@ -9,7 +9,7 @@ use crate::node::{
     error::{Code, Error},
     stream::StreamId,
     transaction::Aborted,
-    tx::Refused,
+    transaction::Refused,
 };
 
 const READ_ONLY: &str = "READONLY You can't write against a read only replica.";

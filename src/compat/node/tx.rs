@@ -1,4 +1,4 @@
-//! Optimistic transactions on strings, for programs that embed the server. The Redis port uses locks instead (`transaction`).
+//! Optimistic transactions on strings, for programs that embed the server. The Redis port uses locks instead (`node::transaction`).
 //!
 //! A [`Tx`] uses optimistic concurrency control: it reads without locks and buffers its writes. [`commit`](Tx::commit) writes
 //! them in one frame, if every key still has the version that was read. Otherwise there is a conflict: nothing was written, and
@@ -15,14 +15,15 @@ use std::{
 };
 
 use emberkeep_storage::{
-    Action, BatchOp, BatchOutcome, Condition, Cursor, DeleteOutcome, Engine, Entry, Error as EngineError,
-    ErrorKind, Expiry, Incr, IncrOutcome, Key, Moment, PutOutcome, Role, TouchOutcome, UnixMillis, Value,
-    Write,
+    Action, BatchOp, BatchOutcome, Condition, Cursor, DeleteOutcome, Engine, Entry, Expiry, Incr,
+    IncrOutcome, Key, Moment, PutOutcome, Role, TouchOutcome, UnixMillis, Value, Write,
 };
 
-use super::{
+pub use crate::node::transaction::Refused;
+use crate::node::{
     AckBarrier, Node,
     error::{Error, Result},
+    transaction::refused,
 };
 
 /// Entries per page of a scan.
@@ -57,17 +58,6 @@ enum Change {
     Delete,
 }
 
-/// Why a transaction was not written.
-#[derive(Debug)]
-pub enum Refused {
-    /// A key has changed since it was read: retry.
-    Conflict,
-    /// There is no room for a write of this many bytes at the moment: wait with [`Node::room`], and retry.
-    NoRoom(usize),
-    /// Another error.
-    Error(Error),
-}
-
 /// The bytes of a value: as stored, or as this transaction will write them.
 #[derive(Debug)]
 pub enum Bytes {
@@ -92,7 +82,7 @@ impl Node {
     /// Begins a transaction.
     pub fn tx(&self) -> Tx<'_> {
         Tx {
-            engine: &self.engine,
+            engine: self.engine(),
             moment: OnceLock::new(),
             keys: Vec::new(),
             places: BTreeMap::new(),
@@ -481,11 +471,4 @@ impl State {
 fn bytes_of(op: &BatchOp<'_>) -> usize {
     let value_len = if let Action::Put(write) = &op.action { write.value.len() } else { 0 };
     op.key.bytes.len() + value_len
-}
-
-pub(super) fn refused(error: EngineError, bytes: usize) -> Refused {
-    match error.kind() {
-        ErrorKind::Overloaded => Refused::NoRoom(bytes),
-        _ => Refused::Error(Error::from_engine(error)),
-    }
 }
