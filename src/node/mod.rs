@@ -7,37 +7,35 @@
 //! A reply that confirms a write means that the write has reached the level in [`Written`]. If an error occurs after a write was
 //! appended, the reply is `outcome-unknown`, never a plain failure.
 //!
+//! | folder | its job |
+//! |---|---|
+//! | `entries` | reads, writes and transactions |
+//! | `commit` | the waits for the log before a reply |
+//! | `events` | the change stream, and published messages |
+//! | `access` | API keys and rate limits |
+//! | `configuration` | live settings, functions, and the format version |
+//! | `topology`, `replication` | the role and the cluster; the state of the replicas and of the primary |
+//! | `time` | lifetimes, dates, and the differences between clocks |
+//! | `status`, `traffic` | health; counters of requests |
+//! | `export` | export files |
+//!
+//! Other layers use the modules that are re-exported here, such as `node::role`.
+//!
 //! Not here: statuses, headers, exit codes (`http`, `cli`); disks and locks (the engine).
 
 pub mod access;
-mod ack;
-pub mod changes;
-pub(crate) mod clock_lag;
-pub mod cluster;
-pub mod date;
-mod document;
+mod commit;
+mod configuration;
+mod entries;
 pub mod error;
-pub mod expiry;
-mod explain;
+mod events;
 pub mod export;
-pub(crate) mod functions;
-pub(crate) mod greeting;
-pub mod group_commit;
-mod health;
-mod last_backup;
-pub mod live;
-mod memory_only;
-pub(crate) mod messages;
-mod policy;
 pub mod replication;
-pub mod role;
-pub(crate) mod set_settings;
-pub(crate) mod skew;
-pub(crate) mod store;
+mod status;
 pub mod text;
+mod time;
+mod topology;
 pub mod traffic;
-pub(crate) mod transaction;
-pub(crate) mod upgrade;
 
 use std::{
     path::Path,
@@ -63,20 +61,35 @@ use emberkeep_storage::{
 
 pub(crate) use emberkeep_storage::{Effect, Observed, Observer, allocator::trim as trim_allocator};
 
-pub(crate) use self::policy::Policy;
 use self::{
     access::Access,
+    configuration::document,
     error::{Code, Error, Result},
     export::{ExportName, Exports, Loaded, Saved},
     replication::{Names, Replication},
+    topology::memory_only,
     traffic::Traffic,
 };
 pub use self::{
-    explain::{Explained, State},
-    greeting::Greeting,
-    health::{Health, Status},
-    policy::{parse_policy, policy_name},
-    store::{Put, Written},
+    commit::group_commit,
+    configuration::{
+        live,
+        policy::{parse_policy, policy_name},
+    },
+    entries::{
+        explain::{Explained, State},
+        store::{Put, Written},
+    },
+    events::changes,
+    status::health::{Health, Status},
+    time::{date, expiry},
+    topology::{cluster, greeting::Greeting, role},
+};
+pub(crate) use self::{
+    configuration::{functions, policy::Policy, set_settings, upgrade},
+    entries::{store, transaction},
+    events::messages,
+    time::{clock_lag, skew},
 };
 pub use crate::compat::node::*;
 

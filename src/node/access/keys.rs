@@ -14,7 +14,7 @@ use super::{Grant, Right, hash};
 use crate::{
     node::{
         AckBarrier, DATABASES, Node,
-        document::{StoredKey, refuse_if_fenced},
+        configuration::document::{StoredKey, refuse_if_fenced},
         error::{Code, Error, Result},
         text::{decode64, encode64},
     },

@@ -29,7 +29,7 @@ pub use self::keys::{KeyInfo, NewKey};
 use self::throttle::Throttle;
 use super::{
     Key, Lsn, Node,
-    document::Document,
+    configuration::document::Document,
     error::{Code, Error, Result},
 };
 

@@ -9,7 +9,7 @@ use std::{
 use serde::{Deserialize, Serialize};
 
 use super::Replication;
-use crate::node::{Node, Status, skew::Skew};
+use crate::node::{Node, Status, time::skew::Skew};
 
 /// Why writes cannot commit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

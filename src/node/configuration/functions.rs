@@ -11,7 +11,7 @@ use std::{
 use emberkeep_storage::Level;
 use serde::{Deserialize, Serialize};
 
-use super::{
+use crate::node::{
     AckBarrier, Lsn, Node,
     error::{Code, Error, Result},
     text::{decode64, encode64},
@@ -80,7 +80,7 @@ impl Functions {
 
 /// The functions, and the LSN of the configuration that they were read from.
 #[derive(Debug, Default)]
-pub(super) struct Known(Mutex<(Lsn, Arc<Functions>)>);
+pub(in crate::node) struct Known(Mutex<(Lsn, Arc<Functions>)>);
 
 /// JSON, compressed with zstd, in base64.
 fn encode(libraries: &[Library]) -> Result<Option<String>> {

@@ -5,7 +5,7 @@
 
 use emberkeep_storage::{AckBarrier, Level, MaySync};
 
-use super::{
+use crate::node::{
     Node,
     error::{Code, Error, Result},
 };
@@ -61,7 +61,7 @@ impl Node {
     }
 
     /// Starts the commit for replies that wait. The primary of a replica set proposes their writes in this thread.
-    pub(super) fn begin_commit(&self, barrier: AckBarrier) {
+    pub(in crate::node) fn begin_commit(&self, barrier: AckBarrier) {
         if !self.is_reached(barrier) {
             // The waiting replies learn of a halted log.
             self.engine.propose_inline(None).ok();
@@ -86,7 +86,7 @@ impl Node {
     /// which no long write was being replicated.
     pub async fn room(&self, bytes: usize) -> Result<()> {
         loop {
-            match tokio::time::timeout(super::READY_WAIT, self.engine.ready(bytes)).await {
+            match tokio::time::timeout(crate::node::READY_WAIT, self.engine.ready(bytes)).await {
                 Ok(room) => break room.map_err(Error::from_engine)?,
                 Err(_) if self.is_replicating() => {}
                 Err(_) => return Err(Error::new(Code::Overloaded, "the log is still full, try again")),

@@ -9,7 +9,7 @@ use emberkeep_storage::{
     vfs::{OpenMode, read_exact_at},
 };
 
-use super::{
+use crate::node::{
     Node,
     error::{Code, Error, Result},
     export::NewFile,

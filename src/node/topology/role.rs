@@ -25,7 +25,7 @@ use emberkeep_storage::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::{
+use crate::node::{
     Node,
     error::{Code, Error, Result},
     export::NewFile,
@@ -273,7 +273,7 @@ impl Node {
     }
 
     /// To be called after a start as a primary: the old primary may not know of the promotion yet, and may still take writes.
-    pub(super) fn continue_to_lead(&self) -> Result<()> {
+    pub(in crate::node) fn continue_to_lead(&self) -> Result<()> {
         let decision = Decision::load(&*self.vfs, self.data_dir())?;
         self.replication.order(Order::Lead(decision.left.filter(|_| !decision.left_knows)));
         Ok(())

@@ -4,7 +4,7 @@ use std::sync::{Mutex, PoisonError};
 
 use emberkeep_storage::{Engine, Scope};
 
-use super::{
+use crate::node::{
     Eviction,
     error::{Error, Result},
 };
@@ -82,12 +82,12 @@ impl Policy {
         }
     }
 
-    pub(super) fn of(engine: &Engine) -> Policy {
+    pub(in crate::node) fn of(engine: &Engine) -> Policy {
         Policy { eviction: engine.eviction(), scope: engine.scope() }
     }
 
     /// Switches an engine to it. Blocks for some milliseconds per million entries.
-    pub(super) fn apply(self, engine: &Engine) -> Result<()> {
+    pub(in crate::node) fn apply(self, engine: &Engine) -> Result<()> {
         // Two changes at once must not leave the order of one with the scope of the other.
         static SWITCHING: Mutex<()> = Mutex::new(());
         let _turn = SWITCHING.lock().unwrap_or_else(PoisonError::into_inner);

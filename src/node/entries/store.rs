@@ -15,10 +15,11 @@ use emberkeep_storage::{
 
 use tokio::time::Instant;
 
-use super::{
+use crate::node::{
     INLINE_MAX, Node, READY_WAIT,
     error::{Error, Result},
-    expiry, run_blocking, run_for,
+    run_blocking, run_for,
+    time::expiry,
     traffic::HotKey,
 };
 

@@ -9,7 +9,7 @@ use emberkeep_storage::{Moment, UnixMillis};
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 
-use super::{Node, Role, Status, error::Result};
+use crate::node::{Node, Role, Status, error::Result};
 
 /// A smaller change is not stored.
 const CHANGE_MIN_MS: u64 = 2000;
@@ -137,7 +137,7 @@ impl Node {
         }
     }
 
-    pub(super) fn clock_check(&self) -> Option<(&'static str, Status, String)> {
+    pub(in crate::node) fn clock_check(&self) -> Option<(&'static str, Status, String)> {
         let what = "a change of the system clock is not stored yet, so a restart would change TTLs";
         let lag_ms = self.unstored_lag()?;
         let remedy = if self.may_store(lag_ms) { "" } else { ": run `emberkeep cluster upgrade`" };

@@ -19,7 +19,7 @@ use std::{
 
 use tokio::time::Instant;
 
-use super::{AckBarrier, Lsn, MaySync, Node, error::Result};
+use crate::node::{AckBarrier, Lsn, MaySync, Node, error::Result};
 
 /// A thread whose connections have read nothing for this long serves writers only.
 const NO_READS_FOR: Duration = Duration::from_secs(1);

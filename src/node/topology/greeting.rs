@@ -10,7 +10,7 @@ use emberkeep_client::Address;
 use serde::Serialize;
 use tokio::time::Instant;
 
-use super::upgrade::{FORMAT_FIELD, FORMAT_MAX};
+use crate::node::configuration::upgrade::{FORMAT_FIELD, FORMAT_MAX};
 
 /// A node that waits for a set asks again within this time.
 const ASKED_WITHIN: Duration = Duration::from_secs(5);

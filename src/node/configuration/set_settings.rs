@@ -14,10 +14,10 @@ use emberkeep_storage::{AckBarrier, Scope, Settings};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
-use super::{
+use super::policy::Policy;
+use crate::node::{
     Node,
     error::{Error, Result},
-    policy::Policy,
 };
 
 /// Settings, of a member's flags or of a change. `None`: none, or unchanged.
@@ -61,7 +61,7 @@ pub(crate) trait ChangeSet: Send + Sync {
 }
 
 /// The part of a node that concerns these settings.
-pub(super) struct SetSettings {
+pub(in crate::node) struct SetSettings {
     flags: Mutex<Values>,
     /// Changes that apply to this member only, until all members can read them.
     held: Mutex<Values>,
@@ -156,7 +156,7 @@ impl Node {
     }
 
     /// Changes settings of the whole set. False: this node is in none.
-    pub(super) async fn change_set(&self, change: Values) -> Result<bool> {
+    pub(in crate::node) async fn change_set(&self, change: Values) -> Result<bool> {
         match self.set_settings.set.get().and_then(Weak::upgrade) {
             Some(set) if change != Values::default() => set.change(change).await.map(|()| true),
             _ => Ok(false),
@@ -231,7 +231,7 @@ impl Node {
         self.set_notifications(letters.to_owned());
     }
 
-    pub(super) fn set_notifications(&self, letters: String) {
+    pub(in crate::node) fn set_notifications(&self, letters: String) {
         self.set_settings.notifications.send_replace(letters);
     }
 }

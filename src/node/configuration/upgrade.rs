@@ -10,7 +10,7 @@ use std::{
 
 use tokio::{sync::Mutex, time::Instant};
 
-use super::{
+use crate::node::{
     Node, Role,
     error::{Code, Error, Result},
     run_blocking,
@@ -38,7 +38,7 @@ pub(crate) trait UpgradeSet: Send + Sync {
 }
 
 #[derive(Default)]
-pub(super) struct Gate {
+pub(in crate::node) struct Gate {
     /// Held during an attempt. The last failure, and until when it is repeated.
     refused: Mutex<Option<(Error, Instant)>>,
     set: OnceLock<Weak<dyn UpgradeSet>>,

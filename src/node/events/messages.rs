@@ -13,7 +13,7 @@ use std::{
 
 use tokio::{sync::watch, time::Instant};
 
-use super::AckBarrier;
+use crate::node::AckBarrier;
 
 /// Messages are kept for this long, up to this many bytes.
 const KEPT_FOR: Duration = Duration::from_secs(30);

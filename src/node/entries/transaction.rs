@@ -4,7 +4,7 @@
 pub(crate) use emberkeep_storage::{Aborted, Transaction, Waiter, Watch, Write};
 use emberkeep_storage::{Error as EngineError, ErrorKind, Incr, PutOutcome};
 
-use super::{AckBarrier, DataType, Entry, IncrOutcome, Key, Node, error::Error};
+use crate::node::{AckBarrier, DataType, Entry, IncrOutcome, Key, Node, error::Error};
 
 /// Why a transaction was not written.
 #[derive(Debug)]

@@ -8,12 +8,11 @@ use std::time::Duration;
 use emberkeep_storage::{Eviction, Scope};
 use tracing::level_filters::LevelFilter;
 
-use super::{
+use super::{policy::Policy, set_settings::Values};
+use crate::node::{
     Node, Settings,
     error::{Code, Error, Result},
-    policy::Policy,
     run_blocking,
-    set_settings::Values,
 };
 
 /// The settings to change. `None` leaves a setting unchanged.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use emberkeep_storage::{Components, Fsync, Level, Settings, Stats, vfs::memory::MemoryVfs};
 
-use super::{
+use crate::node::{
     Node,
     error::{Error, Result},
 };
@@ -20,7 +20,7 @@ const LOG_BYTES_MAX: u64 = 256 << 20;
 const SNAPSHOT_BYTES_PER_SEC: u64 = 512 << 20;
 
 /// The settings and the components for the engine of such a member.
-pub(super) fn engine_parts(settings: Settings, components: Components) -> (Settings, Components) {
+pub(in crate::node) fn engine_parts(settings: Settings, components: Components) -> (Settings, Components) {
     let vfs = Arc::new(MemoryVfs::new(&settings.data_dir));
     let settings = Settings {
         fsync: Fsync::Always,
@@ -62,7 +62,7 @@ impl Node {
     }
 
     /// The level to ask of the engine for a client's write.
-    pub(super) fn engine_level(&self, asked: Option<Level>) -> Result<Option<Level>> {
+    pub(in crate::node) fn engine_level(&self, asked: Option<Level>) -> Result<Option<Level>> {
         match asked {
             _ if !self.is_member_without_disk() => Ok(asked),
             None | Some(Level::Memory) => Ok(None),

@@ -16,15 +16,15 @@ use std::{
 use emberkeep_client::Address;
 use serde::{Deserialize, Serialize};
 
-use super::{
-    AckBarrier, Lsn, Node,
-    document::{Document, FENCED, StoredKey, refuse_if_fenced},
-    error::{Code, Error, Result},
-    health::Status,
-    replication::Advertised,
-};
 use crate::{
     name,
+    node::{
+        AckBarrier, Lsn, Node,
+        configuration::document::{Document, FENCED, StoredKey, refuse_if_fenced},
+        error::{Code, Error, Result},
+        replication::Advertised,
+        status::health::Status,
+    },
     placement::{FIRST, Map, Owner, Placement},
 };
 
@@ -311,7 +311,7 @@ impl Node {
     }
 
     /// For [`health`](Node::health). `None`: the node is in no cluster.
-    pub(super) fn cluster_check(&self) -> Option<(&'static str, Status, String)> {
+    pub(in crate::node) fn cluster_check(&self) -> Option<(&'static str, Status, String)> {
         if let Some(detached) = self.cluster.detached.get() {
             return Some(("detached", Status::Warn, detached.notice.clone()));
         }

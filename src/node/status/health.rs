@@ -9,7 +9,7 @@ use std::{
 use emberkeep_storage::{AckBarrier, Eviction, Level, Role, ScrubStats, Stats};
 use tokio::time::{sleep, timeout};
 
-use super::{Node, error::Code, replication::Link};
+use crate::node::{Node, error::Code, replication::Link};
 
 /// A disk that completes no write for this long hangs.
 const HUNG_AFTER: Duration = Duration::from_secs(5);

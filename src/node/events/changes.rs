@@ -12,7 +12,7 @@ use emberkeep_storage::ChangeReader;
 pub use emberkeep_storage::{Change, ChangePlace, NewValue, What};
 use tokio::{sync::Semaphore, time::timeout};
 
-use super::{
+use crate::node::{
     AckBarrier, DATABASES, Level, Node,
     error::{Code, Error, Result},
     run_blocking,
@@ -25,7 +25,7 @@ const VALUES_MAX: usize = 1 << 20;
 /// How long a client waits for a node that does not have its place yet.
 const BEHIND_MAX: Duration = Duration::from_secs(5);
 /// How many clients may read the log at the same time. This bounds memory, because a frame with a long value is read whole.
-pub(super) const READS_MAX: usize = 4;
+pub(in crate::node) const READS_MAX: usize = 4;
 
 /// Which changes a client wants.
 #[derive(Clone, Debug, Default)]

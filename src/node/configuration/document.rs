@@ -12,18 +12,22 @@ use emberkeep_storage::{Config, Level, Scope, Settings, Share};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    AckBarrier, Lsn, Node,
-    clock_lag::ClockLag,
-    error::{Code, Error, Result},
     policy::Policy,
     set_settings::{Chosen, Stored, is_nearly},
 };
-use crate::placement::{Placement, ServedSince, Slots};
+use crate::{
+    node::{
+        AckBarrier, Lsn, Node,
+        error::{Code, Error, Result},
+        time::clock_lag::ClockLag,
+    },
+    placement::{Placement, ServedSince, Slots},
+};
 
 /// The content of the configuration. An unknown field is an error: it comes from a newer release.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Document {
+pub(in crate::node) struct Document {
     /// 2 if another field needs that format version. It comes first, where the storage of replicas and backups looks for it.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub format: u64,
@@ -55,15 +59,15 @@ pub(super) struct Document {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct StoredKey {
-    pub(super) id: String,
-    pub(super) name: String,
-    pub(super) role: String,
+    pub(in crate::node) id: String,
+    pub(in crate::node) name: String,
+    pub(in crate::node) role: String,
     #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub(super) prefix64: String,
+    pub(in crate::node) prefix64: String,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(super) databases: Vec<u16>,
-    pub(super) sha256: String,
-    pub(super) created_ms: u64,
+    pub(in crate::node) databases: Vec<u16>,
+    pub(in crate::node) sha256: String,
+    pub(in crate::node) created_ms: u64,
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
@@ -72,18 +76,18 @@ fn is_zero(number: &u64) -> bool {
 }
 
 /// Why a fenced set refuses a request.
-pub(super) const FENCED: &str = "this replica set is a copy, and serves no key until the cluster confirms its map: stop its \
+pub(in crate::node) const FENCED: &str = "this replica set is a copy, and serves no key until the cluster confirms its map: stop its \
                                  original, start the other sets, and remove lost ones with `cluster forget`; the first set \
                                  needs one of its old addresses";
 
 /// # Errors
 /// `Moving`. Clients retry that, which suits the short overlap during a promotion.
-pub(super) fn refuse_if_fenced(is_fenced: bool) -> Result<()> {
+pub(in crate::node) fn refuse_if_fenced(is_fenced: bool) -> Result<()> {
     if is_fenced { Err(Error::new(Code::Moving, FENCED)) } else { Ok(()) }
 }
 
 impl Document {
-    pub(super) fn parse(bytes: &[u8]) -> Result<Document> {
+    pub(in crate::node) fn parse(bytes: &[u8]) -> Result<Document> {
         if bytes.is_empty() {
             return Ok(Document::default());
         }
@@ -109,7 +113,7 @@ impl Document {
 
 /// What this process has seen of the changes of the document.
 #[derive(Debug, Default)]
-pub(super) struct History {
+pub(in crate::node) struct History {
     /// The last document that `served` knows.
     lsn: Option<Lsn>,
     served: ServedSince,
@@ -153,7 +157,7 @@ impl Share for Served {
 }
 
 /// The keys that this set serves, for the engine. None if the document cannot be read: another set may have them.
-pub(super) fn share_of(config: &[u8]) -> Option<Arc<dyn Share>> {
+pub(in crate::node) fn share_of(config: &[u8]) -> Option<Arc<dyn Share>> {
     let (slots, is_changing) = match Document::parse(config) {
         Ok(Document { placement: None, .. }) => return None,
         Ok(Document { placement: Some(placement), .. }) => (placement.served(), placement.is_changing()),
@@ -163,12 +167,12 @@ pub(super) fn share_of(config: &[u8]) -> Option<Arc<dyn Share>> {
 }
 
 /// How far the time of the log is behind the system clock.
-pub(super) fn clock_lag_of(config: &[u8]) -> Duration {
+pub(in crate::node) fn clock_lag_of(config: &[u8]) -> Duration {
     Document::parse(config).map(|document| document.clock_lag.span()).unwrap_or_default()
 }
 
 /// Replaces the flags that a set had overridden, on a node that continues alone with its data: they would evict it.
-pub(super) fn inherit(config: &[u8], settings: &mut Settings, scope: &mut Scope) {
+pub(in crate::node) fn inherit(config: &[u8], settings: &mut Settings, scope: &mut Scope) {
     let Ok(Document { settings: stored, .. }) = Document::parse(config) else { return };
     if let Some(Chosen { value, flag }) = stored.max_bytes
         && value != flag
@@ -188,7 +192,7 @@ fn inherited(stored: Option<Chosen<String>>, own: Policy) -> Policy {
 
 impl Node {
     /// As [`inherit`], for the policy of a replica that is about to be promoted.
-    pub(super) async fn inherit_policy(&self) -> Result<()> {
+    pub(in crate::node) async fn inherit_policy(&self) -> Result<()> {
         let own = self.policy();
         match inherited(self.stored_settings().eviction, own) {
             policy if policy == own => Ok(()),
@@ -196,7 +200,7 @@ impl Node {
         }
     }
 
-    pub(super) fn document(&self) -> Result<Document> {
+    pub(in crate::node) fn document(&self) -> Result<Document> {
         Document::parse(&self.engine.config().bytes)
     }
 
@@ -216,7 +220,7 @@ impl Node {
     ///
     /// # Errors
     /// The errors of `change`, and of a write; `ReadOnly` on a replica.
-    pub(super) fn change_document<T>(
+    pub(in crate::node) fn change_document<T>(
         &self,
         change: impl FnOnce(&mut Document) -> Result<T>,
     ) -> Result<(T, AckBarrier)> {

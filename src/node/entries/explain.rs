@@ -5,11 +5,11 @@
 
 use emberkeep_storage::{Change, Explanation, Limit, Lsn, Reason, UnixMillis, What};
 
-use super::{
+use crate::node::{
     Key, Node,
-    date::time,
     error::{Error, Result},
     run_blocking,
+    time::date::time,
 };
 
 const REMOVED_ELSEWHERE: &str =

@@ -1,0 +1,8 @@
+//! What can be configured while the node runs, and the document in the log that stores the replicated part.
+
+pub(super) mod document;
+pub(crate) mod functions;
+pub mod live;
+pub(super) mod policy;
+pub(crate) mod set_settings;
+pub(crate) mod upgrade;

@@ -1,0 +1,4 @@
+//! What clients subscribe to: changes of the data, and published messages.
+
+pub mod changes;
+pub(crate) mod messages;

@@ -1,0 +1,6 @@
+//! The place of this node among others: its role, its replica set and its cluster.
+
+pub mod cluster;
+pub(crate) mod greeting;
+pub(super) mod memory_only;
+pub mod role;
