@@ -1,13 +1,22 @@
-//! The waits of a command that has done nothing, and runs again afterwards.
+//! The waits of a command: for the lease, for elements, for its own result, or for the cause of a failure to end.
 
-use std::time::Duration;
+use std::{sync::atomic::Ordering, time::Duration};
 
 use tokio::time::Instant;
 
 use super::{Connection, End};
 use crate::{
     node::{READY_WAIT, messages::Reception},
-    resp::fail::Fail,
+    resp::{
+        client::Blocking,
+        command::row::Waits,
+        conn::blocked::Blocked,
+        fail::{Block, Fail},
+        wire::{
+            reply::Reply,
+            request::{OwnedArgs, Parser},
+        },
+    },
 };
 
 /// The interval between two checks for the owner of a key.
@@ -16,6 +25,45 @@ const OWNER_POLL: Duration = Duration::from_millis(1);
 const BEHIND_MAX: Duration = Duration::from_millis(100);
 
 impl Connection {
+    /// Holds back the requests that have arrived, while this node may have been replaced as the primary without knowing it.
+    pub(super) async fn check_lease(&mut self) -> Result<(), End> {
+        let node = &self.shared.node;
+        if !self.shared.is_sentinel && node.replication().tenure().is_running() {
+            self.session.client.expects_primary.store(true, Ordering::Relaxed);
+            if !node.has_lease() {
+                tokio::select! {
+                    () = node.wait_for_lease() => {}
+                    () = self.session.client.killed.notified() => return Err(End::Done),
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Lets the first pending request wait for elements.
+    pub(super) fn block(&mut self, block: Block) {
+        let mut parser = Parser::new(usize::MAX >> 1);
+        if let Ok(Some(_)) = parser.next(&self.pending) {
+            self.blocked =
+                Some(Blocked::new(&self.shared, &self.session, parser.args(&self.pending), &block));
+            self.session.waits_after = block.after;
+            self.session.blocking = Blocking::Waiting;
+        }
+    }
+
+    /// Runs a command that waits for its result, such as `SAVE`.
+    pub(super) async fn wait_for(&mut self, waits: Waits, args: OwnedArgs) {
+        let begin = self.outbox.replies.len();
+        let mut reply = Reply::new(&mut self.outbox.replies, self.session.proto);
+        if let Err(fail) = waits(&self.shared, args.args(), &mut reply).await {
+            self.runner.count_error(&self.shared);
+            self.shared.refuse(&fail, &self.session.client, begin, &mut reply);
+        }
+        if self.session.is_silent {
+            self.outbox.replies.truncate(begin);
+        }
+    }
+
     /// Waits until the cause of a failure may have ended, or refuses the command.
     pub(super) async fn wait_out(&mut self, fail: Fail) -> Result<(), End> {
         match fail {

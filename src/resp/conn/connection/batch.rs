@@ -1,0 +1,132 @@
+//! Runs the requests that have arrived, until one must wait or the batch is long enough.
+
+use std::{sync::atomic::Ordering, time::Duration};
+
+use super::{Connection, refusals::refuse_broken, send::SEND_FROM};
+use crate::{
+    net::budget::Share,
+    resp::{
+        client::Blocking,
+        command::row::Waits,
+        conn::{buffers, prefetch, run::Next},
+        fail::Fail,
+        wire::request::{Broken, OwnedArgs},
+    },
+};
+
+/// A batch ends after this time, so that other connections run, and the lease is checked again.
+const BATCH_MAX: Duration = Duration::from_millis(20);
+
+/// Why a batch has stopped.
+pub(super) enum Pause {
+    /// The next request is incomplete, or there is none.
+    NeedsMore,
+    /// The replies have reached [`SEND_FROM`].
+    Full,
+    /// The batch has taken [`BATCH_MAX`].
+    Slow,
+    /// The next request runs again when the cause of this failure has ended.
+    Again(Fail),
+    Wait(Waits, OwnedArgs),
+    /// The connection ends.
+    Close,
+    /// The next bytes are not a request.
+    Broken,
+}
+
+impl Connection {
+    /// Runs commands until there is a reason to stop.
+    pub(super) fn batch(&mut self) -> Pause {
+        buffers::lend(&mut self.outbox.replies);
+        let mut at = 0;
+        let mut commands = 0;
+        let (mut ahead, mut ends_at) = (0, Duration::MAX);
+        let pause = loop {
+            if self.session.closing {
+                break Pause::Close;
+            }
+            if self.outbox.replies.len() >= SEND_FROM {
+                break Pause::Full;
+            }
+            let rest = &self.pending[at..];
+            let len = match self.parser.next(rest) {
+                Ok(Some(len)) => len,
+                Ok(None) if rest.len() > self.shared.message_len_max() => {
+                    let what = format!("too big a request, max={}", self.shared.message_len_max());
+                    refuse_broken(&Broken::Protocol(what), &mut self.outbox.replies);
+                    break Pause::Broken;
+                }
+                Ok(None) => break Pause::NeedsMore,
+                Err(broken) => {
+                    refuse_broken(&broken, &mut self.outbox.replies);
+                    break Pause::Broken;
+                }
+            };
+            if ahead == 0 {
+                let is_alone = len == rest.len();
+                ahead = if is_alone {
+                    1
+                } else {
+                    prefetch::fetch(&self.shared.node, self.session.namespace, rest)
+                };
+                self.read_clock();
+                ends_at = ends_at.min(self.session.timed_until + BATCH_MAX);
+            }
+            ahead -= 1;
+            self.session.is_followed = ahead > 0;
+            let args = self.parser.args(&self.pending[at..]);
+            if args.len() == 0 {
+                at += len;
+                continue;
+            }
+            commands += 1;
+            match self.runner.run(&self.shared, &mut self.session, args, &mut self.outbox) {
+                Next::Go => {
+                    at += len;
+                    (self.no_room_since, self.blocked, self.session.blocking) = (None, None, Blocking::No);
+                    self.session.overtakes = false;
+                    if self.session.timed_until > ends_at && at < self.pending.len() {
+                        break Pause::Slow;
+                    }
+                }
+                // The request stays in `pending` and is parsed again.
+                Next::Again(fail) => {
+                    commands -= 1;
+                    break Pause::Again(fail);
+                }
+                Next::Wait(waits) => {
+                    let args = OwnedArgs::of(args);
+                    at += len;
+                    break Pause::Wait(waits, args);
+                }
+            }
+        };
+        self.pending.drain(..at);
+        if self.pending.is_empty() {
+            buffers::take_back(&mut self.pending);
+        }
+        if at > 0 {
+            self.begun = None;
+            self.share = Share::default();
+        }
+        if !self.session.tally.is_empty() {
+            // The batch ended before its last commands were timed.
+            self.read_clock();
+        }
+        if commands > 0 {
+            self.shared.counters.commands.fetch_add(commands, Ordering::Relaxed);
+        }
+        if commands > 0 || matches!(pause, Pause::Again(_)) {
+            self.session.show(self.runner.last_command());
+        }
+        pause
+    }
+
+    /// Ends the timing of the last commands, and begins that of the next one.
+    fn read_clock(&mut self) {
+        let now = self.shared.node.uptime();
+        let took = now.saturating_sub(self.session.timed_until);
+        self.session.timed_until = now;
+        self.shared.counters.by_command.add(&mut self.session.tally, took);
+    }
+}

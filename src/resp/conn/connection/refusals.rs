@@ -1,0 +1,57 @@
+//! The error replies to requests that do not run, and to clients that are not served.
+
+use std::time::Duration;
+
+use super::Connection;
+use crate::{
+    net::stream::{Stream, send_all},
+    resp::{
+        client::Blocking,
+        command::admin::client::wrong_door,
+        conn::transaction,
+        fail::Fail,
+        session::Replies,
+        wire::{
+            reply::{Proto, Reply},
+            request::{Broken, Parser},
+        },
+    },
+};
+
+impl Connection {
+    /// Replies with an error to the first pending request, without running it.
+    pub(super) fn refuse_next(&mut self, fail: Fail) {
+        let mut parser = Parser::new(usize::MAX >> 1);
+        if let Ok(Some(len)) = parser.next(&self.pending) {
+            let fail = transaction::refused(&mut self.session, parser.args(&self.pending), fail);
+            self.pending.drain(..len);
+            (self.begun, self.share, self.blocked) = Default::default();
+            self.session.blocking = Blocking::No;
+            if self.session.replies == Replies::On {
+                self.refuse(&fail);
+            }
+            self.session.replies = self.session.replies.after_one();
+        }
+    }
+
+    pub(super) fn refuse(&mut self, fail: &Fail) {
+        let begin = self.outbox.replies.len();
+        let reply = &mut Reply::new(&mut self.outbox.replies, self.session.proto);
+        self.shared.refuse(fail, &self.session.client, begin, reply);
+    }
+}
+
+/// Writes the reply to bytes that are not a request.
+pub fn refuse_broken(broken: &Broken, out: &mut Vec<u8>) {
+    match broken {
+        Broken::Http => out.extend_from_slice(wrong_door().as_bytes()),
+        broken => Reply::new(out, Proto::Two).error(&format!("ERR {broken}")),
+    }
+}
+
+/// Refuses a client because the limit of connections is reached.
+pub async fn turn_away(mut stream: Stream) {
+    let text = b"-ERR max number of clients reached\r\n";
+    // The connection ends even if this fails.
+    send_all(&mut stream, text, Duration::from_secs(1)).await.ok();
+}

@@ -1,0 +1,95 @@
+//! Sends replies, pushed messages and dumps, as fast as the client reads them.
+
+use std::{future::poll_fn, io, sync::atomic::Ordering, task::Poll};
+
+use super::{Connection, End};
+use crate::resp::{
+    command::pubsub::write_push,
+    conn::{
+        backlog::{Backlog, Until, poll_send},
+        buffers, dump,
+        outbox::Outbox,
+    },
+    events::hub::Push,
+    redelivery::Redelivery,
+};
+
+/// Replies are sent when they reach this number of bytes, even in the middle of a batch.
+pub(super) const SEND_FROM: usize = 1 << 20;
+
+impl Connection {
+    /// Sends the replies when they may leave.
+    pub(super) async fn flush(&mut self, until: Until) -> Result<(), End> {
+        let Connection { outbox, shared, group_commit, session, .. } = self;
+        let may_go_on = outbox.release(shared, group_commit, session.proto).await;
+        if !may_go_on {
+            // An error has replaced their replies.
+            session.tickets.clear();
+        }
+        self.send(if may_go_on { until } else { Until::Sent }).await?;
+        if may_go_on { Ok(()) } else { Err(End::Done) }
+    }
+
+    /// Moves `first`, and the messages that have arrived, to the outbox.
+    pub(super) fn take_pushes(&mut self, mut first: Option<Push>) {
+        let Connection { session, outbox, .. } = self;
+        while let Some(push) = first
+            .take()
+            .or_else(|| session.inbox.as_mut().filter(|_| outbox.replies.len() < SEND_FROM)?.try_next())
+        {
+            outbox.barrier.and(push.barrier());
+            write_push(&push, session, &mut outbox.replies);
+        }
+    }
+
+    pub(super) async fn send_dump(&mut self) -> Result<(), End> {
+        let mut pieces = dump::pieces(self.shared.node.clone());
+        while let Some(piece) = pieces.recv().await {
+            self.outbox.replies = piece;
+            self.send(Until::Sent).await?;
+        }
+        Ok(())
+    }
+
+    /// Notes that the replies with popped elements have left, unless some still wait.
+    pub(super) fn settle(&mut self) {
+        self.popped_at = None;
+        if self.backlog.is_none() {
+            Redelivery::settle(&self.shared.node, &mut self.session.tickets);
+        }
+    }
+
+    /// Sends the replies, as fast as the client reads them.
+    pub(super) async fn send(&mut self, until: Until) -> Result<(), End> {
+        let Connection { stream, shared, session, outbox: Outbox { replies, .. }, .. } = self;
+        shared.counters.written_bytes.fetch_add(replies.len() as u64, Ordering::Relaxed);
+        let backlog = match &mut self.backlog {
+            Some(backlog) => {
+                backlog.add(replies);
+                backlog
+            }
+            none => {
+                let mut sent = 0;
+                if poll_fn(|cx| Poll::Ready(poll_send(stream, replies, &mut sent, cx))).await?.is_ready() {
+                    buffers::take_back(replies);
+                    return Ok(());
+                }
+                none.insert(Box::new(Backlog::new(
+                    shared.clone(),
+                    session.client.clone(),
+                    std::mem::take(replies),
+                    sent,
+                )))
+            }
+        };
+        // Boxed: otherwise the future of every connection has the size of this one.
+        let sending = Box::pin(backlog.send(stream, until, session.pass.is_some()));
+        tokio::select! {
+            biased;
+            () = session.client.killed.notified() => return Err(End::Stalled),
+            sent = sending => sent.map_err(|e| if e.kind() == io::ErrorKind::TimedOut { End::Stalled } else { End::Io(e) })?,
+        }
+        self.backlog.take_if(|backlog| backlog.is_empty());
+        Ok(())
+    }
+}
