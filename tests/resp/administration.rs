@@ -122,3 +122,32 @@ fn the_requests_of_redis_cli_get_a_dump_file_and_those_of_a_replica_an_error() {
     found.sort();
     assert_eq!(found, [(0, "text".into(), true), (3, "list".into(), false), (3, "stream".into(), false)]);
 }
+
+/// Routing and permissions use these keys. A new command with movable keys fails here until it has an example.
+#[test]
+fn every_command_with_movable_keys_finds_them() {
+    let examples = [
+        ("blmpop bzmpop eval eval_ro evalsha evalsha_ro fcall fcall_ro", "1 2 a b c"),
+        ("lmpop sintercard zdiff zinter zintercard zmpop zunion", "2 a b c"),
+        ("zdiffstore zinterstore zunionstore", "a 1 b WEIGHTS 2"),
+        ("msetex", "2 a 1 b 2 EX 3"),
+        ("sort sort_ro", "a BY STORE STORE c STORE b"),
+        ("georadius", "a 0 0 1 km STOREDIST b"),
+        ("georadiusbymember", "a STORE 1 km STORE b"),
+        ("xread", "COUNT 1 STREAMS a b 0 0"),
+        ("xreadgroup", "GROUP STREAMS c STREAMS a b > >"),
+    ];
+    let server = Server::with(&["--memory-only"]);
+    let (mut client, mut checked) = (server.connect(), 0);
+    for (names, args) in examples {
+        for name in names.split(' ') {
+            assert_eq!(
+                client.say(&format!("COMMAND GETKEYS {name} {args}")).to_string(),
+                r#"["a", "b"]"#,
+                "{name}"
+            );
+            checked += 1;
+        }
+    }
+    assert_eq!(client.say("COMMAND").to_string().matches("+movablekeys").count(), checked);
+}

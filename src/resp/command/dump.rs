@@ -3,9 +3,10 @@
 use std::collections::HashSet;
 
 use super::{
+    key_spec::ONE_KEY,
     keys::{Keys, expiry_of},
     options::Words,
-    row::{Command, ONE_KEY, Run, commands},
+    row::{Command, Run, commands},
 };
 use crate::{
     node::{DEADLINE_MAX, DataType, Element, UnixMillis, error::Error, export::Elements},
@@ -26,8 +27,8 @@ use crate::{
 };
 
 pub const COMMANDS: &[Command] = commands! {
-    "dump" 2 ONE_KEY, "generic" "2.6.0" ["readonly"] Run::Keys(dump), "Returns a value in the format of RESTORE.";
-    "restore" -4 ONE_KEY, "generic" "2.6.0" ["write" "denyoom"] Run::Keys(restore), "Creates a key from the output of DUMP.";
+    "dump" 2 ONE_KEY, "generic" "2.6.0" [ReadOnly] Run::Keys(dump), "Returns a value in the format of RESTORE.";
+    "restore" -4 ONE_KEY, "generic" "2.6.0" [Write DenyOom] Run::Keys(restore), "Creates a key from the output of DUMP.";
 };
 
 const WRONG: &str = "ERR DUMP payload version or checksum are wrong";

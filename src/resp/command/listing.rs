@@ -3,8 +3,8 @@
 //! This module is above the table, so that no other command depends on the table.
 
 use super::{
+    flag::Flag,
     row::Command,
-    streams,
     subcommand::other_subcommand,
     table::{TABLE, find},
 };
@@ -14,7 +14,6 @@ use crate::resp::{
     session::Session,
     shared::Shared,
     wire::{
-        number,
         reply::Reply,
         request::{Args, is},
     },
@@ -55,7 +54,7 @@ pub fn command(args: Args<'_>, reply: &mut Reply<'_>) -> Done {
             if !command.takes(given.len()) {
                 return Err(Fail::text("ERR Invalid number of arguments specified for command"));
             }
-            let keys = keys_of(command, given);
+            let keys = command.keys.of(given);
             if keys.is_empty() {
                 return Err(Fail::text("ERR The command has no key arguments"));
             }
@@ -78,10 +77,11 @@ fn write_command(command: &Command, reply: &mut Reply<'_>) {
     reply.array(10);
     reply.bulk(command.name.as_bytes());
     reply.int(command.arity.into());
-    reply.set(command.flags.len());
-    command.flags.iter().for_each(|flag| reply.simple(flag));
-    let (first, last, step) = command.keys;
-    [first, last, step].into_iter().for_each(|n| reply.int(n.into()));
+    let movable = command.keys.is_movable().then_some("movablekeys");
+    let flags = command.flags.iter().map(|flag| flag.name()).chain(movable);
+    reply.set(flags.clone().count());
+    flags.for_each(|flag| reply.simple(flag));
+    command.keys.fixed().into_iter().for_each(|n| reply.int(n.into()));
     let categories =
         [format!("@{}", command.group), format!("@{}", if command.writes() { "write" } else { "read" })];
     reply.set(categories.len());
@@ -106,58 +106,8 @@ pub fn track(shared: &Shared, session: &Session, command: &Command, args: Args<'
     if let Some(tracked) = &session.tracked
         && !tracked.mode.is_broadcast
         && tracked.mode.opts_in == tracked.is_exception
-        && command.flags.contains(&"readonly")
+        && command.has(Flag::ReadOnly)
     {
-        shared.changes.tracking.note(session.client.id, &keys_of(command, args));
+        shared.changes.tracking.note(session.client.id, &command.keys.of(args));
     }
-}
-
-/// The arguments that are keys.
-pub fn keys_of<'a>(command: &Command, args: Args<'a>) -> Vec<&'a [u8]> {
-    if command.flags.contains(&"movablekeys") {
-        return counted_keys(command, args);
-    }
-    let (first, last, step) = command.keys;
-    if first == 0 {
-        return Vec::new();
-    }
-    let last = if last < 0 { args.len() as i32 + last } else { last };
-    let places = (first..=last).step_by(step as usize);
-    places.filter_map(|place| args.get(place as usize)).collect()
-}
-
-/// The keys of a command that has their number as an argument, or a destination behind an option.
-fn counted_keys<'a>(command: &Command, args: Args<'a>) -> Vec<&'a [u8]> {
-    let own = args.get(1).filter(|_| command.keys.0 == 1).into_iter();
-    let (at, step) = match command.name {
-        "sort" | "sort_ro" => return own.chain(option_values(args, 2, &["STORE"]).last()).collect(),
-        "georadius" => return own.chain(option_values(args, 6, &["STORE", "STOREDIST"])).collect(),
-        "georadiusbymember" => return own.chain(option_values(args, 5, &["STORE", "STOREDIST"])).collect(),
-        "xread" | "xreadgroup" => {
-            let at = streams::keys_at(args);
-            return args.range(at.start, at.end).iter().collect();
-        }
-        "msetex" => (1, 2),
-        "lmpop" | "sintercard" | "zdiff" | "zinter" | "zintercard" | "zmpop" | "zunion" => (1, 1),
-        _ => (2, 1),
-    };
-    let count = args.get(at).and_then(number::integer).and_then(|count| usize::try_from(count).ok());
-    own.chain(args.from(at + 1).iter().step_by(step).take(count.unwrap_or(0))).collect()
-}
-
-/// The values of these options of `SORT` and `GEORADIUS`, whose options begin at `from`.
-pub fn option_values<'a>(args: Args<'a>, from: usize, names: &[&str]) -> impl Iterator<Item = &'a [u8]> {
-    let mut words = args.from(from).iter();
-    std::iter::from_fn(move || {
-        loop {
-            let word = words.next()?;
-            // A value may look like an option.
-            if ["BY", "GET", "STORE", "STOREDIST"].iter().any(|name| is(word, name)) {
-                let value = words.next()?;
-                if names.iter().any(|name| is(word, name)) {
-                    return Some(value);
-                }
-            }
-        }
-    })
 }

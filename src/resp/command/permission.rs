@@ -5,7 +5,7 @@
 
 use super::{
     control::Control,
-    listing::{keys_of, option_values},
+    key_spec::option_values,
     row::{Command, Run},
 };
 use crate::{
@@ -166,7 +166,7 @@ fn check_part(grant: &Grant, namespace: u16, command: &Command, args: Args<'_>) 
             return Err(elsewhere());
         }
         _ => {
-            let keys = keys_of(command, args);
+            let keys = command.keys.of(args);
             // Each command that a script calls is checked by itself.
             if keys.is_empty() && !matches!(command.run, Run::Script) {
                 return Err(elsewhere());

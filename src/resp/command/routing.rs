@@ -2,7 +2,7 @@
 
 use emberkeep_client::slot_of;
 
-use super::{control::Control, listing::keys_of, row::Command};
+use super::{control::Control, row::Command};
 use crate::{
     node::{Role, cluster::NOT_IN_COPY, replication::Advertised},
     placement::{Owner, Placement},
@@ -20,7 +20,7 @@ use crate::{
 /// undecided.
 pub fn check(control: &mut Control<'_>, placement: &Placement, command: &Command, args: Args<'_>) -> Done {
     let session = &mut *control.session;
-    let mut slots = keys_of(command, args).into_iter().map(slot_of);
+    let mut slots = command.keys.of(args).into_iter().map(slot_of);
     let slot = match (slots.next(), &mut session.queue) {
         (None, Some(queue)) if command.name == "exec" => queue.slot,
         (None, _) => None,
@@ -60,7 +60,7 @@ pub fn to_primary(shared: &Shared, command: &Command, args: Args<'_>) -> Fail {
 /// `MOVED` to the primary, if the command has a key and this member speaks Redis Cluster.
 pub(crate) fn redirect(shared: &Shared, command: &Command, args: Args<'_>) -> Option<Fail> {
     let is_cluster = shared.settings.redis_cluster && shared.node.is_member() && !shared.node.is_detached();
-    keys_of(command, args).first().filter(|_| is_cluster).map(|key| moved_to_primary(slot_of(key), shared))
+    command.keys.of(args).first().filter(|_| is_cluster).map(|key| moved_to_primary(slot_of(key), shared))
 }
 
 fn moved_to_primary(slot: u16, shared: &Shared) -> Fail {

@@ -2,7 +2,7 @@
 
 use std::{pin::Pin, sync::Arc};
 
-use super::{control::Control, keys::Keys};
+use super::{control::Control, flag::Flag, key_spec::KeySpec, keys::Keys};
 use crate::{
     node::access::Right,
     resp::{
@@ -19,11 +19,8 @@ pub struct Command {
     pub name: &'static str,
     /// The number of words, including the name. Negative: the minimum.
     pub arity: i32,
-    /// As `COMMAND` returns them. Some also have an effect here: `write` (refused by a replica), `readonly` (reads keys), `admin`
-    /// (hidden from `MONITOR`), `no_auth`, `skip_slowlog`, `fast` (the event of `LATENCY`), `movablekeys` (see `listing`).
-    pub flags: &'static [&'static str],
-    /// First key, last key (negative: from the end), step.
-    pub keys: (i32, i32, i32),
+    pub flags: &'static [Flag],
+    pub keys: KeySpec,
     pub group: &'static str,
     /// The right that the key of the client must have.
     pub needs: Right,
@@ -78,22 +75,26 @@ impl Command {
         if self.arity < 0 { words >= arity } else { words == arity }
     }
 
+    pub fn has(&self, flag: Flag) -> bool {
+        self.flags.contains(&flag)
+    }
+
     pub fn reads_keys(&self) -> bool {
-        self.flags.contains(&"readonly") || matches!(self.run, Run::Script)
+        self.has(Flag::ReadOnly) || matches!(self.run, Run::Script)
     }
 
     pub fn writes(&self) -> bool {
-        self.flags.contains(&"write")
+        self.has(Flag::Write)
     }
 }
 
 /// The right that the key of the client must have. It follows from the flags, with a few exceptions.
-pub const fn right(name: &str, flags: &[&str]) -> Right {
-    if has(flags, "no_auth") {
+pub const fn right(name: &str, flags: &[Flag]) -> Right {
+    if Flag::NoAuth.is_in(flags) {
         Right::Anyone
-    } else if has(flags, "write") || has(&["eval", "evalsha", "fcall", "publish", "spublish"], name) {
+    } else if Flag::Write.is_in(flags) || has(&["eval", "evalsha", "fcall", "publish", "spublish"], name) {
         Right::Writer
-    } else if has(flags, "admin") && !has(&["acl", "cluster", "sentinel"], name) {
+    } else if Flag::Admin.is_in(flags) && !has(&["acl", "cluster", "sentinel"], name) {
         Right::Admin
     } else {
         Right::Reader
@@ -119,31 +120,28 @@ const fn is_same(one: &[u8], other: &[u8]) -> bool {
     n == one.len() && n == other.len()
 }
 
-pub const fn is_lookup(flags: &[&str], keys: (i32, i32, i32)) -> bool {
-    has(flags, "readonly") && !has(flags, "movablekeys") && matches!(keys, ONE_KEY)
+pub const fn is_lookup(flags: &[Flag], keys: KeySpec) -> bool {
+    Flag::ReadOnly.is_in(flags) && matches!(keys, KeySpec::Range(1, 1, 1))
 }
 
 pub const fn subscribes(name: &str) -> bool {
     has(&["subscribe", "psubscribe", "ssubscribe"], name)
 }
 
-pub const NO_KEYS: (i32, i32, i32) = (0, 0, 0);
-pub const ONE_KEY: (i32, i32, i32) = (1, 1, 1);
-
 /// Rows: name arity keys, group since \[flags\] run, summary.
 macro_rules! commands {
-    ($($name:literal $arity:literal $keys:expr, $group:literal $since:literal [$($flag:literal)*] $run:expr, $summary:literal;)*) => {
+    ($($name:literal $arity:literal $keys:expr, $group:literal $since:literal [$($flag:ident)*] $run:expr, $summary:literal;)*) => {
         &[$($crate::resp::command::row::Command {
             name: $name,
             arity: $arity,
-            flags: &[$($flag),*],
+            flags: &[$($crate::resp::command::flag::Flag::$flag),*],
             keys: $keys,
             group: $group,
-            needs: $crate::resp::command::row::right($name, &[$($flag),*]),
+            needs: $crate::resp::command::row::right($name, &[$($crate::resp::command::flag::Flag::$flag),*]),
             since: $since,
             summary: $summary,
             run: $run,
-            is_lookup: $crate::resp::command::row::is_lookup(&[$($flag),*], $keys),
+            is_lookup: $crate::resp::command::row::is_lookup(&[$($crate::resp::command::flag::Flag::$flag),*], $keys),
             subscribes: $crate::resp::command::row::subscribes($name),
             number: 0,
         }),*]

@@ -4,9 +4,10 @@ use std::collections::HashSet;
 
 use super::{
     elements,
+    key_spec::{KeySpec, ONE_KEY},
     keys::{Found, Keys},
     options::{Words, at_least},
-    row::{Command, NO_KEYS, ONE_KEY, Run, commands},
+    row::{Command, Run, commands},
 };
 use crate::{
     node::{DataType::Set, Element},
@@ -20,23 +21,23 @@ use crate::{
 };
 
 pub const COMMANDS: &[Command] = commands! {
-    "sadd" -3 ONE_KEY, "set" "1.0.0" ["write" "denyoom" "fast"] Run::Keys(sadd), "Adds members.";
-    "scard" 2 ONE_KEY, "set" "1.0.0" ["readonly" "fast"] Run::Keys(scard), "Counts the members.";
-    "sdiff" -2 (1, -1, 1), "set" "1.0.0" ["readonly"] Run::Keys(|k, a, r| combine(k, a, r, difference)), "Returns the members that only the first set has.";
-    "sdiffstore" -3 (1, -1, 1), "set" "1.0.0" ["write" "denyoom"] Run::Keys(|k, a, r| store(k, a, r, difference, "sdiffstore")), "Stores the result of SDIFF.";
-    "sinter" -2 (1, -1, 1), "set" "1.0.0" ["readonly"] Run::Keys(|k, a, r| combine(k, a, r, |sets| intersection(sets).collect())), "Returns the members that all sets have.";
-    "sintercard" -3 NO_KEYS, "set" "7.0.0" ["readonly" "movablekeys"] Run::Keys(sintercard), "Counts the members that all sets have.";
-    "sinterstore" -3 (1, -1, 1), "set" "1.0.0" ["write" "denyoom"] Run::Keys(|k, a, r| store(k, a, r, |sets| intersection(sets).collect(), "sinterstore")), "Stores the result of SINTER.";
-    "sismember" 3 ONE_KEY, "set" "1.0.0" ["readonly" "fast"] Run::Keys(sismember), "Says whether a set has a member.";
-    "smembers" 2 ONE_KEY, "set" "1.0.0" ["readonly"] Run::Keys(smembers), "Returns all members.";
-    "smismember" -3 ONE_KEY, "set" "6.2.0" ["readonly" "fast"] Run::Keys(smismember), "Says which of these members a set has.";
-    "smove" 4 (1, 2, 1), "set" "1.0.0" ["write" "fast"] Run::Keys(smove), "Moves a member to another set.";
-    "spop" -2 ONE_KEY, "set" "1.0.0" ["write" "fast"] Run::Keys(spop), "Removes and returns random members.";
-    "srandmember" -2 ONE_KEY, "set" "1.0.0" ["readonly"] Run::Keys(|k, a, r| elements::random(k, a, r, Set)), "Returns random members.";
-    "srem" -3 ONE_KEY, "set" "1.0.0" ["write" "fast"] Run::Keys(srem), "Removes members.";
-    "sscan" -3 ONE_KEY, "set" "2.8.0" ["readonly"] Run::Keys(|k, a, r| elements::scan(k, a, r, Set)), "Lists members, some at a time.";
-    "sunion" -2 (1, -1, 1), "set" "1.0.0" ["readonly"] Run::Keys(|k, a, r| combine(k, a, r, union)), "Returns the members of all sets.";
-    "sunionstore" -3 (1, -1, 1), "set" "1.0.0" ["write" "denyoom"] Run::Keys(|k, a, r| store(k, a, r, union, "sunionstore")), "Stores the result of SUNION.";
+    "sadd" -3 ONE_KEY, "set" "1.0.0" [Write DenyOom Fast] Run::Keys(sadd), "Adds members.";
+    "scard" 2 ONE_KEY, "set" "1.0.0" [ReadOnly Fast] Run::Keys(scard), "Counts the members.";
+    "sdiff" -2 KeySpec::Range(1, -1, 1), "set" "1.0.0" [ReadOnly] Run::Keys(|k, a, r| combine(k, a, r, difference)), "Returns the members that only the first set has.";
+    "sdiffstore" -3 KeySpec::Range(1, -1, 1), "set" "1.0.0" [Write DenyOom] Run::Keys(|k, a, r| store(k, a, r, difference, "sdiffstore")), "Stores the result of SDIFF.";
+    "sinter" -2 KeySpec::Range(1, -1, 1), "set" "1.0.0" [ReadOnly] Run::Keys(|k, a, r| combine(k, a, r, |sets| intersection(sets).collect())), "Returns the members that all sets have.";
+    "sintercard" -3 KeySpec::Counted { at: 1, step: 1 }, "set" "7.0.0" [ReadOnly] Run::Keys(sintercard), "Counts the members that all sets have.";
+    "sinterstore" -3 KeySpec::Range(1, -1, 1), "set" "1.0.0" [Write DenyOom] Run::Keys(|k, a, r| store(k, a, r, |sets| intersection(sets).collect(), "sinterstore")), "Stores the result of SINTER.";
+    "sismember" 3 ONE_KEY, "set" "1.0.0" [ReadOnly Fast] Run::Keys(sismember), "Says whether a set has a member.";
+    "smembers" 2 ONE_KEY, "set" "1.0.0" [ReadOnly] Run::Keys(smembers), "Returns all members.";
+    "smismember" -3 ONE_KEY, "set" "6.2.0" [ReadOnly Fast] Run::Keys(smismember), "Says which of these members a set has.";
+    "smove" 4 KeySpec::Range(1, 2, 1), "set" "1.0.0" [Write Fast] Run::Keys(smove), "Moves a member to another set.";
+    "spop" -2 ONE_KEY, "set" "1.0.0" [Write Fast] Run::Keys(spop), "Removes and returns random members.";
+    "srandmember" -2 ONE_KEY, "set" "1.0.0" [ReadOnly] Run::Keys(|k, a, r| elements::random(k, a, r, Set)), "Returns random members.";
+    "srem" -3 ONE_KEY, "set" "1.0.0" [Write Fast] Run::Keys(srem), "Removes members.";
+    "sscan" -3 ONE_KEY, "set" "2.8.0" [ReadOnly] Run::Keys(|k, a, r| elements::scan(k, a, r, Set)), "Lists members, some at a time.";
+    "sunion" -2 KeySpec::Range(1, -1, 1), "set" "1.0.0" [ReadOnly] Run::Keys(|k, a, r| combine(k, a, r, union)), "Returns the members of all sets.";
+    "sunionstore" -3 KeySpec::Range(1, -1, 1), "set" "1.0.0" [Write DenyOom] Run::Keys(|k, a, r| store(k, a, r, union, "sunionstore")), "Stores the result of SUNION.";
 };
 
 fn sadd(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {

@@ -5,9 +5,10 @@ use std::{cmp::Ordering, ops::Range};
 use emberkeep_client::slot_of;
 
 use super::{
+    key_spec::KeySpec,
     keys::Keys,
     options::{self, Words},
-    row::{Command, ONE_KEY, Run, commands},
+    row::{Command, Run, commands},
 };
 use crate::{
     node::{Collection, DataType, error::Error},
@@ -22,8 +23,8 @@ use crate::{
 };
 
 pub const COMMANDS: &[Command] = commands! {
-    "sort" -2 ONE_KEY, "generic" "1.0.0" ["write" "denyoom" "movablekeys"] Run::Keys(sort), "Returns or stores the sorted elements of a list, a set or a sorted set.";
-    "sort_ro" -2 ONE_KEY, "generic" "7.0.0" ["readonly" "movablekeys"] Run::Keys(sort_ro), "Returns the sorted elements of a list, a set or a sorted set.";
+    "sort" -2 KeySpec::Sort, "generic" "1.0.0" [Write DenyOom] Run::Keys(sort), "Returns or stores the sorted elements of a list, a set or a sorted set.";
+    "sort_ro" -2 KeySpec::Sort, "generic" "7.0.0" [ReadOnly] Run::Keys(sort_ro), "Returns the sorted elements of a list, a set or a sorted set.";
 };
 
 /// What `BY` and `GET` make of an element.

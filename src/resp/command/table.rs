@@ -8,8 +8,10 @@ use std::sync::LazyLock;
 
 use super::{
     admin::{acl, client, cluster, inspect, latency, sentinel, server, sync, waiting},
-    bits, dump, expiry, generic, geo, hashes, hyperloglog, lcs, lists, pubsub,
-    row::{Command, NO_KEYS, ONE_KEY, Run, TransactionCommand, commands},
+    bits, dump, expiry, generic, geo, hashes, hyperloglog,
+    key_spec::{KeySpec, NO_KEYS, ONE_KEY},
+    lcs, lists, pubsub,
+    row::{Command, Run, TransactionCommand, commands},
     scan, script, sets, sort, sorted_sets, streams, strings,
 };
 use crate::resp::events::hub::Kind;
@@ -48,103 +50,103 @@ pub fn find(name: &[u8]) -> Option<&'static Command> {
 
 /// The commands on strings, on keys of any type, and on the server.
 const COMMANDS: &[Command] = commands! {
-    "acl" -2 NO_KEYS, "server" "6.0.0" ["admin" "noscript" "loading" "stale"] Run::Server(acl::acl), "Describes the API keys as users.";
-    "append" 3 ONE_KEY, "string" "2.0.0" ["write" "denyoom" "fast"] Run::Keys(strings::append), "Appends to a value, or creates it.";
-    "asking" 1 NO_KEYS, "cluster" "3.0.0" ["fast"] Run::Server(server::ok), "Does nothing: a key is never in two replica sets.";
-    "auth" -2 NO_KEYS, "connection" "1.0.0" ["noscript" "loading" "stale" "fast" "no_auth" "allow_busy"] Run::Server(client::auth), "Authenticates the connection.";
-    "bgrewriteaof" 1 NO_KEYS, "server" "1.0.0" ["admin" "noscript"] Run::Waits(waiting::bgrewriteaof), "Starts a snapshot, and prunes the log behind it.";
-    "bgsave" -1 NO_KEYS, "server" "1.0.0" ["admin" "noscript"] Run::Waits(waiting::bgsave), "Starts a snapshot in the background.";
-    "client" -2 NO_KEYS, "connection" "2.4.0" ["noscript" "loading" "stale"] Run::Server(client::client), "Lists, names, pauses and closes connections.";
-    "cluster" -2 NO_KEYS, "cluster" "3.0.0" ["admin" "stale"] Run::Server(cluster::cluster), "Describes the cluster, if there is one.";
-    "command" -1 NO_KEYS, "server" "2.8.13" ["loading" "stale"] Run::Listing, "Describes commands.";
-    "config" -2 NO_KEYS, "server" "2.0.0" ["admin" "noscript" "loading" "stale"] Run::Waits(waiting::config), "Reads parameters, and changes some.";
-    "copy" -3 (1, 2, 1), "generic" "6.2.0" ["write" "denyoom"] Run::Keys(generic::copy), "Copies a value to another key.";
-    "dbsize" 1 NO_KEYS, "server" "1.0.0" ["readonly" "fast"] Run::Keys(scan::dbsize), "Counts the keys of the selected database.";
-    "decr" 2 ONE_KEY, "string" "1.0.0" ["write" "denyoom" "fast"] Run::Keys(strings::decr), "Subtracts one from a counter.";
-    "decrby" 3 ONE_KEY, "string" "1.0.0" ["write" "denyoom" "fast"] Run::Keys(strings::decrby), "Subtracts from a counter.";
-    "del" -2 (1, -1, 1), "generic" "1.0.0" ["write"] Run::Keys(generic::del), "Deletes keys.";
-    "delifeq" 3 ONE_KEY, "string" "9.0.0" ["write" "fast"] Run::Keys(strings::delifeq), "Deletes a key if it has this value.";
-    "discard" 1 NO_KEYS, "transactions" "2.0.0" ["noscript" "loading" "stale" "fast" "allow_busy"] Run::Transaction(TransactionCommand::Discard), "Drops the queued commands.";
-    "echo" 2 NO_KEYS, "connection" "1.0.0" ["loading" "stale" "fast"] Run::Server(client::echo), "Returns its argument.";
-    "exec" 1 NO_KEYS, "transactions" "1.2.0" ["noscript" "loading" "stale" "skip_slowlog"] Run::Transaction(TransactionCommand::Exec), "Runs the queued commands as one transaction.";
-    "exists" -2 (1, -1, 1), "generic" "1.0.0" ["readonly" "fast"] Run::Keys(generic::exists), "Counts how many of the keys exist.";
-    "expire" -3 ONE_KEY, "generic" "1.0.0" ["write" "fast"] Run::Keys(expiry::expire), "Sets the lifetime of a key in seconds.";
-    "expireat" -3 ONE_KEY, "generic" "1.2.0" ["write" "fast"] Run::Keys(expiry::expireat), "Sets the deadline of a key in seconds since 1970.";
-    "expiretime" 2 ONE_KEY, "generic" "7.0.0" ["readonly" "fast"] Run::Keys(expiry::expiretime), "Returns the deadline of a key in seconds since 1970.";
-    "flushall" -1 NO_KEYS, "server" "1.0.0" ["write"] Run::Keys(generic::flushall), "Deletes all keys of all databases.";
-    "flushdb" -1 NO_KEYS, "server" "1.0.0" ["write"] Run::Keys(generic::flushdb), "Deletes all keys of the selected database.";
-    "get" 2 ONE_KEY, "string" "1.0.0" ["readonly" "fast"] Run::Keys(strings::get), "Returns a value.";
-    "getdel" 2 ONE_KEY, "string" "6.2.0" ["write" "fast"] Run::Keys(strings::getdel), "Returns a value and deletes it.";
-    "getex" -2 ONE_KEY, "string" "6.2.0" ["write" "fast"] Run::Keys(strings::getex), "Returns a value and changes its deadline.";
-    "getrange" 4 ONE_KEY, "string" "2.4.0" ["readonly"] Run::Keys(strings::getrange), "Returns a part of a value.";
-    "getset" 3 ONE_KEY, "string" "1.0.0" ["write" "denyoom" "fast"] Run::Keys(strings::getset), "Sets a value and returns the old one.";
-    "hello" -1 NO_KEYS, "connection" "6.0.0" ["noscript" "loading" "stale" "fast" "no_auth" "allow_busy"] Run::Server(client::hello), "Selects the version of the protocol.";
-    "incr" 2 ONE_KEY, "string" "1.0.0" ["write" "denyoom" "fast"] Run::Keys(strings::incr), "Adds one to a counter.";
-    "incrby" 3 ONE_KEY, "string" "1.0.0" ["write" "denyoom" "fast"] Run::Keys(strings::incrby), "Adds to a counter.";
-    "incrbyfloat" 3 ONE_KEY, "string" "2.6.0" ["write" "denyoom" "fast"] Run::Keys(strings::incrbyfloat), "Adds to a number.";
-    "info" -1 NO_KEYS, "server" "1.0.0" ["loading" "stale"] Run::Server(server::info), "Returns facts and counters of the server.";
-    "keys" 2 NO_KEYS, "generic" "1.0.0" ["readonly"] Run::Keys(scan::keys), "Lists the keys that match a pattern.";
-    "lastsave" 1 NO_KEYS, "server" "1.0.0" ["loading" "stale" "fast"] Run::Server(server::lastsave), "Returns the time of the last snapshot.";
-    "latency" -2 NO_KEYS, "server" "2.8.13" ["admin" "noscript" "loading" "stale"] Run::Server(latency::latency), "Returns latency spikes of the server.";
-    "lcs" -3 (1, 2, 1), "string" "7.0.0" ["readonly"] Run::Keys(lcs::lcs), "Finds the longest common subsequence of two values.";
-    "memory" -2 NO_KEYS, "server" "4.0.0" ["readonly"] Run::Keys(inspect::memory), "Returns the memory of a key, or of the server.";
-    "mget" -2 (1, -1, 1), "string" "1.0.0" ["readonly" "fast"] Run::Keys(strings::mget), "Returns several values, read atomically.";
-    "monitor" 1 NO_KEYS, "server" "1.0.0" ["admin" "noscript" "loading" "stale"] Run::Server(pubsub::monitor), "Shows every command that the server runs.";
-    "move" 3 ONE_KEY, "generic" "1.0.0" ["write" "fast"] Run::Keys(generic::move_key), "Moves a key to another database.";
-    "mset" -3 (1, -1, 2), "string" "1.0.1" ["write" "denyoom"] Run::Keys(strings::mset), "Sets several values, all or none.";
-    "msetex" -4 NO_KEYS, "string" "8.4.0" ["write" "denyoom" "movablekeys"] Run::Keys(strings::msetex), "Sets several values with one deadline, all or none.";
-    "msetnx" -3 (1, -1, 2), "string" "1.0.1" ["write" "denyoom"] Run::Keys(strings::msetnx), "Sets several values if none of the keys exists.";
-    "multi" 1 NO_KEYS, "transactions" "1.2.0" ["noscript" "loading" "stale" "fast" "allow_busy"] Run::Transaction(TransactionCommand::Multi), "Begins a transaction: the commands that follow are queued.";
-    "object" -2 (2, 2, 1), "generic" "2.2.3" ["readonly"] Run::Keys(inspect::object), "Returns how a value is stored.";
-    "persist" 2 ONE_KEY, "generic" "2.2.0" ["write" "fast"] Run::Keys(expiry::persist), "Removes the deadline of a key.";
-    "pexpire" -3 ONE_KEY, "generic" "2.6.0" ["write" "fast"] Run::Keys(expiry::pexpire), "Sets the lifetime of a key in milliseconds.";
-    "pexpireat" -3 ONE_KEY, "generic" "2.6.0" ["write" "fast"] Run::Keys(expiry::pexpireat), "Sets the deadline of a key in milliseconds since 1970.";
-    "pexpiretime" 2 ONE_KEY, "generic" "7.0.0" ["readonly" "fast"] Run::Keys(expiry::pexpiretime), "Returns the deadline of a key in milliseconds since 1970.";
-    "ping" -1 NO_KEYS, "connection" "1.0.0" ["fast"] Run::Server(client::ping), "Returns PONG, or its argument.";
-    "psetex" 4 ONE_KEY, "string" "2.6.0" ["write" "denyoom"] Run::Keys(strings::psetex), "Sets a value with a lifetime in milliseconds.";
-    "psubscribe" -2 NO_KEYS, "pubsub" "2.0.0" ["pubsub" "noscript" "loading" "stale"] Run::Server(|c, a, r| pubsub::listen(c, Kind::Pattern, a, r)), "Subscribes to all channels that match patterns.";
-    "pttl" 2 ONE_KEY, "generic" "2.6.0" ["readonly" "fast"] Run::Keys(expiry::pttl), "Returns the time to live of a key in milliseconds.";
-    "publish" 3 NO_KEYS, "pubsub" "2.0.0" ["pubsub" "loading" "stale" "fast"] Run::Server(pubsub::publish), "Sends a message to the subscribers of a channel.";
-    "pubsub" -2 NO_KEYS, "pubsub" "2.8.0" ["pubsub" "loading" "stale"] Run::Server(pubsub::pubsub), "Lists channels, and counts subscribers.";
-    "punsubscribe" -1 NO_KEYS, "pubsub" "2.0.0" ["pubsub" "noscript" "loading" "stale"] Run::Server(|c, a, r| pubsub::leave(c, Kind::Pattern, a, r)), "Unsubscribes from patterns.";
-    "quit" -1 NO_KEYS, "connection" "1.0.0" ["noscript" "loading" "stale" "fast" "no_auth" "allow_busy"] Run::Server(client::quit), "Closes the connection.";
-    "randomkey" 1 NO_KEYS, "generic" "1.0.0" ["readonly"] Run::Keys(scan::randomkey), "Returns a random key.";
-    "readonly" 1 NO_KEYS, "cluster" "3.0.0" ["loading" "stale" "fast"] Run::Server(client::readonly), "Lets this connection read from a replica of a cluster.";
-    "readwrite" 1 NO_KEYS, "cluster" "3.0.0" ["loading" "stale" "fast"] Run::Server(client::readwrite), "Ends the effect of READONLY.";
-    "rename" 3 (1, 2, 1), "generic" "1.0.0" ["write"] Run::Keys(generic::rename), "Renames a key.";
-    "renamenx" 3 (1, 2, 1), "generic" "1.0.0" ["write" "fast"] Run::Keys(generic::renamenx), "Renames a key if the new name is free.";
-    "replconf" -1 NO_KEYS, "server" "3.0.0" ["admin" "noscript" "loading" "stale"] Run::Server(sync::replconf), "Takes the options of `redis-cli --rdb`.";
-    "replicaof" 3 NO_KEYS, "server" "5.0.0" ["admin" "noscript" "stale"] Run::Waits(waiting::replica_of), "Makes the server a replica of another one, or a primary.";
-    "reset" 1 NO_KEYS, "connection" "6.2.0" ["noscript" "loading" "stale" "fast" "no_auth" "allow_busy"] Run::Server(client::reset), "Resets the connection to its initial state.";
-    "role" 1 NO_KEYS, "server" "2.8.12" ["noscript" "loading" "stale" "fast"] Run::Server(server::role), "Returns the role in replication.";
-    "save" 1 NO_KEYS, "server" "1.0.0" ["admin" "noscript"] Run::Waits(waiting::save), "Takes a snapshot and waits for it.";
-    "scan" -2 NO_KEYS, "generic" "2.8.0" ["readonly"] Run::Keys(scan::scan), "Lists keys, some at a time.";
-    "select" 2 NO_KEYS, "connection" "1.0.0" ["loading" "stale" "fast"] Run::Keys(generic::select), "Selects a database.";
-    "sentinel" -2 NO_KEYS, "server" "2.8.4" ["admin" "noscript" "stale"] Run::Server(sentinel::sentinel), "Names the primary of the replica set, as Redis Sentinel does.";
-    "set" -3 ONE_KEY, "string" "1.0.0" ["write" "denyoom"] Run::Keys(strings::set), "Sets a value.";
-    "setex" 4 ONE_KEY, "string" "2.0.0" ["write" "denyoom"] Run::Keys(strings::setex), "Sets a value with a lifetime in seconds.";
-    "setnx" 3 ONE_KEY, "string" "1.0.0" ["write" "denyoom" "fast"] Run::Keys(strings::setnx), "Sets a value if the key does not exist.";
-    "setrange" 4 ONE_KEY, "string" "2.2.0" ["write" "denyoom"] Run::Keys(strings::setrange), "Replaces a part of a value.";
-    "slaveof" 3 NO_KEYS, "server" "1.0.0" ["admin" "noscript" "stale"] Run::Waits(waiting::replica_of), "The old name of REPLICAOF.";
-    "slowlog" -2 NO_KEYS, "server" "2.2.12" ["admin" "loading" "stale"] Run::Server(server::slowlog), "Returns the last slow commands.";
-    "spublish" 3 ONE_KEY, "pubsub" "7.0.0" ["pubsub" "loading" "stale" "fast"] Run::Server(pubsub::publish), "Sends a message to the subscribers of a sharded channel.";
-    "ssubscribe" -2 (1, -1, 1), "pubsub" "7.0.0" ["pubsub" "noscript" "loading" "stale"] Run::Server(|c, a, r| pubsub::listen(c, Kind::Shard, a, r)), "Subscribes to sharded channels, which belong to a slot.";
-    "strlen" 2 ONE_KEY, "string" "2.2.0" ["readonly" "fast"] Run::Keys(strings::strlen), "Returns the length of a value.";
-    "subscribe" -2 NO_KEYS, "pubsub" "2.0.0" ["pubsub" "noscript" "loading" "stale"] Run::Server(|c, a, r| pubsub::listen(c, Kind::Channel, a, r)), "Subscribes to channels.";
-    "substr" 4 ONE_KEY, "string" "1.0.0" ["readonly"] Run::Keys(strings::getrange), "The old name of GETRANGE.";
-    "sunsubscribe" -1 NO_KEYS, "pubsub" "7.0.0" ["pubsub" "noscript" "loading" "stale"] Run::Server(|c, a, r| pubsub::leave(c, Kind::Shard, a, r)), "Unsubscribes from sharded channels.";
-    "swapdb" 3 NO_KEYS, "server" "4.0.0" ["write" "fast"] Run::Keys(generic::swapdb), "Exchanges the keys of two databases.";
-    "sync" 1 NO_KEYS, "server" "1.0.0" ["admin" "noscript" "readonly"] Run::Server(sync::sync), "Sends a dump file to `redis-cli --rdb`.";
-    "time" 1 NO_KEYS, "server" "2.6.0" ["loading" "stale" "fast"] Run::Server(server::time), "Returns the time of the server.";
-    "touch" -2 (1, -1, 1), "generic" "3.2.1" ["readonly" "fast"] Run::Keys(generic::touch), "Marks keys as used, without reading them.";
-    "ttl" 2 ONE_KEY, "generic" "1.0.0" ["readonly" "fast"] Run::Keys(expiry::ttl), "Returns the time to live of a key in seconds.";
-    "type" 2 ONE_KEY, "generic" "1.0.0" ["readonly" "fast"] Run::Keys(generic::type_of), "Returns the type of a value.";
-    "unlink" -2 (1, -1, 1), "generic" "4.0.0" ["write" "fast"] Run::Keys(generic::del), "Deletes keys.";
-    "unsubscribe" -1 NO_KEYS, "pubsub" "2.0.0" ["pubsub" "noscript" "loading" "stale"] Run::Server(|c, a, r| pubsub::leave(c, Kind::Channel, a, r)), "Unsubscribes from channels.";
-    "unwatch" 1 NO_KEYS, "transactions" "2.2.0" ["noscript" "loading" "stale" "fast" "allow_busy"] Run::Server(client::unwatch), "Forgets the watched keys.";
-    "wait" 3 NO_KEYS, "generic" "3.0.0" ["noscript"] Run::Waits(waiting::wait), "Waits until replicas have the writes on their disks.";
-    "waitaof" 4 NO_KEYS, "generic" "7.2.0" ["noscript"] Run::Waits(waiting::wait_aof), "Waits until the writes are on the disk.";
-    "watch" -2 (1, -1, 1), "transactions" "2.2.0" ["noscript" "loading" "stale" "fast" "allow_busy"] Run::Transaction(TransactionCommand::Watch), "Makes the next EXEC fail if one of the keys changes before it.";
+    "acl" -2 NO_KEYS, "server" "6.0.0" [Admin NoScript Loading Stale] Run::Server(acl::acl), "Describes the API keys as users.";
+    "append" 3 ONE_KEY, "string" "2.0.0" [Write DenyOom Fast] Run::Keys(strings::append), "Appends to a value, or creates it.";
+    "asking" 1 NO_KEYS, "cluster" "3.0.0" [Fast] Run::Server(server::ok), "Does nothing: a key is never in two replica sets.";
+    "auth" -2 NO_KEYS, "connection" "1.0.0" [NoScript Loading Stale Fast NoAuth AllowBusy] Run::Server(client::auth), "Authenticates the connection.";
+    "bgrewriteaof" 1 NO_KEYS, "server" "1.0.0" [Admin NoScript] Run::Waits(waiting::bgrewriteaof), "Starts a snapshot, and prunes the log behind it.";
+    "bgsave" -1 NO_KEYS, "server" "1.0.0" [Admin NoScript] Run::Waits(waiting::bgsave), "Starts a snapshot in the background.";
+    "client" -2 NO_KEYS, "connection" "2.4.0" [NoScript Loading Stale] Run::Server(client::client), "Lists, names, pauses and closes connections.";
+    "cluster" -2 NO_KEYS, "cluster" "3.0.0" [Admin Stale] Run::Server(cluster::cluster), "Describes the cluster, if there is one.";
+    "command" -1 NO_KEYS, "server" "2.8.13" [Loading Stale] Run::Listing, "Describes commands.";
+    "config" -2 NO_KEYS, "server" "2.0.0" [Admin NoScript Loading Stale] Run::Waits(waiting::config), "Reads parameters, and changes some.";
+    "copy" -3 KeySpec::Range(1, 2, 1), "generic" "6.2.0" [Write DenyOom] Run::Keys(generic::copy), "Copies a value to another key.";
+    "dbsize" 1 NO_KEYS, "server" "1.0.0" [ReadOnly Fast] Run::Keys(scan::dbsize), "Counts the keys of the selected database.";
+    "decr" 2 ONE_KEY, "string" "1.0.0" [Write DenyOom Fast] Run::Keys(strings::decr), "Subtracts one from a counter.";
+    "decrby" 3 ONE_KEY, "string" "1.0.0" [Write DenyOom Fast] Run::Keys(strings::decrby), "Subtracts from a counter.";
+    "del" -2 KeySpec::Range(1, -1, 1), "generic" "1.0.0" [Write] Run::Keys(generic::del), "Deletes keys.";
+    "delifeq" 3 ONE_KEY, "string" "9.0.0" [Write Fast] Run::Keys(strings::delifeq), "Deletes a key if it has this value.";
+    "discard" 1 NO_KEYS, "transactions" "2.0.0" [NoScript Loading Stale Fast AllowBusy] Run::Transaction(TransactionCommand::Discard), "Drops the queued commands.";
+    "echo" 2 NO_KEYS, "connection" "1.0.0" [Loading Stale Fast] Run::Server(client::echo), "Returns its argument.";
+    "exec" 1 NO_KEYS, "transactions" "1.2.0" [NoScript Loading Stale SkipSlowlog] Run::Transaction(TransactionCommand::Exec), "Runs the queued commands as one transaction.";
+    "exists" -2 KeySpec::Range(1, -1, 1), "generic" "1.0.0" [ReadOnly Fast] Run::Keys(generic::exists), "Counts how many of the keys exist.";
+    "expire" -3 ONE_KEY, "generic" "1.0.0" [Write Fast] Run::Keys(expiry::expire), "Sets the lifetime of a key in seconds.";
+    "expireat" -3 ONE_KEY, "generic" "1.2.0" [Write Fast] Run::Keys(expiry::expireat), "Sets the deadline of a key in seconds since 1970.";
+    "expiretime" 2 ONE_KEY, "generic" "7.0.0" [ReadOnly Fast] Run::Keys(expiry::expiretime), "Returns the deadline of a key in seconds since 1970.";
+    "flushall" -1 NO_KEYS, "server" "1.0.0" [Write] Run::Keys(generic::flushall), "Deletes all keys of all databases.";
+    "flushdb" -1 NO_KEYS, "server" "1.0.0" [Write] Run::Keys(generic::flushdb), "Deletes all keys of the selected database.";
+    "get" 2 ONE_KEY, "string" "1.0.0" [ReadOnly Fast] Run::Keys(strings::get), "Returns a value.";
+    "getdel" 2 ONE_KEY, "string" "6.2.0" [Write Fast] Run::Keys(strings::getdel), "Returns a value and deletes it.";
+    "getex" -2 ONE_KEY, "string" "6.2.0" [Write Fast] Run::Keys(strings::getex), "Returns a value and changes its deadline.";
+    "getrange" 4 ONE_KEY, "string" "2.4.0" [ReadOnly] Run::Keys(strings::getrange), "Returns a part of a value.";
+    "getset" 3 ONE_KEY, "string" "1.0.0" [Write DenyOom Fast] Run::Keys(strings::getset), "Sets a value and returns the old one.";
+    "hello" -1 NO_KEYS, "connection" "6.0.0" [NoScript Loading Stale Fast NoAuth AllowBusy] Run::Server(client::hello), "Selects the version of the protocol.";
+    "incr" 2 ONE_KEY, "string" "1.0.0" [Write DenyOom Fast] Run::Keys(strings::incr), "Adds one to a counter.";
+    "incrby" 3 ONE_KEY, "string" "1.0.0" [Write DenyOom Fast] Run::Keys(strings::incrby), "Adds to a counter.";
+    "incrbyfloat" 3 ONE_KEY, "string" "2.6.0" [Write DenyOom Fast] Run::Keys(strings::incrbyfloat), "Adds to a number.";
+    "info" -1 NO_KEYS, "server" "1.0.0" [Loading Stale] Run::Server(server::info), "Returns facts and counters of the server.";
+    "keys" 2 NO_KEYS, "generic" "1.0.0" [ReadOnly] Run::Keys(scan::keys), "Lists the keys that match a pattern.";
+    "lastsave" 1 NO_KEYS, "server" "1.0.0" [Loading Stale Fast] Run::Server(server::lastsave), "Returns the time of the last snapshot.";
+    "latency" -2 NO_KEYS, "server" "2.8.13" [Admin NoScript Loading Stale] Run::Server(latency::latency), "Returns latency spikes of the server.";
+    "lcs" -3 KeySpec::Range(1, 2, 1), "string" "7.0.0" [ReadOnly] Run::Keys(lcs::lcs), "Finds the longest common subsequence of two values.";
+    "memory" -2 NO_KEYS, "server" "4.0.0" [ReadOnly] Run::Keys(inspect::memory), "Returns the memory of a key, or of the server.";
+    "mget" -2 KeySpec::Range(1, -1, 1), "string" "1.0.0" [ReadOnly Fast] Run::Keys(strings::mget), "Returns several values, read atomically.";
+    "monitor" 1 NO_KEYS, "server" "1.0.0" [Admin NoScript Loading Stale] Run::Server(pubsub::monitor), "Shows every command that the server runs.";
+    "move" 3 ONE_KEY, "generic" "1.0.0" [Write Fast] Run::Keys(generic::move_key), "Moves a key to another database.";
+    "mset" -3 KeySpec::Range(1, -1, 2), "string" "1.0.1" [Write DenyOom] Run::Keys(strings::mset), "Sets several values, all or none.";
+    "msetex" -4 KeySpec::Counted { at: 1, step: 2 }, "string" "8.4.0" [Write DenyOom] Run::Keys(strings::msetex), "Sets several values with one deadline, all or none.";
+    "msetnx" -3 KeySpec::Range(1, -1, 2), "string" "1.0.1" [Write DenyOom] Run::Keys(strings::msetnx), "Sets several values if none of the keys exists.";
+    "multi" 1 NO_KEYS, "transactions" "1.2.0" [NoScript Loading Stale Fast AllowBusy] Run::Transaction(TransactionCommand::Multi), "Begins a transaction: the commands that follow are queued.";
+    "object" -2 KeySpec::Range(2, 2, 1), "generic" "2.2.3" [ReadOnly] Run::Keys(inspect::object), "Returns how a value is stored.";
+    "persist" 2 ONE_KEY, "generic" "2.2.0" [Write Fast] Run::Keys(expiry::persist), "Removes the deadline of a key.";
+    "pexpire" -3 ONE_KEY, "generic" "2.6.0" [Write Fast] Run::Keys(expiry::pexpire), "Sets the lifetime of a key in milliseconds.";
+    "pexpireat" -3 ONE_KEY, "generic" "2.6.0" [Write Fast] Run::Keys(expiry::pexpireat), "Sets the deadline of a key in milliseconds since 1970.";
+    "pexpiretime" 2 ONE_KEY, "generic" "7.0.0" [ReadOnly Fast] Run::Keys(expiry::pexpiretime), "Returns the deadline of a key in milliseconds since 1970.";
+    "ping" -1 NO_KEYS, "connection" "1.0.0" [Fast] Run::Server(client::ping), "Returns PONG, or its argument.";
+    "psetex" 4 ONE_KEY, "string" "2.6.0" [Write DenyOom] Run::Keys(strings::psetex), "Sets a value with a lifetime in milliseconds.";
+    "psubscribe" -2 NO_KEYS, "pubsub" "2.0.0" [PubSub NoScript Loading Stale] Run::Server(|c, a, r| pubsub::listen(c, Kind::Pattern, a, r)), "Subscribes to all channels that match patterns.";
+    "pttl" 2 ONE_KEY, "generic" "2.6.0" [ReadOnly Fast] Run::Keys(expiry::pttl), "Returns the time to live of a key in milliseconds.";
+    "publish" 3 NO_KEYS, "pubsub" "2.0.0" [PubSub Loading Stale Fast] Run::Server(pubsub::publish), "Sends a message to the subscribers of a channel.";
+    "pubsub" -2 NO_KEYS, "pubsub" "2.8.0" [PubSub Loading Stale] Run::Server(pubsub::pubsub), "Lists channels, and counts subscribers.";
+    "punsubscribe" -1 NO_KEYS, "pubsub" "2.0.0" [PubSub NoScript Loading Stale] Run::Server(|c, a, r| pubsub::leave(c, Kind::Pattern, a, r)), "Unsubscribes from patterns.";
+    "quit" -1 NO_KEYS, "connection" "1.0.0" [NoScript Loading Stale Fast NoAuth AllowBusy] Run::Server(client::quit), "Closes the connection.";
+    "randomkey" 1 NO_KEYS, "generic" "1.0.0" [ReadOnly] Run::Keys(scan::randomkey), "Returns a random key.";
+    "readonly" 1 NO_KEYS, "cluster" "3.0.0" [Loading Stale Fast] Run::Server(client::readonly), "Lets this connection read from a replica of a cluster.";
+    "readwrite" 1 NO_KEYS, "cluster" "3.0.0" [Loading Stale Fast] Run::Server(client::readwrite), "Ends the effect of READONLY.";
+    "rename" 3 KeySpec::Range(1, 2, 1), "generic" "1.0.0" [Write] Run::Keys(generic::rename), "Renames a key.";
+    "renamenx" 3 KeySpec::Range(1, 2, 1), "generic" "1.0.0" [Write Fast] Run::Keys(generic::renamenx), "Renames a key if the new name is free.";
+    "replconf" -1 NO_KEYS, "server" "3.0.0" [Admin NoScript Loading Stale] Run::Server(sync::replconf), "Takes the options of `redis-cli --rdb`.";
+    "replicaof" 3 NO_KEYS, "server" "5.0.0" [Admin NoScript Stale] Run::Waits(waiting::replica_of), "Makes the server a replica of another one, or a primary.";
+    "reset" 1 NO_KEYS, "connection" "6.2.0" [NoScript Loading Stale Fast NoAuth AllowBusy] Run::Server(client::reset), "Resets the connection to its initial state.";
+    "role" 1 NO_KEYS, "server" "2.8.12" [NoScript Loading Stale Fast] Run::Server(server::role), "Returns the role in replication.";
+    "save" 1 NO_KEYS, "server" "1.0.0" [Admin NoScript] Run::Waits(waiting::save), "Takes a snapshot and waits for it.";
+    "scan" -2 NO_KEYS, "generic" "2.8.0" [ReadOnly] Run::Keys(scan::scan), "Lists keys, some at a time.";
+    "select" 2 NO_KEYS, "connection" "1.0.0" [Loading Stale Fast] Run::Keys(generic::select), "Selects a database.";
+    "sentinel" -2 NO_KEYS, "server" "2.8.4" [Admin NoScript Stale] Run::Server(sentinel::sentinel), "Names the primary of the replica set, as Redis Sentinel does.";
+    "set" -3 ONE_KEY, "string" "1.0.0" [Write DenyOom] Run::Keys(strings::set), "Sets a value.";
+    "setex" 4 ONE_KEY, "string" "2.0.0" [Write DenyOom] Run::Keys(strings::setex), "Sets a value with a lifetime in seconds.";
+    "setnx" 3 ONE_KEY, "string" "1.0.0" [Write DenyOom Fast] Run::Keys(strings::setnx), "Sets a value if the key does not exist.";
+    "setrange" 4 ONE_KEY, "string" "2.2.0" [Write DenyOom] Run::Keys(strings::setrange), "Replaces a part of a value.";
+    "slaveof" 3 NO_KEYS, "server" "1.0.0" [Admin NoScript Stale] Run::Waits(waiting::replica_of), "The old name of REPLICAOF.";
+    "slowlog" -2 NO_KEYS, "server" "2.2.12" [Admin Loading Stale] Run::Server(server::slowlog), "Returns the last slow commands.";
+    "spublish" 3 ONE_KEY, "pubsub" "7.0.0" [PubSub Loading Stale Fast] Run::Server(pubsub::publish), "Sends a message to the subscribers of a sharded channel.";
+    "ssubscribe" -2 KeySpec::Range(1, -1, 1), "pubsub" "7.0.0" [PubSub NoScript Loading Stale] Run::Server(|c, a, r| pubsub::listen(c, Kind::Shard, a, r)), "Subscribes to sharded channels, which belong to a slot.";
+    "strlen" 2 ONE_KEY, "string" "2.2.0" [ReadOnly Fast] Run::Keys(strings::strlen), "Returns the length of a value.";
+    "subscribe" -2 NO_KEYS, "pubsub" "2.0.0" [PubSub NoScript Loading Stale] Run::Server(|c, a, r| pubsub::listen(c, Kind::Channel, a, r)), "Subscribes to channels.";
+    "substr" 4 ONE_KEY, "string" "1.0.0" [ReadOnly] Run::Keys(strings::getrange), "The old name of GETRANGE.";
+    "sunsubscribe" -1 NO_KEYS, "pubsub" "7.0.0" [PubSub NoScript Loading Stale] Run::Server(|c, a, r| pubsub::leave(c, Kind::Shard, a, r)), "Unsubscribes from sharded channels.";
+    "swapdb" 3 NO_KEYS, "server" "4.0.0" [Write Fast] Run::Keys(generic::swapdb), "Exchanges the keys of two databases.";
+    "sync" 1 NO_KEYS, "server" "1.0.0" [Admin NoScript ReadOnly] Run::Server(sync::sync), "Sends a dump file to `redis-cli --rdb`.";
+    "time" 1 NO_KEYS, "server" "2.6.0" [Loading Stale Fast] Run::Server(server::time), "Returns the time of the server.";
+    "touch" -2 KeySpec::Range(1, -1, 1), "generic" "3.2.1" [ReadOnly Fast] Run::Keys(generic::touch), "Marks keys as used, without reading them.";
+    "ttl" 2 ONE_KEY, "generic" "1.0.0" [ReadOnly Fast] Run::Keys(expiry::ttl), "Returns the time to live of a key in seconds.";
+    "type" 2 ONE_KEY, "generic" "1.0.0" [ReadOnly Fast] Run::Keys(generic::type_of), "Returns the type of a value.";
+    "unlink" -2 KeySpec::Range(1, -1, 1), "generic" "4.0.0" [Write Fast] Run::Keys(generic::del), "Deletes keys.";
+    "unsubscribe" -1 NO_KEYS, "pubsub" "2.0.0" [PubSub NoScript Loading Stale] Run::Server(|c, a, r| pubsub::leave(c, Kind::Channel, a, r)), "Unsubscribes from channels.";
+    "unwatch" 1 NO_KEYS, "transactions" "2.2.0" [NoScript Loading Stale Fast AllowBusy] Run::Server(client::unwatch), "Forgets the watched keys.";
+    "wait" 3 NO_KEYS, "generic" "3.0.0" [NoScript] Run::Waits(waiting::wait), "Waits until replicas have the writes on their disks.";
+    "waitaof" 4 NO_KEYS, "generic" "7.2.0" [NoScript] Run::Waits(waiting::wait_aof), "Waits until the writes are on the disk.";
+    "watch" -2 KeySpec::Range(1, -1, 1), "transactions" "2.2.0" [NoScript Loading Stale Fast AllowBusy] Run::Transaction(TransactionCommand::Watch), "Makes the next EXEC fail if one of the keys changes before it.";
 };
 
 #[cfg(test)]
@@ -178,8 +180,7 @@ mod tests {
                 && matches!(command.run, Run::Keys(_) | Run::Script)
                 // A sharded channel has a slot, as a key has.
                 || ["spublish", "ssubscribe"].contains(&command.name);
-            let has_keys = command.keys.0 >= 1 && command.group != "transactions"
-                || command.flags.contains(&"movablekeys");
+            let has_keys = !matches!(command.keys, KeySpec::None) && command.group != "transactions";
             assert_eq!(reads_or_writes, has_keys, "{}", command.name);
         }
     }

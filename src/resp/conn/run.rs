@@ -15,6 +15,7 @@ use crate::{
         command::{
             admin::client::only_listens,
             control::Control,
+            flag::Flag,
             keys::Keys,
             listing,
             missing::why_not,
@@ -121,10 +122,7 @@ fn run(control: &mut Control<'_>, command: &'static Command, args: Args<'_>, rep
     if shared.blocked.load(Ordering::Relaxed) > 0 && is_behind(control, command, args) {
         return Next::Again(Fail::Behind);
     }
-    if shared.hub.is_monitored()
-        && control.session.blocking == Blocking::No
-        && !command.flags.contains(&"admin")
-    {
+    if shared.hub.is_monitored() && control.session.blocking == Blocking::No && !command.has(Flag::Admin) {
         shared.hub.show(&shown(control, args));
     }
     let mut is_short = false;
@@ -152,7 +150,7 @@ fn run(control: &mut Control<'_>, command: &'static Command, args: Args<'_>, rep
                 }
                 (done, _) => done.map(|is_unused| {
                     is_short = is_unused && command.group == "string"
-                        || args.len() <= SHORT_WORDS_MAX && command.flags.contains(&"fast")
+                        || args.len() <= SHORT_WORDS_MAX && command.has(Flag::Fast)
                 }),
             }
         }
@@ -178,9 +176,9 @@ fn run(control: &mut Control<'_>, command: &'static Command, args: Args<'_>, rep
 fn is_behind(control: &Control<'_>, command: &Command, args: Args<'_>) -> bool {
     let Session { blocking, overtakes, queue, namespace, .. } = &*control.session;
     let is_awaited = |bytes| control.shared.node.is_awaited(Key { namespace: *namespace, bytes });
-    command.flags.contains(&"blocking")
+    command.has(Flag::Blocking)
         && (*blocking, *overtakes, queue.is_some()) == (Blocking::No, false, false)
-        && listing::keys_of(command, args).into_iter().any(is_awaited)
+        && command.keys.of(args).into_iter().any(is_awaited)
 }
 
 /// Whether the number of words is right, and the client may send this command now.
@@ -324,10 +322,10 @@ fn time(
     session.timed_until = now;
     shared.counters.by_command.add(&mut session.tally, took);
     if shared.latency.is_on() {
-        let event = if command.flags.contains(&"fast") { "fast-command" } else { "command" };
+        let event = if command.has(Flag::Fast) { "fast-command" } else { "command" };
         shared.latency.note(event, took, shared.node.now());
     }
-    if slow_log.is_slow(took) && !command.flags.contains(&"skip_slowlog") {
+    if slow_log.is_slow(took) && !command.has(Flag::SkipSlowlog) {
         let name = session.client.about().name.clone();
         let at_secs = shared.node.now().0 / 1000;
         slow_log.log(at_secs, took, command.name, session.client.peer, &name);

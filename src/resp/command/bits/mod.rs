@@ -3,9 +3,10 @@
 mod fields;
 
 use super::{
+    key_spec::{KeySpec, ONE_KEY},
     keys::Keys,
     options,
-    row::{Command, ONE_KEY, Run, commands},
+    row::{Command, Run, commands},
 };
 use crate::resp::{
     fail::{Done, Fail},
@@ -17,13 +18,13 @@ use crate::resp::{
 };
 
 pub const COMMANDS: &[Command] = commands! {
-    "bitcount" -2 ONE_KEY, "bitmap" "2.6.0" ["readonly"] Run::Keys(bitcount), "Counts the bits of a value that are set.";
-    "bitfield" -2 ONE_KEY, "bitmap" "3.2.0" ["write" "denyoom"] Run::Keys(fields::bitfield), "Reads, writes and adds to integers of any width in a value.";
-    "bitfield_ro" -2 ONE_KEY, "bitmap" "6.0.0" ["readonly" "fast"] Run::Keys(fields::bitfield_ro), "Reads integers of any width in a value.";
-    "bitop" -4 (2, -1, 1), "bitmap" "2.6.0" ["write" "denyoom"] Run::Keys(bitop), "Stores the AND, OR or XOR of values, or the NOT of one.";
-    "bitpos" -3 ONE_KEY, "bitmap" "2.8.7" ["readonly"] Run::Keys(bitpos), "Finds the first bit of a value that is set, or clear.";
-    "getbit" 3 ONE_KEY, "bitmap" "2.2.0" ["readonly" "fast"] Run::Keys(getbit), "Returns a bit of a value.";
-    "setbit" 4 ONE_KEY, "bitmap" "2.2.0" ["write" "denyoom"] Run::Keys(setbit), "Sets or clears a bit of a value.";
+    "bitcount" -2 ONE_KEY, "bitmap" "2.6.0" [ReadOnly] Run::Keys(bitcount), "Counts the bits of a value that are set.";
+    "bitfield" -2 ONE_KEY, "bitmap" "3.2.0" [Write DenyOom] Run::Keys(fields::bitfield), "Reads, writes and adds to integers of any width in a value.";
+    "bitfield_ro" -2 ONE_KEY, "bitmap" "6.0.0" [ReadOnly Fast] Run::Keys(fields::bitfield_ro), "Reads integers of any width in a value.";
+    "bitop" -4 KeySpec::Range(2, -1, 1), "bitmap" "2.6.0" [Write DenyOom] Run::Keys(bitop), "Stores the AND, OR or XOR of values, or the NOT of one.";
+    "bitpos" -3 ONE_KEY, "bitmap" "2.8.7" [ReadOnly] Run::Keys(bitpos), "Finds the first bit of a value that is set, or clear.";
+    "getbit" 3 ONE_KEY, "bitmap" "2.2.0" [ReadOnly Fast] Run::Keys(getbit), "Returns a bit of a value.";
+    "setbit" 4 ONE_KEY, "bitmap" "2.2.0" [Write DenyOom] Run::Keys(setbit), "Sets or clears a bit of a value.";
 };
 
 /// The offset of a bit that is given in units of `width` bits.

@@ -8,8 +8,9 @@ use self::{
     layout::{Raised, Sketch},
 };
 use super::{
+    key_spec::{KeySpec, ONE_KEY},
     keys::Keys,
-    row::{Command, ONE_KEY, Run, commands},
+    row::{Command, Run, commands},
 };
 use crate::resp::{
     fail::{Done, Fail},
@@ -17,9 +18,9 @@ use crate::resp::{
 };
 
 pub const COMMANDS: &[Command] = commands! {
-    "pfadd" -2 ONE_KEY, "hyperloglog" "2.8.9" ["write" "denyoom" "fast"] Run::Keys(pfadd), "Adds elements to a HyperLogLog.";
-    "pfcount" -2 (1, -1, 1), "hyperloglog" "2.8.9" ["readonly"] Run::Keys(pfcount), "Estimates the number of distinct elements in HyperLogLogs.";
-    "pfmerge" -2 (1, -1, 1), "hyperloglog" "2.8.9" ["write" "denyoom"] Run::Keys(pfmerge), "Adds the elements of HyperLogLogs to another.";
+    "pfadd" -2 ONE_KEY, "hyperloglog" "2.8.9" [Write DenyOom Fast] Run::Keys(pfadd), "Adds elements to a HyperLogLog.";
+    "pfcount" -2 KeySpec::Range(1, -1, 1), "hyperloglog" "2.8.9" [ReadOnly] Run::Keys(pfcount), "Estimates the number of distinct elements in HyperLogLogs.";
+    "pfmerge" -2 KeySpec::Range(1, -1, 1), "hyperloglog" "2.8.9" [Write DenyOom] Run::Keys(pfmerge), "Adds the elements of HyperLogLogs to another.";
 };
 
 /// The sketch in the value of a key; an absent one is empty.

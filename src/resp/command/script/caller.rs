@@ -9,8 +9,7 @@ use crate::{
     resp::{
         command::{
             keys::Keys,
-            listing::{self, keys_of},
-            permission,
+            listing, permission,
             row::{Command, Run},
             table::find,
         },
@@ -70,7 +69,7 @@ impl<'k, 'a, 'n> Caller<'k, 'a, 'n> {
     }
 
     fn check_slots(&mut self, placement: &Placement, command: &Command, args: Args<'_>) -> Done {
-        for slot in keys_of(command, args).into_iter().map(slot_of) {
+        for slot in command.keys.of(args).into_iter().map(slot_of) {
             match self.keys.shared.node.owner(placement, slot) {
                 Owner::Undecided => return Err(Fail::Moving),
                 // Its earlier writes are dropped, so that a client can send it to the right node.

@@ -16,9 +16,9 @@ mod info;
 mod pending;
 mod read;
 
-pub use self::read::keys_at;
 use super::{
-    row::{Command, NO_KEYS, ONE_KEY, Run, commands},
+    key_spec::{KeySpec, ONE_KEY},
+    row::{Command, Run, commands},
     subcommand::other_subcommand,
 };
 use crate::resp::{
@@ -30,21 +30,21 @@ use crate::resp::{
 };
 
 pub const COMMANDS: &[Command] = commands! {
-    "xack" -4 ONE_KEY, "stream" "5.0.0" ["write" "fast"] Run::Keys(pending::xack), "Acknowledges entries that a group has delivered.";
-    "xadd" -5 ONE_KEY, "stream" "5.0.0" ["write" "denyoom" "fast"] Run::Keys(entries::xadd), "Appends an entry, and may trim the stream.";
-    "xautoclaim" -6 ONE_KEY, "stream" "6.2.0" ["write" "fast"] Run::Keys(pending::xautoclaim), "Gives the entries that have been pending for long to a consumer.";
-    "xclaim" -6 ONE_KEY, "stream" "5.0.0" ["write" "fast"] Run::Keys(pending::xclaim), "Gives pending entries to a consumer.";
-    "xdel" -3 ONE_KEY, "stream" "5.0.0" ["write" "fast"] Run::Keys(entries::xdel), "Deletes entries.";
-    "xgroup" -2 (2, 2, 1), "stream" "5.0.0" ["write"] Run::Keys(groups::xgroup), "Creates, moves and deletes groups and their consumers.";
-    "xinfo" -2 (2, 2, 1), "stream" "5.0.0" ["readonly"] Run::Keys(info::xinfo), "Describes a stream, its groups or their consumers.";
-    "xlen" 2 ONE_KEY, "stream" "5.0.0" ["readonly" "fast"] Run::Keys(read::xlen), "Counts the entries of a stream.";
-    "xpending" -3 ONE_KEY, "stream" "5.0.0" ["readonly"] Run::Keys(pending::xpending), "Lists the entries that a group has not acknowledged.";
-    "xrange" -4 ONE_KEY, "stream" "5.0.0" ["readonly"] Run::Keys(|k, a, r| read::range(k, a, r, false)), "Returns a range of entries.";
-    "xread" -4 NO_KEYS, "stream" "5.0.0" ["readonly" "blocking" "movablekeys"] Run::Keys(|k, a, r| read::xread(k, a, r, false)), "Returns the entries after an id, and may wait for them.";
-    "xreadgroup" -7 NO_KEYS, "stream" "5.0.0" ["write" "blocking" "movablekeys"] Run::Keys(|k, a, r| read::xread(k, a, r, true)), "As XREAD, for a consumer of a group.";
-    "xrevrange" -4 ONE_KEY, "stream" "5.0.0" ["readonly"] Run::Keys(|k, a, r| read::range(k, a, r, true)), "Returns a range of entries, the last one first.";
-    "xsetid" -3 ONE_KEY, "stream" "5.0.0" ["write" "denyoom" "fast"] Run::Keys(entries::xsetid), "Sets the last id of a stream.";
-    "xtrim" -4 ONE_KEY, "stream" "5.0.0" ["write"] Run::Keys(entries::xtrim), "Removes the oldest entries.";
+    "xack" -4 ONE_KEY, "stream" "5.0.0" [Write Fast] Run::Keys(pending::xack), "Acknowledges entries that a group has delivered.";
+    "xadd" -5 ONE_KEY, "stream" "5.0.0" [Write DenyOom Fast] Run::Keys(entries::xadd), "Appends an entry, and may trim the stream.";
+    "xautoclaim" -6 ONE_KEY, "stream" "6.2.0" [Write Fast] Run::Keys(pending::xautoclaim), "Gives the entries that have been pending for long to a consumer.";
+    "xclaim" -6 ONE_KEY, "stream" "5.0.0" [Write Fast] Run::Keys(pending::xclaim), "Gives pending entries to a consumer.";
+    "xdel" -3 ONE_KEY, "stream" "5.0.0" [Write Fast] Run::Keys(entries::xdel), "Deletes entries.";
+    "xgroup" -2 KeySpec::Range(2, 2, 1), "stream" "5.0.0" [Write] Run::Keys(groups::xgroup), "Creates, moves and deletes groups and their consumers.";
+    "xinfo" -2 KeySpec::Range(2, 2, 1), "stream" "5.0.0" [ReadOnly] Run::Keys(info::xinfo), "Describes a stream, its groups or their consumers.";
+    "xlen" 2 ONE_KEY, "stream" "5.0.0" [ReadOnly Fast] Run::Keys(read::xlen), "Counts the entries of a stream.";
+    "xpending" -3 ONE_KEY, "stream" "5.0.0" [ReadOnly] Run::Keys(pending::xpending), "Lists the entries that a group has not acknowledged.";
+    "xrange" -4 ONE_KEY, "stream" "5.0.0" [ReadOnly] Run::Keys(|k, a, r| read::range(k, a, r, false)), "Returns a range of entries.";
+    "xread" -4 KeySpec::Parsed(read::keys_at), "stream" "5.0.0" [ReadOnly Blocking] Run::Keys(|k, a, r| read::xread(k, a, r, false)), "Returns the entries after an id, and may wait for them.";
+    "xreadgroup" -7 KeySpec::Parsed(read::keys_at), "stream" "5.0.0" [Write Blocking] Run::Keys(|k, a, r| read::xread(k, a, r, true)), "As XREAD, for a consumer of a group.";
+    "xrevrange" -4 ONE_KEY, "stream" "5.0.0" [ReadOnly] Run::Keys(|k, a, r| read::range(k, a, r, true)), "Returns a range of entries, the last one first.";
+    "xsetid" -3 ONE_KEY, "stream" "5.0.0" [Write DenyOom Fast] Run::Keys(entries::xsetid), "Sets the last id of a stream.";
+    "xtrim" -4 ONE_KEY, "stream" "5.0.0" [Write] Run::Keys(entries::xtrim), "Removes the oldest entries.";
 };
 
 /// Refuses a wrong subcommand before it is queued, so that its transaction writes nothing.
