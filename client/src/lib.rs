@@ -1,4 +1,5 @@
-#![doc = include_str!("../README.md")]
+// Only for rustdoc: otherwise an edit of the README rebuilds the server.
+#![cfg_attr(any(doc, doctest), doc = include_str!("../README.md"))]
 //!
 //! # Where to look
 //!

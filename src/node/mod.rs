@@ -134,6 +134,8 @@ pub struct Node {
     cluster: cluster::Known,
     access: Access,
     set_log_level: OnceLock<live::SetLogLevel>,
+    /// Renders the manual of the Redis port, which the HTTP port serves.
+    pub(crate) redis_manual: OnceLock<fn() -> String>,
     traffic: Traffic,
     greeting: Greeting,
     set_settings: set_settings::SetSettings,
@@ -245,6 +247,7 @@ impl Node {
             cluster: cluster::Known::default(),
             access,
             set_log_level: OnceLock::new(),
+            redis_manual: OnceLock::new(),
             certificate: CertificateExpiry::default(),
             last_backup: Mutex::default(),
             traffic: Traffic::default(),

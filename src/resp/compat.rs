@@ -3,30 +3,11 @@
 
 #![expect(clippy::disallowed_methods, reason = "a file of the sources, and no data")]
 
-use std::{fmt::Write, fs, path::Path};
+use std::{fs, path::Path};
 
-use super::command::{missing::MISSING, row::Command, table::TABLE};
+use super::manual::{commands, missing};
 
 const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/COMPAT.md");
-
-fn commands() -> String {
-    let mut out = String::from("| group | command | since | what it does |\n| --- | --- | --- | --- |\n");
-    let mut sorted: Vec<&Command> = TABLE.iter().collect();
-    sorted.sort_by_key(|command| (command.group, command.name));
-    for Command { group, name, since, summary, .. } in sorted {
-        writeln!(out, "| {group} | `{}` | {since} | {summary} |", name.to_uppercase()).unwrap();
-    }
-    out
-}
-
-fn missing() -> String {
-    let mut out = String::new();
-    for (reason, names) in MISSING {
-        let names: Vec<String> = names.iter().map(|name| format!("`{}`", name.to_uppercase())).collect();
-        writeln!(out, "* {reason}: {}", names.join(" ")).unwrap();
-    }
-    out
-}
 
 /// `text` with `content` between the marks of this name.
 fn replaced(text: &str, name: &str, content: &str) -> String {

@@ -25,6 +25,7 @@ mod events;
 mod fail;
 pub mod glob;
 mod lua;
+pub(crate) mod manual;
 mod options;
 mod pause;
 mod redelivery;

@@ -1,5 +1,7 @@
 //! Administrative commands have their effect.
 
+use hyper::Method;
+
 use super::{
     answers::check,
     fixture::Server,
@@ -150,4 +152,17 @@ fn every_command_with_movable_keys_finds_them() {
         }
     }
     assert_eq!(client.say("COMMAND").to_string().matches("+movablekeys").count(), checked);
+}
+
+#[test]
+fn the_manual_on_the_http_port_names_every_command_and_those_that_are_refused() {
+    let mut server = Server::with(&["--memory-only"]);
+    let page = server.process.request(Method::GET, "/docs/redis", b"");
+    let page = String::from_utf8_lossy(&page.body);
+    assert_eq!(page.matches("` | ").count() as i64, server.connect().say("COMMAND COUNT").int());
+    for part in
+        ["| string | `GET` | Redis 1.0.0 |", "`DELIFEQ` | Valkey 9.0.0", "`MODULE`", "* SLOWLOG: `GET` `LEN`"]
+    {
+        assert!(page.contains(part), "{part}");
+    }
 }

@@ -34,9 +34,12 @@ pub(crate) async fn root(State(app): Shared, request: Request) -> Result<Respons
     )))
 }
 
-/// `COMPAT.md` of this build. Errors of the Redis port name its address.
-pub(crate) async fn redis_manual() -> Response {
-    text(include_str!("../../../COMPAT.md"))
+/// The commands of this build. Errors of the Redis port name the address of this page.
+pub(crate) async fn redis_manual(State(app): Shared) -> Response {
+    match app.node.redis_manual.get() {
+        Some(render) => text(render()),
+        None => text("This server has no Redis port.\n"),
+    }
 }
 
 /// 200 for `ok` and `warn`, 503 for `fail`.

@@ -29,5 +29,5 @@ mod sort;
 mod sorted_sets;
 pub mod streams;
 mod strings;
-mod subcommand;
+pub mod subcommand;
 pub mod table;

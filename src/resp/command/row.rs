@@ -24,7 +24,7 @@ pub struct Command {
     pub group: &'static str,
     /// The right that the key of the client must have.
     pub needs: Right,
-    /// The version of redis-server (or valkey) that had it first.
+    /// The version of Redis that introduced it. Versions 9.x are those of Valkey, whose form of the command this is.
     pub since: &'static str,
     pub summary: &'static str,
     pub run: Run,

@@ -9,7 +9,7 @@ use crate::resp::{
 };
 
 /// All subcommands, to distinguish a wrong number of arguments from an unknown subcommand.
-static SUBCOMMANDS: &[(&str, &[&str])] = &[
+pub static SUBCOMMANDS: &[(&str, &[&str])] = &[
     ("ACL", &["LIST", "USERS", "WHOAMI"]),
     (
         "CLIENT",

@@ -33,6 +33,7 @@ use crate::{
         client::Client,
         command::table::TABLE,
         events::{failover::publish_primaries, hub::Kind},
+        manual,
         options::Options,
         shared::Shared,
     },
@@ -71,6 +72,7 @@ pub(crate) fn serve_with(
     settings: (RespSettings, Options),
     tls: Option<Arc<Tls>>,
 ) -> Result<Port> {
+    manual::publish(&node);
     serve_as(false, listener, node, requests, settings, tls)
 }
 
