@@ -166,3 +166,77 @@ fn the_manual_on_the_http_port_names_every_command_and_those_that_are_refused() 
         assert!(page.contains(part), "{part}");
     }
 }
+
+const REFUSED: &str = "-ERR CONFIG SET failed…";
+
+/// `save` was always empty, and setting it to that left the hourly snapshots on.
+#[test]
+fn the_save_rule_shows_and_changes_the_timed_snapshots() {
+    let (timed, stopped) = (Server::start(), Server::with(&["--checkpoint-interval", "1s"]));
+    let table = [("CONFIG SET save 60", REFUSED), ("CONFIG GET save", r#"["save", "3600 1"]"#)];
+    let (mut client, mut other) = (timed.connect(), stopped.connect());
+    for rule in ["0 1", "60 100", "900 1 300 10", "-1 1"] {
+        client.send(request(&["CONFIG", "SET", "save", rule]));
+        assert!(client.next().is_error(), "{rule}");
+    }
+    client.send(request(&["CONFIG", "SET", "save", "", "maxmemory", "1"]));
+    assert!(client.next().is_error());
+    check(&mut client, &table);
+
+    other.send(request(&["CONFIG", "SET", "save", ""]));
+    assert_eq!(other.next().text(), "OK");
+    check(&mut other, &[("CONFIG GET save", r#"["save", ""]"#), ("SET k v", "+OK")]);
+    client.send(request(&["CONFIG", "SET", "save", "1 1"]));
+    assert_eq!(client.next().text(), "OK");
+    // Three snapshots take two intervals, in which the other server would have taken one.
+    for _ in 0..3 {
+        client.say("INCR n");
+        eventually(|| timed.info("rdb_changes_since_last_save") == "0");
+    }
+    assert_eq!(stopped.info("rdb_changes_since_last_save"), "1");
+}
+
+#[test]
+fn without_a_disk_the_save_rule_is_empty_and_stays_so() {
+    let server = Server::with(&["--memory-only"]);
+    let mut client = server.connect();
+    for (rule, is_refused) in [("", false), ("60 1", true)] {
+        client.send(request(&["CONFIG", "SET", "save", rule]));
+        assert_eq!(client.next().is_error(), is_refused, "{rule}");
+    }
+    check(&mut client, &[("CONFIG GET save", r#"["save", ""]"#)]);
+}
+
+#[test]
+fn everysec_is_promised_only_with_a_sync_each_second() {
+    let server = Server::with(&["--fsync", "interval", "--fsync-interval", "30s"]);
+    let table = [
+        ("CONFIG SET appendfsync everysec", REFUSED),
+        ("CONFIG GET appendfsync", r#"["appendfsync", "no"]"#),
+        ("CONFIG SET fsync-interval 1s", "+OK"),
+        ("CONFIG SET appendfsync EVERYSEC", "+OK"),
+    ];
+    check(&mut server.connect(), &table);
+}
+
+#[test]
+fn a_directory_in_another_letter_case_is_not_the_current_one() {
+    let server = Server::start();
+    let (mut client, dir) = (server.connect(), server.place.data_dir().display().to_string());
+    for (dir, is_refused) in [(dir.to_uppercase(), true), (dir, false)] {
+        client.send(request(&["CONFIG", "SET", "dir", &dir]));
+        assert_eq!(client.next().is_error(), is_refused, "{dir}");
+    }
+}
+
+#[test]
+fn the_encoding_of_a_string_is_its_compression() {
+    for (codec, of_long) in [("zstd", "zstd"), ("gzip", "gzip"), ("none", "raw")] {
+        let server = Server::with(&["--memory-only", "--compress", codec]);
+        let mut client = server.connect();
+        for (value, encoding) in [("7", "raw"), ("short", "raw"), (&"long".repeat(1000), of_long)] {
+            client.say(&format!("SET k {value}"));
+            assert_eq!(client.say("OBJECT ENCODING k").text(), encoding);
+        }
+    }
+}

@@ -123,6 +123,18 @@ impl Node {
         Ok(())
     }
 
+    /// The time after which a change leads to a snapshot on the disk. `None`: there are no timed snapshots.
+    pub(crate) fn checkpoint_interval(&self) -> Option<Duration> {
+        self.engine.checkpoint_interval().filter(|_| !self.is_memory_only())
+    }
+
+    /// Changes the interval of timed snapshots on this node. `by`: the requester, for the log.
+    pub(crate) fn set_checkpoint_interval(&self, interval: Option<Duration>, by: &str) {
+        let checkpoint_interval_s = interval.map_or(0, |interval| interval.as_secs());
+        tracing::info!(target: "audit", checkpoint_interval_s, "settings were changed by={by}");
+        self.engine.set_checkpoint_interval(interval);
+    }
+
     pub(crate) fn check_change(&self, change: &Change) -> Result<()> {
         if change.eviction == Some(Eviction::Custom) {
             return Err(Error::invalid(

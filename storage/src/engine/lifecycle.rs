@@ -348,6 +348,12 @@ impl Engine {
         self.core.checkpointer.interval_ms.store(ms, Ordering::Relaxed);
     }
 
+    /// The interval that [`set_checkpoint_interval`](Self::set_checkpoint_interval) has set.
+    pub fn checkpoint_interval(&self) -> Option<std::time::Duration> {
+        let ms = self.core.checkpointer.interval_ms.load(Ordering::Relaxed);
+        (ms > 0).then(|| std::time::Duration::from_millis(ms))
+    }
+
     /// Why the last snapshot has failed. `None` if it has succeeded, or none was attempted since the start.
     pub fn checkpoint_failure(&self) -> Option<String> {
         self.core.checkpointer.failure()

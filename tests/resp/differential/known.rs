@@ -54,10 +54,12 @@ const KNOWN: &[(&str, Rule)] = &[
     ("keys that are empty are refused", |args, ours, _| {
         args.contains(&Vec::new()) && ours.to_string().starts_with("-ERR the key is empty")
     }),
-    ("the encoding of a string does not depend on its history", |args, ours, theirs| {
+    ("a string is stored as its bytes, and a long one may be compressed", |args, ours, theirs| {
         named(args, "OBJECT")
-            && ["\"embstr\"", "\"int\""].contains(&&*ours.to_string())
-            && theirs.to_string() == "\"raw\""
+            && matches!(
+                (&*ours.to_string(), &*theirs.to_string()),
+                ("\"raw\"", "\"embstr\"" | "\"int\"") | ("\"zstd\"", "\"raw\"")
+            )
     }),
     (
         "BITCOUNT follows Valkey 9: the end is optional and checked after the unit, and the range is checked even if the key is absent",

@@ -1,10 +1,10 @@
 //! `CONFIG`: the parameters that clients of Redis read, and those that can be changed.
 
-use std::sync::atomic::Ordering;
+use std::{sync::atomic::Ordering, time::Duration};
 
 use crate::{
     config::units::{parse_span, show_span},
-    node::{DATABASES, Fsync, Policy, Scope, error::Code, live::Change},
+    node::{DATABASES, Fsync, Node, Policy, Scope, error::Code, live::Change},
     resp::{
         command::subcommand::other_subcommand,
         events::notifications::are_letters,
@@ -86,7 +86,7 @@ fn all(shared: &Shared) -> Vec<(&'static str, String)> {
     let settings = shared.node.settings();
     let slowlog = &shared.node.traffic().slow_log;
     let mut all = vec![
-        ("appendfsync", append_fsync(settings.fsync).to_owned()),
+        ("appendfsync", append_fsync(&shared.node).to_owned()),
         ("appendonly", if settings.fsync == Fsync::Off { "no" } else { "yes" }.to_owned()),
         ("bind", shared.address.ip().to_string()),
         ("databases", DATABASES.to_string()),
@@ -103,7 +103,7 @@ fn all(shared: &Shared) -> Vec<(&'static str, String)> {
         ("proto-max-bulk-len", settings.max_value_bytes.to_string()),
         ("rate-limit", shared.node.rate_limit().unwrap_or(0).to_string()),
         ("replica-read-only", "yes".to_owned()),
-        ("save", String::new()),
+        ("save", save_rule(&shared.node)),
         ("slowlog-log-slower-than", slowlog.from_micros.load(Ordering::Relaxed).to_string()),
         ("slowlog-max-len", slowlog.len_max.load(Ordering::Relaxed).to_string()),
         ("timeout", "0".to_owned()),
@@ -126,6 +126,7 @@ fn failed(name: &[u8], why: &str) -> Fail {
 
 /// A parameter that a [`Change`] lacks, and its new value.
 enum Parameter {
+    CheckpointInterval(Option<Duration>),
     LatencyThreshold(u64),
     Notifications(String),
     Scope(Scope),
@@ -135,6 +136,9 @@ enum Parameter {
 
 fn set(shared: &Shared, parameter: Parameter) {
     match parameter {
+        Parameter::CheckpointInterval(interval) => {
+            shared.node.set_checkpoint_interval(interval, "CONFIG SET")
+        }
         Parameter::LatencyThreshold(millis) => shared.latency.set_threshold_millis(millis),
         Parameter::Notifications(_) => shared.take_notifications(),
         Parameter::Scope(_) => {}
@@ -188,6 +192,12 @@ fn parse(shared: &Shared, name: &[u8], value: &[u8], change: &mut Change) -> Res
             }
             Parameter::Notifications(text.to_owned())
         }
+        w if is(w, "save") && text != save_rule(&shared.node) => {
+            if shared.node.is_memory_only() {
+                return Err(wrong("this server keeps nothing on a disk, restart it without --memory-only"));
+            }
+            Parameter::CheckpointInterval(parse_save_rule(text).map_err(wrong)?)
+        }
         w if is(w, "slowlog-log-slower-than") => Parameter::SlowFrom(integer()?),
         w if is(w, "slowlog-max-len") => {
             let len = Some(integer()?).filter(|len| (0..=100_000).contains(len));
@@ -196,7 +206,9 @@ fn parse(shared: &Shared, name: &[u8], value: &[u8], change: &mut Change) -> Res
         }
         w => match all(shared).into_iter().find(|(known, _)| is(w, known)) {
             // Clients set parameters that they need. The current value is no change.
-            Some((_, current)) if current.eq_ignore_ascii_case(text) => return Ok(None),
+            Some((_, current)) if current == text || !is(w, "dir") && current.eq_ignore_ascii_case(text) => {
+                return Ok(None);
+            }
             Some((_, current)) => {
                 let how = flag(w).map(|flag| format!(", restart it with {flag}")).unwrap_or_default();
                 return Err(wrong(&format!(
@@ -210,6 +222,26 @@ fn parse(shared: &Shared, name: &[u8], value: &[u8], change: &mut Change) -> Res
             }
         },
     }))
+}
+
+/// The timed snapshots as a `save` rule of Redis: seconds, and the number of changes.
+fn save_rule(node: &Node) -> String {
+    node.checkpoint_interval()
+        .map(|interval| format!("{} 1", interval.as_millis().div_ceil(1000)))
+        .unwrap_or_default()
+}
+
+/// The interval of a `save` rule. The engine does not count changes, so it can follow only a rule for one change.
+fn parse_save_rule(text: &str) -> Result<Option<Duration>, &'static str> {
+    let wrong = "argument must be 'SECONDS 1' with SECONDS above zero, or empty: changes are not counted";
+    match text.split_ascii_whitespace().collect::<Vec<_>>()[..] {
+        [] => Ok(None),
+        [seconds, "1"] => match seconds.parse::<u32>() {
+            Ok(seconds @ 1..) => Ok(Some(Duration::from_secs(seconds.into()))),
+            _ => Err(wrong),
+        },
+        _ => Err(wrong),
+    }
 }
 
 /// A size as redis-server reads it: `1k` is 1,000 bytes, `1kb` 1,024.
@@ -243,11 +275,11 @@ fn flag(parameter: &[u8]) -> Option<&'static str> {
     flags.into_iter().find(|(known, _)| is(parameter, known)).map(|(_, flag)| flag)
 }
 
-/// The name of a mode in the vocabulary of Redis.
-pub fn append_fsync(fsync: Fsync) -> &'static str {
-    match fsync {
+/// The strongest `appendfsync` mode of Redis whose promise this node keeps.
+pub fn append_fsync(node: &Node) -> &'static str {
+    match node.settings().fsync {
         Fsync::Always => "always",
-        Fsync::Interval => "everysec",
-        Fsync::Never | Fsync::Off => "no",
+        Fsync::Interval if node.fsync_interval() <= Some(Duration::from_secs(1)) => "everysec",
+        Fsync::Interval | Fsync::Never | Fsync::Off => "no",
     }
 }

@@ -175,7 +175,7 @@ fn persistence(shared: &Shared, out: &mut String) {
     line(out, "aof_rewrite_in_progress", saves);
     line(out, "aof_last_bgrewrite_status", status);
     line(out, "aof_last_write_status", if stats.halted.is_some() { "err" } else { "ok" });
-    line(out, "emberkeep_appendfsync", append_fsync(fsync));
+    line(out, "emberkeep_appendfsync", append_fsync(&shared.node));
     line(out, "emberkeep_durability", fsync.as_str());
     line(out, "emberkeep_appended_seq", stats.appended.0);
     line(out, "emberkeep_durable_seq", stats.durable.0);

@@ -1,8 +1,7 @@
 //! `MEMORY` and `OBJECT`: how entries are stored.
 
 use crate::{
-    node::DataType,
-    node::{self, Entry, Eviction},
+    node::{self, Codec, DataType, Entry, Eviction},
     resp::{
         command::{keys::Keys, subcommand::other_subcommand},
         fail::{Done, Fail},
@@ -103,7 +102,7 @@ pub fn object(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) ->
     Ok(())
 }
 
-/// The names of redis-server for the encodings of a string, and those of our two forms of a collection.
+/// How a value is stored: the form of a collection, or the compression of a string.
 fn encoding(entry: &Entry) -> &'static str {
     if let Some(collection) = entry.collection(Default::default()) {
         return match collection.data_type() {
@@ -112,10 +111,5 @@ fn encoding(entry: &Entry) -> &'static str {
             _ => "btree",
         };
     }
-    let is_integer = || entry.value().is_ok_and(|value| number::integer(&value).is_some());
-    match entry.value_len() {
-        ..=20 if is_integer() => "int",
-        ..=44 => "embstr",
-        _ => "raw",
-    }
+    entry.codec().map_or("raw", Codec::as_str)
 }

@@ -89,6 +89,8 @@ impl Area {
     }
 
     /// The bits of a grid whose cells are about as large as the area.
+    ///
+    /// The estimate and its thresholds near the poles follow `geohashEstimateStepsByRadius` of Redis.
     fn finest_grid(self) -> u32 {
         let radius = match self.shape {
             Shape::Circle { radius } => radius,
