@@ -16,6 +16,7 @@ pub mod fixture;
 mod hostile;
 mod http2;
 mod pages;
+mod refusals;
 mod scrub;
 mod shutdown;
 mod values;

@@ -153,16 +153,8 @@ fn retry_after(code: Code) -> Option<u16> {
     }
 }
 
-/// Whether the connection must close: the rest of the request is unread, its end is uncertain, or the next request has to
-/// reach the server that takes over after recovery.
+/// Whether the connection must close: the end of the request is uncertain or overdue, or the next request has to reach the
+/// server that takes over after recovery. `server::unread` decides about a body that is merely unread.
 fn ends_connection(code: Code) -> bool {
-    matches!(
-        code,
-        Code::Recovering
-            | Code::MalformedRequest
-            | Code::RequestTimeout
-            | Code::KeyTooLarge
-            | Code::ValueTooLarge
-            | Code::UnsupportedEncoding
-    )
+    matches!(code, Code::Recovering | Code::MalformedRequest | Code::RequestTimeout)
 }
