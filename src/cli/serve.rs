@@ -144,7 +144,7 @@ pub(super) fn run(
         sentinel: sentinel.as_ref().and_then(|listener| listener.local_addr().ok()).map(|at| at.port()),
     };
     if more.allows_one && seat.is_some() {
-        node.replication().tenure().allow_one();
+        node.replication().leader_lease().allow_one();
     }
     if seat.is_some() && !more.has_http_threads {
         // On two cores a second thread would compete with Raft, and halve the commit groups.

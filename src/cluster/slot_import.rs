@@ -109,7 +109,7 @@ impl Cluster {
         taken: &mut Taken,
     ) -> Result<()> {
         let (_receiving, frozen_at) = (self.node.receives(), Instant::now());
-        let _awaited = self.node.replication().tenure().await_quorum();
+        let _awaited = self.node.replication().leader_lease().await_quorum();
         let old = placement.map.nodes(listed.from);
         let (reply, _) =
             ask(&*self.transport, old, Some(&placement.map.cluster), &Request::Freeze(id)).await?;
@@ -240,7 +240,7 @@ impl Cluster {
         bytes: usize,
         change: impl Fn(&Engine) -> emberkeep_storage::Result<Commit<T>> + Send + Sync + 'static,
     ) -> Result<T> {
-        let (change, _awaited) = (Arc::new(change), self.node.replication().tenure().await_quorum());
+        let (change, _awaited) = (Arc::new(change), self.node.replication().leader_lease().await_quorum());
         loop {
             let (engine, attempts, change) =
                 (self.node.engine().clone(), self.attempts.clone(), change.clone());

@@ -2,8 +2,8 @@
 //!
 //! `repl`, which transfers the frames, updates this state.
 
+pub(crate) mod leader_lease;
 mod replicas;
-pub(crate) mod tenure;
 mod upstream;
 pub(crate) mod view;
 
@@ -21,11 +21,11 @@ use emberkeep_storage::{Lsn, Role, UnixMillis};
 use tokio::sync::watch;
 
 pub(crate) use self::upstream::NOT_TRIED;
+use self::{leader_lease::LeaderLease, replicas::Replicas, view::SetView};
 pub use self::{
     replicas::Replica,
     upstream::{AGE_UNKNOWN, HandOver, Link, Order, Upstream},
 };
-use self::{replicas::Replicas, tenure::Tenure, view::SetView};
 use super::Node;
 pub use crate::placement::Advertised;
 
@@ -43,7 +43,7 @@ pub struct Replication {
     released: watch::Sender<Option<HandOver>>,
     set: RwLock<ReplicaSet>,
     view: RwLock<Arc<SetView>>,
-    tenure: Arc<Tenure>,
+    leader_lease: Arc<LeaderLease>,
     name: OnceLock<String>,
     /// Counts the reads from the node that this one follows.
     received: AtomicU64,
@@ -77,7 +77,7 @@ impl Default for Replication {
             released,
             set,
             view: RwLock::default(),
-            tenure: Arc::default(),
+            leader_lease: Arc::default(),
             name: OnceLock::new(),
             received: AtomicU64::new(0),
             owed: AtomicU64::new(0),
@@ -157,8 +157,8 @@ impl Replication {
         self.set.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(crate) fn tenure(&self) -> &Arc<Tenure> {
-        &self.tenure
+    pub(crate) fn leader_lease(&self) -> &Arc<LeaderLease> {
+        &self.leader_lease
     }
 
     /// Notes that something has arrived from the node that this one follows.
@@ -236,7 +236,7 @@ impl Node {
 
     /// Whether it takes writes or follows another node.
     pub fn role(&self) -> Role {
-        if self.replication.tenure.is_over() { Role::Replica } else { self.engine.role() }
+        if self.replication.leader_lease.is_over() { Role::Replica } else { self.engine.role() }
     }
 
     /// Whether this node is in a replica set.

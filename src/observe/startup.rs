@@ -120,7 +120,7 @@ fn durability_of_set(node: &Node) -> String {
             "always: a write is acknowledged when a majority has it on disk; no kill, power cut or failover loses such a write"
         }
     };
-    match node.replication().tenure().allows_one() {
+    match node.replication().leader_lease().allows_one() {
         true => format!(
             "{usual}. A write at the level ONE waits only for the primary, and a failover can lose it"
         ),

@@ -105,7 +105,7 @@ impl Driver {
         node.replication().set_complete(hello.has_data || founds.is_some());
         let executor = Executor::start(network.has_sockets())?;
         let runtime = executor.handle();
-        let (proposer, proposed) = Proposer::new(node.replication().tenure().clone());
+        let (proposer, proposed) = Proposer::new(node.replication().leader_lease().clone());
         let proposer = Arc::new(proposer);
         node.engine().join(proposer.clone());
         let data = Arc::new(EngineData::new(node.clone(), proposer.clone()));
@@ -271,7 +271,7 @@ async fn next_proposal(
         if let Ok(proposal) = timeout(pause, proposed.recv()).await {
             return proposal;
         }
-        let stored = *node.replication().tenure().stored().borrow();
+        let stored = *node.replication().leader_lease().stored().borrow();
         // The waiting clients learn of a halted log.
         node.engine().propose_inline(Some(stored)).ok();
     }

@@ -152,7 +152,7 @@ async fn renew_lease(handlers: &PeerHandlers, term: u64) {
         let lease = handlers.consensus.lease(term).filter(|lease| renewed.replace(*lease) != Some(*lease));
         let lease = lease.filter(|lease| awake.is_none_or(|awake| lease.age() < awake));
         if let Some(lease) = lease {
-            node.replication().tenure().renew((now + LEASE).saturating_sub(lease.age()));
+            node.replication().leader_lease().renew((now + LEASE).saturating_sub(lease.age()));
         }
         if handlers.data.leads().is_some() {
             led_at = Instant::now();

@@ -23,7 +23,7 @@ use super::{
     raft::Group,
     timing::{QUORUM_LAG_MAX, SLOW_COMMIT},
 };
-use crate::node::replication::tenure::Tenure;
+use crate::node::replication::leader_lease::LeaderLease;
 
 /// About this many groups are pipelined when commits are slow.
 const GROUPS_IN_FLIGHT: u32 = 16;
@@ -34,7 +34,7 @@ pub(super) struct Proposer {
     state: Mutex<State>,
     decided: Condvar,
     proposals: UnboundedSender<(u64, Group)>,
-    tenure: Arc<Tenure>,
+    leader_lease: Arc<LeaderLease>,
 }
 
 #[derive(Debug, Default)]
@@ -76,9 +76,9 @@ impl State {
 
 impl Proposer {
     /// Also returns the receiver of proposals: a group, and the term in which it may be proposed.
-    pub(super) fn new(tenure: Arc<Tenure>) -> (Proposer, UnboundedReceiver<(u64, Group)>) {
+    pub(super) fn new(leader_lease: Arc<LeaderLease>) -> (Proposer, UnboundedReceiver<(u64, Group)>) {
         let (proposals, proposed) = unbounded_channel();
-        (Proposer { state: Mutex::default(), decided: Condvar::new(), proposals, tenure }, proposed)
+        (Proposer { state: Mutex::default(), decided: Condvar::new(), proposals, leader_lease }, proposed)
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
@@ -99,7 +99,7 @@ impl Proposer {
     pub(super) fn take(&self, term: u64) {
         let mut state = self.lock();
         state.leads = Some(term);
-        self.tenure.begin();
+        self.leader_lease.begin();
     }
 
     /// This member no longer leads: the engine stops waiting.
@@ -108,7 +108,7 @@ impl Proposer {
         if state.leads.take().is_some() {
             state.left_at = Some(Instant::now());
             state.pending.clear();
-            self.tenure.end();
+            self.leader_lease.end();
             self.announce(state);
         }
     }
@@ -159,7 +159,7 @@ impl Proposer {
         };
         (state.last_agreed, state.last_took) = (last, proposal.at.elapsed());
         self.announce(state);
-        self.tenure.note_stored(last);
+        self.leader_lease.note_stored(last);
         true
     }
 
@@ -168,7 +168,7 @@ impl Proposer {
         let state = self.lock();
         let is_near = state.pending.front().is_some_and(|oldest| oldest.at.elapsed() < QUORUM_LAG_MAX);
         if is_near && state.wants(term, last) {
-            self.tenure.note_stored(last);
+            self.leader_lease.note_stored(last);
         }
     }
 
@@ -286,17 +286,17 @@ mod tests {
 
     #[test]
     fn a_synced_group_counts_as_stored_only_in_its_term_and_while_the_quorum_is_near() {
-        let tenure = Arc::<Tenure>::default();
-        let (proposer, _proposed) = Proposer::new(tenure.clone());
+        let leader_lease = Arc::<LeaderLease>::default();
+        let (proposer, _proposed) = Proposer::new(leader_lease.clone());
         proposer.take(7);
         (1..=3).for_each(|last| proposer.propose(Lsn(last), vec![1]).unwrap());
         proposer.synced(8, Lsn(1));
-        assert_eq!(*tenure.stored().borrow(), Lsn::ZERO, "the entry of another leader");
+        assert_eq!(*leader_lease.stored().borrow(), Lsn::ZERO, "the entry of another leader");
         proposer.synced(7, Lsn(2));
-        assert_eq!(*tenure.stored().borrow(), Lsn(2));
+        assert_eq!(*leader_lease.stored().borrow(), Lsn(2));
         proposer.lock().pending[0].at -= QUORUM_LAG_MAX;
         proposer.synced(7, Lsn(3));
-        assert_eq!(*tenure.stored().borrow(), Lsn(2));
+        assert_eq!(*leader_lease.stored().borrow(), Lsn(2));
 
         assert!(proposer.agreed(7, Lsn(1)));
         proposer.leave();

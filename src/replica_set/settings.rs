@@ -240,7 +240,7 @@ impl PeerHandlers {
             reports.filter_map(|(id, answered)| Some((&members.get(&id)?.name, answered.report?))).collect();
         let differs =
             reports.iter().map(|(name, report)| (name, &report.flags)).find(|(_, flags)| !is_alike(flags));
-        let allows_one = self.node.replication().tenure().allows_one();
+        let allows_one = self.node.replication().leader_lease().allows_one();
         if let (None, Some((name, _))) =
             (differs, reports.iter().find(|(_, report)| report.allows_one != allows_one))
         {

@@ -247,7 +247,7 @@ impl Data for EngineData {
     }
 
     fn quorum_waits(&self) -> watch::Receiver<usize> {
-        self.node.replication().tenure().quorum_waits()
+        self.node.replication().leader_lease().quorum_waits()
     }
 
     fn time(&self) -> Time {

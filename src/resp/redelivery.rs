@@ -167,7 +167,7 @@ impl Redelivery {
         let mut scanned = None;
         while !self.prefixes.is_empty() {
             let standing = (node.role() == Role::Primary)
-                .then(|| (node.replication().tenure().ended(), node.placement_lsn()));
+                .then(|| (node.replication().leader_lease().ended(), node.placement_lsn()));
             if standing.is_none() {
                 scanned = None;
             } else if standing != scanned

@@ -37,7 +37,7 @@ pub(crate) struct Pending<T> {
 impl Service {
     /// Whether a single write of this request is acknowledged when the primary alone has it.
     pub(crate) fn needs_no_quorum(&self, cx: Context) -> bool {
-        cx.consistency == Some(Consistency::One) && self.node.replication().tenure().allows_one()
+        cx.consistency == Some(Consistency::One) && self.node.replication().leader_lease().allows_one()
     }
 
     /// How many nodes have a write when it is acknowledged, such as `2/3`, if its client has asked for a level.

@@ -49,7 +49,7 @@ pub(crate) async fn patch(State(app): Shared, by: Extension<Pass>, request: Requ
 
 fn config(app: &App) -> Value {
     let settings = app.node.settings();
-    let min_write_level = if app.node.replication().tenure().allows_one() { "one" } else { "quorum" };
+    let min_write_level = if app.node.replication().leader_lease().allows_one() { "one" } else { "quorum" };
     json!({
         "eviction": policy_name(app.node.eviction()),
         "eviction_at_start": policy_name(settings.eviction),

@@ -16,17 +16,19 @@ impl Node {
     /// # Errors
     /// `OutcomeUnknown`: the log has stopped. None of the replies may be sent.
     pub async fn wait_for(&self, barrier: AckBarrier) -> Result<()> {
-        let tenure = self.replication.tenure();
-        let _counted = (tenure.allows_one() && !self.is_reached(barrier)).then(|| tenure.await_quorum());
+        let leader_lease = self.replication.leader_lease();
+        let _counted =
+            (leader_lease.allows_one() && !self.is_reached(barrier)).then(|| leader_lease.await_quorum());
         self.engine.wait_for(barrier).await.map_err(Error::from_commit)
     }
 
     /// As [`Node::wait_for`] on the primary of a replica set, but its own disk is enough while the quorum is not far behind.
     pub(crate) async fn wait_for_own_disk(&self, barrier: AckBarrier) -> Result<()> {
-        let (mut stored, mut committed) = (self.replication.tenure().stored(), self.engine.wait_for(barrier));
+        let (mut stored, mut committed) =
+            (self.replication.leader_lease().stored(), self.engine.wait_for(barrier));
         loop {
             let last = *stored.borrow_and_update();
-            // Checked second: a later tenure may have stored frames behind a lost one.
+            // Checked second: a later term may have stored frames behind a lost one.
             if self.is_reached(barrier) {
                 return committed.await.map_err(Error::from_commit);
             }
@@ -108,8 +110,8 @@ mod tests {
     #[test]
     fn a_wait_for_a_quorum_is_counted_until_it_ends() {
         let node = Node::simulated();
-        node.replication.tenure().allow_one();
-        let (waits, mut tx) = (node.replication.tenure().quorum_waits(), node.tx());
+        node.replication.leader_lease().allow_one();
+        let (waits, mut tx) = (node.replication.leader_lease().quorum_waits(), node.tx());
         tx.put_only(Key::from("key"), b"v", None, Condition::Always).unwrap();
         let mut waiting = Box::pin(node.wait_for(tx.abandon()));
         assert!((&mut waiting).now_or_never().is_none());

@@ -79,7 +79,7 @@ impl PeerHandlers {
             durable: durable.index,
             durable_term: durable.term,
             flags: self.node.flags(),
-            allows_one: self.node.replication().tenure().allows_one(),
+            allows_one: self.node.replication().leader_lease().allows_one(),
             format: self.node.format_version(),
             clock_ms: Some(self.node.engine().moment().now().0),
             skew: Default::default(),
@@ -161,7 +161,7 @@ pub(crate) async fn publish(handlers: Arc<PeerHandlers>, hello: Hello) {
 #[derive(PartialEq)]
 struct Leadership {
     role: node::Role,
-    ended_tenures: u64,
+    step_downs: u64,
     follows: Option<Address>,
 }
 
@@ -216,7 +216,7 @@ impl Publisher {
         node.replication().set_view(view);
         let leadership = Some(Leadership {
             role: node.role(),
-            ended_tenures: node.replication().tenure().ended(),
+            step_downs: node.replication().leader_lease().ended(),
             follows: node.upstream().map(|upstream| upstream.primary),
         });
         if self.leadership != leadership {

@@ -98,7 +98,7 @@ pub async fn run(
     group_commit: Rc<GroupCommit>,
     mut stop: Stop,
 ) {
-    let is_primary = !shared.is_sentinel && shared.node.replication().tenure().is_running();
+    let is_primary = !shared.is_sentinel && shared.node.replication().leader_lease().is_running();
     client.expects_primary.store(is_primary, Ordering::Relaxed);
     let arg_len_max = shared.node.settings().max_value_bytes + ARG_SLACK;
     let mut connection = Connection {

@@ -148,7 +148,7 @@ impl Clients {
     async fn read_by_lease(&self, key: KeyId, member: &Running) -> bool {
         let (asked, node) = (self.clock.now(), &member.node);
         let read = async {
-            node.replication().tenure().is_running().then_some(())?;
+            node.replication().leader_lease().is_running().then_some(())?;
             if self.network.bug != Some(Bug::LeaseIgnored) {
                 node.wait_for_lease().await;
             }

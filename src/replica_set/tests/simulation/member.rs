@@ -136,7 +136,7 @@ impl Member {
         let node = Arc::new(node);
         node.set_names(Names { http: self.start.me.http.clone(), resp: None });
         if network.allows_one {
-            node.replication().tenure().allow_one();
+            node.replication().leader_lease().allow_one();
         }
         let open =
             || Ledger::open_with(node.vfs(), Path::new(DIR), SEGMENT_BYTES, seed).map_err(|e| e.to_string());

@@ -28,7 +28,7 @@ impl Connection {
     /// Holds back the requests that have arrived, while this node may have been replaced as the primary without knowing it.
     pub(super) async fn check_lease(&mut self) -> Result<(), End> {
         let node = &self.shared.node;
-        if !self.shared.is_sentinel && node.replication().tenure().is_running() {
+        if !self.shared.is_sentinel && node.replication().leader_lease().is_running() {
             self.session.client.expects_primary.store(true, Ordering::Relaxed);
             if !node.has_lease() {
                 tokio::select! {

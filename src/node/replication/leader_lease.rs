@@ -15,9 +15,9 @@ use tokio::sync::watch;
 
 use crate::node::{Lsn, Node};
 
-/// The time in which a member is the primary.
+/// Whether this member is the primary, and until when no other can be elected.
 #[derive(Debug)]
-pub(crate) struct Tenure {
+pub(crate) struct LeaderLease {
     /// Counts the beginnings and the ends, so it is odd on a primary.
     changes: AtomicU64,
     /// The end of the lease, in nanoseconds of the node's monotonic clock.
@@ -38,9 +38,9 @@ impl Drop for QuorumWait<'_> {
     }
 }
 
-impl Default for Tenure {
-    fn default() -> Tenure {
-        Tenure {
+impl Default for LeaderLease {
+    fn default() -> LeaderLease {
+        LeaderLease {
             changes: AtomicU64::new(0),
             lease_end: AtomicU64::new(0),
             changed: watch::Sender::new(()),
@@ -50,7 +50,7 @@ impl Default for Tenure {
     }
 }
 
-impl Tenure {
+impl LeaderLease {
     /// To be called before the engine leads.
     pub fn begin(&self) {
         self.lease_end.store(0, Ordering::SeqCst);
@@ -71,7 +71,7 @@ impl Tenure {
         self.changed.send_replace(());
     }
 
-    /// The frames of this tenure up to `last` are on the disk of this member, or on those of a quorum.
+    /// The frames of this primary up to `last` are on the disk of this member, or on those of a quorum.
     pub fn note_stored(&self, last: Lsn) {
         self.stored.send_if_modified(|stored| std::mem::replace(stored, last.max(*stored)) < last);
     }
@@ -106,7 +106,7 @@ impl Tenure {
         changes > 0 && changes.is_multiple_of(2)
     }
 
-    /// How many tenures have ended.
+    /// How often this member has stepped down.
     pub fn ended(&self) -> u64 {
         self.changes.load(Ordering::SeqCst) / 2
     }
@@ -124,15 +124,20 @@ impl Tenure {
 impl Node {
     /// Whether requests that have arrived may run: this node has a valid lease, or does not answer as the primary of a set.
     pub(crate) fn has_lease(&self) -> bool {
-        let tenure = self.replication.tenure();
-        !tenure.is_running() || tenure.covers(self.monotonic())
+        let leader_lease = self.replication.leader_lease();
+        !leader_lease.is_running() || leader_lease.covers(self.monotonic())
     }
 
     /// Waits until the requests that have arrived may run: a quorum has confirmed this primary, or it has stepped down.
     pub(crate) async fn wait_for_lease(&self) {
-        let (tenure, arrived) = (self.replication.tenure(), self.monotonic());
+        let (leader_lease, arrived) = (self.replication.leader_lease(), self.monotonic());
         // The sender lives in the node.
-        tenure.changed.subscribe().wait_for(|()| !tenure.is_running() || tenure.covers(arrived)).await.ok();
+        leader_lease
+            .changed
+            .subscribe()
+            .wait_for(|()| !leader_lease.is_running() || leader_lease.covers(arrived))
+            .await
+            .ok();
     }
 }
 
@@ -144,24 +149,25 @@ mod tests {
     use crate::node::Role;
 
     #[tokio::test]
-    async fn a_primary_waits_for_a_lease_of_its_own_tenure_or_for_its_end() {
+    async fn a_primary_waits_for_a_lease_of_its_own_term_or_for_its_end() {
         let node = Node::simulated();
-        let (tenure, later) = (node.replication.tenure(), node.monotonic() + Duration::from_secs(1));
+        let (leader_lease, later) =
+            (node.replication.leader_lease(), node.monotonic() + Duration::from_secs(1));
         assert!(node.has_lease(), "it is in no set");
         for ends in [false, true] {
-            tenure.begin();
+            leader_lease.begin();
             let mut waiting = Box::pin(node.wait_for_lease());
-            tenure.renew(node.monotonic());
+            leader_lease.renew(node.monotonic());
             assert!(!node.has_lease() && (&mut waiting).now_or_never().is_none());
             if ends {
-                tenure.end()
+                leader_lease.end()
             } else {
-                tenure.renew(later)
+                leader_lease.renew(later)
             }
             assert!(node.has_lease() && waiting.now_or_never().is_some());
             assert_eq!(node.role(), if ends { Role::Replica } else { Role::Primary });
-            tenure.end();
+            leader_lease.end();
         }
-        assert_eq!(tenure.ended(), 2);
+        assert_eq!(leader_lease.ended(), 2);
     }
 }
