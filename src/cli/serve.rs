@@ -123,6 +123,7 @@ pub(super) fn run(
         node.mark_protected()?;
     }
     node.on_log_level(observe::set_log_level);
+    crate::resp::manual::publish(&node);
     if let Some(tls) = tls.clone() {
         node.on_certificate_expiry(move || tls.expiry());
     }

@@ -145,7 +145,7 @@ fn counters_count_and_refuse_what_is_no_number() {
         ("APPEND n 0", ":2"),
         ("INCRBYFLOAT n 1e2", "\"160\""),
         ("TTL n", ":100"),
-        ("OBJECT ENCODING n", "\"int\""),
+        ("OBJECT ENCODING n", "\"raw\""),
     ]);
 }
 
