@@ -71,6 +71,7 @@ impl Set {
         let most = || (0..size).filter(move |at| *at != old).take(size.div_ceil(2));
         let term = self.term();
         tracing::info!("{fault:?} primary={old}");
+        self.network.bursts.notify_waiters();
         match fault {
             Stall => self.members[old].is_stalled.store(true, Ordering::Relaxed),
             Slowness => self.members[old].sync_micros.store(800_000, Ordering::Relaxed),

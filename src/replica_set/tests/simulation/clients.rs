@@ -36,7 +36,7 @@ const LONG_LIFE: Duration = Duration::from_secs(1000);
 /// A member that starts with a slow clock continues from the time of the last change. If the others take over its time, the time
 /// since then is missing. Late messages add a little.
 const DRIFT: Duration = Duration::from_secs(20);
-/// Operations take most of the real time of a run. So clients work at full speed only for this long around each fault.
+/// Operations take most of the real time of a run. So clients work at full speed only for this long around each fault and election.
 pub const BURST: Duration = Duration::from_millis(20);
 /// The longest pause between two operations of a client, during a burst and otherwise.
 const BURST_PAUSE_MICROS: u64 = 4000;

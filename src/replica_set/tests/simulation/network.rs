@@ -142,6 +142,9 @@ impl Network {
         let Request::Append(append) = request else { return };
         let term = append.vote.leader_id.term;
         let known = self.wires().leaders.insert(term, from);
+        if known.is_none() {
+            self.bursts.notify_waiters();
+        }
         let has_old_lease = |member: &Arc<Running>| {
             member.node.has_lease() && member.handlers.leads().is_some_and(|own| own < term)
         };
