@@ -13,6 +13,7 @@
 use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
 
 use emberkeep_client::{Address, PeerKey, slot_of};
+use futures_util::FutureExt;
 use tokio::{
     task::JoinHandle,
     time::{Instant, timeout},
@@ -71,8 +72,8 @@ pub fn start(
     cluster.replace_after = replace_after;
     let cluster = Arc::new(cluster);
     let (node, driven) = (node.clone(), cluster.clone());
-    runtime.spawn(gossip(cluster.clone(), said));
-    let run = move || node.run_thread(|| runtime.block_on(drive(driven, join)));
+    runtime.spawn(gossip(cluster.clone(), said).boxed());
+    let run = move || node.run_thread(|| runtime.block_on(drive(driven, join).boxed_local()));
     std::thread::Builder::new().name("cluster".to_owned()).spawn(run)?;
     Ok(cluster)
 }

@@ -499,8 +499,10 @@ impl Node {
 pub(crate) async fn run_blocking<T: Send + 'static>(
     job: impl FnOnce() -> Result<T> + Send + 'static,
 ) -> Result<T> {
+    // One type for all jobs, because tokio compiles its task code again for each type.
+    let job: Box<dyn FnOnce() -> Box<dyn std::any::Any + Send> + Send> = Box::new(|| Box::new(job()));
     match tokio::task::spawn_blocking(job).await {
-        Ok(result) => result,
+        Ok(result) => *result.downcast().expect("the job returns this type"),
         Err(panic) => Err(Error::new(Code::Io, format!("a background job failed: {panic}"))),
     }
 }

@@ -10,6 +10,7 @@ use emberkeep_storage::{
     ledger::{Found, Ledger},
     random::{Random, os_seed},
 };
+use futures_util::FutureExt;
 use tokio::{
     runtime::Handle,
     sync::mpsc::UnboundedReceiver,
@@ -143,21 +144,21 @@ impl Driver {
         // Before clients are served.
         Publisher::new(handlers.clone(), hello.clone()).publish();
         let consensus = &handlers.consensus;
-        runtime.spawn(welcome(handlers.clone(), invited));
-        runtime.spawn(propose(node.clone(), consensus.clone(), proposer, proposed));
-        runtime.spawn(data.clone().abandon_stuck_replies());
-        runtime.spawn(data.watch_room());
-        runtime.spawn(polling::collect(handlers.clone()));
-        runtime.spawn(publish::publish(handlers.clone(), hello));
-        runtime.spawn(publish::notice_removal(handlers.clone()));
-        runtime.spawn(elections::give_way(handlers.clone()));
-        runtime.spawn(addresses::search(handlers.clone(), peers));
-        runtime.spawn(addresses::adopt(handlers.clone()));
-        runtime.spawn(settings::keep(handlers.clone()));
-        runtime.spawn(rejoin::replace_restarted(handlers.clone()));
-        runtime.spawn(upgrade::follow(handlers.clone()));
-        runtime.spawn(share_hits(handlers.clone(), node.clone()));
-        let conductor = runtime.spawn(elections::follow(handlers.clone()));
+        runtime.spawn(welcome(handlers.clone(), invited).boxed());
+        runtime.spawn(propose(node.clone(), consensus.clone(), proposer, proposed).boxed());
+        runtime.spawn(data.clone().abandon_stuck_replies().boxed());
+        runtime.spawn(data.watch_room().boxed());
+        runtime.spawn(polling::collect(handlers.clone()).boxed());
+        runtime.spawn(publish::publish(handlers.clone(), hello).boxed());
+        runtime.spawn(publish::notice_removal(handlers.clone()).boxed());
+        runtime.spawn(elections::give_way(handlers.clone()).boxed());
+        runtime.spawn(addresses::search(handlers.clone(), peers).boxed());
+        runtime.spawn(addresses::adopt(handlers.clone()).boxed());
+        runtime.spawn(settings::keep(handlers.clone()).boxed());
+        runtime.spawn(rejoin::replace_restarted(handlers.clone()).boxed());
+        runtime.spawn(upgrade::follow(handlers.clone()).boxed());
+        runtime.spawn(share_hits(handlers.clone(), node.clone()).boxed());
+        let conductor = runtime.spawn(elections::follow(handlers.clone()).boxed());
         Ok(Driver { handlers, conductor, executor })
     }
 

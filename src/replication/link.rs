@@ -7,6 +7,7 @@ use std::{future::poll_fn, io, pin::pin, sync::Arc, task::Poll, time::Duration};
 
 use emberkeep_client::{Address, PeerKey};
 use emberkeep_storage::Lsn;
+use futures_util::FutureExt;
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use tokio::{
@@ -51,7 +52,7 @@ const AGAIN: Duration = Duration::from_secs(2);
 /// `Io` if the system refuses a thread.
 pub fn start(node: Arc<Node>, key: Option<PeerKey>) -> io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let run = move || node.clone().run_thread(|| runtime.block_on(run(&node, key.as_ref())));
+    let run = move || node.clone().run_thread(|| runtime.block_on(run(&node, key.as_ref()).boxed_local()));
     std::thread::Builder::new().name("replica".to_owned()).spawn(run).map(drop)
 }
 

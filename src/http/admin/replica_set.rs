@@ -8,6 +8,7 @@ use axum::{
     response::Response,
 };
 use emberkeep_client::Address;
+use futures_util::FutureExt;
 use serde_json::{Value, json};
 
 use super::cluster;
@@ -122,6 +123,6 @@ pub(crate) async fn transfer(State(app): Shared, request: Request) -> Result<Res
 async fn to_the_end(
     change: impl Future<Output = crate::node::error::Result<()>> + Send + 'static,
 ) -> crate::node::error::Result<()> {
-    let changed = tokio::spawn(change).await;
+    let changed = tokio::spawn(change.boxed()).await;
     changed.map_err(|panic| Error::new(Code::Io, format!("the change failed: {panic}")))?
 }

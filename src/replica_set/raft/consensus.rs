@@ -18,6 +18,7 @@ use std::{
     time::Duration,
 };
 
+use futures_util::FutureExt;
 use openraft::{
     Instant as _, Raft, ReadPolicy, ServerState,
     async_runtime::watch::WatchReceiver,
@@ -187,10 +188,10 @@ impl Consensus {
             leader_gone: Arc::default(),
             awaited,
         };
-        tokio::spawn(member.clone().keep_small());
-        tokio::spawn(member.clone().send_heartbeats());
-        tokio::spawn(member.clone().campaign_when_due());
-        tokio::spawn(member.clone().campaign_early());
+        tokio::spawn(member.clone().keep_small().boxed());
+        tokio::spawn(member.clone().send_heartbeats().boxed());
+        tokio::spawn(member.clone().campaign_when_due().boxed());
+        tokio::spawn(member.clone().campaign_early().boxed());
         Ok(member)
     }
 

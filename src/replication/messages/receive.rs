@@ -8,6 +8,7 @@ use std::{
 };
 
 use emberkeep_client::{Address, PeerKey};
+use futures_util::FutureExt;
 use tokio::{
     io::{AsyncBufRead, AsyncBufReadExt, AsyncReadExt, BufReader},
     task::AbortHandle,
@@ -44,7 +45,7 @@ pub(crate) fn start(node: Arc<Node>, key: Option<PeerKey>) -> io::Result<()> {
     if node.is_member() {
         node.messages.keep();
     }
-    let run = move || node.clone().run_thread(|| runtime.block_on(run(node, key)));
+    let run = move || node.clone().run_thread(|| runtime.block_on(run(node, key).boxed_local()));
     std::thread::Builder::new().name("messages".to_owned()).spawn(run).map(drop)
 }
 
@@ -111,8 +112,8 @@ async fn run(node: Arc<Node>, key: Option<PeerKey>) {
                 (Peer::new(address, key.clone()).with_connect_deadline(CONNECTING_MAX), Arc::default());
             // A node that has joined later may have published already.
             let after = (!is_first && reader != Reader::Replica).then_some((0, 0));
-            let task =
-                tokio::spawn(read(node.clone(), peer, reader, after, Arc::clone(&is_up))).abort_handle();
+            let task = tokio::spawn(read(node.clone(), peer, reader, after, Arc::clone(&is_up)).boxed())
+                .abort_handle();
             links.insert((at, reader), Link { task, is_up });
         }
         let is_connecting = reception == Reception::Connecting
