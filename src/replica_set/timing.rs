@@ -17,9 +17,7 @@ pub(crate) const LEASE: Duration = Duration::from_millis(320);
 pub(crate) const VOTE_HOLDOFF: Duration = Duration::from_millis(400);
 /// Pause between two attempts to begin leading, and between two renewals of the lease.
 pub(crate) const LEADER_PAUSE: Duration = Duration::from_millis(20);
-/// A heartbeat that waits for the disk for this time is answered without it.
-pub(crate) const HEARTBEAT_SYNC_WAIT: Duration = Duration::from_millis(30);
-/// Heartbeats are refused when the disk has hung or been full for this time, because openraft keeps each of them in memory.
+/// Heartbeats are refused when the disk has hung or been full for this time: openraft keeps those that wait in memory.
 pub(crate) const DISK_HUNG_MAX: Duration = Duration::from_secs(60);
 /// A message times out this much before openraft would drop it, so that the transport learns of the timeout.
 pub(crate) const TIMEOUT_MARGIN: Duration = Duration::from_millis(20);
@@ -155,7 +153,7 @@ const _: () = {
 
 // Availability: a working set keeps its primary, and a dead one is replaced early.
 const _: () = {
-    let renewal = HEARTBEAT.saturating_add(HEARTBEAT_SYNC_WAIT).saturating_add(LEADER_PAUSE);
+    let renewal = HEARTBEAT.saturating_add(LEADER_PAUSE);
     assert_fits(2, renewal, LEASE, "one late heartbeat would end the lease");
     let heartbeat_timeout = Timing::ELECTION_MIN.saturating_sub(TIMEOUT_MARGIN);
     assert_fits(4, HEARTBEAT, heartbeat_timeout, "a few late heartbeats would cause an election");

@@ -15,7 +15,7 @@ use crate::replica_set::{
         message::{Answer, Request},
         types::{AppendReply, LogId, SnapshotMeta, Source, Types, Vote},
     },
-    timing::{DISK_HUNG_MAX, HANDOVER_ENTRIES_WAIT, HEARTBEAT_SYNC_WAIT, ROOM_POLL, ROOM_WAIT},
+    timing::{DISK_HUNG_MAX, HANDOVER_ENTRIES_WAIT, ROOM_POLL, ROOM_WAIT},
 };
 
 const WAITS: &str = "this member waits for its disk";
@@ -105,8 +105,7 @@ impl Consensus {
         }
     }
 
-    /// openraft answers a heartbeat only when all earlier entries are synced. Then slow disks on all members would cost the
-    /// leader its lease, although the answer promises nothing about those entries.
+    /// The answer waits for no sync of later entries, so slow disks do not cost the leader its lease.
     async fn take_heartbeat(
         &self,
         heartbeat: AppendEntriesRequest<Types>,
@@ -116,35 +115,7 @@ impl Consensus {
         if self.disk().pending() >= DISK_HUNG_MAX {
             return Err(WAITS.to_owned());
         }
-        let (vote, prev) = (heartbeat.vote, heartbeat.prev_log_id);
-        let without_sync = async {
-            sleep(HEARTBEAT_SYNC_WAIT).await;
-            // openraft handles this after the heartbeat, so it has renewed the lease of this vote.
-            // In a task, because it logs an error if the question is dropped.
-            let raft = self.raft.clone();
-            let follows =
-                tokio::spawn(
-                    async move { raft.with_raft_state(move |state| *state.vote_ref() == vote).await },
-                );
-            matches!(follows.await, Ok(Ok(true))) && self.has_durably(vote, prev)
-        };
-        tokio::select! {
-            biased;
-            answer = self.raft.append_entries(heartbeat) => answer.map(AppendReply::from).map_err(text),
-            true = without_sync => Ok(AppendReply::Success),
-        }
-    }
-
-    /// Whether this vote and this entry are on the disk.
-    fn has_durably(&self, vote: Vote, entry: Option<LogId>) -> bool {
-        let Some(flushed) = self.raft.watch_log_progress().get() else { return false };
-        // A log that has an entry of some term also has the earlier ones of that term.
-        let has = |entry: LogId| {
-            flushed
-                .last_log_id
-                .is_some_and(|last| last.leader_id == entry.leader_id && last.index >= entry.index)
-        };
-        flushed.vote == vote && entry.is_none_or(has)
+        self.raft.append_entries(heartbeat).await.map(AppendReply::from).map_err(text)
     }
 
     async fn take_entries(
