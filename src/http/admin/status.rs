@@ -38,7 +38,7 @@ pub(crate) async fn root(State(app): Shared, request: Request) -> Result<Respons
 pub(crate) async fn redis_manual(State(app): Shared) -> Response {
     match app.node.redis_manual.get() {
         Some(render) => text(render()),
-        None => text("This server has no Redis port.\n"),
+        None => text("This program serves no Redis port. COMPAT.md in the sources lists the commands.\n"),
     }
 }
 
