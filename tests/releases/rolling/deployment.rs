@@ -1,12 +1,18 @@
 //! Sets of three nodes under load, and what an operator does to them. Each step ends when all nodes replicate again.
 
-use std::{collections::BTreeSet, ffi::OsString, fs, path::Path};
+use std::{
+    collections::BTreeSet,
+    ffi::OsString,
+    fs,
+    path::Path,
+    time::{Duration, Instant},
+};
 
 use serde_json::Value;
 
 use super::{
     https::{Https, PRIVATE_KEY},
-    load::{Load, Written},
+    load::{Added, Load, Written},
 };
 use crate::{
     releases::node::{CERTIFICATE, Node},
@@ -17,10 +23,15 @@ const SLOTS: u64 = 16_384;
 /// With `BULK_LEN`, well above the 16 MiB of entries that a leader keeps for a follower.
 const BULK_WRITES_PER_SET: usize = 100;
 const BULK_LEN: usize = 256 << 10;
+/// The default of `--election-timeout`.
+const ELECTION_TIMEOUT: Duration = Duration::from_millis(1500);
 
 pub struct Deployment {
-    /// Dropped before the nodes.
-    load: Load,
+    /// The loads are dropped before the nodes.
+    strings: Load<Written>,
+    collections: Load<Added>,
+    /// Whether the first binary has format version 2, and so takes collections from the start.
+    pub has_collections: bool,
     nodes: Vec<Node>,
     admin: Https,
     /// The acknowledged writes besides those of the load.
@@ -40,7 +51,15 @@ impl Deployment {
         let admin = Https::with_new_certificate(place.dir.path());
         let nodes =
             (0..3 * sets).map(|n| Node::new(place.dir.path(), format!("node{n}"), [0, 0], vec![])).collect();
-        let mut new = Deployment { load: Load::default(), nodes, admin, written: vec![], place };
+        let mut new = Deployment {
+            strings: Load::new(),
+            collections: Load::new(),
+            has_collections: false,
+            nodes,
+            admin,
+            written: vec![],
+            place,
+        };
         for node in 0..3 * sets {
             new.nodes[node].flags = new.flags(node);
             new.nodes[node].start(binary);
@@ -51,8 +70,14 @@ impl Deployment {
         }
         new.settle();
         let created = new.ask(0, "POST", "/v1/api-keys", br#"{"name":"load","role":"write"}"#).unwrap();
+        new.has_collections =
+            new.ask(0, "GET", "/cluster/status", b"").unwrap().get("format_version").is_some();
+        let client = || new.admin.with_key(created["key"].as_str().unwrap());
         for node in &new.nodes {
-            new.load.add_writer(new.admin.with_key(created["key"].as_str().unwrap()), node.http.address);
+            new.strings.add_writer(client(), node.http.address);
+            if new.has_collections {
+                new.collections.add_writer(client(), node.redis.address);
+            }
         }
         new
     }
@@ -74,7 +99,7 @@ impl Deployment {
     pub fn restart(&mut self, node: usize, binary: &Path) {
         println!("node{node} restarts as {}", binary.display());
         self.nodes[node].stop();
-        self.load.wait_for_progress();
+        self.wait_for_load();
         self.rejoin(node, binary);
     }
 
@@ -88,13 +113,34 @@ impl Deployment {
         self.rejoin(node, new);
     }
 
-    /// The first line of the reply to a command.
-    pub fn redis(&self, node: usize, line: &str) -> String {
-        self.admin.redis(self.nodes[node].redis.address, line).unwrap()
+    /// The reply to a command, in one line.
+    pub fn redis(&mut self, node: usize, line: &str) -> String {
+        self.admin.redis(self.nodes[node].redis.address, line).unwrap().to_string()
     }
 
     pub fn transfer_to(&mut self, node: usize) {
         self.make_leader(node);
+        self.settle();
+    }
+
+    /// Requires a true handover, not an election after a failed one. A loaded machine may need several attempts.
+    pub fn hand_over(&mut self, from: usize, to: usize) {
+        wait_for("a handover", || {
+            self.transfer_to(from);
+            let (before, begun) = (self.ask(from, "GET", "/cluster/status", b"")?, Instant::now());
+            self.ask(from, "POST", &format!("/cluster/primary?name=node{to}"), b"")?;
+            self.wait_for_status(to, "the next term", |status| {
+                status["term"] != before["term"] && status["primary"].is_string()
+            });
+            let (took, after) = (begun.elapsed(), self.ask(to, "GET", "/cluster/status", b"")?);
+            println!("node{from} hands over to node{to} in {took:?}");
+            let is_direct = before["primary"] == format!("node{from}")
+                && after["primary"] == format!("node{to}")
+                && after["term"] == before["term"].as_u64().unwrap() + 1;
+            (is_direct && took < ELECTION_TIMEOUT)
+                .then_some(())
+                .ok_or(format!("{took:?} from {before} to {after}"))
+        });
         self.settle();
     }
 
@@ -107,7 +153,7 @@ impl Deployment {
         self.wait_for_status(other, "an election", |status| {
             status["primary"].as_str().is_some_and(|name| name != format!("node{node}"))
         });
-        self.load.wait_for_progress();
+        self.wait_for_load();
         self.rejoin(node, binary);
     }
 
@@ -120,7 +166,7 @@ impl Deployment {
         }
         // The log is kept from the older of two snapshots on.
         for _ in 0..2 {
-            self.load.wait_for_progress();
+            self.wait_for_load();
             wait_for("a snapshot", || self.ask(leader, "POST", "/v1/snapshots?wait=true", b""));
         }
         self.make_leader(leader);
@@ -146,9 +192,11 @@ impl Deployment {
 
     /// Ends the load, and reads every acknowledged write from every node.
     pub fn verify(mut self) {
-        self.written.extend(self.load.finish());
+        self.written.extend(self.strings.finish());
+        let added = self.collections.finish();
         self.settle();
-        println!("verifying {} writes", self.written.len());
+        println!("verifying {} strings and {} elements", self.written.len(), added.len());
+        self.verify_elements(&added);
         for node in &self.nodes {
             for Written { target, value, version } in &self.written {
                 let what = format!("{target} on {}", node.name);
@@ -160,6 +208,24 @@ impl Deployment {
         }
     }
 
+    /// All three members of one set have each element. The other set redirects.
+    fn verify_elements(&mut self, added: &[Added]) {
+        let nodes = 0..self.nodes.len();
+        nodes.clone().for_each(|node| drop(self.redis(node, "READONLY")));
+        for Added { read, proof } in added {
+            wait_for(read, || {
+                let replies: Vec<_> = nodes.clone().map(|node| self.redis(node, read)).collect();
+                let copies = replies.iter().filter(|reply| !reply.starts_with('-') && reply.contains(proof));
+                (copies.count() == 3).then_some(()).ok_or_else(|| format!("{replies:?}"))
+            });
+        }
+    }
+
+    fn wait_for_load(&self) {
+        self.strings.wait_for_progress();
+        self.collections.wait_for_progress();
+    }
+
     /// Does nothing if it leads already. A loaded machine can cause an election at any time.
     fn make_leader(&mut self, node: usize) {
         println!("node{node} leads");
@@ -168,6 +234,7 @@ impl Deployment {
     }
 
     fn rejoin(&mut self, node: usize, binary: &Path) {
+        self.admin.disconnect(self.nodes[node].redis.address);
         self.nodes[node].start(binary);
         self.nodes[node].wait_listening();
         self.settle();
@@ -181,7 +248,7 @@ impl Deployment {
             });
             self.write(node, "ALL", 100);
         }
-        self.load.wait_for_progress();
+        self.wait_for_load();
     }
 
     /// Waits until the second set has about the share of this weight, and no slot moves.

@@ -4,14 +4,17 @@
 use std::{
     collections::BTreeMap,
     fs,
-    io::{self, BufRead, BufReader, Read, Write},
+    io::{self, Read, Write},
     net::{SocketAddr, TcpStream},
     path::Path,
     sync::Arc,
     time::Duration,
 };
 
-use emberkeep_client::http1::{Reply, write_request};
+use emberkeep_client::{
+    http1::{Reply, write_request},
+    resp::{Decoder, Value},
+};
 use tokio_rustls::rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned, crypto::aws_lc_rs};
 
 use crate::releases::node::{ADMIN_KEY, CERTIFICATE, successful};
@@ -61,25 +64,41 @@ impl Https {
         let headers = [("host", "127.0.0.1"), ("x-api-key", &self.key), ("x-consistency-level", level)];
         let mut request = Vec::new();
         write_request(&mut request, method, target, &headers, body);
-        successful(self.exchange(to, &request).map_err(|e| e.to_string())?)
+        let decode = |received: &[u8]| Ok(Reply::decode(received, false)?.map(|(reply, _)| reply));
+        successful(self.exchange(to, &request, decode).map_err(|e| e.to_string())?)
     }
 
-    /// Sends a command to a Redis port. Returns the first line of its reply.
-    pub fn redis(&self, to: SocketAddr, line: &str) -> io::Result<String> {
-        let mut stream = self.connect(to)?;
-        write!(stream, "AUTH {}\r\n{line}\r\n", self.key)?;
-        stream.flush()?;
-        BufReader::new(stream).lines().nth(1).ok_or(io::ErrorKind::UnexpectedEof)?
+    /// Sends a command to a Redis port once.
+    pub fn redis(&mut self, to: SocketAddr, line: &str) -> io::Result<Value> {
+        let decode = |received: &[u8]| Ok(Decoder::default().decode(received)?.1);
+        if !self.connections.contains_key(&to) {
+            let reply = self.exchange(to, format!("AUTH {}\r\n", self.key).as_bytes(), decode)?;
+            // A node that still loads its data knows no API key.
+            if reply.is_error() {
+                self.disconnect(to);
+                return Ok(reply);
+            }
+        }
+        self.exchange(to, format!("{line}\r\n").as_bytes(), decode)
     }
 
-    fn exchange(&mut self, to: SocketAddr, request: &[u8]) -> io::Result<Reply> {
+    pub fn disconnect(&mut self, from: SocketAddr) {
+        self.connections.remove(&from);
+    }
+
+    fn exchange<T>(
+        &mut self,
+        to: SocketAddr,
+        request: &[u8],
+        decode: impl Fn(&[u8]) -> io::Result<Option<T>>,
+    ) -> io::Result<T> {
         let mut stream = self.connections.remove(&to).map_or_else(|| self.connect(to), Ok)?;
         stream.write_all(request)?;
         stream.flush()?;
         let (mut received, mut buffer) = (Vec::new(), [0; 16 << 10]);
         while let len @ 1.. = stream.read(&mut buffer)? {
             received.extend_from_slice(&buffer[..len]);
-            if let Some((reply, _)) = Reply::decode(&received, false)? {
+            if let Some(reply) = decode(&received)? {
                 self.connections.insert(to, stream);
                 return Ok(reply);
             }

@@ -1,5 +1,7 @@
 //! Upgrades from the binary of a release, node by node, under load, with TLS and keys. No acknowledged write is lost.
 //!
+//! If the release has collections, the load writes them too. Otherwise they must be refused until its last node is upgraded.
+//!
 //! ```sh
 //! EMBERKEEP_RELEASE_BINARY=path/to/emberkeep cargo test --test main releases::rolling -- --ignored
 //! ```
@@ -22,7 +24,9 @@ fn a_set_upgrades_node_by_node() {
     let old = release();
     let mut nodes = Deployment::start(1, &old);
     upgrade_set(&mut nodes, 0, &old);
-    open_gate(&mut nodes, &old);
+    if !nodes.has_collections {
+        open_gate(&mut nodes, &old);
+    }
     nodes.verify();
 }
 
@@ -35,10 +39,12 @@ fn a_cluster_of_two_sets_upgrades_node_by_node() {
     // Slots move from the upgraded set to the old one, and back.
     nodes.weigh_second_set(2);
     nodes.weigh_second_set(1);
-    let refused = nodes.ask(0, "POST", "/cluster/upgrade", b"").unwrap_err();
-    assert!(refused.contains("set 2 was not upgraded"), "{refused}");
-    // Strings still move from a set with the new format to an old one.
-    nodes.weigh_second_set(2);
+    if !nodes.has_collections {
+        let refused = nodes.ask(0, "POST", "/cluster/upgrade", b"").unwrap_err();
+        assert!(refused.contains("set 2 was not upgraded"), "{refused}");
+        // Strings still move from a set with the new format to an old one.
+        nodes.weigh_second_set(2);
+    }
     upgrade_set(&mut nodes, 1, &old);
     wait_for("the upgrade", || nodes.ask(0, "POST", "/cluster/upgrade", b""));
     nodes.verify();
@@ -50,14 +56,21 @@ fn upgrade_set(nodes: &mut Deployment, set: usize, old: &Path) {
     // A new leader with two old followers.
     nodes.transfer_to(a);
     nodes.restart(b, new);
-    nodes.transfer_to(b);
+    nodes.hand_over(a, b);
     nodes.catch_up_by_snapshot(c, old, b);
     nodes.kill_leader(b, new);
 
+    // A new leader hands over to an old node, on request and when it stops. Then two old nodes do it beside a new one.
+    nodes.hand_over(b, c);
+    nodes.transfer_to(b);
+    nodes.restart(b, new);
+    nodes.hand_over(c, a);
+
     // An old leader with two new followers.
     nodes.restart(c, new);
-    nodes.transfer_to(b);
-    nodes.transfer_to(a);
+    nodes.hand_over(a, c);
+    nodes.hand_over(c, b);
+    nodes.hand_over(b, a);
     nodes.catch_up_by_snapshot(c, new, a);
     nodes.kill_leader(a, old);
 
