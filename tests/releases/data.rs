@@ -5,6 +5,7 @@ use std::{collections::BTreeSet, process::Command};
 use emberkeep_client::resp::Value;
 
 use super::{
+    collection::as_json,
     fixture::{Entry, Fixture},
     node::{ADMIN_KEY, Node, successful},
 };
@@ -14,7 +15,7 @@ use crate::support::{
     wait::wait_for,
 };
 
-const RELEASES: &[&str] = &["84258ad"];
+const RELEASES: &[&str] = &["84258ad", "23ada547"];
 /// The time of a node trails that of its primary by the delay of a message, which is far less than this.
 const SKEW_MS_MAX: u64 = 60_000;
 
@@ -62,15 +63,37 @@ fn a_backup_file_restores() {
     fixtures("backup").for_each(|fixture| check_restore(fixture, "backup.ekb"));
 }
 
+#[test]
+fn the_backups_of_a_cluster_restore_as_a_new_cluster() {
+    // 84258ad backs up only single sets.
+    for release in &RELEASES[1..] {
+        for backup in ["backup", "backup.ekb"] {
+            let mut fixture = Fixture::without_nodes(release, "cluster");
+            restore(&fixture, backup, "copy");
+            let set = |number, flags| {
+                Node::new(fixture.place.dir.path(), format!("copy/set-{number}"), [0, 0], flags)
+            };
+            let first = set(1, vec![]);
+            let second = set(2, vec![format!("--join=http://{}", first.http.address)]);
+            fixture.nodes = vec![first, second];
+            check_upgrade(fixture);
+        }
+    }
+}
+
 fn fixtures(name: &str) -> impl Iterator<Item = Fixture> {
     RELEASES.iter().map(move |release| Fixture::unpack(release, name))
 }
 
 fn check_restore(fixture: Fixture, backup: &str) {
-    let arguments = ["restore", backup, "--to", &fixture.nodes[0].name];
+    restore(&fixture, backup, &fixture.nodes[0].name);
+    check_upgrade(fixture);
+}
+
+fn restore(fixture: &Fixture, backup: &str, to: &str) {
+    let arguments = ["restore", backup, "--to", to];
     let restored = Command::new(binary()).current_dir(&fixture.place.dir).args(arguments).output().unwrap();
     assert!(restored.status.success(), "{restored:?}");
-    check_upgrade(fixture);
 }
 
 fn check_upgrade(mut fixture: Fixture) {
@@ -86,7 +109,35 @@ fn check_upgrade(mut fixture: Fixture) {
             assert!(!node.output().contains("copies the data"), "{} did not use its own data", node.name);
         }
         assert_eq!(found.len(), fixture.entries.len());
+        check_replies(&fixture);
+        edit_lists(&mut fixture, round);
         fixture.nodes.iter_mut().for_each(Node::kill);
+    }
+}
+
+/// Replaces the head of each list, so that the next start applies a new edit to a collection of the release.
+fn edit_lists(fixture: &mut Fixture, head: &str) {
+    for entry in fixture.entries.iter_mut().filter(|entry| entry.key.ends_with(b":list")) {
+        let accepts = |node: &&Node| {
+            let mut connection = redis(node);
+            say(&mut connection, &format!("SELECT {}", entry.db));
+            !connection.command(&[b"LSET", &entry.key[..], b"0", head.as_bytes()]).unwrap().is_error()
+        };
+        let primary = wait_for("an edit", || fixture.nodes.iter().find(accepts).ok_or("no node accepts it"));
+        entry.collection.as_mut().unwrap().reply[0] = head.into();
+        if entry.db == 0 {
+            entry.version = request(primary, ADMIN_KEY, "GET", &entry.target(), b"").version();
+        }
+    }
+}
+
+fn check_replies(fixture: &Fixture) {
+    let mut connections: Vec<_> = fixture.nodes.iter().map(redis).collect();
+    for (line, expected) in &fixture.replies {
+        let replies = connections.iter_mut().map(|connection| say(connection, line));
+        let replies: Vec<_> = replies.filter(|reply| !is_moved(reply)).collect();
+        assert!(!replies.is_empty(), "no node answers {line}");
+        replies.iter().for_each(|reply| assert_eq!(as_json(reply), *expected, "{line}"));
     }
 }
 
@@ -104,16 +155,26 @@ fn write(fixture: &mut Fixture, round: &str) {
             });
         }
         let (key, value, content_type) = (key.into(), "new".into(), Some("application/octet-stream".into()));
-        fixture.entries.push(Entry { db: 0, key, value, deadline: None, content_type, version });
+        fixture.entries.push(Entry {
+            db: 0,
+            key,
+            value,
+            collection: None,
+            deadline: None,
+            content_type,
+            version,
+        });
     }
 }
 
 fn check_http(node: &Node, entries: &[Entry]) {
     for entry in entries.iter().filter(|entry| entry.db == 0) {
         let read = request(node, ADMIN_KEY, "GET", &entry.target(), b"");
+        // `check_redis` compares the elements of a collection.
+        assert!(entry.collection.is_some() || read.body == entry.value, "node={} {read:?}", node.name);
         assert_eq!(
-            (read.status, &read.body, read.header("content-type"), read.version()),
-            (200, &entry.value, entry.content_type.as_deref(), entry.version),
+            (read.status, read.header("content-type"), read.version()),
+            (200, entry.content_type.as_deref(), entry.version),
             "node={} key={}",
             node.name,
             entry.key.escape_ascii()
@@ -125,27 +186,28 @@ fn check_http(node: &Node, entries: &[Entry]) {
 /// Checks values and deadlines, and that the node has no other keys. Returns the indexes of the entries in its set.
 fn check_redis(node: &Node, fixture: &Fixture) -> Vec<usize> {
     let entries = &fixture.entries;
-    let mut connection = connect(node.redis.address).unwrap();
+    let mut connection = redis(node);
     let mut ask = |words: &[&[u8]]| connection.command(words).unwrap();
-    assert!(!ask(&[b"AUTH", ADMIN_KEY.as_bytes()]).is_error());
-    // Without this, a replica in a cluster redirects reads. Other nodes may refuse it.
-    ask(&[b"READONLY"]);
     let mut found = Vec::new();
     for db in 0..=entries.iter().map(|entry| entry.db).max().unwrap() {
         assert!(!ask(&[b"SELECT", db.to_string().as_bytes()]).is_error());
         let before = found.len();
         for (index, entry) in entries.iter().enumerate().filter(|(_, entry)| entry.db == db) {
-            let value = ask(&[b"GET", &entry.key]);
-            if matches!(&value, Value::Error(why) if why.starts_with("MOVED")) {
-                continue;
+            let value = match &entry.collection {
+                Some(collection) => ask(&Vec::from_iter(collection.read.split(' ').map(str::as_bytes))),
+                None => ask(&[b"GET", &entry.key]),
+            };
+            match &entry.collection {
+                _ if is_moved(&value) => continue,
+                Some(collection) => collection.check(&node.name, &value),
+                None => assert_eq!(
+                    value,
+                    Value::Bulk(entry.value.clone()),
+                    "node={} db={db} key={}",
+                    node.name,
+                    entry.key.escape_ascii()
+                ),
             }
-            assert_eq!(
-                value,
-                Value::Bulk(entry.value.clone()),
-                "node={} db={db} key={}",
-                node.name,
-                entry.key.escape_ascii()
-            );
             found.push(index);
         }
         assert_eq!(
@@ -166,20 +228,36 @@ fn check_deadlines(connection: &mut Connection, fixture: &Fixture, found: &[usiz
     let shifts = wait_for("the stored deadlines", || {
         let mut shifts = BTreeSet::<i64>::new();
         for entry in found.iter().map(|index| &fixture.entries[*index]) {
-            connection.command(&["SELECT".to_owned(), entry.db.to_string()]).unwrap();
-            let reported = connection.command(&[&b"PEXPIRETIME"[..], &entry.key[..]]).unwrap();
-            match (entry.deadline, reported) {
-                (None, Value::Int(-1)) => {}
-                (Some(stored), Value::Int(reported @ 0..)) => {
-                    shifts.insert(reported - stored);
+            for deadline in deadlines(connection, entry) {
+                match deadline {
+                    (None, Value::Int(-1)) => {}
+                    (Some(stored), Value::Int(reported @ 0..)) => {
+                        shifts.insert(reported - stored);
+                    }
+                    other => panic!("key={} deadlines={other:?}", entry.key.escape_ascii()),
                 }
-                other => panic!("key={} deadlines={other:?}", entry.key.escape_ascii()),
             }
         }
         if shifts.len() <= 1 { Ok(shifts) } else { Err(format!("they are off by {shifts:?} ms")) }
     });
     let limit = fixture.clock_behind_ms + SKEW_MS_MAX;
     assert!(shifts.iter().all(|shift| shift.unsigned_abs() <= limit), "deadlines are off by {shifts:?} ms");
+}
+
+/// The stored and the reported deadline of a key, and of each of its fields.
+fn deadlines(connection: &mut Connection, entry: &Entry) -> Vec<(Option<i64>, Value)> {
+    say(connection, &format!("SELECT {}", entry.db));
+    let mut all = vec![(entry.deadline, connection.command(&[b"PEXPIRETIME", &entry.key[..]]).unwrap())];
+    if let Some(fields) = entry.collection.as_ref().map(|collection| &collection.field_deadlines)
+        && !fields.is_empty()
+    {
+        let names = Vec::from_iter(fields.keys().cloned()).join(" ");
+        let line = format!("HPEXPIRETIME {} FIELDS {} {names}", entry.key.escape_ascii(), fields.len());
+        let Value::Array(reported) = say(connection, &line) else { panic!("{line}") };
+        assert_eq!(reported.len(), fields.len());
+        all.extend(fields.values().map(|after| after.map(|ms| entry.deadline.unwrap() + ms)).zip(reported));
+    }
+    all
 }
 
 fn check_api_keys(node: &Node, fixture: &Fixture) {
@@ -198,6 +276,22 @@ fn check_api_keys(node: &Node, fixture: &Fixture) {
     let listed: serde_json::Value = serde_json::from_slice(&listed.body).unwrap();
     let shop = listed["keys"].as_array().unwrap().iter().find(|key| key["name"] == "shop").unwrap();
     assert_eq!(shop["databases"], serde_json::json!([0]));
+}
+
+fn redis(node: &Node) -> Connection {
+    let mut connection = connect(node.redis.address).unwrap();
+    assert!(!say(&mut connection, &format!("AUTH {ADMIN_KEY}")).is_error());
+    // Without this, a replica in a cluster redirects reads. Other nodes may refuse it.
+    say(&mut connection, "READONLY");
+    connection
+}
+
+fn say(connection: &mut Connection, line: &str) -> Value {
+    connection.command(&Vec::from_iter(line.split(' '))).unwrap()
+}
+
+fn is_moved(reply: &Value) -> bool {
+    matches!(reply, Value::Error(why) if why.starts_with("MOVED"))
 }
 
 /// Retries 503, as a client does during an election.

@@ -9,7 +9,7 @@ use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use flate2::read::GzDecoder;
 use serde::{Deserialize, Deserializer, de::Error};
 
-use super::node::Node;
+use super::{collection::Collection, node::Node};
 use crate::support::{place::Place, ports};
 
 pub struct Fixture {
@@ -19,10 +19,12 @@ pub struct Fixture {
     pub entries: Vec<Entry>,
     /// Secrets by name.
     pub api_keys: BTreeMap<String, String>,
+    /// The release's replies to commands that show functions, settings, and the meaning of encoded values.
+    pub replies: BTreeMap<String, serde_json::Value>,
     /// How far this machine's clock is behind the time at which the fixture was written. Usually 0.
     pub clock_behind_ms: u64,
     pub place: Place,
-    _lock: TcpListener,
+    _lock: Option<TcpListener>,
 }
 
 #[derive(Deserialize)]
@@ -32,6 +34,8 @@ pub struct Entry {
     pub key: Vec<u8>,
     #[serde(deserialize_with = "from_base64")]
     pub value: Vec<u8>,
+    /// If present, `value` is empty.
+    pub collection: Option<Collection>,
     /// As the release stored it, in milliseconds since 1970.
     pub deadline: Option<i64>,
     /// Only HTTP shows the content type and the version, and only for database 0.
@@ -45,6 +49,8 @@ struct Description {
     lock_port: u16,
     nodes: Vec<NodeDescription>,
     api_keys: BTreeMap<String, String>,
+    #[serde(default)]
+    replies: BTreeMap<String, serde_json::Value>,
     entries: Vec<Entry>,
 }
 
@@ -57,9 +63,21 @@ struct NodeDescription {
 
 impl Fixture {
     pub fn unpack(release: &str, name: &str) -> Fixture {
+        let (fixture, lock_port, nodes) = Fixture::read(release, name);
+        let (lock, dir) = (ports::lock(lock_port), fixture.place.dir.path());
+        let nodes = nodes.into_iter().map(|node| Node::new(dir, node.name, node.ports, node.flags)).collect();
+        Fixture { nodes, _lock: Some(lock), ..fixture }
+    }
+
+    /// Unpacks only the files, for nodes on other ports.
+    pub fn without_nodes(release: &str, name: &str) -> Fixture {
+        Fixture::read(release, name).0
+    }
+
+    fn read(release: &str, name: &str) -> (Fixture, u16, Vec<NodeDescription>) {
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/releases").join(release).join(name);
         let read = |extension| fs::read(path.with_extension(extension)).unwrap();
-        let Description { written_at, lock_port, nodes, api_keys, entries } =
+        let Description { written_at, lock_port, nodes, api_keys, replies, mut entries } =
             serde_json::from_slice(&read("json")).unwrap();
         let place = Place::new();
         let dir = place.dir.path();
@@ -68,17 +86,22 @@ impl Fixture {
         // An upgraded node has its original files. Files that were modified before their creation would look like a clone.
         archive.set_preserve_mtime(false);
         archive.unpack(dir).unwrap();
-        let lock = ports::lock(lock_port);
-        let nodes = nodes.into_iter().map(|node| Node::new(dir, node.name, node.ports, node.flags)).collect();
+        // Releases with collections describe their long entries here.
+        if let Ok(long) = fs::read(dir.join("entries.json")) {
+            entries.extend(serde_json::from_slice::<Vec<Entry>>(&long).unwrap());
+        }
         let clock_behind_ms = written_at.saturating_sub(UNIX_EPOCH.elapsed().unwrap().as_millis() as u64);
-        Fixture { nodes, entries, api_keys, clock_behind_ms, place, _lock: lock }
+        let fixture =
+            Fixture { nodes: vec![], entries, api_keys, replies, clock_behind_ms, place, _lock: None };
+        (fixture, lock_port, nodes)
     }
 }
 
 impl Entry {
-    /// Its path in the HTTP API.
+    /// Its path in the HTTP API. Of a collection it asks for one element only.
     pub fn target(&self) -> String {
-        format!("/v1/keys64/{}", URL_SAFE_NO_PAD.encode(&self.key))
+        let query = if self.collection.is_some() { "?limit=1" } else { "" };
+        format!("/v1/keys64/{}{query}", URL_SAFE_NO_PAD.encode(&self.key))
     }
 }
 

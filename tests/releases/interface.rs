@@ -12,7 +12,11 @@ use tonic_prost::ProstCodec;
 use super::node::{ADMIN_KEY, Node};
 use crate::support::{client::connect, place::Place, process::binary};
 
-const LISTS: &[&str] = &[include_str!("36d5ad6/interface.txt"), include_str!("84258ad/interface.txt")];
+const LISTS: &[&str] = &[
+    include_str!("36d5ad6/interface.txt"),
+    include_str!("84258ad/interface.txt"),
+    include_str!("23ada547/interface.txt"),
+];
 
 #[track_caller]
 fn check(kind: &str, unknown: &[&str], mut exists: impl FnMut(&[&str]) -> bool) {

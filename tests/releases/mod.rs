@@ -5,6 +5,7 @@
 
 #![expect(clippy::disallowed_methods, reason = "these tests run real processes on real files, in real time")]
 
+mod collection;
 mod data;
 mod fixture;
 mod interface;

@@ -4,12 +4,14 @@
     tests/releases/record_data.py BINARY tests/releases/COMMIT
 
 Each fixture is NAME.tar.gz with the directories, and NAME.json with the flags of its nodes and
-the acknowledged contents. Existing files are never replaced. Add COMMIT to `RELEASES` in data.rs.
+the acknowledged contents. Collections and long strings are described inside the archive, in
+entries.json. Existing files are never replaced. Add COMMIT to `RELEASES` in data.rs.
 """
 
 import base64
 import http.client
 import json
+import shlex
 import socket
 import subprocess
 import sys
@@ -19,7 +21,7 @@ import time
 from collections.abc import Callable
 from contextlib import ExitStack, closing, suppress
 from pathlib import Path
-from typing import Any
+from typing import IO, Any
 
 # As in node.rs.
 ADMIN_KEY = "admin-key-of-the-release-tests"
@@ -30,6 +32,41 @@ PORTS_PER_FIXTURE = 10
 # 2100-01-01, in milliseconds.
 DEADLINE = 4_102_444_800_000
 TIMEOUT = 60
+# By type: how element number {n} is added, and how all elements are read.
+TYPES = {
+    "list": ("RPUSH {key} {element}", "LRANGE {key} 0 -1"),
+    "hash": ("HSET {key} f{n} {element}", "HGETALL {key}"),
+    "set": ("SADD {key} {element}", "SMEMBERS {key}"),
+    "zset": ("ZADD {key} {n}.25 {element}", "ZRANGE {key} 0 -1 WITHSCORES"),
+    "stream": ("XADD {key} {n}-1 f {element} g ''", "XINFO STREAM {key} FULL COUNT 0"),
+}
+# Every kind of step in an edit, and of record in a stream. {n} differs between the rounds on one key.
+EDITS = [
+    "LPUSH {name}:list '' -{n} '\0\r\né'",
+    "LSET {name}:list 5 replaced{n}",
+    "RPOP {name}:list",
+    "HDEL {name}:hash f{n}",
+    "HINCRBY {name}:hash counter 7",
+    "HSET {name}:hash timed{n} '\0\r\né'",
+    "HPEXPIREAT {name}:hash {field_deadline} FIELDS 2 timed{n} f8",
+    "HPERSIST {name}:hash FIELDS 1 f8",
+    "PEXPIREAT {name}:hash {deadline}",
+    "SADD {name}:set -{n} gone",
+    "SREM {name}:set gone",
+    "ZREMRANGEBYRANK {name}:zset 2 3",
+    "ZADD {name}:zset -inf lowest 0.1 tenth{n} 1 gone",
+    "ZREM {name}:zset gone",
+    "XTRIM {name}:stream MINID {n}",
+    "XGROUP CREATE {name}:stream group{n} 0",
+    "XGROUP CREATE {name}:stream late{n} $",
+    "XGROUP CREATECONSUMER {name}:stream group{n} idle",
+    "XREADGROUP GROUP group{n} first COUNT 5 STREAMS {name}:stream >",
+    "XACK {name}:stream group{n} 4-1",
+    "XCLAIM {name}:stream group{n} second 0 5-1",
+    "XDEL {name}:stream {n}-1",
+]
+LIBRARY = """#!lua name=NAME
+redis.register_function{function_name="NAME", callback=function() return "of NAME" end, flags={"no-writes"}}"""
 
 
 def wait_until(condition: Callable[[], object]) -> None:
@@ -45,6 +82,23 @@ def wait_until(condition: Callable[[], object]) -> None:
 
 def encoded(data: bytes) -> str:
     return base64.urlsafe_b64encode(data).decode().rstrip("=")
+
+
+def read_reply(replies: IO[bytes]) -> Any:
+    line = replies.readline().decode()
+    kind, rest = line[:1], line[1:-2]
+    match kind:
+        case "+":
+            return rest
+        case ":":
+            return int(rest)
+        case "$" | "*" if rest == "-1":
+            return None
+        case "$":
+            return replies.read(int(rest) + 2)[:-2].decode()
+        case "*":
+            return [read_reply(replies) for _ in range(int(rest))]
+    raise OSError(line)
 
 
 class Node:
@@ -68,14 +122,15 @@ class Node:
                 raise OSError(f"{method} {target}: {reply.status} {reply.read()!r}")
             return reply.getheader("ETag", "").strip('"'), reply.read()
 
-    def redis(self, *commands: str) -> None:
-        """Runs commands whose replies are one line each."""
+    def redis(self, *commands: str) -> Any:
+        """Runs commands that are quoted as in a shell, and returns the last reply."""
         with socket.create_connection(("127.0.0.1", self.port + 1), TIMEOUT) as connection:
             replies = connection.makefile("rb")
             for command in (f"AUTH {ADMIN_KEY}", *commands):
-                connection.sendall(f"{command}\r\n".encode())
-                if (reply := replies.readline())[:1] not in (b"+", b":"):
-                    raise OSError(f"{command}: {reply!r}")
+                words = [f"${len(word.encode())}\r\n{word}\r\n" for word in shlex.split(command)]
+                connection.sendall(f"*{len(words)}\r\n{''.join(words)}".encode())
+                reply = read_reply(replies)
+            return reply
 
     def status(self) -> dict[str, Any]:
         return dict(json.loads(self.request("GET", "/cluster/status")[1]))
@@ -107,6 +162,9 @@ class Fixture(ExitStack):
         self.nodes: list[Node] = []
         self.entries: dict[tuple[int, bytes], dict[str, Any]] = {}
         self.api_keys: dict[str, str] = {}
+        # The keys that are described in entries.json, and their types.
+        self.typed: dict[tuple[int, bytes], str] = {}
+        self.replies: dict[str, Any] = {}
 
     def node(self) -> Node:
         number = len(self.nodes)
@@ -174,12 +232,78 @@ class Fixture(ExitStack):
         self.put(node, prefix + b"compressed", b"ember " * 180, "text/plain", DEADLINE)
         self.put(node, b"overwritten", prefix)
 
+    def redis(self, node: Node, db: int, command: str) -> Any:
+        """Runs a command on the primary that has its key."""
+        try:
+            return node.redis(f"SELECT {db}", command)
+        except OSError as error:
+            if not str(error).startswith("-MOVED"):
+                raise
+            return self.nodes[-1].redis(f"SELECT {db}", command)
+
+    def add_collections(self, node: Node, db: int, name: str, count: int, padding: int = 0) -> None:
+        for kind, (add, _) in TYPES.items():
+            key = f"{name}:{kind}"
+            self.typed[db, key.encode()] = kind
+            for n in range(count):
+                self.redis(node, db, add.format(key=key, n=n, element=f"{n}{'x' * padding}"))
+        self.edit_collections(node, db, name, 1)
+
+    def edit_collections(self, node: Node, db: int, name: str, n: int) -> None:
+        for edit in EDITS:
+            self.redis(
+                node, db, edit.format(name=name, n=n, deadline=DEADLINE, field_deadline=DEADLINE - n * 777)
+            )
+
+    def write_typed(self, node: Node, phase: str, *, databases: bool) -> None:
+        self.add_collections(node, 3 if databases else 0, f"{phase}:small", 9)
+        # A snapshot stores a collection of over 256 KiB in parts.
+        self.add_collections(node, 0, f"{phase}:large", 140, 2100 if phase == "snapshot" else 0)
+        for kind, command in [
+            ("string", f"SETRANGE patched {len(phase) * 10_000} {phase}"),
+            ("string", f"SETBIT patched {len(phase)} 1"),
+            ("string", f"PFADD visitors {phase} both"),
+            ("zset", f"GEOADD places {len(phase)}.5 48.25 {phase}"),
+        ]:
+            self.redis(node, 0, command)
+            self.typed[0, command.split()[1].encode()] = kind
+        self.load_library(node, phase)
+
+    def load_library(self, node: Node, name: str) -> None:
+        node.redis(f"FUNCTION LOAD '{LIBRARY.replace('NAME', name)}'")
+        self.expect_reply(node, f"FCALL_RO {name} 0")
+        self.expect_reply(node, f"FUNCTION LIST LIBRARYNAME {name} WITHCODE")
+
+    def expect_reply(self, node: Node, command: str) -> None:
+        self.replies[command] = self.redis(node, 0, command)
+
+    def expect_typed(self, node: Node) -> None:
+        """Records what the release serves before any restart."""
+        for (db, key), kind in self.typed.items():
+            name = key.decode()
+            version, body = node.request("GET", f"/v1/keys/{name}") if db == 0 else ("", b"")
+            more: dict[str, object] = {"version": int(version) if version else None}
+            if kind == "string":
+                self.expect(db, key, body, content_type="application/octet-stream", **more)
+                continue
+            read = TYPES[kind][1].format(key=name)
+            reply, deadline = self.redis(node, db, read), self.redis(node, db, f"PEXPIRETIME {name}")
+            offsets = {}
+            for field in reply[::2] if kind == "hash" else []:
+                [at] = self.redis(node, db, f"HPEXPIRETIME {name} FIELDS 1 {field}")
+                offsets[field] = at - deadline if at > 0 else None
+            more["collection"] = {"read": read, "reply": reply, "field_deadlines": offsets}
+            self.expect(db, key, b"", content_type=f"application/vnd.emberkeep.{kind}+json", **more)
+        self.expect_reply(node, "PFCOUNT visitors")
+        self.expect_reply(node, "GEOHASH places snapshot log")
+
     def add_key(self, node: Node, name: str, **grant: object) -> None:
         _, reply = node.request("POST", "/v1/api-keys", json.dumps({"name": name, **grant}).encode())
         self.api_keys[name] = json.loads(reply)["key"]
 
     def fill_snapshot(self, node: Node, *, databases: bool = True) -> None:
         self.write(node, "snapshot")
+        self.write_typed(node, "snapshot", databases=databases)
         if databases:
             self.write_other_databases(node, "snapshot")
         node.request("PUT", "/v1/keys/deleted", b"1")
@@ -193,7 +317,11 @@ class Fixture(ExitStack):
         node.request("DELETE", "/v1/api-keys/revoked")
         if databases:
             self.write_other_databases(node, "log")
+        self.write_typed(node, "log", databases=databases)
+        self.edit_collections(node, 3 if databases else 0, "snapshot:small", 3)
+        self.edit_collections(node, 0, "snapshot:large", 3)
         self.write(node, "log")
+        self.expect_typed(node)
         wait_until(
             lambda: all(each.request("GET", "/v1/keys/overwritten")[1] == b"log:" for each in self.nodes)
         )
@@ -211,14 +339,17 @@ class Fixture(ExitStack):
             info.uid, info.gid, info.uname, info.gname, info.mtime = 0, 0, "", "", 0
             return info
 
+        typed = [self.entries.pop(key) for key in self.typed]
+        (self.dir / "entries.json").write_text(json.dumps(typed))
         with tarfile.open(path.with_suffix(".tar.gz"), "x:gz") as archive:
-            for name in names:
+            for name in [*names, "entries.json"]:
                 archive.add(self.dir / name, name, filter=anonymous)
         description = {
             "written_at": time.time_ns() // 1_000_000,
             "lock_port": self.lock_port,
             "nodes": [{"name": n.name, "ports": [n.port, n.port + 1], "flags": n.flags} for n in self.nodes],
             "api_keys": self.api_keys,
+            "replies": self.replies,
             "entries": list(self.entries.values()),
         }
         with path.with_suffix(".json").open("x") as file:
@@ -251,7 +382,15 @@ def replica_set(fixture: Fixture) -> None:
     founder = fixture.single()
     fixture.fill_snapshot(founder)
     founder.stop()
-    fixture.fill_log(fixture.form_set())
+    primary = fixture.form_set()
+    for setting, value in [
+        ("maxmemory", "123456789"),
+        ("maxmemory-policy", "volatile-lru"),
+        ("notify-keyspace-events", "Ex"),
+    ]:
+        primary.redis(f"CONFIG SET {setting} {value}")
+        fixture.expect_reply(primary, f"CONFIG GET {setting}")
+    fixture.fill_log(primary)
     founder.stop()
 
 
@@ -264,9 +403,14 @@ def cluster(fixture: Fixture) -> None:
 
     primary = fixture.form_set()
     fixture.fill_snapshot(primary, databases=False)
-    fixture.single("--node-id=node3", f"--join={primary.url}")
+    second = fixture.single("--node-id=node3", f"--join={primary.url}")
     wait_until(lambda: all(map(is_balanced, fixture.nodes)))
+    # Each set has its own functions.
+    for name in ["snapshot", "log"]:
+        fixture.load_library(second, name)
     fixture.fill_log(primary, databases=False)
+    fixture.run("backup", primary.url, "backup")
+    fixture.run("backup", primary.url, "--file", "backup.ekb")
 
 
 def backup(fixture: Fixture) -> None:
@@ -290,7 +434,7 @@ def main() -> None:
                 node.kill()
             for node in fixture.nodes:
                 fixture.read_deadlines(node)
-            names = ["backup", "backup.ekb"] if write is backup else [node.name for node in fixture.nodes]
+            names = sorted(path.name for path in fixture.dir.glob("backup*" if write is backup else "*"))
             fixture.save(out / write.__name__, names)
 
 

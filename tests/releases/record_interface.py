@@ -16,7 +16,7 @@ from pathlib import Path
 
 
 def help_of(binary: Path, command: list[str]) -> str:
-    return subprocess.check_output([binary, *command, "-h"], text=True, env={})
+    return subprocess.check_output([binary, *command, "--help"], text=True, env={})
 
 
 def flags_in(text: str) -> list[str]:
@@ -40,7 +40,9 @@ def read(source: Path, pattern: str) -> str:
 def environment(binary: Path, source: Path) -> Iterator[str]:
     code = "".join(read(source, f"src/{files}.rs") for files in ("name", "cli/*", "observe/*"))
     for name in re.findall(r'(?:env::var(?:_os)?\(|(?:ENV_\w+|_VARIABLE): &str = )"(\w+)"', code):
-        yield f"variable {name}"
+        # Only tests read this one.
+        if name != "BLESS":
+            yield f"variable {name}"
     if other_names := re.search(r"const OTHER_NAMES.*", code):
         yield from (f"setting {name}" for name in re.findall(r'"([A-Z_]+)"', other_names[0]))
         for flag in re.findall(r"^      --([\w-]+)", help_of(binary, ["serve"]), re.MULTILINE):
