@@ -197,8 +197,7 @@ fn a_batch_of_any_size_is_answered_in_its_order() {
     cluster.join();
     cluster.settle(&[8192, 8192]);
     run(async {
-        // The long replies take seconds of CPU time in a debug build, which shares its cores with other tests.
-        let cache = Cache::new(&cluster.url(1)).unwrap().with_timeout(Duration::from_secs(300));
+        let cache = Cache::new(&cluster.url(1)).unwrap().with_timeout(Duration::from_secs(60));
         let count = 12_000;
         let answers = cache.batch((0..count).map(|n| Op::put(format!("k{n}"), n.to_string()))).await;
         assert!(answers.iter().all(|answer| matches!(answer, Ok(Answer::Written(_)))));
@@ -215,8 +214,8 @@ fn a_batch_of_any_size_is_answered_in_its_order() {
             other => panic!("{other:?}"),
         };
         assert_eq!([0, 2, 4, 6].map(read), [None, Some("1".to_owned()), Some("2".to_owned()), None]);
-        // More than a server puts into one reply.
-        let large = |n: u8| vec![n; 3 << 20];
+        // More than a server puts into one reply. Mostly letters: JSON escapes each control character with six bytes.
+        let large = |n: u8| [vec![n; 100], vec![b'a' + n; 3 << 20]].concat();
         for n in 0..12 {
             cache.put(format!("large{n}"), large(n)).await.unwrap();
         }
