@@ -48,6 +48,8 @@ pub const SMALL: [&str; 6] = ["--segment-size", "64KiB", "--compress", "none", "
 /// the tracer ends with it, and before its output does.
 pub fn serve(data_dir: &Path, flags: &[&str], trace: &Path, options: &[impl AsRef<OsStr>]) -> Process {
     let mut command = Command::new("strace");
+    // With the path that cargo sets, the loader tries some fifty files. A fault in each would cost a run.
+    command.env_remove("LD_LIBRARY_PATH");
     command.args(["-D", "-f", "-y", "-o"]).arg(trace).args(options);
     command.arg(binary()).args(["--port", "0", "--resp-port", "off", "--data-dir"]).arg(data_dir).args(flags);
     Process::start(&mut command)
