@@ -69,7 +69,7 @@ fn pinned(name: &str, encoded: &[u8]) -> Vec<u8> {
     pinned_in("v1", name, encoded)
 }
 
-/// The same for any version.
+/// Returns the golden bytes of this format version, which must equal `encoded`.
 pub fn pinned_in(version: &str, name: &str, encoded: &[u8]) -> Vec<u8> {
     let path = golden_in(version, name);
     if blessing() {

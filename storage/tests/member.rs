@@ -162,7 +162,7 @@ fn one_answer_that_rests_on_a_lost_write_holds_back_all_that_wait_with_it() {
     let mut barrier = Default::default();
     engine.put("a", Write::new(b"1")).unwrap().defer(&mut barrier);
     assert!(engine.wait_for(barrier).wait().is_err());
-    // The same member leads again, with higher LSNs.
+    // Member 0 leads again, with higher LSNs.
     set.elect(0);
     engine.put("b", Write::new(b"2")).unwrap().defer(&mut barrier);
     assert_eq!(engine.wait_for(barrier).wait().unwrap_err().kind(), ErrorKind::Unconfirmed);

@@ -44,7 +44,7 @@ fn on_disk(disk: &SimDisk) -> Vec<(u64, u32)> {
     frames
 }
 
-/// The same for bytes that a reader has returned: whole frames, one after the other.
+/// The LSN and the checksum of each frame that a reader has returned. The bytes must be whole frames.
 fn in_bytes(mut bytes: &[u8], salt: Salt) -> Vec<(u64, u32)> {
     let mut frames = Vec::new();
     while !bytes.is_empty() {

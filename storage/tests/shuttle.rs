@@ -148,7 +148,7 @@ fn by_themselves() {
     world.engine.check();
 }
 
-/// The same if the operating system is enough: a thread that may not write inline waits for the committer.
+/// Inline writes that need no sync: a thread that may not write inline waits for the committer.
 fn written_by_themselves() {
     let world = World::open_as(Fsync::Never, Background::Threads);
     let mut threads: Vec<_> = (0..4).map(|_| world.spawn(3, World::write_inline)).collect();

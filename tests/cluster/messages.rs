@@ -6,7 +6,7 @@ use crate::{
     support::wait::eventually,
 };
 
-/// That of the next message. Looking for the primary writes a key too.
+/// The payload of the next message. Looking for the primary writes a key too.
 fn payload(listener: &mut Client) -> String {
     std::iter::repeat_with(|| listener.next().items().last().unwrap().text())
         .find(|text| text != "probe")

@@ -155,7 +155,7 @@ fn serve(disk: &Disk, fsync: &str) -> Server {
     Server { process, address }
 }
 
-/// The same, while another program takes each byte that the start frees at once.
+/// Starts the server while another program takes each byte that the start frees at once.
 fn serve_while_others_fill(disk: &Disk, fsync: &str) -> Server {
     let serving = AtomicBool::new(false);
     thread::scope(|scope| {

@@ -166,7 +166,7 @@ impl Client {
         self.try_send(bytes).ok();
     }
 
-    /// The same. Returns an error if the server has closed the connection.
+    /// Sends these bytes. Returns an error if the server has closed the connection.
     pub fn try_send(&mut self, bytes: impl AsRef<[u8]>) -> std::io::Result<()> {
         self.0.send(bytes.as_ref())
     }
@@ -182,7 +182,7 @@ impl Client {
         self.try_reply(method).expect("a reply")
     }
 
-    /// The same; `None` if the connection ends instead.
+    /// The next reply, or `None` if the connection ends instead.
     pub fn try_reply(&mut self, method: &str) -> Option<Reply> {
         self.0.reply(method == "HEAD").map(Reply).ok()
     }

@@ -63,7 +63,7 @@ pub fn emberkeep(dir: &Path, arguments: &[&str]) -> Said {
     Said { code: done.status.code(), text }
 }
 
-/// The same keys in either format, in this order.
+/// Writes these keys into a file of each format, in this order.
 fn write_both(dir: &Path, entries: &[(u32, &str)]) -> [&'static str; 2] {
     let mut writer = Writer::new(File::create(dir.join("keys.rdb")).unwrap()).unwrap();
     let mut lines = String::new();

@@ -45,7 +45,7 @@ impl Generator {
         form.split_whitespace().flat_map(|word| self.expand(word)).collect()
     }
 
-    /// The same, but a few commands are cut, go on too long, or are in lower case.
+    /// Draws a form of this rule, but a few commands are cut, go on too long, or are in lower case.
     pub fn careless_command(&mut self, rule: &str) -> Words {
         let mut args = self.command(rule);
         match self.below(40) {

@@ -133,7 +133,7 @@ fn a_watched_key_that_changes_leaves_exec_without_effect() {
     let (mut one, mut other) = (server.connect(), server.connect());
     check(&mut one, &[("SET k 1", "+OK"), ("WATCH k none", "+OK"), ("MULTI", "+OK"), ("SET k 2", "+QUEUED")]);
     check(&mut one, &[("WATCH k", "-ERR WATCH inside MULTI is not allowed")]);
-    // The same value again is a change too.
+    // Writing the same value again is a change too.
     check(&mut other, &[("SET k 1", "+OK")]);
     check(&mut one, &[("EXEC", "nil-array"), ("GET k", "\"1\"")]);
     for change in ["DEL k", "EXPIRE k 100", "RENAME k other", "FLUSHDB", "SET none 1"] {

@@ -34,7 +34,7 @@ impl Load {
         Load { reads_settle, known, next: 0, halted: false, acknowledged: 0, client: None }
     }
 
-    /// The same knowledge, for a copy of the directory.
+    /// A load that expects the same keys, for a copy of the directory.
     pub fn copied(&self) -> Load {
         Load { known: self.known.clone(), client: None, ..*self }
     }

@@ -1,4 +1,4 @@
-//! The same with much data and the shipped binary. It prints the time and the memory of each tool, and the latency of writes beside it.
+//! Every tool with much data and the shipped binary. It prints the time and the memory of each tool, and the latency of writes beside it.
 
 use std::{
     env,

@@ -65,7 +65,7 @@ impl Machine {
         self.open_on(Arc::new(self.disk.clone()), settings, seed)
     }
 
-    /// The same, with something around the disk.
+    /// Opens the engine on a wrapper of the disk.
     fn open_on(&self, disk: Arc<dyn Vfs>, settings: &Settings, seed: u64) -> Result<Engine> {
         let mut bytes = [0; 32];
         bytes[..8].copy_from_slice(&seed.to_le_bytes());

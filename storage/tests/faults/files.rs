@@ -127,7 +127,7 @@ fn any_two_files_may_stand_in_each_others_place() {
 #[test]
 fn any_file_may_be_one_of_another_data_set() {
     for rest in rests() {
-        // The same writes under another identity.
+        // A data set with another identity gets the same writes.
         let lab = Lab::new(small(Fsync::Always));
         let (mut known, mut random) = (Values::new(), Random::from_seed([9; 32]));
         let engine = lab.open_seeded(99).unwrap();

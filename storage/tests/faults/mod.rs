@@ -46,7 +46,7 @@ impl Rest {
         Rest { image: crasher.point(), lab, values }
     }
 
-    /// The same directory on a disk of its own.
+    /// A copy of the directory on a disk of its own.
     fn copy(&self) -> Lab {
         let lab = on(self.image.image(&Choice::All), &self.lab);
         lab.disk.stop_recording();
@@ -83,7 +83,7 @@ impl Rest {
     }
 }
 
-/// The same clock and settings on another disk.
+/// A laboratory with the clock and the settings of `lab`, on another disk.
 fn on(disk: emberkeep_storage::sim::disk::SimDisk, lab: &Lab) -> Lab {
     Lab { disk, clock: lab.clock.clone(), settings: lab.settings.clone() }
 }

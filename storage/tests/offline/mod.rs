@@ -141,7 +141,7 @@ impl Rest {
         Rest { disk, clock: lab.clock, history }
     }
 
-    /// The same on a disk of its own, which records from now on.
+    /// A copy of the directory on a disk of its own, which records from now on.
     fn copy(&self) -> Rest {
         Rest { disk: at_rest(&self.disk), ..self.clone() }
     }

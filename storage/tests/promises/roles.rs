@@ -68,7 +68,7 @@ fn a_replica_leaves_a_directory_that_was_closed_as_it_is_byte_for_byte() {
     }
 }
 
-/// The same with the threads of the engine and on a real disk.
+/// A replica leaves its files unchanged, also with the threads of the engine and on a real disk.
 #[test]
 fn a_replica_has_no_threads_that_write() {
     let dir = tempfile::tempdir().unwrap();

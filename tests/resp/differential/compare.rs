@@ -189,7 +189,7 @@ fn is_near(ours: &Value, theirs: &Value, per_second: i64) -> bool {
     has_same_shape(ours, theirs) && leaves(ours).iter().zip(&leaves(theirs)).all(is_near)
 }
 
-/// The same types and lengths, at every depth.
+/// Whether the replies have the same types and lengths, at every depth.
 fn has_same_shape(ours: &Value, theirs: &Value) -> bool {
     match (ours, theirs) {
         (Value::Array(ours), Value::Array(theirs)) | (Value::Set(ours), Value::Set(theirs)) => {
