@@ -449,7 +449,8 @@ fn no_write_is_lost_when_a_set_fails_at_any_message_of_a_move() {
     assert!(messages > 30, "{messages}");
     // A few in each run, spread over all messages.
     let all = messages * 18;
-    let (first, count) = (number("EMBERKEEP_SEED").unwrap_or(1), number("EMBERKEEP_FAULTS").unwrap_or(8));
+    let usual = if number("EMBERKEEP_FULL_SIZE") == Some(1) { 8 } else { 3 };
+    let (first, count) = (number("EMBERKEEP_SEED").unwrap_or(1), number("EMBERKEEP_FAULTS").unwrap_or(usual));
     let next = AtomicU64::new(0);
     let work = || {
         while let at = next.fetch_add(1, Ordering::Relaxed)

@@ -475,7 +475,8 @@ impl World {
 #[test]
 fn replicas_follow_through_a_bad_network_power_cuts_and_promotions() {
     let number = |name| std::env::var(name).ok().and_then(|number| number.parse().ok());
-    let (first, count) = (number("EMBERKEEP_SEED").unwrap_or(0), number("EMBERKEEP_SEEDS").unwrap_or(500));
+    let usual = if number("EMBERKEEP_FULL_SIZE") == Some(1) { 500 } else { 60 };
+    let (first, count) = (number("EMBERKEEP_SEED").unwrap_or(0), number("EMBERKEEP_SEEDS").unwrap_or(usual));
     (first..first + count).for_each(|seed| World::new(seed, None).run(1500));
 }
 

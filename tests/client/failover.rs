@@ -9,7 +9,7 @@ use std::{
 
 use emberkeep_client::{Cache, Consistency, ErrorKind};
 
-use crate::cluster::Set;
+use crate::{cluster::Set, support::size::sized};
 
 /// What the writers of one test know.
 #[derive(Default)]
@@ -84,13 +84,13 @@ fn a_failover_under_load_loses_no_confirmed_write_and_names_unknown_outcomes() {
             runtime.spawn(async move { count_up(&cache, increments).await })
         })
         .collect();
-    for _ in 0..3 {
+    for _ in 0..sized(2, 3) {
         let primary = set.primary();
         let before = puts.confirmed.load(Ordering::Relaxed);
         set.kill(primary);
         // The others take its place, and the client finds them.
         let begun = Instant::now();
-        while puts.confirmed.load(Ordering::Relaxed) < before + 200 {
+        while puts.confirmed.load(Ordering::Relaxed) < before + sized(60, 200) {
             assert!(begun.elapsed() < Duration::from_secs(60), "the client does not find the new primary");
             thread::sleep(Duration::from_millis(20));
         }

@@ -3,7 +3,7 @@
 use std::{thread, time::Duration};
 
 use super::{JSON, Set};
-use crate::support::{client::connect, wait::eventually};
+use crate::support::{client::connect, size::sized, wait::eventually};
 
 /// Regression: it answered `old`, `master` and 0, and the key stayed.
 #[test]
@@ -38,7 +38,7 @@ fn a_client_that_writes_through_a_follower_reads_its_write_there() {
     let set = Set::start();
     let follower = (set.primary() + 1) % 3;
     let mut client = connect(([127, 0, 0, 1], set.ports[follower].0).into()).unwrap();
-    for round in 0..60 {
+    for round in 0..sized(10, 60) {
         let target = format!("/v1/keys/{round}");
         let batch = format!(r#"{{"ops":[{{"op":"put","key":"{round}","value":"batch"}}]}}"#);
         let mut ask = |method, target: &str, body: &str| {

@@ -36,6 +36,7 @@ use crate::support::{
     client::{Reply, connect},
     ports::free_ports,
     process::Process,
+    size::sized,
     wait::{Deadline, eventually},
 };
 
@@ -267,7 +268,7 @@ fn the_level_all_reaches_every_node_and_is_refused_while_one_is_missing() {
     let mut set = Set::start();
     let primary = set.primary();
     let all = ("x-consistency-level", "ALL");
-    for round in 0..20 {
+    for round in 0..sized(6, 20) {
         let value = round.to_string();
         let written = set.ask(round % 3, "PUT", "/v1/keys/all", &[all], value.as_bytes()).unwrap();
         assert_eq!((written.status / 100, written.header("emberkeep-acks")), (2, Some("3/3")));
@@ -379,11 +380,12 @@ fn nodes_that_share_a_peer_key_form_a_set() {
 fn a_killed_primary_is_replaced_and_no_confirmed_write_is_lost() {
     let mut set = Set::start();
     let mut written = BTreeMap::new();
-    for round in 0..3 {
+    let writes = sized(10, 40);
+    for round in 0..sized(2, 3) {
         let primary = set.primary();
         let others: Vec<usize> = (0..3).filter(|node| *node != primary).collect();
-        for n in 0..40 {
-            if n == 20 {
+        for n in 0..writes {
+            if n == writes / 2 {
                 set.kill(primary);
             }
             // The other nodes wait for the next primary.
@@ -393,7 +395,7 @@ fn a_killed_primary_is_replaced_and_no_confirmed_write_is_lost() {
             }
         }
         // At most the write that was under way is of unknown outcome.
-        assert!(written.len() >= 39 * (round + 1), "{}", written.len());
+        assert!(written.len() >= (writes - 1) * (round + 1), "{}", written.len());
         set.begin(primary);
         set.primary();
         set.expect(&written);

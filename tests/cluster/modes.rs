@@ -11,7 +11,7 @@ use crate::{
         messages::{Consistency, PutRequest},
         put,
     },
-    support::{client::connect, process::Process, wait::eventually},
+    support::{client::connect, process::Process, size::sized, wait::eventually},
 };
 
 impl Set {
@@ -104,9 +104,10 @@ fn a_set_without_disks_takes_back_each_restarted_node() {
     let mut set = Set::start_with(&["--memory-only"]);
     let mut written = BTreeMap::new();
     // More than the members keep for each other, so that a new one copies a snapshot.
-    for n in 0..40 {
+    let primary = set.primary();
+    for n in 0..sized(20, 40) {
         let value = noise(&mut Random::new(n), 1 << 20);
-        assert!(set.put(set.primary(), &format!("large{n}"), &value));
+        assert!(set.put(primary, &format!("large{n}"), &value));
         written.insert(format!("large{n}"), value);
     }
     for node in 0..3 {
@@ -145,8 +146,9 @@ fn a_set_without_disks_claims_none_and_takes_no_node_with_one() {
     assert_eq!(put("memory").header("emberkeep-durability"), Some("memory"));
     assert_eq!(put("disk").status, 400);
     // Enough to fill several segments of the log in memory.
-    for _ in 0..200 {
-        assert_eq!(set.ask(primary, "PUT", "/v1/keys/key", &[], &[1; 200 << 10]).unwrap().status / 100, 2);
+    let value = vec![1; sized(2000 << 10, 200 << 10)];
+    for _ in 0..sized(20, 200) {
+        assert_eq!(set.ask(primary, "PUT", "/v1/keys/key", &[], &value).unwrap().status / 100, 2);
     }
     let stored = set.json(primary, "/v1/durability");
     assert!(stored["last_snapshot_seq"].is_null() && stored["replay_estimate"]["bytes"] == 0, "{stored}");

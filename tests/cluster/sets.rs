@@ -19,7 +19,7 @@ use crate::{
         self,
         messages::{BatchRequest, GetRequest, Operation, operation::Kind},
     },
-    support::process::Process,
+    support::{process::Process, size::sized},
 };
 
 /// Mostly sets of one node each. That is enough for nearly everything that sets do with each other.
@@ -139,13 +139,13 @@ impl Cluster {
 fn a_set_joins_while_clients_write_and_any_node_answers_for_all_keys() {
     let mut cluster = Cluster::of_one();
     let mut written: BTreeMap<String, String> =
-        (0..500).map(|n| (format!("key{n}"), n.to_string())).collect();
+        (0..sized(100, 500)).map(|n| (format!("key{n}"), n.to_string())).collect();
     written.iter().for_each(|(key, value)| cluster.put(0, key, value));
     cluster.join();
     let begun = Instant::now();
     for round in 0.. {
         for n in 0..50 {
-            let (key, value) = (format!("key{}", (round * 50 + n) % 700), format!("{round}"));
+            let (key, value) = (format!("key{}", (round * 50 + n) % sized(140, 700)), format!("{round}"));
             cluster.put(n % 2, &key, &value);
             written.insert(key, value);
         }
@@ -158,7 +158,7 @@ fn a_set_joins_while_clients_write_and_any_node_answers_for_all_keys() {
     }
     cluster.settle(&[8192, 8192]);
     cluster.expect(&written);
-    // The same after all nodes were killed.
+    // The slots and the keys survive a kill of all nodes.
     cluster.nodes.iter_mut().for_each(|node| *node = None);
     (0..2).for_each(|node| cluster.begin(node));
     cluster.settle(&[8192, 8192]);
@@ -226,7 +226,7 @@ fn each_protocol_finds_the_set_of_a_key_and_a_set_without_weight_can_be_stopped(
     let values: Vec<_> = (0..40).filter_map(|n| read[n]["value"].as_str()?.parse::<usize>().ok()).collect();
     assert_eq!(values, (0..40).collect::<Vec<_>>(), "{read}");
     assert_eq!((&read[40]["code"], &read[41]["status"]), (&"key-not-found".into(), &412.into()));
-    // The same over gRPC.
+    // Each node serves all keys over gRPC too.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     ports.iter().for_each(|(http, _)| runtime.block_on(grpc_reads_all(*http)));
     // A client reads its own write in the other set too.
@@ -314,7 +314,8 @@ fn a_node_that_waits_takes_the_place_of_a_dead_one_in_any_set() {
     }
     (1..4).for_each(|node| cluster.wait_for(node));
     cluster.settle(&[8192, 8192]);
-    let written: BTreeMap<String, String> = (0..100).map(|n| (format!("key{n}"), n.to_string())).collect();
+    let written: BTreeMap<String, String> =
+        (0..sized(20, 100)).map(|n| (format!("key{n}"), n.to_string())).collect();
     written.iter().for_each(|(key, value)| cluster.put(0, key, value));
     // It does not know the set that will need it.
     let ports = free_ports(2);
@@ -344,8 +345,9 @@ fn a_node_that_waits_takes_the_place_of_a_dead_one_in_any_set() {
 #[test]
 fn a_set_that_is_too_small_for_its_share_takes_no_slots_that_do_not_fit_and_says_so() {
     let mut cluster = Cluster::of_one();
-    let value = |n: usize| format!("{n:0>500}");
-    let written: BTreeMap<_, _> = (0..600).map(|n| (format!("key{n}"), value(n))).collect();
+    let (count, len) = sized((300, 1000), (600, 500));
+    let value = |n: usize| format!("{n:0>len$}");
+    let written: BTreeMap<_, _> = (0..count).map(|n| (format!("key{n}"), value(n))).collect();
     written.iter().for_each(|(key, value)| cluster.put(0, key, value));
     let small = cluster.add(free_ports(2), &["--join", &cluster.url(0), "--max-memory", "100KiB"]);
     cluster.begin(small);

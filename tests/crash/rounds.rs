@@ -1,4 +1,4 @@
-//! A hundred rounds of load, kill and restart.
+//! Rounds of load, kill and restart.
 //!
 //! `EMBERKEEP_KILL_SEED` and `EMBERKEEP_KILL_ROUNDS` repeat a run, or make it longer.
 
@@ -9,7 +9,7 @@ use emberkeep::{
     tool::crash_test::{self, Options, ReplicaSet, Verdict},
 };
 
-use crate::support::process::binary;
+use crate::support::{process::binary, size::sized};
 
 fn number(name: &str) -> Option<u64> {
     std::env::var(name).ok().map(|text| text.parse().expect("a number"))
@@ -73,7 +73,11 @@ fn a_server_killed_while_the_log_rotates_and_snapshots_are_written_has_everythin
     let run = || {
         run(name, |options| {
             // Not a multiple of the modes, so that each of them has its heavy rounds.
-            (options.rounds, options.heavy_every) = (14, 2);
+            (options.rounds, options.heavy_every) = (14, sized(0, 2));
+            // A heavy round fills a segment of the default size. Tiny ones rotate in ordinary rounds.
+            let flags = sized(&["--segment-size=64KiB", "--checkpoint-size=64KiB"][..], &[]);
+            options.server_flags = flags.iter().map(Into::into).collect();
+            options.load_max *= sized(2, 1);
         })
     };
     // On a busy machine the server may be killed before any snapshot is whole.
@@ -85,8 +89,8 @@ fn a_server_killed_while_the_log_rotates_and_snapshots_are_written_has_everythin
 fn a_killed_server_that_evicts_never_serves_a_stale_value() {
     let run = || {
         run("a_killed_server_that_evicts_never_serves_a_stale_value", |options| {
-            (options.rounds, options.keys, options.evicts) = (16, 300, true);
-            options.server_flags = ["--max-items", "100"].map(Into::into).to_vec();
+            (options.rounds, options.keys, options.evicts) = (sized(9, 16), sized(40, 300), true);
+            options.server_flags = ["--max-items", sized("10", "100")].map(Into::into).to_vec();
         })
     };
     // On a busy machine the rounds may end before the cache is full. Every run is checked.

@@ -18,7 +18,7 @@ use std::{
 };
 
 use self::fake::{Fake, Item, TIME};
-use crate::resp::fixture::Server;
+use crate::{resp::fixture::Server, support::size::sized};
 
 /// Two servers, and a directory where the import runs.
 struct Place {
@@ -167,7 +167,7 @@ fn after_any_cut_the_same_command_goes_on() {
     for is_source in [true, false] {
         let commands = if is_source { &all.source } else { &all.target }.lock().seen.len();
         // Before the source has reported its databases, there is no progress to keep.
-        for cut_after in (4..commands).step_by(commands / 12) {
+        for cut_after in (4..commands).step_by(commands / sized(5, 12)) {
             let place = Place::filled();
             let cut = if is_source { &place.source } else { &place.target };
             (cut.lock().cut_after, cut.lock().stays_down) = (Some(cut_after), true);

@@ -5,11 +5,10 @@ mod starts;
 use hyper::Method;
 use serde_json::Value;
 
-use crate::support::{client, place::Place, process::Process};
+use crate::support::{client, place::Place, process::Process, size::sized};
 
 /// So much that everything that does not grow with the data (threads, buffers, the runtime) is a small part.
 const DATA_BYTES: usize = 200 << 20;
-const VALUE_LEN: usize = 8 << 10;
 
 /// The lines of the report add up by construction. The unaccounted one would be large if a part of the entries was not charged,
 /// or charged twice.
@@ -20,8 +19,8 @@ fn of_a_filled_cache_less_than_a_twentieth_is_unaccounted_for() {
     let flags = ["--fsync", "never", "--max-memory", "1GiB", "--compress", "none"];
     let mut server = Process::serve(&place.data_dir(), &flags);
     let mut client = client::connect(server.address().unwrap()).unwrap();
-    let value = vec![0x5a; VALUE_LEN];
-    for i in 0..DATA_BYTES / VALUE_LEN {
+    let value = vec![0x5a; sized(64 << 10, 8 << 10)];
+    for i in 0..DATA_BYTES / value.len() {
         let reply = client.request("PUT", &format!("/v1/keys/key-{i}"), &[], &value).unwrap();
         assert_eq!(reply.status, 201);
     }
@@ -34,7 +33,7 @@ fn of_a_filled_cache_less_than_a_twentieth_is_unaccounted_for() {
     let unaccounted = lines["unaccounted_bytes"].as_i64().unwrap();
     assert!(unaccounted.abs() * 20 <= resident, "{memory:#}");
     assert!(lines["entries_bytes"].as_u64().unwrap() > DATA_BYTES as u64, "{memory:#}");
-    assert_eq!(stats["entries"]["items"].as_u64(), Some((DATA_BYTES / VALUE_LEN) as u64));
+    assert_eq!(stats["entries"]["items"].as_u64(), Some((DATA_BYTES / value.len()) as u64));
     server.kill();
 }
 

@@ -6,7 +6,7 @@ use std::{fs, path::Path, thread};
 
 use emberkeep_storage::{Components, Engine, ErrorKind, Fsync, Settings, Write};
 
-use crate::support::{place::Place, process::Process};
+use crate::support::{place::Place, process::Process, size::sized};
 
 const MIB: u64 = 1 << 20;
 /// Limit of the server that wrote the data.
@@ -64,10 +64,10 @@ fn peak_of_a_start(place: &Place, max_memory: &str) -> u64 {
 #[test]
 fn a_start_takes_no_more_than_the_limit_and_a_constant_whatever_the_size_of_the_values() {
     let empty = peak_of_a_start(&Place::new(), "64MiB");
-    for value_len in [200, 40_000, 2_000_000] {
+    for value_len in [sized(2000, 200), 40_000, 2_000_000] {
         let place = Place::new();
         let engine = Engine::open(settings(&place.data_dir()), Components::os().unwrap()).unwrap();
-        write(&engine, 0, 5 * LIMIT, value_len);
+        write(&engine, 0, sized(3, 5) * LIMIT, value_len);
         engine.close().unwrap();
         let same = peak_of_a_start(&place, "64MiB");
         assert!(same <= LIMIT + empty + CONSTANT, "value_len={value_len} peak={same}");

@@ -102,7 +102,7 @@ fn a_restore_fills_an_existing_directory_and_leaves_lost_and_found_alone() {
 /// A value that does not compress in a snapshot.
 fn noise(seed: u8) -> Vec<u8> {
     let mut random = Random::from_seed([seed; 32]);
-    (0..25_000).flat_map(|_| random.next_u64().to_le_bytes()).collect()
+    Vec::from_iter((0..12_500).map(|_| random.next_id())).into_flattened()
 }
 
 /// Regression: the log in the backup ended before the end of its snapshot. The command succeeded, but nothing could be

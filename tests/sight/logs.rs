@@ -81,7 +81,7 @@ fn the_trace_of_a_forwarded_write_is_in_the_log_of_the_primary() {
 #[test]
 fn the_first_refused_command_of_each_kind_names_its_client() {
     let place = Place::new();
-    let mut server = Process::serve(&place.data_dir(), &[]);
+    let mut server = Process::serve(&place.data_dir(), &["--script-memory", "16MiB"]);
     let mut client = connect(redis(&mut server)).unwrap();
     client.command(&["CLIENT", "SETNAME", "web\"7"]).unwrap();
     for _ in 0..3 {

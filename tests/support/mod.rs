@@ -5,4 +5,5 @@ pub mod lan;
 pub mod place;
 pub mod ports;
 pub mod process;
+pub mod size;
 pub mod wait;

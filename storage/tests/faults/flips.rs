@@ -9,6 +9,7 @@ use emberkeep_storage::inner::format::{
 };
 
 use super::*;
+use crate::lab::is_full_size;
 
 /// This many zeros in a row are unused space. Only some of its bytes are tried.
 const ZEROS: usize = 64;
@@ -31,6 +32,14 @@ fn flips(rest: &Rest) -> Vec<Flip> {
         for at in (0..content.len()).filter(holds_something) {
             flips.extend((0..8).map(|bit| (path.clone(), at, bit)));
         }
+    }
+    flips
+}
+
+/// One bit of each byte, or at full size all of these.
+fn sample(mut flips: Vec<Flip>) -> Vec<Flip> {
+    if !is_full_size() {
+        flips.retain(|(_, at, bit)| at % 8 == usize::from(*bit));
     }
     flips
 }
@@ -87,7 +96,7 @@ fn no_bit_that_turns_over_after_a_clean_stop_is_served_or_passed_over() {
     let rest = closed(16, 130);
     let flips = flips(&rest);
     assert!(flips.len() > 100_000, "{}", flips.len());
-    let tally = each(&rest, &flips, &|flip, start| stays_out(&rest, flip, start));
+    let tally = each(&rest, &sample(flips), &|flip, start| stays_out(&rest, flip, start));
     assert!(tally.keys().any(|(outcome, file)| (*outcome, &**file) == ("refused", "wal")), "{tally:?}");
     assert!(tally.keys().any(|(outcome, file)| (*outcome, &**file) == ("harmless", "snap")), "{tally:?}");
 }
@@ -126,7 +135,7 @@ fn no_bit_that_turns_over_after_a_kill_in_a_pause_is_served_or_passed_over() {
     let rest = paused(6, 60);
     let last = last_segment(&rest);
     let end = end_of(&last);
-    let tally = each(&rest, &flips(&rest), &|(path, at, bit), start| match start {
+    let tally = each(&rest, &sample(flips(&rest)), &|(path, at, bit), start| match start {
         Start::Refused(_) => "refused",
         Start::Served(found, report) => {
             assert!(found == rest.values, "{} {at} {bit}: {report:?}", path.display());

@@ -17,6 +17,11 @@ use emberkeep_storage::{
 /// Where the data lives on the simulated disk.
 pub const DIR: &str = "/data";
 
+/// Slow tests run at a small size, unless `EMBERKEEP_FULL_SIZE=1` is set.
+pub fn is_full_size() -> bool {
+    std::env::var("EMBERKEEP_FULL_SIZE").as_deref() == Ok("1")
+}
+
 /// Settings with everything small, so that rotation, eviction and snapshots happen soon.
 pub fn small(fsync: Fsync) -> Settings {
     Settings {

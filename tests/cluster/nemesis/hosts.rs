@@ -227,6 +227,6 @@ pub fn ask(node: SocketAddr, method: &str, target: &str, body: &[u8], within: Du
 /// Bytes that do not compress.
 pub fn noise(random: &mut Random, len: usize) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(len);
-    (0..len / 8).for_each(|_| bytes.extend(random.within(0..u64::MAX).to_le_bytes()));
+    (0..len / 8).for_each(|_| bytes.extend_from_slice(&random.within(0..u64::MAX).to_le_bytes()));
     bytes
 }

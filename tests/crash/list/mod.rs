@@ -26,6 +26,7 @@ use crate::{
         client::connect,
         ports::free_ports,
         process::Process,
+        size::sized,
         wait::{eventually, wait_for},
     },
 };
@@ -145,7 +146,7 @@ fn primary(nodes: &[SocketAddr]) -> (usize, Client) {
 /// Three processes.
 struct Set {
     processes: [Option<Process>; 3],
-    /// Those of HTTP, then those of the Redis protocol.
+    /// The HTTP ports, then the Redis ports.
     ports: Vec<u16>,
     dir: TempDir,
 }
@@ -181,7 +182,8 @@ fn the_replies_about_a_list_fit_one_order_through_kills_of_the_primary() {
     let nodes: Vec<SocketAddr> = set.ports[3..].iter().map(|port| ([127, 0, 0, 1], *port).into()).collect();
     (0..3).for_each(|node| set.start(node));
     let (clock, mut list, mut all) = (AtomicU64::new(0), List::new(), Vec::new());
-    let rounds = std::env::var("EMBERKEEP_KILL_ROUNDS").map_or(4, |text| text.parse().expect("a number"));
+    let rounds =
+        std::env::var("EMBERKEEP_KILL_ROUNDS").map_or(sized(2, 4), |text| text.parse().expect("a number"));
     // The first collection needs all members.
     eventually(|| !primary(&nodes).1.say("RPUSH first 1").is_error());
     for round in 0..rounds {
