@@ -1,6 +1,9 @@
 //! Backups when something is slow, interrupted, cut off or lost.
 
-use std::{fs, thread, time::Duration};
+use std::{
+    fs, thread,
+    time::{Duration, Instant},
+};
 
 use super::{
     Deployment, Security, Site, Topology, Trial,
@@ -116,14 +119,20 @@ fn a_cluster_whose_first_set_is_lost_comes_back_as_replica_sets_elsewhere() {
     );
     site.run("restore backups --to copy").is(0, &["a new cluster"]);
     // What is left of the old cluster still runs.
+    let begun = Instant::now();
     let mut nodes = site.start_set("copy/set-1", &[]);
     nodes.extend(site.start_set("copy/set-2", &["--join", &nodes[1].at.url()]));
-    let restored = Deployment { nodes, topology: Topology::TwoSets };
+    let restored = Deployment { nodes, topology: Topology::TwoSets, delay: begun.elapsed() };
     let weight = wait_for("a map", || {
         restored.nodes[0].at.status()["cluster"]["sets"][1]["weight"].as_u64().ok_or("none")
     });
     restored.settle([1, weight]);
-    compare("restore", contents::without_drift(restored.contents(), &filled), &filled, 0);
+    compare(
+        "restore",
+        contents::without_drift(restored.contents(), &filled, live.delay + restored.delay),
+        &filled,
+        0,
+    );
     for node in &restored.nodes {
         (0..20).for_each(|n| assert_eq!(node.at.get(&format!("/v1/keys/key:{n}")), Ok(format!("0 {n}"))));
         site.run(&format!("key list --url {}", node.at.url())).is(0, &["shop"]);

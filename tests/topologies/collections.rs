@@ -1,16 +1,18 @@
 //! The collections among the contents: a small one of each type, and a large one that takes several parts.
 
-use std::collections::BTreeMap;
+use std::{
+    collections::BTreeMap,
+    time::{Duration, Instant},
+};
 
 use emberkeep_client::resp::Value;
 
 use super::{Security, Site, contents};
-use crate::support::{client::Connection, wait::eventually};
+use crate::support::{client::Connection, size::sized, wait::eventually};
 
 /// Deadlines of fields are multiples of this, so that a small shift of a clock can be rounded away.
 const STEP_MS: i64 = 100_000;
 const END: i64 = 4_102_444_800_000;
-const LARGE_LEN: usize = 1200;
 /// What happens to a stream after its entries were added.
 const GROUPS: &str = "XDEL KEY 1-1 | XGROUP CREATE KEY g 0 | XGROUP CREATE KEY late $ | XREADGROUP GROUP g a COUNT 5 STREAMS KEY >
     | XACK KEY g 2-1 | XCLAIM KEY g b 0 4-1 | XGROUP CREATECONSUMER KEY g idle";
@@ -22,7 +24,8 @@ fn ask(connection: &mut Connection, words: &[impl AsRef<[u8]>]) -> Value {
 /// Writes them into the selected database, and returns their keys. `timed`: some fields get deadlines.
 pub fn fill(connection: &mut Connection, timed: bool) -> Vec<Vec<u8>> {
     let mut keys = Vec::new();
-    for (size, len, padding) in [("small", 9, 0), ("large", LARGE_LEN, 500)] {
+    // At either size a large one exceeds a page of 1,000 elements, and a part of 512 KiB.
+    for (size, len, padding) in [("small", 9, 0), sized(("large", 1050, 350), ("large", 1200, 500))] {
         // Numbers of all widths have encodings of their own.
         let name = |n: usize| match n % 3 {
             0 if padding == 0 => (-77_i64).pow(n as u32 + 1).to_string().into_bytes(),
@@ -54,12 +57,10 @@ pub fn fill(connection: &mut Connection, timed: bool) -> Vec<Vec<u8>> {
             keys.push(key);
         }
         let key = format!("{size}:XADD");
-        for n in 0..len {
-            ask(
-                connection,
-                &[&b"XADD"[..], key.as_bytes(), format!("{}-1", n + 1).as_bytes(), b"f", &name(n)],
-            );
-        }
+        let add = |n: usize| {
+            vec!["XADD".into(), key.clone().into(), format!("{}-1", n + 1).into(), "f".into(), name(n)]
+        };
+        assert!(!contents::pipeline(connection, (0..len).map(add)).iter().any(Value::is_error));
         for line in GROUPS.replace("KEY", &key).split('|') {
             let reply = ask(connection, &Vec::from_iter(line.split_whitespace()));
             assert!(!matches!(reply, Value::Error(_)), "{line}: {reply}");
@@ -115,7 +116,7 @@ pub fn checksum(connection: &mut Connection, key: &[u8]) -> u32 {
                 // The name, the numbers of consumers and of pending entries, and the position.
                 parts.extend_from_slice(&group[..8]);
             }
-            parts.iter().map(|part| part.to_string().into_bytes()).collect()
+            parts.into_iter().flat_map(words_of).collect()
         }
         other => panic!("{} is a {other}", key.escape_ascii()),
     };
@@ -128,25 +129,43 @@ pub fn checksum(connection: &mut Connection, key: &[u8]) -> u32 {
     hasher.finalize()
 }
 
+/// A nested reply as a list of words. Printing it would escape each byte, which is slow.
+fn words_of(reply: Value) -> Vec<Vec<u8>> {
+    match reply {
+        Value::Bulk(bytes) => vec![bytes],
+        Value::Array(items) => [format!("*{}", items.len()).into_bytes()]
+            .into_iter()
+            .chain(items.into_iter().flat_map(words_of))
+            .collect(),
+        other => vec![other.to_string().into()],
+    }
+}
+
+/// The longest time that one of several writes takes to reach both followers of this primary.
+fn round_trip_to_all(primary: &mut Connection) -> Duration {
+    let round_trip = |write: &[&str]| {
+        let begun = Instant::now();
+        assert!(!ask(primary, write).is_error());
+        assert_eq!(ask(primary, &["WAIT", "2", "0"]), Value::Int(2));
+        begun.elapsed()
+    };
+    [&["SET", "probe", "1"][..], &["DEL", "probe"]].repeat(5).into_iter().map(round_trip).max().unwrap()
+}
+
 #[test]
 fn the_next_primary_has_them_and_a_group_goes_on_where_it_was() {
     let site = Site::new(Security::Plain);
     let mut nodes = site.start_set("a", &[]);
     let first = nodes.remove(nodes.iter().position(|node| node.at.is_primary()).unwrap());
     let filled = contents::add_collections(&mut first.at.redis(), true);
+    let delay = round_trip_to_all(&mut first.at.redis());
     drop(first);
     let primary = || nodes.iter().find(|node| node.at.is_primary());
     eventually(|| primary().is_some());
     let next = primary().unwrap();
     next.wait_ready();
     // The new primary continues the time of the old one, which it has heard with the delay of a message.
-    let mut found = contents::read([next.at.redis()]);
-    for (key, (_, deadline)) in &mut found {
-        if let Some((_, before)) = filled.get(key).filter(|(_, before)| *before > 0) {
-            assert!(deadline.abs_diff(*before) < 5000, "{deadline} {before}");
-            *deadline = *before;
-        }
-    }
+    let found = contents::without_drift(contents::read([next.at.redis()]), &filled, delay);
     contents::compare("after a failover", found, &filled, 0);
     let mut connection = next.at.redis();
     ask(&mut connection, &["SELECT", "7"]);

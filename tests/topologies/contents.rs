@@ -1,6 +1,6 @@
 //! Fills servers and reads them back over the Redis protocol, without the tools under test.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
 use emberkeep_client::resp::{Value, write_command};
 use emberkeep_storage::inner::random::Random;
@@ -15,11 +15,13 @@ const DATABASES: [u32; 3] = [0, 7, 15];
 const END: i64 = 4_102_444_800_123;
 /// Half the distance between two expiries.
 const DRIFT_MS: i64 = 10_000;
+/// Each conversion of an expiry between two clocks rounds it by up to 2 ms.
+const ROUNDING_MS: u64 = 10;
 const PIPELINE: usize = 200;
 /// The length of the values that make up most of the bytes.
 pub const BULK_LEN: usize = 8000;
 
-fn pipeline(connection: &mut Connection, commands: impl IntoIterator<Item = Vec<Vec<u8>>>) -> Vec<Value> {
+pub fn pipeline(connection: &mut Connection, commands: impl IntoIterator<Item = Vec<Vec<u8>>>) -> Vec<Value> {
     let (mut request, mut count) = (Vec::new(), 0);
     for words in commands {
         write_command(&mut request, &words);
@@ -33,8 +35,8 @@ fn pipeline(connection: &mut Connection, commands: impl IntoIterator<Item = Vec<
 pub fn fill(connection: &mut Connection, bulk: usize) -> Contents {
     let mut random = Random::from_seed([7; 32]);
     // Larger than the window of a compressor.
-    let noise: Vec<u8> =
-        (0..(bulk + 1).min(4000) * BULK_LEN / 8).flat_map(|_| random.next_u64().to_le_bytes()).collect();
+    let noise =
+        Vec::from_iter((0..(bulk + 1).min(4000) * BULK_LEN / 16).map(|_| random.next_id())).into_flattened();
     let mut contents = Contents::new();
     for db in DATABASES {
         connection.command(&["SELECT", &db.to_string()]).unwrap();
@@ -145,12 +147,11 @@ pub fn compare(what: &str, mut found: Contents, filled: &Contents, live: usize) 
 }
 
 /// Takes back small shifts of expiries. An import from a server copies the time that a key has left, and a node that follows another
-/// one shows expiries by its own estimate of that clock.
-pub fn without_drift(mut found: Contents, original: &Contents) -> Contents {
+/// one shows expiries by its own estimate of that clock. Either errs by at most the `delay` of its messages, which the caller measures.
+pub fn without_drift(mut found: Contents, original: &Contents, delay: Duration) -> Contents {
+    let limit = (delay.as_millis() as u64 + ROUNDING_MS).min(DRIFT_MS as u64);
     for (key, (_, expires)) in &mut found {
-        if let Some((_, exact)) =
-            original.get(key).filter(|(_, exact)| exact.abs_diff(*expires) < DRIFT_MS as u64)
-        {
+        if let Some((_, exact)) = original.get(key).filter(|(_, exact)| exact.abs_diff(*expires) < limit) {
             *expires = *exact;
         }
     }

@@ -29,10 +29,13 @@ pub enum Topology {
 pub struct Deployment {
     pub nodes: Vec<Node>,
     pub topology: Topology,
+    /// How long its nodes took to join. They agreed on the time meanwhile, so this bounds the delay of those messages.
+    pub delay: Duration,
 }
 
 impl Deployment {
     pub fn start(site: &Site, topology: Topology) -> Deployment {
+        let begun = Instant::now();
         let mut nodes =
             if topology == Topology::Set { site.start_set("a", &[]) } else { vec![site.start("a", &[])] };
         let first = nodes[0].at.url();
@@ -41,7 +44,8 @@ impl Deployment {
             Topology::Replica => nodes.push(site.start("b", &["--replica-of", &first])),
             Topology::TwoSets => nodes.extend(site.start_set("b", &["--join", &first])),
         }
-        let deployment = Deployment { nodes, topology };
+        let delay = if topology == Topology::Node { Duration::ZERO } else { begun.elapsed() };
+        let deployment = Deployment { nodes, topology, delay };
         deployment.settle([1, 1]);
         deployment
     }
@@ -49,12 +53,17 @@ impl Deployment {
     /// Restores a backup, and starts each of its sets as one node at new addresses.
     pub fn restored(site: &Site, dir: &str) -> Deployment {
         if !site.path(dir).join("set-2").exists() {
-            return Deployment { nodes: vec![site.start(dir, &[])], topology: Topology::Node };
+            return Deployment {
+                nodes: vec![site.start(dir, &[])],
+                topology: Topology::Node,
+                delay: Duration::ZERO,
+            };
         }
         let first = site.begin(site.reserve(), &format!("{dir}/set-1"), &[]);
         let second = site.start(&format!("{dir}/set-2"), &["--join", &first.at.url()]);
         first.wait_ready();
-        let restored = Deployment { nodes: vec![first, second], topology: Topology::TwoSets };
+        let restored =
+            Deployment { nodes: vec![first, second], topology: Topology::TwoSets, delay: Duration::ZERO };
         restored.settle([1, restored.weight()]);
         restored
     }

@@ -91,11 +91,12 @@ fn their_dumps_are_imported_from_a_file_and_from_a_pipe_and_they_load_ours() {
             [(&*address, &timed, ""), ("dump.rdb", &timed, &*own_format), ("piped.rdb", &untimed, "rdb")]
         {
             let node = site.start("a", &["--memory-only"]);
-            site.run(&format!("import {source} --to {}", node.at.redis_url()))
+            let run = site
+                .run(&format!("import {source} --to {}", node.at.redis_url()))
                 .is(0, if source == "piped.rdb" || product != "redis" { &[] } else { &["1 of type array"] });
             let found = contents::read([node.at.redis()]);
             if format.is_empty() {
-                compare(source, contents::without_drift(found, filled), filled, 0);
+                compare(source, contents::without_drift(found, filled, run.took), filled, 0);
                 continue;
             }
             compare(source, found, filled, 0);
@@ -115,13 +116,19 @@ fn without_dump_their_collections_are_read_in_pages() {
         let (server, node) = (Foreign::start(&site, product, ""), site.start("a", &["--memory-only"]));
         let filled = contents::add_collections(&mut server.connect(), true);
         server.run("ACL SETUSER reader on >secret ~* +@read +@connection +@transaction +info -dump -memory");
-        site.run(&format!(
-            "import redis://reader:secret@127.0.0.1:{} --to {}",
-            server.port,
-            node.at.redis_url()
-        ))
-        .is(0, &["10 keys"]);
-        compare(product, contents::without_drift(contents::read([node.at.redis()]), &filled), &filled, 0);
+        let run = site
+            .run(&format!(
+                "import redis://reader:secret@127.0.0.1:{} --to {}",
+                server.port,
+                node.at.redis_url()
+            ))
+            .is(0, &["10 keys"]);
+        compare(
+            product,
+            contents::without_drift(contents::read([node.at.redis()]), &filled, run.took),
+            &filled,
+            0,
+        );
     }
 }
 

@@ -74,7 +74,7 @@ impl Trial {
         let line = format!("import {} --to {}", seed.at.redis_url(), live.entry().redis_url());
         let run = live.busy(&load, || site.run(&line).is(0, &[]));
         let mut imported = live.contents();
-        compare("import", without_drift(imported.clone(), &filled), &filled, 0);
+        compare("import", without_drift(imported.clone(), &filled, live.delay + run.took), &filled, 0);
         imported.retain(|key, _| filled.contains_key(key));
         let filled = imported;
         Trial {
@@ -129,7 +129,13 @@ impl Trial {
             }
         };
         let is_exact = live.topology == Topology::Node && !tool.back.is_empty();
-        compare(tool.name, if is_exact { found } else { without_drift(found, filled) }, filled, written);
+        let import = if tool.back.is_empty() { measured.last().unwrap().run.took } else { Duration::ZERO };
+        compare(
+            tool.name,
+            if is_exact { found } else { without_drift(found, filled, live.delay + import) },
+            filled,
+            written,
+        );
         ["copy", "out/all"]
             .into_iter()
             .filter(|name| site.path(name).exists())
@@ -141,7 +147,7 @@ impl Trial {
         let entry = self.live.entry();
         compare(
             "the original",
-            without_drift(self.live.contents(), &self.filled),
+            without_drift(self.live.contents(), &self.filled, self.live.delay),
             &self.filled,
             self.load.visible_on(entry),
         );

@@ -13,8 +13,9 @@ fn a_slow_import_ends_although_slots_keep_moving() {
     let (live, seed) = (Deployment::start(&site, Topology::TwoSets), site.start("seed", &["--memory-only"]));
     let filled = contents::fill(&mut seed.at.redis(), 0);
     let (from, target) = (live.entry().redis_url(), site.start("copy", &["--memory-only"]));
-    site.run(&format!("import {} --to {from}", seed.at.redis_url())).is(0, &[]);
+    let first = site.run(&format!("import {} --to {from}", seed.at.redis_url())).is(0, &[]);
     let line = format!("import {from} --to {} --rate 60", target.at.redis_url());
-    live.moving(Duration::from_secs(1), || site.run(&line).is(0, &[]));
-    compare("import", without_drift(contents::read([target.at.redis()]), &filled), &filled, 0);
+    let second = live.moving(Duration::from_secs(1), || site.run(&line).is(0, &[]));
+    let delay = live.delay + first.took + second.took;
+    compare("import", without_drift(contents::read([target.at.redis()]), &filled, delay), &filled, 0);
 }
