@@ -11,7 +11,7 @@
 //! | openraft | relied on in | test |
 //! |---|---|---|
 //! | dates an answer by the sending of its request, or earlier | `window`, `pacing` | `a_lease_begins_when…` |
-//! | refuses votes while it follows a leader, unless a transfer names that leader | `consensus::early` | `a_transfer_ends_only…` |
+//! | refuses votes while it follows a leader, except for that leader and its transfer | `consensus::early` | `tests::elections` |
 //! | answers a heartbeat while later entries wait for the disk | `consensus::intake` | `simulation::availability` |
 //! | campaigns only when it is told to | `consensus::timers` | `a_member_that_abstains…` |
 //!

@@ -49,13 +49,18 @@ impl Consensus {
         mut request: VoteRequest<Types>,
     ) -> Result<VoteResponse<Types>, String> {
         let turn = self.holdoff.lock().await;
-        let own = self.vote();
-        // Kept only for a waived lease: no message of the leader may renew it before openraft has the vote.
-        let turn = self.is_free().then_some(turn);
-        // openraft waives only the lease of the vote that is named, so a late transfer cannot end that of a newer leader.
+        let (own, is_free) = (self.vote(), self.is_free());
         let is_transferred =
             request.leadership_transfer_from.is_some_and(|from| from.leader_id.term == own.leader_id.term);
-        request.leadership_transfer_from = (is_transferred || turn.is_some()).then_some(own);
+        // openraft would grant a request of the leader itself, which may be a late one from `ask_ahead`.
+        if !is_transferred && self.since_leader().is_some_and(|silence| silence < VOTE_HOLDOFF) {
+            return Ok(VoteResponse::new(own, self.log.last(), false));
+        }
+        // Kept only where openraft ignores the lease: no message of the leader may renew it before openraft has the vote.
+        let _turn = (is_free || own.committed && own.leader_id.voted_for == request.vote.leader_id.voted_for)
+            .then_some(turn);
+        // openraft waives only the lease of the vote that is named, so a late transfer cannot end that of a newer leader.
+        request.leadership_transfer_from = (is_transferred || is_free).then_some(own);
         self.raft.vote(request).await.map_err(|error| error.to_string())
     }
 

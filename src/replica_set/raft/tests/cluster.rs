@@ -2,8 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use futures_util::FutureExt as _;
-use openraft::{ChangeMembers, raft::VoteRequest, vote::RaftLeaderId as _};
+use openraft::{EntryPayload, Membership, raft::VoteRequest, vote::RaftLeaderId as _};
 
 use super::{Calls, From, Groups, Memory};
 use crate::{
@@ -262,13 +261,14 @@ async fn a_leader_steps_down_if_a_member_has_voted_for_it_in_a_later_term() {
 }
 
 impl Cluster {
-    /// Commits only the first of the two steps that remove a member.
+    /// Commits only the first of the two steps with which release 23ada547 removes a member.
     async fn remove_halfway(&self, leader: &Node, id: u64) {
         let leader = self.member(leader);
         leader.commit_barrier().await.unwrap();
-        let change = leader.raft.change_membership(ChangeMembers::RemoveVoters([id].into()), false);
-        // One poll sends the first step, and the drop cancels the second.
-        assert!(tokio::task::unconstrained(change).now_or_never().is_none());
+        let (old, mut new) = (leader.voters(), leader.voters());
+        new.remove(&id);
+        let joint = Membership::new(vec![old, new], leader.members()).unwrap();
+        leader.raft.append_membership(joint, EntryPayload::Blank, []).await.unwrap();
         leader.commit_barrier().await.unwrap();
         let wait = leader.raft.wait(Some(PATIENCE));
         wait.metrics(

@@ -47,14 +47,15 @@ struct Outbox(mpsc::UnboundedSender<Asked>);
 
 impl Transport for Outbox {
     fn send(&self, (to, _): (u64, &Member), request: Body, class: MessageClass) -> Reply {
-        if let (RIVAL, MessageClass::Signal(within)) = (to, class) {
+        let within = if let MessageClass::Signal(within) = class { within } else { Duration::MAX };
+        if to == RIVAL {
             return Box::pin(async move { timeout(within, pending()).await? });
         }
         let (reply, answer) = oneshot::channel();
         if let (VOTER, Ok(Request::Vote(request))) = (to, Request::decode(request.to_vec())) {
             self.0.send(Asked { vote: request.vote, at: Instant::now(), reply }).ok();
         }
-        Box::pin(async { answer.await.map_err(io::Error::other) })
+        Box::pin(async move { timeout(within, answer).await?.map_err(io::Error::other) })
     }
 }
 
