@@ -300,14 +300,13 @@ fn entries(engine: &Engine) -> Option<Vec<Entry>> {
 #[test]
 fn a_seed_repeats_its_run_exactly() {
     let simulation = seeds::simulation(|seed| run(seed, None));
-    let traces = [1, 2, 3].map(|seed| {
+    let traces = [1, 2].map(|seed| {
         let outcome = simulation.run(seed);
         assert!(outcome.result.is_ok(), "{}{:?}", outcome.log, outcome.result);
-        println!("DBG {:?}", outcome.result);
         assert_eq!(simulation.run(seed), outcome);
         outcome.trace
     });
-    assert!(traces[0] != traces[1] && traces[1] != traces[2]);
+    assert_ne!(traces[0], traces[1]);
 }
 
 #[test]

@@ -21,7 +21,9 @@ fn assert_seeded(simulation: &Simulation) {
 fn the_seed_decides_the_order_of_threads() {
     assert_seeded(&Simulation::of(|_| {
         let order = Mutex::new(Vec::new());
-        let work = |name: char| (0..50).for_each(|_| order.lock().unwrap().push((name, Instant::now())));
+        let work = |name: char| {
+            (0..50).map(|_| (name, Instant::now())).for_each(|event| order.lock().unwrap().push(event))
+        };
         thread::scope(|scope| "abc".chars().for_each(|name| drop(scope.spawn(move || work(name)))));
         Ok(format!("{order:?}"))
     }));

@@ -67,12 +67,9 @@ fn faults_for(bug: Option<Bug>) -> &'static [Fault] {
             Resize,
             SplitHandOver,
         ],
-        Some(Bug::VoteForgotten | Bug::EarlyCallback | Bug::OwnClock) => {
-            &[PowerCut, PowerCut, Blackout, Isolate, Reject]
-        }
-        Some(Bug::IndexKept | Bug::GroupsOvertake | Bug::LongLease | Bug::LeaseIgnored) => {
-            &[Isolate, Reject, Heal]
-        }
+        Some(Bug::EarlyCallback) => &[Blackout, Heal],
+        Some(Bug::VoteForgotten | Bug::OwnClock) => &[PowerCut, PowerCut, Blackout, Isolate, Reject],
+        Some(Bug::IndexKept | Bug::GroupsOvertake | Bug::LongLease | Bug::LeaseIgnored) => &[Reject, Heal],
         // It needs two candidates in one term, which members that hear each other avoid.
         Some(Bug::TwoLeaders) => &[SplitHandOver],
     }
@@ -80,6 +77,10 @@ fn faults_for(bug: Option<Bug>) -> &'static [Fault] {
 
 impl Set {
     fn power_cut(&mut self) -> Death {
+        // A member would notice a hole in its ledger, and not start.
+        if self.network.bug == Some(Bug::EarlyCallback) {
+            return Death::PowerCut(Choice::None);
+        }
         let seed = self.random.next_u64();
         Death::PowerCut([Choice::None, Choice::All, Choice::Seeded(seed)][(seed % 3) as usize].clone())
     }
@@ -96,7 +97,8 @@ impl Set {
         let size = self.members.len() as u64;
         let (any, other) = (self.random.below(size) as usize, self.random.below(size) as usize);
         // The leader handles writes and reads, so its faults find the most.
-        let at = self.leader().filter(|_| self.random.below(2) == 0).unwrap_or(any);
+        let at =
+            self.leader().filter(|_| self.random.below(2) == 0 || self.network.bug.is_some()).unwrap_or(any);
         let mut pause = 200 + self.random.below(2500);
         let faults = faults_for(self.network.bug);
         let fault = faults[self.random.below(faults.len() as u64) as usize];

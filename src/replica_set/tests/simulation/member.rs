@@ -219,7 +219,8 @@ impl Clock for Wall {
     }
 }
 
-/// A planted bug: entries of the ledger count as durable before they are.
+/// A planted bug: entries of the ledger count as durable before they are. It begins after the set has formed, because a member
+/// would notice the loss of its first record, and not start.
 #[derive(Debug)]
 struct NoLedgerSync;
 
@@ -227,7 +228,7 @@ impl Around for NoLedgerSync {
     fn sync_data(&self, path: &Path, inner: &dyn File) -> io::Result<()> {
         let is_entries = path.parent().is_some_and(|dir| dir.ends_with("set"))
             && !path.to_string_lossy().contains("STATE");
-        if is_entries { Ok(()) } else { inner.sync_data() }
+        if is_entries && elapsed() > Duration::from_secs(1) { Ok(()) } else { inner.sync_data() }
     }
 }
 
