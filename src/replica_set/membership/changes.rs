@@ -78,7 +78,7 @@ impl PeerHandlers {
         // Ends the lease, which the transfer lets the others ignore.
         self.data.leave();
         self.consensus.hand_over(successor).await.map_err(unable)?;
-        // This member cannot continue its term. If the successor fails now, the others elect a leader.
+        // This member cannot continue its term. If the successor fails now, the members elect a leader.
         let next = async {
             let mut role = roles.now();
             loop {

@@ -299,6 +299,7 @@ impl Consensus {
     /// # Errors
     /// If this member has stopped.
     pub async fn hand_over(&self, to: u64) -> io::Result<()> {
+        tokio::spawn(self.clone().campaign_if_not_replaced(self.term()).boxed());
         self.raft.trigger().transfer_leader(to).await.map_err(io::Error::other)
     }
 

@@ -9,9 +9,9 @@ use openraft::{
     async_runtime::watch::WatchReceiver,
     raft::{VoteRequest, VoteResponse},
 };
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
-use super::{Consensus, place};
+use super::{Consensus, Role, place};
 use crate::replica_set::{
     raft::{
         ledger::Place,
@@ -140,12 +140,22 @@ impl Consensus {
         }
     }
 
+    /// After a handover, campaigns if no other member has begun a term in time. This one may have the only log that can win.
+    pub(super) async fn campaign_if_not_replaced(self, term: u64) {
+        let (mut roles, leader) = (self.roles(), Role::Leader { term });
+        while timeout(self.timing.patience(), roles.after(&leader)).await.is_err() {
+            // A leader ignores the trigger, and campaigns only by openraft's own timer.
+            self.raft.runtime_config().elect(self.may_lead() && !self.disk().is_blocked(self.timing));
+        }
+        self.raft.runtime_config().elect(false);
+    }
+
     /// Whether no new term has begun, and no leader was heard again.
     fn is_unchanged(&self, term: u64, heard_at: Option<Instant>) -> bool {
         self.term() == term && self.heard().at == heard_at
     }
 
-    /// Lets a majority save its votes for the next term before this member campaigns in it. openraft waits for a vote only for an
+    /// Lets a majority save its votes for the next term before this member campaigns in it. A request for a vote fails after an
     /// election timeout, which slow disks would always miss. This replaces the pre-vote; openraft then asks for the votes again.
     async fn ask_ahead(&self, term: u64, heard_at: Option<Instant>) -> bool {
         let request =
