@@ -113,7 +113,8 @@ impl Consensus {
             sleep(PROPOSAL_RETRY_PAUSE).await;
             self.settle_voters().await?;
         }
-        self.finish_change().await
+        // Another task may have promoted it, and still wait for the commit.
+        self.begin_change().await.map(drop)
     }
 
     /// Takes the vote from a member that will never answer again. It stays listed, with its address.
