@@ -131,7 +131,7 @@ pub enum Role {
 /// Follows the role of a member.
 pub struct Roles {
     metrics: WatchReceiverOf<Types, RaftMetrics<Types>>,
-    /// Changes with the role, and not with each entry.
+    /// Changes with the role, and on a leader not with each entry.
     server: WatchReceiverOf<Types, RaftServerMetrics<Types>>,
     /// openraft has ended, perhaps by a panic, and reports nothing any more.
     is_over: bool,

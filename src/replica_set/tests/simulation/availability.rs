@@ -10,8 +10,8 @@ use emberkeep_lockstep::elapsed;
 use emberkeep_storage::Write;
 use tokio::time::timeout;
 
-use super::{Set, member::Death, network::id, run_with, seeds};
-use crate::node::Status;
+use super::{Set, clients::BURST, member::Death, network::id, run_with, seeds};
+use crate::{node::Status, replica_set::timing::VOTE_HOLDOFF};
 
 const RESUME_MAX: Duration = Duration::from_secs(5);
 const TELL_MAX: Duration = Duration::from_secs(10);
@@ -43,10 +43,12 @@ enum Fault {
     DeathWhileUneven,
     // The successor is dead, and the smallest majority is left, in which the old primary has the longest log.
     FailedHandOver,
+    // Each takes one term, and no timeout.
+    HandOvers,
 }
 use Fault::*;
 
-const FAULTS: [Fault; 15] = [
+const FAULTS: [Fault; 16] = [
     Stall,
     AllSlow,
     MostStall,
@@ -62,6 +64,7 @@ const FAULTS: [Fault; 15] = [
     DeathWhileAllSlow,
     DeathWhileUneven,
     FailedHandOver,
+    HandOvers,
 ];
 
 impl Set {
@@ -96,6 +99,24 @@ impl Set {
                 // Until the slower ones know it, and let that one campaign first.
                 thread::sleep(WATCHED);
                 self.end_member(old, &Death::Killed);
+            }
+            HandOvers => {
+                for round in 1..=10 {
+                    self.network.wires().latency = Duration::from_millis(self.random.below(5));
+                    self.network.bursts.notify_waiters();
+                    thread::sleep(BURST / 2);
+                    let begun = elapsed();
+                    self.hand_over();
+                    self.until(RESUME_MAX, "no member takes writes", |set| set.write(None))?;
+                    if elapsed() - begun > VOTE_HOLDOFF || self.term() != term + round {
+                        return Err(format!(
+                            "handover {round} took {:?}, term={}",
+                            elapsed() - begun,
+                            self.term()
+                        ));
+                    }
+                    self.until_healthy()?;
+                }
             }
             FailedHandOver => {
                 (1..size.div_ceil(2)).for_each(|after| self.end_member((old + after) % size, &Death::Killed));
@@ -136,7 +157,7 @@ impl Set {
             Stall | Slowness | FullDisk | Deafness | LostEntries => {
                 self.until(RESUME_MAX, "no other member takes writes", |set| set.write(Some(old)))?;
             }
-            Move | FailedHandOver => {
+            Move | FailedHandOver | HandOvers => {
                 self.until(RESUME_MAX, "no member takes writes", |set| set.write(None))?
             }
             DeathWhileAllSlow | DeathWhileUneven => {
