@@ -1,4 +1,4 @@
-//! The same as `emberkeep crash-explore`: cuts the power of simulated disks, and checks what the engine recovers.
+//! Like `emberkeep crash-explore`, this cuts the power of simulated disks, and checks what the engine recovers.
 //!
 //! ```text
 //! cargo run --release --example crash_explore -- --minutes 600 --seed 7

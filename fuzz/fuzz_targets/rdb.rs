@@ -39,7 +39,7 @@ fn read(file: &[u8]) -> Vec<Entry> {
     std::iter::from_fn(|| reader.next_entry().ok().flatten()).collect()
 }
 
-/// The same, with all elements decoded.
+/// Reads the entries of a dump, with all their elements decoded.
 fn read_with_elements(file: &[u8]) -> Vec<Entry> {
     let Ok(mut reader) = Reader::new(file) else { return Vec::new() };
     reader.read_collections();
