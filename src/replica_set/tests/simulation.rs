@@ -46,7 +46,7 @@ use self::{
 };
 use crate::{
     node::role,
-    replica_set::{driver::Start, membership::bootstrap::Hello, raft::Executor},
+    replica_set::{driver::Start, membership::bootstrap::Hello, raft::Executor, timing::Timing},
 };
 
 /// A broken promise.
@@ -369,5 +369,22 @@ fn a_lease_begins_when_its_message_is_sent() {
         });
         let youngest = ages.min().unwrap();
         assert!((2 * latency..3 * latency).contains(&youngest), "{youngest:?}");
+    });
+}
+
+/// Its election timer ran from the last message before its own term, and so had expired when it stepped down.
+#[test]
+fn a_primary_that_hands_over_does_not_campaign_against_its_successor() {
+    on_settled_set(4, |set| {
+        // The second successor takes longer than a tick to save its vote, and only then sends a heartbeat.
+        for sync_micros in [0, 150_000] {
+            thread::sleep(Timing::default().patience());
+            let (term, next) = (set.term(), (set.leader().unwrap() + 1) % set.members.len());
+            let primary = set.network.leaders().remove(0);
+            set.members[next].sync_micros.store(sync_micros, Ordering::Relaxed);
+            set.network.courier.block_on(primary.driver.inner().hand_over_to(id(next))).unwrap();
+            set.settle().unwrap();
+            assert_eq!((set.term(), set.leader()), (term + 1, Some(next)));
+        }
     });
 }

@@ -103,7 +103,8 @@ impl Consensus {
             };
             let (now, heard) = (Instant::now(), self.heard().at);
             let is_new_term = std::mem::replace(&mut term, current_term) != current_term;
-            if state == ServerState::Leader || std::mem::replace(&mut heard_at, heard) != heard {
+            let has_heard = std::mem::replace(&mut heard_at, heard) != heard;
+            if state == ServerState::Leader || has_heard {
                 let at = heard.filter(|_| state != ServerState::Leader).unwrap_or(now);
                 (since, wait, lost_terms) = (at, timing.election + jitter(), 0);
             } else if is_new_term && state == ServerState::Candidate {

@@ -213,7 +213,7 @@ impl Set {
         }
     }
 
-    fn term(&self) -> u64 {
+    pub(super) fn term(&self) -> u64 {
         self.network
             .wires()
             .running
