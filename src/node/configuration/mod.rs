@@ -1,4 +1,4 @@
-//! What can be configured while the node runs, and the document in the log that stores the replicated part.
+//! The settings that can change while the node runs, and the document in the log that stores the replicated part.
 
 pub(super) mod document;
 pub(crate) mod functions;

@@ -1,4 +1,4 @@
-//! What clients subscribe to: changes of the data, and published messages.
+//! The events that clients subscribe to: changes of the data, and published messages.
 
 pub mod changes;
 pub(crate) mod messages;

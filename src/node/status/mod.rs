@@ -1,4 +1,4 @@
-//! What the node reports about its own condition.
+//! The reports of the node on its own condition.
 
 pub(super) mod health;
 mod last_backup;
