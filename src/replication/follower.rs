@@ -233,6 +233,8 @@ pub struct Follower {
     /// Failures in a row.
     failures: u32,
     damaged: u32,
+    /// This node's engine has refused the last delivery.
+    has_failed_here: bool,
     link: Link,
     /// The runs of the primary: see [`Status::runs`].
     runs: Vec<(String, u64)>,
@@ -272,6 +274,7 @@ impl Follower {
             step: Phase::Meet,
             failures: 0,
             damaged: 0,
+            has_failed_here: false,
             link: Link::Connecting(NOT_TRIED.to_owned()),
             runs: Vec::new(),
             taken_bytes: 0,
@@ -417,6 +420,13 @@ impl Follower {
         }
     }
 
+    /// Notes that frames have arrived. Readers see them before [`take`](Self::take) returns, so the link must be up by then.
+    pub(crate) fn frames_arrive(&mut self) {
+        if !self.has_failed_here {
+            self.link = Link::Following;
+        }
+    }
+
     /// Handles a record of the primary.
     ///
     /// # Errors
@@ -426,6 +436,7 @@ impl Follower {
             Record::Frames(frames) => match self.engine.follow(frames) {
                 Ok(position) => {
                     (self.failures, self.damaged, self.link) = (0, 0, Link::Following);
+                    self.has_failed_here = false;
                     self.taken_bytes += frames.len() as u64;
                     Ok(Taken::Frames(position.lsn, self.taken_bytes))
                 }
@@ -519,6 +530,7 @@ impl Follower {
     /// Handles an error of this node's engine.
     fn failed_here(&mut self, error: &Error) {
         self.failures += 1;
+        self.has_failed_here = true;
         self.step = Phase::Meet;
         match error.kind() {
             ErrorKind::Corrupt => {

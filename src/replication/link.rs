@@ -361,6 +361,11 @@ impl<'a> Connection<'a> {
     fn take_one(&mut self, record: Record<'_>, out: &mut Vec<u8>) -> Result<(), NoReply> {
         let replication = self.node.replication();
         let now = self.node.monotonic();
+        replication.report(&self.primary, |upstream| upstream.heard_at = Some(now));
+        if matches!(record, Record::Frames(_)) && *self.follower.link() != Link::Following {
+            self.follower.frames_arrive();
+            self.report();
+        }
         match self.follower.take(record).map_err(Lost)? {
             Taken::Frames(lsn, bytes) => {
                 Record::Applied(lsn, bytes).encode(out);
@@ -371,7 +376,6 @@ impl<'a> Connection<'a> {
             Taken::Released => replication.released(HandOver::Done),
             Taken::Nothing => {}
         }
-        replication.report(&self.primary, |upstream| upstream.heard_at = Some(now));
         // This thread both appends and applies, so all appended frames are applied.
         replication.applied(self.node.stats().appended);
         self.report();

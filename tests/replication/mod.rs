@@ -12,7 +12,10 @@ mod scopes;
 use hyper::Method;
 
 use self::fixture::{Node, eventually};
-use crate::support::process::Process;
+use crate::{
+    resp::wire::Client,
+    support::{process::Process, wait::Deadline},
+};
 
 #[test]
 fn a_replica_serves_what_its_primary_has_and_forwards_writes() {
@@ -39,6 +42,29 @@ fn a_replica_serves_what_its_primary_has_and_forwards_writes() {
     primary.kill();
     assert_eq!(replica.get("greeting"), Some(b"hello".to_vec()));
     assert_eq!(replica.request(Method::PUT, "/v1/keys/x", &[], b"1").status, 503, "nothing was written");
+}
+
+#[test]
+fn a_replica_that_shows_a_write_of_its_primary_reports_its_link_as_up() {
+    let mut primary = Node::start(&[]);
+    let mut replica = Node::replica_of(&mut primary, &[]);
+    replica.kill();
+    // Applying these takes a while, after the first is visible.
+    primary.redis(&(0..5000).map(|i| format!("SET k{i} v\r\n")).collect::<String>());
+    primary.signal("STOP");
+    replica.restart(&[]);
+    let mut client = Client::connect(([127, 0, 0, 1], replica.redis_port()).into());
+    let (absent, deadline) = (client.say("GET k0"), Deadline::start());
+    std::thread::scope(|scope| {
+        scope.spawn(move || {
+            while client.say("GET k0") == absent {
+                deadline.check();
+            }
+            let info = client.say("INFO replication").to_string();
+            assert!(info.contains("master_link_status:up"), "{info}");
+        });
+        primary.signal("CONT");
+    });
 }
 
 #[test]
