@@ -99,6 +99,8 @@ summarise() {
   awk '/FAILED$/ { print $1 }' "$logs/summary" | while read -r name; do
     printf '\n== the end of %s\n' "$name"
     tail -n 80 "$logs/$name.log"
+    # The output of its servers can push the message of a failed test out of those lines.
+    grep -a -m 5 -A 4 ' panicked at ' "$logs/$name.log" || true
   done
   echo "steps: $(count passed) passed, $(count FAILED) failed, $(count skipped) skipped"
 }
