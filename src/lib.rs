@@ -37,6 +37,8 @@ pub mod replication;
 pub mod resp;
 mod service;
 pub mod system;
+#[cfg(test)]
+mod tests;
 pub mod tool;
 
 // The names of earlier releases.

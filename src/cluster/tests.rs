@@ -38,6 +38,7 @@ use crate::{
     node::{Node, Opening, Put, error::Code, replication::Names},
     placement::Owner,
     replica_set::members::Respond,
+    tests::{number, sized},
     tool::crash_test::{
         clock::Clock,
         history::{Ask, Call, Condition as Asked, KeyId, Lifetime, Outcome},
@@ -438,10 +439,6 @@ fn fault(number: u64) -> Fault {
     }
 }
 
-fn number(name: &str) -> Option<u64> {
-    std::env::var(name).ok().map(|text| text.parse().expect("a number"))
-}
-
 /// All of them: `EMBERKEEP_SEED=0 EMBERKEEP_FAULTS=3000 cargo test --lib cluster::tests`.
 #[test]
 fn no_write_is_lost_when_a_set_fails_at_any_message_of_a_move() {
@@ -449,7 +446,7 @@ fn no_write_is_lost_when_a_set_fails_at_any_message_of_a_move() {
     assert!(messages > 30, "{messages}");
     // A few in each run, spread over all messages.
     let all = messages * 18;
-    let usual = if number("EMBERKEEP_FULL_SIZE") == Some(1) { 8 } else { 3 };
+    let usual = sized(3, 8);
     let (first, count) = (number("EMBERKEEP_SEED").unwrap_or(1), number("EMBERKEEP_FAULTS").unwrap_or(usual));
     let next = AtomicU64::new(0);
     let work = || {

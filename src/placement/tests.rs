@@ -23,12 +23,8 @@ fn moved(before: &[u16], after: &[u16]) -> f64 {
     before.iter().zip(after).filter(|(before, after)| before != after).count() as f64
 }
 
-fn cases() -> u32 {
-    if std::env::var("EMBERKEEP_FULL_SIZE").as_deref() == Ok("1") { 60 } else { 12 }
-}
-
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(cases()))]
+    #![proptest_config(ProptestConfig::with_cases(crate::tests::sized(12, 60)))]
 
     /// Sets join and leave, one after the other.
     #[test]

@@ -36,6 +36,7 @@ use super::{
     source::newer_snapshot,
 };
 use crate::node::replication::Link;
+use crate::tests::{number, sized};
 
 type Values = BTreeMap<Vec<u8>, (u64, Vec<u8>)>;
 
@@ -474,8 +475,7 @@ impl World {
 /// More of them: `EMBERKEEP_SEEDS=100000 cargo test --release -p emberkeep --lib simulation`.
 #[test]
 fn replicas_follow_through_a_bad_network_power_cuts_and_promotions() {
-    let number = |name| std::env::var(name).ok().and_then(|number| number.parse().ok());
-    let usual = if number("EMBERKEEP_FULL_SIZE") == Some(1) { 500 } else { 60 };
+    let usual = sized(60, 500);
     let (first, count) = (number("EMBERKEEP_SEED").unwrap_or(0), number("EMBERKEEP_SEEDS").unwrap_or(usual));
     (first..first + count).for_each(|seed| World::new(seed, None).run(1500));
 }

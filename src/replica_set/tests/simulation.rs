@@ -116,7 +116,7 @@ fn run_with(
     let outcome = set.test(&clients, disturb);
     // Operations in flight must be part of the history. A wrong answer says more than the failure that may follow it.
     clients.are_done.store(true, Ordering::Relaxed);
-    thread::sleep(2 * clients::PATIENCE);
+    clients.join();
     let operations = clients.check().map_err(|why| Violation::NotLinearizable.because(why))?;
     outcome?;
     set.end()?;
@@ -157,7 +157,7 @@ impl Set {
         for client in 0..CLIENTS {
             // Writes to a leader that is cut off wait, so some clients only read.
             let writes = client % 2 == 0;
-            self.network.courier.spawn(clients.clone().work(fork(&mut self.random), writes));
+            clients.spawn(fork(&mut self.random), writes);
         }
         disturb(self)?;
         self.heal()?;

@@ -76,7 +76,7 @@ impl Command {
     }
 
     pub fn has(&self, flag: Flag) -> bool {
-        self.flags.contains(&flag)
+        flag.is_in(self.flags)
     }
 
     pub fn reads_keys(&self) -> bool {

@@ -123,7 +123,8 @@ impl Deployment {
         self.settle();
     }
 
-    /// Requires a true handover, not an election after a failed one. A loaded machine may need several attempts.
+    /// Requires a true handover, not an election after a failed one. It retries, because a leader of 23ada547
+    /// sometimes campaigns against its successor.
     pub fn hand_over(&mut self, from: usize, to: usize) {
         wait_for("a handover", || {
             self.transfer_to(from);
@@ -137,7 +138,7 @@ impl Deployment {
             let is_direct = before["primary"] == format!("node{from}")
                 && after["primary"] == format!("node{to}")
                 && after["term"] == before["term"].as_u64().unwrap() + 1;
-            (is_direct && took < ELECTION_TIMEOUT)
+            (is_direct && took < ELECTION_TIMEOUT / 2)
                 .then_some(())
                 .ok_or(format!("{took:?} from {before} to {after}"))
         });

@@ -13,7 +13,10 @@ use emberkeep_lockstep::elapsed;
 use emberkeep_storage::{
     AckBarrier, Condition, DeleteOutcome, Entry, Expiry, Role, Write, inner::random::Random,
 };
-use tokio::time::{sleep, timeout};
+use tokio::{
+    task::JoinHandle,
+    time::{sleep, timeout},
+};
 
 use super::{Bug, member::Running, network::Network};
 use crate::tool::crash_test::{
@@ -30,7 +33,7 @@ const KEYS: u64 = 3;
 const KEYS_LIVE: Duration = Duration::from_secs(2);
 /// After this time a client asks another member. A leader that is cut off believes for longer that it leads: only clients that
 /// are not stuck there can see that its answers are stale.
-pub const PATIENCE: Duration = Duration::from_millis(300);
+const PATIENCE: Duration = Duration::from_millis(300);
 /// Longer than a run, and shorter than the jumps of the wall clocks.
 const LONG_LIFE: Duration = Duration::from_secs(1000);
 /// A member that starts with a slow clock continues from the time of the last change. If the others take over its time, the time
@@ -49,17 +52,27 @@ pub struct Clients {
     calls: Mutex<BTreeMap<KeyId, Vec<Call>>>,
     writes: AtomicU64,
     pub are_done: AtomicBool,
+    tasks: Mutex<Vec<JoinHandle<()>>>,
 }
 
 impl Clients {
     pub fn new(network: Arc<Network>) -> Clients {
         let clock = Clock::start();
-        let (calls, writes, are_done) = Default::default();
-        Clients { network, clock, started: clock.now(), calls, writes, are_done }
+        let (calls, writes, are_done, tasks) = Default::default();
+        Clients { network, clock, started: clock.now(), calls, writes, are_done, tasks }
     }
 
-    /// One client, which works until all are done.
-    pub async fn work(self: Arc<Self>, mut random: Random, writes: bool) {
+    /// Starts one client, which works until all are done.
+    pub fn spawn(self: &Arc<Self>, random: Random, writes: bool) {
+        self.tasks.lock().unwrap().push(self.network.courier.spawn(self.clone().work(random, writes)));
+    }
+
+    /// Waits until the last operation of each client has ended.
+    pub fn join(&self) {
+        self.tasks.lock().unwrap().drain(..).for_each(|task| self.network.courier.block_on(task).unwrap());
+    }
+
+    async fn work(self: Arc<Self>, mut random: Random, writes: bool) {
         let mut burst_end = elapsed() + BURST;
         loop {
             let pause = random.below(if elapsed() < burst_end { BURST_PAUSE_MICROS } else { PAUSE_MICROS });

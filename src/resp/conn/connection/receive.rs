@@ -19,7 +19,7 @@ const KEYLESS_LEN_MAX: u64 = 4 << 10;
 /// A popped element counts as delivered this long after its reply, if the connection has not failed.
 const DELIVERY: Duration = Duration::from_secs(1);
 
-/// What a connection waits for.
+/// The event that wakes an idle connection.
 pub(super) enum Event {
     /// The number of received bytes. 0: the client has closed the connection.
     Read(io::Result<usize>),
