@@ -234,10 +234,11 @@ impl<'a> Connection<'a> {
                 self.node.replication().set_alternatives(members);
                 self.follower.met(&status).map_err(Refused)?;
             }
-            Request::Snapshot(after) => {
-                let description = self.peer.snapshot(after).await?;
-                self.follower.described(description.as_deref());
-            }
+            Request::Snapshot(after) => match self.peer.verified_snapshot(after).await? {
+                Poll::Ready(description) => self.follower.described(description.as_deref()),
+                // The source is still taking or checking it, so the copy has not stalled.
+                Poll::Pending => self.node.replication().note_received(),
+            },
             Request::File(snapshot, file, from) => {
                 let body = self.peer.file(snapshot, file, from).await?;
                 self.copy(body).await?;

@@ -132,6 +132,10 @@ impl Source {
     fn keep(&self, snapshot: SnapshotSource) -> Vec<u8> {
         let description = snapshot.description();
         let mut fetched = self.fetched.lock().unwrap_or_else(PoisonError::into_inner);
+        // A repair on a replica may have replaced the files.
+        fetched.retain(|known| {
+            known.snapshot.begin() != snapshot.begin() || known.snapshot.description() == description
+        });
         if let Some(known) = fetched.iter_mut().find(|known| known.snapshot.begin() == snapshot.begin()) {
             known.at = Instant::now();
             return description;
@@ -159,6 +163,14 @@ impl Source {
         };
         found.at = Instant::now();
         Ok(found.snapshot.clone())
+    }
+
+    /// Releases a snapshot that cannot be read. Its readers ask for a description again, which verifies and replaces it.
+    pub(crate) fn forget(&self, begin: Lsn) {
+        self.fetched
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .retain(|known| known.snapshot.begin() != begin);
     }
 
     /// Releases each snapshot that no node has fetched from for a while. Ends when none is left.

@@ -151,6 +151,16 @@ impl Error {
         self.0.source.as_ref().is_some_and(|e| e.kind() == io::ErrorKind::NotFound)
     }
 
+    /// Whether a read has failed because of its file, and not for lack of memory or of file descriptors.
+    pub(crate) fn is_damage(&self) -> bool {
+        const EIO: i32 = 5;
+        let is_of_file =
+            |e: &Arc<io::Error>| e.kind() == io::ErrorKind::UnexpectedEof || e.raw_os_error() == Some(EIO);
+        self.kind() == ErrorKind::Corrupt
+            || self.kind() == ErrorKind::Io
+                && (self.is_not_found() || self.0.source.as_ref().is_some_and(is_of_file))
+    }
+
     /// The error of the operating system, for a log line; empty if there is none.
     pub(crate) fn why(&self) -> String {
         std::error::Error::source(self).map(ToString::to_string).unwrap_or_default()

@@ -3,12 +3,13 @@
 use std::{path::PathBuf, time::Duration};
 
 use emberkeep_storage::{
-    Engine, ErrorKind, Fsync, Settings, Write,
+    Engine, ErrorKind, Fsync, Settings, SnapshotCopy, Write,
     inner::random::Random,
     sim::{
         choice::Choice,
         faults::{Call, Effect, Errno, Fault},
     },
+    vfs::{OpenMode, Vfs},
 };
 
 use crate::lab::{Lab, Values, small, values};
@@ -56,6 +57,25 @@ impl Running {
         assert!(files.len() > 2, "several sealed segments");
         files.extend(self.files(".snap"));
         files
+    }
+
+    /// A replica with the same files.
+    fn replica(&self) -> Running {
+        let disk = self.lab.disk.image(self.lab.disk.op_count(), &Choice::None);
+        let lab = Lab { disk, clock: self.lab.clock.clone(), settings: self.lab.settings.clone() };
+        let engine = lab.open_replica().unwrap();
+        Running { lab, engine, values: self.values.clone(), random: Random::from_seed([2; 32]) }
+    }
+
+    /// Reads the log behind the snapshot, as a replica or a backup does.
+    fn read_log(&self) -> emberkeep_storage::Result<()> {
+        let (begin, _) =
+            SnapshotCopy::begin_and_files(&self.engine.snapshot_source()?.unwrap().description())?;
+        let (mut reader, mut frames) = (self.engine.read_log(begin)?, vec![0]);
+        while !frames.is_empty() {
+            reader.read(&mut frames, 10_000)?;
+        }
+        Ok(())
     }
 
     /// Steps until a round has ended. Between the steps the time passes that they return.
@@ -119,32 +139,72 @@ fn a_damaged_snapshot_is_replaced_although_nothing_was_written_since() {
     assert!(running.after_a_power_cut().unwrap() == running.values);
 }
 
-/// A replica appends no frame of its own, so it has no other number for the new snapshot.
+/// The primary, or an idle replica of it. Neither scrubs.
+fn unscrubbed(is_replica: bool) -> Running {
+    let primary = Running::new(Settings { scrub_bytes_per_sec: 0, ..small(Fsync::Always) });
+    primary.engine.step().unwrap();
+    if is_replica { primary.replica() } else { primary }
+}
+
 #[test]
-fn a_replica_replaces_a_damaged_snapshot_after_the_next_frame_of_its_primary() {
-    let mut primary = Running::new(small(Fsync::Always));
-    let disk = primary.lab.disk.image(primary.lab.disk.op_count(), &Choice::None);
-    let lab = Lab { disk, clock: primary.lab.clock.clone(), settings: primary.lab.settings.clone() };
-    let engine = lab.open_replica().unwrap();
-    engine.checkpoint().unwrap();
-    let replica = Running { lab, engine, values: Values::new(), random: Random::from_seed([2; 32]) };
+fn a_reader_that_meets_damage_in_any_segment_starts_the_repair_and_a_stop_waits_for_it() {
+    for (is_replica, stops) in [(false, false), (false, true), (true, false), (true, true)] {
+        for (from_end, offset, truncates) in
+            [(0, 50, false), (0, 400, false), (0, 400, true), (1, 50, false), (1, 400, false), (1, 400, true)]
+        {
+            let case = format!(
+                "replica={is_replica} stops={stops} from_end={from_end} offset={offset} truncates={truncates}"
+            );
+            let running = unscrubbed(is_replica);
+            let (path, _) = running.files(".wal").into_iter().nth_back(from_end).unwrap();
+            match truncates {
+                true => running.lab.disk.open(&path, OpenMode::ReadWrite).unwrap().set_len(offset).unwrap(),
+                false => running.lab.disk.flip_bit(&path, offset, 0),
+            }
+            assert_eq!(running.read_log().unwrap_err().kind(), ErrorKind::Corrupt, "{case}");
+            if stops { running.engine.close() } else { running.engine.scrub_step().map(drop) }.expect(&case);
+            let found = running.engine.stats().scrub;
+            assert_eq!((found.damaged, found.repaired), (1, 1), "{case}");
+            assert!(running.after_a_power_cut().unwrap() == running.values, "{case}");
+        }
+    }
+}
+
+/// A replica appends no frame of its own, so it has no other name for the new files.
+#[test]
+fn an_idle_replica_repairs_its_snapshot_and_its_active_segment_and_follows_on() {
+    let mut primary = unscrubbed(false);
+    let replica = primary.replica();
+    replica.lab.disk.flip_bit(replica.files(".wal").pop().unwrap().0, 400, 0);
+    replica.read_log().unwrap_err();
+    replica.engine.scrub_step().unwrap();
     let (path, len) = replica.files(".snap").remove(0);
     replica.lab.disk.flip_bit(&path, len / 2, 0);
-    replica.lab.pass(HOUR);
-    for _ in 0..20 {
-        replica.lab.pass(replica.engine.scrub_step().unwrap());
-    }
-    let found = replica.engine.stats().scrub;
-    assert_eq!((found.damaged, found.repaired), (1, 0), "{found:?}");
+    let snapshot = || replica.engine.snapshot_source().unwrap().unwrap();
+    let damaged = snapshot();
+    replica.engine.verify_snapshot(&damaged).unwrap_err();
+    assert!(replica.engine.stats().scrub.is_damaged());
+    replica.engine.scrub_step().unwrap();
+    assert_eq!(replica.engine.stats().scrub.repaired, 2);
+    assert_ne!(snapshot().description(), damaged.description());
+    assert!(replica.after_a_power_cut().unwrap() == primary.values);
 
     primary.fill(0..1);
     let mut frames = Vec::new();
     let mut reader = primary.engine.read_log(replica.engine.position().wait().unwrap()).unwrap();
     reader.read(&mut frames, 10_000).unwrap();
     replica.engine.follow(&frames).unwrap();
-    replica.scrub();
-    assert_eq!(replica.engine.stats().scrub.repaired, 1);
     assert!(replica.after_a_power_cut().unwrap() == primary.values);
+}
+
+#[test]
+fn a_stop_that_cannot_repair_says_so() {
+    let running = unscrubbed(false);
+    running.lab.disk.flip_bit(&running.at_rest()[1].0, 400, 0);
+    running.read_log().unwrap_err();
+    running.lab.disk.set_capacity(Some(running.files("").iter().map(|(_, len)| len).sum::<u64>() + 1000));
+    let error = running.engine.close().unwrap_err();
+    assert!(error.kind() == ErrorKind::Corrupt && error.to_string().contains("was not repaired"), "{error}");
 }
 
 #[test]

@@ -16,6 +16,7 @@ use emberkeep_storage::{
 use hyper::Method;
 
 use super::fixture::{Node, eventually};
+use crate::support::damage;
 use crate::support::process::binary;
 
 /// Runs the program. Returns its exit code and its output.
@@ -197,6 +198,24 @@ fn a_backup_refuses_a_server_that_lacks_what_it_has() {
 }
 
 /// Regression: reading several keys at once was refused like a write.
+#[test]
+fn a_backup_that_meets_damage_has_it_repaired_and_succeeds() {
+    let dir = tempfile::tempdir().unwrap();
+    let [data, backups, restored] = ["data", "backups", "restored"].map(|name| dir.path().join(name));
+    let mut node = Node::on(&data, &["--compress", "none"]);
+    assert_eq!(run(&["backup", &node.url(), path(&backups)]).0, 0);
+    (0..20).for_each(|i| node.put(&format!("k{i}"), &[i; 1000]));
+    damage::flip(&damage::files(&data, "wal/0")[0], 5000);
+    let (code, said) = run(&["backup", &node.url(), path(&backups)]);
+    assert_eq!(code, 0, "{said}");
+    assert!(node.said().contains("damaged data on the disk"));
+    node.kill();
+    assert_eq!(run(&["restore", path(&backups), "--to", path(&restored)]).0, 0);
+    for mut node in [data, restored].map(|dir| Node::on(&dir, &[])) {
+        (0..20).for_each(|i| assert_eq!(node.get(&format!("k{i}")), Some(vec![i; 1000])));
+    }
+}
+
 #[test]
 fn a_replica_can_be_exported() {
     let dir = tempfile::tempdir().unwrap();

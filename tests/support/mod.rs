@@ -1,6 +1,7 @@
 //! Shared by the tests of the real binary: the process, and a client that waits.
 
 pub mod client;
+pub mod damage;
 pub mod lan;
 pub mod place;
 pub mod ports;

@@ -132,10 +132,14 @@ pub(crate) async fn file(State(app): Shared, request: Request) -> Result<Respons
         .ok_or_else(|| Error::invalid(format!("there is no such file, file={file}")))?;
     // Read piece by piece, as the client receives it.
     let pieces = try_unfold((snapshot, from), move |(snapshot, offset)| {
+        let source = app.source.clone();
         run_blocking(move || {
             let mut piece = Vec::new();
             if offset < len {
-                snapshot.read(file, offset, PIECE_LEN, &mut piece).map_err(Error::from_engine)?;
+                snapshot
+                    .read(file, offset, PIECE_LEN, &mut piece)
+                    .inspect_err(|_| source.forget(Lsn(begin)))
+                    .map_err(Error::from_engine)?;
             }
             let next = (snapshot, offset + piece.len() as u64);
             Ok((!piece.is_empty()).then_some((piece, next)))

@@ -1,4 +1,4 @@
-//! Answers the requests of `backup`: the staleness and the map of this node, and a verified snapshot.
+//! Answers the requests of `backup`: the staleness and the map of this node, and a verified snapshot, which followers use too.
 
 use std::{sync::Arc, task::Poll, thread, time::Duration};
 
@@ -127,7 +127,7 @@ impl Source {
                     Err(error) if replacements == REPLACEMENTS_MAX => return Err(Error::from_engine(error)),
                     Err(error) => {
                         tracing::warn!(
-                            "a backup needs a new snapshot, because the last one cannot be read: {error}"
+                            "a copy needs a new snapshot, because the last one cannot be read: {error}"
                         );
                         (after, replacements) = (snapshot.begin(), replacements + 1);
                     }

@@ -106,7 +106,7 @@ impl Engine {
                 core
             }
         };
-        let engine = Engine::new(core);
+        let engine = Engine::new(core)?;
         engine.core.start_threads(&engine.running.threads)?;
         Ok(engine)
     }
@@ -169,13 +169,14 @@ impl Engine {
         let store = core.lock_manifest()?;
         core.note_complete(&mut core.lock_following(), &store);
         drop(store);
-        Ok(Engine::new(core))
+        Engine::new(core)
     }
 
-    fn new(core: Core) -> Engine {
+    fn new(core: Core) -> Result<Engine> {
         let core = Arc::new(core);
         let running = Arc::new(Running { core: core.clone(), threads: Threads::default() });
-        Engine { core, running }
+        core.start_scrubber(&running.threads)?;
+        Ok(Engine { core, running })
     }
 
     /// What recovery found when the engine was opened.
@@ -378,7 +379,7 @@ impl Engine {
         self.core.checkpoint_if_due()
     }
 
-    /// Reads one file of the snapshot or of the log again if one is due, and repairs damage with a new snapshot.
+    /// Reads one file of the snapshot or of the log again if one is due, and repairs the damage that any read has found.
     /// Returns the time until the next call has something to do. A thread of the engine calls it; with
     /// [`Background::Manual`](crate::Background::Manual) the caller does. [`Stats::scrub`] has the results.
     ///
@@ -458,12 +459,12 @@ impl Engine {
         self.core.note_rotation()
     }
 
-    /// Ends the engine: refuses writes, syncs the log, seals it, and marks the stop as clean (not
+    /// Ends the engine: repairs known damage, refuses writes, syncs the log, seals it, and marks the stop as clean (not
     /// on a full disk: there the rest of the last segment is kept for the next start).
     /// Afterwards the directory can be opened again. Does nothing the second time.
     ///
     /// # Errors
-    /// `Halted` if the log stopped before: the stop is not clean, the next start recovers.
+    /// `Halted` if the log stopped before: the stop is not clean, the next start recovers. `Corrupt` if damage remains.
     pub fn close(&self) -> Result<()> {
         self.core.close(&self.running.threads)
     }
@@ -490,6 +491,7 @@ impl Core {
 
     /// Ends the engine, once.
     pub(super) fn close(&self, threads: &Threads) -> Result<()> {
+        let repaired = self.repair_before_close();
         if self.closed.swap(true, Ordering::SeqCst) {
             return Ok(());
         }
@@ -503,7 +505,7 @@ impl Core {
         self.wal.end();
         // Only now may another engine open the directory.
         self.lock.lock().expect("no panic with the lock").take();
-        outcome
+        outcome.and(repaired)
     }
 
     fn close_cleanly(&self) -> Result<()> {

@@ -130,7 +130,7 @@ impl Core {
             last_checkpoint_at: self.checkpointer.last_at(),
             halted: self.wal.halt().cause().map(ToString::to_string),
             disk_full: self.wal.space() == Space::Full,
-            scrub: self.scrubber.stats().clone(),
+            scrub: self.scrubber.found().stats.clone(),
             compression: self.counters.compression.stats(),
         }
     }

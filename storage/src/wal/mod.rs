@@ -12,6 +12,7 @@
 pub(crate) mod blocks;
 pub mod committer;
 pub mod config;
+mod damage;
 pub(crate) mod hold;
 mod member;
 mod pipeline;
@@ -76,6 +77,7 @@ pub struct Wal {
     /// The log is closed and sealed.
     has_ended: AtomicBool,
     pub(crate) holds: Arc<Holds>,
+    pub(crate) damage: damage::Reported,
     /// The last LSN of a log that keeps nothing: it numbers frames and drops them.
     discards: Option<AtomicU64>,
 }
@@ -136,6 +138,7 @@ impl Wal {
             has_run: AtomicBool::new(false),
             has_ended: AtomicBool::new(false),
             holds: Arc::default(),
+            damage: Default::default(),
             discards: None,
         }
     }
@@ -220,6 +223,11 @@ impl Wal {
     /// of a member, which syncs its ledger for each group, and its log rarely.
     pub(crate) fn expect_bulk(&self, is_bulk: bool) {
         self.spares.skips_zeros.store(is_bulk || self.is_member(), Ordering::Relaxed);
+    }
+
+    /// If this segment is the active one, the next frame that finds a spare begins another.
+    pub(crate) fn abandon_segment(&self, first_lsn: u64) {
+        self.staging.abandon_segment(first_lsn);
     }
 
     /// Reads frames that are to continue this log.

@@ -4,7 +4,8 @@
 //! lock that a writer needs, and no memory but the buffer of its caller. It returns only durable frames, so a reader
 //! never has to take anything back.
 //!
-//! If a reader falls too far behind (`wal::hold`), its part of the log is pruned and it gets `Pruned`.
+//! If a reader falls too far behind (`wal::hold`), its part of the log is pruned and it gets `Pruned`. So does one that
+//! begins again after it has met damage, once the engine has repaired that.
 
 use std::{
     fmt,
@@ -123,7 +124,7 @@ impl LogReader {
             return Err(Error::new(ErrorKind::Loading, what));
         }
         let newest = if active > 0 { active } else { u64::MAX };
-        let segments = wal.config.files().behind(lsn, newest);
+        let segments = wal.config.files().behind(lsn, newest).inspect_err(|e| wal.damage.note(e, None));
         let segments = segments.map_err(|e| if e.is_not_found() { pruned(lsn) } else { e })?;
         let segment = segments.into_iter().next().filter(|s| s.header.prev_lsn <= lsn.0);
         let segment = segment.ok_or_else(|| pruned(lsn))?;
@@ -213,8 +214,13 @@ impl LogReader {
         .await
     }
 
-    /// Reads frames up to `last`, which is durable.
+    /// Reads frames up to `last`, which is durable. Damage starts a repair.
     fn read_to(&mut self, last: Lsn, buffer: &mut Vec<u8>, bytes_max: usize) -> Result<()> {
+        self.fill(last, buffer, bytes_max)
+            .inspect_err(|e| self.wal.damage.note(e, Some(self.segment.header.first_lsn)))
+    }
+
+    fn fill(&mut self, last: Lsn, buffer: &mut Vec<u8>, bytes_max: usize) -> Result<()> {
         let mut len = bytes_max.clamp(HEADER_LEN, READ_LEN_MAX);
         while self.chain.lsn < last.0 {
             let file = &self.segment.file;

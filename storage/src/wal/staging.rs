@@ -177,7 +177,9 @@ impl Staging {
         // The own segment is for the large frame, not for the small removals and flushes admitted with it.
         let own_segment =
             if matches!(kind, Kind::Remove | Kind::Flush) { None } else { permit.own_segment.take() };
-        let rotates = own_segment.is_some() || !log.fits(frame_len);
+        let rotates = own_segment.is_some()
+            || !log.fits(frame_len)
+            || log.is_abandoned() && admission.can_rotate_early(frame_len);
         if rotates && log.capacity > 0 {
             admission.grow(0);
         }
@@ -187,6 +189,11 @@ impl Staging {
         // A committer that sleeps without a timeout must start its timer.
         self.wake(s, |sleep| sleep == Sleep::UntilWoken);
         lsn
+    }
+
+    pub(crate) fn abandon_segment(&self, first_lsn: u64) {
+        let log = &mut self.lock().log;
+        log.abandoned = log.abandoned.max(first_lsn);
     }
 
     /// Appends a lone Mark after a pause; false if none is due.

@@ -36,7 +36,7 @@ const PREPARE_AGAIN: Duration = Duration::from_millis(50);
 const CHECKPOINT_EVERY: Duration = Duration::from_millis(100);
 /// The log of a member needs no timer, because its ledger is synced.
 const MEMBER_SYNC_EVERY: Duration = Duration::from_secs(3600);
-/// Longest pause between two checks whether a file is due for a scrub. The engine's clock also advances while the
+/// Longest pause between two checks whether a scrub or a repair is due. The engine's clock also advances while the
 /// machine is suspended.
 const SCRUB_EVERY: Duration = Duration::from_secs(1);
 /// Pause after a snapshot that failed or was taken for lack of space, unless writes wait for the next one.
@@ -55,6 +55,22 @@ impl Core {
         self.start_all(threads).map_err(|e| self.wal.raise_halt(e))
     }
 
+    /// Starts the thread that scrubs and repairs. A replica needs it before its first frame, because others read its files.
+    ///
+    /// # Errors
+    /// `Io` if the system cannot start a thread.
+    pub(crate) fn start_scrubber(self: &Arc<Self>, threads: &Threads) -> Result<()> {
+        if self.background == Background::Manual
+            || !self.has_log()
+            || self.is_archive
+            || !self.vfs.is_persistent()
+        {
+            return Ok(());
+        }
+        let core = self.clone();
+        threads.spawn(Kind::Other, "scrubber", self.wal.clone(), move |stopping| scrub(&core, stopping))
+    }
+
     fn start_all(self: &Arc<Self>, threads: &Threads) -> Result<()> {
         let spawn = |kind, name, run: fn(&Core, &Stopping)| {
             let core = self.clone();
@@ -67,9 +83,6 @@ impl Core {
         spawn(Kind::Committer, "committer", commit)?;
         spawn(Kind::Other, "preparer", prepare)?;
         spawn(Kind::Other, "checkpointer", checkpoint)?;
-        if self.settings.scrub_bytes_per_sec > 0 {
-            spawn(Kind::Other, "scrubber", scrub)?;
-        }
         if self.settings.fsync == Fsync::Interval || self.wal.is_member() {
             self.wal.wake_at_backlog(threads.waker());
             spawn(Kind::Other, "syncer", sync)?;

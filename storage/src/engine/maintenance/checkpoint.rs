@@ -105,16 +105,12 @@ impl Core {
                 self.checkpointer.last_at.store(began_at.0, Ordering::Relaxed);
                 return self.nothing_new(begin, &turn);
             }
-            self.append_nothing()?;
-            (begin, begin_crc) = self.applied();
-        }
-        let meta = match self.write_snapshot(begin.0, begin_crc) {
-            Ok(meta) => meta,
-            Err(e) => {
-                self.discard(begin.0);
-                return Err(e);
+            if self.role() == Role::Primary {
+                self.append_nothing()?;
+                (begin, begin_crc) = self.applied();
             }
-        };
+        }
+        let meta = self.write_snapshot(begin.0, begin_crc).inspect_err(|_| self.discard(begin.0))?;
         if let Err(e) = self.adopt(&meta) {
             // If writing the MANIFEST has failed, it may name the snapshot, so this keeps it.
             if self.wal.halt().cause().is_none() {
@@ -122,6 +118,7 @@ impl Core {
             }
             return Err(e);
         }
+        self.checkpointer.set_damaged(None);
         let bytes = meta.bytes();
         self.checkpointer.last_at.store(began_at.0, Ordering::Relaxed);
         self.checkpointer.last.store(begin.0, Ordering::Relaxed);
@@ -153,6 +150,9 @@ impl Core {
 
     fn nothing_new(&self, begin: Lsn, turn: &Turn<'_>) -> Result<CheckpointReport> {
         let meta = self.lock_manifest()?.current().snapshot.clone();
+        if let Some(meta) = meta.as_ref().filter(|_| self.has_damage()) {
+            self.adopt(meta)?;
+        }
         Ok(CheckpointReport {
             begin,
             end: begin,
@@ -164,17 +164,12 @@ impl Core {
         })
     }
 
-    /// Appends a frame that changes nothing. A snapshot is named after the last frame before it, and a damaged one
-    /// keeps its name until another one has replaced it. So the new one needs another frame.
+    /// Appends a frame that changes nothing. Snapshots and segments are named after frames, so one that replaces a damaged one
+    /// needs another frame.
     ///
     /// # Errors
-    /// `NotPrimary` on a replica; `Overloaded`, `DiskFull`, `Halted`, `Closed`.
-    fn append_nothing(&self) -> Result<()> {
-        if self.role() == Role::Replica {
-            let what =
-                "the snapshot is damaged, and a replica replaces it after the next frame of its primary";
-            return Err(Error::new(ErrorKind::NotPrimary, what));
-        }
+    /// `NotPrimary`, `Overloaded`, `DiskFull`, `Halted`, `Closed`.
+    pub(super) fn append_nothing(&self) -> Result<()> {
         let mut payload = Vec::new();
         encode_evict_before(Lsn::ZERO, &mut payload);
         let body = Body::copied(&payload);
@@ -233,9 +228,20 @@ impl Core {
         }
         let groups = writers.into_iter().map(|w| w.finish(end, end_crc)).collect::<Result<Vec<_>>>()?;
         let runs = self.wal.runs_up_to(Lsn(begin));
-        let meta =
+        let mut meta =
             SnapshotMeta { begin, begin_crc, end, end_crc, end_ms: end_at.0, runs, groups, seen, config };
         self.verify(&dir, &meta, &mut pace)?;
+        if self.checkpointer.last() == Some(Lsn(begin)) {
+            // An idle replica has no other name for it, so the old one goes first. That must be damaged beyond doubt.
+            let old = self.lock_manifest()?.current().snapshot.clone().expect("it is the last one");
+            let path = snapshot::path(data_dir, begin);
+            match self.verify(&path, &old, &mut pace) {
+                Err(e) if e.is_damage() => snapshot::remove(&*self.vfs, &path).map_err(failed)?,
+                verified => return verified.map(|()| old),
+            }
+            // An interrupted backup must see another description, or it would mix the two.
+            meta.end_ms = old.end_ms + 1;
+        }
         snapshot::publish(&*self.vfs, data_dir, &dir, begin)?;
         Ok(meta)
     }
@@ -324,7 +330,15 @@ impl Core {
 
     /// Names the snapshot and the segments that it needs in the MANIFEST.
     fn adopt(&self, meta: &SnapshotMeta) -> Result<()> {
-        self.record(&mut *self.lock_manifest()?, |manifest| manifest.snapshot = Some(meta.clone()))
+        let mut store = self.lock_manifest()?;
+        if self.role() == Role::Replica && self.is_active_segment_damaged() {
+            let _following = self.lock_following();
+            // No frame has come to begin a new segment, so the snapshot replaces the whole log.
+            if self.wal.appended() == Lsn(meta.begin) {
+                return self.check_open().and_then(|()| self.replace_log(&mut store, meta));
+            }
+        }
+        self.record(&mut store, |manifest| manifest.snapshot = Some(meta.clone()))
     }
 
     /// Prunes the snapshots and segments that neither generation of the MANIFEST names, except segments that log
@@ -378,10 +392,9 @@ impl Core {
     }
 
     fn discard(&self, begin: u64) {
-        for dir in [
-            snapshot::unfinished_path(&self.settings.data_dir, begin),
-            snapshot::path(&self.settings.data_dir, begin),
-        ] {
+        let data_dir = &self.settings.data_dir;
+        let unnamed = (self.checkpointer.last() != Some(Lsn(begin))).then(|| snapshot::path(data_dir, begin));
+        for dir in [snapshot::unfinished_path(data_dir, begin)].into_iter().chain(unnamed) {
             if let Err(e) = snapshot::remove(&*self.vfs, &dir) {
                 tracing::warn!(dir = %dir.display(), error = %e, "an unfinished snapshot stays behind until the next start");
             }

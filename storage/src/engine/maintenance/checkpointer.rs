@@ -24,7 +24,7 @@ pub(crate) struct Checkpointer {
     pub(crate) snapshot_bytes: AtomicU64,
     /// The LSN of the last snapshot that was found damaged; 0 if none was.
     damaged: AtomicU64,
-    /// The first LSN of the newest sealed segment that was found damaged; 0 if none was.
+    /// The first LSN of the newest segment that was found damaged; 0 if none was.
     damaged_log: AtomicU64,
     /// The longest time between two snapshots of changed data, in milliseconds; 0 for no limit.
     pub(crate) interval_ms: AtomicU64,
@@ -71,15 +71,15 @@ impl Checkpointer {
     }
 
     /// A file of this snapshot is damaged: the next one replaces it, even if nothing was written since.
-    pub(crate) fn note_damaged(&self, begin: u64) {
-        self.damaged.store(begin, Ordering::Relaxed);
+    pub(crate) fn set_damaged(&self, begin: Option<u64>) {
+        self.damaged.store(begin.unwrap_or(0), Ordering::Relaxed);
     }
 
     pub(crate) fn is_damaged(&self, begin: Lsn) -> bool {
         self.damaged.load(Ordering::Relaxed) == begin.0
     }
 
-    /// A sealed segment is damaged: from now on the log up to it is not kept for readers.
+    /// A segment is damaged: from now on the log up to it is not kept for readers.
     pub(crate) fn note_damaged_log(&self, first_lsn: u64) {
         self.damaged_log.fetch_max(first_lsn, Ordering::Relaxed);
     }

@@ -67,7 +67,8 @@ impl Core {
     /// The segments from the one that holds the first frame behind `begin`. Omits one whose name may
     /// not be durable yet: after a power cut the next start would report it as missing.
     fn segments_behind(&self, begin: u64) -> Result<Vec<SegmentMeta>> {
-        let segments = self.wal.config.files().behind(Lsn(begin), self.wal.active_segment())?;
+        let segments = self.wal.config.files().behind(Lsn(begin), self.wal.active_segment());
+        let segments = segments.inspect_err(|e| self.wal.damage.note(e, None))?;
         let end_of = |i: usize| segments.get(i + 1).map_or(0, |next| next.header.prev_end);
         let meta = |(i, s): (usize, &Segment)| SegmentMeta { first_lsn: s.header.first_lsn, end: end_of(i) };
         Ok(segments.iter().enumerate().map(meta).collect())

@@ -8,6 +8,7 @@ pub(super) mod expiry;
 mod field_expiry;
 pub(super) mod manifest;
 pub(super) mod pace;
+mod repair;
 pub(super) mod restart;
 pub(super) mod scrub;
 pub(super) mod scrubber;

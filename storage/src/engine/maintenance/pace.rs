@@ -36,7 +36,7 @@ impl Bucket {
     }
 }
 
-/// Limits background work to its bytes per second, and stops it when the engine is closed.
+/// Limits background work to its bytes per second, unless a repair waits, and stops it when the engine is closed.
 pub(crate) struct Pace<'a> {
     core: &'a Core,
     bucket: Bucket,
@@ -64,7 +64,7 @@ impl<'a> Pace<'a> {
     /// `Halted` or `Closed`, soon after the engine is.
     pub(crate) fn spent(&mut self, bytes: u64) -> Result<()> {
         self.core.check_open()?;
-        let is_urgent = self.frees_space && self.core.wal.space() == Space::Short;
+        let is_urgent = self.frees_space && self.core.wal.space() == Space::Short || self.core.has_damage();
         if bytes == 0 || is_urgent || self.core.background == Background::Manual {
             return Ok(());
         }

@@ -4,16 +4,10 @@
 //! A round reads every file once, past the page cache, at `scrub_bytes_per_sec`. The first round begins an hour after
 //! the start, which has itself read the files that it needed. Each later round begins a day after the end of the last one.
 //!
-//! The index holds everything, so damage can be repaired until the process ends: a new snapshot replaces the old one
-//! and the log before it. Damaged log that is only kept for readers is pruned, with all older log.
-//!
 //! No lock that a writer needs is held, and no file is mapped or read whole. A file that a checkpoint has deleted
 //! meanwhile is not damage.
 //!
-//! If the power fails before a repair is complete, the damaged file is still needed, and the start is refused as
-//! without scrubbing.
-//!
-//! Not here: how a file is verified (`wal::verify`, `snapshot::reader`).
+//! Not here: how a file is verified (`wal::verify`, `snapshot::reader`), and repaired (`repair`).
 
 use std::{
     collections::BTreeSet,
@@ -25,12 +19,11 @@ use crate::{
     engine::{
         core::Core,
         maintenance::{
-            checkpoint::first_needed,
             pace::Pace,
             scrubber::{File, Round},
         },
     },
-    error::{Error, ErrorKind, Result},
+    error::{ErrorKind, Result},
     format::file_name,
     snapshot,
     vfs::OpenMode,
@@ -39,41 +32,25 @@ use crate::{
 
 /// From the end of a round to the next one.
 const REST: Duration = Duration::from_secs(24 * 3600);
-/// Pause after a repair that failed. Each attempt may write a whole snapshot.
-const REPAIR_AGAIN: Duration = Duration::from_secs(600);
-/// Pause while another snapshot is being taken.
-const BUSY_AGAIN: Duration = Duration::from_secs(1);
-
-/// Who needs a file.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Use {
-    /// The next start.
-    Start,
-    /// Only replicas and other readers of the log.
-    Readers,
-    /// It was replaced or deleted.
-    None,
-}
 
 impl Core {
-    /// Reads the next file if one is due, and repairs damage. Returns the time until there is more to do.
+    /// Repairs damage, or else reads the next file if one is due. Returns the time until there is more to do.
     ///
     /// # Errors
     /// `Halted`, `Closed`; `Io` if the files cannot be listed.
     pub(crate) fn scrub_step(&self) -> Result<Duration> {
+        let round = self.scrubber.round.lock();
+        let mut round = round.unwrap_or_else(|poisoned| self.wal.halt().take_poisoned(poisoned));
+        if self.has_damage() {
+            return self.repair_step(&mut round);
+        }
         if self.settings.scrub_bytes_per_sec == 0 || !self.has_log() {
             return Ok(REST);
         }
-        let round = self.scrubber.round.lock();
-        let mut round = round.unwrap_or_else(|poisoned| self.wal.halt().take_poisoned(poisoned));
         let now = self.timeline.monotonic();
         if now >= round.due {
             self.check_open()?;
-            let pause = match round.damaged {
-                Some(file) => self.repair(&mut round, file)?,
-                None => self.read_next(&mut round)?,
-            };
-            round.due = now + pause;
+            round.due = now + self.read_next(&mut round)?;
         }
         Ok(round.due.saturating_sub(self.timeline.monotonic()))
     }
@@ -83,15 +60,15 @@ impl Core {
         let left = match &mut round.left {
             Some(left) => left,
             None => {
-                round.has_found = false;
+                round.damaged_before = self.scrubber.found().stats.damaged;
                 round.left.insert(self.files_at_rest()?)
             }
         };
         let Some(file) = left.pop() else {
             round.left = None;
-            let mut stats = self.scrubber.stats();
+            let stats = &mut self.scrubber.found().stats;
             stats.finished_at = Some(self.timeline.now());
-            if !round.has_found {
+            if stats.damaged == round.damaged_before && !stats.is_damaged() {
                 stats.last_damage = None;
             }
             return Ok(REST);
@@ -101,12 +78,17 @@ impl Core {
             bytes += read;
             pace.spent(read)
         });
-        self.scrubber.stats().bytes += bytes;
+        self.scrubber.found().stats.bytes += bytes;
         match outcome {
-            Err(e) if is_end(&e) => return Err(e),
+            Err(e) if matches!(e.kind(), ErrorKind::Halted | ErrorKind::Closed) => return Err(e),
             // Old log, from before a downgrade. This start did not need it.
             Err(e) if e.kind() == ErrorKind::Unsupported => tracing::debug!(error = %e, "not verified"),
-            Err(e) => self.judge(round, file, &e)?,
+            Err(e) => match file {
+                File::Snapshot { begin, .. } => self.note_damaged_snapshot(begin, &e),
+                // The header of the next segment is read too.
+                File::Segment { first_lsn, .. } if e.is_damage() => self.wal.damage.note(&e, Some(first_lsn)),
+                File::Segment { first_lsn, .. } => self.note_damaged_segment(first_lsn, &e)?,
+            },
             Ok(()) => {}
         }
         Ok(Duration::from_secs_f64(bytes as f64 / self.settings.scrub_bytes_per_sec as f64))
@@ -167,79 +149,4 @@ impl Core {
             tracing::debug!(file = %path.display(), error = %e, "the page cache was not dropped");
         }
     }
-
-    /// Decides whether an error means damage, and reports it. The next step repairs it.
-    fn judge(&self, round: &mut Round, file: File, error: &Error) -> Result<()> {
-        let next = match self.use_of(file)? {
-            Use::None => return Ok(()),
-            Use::Start => "everything is in memory, so a new snapshot replaces it now",
-            Use::Readers => "only replicas need this part of the log, so it is deleted",
-        };
-        tracing::error!(%error, why = error.why(), "damaged data on the disk: {next}");
-        match file {
-            File::Snapshot { begin, .. } => self.checkpointer.note_damaged(begin),
-            File::Segment { first_lsn, .. } => self.checkpointer.note_damaged_log(first_lsn),
-        }
-        (round.has_found, round.damaged) = (true, Some(file));
-        let mut stats = self.scrubber.stats();
-        stats.damaged += 1;
-        stats.last_damage = Some(error.to_string());
-        Ok(())
-    }
-
-    /// Replaces a damaged file, or deletes it. Returns the pause before the next step.
-    fn repair(&self, round: &mut Round, file: File) -> Result<Duration> {
-        let outcome = match self.use_of(file)? {
-            Use::Start => self.checkpoint().map(drop),
-            Use::Readers => {
-                self.prune_log();
-                Ok(())
-            }
-            // A snapshot that was taken meanwhile has replaced it.
-            Use::None => Ok(()),
-        };
-        match outcome {
-            Err(e) if is_end(&e) => return Err(e),
-            // The snapshot that is being taken may replace the file.
-            Err(e) if e.kind() == ErrorKind::Busy => return Ok(BUSY_AGAIN),
-            Err(e) => {
-                tracing::warn!(
-                    error = %e, why = e.why(), again_in = ?REPAIR_AGAIN,
-                    "the damaged data could not be replaced, do not stop the server"
-                );
-                return Ok(REPAIR_AGAIN);
-            }
-            Ok(()) if self.use_of(file)? != Use::None => return Ok(REPAIR_AGAIN),
-            Ok(()) => {}
-        }
-        round.damaged = None;
-        self.scrubber.stats().repaired += 1;
-        let file = self.path_of(file);
-        tracing::warn!(file = %file.display(), "the damage is repaired and no data is lost; check the disk");
-        Ok(Duration::ZERO)
-    }
-
-    /// Holds the lock of the MANIFEST, so that no file is replaced or deleted meanwhile.
-    fn use_of(&self, file: File) -> Result<Use> {
-        let store = self.lock_manifest()?;
-        let manifest = store.current();
-        Ok(match file {
-            File::Snapshot { begin, .. } => match &manifest.snapshot {
-                Some(current) if current.begin == begin => Use::Start,
-                _ => Use::None,
-            },
-            // The MANIFEST may not name the newest segments yet.
-            File::Segment { first_lsn, .. } if first_lsn >= first_needed(manifest) => Use::Start,
-            File::Segment { first_lsn, .. } => {
-                let listed = self.wal.config.files().list();
-                let is_there = listed.is_ok_and(|all| all.iter().any(|(there, _)| *there == first_lsn));
-                if is_there { Use::Readers } else { Use::None }
-            }
-        })
-    }
-}
-
-/// Whether the engine has halted or was closed.
-fn is_end(error: &Error) -> bool {
-    matches!(error.kind(), ErrorKind::Halted | ErrorKind::Closed)
 }

@@ -10,7 +10,7 @@ use crate::{
 /// From the start to the first round.
 const FIRST_AFTER: Duration = Duration::from_secs(3600);
 
-/// What the scrubber has read and found since the engine was opened.
+/// What the scrubber has read, and the damage that any read has found, since the engine was opened.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ScrubStats {
     /// When the last round ended.
@@ -36,7 +36,23 @@ impl ScrubStats {
 #[derive(Debug)]
 pub(crate) struct Scrubber {
     pub(crate) round: Mutex<Round>,
-    stats: Mutex<ScrubStats>,
+    found: Mutex<Found>,
+}
+
+/// The damage that any read has found.
+#[derive(Debug, Default)]
+pub(crate) struct Found {
+    pub(crate) stats: ScrubStats,
+    pub(crate) unrepaired: Vec<Damaged>,
+    /// The last one, with its place.
+    pub(crate) last: Option<crate::error::Error>,
+}
+
+/// A damaged snapshot or segment, by the LSN in its name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Damaged {
+    Snapshot(u64),
+    Segment(u64),
 }
 
 #[derive(Debug)]
@@ -45,10 +61,10 @@ pub(crate) struct Round {
     pub(crate) due: Duration,
     /// The files that are left to read, the next one at the end. `None` between two rounds.
     pub(crate) left: Option<Vec<File>>,
-    /// Whether this round has found damage.
-    pub(crate) has_found: bool,
-    /// A damaged file that is not replaced yet. The round continues after the repair.
-    pub(crate) damaged: Option<File>,
+    /// [`ScrubStats::damaged`] when this round began.
+    pub(crate) damaged_before: u64,
+    /// When a failed repair is attempted again, and the pause until then. The round continues after the repair.
+    pub(crate) retry: (Duration, Duration),
 }
 
 /// A file that does not change any more.
@@ -63,11 +79,12 @@ pub(crate) enum File {
 impl Scrubber {
     /// `now` is the monotonic time of the start.
     pub(crate) fn new(now: Duration) -> Scrubber {
-        let round = Round { due: now + FIRST_AFTER, left: None, has_found: false, damaged: None };
-        Scrubber { round: Mutex::new(round), stats: Mutex::default() }
+        let round =
+            Round { due: now + FIRST_AFTER, left: None, damaged_before: 0, retry: Default::default() };
+        Scrubber { round: Mutex::new(round), found: Mutex::default() }
     }
 
-    pub(crate) fn stats(&self) -> MutexGuard<'_, ScrubStats> {
-        self.stats.lock().expect("no panic with numbers")
+    pub(crate) fn found(&self) -> MutexGuard<'_, Found> {
+        self.found.lock().expect("no panic with numbers")
     }
 }

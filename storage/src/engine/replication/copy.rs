@@ -234,11 +234,12 @@ impl Engine {
         if let Some(first) = store.current().segments.first() {
             log.advance(first.first_lsn);
         }
-        self.core.open_snapshot(meta, log).map(Some)
+        let begin = meta.begin;
+        self.core.open_snapshot(meta, log).map(Some).inspect_err(|e| self.core.note_unreadable(begin, e))
     }
 
-    /// Reads the files of that snapshot, and checks every byte. If one is damaged, the next checkpoint replaces the snapshot, even
-    /// if nothing was written since.
+    /// Reads the files of that snapshot, and checks every byte. Damage starts a repair: the next checkpoint replaces the snapshot,
+    /// even if nothing was written since.
     ///
     /// # Errors
     /// `Corrupt`; `Io`, also if it was pruned meanwhile; `Halted`; `Closed`.
@@ -247,7 +248,7 @@ impl Engine {
         let dir = snapshot::path(&core.settings.data_dir, meta.begin);
         (0..meta.groups.len())
             .try_for_each(|group| core.verify_group(&dir, meta, group, &mut |_| core.check_open()))
-            .inspect_err(|_| core.checkpointer.note_damaged(meta.begin))
+            .inspect_err(|e| core.note_unreadable(meta.begin, e))
     }
 
     /// Begins to copy a snapshot of the primary, or continues a copy of the same one. Until
@@ -429,6 +430,12 @@ impl SnapshotCopy {
 }
 
 impl Core {
+    fn note_unreadable(&self, snapshot: u64, error: &Error) {
+        if error.is_damage() {
+            self.note_damaged_snapshot(snapshot, error);
+        }
+    }
+
     pub(crate) fn open_snapshot(&self, meta: SnapshotMeta, log: Hold) -> Result<SnapshotSource> {
         let dir = snapshot::path(&self.settings.data_dir, meta.begin);
         // An open file remains readable after its snapshot is pruned.

@@ -206,7 +206,18 @@ impl Core {
             is_member: self.wal.is_member(),
             is_wanted: &|| self.check_open(),
         };
-        let (recovered, ()) = recovery.run(store.current(), progress, |_| Ok(()))?;
+        let (recovered, ()) = recovery.run(store.current(), progress, |_| Ok(())).inspect_err(|e| {
+            // Memory has nothing left to repair it from. At its next start the member heals from its peers.
+            if e.kind() == ErrorKind::Corrupt && self.wal.is_member() {
+                self.wal.raise_halt(e.clone());
+            }
+        })?;
+        if let (Some(named), None) = (&store.current().snapshot, &recovered.snapshot) {
+            self.note_damaged_snapshot(
+                named.begin,
+                &Error::new(ErrorKind::Corrupt, recovered.report.warnings.join("; ")),
+            );
+        }
         let (found, open) = (recovered.found.tail.lsn, self.wal.appended());
         if found != open.0 {
             let what =

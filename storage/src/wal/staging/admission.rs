@@ -205,6 +205,11 @@ impl Admission {
         fits && self.spares > SPARES_SET_ASIDE
     }
 
+    /// Whether a spare takes this frame and all that have permits, so that none needs the rest of the active segment.
+    pub(super) fn can_rotate_early(&self, frame: u64) -> bool {
+        self.spares > SPARES_SET_ASIDE && self.reserved + frame <= shared_frame_max(self.segment_bytes)
+    }
+
     /// The log rotates, to the segment `own` if there is one. Returns the length of the new segment.
     pub(super) fn take_spare(&mut self, own: Option<u64>) -> u64 {
         self.own_taken = own.is_some();

@@ -44,6 +44,8 @@ pub(super) struct Appender {
     /// Length of the active segment. Zero until there is one: then the first frame rotates.
     pub capacity: u64,
     pub log_bytes: u64,
+    /// The first LSN of the newest damaged segment; 0 if there is none.
+    pub abandoned: u64,
     ts: UnixMillis,
     mark_due: bool,
     marks_when_idle: bool,
@@ -67,6 +69,7 @@ impl Appender {
             position: tail.end,
             capacity: active.map_or(0, |active| active.capacity),
             log_bytes: 0,
+            abandoned: 0,
             ts: tail.ts,
             mark_due: false,
             marks_when_idle: config.fsync != Fsync::Never,
@@ -94,6 +97,11 @@ impl Appender {
         let mark_len = if self.group.parts.is_empty() { MARK_FRAME_LEN } else { 0 };
         // The last Mark of a segment, the one after a pause, always finds room.
         self.position.offset + mark_len + frame_len + MARK_FRAME_LEN <= self.capacity
+    }
+
+    /// Whether the active segment is damaged, and the next frame would give a new one another name.
+    pub(super) fn is_abandoned(&self) -> bool {
+        self.position.segment == self.abandoned && self.next_lsn > self.abandoned
     }
 
     fn end(&self) -> End {

@@ -1,0 +1,34 @@
+//! Damages the files of a server, as a bad disk does.
+
+#![expect(clippy::disallowed_methods, reason = "changes real files from outside")]
+
+use std::{
+    fs,
+    os::unix::fs::FileExt,
+    path::{Path, PathBuf},
+};
+
+/// The files of a data directory whose relative path begins with `prefix`, in order.
+pub fn files(data_dir: &Path, prefix: &str) -> Vec<PathBuf> {
+    let (mut found, mut dirs) = (Vec::new(), vec![data_dir.to_owned()]);
+    while let Some(dir) = dirs.pop() {
+        for path in fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path()) {
+            if path.is_dir() { dirs.push(path) } else { found.push(path) }
+        }
+    }
+    found.retain(|path| path.strip_prefix(data_dir).unwrap().to_string_lossy().starts_with(prefix));
+    found.sort();
+    found
+}
+
+/// Flips a bit in place, so that open descriptors see it.
+pub fn flip(path: &Path, offset: u64) {
+    let (file, mut byte) = (fs::File::options().read(true).write(true).open(path).unwrap(), [0]);
+    file.read_exact_at(&mut byte, offset).unwrap();
+    file.write_all_at(&[byte[0] ^ 1], offset).unwrap();
+    file.sync_all().unwrap();
+}
+
+pub fn truncate(path: &Path, len: u64) {
+    fs::File::options().write(true).open(path).unwrap().set_len(len).unwrap();
+}
