@@ -22,11 +22,13 @@ use crate::{
         role::{Decision, Formed, Membership},
     },
     replica_set::{
-        bootstrap::{Hello, form},
+        Sockets,
+        bootstrap::{Hello, form, rejoin},
         driver::{Driver, Options, Start},
+        healing::{DamagedMember, Healing},
         identity::memory_only_id,
         members::Members,
-        timing::HELLO_DEADLINE,
+        timing::{BOOTSTRAP_PAUSE, HELLO_DEADLINE},
     },
     replication::{follower::Limits, link, peer::Peer},
     tool,
@@ -60,6 +62,8 @@ pub(super) fn take_seat(
                     node, run `cluster recover`";
         return Err(Error::new(Code::Unsupported, format!("{what}, dir={}", data_dir.display())));
     }
+    let healing = Healing::pending(vfs, data_dir, &decision);
+    healing.iter().try_for_each(|healing| healing.set_aside(vfs, data_dir))?;
     let membership = match decision.membership {
         None if peers.members.is_empty() => return Ok(None),
         None if decision.follows.is_some() => {
@@ -114,14 +118,21 @@ pub(super) fn take_seat(
     let runtime = tool::runtime()?;
     let set = match membership.set {
         Some(set) => set,
-        None if peers.members.is_empty() => {
+        None if peers.members.is_empty() && healing.is_none() => {
             let what = "the replica set of this directory was never formed: start the node with --peers";
             return Err(Error::invalid(format!("{what}, dir={}", data_dir.display())));
         }
         None => {
-            let set = runtime.block_on(
-                form(hello.clone(), &names.http, &peers.members, key, greeting, waiting).boxed_local(),
-            )?;
+            let set = match healing {
+                Some(healing) => {
+                    waiting("its damaged files are in lost/, and the primary will add it again");
+                    let members = [healing.members, peers.members.clone()].concat();
+                    runtime.block_on(rejoin(&hello, &names.http, &members, key, greeting).boxed_local())
+                }
+                None => runtime.block_on(
+                    form(hello.clone(), &names.http, &peers.members, key, greeting, waiting).boxed_local(),
+                )?,
+            };
             let membership = Membership { id: hello.id, set: Some(set.clone()), ..Membership::default() };
             Decision { membership: Some(membership), ..decision }.save(vfs, data_dir)?;
             set
@@ -154,6 +165,47 @@ pub(super) fn take_seat(
     };
     let founds = is_founder.then(|| members.clone());
     Ok(Some((Opening::Member(of), Start { hello, me, founds })))
+}
+
+/// Waits until the set has every write without this damaged member, and gives its directory a new id. [`take_seat`] does the rest.
+///
+/// # Errors
+/// `error`, with which the directory did not open, if it needs an operator; `Io`.
+pub(super) fn heal(
+    (settings, interval): (&ServerSettings, Option<Duration>),
+    error: Error,
+    key: Option<PeerKey>,
+    names: &Names,
+    loading: &http::Loading,
+) -> Result<()> {
+    let (components, damage) = (Components::os().map_err(Error::from_engine)?, error.to_string());
+    let Components { vfs, clock, .. } = &components;
+    let mut member = DamagedMember::of(&**vfs, &settings.engine.data_dir, error, clock.wall(), interval)?;
+    tracing::error!("this member has damaged files, and heals from its peers: {damage}");
+    loading.set(format!("its files are damaged, and it heals from its peers: {damage}"));
+    let retire = async {
+        let (network, mut told) = (Sockets::new(key), String::new());
+        loop {
+            let more = [settings.peers.members.clone(), loading.greeting.searchers().recent()].concat();
+            match member.retire(&network, &names.http, &more).await {
+                Ok(retired) => return retired,
+                Err(why) if why == told => {}
+                Err(why) => {
+                    let status = format!(
+                        "its files are damaged ({damage}), and stay unchanged until a primary confirms that the other members have \
+                         every write: {why}"
+                    );
+                    tracing::warn!("this member cannot heal yet: {status}");
+                    notify::started(&status);
+                    loading.set(status);
+                    told = why;
+                }
+            }
+            tokio::time::sleep(BOOTSTRAP_PAUSE).await;
+        }
+    };
+    let retired = tool::runtime()?.block_on(retire.boxed_local());
+    member.renew(retired, random_id(&components), clock.wall())
 }
 
 /// Starts this member of the set. Returns its driver, and the service that answers the other members.

@@ -9,13 +9,15 @@
 //!
 //! A failed write or sync of the log stops the server too, after a grace period. Until then it serves reads of
 //! durable data, so that clients can move to another server. The exit code is 7, also if a signal ends the grace
-//! period.
+//! period. A member of a replica set whose reload finds damage starts again at once, and heals from its peers.
 
 mod copies;
 
 use std::{
     io::{self, Write},
     net::{SocketAddr, TcpListener},
+    os::unix::process::CommandExt,
+    process::Command,
     sync::Arc,
     time::Duration,
 };
@@ -42,7 +44,10 @@ use crate::{
         traffic::History,
     },
     observe::{self, startup},
-    replica_set::driver::{Driver, Options, Start},
+    replica_set::{
+        driver::{Driver, Options, Start},
+        healing::open_checked,
+    },
     replication::{link, messages},
     resp,
 };
@@ -104,7 +109,18 @@ pub(super) fn run(
         vfs: Arc::new(OsVfs),
     };
     let (node, seat) = startup
-        .open(|opening| open((&settings, more.scope), &listener, key.clone(), &names, &loading, opening))
+        .open(|opening| {
+            let open =
+                || open((&settings, more.scope), &listener, key.clone(), &names, &loading, opening.clone());
+            open().or_else(|error| match opening {
+                // It may be a copy, which must not call its original's set.
+                Some(_) => Err(error),
+                None => {
+                    replica_set::heal((&settings, more.heal_interval), error, key.clone(), &names, &loading)
+                        .and_then(|()| open())
+                }
+            })
+        })
         .map_err(|error| Failed::not_started(error, &settings.engine.data_dir))?;
     // A detached copy starts nothing that calls other nodes.
     let is_attached = !node.is_detached();
@@ -176,7 +192,7 @@ pub(super) fn run(
     let signals = runtime.block_on(async { Signals::new() }).map_err(no_threads)?;
     stopped_early.abort();
     let redis = Redis { listener: resp_listener, refusal: resp_refusal, sentinel };
-    let jobs = runtime.block_on(
+    let (jobs, restarts) = runtime.block_on(
         serve(listener, redis, &node, (settings, more), (key, others, member.as_ref()), tls, signals)
             .boxed_local(),
     )?;
@@ -184,14 +200,31 @@ pub(super) fn run(
         runtime.block_on(member.stop());
     }
     // The server did start, so an error of the last sync is a stopped log, not a refusal.
-    let closed = runtime.block_on(close(&node)).map_err(|error| Failed::halted(error, fsync));
+    let closed = runtime.block_on(close(&node)).map_err(|error| match error.code() {
+        Code::CorruptRecord => Failed::from(error),
+        _ => Failed::halted(error, fsync),
+    });
     jobs.into_iter().for_each(|jobs| jobs.wait(JOBS_DEADLINE));
+    if restarts {
+        tracing::error!("this member cannot restart itself, and heals at its next start: {}", restart());
+    }
     closed?;
     match fsync {
         Fsync::Off => tracing::info!("stopped: nothing is kept"),
         _ => tracing::info!("stopped: everything is on the disk"),
     }
     Ok(())
+}
+
+/// Runs this program again in the same process, which a supervisor keeps watching. Returns only if that fails.
+fn restart() -> io::Error {
+    let mut arguments = std::env::args_os();
+    match std::env::current_exe() {
+        Ok(program) => {
+            Command::new(program).arg0(arguments.next().unwrap_or_default()).args(arguments).exec()
+        }
+        Err(error) => error,
+    }
 }
 
 /// Answers on both ports that the data is being loaded. Connections that arrive after these ports have stopped wait
@@ -240,7 +273,7 @@ fn stop(ports: Vec<Port>) -> Vec<Jobs> {
 }
 
 /// Serves until a signal or a halted log. Running requests finish, or are cut off at the drain deadline. Returns
-/// background jobs that may still run.
+/// background jobs that may still run, and whether the server must start again to heal.
 async fn serve(
     listener: TcpListener,
     redis: Redis,
@@ -249,7 +282,7 @@ async fn serve(
     (key, others, member): (Option<PeerKey>, http::Others, Option<&Driver>),
     tls: Option<Arc<Tls>>,
     mut signals: Signals,
-) -> Result<Vec<Jobs>> {
+) -> Result<(Vec<Jobs>, bool)> {
     let failed = |e: io::Error| Error::new(Code::Io, format!("cannot start serving: {e}"));
     let address = listener.local_addr().map_err(failed)?;
     let requests = Arc::new(Budget::new(settings.request_bytes_max));
@@ -290,13 +323,18 @@ async fn serve(
     io::stdout().flush().ok();
     notify::ready();
     let status = tokio::spawn(notify::follow_set(node.clone()).boxed());
-    let why = tokio::select! {
-        signal = signals.next() => signal,
-        _ = node.halted(settings.halt_grace) => "the log has stopped",
+    let (why, restarts) = tokio::select! {
+        signal = signals.next() => (signal, false),
+        _ = node.halted(settings.halt_grace) => match node.must_heal() {
+            true => ("this member restarts to heal", true),
+            false => ("the log has stopped", false),
+        },
     };
     tracing::info!("stopping: running requests finish, a second signal exits at once because={why}");
     status.abort();
-    notify::stopping("finishing running requests");
+    if !restarts {
+        notify::stopping("finishing running requests");
+    }
     let second_signal = async move {
         signals.next().await;
         std::process::exit(130);
@@ -307,7 +345,7 @@ async fn serve(
     if let Some(member) = member {
         member.hand_over().await;
     }
-    tokio::task::spawn_blocking(|| stop(ports)).await.map_err(|e| failed(e.into()))
+    tokio::task::spawn_blocking(move || (stop(ports), restarts)).await.map_err(|e| failed(e.into()))
 }
 
 /// Syncs and closes the log, without a time limit: a write may have been acknowledged before it was synced.
@@ -413,7 +451,8 @@ fn open(
     let start = clock.monotonic();
     let told = std::cell::Cell::new(start);
     notify::loading("reading the data");
-    Node::open_scoped(settings.engine.clone(), scope, components, opening, &|progress| {
+    let vfs = components.vfs.clone();
+    let progress = |progress| {
         let now = clock.monotonic();
         let shown = startup::progress(&progress, now.saturating_sub(start));
         if now.saturating_sub(told.get()) >= PROGRESS_EVERY {
@@ -422,8 +461,10 @@ fn open(
             tracing::info!("recovering: {shown}");
         }
         loading.set(shown);
-    })
-    .map(|node| (node, seat))
+    };
+    let open = || Node::open_scoped(settings.engine.clone(), scope, components, opening, &progress);
+    let has_ledger = seat.is_some() && settings.engine.fsync != Fsync::Off;
+    Ok((if has_ledger { open_checked(&vfs, &settings.engine.data_dir, open) } else { open() }?, seat))
 }
 
 /// The signals that stop the server.

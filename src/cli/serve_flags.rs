@@ -178,6 +178,10 @@ struct PeerFlags {
     /// spare is a node that was started with --peers and belongs to no set yet [default: 5m]
     #[arg(long, value_name = "SPAN", value_parser = parse_span_or_none)]
     replace_after: Option<SpanOrNone>,
+    /// A member with damaged files copies the data of the others at most once in this time, and otherwise exits; none disables
+    /// it [default: 24h]
+    #[arg(long, value_name = "SPAN", value_parser = parse_span_or_none)]
+    heal_interval: Option<SpanOrNone>,
     /// Name of this node in its replica set [default: its host and port]
     #[arg(long, value_name = "NAME")]
     node_id: Option<String>,
@@ -299,10 +303,14 @@ pub(super) struct LimitFlags {
     pub(super) eviction: Option<Policy>,
 }
 
+/// A disk that damages files twice a day needs an operator.
+const HEAL_INTERVAL: Duration = Duration::from_secs(24 * 3600);
+
 /// The settings that [`ServerSettings`] lacks: programs of earlier releases name all its fields.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct MoreSettings {
     pub timing: Timing,
+    pub heal_interval: Option<Duration>,
     /// `--min-write-level one`.
     pub allows_one: bool,
     /// `--http-threads` was given.
@@ -324,6 +332,7 @@ impl ServeFlags {
         let scope = self.limits.eviction.map(|policy| policy.scope).unwrap_or_default();
         MoreSettings {
             timing,
+            heal_interval: self.peers.heal_interval.map_or(Some(HEAL_INTERVAL), |SpanOrNone(span)| span),
             allows_one: self.peers.min_write_level == Some(WriteLevelFlag::One),
             has_http_threads: self.http_threads.is_some(),
             sentinel_port: self.peers.sentinel_port,

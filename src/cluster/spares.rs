@@ -41,7 +41,7 @@ impl Cluster {
     /// Replaces a member that has been silent for too long with a spare.
     pub(super) async fn replace_dead(self: &Arc<Self>, losses: &mut Losses) -> Result<()> {
         let (Some(members), Some(after)) = (&self.members, self.replace_after) else { return Ok(()) };
-        let silent = members.own().silent();
+        let silent = members.own().replaceable();
         losses.silent.retain(|name, _| silent.contains(name));
         for name in silent {
             losses.silent.entry(name).or_insert_with(Instant::now);

@@ -237,6 +237,11 @@ impl Error {
         &self.detail
     }
 
+    /// The file in which the engine has found damage.
+    pub(crate) fn damaged_file(&self) -> Option<&std::path::Path> {
+        Some(&self.source.as_ref()?.place()?.file)
+    }
+
     /// The current version, if a condition on it failed.
     pub fn current(&self) -> Option<u64> {
         self.current

@@ -58,6 +58,7 @@ use emberkeep_storage::{
     CheckpointReport, Components, DataSet, Engine, ErrorKind, Progress, RecoveryReport, Restart,
     clock::Clock, vfs::Vfs,
 };
+use futures_util::FutureExt;
 
 pub(crate) use emberkeep_storage::{Effect, Observed, Observer, allocator::trim as trim_allocator};
 
@@ -445,10 +446,11 @@ impl Node {
     }
 
     /// Waits until the log has halted, and then for `grace`, while reads of durable entries continue. Returns the cause. With
-    /// `None` it never returns.
+    /// `None` it never returns, unless this is a member whose reload has found damage.
     pub async fn halted(&self, grace: Option<Duration>) -> Error {
         let cause = self.engine.halted().await;
         match grace {
+            _ if self.must_heal() => {}
             Some(grace) => {
                 tracing::error!(?grace, "durable entries can be read for this time, then the server exits");
                 tokio::time::sleep(grace).await;
@@ -459,6 +461,12 @@ impl Node {
             }
         }
         Error::from_commit(cause)
+    }
+
+    /// Whether damage has halted this member, so that only its peers have its data.
+    pub(crate) fn must_heal(&self) -> bool {
+        self.is_member()
+            && self.engine.halted().now_or_never().is_some_and(|cause| cause.kind() == ErrorKind::Corrupt)
     }
 
     /// Makes [`Node::health`] report the shutdown.

@@ -22,7 +22,7 @@ use super::{
     elections,
     handlers::PeerHandlers,
     health::{polling, publish, publish::Publisher},
-    membership::{addresses, bootstrap::Hello, rejoin},
+    membership::{addresses, bootstrap::Hello, healing, rejoin},
     proposer::Proposer,
     raft::{Consensus, Executor, Group, ledger, ledger::NoLedger},
     settings,
@@ -156,6 +156,7 @@ impl Driver {
         runtime.spawn(addresses::adopt(handlers.clone()).boxed());
         runtime.spawn(settings::keep(handlers.clone()).boxed());
         runtime.spawn(rejoin::replace_restarted(handlers.clone()).boxed());
+        runtime.spawn(healing::trim_when_voting(handlers.clone()).boxed());
         runtime.spawn(upgrade::follow(handlers.clone()).boxed());
         runtime.spawn(share_hits(handlers.clone(), node.clone()).boxed());
         let conductor = runtime.spawn(elections::follow(handlers.clone()).boxed());

@@ -40,6 +40,7 @@ pub(super) async fn follow(handlers: Arc<PeerHandlers>) {
                     () = handlers.consensus.follow_time(leader.as_ref()) => {}
                 }
             }
+            Role::Stopped { .. } if handlers.node.stats().halted.is_some() => return,
             Role::Stopped { cause } => {
                 // A failed write is final: the server stops, and reports the cause.
                 handlers.node.run_thread(|| panic!("this member of the replica set has stopped: {cause}"));

@@ -18,11 +18,14 @@ use tokio::{sync::Notify, task::spawn_blocking, time::Instant};
 
 use super::{
     health::{disk::Disk, standing::Standing},
-    raft::{Consensus, Role},
+    identity::is_healed_from,
+    raft::{Consensus, Role, uid},
     state_machine::EngineData,
     timing::{LEVEL_ALL_MAX, LEVEL_ALL_WITH_PROGRESS_MAX},
     transport::{
-        kinds::{CAN_UPGRADE, CHANGE, HITS, MESSAGE, MESSAGE_WITH_TIME, REPORT, STATUS, UPGRADE, WAIT},
+        kinds::{
+            CAN_UPGRADE, CHANGE, HITS, MESSAGE, MESSAGE_WITH_TIME, REPORT, RETIRE, STATUS, UPGRADE, WAIT,
+        },
         links::{Lane, Links},
         peer_server::{Answer, Answering, Changing, Reporting, Respond},
     },
@@ -202,6 +205,18 @@ impl Answer for PeerHandlers {
         members.filter(|(id, _)| silent.contains(id)).map(|(_, member)| member.name).collect()
     }
 
+    fn replaceable(&self) -> Vec<String> {
+        let (voters, mut lost) = (self.consensus.voters(), self.silent());
+        // With an odd number of voters, a silent member without a vote is only left over from a command.
+        if voters.len().is_multiple_of(2) {
+            let is_lost = |id: &u64| !voters.contains(id) && self.consensus.has_lost(*id);
+            let members = self.consensus.members();
+            let is_healing = |old: &u64| members.keys().any(|id| is_healed_from(*id, *old));
+            lost.extend(members.keys().filter(|id| is_lost(id) && !is_healing(id)).map(|id| uid(*id)));
+        }
+        lost
+    }
+
     fn reach_all(&self) -> Changing<'_> {
         Box::pin(async {
             self.consensus.announce_commit();
@@ -245,6 +260,10 @@ impl Respond for PeerHandlers {
                 UPGRADE => {
                     let marked = self.node.mark_format().await;
                     return marked.map(|()| vec![]).map_err(|error| error.detail().to_owned());
+                }
+                RETIRE => {
+                    let retired = self.retire(request.try_get_u64_le().map_err(cut)?).await;
+                    return retired.map(|()| vec![]).map_err(|error| error.detail().to_owned());
                 }
                 WAIT => {
                     let index = request.try_get_u64_le().map_err(cut)?;

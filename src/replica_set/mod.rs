@@ -34,10 +34,13 @@ pub(crate) mod timing;
 mod transport;
 mod upgrade;
 
-pub(crate) use self::membership::identity;
 pub use self::{
     membership::{bootstrap, recover},
     transport::{link, message, peer_server},
+};
+pub(crate) use self::{
+    membership::{healing, identity},
+    transport::links::Sockets,
 };
 
 // The names of earlier releases.

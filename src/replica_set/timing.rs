@@ -116,6 +116,8 @@ pub(crate) const PROMOTE_EVERY: Duration = Duration::from_millis(500);
 pub(crate) const FIRST_ANSWER_MAX: Duration = Duration::from_secs(10);
 /// How often the primary of a set without disks looks for restarted members.
 pub(crate) const REJOIN_EVERY: Duration = Duration::from_millis(250);
+/// How long a damaged member waits for the primary to take its vote, which takes three commits.
+pub(crate) const RETIRE_DEADLINE: Duration = Duration::from_secs(15);
 /// How often members look for one that has moved, and store new addresses.
 pub(crate) const SEARCH_EVERY: Duration = Duration::from_millis(500);
 /// How long `cluster add` waits until the set has adopted the new address of a member.

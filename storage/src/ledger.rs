@@ -141,6 +141,41 @@ impl Ledger {
         let dir = data_dir.join(SET_DIR);
         let failed = |e| Error::io(format!("cannot open the ledger dir={}", dir.display()), e);
         let files = create_dir(&*vfs, data_dir, &dir).and_then(|()| list(&*vfs, &dir)).map_err(failed)?;
+        let (mut ledger, entries, unneeded) = Ledger::read(vfs, dir, files, segment_bytes, salt)?;
+        // The state may be in the page cache only. Saving makes it durable, and records the end that was found.
+        ledger.save()?;
+        for file in unneeded {
+            ledger.retire(ledger.dir.join(&file.name), file.len)?;
+        }
+        // Prepares the next segment. If the disk is full, the append that needs the segment reports it.
+        if ledger.spares.is_empty()
+            && let Ok(spare) = ledger.take_spare(segment_bytes)
+        {
+            ledger.spares.push(spare.path);
+        }
+        let found = Found { state: ledger.state.content.clone(), purged: ledger.state.purged, entries };
+        Ok((ledger, found))
+    }
+
+    /// Checks an existing ledger as [`open`](Self::open) does, but changes nothing. Returns the state that was saved last.
+    ///
+    /// # Errors
+    /// As `open`.
+    pub fn verify(vfs: Arc<dyn Vfs>, data_dir: &Path) -> Result<Vec<u8>> {
+        let dir = data_dir.join(SET_DIR);
+        let files = list(&*vfs, &dir)
+            .map_err(|e| Error::io(format!("cannot open the ledger dir={}", dir.display()), e))?;
+        Ledger::read(vfs, dir, files, SEGMENT_BYTES, 0).map(|(ledger, ..)| ledger.state.content)
+    }
+
+    /// Returns the ledger in these files, its entries, and the files that it does not need.
+    fn read(
+        vfs: Arc<dyn Vfs>,
+        dir: PathBuf,
+        files: Vec<DirEntry>,
+        segment_bytes: u64,
+        salt: u64,
+    ) -> Result<(Ledger, Vec<Entry>, Vec<DirEntry>)> {
         let (newest, generation, state) = load_state(&*vfs, &dir)?.unwrap_or_else(|| {
             let (salt, end) = (Salt(salt), LogPosition::default());
             (0, 0, State { salt, first_segment: 1, end, purged: None, content: Vec::new() })
@@ -170,19 +205,7 @@ impl Ledger {
         }
         needed.sort_unstable();
         let entries = ledger.recover(&needed)?;
-        // The state may be in the page cache only. Saving makes it durable, and records the end that was found.
-        ledger.save()?;
-        for file in unneeded {
-            ledger.retire(ledger.dir.join(&file.name), file.len)?;
-        }
-        // Prepares the next segment. If the disk is full, the append that needs the segment reports it.
-        if ledger.spares.is_empty()
-            && let Ok(spare) = ledger.take_spare(segment_bytes)
-        {
-            ledger.spares.push(spare.path);
-        }
-        let found = Found { state: ledger.state.content.clone(), purged: ledger.state.purged, entries };
-        Ok((ledger, found))
+        Ok((ledger, entries, unneeded))
     }
 
     /// Whether a data directory has a ledger, or a part of one.

@@ -41,6 +41,7 @@ pub mod lsn;
 pub mod manifest;
 pub mod offline;
 mod prefetch;
+pub mod quarantine;
 pub mod random;
 pub mod settings;
 #[cfg(any(test, feature = "sim"))]

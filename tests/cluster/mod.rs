@@ -7,6 +7,7 @@
 
 mod addresses;
 mod copies;
+mod damage;
 mod failover;
 mod format;
 mod lease;
@@ -495,6 +496,19 @@ fn a_new_node_takes_the_place_of_one_that_works() {
     // Its vote counts.
     set.kill((primary + 2) % 3);
     assert!(set.put(primary, "after", b"1"));
+}
+
+#[test]
+fn one_node_does_not_replace_two_members_of_five() {
+    let mut set = Set::start();
+    let primary = set.primary();
+    for _ in 0..2 {
+        let node = set.begin_another();
+        assert_eq!(set.add(node, primary).status, 200);
+    }
+    let target = format!("/cluster/nodes?url=http://localhost:{}&replaces=node3", set.ports[4].0);
+    assert_eq!(set.ask(primary, "POST", &target, &[], b"").unwrap().status, 400);
+    assert_eq!(set.status(primary)["nodes"].as_array().unwrap().len(), 5);
 }
 
 #[test]

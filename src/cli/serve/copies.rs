@@ -26,7 +26,7 @@ use crate::{
         replication::{Advertised, show_id},
         role::{Decision, origin::Origin, restored},
     },
-    replica_set::{self, driver::Start},
+    replica_set::{self, driver::Start, healing::Healing},
     replication::peer::Peer,
     tool,
 };
@@ -65,6 +65,7 @@ impl Startup<'_> {
         let follows =
             decision.is_follower() || Ledger::exists(&*self.vfs, dir).map_err(Error::from_engine)?;
         let founds_set = !follows
+            && Healing::pending(&*self.vfs, dir, &decision).is_none()
             && !peers.members.is_empty()
             && holds_data(&*self.vfs, dir).map_err(Error::from_engine)?;
         if origin == Origin::Original && !founds_set {
@@ -119,6 +120,12 @@ impl Startup<'_> {
 
     /// What can be known before the data is open.
     fn origin(&self, origin: Origin, decision: &Decision) -> Result<Origin> {
+        // Without its data, nothing else would show that this directory belongs to a set.
+        if !matches!(origin, Origin::Detached(_))
+            && Healing::pending(&*self.vfs, &self.settings.engine.data_dir, decision).is_some()
+        {
+            return Ok(Origin::Original);
+        }
         // This flag cannot have been copied with the directory: the operator seeds a new replica.
         if self.settings.peers.replica_of.is_some()
             && !decision.has_followed()

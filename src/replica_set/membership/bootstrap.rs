@@ -127,6 +127,30 @@ pub async fn form(
     }
 }
 
+/// Waits until a set lists this healed node. It never forms a set, and is no spare for another one.
+pub(crate) async fn rejoin(
+    own: &Hello,
+    http: &str,
+    members: &[Address],
+    key: Option<&PeerKey>,
+    greeting: &Greeting,
+) -> Formed {
+    loop {
+        let ask = async |address: Address| {
+            let hello: Hello = timeout(HELLO_DEADLINE, Peer::new(address, key.cloned()).greet(http, true))
+                .await
+                .ok()?
+                .ok()?;
+            hello.set.filter(|set| own.belongs_to(set))
+        };
+        let sets = join_all(members.iter().cloned().chain(greeting.asked_by()).map(ask)).await;
+        match sets.into_iter().flatten().next() {
+            Some(set) => return set,
+            None => sleep(BOOTSTRAP_PAUSE).await,
+        }
+    }
+}
+
 /// The set of this node according to these answers, or the reason to wait.
 fn judge(own: &Hello, answers: &[(Address, Result<Hello, String>)]) -> Result<Result<Formed, Missing>> {
     let others: BTreeMap<u64, (&Address, &Hello)> = answers

@@ -8,7 +8,10 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use super::bootstrap::{Hello, SIZE_MIN};
+use super::{
+    bootstrap::{Hello, SIZE_MIN},
+    identity::is_healed_from,
+};
 use crate::{
     node::{
         error::{Code, Error, Result},
@@ -119,7 +122,9 @@ impl PeerHandlers {
         let in_force = Limits { max_memory: self.node.stats().max_bytes, ..flags };
         let refusal =
             |limits| Hello { id: self.consensus.id(), limits, ..Hello::default() }.refusal(&hello, &address);
-        if let Some(differs) = refusal(flags).and(refusal(in_force)).filter(|_| !is_known) {
+        // A healed member was accepted with its flags before.
+        let is_healed = self.consensus.members().keys().any(|id| is_healed_from(hello.id, *id));
+        if let Some(differs) = refusal(flags).and(refusal(in_force)).filter(|_| !is_known && !is_healed) {
             return Err(Error::invalid(differs));
         }
         let _closed = self.admit(&address, &own).await?;
@@ -143,15 +148,19 @@ impl PeerHandlers {
             }
         };
         let voters = self.consensus.voters();
+        // The former id of a healed member leaves with it, or for it.
+        let is_former = |id: &&u64| {
+            !voters.contains(id) && old.iter().chain([&hello.id]).any(|new| is_healed_from(*new, **id))
+        };
+        let former: Vec<u64> = members.keys().filter(is_former).copied().collect();
+        old.extend(former);
         let is_itself = old.remove(&hello.id) && replaces.is_some();
         // After an interrupted replacement the set has one voter too many.
-        if is_itself
-            || voters.contains(&hello.id)
-                && !old.is_empty()
-                && voters.iter().filter(|id| !old.contains(id)).count() < SIZE_MIN
-        {
-            let what =
-                "is in the set already, so it cannot replace a node: start a new one with an empty directory";
+        let left = voters.difference(&old).count();
+        let shrinks =
+            left < voters.len() && (left < SIZE_MIN || replaces.is_some() && left.is_multiple_of(2));
+        if is_itself || voters.contains(&hello.id) && shrinks {
+            let what = "is in the set already, so it cannot replace a node: start a new one with an empty directory, or run `cluster remove`";
             return Err(Error::invalid(format!("{address} {what}, name={}", members[&hello.id].name)));
         }
         if old.contains(&self.consensus.id()) {

@@ -1,4 +1,4 @@
-//! Takes a restarted node back into a replica set without disks.
+//! Takes a node back that has healed (`healing`), or has restarted in a replica set without disks.
 //!
 //! It has forgotten its votes and its data, so it has a new id, and waits. The primary finds it at the address of a member, and
 //! replaces that member with it. That needs a quorum, so empty nodes cannot outvote one with data.
@@ -8,31 +8,51 @@ use std::sync::Arc;
 use emberkeep_client::Address;
 use tokio::time::{sleep, timeout};
 
-use super::{bootstrap::Hello, identity::is_memory_only};
+use super::{
+    bootstrap::Hello,
+    identity::{is_healed_from, is_memory_only},
+};
 use crate::{
     node::{error::Result, role::Member},
     replica_set::{
         handlers::{PeerHandlers, unable},
-        timing::{HELLO_DEADLINE, REJOIN_EVERY},
+        timing::{HELLO_DEADLINE, REJOIN_EVERY, ticks},
     },
 };
 
 /// On the primary: replaces members whose process has restarted.
 pub(crate) async fn replace_restarted(handlers: Arc<PeerHandlers>) {
     let mut told = String::new();
-    while is_memory_only(handlers.consensus.id()) {
-        sleep(REJOIN_EVERY).await;
+    let has_disks = !is_memory_only(handlers.consensus.id());
+    loop {
+        ticks(REJOIN_EVERY).await;
+        if handlers.data.leads().is_none() {
+            continue;
+        }
         for (id, member) in handlers.consensus.others() {
-            let is_lost = handlers.data.leads().is_some() && handlers.links.reports.error(id).is_some();
-            let Some(address) = handlers.links.address(id, &member).parse().ok().filter(|_| is_lost) else {
+            // A damaged member gives up its vote before it returns.
+            if handlers.links.reports.error(id).is_none()
+                || has_disks && handlers.consensus.voters().contains(&id)
+            {
                 continue;
-            };
+            }
             let is_successor = |hello: &Hello| {
-                hello.id != id
-                    && is_memory_only(hello.id)
-                    && (hello.set.is_none() || handlers.consensus.members().contains_key(&hello.id))
+                let succeeds = if has_disks {
+                    is_healed_from(hello.id, id)
+                } else {
+                    hello.id != id && is_memory_only(hello.id)
+                };
+                succeeds && (hello.set.is_none() || handlers.consensus.members().contains_key(&hello.id))
             };
-            let Some(new) = ask(&handlers, &address).await.filter(is_successor) else { continue };
+            // Its id names its predecessor, so a healed member is also recognised at a new address.
+            let mut addresses = Vec::from_iter(handlers.links.address(id, &member).parse().ok());
+            if has_disks {
+                let healed =
+                    handlers.consensus.others().into_iter().filter(|(new, _)| is_healed_from(*new, id));
+                addresses.extend(healed.filter_map(|(_, new)| new.http.parse().ok()));
+                addresses.extend(handlers.node.greeting().searchers().recent());
+            }
+            let Some((address, new)) = find(&handlers, addresses, is_successor).await else { continue };
             let replaced = tokio::select! {
                 replaced = replace(&handlers, (new.id, &address)) => replaced,
                 () = until_gone(&handlers, &address, new.id) => continue,
@@ -61,6 +81,20 @@ async fn replace(handlers: &PeerHandlers, (new, address): (u64, &Address)) -> Re
         handlers.consensus.demote(*id).await.map_err(unable)?;
     }
     handlers.add_node(address.clone(), None).await
+}
+
+/// The first of these addresses at which a wanted node answers.
+async fn find(
+    handlers: &PeerHandlers,
+    addresses: Vec<Address>,
+    is_wanted: impl Fn(&Hello) -> bool,
+) -> Option<(Address, Hello)> {
+    for address in addresses {
+        if let Some(hello) = ask(handlers, &address).await.filter(&is_wanted) {
+            return Some((address, hello));
+        }
+    }
+    None
 }
 
 async fn ask(handlers: &PeerHandlers, address: &Address) -> Option<Hello> {

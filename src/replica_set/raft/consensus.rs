@@ -12,7 +12,7 @@ mod time;
 mod timers;
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     io,
     sync::{Arc, MutexGuard, PoisonError},
     time::Duration,
@@ -72,6 +72,8 @@ pub struct Consensus {
     copying: Arc<Mutex<()>>,
     /// Held while the members change.
     changing: Arc<Mutex<()>>,
+    /// The members that have asked to give up their votes.
+    retiring: Arc<std::sync::Mutex<BTreeSet<u64>>>,
     /// Keeps a message of the leader from renewing the vote holdoff, between the check that it has ended and the vote.
     holdoff: Arc<Mutex<()>>,
     leader_gone: Arc<Notify>,
@@ -184,6 +186,7 @@ impl Consensus {
             led: Arc::new(std::sync::Mutex::new((0, Instant::now()))),
             copying: Arc::default(),
             changing: Arc::default(),
+            retiring: Arc::default(),
             holdoff: Arc::default(),
             leader_gone: Arc::default(),
             awaited,

@@ -11,13 +11,14 @@
 //! * When the faults have ended, all members have the same log and the same entries. The position of a log has the checksum
 //!   of its last frame, which covers all before it.
 //!
-//! `availability` also checks that writes resume, and that health is true.
+//! `availability` also checks that writes resume, and that health is true; `damage` that a member with damaged files heals.
 //!
 //! Everything except disks and network is real: the engine and its threads, the ledger, the driver and openraft. They run in virtual
 //! time (`emberkeep_lockstep`), so a seed repeats a run exactly, down to each context switch.
 
 mod availability;
 mod clients;
+mod damage;
 mod faults;
 mod member;
 mod memory_only;

@@ -18,3 +18,5 @@ pub(crate) const CHANGE: u8 = 7;
 pub(crate) const CAN_UPGRADE: u8 = 8;
 /// Lets a member mark its directory with that version.
 pub(crate) const UPGRADE: u8 = 9;
+/// Asks the primary to take the vote from a damaged member: its id, u64, little-endian. Releases up to 23ada547 refuse it.
+pub(crate) const RETIRE: u8 = 10;

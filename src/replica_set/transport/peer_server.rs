@@ -75,6 +75,11 @@ pub trait Answer: Respond {
         vec![]
     }
 
+    /// The members that a spare may replace: the silent ones, and a damaged one that has given up its vote and not returned.
+    fn replaceable(&self) -> Vec<String> {
+        self.silent()
+    }
+
     /// Waits until everything that this leader has now is durable and visible on all voters.
     fn reach_all(&self) -> Changing<'_> {
         no_leader()

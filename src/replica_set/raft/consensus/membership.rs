@@ -117,6 +117,13 @@ impl Consensus {
         self.begin_change().await.map(drop)
     }
 
+    /// Notes that a member wants to be demoted. If this one has to finish that change, it does not take it for a removal.
+    pub(crate) fn expect_demotion(&self, id: u64) {
+        if self.members().contains_key(&id) {
+            self.retiring.lock().unwrap_or_else(PoisonError::into_inner).insert(id);
+        }
+    }
+
     /// Takes the vote from a member that will never answer again. It stays listed, with its address.
     ///
     /// # Errors
@@ -287,8 +294,11 @@ impl Consensus {
         if let [old, new] = &config.membership().get_joint_config()[..] {
             // Adds this member to the new voters, which cancels its own removal and otherwise changes nothing.
             let change = ChangeMembers::AddVoterIds(BTreeSet::from([self.id()]));
-            // Guesses a demotion if the member is silent. After a wrong guess it stays a learner, and votes again once it answers.
-            let was_demoted = is_memory_only(self.id()) && old.difference(new).any(|id| !self.answers(*id));
+            // Without disks it guesses a demotion if the member is silent. After a wrong guess that stays a learner, and votes
+            // again once it answers.
+            let retires = |id| self.retiring.lock().unwrap_or_else(PoisonError::into_inner).contains(id);
+            let was_demoted =
+                old.difference(new).any(|id| retires(id) || is_memory_only(self.id()) && !self.answers(*id));
             self.raft.change_membership(change, was_demoted).await.map_err(explain)?;
         }
         Ok(turn)

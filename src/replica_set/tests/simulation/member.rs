@@ -29,10 +29,10 @@ use super::{
     network::{Network, Wire},
 };
 use crate::{
-    node::{Node, Opening, replication::Names},
+    node::{Node, Opening, error::Error, replication::Names},
     replica_set::{
         driver::{Driver, Options, Start},
-        membership::identity::is_memory_only,
+        membership::{healing::open_checked, identity::is_memory_only},
         raft::{ledger::NoLedger, types::State},
         transport::peer_server::Answer,
     },
@@ -42,7 +42,7 @@ use crate::{
 const SEGMENT_BYTES: u64 = 64 << 10;
 /// The flag of every member. The clients write far less.
 pub const LIMIT: u64 = 64 << 20;
-const DIR: &str = "/data";
+pub const DIR: &str = "/data";
 
 /// The parts of a member that outlive its process.
 pub struct Member {
@@ -111,29 +111,7 @@ impl Member {
             }
             thread::sleep(Duration::from_micros(sync_micros.load(Ordering::Relaxed)));
         }));
-        let disk = Arc::new(self.disk.clone());
-        let components = Components {
-            vfs: if network.bug == Some(Bug::EarlyCallback) { wrap(disk, NoLedgerSync) } else { disk },
-            clock: if network.bug == Some(Bug::LongLease) { Arc::new(HalfSpeed) } else { self.clock.clone() },
-            seed: [seed as u8; 32],
-            background: Background::Threads,
-            policy: None,
-        };
-        let settings = Settings {
-            fsync: if is_memory_only(self.start.hello.id) { Fsync::Off } else { Fsync::Always },
-            segment_bytes: SEGMENT_BYTES,
-            first_segment_bytes: SEGMENT_BYTES,
-            staging_bytes: 16 << 10,
-            max_key_bytes: 64,
-            max_value_bytes: 8 << 10,
-            max_bytes: Some(LIMIT),
-            stripes: Some(4),
-            compress: None,
-            ..Settings::new(DIR)
-        };
-        let node =
-            Node::open(settings, components, Opening::Member(of), &|_| {}).map_err(|e| e.to_string())?;
-        let node = Arc::new(node);
+        let node = Arc::new(self.open(of, seed, network).map_err(|e| e.to_string())?);
         node.set_names(Names { http: self.start.me.http.clone(), resp: None });
         if network.allows_one {
             node.replication().leader_lease().allow_one();
@@ -158,6 +136,33 @@ impl Member {
         driver.inner().data.keeps_index.store(network.bug == Some(Bug::IndexKept), Ordering::Relaxed);
         let handlers = driver.answers();
         Ok(Arc::new(Running { node, driver, handlers, life }))
+    }
+
+    /// Opens the data, as a startup does.
+    pub fn open(&self, of: Option<DataSet>, seed: u64, network: &Network) -> Result<Node, Error> {
+        let disk = Arc::new(self.disk.clone());
+        let components = Components {
+            vfs: if network.bug == Some(Bug::EarlyCallback) { wrap(disk, NoLedgerSync) } else { disk },
+            clock: if network.bug == Some(Bug::LongLease) { Arc::new(HalfSpeed) } else { self.clock.clone() },
+            seed: [seed as u8; 32],
+            background: Background::Threads,
+            policy: None,
+        };
+        let settings = Settings {
+            fsync: if is_memory_only(self.start.hello.id) { Fsync::Off } else { Fsync::Always },
+            segment_bytes: SEGMENT_BYTES,
+            first_segment_bytes: SEGMENT_BYTES,
+            staging_bytes: 16 << 10,
+            max_key_bytes: 64,
+            max_value_bytes: 8 << 10,
+            max_bytes: Some(LIMIT),
+            stripes: Some(4),
+            compress: None,
+            ..Settings::new(DIR)
+        };
+        open_checked(&components.vfs.clone(), Path::new(DIR), || {
+            Node::open(settings, components, Opening::Member(of), &|_| {})
+        })
     }
 
     /// Leaves no room for another file.

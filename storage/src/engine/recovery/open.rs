@@ -37,7 +37,8 @@ use crate::{
         FORMAT_VERSION,
         checksum::Salt,
         file_name::{
-            self, EXPORT_DIR, LOCK, LOST_AND_FOUND, LOST_DIR, MANIFESTS, ROLE_FILE, SNAP_DIR, TMP, WAL_DIR,
+            self, EXPORT_DIR, LOCK, LOST_AND_FOUND, LOST_DIR, MANIFESTS, ROLE_FILE, SET_DIR, SNAP_DIR, TMP,
+            WAL_DIR,
         },
         manifest::{Manifest, SnapshotMeta},
         payload::Limit,
@@ -224,7 +225,8 @@ fn refuse_foreign<'n>(data_dir: &Path, names: impl Iterator<Item = &'n str> + Cl
         return Ok(());
     }
     let ours = |name: &str| {
-        [LOCK, WAL_DIR, SNAP_DIR, LOST_DIR, EXPORT_DIR, ROLE_FILE, file_name::ORIGIN_FILE].contains(&name)
+        [LOCK, WAL_DIR, SNAP_DIR, SET_DIR, LOST_DIR, EXPORT_DIR, ROLE_FILE, file_name::ORIGIN_FILE]
+            .contains(&name)
             || name.ends_with(TMP)
     };
     match names.clone().find(|name| !ours(name) && *name != LOST_AND_FOUND) {
@@ -309,6 +311,7 @@ fn refuse_orphans(vfs: &dyn Vfs, data_dir: &Path) -> Result<()> {
     for (dir, is_data) in [
         (WAL_DIR, (|name| file_name::parse_segment(name).is_some()) as fn(&str) -> bool),
         (SNAP_DIR, |name| file_name::parse_snapshot(name).is_some()),
+        (SET_DIR, |name| name != LOST_AND_FOUND),
     ] {
         let dir = data_dir.join(dir);
         let entries = match vfs.list(&dir) {
