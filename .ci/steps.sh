@@ -130,13 +130,13 @@ step_sets() {
     some_tests "${unit_tests[@]}" replica_set::tests::simulation -- --ignored --nocapture
 }
 
-# Replica sets of real processes: frozen and full disks, slow links, new addresses and limits.
+# Replica sets of real processes: damaged files, frozen and full disks, slow links, new addresses and limits.
 step_nemesis() {
   need_namespaces "the nemesis"
   prepare nemesis
   [ -c /dev/net/tun ] || skip "the nemesis: delays need /dev/net/tun"
   unshare --mount .ci/small-disk ext4 true || skip "the nemesis: ext4 cannot be mounted"
-  EMBERKEEP_NETWORK=private some_tests "${isolated[@]}" bash -euc 'mount -t tmpfs none /run; "$@"; exit' nemesis \
+  EMBERKEEP_NETWORK=private some_tests "${isolated[@]}" bash -euc 'mount -t tmpfs none /run; ip link set lo up; "$@"; exit' nemesis \
     "${server_tests[@]}" nemesis:: -- --ignored --nocapture --test-threads "${NEMESIS_AT_ONCE:-3}"
 }
 

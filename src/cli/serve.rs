@@ -158,6 +158,7 @@ pub(super) fn run(
     let options = Options {
         timing: more.timing,
         peers: settings.peers.members.clone(),
+        redeliver: more.resp.redeliver.clone(),
         sentinel: sentinel.as_ref().and_then(|listener| listener.local_addr().ok()).map(|at| at.port()),
     };
     if more.allows_one && seat.is_some() {
@@ -171,6 +172,7 @@ pub(super) fn run(
         seat.map(|seat| replica_set::take_part(&node, (seat, options), key.clone(), &loading)).transpose()?;
     let (member, members) = member.unzip();
     runtime.spawn(node.clone().watch_clock().boxed());
+    runtime.spawn(node.clone().run_watchdog().boxed());
     if member.is_none() {
         runtime.spawn(node.clone().watch_disk().boxed());
     }
@@ -322,7 +324,8 @@ async fn serve(
     io::stdout().write_all(block.as_bytes()).ok();
     io::stdout().flush().ok();
     notify::ready();
-    let status = tokio::spawn(notify::follow_set(node.clone()).boxed());
+    let status =
+        [notify::follow_set(node.clone()).boxed(), node.clone().log_verdicts().boxed()].map(tokio::spawn);
     let (why, restarts) = tokio::select! {
         signal = signals.next() => (signal, false),
         _ = node.halted(settings.halt_grace) => match node.must_heal() {
@@ -331,7 +334,7 @@ async fn serve(
         },
     };
     tracing::info!("stopping: running requests finish, a second signal exits at once because={why}");
-    status.abort();
+    status.iter().for_each(|task| task.abort());
     if !restarts {
         notify::stopping("finishing running requests");
     }

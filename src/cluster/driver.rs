@@ -27,6 +27,7 @@ use super::{
     rivals,
     sets::{Links, ask},
     spares::Losses,
+    survey::survey,
 };
 use crate::{
     node::{
@@ -67,6 +68,7 @@ pub fn start(
 ) -> io::Result<Arc<Cluster>> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let (hints, said) = Hints::new();
+    runtime.spawn(survey(node.clone(), Arc::new(Links::new(key.clone()))).boxed());
     let links = Arc::new(Links::new(key));
     let mut cluster = Cluster::new(links, hints, node.clone(), members, runtime.handle().clone());
     cluster.replace_after = replace_after;

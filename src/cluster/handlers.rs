@@ -22,7 +22,9 @@ use tokio::{
 
 use super::{
     hints::{Hint, Hints},
-    message::{ASK, GOSSIP, NEXT_PIECE, Named, NextPiece, Piece, Reply, Request, decode, encode},
+    message::{
+        ASK, GOSSIP, NEXT_PIECE, Named, NextPiece, Piece, Reply, Request, STATE, UNSUPPORTED, decode, encode,
+    },
     rivals,
     sets::{Transport, ask},
 };
@@ -308,12 +310,15 @@ impl Cluster {
     /// Changes the weight of a set, and so its share of the slots. Only the first set can.
     ///
     /// # Errors
-    /// `InvalidArgument` for an unknown set or an invalid weight; `Behind` if a set that is to leave does not answer; the errors
-    /// of a write.
+    /// `InvalidArgument` for an unknown set or an invalid weight; `Behind` if a set that is to leave does not answer; `CacheFull`
+    /// if its keys do not fit elsewhere; the errors of a write.
     pub async fn weigh(&self, number: u16, weight: u32) -> Result<()> {
         if weight == 0 && self.placement()?.map.sets.contains_key(&number) && !self.is_heard(number) {
             let what = "this replica set does not answer, so its keys cannot move: start it; if it is lost for good, run `cluster forget`";
             return Err(Error::new(Code::Behind, format!("{what}, number={number}")));
+        }
+        if weight == 0 {
+            self.check_removal(number).await?;
         }
         self.change(|placement| placement.map.weigh(number, weight).map_err(Error::invalid)).await
     }
@@ -572,8 +577,9 @@ impl Respond for Visitor {
                 }
                 NEXT_PIECE => self.cluster.next_piece(NextPiece::decode(request)?).await,
                 GOSSIP => return self.cluster.hints.receive(request).map(|()| vec![]),
+                STATE => Ok(encode(&self.cluster.node.set_state())),
                 // A newer release may have more requests.
-                _ => return Err(format!("this release does not support this request, kind={kind}")),
+                _ => return Err(format!("{UNSUPPORTED}, kind={kind}")),
             };
             answer.map_err(|error| error.detail().to_owned())
         })

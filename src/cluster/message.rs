@@ -19,6 +19,11 @@ pub(super) const NEXT_PIECE: u8 = 2;
 
 /// The kind of a message of [`gossip`](super::gossip).
 pub(super) const GOSSIP: u8 = 3;
+/// Asks any node for its `SetState`, in JSON. Releases up to 23ada547 refuse it.
+pub(super) const STATE: u8 = 4;
+
+/// Begins the refusal of an unknown kind, in every release.
+pub(super) const UNSUPPORTED: &str = "this release does not support this request";
 
 /// How a node names itself: as in [`Names`](crate::node::replication::Names).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -12,6 +12,7 @@
 //! | `driver` | the background work of a primary: joins, reports, takes slots over, cleans up |
 //! | `slot_import` | takes over the slots of a move |
 //! | `hints`, `gossip` | which nodes answer, and their load |
+//! | `survey` | whether the other sets work |
 //! | `spares` | replaces a dead node with one that waits |
 //!
 //! Only primaries do this work, except for gossip. Their decisions are in their logs, so a new primary continues where the last
@@ -28,6 +29,7 @@ mod room;
 mod sets;
 mod slot_import;
 mod spares;
+mod survey;
 #[cfg(test)]
 mod tests;
 mod upgrade;

@@ -4,10 +4,14 @@
 //! evicted takes no slots that do not fit. One that evicts anyway, or takes the keys of a set that leaves, only warns.
 
 use emberkeep_client::SLOTS;
+use futures_util::future::join_all;
 
-use super::handlers::Cluster;
+use super::{handlers::Cluster, survey::state_of};
 use crate::{
-    node::error::{Code, Error, Result},
+    node::{
+        Eviction,
+        error::{Code, Error, Result},
+    },
     placement::{Move, Placement},
 };
 
@@ -15,6 +19,44 @@ use crate::{
 const CHARGE: u64 = 2;
 
 impl Cluster {
+    /// Checks that the other sets can hold what a leaving set has and they may not evict. A set that does not answer is no obstacle.
+    ///
+    /// # Errors
+    /// `CacheFull`.
+    pub(super) async fn check_removal(&self, leaving: u16) -> Result<()> {
+        let placement = self.placement()?;
+        let (map, own) = (&placement.map, placement.own);
+        let sets = join_all(map.sets.iter().map(|(number, set)| async move {
+            let nodes: Vec<_> = set.nodes.iter().map(|node| node.http.clone()).collect();
+            let state = if *number == own {
+                self.node.set_state()
+            } else {
+                state_of(&*self.transport, &nodes, Some(&map.cluster)).await
+            };
+            (*number, if *number == leaving { 0 } else { u64::from(set.weight) }, state.memory)
+        }));
+        let (givers, takers): (Vec<_>, Vec<_>) =
+            sets.await.into_iter().partition(|(_, weight, _)| *weight == 0);
+        let weights: u64 = takers.iter().map(|(_, weight, _)| weight).sum();
+        for (number, weight, memory) in takers {
+            let kept: u64 = givers
+                .iter()
+                .map(|(.., giver)| if memory.never_evicts { giver.bytes } else { giver.unevictable_bytes })
+                .sum();
+            let needed = memory.unevictable_bytes + kept / weights * weight;
+            if let Some(max) = memory.max_bytes.filter(|max| needed > *max) {
+                let what = format!(
+                    "the keys of set {leaving} do not fit into set {number}, and must not be evicted: raise its memory limit first"
+                );
+                return Err(Error::new(
+                    Code::CacheFull,
+                    format!("{what}, limit_bytes={max} needed_bytes={needed}"),
+                ));
+            }
+        }
+        Ok(())
+    }
+
     /// Checks the whole share of this set, by the size of the set that gives slots.
     ///
     /// # Errors
@@ -50,7 +92,7 @@ impl Cluster {
         let needed = stats.bytes.saturating_add(more);
         let Some(max) = stats.max_bytes.filter(|max| needed > *max) else { return Ok(()) };
         let is_leaving = placement.map.sets.get(&listed.from).is_none_or(|from| from.weight == 0);
-        let refuses = stats.evictions == 0 && !is_leaving;
+        let refuses = stats.evictions == 0 && !is_leaving || self.node.eviction() == Eviction::NoEviction;
         let why = format!(
             "set {} has too little memory for its share of the keys, so it {}: raise its memory limit, or lower its weight \
              with `cluster weight`, limit_bytes={max} needed_bytes={needed}",

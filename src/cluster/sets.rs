@@ -10,13 +10,13 @@ use std::{
 use bytes::Bytes;
 use emberkeep_client::{Address, PeerKey};
 
-use super::message::{ASK, Reply, Request, decode, encode};
+use super::message::{ASK, Reply, Request, STATE, decode, encode};
 use crate::{
     node::{
         error::{Code, Error, Result},
         replication::Advertised,
     },
-    replica_set::link::Link,
+    replica_set::link::{Link, LinkError},
     replication::{
         follower::Status,
         peer::{NoReply, Peer},
@@ -66,7 +66,14 @@ impl Transport for Links {
         let mut links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
         let link = links.entry((to.to_string(), route.clone()));
         let link = link.or_insert_with(|| Link::new(to.clone(), route, self.key.clone())).clone();
-        Box::pin(async move { link.call(kind, request, within).await.map_err(|why| why.to_string()) })
+        Box::pin(async move {
+            let answer = link.call(kind, request, within).await;
+            // After a partition, TCP would wait long before it sends again.
+            if kind == STATE && matches!(answer, Err(LinkError::Lost(_))) {
+                link.reset();
+            }
+            answer.map_err(|why| why.to_string())
+        })
     }
 
     fn status(&self, of: &Address) -> Probed {

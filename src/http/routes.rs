@@ -71,7 +71,7 @@ routes! {
     GET "/", Report Here Anyone Compat Request status::root, [] [] [200 Text 303 Empty], "Returns a short text about this server. Redirects browsers to `/ui`." "curl localhost:8080/";
     GET "/ui", Report Here Anyone Problem Request ui::get, [] [] [200 Value], "The dashboard for a browser: safety of the data, nodes, load, keys." "";
     GET "/ui/{file}", Report Here Anyone Problem Request ui::get, [] [] [200 Value], "Its files." "";
-    GET "/health", Report Here Anyone Compat Request status::health, [] [] [200 Health 503 Health], "Whether data is safe and served; 503 if not." "curl localhost:8080/health";
+    GET "/health", Report Here Anyone Compat Request status::health, [] [] [200 Health 503 Health], "The verdict on the whole cluster, and the checks of this node; 503 if one of those fails." "curl localhost:8080/health";
     GET "/livez", Report Here Anyone Problem Request probes::livez, [] [] [200 Text], "200 while the process is alive, even while it loads data." "curl localhost:8080/livez";
     GET "/readyz", Report Here Anyone Problem Request probes::readyz, [verbose] [] [200 Text 503 Value], "200 if this node can serve clients; 503 while it loads data or shuts down, if its log has stopped, or if it is cut off from its replica set. `?verbose` lists the reasons." "curl localhost:8080/readyz?verbose";
     GET "/stats", Report Here Reader Compat Request status::stats, [] [] [200 Report], "Counters, in one list." "curl localhost:8080/stats";

@@ -33,7 +33,7 @@ metrics! {
     Gauge "disk_full" [] "1 if writes are refused because the disk has no room for the log and the next snapshot.", |from, out| out.put(from.stats.disk_full);
     Gauge "wal_unsynced_bytes" [] "Bytes of the log that are written and not yet synced: a power cut can lose them.", |from, out| out.put(from.stats.unsynced_bytes);
     Counter "wal_append_bytes_total" [] "Bytes appended to the log.", |from, out| out.put(from.stats.log_bytes);
-    Histogram "wal_fsync_duration_seconds" [] "Duration of a sync of the log.", |from, out| out.put(Value::Times(from.node.sync_times()));
+    Histogram "wal_fsync_duration_seconds" [] "Duration of a sync of the log, and in a replica set of the Raft log.", |from, out| out.put(Value::Times(from.node.sync_times()));
     Histogram "wal_group_commit_size" [] "Frames of the log per group commit. One write of a client is one frame.", |from, out| out.put(Value::Sizes(from.node.group_sizes()));
     Histogram "acknowledgement_duration_seconds" [] "Time that a connection waited until its replies were as durable as promised. Connections that waited together count with the time of the first.", |from, out| out.put(Value::Times(from.node.traffic().acknowledgements.read()));
     Gauge "recovery_replay_bytes" [] "Bytes of snapshot and log that a restart would read.", |from, out| out.put(from.node.restart().bytes());
@@ -90,6 +90,13 @@ metrics! {
             out.with([&replica.at.http.to_string()], behind.as_secs_f64());
         }
     };
+    Gauge "verdict_available" ["operation"] "1 if the operation, `read` or `write`, works for every key of the cluster.", |from, out| {
+        out.with(["read"], u64::from(from.verdict.reads));
+        out.with(["write"], u64::from(from.verdict.writes));
+    };
+    Gauge "verdict_level" [] "The verdict of `/health`: 0 is `ok`, 1 `note`, 2 `warn` and 3 `bad`.", |from, out| out.put(from.verdict.level as u64);
+    Gauge "verdict_guarantee" ["guarantee"] "1 for the weakest guarantee that an acknowledged write has in any set.", |from, out| out.with([&from.verdict.guarantee.name()], 1_u64);
+    Gauge "verdict_survives_failures" [] "How many more nodes may fail before some key cannot be written.", |from, out| out.put(from.verdict.survives_failures as u64);
     Gauge "replica_set_nodes" ["state"] "In a replica set: the nodes that answer its primary, those that do not, and those that answer but cannot do their part.", |from, out| {
         let set = from.node.replica_set();
         if from.node.is_member() {

@@ -45,6 +45,7 @@ impl Kind {
 pub(super) struct Reading<'a> {
     pub node: &'a Node,
     pub stats: Stats,
+    pub verdict: crate::node::verdict::Verdict,
     /// Empty before HTTP is served.
     pub requests: Vec<EndpointReport>,
     /// Empty without a Redis port.
@@ -57,6 +58,7 @@ impl<'a> Reading<'a> {
         Reading {
             node,
             stats: node.reported_stats(),
+            verdict: node.verdict(),
             requests: traffic.http().map(|requests| requests.report()).unwrap_or_default(),
             commands: traffic.redis().map(|redis| redis.by_command.report()).unwrap_or_default(),
         }

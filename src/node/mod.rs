@@ -16,7 +16,7 @@
 //! | `configuration` | live settings, functions, and the format version |
 //! | `topology`, `replication` | the role and the cluster; the state of the replicas and of the primary |
 //! | `time` | lifetimes, dates, and the differences between clocks |
-//! | `status`, `traffic` | health; counters of requests |
+//! | `status`, `traffic` | health and the verdict; counters of requests |
 //! | `export` | export files |
 //!
 //! Other layers use the modules that are re-exported here, such as `node::role`.
@@ -56,7 +56,7 @@ pub use emberkeep_storage::{
 };
 use emberkeep_storage::{
     CheckpointReport, Components, DataSet, Engine, ErrorKind, Progress, RecoveryReport, Restart,
-    clock::Clock, vfs::Vfs,
+    clock::Clock, histogram::Histogram, vfs::Vfs,
 };
 use futures_util::FutureExt;
 
@@ -90,6 +90,7 @@ pub(crate) use self::{
     configuration::{functions, policy::Policy, set_settings, upgrade},
     entries::{store, transaction},
     events::messages,
+    status::{finding, set_state, verdict},
     time::{clock_lag, skew},
 };
 pub use crate::compat::node::*;
@@ -111,6 +112,10 @@ pub struct Node {
     started: Duration,
     closing: AtomicBool,
     is_disk_hung: AtomicBool,
+    watchdog: status::watchdog::Watchdog,
+    pub(crate) survey: set_state::Survey,
+    /// The syncs of the Raft log, which the writes of a member wait for.
+    pub(crate) ledger_sync_times: Arc<Histogram>,
     /// Each requested snapshot holds a clone until it ends.
     snapshots: Arc<()>,
     certificate: CertificateExpiry,
@@ -234,6 +239,9 @@ impl Node {
             started,
             closing,
             is_disk_hung: AtomicBool::new(false),
+            watchdog: Default::default(),
+            survey: Default::default(),
+            ledger_sync_times: Arc::new(Histogram::of_times(Duration::from_micros(50))),
             snapshots,
             export_turn,
             vfs,

@@ -67,6 +67,8 @@ pub(crate) struct Options {
     pub peers: Vec<Address>,
     /// The port of `--sentinel-port`.
     pub sentinel: Option<u16>,
+    /// The values of `--redeliver`, which all members need.
+    pub redeliver: Vec<String>,
 }
 
 impl Driver {
@@ -97,7 +99,7 @@ impl Driver {
     pub(super) fn start_on(
         node: &Arc<Node>,
         start: Start,
-        Options { timing, peers, sentinel }: Options,
+        Options { timing, peers, sentinel, redeliver }: Options,
         ledger: (impl ledger::Ledger, Found),
         network: Arc<dyn Network>,
     ) -> io::Result<Driver> {
@@ -133,7 +135,7 @@ impl Driver {
                 data.clone(),
                 links,
                 run,
-                sentinel,
+                (sentinel, redeliver),
             )))
         })?;
         node.share_settings(Arc::<PeerHandlers>::downgrade(&handlers));
@@ -144,6 +146,7 @@ impl Driver {
         // Before clients are served.
         Publisher::new(handlers.clone(), hello.clone()).publish();
         let consensus = &handlers.consensus;
+        consensus.time_syncs(node.ledger_sync_times.clone());
         runtime.spawn(welcome(handlers.clone(), invited).boxed());
         runtime.spawn(propose(node.clone(), consensus.clone(), proposer, proposed).boxed());
         runtime.spawn(data.clone().abandon_stuck_replies().boxed());

@@ -17,7 +17,7 @@ use tokio::{
 
 use super::{
     handlers::PeerHandlers,
-    raft::{Consensus, Data as _, Role, Roles},
+    raft::{Data as _, Role, Roles},
     timing::{CANNOT_LEAD_PAUSE, LEADER_PAUSE, LEASE, SLOW_HANDOVER_PAUSE, TIME_RETRY_PAUSE, tick},
 };
 
@@ -59,6 +59,7 @@ pub(super) async fn give_way(handlers: Arc<PeerHandlers>) {
         // The usual case, which needs no view of the set.
         if handlers.data.leads().is_some()
             && handlers.data.waiting().is_none()
+            && handlers.node.stuck_thread().is_none()
             && handlers.disk().problem(handlers.consensus.timing()).is_none()
         {
             continue;
@@ -101,7 +102,7 @@ async fn lead(handlers: &PeerHandlers, term: u64, role: Role, roles: &mut Roles)
     let mut leading = spawn_blocking(move || leads.lead(term, base));
     let begun = tokio::select! {
         begun = &mut leading => begun,
-        () = is_over(consensus, &role, roles) => {
+        () = is_over(handlers, &role, roles) => {
             data.leave();
             leading.await
         }
@@ -126,16 +127,16 @@ async fn lead(handlers: &PeerHandlers, term: u64, role: Role, roles: &mut Roles)
     }
     handlers.news.notify_one();
     tokio::select! {
-        () = is_over(consensus, &role, roles) => {}
+        () = is_over(handlers, &role, roles) => {}
         () = renew_lease(handlers, term) => {}
     }
     // At once: it must not answer reads any more, and its index may hold lost writes.
     resign(handlers).await;
-    if roles.now() == role && is_alone(consensus) {
+    if roles.now() == role && is_alone(handlers) {
         tracing::warn!(
-            "most members do not answer this primary: it takes no writes until they do, term={term}"
+            "most members do not answer this primary, or have full disks: it takes no writes meanwhile, term={term}"
         );
-        while roles.now() == role && is_alone(consensus) {
+        while roles.now() == role && is_alone(handlers) {
             tick().await;
         }
     }
@@ -193,18 +194,21 @@ impl Suspends {
 }
 
 /// Waits until this member no longer leads, or has lost its majority.
-async fn is_over(consensus: &Consensus, role: &Role, roles: &mut Roles) {
+async fn is_over(handlers: &PeerHandlers, role: &Role, roles: &mut Roles) {
     loop {
         tokio::select! {
             _ = roles.after(role) => return,
-            () = tick() => if is_alone(consensus) { return },
+            () = tick() => if is_alone(handlers) { return },
         }
     }
 }
 
 /// Whether this leader has lost its majority. openraft continues to lead then, but the others may have elected another leader.
-fn is_alone(consensus: &Consensus) -> bool {
-    consensus.since_quorum().is_some_and(|silence| silence > consensus.timing().silence())
+/// A majority with full disks counts as lost, or writes would wait for it without end.
+fn is_alone(handlers: &PeerHandlers) -> bool {
+    let consensus = &handlers.consensus;
+    handlers.lacks_room()
+        || consensus.since_quorum().is_some_and(|silence| silence > consensus.timing().silence())
 }
 
 async fn resign(handlers: &PeerHandlers) {

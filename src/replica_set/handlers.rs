@@ -49,6 +49,8 @@ pub(crate) struct PeerHandlers {
     pub(super) links: Arc<Links>,
     /// The port of `--sentinel-port`.
     pub(super) sentinel: Option<u16>,
+    /// The values of `--redeliver`.
+    pub(super) redeliver: Vec<String>,
     /// Has the view published at once.
     pub(super) news: Notify,
     /// Held while the format is upgraded, and while a node joins that may not read the latest one.
@@ -65,7 +67,7 @@ impl PeerHandlers {
         data: Arc<EngineData>,
         links: Arc<Links>,
         run: u64,
-        sentinel: Option<u16>,
+        (sentinel, redeliver): (Option<u16>, Vec<String>),
     ) -> PeerHandlers {
         let standing = Standing::new(consensus.id(), run, consensus.timing(), consensus.has_history());
         consensus.set_ballot(standing.ballot());
@@ -76,6 +78,7 @@ impl PeerHandlers {
             data,
             links,
             sentinel,
+            redeliver,
             news,
             gate,
             standing: Mutex::new(standing),

@@ -248,6 +248,19 @@ impl PeerHandlers {
             let what = "so a failover changes what a write at ONE waits for";
             return (Status::Warn, format!("--min-write-level is {here} here and {there} on {name}, {what}"));
         }
+        let is_other = |its: &Vec<String>| {
+            its.iter().chain(&self.redeliver).any(|one| its.contains(one) != self.redeliver.contains(one))
+        };
+        if let (None, Some((name, _))) =
+            (differs, reports.iter().find(|(_, report)| report.redeliver.as_ref().is_some_and(is_other)))
+        {
+            return (
+                Status::Warn,
+                format!(
+                    "--redeliver differs here and on {name}, so a failover changes which jobs are redelivered"
+                ),
+            );
+        }
         let (set, here) = (show(&in_force), show(&own));
         match differs {
             Some((name, flags)) => (

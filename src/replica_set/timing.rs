@@ -139,8 +139,6 @@ pub(crate) const REPORT_EVERY: Duration = Duration::from_millis(300);
 pub(crate) const UNREADY_AFTER: Duration = Duration::from_secs(5);
 /// A set is idle when its log has not grown for this long.
 pub(crate) const IDLE_AFTER: Duration = Duration::from_secs(1);
-/// The least time between two warnings in the log.
-pub(crate) const WARN_EVERY: Duration = Duration::from_secs(5);
 
 /// Fails the build unless `short`, taken `times` times, is at most `long`.
 const fn assert_fits(times: u128, short: Duration, long: Duration, otherwise: &str) {

@@ -93,7 +93,7 @@ impl Hop {
     pub(super) fn to_primary(node: &Node, request: &HeaderMap) -> Result<Hop> {
         node.refuse_detached("it is read-only, and this request needs a primary")?;
         let Some(upstream) = node.upstream() else {
-            return Err(Error::new(Code::ReadOnly, "this node is a replica, and its primary is not known"));
+            return Err(node.no_primary());
         };
         if let Link::OtherData(why) = &upstream.link {
             let what = "nothing was written: the primary of this replica has other data";
@@ -193,9 +193,12 @@ impl Service {
         let cluster =
             self.node.placement().and_then(|placement| HeaderValue::try_from(&placement.map.cluster).ok());
         request.headers_mut().extend(cluster.map(|cluster| (CLUSTER, cluster)));
-        self.send(hop, request).await.map_err(|error| {
+        let sent = self
+            .send_until(hop, request, self.node.until_replaced_in_set(&hop.to), kind != Kind::Arrange)
+            .await;
+        sent.map_err(|(may_have_arrived, error)| {
             self.node.avoid(&hop.to);
-            let is_unknown = error.may_have_arrived() && kind.changes_state();
+            let is_unknown = may_have_arrived && kind.changes_state();
             let code = if is_unknown { Code::OutcomeUnknown } else { Code::Behind };
             Error::new(code, format!("the replica set that has this key did not answer: {error}"))
         })
@@ -203,13 +206,9 @@ impl Service {
 
     async fn send_to_primary(&self, kind: Kind, hop: &Hop, request: Request<Body>) -> Result<Response<Body>> {
         let node = &self.node;
-        let sent = tokio::select! {
-            sent = self.send(hop, request) => sent.map_err(|error| (error.may_have_arrived(), error.to_string())),
-            // Stops waiting once the primary is replaced: a frozen machine keeps its connections open and never answers.
-            () = node.until_replaced(&hop.to), if node.is_member() && kind != Kind::Arrange => {
-                Err((true, format!("{} has not answered, and is no longer the primary", hop.to)))
-            }
-        };
+        let sent = self
+            .send_until(hop, request, node.until_replaced(&hop.to), node.is_member() && kind != Kind::Arrange)
+            .await;
         let mut reply =
             sent.map_err(|(may_have_arrived, why)| match may_have_arrived && kind.changes_state() {
                 true => Error::new(Code::OutcomeUnknown, format!("the write was sent to the primary: {why}")),
@@ -231,6 +230,21 @@ impl Service {
             }
         }
         Ok(reply)
+    }
+
+    /// Stops waiting once the primary is `replaced`, if it `may_stop`: a frozen machine keeps its connections open and never answers.
+    /// An error says whether the request may have arrived.
+    async fn send_until(
+        &self,
+        hop: &Hop,
+        request: Request<Body>,
+        replaced: impl Future<Output = ()>,
+        may_stop: bool,
+    ) -> Result<Response<Body>, (bool, String)> {
+        tokio::select! {
+            sent = self.send(hop, request) => sent.map_err(|error| (error.may_have_arrived(), error.to_string())),
+            () = replaced, if may_stop => Err((true, format!("{} has not answered, and is no longer the primary", hop.to))),
+        }
     }
 
     async fn send(

@@ -4,15 +4,19 @@ use std::fmt::Write;
 
 use emberkeep_client::Address;
 use hyper::Method;
+use serde::Deserialize;
 use serde_json::Value;
 
 use super::node::ask;
 use crate::{
     config::units::show_bytes,
-    node::error::{Error, Result},
+    node::{
+        error::{Error, Result},
+        verdict::Verdict,
+    },
 };
 
-/// The members of a node's replica set, as a table or as JSON, and whether the set takes writes.
+/// The members of a node's replica set, as a table or as JSON, and whether every set takes writes.
 ///
 /// # Errors
 /// `Io` if the node does not answer; `InvalidArgument` with its reply if it refuses.
@@ -20,7 +24,7 @@ pub fn status(node: &Address, as_json: bool) -> Result<(String, bool)> {
     let reply = ask(node, Method::GET, "/cluster/status", None)?;
     // A set of one node has no election.
     let has_primary = !reply["primary"].is_null() || reply["nodes"].is_null();
-    let is_writable = has_primary && reply["writable"] != false;
+    let is_writable = has_primary && reply["writable"] != false && reply["verdict"]["writes"] != false;
     if as_json {
         return Ok((format!("{reply:#}\n"), is_writable));
     }
@@ -28,7 +32,7 @@ pub fn status(node: &Address, as_json: bool) -> Result<(String, bool)> {
         return Ok((format!("{problem}\n"), false));
     }
     if reply["nodes"].is_null() {
-        return Ok((sets(&reply["cluster"]) + &format(&reply), has_primary));
+        return Ok((sets(&reply["cluster"]) + &summary(&reply), is_writable));
     }
     let mut out = format!("{:<20}  {:<8}  {:<9}  {:<32}  behind\n", "name", "role", "state", "url");
     for node in reply["nodes"].as_array().into_iter().flatten() {
@@ -68,14 +72,17 @@ pub fn status(node: &Address, as_json: bool) -> Result<(String, bool)> {
         writeln!(out, "spare: {spare} replaces a node that fails")
             .expect("writing to a string does not fail");
     }
-    Ok((out + &format(&reply), is_writable))
+    Ok((out + &summary(&reply), is_writable))
 }
 
-/// The format version of the set that has answered. Release 84258ad reports none.
-fn format(status: &Value) -> String {
+/// The verdict, and the format version of the set that has answered. Earlier releases may report neither.
+fn summary(status: &Value) -> String {
+    let verdict = Verdict::deserialize(&status["verdict"])
+        .map(|verdict| format!("verdict: {verdict}\n"))
+        .unwrap_or_default();
     let version = status["format_version"].as_u64().unwrap_or(1);
     let hint = if version == 1 { ": the first collection, or `cluster upgrade`, raises it" } else { "" };
-    format!("format version {version}{hint}\n")
+    format!("{verdict}format version {version}{hint}\n")
 }
 
 /// The replica sets of a cluster, and the slots that are moving.

@@ -3,11 +3,14 @@
 use std::{io, time::Duration};
 
 use emberkeep_client::{Address, Connection, http1::Reply};
+use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
 use crate::node::{
     Status,
     error::{Code, Error, Result},
+    finding::Severity,
+    verdict::Verdict,
 };
 
 /// A server that does not reply for this long is not healthy.
@@ -104,7 +107,15 @@ fn health(reply: &Reply) -> Answer {
         };
         (name.clone(), status, check["output"].as_str().unwrap_or_default().to_owned())
     };
-    Answer { is_healthy: reply.status == 200, checks: checks.iter().map(check).collect() }
+    // The exit code is about this node alone, so the verdict at most warns.
+    let verdict = Verdict::deserialize(&body["verdict"]).ok().map(|verdict| {
+        (
+            "verdict".to_owned(),
+            if verdict.level < Severity::Warn { Status::Ok } else { Status::Warn },
+            verdict.to_string(),
+        )
+    });
+    Answer { is_healthy: reply.status == 200, checks: checks.iter().map(check).chain(verdict).collect() }
 }
 
 fn unknown(reply: &Reply) -> Answer {

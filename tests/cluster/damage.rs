@@ -13,7 +13,7 @@ const FLAGS: &[&str] = &["--segment-size", "1MiB", "--compress", "none", "--repl
 const IN_FIRST_VALUE: u64 = 100_000;
 
 impl Set {
-    fn files(&self, node: usize, prefix: &str) -> Vec<PathBuf> {
+    pub(super) fn files(&self, node: usize, prefix: &str) -> Vec<PathBuf> {
         files(&self.dir.path().join(node.to_string()), prefix)
     }
 

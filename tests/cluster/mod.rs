@@ -22,6 +22,7 @@ pub mod sets;
 mod settings;
 mod status;
 mod time;
+mod verdict;
 mod version;
 
 use std::{
@@ -76,6 +77,27 @@ impl Set {
         (0..3).for_each(|node| set.begin(node));
         set.settle();
         set
+    }
+
+    /// Starts a second set, and waits until it has half of the slots.
+    fn join(&self, flags: &[&'static str]) -> Set {
+        let join = format!("--join=http://localhost:{}", self.ports[0].0).leak();
+        let second = Set::start_with([flags, &[&*join]].concat().leak());
+        let has_half =
+            |set: &Set| set.running().all(|node| set.status(node)["cluster"]["sets"][1]["slots"] == 8192);
+        eventually(|| has_half(self) && has_half(&second));
+        second
+    }
+
+    /// A key of the set with this number, or of the only one.
+    fn key_of_set(&self, number: usize) -> String {
+        let is_there = |key: &String| {
+            let reply = self.ask(0, "PUT", &format!("/v1/keys/{key}"), &[], b"").unwrap();
+            reply
+                .header("emberkeep-seq")
+                .is_some_and(|seq| seq.split_once('.').is_none_or(|(_, set)| set == number.to_string()))
+        };
+        (0..1000).map(|n| format!("witness{n}")).find(is_there).unwrap()
     }
 
     /// Waits until all running nodes are ready. Returns the primary.
@@ -318,6 +340,19 @@ fn the_primary_hands_over_to_the_node_that_an_operator_names() {
     }
     let unknown = set.ask(next, "POST", "/cluster/primary?name=nobody", &[], b"").unwrap();
     assert_eq!(unknown.status, 400);
+}
+
+#[test]
+fn a_follower_that_has_just_restarted_takes_the_lead_when_it_is_named() {
+    let mut set = Set::start();
+    for _ in 0..sized(2, 8) {
+        let (primary, next) = (set.primary(), (set.primary() + 1) % 3);
+        set.kill(next);
+        set.begin(next);
+        eventually(|| set.is_ready(next) && set.status(primary)["nodes"][next]["state"] == "following");
+        let reply = set.ask(primary, "POST", &format!("/cluster/primary?name=node{next}"), &[], b"").unwrap();
+        assert_eq!(reply.status, 200, "{}", String::from_utf8_lossy(&reply.body));
+    }
 }
 
 #[test]

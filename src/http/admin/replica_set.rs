@@ -27,6 +27,10 @@ use crate::{
 
 pub(crate) async fn status(State(app): Shared, request: Request) -> Result<Response> {
     Query::parse(request.uri().query(), &[])?;
+    // The Rust client needs only the map.
+    if !expects_refusal(&request) {
+        app.node.until_surveyed().await;
+    }
     let mut status = match (&app.members, app.node.placement()) {
         (Some(members), _) => members.own().status().await,
         (None, Some(_)) => json!({}),
@@ -34,6 +38,7 @@ pub(crate) async fn status(State(app): Shared, request: Request) -> Result<Respo
         (None, None) => alone(&app, &request),
     };
     (status["self"], status["replica_set"]) = (app.node.name().into(), app.members.is_some().into());
+    status["verdict"] = json!(app.node.verdict());
     status["format_version"] = app.node.format_version().into();
     if let Some(placement) = app.node.placement() {
         let placement = as_reached(&app, &request, Arc::unwrap_or_clone(placement));

@@ -55,6 +55,7 @@ pub(crate) async fn health(State(app): Shared, request: Request) -> Result<Respo
         .collect();
     let mut response = json_reply(json!({
         "status": status_name(health.status),
+        "verdict": app.node.verdict_with(&health),
         "node_id": app.node.name(),
         "role": role_name(app.node.role()),
         "uptime_seconds": app.node.uptime().as_secs(),

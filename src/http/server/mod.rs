@@ -120,7 +120,10 @@ impl Protocol for Serving {
 
     async fn background(thread: Rc<Thread>) {
         match &thread.port.0.edge.served {
-            Some((node, _)) => GroupCommit::run_on_this_thread(node).await,
+            Some((node, _)) => tokio::select! {
+                () = GroupCommit::run_on_this_thread(node) => {}
+                () = node.feed_watchdog() => {}
+            },
             None => std::future::pending().await,
         }
     }

@@ -27,21 +27,26 @@ const capital = text => text && text[0].toUpperCase() + text.slice(1);
 /** A reason may begin with the name of a node, so it keeps its case. */
 const asSentence = reason => reason && `The reason: ${reason.replace(/\.?$/, '.')}`;
 
-const CONFIRMED = {
-  always: 'when it is on the disk',
-  interval: 'when the operating system has it. The sync follows within moments',
-  never: 'when the operating system has it. The operating system syncs it later',
-  off: 'at once. Nothing is written to the disk',
+const NOTHING = 'nothing is lost';
+/** By the weakest guarantee: when a write is confirmed, what a killed process loses, and what a power cut loses. */
+const GUARANTEES = {
+  unknown: [NONE, NONE, NONE],
+  memory: ['when one server has it in memory', 'writes can be lost', 'writes can be lost'],
+  'quorum-memory': ['when most nodes have it in memory', `${NOTHING} while most nodes run`, 'everything is lost'],
+  os: ['when the operating system has it', NOTHING, 'the last writes can be lost'],
+  disk: ['when it is on the disk', NOTHING, NOTHING],
+  quorum: ['when it is on the disks of most nodes', NOTHING, NOTHING],
 };
+const ONE_DISK = ['when it is on one disk', 'a failover can lose the last writes', 'a failover can lose the last writes'];
 
-export function showFacts({ stats, durability, set }) {
+export function showFacts({ health: { verdict }, stats, durability, set }) {
   const { fsync, unsynced_bytes: unsynced } = durability;
-  const [disks, nodes] = (stats.server.acks ?? '1/1').split('/');
-  const where = nodes > 1 ? ` of ${disks} of ${nodes} nodes` : '';
-  say(at('level'), `${CONFIRMED[fsync]}${where} (fsync ${fsync})`);
-  say(at('killed'), fsync === 'off' ? 'everything is lost' : 'nothing is lost');
-  const atRisk = unsynced ? `${bytes(unsynced)} of writes are lost` : 'nothing is lost';
-  say(at('power'), { always: 'nothing is lost', off: 'everything is lost' }[fsync] ?? atRisk);
+  const [level, killed, power] = verdict.guarantee === 'disk' && set?.nodes ? ONE_DISK : GUARANTEES[verdict.guarantee];
+  const isAllLost = fsync === 'off' && !set;
+  say(at('level'), `${level} (fsync ${fsync})`);
+  say(at('killed'), isAllLost ? 'everything is lost' : killed);
+  const atRisk = verdict.guarantee === 'os' && unsynced ? `${bytes(unsynced)} of writes are lost` : power;
+  say(at('power'), isAllLost ? 'everything is lost' : atRisk);
   showLag(stats.replication, set);
   say(at('snapshot'), fsync === 'off' ? 'none is taken' : ago(durability.last_snapshot_at));
   say(at('backup'), ago(durability.last_backup_at));

@@ -226,9 +226,19 @@ impl Node {
     pub async fn wait_for_election(&self) {
         let is_over = || !self.is_member() || self.role() == Role::Primary || self.upstream().is_some();
         let deadline = self.clock.monotonic() + ELECTION_MAX;
-        while !is_over() && self.clock.monotonic() < deadline {
+        while !is_over() && !self.set_view().lacks_quorum && self.clock.monotonic() < deadline {
             tokio::time::sleep(ELECTION_POLL).await;
         }
+    }
+
+    /// Why this node has no primary to forward a request to.
+    pub(crate) fn no_primary(&self) -> Error {
+        let what = match (&self.set_view().trouble, self.placement()) {
+            (Some(trouble), Some(placement)) => format!("in replica set {}: {}", placement.own, trouble.why),
+            (Some(trouble), None) => trouble.why.clone(),
+            (None, _) => "this node is a replica, and its primary is not known".to_owned(),
+        };
+        Error::new(Code::ReadOnly, what)
     }
 
     /// Waits until a node other than `primary` takes the writes.

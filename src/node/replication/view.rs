@@ -9,7 +9,7 @@ use std::{
 use serde::{Deserialize, Serialize};
 
 use super::Replication;
-use crate::node::{Node, Status, time::skew::Skew};
+use crate::node::{Node, Status, status::set_state::SetState, time::skew::Skew};
 
 /// Why writes cannot commit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,6 +37,9 @@ pub(crate) struct SetView {
     /// The name of this member.
     pub name: String,
     pub trouble: Option<Trouble>,
+    pub state: SetState,
+    /// No election can help, so requests do not wait for one.
+    pub lacks_quorum: bool,
     /// Why clients should use another node. It has lasted longer than a failover.
     pub unready: Option<String>,
     /// The members that answer, but cannot do their part.

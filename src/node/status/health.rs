@@ -73,11 +73,15 @@ impl Node {
                     format!("{overdue}the last one failed, the log is kept: {why}, {behind}"),
                 )
             }
+            true if self.engine.is_checkpointing() => {
+                ("snapshot", Status::Warn, format!("overdue, one is being taken, {behind}"))
+            }
             true => ("snapshot", Status::Warn, format!("overdue: no snapshot succeeded, {behind}")),
             false if !keeps_log => ("snapshot", Status::Ok, "off".to_owned()),
             false => ("snapshot", Status::Ok, format!("recent enough, {behind}")),
         };
         let mut checks = vec![log, disk, snapshot, scrub(&stats.scrub), serving];
+        checks.extend(self.stuck_thread().map(|why| ("threads", Status::Fail, why)));
         checks.extend(self.memory_check(&stats));
         checks.extend(self.clock_check());
         checks.extend(self.following());
@@ -158,6 +162,7 @@ fn readiness(health: Health, follows: bool) -> Readiness {
         let why = match name {
             "primary" | "cluster" | "detached" => Code::Behind,
             "serving" => Code::ShuttingDown,
+            "threads" => Code::Overloaded,
             _ => Code::WalWriteFailed,
         };
         let passes = status != Status::Fail && (follows || !matches!(name, "primary" | "detached"));
@@ -176,7 +181,7 @@ fn scrub(stats: &ScrubStats) -> (&'static str, Status, String) {
         None => (Status::Ok, "no damage found".to_owned()),
         Some(damage) if stats.is_damaged() => (
             Status::Warn,
-            format!("damaged, a new snapshot will repair it, do not stop the server: {damage}"),
+            format!("damaged, a new snapshot will repair it, do not kill the server: {damage}"),
         ),
         Some(damage) => (Status::Warn, format!("repaired, check the disk: {damage}")),
     };

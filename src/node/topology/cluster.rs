@@ -25,7 +25,7 @@ use crate::{
         replication::Advertised,
         status::health::Status,
     },
-    placement::{FIRST, Map, Owner, Placement},
+    placement::{FIRST, Map, Owner, Placement, Set},
 };
 
 /// How long a request waits while no set serves its slot. Usually this takes a few milliseconds.
@@ -37,6 +37,9 @@ pub(crate) const LEFT: &str =
     "this replica set has left the cluster and can be stopped; to come back, it needs empty directories";
 /// How long a node that could not be reached is the last choice.
 const AVOIDED_FOR: Duration = Duration::from_secs(3);
+/// A request gives up on the primary of another set when this many checks in a row, at this interval, have found a new one.
+const REPLACED_CHECKS: u32 = 6;
+const REPLACED_POLL: Duration = Duration::from_millis(250);
 /// How long `/health` warns of a refused copy. A copy reports every second.
 const CONFLICT_FOR: Duration = Duration::from_secs(10);
 /// How long it warns of a set that is too small. Such a set tries again within this time.
@@ -295,6 +298,27 @@ impl Node {
         nodes.iter().min_by_key(|node| self.is_avoided(node)).cloned()
     }
 
+    /// Waits until the set that this node was the primary of has another one. Never returns for a follower.
+    pub(crate) async fn until_replaced_in_set(&self, primary: &Address) {
+        let number = self.placement().and_then(|placement| {
+            let is_led = |set: &Set| set.nodes.first().is_some_and(|first| first.http == *primary);
+            placement.map.sets.iter().find(|(_, set)| is_led(set)).map(|(number, _)| *number)
+        });
+        let is_replaced = || {
+            self.survey
+                .answers()
+                .get(&number)
+                .and_then(|state| state.primary.as_ref())
+                .is_some_and(|now| now != primary)
+        };
+        // Both the map and the survey may be a moment old, and a primary that has handed over still answers.
+        let mut checks = 0;
+        while checks < REPLACED_CHECKS {
+            tokio::time::sleep(REPLACED_POLL).await;
+            checks = if number.is_some() && is_replaced() { checks + 1 } else { 0 };
+        }
+    }
+
     /// Whether a node of another set has not answered lately.
     pub(crate) fn is_avoided(&self, node: &Advertised) -> bool {
         let unreachable = self.cluster.unreachable.read().unwrap_or_else(PoisonError::into_inner);
@@ -317,6 +341,9 @@ impl Node {
         }
         let placement = self.placement()?;
         let silent = self.silent_sets();
+        let others = self.other_sets().into_iter();
+        let unwritable: Vec<u16> =
+            others.filter_map(|(number, state)| (!state?.writes).then_some(number)).collect();
         Some(if placement.is_awaited() {
             (
                 "cluster",
@@ -329,6 +356,8 @@ impl Node {
             ("cluster", Status::Warn, LEFT.to_owned())
         } else if let Some(conflict) = self.conflict().or(self.shortage()).filter(|_| silent.is_empty()) {
             ("cluster", Status::Warn, conflict)
+        } else if silent.is_empty() && !unwritable.is_empty() {
+            ("cluster", Status::Warn, format!("replica sets take no writes: {unwritable:?}"))
         } else if silent.is_empty() {
             ("cluster", Status::Ok, format!("set {} of {}", placement.own, placement.map.sets.len()))
         } else {

@@ -86,9 +86,10 @@ impl Node {
         &self.traffic
     }
 
-    /// How long each sync of the log took, in nanoseconds.
+    /// How long each sync of the log, and of a member's Raft log, took, in nanoseconds.
     pub fn sync_times(&self) -> Distribution {
-        let times = self.engine.sync_times();
+        let mut times = self.engine.sync_times();
+        times.and(&self.ledger_sync_times.read());
         // Empty: a log in memory counts as none.
         if self.is_member_without_disk() { times.since(&times) } else { times }
     }

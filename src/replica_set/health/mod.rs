@@ -3,7 +3,7 @@
 //! | file | holds |
 //! |---|---|
 //! | `disk`, `report`, `polling` | what members measure, and tell each other about themselves |
-//! | `view`, `publish` | the one view of the set that follows from that, and its way to the node |
+//! | `view`, `state`, `publish` | the one view of the set that follows from that, its part of the verdict, and its way to the node |
 //! | `standing` | keeps an old copy or a clone from voting |
 
 pub(super) mod disk;
@@ -11,4 +11,5 @@ pub(super) mod polling;
 pub(super) mod publish;
 pub(super) mod report;
 pub(super) mod standing;
+mod state;
 pub(super) mod view;

@@ -16,7 +16,6 @@ use super::{
 use crate::{
     node,
     node::{
-        Status,
         replication::{
             Advertised, REMOVED, Replica, ReplicaSet,
             view::{Cause, SetView},
@@ -28,7 +27,7 @@ use crate::{
         handlers::PeerHandlers,
         membership::{bootstrap::Hello, identity::is_memory_only},
         raft::{Ballot, Role, uid},
-        timing::{HEARTBEAT, IDLE_AFTER, REPORT_EVERY, UNREADY_AFTER, WARN_EVERY, tick, ticks},
+        timing::{HEARTBEAT, IDLE_AFTER, REPORT_EVERY, UNREADY_AFTER, tick, ticks},
     },
 };
 
@@ -40,6 +39,13 @@ impl PeerHandlers {
     /// Whether this member takes writes.
     pub(crate) fn is_primary(&self) -> bool {
         self.node.role() == node::Role::Primary
+    }
+
+    /// Whether so many other members have a full disk that no quorum can store a write.
+    pub(crate) fn lacks_room(&self) -> bool {
+        let voters = self.consensus.voters();
+        let is_full = |id: &&u64| self.links.reports.awaits_room(**id);
+        !voters.is_empty() && 2 * voters.iter().filter(is_full).count() >= voters.len()
     }
 
     /// The other member that takes writes. One that has been quiet for longer than `patience` counts as none.
@@ -72,6 +78,9 @@ impl PeerHandlers {
                 .filter(|http| !http.trim_start_matches("https://").starts_with(':')),
             is_unable: unable_since.is_some_and(|since| since.elapsed() >= self.consensus.timing().election),
             is_resigning: self.data.is_resigning(),
+            stuck: self.node.stuck_thread(),
+            is_ineligible: !self.consensus.may_lead(),
+            redeliver: Some(self.redeliver.clone()),
             resp: self.node.names().resp.clone(),
             sentinel: self.sentinel,
             disk: self.disk(),
@@ -132,8 +141,9 @@ pub(crate) async fn publish(handlers: Arc<PeerHandlers>, hello: Hello) {
         if matches!(role, Role::Stopped { .. }) {
             return;
         }
-        let is_reluctant =
-            handlers.disk().problem(consensus.timing()).is_some() || handlers.data.is_resigning();
+        let is_reluctant = handlers.disk().problem(consensus.timing()).is_some()
+            || handlers.data.is_resigning()
+            || handlers.node.stuck_thread().is_some();
         let is_unable = matches!(role, Role::Leader { .. }) && handlers.data.leads().is_none();
         {
             let mut standing = handlers.standing();
@@ -178,13 +188,11 @@ pub(crate) struct Publisher {
     leadership: Option<Leadership>,
     /// While the set is healthy: the last entry of the log, and since when it is that.
     last_entry: Option<(u64, Instant)>,
-    /// The last warning, and its time.
-    warned: Option<(String, Instant)>,
 }
 
 impl Publisher {
     pub fn new(handlers: Arc<PeerHandlers>, hello: Hello) -> Publisher {
-        let (members, stored, outage_since, resigning_since, has_been_current, warned) = Default::default();
+        let (members, stored, outage_since, resigning_since, has_been_current) = Default::default();
         Publisher {
             handlers,
             hello,
@@ -195,7 +203,6 @@ impl Publisher {
             has_been_current,
             leadership: None,
             last_entry: None,
-            warned,
         }
     }
 
@@ -205,7 +212,6 @@ impl Publisher {
         self.publish_primary(&facts);
         self.publish_members(&facts, &verdict);
         let view = self.view(&facts, verdict);
-        self.warn(&view);
         let (last, is_healthy) = (
             self.handlers.consensus.last_index(),
             view.trouble.is_none() && view.unready.is_none() && facts.errors.is_empty(),
@@ -337,10 +343,9 @@ impl Publisher {
         let age =
             consensus.since_current().filter(|_| facts.primary.is_some_and(|primary| primary != facts.own));
         let age = age.map(|age| age.min(self.handlers.data.since_leading().unwrap_or(age)));
+        let is_lasting = self.outage_since.is_some_and(|since| since.elapsed() > long);
         let unready = match (outage, own.and_then(|own| own.problem.as_ref())) {
-            (Some(outage), _) if self.outage_since.is_some_and(|since| since.elapsed() > long) => {
-                Some(outage.why.clone())
-            }
+            (Some(outage), _) if is_lasting => Some(outage.why.clone()),
             (_, Some(problem)) => Some(format!("this member does not follow its primary: {problem}")),
             _ if self.resigning_since.is_some_and(|since| since.elapsed() > HEARTBEAT) => {
                 Some(RELOADING.to_owned())
@@ -361,6 +366,9 @@ impl Publisher {
         SetView {
             name: facts.members.get(&facts.own).map_or(&self.hello.name, |own| &own.name).clone(),
             unready,
+            state: facts.state(&verdict, is_lasting),
+            lacks_quorum: is_lasting && facts.answering(&verdict) < facts.quorum()
+                || self.handlers.lacks_room(),
             broken: verdict
                 .members
                 .iter()
@@ -380,37 +388,6 @@ impl Publisher {
             disk_delay: disk.delay(),
             quorum_skews: facts.quorum_skews(),
             trouble: verdict.trouble,
-        }
-    }
-
-    /// Logs the worst finding when it changes. A failover is not one.
-    fn warn(&mut self, view: &SetView) {
-        let trouble = view
-            .trouble
-            .as_ref()
-            .filter(|trouble| trouble.cause != Cause::Outage)
-            .map(|trouble| &trouble.why);
-        let checks = [&view.members, &view.settings].into_iter().flatten();
-        let check = checks.filter(|(status, _)| *status != Status::Ok).map(|(_, text)| text).next();
-        let finding = view
-            .unready
-            .as_ref()
-            .filter(|why| ![STARTING, JOINING, RELOADING].contains(&why.as_str()))
-            .or(trouble)
-            .or(check)
-            .filter(|_| !self.handlers.is_removed());
-        if self.warned.as_ref().is_some_and(|(text, at)| Some(text) == finding || at.elapsed() < WARN_EVERY) {
-            return;
-        }
-        match finding {
-            Some(finding) => {
-                tracing::warn!("{finding}");
-                self.warned = Some((finding.clone(), Instant::now()));
-            }
-            None if view.trouble.is_none() && self.warned.take().is_some() => {
-                tracing::info!("the replica set works again");
-            }
-            None => {}
         }
     }
 }

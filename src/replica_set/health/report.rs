@@ -55,6 +55,12 @@ pub(crate) struct Report {
     pub is_unable: bool,
     /// Its engine is stepping down, which may reload all data.
     pub is_resigning: bool,
+    /// Says which of its serving threads is stuck.
+    pub stuck: Option<String>,
+    /// It would refuse the lead, as it does just after a restart.
+    pub is_ineligible: bool,
+    /// Its `--redeliver`. `None`: its release does not report it.
+    pub redeliver: Option<Vec<String>>,
     /// What it knows of the other members.
     pub sees: BTreeMap<u64, Seen>,
     /// On the primary: its term, and how it judges the set.
@@ -167,6 +173,14 @@ impl Reports {
         answering
             .filter_map(|(id, known)| Some((*id, known.answered.as_ref().filter(is_fresh)?.clone())))
             .collect()
+    }
+
+    /// Whether a member answers that a write waits for room on its disk.
+    pub fn awaits_room(&self, id: u64) -> bool {
+        let is_full = |known: &Known| {
+            Some(known.error.is_none() && known.answered.as_ref()?.report.as_ref()?.disk.awaits_room)
+        };
+        self.lock().get(&id).and_then(is_full).unwrap_or(false)
     }
 
     /// Why a member did not answer the last time.

@@ -75,22 +75,28 @@ impl Facts {
         self.report(id).map(|report| report.disk).unwrap_or_default()
     }
 
-    fn name(&self, id: u64) -> &str {
+    pub fn name(&self, id: u64) -> &str {
         self.members.get(&id).map_or("a former member", |member| &member.name)
     }
 
-    fn quorum(&self) -> usize {
+    pub fn quorum(&self) -> usize {
         self.voters.len() / 2 + 1
     }
 
     /// What is wrong with a member that answers.
     pub fn problem(&self, id: u64) -> Option<String> {
         let report = self.report(id)?;
-        report.fault.clone().or_else(|| Some(format!("its disk {}", report.disk.problem(self.timing)?)))
+        report
+            .fault
+            .clone()
+            .or(report.stuck.clone())
+            .or_else(|| Some(format!("its disk {}", report.disk.problem(self.timing)?)))
     }
 
     fn is_broken(&self, id: u64) -> bool {
-        self.report(id).is_some_and(|report| report.fault.is_some() || report.disk.is_blocked(self.timing))
+        self.report(id).is_some_and(|report| {
+            report.fault.is_some() || report.stuck.is_some() || report.disk.is_blocked(self.timing)
+        })
     }
 
     fn is_idle(&self, id: u64, time: Duration) -> bool {
@@ -169,6 +175,12 @@ impl Facts {
             let why = format!("nothing can be written, because {what}; {}{}", listed(), self.rescue(able));
             return trouble(Cause::Outage, why);
         }
+        if let Some(stuck) = self.report(primary).and_then(|report| report.stuck.as_ref()) {
+            return trouble(
+                Cause::Outage,
+                format!("requests hang on the primary {name}: {stuck}; {}", listed()),
+            );
+        }
         if disk.is_blocked(self.timing) || disk.is_full {
             let cause = if disk.is_blocked(self.timing) { Cause::Outage } else { Cause::Full };
             let what =
@@ -219,14 +231,16 @@ impl Facts {
         Some(format!("{name} at {http} {state}{problem}"))
     }
 
-    /// The health check of the members. A silent one is only named: the set is made for that.
+    /// The health check of the members.
     pub fn members_check(&self, verdict: &Verdict) -> (Status, String) {
         let mut unwell = verdict.members.clone();
         unwell.retain(|_, member| member.problem.is_some() || member.state == State::Silent);
         let has_port = |id: &u64| self.members.get(id).is_some_and(|member| member.resp.is_some());
         match self.primary {
-            _ if unwell.values().any(|member| member.state != State::Silent) => {
-                (Status::Warn, self.list(&unwell))
+            // A silent member without an error is one that a new primary has not heard yet.
+            _ if unwell.values().any(|member| member.problem.is_some()) => (Status::Warn, self.list(&unwell)),
+            _ if let Some(id) = self.members.keys().find(|id| !self.voters.contains(id)) => {
+                (Status::Warn, format!("{} does not vote until it has copied the data", self.name(*id)))
             }
             Some(primary) if !has_port(&primary) && self.members.keys().any(has_port) => {
                 let what = "has no Redis port, so Redis clients cannot write: give each node a --resp-port of its own";
@@ -262,7 +276,10 @@ impl Facts {
             |id: &u64| self.progress.get(id).is_some_and(|known| known.answers && known.behind.is_some());
         let mut able: Vec<u64> =
             self.voters.iter().copied().filter(|id| is_current(id) && !self.is_broken(*id)).collect();
-        able.sort_by_key(|id| (self.problem(*id).is_some(), std::cmp::Reverse(self.progress[id].index)));
+        let is_ineligible = |id: u64| self.report(id).is_some_and(|report| report.is_ineligible);
+        able.sort_by_key(|id| {
+            (self.problem(*id).is_some(), is_ineligible(*id), std::cmp::Reverse(self.progress[id].index))
+        });
         able
     }
 
@@ -272,13 +289,17 @@ impl Facts {
         let is_stuck = self.waiting.is_some_and(|(waited, _)| waited >= timing.silence());
         let is_stalled = own.is_full || own.pending() >= timing.election;
         let is_loading = self.report(self.own).is_some_and(|report| report.is_unable && report.is_resigning);
+        let stuck_thread = self.report(self.own).and_then(|report| report.stuck.clone());
+        let serves_nobody = is_loading || stuck_thread.is_some();
+        // With a stuck thread it still votes and stores entries, so one successor is enough.
+        let needed = if stuck_thread.is_some() { 1 } else { self.quorum() };
         let is_fit = |id: &u64| {
             let (disk, report) = (self.disk(*id), self.report(*id));
             let delay = disk.pending().max(Duration::from_millis(disk.worst_ms));
             self.reports.contains_key(id)
                 && !disk.is_full
                 && match own.problem(timing) {
-                    _ if is_loading => {
+                    _ if serves_nobody => {
                         self.problem(*id).is_none() && !report.is_some_and(|report| report.is_resigning)
                     }
                     // The disk of an earlier release is unknown, and may be just as slow.
@@ -292,12 +313,12 @@ impl Facts {
         let why = match own.problem(timing) {
             Some(what) => format!("its disk {what}"),
             None if is_loading => "it is reloading its data".to_owned(),
-            None => "its writes do not reach the others".to_owned(),
+            None => stuck_thread.unwrap_or_else(|| "its writes do not reach the others".to_owned()),
         };
-        (fit.len() >= self.quorum()).then(|| Handicap {
+        (fit.len() >= needed).then(|| Handicap {
             why,
-            is_slow_only: !is_stalled && !is_stuck && !is_loading,
-            is_stuck: is_stuck || is_loading,
+            is_slow_only: !is_stalled && !is_stuck && !serves_nobody,
+            is_stuck: is_stuck || serves_nobody,
             successor: fit[0],
         })
     }

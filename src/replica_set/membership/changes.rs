@@ -19,9 +19,10 @@ use crate::{
     },
     replica_set::{
         handlers::{PeerHandlers, unable},
-        health::report::State,
+        health::report::{Report, State},
         raft::{Role, uid},
         timing::{ADDRESS_ADOPTED_WITHIN, COMMAND_POLL},
+        transport::{kinds::REPORT, links::Lane},
     },
     replication::follower::Limits,
 };
@@ -48,16 +49,33 @@ impl PeerHandlers {
         let condition = facts.verdict().members.remove(&successor).unwrap_or_default();
         let obstacle = match condition.problem {
             _ if !facts.voters.contains(&successor) => "still copies the data, so it cannot lead".to_owned(),
-            _ if self.consensus.silent().is_none_or(|silent| silent.contains(&successor)) => {
-                "does not answer, so it cannot lead".to_owned()
-            }
             Some(problem) if condition.state == State::Broken || facts.disk(successor).is_full => {
                 format!("cannot lead: {problem}")
             }
+            _ if self.consensus.silent().is_none_or(|silent| silent.contains(&successor)) => {
+                "does not answer, so it cannot lead".to_owned()
+            }
             _ if condition.lag.is_none() => "is too far behind to lead".to_owned(),
+            _ if !self.becomes_eligible((successor, &facts.members[&successor])).await => {
+                "cannot lead yet after its restart".to_owned()
+            }
             _ => return self.hand_over_to(successor).await,
         };
         Err(unable(format!("that node {obstacle}, name={}", facts.members[&successor].name)))
+    }
+
+    /// Waits while a member would refuse the lead. Asks it, because its last report may be from before its restart.
+    async fn becomes_eligible(&self, member: (u64, &Member)) -> bool {
+        let timing = self.consensus.timing();
+        let eligible = async {
+            while let Ok(report) =
+                self.links.call(member, Lane::Reports, REPORT, vec![], timing.election).await
+                && serde_json::from_slice(&report).is_ok_and(|report: Report| report.is_ineligible)
+            {
+                sleep(COMMAND_POLL).await;
+            }
+        };
+        timeout(timing.patience() + timing.election, eligible).await.is_ok()
     }
 
     /// Steps down, and returns when the successor leads.

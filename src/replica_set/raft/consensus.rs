@@ -18,6 +18,7 @@ use std::{
     time::Duration,
 };
 
+use emberkeep_storage::histogram::Histogram;
 use futures_util::FutureExt;
 use openraft::{
     Instant as _, Raft, ReadPolicy, ServerState,
@@ -361,6 +362,11 @@ impl Consensus {
     /// The election timeout, and what follows from it.
     pub(crate) fn timing(&self) -> Timing {
         self.timing
+    }
+
+    /// Adds the duration of each append to the ledger to this histogram.
+    pub(crate) fn time_syncs(&self, times: Arc<Histogram>) {
+        self.log.activity().sync_times.get_or_init(|| times);
     }
 
     /// The state of the disk under the ledger.

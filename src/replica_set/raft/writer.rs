@@ -13,7 +13,7 @@ use std::{
     thread,
 };
 
-use emberkeep_storage::Result;
+use emberkeep_storage::{Result, histogram::Histogram};
 use openraft::storage::IOFlushed;
 use tokio::sync::oneshot;
 
@@ -42,6 +42,8 @@ pub(super) struct Activity {
     is_stopping: AtomicBool,
     /// Called with the last group of each sync.
     pub(super) on_sync: OnceLock<Box<dyn Fn(Appended) + Send + Sync>>,
+    /// Times each append, for the metrics.
+    pub(super) sync_times: OnceLock<Arc<Histogram>>,
 }
 
 impl Activity {
@@ -128,8 +130,10 @@ fn append(
     let encoded: Vec<_> = entries.iter().map(encode_entry).collect();
     let encoded: Vec<_> = encoded.iter().map(Encoded::borrowed).collect();
     let bytes = encoded.iter().map(|entry| entry.content_len()).sum();
+    let begun = tokio::time::Instant::now();
     let failure = activity.write(bytes, || ledger.append(&encoded)).err().map(|error| error.to_string());
     if failure.is_none() {
+        activity.sync_times.get().into_iter().for_each(|times| times.add_time(begun.elapsed()));
         activity.note_synced(&entries);
     }
     for done in waiting {

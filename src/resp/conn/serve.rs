@@ -178,6 +178,7 @@ impl Protocol for Redis {
         tokio::select! {
             () = thread.group_commit.run(&thread.redis.shared.node) => {}
             () = publish => {}
+            () = shared.node.feed_watchdog() => {}
         }
     }
 

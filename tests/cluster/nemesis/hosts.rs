@@ -12,7 +12,7 @@ use emberkeep_client::{Connection, http1::Reply};
 use serde_json::Value;
 use tempfile::NamedTempFile;
 
-use super::{counter::Counter, disk::Disk, number};
+use super::{counter::Counter, disk::Disk, number, witness::Witness};
 use crate::support::{
     lan::{Host, Lan},
     process::Process,
@@ -34,6 +34,7 @@ pub struct Hosts {
     mode: &'static [&'static str],
     key_file: NamedTempFile,
     counter: Arc<Counter>,
+    witness: Arc<Witness>,
     clients: Vec<JoinHandle<()>>,
 }
 
@@ -45,12 +46,14 @@ impl Hosts {
         let disks = hosts.iter().map(|host| Disk::mount(host, 400 + 6 * megabytes)).collect();
         let key_file = NamedTempFile::new().unwrap();
         std::fs::write(key_file.path(), "0123456789abcdef").unwrap();
-        let (nodes, counter, clients) = Default::default();
+        let (nodes, counter, witness, clients) = Default::default();
         let limit = (128 + megabytes * 5 / 4) << 20;
-        let mut set = Hosts { nodes, disks, hosts, megabytes, limit, mode, key_file, counter, clients };
+        let mut set =
+            Hosts { nodes, disks, hosts, megabytes, limit, mode, key_file, counter, witness, clients };
         set.start_all();
         set.fill();
         set.clients = set.counter.start();
+        set.clients.extend(set.witness.start(&["witness".to_owned()]));
         if mode.contains(&"--min-write-level") {
             set.clients.extend(set.hosts.iter().map(|host| set.counter.disturb(host.address())));
         }
@@ -60,6 +63,7 @@ impl Hosts {
     pub fn start_all(&mut self) {
         self.nodes = (0..3).map(|node| self.serve(node)).collect();
         *self.counter.nodes.lock().unwrap() = (0..3).map(|node| self.redis(node)).collect();
+        *self.witness.nodes.lock().unwrap() = self.hosts.iter().map(Host::address).collect();
     }
 
     pub fn start_again(&mut self, node: usize) {
@@ -203,12 +207,13 @@ impl Hosts {
     pub fn finish(mut self) {
         self.settle();
         self.counter.stop();
+        self.witness.stop();
         self.clients.drain(..).for_each(|client| client.join().unwrap());
         let (increments, reads) = self.counter.check();
         println!("{increments} increments and {reads} reads are linearizable");
-        assert!(increments > 0 && reads > 0);
+        assert!(increments > 0 && reads > 0 && self.witness.check()[1] > 0);
         assert_eq!(self.counter.early.load(SeqCst) > 0, self.mode.contains(&"--min-write-level"));
-        let has_all = |node| self.json(node, "/stats")["items"] == 128 * self.megabytes + 2;
+        let has_all = |node| self.json(node, "/stats")["items"] == 128 * self.megabytes + 3;
         self.within(PATIENCE, "every node has all keys", || (0..3).all(has_all).then_some(()));
     }
 }
@@ -216,6 +221,7 @@ impl Hosts {
 impl Drop for Hosts {
     fn drop(&mut self) {
         self.counter.stop();
+        self.witness.stop();
     }
 }
 

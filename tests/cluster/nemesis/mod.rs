@@ -3,12 +3,15 @@
 //! * The replies of the Redis port are linearizable.
 //! * While a healthy majority exists, writes resume within 5 s.
 //! * While they do not, no node is healthy after 10 s.
+//! * No node's verdict disagrees for 10 s with the outcome of writes through it.
 //!
 //! `EMBERKEEP_NEMESIS_MEGABYTES` fills each set first, and `EMBERKEEP_NEMESIS_ROUNDS` repeats the faults.
 
 mod counter;
+mod damage;
 mod disk;
 mod hosts;
+mod witness;
 
 use std::{thread, time::Duration};
 
@@ -50,7 +53,12 @@ fn suffer_with(mode: &'static [&'static str], faults: &[fn(&mut Hosts, usize)]) 
 #[test]
 #[ignore = "needs namespaces and an idle machine: .ci/run nemesis"]
 fn a_set_survives_frozen_and_full_disks() {
-    suffer(&[the_disk_of_the_primary_hangs, most_disks_hang, the_disk_of_the_primary_is_full]);
+    suffer(&[
+        the_disk_of_the_primary_hangs,
+        most_disks_hang,
+        the_disk_of_the_primary_is_full,
+        most_disks_are_full,
+    ]);
 }
 
 #[test]
@@ -132,6 +140,21 @@ fn the_disk_of_the_primary_is_full(set: &mut Hosts, primary: usize) {
     // More than the others keep for it.
     (0..180).for_each(|_| assert!(put(next), "{}", set.said()));
     set.disks[primary].free();
+}
+
+fn most_disks_are_full(set: &mut Hosts, primary: usize) {
+    let mut random = Random::new(4);
+    let mut put = || {
+        others(primary).into_iter().for_each(|node| set.disks[node].fill());
+        set.ask(primary, "PUT", "/v1/keys/probe", &noise(&mut random, 256 << 10), RESUME_MAX)
+            .expect("a write hangs")
+            .status
+    };
+    while put() < 300 {}
+    set.tells(&ALL, "disk is full");
+    assert_eq!(put(), 503);
+    others(primary).into_iter().for_each(|node| set.disks[node].free());
+    set.writer(PATIENCE, "writes resume when the disks have room", &ALL);
 }
 
 fn all_links_are_long_and_narrow(set: &mut Hosts, primary: usize) {

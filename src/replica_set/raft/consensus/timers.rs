@@ -60,7 +60,7 @@ impl Consensus {
     }
 
     /// Whether this member may become the leader.
-    pub(super) fn may_lead(&self) -> bool {
+    pub(crate) fn may_lead(&self) -> bool {
         self.supports_log(self.last_entry())
     }
 

@@ -67,6 +67,12 @@ impl Engine {
         if core.lock_following().losses == losses {
             return Ok(());
         }
+        tracing::warn!(
+            "this member has lost the lead, and drops the writes that no quorum had confirmed; those at the level ONE are lost unless \
+             the next primary has them, after_lsn={} last_lsn={}",
+            core.wal.appended(),
+            core.wal.losses().last()
+        );
         core.index.set_loading(true);
         loop {
             match self.reload(progress) {

@@ -1,0 +1,56 @@
+//! One statement of a verdict.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+/// How urgent a finding is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Severity {
+    Ok,
+    /// A risk that was configured.
+    Note,
+    /// It needs attention today.
+    Warn,
+    /// It needs attention now.
+    Bad,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Finding {
+    pub level: Severity,
+    /// It has no value that changes all the time, because the log and a screen reader announce each new sentence.
+    pub sentence: String,
+    pub reason: Option<String>,
+    /// What the operator should do.
+    pub next: Option<String>,
+    /// A command for that. `THIS-NODE` stands for the URL of this node.
+    pub run: Option<String>,
+}
+
+impl Finding {
+    pub fn new(level: Severity, sentence: impl Into<String>) -> Finding {
+        Finding { level, sentence: sentence.into(), reason: None, next: None, run: None }
+    }
+
+    pub fn because(self, reason: impl Into<String>) -> Finding {
+        Finding { reason: Some(reason.into()), ..self }
+    }
+
+    pub fn next(self, step: impl Into<String>) -> Finding {
+        Finding { next: Some(step.into()), ..self }
+    }
+
+    pub fn run(self, arguments: &str) -> Finding {
+        Finding { run: Some(format!("{} {arguments}", crate::name::PRODUCT)), ..self }
+    }
+}
+
+/// The sentence and its reason.
+impl fmt::Display for Finding {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.sentence)?;
+        self.reason.iter().try_for_each(|reason| write!(f, " ({reason})"))
+    }
+}

@@ -1,0 +1,293 @@
+//! Whether one replica set works. A node without a set counts as a set of one.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Mutex, MutexGuard, PoisonError, atomic::Ordering},
+    time::Duration,
+};
+
+use emberkeep_client::Address;
+use emberkeep_storage::{Eviction, Fsync, Role, ScrubStats, Stats};
+use serde::{Deserialize, Serialize};
+
+use super::finding::{
+    Finding,
+    Severity::{Bad, Note, Warn},
+};
+use crate::node::{Node, Status, replication::Link};
+
+/// How long a status waits for the first answer of a set.
+const FIRST_ANSWER_MAX: Duration = Duration::from_secs(4);
+const POLL: Duration = Duration::from_millis(20);
+
+/// Where a write is at least when it is acknowledged, the weakest first.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Guarantee {
+    /// The set does not answer, or runs an earlier release.
+    #[default]
+    Unknown,
+    /// In the memory of one process.
+    Memory,
+    /// In the memory of a quorum.
+    QuorumMemory,
+    /// In the page cache of one machine.
+    Os,
+    /// On one disk.
+    Disk,
+    /// On the disks of a quorum.
+    Quorum,
+}
+
+impl Guarantee {
+    /// Its name in JSON.
+    pub fn name(self) -> String {
+        serde_json::json!(self).as_str().expect("it is a name").to_owned()
+    }
+
+    /// What it may lose. `has_copies`: the operator has reason to expect more than one disk.
+    pub(super) fn risk(self, has_copies: bool) -> Option<Finding> {
+        let (sentence, next) = match self {
+            Guarantee::Unknown => (
+                "The durability of some writes is not known.",
+                "A node of an earlier release does not report it.",
+            ),
+            Guarantee::Memory => (
+                "Not stored: confirmed writes can be lost when one server stops.",
+                "Its flags allow writes that are only in its memory.",
+            ),
+            Guarantee::QuorumMemory => (
+                "Not stored: all data is lost if most nodes stop together.",
+                "The nodes run with --memory-only.",
+            ),
+            Guarantee::Os => (
+                "Safe if the server crashes, but a power cut can lose the last writes.",
+                "With --fsync always it would lose nothing.",
+            ),
+            Guarantee::Disk if has_copies => (
+                "Some confirmed writes are on one disk only: the loss of that node can lose them.",
+                "A set has only one node, or runs with --min-write-level one.",
+            ),
+            Guarantee::Disk | Guarantee::Quorum => return None,
+        };
+        Some(Finding::new(Note, sentence).next(next))
+    }
+}
+
+/// What a node says about its set. Unknown fields are ignored, and missing ones claim nothing.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct SetState {
+    pub reads: bool,
+    pub writes: bool,
+    pub guarantee: Guarantee,
+    pub survives_failures: usize,
+    pub findings: Vec<Finding>,
+    /// The node that says this is the primary.
+    pub is_primary: bool,
+    pub memory: Memory,
+    /// No node of the set has answered.
+    #[serde(skip)]
+    pub is_silent: bool,
+    /// The address of the primary, if it has answered.
+    #[serde(skip)]
+    pub primary: Option<Address>,
+}
+
+/// How full a set is.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Memory {
+    pub max_bytes: Option<u64>,
+    pub bytes: u64,
+    pub unevictable_bytes: u64,
+    pub never_evicts: bool,
+}
+
+impl SetState {
+    pub fn refuse_writes(&mut self, why: Finding) {
+        (self.writes, self.survives_failures) = (false, 0);
+        self.findings.push(why);
+    }
+}
+
+/// The last answers of the other sets by their numbers, and under `None` that of the primary of a plain replica.
+#[derive(Debug, Default)]
+pub(crate) struct Survey(Mutex<BTreeMap<Option<u16>, SetState>>);
+
+impl Survey {
+    pub fn answers(&self) -> MutexGuard<'_, BTreeMap<Option<u16>, SetState>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Node {
+    /// The other sets that own slots. `None`: it was not asked yet.
+    pub(crate) fn other_sets(&self) -> Vec<(u16, Option<SetState>)> {
+        let Some(placement) =
+            self.placement().filter(|placement| !placement.is_awaited() && !self.is_detached())
+        else {
+            return vec![];
+        };
+        let answers = self.survey.answers();
+        let others = placement
+            .map
+            .sets
+            .iter()
+            .filter(|(number, set)| **number != placement.own && !set.slots.is_empty());
+        others.map(|(number, _)| (*number, answers.get(&Some(*number)).cloned())).collect()
+    }
+
+    /// Waits, just after a startup or a join, until every set was asked.
+    pub(crate) async fn until_surveyed(&self) {
+        let all = async {
+            while self.other_sets().iter().any(|(_, state)| state.is_none()) {
+                tokio::time::sleep(POLL).await;
+            }
+        };
+        tokio::time::timeout(FIRST_ANSWER_MAX, all).await.ok();
+    }
+
+    /// The state of this node's set.
+    pub(crate) fn set_state(&self) -> SetState {
+        let stats = self.stats();
+        let mut state =
+            if self.is_member() { self.set_view().state.clone() } else { self.state_without_set(&stats) };
+        state.is_primary = self.role() == Role::Primary;
+        state.memory = Memory {
+            max_bytes: stats.max_bytes,
+            bytes: stats.bytes,
+            unevictable_bytes: self.unevictable_bytes(&stats),
+            never_evicts: self.eviction() == Eviction::NoEviction,
+        };
+        // An incomplete member forwards its reads.
+        state.reads = state.writes || !self.is_incomplete();
+        if self.settings().allow_downgrade {
+            state.guarantee = state.guarantee.min(Guarantee::Memory);
+        }
+        if let Some(cause) = &stats.halted {
+            let kept = match self.settings().fsync {
+                Fsync::Always => "All confirmed writes are on the disk.",
+                _ => "The last writes before the error may be lost.",
+            };
+            let halted = Finding::new(Bad, "Writes are refused: the log has stopped after a disk error.")
+                .because(cause);
+            state.refuse_writes(halted.next(format!("{kept} Check the disk, then restart the server.")));
+        }
+        if let Some(why) = self.stuck_thread() {
+            let stuck = Finding::new(Bad, "Requests hang: a thread of this server is stuck.").because(why);
+            let stuck =
+                stuck.next("Look for a long script or a hung disk. If it does not end, restart the server.");
+            // The members of a set judge whether another one can take over.
+            if self.is_member() {
+                state.findings.push(stuck)
+            } else {
+                state.refuse_writes(stuck)
+            }
+            state.reads &= self.is_member();
+        }
+        if stats.max_bytes.is_some_and(|max| state.memory.unevictable_bytes >= max - max / 1000) {
+            let full = Finding::new(
+                Bad,
+                "Writes are refused: the memory is full of entries that the eviction policy keeps.",
+            );
+            state.refuse_writes(
+                full.next("Delete entries, or raise the memory limit. Reads and deletes still work."),
+            );
+        }
+        if let Some((_, Status::Fail, why)) = self.cluster_check() {
+            state.reads = false;
+            state.refuse_writes(Finding::new(Bad, "This replica set serves no key.").because(why));
+        }
+        state.findings.extend(of_damage(&stats.scrub));
+        state
+    }
+
+    fn state_without_set(&self, stats: &Stats) -> SetState {
+        if self.role() == Role::Replica {
+            return self.state_of_replica();
+        }
+        let guarantee = match self.settings().fsync {
+            Fsync::Always => Guarantee::Disk,
+            Fsync::Interval | Fsync::Never => Guarantee::Os,
+            Fsync::Off => Guarantee::Memory,
+        };
+        let mut state = SetState { reads: true, writes: true, guarantee, ..SetState::default() };
+        if self.is_disk_hung.load(Ordering::Relaxed) {
+            state.refuse_writes(
+                Finding::new(Bad, "Writes hang: the disk does not complete them.").next("Check the disk."),
+            );
+        } else if stats.disk_full {
+            let next = "Free some space on the disk of the data directory. Then writes work again. Reads and deletes still work.";
+            state.refuse_writes(
+                Finding::new(Bad, "Writes are refused: the disk is full. Confirmed writes are safe.")
+                    .next(next),
+            );
+        }
+        state
+    }
+
+    /// A plain replica forwards writes, so they work as well as on its primary.
+    fn state_of_replica(&self) -> SetState {
+        let told = self.survey.answers().get(&None).filter(|told| !told.is_silent).cloned();
+        let mut state =
+            SetState { reads: true, ..told.unwrap_or(SetState { writes: true, ..SetState::default() }) };
+        for finding in &mut state.findings {
+            (finding.sentence, finding.run) = (format!("The primary reports: {}", finding.sentence), None);
+        }
+        match self.upstream().map(|upstream| (upstream.link, upstream.primary)) {
+            None => state
+                .refuse_writes(Finding::new(Warn, "Writes are refused: this server is a read-only copy.")),
+            Some((Link::Following, _)) => {}
+            Some((Link::Copying(done, total), _)) => {
+                let copying =
+                    Finding::new(Note, "Not ready: this replica is copying the data of its primary.");
+                state.findings.push(copying.next(format!("It has {done} of {total} bytes.")));
+            }
+            Some((Link::Connecting(why) | Link::Refused(why) | Link::OtherData(why), primary)) => {
+                let old = Finding::new(
+                    Warn,
+                    format!("Old data: this replica no longer receives writes from {primary}."),
+                )
+                .because(why);
+                state.refuse_writes(
+                    old.next("If the primary is lost for good, promote this replica:")
+                        .run("promote THIS-NODE"),
+                );
+            }
+        }
+        state
+    }
+}
+
+fn of_damage(stats: &ScrubStats) -> Option<Finding> {
+    let finding = match stats.is_damaged() {
+        true => Finding::new(Bad, "At risk: the disk has damaged a file of this server. Do not kill it.")
+            .next("All data is still in memory, and a new snapshot repairs the file."),
+        false => Finding::new(Warn, "Safe, but the disk has damaged a file. It is repaired.")
+            .next("Check the disk: it may fail again."),
+    };
+    Some(finding.because(stats.last_damage.as_ref()?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_full_disk_stops_writes_and_damage_is_urgent_until_it_is_repaired() {
+        let node = Node::simulated();
+        let full = node.state_without_set(&Stats { disk_full: true, ..node.stats() });
+        assert!(
+            full.reads && !full.writes && full.findings[0].sentence.contains("the disk is full"),
+            "{full:?}"
+        );
+        let damage = |repaired| ScrubStats {
+            damaged: 1,
+            repaired,
+            last_damage: Some("why".into()),
+            ..ScrubStats::default()
+        };
+        assert_eq!([0, 1].map(|repaired| of_damage(&damage(repaired)).unwrap().level), [Bad, Warn]);
+    }
+}

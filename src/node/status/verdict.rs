@@ -1,0 +1,173 @@
+//! The one verdict on the whole cluster, as this node sees it. `/health`, `cluster status`, the metrics, the log and the dashboard
+//! only render it.
+//!
+//! It combines the state of this node's own set (`set_state`), the states that the other sets report (`cluster::survey`), and the
+//! health checks of this node.
+
+use std::{fmt, sync::Arc, time::Duration};
+
+use serde::{Deserialize, Serialize};
+
+use super::{
+    finding::{
+        Finding,
+        Severity::{self, Bad, Note, Warn},
+    },
+    health::{Health, Status},
+    set_state::{Guarantee, SetState},
+};
+use crate::node::{Node, Role};
+
+/// How often the verdict is checked for the log. A finding is logged when two checks in a row have it, so a failover is not.
+const LOG_EVERY: Duration = Duration::from_secs(1);
+
+/// Whether every key can be read and written, and how safe it is.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Verdict {
+    /// The level of the first finding.
+    pub level: Severity,
+    /// Every slot has a node that serves reads. They may be stale while its set cannot write.
+    pub reads: bool,
+    pub writes: bool,
+    /// The weakest of all sets.
+    pub guarantee: Guarantee,
+    /// How many more nodes may fail, whichever they are, before some key cannot be written.
+    pub survives_failures: usize,
+    /// The worst first, and never empty.
+    pub findings: Vec<Finding>,
+}
+
+/// The worst finding and the facts, in one line.
+impl fmt::Display for Verdict {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Verdict { reads, writes, guarantee, survives_failures, findings, .. } = self;
+        findings.iter().take(1).try_for_each(|worst| write!(f, "{worst} "))?;
+        write!(
+            f,
+            "reads={reads} writes={writes} guarantee={} survives_failures={survives_failures}",
+            guarantee.name()
+        )
+    }
+}
+
+impl Node {
+    pub(crate) fn verdict(&self) -> Verdict {
+        self.verdict_with(&self.health())
+    }
+
+    /// The verdict, for a caller that has run the health checks.
+    pub(crate) fn verdict_with(&self, health: &Health) -> Verdict {
+        let SetState { mut reads, mut writes, mut guarantee, mut survives_failures, mut findings, .. } =
+            self.set_state();
+        let (is_set_explained, mut weakest) = (findings.iter().any(|finding| finding.level >= Warn), None);
+        let others = self.other_sets();
+        for (number, state) in &others {
+            findings.extend(of_other_set(*number, state.as_ref()));
+            let state = state.clone().unwrap_or_default();
+            (reads, writes) = (reads && state.reads, writes && state.writes);
+            survives_failures = survives_failures.min(state.survives_failures);
+            if state.guarantee < guarantee {
+                (guarantee, weakest) = (state.guarantee, Some(*number));
+            }
+        }
+        let is_cluster_explained =
+            others.iter().any(|(_, state)| state.as_ref().is_some_and(|state| !state.writes));
+        let is_explained = |name: &str| match name {
+            "log" | "threads" | "scrub" => true,
+            "disk" | "writes" | "members" | "primary" => is_set_explained,
+            "cluster" => is_cluster_explained || !reads,
+            _ => false,
+        };
+        let failed =
+            health.checks.iter().filter(|(name, status, _)| *status != Status::Ok && !is_explained(name));
+        findings.extend(failed.map(|(name, status, text)| of_check(name, *status, text)));
+        if writes || findings.is_empty() {
+            let has_copies = self.is_member()
+                || others
+                    .iter()
+                    .any(|(_, state)| state.as_ref().is_some_and(|state| state.guarantee > guarantee));
+            findings.extend(guarantee.risk(has_copies).map(|risk| match weakest {
+                Some(number) => risk.because(format!("this applies to the keys of replica set {number}")),
+                None => risk,
+            }));
+        }
+        if findings.is_empty() {
+            findings.push(self.all_is_well(guarantee, others.is_empty()));
+        }
+        findings.sort_by_key(|finding| std::cmp::Reverse(finding.level));
+        Verdict { level: findings[0].level, reads, writes, guarantee, survives_failures, findings }
+    }
+
+    fn all_is_well(&self, guarantee: Guarantee, is_only_set: bool) -> Finding {
+        let (disks, nodes) = self.replication.acks();
+        let place = match guarantee {
+            _ if self.role() == Role::Replica && !self.is_member() => {
+                let sentence =
+                    "Safe: this replica follows its primary, and has a copy of the data on its own disk.";
+                return Finding::new(Severity::Ok, sentence);
+            }
+            Guarantee::Quorum if is_only_set => format!(" of {disks} of {nodes} nodes"),
+            Guarantee::Quorum => " of most nodes of its replica set".to_owned(),
+            _ => String::new(),
+        };
+        Finding::new(Severity::Ok, format!("Safe: every confirmed write is on the disk{place}."))
+    }
+
+    /// Logs each warning of the verdict when it begins, and the end of the last one. Never returns.
+    pub(crate) async fn log_verdicts(self: Arc<Self>) {
+        let (mut before, mut logged) = (Vec::new(), Vec::new());
+        loop {
+            tokio::time::sleep(LOG_EVERY).await;
+            let Verdict { mut findings, level, .. } = self.verdict();
+            if level < Warn && !logged.is_empty() {
+                tracing::info!("the warnings have ended. {}", findings[0].sentence);
+            }
+            findings.retain(|finding| finding.level >= Warn);
+            let lasting = findings.iter().filter(|finding| before.contains(&finding.sentence));
+            lasting
+                .clone()
+                .filter(|finding| !logged.contains(&finding.sentence))
+                .for_each(|finding| tracing::warn!("{finding}"));
+            if findings.is_empty() || lasting.clone().next().is_some() {
+                logged = lasting.map(|finding| finding.sentence.clone()).collect();
+            }
+            before = findings.into_iter().map(|finding| finding.sentence).collect();
+        }
+    }
+}
+
+/// `state`: `None` if the set was not asked yet.
+fn of_other_set(number: u16, state: Option<&SetState>) -> Option<Finding> {
+    let Some(state) = state else {
+        return Some(Finding::new(Warn, format!("The state of replica set {number} is not known yet.")));
+    };
+    let worst = state.findings.iter().min_by_key(|finding| std::cmp::Reverse(finding.level))?;
+    let sentence = match worst.level {
+        _ if state.is_silent => format!("Some keys are unavailable: replica set {number} does not answer."),
+        _ if !state.reads => format!("Some keys are unavailable: replica set {number} serves none."),
+        _ if !state.writes => format!("Some keys cannot be written: replica set {number} takes no writes."),
+        Bad => format!("At risk: replica set {number} has a problem."),
+        Warn => format!("Safe, but replica set {number} has a problem."),
+        _ => return None,
+    };
+    // Its command would be for a node of that set.
+    Some(Finding {
+        level: worst.level,
+        sentence,
+        reason: Some(worst.to_string()),
+        next: worst.next.clone(),
+        run: None,
+    })
+}
+
+/// For a failed health check that no other finding covers.
+fn of_check(name: &str, status: Status, text: &str) -> Finding {
+    match name {
+        "serving" => Finding::new(Note, "The server is shutting down. It completes its writes first."),
+        "snapshot" => Finding::new(Warn, "Safe, but snapshots fail or are late.")
+            .because(text)
+            .next("The log grows, and a restart takes longer than usual. Check the free disk space, and the messages of the server."),
+        _ if status == Status::Fail => Finding::new(Bad, format!("The check `{name}` of this server fails.")).because(text),
+        _ => Finding::new(Warn, format!("The check `{name}` of this server warns.")).because(text),
+    }
+}

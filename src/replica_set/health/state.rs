@@ -1,0 +1,112 @@
+//! Says in the words of the verdict how this member's set is doing.
+
+use super::{
+    report::{Condition, State, Verdict},
+    view::Facts,
+};
+use crate::{
+    node::{
+        finding::{
+            Finding,
+            Severity::{Bad, Warn},
+        },
+        replication::view::{Cause, Trouble},
+        set_state::{Guarantee, SetState},
+    },
+    replica_set::membership::identity::is_memory_only,
+};
+
+impl Facts {
+    /// `is_lasting`: an outage has lasted longer than a failover.
+    pub fn state(&self, verdict: &Verdict, is_lasting: bool) -> SetState {
+        let needs_one =
+            self.voters.len() < 2 || self.reports.values().flatten().any(|report| report.allows_one);
+        let guarantee = match (is_memory_only(self.own), needs_one) {
+            (true, true) => Guarantee::Memory,
+            (true, false) => Guarantee::QuorumMemory,
+            (false, true) => Guarantee::Disk,
+            (false, false) => Guarantee::Quorum,
+        };
+        let working = self.count_voters(verdict, |state| matches!(state, State::Ready | State::Following));
+        let survives_failures = working.saturating_sub(self.quorum());
+        let mut state =
+            SetState { reads: true, writes: true, guarantee, survives_failures, ..SetState::default() };
+        match &verdict.trouble {
+            Some(trouble) => {
+                state.refuse_writes(self.of_trouble(trouble, verdict, is_lasting).because(&trouble.why))
+            }
+            None => state.findings.extend(
+                verdict
+                    .members
+                    .iter()
+                    .filter_map(|(id, member)| self.of_member(*id, member, survives_failures)),
+            ),
+        }
+        state
+    }
+
+    /// The number of voters that answer.
+    pub fn answering(&self, verdict: &Verdict) -> usize {
+        self.count_voters(verdict, |state| state != State::Silent)
+    }
+
+    fn count_voters(&self, verdict: &Verdict, counts: impl Fn(State) -> bool) -> usize {
+        self.voters
+            .iter()
+            .filter(|id| verdict.members.get(id).is_some_and(|member| counts(member.state)))
+            .count()
+    }
+
+    fn of_trouble(&self, trouble: &Trouble, verdict: &Verdict, is_lasting: bool) -> Finding {
+        let (answering, size, needed) = (self.answering(verdict), self.voters.len(), self.quorum());
+        let is_troubled =
+            verdict.members.values().any(|member| member.state != State::Silent && member.problem.is_some());
+        match trouble.cause {
+            _ if self.is_removed => Finding::new(Bad, "This node was removed from its replica set."),
+            _ if size == 0 => Finding::new(Warn, "Not ready: this node is joining its replica set."),
+            Cause::Transfer => {
+                Finding::new(Warn, "Writes wait for a long one that is still being replicated.")
+            }
+            Cause::Full => Finding::new(Bad, "Writes are refused: the disks are full.")
+                .next("Free some space. Reads and deletes still work."),
+            Cause::Outage if answering < needed => {
+                let answer = if answering == 1 { "answers" } else { "answer" };
+                Finding::new(Bad, format!("Writes are refused: only {answering} of {size} nodes {answer}."))
+                    .next(format!("{needed} nodes are needed. Start the silent ones, or check the network."))
+            }
+            Cause::Outage if self.primary.is_none() && !is_troubled && !is_lasting => {
+                Finding::new(Warn, "Writes wait: the nodes are electing a new primary.")
+                    .next("That takes one or two seconds.")
+            }
+            Cause::Outage => Finding::new(Bad, "Writes cannot commit.")
+                .next(format!("{needed} nodes with working disks must reach each other.")),
+        }
+    }
+
+    /// For a member that does not do its part, while the others commit writes.
+    fn of_member(&self, id: u64, condition: &Condition, survives_failures: usize) -> Option<Finding> {
+        let name = self.name(id);
+        let (what, remedy) = match condition.state {
+            State::Silent => ("does not answer", Some("Start it again")),
+            State::Broken => ("is broken", Some("Repair it")),
+            _ if condition.problem.is_some() => ("has a problem", None),
+            state if state == State::Copying || !self.voters.contains(&id) => ("is copying the data", None),
+            _ => return None,
+        };
+        let margin = if survives_failures > 0 {
+            "Writes survive the loss of another node."
+        } else {
+            "If another node fails, writes stop."
+        };
+        let finding = Finding {
+            reason: condition.problem.clone(),
+            ..Finding::new(Warn, format!("Safe, but {name} {what}."))
+        };
+        Some(match remedy {
+            None => finding.next(margin),
+            Some(remedy) => finding
+                .next(format!("{margin} {remedy}, or start a new node and replace it:"))
+                .run(&format!("cluster replace {name} http://NEW-NODE:8080 --url THIS-NODE")),
+        })
+    }
+}
