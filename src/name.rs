@@ -49,6 +49,8 @@ pub mod header {
     pub const TTL_MS: &str = "emberkeep-ttl-ms";
     /// How old the data of a replica can be.
     pub const STALENESS_MS: &str = "emberkeep-staleness-ms";
+    /// `1`: the reply to a read may lack an acknowledged write.
+    pub(crate) const POSSIBLY_STALE: &str = "emberkeep-possibly-stale";
     /// The LSN of a write that the reply must reflect.
     pub const MIN_SEQ: &str = "emberkeep-min-seq";
     /// `1`: the request is for this node only.

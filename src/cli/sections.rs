@@ -21,7 +21,7 @@ const SECTIONS: [(&str, &str); 8] = [
     (
         "Replication and clusters",
         "replica-of peers join replace-after heal-interval node-id sentinel-name sentinel-port election-timeout min-write-level redis-cluster discard-after \
-         advertise advertise-resp replica-log",
+         default-read-level advertise advertise-resp replica-log",
     ),
     ("Scripts", "scripts script-time script-memory"),
     ("Logging", "log-format log-level log-requests log-slow"),

@@ -161,6 +161,9 @@ pub(super) fn run(
         redeliver: more.resp.redeliver.clone(),
         sentinel: sentinel.as_ref().and_then(|listener| listener.local_addr().ok()).map(|at| at.port()),
     };
+    if more.reads_locally {
+        node.replication().read_index.switch_off();
+    }
     if more.allows_one && seat.is_some() {
         node.replication().leader_lease().allow_one();
     }

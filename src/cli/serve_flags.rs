@@ -47,6 +47,14 @@ pub(super) enum FsyncFlag {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum ReadLevelFlag {
+    /// It first catches up with its primary, so the read sees every acknowledged write.
+    Latest,
+    /// It answers from its own copy at once, which may be stale.
+    One,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum WriteLevelFlag {
     /// A write that asks for ONE is acknowledged when the primary has it; a failover can lose a second's worth of them.
     One,
@@ -200,6 +208,9 @@ struct PeerFlags {
     /// Lowest consistency level that a write to a replica set may ask for; use the same on all nodes [default: quorum]
     #[arg(long, value_enum, value_name = "LEVEL", ignore_case = true)]
     min_write_level: Option<WriteLevelFlag>,
+    /// What a member of a replica set does for an HTTP or gRPC read without a consistency level [default: latest]
+    #[arg(long, value_enum, value_name = "LEVEL", ignore_case = true)]
+    default_read_level: Option<ReadLevelFlag>,
 
     /// Answer Redis Cluster clients even while there is a single replica set. Use it to switch clients to that mode
     /// before another set joins
@@ -313,6 +324,8 @@ pub(super) struct MoreSettings {
     pub heal_interval: Option<Duration>,
     /// `--min-write-level one`.
     pub allows_one: bool,
+    /// `--default-read-level one`.
+    pub reads_locally: bool,
     /// `--http-threads` was given.
     pub has_http_threads: bool,
     pub sentinel_port: Option<u16>,
@@ -334,6 +347,7 @@ impl ServeFlags {
             timing,
             heal_interval: self.peers.heal_interval.map_or(Some(HEAL_INTERVAL), |SpanOrNone(span)| span),
             allows_one: self.peers.min_write_level == Some(WriteLevelFlag::One),
+            reads_locally: self.peers.default_read_level == Some(ReadLevelFlag::One),
             has_http_threads: self.http_threads.is_some(),
             sentinel_port: self.peers.sentinel_port,
             checkpoint_interval,

@@ -1,8 +1,9 @@
 //! The replicas of this node, and its own primary, as replies, reports and `WAIT` need them.
 //!
-//! `repl`, which transfers the frames, updates this state.
+//! `crate::replication`, which transfers the frames, updates this state.
 
 pub(crate) mod leader_lease;
+pub(crate) mod read_index;
 mod replicas;
 mod upstream;
 pub(crate) mod view;
@@ -44,6 +45,7 @@ pub struct Replication {
     set: RwLock<ReplicaSet>,
     view: RwLock<Arc<SetView>>,
     leader_lease: Arc<LeaderLease>,
+    pub(crate) read_index: read_index::ReadIndex,
     name: OnceLock<String>,
     /// Counts the reads from the node that this one follows.
     received: AtomicU64,
@@ -78,6 +80,7 @@ impl Default for Replication {
             set,
             view: RwLock::default(),
             leader_lease: Arc::default(),
+            read_index: Default::default(),
             name: OnceLock::new(),
             received: AtomicU64::new(0),
             owed: AtomicU64::new(0),

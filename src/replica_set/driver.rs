@@ -25,7 +25,7 @@ use super::{
     membership::{addresses, bootstrap::Hello, healing, rejoin},
     proposer::Proposer,
     raft::{Consensus, Executor, Group, ledger, ledger::NoLedger},
-    settings,
+    read_index, settings,
     state_machine::EngineData,
     timing::{PROMOTE_EVERY, SHARE_HITS_EVERY, STEP_DOWN_POLL, Timing, ticks},
     transport::{
@@ -160,6 +160,7 @@ impl Driver {
         runtime.spawn(settings::keep(handlers.clone()).boxed());
         runtime.spawn(rejoin::replace_restarted(handlers.clone()).boxed());
         runtime.spawn(healing::trim_when_voting(handlers.clone()).boxed());
+        runtime.spawn(read_index::serve(handlers.clone()).boxed());
         runtime.spawn(upgrade::follow(handlers.clone()).boxed());
         runtime.spawn(share_hits(handlers.clone(), node.clone()).boxed());
         let conductor = runtime.spawn(elections::follow(handlers.clone()).boxed());

@@ -24,7 +24,8 @@ use super::{
     timing::{LEVEL_ALL_MAX, LEVEL_ALL_WITH_PROGRESS_MAX},
     transport::{
         kinds::{
-            CAN_UPGRADE, CHANGE, HITS, MESSAGE, MESSAGE_WITH_TIME, REPORT, RETIRE, STATUS, UPGRADE, WAIT,
+            CAN_UPGRADE, CHANGE, HITS, MESSAGE, MESSAGE_WITH_TIME, READ_INDEX, REPORT, RETIRE, STATUS,
+            UPGRADE, WAIT,
         },
         links::{Lane, Links},
         peer_server::{Answer, Answering, Changing, Reporting, Respond},
@@ -264,6 +265,7 @@ impl Respond for PeerHandlers {
                     let marked = self.node.mark_format().await;
                     return marked.map(|()| vec![]).map_err(|error| error.detail().to_owned());
                 }
+                READ_INDEX => return self.read_index(Lsn(request.try_get_u64_le().map_err(cut)?)).await,
                 RETIRE => {
                     let retired = self.retire(request.try_get_u64_le().map_err(cut)?).await;
                     return retired.map(|()| vec![]).map_err(|error| error.detail().to_owned());

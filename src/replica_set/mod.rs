@@ -14,6 +14,7 @@
 //! | `state_machine` | the engine as the state machine of Raft |
 //! | `elections` | applies elections to the engine: it leads, follows, or gives way |
 //! | `transport`, `handlers` | the connections between members, and the answers to their requests |
+//! | `read_index` | fetches the commit position for the reads of a follower |
 //! | `membership` | forms the set, and adds, moves and removes members |
 //! | `health` | how each member is doing, and what follows for the set |
 //! | `settings`, `upgrade` | keep the settings and the format version the same on all members |
@@ -26,6 +27,7 @@ mod health;
 mod membership;
 mod proposer;
 mod raft;
+mod read_index;
 mod settings;
 mod state_machine;
 #[cfg(test)]

@@ -123,6 +123,8 @@ pub(crate) struct Call {
     pub consistency: Option<Consistency>,
     pub durability: Option<Level>,
     pub min_seq: Option<Seq>,
+    /// Set by a read whose outcome, also an absent key, may lack an acknowledged write.
+    pub was_stale: std::sync::atomic::AtomicBool,
 }
 
 impl Call {

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | a write that changed data | nothing more: the engine has already waited for a quorum of disks, or at `ONE` perhaps for its own |
 //! | a write that changed nothing: an absent key, a failed condition | the same as a read at `QUORUM`: it reveals the state |
+//! | a read without a level | nothing more: `routing` has let this member catch up first |
 //! | a read at `ONE` | nothing |
 //! | a read at `QUORUM` | a quorum confirms that this member is still the primary |
 //! | anything at `ALL` | in addition, every member has all the data that this one had |

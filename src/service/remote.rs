@@ -20,7 +20,7 @@ use super::{
     forward::Hop,
 };
 use crate::{
-    name::header::{ACKS, CONSISTENCY, DURABILITY, EXPIRES_AT, MIN_SEQ, SEQ, STALENESS_MS},
+    name::header::{ACKS, CONSISTENCY, DURABILITY, EXPIRES_AT, MIN_SEQ, POSSIBLY_STALE, SEQ, STALENESS_MS},
     node::{
         Condition, Expiry, Level, Put,
         error::{Code, Error, Result},
@@ -165,6 +165,8 @@ impl Service {
             request.headers_mut().insert(name, value);
         }
         let reply = self.forward(self.context(call, kind), hop, request).await?;
+        call.was_stale
+            .store(reply.headers().contains_key(POSSIBLY_STALE), std::sync::atomic::Ordering::Relaxed);
         if reply.status().is_success() {
             return Ok(reply);
         }

@@ -44,6 +44,15 @@ pub(crate) enum Target {
     Any,
 }
 
+/// Where a request is answered.
+pub(crate) enum Route {
+    Forward(Hop),
+    /// `is_stale`: it is a read, and may miss an acknowledged write.
+    Here {
+        is_stale: bool,
+    },
+}
+
 impl Service {
     /// Whether the request has a [`Target`]: it is about keys, and this node is in a cluster.
     pub(crate) fn is_sharded(&self, cx: Context) -> bool {
@@ -64,6 +73,37 @@ impl Service {
     /// its move cannot end.
     pub(crate) fn may_retry(&self) -> bool {
         self.node.placement().is_some_and(|placement| placement.is_changing()) && !self.node.is_fenced()
+    }
+
+    /// Whether this member must catch up with its primary before it answers.
+    pub(crate) fn must_catch_up(&self, cx: Context) -> bool {
+        cx.kind == Kind::Read && cx.consistency.is_none() && self.node.must_catch_up()
+    }
+
+    /// Whether this is a read that, if it runs here at once, may miss an acknowledged write.
+    pub(crate) fn may_be_stale(&self, cx: Context) -> bool {
+        cx.kind == Kind::Read && cx.allows_stale() && self.node.may_be_stale()
+    }
+
+    /// As [`route`](Self::route), but a read without a level that stays here first catches up with the primary.
+    pub(crate) async fn route_current(
+        &self,
+        cx: Context,
+        target: &Target,
+        headers: &HeaderMap,
+    ) -> Result<Route> {
+        let mut is_current: Option<bool> = None;
+        // Twice for such a read, because its key may move to another set while it waits.
+        loop {
+            match (self.route(cx, target, headers).await?, is_current) {
+                (Some(hop), _) => return Ok(Route::Forward(hop)),
+                (None, Some(is_current)) => return Ok(Route::Here { is_stale: !is_current }),
+                (None, None) if self.must_catch_up(cx) => {
+                    is_current = Some(Box::pin(self.node.catch_up()).await)
+                }
+                (None, None) => return Ok(Route::Here { is_stale: self.may_be_stale(cx) }),
+            }
+        }
     }
 
     /// The node that must answer; `None`: this one. `headers` say who has forwarded the request.
@@ -134,10 +174,13 @@ impl Service {
         let cx = self.context(call, kind);
         loop {
             let may_retry = self.may_retry();
-            if let Some(hop) = self.route(cx, &target, &call.headers).await? {
-                // Also covers the body of the reply.
-                let reply = timeout(cx.timeout, Box::pin(remote(hop))).await;
-                return reply.map_err(|_| kind.timed_out("another node does not answer"))?;
+            match self.route_current(cx, &target, &call.headers).await? {
+                Route::Here { is_stale } => call.was_stale.store(is_stale, Ordering::Relaxed),
+                Route::Forward(hop) => {
+                    // Also covers the body of the reply.
+                    let reply = timeout(cx.timeout, Box::pin(remote(hop))).await;
+                    return reply.map_err(|_| kind.timed_out("another node does not answer"))?;
+                }
             }
             match self.run_local(cx, pin!(local())).await {
                 Err(error) if may_retry && error.code() == Code::Moving => {}

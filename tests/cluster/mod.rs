@@ -16,6 +16,7 @@ mod messages;
 mod modes;
 mod nemesis;
 mod network;
+mod reads;
 mod scripts;
 mod sentinel;
 pub mod sets;
@@ -247,7 +248,8 @@ impl Set {
 
     /// The value that this node itself has.
     fn get(&self, node: usize, key: &str) -> Option<Vec<u8>> {
-        let reply = self.ask(node, "GET", &format!("/v1/keys/{key}"), &[], b"")?;
+        let reply =
+            self.ask(node, "GET", &format!("/v1/keys/{key}"), &[("x-consistency-level", "ONE")], b"")?;
         (reply.status == 200).then_some(reply.body)
     }
 

@@ -2,7 +2,11 @@
 
 use std::{future::ready, sync::Arc};
 
-use axum::{extract::Request, http::HeaderValue, response::Response};
+use axum::{
+    extract::Request,
+    http::HeaderValue,
+    response::{IntoResponse, Response},
+};
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream::once};
 
@@ -36,8 +40,13 @@ pub(super) async fn get(app: Arc<App>, request: Request) -> Result<Response> {
         let wrong = || Error::invalid(format!("min_seq must be the seq of a write, got={min_seq:?}"));
         call.min_seq = Some(Seq::parse(&min_seq).ok_or_else(wrong)?);
     }
-    let Found { value, len, version, content_type, expires_at, staleness } =
-        app.service.get(&call, &key, &paging).await?;
+    let found = app.service.get(&call, &key, &paging).await;
+    let mut response = found.map_or_else(|error| Failure(error).into_response(), reply_with);
+    mark_stale(response.headers_mut(), call.was_stale.into_inner());
+    Ok(response)
+}
+
+fn reply_with(Found { value, len, version, content_type, expires_at, staleness }: Found) -> Response {
     let rest = GetResponse {
         value: Bytes::new(),
         version,
@@ -48,7 +57,7 @@ pub(super) async fn get(app: Arc<App>, request: Request) -> Result<Response> {
     let lost = |e| Error::new(Code::Behind, format!("the value did not arrive from another node: {e}"));
     let pieces =
         once(ready(Ok(framed_before(&rest, len as usize)))).chain(value.into_data_stream().map_err(lost));
-    Ok(stream(pieces, Deadline::default()))
+    stream(pieces, Deadline::default())
 }
 
 pub(super) async fn put(app: Arc<App>, request: Request) -> Result<Response> {

@@ -41,7 +41,7 @@ use crate::{
         call::{Context, Kind},
         forward::{self, Hop},
         local::{Effect, Pending},
-        routing::Target,
+        routing::{Route, Target},
     },
 };
 
@@ -56,7 +56,7 @@ pub(crate) fn dispatch<S: Next>(
     let scope = scope.clone();
     let step = context(&scope, &request).map(|cx| {
         let service = &scope.state.service;
-        if service.is_sharded(cx) || service.needs_primary(cx) {
+        if service.is_sharded(cx) || service.needs_primary(cx) || service.must_catch_up(cx) {
             return (cx, Dispatch::Route(Box::pin(anywhere(scope.clone(), cx, request, next.clone()))));
         }
         let is_from_member = cx.kind.changes_state() && forward::is_from_member(request.headers());
@@ -66,7 +66,8 @@ pub(crate) fn dispatch<S: Next>(
     Box::pin(async move {
         let (cx, replied) = match step {
             Ok((cx, Dispatch::Here { is_from_member, handler })) => {
-                (cx, here(&scope.state, cx, is_from_member, handler).await)
+                let is_stale = scope.state.service.may_be_stale(cx);
+                (cx, here(&scope.state, cx, (is_from_member, is_stale), handler).await)
             }
             Ok((cx, Dispatch::Route(anywhere))) => (cx, anywhere.await),
             Err(error) => return Ok(Failure(error).into_response()),
@@ -107,7 +108,7 @@ fn context(Scope { state: app, endpoint }: &Scope<App>, request: &Request) -> Re
 async fn here(
     app: &App,
     cx: Context,
-    is_from_member: bool,
+    (is_from_member, is_stale): (bool, bool),
     handler: impl Future<Output = Reply>,
 ) -> Result<Response> {
     let (writes, staleness) = (cx.kind.changes_state(), app.node.staleness());
@@ -123,6 +124,7 @@ async fn here(
     if let Some(staleness) = staleness {
         map.insert(headers::STALENESS_MS, HeaderValue::from(staleness.as_millis() as u64));
     }
+    headers::mark_stale(map, is_stale);
     put_acks(app, cx, &mut response);
     Ok(response)
 }
@@ -168,7 +170,9 @@ async fn anywhere(
         if service.is_sharded(cx) || is_restricted {
             target = target_of(app, &mut request, subject).await?;
         }
-        if let Some(hop) = service.route(cx, &target, request.headers()).await? {
+        let route = service.route_current(cx, &target, request.headers()).await?;
+        let is_stale = matches!(route, Route::Here { is_stale: true });
+        if let Route::Forward(hop) = route {
             if is_restricted && subject == Subject::Batch {
                 // With this, the handler forwards the operations that are permitted.
                 request.extensions_mut().insert(cx);
@@ -179,7 +183,8 @@ async fn anywhere(
             let uri = request.uri().clone();
             return service.forward(cx, &hop, request).await.or_else(|error| redirect(error, &hop, &uri));
         }
-        let reply = here(app, cx, forward::is_from_member(request.headers()), next.call(request)).await?;
+        let reply =
+            here(app, cx, (forward::is_from_member(request.headers()), is_stale), next.call(request)).await?;
         let has_left = reply.extensions().get().is_some_and(|Failure(error)| error.code() == Code::Moving);
         let Some((parts, body)) = copy.filter(|_| has_left) else { return Ok(reply) };
         request = Request::from_parts(parts, Body::from(body));

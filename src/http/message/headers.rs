@@ -73,6 +73,13 @@ impl RequestIds {
     }
 }
 
+/// Marks the reply to a read that may lack an acknowledged write.
+pub(crate) fn mark_stale(reply: &mut HeaderMap, is_stale: bool) {
+    if is_stale {
+        reply.insert(HeaderName::from_static(name::header::POSSIBLY_STALE), HeaderValue::from_static("1"));
+    }
+}
+
 /// The requested consistency level. A single node satisfies all of them.
 pub(crate) fn consistency(request: &HeaderMap) -> Result<Option<Consistency>> {
     let Some(asked) = request.get(CONSISTENCY) else { return Ok(None) };

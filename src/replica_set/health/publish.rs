@@ -366,6 +366,7 @@ impl Publisher {
         SetView {
             name: facts.members.get(&facts.own).map_or(&self.hello.name, |own| &own.name).clone(),
             unready,
+            is_stalled: disk.is_blocked(facts.timing) || age.is_some_and(|age| age > long),
             state: facts.state(&verdict, is_lasting),
             lacks_quorum: is_lasting && facts.answering(&verdict) < facts.quorum()
                 || self.handlers.lacks_room(),

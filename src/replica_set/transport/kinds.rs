@@ -20,3 +20,6 @@ pub(crate) const CAN_UPGRADE: u8 = 8;
 pub(crate) const UPGRADE: u8 = 9;
 /// Asks the primary to take the vote from a damaged member: its id, u64, little-endian. Releases up to 23ada547 refuse it.
 pub(crate) const RETIRE: u8 = 10;
+/// Asks the primary for its commit position. The request has the last LSN of the follower; both are u64, little-endian. Releases up to
+/// 23ada547 refuse it.
+pub(crate) const READ_INDEX: u8 = 11;

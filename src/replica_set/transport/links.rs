@@ -50,6 +50,8 @@ pub(crate) enum Lane {
     Questions,
     /// Requests that wait for a commit.
     Waits,
+    /// The commit position, which reads wait for.
+    Reads,
 }
 
 /// A future with an answer.
