@@ -150,6 +150,10 @@ pub(super) fn run(
     runtime.spawn(reload::on_hangup(hangups, node.clone(), (read, more.clone()), reread).boxed());
     node.set_names(names);
     more.resp.notifications.iter().for_each(|letters| node.start_notifications(letters));
+    node.resume_inherited();
+    if more.has_eviction {
+        node.note_eviction_flag();
+    }
     settings.peers.node_id.iter().for_each(|name| node.set_name(name));
     if is_attached {
         link::start(node.clone(), key.clone()).map_err(no_threads)?;

@@ -333,6 +333,8 @@ pub(super) struct MoreSettings {
     pub idle_timeout: Duration,
     /// Of the eviction policy.
     pub scope: Scope,
+    /// `--eviction` was given.
+    pub has_eviction: bool,
     pub resp: resp::Options,
 }
 
@@ -353,6 +355,7 @@ impl ServeFlags {
             checkpoint_interval,
             idle_timeout,
             scope,
+            has_eviction: self.limits.eviction.is_some(),
             resp: self.redis.options(),
         }
     }

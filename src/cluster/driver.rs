@@ -23,7 +23,7 @@ use super::{
     gossip::gossip,
     handlers::{Cluster, SILENCE_MAX},
     hints::Hints,
-    message::{Reply, Request},
+    message::{MALFORMED, Reply, Request},
     rivals,
     sets::{Links, ask},
     spares::Losses,
@@ -175,8 +175,18 @@ impl Cluster {
         }
         let request = self.join_request(asked)?;
         let asked = Advertised { http: asked.clone(), resp: None };
-        let (reply, _) = ask(&*self.transport, &[asked], None, &request).await?;
+        let (reply, first) = ask(&*self.transport, &[asked], None, &request).await?;
         if let Reply::Joined(number, common) = reply {
+            // Before this set learns its number, because from then on it takes slots.
+            match ask(&*self.transport, &[Advertised { http: first, resp: None }], None, &Request::Inherit)
+                .await
+            {
+                Ok((Reply::Inheritance(inheritance), _)) => node.inherit(inheritance).await?,
+                Err(error) if !error.detail().contains(MALFORMED) => return Err(error),
+                _ => tracing::warn!(
+                    "the first set runs an earlier release, so this set keeps its own eviction policy, notifications and functions"
+                ),
+            }
             let learnt = node.learn(common, Some(number))?;
             node.wait_for(learnt).await?;
             tracing::info!("this replica set is in the cluster, number={number}");

@@ -257,6 +257,7 @@ impl Cluster {
                     .await
                 }
                 Request::Freeze(id) => self.freeze(id).await,
+                Request::Inherit => self.node.inheritance().map(Reply::Inheritance),
                 Request::Spare => Ok(Reply::Spare(self.give_spare())),
                 Request::Upgrade => {
                     let upgraded = self.node.upgrade_format().await;

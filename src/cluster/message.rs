@@ -7,7 +7,7 @@ use emberkeep_client::Address;
 use emberkeep_storage::UnixMillis;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-use crate::node::{cluster::Common, replication::Advertised};
+use crate::node::{Inheritance, cluster::Common, replication::Advertised};
 
 /// The protocol is the same as within a replica set.
 pub use crate::replica_set::message::PROTOCOL;
@@ -24,6 +24,8 @@ pub(super) const STATE: u8 = 4;
 
 /// Begins the refusal of an unknown kind, in every release.
 pub(super) const UNSUPPORTED: &str = "this release does not support this request";
+/// Begins the refusal of an unknown [`Request`], in every release.
+pub(super) const MALFORMED: &str = "malformed message, perhaps from another release";
 
 /// How a node names itself: as in [`Names`](crate::node::replication::Names).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -69,6 +71,8 @@ pub(super) enum Request {
     Spare,
     /// Asks a set to upgrade its format.
     Upgrade,
+    /// Asks the first set what a joining one takes from it. Releases up to 23ada547 cannot decode this.
+    Inherit,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -87,6 +91,7 @@ pub(super) enum Reply {
     Spare(Option<Address>),
     /// The set has the latest format, or why not.
     Upgraded(Result<(), String>),
+    Inheritance(Inheritance),
     /// This node cannot answer. Ask these instead.
     Ask(Vec<Advertised>),
 }
@@ -98,7 +103,7 @@ pub(super) fn encode(message: &impl Serialize) -> Vec<u8> {
 /// # Errors
 /// An error text.
 pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
-    serde_json::from_slice(bytes).map_err(|e| format!("malformed message, perhaps from another release: {e}"))
+    serde_json::from_slice(bytes).map_err(|e| format!("{MALFORMED}: {e}"))
 }
 
 /// Asks the old set of a move for the next entries: the number of the move, u64, little-endian, whether to begin, u8, and whether

@@ -87,7 +87,7 @@ pub use self::{
     topology::{cluster, greeting::Greeting, role},
 };
 pub(crate) use self::{
-    configuration::{functions, policy::Policy, set_settings, upgrade},
+    configuration::{functions, inheritance::Inheritance, policy::Policy, set_settings, upgrade},
     entries::{store, transaction},
     events::messages,
     status::{finding, set_state, verdict},

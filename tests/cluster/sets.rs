@@ -1,6 +1,7 @@
 //! Clusters of several replica sets, as real processes.
 
 mod collections;
+mod inheritance;
 mod messages;
 
 use std::{

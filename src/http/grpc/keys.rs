@@ -20,7 +20,13 @@ use super::{
     wire::{SHORT_MAX, decode, framed, framed_before, reply, stream},
 };
 use crate::{
-    http::{App, message::headers::ACKS},
+    http::{
+        App,
+        message::{
+            error::Failure,
+            headers::{ACKS, mark_stale},
+        },
+    },
     node::{
         Condition, Expiry, Level, Put,
         error::{Code, Error, Result},

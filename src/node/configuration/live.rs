@@ -52,11 +52,11 @@ impl Node {
         self.set_log_level.get_or_init(|| set);
     }
 
-    /// Changes settings. `by`: the requester, for the log.
+    /// Changes settings. `by`: the requester, for the log. If the policy evicts nothing, the cache may stay above a new memory limit,
+    /// and refuses writes until entries are deleted.
     ///
     /// # Errors
-    /// `InvalidArgument`: nothing has changed. `CacheFull`: all settings have changed, but the policy evicts nothing, so the
-    /// cache stays above its new memory limit until entries are deleted.
+    /// `InvalidArgument`: nothing has changed.
     pub async fn change(&self, change: Change, by: &str) -> Result<()> {
         self.change_with(change, Scope::Standard, None, by).await
     }
@@ -77,17 +77,15 @@ impl Node {
             if change.fsync_interval.is_some() { Ok(false) } else { self.change_set(shared.clone()).await };
         match stored {
             Ok(false) => {
-                let changed = self.change_here(change, scope, by).await;
-                if changed.as_ref().err().is_none_or(|error| error.code() == Code::CacheFull) {
-                    notifications.into_iter().for_each(|letters| self.set_notifications(letters));
-                }
-                changed
+                self.change_here(change, scope, by).await?;
+                notifications.into_iter().for_each(|letters| self.set_notifications(letters));
+                self.replace_inherited(shared).await
             }
             Err(error) if error.code() != Code::CacheFull => Err(error),
-            stored => {
+            _ => {
                 let Values { max_bytes, eviction: policy, notifications } = shared;
                 tracing::info!(target: "audit", policy, max_bytes, notifications, "settings of the set were changed by={by}");
-                self.change_here(rest, scope, by).await.and(stored.map(drop))
+                self.change_here(rest, scope, by).await
             }
         }
     }
@@ -118,7 +116,11 @@ impl Node {
         }
         if let Some(max) = max_bytes {
             let engine = self.engine.clone();
-            run_blocking(move || engine.set_max_bytes(max).map_err(Error::from_engine)).await?;
+            match run_blocking(move || engine.set_max_bytes(max).map_err(Error::from_engine)).await {
+                // The limit applies, and health says that the cache is full.
+                Err(error) if error.code() == Code::CacheFull => {}
+                evicted => evicted?,
+            }
         }
         Ok(())
     }

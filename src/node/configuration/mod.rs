@@ -2,6 +2,7 @@
 
 pub(super) mod document;
 pub(crate) mod functions;
+pub(crate) mod inheritance;
 pub mod live;
 pub(super) mod policy;
 pub(crate) mod set_settings;

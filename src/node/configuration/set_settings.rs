@@ -7,7 +7,10 @@
 use std::{
     fmt,
     pin::Pin,
-    sync::{Mutex, MutexGuard, OnceLock, PoisonError, Weak},
+    sync::{
+        Mutex, MutexGuard, OnceLock, PoisonError, Weak,
+        atomic::{AtomicBool, Ordering},
+    },
 };
 
 use emberkeep_storage::{AckBarrier, Scope, Settings};
@@ -63,6 +66,8 @@ pub(crate) trait ChangeSet: Send + Sync {
 /// The part of a node that concerns these settings.
 pub(in crate::node) struct SetSettings {
     flags: Mutex<Values>,
+    /// The eviction policy in `flags` is not just the default.
+    has_eviction_flag: AtomicBool,
     /// Changes that apply to this member only, until all members can read them.
     held: Mutex<Values>,
     /// What was last given to the engine. The pressure of a container may have lowered its limit since.
@@ -82,6 +87,7 @@ impl SetSettings {
         let flags = Values::of(settings, scope);
         SetSettings {
             flags: Mutex::new(flags.clone()),
+            has_eviction_flag: AtomicBool::new(false),
             held: Mutex::default(),
             applied: Mutex::new(flags),
             notifications: watch::Sender::default(),
@@ -171,6 +177,18 @@ impl Node {
     /// The settings of this node's flags.
     pub(crate) fn flags(&self) -> Values {
         lock(&self.set_settings.flags).clone()
+    }
+
+    /// Notes that the operator has given `--eviction`.
+    pub(crate) fn note_eviction_flag(&self) {
+        self.set_settings.has_eviction_flag.store(true, Ordering::Relaxed);
+    }
+
+    /// The flags, without a default policy.
+    pub(super) fn explicit_flags(&self) -> Values {
+        let (flags, is_explicit) =
+            (self.flags(), self.set_settings.has_eviction_flag.load(Ordering::Relaxed));
+        Values { eviction: flags.eviction.filter(|_| is_explicit), ..flags }
     }
 
     /// Takes flags that were read again.

@@ -109,7 +109,7 @@ fn value(n: usize) -> Vec<u8> {
 /// Writes new keys through all nodes in turn. Returns the numbers of those that were acknowledged.
 fn write(ports: &[u16], stopped: &Receiver<()>) -> Vec<usize> {
     let is_acknowledged = |n: &usize| {
-        let node = Connection::open(([127, 0, 0, 1], ports[n % ports.len()]).into(), Duration::from_secs(1));
+        let node = Connection::open(("127.0.0.1", ports[n % ports.len()]), Duration::from_secs(1));
         node.and_then(|mut node| node.request("PUT", &format!("/v1/keys/key{n}"), &[], &value(*n)))
             .is_ok_and(|reply| reply.status < 300)
     };

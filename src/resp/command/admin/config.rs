@@ -4,7 +4,7 @@ use std::{sync::atomic::Ordering, time::Duration};
 
 use crate::{
     config::units::{parse_span, show_span},
-    node::{DATABASES, Fsync, Node, Policy, Scope, error::Code, live::Change},
+    node::{DATABASES, Fsync, Node, Policy, Scope, live::Change},
     resp::{
         command::subcommand::other_subcommand,
         events::notifications::are_letters,
@@ -43,13 +43,8 @@ pub async fn config(shared: &Shared, args: Args<'_>, reply: &mut Reply<'_>) -> D
                 Parameter::Scope(scope) => Some(*scope),
                 _ => None,
             });
-            let changed =
-                shared.node.change_with(change, scope.unwrap_or_default(), letters, "CONFIG SET").await;
-            // This error does not undo the change: the cache is full, and has its new limit.
-            if changed.as_ref().err().is_none_or(|error| error.code() == Code::CacheFull) {
-                own.into_iter().for_each(|parameter| set(shared, parameter));
-            }
-            changed?;
+            shared.node.change_with(change, scope.unwrap_or_default(), letters, "CONFIG SET").await?;
+            own.into_iter().for_each(|parameter| set(shared, parameter));
             reply.ok();
         }
         (w, 2) if is(w, "RESETSTAT") => {

@@ -1,0 +1,98 @@
+//! What a set takes from its cluster when it joins, before it has a slot. Otherwise a key that moves there could be evicted,
+//! go unreported, or lose its functions.
+
+use serde::{Deserialize, Serialize};
+
+use super::set_settings::Values;
+use crate::{
+    node::{Node, Role, Status, error::Result},
+    placement::FIRST,
+};
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Inheritance {
+    eviction: String,
+    notifications: String,
+    /// As the configuration of a data set stores them.
+    functions: Option<String>,
+}
+
+impl Node {
+    /// What this set, the first, passes on.
+    pub(crate) fn inheritance(&self) -> Result<Inheritance> {
+        let (eviction, notifications) =
+            (self.policy().name().to_owned(), self.notifications().borrow().clone());
+        Ok(Inheritance { eviction, notifications, functions: self.document()?.functions })
+    }
+
+    /// Stores an inheritance in the log of this set, and applies it. May be repeated.
+    pub(crate) async fn inherit(
+        &self,
+        Inheritance { eviction, notifications, functions }: Inheritance,
+    ) -> Result<()> {
+        let own = self.inheritance()?;
+        if functions.is_some() {
+            self.upgrade_format().await?;
+            let ((), barrier) = self.change_document(|document| {
+                document.functions = functions;
+                Ok(())
+            })?;
+            self.wait_for(barrier).await?;
+        }
+        let change = Values {
+            // Sets may differ in size.
+            max_bytes: None,
+            eviction: Some(eviction).filter(|name| *name != own.eviction),
+            notifications: Some(notifications).filter(|letters| *letters != own.notifications),
+        };
+        if change != Values::default() && !self.change_set(change.clone()).await? {
+            self.wait_for(self.store_settings(|stored| stored.change(change, self.flags()))?).await?;
+            self.apply_set_settings()?;
+        }
+        Ok(())
+    }
+
+    fn has_joined(&self) -> bool {
+        self.placement().is_some_and(|placement| !placement.is_awaited() && placement.own != FIRST)
+    }
+
+    /// On a set of one node: replaces inherited settings with an operator's change, or a restart would bring them back.
+    pub(super) async fn replace_inherited(&self, change: Values) -> Result<()> {
+        let stored = self.stored_settings();
+        let change = Values {
+            max_bytes: None,
+            eviction: stored.eviction.and(change.eviction),
+            notifications: stored.notifications.and(change.notifications),
+        };
+        if change == Values::default() || !self.has_joined() || self.role() != Role::Primary {
+            return Ok(());
+        }
+        self.wait_for(self.store_settings(|stored| stored.change(change, self.flags()))?).await
+    }
+
+    /// At the startup of a set of one node. The engine has taken the eviction policy already.
+    pub(crate) fn resume_inherited(&self) {
+        if let Some(letters) = self.stored_settings().notifications.filter(|_| self.has_joined()) {
+            self.set_notifications(letters);
+        }
+    }
+
+    /// Warns of an explicit flag that a joined set does not use.
+    pub(in crate::node) fn flags_check(&self) -> Option<(&'static str, Status, String)> {
+        let flags = self.has_joined().then(|| self.explicit_flags())?;
+        let (policy, letters) = (self.policy().name().to_owned(), self.notifications().borrow().clone());
+        let differs = |name, flag: Option<String>, used: String| {
+            let flag = flag.filter(|flag| *flag != used)?;
+            Some(format!(
+                "this node has {name} {flag:?}, but its set uses {used:?}, which it has inherited from the cluster or was given later: \
+                 change the flag to that, or the setting with CONFIG SET"
+            ))
+        };
+        let why = differs("--eviction", flags.eviction, policy).or(differs(
+            "--notify-keyspace-events",
+            flags.notifications,
+            letters,
+        ))?;
+        Some(("flags", Status::Warn, why))
+    }
+}
