@@ -116,6 +116,11 @@ pub struct ReplicaSet {
 }
 
 impl ReplicaSet {
+    /// Whether clients should avoid a member: it is silent, broken or still copying.
+    pub(crate) fn is_down(&self, id: u64, view: &view::SetView) -> bool {
+        self.silent.contains(&id) || view.broken.contains(&id) || view.copying.contains(&id)
+    }
+
     /// The members, the primary first.
     pub fn nodes(&self) -> Vec<&Advertised> {
         let mut nodes: Vec<_> = self.members.iter().collect();

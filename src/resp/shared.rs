@@ -12,7 +12,10 @@ use std::{
 
 use super::{
     client::Client,
-    events::{changes::Changes, hub::Hub, latency::Latency, refusals::Refusals, tracking::Tracking},
+    events::{
+        changes::Changes, hub::Hub, latency::Latency, refusals::Refusals, sentinel::Followers,
+        tracking::Tracking,
+    },
     fail::Fail,
     options::Options,
     pause::Pause,
@@ -44,6 +47,7 @@ pub struct Shared {
     /// This is the port of `--sentinel-port`.
     pub is_sentinel: bool,
     pub hub: Arc<Hub>,
+    pub followers: tokio::sync::watch::Sender<Followers>,
     pub refusals: Refusals,
     pub changes: Arc<Changes>,
     pub redelivery: Arc<Redelivery>,
@@ -65,7 +69,7 @@ impl Shared {
         (address, is_sentinel): (SocketAddr, bool),
         counters: Arc<Counters>,
     ) -> Shared {
-        let (started, hub) = (node.now().0, Arc::<Hub>::default());
+        let (started, hub) = (node.now().0, Arc::new(Hub::new(node.is_member())));
         if !is_sentinel {
             node.messages.deliver_to(Arc::<Hub>::downgrade(&hub));
         }
@@ -87,6 +91,7 @@ impl Shared {
             address,
             is_sentinel,
             hub,
+            followers: Default::default(),
             refusals: Refusals::default(),
             latency: Latency::default(),
             counters,

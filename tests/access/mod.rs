@@ -1,5 +1,6 @@
 //! Access to the real binary over both protocols, and what clients without it get.
 
+mod channels;
 mod keys;
 mod scripts;
 mod settings;

@@ -5,10 +5,13 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::Set;
-use crate::resp::{
-    fixture::Server,
-    wire::{Client, ValueExt},
+use super::{Process, Set, free_ports};
+use crate::{
+    resp::{
+        fixture::Server,
+        wire::{Client, ValueExt},
+    },
+    support::wait::eventually,
 };
 
 const ADDRESS: &str = "SENTINEL GET-MASTER-ADDR-BY-NAME mymaster";
@@ -37,7 +40,9 @@ fn clients_find_the_primary_at_any_node_and_hear_of_the_next_one() {
     let mut listener = set.redis((old + 1) % 3);
     assert_eq!(listener.say("SUBSCRIBE +switch-master").items()[2].int(), 1);
     let mut other = set.redis((old + 2) % 3);
-    assert!(other.say("PUBLISH +switch-master forged").is_error());
+    for channel in ["+switch-master", "+reboot", "+sentinel", "+sdown"] {
+        assert!(other.run(&["PUBLISH", channel, "forged"]).is_error(), "{channel}");
+    }
     assert_eq!(other.say("SENTINEL REPLICAS mymaster").items().len(), 2);
 
     set.kill(old);
@@ -58,6 +63,49 @@ fn clients_find_the_primary_at_any_node_and_hear_of_the_next_one() {
     let mut client = set.redis(new);
     assert_eq!(client.say("WAIT 2 30000").int(), 2);
     assert!(client.say("INFO replication").text().contains("connected_slaves:2"));
+}
+
+#[test]
+fn clients_hear_of_a_followers_death_and_return() {
+    let mut set = Set::start();
+    let primary = set.primary();
+    let (follower, mut listener) = ((primary + 1) % 3, set.redis(primary));
+    let (port, master) = (set.ports[follower].1, set.ports[primary].1);
+    let about = format!("slave localhost:{port} localhost {port} @ mymaster localhost {master}");
+    listener.say("PSUBSCRIBE [-+]sdown");
+    let mut hears = |channel: &str| {
+        while listener.next().items()[2..].iter().map(ValueExt::text).ne([channel, &about]) {}
+    };
+    let listed = |set: &Set| set.redis(primary).say("SENTINEL REPLICAS mymaster").to_string();
+    eventually(|| !listed(&set).contains("s_down"));
+    // The members are announced once a second.
+    thread::sleep(Duration::from_millis(1500));
+    set.kill(follower);
+    hears("+sdown");
+    assert!(listed(&set).contains("s-down-time"), "{}", listed(&set));
+    set.begin(follower);
+    hears("-sdown");
+    eventually(|| !listed(&set).contains("s-down-time"));
+}
+
+#[test]
+fn a_client_of_another_set_cannot_announce_a_primary() {
+    let (set, port) = (Set::start(), free_ports(1)[0]);
+    let flags = format!(
+        "--port {} --resp-port {port} --join http://localhost:{} --data-dir",
+        free_ports(1)[0],
+        set.ports[0].0
+    );
+    let _single =
+        Process::run(&Vec::from_iter(flags.split(' ').chain(set.dir.path().join("single").to_str())));
+    eventually(|| set.status(0)["cluster"]["sets"][1]["slots"] == 8192);
+    let (mut listener, mut forger) = (set.redis(0), Client::connect(([127, 0, 0, 1], port).into()));
+    for channel in ["+switch-master", "news"] {
+        listener.run(&["SUBSCRIBE", channel]);
+    }
+    forger.say("PUBLISH +switch-master forged");
+    forger.say("PUBLISH news real");
+    assert_eq!(listener.next().items()[2].text(), "real");
 }
 
 /// Otherwise clients that have not subscribed would send it writes for ever.

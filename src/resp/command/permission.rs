@@ -12,7 +12,11 @@ use crate::{
     node::access::{Grant, Right},
     resp::{
         client::Blocking,
-        events::{hub::INVALIDATE, sentinel::is_of_sentinel},
+        events::{
+            channels::{EVERYTHING, NOTIFICATIONS, keyspace_of},
+            hub::INVALIDATE,
+            sentinel::is_of_sentinel,
+        },
         fail::{Done, Fail},
         glob,
         session::Session,
@@ -53,9 +57,6 @@ const WITHOUT_ENTRIES: [&str; 25] = [
 ];
 /// Commands on all entries of the selected database.
 const ON_DATABASE: [&str; 3] = ["dbsize", "flushdb", "randomkey"];
-
-/// The prefix of the channels of keyspace notifications.
-const NOTIFICATIONS: &[u8] = b"__key";
 
 /// Checks the key of a client, which may have been revoked meanwhile, and counts the command for the rate limit.
 ///
@@ -103,13 +104,6 @@ fn check_grant(grant: &Grant, namespace: u16, command: &Command, args: Args<'_>)
     if grant.is_limited() { check_part(grant, namespace, command, args) } else { Ok(()) }
 }
 
-/// The database and the key of a channel such as `__keyspace@0__:shop:1`, whose messages are only about that key.
-fn keyspace_of(channel: &[u8]) -> Option<(u16, &[u8])> {
-    let rest = channel.strip_prefix(b"__keyspace@")?;
-    let (database, rest) = rest.split_at(rest.iter().position(|byte| !byte.is_ascii_digit())?);
-    Some((std::str::from_utf8(database).ok()?.parse().ok()?, rest.strip_prefix(b"__:")?))
-}
-
 fn check_part(grant: &Grant, namespace: u16, command: &Command, args: Args<'_>) -> Done {
     let here = || grant.check_database(namespace);
     let pattern = |pattern: &[u8]| grant.check_name(glob::literal_prefix(pattern));
@@ -151,6 +145,7 @@ fn check_part(grant: &Grant, namespace: u16, command: &Command, args: Args<'_>) 
             args.from(1)
                 .iter()
                 .filter(|name| !is_of_sentinel(name) && *name != INVALIDATE)
+                .filter(|name| command.name != "psubscribe" || *name != EVERYTHING)
                 .try_for_each(channel)?;
         }
         "memory" => here().and_then(|()| grant.check_name(args.get(2).unwrap_or_default()))?,
@@ -244,7 +239,7 @@ mod tests {
             "OBJECT ENCODING other",
             "MEMORY USAGE other",
             "SUBSCRIBE other",
-            "PSUBSCRIBE *",
+            "PSUBSCRIBE ?*",
             "PUBLISH other hi",
             "PUBSUB CHANNELS",
         ] {
@@ -273,7 +268,7 @@ mod tests {
         }
         for line in [
             "SUBSCRIBE __keyevent@1__:set",
-            "PSUBSCRIBE *",
+            "PSUBSCRIBE ?*",
             "PSUBSCRIBE news _[_]key*",
             "PUBLISH __keyspace@1__:a x",
         ] {

@@ -8,8 +8,9 @@ use crate::{
     },
     resp::{
         events::{
+            channels::EVERYTHING,
             hub::{Hub, INVALIDATE, Kind, Push},
-            sentinel::{SWITCH_MASTER, is_of_sentinel},
+            sentinel::is_of_sentinel,
         },
         fail::{Done, Fail},
         glob::PATTERN_LEN_MAX,
@@ -43,8 +44,9 @@ pub fn message_of(shared: &Shared, args: Args<'_>, barrier: AckBarrier) -> Resul
 pub fn check_reception(shared: &Shared, args: Args<'_>) -> Done {
     let is_local = |name: &[u8]| name == INVALIDATE || shared.node.is_member() && is_of_sentinel(name);
     // Older versions of Lettuce subscribe to everything that a sentinel publishes.
-    let is_for_failover =
-        || shared.node.is_member() && args.from(1).iter().any(|name| is_of_sentinel(name) || name == b"*");
+    let is_for_failover = || {
+        shared.node.is_member() && args.from(1).iter().any(|name| is_of_sentinel(name) || name == EVERYTHING)
+    };
     if shared.is_sentinel || args.from(1).iter().all(is_local) {
         return Ok(());
     }
@@ -60,7 +62,7 @@ pub fn check_reception(shared: &Shared, args: Args<'_>) -> Done {
 
 /// Whether clients may publish on this channel.
 fn check_channel(shared: &Shared, channel: &[u8]) -> Done {
-    if shared.node.is_member() && channel == SWITCH_MASTER.as_bytes() {
+    if shared.node.is_member() && is_of_sentinel(channel) {
         // Clients connect to the address in such a message, and send their password there.
         return Err(Fail::text("ERR only the server publishes on this channel"));
     }
@@ -77,8 +79,12 @@ pub fn listen(control: &mut Control<'_>, kind: Kind, args: Args<'_>, reply: &mut
         return Err(Fail::Text(format!("ERR the pattern is too long, max={PATTERN_LEN_MAX}").into()));
     }
     let mailbox = control.session.mailbox(control.shared);
+    let limited =
+        control.session.pass.as_ref().map(|pass| pass.grant().clone()).filter(|grant| grant.is_limited());
     for name in args.from(1).iter() {
-        control.shared.hub.subscribe(kind, name, &mailbox);
+        // Every other subscription was checked by its name.
+        let only = limited.clone().filter(|_| kind == Kind::Pattern && name == EVERYTHING);
+        control.shared.hub.subscribe(kind, name, mailbox.limited_to(only));
         control.session.names(kind).insert(name.to_vec());
         tell(control, kind, ["subscribe", "psubscribe", "ssubscribe"][kind as usize], Some(name), reply);
     }

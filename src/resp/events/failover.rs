@@ -1,4 +1,4 @@
-//! Publishes a new primary of the replica set as Redis Sentinel does, so that clients of Sentinel follow it.
+//! Publishes a new primary, and followers that fail or return, as Redis Sentinel does, so that its clients follow.
 //!
 //! Each node publishes what it sees itself. A client that subscribes to several nodes gets several messages for one failover.
 
@@ -10,15 +10,16 @@ use super::sentinel::SWITCH_MASTER;
 use crate::{
     node::{
         AckBarrier,
-        messages::{Audience, Message, Subscribers},
+        messages::{Audience, Message},
+        replication::ReplicaSet,
     },
     resp::shared::Shared,
 };
 
-/// The interval between two checks whether the primary has a new address.
+/// The interval between two checks of the members.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// Publishes each new primary. Returns if this node is in no replica set.
+/// Publishes each change of the members. Returns if this node is in no replica set.
 pub async fn publish_primaries(shared: &Shared) {
     let (leader_lease, mut last, mut ended) = (shared.node.replication().leader_lease(), None, 0);
     let mut failovers = shared.node.replication().failovers.subscribe();
@@ -35,14 +36,44 @@ pub async fn publish_primaries(shared: &Shared) {
         {
             let name = &shared.settings.sentinel_name;
             let message = format!("{name} {} {} {} {}", old.host(), old.port(), new.host(), new.port());
-            let (channel, payload) = (SWITCH_MASTER.as_bytes().into(), message.as_bytes().into());
-            shared.hub.deliver(&Message {
-                audience: Audience::Set,
-                channel,
-                payload,
-                barrier: AckBarrier::default(),
-            });
+            announce(shared, SWITCH_MASTER, &message);
         }
+        announce_followers(shared, &set);
         timeout(LOOK_EVERY, failovers.changed()).await.ok();
     }
+}
+
+/// Lettuce and rueidis read the list of the replicas again only after one of these events.
+fn announce_followers(shared: &Shared, set: &ReplicaSet) {
+    let (mut ports, view) = (set.ports(), shared.node.set_view());
+    let Some(primary) = set.primary.and_then(|id| ports.remove(&id)) else { return };
+    let master = format!("{} {} {}", shared.settings.sentinel_name, primary.host(), primary.port());
+    let before = shared.followers.borrow().clone();
+    let down_since = |id: &u64| {
+        set.is_down(*id, &view).then(|| before.get(id).copied().flatten().unwrap_or(shared.node.monotonic()))
+    };
+    shared.followers.send_replace(ports.keys().map(|id| (*id, down_since(id))).collect());
+    for (id, port) in ports {
+        let channel = match (before.get(&id), set.is_down(id, &view)) {
+            (None, false) => "+slave",
+            (None | Some(None), true) => "+sdown",
+            (Some(Some(_)), false) => "-sdown",
+            _ => continue,
+        };
+        announce(
+            shared,
+            channel,
+            &format!("slave {} {} {} @ {master}", port.authority(), port.host(), port.port()),
+        );
+    }
+}
+
+fn announce(shared: &Shared, channel: &str, text: &str) {
+    let (channel, payload) = (channel.as_bytes().into(), text.as_bytes().into());
+    shared.hub.announce(&Message {
+        audience: Audience::Set,
+        channel,
+        payload,
+        barrier: AckBarrier::default(),
+    });
 }

@@ -16,9 +16,14 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use crate::{
     node::{
         AckBarrier,
+        access::Grant,
         messages::{Audience, Message, Subscribers as Deliver},
     },
-    resp::{client::Client, events::sentinel::is_of_sentinel, glob},
+    resp::{
+        client::Client,
+        events::{channels::may_hear, sentinel::is_of_sentinel},
+        glob,
+    },
 };
 
 /// The channel on which a client of RESP2 gets invalidations.
@@ -84,6 +89,8 @@ pub struct Mailbox {
     waiting: Arc<AtomicUsize>,
     bytes_max: usize,
     client: Arc<Client>,
+    /// A subscription with this mailbox gets only the channels of this key.
+    only: Option<Arc<Grant>>,
 }
 
 impl Mailbox {
@@ -91,7 +98,15 @@ impl Mailbox {
     pub fn new(client: Arc<Client>, bytes_max: usize) -> (Mailbox, Inbox) {
         let (sender, receiver) = unbounded_channel();
         let waiting = Arc::new(AtomicUsize::new(0));
-        (Mailbox { sender, waiting: waiting.clone(), bytes_max, client }, Inbox { receiver, waiting })
+        (
+            Mailbox { sender, waiting: waiting.clone(), bytes_max, client, only: None },
+            Inbox { receiver, waiting },
+        )
+    }
+
+    /// This mailbox for one subscription, which gets only the channels that a key allows.
+    pub fn limited_to(&self, only: Option<Arc<Grant>>) -> Mailbox {
+        Mailbox { only, ..self.clone() }
     }
 
     pub fn send(&self, push: Push) {
@@ -114,6 +129,8 @@ impl Mailbox {
 pub struct Hub {
     state: Mutex<State>,
     monitors: AtomicUsize,
+    /// Only this node publishes on the channels of Sentinel.
+    guards_sentinel: bool,
 }
 
 type Subscribers = HashMap<u64, Mailbox>;
@@ -144,14 +161,17 @@ impl State {
         &'s self,
         audience: Audience,
         channel: &'s [u8],
-    ) -> impl Iterator<Item = (Option<&'s Arc<[u8]>>, &'s Subscribers)> {
+    ) -> impl Iterator<Item = (Option<&'s Arc<[u8]>>, &'s Mailbox)> {
         let is_shard = audience == Audience::Shard;
         let named = if is_shard { &self.shards } else { &self.channels }
             .get(channel)
             .map(|subscribers| (None, subscribers));
         let matching =
             self.patterns.iter().filter(move |(pattern, _)| !is_shard && glob::matches(pattern, channel));
-        named.into_iter().chain(matching.map(|(pattern, subscribers)| (Some(pattern), subscribers)))
+        let all =
+            named.into_iter().chain(matching.map(|(pattern, subscribers)| (Some(pattern), subscribers)));
+        all.flat_map(|(pattern, subscribers)| subscribers.values().map(move |mailbox| (pattern, mailbox)))
+            .filter(|(_, mailbox)| mailbox.only.as_ref().is_none_or(|grant| may_hear(grant, channel)))
     }
 
     fn of(&mut self, kind: Kind) -> &mut HashMap<Arc<[u8]>, Subscribers> {
@@ -164,13 +184,17 @@ impl State {
 }
 
 impl Hub {
+    pub fn new(guards_sentinel: bool) -> Hub {
+        Hub { guards_sentinel, ..Hub::default() }
+    }
+
     fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().expect("nothing panics under this lock")
     }
 
-    pub fn subscribe(&self, kind: Kind, name: &[u8], mailbox: &Mailbox) {
+    pub fn subscribe(&self, kind: Kind, name: &[u8], mailbox: Mailbox) {
         let mut state = self.lock();
-        state.of(kind).entry(name.into()).or_default().insert(mailbox.client.id, mailbox.clone());
+        state.of(kind).entry(name.into()).or_default().insert(mailbox.client.id, mailbox);
     }
 
     pub fn unsubscribe(&self, kind: Kind, name: &[u8], client: &Client) {
@@ -221,7 +245,7 @@ impl Hub {
 
     /// The number of subscribers that a message would reach on this node.
     pub fn audience(&self, audience: Audience, channel: &[u8]) -> usize {
-        self.lock().matching(audience, channel).map(|(_, subscribers)| subscribers.len()).sum()
+        self.lock().matching(audience, channel).count()
     }
 
     /// The channels with subscribers, all or those that match the pattern.
@@ -259,17 +283,22 @@ impl Hub {
         let state = self.lock();
         (state.channels.len(), state.patterns.len())
     }
+
+    /// Sends a message to its subscribers, whatever its channel. Returns their number.
+    pub fn announce(&self, message: &Message) -> usize {
+        let mut count = 0;
+        for (pattern, mailbox) in self.lock().matching(message.audience, &message.channel) {
+            mailbox.send(Push::Message { pattern: pattern.cloned(), message: message.clone() });
+            count += 1;
+        }
+        count
+    }
 }
 
 impl Deliver for Hub {
+    /// A set of one node, or an earlier release, lets its clients publish on the channels of Sentinel.
     fn deliver(&self, message: &Message) -> usize {
-        let send = |(pattern, subscribers): (Option<&Arc<[u8]>>, &Subscribers)| {
-            subscribers.values().for_each(|mailbox| {
-                mailbox.send(Push::Message { pattern: pattern.cloned(), message: message.clone() })
-            });
-            subscribers.len()
-        };
-        self.lock().matching(message.audience, &message.channel).map(send).sum()
+        if self.guards_sentinel && is_of_sentinel(&message.channel) { 0 } else { self.announce(message) }
     }
 
     /// This node makes the messages of Sentinel and the invalidations itself.

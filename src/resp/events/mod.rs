@@ -1,6 +1,7 @@
 //! Messages, keyspace notifications, invalidations, `MONITOR`, `SLOWLOG` and `LATENCY`, and the announcement of a new primary.
 
 pub mod changes;
+pub mod channels;
 pub mod failover;
 pub mod hub;
 pub mod latency;

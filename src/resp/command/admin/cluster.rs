@@ -53,12 +53,7 @@ fn advertised_port(shared: &Shared) -> Address {
 fn failed_ports(shared: &Shared, placement: &Placement) -> Vec<Address> {
     let (set, view) = (shared.node.replica_set(), shared.node.set_view());
     let is_out = view.trouble.as_ref().is_some_and(|trouble| trouble.cause == Cause::Outage);
-    let is_failed = |id: &u64| {
-        set.silent.contains(id)
-            || view.broken.contains(id)
-            || view.copying.contains(id)
-            || is_out && set.last_primary == Some(*id)
-    };
+    let is_failed = |id: &u64| set.is_down(*id, &view) || is_out && set.last_primary == Some(*id);
     let own = set.members.iter().filter(|(id, _)| is_failed(id)).map(|(_, node)| node);
     let others = placement
         .map

@@ -4,6 +4,8 @@
 //! The members are the sentinels. There is one master, and `--sentinel-name` names it. A wrong name is refused, as by Sentinel:
 //! failover messages contain the name, so a client with a wrong one would connect and then miss the first failover.
 
+use std::time::Duration;
+
 use emberkeep_client::Address;
 
 use crate::{
@@ -37,6 +39,10 @@ pub fn sentinel(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>
             view: &view,
             name: &shared.settings.sentinel_name,
             is_own_port: shared.is_sentinel,
+            down_for: &|id| {
+                let since = shared.followers.borrow().get(&id).copied().flatten();
+                since.map(|since| shared.node.monotonic().saturating_sub(since)).unwrap_or_default()
+            },
         },
         args,
         reply,
@@ -50,10 +56,11 @@ struct Seen<'a> {
     name: &'a str,
     /// It is the port of `--sentinel-port`, so the other sentinels are those ports too.
     is_own_port: bool,
+    down_for: &'a dyn Fn(u64) -> Duration,
 }
 
 fn answer(seen: &Seen<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
-    let Seen { set, view, name, is_own_port } = *seen;
+    let Seen { set, view, name, is_own_port, down_for } = *seen;
     let is_known = args.get(2).is_some_and(|asked| asked == name.as_bytes());
     let ports = set.ports();
     let primary = set.primary.and_then(|id| Some((id, *ports.get(&id)?)));
@@ -88,11 +95,11 @@ fn answer(seen: &Seen<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
         (w, 3) if is(w, "REPLICAS") || is(w, "SLAVES") => {
             reply.array(without(set.primary).count());
             for (id, port) in without(set.primary) {
-                let is_down =
-                    set.silent.contains(id) || view.broken.contains(id) || view.copying.contains(id);
+                let is_down = set.is_down(*id, view);
                 let link = if is_down || set.primary.is_none() { "err" } else { "ok" };
                 let mut more =
                     vec![("master-link-status", link.to_owned()), ("slave-priority", "100".to_owned())];
+                more.extend(is_down.then(|| ("s-down-time", down_for(*id).as_millis().to_string())));
                 if let Some((_, primary)) = primary {
                     more.extend([
                         ("master-host", primary.host().to_owned()),
@@ -194,7 +201,13 @@ mod tests {
         let (mut parser, line) = (Parser::new(100), format!("SENTINEL {line}\r\n"));
         parser.next(line.as_bytes()).unwrap().unwrap();
         let mut out = Vec::new();
-        let seen = Seen { set: &set, view: &SetView::default(), name: "mymaster", is_own_port: false };
+        let seen = Seen {
+            set: &set,
+            view: &SetView::default(),
+            name: "mymaster",
+            is_own_port: false,
+            down_for: &|_| Duration::ZERO,
+        };
         match answer(&seen, parser.args(line.as_bytes()), &mut Reply::new(&mut out, Proto::Two)) {
             Ok(()) => String::from_utf8(out).unwrap().replace("\r\n", " "),
             Err(fail) => fail.to_string(),
