@@ -36,6 +36,8 @@ pub struct Replication {
     replicas: Mutex<Replicas>,
     /// Changes whenever a replica has confirmed frames or is gone.
     confirmed: watch::Sender<()>,
+    /// A client has begun to wait for replicas.
+    pub(crate) awaited: tokio::sync::Notify,
     upstream: Mutex<Option<Upstream>>,
     order: watch::Sender<Order>,
     /// The last LSN that this node has applied as a replica.
@@ -73,6 +75,7 @@ impl Default for Replication {
         Replication {
             replicas,
             confirmed: watch::Sender::new(()),
+            awaited: Default::default(),
             upstream,
             order,
             applied,

@@ -11,6 +11,7 @@ mod damage;
 mod failover;
 mod format;
 mod lease;
+mod locks;
 mod members;
 mod messages;
 mod modes;

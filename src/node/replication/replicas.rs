@@ -68,6 +68,19 @@ impl Replication {
         self.replicas.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Whether a client waits for replicas.
+    pub(crate) fn is_awaited(&self) -> bool {
+        self.confirmed.receiver_count() > 0
+    }
+
+    /// Updates the positions of the other members, which `replicas` computes from their addresses.
+    pub(crate) fn set_positions(&self, replicas: impl FnOnce(&BTreeMap<u64, Advertised>) -> Vec<Replica>) {
+        let members = self.set().members.clone();
+        let replicas = replicas(&members);
+        self.set.write().unwrap_or_else(PoisonError::into_inner).replicas = replicas;
+        self.confirmed.send_replace(());
+    }
+
     /// Removes a replica that has disconnected.
     pub fn leave(&self, id: u64) {
         self.replicas().connected.remove(&id);
@@ -96,6 +109,13 @@ impl Node {
         let leads = self.role() == Role::Primary;
         let set = if leads { self.replication.set().replicas.clone() } else { Vec::new() };
         self.replication.replicas().connected.values().map(view).chain(set).collect()
+    }
+
+    /// [`replicas`](Self::replicas) without silent members. Redisson waits for as many replicas as `INFO` lists.
+    pub(crate) fn answering_replicas(&self) -> Vec<Replica> {
+        let (mut replicas, set) = (self.replicas(), self.replication.set());
+        replicas.retain(|replica| set.silent.iter().all(|id| set.members.get(id) != Some(&replica.at)));
+        replicas
     }
 
     /// Adds a replica that has connected. It has everything up to `lsn`, and lacks `missing_bytes` of the log. Returns its
@@ -169,6 +189,9 @@ impl Node {
         let confirmed = || self.replicas_with(lsn);
         let mut changes = self.replication.confirmed.subscribe();
         let enough = async {
+            if confirmed() < count {
+                self.replication.awaited.notify_one();
+            }
             while confirmed() < count {
                 match self.is_member() {
                     // A write is on a majority of the disks before `confirmed` changes.

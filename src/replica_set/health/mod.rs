@@ -8,6 +8,7 @@
 
 pub(super) mod disk;
 pub(super) mod polling;
+mod positions;
 pub(super) mod publish;
 pub(super) mod report;
 pub(super) mod standing;

@@ -17,7 +17,7 @@ use crate::{
     node,
     node::{
         replication::{
-            Advertised, REMOVED, Replica, ReplicaSet,
+            Advertised, REMOVED, ReplicaSet,
             view::{Cause, SetView},
         },
         role::{Formed, Member},
@@ -163,6 +163,7 @@ pub(crate) async fn publish(handlers: Arc<PeerHandlers>, hello: Hello) {
             _ = roles.after(&role) => {}
             () = publisher.until_outdated() => {}
             () = handlers.news.notified() => {}
+            () = handlers.publish_awaited_positions() => {}
         }
     }
 }
@@ -300,23 +301,13 @@ impl Publisher {
         let node = &self.handlers.node;
         let known: BTreeMap<u64, Advertised> =
             facts.members.iter().filter_map(|(id, member)| Some((*id, advertised(member)?))).collect();
-        let replicas = facts.progress.iter().filter_map(|(id, progress)| {
-            let (lsn, lag) = progress.behind?;
-            Some(Replica {
-                at: known.get(id)?.clone(),
-                lsn: if lag.frames == 0 { node.stats().durable } else { lsn },
-                behind_frames: lag.frames,
-                behind_bytes: lag.bytes,
-                behind: Some(Duration::from_millis(lag.ms)),
-            })
-        });
         let silent = verdict
             .members
             .iter()
             .filter(|(id, member)| member.state == State::Silent && known.contains_key(id));
         node.replication().set_members(ReplicaSet {
             voters: facts.voters.len(),
-            replicas: replicas.collect(),
+            replicas: self.handlers.positions(&known),
             own: facts.own,
             silent: silent.map(|(id, _)| *id).collect(),
             is_removed: self.handlers.is_removed(),

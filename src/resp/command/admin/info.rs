@@ -218,7 +218,7 @@ pub fn primary_address(upstream: &Upstream) -> (String, u16) {
 /// Exporters subtract offsets, so the offset of a replica is lower by the number of frames that it lacks.
 fn replication(shared: &Shared, out: &mut String) {
     let (node, appended) = (&shared.node, shared.node.stats().appended.0);
-    let replicas = node.replicas();
+    let replicas = node.answering_replicas();
     line(out, "role", if node.role() == Role::Primary { "master" } else { "slave" });
     if let Some(upstream) = node.upstream().filter(|_| node.role() == Role::Replica) {
         let (host, port) = primary_address(&upstream);

@@ -90,9 +90,15 @@ pub fn wait_aof<'a>(shared: &'a Arc<Shared>, args: Args<'a>, reply: &'a mut Repl
         }
         let within = within(millis(&args[3])?);
         if shared.node.is_memory_only() {
-            return Err(Fail::text(
-                "ERR WAITAOF cannot be used when numlocal is set but appendonly is disabled.",
-            ));
+            if local == 1 {
+                return Err(Fail::text(
+                    "ERR WAITAOF cannot be used when numlocal is set but appendonly is disabled.",
+                ));
+            }
+            // No node has a disk, so waiting would not change the answer.
+            reply.array(2);
+            (0..2).for_each(|_| reply.int(0));
+            return Ok(());
         }
         let written = shared.node.stats().appended;
         let everything = shared.node.barrier_now();

@@ -1,0 +1,42 @@
+//! How far the followers are, for `WAIT` and for reports.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use crate::{
+    node::replication::{Advertised, Replica},
+    replica_set::{handlers::PeerHandlers, raft::Role},
+};
+
+impl PeerHandlers {
+    /// The members that follow the log of this leader.
+    pub(super) fn positions(&self, members: &BTreeMap<u64, Advertised>) -> Vec<Replica> {
+        // Read first: a member that lacks nothing afterwards has at least this.
+        let durable = self.node.stats().durable;
+        let positions = self.consensus.progress().into_iter().filter_map(|(id, progress)| {
+            let (lsn, lag) = progress.behind?;
+            Some(Replica {
+                at: members.get(&id)?.clone(),
+                lsn: if lag.frames == 0 { lsn.max(durable) } else { lsn },
+                behind_frames: lag.frames,
+                behind_bytes: lag.bytes,
+                behind: Some(Duration::from_millis(lag.ms)),
+            })
+        });
+        positions.collect()
+    }
+
+    /// Publishes every step of a follower while a client waits for one. Returns when consensus has stopped.
+    pub(super) async fn publish_awaited_positions(&self) {
+        let (replication, mut roles) = (self.node.replication(), self.consensus.roles());
+        while !matches!(roles.now(), Role::Stopped { .. }) {
+            let is_awaited = replication.is_awaited();
+            if is_awaited {
+                replication.set_positions(|members| self.positions(members));
+            }
+            tokio::select! {
+                () = roles.news(), if is_awaited => {}
+                () = replication.awaited.notified() => self.consensus.announce_commit(),
+            }
+        }
+    }
+}
