@@ -34,6 +34,12 @@ fn a_script_and_a_function_reach_only_what_their_caller_may() {
     }
     assert_eq!(board.run(&["EVAL_RO", "return redis.call('get', 'shop:1')", "0"]).text(), "1");
     assert!(board.run(&["EVAL_RO", "return redis.call('del', 'shop:1')", "0"]).text().starts_with("NOPERM"));
+    assert!(
+        admin
+            .run(&["EVAL_RO", "return redis.call('publish', 'news', 1)", "0"])
+            .to_string()
+            .contains("read-only scripts")
+    );
 
     let swap = "#!lua name=l\nlocal kept redis.register_function('swap', function(_, args) local old = kept kept = args[1] return old end)";
     assert!(shop.run(&["FUNCTION", "LOAD", swap]).text().starts_with("NOPERM"));

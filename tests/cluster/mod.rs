@@ -18,6 +18,7 @@ mod modes;
 mod nemesis;
 mod network;
 mod reads;
+mod redis_cluster;
 mod scripts;
 mod sentinel;
 pub mod sets;

@@ -33,7 +33,7 @@ pub static SUBCOMMANDS: &[(&str, &[&str])] = &[
             "UNPAUSE",
         ],
     ),
-    ("CLUSTER", &["INFO", "KEYSLOT", "MYID", "NODES", "SHARDS", "SLOTS"]),
+    ("CLUSTER", &["INFO", "KEYSLOT", "MYID", "NODES", "REPLICAS", "SHARDS", "SLAVES", "SLOTS"]),
     ("COMMAND", &["COUNT", "DOCS", "GETKEYS", "INFO", "LIST"]),
     ("CONFIG", &["GET", "RESETSTAT", "REWRITE", "SET"]),
     ("FUNCTION", &["DELETE", "DUMP", "FLUSH", "KILL", "LIST", "LOAD", "RESTORE", "STATS"]),

@@ -89,7 +89,7 @@ const COMMANDS: &[Command] = commands! {
     "lastsave" 1 NO_KEYS, "server" "1.0.0" [Loading Stale Fast] Run::Server(server::lastsave), "Returns the time of the last snapshot.";
     "latency" -2 NO_KEYS, "server" "2.8.13" [Admin NoScript Loading Stale] Run::Server(latency::latency), "Returns latency spikes of the server.";
     "lcs" -3 KeySpec::Range(1, 2, 1), "string" "7.0.0" [ReadOnly] Run::Keys(lcs::lcs), "Finds the longest common subsequence of two values.";
-    "memory" -2 NO_KEYS, "server" "4.0.0" [ReadOnly] Run::Keys(inspect::memory), "Returns the memory of a key, or of the server.";
+    "memory" -2 KeySpec::Range(2, 2, 1), "server" "4.0.0" [ReadOnly] Run::Keys(inspect::memory), "Returns the memory of a key, or of the server.";
     "mget" -2 KeySpec::Range(1, -1, 1), "string" "1.0.0" [ReadOnly Fast] Run::Keys(strings::mget), "Returns several values, read atomically.";
     "monitor" 1 NO_KEYS, "server" "1.0.0" [Admin NoScript Loading Stale] Run::Server(pubsub::monitor), "Shows every command that the server runs.";
     "move" 3 ONE_KEY, "generic" "1.0.0" [Write Fast] Run::Keys(generic::move_key), "Moves a key to another database.";
@@ -179,7 +179,9 @@ mod tests {
                 && !["keys", "randomkey", "scan"].contains(&command.name)
                 && matches!(command.run, Run::Keys(_) | Run::Script)
                 // A sharded channel has a slot, as a key has.
-                || ["spublish", "ssubscribe"].contains(&command.name);
+                || ["spublish", "ssubscribe"].contains(&command.name)
+                // Of its subcommands, `USAGE` has a key.
+                || command.name == "memory";
             let has_keys = !matches!(command.keys, KeySpec::None) && command.group != "transactions";
             assert_eq!(reads_or_writes, has_keys, "{}", command.name);
         }

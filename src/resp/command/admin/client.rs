@@ -139,7 +139,7 @@ pub fn hello(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) -
     }
     control.session.proto = proto;
     let node = &control.shared.node;
-    let mode = match node.placement() {
+    let mode = match super::cluster::seen(control.shared) {
         _ if control.shared.is_sentinel => "sentinel",
         Some(_) => "cluster",
         None => "standalone",

@@ -106,6 +106,9 @@ pub fn cluster(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>)
             sets.values().for_each(|set| write_shard(set, &failed, reply));
         }
         (w, 2) if is(w, "NODES") => reply.verbatim(&nodes(shared, &placement, &failed)),
+        (w, 3) if is(w, "REPLICAS") || is(w, "SLAVES") => {
+            return write_replicas(&nodes(shared, &placement, &failed), &args[2], reply);
+        }
         (w, 2) if is(w, "INFO") => {
             let is_out =
                 shared.node.set_view().trouble.as_ref().is_some_and(|trouble| trouble.cause == Cause::Outage);
@@ -207,6 +210,23 @@ fn nodes(shared: &Shared, placement: &Placement, failed: &[Address]) -> String {
         }
     }
     text
+}
+
+/// Writes the lines of [`nodes`] that name this primary.
+fn write_replicas(nodes: &str, primary: &[u8], reply: &mut Reply<'_>) -> Done {
+    let has = |line: &str, column, word: &[u8]| line.split(' ').nth(column).map(str::as_bytes) == Some(word);
+    let Some(own) = nodes.lines().find(|line| has(line, 0, primary)) else {
+        return Err(Fail::Text(
+            format!("ERR Unknown node {}", primary[..primary.len().min(128)].escape_ascii()).into(),
+        ));
+    };
+    if !has(own, 3, b"-") {
+        return Err(Fail::text("ERR The specified node is not a master"));
+    }
+    let replicas = nodes.lines().filter(|line| has(line, 3, primary));
+    reply.array(replicas.clone().count());
+    replicas.for_each(|line| reply.bulk(line.as_bytes()));
+    Ok(())
 }
 
 /// `silent`: the sets that take no writes.

@@ -56,7 +56,7 @@ impl<'k, 'a, 'n> Caller<'k, 'a, 'n> {
         let on_keys = on_keys.ok_or(Fail::text("ERR This Redis command is not allowed from script"))?;
         let (shared, session) = (self.keys.shared, self.keys.session);
         permission::check_in_script(session, self.keys.namespace, command, args)?;
-        if command.writes() && self.is_read_only {
+        if self.is_read_only && (command.writes() || command.name.ends_with("publish")) {
             return Err(Fail::text("ERR Write commands are not allowed from read-only scripts."));
         }
         if command.writes() && shared.node.role() != Role::Primary {
