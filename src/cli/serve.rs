@@ -156,6 +156,10 @@ pub(super) fn run(
     }
     settings.peers.node_id.iter().for_each(|name| node.set_name(name));
     if is_attached {
+        // Other nodes reconnect later, and ask for every message since this startup.
+        if seat.is_some() || node.placement().is_some() {
+            node.messages.keep();
+        }
         link::start(node.clone(), key.clone()).map_err(no_threads)?;
         messages::start(node.clone(), key.clone()).map_err(no_threads)?;
     }

@@ -76,3 +76,21 @@ fn no_cached_value_and_no_popped_element_is_lost_in_a_failover() {
         !is_held || set.redis(set.primary()).say("LRANGE queue:mail 0 -1").to_string() == r#"["a", "b"]"#
     });
 }
+
+#[test]
+fn a_message_to_a_follower_that_has_just_restarted_reaches_the_others() {
+    let mut set = Set::start();
+    let (mut listener, follower) = (set.redis(set.primary()), (set.primary() + 1) % 3);
+    listener.say("SUBSCRIBE news");
+    for round in ["1", "2", "3"] {
+        set.kill(follower);
+        set.begin(follower);
+        eventually(|| {
+            let client = Client::try_connect(([127, 0, 0, 1], set.ports[follower].1).into());
+            client
+                .and_then(|mut client| client.command(&["PUBLISH", "news", round]))
+                .is_ok_and(|reply| !reply.is_error())
+        });
+        assert_eq!(payload(&mut listener), round);
+    }
+}

@@ -42,9 +42,6 @@ const SILENCE_MAX: Duration = Duration::from_secs(5);
 pub(crate) fn start(node: Arc<Node>, key: Option<PeerKey>) -> io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     node.messages.connect();
-    if node.is_member() {
-        node.messages.keep();
-    }
     let run = move || node.clone().run_thread(|| runtime.block_on(run(node, key).boxed_local()));
     std::thread::Builder::new().name("messages".to_owned()).spawn(run).map(drop)
 }
