@@ -5,8 +5,8 @@ use std::{fs, path::Path, thread, time::Duration};
 use emberkeep_client::resp::Value;
 use rcgen::{CertificateParams, KeyPair, date_time_ymd};
 
-use super::{Server, run};
-use crate::support::client::connect;
+use super::{Server, ask, run};
+use crate::support::{client::connect, ports::free_ports, process::Process};
 
 /// Writes a self-signed certificate for `localhost`, and its key.
 #[expect(clippy::disallowed_methods, reason = "files of the operator")]
@@ -81,4 +81,38 @@ fn a_client_without_a_certificate_is_refused_where_one_is_asked_for() {
     let flags = ["--tls-cert", &cert, "--tls-key", &key, "--tls-client-ca", &cert];
     let server = Server::start(&dir.path().join("data"), &flags, &[]);
     assert_eq!(reaches(&server, &cert), [false; 2]);
+}
+
+#[test]
+fn a_node_trusts_a_new_authority_without_a_restart() {
+    let dir = tempfile::tempdir().unwrap();
+    let (cert, key) = make_certificate(dir.path(), false);
+    let port = free_ports(1)[0].to_string();
+    let start_primary = || {
+        let data = dir.path().join("primary");
+        let mut primary = Process::run(&[
+            "--port",
+            &port,
+            "--resp-port",
+            "0",
+            "--tls-cert",
+            &cert,
+            "--tls-key",
+            &key,
+            "--data-dir",
+            data.to_str().unwrap(),
+        ]);
+        primary.address().unwrap();
+        primary
+    };
+    let mut primary = start_primary();
+    let flags = ["--replica-of", &format!("https://localhost:{port}")];
+    let replica = Server::start(&dir.path().join("replica"), &flags, &[("SSL_CERT_FILE", &cert)]);
+    let follows = || ask(&mut replica.redis(), "INFO replication").contains("master_link_status:up");
+    wait_for(follows);
+    primary.kill();
+    wait_for(|| !follows());
+    make_certificate(dir.path(), false);
+    let _primary = start_primary();
+    wait_for(follows);
 }

@@ -1,12 +1,13 @@
 //! TLS for connections to a server.
 //!
-//! Trusts the certificates of the system, or those in the file `SSL_CERT_FILE` if that variable is set. If a server asks for a
-//! certificate, see [`present_certificate`].
+//! Trusts the certificates of the system, or those in the file `SSL_CERT_FILE` if that variable is set. A change of that file
+//! applies to the next connection. If a server asks for a certificate, see [`present_certificate`].
 
 use std::{
     io,
     path::PathBuf,
     sync::{Arc, Mutex, OnceLock, PoisonError},
+    time::SystemTime,
 };
 
 use tokio_rustls::rustls::{
@@ -116,8 +117,22 @@ pub(crate) fn explained(error: io::Error) -> io::Error {
 /// # Errors
 /// A message for people if there are no trusted certificates.
 pub(crate) fn config() -> Result<Arc<ClientConfig>, String> {
-    static CONFIG: OnceLock<Result<Arc<ClientConfig>, String>> = OnceLock::new();
-    CONFIG.get_or_init(|| Trusted::read().map(|trusted| config_with(Some(trusted)))).clone()
+    /// The modification time and the length of `SSL_CERT_FILE`.
+    type Version = Option<(SystemTime, u64)>;
+    static CURRENT: Mutex<Option<(Version, Arc<ClientConfig>)>> = Mutex::new(None);
+    let file = input::variable("SSL_CERT_FILE").and_then(|path| PathBuf::from(path).metadata().ok());
+    let version =
+        file.filter(|file| file.is_file()).and_then(|file| Some((file.modified().ok()?, file.len())));
+    let mut current = CURRENT.lock().unwrap_or_else(PoisonError::into_inner);
+    let read = || Trusted::read().map(|trusted| config_with(Some(trusted)));
+    let config = match current.take() {
+        Some((known, config)) if known == version => config,
+        // During a renewal the file may be missing or empty.
+        Some((_, last_good)) => read().unwrap_or(last_good),
+        None => read()?,
+    };
+    *current = Some((version, config.clone()));
+    Ok(config)
 }
 
 /// The certificates against which this client verifies servers.
