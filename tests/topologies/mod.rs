@@ -7,6 +7,7 @@ mod bucket;
 mod collections;
 mod contents;
 mod deployment;
+mod flaky_store;
 mod foreign;
 mod moving;
 mod readers;

@@ -267,11 +267,7 @@ impl Destination for Bucket {
             self.follow_to(set, source, until, progress).await?;
         }
         self.begin_generation(set, source, description, progress).await?;
-        if self.follow_to(set, source, until, progress).await? {
-            self.save().await
-        } else {
-            Err(source.too_late())
-        }
+        if self.follow_to(set, source, until, progress).await? { Ok(()) } else { Err(source.too_late()) }
     }
 
     async fn follow(&mut self, set: u16, source: &Source, progress: &Progress<'_>) -> Result<bool> {

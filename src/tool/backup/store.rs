@@ -7,7 +7,7 @@ use emberkeep_storage::{UnixMillis, limits::VALUE_LEN_MAX};
 use futures_util::TryStreamExt as _;
 pub(super) use object_store::UpdateVersion as Version;
 use object_store::{
-    ClientConfigKey, ObjectMeta, ObjectStore, ObjectStoreExt as _, PutMode, RetryConfig,
+    ClientConfigKey, ObjectMeta, ObjectStore, ObjectStoreExt as _, PutMode,
     aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey as Key},
     path::Path as Name,
 };
@@ -30,15 +30,22 @@ impl Store {
         let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
         let invalid = |why: &dyn std::fmt::Display| Error::invalid(format!("cannot use {url}: {why}"));
         let builder = AmazonS3Builder::from_env();
-        let endpoint = builder.get_config_value(&Key::Endpoint);
+        let endpoint = [Key::S3Endpoint, Key::Endpoint].iter().find_map(|key| builder.get_config_value(key));
         let sources = [
             Key::AccessKeyId,
             Key::WebIdentityTokenFile,
             Key::ContainerCredentialsFullUri,
             Key::ContainerCredentialsRelativeUri,
         ];
+        let lacks_credentials = sources.iter().all(|key| builder.get_config_value(key).is_none());
+        // The library would ignore the profile, and use the role of the machine.
+        if lacks_credentials && emberkeep_client::input::variable("AWS_PROFILE").is_some() {
+            return Err(invalid(
+                &"AWS_PROFILE is not supported: set the variables that `aws configure export-credentials --format env` prints",
+            ));
+        }
         // Only on AWS itself may a machine have credentials of its own.
-        if endpoint.is_some() && sources.iter().all(|key| builder.get_config_value(key).is_none()) {
+        if endpoint.is_some() && lacks_credentials {
             return Err(invalid(&"set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"));
         }
         let s3 = builder
@@ -46,7 +53,8 @@ impl Store {
             .with_allow_http(endpoint.is_some_and(|endpoint| endpoint.starts_with("http://")))
             // Enough for the longest object at 1 Mbit/s.
             .with_config(Key::Client(ClientConfigKey::Timeout), "300s")
-            .with_retry(RetryConfig { max_retries: 4, ..RetryConfig::default() })
+            // Some compatible stores lack the bulk request.
+            .with_disable_bulk_delete(true)
             .build();
         let (s3, prefix) = (s3.map_err(|e| invalid(&e))?, Name::parse(prefix).map_err(|e| invalid(&e))?);
         Ok(Store { url: url.to_owned(), s3, prefix })
@@ -122,6 +130,14 @@ impl Store {
         let stored = match self.s3.put_opts(&name, bytes.clone().into(), mode.into()).await {
             // AWS_CONDITIONAL_PUT=disabled, for a store that lacks conditions.
             Err(object_store::Error::NotImplemented { .. }) => self.s3.put(&name, bytes.into()).await,
+            // The library retries after a lost reply, and then conflicts with its own write.
+            Err(
+                conflict @ (object_store::Error::Precondition { .. }
+                | object_store::Error::AlreadyExists { .. }),
+            ) => match self.get(path, bytes.len() as u64).await {
+                Ok(Some((found, version))) if found == bytes => return Ok(version),
+                _ => Err(conflict),
+            },
             stored => stored,
         };
         stored.map(Version::from).map_err(|e| self.failed(e))
