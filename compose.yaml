@@ -17,12 +17,13 @@
 
 x-node: &node
   build: .
-  image: emberkeep
   restart: unless-stopped
   # A stop takes 5 seconds. The rest is for a slow disk, which has to sync the end of the log.
   stop_grace_period: 1m
   # The server needs no privileges, and writes only to its volume.
   read_only: true
+  # For the scratch files of `export` and `import`.
+  tmpfs: [/tmp]
   cap_drop: [ALL]
   security_opt: [no-new-privileges:true]
 

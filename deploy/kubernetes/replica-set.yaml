@@ -124,6 +124,10 @@ spec:
             - { name: EMBERKEEP_KEY, value: $(EMBERKEEP_ADMIN_KEY) }
             # A share of the limit below. The rest is for connections and snapshots.
             - { name: EMBERKEEP_MAX_MEMORY, value: "70%" }
+            # Scripts, on each thread, and unread replies must fit into that rest too.
+            - { name: EMBERKEEP_RESP_THREADS, value: "2" }
+            - { name: EMBERKEEP_SCRIPT_MEMORY, value: 32MiB }
+            - { name: EMBERKEEP_MAX_UNREAD, value: 64MiB }
           ports:
             - { name: http, containerPort: 8080 }
             - { name: redis, containerPort: 6379 }
@@ -154,6 +158,10 @@ spec:
             timeoutSeconds: 3
           volumeMounts:
             - { name: data, mountPath: /data }
+            - { name: scratch, mountPath: /tmp }
+      volumes:
+        # For `export` and `import` in `kubectl exec`.
+        - { name: scratch, emptyDir: {} }
   volumeClaimTemplates:
     - metadata:
         name: data
