@@ -88,7 +88,9 @@ pub(super) struct ImportFlags {
 
 pub(super) fn run(flags: ImportFlags) -> Result<ExitCode, Failed> {
     let json = flags.json;
-    let (report, doubt) = import::run_with_doubt(&flags.into_options(password()?)?)?;
+    let options = flags.into_options(password()?)?;
+    let unfinished = import::interrupt::Unfinished::deleted_at_signal(&options)?;
+    let (report, doubt) = import::run_with_doubt(&options, unfinished)?;
     let text = if json { format!("{}\n", report.json()) } else { report.text() };
     // A closed stdout does not change the exit code.
     io::stdout().write_all(text.as_bytes()).ok();

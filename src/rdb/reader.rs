@@ -19,6 +19,9 @@ const SUMMED_SINCE: u32 = 5;
 const MARK_LEN: usize = 40;
 /// The type of a string that was skipped because of its length.
 const TOO_LONG: &str = "long string";
+/// The longest function library whose name is read, and the most names that are kept.
+const LIBRARY_LEN_MAX: u64 = 1 << 20;
+const LIBRARIES_MAX: usize = 100;
 /// Why no part of an append-only file is read.
 pub(crate) const APPEND_ONLY: &str = "it belongs to an append-only file of Redis, whose commands hold the latest writes: start \
                                       the server on it, and import from that server";
@@ -39,6 +42,7 @@ pub struct Reader<R> {
     reads_collections: bool,
     /// The decoder of the last entry, if that is a collection.
     collection: Option<Decoder>,
+    libraries: Vec<Vec<u8>>,
 }
 
 /// A key with its value.
@@ -85,12 +89,18 @@ impl<R: Read> Reader<R> {
             is_over: false,
             reads_collections: false,
             collection: None,
+            libraries: Vec::new(),
         })
     }
 
     /// Skips longer strings instead of reading them, and gives them the type [`TOO_LONG`].
     pub(crate) fn limit_values(&mut self, len_max: u64) {
         self.value_len_max = len_max;
+    }
+
+    /// The names of the function libraries so far.
+    pub(crate) fn libraries(&self) -> &[Vec<u8>] {
+        &self.libraries
     }
 
     /// The length of a string of the last entry that was too long.
@@ -164,7 +174,13 @@ impl<R: Read> Reader<R> {
                 ));
             }
             [KEY_META] => skip::key_metadata(input)?,
-            [FUNCTION] => string::skip(input)?,
+            [FUNCTION] => {
+                let code = string::read_or_skip(input, LIBRARY_LEN_MAX, u64::MAX)?.unwrap_or_default();
+                let mut words = code[..code.len().min(200)].split(u8::is_ascii_whitespace);
+                self.libraries
+                    .push(words.find_map(|word| word.strip_prefix(b"name=")).unwrap_or(b"?").to_vec());
+                self.libraries.truncate(LIBRARIES_MAX);
+            }
             [MODULE_AUX] => skip::lengths(input, 3).and_then(|()| skip::module(input))?,
             [END] => self.end()?,
             [kind] => return self.entry(kind, *expires).map(Some),

@@ -4,6 +4,7 @@ use std::{
     fs,
     io::{self, Read, Write},
     net::{Shutdown, SocketAddr, TcpListener, TcpStream},
+    process::{Command, Stdio},
     sync::{
         Arc,
         atomic::{AtomicI64, Ordering::SeqCst},
@@ -17,7 +18,7 @@ use crate::{
         fixture::Server,
         wire::{Client, Value, ValueExt},
     },
-    support::wait::eventually,
+    support::{process::binary, wait::eventually},
 };
 
 const END: i64 = 4_102_444_800_123;
@@ -215,4 +216,59 @@ fn a_file_that_lacks_a_part_changes_nothing() {
         said.is(6, &["missing or out of order", "nothing was copied"]);
     }
     assert_eq!(target.connect().say("DBSIZE").int(), 0);
+}
+
+#[test]
+fn a_signal_deletes_the_collection_that_is_half_written() {
+    let (place, target) = (Place::new(), Server::with(&["--memory-only"]));
+    let mut import = Command::new(binary());
+    import.args(["import", "-", "--rate", "4", "--to", &target.address.to_string()]);
+    let mut import = import.stdin(Stdio::piped()).spawn().unwrap();
+    let (mut pipe, file) =
+        (import.stdin.take().unwrap(), fs::read(place.dir.path().join("all.ndjson")).unwrap());
+    pipe.write_all(&file[..file.len() - 100]).unwrap();
+    eventually(|| target.connect().say("EXISTS jobs").int() == 1);
+    rustix::process::kill_process(rustix::process::Pid::from_child(&import), rustix::process::Signal::TERM)
+        .unwrap();
+    let code = import.wait().unwrap().code();
+    assert_eq!((target.connect().say("LLEN jobs").int(), code), (0, Some(143)));
+}
+
+#[test]
+fn function_libraries_are_named() {
+    let (place, target) = (Place::new(), Server::with(&["--memory-only"]));
+    let code = "#!lua name=shop\nredis.register_function('f', function() end)";
+    assert_eq!(place.source.connect().run(&["FUNCTION", "LOAD", code]).text(), "shop");
+    let dump = [&b"REDIS0010\xf5"[..], &[code.len() as u8], code.as_bytes(), b"\xff", &[0; 8]].concat();
+    fs::write(place.dir.path().join("functions.rdb"), dump).unwrap();
+    let (from, to) = (place.source.address, target.address);
+    for line in [
+        format!("export new.rdb --from {from}"),
+        format!("import {from} --to {to}"),
+        format!("import functions.rdb --to {to}"),
+    ] {
+        place.run(&line).is(0, &["function libraries are not copied: shop;"]);
+    }
+}
+
+#[test]
+fn a_collection_that_contradicts_itself_is_named_and_not_written() {
+    let (place, target) = (Place::new(), Server::with(&["--memory-only"]));
+    let entry = |id| format!(r#"{{"id":"{id}","fields":[{{"field":"f","value":"v"}}]}}"#);
+    let long = |id| entry(id).replace("\"v\"", &format!("{:?}", "v".repeat(1 << 20)));
+    let header = |id| format!(r#"{{"last_id":"{id}","max_deleted_id":"0-0","removed":0}}"#);
+    let consumer = r#"{"group":"g","consumer":"c","seen_at":1}"#.to_owned();
+    for (kind, elements, why) in [
+        ("stream", vec![entry("5-0"), entry("4-0"), header("5-0")], "4-0 follows 5-0, line=1"),
+        ("stream", vec![entry("5-0"), header("5-0"), consumer], "\"g\" is not declared"),
+        // Too long for one command, so only the target finds the contradiction.
+        ("stream", vec![long("5-0"), long("6-0"), header("4-0")], "refused        1"),
+        ("set", vec![r#"{"member":"a"}"#.to_owned(); 2], "\"a\" is repeated, line=1"),
+    ] {
+        let line = format!(r#"{{"key":"k","type":"{kind}","elements":[{}]}}"#, elements.join(","));
+        fs::write(place.dir.path().join("bad.ndjson"), line).unwrap();
+        let said = place.run(&format!("import bad.ndjson --to {}", target.address));
+        assert!(said.code != Some(0) && said.text.contains(why), "{why}: {}", said.text);
+        assert_eq!(target.connect().say("EXISTS k").int(), 0, "{why}");
+    }
 }

@@ -31,6 +31,7 @@ use super::{
         all_doubts,
         connection::Trouble,
         fetch::{Fetched, RESTLESS},
+        libraries::left_out,
         slot_scan::{SlotScan, Visit},
         source::{Kind, Lifetime, PAGE_KEYS, Source, Value, batches},
     },
@@ -165,12 +166,14 @@ impl Export<'_> {
         if one_set && about.is_cluster {
             source.read_here()?;
         }
+        let progress = Bar::new(Unit::Keys, false);
+        left_out(&source.libraries()?).inspect(|note| progress.say(note));
         Ok(Export {
             seed,
             written: (about.is_cluster && !one_set).then(Written::default),
             named: one_set.then_some(Visit { source, about, is_one_of_many: false }),
             slot_scan: (!one_set).then(SlotScan::default),
-            progress: Bar::new(Unit::Keys, false),
+            progress,
             exported: Exported::default(),
             doubt,
             clock_doubt: None,

@@ -13,6 +13,8 @@ use super::{
     clock::ServerTime,
     connection::Trouble,
     input::{self, Input},
+    interrupt::{Unfinished, left_incomplete},
+    libraries::left_out,
     origin::Origin,
     page::Reading,
     report::Report,
@@ -43,6 +45,7 @@ pub(super) struct Copy<'o> {
     file: Option<Reading>,
     /// Of the last collection that came in parts.
     collection: Progress,
+    unfinished: Unfinished,
     progress: Bar,
     /// This run continues an earlier one, and has not reported that yet.
     is_resumed: bool,
@@ -58,7 +61,12 @@ pub(super) struct Copy<'o> {
 
 impl<'o> Copy<'o> {
     /// Continues from the state of an earlier run, if there was one.
-    pub(super) fn new(options: &'o Options, keeps_state: bool, earlier: Option<State>) -> Copy<'o> {
+    pub(super) fn new(
+        options: &'o Options,
+        keeps_state: bool,
+        earlier: Option<State>,
+        unfinished: Unfinished,
+    ) -> Copy<'o> {
         let is_resumed = earlier.is_some();
         let state = earlier.unwrap_or_else(|| State::new(options));
         Copy {
@@ -67,6 +75,7 @@ impl<'o> Copy<'o> {
             file: None,
             collection: Progress::default(),
             progress: Bar::new(Unit::Keys, false),
+            unfinished,
             is_resumed,
             was_connected: false,
             unchecked_clock: None,
@@ -114,6 +123,7 @@ impl<'o> Copy<'o> {
             return Ok(());
         }
         self.state.discard_unfinished(&mut Target::open(self.options, &About::default())?)?;
+        *self.unfinished.lock() = None;
         self.save()
     }
 
@@ -122,9 +132,7 @@ impl<'o> Copy<'o> {
         let (Err(_), Some(unfinished)) = (self.discard_unfinished(), &self.state.unfinished) else {
             return error;
         };
-        let (db, key) = unfinished.key();
-        let what = "may be incomplete in the target, until an import copies it again";
-        Error::new(error.code(), format!("{}\ndb{db} \"{}\" {what}", error.detail(), key.escape_ascii()))
+        Error::new(error.code(), format!("{}\n{}", error.detail(), left_incomplete(unfinished)))
     }
 
     /// Starts over if the target was emptied during an interruption.
@@ -154,6 +162,9 @@ impl<'o> Copy<'o> {
             }
             let mut target = self.open_target(&visit.about)?;
             let evicted = target.evicted()?;
+            if !self.was_connected {
+                left_out(&visit.source.libraries()?).inspect(|note| self.progress.say(note));
+            }
             self.was_connected = true;
             self.begin(&visit.about, evicted);
             if visit.is_one_of_many {
@@ -324,6 +335,7 @@ impl<'o> Copy<'o> {
             state_file: self.keeps_state.then_some(&self.options.state),
             overwrite: self.options.overwrite,
             progress: &mut self.collection,
+            unfinished: &self.unfinished,
         };
         (storing, self.file.as_ref().map_or(&[], |file| &file.page))
     }
@@ -366,6 +378,10 @@ impl<'o> Copy<'o> {
             copied?;
             self.file.iter_mut().for_each(|file| file.page.clear());
         }
+        self.file
+            .as_ref()
+            .and_then(|file| left_out(file.input.libraries()))
+            .inspect(|note| self.progress.say(note));
         Ok(())
     }
 

@@ -12,7 +12,7 @@ use std::{
 use emberkeep_client::input;
 use emberkeep_storage::{UnixMillis, limits::DEADLINE_MAX};
 
-use super::{origin::Origin, source::About};
+use super::{elements::Declared, origin::Origin, source::About};
 use crate::{
     node::{
         DATABASES,
@@ -39,6 +39,7 @@ pub struct Input {
     /// In an RDB file: the next part of the collection that is being read.
     open: Option<Part>,
     sequence: Sequence,
+    declared: Declared,
 }
 
 /// A key with its value, or with a part of it.
@@ -151,7 +152,13 @@ impl Input {
             ready: VecDeque::new(),
             open: None,
             sequence: Sequence::default(),
+            declared: Declared::default(),
         })
+    }
+
+    /// The names of the function libraries that were passed over.
+    pub fn libraries(&self) -> &[Vec<u8>] {
+        if let Format::Rdb(reader) = &self.format { reader.libraries() } else { &[] }
     }
 
     /// The next entry; `None` at the end, after all checks.
@@ -185,7 +192,13 @@ impl Input {
                 let item = read_item(&line).map_err(|e| in_line(e.detail()))?;
                 self.sequence.check(&item).map_err(|why| in_line(&why))?;
                 match item {
-                    Item::Part(part) => self.ready = part.divided().into(),
+                    Item::Part(part) => {
+                        self.ready = part.divided().into();
+                        self.ready
+                            .iter()
+                            .try_for_each(|part| self.declared.check(part))
+                            .map_err(|why| in_line(&why))?;
+                    }
                     Item::String(record) => {
                         return Ok(Some(Entry {
                             db: record.database.into(),

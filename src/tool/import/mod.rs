@@ -27,7 +27,7 @@
 //! The target must be emberkeep: any other server is refused before the first write. Keys that the target
 //! evicts during the import are counted, and make it incomplete.
 //!
-//! Not copied: arrays and the types of modules. They are counted.
+//! Not copied: arrays and the types of modules. They are counted. Function libraries are named.
 
 #![expect(
     clippy::disallowed_methods,
@@ -38,8 +38,11 @@ pub mod address;
 mod clock;
 pub(super) mod connection;
 mod copy;
+mod elements;
 pub(super) mod fetch;
 mod input;
+pub(crate) mod interrupt;
+pub(super) mod libraries;
 pub mod origin;
 mod page;
 mod report;
@@ -54,7 +57,9 @@ mod upload;
 
 use std::{path::PathBuf, thread, time::Duration};
 
-use self::{address::Address, connection::Trouble, copy::Copy, origin::Origin, state::State};
+use self::{
+    address::Address, connection::Trouble, copy::Copy, interrupt::Unfinished, origin::Origin, state::State,
+};
 pub use self::{report::Report, state::Counts};
 pub use crate::compat::import::*;
 use crate::node::error::{Code, Error, Result};
@@ -90,17 +95,17 @@ pub struct Options {
 /// `InvalidArgument` if the state is of another import; else `Io`: the state is kept, and another call continues from
 /// there.
 pub fn run(options: &Options) -> Result<Report> {
-    let (report, doubt) = run_with_doubt(options)?;
+    let (report, doubt) = run_with_doubt(options, Unfinished::default())?;
     doubt.map_or(Ok(report), |why| {
         Err(Error::new(Code::Behind, format!("the import may be incomplete: {why}")))
     })
 }
 
 /// Runs an import. Also returns why keys may be missing, or have wrong TTLs.
-pub(crate) fn run_with_doubt(options: &Options) -> Result<(Report, Option<String>)> {
+pub(crate) fn run_with_doubt(options: &Options, unfinished: Unfinished) -> Result<(Report, Option<String>)> {
     let keeps_state = options.source.is_repeatable();
     let earlier = if keeps_state { State::load(options)? } else { None };
-    let mut copy = Copy::new(options, keeps_state, earlier);
+    let mut copy = Copy::new(options, keeps_state, earlier, unfinished);
     let (mut tries, mut pages) = (0, 0);
     loop {
         let why = match copy.go_on() {

@@ -6,6 +6,7 @@ use emberkeep_storage::Element;
 
 use super::{
     connection::Trouble,
+    interrupt::Unfinished,
     state::{Counts, State},
     target::{Entry, ResumeProbe, Stored, Target},
     upload::{CHANGED, Upload},
@@ -36,6 +37,7 @@ pub struct Storing<'a> {
     pub state_file: Option<&'a Path>,
     pub overwrite: bool,
     pub progress: &'a mut Progress,
+    pub unfinished: &'a Unfinished,
     /// The counts of the state, with this page so far.
     pub counts: Counts,
 }
@@ -103,14 +105,18 @@ impl Storing<'_> {
         let claim = Some(ResumeProbe::new(part.database, &part.key, None));
         let is_claimed = self.state.unfinished == claim;
         let upload = Upload { part, elements, is_first, is_claimed, is_repeated, overwrite: self.overwrite };
+        let mut unfinished = self.unfinished.lock();
         let stored = match self.target.too_long(&part.key, part.elements.longest() as u64) {
             Some(why) => Stored::Refused(why),
             None if !part.has_more => self.target.upload(&upload, || Ok(()))?,
             None => self.target.upload(&upload, || {
                 self.state.unfinished.clone_from(&claim);
+                unfinished.clone_from(&claim);
                 self.state_file.map_or(Ok(()), |path| self.state.save(path)).map_err(Trouble::Fatal)
             })?,
         };
+        unfinished.take_if(|_| !part.has_more || stored != Stored::Copied);
+        drop(unfinished);
         if stored == Stored::Copied {
             *self.progress =
                 Progress::Written { bytes: before + part.elements.content_len(), sent: part.offset };
@@ -125,7 +131,7 @@ impl Storing<'_> {
     }
 
     fn discard(&mut self) -> Result<(), Trouble> {
-        self.state.discard_unfinished(self.target)
+        self.state.discard_unfinished(self.target).inspect(|()| *self.unfinished.lock() = None)
     }
 
     /// Stores the entries of a batch that have not expired, and empties it.

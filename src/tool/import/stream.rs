@@ -38,11 +38,11 @@ pub(super) trait Asker {
     }
 }
 
-fn items(reply: &Reply) -> Option<&[Reply]> {
+pub(super) fn items(reply: &Reply) -> Option<&[Reply]> {
     if let Reply::Array(items) = reply { Some(items) } else { None }
 }
 
-fn bytes(reply: &Reply) -> Option<&[u8]> {
+pub(super) fn bytes(reply: &Reply) -> Option<&[u8]> {
     if let Reply::Bulk(bytes) = reply { Some(bytes) } else { None }
 }
 
@@ -55,7 +55,7 @@ fn id(reply: &Reply) -> Option<StreamId> {
 }
 
 /// A value of `XINFO`. Older servers lack some.
-fn field<'r>(map: &'r Reply, name: &str) -> Option<&'r Reply> {
+pub(super) fn field<'r>(map: &'r Reply, name: &str) -> Option<&'r Reply> {
     items(map)?.chunks(2).find(|pair| bytes(&pair[0]) == Some(name.as_bytes()))?.get(1)
 }
 

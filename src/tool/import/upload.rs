@@ -83,7 +83,7 @@ impl Target {
             } else if !found.exists || appends && found.len != part.offset {
                 return Ok(Ok(Stored::Refused(CHANGED.to_owned())));
             }
-            let tried = node.transact(|connection| upload.stage(connection))?;
+            let tried = node.transact(&part.key, |connection| upload.stage(connection))?;
             if tried.as_ref().is_err_and(|why| why.starts_with("TIMEOUT")) {
                 (is_claimed, is_repeated) = (true, true);
             }
@@ -97,7 +97,7 @@ impl Target {
     /// `Lost` or `Fatal`.
     pub fn discard(&mut self, db: u32, key: &[u8]) -> Result<(), Trouble> {
         let stored = self.watching(db, (key, b"LLEN"), |node, found| match found.is_unfinished(true) {
-            true => node.transact(|connection| connection.stage(&[b"DEL", key])),
+            true => node.transact(key, |connection| connection.stage(&[b"DEL", key])),
             false => Ok(Ok(Stored::AlreadyThere)),
         })?;
         let Stored::Refused(why) = stored else { return Ok(()) };
@@ -162,13 +162,20 @@ impl Found {
 }
 
 impl Node {
-    fn transact(&mut self, stage: impl FnOnce(&mut Connection)) -> Tried {
+    fn transact(&mut self, key: &[u8], stage: impl FnOnce(&mut Connection)) -> Tried {
         self.connection.stage(&[b"MULTI"]);
         stage(&mut self.connection);
         self.connection.stage(&[b"EXEC"]);
         let replies = self.connection.send()?;
         match replies.last() {
-            Some(Reply::Array(results)) if results.iter().any(is_error) => self.failure(results),
+            Some(Reply::Array(results)) if results.iter().any(is_error) => {
+                let failure = self.failure(results)?;
+                // The other commands have run, so a refused key is half written.
+                if failure.is_ok() {
+                    self.connection.ask(&[b"DEL", key])?;
+                }
+                Ok(failure)
+            }
             Some(Reply::Array(_)) => Ok(Ok(Stored::Copied)),
             Some(Reply::Nil | Reply::NilArray) => Ok(Err("another client keeps changing a key".to_owned())),
             _ => self.failure(&replies),
