@@ -38,7 +38,8 @@ pub(super) fn run(flags: DoctorFlags) -> Result<ExitCode, Failed> {
     let settings = flags.server.into_settings().map_err(Failed::usage)?;
     let is_without_disks = settings.engine.fsync == Fsync::Off && !settings.peers.members.is_empty();
     let judge = if is_without_disks { doctor::judge_without_disks } else { doctor::judge };
-    let checks = judge(&doctor::facts(&settings, files::allowed_and_needed(&settings)));
+    let mut checks = judge(&doctor::facts(&settings, files::allowed_and_needed(&settings)));
+    checks.extend(doctor::data_check(&settings.engine.data_dir));
     let text = if flags.json { format!("{:#}\n", doctor::json(&checks)) } else { doctor::text(&checks) };
     // If stdout is closed, the exit code still reports the worst verdict.
     io::stdout().write_all(text.as_bytes()).ok();

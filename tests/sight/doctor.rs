@@ -28,6 +28,7 @@ fn it_measures_the_disk_of_a_running_server_and_leaves_nothing_there() {
     };
     assert!(reason("sync").contains("p99") && reason("sync").contains(flags[1]), "{out}");
     assert!(reason("HTTP port").contains(&format!("served by emberkeep, process {}", server.id())), "{out}");
+    assert!(reason("data").contains("wal verify"), "{out}");
     assert!(OsVfs.list(&data_dir).unwrap().iter().all(|entry| !entry.name.ends_with(".tmp")));
     assert_eq!(server.request(hyper::Method::PUT, "/v1/keys/k", b"v").status, 201);
 }

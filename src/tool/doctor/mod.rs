@@ -16,6 +16,7 @@ use std::{
 
 use emberkeep_storage::{
     clock::SystemClock,
+    holds_data,
     offline::LOST_AND_FOUND,
     vfs::{Vfs, os::OsVfs},
 };
@@ -147,6 +148,16 @@ pub fn facts(settings: &ServerSettings, open_files: (usize, usize)) -> Facts {
         ports,
         dir,
     }
+}
+
+/// Says that existing data was not read, so that nobody takes a good verdict for one about the data.
+pub(crate) fn data_check(data_dir: &Path) -> Option<Check> {
+    holds_data(&OsVfs, data_dir).ok()?.then(|| Check {
+        name: "data",
+        verdict: Verdict::Ok,
+        reason: "exists, and was not read: `emberkeep wal verify` checks it for damage".to_owned(),
+        remedy: None,
+    })
 }
 
 fn port(name: &'static str, flag: &'static str, address: SocketAddr, required: bool) -> PortFacts {
