@@ -264,6 +264,8 @@ fn an_attached_set_serves_no_key_until_its_old_map_is_confirmed() {
         let weigh = format!("/cluster/sets/{}?weight=3", other + 1);
         assert_eq!(live.sets[0].ask("POST", &weigh, "").0, 200);
         eventually(|| live.sets.iter().all(|set| set.map()["sets"][lost]["slots"] == 4096));
+        // The status shows a map before it is durable.
+        assert!(live.sets[other].put(&live.keys[other], "live") < 300);
         live.sets[other].process.kill();
         live.sets[lost].dir = restored;
         live.sets[lost].attach();
