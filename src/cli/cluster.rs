@@ -32,7 +32,7 @@ Examples:
   emberkeep cluster replace cache2 http://cache5:8080
   emberkeep cluster transfer cache3
   emberkeep cluster weight 2 0
-  emberkeep cluster upgrade
+  emberkeep cluster upgrade --to 3
 
 Exit codes of status:
   0 there is a primary   1 there is none   2 the node refuses   3 the node does not answer: name another one with --url
@@ -101,9 +101,12 @@ enum Cluster {
         #[arg(long, required = true)]
         accept_data_loss: bool,
     },
-    /// Raise the format version of all replica sets, or of a single node, so that they take collections. Release
-    /// 84258ad cannot read the data afterwards.
-    Upgrade,
+    /// Raise the format version of all replica sets, or of a single node. There is no way back.
+    Upgrade {
+        /// Version 2 takes collections, and locks out release 84258ad; version 3 also locks out 23ada547 [default: 2]
+        #[arg(long, value_name = "VERSION")]
+        to: Option<u16>,
+    },
     /// Recover when most nodes are lost for good: makes the directory of a stopped node independent of its replica
     /// set.
     Recover {
@@ -150,7 +153,7 @@ pub(super) fn run(flags: ClusterFlags) -> Result<ExitCode, Failed> {
         Cluster::Transfer { name } => cluster::transfer(&url, &name),
         Cluster::Weight { set, weight } => cluster::weigh(&url, set, weight),
         Cluster::Forget { set, .. } => cluster::forget(&url, set),
-        Cluster::Upgrade => cluster::upgrade(&url),
+        Cluster::Upgrade { to } => cluster::upgrade(&url, to),
         Cluster::Recover { data_dir, .. } => recover(data_dir),
         Cluster::Attach { data_dir } => mark(
             &data_dir,

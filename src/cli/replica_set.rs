@@ -8,7 +8,7 @@ use emberkeep_storage::{
     ledger::Ledger,
     vfs::{Vfs, memory::MemoryVfs},
 };
-use futures_util::{FutureExt, future::join_all};
+use futures_util::FutureExt;
 use tokio::time::timeout;
 
 use super::notify;
@@ -28,9 +28,9 @@ use crate::{
         healing::{DamagedMember, Healing},
         identity::memory_only_id,
         members::Members,
-        timing::{BOOTSTRAP_PAUSE, HELLO_DEADLINE},
+        timing::BOOTSTRAP_PAUSE,
     },
-    replication::{follower::Limits, link, peer::Peer},
+    replication::{follower::Limits, link},
     tool,
 };
 
@@ -220,27 +220,9 @@ pub(super) fn take_part(
 ) -> Result<(Driver, Arc<Members>)> {
     let failed = |e: io::Error| Error::new(Code::Io, format!("cannot take part in the replica set: {e}"));
     node.greeting().copy(&loading.greeting);
-    upgrade_new_set(node, &start, key.as_ref())?;
     let driver = Driver::start_with(node, key, start, options).map_err(failed)?;
     let members = driver.members();
     Ok((driver, Arc::new(members)))
-}
-
-/// Begins a set of empty nodes with the latest format if all read it, so that a member that dies later cannot block the first
-/// collection. The other members follow the founder.
-fn upgrade_new_set(node: &Node, start: &Start, key: Option<&PeerKey>) -> Result<()> {
-    // A node with data would be the founder.
-    let Some(members) = start.founds.as_ref().filter(|_| !start.hello.has_data) else { return Ok(()) };
-    let is_new = async |http: &str| {
-        let peer = Peer::new(http.parse().ok()?, key.cloned());
-        timeout(HELLO_DEADLINE, peer.reads_latest_format(&node.names().http)).await.ok()?.ok()
-    };
-    let others = members.iter().filter(|(id, _)| **id != start.hello.id);
-    let answers = tool::runtime()?.block_on(join_all(others.map(|(_, member)| is_new(&member.http))));
-    if answers.into_iter().all(|is_new| is_new == Some(true)) {
-        node.engine().upgrade_format().map_err(Error::from_engine)?;
-    }
-    Ok(())
 }
 
 /// With `--peers` the default directory of a node is below that of a single node, whose data would be ignored silently.

@@ -16,7 +16,7 @@ const SECTIONS: [(&str, &str); 8] = [
     (
         "Durability",
         "data-dir fsync memory-only fsync-interval halt-grace segment-size checkpoint-size checkpoint-interval max-replay \
-         checkpoint-rate scrub-rate",
+         checkpoint-rate scrub-rate format-version",
     ),
     (
         "Replication and clusters",

@@ -12,6 +12,7 @@
 //! period. A member of a replica set whose reload finds damage starts again at once, and heals from its peers.
 
 mod copies;
+mod format;
 
 use std::{
     io::{self, Write},
@@ -149,6 +150,7 @@ pub(super) fn run(
     runtime.spawn(sample_traffic(node.clone()).boxed());
     runtime.spawn(reload::on_hangup(hangups, node.clone(), (read, more.clone()), reread).boxed());
     node.set_names(names);
+    format::begin(&node, seat.as_ref(), (more.new_format, settings.peers.join.is_some()), key.as_ref())?;
     more.resp.notifications.iter().for_each(|letters| node.start_notifications(letters));
     node.resume_inherited();
     if more.has_eviction {

@@ -22,6 +22,7 @@ use crate::{
     config::{
         AccessSettings, PeerSettings, RespSettings, ServerSettings, TlsFiles, memory::MemoryLimit, units,
     },
+    node::upgrade::FORMAT_MAX,
     node::{
         Codec, Fsync, Policy, Scope, Settings,
         error::{Error, Result},
@@ -190,6 +191,10 @@ struct PeerFlags {
     /// it [default: 24h]
     #[arg(long, value_name = "SPAN", value_parser = parse_span_or_none)]
     heal_interval: Option<SpanOrNone>,
+    /// Format version of a new data set: release 23ada547 reads up to 2, and 84258ad only 1. Existing data and copies ignore it
+    /// [default: the newest that all founders read]
+    #[arg(long, value_name = "VERSION", value_parser = clap::value_parser!(u16).range(1..=i64::from(FORMAT_MAX)))]
+    format_version: Option<u16>,
     /// Name of this node in its replica set [default: its host and port]
     #[arg(long, value_name = "NAME")]
     node_id: Option<String>,
@@ -322,6 +327,8 @@ const HEAL_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 pub(super) struct MoreSettings {
     pub timing: Timing,
     pub heal_interval: Option<Duration>,
+    /// The newest format with which a new data set begins.
+    pub new_format: u16,
     /// `--min-write-level one`.
     pub allows_one: bool,
     /// `--default-read-level one`.
@@ -348,6 +355,7 @@ impl ServeFlags {
         MoreSettings {
             timing,
             heal_interval: self.peers.heal_interval.map_or(Some(HEAL_INTERVAL), |SpanOrNone(span)| span),
+            new_format: self.peers.format_version.unwrap_or(FORMAT_MAX),
             allows_one: self.peers.min_write_level == Some(WriteLevelFlag::One),
             reads_locally: self.peers.default_read_level == Some(ReadLevelFlag::One),
             has_http_threads: self.http_threads.is_some(),

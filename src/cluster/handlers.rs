@@ -221,7 +221,10 @@ impl Cluster {
             if placement.as_ref().is_some_and(|placement| placement.is_awaited()) {
                 return Err(Error::new(Code::Behind, "this replica set waits to join a cluster itself"));
             }
-            let is_for_first = !matches!(request, Request::Freeze(_) | Request::Learn(_) | Request::Upgrade);
+            let is_for_first = !matches!(
+                request,
+                Request::Freeze(_) | Request::Learn(_) | Request::Upgrade | Request::UpgradeTo(_)
+            );
             if let Some(placement) =
                 placement.as_ref().filter(|placement| is_for_first && placement.own != FIRST)
             {
@@ -259,9 +262,9 @@ impl Cluster {
                 Request::Freeze(id) => self.freeze(id).await,
                 Request::Inherit => self.node.inheritance().map(Reply::Inheritance),
                 Request::Spare => Ok(Reply::Spare(self.give_spare())),
-                Request::Upgrade => {
-                    let upgraded = self.node.upgrade_format().await;
-                    Ok(Reply::Upgraded(upgraded.map_err(|error| error.detail().to_owned())))
+                Request::Upgrade => Ok(Reply::upgraded(self.node.upgrade_format().await)),
+                Request::UpgradeTo(version) => {
+                    Ok(Reply::upgraded(self.node.upgrade_format_to(version).await))
                 }
                 Request::Learn(common) => {
                     self.check_map(&common.map).await?;

@@ -69,10 +69,12 @@ pub(super) enum Request {
     Learn(Common),
     /// Asks the first set for a node that waits to be taken into a replica set.
     Spare,
-    /// Asks a set to upgrade its format.
+    /// Asks a set to upgrade its format to version 2.
     Upgrade,
     /// Asks the first set what a joining one takes from it. Releases up to 23ada547 cannot decode this.
     Inherit,
+    /// Asks a set to upgrade to a later version. They cannot decode this either.
+    UpgradeTo(u16),
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -89,11 +91,17 @@ pub(super) enum Reply {
     Frozen(u64),
     /// Where a spare is, if there is one.
     Spare(Option<Address>),
-    /// The set has the latest format, or why not.
+    /// The set has that format, or why not.
     Upgraded(Result<(), String>),
     Inheritance(Inheritance),
     /// This node cannot answer. Ask these instead.
     Ask(Vec<Advertised>),
+}
+
+impl Reply {
+    pub(super) fn upgraded(outcome: crate::node::error::Result<()>) -> Reply {
+        Reply::Upgraded(outcome.map_err(|error| error.detail().to_owned()))
+    }
 }
 
 pub(super) fn encode(message: &impl Serialize) -> Vec<u8> {

@@ -7,23 +7,28 @@ use super::{
     message::{Reply, Request},
     sets::ask,
 };
-use crate::node::error::{Code, Error, Result};
+use crate::node::{
+    error::{Code, Error, Result},
+    upgrade::FORMAT_COLLECTIONS,
+};
 
 impl Cluster {
     /// Upgrades every set that can be upgraded.
     ///
     /// # Errors
     /// `NeedsUpgrade`, which names the other sets and their reasons. Without a cluster, those of this set.
-    pub(crate) async fn upgrade_format(&self) -> Result<()> {
+    pub(crate) async fn upgrade_format(&self, version: u16) -> Result<()> {
         let Some(placement) = self.node.placement().filter(|placement| !placement.is_awaited()) else {
-            return self.node.upgrade_format().await;
+            return self.node.upgrade_format_to(version).await;
         };
         let (map, own) = (&placement.map, placement.own);
+        let request =
+            &if version == FORMAT_COLLECTIONS { Request::Upgrade } else { Request::UpgradeTo(version) };
         let upgrades = map.sets.iter().map(|(number, set)| async move {
             let why = if *number == own {
-                self.node.upgrade_format().await.err()?.detail().to_owned()
+                self.node.upgrade_format_to(version).await.err()?.detail().to_owned()
             } else {
-                match ask(&*self.transport, &set.nodes, Some(&map.cluster), &Request::Upgrade).await {
+                match ask(&*self.transport, &set.nodes, Some(&map.cluster), request).await {
                     Ok((Reply::Upgraded(upgraded), _)) => upgraded.err()?,
                     Ok(_) => "it sent an unexpected answer".to_owned(),
                     Err(error) => format!("it is down, or runs an earlier release ({})", error.detail()),
@@ -31,7 +36,10 @@ impl Cluster {
             };
             Some(format!("set {number} was not upgraded: {why}"))
         });
-        let failures: Vec<String> = join_all(upgrades).await.into_iter().flatten().collect();
+        let mut failures: Vec<String> = join_all(upgrades).await.into_iter().flatten().collect();
+        if (1..map.sets.len()).contains(&failures.len()) {
+            failures.push(format!("All other sets have version {version} now"));
+        }
         if failures.is_empty() { Ok(()) } else { Err(Error::new(Code::NeedsUpgrade, failures.join(". "))) }
     }
 }

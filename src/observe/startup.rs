@@ -60,6 +60,10 @@ pub(crate) fn block_with(
     if settings.fsync != Fsync::Off {
         line(&mut out, "recovery", &recovery(node.recovery()));
         line(&mut out, "restart", &restart(&node.restart()));
+        // A new copy has not learnt the version of its source yet.
+        if !node.recovery().created {
+            line(&mut out, "format", &crate::node::upgrade::describe_format(node.format_version()));
+        }
     }
     let warning = if node.is_member_without_disk() { memory::warning_without_disks } else { memory::warning };
     let out_of_reach = warning(settings.max_bytes, allowed);

@@ -24,8 +24,8 @@ use super::{
     timing::{LEVEL_ALL_MAX, LEVEL_ALL_WITH_PROGRESS_MAX},
     transport::{
         kinds::{
-            CAN_UPGRADE, CHANGE, HITS, MESSAGE, MESSAGE_WITH_TIME, READ_INDEX, REPORT, RETIRE, STATUS,
-            UPGRADE, WAIT,
+            CAN_UPGRADE, CAN_UPGRADE_TO, CHANGE, HITS, MESSAGE, MESSAGE_WITH_TIME, READ_INDEX, REPORT,
+            RETIRE, STATUS, UPGRADE, UPGRADE_TO, WAIT,
         },
         links::{Lane, Links},
         peer_server::{Answer, Answering, Changing, Reporting, Respond},
@@ -258,12 +258,8 @@ impl Respond for PeerHandlers {
                         self.store_forwarded(change).await.map_err(|error| error.detail().to_owned())?;
                     return serde_json::to_vec(&outcome).map_err(|error| error.to_string());
                 }
-                CAN_UPGRADE => {
-                    return serde_json::to_vec(&self.node.old_replicas()).map_err(|error| error.to_string());
-                }
-                UPGRADE => {
-                    let marked = self.node.mark_format().await;
-                    return marked.map(|()| vec![]).map_err(|error| error.detail().to_owned());
+                CAN_UPGRADE | CAN_UPGRADE_TO | UPGRADE | UPGRADE_TO => {
+                    return self.answer_upgrade(kind, &request).await;
                 }
                 READ_INDEX => return self.read_index(Lsn(request.try_get_u64_le().map_err(cut)?)).await,
                 RETIRE => {

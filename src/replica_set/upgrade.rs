@@ -1,6 +1,6 @@
 //! The part of a replica set in the gate of the format (`node::upgrade`).
 //!
-//! No member is marked before all have agreed. So a marked member proves that the gate is open, and the others follow it.
+//! No member is marked before all have agreed. So a marked member proves that all read its version, and the others follow it.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -12,7 +12,7 @@ use super::{
     handlers::{PeerHandlers, unable},
     timing::{FORMAT_MARK_MAX, tick},
     transport::{
-        kinds::{CAN_UPGRADE, UPGRADE},
+        kinds::{CAN_UPGRADE, CAN_UPGRADE_TO, UPGRADE, UPGRADE_TO},
         link::LinkError,
         links::Lane,
     },
@@ -20,15 +20,16 @@ use super::{
 use crate::node::{
     error::{Error, Result},
     role::Member,
-    upgrade::{FORMAT_MAX, TOO_NEW, UpgradeSet, Upgraded, refuse_upgrade},
+    upgrade::{FORMAT_COLLECTIONS, FORMAT_MAX, UpgradeSet, Upgraded, refuse_upgrade, too_new},
 };
 
 /// Marks this member when another one is marked: it is new, or has missed the request.
 pub(super) async fn follow(handlers: Arc<PeerHandlers>) {
-    while !handlers.node.is_upgraded() {
+    while handlers.node.format_version() < FORMAT_MAX {
         tick().await;
-        if handlers.is_upgraded()
-            && let Err(error) = handlers.node.mark_format().await
+        let version = handlers.format_version();
+        if version > handlers.node.format_version()
+            && let Err(error) = handlers.node.mark_format(version).await
         {
             tracing::debug!("this member has not upgraded its format yet: {error}");
         }
@@ -36,10 +37,20 @@ pub(super) async fn follow(handlers: Arc<PeerHandlers>) {
 }
 
 impl PeerHandlers {
-    /// Whether any member is known to be marked.
-    fn is_upgraded(&self) -> bool {
-        let mut reports = self.links.reports.all().into_values().filter_map(|answered| answered.report);
-        self.node.is_upgraded() || reports.any(|report| report.format >= FORMAT_MAX)
+    /// The highest version with which a member is known to be marked.
+    fn format_version(&self) -> u16 {
+        let reports = self.links.reports.all().into_values().filter_map(|answered| answered.report);
+        reports.map(|report| report.format).fold(self.node.format_version(), u16::max)
+    }
+
+    /// Refuses a node that reads versions up to `format_max` only.
+    fn check_reads(&self, address: &Address, format_max: u16) -> Result<()> {
+        match self.format_version() {
+            version if version <= format_max => Ok(()),
+            version => {
+                Err(Error::invalid(format!("{address} runs an earlier release, and {}", too_new(version))))
+            }
+        }
     }
 
     /// Checks a node that is to become a member. If it runs an earlier release, the gate stays closed while the result is held.
@@ -47,69 +58,94 @@ impl PeerHandlers {
     /// # Errors
     /// `InvalidArgument` if it cannot read the data; `Behind` if it does not answer.
     pub(super) async fn admit(&self, address: &Address, own: &str) -> Result<Option<MutexGuard<'_, ()>>> {
-        let is_new = self.links.network.reads_latest_format(address, own).await;
-        if is_new.map_err(|why| unable(format!("cannot identify the new node: {why}")))? {
+        let format_max = self.links.network.format_max(address, own).await;
+        let format_max = format_max.map_err(|why| unable(format!("cannot identify the new node: {why}")))?;
+        if format_max >= FORMAT_MAX {
             return Ok(None);
         }
         let closed = self.gate.lock().await;
-        match self.is_upgraded() {
-            true => Err(Error::invalid(format!("{address} runs an earlier release, and {TOO_NEW}"))),
-            false => Ok(Some(closed)),
-        }
+        self.check_reads(address, format_max).map(|()| Some(closed))
     }
 
     /// Checks the nodes that a founder with data invites. The gate stays closed while the result is held.
     pub(super) async fn admit_all(&self, invited: &BTreeMap<u64, Member>) -> Result<MutexGuard<'_, ()>> {
         let closed = self.gate.lock().await;
-        if self.is_upgraded() && self.consensus.others().is_empty() {
+        if self.format_version() > 1 && self.consensus.others().is_empty() {
             for member in invited.values() {
                 let address = member.http.parse().map_err(Error::invalid)?;
-                let is_new = self.links.network.reads_latest_format(&address, &self.node.names().http).await;
-                if !is_new.map_err(unable)? {
-                    return Err(Error::invalid(format!("{address} runs an earlier release, and {TOO_NEW}")));
-                }
+                let format_max = self.links.network.format_max(&address, &self.node.names().http).await;
+                self.check_reads(&address, format_max.map_err(unable)?)?;
             }
         }
         Ok(closed)
     }
 
+    /// Answers the four requests of an upgrade.
+    pub(super) async fn answer_upgrade(&self, kind: u8, request: &[u8]) -> Result<Vec<u8>, String> {
+        let version = request.first_chunk().copied().map_or(FORMAT_COLLECTIONS, u16::from_le_bytes);
+        match kind {
+            _ if version > FORMAT_MAX => Err(format!("this release cannot read format version {version}")),
+            CAN_UPGRADE | CAN_UPGRADE_TO => {
+                serde_json::to_vec(&self.node.old_replicas(version)).map_err(|error| error.to_string())
+            }
+            _ => self
+                .node
+                .mark_format(version)
+                .await
+                .map(|()| vec![])
+                .map_err(|error| error.detail().to_owned()),
+        }
+    }
+
     /// Why a member, or its replicas, keep the gate closed.
-    async fn obstacles(&self, id: u64, member: &Member) -> Vec<String> {
+    async fn obstacles(&self, id: u64, member: &Member, version: u16) -> Vec<String> {
         let silent = || vec![format!("{} does not answer", member.name)];
         // No write waits for a member that is known to be gone.
         if self.links.reports.error(id).is_some() {
             return silent();
         }
         let within = self.consensus.timing().election;
-        match self.links.call((id, member), Lane::Questions, CAN_UPGRADE, vec![], within).await {
+        let kind = if version == FORMAT_COLLECTIONS { CAN_UPGRADE } else { CAN_UPGRADE_TO };
+        match self
+            .links
+            .call((id, member), Lane::Questions, kind, version.to_le_bytes().to_vec(), within)
+            .await
+        {
             Ok(replicas) => serde_json::from_slice(&replicas).unwrap_or_else(|_| silent()),
             Err(LinkError::Refused(_)) => vec![format!("{} runs an earlier release", member.name)],
             Err(_) => silent(),
         }
     }
 
-    async fn mark(&self, id: u64, member: &Member) -> Option<String> {
-        let marked = self.links.call((id, member), Lane::Waits, UPGRADE, vec![], FORMAT_MARK_MAX).await;
+    async fn mark(&self, id: u64, member: &Member, version: u16) -> Option<String> {
+        let kind = if version == FORMAT_COLLECTIONS { UPGRADE } else { UPGRADE_TO };
+        let marked = self
+            .links
+            .call((id, member), Lane::Waits, kind, version.to_le_bytes().to_vec(), FORMAT_MARK_MAX)
+            .await;
         marked.err().map(|why| format!("{} has not confirmed the upgrade ({why})", member.name))
     }
 }
 
 impl UpgradeSet for PeerHandlers {
-    fn upgrade(&self) -> Upgraded<'_> {
-        Box::pin(async {
+    fn upgrade(&self, version: u16) -> Upgraded<'_> {
+        Box::pin(async move {
             let Ok(_gate) = timeout(self.consensus.timing().election, self.gate.lock()).await else {
-                return refuse_upgrade(&["a node is still joining the set".to_owned()]);
+                return refuse_upgrade(version, &["a node is still joining the set".to_owned()]);
             };
-            if !self.is_upgraded() {
+            if self.format_version() < version {
                 let others = self.consensus.others();
                 let mut obstacles =
-                    join_all(others.iter().map(|(id, member)| self.obstacles(*id, member))).await.concat();
-                obstacles.extend(self.node.old_replicas());
-                refuse_upgrade(&obstacles)?;
-                let failed = join_all(others.iter().map(|(id, member)| self.mark(*id, member))).await;
-                refuse_upgrade(&failed.into_iter().flatten().collect::<Vec<_>>())?;
+                    join_all(others.iter().map(|(id, member)| self.obstacles(*id, member, version)))
+                        .await
+                        .concat();
+                obstacles.extend(self.node.old_replicas(version));
+                refuse_upgrade(version, &obstacles)?;
+                let failed =
+                    join_all(others.iter().map(|(id, member)| self.mark(*id, member, version))).await;
+                refuse_upgrade(version, &failed.into_iter().flatten().collect::<Vec<_>>())?;
             }
-            self.node.mark_format().await
+            self.node.mark_format(version).await
         })
     }
 }

@@ -219,11 +219,11 @@ impl<'a> Connection<'a> {
     async fn ask(&mut self, request: Request) -> Result<(), NoReply> {
         match request {
             Request::Status => {
-                let status = self.peer.status().await;
+                let status = self.peer.status_with_format().await;
                 if status.is_err() {
                     self.node.replication().report(&self.primary, |upstream| upstream.follows = None);
                 }
-                let status = status?;
+                let (status, source) = status?;
                 let seen_from_here =
                     |name: &Option<String>| Address::named(name.as_ref()?, self.primary.host()).ok();
                 let (resp, follows) = (seen_from_here(&status.resp), seen_from_here(&status.primary));
@@ -233,6 +233,12 @@ impl<'a> Connection<'a> {
                 let members = status.members.iter().filter_map(|member| member.parse().ok()).collect();
                 self.node.replication().set_alternatives(members);
                 self.follower.met(&status).map_err(Refused)?;
+                if source.format_version > self.node.format_version() {
+                    self.node
+                        .mark_format(source.format_version)
+                        .await
+                        .map_err(|e| Refused(Refusal::Other(e.to_string())))?;
+                }
             }
             Request::Snapshot(after) => match self.peer.verified_snapshot(after).await? {
                 Poll::Ready(description) => self.follower.described(description.as_deref()),

@@ -16,7 +16,7 @@ use super::{
 use crate::node::{
     error::Code,
     replication::{Names, show_id},
-    upgrade::{FORMAT_FIELD, FORMAT_HEADER, FORMAT_MAX},
+    upgrade::{FORMAT_FIELD, FORMAT_HEADER, FORMAT_MAX, SourceFormat},
 };
 
 /// Timeout for the head of a reply, and again for its body.
@@ -82,15 +82,23 @@ impl Peer {
     /// # Errors
     /// [`NoReply`].
     pub async fn status(&self) -> Result<Status, NoReply> {
-        let body = self.whole(self.ask("/v1/log/status", &[]).await?).await?;
-        serde_json::from_slice(&body).map_err(|e| self.unexpected(&e.to_string()))
+        self.status_with_format().await.map(|(status, _)| status)
     }
 
     /// The [`Status`] of the node, and the further fields that a backup needs.
     pub(crate) async fn status_for_backup<T: serde::de::DeserializeOwned>(
         &self,
     ) -> Result<(Status, T), NoReply> {
-        let body = self.whole(self.ask("/v1/log/status?backup=true", &[]).await?).await?;
+        self.status_at("/v1/log/status?backup=true").await
+    }
+
+    /// The [`Status`] of the node, and its format version.
+    pub(crate) async fn status_with_format(&self) -> Result<(Status, SourceFormat), NoReply> {
+        self.status_at("/v1/log/status").await
+    }
+
+    async fn status_at<T: serde::de::DeserializeOwned>(&self, target: &str) -> Result<(Status, T), NoReply> {
+        let body = self.whole(self.ask(target, &[]).await?).await?;
         let parse = || Ok((serde_json::from_slice(&body)?, serde_json::from_slice(&body)?));
         parse().map_err(|e: serde_json::Error| self.unexpected(&e.to_string()))
     }
@@ -121,10 +129,10 @@ impl Peer {
         serde_json::from_slice(&body).map_err(|e| self.unexpected(&e.to_string()))
     }
 
-    /// Whether its greeting says that it reads the latest format.
-    pub(crate) async fn reads_latest_format(&self, own: &str) -> Result<bool, NoReply> {
+    /// The newest format that it reads, by its greeting.
+    pub(crate) async fn format_max(&self, own: &str) -> Result<u16, NoReply> {
         let hello: serde_json::Value = self.hello(own).await?;
-        Ok(hello[FORMAT_FIELD].as_u64() >= Some(FORMAT_MAX.into()))
+        Ok(hello[FORMAT_FIELD].as_u64().map_or(1, |max| max.try_into().unwrap_or(u16::MAX)))
     }
 
     /// The description of a snapshot that is newer than `after`, if there is one.

@@ -32,7 +32,7 @@ use crate::node::{
     error::{Code, Error, Result},
     replication::{Advertised, Order, REMOVED},
     run_blocking,
-    upgrade::TOO_NEW,
+    upgrade::{FORMAT_COLLECTIONS, FORMAT_MAX, too_new},
 };
 
 /// Approximate length of the frames that are sent at once. A longer frame is sent whole.
@@ -224,12 +224,18 @@ impl Source {
     /// Sends the log until either side ends the connection. There is no deadline here, because one frame may take minutes. A
     /// connection whose reader stalls closes itself (`http::server::guarded`).
     pub async fn ship(&self, io: impl AsyncRead + AsyncWrite, log: LogReader, reader: Reader) {
-        self.ship_to(io, log, reader, false).await;
+        self.ship_to(io, log, reader, FORMAT_MAX).await;
     }
 
-    /// Sends the log until the connection ends. `is_old`: the reader cannot read the latest format, so an upgrade
+    /// Sends the log until the connection ends. An upgrade beyond the `format_max` of the reader
     /// ends the connection.
-    async fn ship_to(&self, io: impl AsyncRead + AsyncWrite, log: LogReader, reader: Reader, is_old: bool) {
+    async fn ship_to(
+        &self,
+        io: impl AsyncRead + AsyncWrite,
+        log: LogReader,
+        reader: Reader,
+        format_max: u16,
+    ) {
         let Reader { replica, pass } = reader;
         let address = replica.as_ref().map(|replica| replica.http.clone());
         let name = address.as_ref().map_or_else(|| "none, a backup".to_owned(), Address::to_string);
@@ -239,14 +245,14 @@ impl Source {
             tracing::warn!("after a restart this node will not ask {name} whether it was promoted: {error}");
         }
         let join = |replica| {
-            self.node.replica_joined(replica, log.position().lsn, log.bytes_behind().unwrap_or(0), is_old)
+            self.node.replica_joined(replica, log.position().lsn, log.bytes_behind().unwrap_or(0), format_max)
         };
         let id = replica.map(join);
         let (from, to) = tokio::io::split(io);
         // Where this node's log ends, if it hands over its role.
         let end = watch::Sender::new(None);
         let why = tokio::select! {
-            why = self.send(to, log, (id, is_old), end.subscribe()) => why,
+            why = self.send(to, log, (id, format_max), end.subscribe()) => why,
             why = self.listen(from, id, address.as_ref(), &end) => why,
             why = self.revoked(pass) => why,
         };
@@ -260,13 +266,15 @@ impl Source {
         &self,
         mut to: impl AsyncWrite + Unpin,
         mut log: LogReader,
-        (id, is_old): (Option<u64>, bool),
+        (id, format_max): (Option<u64>, u16),
         end: watch::Receiver<Option<Lsn>>,
     ) -> String {
         let mut positions = interval(POSITION_EVERY);
         positions.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let (mut frames, mut small, mut is_released) = (Vec::new(), Vec::new(), false);
         let role = self.node.role();
+        // A replica learns of version 2 from the frames, and of later ones from the status.
+        let format = self.node.format_version().max(FORMAT_COLLECTIONS);
         let (at_begin, mut is_backup) = (self.engine().stats().durable, id.is_none());
         loop {
             small.clear();
@@ -290,6 +298,8 @@ impl Source {
                     } else if self.node.role() != role && end.borrow().is_none() {
                         // Makes the other node ask again which one is the primary.
                         Record::End("the role of this node has changed").encode(&mut small);
+                    } else if id.is_some() && self.node.format_version() > format {
+                        Record::End("the format of the data set was upgraded").encode(&mut small);
                     } else {
                         if self.node.settings().fsync == Fsync::Never {
                             // Else nothing would be durable before a log file is full.
@@ -305,10 +315,10 @@ impl Source {
                 }
             }
             // After the read: the mark precedes the first frame that needs it.
-            if is_old && self.node.is_upgraded() {
+            if self.node.format_version() > format_max {
                 small.clear();
                 frames.clear();
-                Record::End(TOO_NEW).encode(&mut small);
+                Record::End(&too_new(self.node.format_version())).encode(&mut small);
             }
             let ends = small[4] == 3;
             let write = async {
@@ -406,22 +416,22 @@ pub fn ship_in_thread<C: AsyncRead + AsyncWrite>(
     reader: Reader,
     place: OwnedSemaphorePermit,
 ) -> io::Result<()> {
-    ship_in_thread_to(source, open, log, (reader, false), place)
+    ship_in_thread_to(source, open, log, (reader, FORMAT_MAX), place)
 }
 
-/// Sends the log from a thread of its own. `is_old`: the reader cannot read the latest format.
+/// Sends the log from a thread of its own. `format_max`: the newest format that the reader knows.
 pub(crate) fn ship_in_thread_to<C: AsyncRead + AsyncWrite>(
     source: Arc<Source>,
     open: impl FnOnce() -> io::Result<C> + Send + 'static,
     log: LogReader,
-    (reader, is_old): (Reader, bool),
+    (reader, format_max): (Reader, u16),
     place: OwnedSemaphorePermit,
 ) -> io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let run = move || {
         runtime.block_on(async {
             match open() {
-                Ok(io) => source.ship_to(io, log, reader, is_old).await,
+                Ok(io) => source.ship_to(io, log, reader, format_max).await,
                 Err(error) => tracing::warn!("a replica cannot be served: {error}"),
             }
         });

@@ -8,6 +8,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::node::ask;
+use crate::node::upgrade::{FORMAT_COLLECTIONS, describe_format};
 use crate::{
     config::units::show_bytes,
     node::{
@@ -81,8 +82,7 @@ fn summary(status: &Value) -> String {
         .map(|verdict| format!("verdict: {verdict}\n"))
         .unwrap_or_default();
     let version = status["format_version"].as_u64().unwrap_or(1);
-    let hint = if version == 1 { ": the first collection, or `cluster upgrade`, raises it" } else { "" };
-    format!("{verdict}format version {version}{hint}\n")
+    format!("{verdict}format {}\n", describe_format(version.try_into().unwrap_or(u16::MAX)))
 }
 
 /// The replica sets of a cluster, and the slots that are moving.
@@ -151,9 +151,10 @@ pub fn forget(node: &Address, set: u16) -> Result<String> {
 }
 
 /// Upgrades the format of all replica sets, or of a single node.
-pub(crate) fn upgrade(node: &Address) -> Result<String> {
-    let reply = ask(node, Method::POST, "/cluster/upgrade", None)?;
-    Ok(format!("all data has format version {}\n", reply["format_version"]))
+pub(crate) fn upgrade(node: &Address, to: Option<u16>) -> Result<String> {
+    let query = to.map(|version| format!("?to={version}")).unwrap_or_default();
+    ask(node, Method::POST, &format!("/cluster/upgrade{query}"), None)?;
+    Ok(format!("all data has format version {} or later\n", to.unwrap_or(FORMAT_COLLECTIONS)))
 }
 
 /// Adds a node, or puts it in the place of the one with its name or address.

@@ -16,7 +16,7 @@ use crate::{
     format::{
         Defect, early_v1,
         file_name::{MANIFESTS, TMP},
-        manifest::{COLLECTIONS, MANIFEST_BODY_MAX, MIGRATING, Manifest, decode_as},
+        manifest::{MANIFEST_BODY_MAX, MIGRATING, Manifest, VERSIONS, decode_as},
     },
     vfs::{OpenMode, Vfs, read_exact_at, write_all_at},
 };
@@ -141,16 +141,14 @@ impl ManifestStore {
         // Only the older is surely durable: a process that was killed before its sync leaves the newer one in the
         // page cache. So the newer one is overwritten first.
         let (newest, generation) = (older.newest, newer.generation);
-        let is_upgraded = older.current.features & newer.current.features & COLLECTIONS != 0;
+        let in_both = older.current.features & newer.current.features;
         let (mut used, unused) = if older.stage > newer.stage { (older, newer) } else { (newer, older) };
         let stage = match (used.stage, unused.stage) {
             (Stage::Current, Stage::Installing) => Stage::Installed,
             (stage, _) => stage,
         };
-        // An older release would use the generation that has version 1, so the upgrade must be repeated.
-        if !is_upgraded {
-            used.current.features &= !COLLECTIONS;
-        }
+        // An older release would use the generation with the lower version, so the upgrade must be repeated.
+        used.current.features &= in_both | !VERSIONS;
         ManifestStore { newest, generation, stage, ..used }
     }
 

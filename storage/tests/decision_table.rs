@@ -11,7 +11,7 @@ use emberkeep_storage::{
     error::Place,
     inner::{
         format::{
-            FORMAT_VERSION, FORMAT_VERSION_MAX,
+            FORMAT_VERSION, FORMAT_VERSION_LATEST,
             checksum::{Salt, crc32},
             frame::{HEADER_LEN, Header, Kind, disk_len},
             manifest::Manifest,
@@ -719,7 +719,7 @@ fn data_without_a_manifest_is_corruption() {
 fn a_manifest_of_a_newer_version_is_unsupported() {
     let case = Case::killed();
     let newer_version =
-        |bytes: &mut Vec<u8>| bytes[8..10].copy_from_slice(&(FORMAT_VERSION_MAX + 1).to_le_bytes());
+        |bytes: &mut Vec<u8>| bytes[8..10].copy_from_slice(&(FORMAT_VERSION_LATEST + 1).to_le_bytes());
     let newer_feature = |bytes: &mut Vec<u8>| {
         let (generation, manifest) = Manifest::decode(bytes).unwrap();
         *bytes = Manifest { features: 1, ..manifest }.encode(generation);

@@ -1,4 +1,4 @@
-//! The gate of format version 2 in replica sets and clusters. `releases::rolling` does the same with the real earlier release.
+//! The gate of the format version in replica sets and clusters. `releases::rolling` does the same with the real earlier release.
 
 use std::{
     io::{self, Read, Write},
@@ -80,9 +80,9 @@ impl Set {
     }
 
     /// Runs `cluster upgrade`. Returns its output.
-    fn upgrade(&self, through: usize) -> Result<String, String> {
+    fn upgrade(&self, through: usize, flags: &[&str]) -> Result<String, String> {
         let url = format!("http://localhost:{}", self.ports[through].0);
-        let mut command = Process::run(&["cluster", "upgrade", "--url", &url]);
+        let mut command = Process::run(&[&["cluster", "upgrade", "--url", &url], flags].concat());
         if command.wait().success() { Ok(command.output()) } else { Err(command.output()) }
     }
 }
@@ -103,7 +103,7 @@ fn collections_wait_for_old_and_silent_members_and_then_no_old_node_joins() {
     };
     refusal(&set, "node2 runs an earlier release");
     wait_for("the refusal of the command", || {
-        let said = set.upgrade(1).unwrap_err();
+        let said = set.upgrade(1, &[]).unwrap_err();
         said.contains("node2 runs an earlier release").then_some(()).ok_or(said)
     });
     assert_eq!(set.redis(0).say("SETBIT bits 1000000 1").int(), 0);
@@ -134,7 +134,7 @@ fn collections_wait_for_old_and_silent_members_and_then_no_old_node_joins() {
 #[test]
 fn a_new_set_takes_its_first_collection_while_a_member_is_dead() {
     let mut set = Set::start();
-    eventually(|| set.formats() == [2, 2, 2]);
+    eventually(|| set.formats() == [3, 3, 3]);
     set.kill(set.primary());
     assert_eq!(set.redis(set.primary()).say("LPUSH queue job").int(), 1);
 }
@@ -142,13 +142,47 @@ fn a_new_set_takes_its_first_collection_while_a_member_is_dead() {
 #[test]
 fn a_set_that_began_with_data_keeps_its_format_until_the_command() {
     let mut set = Set::of_three(&[]);
-    let mut alone = Process::serve(&set.dir.path().join("0"), &[]);
+    let mut alone = Process::serve(&set.dir.path().join("0"), &["--format-version", "1"]);
     assert_eq!(alone.request(hyper::Method::PUT, "/v1/keys/old", b"1").status, 201);
     alone.kill();
     (0..3).for_each(|node| set.begin(node));
     let primary = set.settle();
     assert_eq!(set.formats(), [1, 1, 1]);
-    let said = wait_for("the upgrade", || set.upgrade((primary + 1) % 3));
+    let said = wait_for("the upgrade", || set.upgrade((primary + 1) % 3, &[]));
     assert!(said.contains("format version 2"), "{said}");
     assert_eq!(set.formats(), [2, 2, 2]);
+}
+
+#[test]
+fn a_set_grown_from_a_new_node_takes_its_first_collection_while_a_member_is_dead() {
+    let mut set = Set::of_three(&[]);
+    let mut alone = Process::serve(&set.dir.path().join("0"), &[]);
+    assert_eq!(alone.request(hyper::Method::PUT, "/v1/keys/first", b"1").status, 201);
+    alone.kill();
+    (0..3).for_each(|node| set.begin(node));
+    let primary = set.settle();
+    eventually(|| set.json(primary, "/stats")["acks"] == "2/3");
+    set.kill((primary + 1) % 3);
+    assert_eq!(set.redis(primary).say("LPUSH queue job").int(), 1);
+}
+
+#[test]
+fn only_the_command_raises_a_cluster_to_version_3_and_it_needs_every_member() {
+    let mut first = Set::start_with(&["--format-version", "2"]);
+    first.flags = &[];
+    let new = first.begin_another();
+    assert_eq!(first.add(new, 0).status, 200);
+    let mut second = first.join(&[]);
+    first.upgrade(0, &[]).unwrap();
+    assert_eq!((first.formats(), second.formats()), (vec![2; 4], vec![2; 3]));
+    assert!(first.upgrade(0, &["--to", "4"]).unwrap_err().contains("from 2 to 3"));
+
+    let follower = (second.primary() + 1) % 3;
+    second.kill(follower);
+    assert!(first.upgrade(0, &["--to", "3"]).unwrap_err().contains("set 2 was not upgraded"));
+    assert_eq!(second.formats(), [2, 2]);
+    second.begin(follower);
+    second.says(follower, "cluster upgrade --to 3");
+    wait_for("the upgrade", || first.upgrade(0, &["--to", "3"]));
+    assert_eq!((first.formats(), second.formats()), (vec![3; 4], vec![3; 3]));
 }

@@ -35,9 +35,13 @@ pub struct Cluster {
 
 impl Cluster {
     pub fn of_one() -> Cluster {
+        Cluster::of_one_with(&[])
+    }
+
+    fn of_one_with(flags: &[&str]) -> Cluster {
         let dir = tempfile::tempdir().unwrap();
         let mut cluster = Cluster { dir, ports: vec![], flags: vec![], nodes: vec![] };
-        cluster.add(free_ports(2), &[]);
+        cluster.add(free_ports(2), flags);
         cluster.begin(0);
         cluster
     }

@@ -1,4 +1,4 @@
-//! The gate of format version 2 on a single node with replicas.
+//! The gate of the format version on a single node with replicas.
 
 use std::{
     io::{Read, Write},
@@ -21,7 +21,7 @@ fn follow_as_old(primary: &Node, parameters: &str) -> (TcpStream, String) {
 
 #[test]
 fn an_old_replica_keeps_the_gate_closed_and_gets_nothing_once_it_is_open() {
-    let mut primary = Node::start(&[]);
+    let mut primary = Node::start(&["--format-version", "1"]);
     let mut replica = Node::replica_of(&mut primary, &[]);
     let (old, status) = follow_as_old(&primary, "&http=localhost:1");
     assert_eq!(status, "101");
@@ -46,7 +46,7 @@ fn an_old_replica_keeps_the_gate_closed_and_gets_nothing_once_it_is_open() {
 
 #[test]
 fn a_replica_is_upgraded_by_a_function() {
-    let mut primary = Node::start(&[]);
+    let mut primary = Node::start(&["--format-version", "1"]);
     let mut replica = Node::replica_of(&mut primary, &[]);
     let snapshot_for_old = |node: &mut Node| node.request(Method::GET, "/v1/log/snapshot", &[], b"").status;
     assert_ne!(snapshot_for_old(&mut replica), 400);

@@ -9,6 +9,7 @@ mod contents;
 mod deployment;
 mod flaky_store;
 mod foreign;
+mod formats;
 mod moving;
 mod readers;
 mod scale;

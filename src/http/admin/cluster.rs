@@ -16,6 +16,7 @@ use crate::{
         message::{error::Result, json::json_reply, query::Query},
     },
     node::error::{Code, Error},
+    node::upgrade::{FORMAT_COLLECTIONS, FORMAT_MAX},
     placement::{Advertised, Move, Placement, Set},
 };
 
@@ -70,10 +71,15 @@ pub(crate) async fn forget(State(app): Shared, request: Request) -> Result<Respo
 
 /// Upgrades the format of all sets, or of a single node.
 pub(crate) async fn upgrade(State(app): Shared, request: Request) -> Result<Response> {
-    Query::parse(request.uri().query(), &[])?;
+    let query = Query::parse(request.uri().query(), &["to"])?;
+    let version = query.text("to")?.map_or(Some(FORMAT_COLLECTIONS), |text| text.parse().ok());
+    let version = version.filter(|version| (FORMAT_COLLECTIONS..=FORMAT_MAX).contains(version));
+    let version = version.ok_or_else(|| {
+        Error::invalid(format!("to must be a format version from {FORMAT_COLLECTIONS} to {FORMAT_MAX}"))
+    })?;
     match &app.cluster {
-        Some(cluster) => cluster.upgrade_format().await?,
-        None => app.node.upgrade_format().await?,
+        Some(cluster) => cluster.upgrade_format(version).await?,
+        None => app.node.upgrade_format_to(version).await?,
     }
     Ok(json_reply(json!({ "format_version": app.node.format_version() })))
 }

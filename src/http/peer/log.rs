@@ -37,7 +37,7 @@ use crate::{
         error::{Code, Error},
         replication::{Advertised, REMOVED},
         run_blocking,
-        upgrade::{FORMAT_HEADER, FORMAT_MAX, TOO_NEW},
+        upgrade::{FORMAT_HEADER, SourceFormat, too_new},
     },
     replication::{
         record::PROTOCOL,
@@ -68,13 +68,16 @@ pub(crate) async fn status(State(app): Shared, request: Request) -> Result<Respo
         .into());
     }
     #[derive(serde::Serialize)]
-    struct Both<A, B> {
+    struct Fields<A, B> {
         #[serde(flatten)]
         status: A,
         #[serde(flatten)]
         more: B,
+        #[serde(flatten)]
+        format: SourceFormat,
     }
-    Ok(json_reply(serde_json::to_value(Both { status, more }).expect("a status is JSON")))
+    let format = SourceFormat { format_version: app.node.format_version() };
+    Ok(json_reply(serde_json::to_value(Fields { status, more, format }).expect("a status is JSON")))
 }
 
 pub(crate) async fn backup(State(app): Shared, request: Request) -> Result<Response> {
@@ -92,8 +95,8 @@ pub(crate) async fn snapshot(State(app): Shared, request: Request) -> Result<Res
     let query = Query::parse(request.uri().query(), &["after"])?;
     let after = query.text("after")?.map_or(Some(0), |after| after.parse().ok());
     let after = Lsn(after.ok_or_else(|| Error::invalid("after must be a log sequence number"))?);
-    let is_old = is_old(&request);
-    refuse_old(&app.node, is_old)?;
+    let format_max = format_max(&request);
+    refuse_old(&app.node, format_max)?;
     let description = if request.headers().get("prefer").is_some_and(|prefer| prefer == "respond-async") {
         let Poll::Ready(description) = app.source.verified_snapshot(after).await else {
             return Ok(reply(StatusCode::ACCEPTED, Body::empty()));
@@ -107,7 +110,7 @@ pub(crate) async fn snapshot(State(app): Shared, request: Request) -> Result<Res
         description
     };
     // The format may have changed while the snapshot was taken.
-    refuse_old(&app.node, is_old)?;
+    refuse_old(&app.node, format_max)?;
     Ok(match description {
         Some(bytes) => reply(StatusCode::OK, Body::from(bytes)),
         None => reply(StatusCode::NO_CONTENT, Body::empty()),
@@ -163,15 +166,15 @@ pub(crate) async fn log(State(app): Shared, mut request: Request) -> Result<Resp
     let resp = address("resp")?;
     let replica = address("http")?.map(|http| Advertised { http, resp });
     upgrade::check(&request, PROTOCOL)?;
-    let is_old = is_old(&request);
-    refuse_old(&app.node, is_old)?;
+    let format_max = format_max(&request);
+    refuse_old(&app.node, format_max)?;
     let (source, place) = (app.source.clone(), app.source.place()?);
     let log = run_blocking(move || source.log(after)).await?;
     let reader = Reader { replica, pass: request.extensions().get::<Pass>().cloned() };
     let source = app.source.clone();
     Ok(upgrade::switch(&mut request, PROTOCOL, move |io| {
         let open = move || take_over(io);
-        if let Err(error) = source::ship_in_thread_to(source, open, log, (reader, is_old), place) {
+        if let Err(error) = source::ship_in_thread_to(source, open, log, (reader, format_max), place) {
             tracing::warn!("a replica cannot be served: {error}");
         }
     }))
@@ -189,15 +192,15 @@ pub(crate) async fn successor(State(app): Shared, request: Request) -> Result<Re
     Ok(reply(StatusCode::NO_CONTENT, Body::empty()))
 }
 
-/// Whether the caller cannot read the latest format.
-fn is_old(request: &Request) -> bool {
-    let format = request.headers().get(FORMAT_HEADER).and_then(|format| format.to_str().ok()?.parse().ok());
-    format < Some(FORMAT_MAX)
+/// The newest format that the caller reads.
+fn format_max(request: &Request) -> u16 {
+    request.headers().get(FORMAT_HEADER).and_then(|format| format.to_str().ok()?.parse().ok()).unwrap_or(1)
 }
 
 /// Not `NeedsUpgrade`: a replica takes its status 409 for a fork, and would advise to discard data.
-fn refuse_old(node: &Node, is_old: bool) -> Result<()> {
-    if is_old && node.is_upgraded() { Err(Error::invalid(TOO_NEW).into()) } else { Ok(()) }
+fn refuse_old(node: &Node, format_max: u16) -> Result<()> {
+    let version = node.format_version();
+    if version > format_max { Err(Error::invalid(too_new(version)).into()) } else { Ok(()) }
 }
 
 pub(crate) fn remote_host(request: &Request) -> String {

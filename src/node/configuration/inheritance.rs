@@ -15,6 +15,7 @@ pub(crate) struct Inheritance {
     notifications: String,
     /// As the configuration of a data set stores them.
     functions: Option<String>,
+    format: u16,
 }
 
 impl Node {
@@ -22,15 +23,24 @@ impl Node {
     pub(crate) fn inheritance(&self) -> Result<Inheritance> {
         let (eviction, notifications) =
             (self.policy().name().to_owned(), self.notifications().borrow().clone());
-        Ok(Inheritance { eviction, notifications, functions: self.document()?.functions })
+        Ok(Inheritance {
+            eviction,
+            notifications,
+            functions: self.document()?.functions,
+            format: self.format_version(),
+        })
     }
 
     /// Stores an inheritance in the log of this set, and applies it. May be repeated.
     pub(crate) async fn inherit(
         &self,
-        Inheritance { eviction, notifications, functions }: Inheritance,
+        Inheritance { eviction, notifications, functions, format }: Inheritance,
     ) -> Result<()> {
         let own = self.inheritance()?;
+        // An earlier release among the members keeps the version, and the set still works.
+        if let Err(error) = self.upgrade_format_to(format).await {
+            tracing::warn!("this set keeps an older format than its cluster: {error}");
+        }
         if functions.is_some() {
             self.upgrade_format().await?;
             let ((), barrier) = self.change_document(|document| {

@@ -1,7 +1,8 @@
-//! The gate of format version 2, which collections need and release 84258ad cannot read.
+//! The gate of the format version. Release 84258ad reads version 1, and 23ada547 also version 2.
 //!
-//! The mark in the MANIFEST is the only state, and each replica set has its own gate. The primary opens it when every member and
+//! The mark in the MANIFEST is the only state, and each replica set has its own gate. The primary raises it when every member and
 //! every connected replica runs a release that reads the format. From then on, earlier releases get no log and cannot join.
+//! Writes raise it to 2 at most, because release 23ada547 must be able to take the data back until an operator decides otherwise.
 
 use std::{
     pin::Pin,
@@ -17,14 +18,13 @@ use crate::node::{
 };
 
 /// The latest format version that this release reads.
-pub(crate) const FORMAT_MAX: u16 = 2;
+pub(crate) const FORMAT_MAX: u16 = emberkeep_storage::format::FORMAT_VERSION_LATEST;
+/// The version that collections and functions need.
+pub(crate) const FORMAT_COLLECTIONS: u16 = 2;
 /// The header in which a node or a tool sends [`FORMAT_MAX`]. A parameter would not do: earlier releases refuse unknown ones.
 pub(crate) const FORMAT_HEADER: &str = "emberkeep-format";
 /// The field of a greeting that has it.
 pub(crate) const FORMAT_FIELD: &str = "format_max";
-/// Why an earlier release is refused.
-pub(crate) const TOO_NEW: &str =
-    "this data set has format version 2, which release 84258ad cannot read: upgrade the program";
 /// A failed attempt answers for later ones, for this many times as long as it took. So few writes wait for a node that hangs.
 const REFUSED_FOR: u32 = 10;
 
@@ -34,23 +34,49 @@ pub(crate) type Upgraded<'a> = Pin<Box<dyn Future<Output = Result<()>> + Send + 
 /// The replica set of a primary.
 pub(crate) trait UpgradeSet: Send + Sync {
     /// Marks the other members and then this one, if all of them and their replicas can read the format.
-    fn upgrade(&self) -> Upgraded<'_>;
+    fn upgrade(&self, version: u16) -> Upgraded<'_>;
+}
+
+/// A field of a node's status for its replicas and backups. Releases up to 23ada547 leave it out.
+#[derive(Debug, Default, serde::Serialize, serde::Deserialize)]
+#[serde(default)]
+pub(crate) struct SourceFormat {
+    pub format_version: u16,
 }
 
 #[derive(Default)]
 pub(in crate::node) struct Gate {
-    /// Held during an attempt. The last failure, and until when it is repeated.
-    refused: Mutex<Option<(Error, Instant)>>,
+    /// Held during an attempt. The version that failed last, its error, and until when it is repeated.
+    refused: Mutex<Option<(u16, Error, Instant)>>,
     set: OnceLock<Weak<dyn UpgradeSet>>,
+}
+
+/// A version for operators, with the command that raises it.
+pub(crate) fn describe_format(version: u16) -> String {
+    match version < FORMAT_MAX {
+        true => format!(
+            "version {version}; `emberkeep cluster upgrade --to {FORMAT_MAX}` raises it, and earlier releases cannot read the data afterwards"
+        ),
+        false => format!("version {version}"),
+    }
+}
+
+/// Why an earlier release is refused.
+pub(crate) fn too_new(version: u16) -> String {
+    let release = if version == FORMAT_COLLECTIONS { "84258ad" } else { "23ada547" };
+    format!(
+        "this data set has format version {version}, which release {release} cannot read: upgrade the program"
+    )
 }
 
 /// # Errors
 /// `NeedsUpgrade` if there are obstacles. Each names a node.
-pub(crate) fn refuse_upgrade(obstacles: &[String]) -> Result<()> {
+pub(crate) fn refuse_upgrade(version: u16, obstacles: &[String]) -> Result<()> {
     if obstacles.is_empty() {
         return Ok(());
     }
-    let what = "collections need format version 2, and not every node is known to read it";
+    let need = if version == FORMAT_COLLECTIONS { "collections need" } else { "the upgrade needs" };
+    let what = format!("{need} format version {version}, and not every node is known to read it");
     let remedy = "upgrade, start or remove these nodes, and try again";
     Err(Error::new(Code::NeedsUpgrade, format!("{what}: {}; {remedy}", obstacles.join(", "))))
 }
@@ -61,9 +87,9 @@ impl Node {
         self.engine.format_version()
     }
 
-    /// Whether earlier releases cannot read the data directory.
+    /// Whether the data set may hold collections.
     pub(crate) fn is_upgraded(&self) -> bool {
-        self.format_version() == FORMAT_MAX
+        self.format_version() >= FORMAT_COLLECTIONS
     }
 
     /// Connects this member with its set, once.
@@ -71,40 +97,49 @@ impl Node {
         self.gate.set.get_or_init(|| set);
     }
 
-    /// Allows collections in this data set. There is no way back.
+    /// Allows collections in this data set.
+    pub(crate) async fn upgrade_format(&self) -> Result<()> {
+        self.upgrade_format_to(FORMAT_COLLECTIONS).await
+    }
+
+    /// Raises the format of this data set to at least this version. There is no way back.
     ///
     /// # Errors
     /// `NeedsUpgrade` if a member or a replica runs an earlier release, or a member does not answer; `ReadOnly` on a replica; `Io`.
-    pub(crate) async fn upgrade_format(&self) -> Result<()> {
+    pub(crate) async fn upgrade_format_to(&self, version: u16) -> Result<()> {
         let mut refused = self.gate.refused.lock().await;
-        if self.is_upgraded() {
+        if self.format_version() >= version {
             return Ok(());
         }
         if self.role() != Role::Primary {
             return Err(Error::new(Code::ReadOnly, "only the primary upgrades the format of the data set"));
         }
         let begun = Instant::now();
-        if let Some((error, _)) = refused.as_ref().filter(|(_, until)| begun < *until) {
+        if let Some((_, error, _)) =
+            refused.as_ref().filter(|(failed, _, until)| *failed == version && begun < *until)
+        {
             return Err(error.clone());
         }
         let upgraded = match self.gate.set.get().and_then(Weak::upgrade) {
-            Some(set) => set.upgrade().await,
-            None => self.upgrade_alone().await,
+            Some(set) => set.upgrade(version).await,
+            None => self.upgrade_alone(version).await,
         };
-        *refused =
-            upgraded.clone().err().map(|error| (error, Instant::now() + begun.elapsed() * REFUSED_FOR));
+        *refused = upgraded
+            .clone()
+            .err()
+            .map(|error| (version, error, Instant::now() + begun.elapsed() * REFUSED_FOR));
         upgraded
     }
 
-    async fn upgrade_alone(&self) -> Result<()> {
-        refuse_upgrade(&self.old_replicas())?;
-        self.mark_format().await
+    async fn upgrade_alone(&self, version: u16) -> Result<()> {
+        refuse_upgrade(version, &self.old_replicas(version))?;
+        self.mark_format(version).await
     }
 
     /// Marks the directory of this node, and asks no other.
-    pub(crate) async fn mark_format(&self) -> Result<()> {
+    pub(crate) async fn mark_format(&self, version: u16) -> Result<()> {
         let (engine, before) = (self.engine.clone(), self.format_version());
-        run_blocking(move || engine.upgrade_format().map_err(Error::from_engine)).await?;
+        run_blocking(move || engine.upgrade_format_to(version).map_err(Error::from_engine)).await?;
         if self.format_version() > before {
             tracing::info!(version = self.format_version(), "the format of the data directory was upgraded");
         }
@@ -131,11 +166,11 @@ mod tests {
     struct Hung(AtomicU32);
 
     impl UpgradeSet for Hung {
-        fn upgrade(&self) -> Upgraded<'_> {
+        fn upgrade(&self, version: u16) -> Upgraded<'_> {
             self.0.fetch_add(1, Ordering::Relaxed);
-            Box::pin(async {
+            Box::pin(async move {
                 tokio::time::sleep(Duration::from_secs(1)).await;
-                refuse_upgrade(&["cache2 does not answer".to_owned()])
+                refuse_upgrade(version, &["cache2 does not answer".to_owned()])
             })
         }
     }

@@ -41,8 +41,8 @@ pub struct Replica {
 #[derive(Debug)]
 struct Connected {
     at: Advertised,
-    /// Its release cannot read the latest format.
-    is_old: bool,
+    /// The newest format that its release reads.
+    format_max: u16,
     lsn: Lsn,
     /// Bytes of the log that it lacked when this node had written `log_bytes`.
     missing_bytes: u64,
@@ -120,7 +120,13 @@ impl Node {
 
     /// Adds a replica that has connected. It has everything up to `lsn`, and lacks `missing_bytes` of the log. Returns its
     /// number.
-    pub(crate) fn replica_joined(&self, at: Advertised, lsn: Lsn, missing_bytes: u64, is_old: bool) -> u64 {
+    pub(crate) fn replica_joined(
+        &self,
+        at: Advertised,
+        lsn: Lsn,
+        missing_bytes: u64,
+        format_max: u16,
+    ) -> u64 {
         let mut replicas = self.replication.replicas();
         // This replica may have an older connection, whose end was not noticed. It must not count as a second replica.
         replicas.connected.retain(|_, known| known.at.http != at.http);
@@ -128,7 +134,7 @@ impl Node {
         let id = replicas.next;
         let connected = Connected {
             at,
-            is_old,
+            format_max,
             lsn,
             missing_bytes,
             log_bytes: self.engine.stats().log_bytes,
@@ -140,10 +146,10 @@ impl Node {
         id
     }
 
-    /// The connected replicas that cannot read the latest format, each as a part of an error.
-    pub(crate) fn old_replicas(&self) -> Vec<String> {
+    /// The connected replicas that cannot read this format version, each as a part of an error.
+    pub(crate) fn old_replicas(&self, version: u16) -> Vec<String> {
         let replicas = self.replication.replicas();
-        let old = replicas.connected.values().filter(|replica| replica.is_old);
+        let old = replicas.connected.values().filter(|replica| replica.format_max < version);
         old.map(|replica| format!("the replica {} runs an earlier release", replica.at.http)).collect()
     }
 
@@ -216,10 +222,10 @@ mod tests {
     fn a_replica_counts_once_even_if_its_dead_connection_is_still_there() {
         let node = Node::simulated();
         let at = |text: &str| Advertised { http: text.parse().unwrap(), resp: None };
-        let dead = node.replica_joined(at("b:1"), Lsn(0), 0, false);
-        let alive = node.replica_joined(at("b:1"), Lsn(0), 0, false);
+        let dead = node.replica_joined(at("b:1"), Lsn(0), 0, 1);
+        let alive = node.replica_joined(at("b:1"), Lsn(0), 0, 1);
         assert_eq!(node.replicas_with(Lsn(0)), 1);
-        node.replica_joined(at("c:1"), Lsn(0), 0, false);
+        node.replica_joined(at("c:1"), Lsn(0), 0, 1);
         node.replica_confirmed(alive, Lsn(1), 10);
         // Reports of the dead connection have no effect.
         node.replica_confirmed(dead, Lsn(2), 10);

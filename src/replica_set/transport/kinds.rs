@@ -23,3 +23,7 @@ pub(crate) const RETIRE: u8 = 10;
 /// Asks the primary for its commit position. The request has the last LSN of the follower; both are u64, little-endian. Releases up to
 /// 23ada547 refuse it.
 pub(crate) const READ_INDEX: u8 = 11;
+/// [`CAN_UPGRADE`] for the version in the request, u16, little-endian. Release 23ada547 would ignore it there, and refuses this.
+pub(crate) const CAN_UPGRADE_TO: u8 = 12;
+/// The same for [`UPGRADE`].
+pub(crate) const UPGRADE_TO: u8 = 13;

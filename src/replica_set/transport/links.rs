@@ -76,8 +76,8 @@ pub(crate) trait Network: Send + Sync + 'static {
     /// Asks who has this address. `own` is that of the caller, and `searches` says that it looks for members.
     fn hello(&self, at: &Address, own: &str, searches: bool) -> Called<Hello>;
 
-    /// Asks a node that is no member yet whether it reads the latest format.
-    fn reads_latest_format(&self, at: &Address, own: &str) -> Called<bool>;
+    /// Asks a node that is no member yet for the newest format that it reads.
+    fn format_max(&self, at: &Address, own: &str) -> Called<u16>;
 }
 
 /// The real network.
@@ -125,11 +125,11 @@ impl Network for Sockets {
         })
     }
 
-    fn reads_latest_format(&self, at: &Address, own: &str) -> Called<bool> {
+    fn format_max(&self, at: &Address, own: &str) -> Called<u16> {
         let (peer, own) = (Peer::new(at.clone(), self.key.clone()), own.to_owned());
-        Box::pin(async move {
-            peer.reads_latest_format(&own).await.map_err(|why| LinkError::NotSent(why.to_string()))
-        })
+        Box::pin(
+            async move { peer.format_max(&own).await.map_err(|why| LinkError::NotSent(why.to_string())) },
+        )
     }
 }
 

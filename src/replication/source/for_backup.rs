@@ -46,6 +46,9 @@ pub(crate) struct ForBackup {
     pub clock_lag: ClockLag,
     /// The time of the log.
     pub now_ms: u64,
+    /// Every status has this field.
+    #[serde(skip_serializing)]
+    pub format_version: u16,
 }
 
 impl Source {
@@ -77,6 +80,7 @@ impl Source {
             snapshot_failure: engine.checkpoint_failure(),
             clock_lag: node.clock_lag(),
             now_ms: engine.now().0,
+            format_version: node.format_version(),
         };
         Ok((status, more))
     }

@@ -243,6 +243,7 @@ impl Destination for Bucket {
     async fn catch_up(&mut self, set: u16, source: &Source, progress: &Progress<'_>) -> Result<()> {
         self.check_history(set, source)?;
         self.catalog.note_clock_lag(set, source.clock_lag);
+        self.catalog.note_format(set, source.more.format_version, source.until);
         self.drop_incomplete(set, progress).await?;
         let follows = self.follow_to(set, source, source.until, progress).await?;
         let last = self.generations(set).last();

@@ -11,6 +11,7 @@ use crate::{
         clock_lag::ClockLag,
         date::time,
         error::{Code, Error, Result},
+        upgrade::FORMAT_COLLECTIONS,
     },
     placement::Map,
 };
@@ -42,6 +43,9 @@ pub(super) struct Catalog {
     /// Of the sets whose system clock was set. Spans and generations have times of the log.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     clock_lags: BTreeMap<u16, ClockLag>,
+    /// Of the sets with format version 2 or later: each version, and the first frame at which it was seen.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    formats: BTreeMap<u16, BTreeMap<u16, u64>>,
 }
 
 /// A state of a whole cluster.
@@ -129,6 +133,7 @@ impl Default for Catalog {
             maps,
             sets,
             clock_lags,
+            formats: BTreeMap::new(),
         }
     }
 }
@@ -210,6 +215,17 @@ impl Catalog {
 
     pub fn clock_lag(&self, set: u16) -> ClockLag {
         self.clock_lags.get(&set).copied().unwrap_or_default()
+    }
+
+    pub fn note_format(&mut self, set: u16, version: u16, at: Lsn) {
+        if version >= FORMAT_COLLECTIONS {
+            self.formats.entry(set).or_default().entry(version).or_insert(at.0);
+        }
+    }
+
+    /// The version that was noted for a set up to this frame.
+    pub fn format(&self, set: u16, at: Lsn) -> Option<u16> {
+        self.formats.get(&set)?.iter().rfind(|(_, since)| **since <= at.0).map(|(version, _)| *version)
     }
 
     pub fn note_clock_lag(&mut self, set: u16, lag: ClockLag) {

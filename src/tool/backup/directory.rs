@@ -217,6 +217,7 @@ impl Destination for Directory {
         }
         source.check_history(before, &self.archive(set, Some(source))?.runs())?;
         self.catalog.note_clock_lag(set, source.clock_lag);
+        self.catalog.note_format(set, source.more.format_version, source.until);
         let archive = self.archive(set, Some(source))?;
         let follows = follow(source, archive, source.until, progress).await?;
         // A restore replays the log after the last snapshot.

@@ -1,7 +1,7 @@
 //! A backup in one file, for another machine.
 //!
 //! ```text
-//! [8] magic "EMBRKBAK"   u16 version: 1, or 2 for a cluster
+//! [8] magic "EMBRKBAK"   u16 version: 1, or 2 for a cluster; 3 and 4 are the same with part 8
 //! then, compressed with zstd as one stream, parts: u8 type, u32 length, bytes
 //!    1 data set     id [16], salt u64
 //!    2 snapshot     its description
@@ -10,6 +10,7 @@
 //!    5 end          empty: the file is complete
 //!    6 set          version 2, u16: the next parts belong to this replica set
 //!    7 point        version 2, before the end: u64 time, then the map in JSON
+//!    8 format       behind the data set, u16: its format version
 //! ```
 //!
 //! Numbers are little-endian. The snapshot and each frame carry checksums of their own, which a restore checks. The
@@ -41,6 +42,7 @@ use crate::{
     node::{
         error::{Code, Error, Result},
         export::NewFile,
+        upgrade::FORMAT_COLLECTIONS,
     },
     placement::{FIRST, Map},
     tool::new_file,
@@ -49,6 +51,8 @@ use crate::{
 const MAGIC: &[u8; 8] = b"EMBRKBAK";
 const VERSION: u16 = 1;
 const VERSION_OF_CLUSTER: u16 = 2;
+/// Added to either for data of format version 3 or later. Release 23ada547 restores all other files.
+const WITH_FORMATS: u16 = 2;
 /// The longest value, and the frames that were gathered with it.
 const PART_LEN_MAX: usize = VALUE_LEN_MAX + (16 << 20);
 /// Files of the snapshot are cut into parts of this length.
@@ -61,6 +65,7 @@ const FRAMES: u8 = 4;
 const END: u8 = 5;
 const SET: u8 = 6;
 const POINT: u8 = 7;
+const FORMAT: u8 = 8;
 
 /// Writes the data of a node, as it is now, into one new file. Returns its length.
 ///
@@ -80,11 +85,13 @@ impl Job {
         let is_cluster = self.cluster_of(&source).is_some();
         let mut file = new_file(path)?;
         let version = if is_cluster { VERSION_OF_CLUSTER } else { VERSION };
+        let has_formats = source.more.format_version > FORMAT_COLLECTIONS;
+        let version = if has_formats { version + WITH_FORMATS } else { version };
         file.write_all(MAGIC).and_then(|()| file.write_all(&version.to_le_bytes())).map_err(unwritten)?;
         let mut zstd = zstd::Encoder::new(file, 3).map_err(unwritten)?;
         // For the parts that have no checksum of their own.
         zstd.include_checksum(true).map_err(unwritten)?;
-        let mut packer = Packer { zstd: Some(zstd), is_cluster, ends: BTreeMap::new(), len: 0 };
+        let mut packer = Packer { zstd: Some(zstd), is_cluster, has_formats, ends: BTreeMap::new(), len: 0 };
         let outcome = self.run(&mut packer, source, None, progress).await?;
         Ok((outcome, packer.len))
     }
@@ -94,6 +101,7 @@ struct Packer<'a> {
     /// `None` when the file is complete.
     zstd: Option<zstd::Encoder<'static, NewFile<'a>>>,
     is_cluster: bool,
+    has_formats: bool,
     /// Where the log of each set ends.
     ends: BTreeMap<u16, Position>,
     /// The length of the complete file.
@@ -137,6 +145,9 @@ impl Destination for Packer<'_> {
         let data_set = source.data_set()?;
         self.select(set)?;
         self.part(DATA_SET, &[&data_set.id[..], &data_set.salt.to_le_bytes()].concat())?;
+        if self.has_formats {
+            self.part(FORMAT, &source.more.format_version.to_le_bytes())?;
+        }
         let snapshot = source.snapshot(Lsn::ZERO, progress).await?;
         let (description, until) =
             snapshot.ok_or_else(|| Error::new(Code::Io, "the node has no snapshot"))?;
@@ -218,6 +229,9 @@ pub(super) fn unpack(path: &Path, to: &Path, only: Option<u16>, progress: &Progr
                     )?,
                 );
             }
+            (FORMAT, Some(writer)) if let [low, high] = *bytes => {
+                writer.format(u16::from_le_bytes([low, high]))?
+            }
             (SNAPSHOT, Some(writer)) => writer.snapshot(bytes)?,
             (PIECE, Some(writer)) => writer.piece(bytes)?,
             (FRAMES, Some(writer)) => drop(writer.frames(bytes, PointInTime::Last)?),
@@ -273,8 +287,11 @@ impl Parts {
             let kind = input::kind_of(&head).map_or_else(String::new, |kind| format!(": it is {kind}"));
             return Err(Error::invalid(format!("this file is not a backup{kind}, file={}", path.display())));
         }
-        let is_cluster = head[8..] == VERSION_OF_CLUSTER.to_le_bytes();
-        if head[8..] != VERSION.to_le_bytes() && !is_cluster {
+        let is = |version: u16| {
+            [version, version + WITH_FORMATS].contains(&u16::from_le_bytes([head[8], head[9]]))
+        };
+        let is_cluster = is(VERSION_OF_CLUSTER);
+        if !is(VERSION) && !is_cluster {
             let what = format!("the backup is of a newer version file={}", path.display());
             return Err(Error::new(Code::Unsupported, what));
         }

@@ -9,8 +9,8 @@ use std::{
 };
 
 use emberkeep_storage::{
-    Lsn, PointInTime, Position, UnixMillis, format::file_name::MANIFESTS, offline::LOST_AND_FOUND,
-    vfs::os::OsVfs,
+    Archive, Components, Lsn, PointInTime, Position, UnixMillis, format::file_name::MANIFESTS,
+    offline::LOST_AND_FOUND, vfs::os::OsVfs,
 };
 
 use super::{
@@ -161,14 +161,33 @@ fn take(
         let set = set.unwrap_or(FIRST);
         let lag = catalog.clock_lag(set);
         let at = if let PointInTime::Time(time) = at { PointInTime::Time(lag.to_log(time)) } else { at };
-        let (position, at) = shelf.restore(set, at, to, progress)?;
+        let (position, at) = restore_set(shelf, set, at, to, progress)?;
         return Ok((position, lag.to_system(at), None));
     };
     let mut ends = Vec::new();
     for (set, end) in &point.ends {
-        ends.push(shelf.restore(*set, PointInTime::Frame(Lsn(*end)), &set_dir(to, *set), progress)?.0);
+        ends.push(restore_set(shelf, *set, PointInTime::Frame(Lsn(*end)), &set_dir(to, *set), progress)?.0);
     }
     Ok((ends[0], UnixMillis(point.at), Some(map)))
+}
+
+/// Restores one data directory, with the format version that its source had at that moment.
+fn restore_set(
+    shelf: &mut impl Shelf,
+    set: u16,
+    at: PointInTime,
+    to: &Path,
+    progress: &Progress<'_>,
+) -> Result<(Position, UnixMillis)> {
+    let (position, at) = shelf.restore(set, at, to, progress)?;
+    if let Some(version) = shelf.catalog().format(set, position.lsn) {
+        let upgrade = || {
+            let data = Archive::open(to, Components::os()?, None)?;
+            data.upgrade_format_to(version).and_then(|()| data.close())
+        };
+        upgrade().map_err(Error::from_engine)?;
+    }
+    Ok((position, at))
 }
 
 /// Moves a complete data directory into its parent. The MANIFEST goes last: after a power cut there is all data, or no MANIFEST.

@@ -48,6 +48,10 @@ impl<'a> Writer<'a> {
         Ok(Writer { archive: archive.map_err(Error::from_engine)?, copy: None, progress })
     }
 
+    pub fn format(&self, version: u16) -> Result<()> {
+        self.archive.upgrade_format_to(version).map_err(Error::from_engine)
+    }
+
     pub fn snapshot(&mut self, description: &[u8]) -> Result<()> {
         self.copy = Some(self.archive.copy_snapshot(description).map_err(Error::from_engine)?);
         Ok(())

@@ -23,7 +23,7 @@ use crate::{
     manifest::ManifestStore,
     random::{Random, os_seed},
     settings::{Eviction, Fsync, Level, Scope, Settings},
-    sync::{AtomicBool, Mutex, Ordering},
+    sync::{AtomicBool, AtomicU64, Mutex, Ordering},
     vfs::{DirLock, Vfs, os::OsVfs},
     wal::Wal,
 };
@@ -139,8 +139,8 @@ pub(crate) struct Core {
     /// Only the files matter: the index stays empty and is never read.
     pub(super) is_archive: bool,
     pub(super) report: RecoveryReport,
-    /// The MANIFEST has format version 2.
-    pub(super) is_upgraded: AtomicBool,
+    /// The format version in the MANIFEST.
+    pub(super) format: AtomicU64,
     pub(super) closed: AtomicBool,
     pub(super) background: Background,
     pub(super) lock: Mutex<Option<Box<dyn DirLock>>>,

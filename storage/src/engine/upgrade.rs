@@ -1,19 +1,19 @@
 //! The format version of a data set.
 //!
-//! It stays 1, byte for byte, until it is upgraded. The MANIFEST is marked before the first byte of version 2 is written, followed
+//! It stays 1, byte for byte, until it is upgraded. The MANIFEST is marked before the first byte of a version is written, followed
 //! or copied, so an older release refuses the whole directory instead of a frame in it.
 
 use crate::{
     engine::core::{Core, Engine},
     error::{Error, ErrorKind, Result},
-    format::{FORMAT_VERSION, FORMAT_VERSION_MAX, manifest::COLLECTIONS},
+    format::{FORMAT_VERSION_COLLECTIONS, FORMAT_VERSION_LATEST, manifest::version_bits},
     sync::Ordering,
 };
 
 impl Engine {
-    /// The format version of the data directory. Without one it is the latest.
+    /// The format version of the data directory. Without one it begins at 2.
     pub fn format_version(&self) -> u16 {
-        if self.core.is_upgraded() { FORMAT_VERSION_MAX } else { FORMAT_VERSION }
+        self.core.format_version()
     }
 
     /// Allows collections, and logs partial writes of long strings as such. There is no way back: releases without collections cannot
@@ -24,12 +24,25 @@ impl Engine {
     pub fn upgrade_format(&self) -> Result<()> {
         self.core.upgrade_format()
     }
+
+    /// As [`upgrade_format`](Self::upgrade_format), to any version. Never lowers it.
+    ///
+    /// # Errors
+    /// Also `Invalid` above [`FORMAT_VERSION_LATEST`].
+    pub fn upgrade_format_to(&self, version: u16) -> Result<()> {
+        self.core.upgrade_format_to(version)
+    }
 }
 
 impl Core {
+    fn format_version(&self) -> u16 {
+        self.format.load(Ordering::Acquire) as u16
+    }
+
+    /// Whether it may hold collections.
     #[inline]
     pub(crate) fn is_upgraded(&self) -> bool {
-        self.is_upgraded.load(Ordering::Acquire)
+        self.format_version() >= FORMAT_VERSION_COLLECTIONS
     }
 
     /// # Errors
@@ -40,14 +53,19 @@ impl Core {
     }
 
     pub(crate) fn upgrade_format(&self) -> Result<()> {
-        if self.is_upgraded() {
-            return Ok(());
+        self.upgrade_format_to(FORMAT_VERSION_COLLECTIONS)
+    }
+
+    fn upgrade_format_to(&self, version: u16) -> Result<()> {
+        if version > FORMAT_VERSION_LATEST {
+            return Err(Error::invalid(format!(
+                "format version {version} is newer than {FORMAT_VERSION_LATEST}"
+            )));
         }
-        let mut store = self.lock_manifest()?;
-        if store.current().features & COLLECTIONS == 0 {
-            self.record(&mut store, |manifest| manifest.features |= COLLECTIONS)?;
+        if version > self.format_version() && self.manifest.is_some() {
+            self.record(&mut *self.lock_manifest()?, |manifest| manifest.features |= version_bits(version))?;
         }
-        self.is_upgraded.store(true, Ordering::Release);
+        self.format.fetch_max(version.into(), Ordering::Release);
         Ok(())
     }
 }

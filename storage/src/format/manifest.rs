@@ -16,7 +16,7 @@ use bincode::{
     config::{Configuration, Fixint, Limit, LittleEndian},
 };
 
-use super::{Defect, FORMAT_VERSION, FORMAT_VERSION_MAX, checksum::crc32, reader::Reader};
+use super::{Defect, FORMAT_VERSION, FORMAT_VERSION_LATEST, checksum::crc32, reader::Reader};
 
 /// The longest body that is read or written: some ten thousand segments.
 pub const MANIFEST_BODY_MAX: usize = 1 << 20;
@@ -24,8 +24,13 @@ pub const MANIFEST_BODY_MAX: usize = 1 << 20;
 /// Feature bit: the segments may still be in `wal/migration/`, and those in `wal/` of early version 1.
 pub(crate) const MIGRATING: u32 = 1 << 31;
 
-/// Feature bit: the data set may hold collections and edits. It is set exactly in format version 2.
-pub(crate) const COLLECTIONS: u32 = 1 << 30;
+/// The feature bits of a format version: one for each version after the first, from bit 30 downwards.
+pub(crate) const fn version_bits(version: u16) -> u32 {
+    !(u32::MAX >> (version - FORMAT_VERSION)) >> 1
+}
+
+/// The bits of all versions.
+pub(crate) const VERSIONS: u32 = version_bits(FORMAT_VERSION_LATEST);
 
 const MAGIC: [u8; 8] = *b"EMBRKMAN";
 const HEAD_LEN: usize = 28;
@@ -44,7 +49,7 @@ pub struct Manifest {
     pub node_id: [u8; 16],
     /// Seed of all header checksums. Secret.
     pub salt: u64,
-    /// Features that a reader must know. Bit 30: format version 2. Bit 31: a migration is unfinished.
+    /// Features that a reader must know. Bit 30: format version 2; with bit 29: version 3. Bit 31: a migration is unfinished.
     pub features: u32,
     /// The snapshot that recovery starts from.
     pub snapshot: Option<SnapshotMeta>,
@@ -169,7 +174,7 @@ pub struct CleanStop {
 impl Manifest {
     /// The format version of the data set.
     pub fn format_version(&self) -> u16 {
-        if self.features & COLLECTIONS == 0 { FORMAT_VERSION } else { FORMAT_VERSION_MAX }
+        FORMAT_VERSION + ((self.features & VERSIONS) << 1).leading_ones() as u16
     }
 
     /// The bytes of one generation.
@@ -193,7 +198,7 @@ impl Manifest {
     /// The [`Defect`]; `Magic` and `Version` are reported before the checksum.
     pub fn decode(bytes: &[u8]) -> Result<(u64, Manifest), Defect> {
         let (generation, manifest) = decode_as::<Manifest>(bytes)?;
-        match manifest.features & !COLLECTIONS {
+        match manifest.features & !version_bits(manifest.format_version()) {
             0 if bytes[MAGIC.len()..].starts_with(&manifest.format_version().to_le_bytes()) => {
                 Ok((generation, manifest))
             }
@@ -210,7 +215,7 @@ pub(crate) fn decode_as<T: Decode<()>>(bytes: &[u8]) -> Result<(u64, T), Defect>
         return Err(Defect::Magic);
     }
     let version = r.u16()?;
-    if version > FORMAT_VERSION_MAX {
+    if version > FORMAT_VERSION_LATEST {
         return Err(Defect::Version(version));
     }
     let zero = r.u16()?;

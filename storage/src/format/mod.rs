@@ -25,7 +25,11 @@ use std::fmt;
 pub const FORMAT_VERSION: u16 = 1;
 /// The version of a data set after [`Engine::upgrade_format`](crate::Engine::upgrade_format): it may hold what [`collection`]
 /// describes. Its MANIFEST has this number.
-pub const FORMAT_VERSION_MAX: u16 = 2;
+pub(crate) const FORMAT_VERSION_COLLECTIONS: u16 = 2;
+/// The version after [`Engine::upgrade_format`](crate::Engine::upgrade_format). [`FORMAT_VERSION_LATEST`] is newer.
+pub const FORMAT_VERSION_MAX: u16 = FORMAT_VERSION_COLLECTIONS;
+/// The newest version that this release reads: see [`Engine::upgrade_format_to`](crate::Engine::upgrade_format_to).
+pub const FORMAT_VERSION_LATEST: u16 = 3;
 
 /// Why bytes do not decode. The caller decides what that means: a torn tail and a damaged sector look the same here.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,10 +66,14 @@ impl fmt::Display for Defect {
             Defect::Magic => f.write_str("wrong magic number"),
             Defect::Version(v) => {
                 // Segments and snapshots keep version 1 in their headers, so there 2 is too new.
-                write!(f, "format version {v} is newer than {}", FORMAT_VERSION_MAX.min(v.saturating_sub(1)))
+                write!(
+                    f,
+                    "format version {v} is newer than {}",
+                    FORMAT_VERSION_LATEST.min(v.saturating_sub(1))
+                )
             }
             Defect::Features(bits) => {
-                write!(f, "feature bits {bits:#x} are not known to format version {FORMAT_VERSION_MAX}")
+                write!(f, "feature bits {bits:#x} are not known to format version {FORMAT_VERSION_LATEST}")
             }
             Defect::HeaderChecksum => f.write_str("header checksum mismatch"),
             Defect::PayloadChecksum => f.write_str("payload checksum mismatch"),

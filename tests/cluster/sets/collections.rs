@@ -114,25 +114,28 @@ impl Drop for SetOnDrop<'_> {
 
 #[test]
 fn a_move_upgrades_the_set_that_receives_a_collection_and_the_command_upgrades_all() {
-    let mut cluster = Cluster::of_one();
+    let mut cluster = Cluster::of_one_with(&["--format-version", "1"]);
     let formats = |cluster: &Cluster| {
         let format = |node| cluster.status(node)["format_version"].as_u64().unwrap();
         (0..cluster.nodes.len()).map(format).collect::<Vec<_>>()
     };
-    let mut first = connect(cluster.ports[0].1);
-    LISTS.into_iter().for_each(|set| assert_eq!(first.run(&["SADD", set, "member"]).int(), 1));
     cluster.join();
     cluster.settle(&[8192, 8192]);
+    let mut first = connect(cluster.ports[0].1);
+    let sets: Vec<_> = (0..100)
+        .map(|n| n.to_string())
+        .filter(|set| !first.run(&["SADD", set, "member"]).is_error())
+        .collect();
+    assert_eq!(formats(&cluster), [2, 1]);
+    let run = |words: &str| {
+        let line = format!("cluster {words} --url {}", cluster.url(0));
+        eventually(|| Process::run(&Vec::from_iter(line.split(' '))).wait().success());
+    };
+    run("weight 2 3");
+    cluster.settle(&[4096, 12288]);
     assert_eq!(formats(&cluster), [2, 2]);
     let redis = [cluster.ports[0].1, cluster.ports[1].1];
-    LISTS.into_iter().for_each(|set| assert_eq!(anywhere(&redis, &["SREM", set, "member"]).1.int(), 1));
-
-    cluster.join();
-    eventually(|| cluster.status(2)["cluster"]["own"] == 3);
-    assert_eq!(formats(&cluster), [2, 2, 1]);
-    eventually(|| {
-        let mut command = Process::run(&["cluster", "upgrade", "--url", &cluster.url(0)]);
-        command.wait().success()
-    });
-    assert_eq!(formats(&cluster), [2, 2, 2]);
+    sets.iter().for_each(|set| assert_eq!(anywhere(&redis, &["SREM", set, "member"]).1.int(), 1));
+    run("upgrade --to 3");
+    assert_eq!(formats(&cluster), [3, 3]);
 }

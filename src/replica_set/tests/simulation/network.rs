@@ -284,8 +284,8 @@ impl links::Network for Wire {
         })
     }
 
-    fn reads_latest_format(&self, _: &Address, _: &str) -> Called<bool> {
-        Box::pin(async { Ok(true) })
+    fn format_max(&self, _: &Address, _: &str) -> Called<u16> {
+        Box::pin(async { Ok(crate::node::upgrade::FORMAT_MAX) })
     }
 
     fn hello(&self, at: &Address, own: &str, _: bool) -> Called<Hello> {

@@ -22,7 +22,7 @@ use crate::{
     index::Index,
     random::Random,
     settings::Settings,
-    sync::{AtomicBool, Mutex},
+    sync::{AtomicBool, AtomicU64, Mutex},
     wal::{self, Wal},
 };
 
@@ -56,7 +56,7 @@ pub(crate) fn open(settings: Settings, components: Components) -> Result<Core> {
         is_archive: false,
         report: RecoveryReport { created: true, ..RecoveryReport::default() },
         scope: Mutex::default(),
-        is_upgraded: AtomicBool::new(true),
+        format: AtomicU64::new(crate::format::FORMAT_VERSION_COLLECTIONS.into()),
         closed: AtomicBool::new(false),
         background,
         lock: Mutex::new(None),

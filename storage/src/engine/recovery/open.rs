@@ -34,7 +34,6 @@ use crate::{
     },
     error::{Error, ErrorKind, Result},
     format::{
-        FORMAT_VERSION,
         checksum::Salt,
         file_name::{
             self, EXPORT_DIR, LOCK, LOST_AND_FOUND, LOST_DIR, MANIFESTS, ROLE_FILE, SET_DIR, SNAP_DIR, TMP,
@@ -50,7 +49,7 @@ use crate::{
     random::Random,
     settings::{Eviction, Scope, Settings},
     snapshot,
-    sync::{AtomicBool, Mutex},
+    sync::{AtomicBool, AtomicU64, Mutex},
     vfs::{DirLock, Vfs},
     wal::{
         self, Wal,
@@ -165,7 +164,7 @@ pub(crate) fn open(
     let took = timeline.monotonic().saturating_sub(begun);
     let counters = Counters::default();
     counters.evictions.add(settings.eviction, Limit::AtStart, report.evicted);
-    let is_upgraded = AtomicBool::new(store.current().format_version() > FORMAT_VERSION);
+    let format = AtomicU64::new(store.current().format_version().into());
     let core = Core {
         eviction: Mutex::new(settings.eviction),
         switching: Mutex::default(),
@@ -186,7 +185,7 @@ pub(crate) fn open(
         is_archive,
         report: RecoveryReport { created, clock_ahead, took, warnings, ..report },
         scope: Mutex::new(scope),
-        is_upgraded,
+        format,
         closed: AtomicBool::new(false),
         background,
         lock: Mutex::new(Some(lock)),

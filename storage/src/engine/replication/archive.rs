@@ -103,6 +103,14 @@ impl Archive {
         self.0.position().wait()
     }
 
+    /// Raises its format version: see [`Engine::upgrade_format_to`].
+    ///
+    /// # Errors
+    /// As that.
+    pub fn upgrade_format_to(&self, version: u16) -> Result<()> {
+        self.0.upgrade_format_to(version)
+    }
+
     /// The time of its last frame.
     pub fn last_frame_at(&self) -> UnixMillis {
         self.0.last_frame_at()
