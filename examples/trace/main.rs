@@ -20,6 +20,7 @@ mod reference;
 mod replay;
 mod report;
 mod requests;
+mod restart;
 
 use std::{path::PathBuf, process::ExitCode};
 
@@ -49,6 +50,9 @@ struct Flags {
     /// A table `trace,capacity_items,policy,hit_percent` beside the traces that it names
     #[arg(long)]
     from_reference: Option<PathBuf>,
+    /// Stop in the middle of the trace, and compare the hit ratio of the next `capacity` requests after each kind of restart
+    #[arg(long, requires_all = ["trace", "capacity"])]
+    restart: bool,
     /// Only these traces of the table
     #[arg(long, value_delimiter = ',')]
     only: Vec<String>,
@@ -92,6 +96,9 @@ fn run(flags: &Flags) -> Result<bool, String> {
         stripes: flags.stripes,
         seed: 0,
     };
+    if flags.restart {
+        return restart::compare(&requests, cache).map(|()| true).map_err(|e| e.to_string());
+    }
     let counts = replay::replay(&requests, cache)?;
     println!(
         "requests={} hits={} hit_percent={:.3} byte_hit_percent={:.3}",

@@ -6,6 +6,7 @@ use emberkeep_storage::{
     Background, Components, Engine, ErrorKind, Eviction, Fsync, Settings, Write,
     clock::SystemClock,
     sim::{disk::SimDisk, no_log::no_log},
+    vfs::Vfs,
 };
 
 use crate::requests::Request;
@@ -71,7 +72,7 @@ pub fn replay(requests: &[Request], cache: Cache) -> Result<Counts, String> {
     Ok(counts)
 }
 
-fn put(engine: &Engine, key: &[u8], value: &[u8]) -> Result<(), String> {
+pub fn put(engine: &Engine, key: &[u8], value: &[u8]) -> Result<(), String> {
     loop {
         match engine.put(key, Write::new(value)) {
             // No caller waits for the log.
@@ -89,8 +90,12 @@ fn put(engine: &Engine, key: &[u8], value: &[u8]) -> Result<(), String> {
 fn open(cache: Cache) -> emberkeep_storage::Result<Engine> {
     let disk = SimDisk::new();
     disk.stop_recording();
+    open_on(no_log(Arc::new(disk)), cache)
+}
+
+pub fn open_on(vfs: Arc<dyn Vfs>, cache: Cache) -> emberkeep_storage::Result<Engine> {
     let components = Components {
-        vfs: no_log(Arc::new(disk)),
+        vfs,
         clock: Arc::new(SystemClock),
         seed: [cache.seed; 32],
         background: Background::Manual,

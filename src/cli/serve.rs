@@ -61,6 +61,8 @@ const LONG_START: Duration = Duration::from_secs(1);
 const CLOSING_EVERY: Duration = Duration::from_secs(2);
 /// How long a stop waits for jobs that no client waits for any more, such as an export. The log is closed by then.
 const JOBS_DEADLINE: Duration = Duration::from_secs(1);
+/// How long the last sync of the log waits for the eviction order to be saved.
+const ACCESS_STATE_DEADLINE: Duration = Duration::from_secs(2);
 
 pub(super) fn run(
     mut settings: ServerSettings,
@@ -184,6 +186,8 @@ pub(super) fn run(
     let member =
         seat.map(|seat| replica_set::take_part(&node, (seat, options), key.clone(), &loading)).transpose()?;
     let (member, members) = member.unzip();
+    node.load_access_state();
+    let keeping = runtime.spawn(node.clone().keep_access_state().boxed());
     runtime.spawn(node.clone().watch_clock().boxed());
     runtime.spawn(node.clone().run_watchdog().boxed());
     if member.is_none() {
@@ -214,6 +218,9 @@ pub(super) fn run(
     if let Some(member) = member {
         runtime.block_on(member.stop());
     }
+    keeping.abort();
+    runtime
+        .block_on(async { tokio::time::timeout(ACCESS_STATE_DEADLINE, node.save_access_state()).await.ok() });
     // The server did start, so an error of the last sync is a stopped log, not a refusal.
     let closed = runtime.block_on(close(&node)).map_err(|error| match error.code() {
         Code::CorruptRecord => Failed::from(error),

@@ -121,6 +121,7 @@ pub struct Node {
     certificate: CertificateExpiry,
     /// `None` until it is read from its file.
     last_backup: Mutex<Option<Option<emberkeep_storage::UnixMillis>>>,
+    access_state: entries::access_state::AccessState,
     /// Held during an export or a load. Only one runs at a time, because they use the same directory.
     export_turn: Arc<tokio::sync::Mutex<()>>,
     /// Held while the log is searched for a key.
@@ -259,6 +260,7 @@ impl Node {
             redis_manual: OnceLock::new(),
             certificate: CertificateExpiry::default(),
             last_backup: Mutex::default(),
+            access_state: Default::default(),
             traffic: Traffic::default(),
             greeting: Greeting::default(),
             set_settings,

@@ -27,12 +27,12 @@ use super::{
     raft::{Consensus, Executor, Group, ledger, ledger::NoLedger},
     read_index, settings,
     state_machine::EngineData,
-    timing::{PROMOTE_EVERY, SHARE_HITS_EVERY, STEP_DOWN_POLL, Timing, ticks},
+    timing::{PROMOTE_EVERY, STEP_DOWN_POLL, Timing, ticks},
     transport::{
         links::{Links, Network, Sockets},
         peer_server::{Answer, Members},
     },
-    upgrade,
+    upgrade, warmth,
 };
 use crate::node::{
     Node,
@@ -162,7 +162,8 @@ impl Driver {
         runtime.spawn(healing::trim_when_voting(handlers.clone()).boxed());
         runtime.spawn(read_index::serve(handlers.clone()).boxed());
         runtime.spawn(upgrade::follow(handlers.clone()).boxed());
-        runtime.spawn(share_hits(handlers.clone(), node.clone()).boxed());
+        runtime.spawn(warmth::share_hits(handlers.clone()).boxed());
+        runtime.spawn(warmth::share_access_state(handlers.clone()).boxed());
         let conductor = runtime.spawn(elections::follow(handlers.clone()).boxed());
         Ok(Driver { handlers, conductor, executor })
     }
@@ -282,17 +283,6 @@ async fn next_proposal(
         node.engine().propose_inline(Some(stored)).ok();
     }
     proposed.recv().await
-}
-
-/// Sends the followers the keys that were read, so that the next primary evicts the right entries.
-async fn share_hits(handlers: Arc<PeerHandlers>, node: Arc<Node>) {
-    loop {
-        ticks(SHARE_HITS_EVERY).await;
-        let keys = node.sample_reads();
-        if !keys.is_empty() && handlers.leads().is_some() {
-            handlers.share_hits(&keys).await;
-        }
-    }
 }
 
 /// Invites the other members, and makes added members voters when they have the data. The primary that added them may be dead.

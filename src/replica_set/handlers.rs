@@ -24,8 +24,8 @@ use super::{
     timing::{LEVEL_ALL_MAX, LEVEL_ALL_WITH_PROGRESS_MAX},
     transport::{
         kinds::{
-            CAN_UPGRADE, CAN_UPGRADE_TO, CHANGE, HITS, MESSAGE, MESSAGE_WITH_TIME, READ_INDEX, REPORT,
-            RETIRE, STATUS, UPGRADE, UPGRADE_TO, WAIT,
+            ACCESS_STATE, CAN_UPGRADE, CAN_UPGRADE_TO, CHANGE, HITS, MESSAGE, MESSAGE_WITH_TIME, READ_INDEX,
+            REPORT, RETIRE, STATUS, UPGRADE, UPGRADE_TO, WAIT,
         },
         links::{Lane, Links},
         peer_server::{Answer, Answering, Changing, Reporting, Respond},
@@ -127,18 +127,13 @@ impl PeerHandlers {
     }
 
     /// Sends a question to all other members at once. Returns the answers that come in time, by the ids of the members.
-    async fn call_others(&self, kind: u8, request: &[u8]) -> BTreeMap<u64, Bytes> {
+    pub(super) async fn call_others(&self, kind: u8, request: &[u8]) -> BTreeMap<u64, Bytes> {
         let (others, within) = (self.consensus.others(), self.consensus.timing().election);
         let call = |(id, member): (&u64, &Member)| {
             self.links.call((*id, member), Lane::Questions, kind, request.to_vec(), within)
         };
         let answers = join_all(others.iter().map(call)).await;
         others.into_keys().zip(answers).filter_map(|(id, answer)| Some((id, answer.ok()?))).collect()
-    }
-
-    /// Sends the other members the keys that were read here. A member that does not answer misses them.
-    pub(super) async fn share_hits(&self, keys: &[u8]) {
-        self.call_others(HITS, keys).await;
     }
 
     /// Asks the other members for their status. Those that do not answer are left out.
@@ -244,11 +239,14 @@ impl Respond for PeerHandlers {
         Box::pin(async move {
             let cut = |_| "the message is cut off".to_owned();
             let time = match kind {
-                HITS => {
+                HITS | ACCESS_STATE => {
                     // It locks stripes, which a script may hold.
-                    let data = self.data.clone();
-                    let noted = spawn_blocking(move || data.note_hits(&request)).await;
-                    return noted.map(|()| vec![]).map_err(|error| error.to_string());
+                    let node = self.node.clone();
+                    let noted = spawn_blocking(move || match kind {
+                        HITS => node.engine().note_hits(&request),
+                        _ => node.receive_access_state(&request),
+                    });
+                    return noted.await.map(|()| vec![]).map_err(|error| error.to_string());
                 }
                 STATUS => return Ok(self.facts().status().to_string().into_bytes()),
                 REPORT => return serde_json::to_vec(&self.report()).map_err(|error| error.to_string()),

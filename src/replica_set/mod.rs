@@ -35,6 +35,7 @@ mod tests;
 pub(crate) mod timing;
 mod transport;
 mod upgrade;
+mod warmth;
 
 pub use self::{
     membership::{bootstrap, recover},

@@ -121,11 +121,6 @@ impl EngineData {
         self.is_stopping.store(true, Ordering::Relaxed);
     }
 
-    /// Lets the eviction policy know what was read on the primary.
-    pub(super) fn note_hits(&self, keys: &[u8]) {
-        self.node.engine().note_hits(keys);
-    }
-
     /// Begins to lead in this term of Raft. The term of new LSNs is this one plus `base`. Blocks until a majority has the first
     /// frame.
     ///

@@ -79,6 +79,8 @@ pub(crate) const LEVEL_ALL_MAX: Duration = Duration::from_secs(5);
 pub(crate) const LEVEL_ALL_WITH_PROGRESS_MAX: Duration = Duration::from_secs(60);
 /// How often the followers receive the keys that were read.
 pub(crate) const SHARE_HITS_EVERY: Duration = Duration::from_secs(1);
+/// A follower that takes longer for a chunk of the eviction order misses the rest of it.
+pub(crate) const ACCESS_CHUNK_DEADLINE: Duration = Duration::from_secs(10);
 
 // The engine and its disk
 

@@ -27,6 +27,7 @@ mod status;
 mod time;
 mod verdict;
 mod version;
+mod warmth;
 
 use std::{
     collections::BTreeMap,

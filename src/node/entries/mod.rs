@@ -1,5 +1,6 @@
 //! Reads and writes of entries.
 
+pub(crate) mod access_state;
 pub(super) mod explain;
 pub(crate) mod store;
 pub(crate) mod transaction;

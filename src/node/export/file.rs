@@ -120,15 +120,15 @@ impl Drop for NewFile<'_> {
 }
 
 /// A file read front to back. Its limit is the number of bytes that are still unread.
-pub(super) type Source = io::Take<BufReader<Cursor>>;
+pub(in crate::node) type Source = io::Take<BufReader<Cursor>>;
 
-pub(super) fn open(vfs: &dyn Vfs, path: &Path) -> io::Result<Source> {
+pub(in crate::node) fn open(vfs: &dyn Vfs, path: &Path) -> io::Result<Source> {
     let file = vfs.open(path, OpenMode::Read)?;
     file.len().map(|len| BufReader::with_capacity(BUFFER, Cursor(file.clone(), 0)).take(len))
 }
 
 /// A file, and the offset of the next read.
-pub(super) struct Cursor(Arc<dyn File>, u64);
+pub(in crate::node) struct Cursor(Arc<dyn File>, u64);
 
 impl Read for Cursor {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {

@@ -13,7 +13,7 @@
 
 mod binary;
 mod elements;
-mod file;
+pub(super) mod file;
 mod json;
 mod line;
 mod load;

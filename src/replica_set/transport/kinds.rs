@@ -27,3 +27,5 @@ pub(crate) const READ_INDEX: u8 = 11;
 pub(crate) const CAN_UPGRADE_TO: u8 = 12;
 /// The same for [`UPGRADE`].
 pub(crate) const UPGRADE_TO: u8 = 13;
+/// A chunk of the primary's `Engine::access_state`. Releases up to 23ada547 refuse it.
+pub(crate) const ACCESS_STATE: u8 = 14;

@@ -52,6 +52,8 @@ pub(crate) enum Lane {
     Waits,
     /// The commit position, which reads wait for.
     Reads,
+    /// The eviction order, which is long and can wait.
+    Hints,
 }
 
 /// A future with an answer.

@@ -4,6 +4,7 @@
 //! All integers are little-endian. `varint` is LEB128, at most ten bytes, in its shortest form.
 //! Files of each version are pinned byte by byte in `storage/tests/golden/`.
 
+pub(crate) mod access;
 pub mod checksum;
 pub mod collection;
 pub mod early_v1;

@@ -15,6 +15,7 @@ pub(crate) mod blob;
 pub(crate) mod budget;
 mod hash;
 pub(crate) mod observer;
+mod order;
 pub(crate) mod parts;
 #[cfg(test)]
 pub(crate) mod planted;

@@ -3,7 +3,6 @@
 //! A snapshot is fuzzy, so a key may occur twice: the higher LSN wins. [`load`](Stripe::load) puts
 //! entries in the table, but in no queue; [`finish_load`](Stripe::finish_load) then rebuilds the
 //! order of eviction at once, coldest first. Frames are applied only after that.
-//! [`set_policy`](Stripe::set_policy) rebuilds the order of a stripe that is in use.
 //!
 //! [`replay`](Stripe::replay) applies a frame if it is newer than the entry. So frames that the
 //! snapshot already contains change nothing, and replay is idempotent. Removals leave no tombstones,
@@ -22,7 +21,7 @@ use std::cmp::Reverse;
 
 use crate::{
     clock::UnixMillis,
-    evict::{AnyPolicy, policy::Policy},
+    evict::policy::Policy,
     format::op::Put,
     index::{
         apply::Change,
@@ -197,24 +196,6 @@ impl Stripe {
     /// Entries older than this were evicted, and no applied frame contains that; zero if none.
     pub(crate) fn evicted_before(&self) -> Lsn {
         self.evicted_before
-    }
-
-    /// Hands the order of eviction over to another policy, coldest first. Takes some 0.1 us per entry,
-    /// all under one lock.
-    pub(crate) fn set_policy(&mut self, mut policy: AnyPolicy) {
-        let mut order = Vec::with_capacity(self.len());
-        self.policy.walk(&self.slab, None, self.len(), &mut order);
-        // A custom policy may return anything. This leaves each live entry exactly once.
-        let mut left: Vec<bool> = (0..self.slab.end()).map(|slot| self.slab.is_live(slot as Slot)).collect();
-        order.retain(|&slot| left.get_mut(slot as usize).is_some_and(std::mem::take));
-        order.extend((0..self.slab.end() as Slot).filter(|&slot| left[slot as usize]));
-        for &slot in &order {
-            self.policy.on_remove(&mut self.slab, slot, false);
-        }
-        for slot in order {
-            policy.restore(&mut self.slab, slot, 0);
-        }
-        self.policy = policy;
     }
 
     /// Changes which entries are in the order of eviction. Those that join it count as new.

@@ -228,6 +228,11 @@ impl Stripe {
         self.table.find(spread(hash), |&slot| is_of(&self.slab[slot], hash, key)).copied()
     }
 
+    /// A wanted entry whose hash has this lower half.
+    pub(super) fn find_by_hash(&self, hash: u32, is_wanted: impl Fn(Slot) -> bool) -> Option<Slot> {
+        self.table.find(spread(hash), |&slot| self.slab[slot].hash == hash && is_wanted(slot)).copied()
+    }
+
     /// Looks `key` up, for [`apply`](Stripe::apply).
     #[inline]
     pub(crate) fn look_up(&self, hash: u64, key: Key<'_>) -> Lookup {
@@ -282,6 +287,13 @@ impl Stripe {
         assert!(self.slab[slot].is_live(), "only a live entry is hit");
         if !self.slab[slot].is_protected() {
             self.policy.on_hit(&mut self.slab, slot);
+        }
+    }
+
+    /// Prepares an eviction by deadline. After a startup, a flush or a promotion, no round of expiry has sorted the timers yet.
+    pub(crate) fn sort_deadlines(&mut self, now: UnixMillis) {
+        if self.policy.prefers_deadlines() {
+            self.wheel.advance(now);
         }
     }
 

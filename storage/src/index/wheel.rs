@@ -20,7 +20,7 @@
 //! A timer is packed into 14 bytes, so its deadline has 48 bits: a later one is kept as
 //! [`DEADLINE_MAX`], in the year 10889. So any deadline in a log or a snapshot is valid.
 //!
-//! Not here: the clock. The first call of `due` sets the time; timers that were set before are in the
+//! Not here: the clock. The first call of `due` or `advance` sets the time; timers that were set before are in the
 //! far list and are moved once more.
 
 use crate::{
@@ -175,6 +175,16 @@ impl Wheel {
             }
         }
         true
+    }
+
+    /// Sorts all timers by the time `now`, for [`earliest`](Self::earliest). Those that are due come with the next call of `due`.
+    pub(crate) fn advance(&mut self, now: UnixMillis) {
+        let (now_tick, mut fired) = (tick_of(now).max(self.tick), Vec::new());
+        while self.ends[OPEN] != NOBODY || self.open_next(now_tick) {
+            self.sort(self.ends[OPEN].head, now_tick, &mut fired);
+            fired.clear();
+        }
+        self.tick = now_tick;
     }
 
     /// Takes a timer from the open list: returns it as due if its tick is over, else puts it in its bucket.

@@ -60,6 +60,7 @@ impl Core {
     ) -> bool {
         let budget = self.index.budget();
         let ahead = self.ahead(stripe, need);
+        stripe.sort_deadlines(now);
         let mut victims = Vec::new();
         let mut key_bytes = 0;
         let mut limit = Limit::Bytes;

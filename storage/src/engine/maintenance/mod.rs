@@ -1,5 +1,6 @@
 //! Work beside the requests: snapshots, scrubbing, expiry and eviction.
 
+mod access_state;
 pub(super) mod background;
 pub(super) mod checkpoint;
 pub(super) mod checkpointer;
