@@ -62,9 +62,9 @@ async fn apply(
     }
     node.check_change(&change)?;
     // A replica set takes new flags when all its members have them.
-    let shared = node.is_member().then(|| change.take_shared(scope));
+    let flags = if node.is_member() { change.take_shared(scope) } else { change.clone().take_shared(scope) };
     node.change_here(change, scope, "SIGHUP").await?;
-    shared.into_iter().for_each(|flags| node.change_flags(flags));
+    node.change_flags(flags);
     Ok(())
 }
 

@@ -61,7 +61,8 @@ pub(super) async fn keep(handlers: Arc<PeerHandlers>) {
         let Some(flags) = handlers.all_flags().filter(|_| is_primary) else { continue };
         let facts = Some((state.0, flags.clone()));
         if facts != decided {
-            match node.store_settings(|stored| follow_flags(stored, &flags)).map(|b| node.request(b)) {
+            let follow = if node.has_joined() { follow_flags_in_cluster } else { follow_flags };
+            match node.store_settings(|stored| follow(stored, &flags)).map(|b| node.request(b)) {
                 Ok(()) => decided = facts,
                 Err(_) => seen = None,
             }
@@ -81,6 +82,16 @@ fn follow_flags(stored: &mut Stored, flags: &[Values]) {
         stored.eviction.take().map(|old| Chosen { value: ranked(old.value), flag: ranked(old.flag) });
     follow(&mut policy, policies(flags), PartialEq::eq);
     stored.eviction = policy.map(|new| Chosen { value: new.value.1, flag: new.flag.1 });
+}
+
+/// A set that has joined a cluster keeps its stored policy when its members drop `--eviction`.
+fn follow_flags_in_cluster(stored: &mut Stored, flags: &[Values]) {
+    let before = stored.eviction.clone();
+    follow_flags(stored, flags);
+    if let (Some(before), None, Some(flag)) = (before, &stored.eviction, common_flags(flags).eviction) {
+        let value = if flag == Policy::DEFAULT { before.value } else { flag.clone() };
+        stored.eviction = Some(Chosen { value, flag });
+    }
 }
 
 /// Orders policies so that, of two, the one that loses less data is chosen.

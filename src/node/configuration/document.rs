@@ -173,28 +173,32 @@ pub(in crate::node) fn clock_lag_of(config: &[u8]) -> Duration {
 
 /// Replaces the flags that a set had overridden, on a node that continues alone with its data: they would evict it.
 pub(in crate::node) fn inherit(config: &[u8], settings: &mut Settings, scope: &mut Scope) {
-    let Ok(Document { settings: stored, .. }) = Document::parse(config) else { return };
+    let Ok(Document { settings: stored, placement, .. }) = Document::parse(config) else { return };
     if let Some(Chosen { value, flag }) = stored.max_bytes
         && value != flag
         && settings.max_bytes.is_some_and(|own| is_nearly(own, flag))
     {
         settings.max_bytes = Some(value);
     }
-    let policy = inherited(stored.eviction, Policy { eviction: settings.eviction, scope: *scope });
+    let has_joined = placement.as_ref().is_some_and(super::inheritance::is_joined);
+    let policy =
+        inherited(stored.eviction, Policy { eviction: settings.eviction, scope: *scope }, has_joined);
     (settings.eviction, *scope) = (policy.eviction, policy.scope);
 }
 
-/// The policy of the set if it overrides the flag `own`, else that.
-fn inherited(stored: Option<Chosen<String>>, own: Policy) -> Policy {
-    let stored = stored.filter(|stored| stored.flag == own.name());
+/// The policy of the set if it overrides the flag `own`, else that. The policy of a cluster also overrides a missing flag.
+fn inherited(stored: Option<Chosen<String>>, own: Policy, has_joined: bool) -> Policy {
+    let stored =
+        stored.filter(|stored| stored.flag == own.name() || has_joined && own.name() == Policy::DEFAULT);
     stored.and_then(|stored| Policy::parse(&stored.value).ok()).unwrap_or(own)
 }
 
 impl Node {
     /// As [`inherit`], for the policy of a replica that is about to be promoted.
     pub(in crate::node) async fn inherit_policy(&self) -> Result<()> {
+        self.resume_inherited();
         let own = self.policy();
-        match inherited(self.stored_settings().eviction, own) {
+        match inherited(self.stored_settings().eviction, own, self.has_joined()) {
             policy if policy == own => Ok(()),
             policy => self.set_policy(policy).await,
         }

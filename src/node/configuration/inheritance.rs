@@ -1,12 +1,14 @@
 //! What a set takes from its cluster when it joins, before it has a slot. Otherwise a key that moves there could be evicted,
 //! go unreported, or lose its functions.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 
 use super::set_settings::Values;
 use crate::{
-    node::{Node, Role, Status, error::Result},
-    placement::FIRST,
+    node::{Node, Policy, Role, Status, error::Result},
+    placement::{FIRST, Placement},
 };
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -16,6 +18,11 @@ pub(crate) struct Inheritance {
     /// As the configuration of a data set stores them.
     functions: Option<String>,
     format: u16,
+}
+
+/// Whether this is the place of a set that has inherited its settings.
+pub(super) fn is_joined(placement: &Placement) -> bool {
+    !placement.is_awaited() && placement.own != FIRST
 }
 
 impl Node {
@@ -52,7 +59,7 @@ impl Node {
         let change = Values {
             // Sets may differ in size.
             max_bytes: None,
-            eviction: Some(eviction).filter(|name| *name != own.eviction),
+            eviction: Some(eviction).filter(|name| *name != own.eviction || name != Policy::DEFAULT),
             notifications: Some(notifications).filter(|letters| *letters != own.notifications),
         };
         if change != Values::default() && !self.change_set(change.clone()).await? {
@@ -62,8 +69,8 @@ impl Node {
         Ok(())
     }
 
-    fn has_joined(&self) -> bool {
-        self.placement().is_some_and(|placement| !placement.is_awaited() && placement.own != FIRST)
+    pub(crate) fn has_joined(&self) -> bool {
+        self.placement().is_some_and(|placement| is_joined(&placement))
     }
 
     /// On a set of one node: replaces inherited settings with an operator's change, or a restart would bring them back.
@@ -80,7 +87,7 @@ impl Node {
         self.wait_for(self.store_settings(|stored| stored.change(change, self.flags()))?).await
     }
 
-    /// At the startup of a set of one node. The engine has taken the eviction policy already.
+    /// At the startup or the promotion of a set of one node. The engine has taken the eviction policy already.
     pub(crate) fn resume_inherited(&self) {
         if let Some(letters) = self.stored_settings().notifications.filter(|_| self.has_joined()) {
             self.set_notifications(letters);
@@ -100,7 +107,7 @@ impl Node {
         };
         let why = differs("--eviction", flags.eviction, policy).or(differs(
             "--notify-keyspace-events",
-            flags.notifications,
+            flags.notifications.filter(|flag| BTreeSet::from_iter(flag.chars()) != letters.chars().collect()),
             letters,
         ))?;
         Some(("flags", Status::Warn, why))

@@ -28,6 +28,9 @@ pub(crate) struct Policy {
 }
 
 impl Policy {
+    /// The name of the policy of a node without `--eviction`.
+    pub const DEFAULT: &str = "s3fifo";
+
     /// Upper and lower case are equal.
     ///
     /// # Errors

@@ -40,6 +40,11 @@ fn a_node_that_joins_inherits_for_good_and_warns_of_its_own_flag() {
         assert_eq!(settings(&mut cluster.client(1)), settings(&mut cluster.client(0)));
         assert!(warns(&cluster));
     }
+    let flag = cluster.flags[1].split_off(2);
+    cluster.nodes[1] = None;
+    cluster.begin(1);
+    assert_eq!(settings(&mut cluster.client(1)), settings(&mut cluster.client(0)), "without the flag");
+    cluster.flags[1].extend(flag);
     assert_eq!(cluster.client(1).say("CONFIG SET maxmemory-policy lru").to_string(), "+OK");
     cluster.nodes[1] = None;
     cluster.begin(1);
@@ -51,9 +56,15 @@ fn every_member_of_a_set_that_joins_inherits() {
     let first = Set::start();
     let mut client = first.redis(first.primary());
     configure(&mut client);
-    let second = first.join(&[]);
+    let mut second = first.join(&["--eviction", "lru"]);
     eventually(|| (0..3).all(|node| settings(&mut second.redis(node)) == settings(&mut client)));
-    eventually(|| second.json(0, "/health")["status"] == "ok");
+    for node in 0..3 {
+        second.kill(node);
+        second.begin_with(node, &[]);
+        second.settle();
+    }
+    eventually(|| (0..3).all(|node| second.json(node, "/health")["status"] == "ok"));
+    assert_eq!(settings(&mut second.redis(second.primary())), settings(&mut client), "without the flag");
 }
 
 #[test]
