@@ -35,7 +35,8 @@ Examples:
   emberkeep cluster upgrade --to 3
 
 Exit codes of status:
-  0 there is a primary   1 there is none   2 the node refuses   3 the node does not answer: name another one with --url
+  0 every set takes writes   1 a set takes none
+  2 the node refuses   3 the node does not answer: name another one with --url
 
 If most nodes are lost for good, stop those that are left, and run on one of them
   emberkeep cluster recover --data-dir DIR --accept-data-loss

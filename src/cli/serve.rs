@@ -189,7 +189,7 @@ pub(super) fn run(
     node.load_access_state();
     let keeping = runtime.spawn(node.clone().keep_access_state().boxed());
     runtime.spawn(node.clone().watch_clock().boxed());
-    runtime.spawn(node.clone().run_watchdog().boxed());
+    runtime.spawn(node.clone().run_watchdog(more.resp.script_time).boxed());
     if member.is_none() {
         runtime.spawn(node.clone().watch_disk().boxed());
     }

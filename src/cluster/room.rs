@@ -1,7 +1,8 @@
 //! Whether this set has the memory for the slots that it is to take.
 //!
 //! A move must not be what makes a set evict: its users would lose keys that the cluster has kept so far. So a set that has never
-//! evicted takes no slots that do not fit. One that evicts anyway, or takes the keys of a set that leaves, only warns.
+//! evicted takes no slots that do not fit. One that evicts anyway, or takes the keys of a set that leaves, only warns,
+//! unless its policy is `noeviction`.
 
 use emberkeep_client::SLOTS;
 use futures_util::future::join_all;

@@ -207,7 +207,7 @@ async fn is_over(handlers: &PeerHandlers, role: &Role, roles: &mut Roles) {
 /// A majority with full disks counts as lost, or writes would wait for it without end.
 fn is_alone(handlers: &PeerHandlers) -> bool {
     let consensus = &handlers.consensus;
-    handlers.lacks_room()
+    handlers.quorum_lacks_room()
         || consensus.since_quorum().is_some_and(|silence| silence > consensus.timing().silence())
 }
 

@@ -84,10 +84,12 @@ fn the_verdict_states_the_weakest_guarantee_and_flags_that_differ() {
 
 #[test]
 fn a_stuck_thread_fails_health_and_another_member_takes_over() {
-    let set = Set::start_with(&["--script-time", "60s"]);
+    let set = Set::start();
     let old = set.primary();
     let mut client = set.redis(old);
-    client.send("EVAL \"while true do end\" 0\r\n");
+    // The time limit is checked between instructions, and each comparison takes long.
+    let script = r"local a=string.rep('\0',3e7) local b=a..'x' while true do local c=a<b end";
+    client.send(crate::resp::wire::request(&["EVAL", script, "0"]));
     set.says(old, "this primary hands over");
     assert_ne!(set.primary(), old);
     assert_eq!(set.ask(old, "GET", "/health", &[], b"").unwrap().status, 503);
@@ -108,4 +110,11 @@ fn the_sync_metric_of_a_member_counts_the_syncs_that_writes_wait_for() {
             .unwrap()
     };
     assert!((0..3).map(count).sum::<u64>() >= 2 * 50);
+}
+
+#[test]
+fn a_store_with_all_its_items_takes_no_writes() {
+    let set = Set::start_with(&["--eviction", "noeviction", "--max-items", "2"]);
+    assert!(set.put(0, "second", b"") && !set.put(0, "third", b""));
+    set.until_verdict(0, &json!({ "level": "bad", "writes": false }));
 }

@@ -186,13 +186,17 @@ impl Node {
             }
             state.reads &= self.is_member();
         }
-        if stats.max_bytes.is_some_and(|max| state.memory.unevictable_bytes >= max - max / 1000) {
+        let has_all_items =
+            state.memory.never_evicts && self.settings().max_items.is_some_and(|max| stats.items >= max);
+        if has_all_items
+            || stats.max_bytes.is_some_and(|max| state.memory.unevictable_bytes >= max - max / 1000)
+        {
             let full = Finding::new(
                 Bad,
                 "Writes are refused: the memory is full of entries that the eviction policy keeps.",
             );
             state.refuse_writes(
-                full.next("Delete entries, or raise the memory limit. Reads and deletes still work."),
+                full.next("Delete entries, or raise the limit. Reads and deletes still work."),
             );
         }
         if let Some((_, Status::Fail, why)) = self.cluster_check() {

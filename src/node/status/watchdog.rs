@@ -4,7 +4,7 @@
 
 use std::{
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError, Weak,
+        Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak,
         atomic::{AtomicU32, Ordering},
     },
     time::Duration,
@@ -15,16 +15,21 @@ use tokio::time::sleep;
 use crate::node::Node;
 
 const CHECK_EVERY: Duration = Duration::from_secs(1);
-/// Longer than a script may run by default, even if the thread was just about to answer.
-const MISSED_MAX: u32 = 8;
+/// A thread may be busy for this long, or for as long as a script may run …
+const BUSY_MIN: Duration = Duration::from_secs(5);
+/// … and miss this many more checks, because it may have been just about to answer.
+const MARGIN: u64 = 3;
 
-/// The name of each serving thread, and the checks that it has missed.
 #[derive(Debug, Default)]
-pub(in crate::node) struct Watchdog(Mutex<Vec<(String, Weak<AtomicU32>)>>);
+pub(in crate::node) struct Watchdog {
+    /// The name of each serving thread, and the checks that it has missed.
+    threads: Mutex<Vec<(String, Weak<AtomicU32>)>>,
+    busy_max: OnceLock<Duration>,
+}
 
 impl Watchdog {
     fn threads(&self) -> MutexGuard<'_, Vec<(String, Weak<AtomicU32>)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.threads.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -41,7 +46,8 @@ impl Node {
     }
 
     /// Checks the serving threads, from another one. Never returns.
-    pub(crate) async fn run_watchdog(self: Arc<Self>) {
+    pub(crate) async fn run_watchdog(self: Arc<Self>, script_time: Duration) {
+        self.watchdog.busy_max.get_or_init(|| script_time.max(BUSY_MIN));
         loop {
             sleep(CHECK_EVERY).await;
             self.watchdog.threads().retain(|(_, missed)| {
@@ -52,12 +58,31 @@ impl Node {
 
     /// Says which thread is stuck, if one is.
     pub(crate) fn stuck_thread(&self) -> Option<String> {
-        let is_stuck = |missed: Arc<AtomicU32>| missed.load(Ordering::Relaxed) >= MISSED_MAX;
+        let busy_max = self.watchdog.busy_max.get()?.as_secs();
+        let is_stuck = |missed: Arc<AtomicU32>| {
+            u64::from(missed.load(Ordering::Relaxed)) >= busy_max.saturating_add(MARGIN)
+        };
         let threads = self.watchdog.threads();
         let (name, _) = threads.iter().find(|(_, missed)| missed.upgrade().is_some_and(is_stuck))?;
-        Some(format!(
-            "the thread {name} has served no client for over {} s",
-            (CHECK_EVERY * (MISSED_MAX - 2)).as_secs()
-        ))
+        Some(format!("the thread {name} has served no client for over {busy_max} s"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_thread_is_stuck_only_after_the_time_that_a_script_may_take() {
+        let node = Arc::new(Node::simulated());
+        tokio::spawn(node.clone().run_watchdog(Duration::from_secs(60)));
+        let mut thread = node.feed_watchdog().boxed();
+        (&mut thread).now_or_never();
+        sleep(Duration::from_secs(61)).await;
+        assert_eq!(node.stuck_thread(), None);
+        sleep(Duration::from_secs(3)).await;
+        assert!(node.stuck_thread().is_some());
     }
 }

@@ -42,7 +42,7 @@ impl PeerHandlers {
     }
 
     /// Whether so many other members have a full disk that no quorum can store a write.
-    pub(crate) fn lacks_room(&self) -> bool {
+    pub(crate) fn quorum_lacks_room(&self) -> bool {
         let voters = self.consensus.voters();
         let is_full = |id: &&u64| self.links.reports.awaits_room(**id);
         !voters.is_empty() && 2 * voters.iter().filter(is_full).count() >= voters.len()
@@ -78,6 +78,9 @@ impl PeerHandlers {
                 .filter(|http| !http.trim_start_matches("https://").starts_with(':')),
             is_unable: unable_since.is_some_and(|since| since.elapsed() >= self.consensus.timing().election),
             is_resigning: self.data.is_resigning(),
+            damage: Some(self.node.stats().scrub)
+                .filter(|scrub| scrub.is_damaged())
+                .and_then(|scrub| scrub.last_damage),
             stuck: self.node.stuck_thread(),
             is_ineligible: !self.consensus.may_lead(),
             redeliver: Some(self.redeliver.clone()),
@@ -360,7 +363,7 @@ impl Publisher {
             is_stalled: disk.is_blocked(facts.timing) || age.is_some_and(|age| age > long),
             state: facts.state(&verdict, is_lasting),
             lacks_quorum: is_lasting && facts.answering(&verdict) < facts.quorum()
-                || self.handlers.lacks_room(),
+                || self.handlers.quorum_lacks_room(),
             broken: verdict
                 .members
                 .iter()

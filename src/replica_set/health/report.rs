@@ -57,6 +57,8 @@ pub(crate) struct Report {
     pub is_resigning: bool,
     /// Says which of its serving threads is stuck.
     pub stuck: Option<String>,
+    /// Damage in its files that is not repaired yet.
+    pub damage: Option<String>,
     /// It would refuse the lead, as it does just after a restart.
     pub is_ineligible: bool,
     /// Its `--redeliver`. `None`: its release does not report it.

@@ -42,6 +42,18 @@ impl Facts {
                     .filter_map(|(id, member)| self.of_member(*id, member, survives_failures)),
             ),
         }
+        let others = self.reports.iter().filter(|(id, _)| **id != self.own);
+        for (id, damage) in others.filter_map(|(id, report)| Some((id, report.as_ref()?.damage.as_ref()?))) {
+            let damaged = Finding::new(
+                Warn,
+                format!("{} has damaged files that it has not repaired yet.", self.name(*id)),
+            );
+            state.findings.push(
+                damaged
+                    .because(damage)
+                    .next("Stop no member until it has. Its log says what the repair waits for."),
+            );
+        }
         state
     }
 
