@@ -62,7 +62,7 @@ pub(super) fn take_seat(
                     node, run `cluster recover`";
         return Err(Error::new(Code::Unsupported, format!("{what}, dir={}", data_dir.display())));
     }
-    let healing = Healing::pending(vfs, data_dir, &decision);
+    let healing = Healing::pending(vfs, data_dir, &decision)?;
     healing.iter().try_for_each(|healing| healing.set_aside(vfs, data_dir))?;
     let membership = match decision.membership {
         None if peers.members.is_empty() => return Ok(None),
@@ -125,7 +125,9 @@ pub(super) fn take_seat(
         None => {
             let set = match healing {
                 Some(healing) => {
-                    waiting("its damaged files are in lost/, and the primary will add it again");
+                    waiting(
+                        "its damaged files are in lost/, and the primary adds it again; if that runs an earlier release, or this node was replaced, run `cluster add`",
+                    );
                     let members = [healing.members, peers.members.clone()].concat();
                     runtime.block_on(rejoin(&hello, &names.http, &members, key, greeting).boxed_local())
                 }

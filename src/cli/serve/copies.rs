@@ -65,7 +65,7 @@ impl Startup<'_> {
         let follows =
             decision.is_follower() || Ledger::exists(&*self.vfs, dir).map_err(Error::from_engine)?;
         let founds_set = !follows
-            && Healing::pending(&*self.vfs, dir, &decision).is_none()
+            && Healing::pending(&*self.vfs, dir, &decision)?.is_none()
             && !peers.members.is_empty()
             && holds_data(&*self.vfs, dir).map_err(Error::from_engine)?;
         if origin == Origin::Original && !founds_set {
@@ -122,7 +122,7 @@ impl Startup<'_> {
     fn origin(&self, origin: Origin, decision: &Decision) -> Result<Origin> {
         // Without its data, nothing else would show that this directory belongs to a set.
         if !matches!(origin, Origin::Detached(_))
-            && Healing::pending(&*self.vfs, &self.settings.engine.data_dir, decision).is_some()
+            && Healing::pending(&*self.vfs, &self.settings.engine.data_dir, decision)?.is_some()
         {
             return Ok(Origin::Original);
         }

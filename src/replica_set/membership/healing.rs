@@ -11,6 +11,7 @@
 use std::{
     cell::RefCell,
     collections::BTreeSet,
+    io,
     path::{Path, PathBuf},
     sync::Arc,
     time::Duration,
@@ -65,21 +66,24 @@ pub(crate) struct Healing {
 }
 
 impl Healing {
-    /// The healing that gave a directory this id. An unreadable record counts as none.
-    fn load(vfs: &dyn Vfs, dir: &Path, id: u64) -> Option<Healing> {
-        let file = vfs.open(&dir.join(LOST_DIR).join(FILE), OpenMode::Read).ok()?;
-        let mut bytes = vec![0; file.len().ok()?.min(FILE_LEN_MAX) as usize];
-        read_exact_at(&*file, 0, &mut bytes).ok()?;
-        serde_json::from_slice(&bytes).ok().filter(|healing: &Healing| healing.id == id)
+    /// The healing that gave a directory this id. A malformed record counts as none.
+    fn load(vfs: &dyn Vfs, dir: &Path, id: u64) -> Result<Option<Healing>> {
+        let path = dir.join(LOST_DIR).join(FILE);
+        let read = vfs.open(&path, OpenMode::Read).and_then(|file| {
+            let mut bytes = vec![0; file.len()?.min(FILE_LEN_MAX) as usize];
+            read_exact_at(&*file, 0, &mut bytes).map(|_| bytes)
+        });
+        match read {
+            Ok(bytes) => Ok(serde_json::from_slice(&bytes).ok().filter(|healing: &Healing| healing.id == id)),
+            Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(None),
+            Err(e) => Err(Error::new(Code::Io, format!("cannot read file={}: {e}", path.display()))),
+        }
     }
 
     /// The healing of a directory that its set has not added yet.
-    pub fn pending(vfs: &dyn Vfs, dir: &Path, decision: &Decision) -> Option<Healing> {
-        Healing::load(
-            vfs,
-            dir,
-            decision.membership.as_ref().filter(|membership| membership.set.is_none())?.id,
-        )
+    pub fn pending(vfs: &dyn Vfs, dir: &Path, decision: &Decision) -> Result<Option<Healing>> {
+        let waiting = decision.membership.as_ref().filter(|membership| membership.set.is_none());
+        waiting.map_or(Ok(None), |membership| Healing::load(vfs, dir, membership.id))
     }
 
     /// Step 3.
@@ -146,7 +150,7 @@ impl<'a> DamagedMember<'a> {
         let Some(Membership { id, set: Some(set), .. }) = Decision::load(vfs, dir)?.membership else {
             return Err(error);
         };
-        if let Some(last) = Healing::load(vfs, dir, id)
+        if let Some(last) = Healing::load(vfs, dir, id)?
             .filter(|last| u128::from(last.at_ms.abs_diff(now.0)) < interval.as_millis())
         {
             let (at, record) = (date::time(UnixMillis(last.at_ms)), dir.join(LOST_DIR).join(FILE));
@@ -278,7 +282,7 @@ pub(crate) async fn trim_when_voting(handlers: Arc<PeerHandlers>) {
         ticks(PROMOTE_EVERY).await;
     }
     let (vfs, dir, id) = (handlers.node.vfs(), handlers.node.data_dir().to_owned(), handlers.consensus.id());
-    let trim = move || match Healing::load(&*vfs, &dir, id) {
+    let trim = move || match Healing::load(&*vfs, &dir, id)? {
         Some(healing) => {
             Quarantine::of(&*vfs, &dir, healing.damaged_id).trim(&healing.file).map_err(Error::from_engine)
         }

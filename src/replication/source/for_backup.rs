@@ -95,8 +95,11 @@ impl Source {
                 let (is_own, outcome) = (*wanted == after, outcome.await);
                 *job = None;
                 match outcome {
-                    // Its caller has left long ago.
-                    Ok(Ok(Some(description))) if !self.is_kept(&description) => {}
+                    // Also that of another caller, or several would discard each other's without end.
+                    Ok(Ok(Some(description))) if self.suits(&description, (!is_own).then_some(after)) => {
+                        return Ok(Some(description));
+                    }
+                    Ok(Ok(Some(_))) => {}
                     Ok(outcome) if is_own => return outcome,
                     _ => {}
                 }
@@ -105,8 +108,10 @@ impl Source {
         timeout(SNAPSHOT_WAIT, answer).await.map_or(Poll::Pending, Poll::Ready)
     }
 
-    fn is_kept(&self, description: &[u8]) -> bool {
-        SnapshotCopy::describe(description).is_ok_and(|(snapshot, _)| self.fetch(snapshot.begin).is_ok())
+    /// Whether a snapshot is new enough, and still kept: the caller that it was made for may have left long ago.
+    fn suits(&self, description: &[u8], after: Option<Lsn>) -> bool {
+        SnapshotCopy::describe(description)
+            .is_ok_and(|(snapshot, _)| Some(snapshot.begin) > after && self.fetch(snapshot.begin).is_ok())
     }
 
     fn prepare(self: &Arc<Self>, after: Lsn) -> oneshot::Receiver<Result<Option<Vec<u8>>>> {

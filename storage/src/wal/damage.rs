@@ -22,8 +22,13 @@ impl Reported {
         }
     }
 
-    pub(crate) fn take(&self) -> BTreeMap<u64, Error> {
-        std::mem::take(&mut self.lock())
+    /// The oldest segment. It stays until [`remove`](Self::remove), so that a stop in between sees it.
+    pub(crate) fn first(&self) -> Option<(u64, Error)> {
+        self.lock().first_key_value().map(|(segment, error)| (*segment, error.clone()))
+    }
+
+    pub(crate) fn remove(&self, segment: u64) {
+        self.lock().remove(&segment);
     }
 
     pub(crate) fn is_empty(&self) -> bool {

@@ -74,7 +74,8 @@ impl Set {
     fn try_to_heal(&mut self, at: usize) -> Result<bool, Error> {
         let (member, dir) = (&self.members[at], Path::new(DIR));
         let pending = || {
-            Decision::load(&member.disk, dir).map(|decision| Healing::pending(&member.disk, dir, &decision))
+            Decision::load(&member.disk, dir)
+                .and_then(|decision| Healing::pending(&member.disk, dir, &decision))
         };
         if pending()?.is_none() {
             let Err(error) = member.open(None, self.random.next_u64(), &self.network) else {

@@ -138,8 +138,9 @@ impl Core {
 
     /// Replaces or deletes all files that are known to be damaged.
     fn repair(&self) -> Result<()> {
-        for (first_lsn, error) in self.wal.damage.take() {
+        while let Some((first_lsn, error)) = self.wal.damage.first() {
             self.note_damaged_segment(first_lsn, &error)?;
+            self.wal.damage.remove(first_lsn);
         }
         let files = self.scrubber.found().unrepaired.clone();
         let need =
