@@ -26,7 +26,7 @@ use super::{
         ASK, GOSSIP, NEXT_PIECE, Named, NextPiece, Piece, Reply, Request, STATE, UNSUPPORTED, decode, encode,
     },
     rivals,
-    sets::{Transport, ask},
+    sets::{Transport, ask, check_reachable},
 };
 use crate::{
     node::{
@@ -293,6 +293,11 @@ impl Cluster {
         if own == data_set {
             let what = "this node has the data of the cluster already: a set that joins begins with empty directories";
             return Err(Error::invalid(what));
+        }
+        let is_listed =
+            |placement: Arc<Placement>| placement.map.sets.values().any(|set| set.data_set == data_set);
+        if !self.node.placement().is_some_and(is_listed) {
+            check_reachable(&*self.transport, &nodes).await?;
         }
         let own_nodes: Vec<_> =
             self.own_names().iter().filter_map(|node| node.seen_from(asked.host())).collect();

@@ -9,6 +9,7 @@ use std::{
 
 use bytes::Bytes;
 use emberkeep_client::{Address, PeerKey};
+use futures_util::{StreamExt, stream::FuturesUnordered};
 
 use super::message::{ASK, Reply, Request, STATE, decode, encode};
 use crate::{
@@ -83,6 +84,21 @@ impl Transport for Links {
             status.map_err(|late| NoReply::Lost(late.to_string()))?
         })
     }
+}
+
+/// Checks that a node of a joining set answers at its address. The set fetches its slots itself, so it would get them anyway.
+///
+/// # Errors
+/// `InvalidArgument`.
+pub(super) async fn check_reachable(transport: &dyn Transport, nodes: &[Advertised]) -> Result<()> {
+    let mut answers: FuturesUnordered<_> = nodes.iter().map(|node| transport.status(&node.http)).collect();
+    let mut reasons = Vec::new();
+    while let Some(answer) = answers.next().await {
+        let Err(NoReply::Lost(why)) = answer else { return Ok(()) };
+        reasons.push(why);
+    }
+    let what = "the first set cannot reach the set that joins: check its --advertise, its certificate and the network";
+    Err(Error::invalid(format!("{what} ({})", reasons.join("; "))))
 }
 
 /// Asks the nodes of a set, the primary first, and the nodes that they refer to. Returns the first answer, and the node that gave

@@ -221,7 +221,15 @@ struct Wire {
 
 impl Transport for Wire {
     fn status(&self, of: &Address) -> Probed {
-        // Only the first set asks, for a rival at its own address.
+        let map = self.world.running(0).and_then(|(first, _)| first.node.placement());
+        let mut listed =
+            map.iter().flat_map(|placement| placement.map.sets.values()).flat_map(|set| &set.nodes);
+        if self.from == 0 && number_of(of) != 0 && listed.all(|node| node.http != *of) {
+            return Box::pin(async {
+                Err(crate::replication::peer::NoReply::NotReady("it is joining".to_owned()))
+            });
+        }
+        // Otherwise only the first set asks, for a rival at its own address.
         assert_eq!(
             (self.from, number_of(of)),
             (0, 0),

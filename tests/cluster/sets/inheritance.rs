@@ -88,3 +88,12 @@ fn a_removal_that_cannot_fit_is_refused_and_a_limit_below_the_data_is_accepted()
     assert_eq!(request("POST", "/cluster/sets/2?weight=0", b"").status, 200);
     eventually(|| cluster.status(0)["cluster"]["sets"][0]["slots"] == 16384);
 }
+
+#[test]
+fn a_set_that_the_cluster_cannot_reach_takes_no_slots() {
+    let (mut cluster, nowhere) = (Cluster::of_one(), format!("localhost:{}", free_ports(1)[0]));
+    cluster.add(free_ports(2), &["--join", &cluster.url(0), "--advertise", &nowhere]);
+    cluster.start(1);
+    eventually(|| cluster.said().contains("check its --advertise"));
+    assert!(cluster.status(0)["cluster"].is_null());
+}
