@@ -155,7 +155,11 @@ fn of_other_set(number: u16, state: Option<&SetState>) -> Option<Finding> {
         level: worst.level,
         sentence,
         reason: Some(worst.to_string()),
-        next: worst.next.clone(),
+        next: worst
+            .run
+            .as_ref()
+            .map(|_| format!("Ask a node of replica set {number} for the next step."))
+            .or(worst.next.clone()),
         run: None,
     })
 }

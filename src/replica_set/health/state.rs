@@ -13,7 +13,7 @@ use crate::{
         replication::view::{Cause, Trouble},
         set_state::{Guarantee, SetState},
     },
-    replica_set::membership::identity::is_memory_only,
+    replica_set::{membership::identity::is_memory_only, timing::UNREADY_AFTER},
 };
 
 impl Facts {
@@ -27,7 +27,11 @@ impl Facts {
             (false, true) => Guarantee::Disk,
             (false, false) => Guarantee::Quorum,
         };
-        let working = self.count_voters(verdict, |state| matches!(state, State::Ready | State::Following));
+        let working = self.count_voters(verdict, |id, member| {
+            matches!(member.state, State::Ready | State::Following)
+                && !self.disk(id).is_full
+                && !is_far_behind(member)
+        });
         let survives_failures = working.saturating_sub(self.quorum());
         let mut state =
             SetState { reads: true, writes: true, guarantee, survives_failures, ..SetState::default() };
@@ -59,13 +63,13 @@ impl Facts {
 
     /// The number of voters that answer.
     pub fn answering(&self, verdict: &Verdict) -> usize {
-        self.count_voters(verdict, |state| state != State::Silent)
+        self.count_voters(verdict, |_, member| member.state != State::Silent)
     }
 
-    fn count_voters(&self, verdict: &Verdict, counts: impl Fn(State) -> bool) -> usize {
+    fn count_voters(&self, verdict: &Verdict, counts: impl Fn(u64, &Condition) -> bool) -> usize {
         self.voters
             .iter()
-            .filter(|id| verdict.members.get(id).is_some_and(|member| counts(member.state)))
+            .filter(|id| verdict.members.get(id).is_some_and(|member| counts(**id, member)))
             .count()
     }
 
@@ -103,6 +107,7 @@ impl Facts {
             State::Broken => ("is broken", Some("Repair it")),
             _ if condition.problem.is_some() => ("has a problem", None),
             state if state == State::Copying || !self.voters.contains(&id) => ("is copying the data", None),
+            _ if is_far_behind(condition) => ("is still catching up", None),
             _ => return None,
         };
         let margin = if survives_failures > 0 {
@@ -114,11 +119,18 @@ impl Facts {
             reason: condition.problem.clone(),
             ..Finding::new(Warn, format!("Safe, but {name} {what}."))
         };
+        let is_encrypted = self.members.get(&id).is_some_and(|member| member.http.starts_with("https"));
+        let scheme = if is_encrypted { "https" } else { "http" };
         Some(match remedy {
             None => finding.next(margin),
             Some(remedy) => finding
                 .next(format!("{margin} {remedy}, or start a new node and replace it:"))
-                .run(&format!("cluster replace {name} http://NEW-NODE:8080 --url THIS-NODE")),
+                .run(&format!("cluster replace {name} {scheme}://NEW-NODE:8080 --url THIS-NODE")),
         })
     }
+}
+
+/// Writes would wait long for this member if another one failed.
+fn is_far_behind(member: &Condition) -> bool {
+    member.lag.is_some_and(|lag| u128::from(lag.ms) > UNREADY_AFTER.as_millis())
 }

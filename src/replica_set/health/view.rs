@@ -76,7 +76,9 @@ impl Facts {
     }
 
     pub fn name(&self, id: u64) -> &str {
-        self.members.get(&id).map_or("a former member", |member| &member.name)
+        self.members
+            .get(&id)
+            .map_or(if id == self.own { "this node" } else { "a former member" }, |member| &member.name)
     }
 
     pub fn quorum(&self) -> usize {
@@ -397,6 +399,21 @@ mod tests {
             facts.reports.extend([(2, None), (3, None)]);
             assert_eq!(facts.handicap().is_some(), bad == HUNG, "{bad:?}");
         }
+    }
+
+    #[test]
+    fn a_follower_that_is_full_far_behind_or_damaged_is_a_finding() {
+        let state = |facts: &Facts| {
+            let state = facts.state(&facts.verdict(), false);
+            (state.survives_failures, state.findings.len())
+        };
+        let [well, mut behind, mut damaged] = [[WELL; 3]; 3].map(of);
+        behind.progress.get_mut(&2).unwrap().behind.as_mut().unwrap().1.ms = 9000;
+        damaged.reports.insert(2, Some(Report { damage: Some("a segment".to_owned()), ..Report::default() }));
+        assert_eq!(
+            [&well, &of([WELL, FULL, WELL]), &behind, &damaged].map(state),
+            [(1, 0), (0, 1), (0, 1), (1, 1)]
+        );
     }
 
     #[test]
