@@ -243,7 +243,7 @@ impl Respond for PeerHandlers {
                     // It locks stripes, which a script may hold.
                     let node = self.node.clone();
                     let noted = spawn_blocking(move || match kind {
-                        HITS => node.engine().note_hits(&request),
+                        HITS => node.receive_hits(&request),
                         _ => node.receive_access_state(&request),
                     });
                     return noted.await.map(|()| vec![]).map_err(|error| error.to_string());

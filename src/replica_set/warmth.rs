@@ -1,4 +1,4 @@
-//! Tells the followers what is read on the primary, so that the next primary evicts the right entries.
+//! Tells the other members what is read here, so that this primary and the next one evict the right entries.
 
 use std::sync::Arc;
 
@@ -14,12 +14,12 @@ use super::{
     },
 };
 
-/// Sends a sample of the keys that were read. It covers the time since the last access state, and earlier releases.
+/// Sends a sample of the keys that were read. It covers reads on followers, and the time since the last access state.
 pub(super) async fn share_hits(handlers: Arc<PeerHandlers>) {
     loop {
         ticks(SHARE_HITS_EVERY).await;
         let keys = handlers.node.sample_reads();
-        if !keys.is_empty() && handlers.data.leads().is_some() {
+        if !keys.is_empty() {
             handlers.call_others(HITS, &keys).await;
         }
     }

@@ -84,6 +84,17 @@ fn hot_keys_survive_a_failover() {
 }
 
 #[test]
+fn the_primary_learns_of_reads_on_a_follower() {
+    let set = Set::start_with(&["--eviction", "lfu"]);
+    let [mut primary, mut follower] = [0, 1].map(|after| set.redis((set.primary() + after) % 3));
+    write(&mut primary, 0..1, "");
+    eventually(|| {
+        (0..20).for_each(|_| drop(follower.say("GET 0")));
+        primary.say("OBJECT FREQ 0").int() > 5
+    });
+}
+
+#[test]
 fn the_earliest_expiry_goes_first_just_after_startup() {
     let dir = tempfile::tempdir().unwrap();
     let (process, mut client) = start(dir.path(), "ttl");

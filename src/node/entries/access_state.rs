@@ -15,7 +15,7 @@ use std::{
 use emberkeep_storage::Eviction;
 
 use crate::node::{
-    Node,
+    Node, Role,
     export::{NewFile, file},
 };
 
@@ -29,7 +29,7 @@ const INTERVAL: (u64, u64) = (5, 50);
 
 #[derive(Debug, Default)]
 pub(in crate::node) struct AccessState {
-    /// Chunks from the primary.
+    /// Chunks from the primary, or samples from its followers.
     received: AtomicU64,
     /// [`Node::access_changes`] at the last save. Held during a save.
     saved: Mutex<u64>,
@@ -54,6 +54,12 @@ impl Node {
         self.access_state
             .received
             .fetch_add(self.engine.restore_access_state(chunk).into(), Ordering::Relaxed);
+    }
+
+    /// Applies a sample of another member's hits. A follower saves them with the next state from its primary. Blocks.
+    pub(crate) fn receive_hits(&self, keys: &[u8]) {
+        self.engine.note_hits(keys);
+        self.access_state.received.fetch_add((self.role() == Role::Primary).into(), Ordering::Relaxed);
     }
 
     /// Applies the file, as far as it can be read. Blocks.

@@ -8,7 +8,7 @@ pub(crate) const MESSAGE_WITH_TIME: u8 = 2;
 pub(crate) const STATUS: u8 = 3;
 /// Waits until the entries up to an index are applied: u64, little-endian.
 pub(crate) const WAIT: u8 = 4;
-/// Keys that were read on the primary, as `Engine::take_hits` returns them.
+/// Keys that were read on the sender, as `Engine::take_hits` returns them.
 pub(crate) const HITS: u8 = 5;
 /// Asks for a `Report`, in JSON. Release 84258ad refuses this and the next one.
 pub(crate) const REPORT: u8 = 6;
