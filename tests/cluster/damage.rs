@@ -41,7 +41,7 @@ impl Set {
 
 #[test]
 fn a_follower_catches_up_although_the_log_and_the_snapshot_of_the_primary_are_damaged() {
-    for kind in ["wal/0", "snap/"] {
+    for kind in ["wal/00", "snap/"] {
         let mut set = Set::start_with(FLAGS);
         let primary = set.primary();
         let (away, third) = ((primary + 1) % 3, (primary + 2) % 3);
@@ -68,7 +68,7 @@ fn a_member_heals_at_startup_and_leaves_a_second_case_to_the_operator() {
     let mut set = Set::start_with(FLAGS);
     let (written, node) = (set.fill(10, 300_000), set.primary());
     set.kill(node);
-    let damaged = set.files(node, "wal/0").remove(0);
+    let damaged = set.files(node, "wal/00").remove(0);
     flip(&damaged, IN_FIRST_VALUE);
     set.begin(node);
     assert_eq!(
@@ -100,7 +100,7 @@ fn a_damaged_majority_waits_and_says_why() {
     set.fill(10, 300_000);
     for node in [0, 1] {
         set.kill(node);
-        flip(&set.files(node, "wal/0")[0], IN_FIRST_VALUE);
+        flip(&set.files(node, "wal/00")[0], IN_FIRST_VALUE);
     }
     let before = [0, 1].map(|node| set.files(node, ""));
     [0, 1].into_iter().for_each(|node| set.begin(node));
@@ -116,7 +116,7 @@ fn a_damaged_majority_waits_and_says_why() {
 fn a_primary_whose_reload_finds_damage_restarts_itself_and_heals() {
     let set = Set::start_with(FLAGS);
     let (written, primary) = (set.fill(10, 300_000), set.primary());
-    flip(&set.files(primary, "wal/0")[0], IN_FIRST_VALUE);
+    flip(&set.files(primary, "wal/00")[0], IN_FIRST_VALUE);
     let signal = |name| [1, 2].map(|after| set.nodes[(primary + after) % 3].as_ref().unwrap().signal(name));
     signal("STOP");
     // It loses this write with the lead.

@@ -205,7 +205,7 @@ fn a_backup_that_meets_damage_has_it_repaired_and_succeeds() {
     let mut node = Node::on(&data, &["--compress", "none"]);
     assert_eq!(run(&["backup", &node.url(), path(&backups)]).0, 0);
     (0..20).for_each(|i| node.put(&format!("k{i}"), &[i; 1000]));
-    damage::flip(&damage::files(&data, "wal/0")[0], 5000);
+    damage::flip(&damage::files(&data, "wal/00")[0], 5000);
     let (code, said) = run(&["backup", &node.url(), path(&backups)]);
     assert_eq!(code, 0, "{said}");
     assert!(node.said().contains("damaged data on the disk"));

@@ -41,8 +41,8 @@ enum Fault {
 use Fault::*;
 
 const FAULTS: [Fault; 10] = [
-    Damage("wal/0"),
-    LiveDamage("wal/0"),
+    Damage("wal/00"),
+    LiveDamage("wal/00"),
     Damage("set/0"),
     LostQuorum,
     Damage("snap/"),

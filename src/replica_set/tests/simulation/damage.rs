@@ -24,7 +24,7 @@ use crate::{
 };
 
 /// The kinds of files, by a part of their path.
-const KINDS: [&str; 5] = ["wal/0", "snap/", "MANIFEST", "set/0", "set/STATE"];
+const KINDS: [&str; 5] = ["wal/00", "snap/", "MANIFEST", "set/0", "set/STATE"];
 const WHOLE_WITHIN: Duration = Duration::from_secs(10);
 
 impl Set {
