@@ -9,22 +9,19 @@ VALKEY_DIR has valkey-server and valkey-benchmark. Prints Markdown tables.
 
 import hashlib
 import os
-import socket
 import statistics
 import subprocess
 import sys
-import tempfile
 import threading
 import time
-from collections.abc import Callable, Iterable, Iterator
-from contextlib import ExitStack, contextmanager
-from dataclasses import dataclass
-from itertools import islice
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack
 from pathlib import Path
+
+from servers import Command, Connection, Server, serve
 
 ROUNDS = int(os.environ.get("ROUNDS", "5"))
 REQUESTS = 200_000
-Command = tuple[str, ...]
 
 # In this order: each read finds what the writes before it have left. `__rand_int__` is one of 100,000 numbers.
 LOADS: list[Command] = [
@@ -53,69 +50,6 @@ TYPES: dict[str, tuple[str, Callable[[int], Command]]] = {
     "set of integers": ("SADD", lambda n: (str(n),)),
     "sorted set": ("ZADD", lambda n: (str(n), f"member:{n:09}")),
 }
-
-
-class Connection:
-    """For commands whose reply is one line."""
-
-    def __init__(self, port: int) -> None:
-        self.socket = socket.create_connection(("127.0.0.1", port))
-        self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        self.replies = self.socket.makefile("rb")
-
-    def run(self, commands: Iterable[Command]) -> None:
-        rest = iter(commands)
-        while batch := list(islice(rest, 100)):
-            lines = (f"*{len(words)}\r\n" + "".join(f"${len(word)}\r\n{word}\r\n" for word in words) for words in batch)
-            self.socket.sendall("".join(lines).encode())
-            for _ in batch:
-                if (reply := self.replies.readline())[:1] not in (b"+", b":"):
-                    raise ConnectionError(reply)
-
-
-@dataclass
-class Server:
-    pid: int
-    port: int
-
-    def resident(self) -> int:
-        return int(Path(f"/proc/{self.pid}/statm").read_text().split()[1]) * os.sysconf("SC_PAGESIZE")
-
-
-def free_port() -> int:
-    with socket.socket() as listener:
-        listener.bind(("127.0.0.1", 0))
-        return int(listener.getsockname()[1])
-
-
-@contextmanager
-def serve(binary: Path, is_durable: bool = True) -> Iterator[Server]:
-    port = free_port()
-    with tempfile.TemporaryDirectory() as data:
-        if binary.name == "valkey-server":
-            flags = ["--bind", "127.0.0.1", "--port", str(port), "--dir", data, "--save", "", "--appendfsync", "always"]
-            flags += ["--appendonly", "yes" if is_durable else "no", "--auto-aof-rewrite-percentage", "0"]
-        else:
-            flags = ["--resp-port", str(port), "--port", str(free_port()), "--data-dir", data, "--max-memory", "8GiB"]
-            flags += [] if is_durable else ["--memory-only"]
-        process = subprocess.Popen([binary, *flags], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
-        try:
-            while not answers(port):
-                if process.poll() is not None:
-                    sys.exit(f"{binary} has ended with {process.returncode}")
-                time.sleep(0.05)
-            yield Server(process.pid, port)
-        finally:
-            process.kill()
-            process.wait()
-
-
-def answers(port: int) -> bool:
-    try:
-        Connection(port).run([("PING",)])
-    except OSError:
-        return False
-    return True
 
 
 def rate_of(load: Command, benchmark: Path, port: int, requests: int) -> float:
@@ -165,7 +99,7 @@ def memory(ours: Path, peer: Path) -> None:
         for size in sizes:
             grown, commands = [], list(fill(kind, total // size, size))
             for binary in (ours, peer):
-                with serve(binary, is_durable=False) as server:
+                with serve(binary, fsync=None) as server:
                     before = server.resident()
                     Connection(server.port).run(commands)
                     grown.append((server.resident() - before) / total)
