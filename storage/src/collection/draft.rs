@@ -4,7 +4,10 @@ use super::{
     large::{BASE_CHARGE, HASH_LEN, Large, Mismatch},
     tree::charge_of,
 };
-use crate::format::collection::{DataType, Element, Items, Packed, Step, put_item};
+use crate::format::{
+    collection::{DataType, Element, Items, Packed, Step, put_item},
+    stream::PENDING,
+};
 
 /// A small collection has at most this many items …
 const SMALL_COUNT_MAX: usize = 128;
@@ -21,6 +24,7 @@ pub(crate) fn is_small(packed: Packed<'_>) -> bool {
 /// About the most that these steps add to the charge of a collection. `small`: its items, if it is small.
 pub(crate) fn growth_max(data_type: DataType, small: Option<Packed<'_>>, steps: &[u8]) -> u64 {
     let in_trees = |item: &[u8]| match data_type {
+        DataType::Stream if item[0] == PENDING => 2 * charge_of(item.len()),
         DataType::List | DataType::Stream => charge_of(item.len()),
         DataType::Set => charge_of(HASH_LEN + item.len()),
         DataType::SortedSet => 2 * charge_of(HASH_LEN + item.len()),
@@ -34,7 +38,7 @@ pub(crate) fn growth_max(data_type: DataType, small: Option<Packed<'_>>, steps: 
     Step::all(steps).for_each(|step| match step {
         Step::Insert(item) => add(item),
         Step::Splice { items, .. } => items.for_each(&mut add),
-        Step::Remove(_) | Step::Patch { .. } => {}
+        Step::Remove(_) | Step::Patch { .. } | Step::Take { .. } => {}
     });
     let outgrows = |small: &Packed<'_>| {
         count > 0
@@ -79,6 +83,26 @@ impl Draft {
         Some(Draft::Small { data_type: large.data_type, count, items })
     }
 
+    /// Applies the steps of an edit. A new large collection is built at once.
+    pub(crate) fn apply_all(&mut self, steps: &[u8]) -> Result<(), Mismatch> {
+        let inserted =
+            || Step::all(steps).map(|step| if let Step::Insert(item) = step { Some(item) } else { None });
+        if let Draft::Small {
+            data_type: data_type @ (DataType::Hash | DataType::Set | DataType::SortedSet),
+            count: 0,
+            ..
+        } = *self
+            && steps.len() > 2 * SMALL_LEN_MAX
+            && inserted().all(|item| item.is_some())
+        {
+            let mut large = Large::new(data_type);
+            large.fill(inserted().flatten());
+            *self = Draft::Large(large);
+            return Ok(());
+        }
+        Step::all(steps).try_for_each(|step| self.apply(step))
+    }
+
     pub(crate) fn apply(&mut self, step: Step<'_>) -> Result<(), Mismatch> {
         let (data_type, count, items) = match self {
             Draft::Small { data_type, count, items } => (*data_type, count, items),
@@ -105,7 +129,7 @@ impl Draft {
             Step::Splice { at, removed, items: new } if at + removed <= *count => {
                 splice(items, count, at, removed, new)
             }
-            Step::Splice { .. } | Step::Patch { .. } => return Err(Mismatch),
+            Step::Splice { .. } | Step::Patch { .. } | Step::Take { .. } => return Err(Mismatch),
         }
         let packed = Packed { count: *count, has_deadlines: false, items: Items(items) };
         if !is_small(packed) {

@@ -2,12 +2,13 @@
 //!
 //! | type | `named`: by the hash of the name | `ordered` |
 //! |---|---|---|
-//! | list, stream | | its items |
+//! | list | | its items |
+//! | stream | without a hash: group, consumer and id of its pending entries | its items |
 //! | set | its items | |
 //! | hash | its items | deadline and field, of the fields that have one |
 //! | sorted set | its items | its items |
 
-use std::hash::Hasher;
+use std::{hash::Hasher, sync::Arc};
 
 use siphasher::sip::SipHasher13;
 use smallvec::SmallVec;
@@ -18,7 +19,10 @@ use super::{
 };
 use crate::{
     clock::UnixMillis,
-    format::collection::{DataType, Element, Items, NUMBER_LEN, Packed, Step, put_item},
+    format::{
+        collection::{DataType, Element, Items, NUMBER_LEN, Packed, Step, put_item},
+        stream::{PENDING, Record, put_name},
+    },
 };
 
 /// Bytes of the hash in front of each item of `named`.
@@ -59,6 +63,29 @@ fn one_item(parts: &[&[u8]]) -> Item {
     let mut item = Item::from_slice(&[len as u8]);
     parts.iter().for_each(|part| item.extend_from_slice(part));
     item
+}
+
+/// What `named` has for an item of a stream, with its length.
+fn owner_of(item: &[u8]) -> Option<Item> {
+    let Element { name, value, .. } = (item[0] == PENDING).then(|| Element::of(DataType::Stream, item))?;
+    let Ok(Record::Pending(pending)) = Record::read(name, value) else { unreachable!("checked by decode") };
+    let mut name = Vec::with_capacity(item.len());
+    put_name(&mut name, PENDING, &[pending.group, pending.consumer], Some(pending.id));
+    Some(one_item(&[&name]))
+}
+
+/// Replaces an item of a tree whose items ascend.
+fn replace(tree: &mut Tree, old: Option<Item>, new: Option<Item>) {
+    if old == new {
+        return;
+    }
+    let rank = |tree: &Tree, item: &[u8]| tree.seek(Items(item).next().expect("it is one item")).rank;
+    if let Some(old) = old {
+        tree.splice(rank(tree, &old), 1, Items::default());
+    }
+    if let Some(new) = new {
+        tree.splice(rank(tree, &new), 0, Items(&new));
+    }
 }
 
 impl Large {
@@ -157,10 +184,34 @@ impl Large {
         match self.data_type {
             DataType::List => self.ordered.splice(self.len(), 0, packed.items),
             DataType::Stream if self.is_below(packed.items) => {
+                packed.items.for_each(|item| replace(&mut self.named, None, owner_of(item)));
                 self.ordered.splice(self.len(), 0, packed.items)
+            }
+            DataType::Hash | DataType::Set | DataType::SortedSet if self.len() == 0 => {
+                self.fill(packed.items)
             }
             _ => packed.items.for_each(|item| self.insert(item)),
         }
+    }
+
+    /// Builds the empty trees of a hash, a set or a sorted set from sorted runs. Of items with one name, the last one counts.
+    pub(super) fn fill<'a>(&mut self, items: impl Iterator<Item = &'a [u8]>) {
+        let name = |item| Element::of(self.data_type, item).name;
+        let mut items: Vec<_> = items.map(|item| (u32::from_be_bytes(hash_of(name(item))), item)).collect();
+        items.reverse();
+        items.sort_by(|one, other| one.0.cmp(&other.0).then_with(|| name(one.1).cmp(name(other.1))));
+        items.dedup_by(|one, other| one.0 == other.0 && name(one.1) == name(other.1));
+        let (mut named, mut ordered) = (Vec::new(), Vec::new());
+        for (hash, item) in items {
+            put_item(&mut named, &[&hash.to_be_bytes(), item]);
+            ordered.extend_from_slice(&self.order_of(item).unwrap_or_default());
+        }
+        self.named.splice(0, 0, Items(&named));
+        let mut sorted: Vec<_> = Items(&ordered).collect();
+        sorted.sort_unstable();
+        named.clear();
+        sorted.into_iter().for_each(|item| put_item(&mut named, &[item]));
+        self.ordered.splice(0, 0, Items(&named));
     }
 
     /// Whether all items of a stream are below these, which ascend.
@@ -172,12 +223,15 @@ impl Large {
         match step {
             Step::Insert(item) => self.insert(item),
             Step::Remove(name) if self.data_type == DataType::Stream => {
-                self.ordered.splice(self.find(name).map_err(|_| Mismatch)?.0, 1, Items::default());
+                let (rank, item) = self.find(name).map_err(|_| Mismatch)?;
+                let owner = owner_of(item);
+                replace(&mut self.named, owner, None);
+                self.ordered.splice(rank, 1, Items::default());
             }
             Step::Remove(name) => {
                 let (rank, item) = self.find(name).map_err(|_| Mismatch)?;
                 let order = self.order_of(item);
-                self.reorder(order, None);
+                replace(&mut self.ordered, order, None);
                 self.named.splice(rank, 1, Items::default());
             }
             Step::Splice { at, removed, items } if at + removed <= self.len() => {
@@ -192,9 +246,17 @@ impl Large {
                         self.named.splice(rank, 1, Items::default());
                     }
                 }
+                if self.data_type == DataType::Stream {
+                    // Pending entries come last.
+                    let from = at.max(self.ordered.len() - self.named.len());
+                    self.ordered
+                        .iter(from)
+                        .take((at + removed).saturating_sub(from))
+                        .for_each(|item| replace(&mut self.named, owner_of(item), None));
+                }
                 self.ordered.splice(at, removed, items);
             }
-            Step::Splice { .. } | Step::Patch { .. } => return Err(Mismatch),
+            Step::Splice { .. } | Step::Patch { .. } | Step::Take { .. } => return Err(Mismatch),
         }
         Ok(())
     }
@@ -202,7 +264,9 @@ impl Large {
     fn insert(&mut self, item: &[u8]) {
         let name = Element::of(self.data_type, item).name;
         if self.data_type == DataType::Stream {
-            let (rank, replaced) = self.find(name).map_or_else(|rank| (rank, 0), |(rank, _)| (rank, 1));
+            let (rank, replaced, old) =
+                self.find(name).map_or_else(|rank| (rank, 0, None), |(rank, old)| (rank, 1, owner_of(old)));
+            replace(&mut self.named, old, owner_of(item));
             return self.ordered.splice(rank, replaced, Items(&one_item(&[item])));
         }
         let hash = hash_of(name);
@@ -210,7 +274,8 @@ impl Large {
             Ok((rank, old)) => (rank, 1, self.order_of(old)),
             Err(rank) => (rank, 0, None),
         };
-        self.reorder(old, self.order_of(item));
+        let new = self.order_of(item);
+        replace(&mut self.ordered, old, new);
         self.named.splice(rank, replaced, Items(&one_item(&[&hash, item])));
     }
 
@@ -226,17 +291,13 @@ impl Large {
         }
     }
 
-    /// Replaces an item of `ordered`.
-    fn reorder(&mut self, old: Option<Item>, new: Option<Item>) {
-        if old == new {
-            return;
-        }
-        let rank = |tree: &Tree, item: &[u8]| tree.seek(Items(item).next().expect("it is one item")).rank;
-        if let Some(old) = old {
-            self.ordered.splice(rank(&self.ordered, &old), 1, Items::default());
-        }
-        if let Some(new) = new {
-            self.ordered.splice(rank(&self.ordered, &new), 0, Items(&new));
+    /// As [`Tree::reallocate`], over the ranks of both trees in turn.
+    pub(crate) fn reallocate(&mut self, from: usize, visit: &mut dyn FnMut(&mut Arc<[u8]>)) -> Option<usize> {
+        let first = self.named.len();
+        if from < first {
+            self.named.reallocate(from, visit)
+        } else {
+            Some(first + self.ordered.reallocate(from - first, visit)?)
         }
     }
 
@@ -247,6 +308,12 @@ impl Large {
         if self.data_type == DataType::Stream {
             let names = self.ordered.iter(0).map(|item| Element::of(self.data_type, item).name);
             assert!(names.is_sorted_by(|one, next| one < next), "the names of a stream ascend");
+            let mut owners: Vec<_> = self.ordered.iter(0).filter_map(owner_of).collect();
+            owners.sort_unstable_by(|one, other| Items(one).cmp(Items(other)));
+            assert!(
+                self.named.iter(0).eq(owners.iter().flat_map(|item| Items(item))),
+                "each pending entry is listed by its consumer"
+            );
         }
         if matches!(self.data_type, DataType::List | DataType::Stream) {
             return;

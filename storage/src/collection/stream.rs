@@ -1,15 +1,17 @@
 //! Reads a collection as a stream. Its entries come first, so their ranks are those of the collection.
 
-use std::ops::Range;
+use std::{collections::BTreeMap, ops::Range};
 
 use super::Collection;
 use crate::format::{
-    collection::{DataType, Element},
+    collection::{DataType, Element, Items},
     stream::{
         CONSUMER, Consumer, ENTRY, Fields, GROUP, Group, HEADER, Header, PENDING, Pending, Record, StreamId,
         put_name,
     },
 };
+
+const ID_LEN: usize = 16;
 
 /// A stream at one moment.
 #[derive(Clone, Copy, Debug)]
@@ -148,7 +150,45 @@ impl<'a> Stream<'a> {
         self.of.range(start..self.pending_ranks(group).end).filter_map(as_pending)
     }
 
-    /// The ranks of all of them in the collection.
+    /// The pending entries of one consumer from this id on, in their order.
+    pub fn pending_of(
+        &self,
+        group: &'a [u8],
+        consumer: &'a [u8],
+        id: StreamId,
+    ) -> Box<dyn Iterator<Item = Pending<'a>> + 'a> {
+        let Some(large) = self.of.trees() else {
+            return Box::new(
+                self.pending_from(group, id).filter(move |pending| pending.consumer == consumer),
+            );
+        };
+        let (stream, first) = (*self, name(PENDING, &[group, consumer], Some(id)));
+        Box::new(large.named.seek(&first).map_while(move |item| {
+            let id = item.strip_prefix(&first[..first.len() - ID_LEN])?;
+            stream.pending(group, StreamId::from_bytes(id.try_into().ok()?))
+        }))
+    }
+
+    /// The number of pending entries of each consumer that has any.
+    pub fn pending_counts(&self, group: &[u8]) -> BTreeMap<&'a [u8], usize> {
+        let mut counts = BTreeMap::new();
+        let Some(large) = self.of.trees() else {
+            self.pending_from(group, StreamId::MIN)
+                .for_each(|pending| *counts.entry(pending.consumer).or_default() += 1);
+            return counts;
+        };
+        let prefix = name(PENDING, &[group], None);
+        let mut items = large.named.seek(&prefix);
+        while let (first, Some(item)) = (items.rank, items.next())
+            && let Some(consumer) = item.strip_prefix(&prefix[..]).and_then(|rest| Items(rest).next())
+        {
+            items = large.named.seek(&[&item[..item.len() - ID_LEN], &[u8::MAX; ID_LEN + 1]].concat());
+            counts.insert(consumer, items.rank - first);
+        }
+        counts
+    }
+
+    /// The ranks of all pending entries of a group in the collection.
     pub fn pending_ranks(&self, group: &[u8]) -> Range<usize> {
         self.ranks_of(name(PENDING, &[group], None))
     }

@@ -141,6 +141,28 @@ impl Tree {
         }
     }
 
+    /// Lets `visit` move the leaves around a rank to other addresses. Returns the rank behind them; `None` at the end, and if a clone
+    /// shares them.
+    pub(super) fn reallocate(&mut self, from: usize, visit: &mut dyn FnMut(&mut Arc<[u8]>)) -> Option<usize> {
+        let (mut children, mut rank) = (Arc::get_mut(&mut self.root).filter(|_| from < self.len)?, from);
+        while matches!(children[0].node, Node::Inner(_)) {
+            let index;
+            (index, rank) = locate(children, rank);
+            let Node::Inner(inner) = &mut children[index].node else {
+                unreachable!("all leaves have one depth")
+            };
+            children = Arc::get_mut(inner)?;
+        }
+        let mut end = from - rank;
+        for child in children {
+            if let Node::Leaf(bytes) = &mut child.node {
+                visit(bytes);
+            }
+            end += child.count;
+        }
+        Some(end)
+    }
+
     /// Asserts that counts, prefixes and the charge equal a recount.
     pub(super) fn check(&self) {
         fn count(children: &[Child]) -> usize {

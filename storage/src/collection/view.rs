@@ -156,7 +156,9 @@ impl<'a> Collection<'a> {
             self.iter().for_each(visit);
             return 0;
         };
-        let Ok(from) = u32::try_from(cursor) else { return 0 };
+        let Some(from) = u32::try_from(cursor).ok().filter(|_| self.data_type != DataType::Stream) else {
+            return 0;
+        };
         let mut last = None;
         for (visited, item) in large.seek_hash(from).enumerate() {
             let (hash, item) = item.split_first_chunk::<HASH_LEN>().expect("it begins with its hash");
@@ -192,6 +194,11 @@ impl<'a> Collection<'a> {
                 large.timed().take_while(|(at, _)| *at <= self.now).take(max).map(|(_, name)| name).collect()
             }
         }
+    }
+
+    /// Its trees, if it is large.
+    pub(super) fn trees(self) -> Option<&'a Large> {
+        if let Form::Large(large) = self.form { Some(large) } else { None }
     }
 
     /// The packed items around a rank that exists, and the number of them before it.

@@ -2,7 +2,10 @@
 //!
 //! The files beside this one add the use cases to [`Engine`] and [`Core`].
 
-use std::{fmt, sync::Arc};
+use std::{
+    fmt,
+    sync::{Arc, OnceLock},
+};
 
 use crate::{
     clock::{Clock, SystemClock, Timeline},
@@ -13,12 +16,12 @@ use crate::{
         ops::hits::Hits,
         removal::Removals,
         report::RecoveryReport,
+        string_view::InflatedCache,
     },
     error::{Error, ErrorKind, Result},
     evict::PolicyFactory,
-    format::op::Key,
-    format::payload::Payload,
-    index::Index,
+    format::{op::Key, payload::Payload},
+    index::{Index, share::Chosen},
     lsn::Lsn,
     manifest::ManifestStore,
     random::{Random, os_seed},
@@ -135,6 +138,8 @@ pub(crate) struct Core {
     pub(super) counters: Counters,
     /// A sample of the keys that readers ask for.
     pub(super) hits: Hits,
+    pub(super) inflated: InflatedCache,
+    pub(super) consumer_keys: OnceLock<Chosen>,
     pub(super) removals: Removals,
     /// Only the files matter: the index stays empty and is never read.
     pub(super) is_archive: bool,

@@ -35,6 +35,7 @@ mod removal;
 mod replication;
 mod report;
 mod stats;
+mod string_view;
 mod transaction;
 mod upgrade;
 mod value;
@@ -62,6 +63,7 @@ pub use self::{
     },
     report::{Progress, RecoveryReport},
     stats::Stats,
+    string_view::StringView,
     transaction::{Aborted, Editor, Transaction, Waiter, Watch},
     value::{
         Action, ActionOutcome, BatchOp, BatchOutcome, Condition, DeleteOutcome, Entry, Expiry, Incr,

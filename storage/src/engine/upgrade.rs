@@ -35,7 +35,7 @@ impl Engine {
 }
 
 impl Core {
-    fn format_version(&self) -> u16 {
+    pub(crate) fn format_version(&self) -> u16 {
         self.format.load(Ordering::Acquire) as u16
     }
 
@@ -56,7 +56,7 @@ impl Core {
         self.upgrade_format_to(FORMAT_VERSION_COLLECTIONS)
     }
 
-    fn upgrade_format_to(&self, version: u16) -> Result<()> {
+    pub(crate) fn upgrade_format_to(&self, version: u16) -> Result<()> {
         if version > FORMAT_VERSION_LATEST {
             return Err(Error::invalid(format!(
                 "format version {version} is newer than {FORMAT_VERSION_LATEST}"

@@ -22,16 +22,25 @@
 //!        3 splice   varint rank, varint number of items to remove there,   list; sorted set and stream, without items
 //!                   varint length of the items that take their place, items
 //!        4 patch    varint offset, varint length, bytes                    string
+//!        5 take     varint namespace, varint length, key                    all; format version 3
 //! ```
 //!
+//! `take` is a rename: the edit begins with the value that the other key had before the frame, in the version of the edit. It is only
+//! the first step of an edit, and only in a `Txn` frame.
+//!
 //! A step is resolved: it holds no condition, and does not depend on the layout of a collection in memory.
+
+use std::ops::Range;
 
 use super::{
     Defect,
     reader::{Reader, put_varint},
     stream::{self, Record},
 };
-use crate::{clock::UnixMillis, limits::VALUE_LEN_MAX};
+use crate::{
+    clock::UnixMillis,
+    limits::{KEY_LEN_MAX, VALUE_LEN_MAX},
+};
 
 const EDIT: u8 = 64;
 const PART: u8 = 128;
@@ -40,6 +49,7 @@ const INSERT: u8 = 1;
 const REMOVE: u8 = 2;
 const SPLICE: u8 = 3;
 const PATCH: u8 = 4;
+const TAKE: u8 = 5;
 
 /// Bytes of a score, and of a deadline.
 pub(crate) const NUMBER_LEN: usize = 8;
@@ -388,6 +398,11 @@ pub(crate) enum Step<'a> {
         offset: usize,
         bytes: &'a [u8],
     },
+    /// The old key of a rename.
+    Take {
+        namespace: u16,
+        key: &'a [u8],
+    },
 }
 
 impl<'a> Step<'a> {
@@ -400,6 +415,7 @@ impl<'a> Step<'a> {
                 Ok(Step::Splice { at, removed, items: Items(read_item(r)?) })
             }
             PATCH => Ok(Step::Patch { offset: r.length(VALUE_LEN_MAX)?, bytes: read_item(r)? }),
+            TAKE => Ok(Step::Take { namespace: r.length(u16::MAX.into())? as u16, key: read_item(r)? }),
             _ => Err(Defect::Unknown),
         }
     }
@@ -410,6 +426,7 @@ impl<'a> Step<'a> {
             Step::Remove(name) => (REMOVE, &[], name),
             Step::Splice { at, removed, items } => (SPLICE, &[at, removed], items.0),
             Step::Patch { offset, bytes } => (PATCH, &[offset], bytes),
+            Step::Take { namespace, key } => (TAKE, &[namespace.into()], key),
         };
         out.push(code);
         numbers.iter().for_each(|number| put_varint(out, *number as u64));
@@ -420,6 +437,14 @@ impl<'a> Step<'a> {
     pub(crate) fn encode_insert(data_type: DataType, element: &Element<'_>, out: &mut Vec<u8>) {
         out.push(INSERT);
         element.encode(data_type, out);
+    }
+
+    /// The positions and the bytes of the patches among checked steps.
+    pub(crate) fn patches(steps: &'a [u8]) -> impl Iterator<Item = (Range<usize>, &'a [u8])> {
+        Step::all(steps).filter_map(|step| match step {
+            Step::Patch { offset, bytes } => Some((offset..offset + bytes.len(), bytes)),
+            _ => None,
+        })
     }
 
     /// The steps in bytes that were checked.
@@ -447,6 +472,15 @@ impl<'a> Edit<'a> {
         Edit::read(data_type, value).expect("checked by decode")
     }
 
+    /// If it is a rename: the old namespace, the old key, and the steps that follow.
+    pub(crate) fn renames(&self) -> Option<(u16, &'a [u8], &'a [u8])> {
+        let mut r = Reader::new(self.steps);
+        let Step::Take { namespace, key } = Step::read(&mut r).ok()? else { return None };
+        (1..=KEY_LEN_MAX)
+            .contains(&key.len())
+            .then(|| (namespace, key, &self.steps[self.steps.len() - r.remaining()..]))
+    }
+
     fn read(data_type: Option<DataType>, value: &'a [u8]) -> Result<Self, Defect> {
         let mut r = Reader::new(value);
         let base = r.u64()?;
@@ -463,7 +497,7 @@ impl<'a> Edit<'a> {
 
     fn check(self, data_type: Option<DataType>) -> Result<(), Defect> {
         use DataType::{Hash, List, Set, SortedSet, Stream};
-        let mut r = Reader::new(self.steps);
+        let mut r = Reader::new(self.renames().map_or(self.steps, |(_, _, rest)| rest));
         while r.remaining() > 0 {
             match (Step::read(&mut r)?, data_type) {
                 (Step::Insert(item), Some(of @ (Hash | Set | SortedSet | Stream))) => check_item(of, item)?,

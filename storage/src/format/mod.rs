@@ -27,6 +27,8 @@ pub const FORMAT_VERSION: u16 = 1;
 /// The version of a data set after [`Engine::upgrade_format`](crate::Engine::upgrade_format): it may hold what [`collection`]
 /// describes. Its MANIFEST has this number.
 pub(crate) const FORMAT_VERSION_COLLECTIONS: u16 = 2;
+/// The version whose log may hold renames.
+pub(crate) const FORMAT_VERSION_RENAMES: u16 = 3;
 /// The version after [`Engine::upgrade_format`](crate::Engine::upgrade_format). [`FORMAT_VERSION_LATEST`] is newer.
 pub const FORMAT_VERSION_MAX: u16 = FORMAT_VERSION_COLLECTIONS;
 /// The newest version that this release reads: see [`Engine::upgrade_format_to`](crate::Engine::upgrade_format_to).

@@ -21,7 +21,7 @@
 
 use super::{
     Defect,
-    collection::{self, Tag},
+    collection::{self, Edit, Tag},
     reader::{Reader, put_varint},
 };
 use crate::{
@@ -116,6 +116,12 @@ impl<'a> Op<'a> {
             Op::Put(put) => put.key,
             Op::Delete(key) | Op::Touch { key, .. } => *key,
         }
+    }
+
+    /// Whether it takes the value of another key.
+    pub(crate) fn is_rename(&self) -> bool {
+        let Op::Put(put) = self else { return false };
+        matches!(Tag::of_put(put), Tag::Edit(data_type) if Edit::of(data_type, put.value).renames().is_some())
     }
 
     /// Appends the op to `out`.

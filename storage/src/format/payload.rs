@@ -16,7 +16,7 @@
 //! ```
 
 use super::{
-    Defect,
+    Defect, FORMAT_VERSION, FORMAT_VERSION_COLLECTIONS, FORMAT_VERSION_RENAMES,
     collection::Tag,
     frame::{Frame, Kind},
     op::{Key, Op, decode_key},
@@ -158,14 +158,14 @@ pub fn decode<'a>(frame: &Frame<'a>) -> Result<Payload<'a>, Defect> {
     let mut r = Reader::new(frame.payload);
     let payload = match frame.header.kind {
         kind @ (Kind::Put | Kind::Delete | Kind::Touch) => {
-            let op = decode_op(&mut r)?;
+            let op = decode_op(&mut r, kind)?;
             if op_kind(&op) != kind {
                 return Err(Defect::Malformed);
             }
             Payload::Op(op)
         }
-        Kind::Txn => Payload::Txn(decode_ops(&mut r)?),
-        Kind::Move => Payload::Move(decode_ops(&mut r)?),
+        Kind::Txn => Payload::Txn(decode_ops(&mut r, Kind::Txn)?),
+        Kind::Move => Payload::Move(decode_ops(&mut r, Kind::Move)?),
         Kind::Remove => {
             let form = r.u8()?;
             let mut removals = || checked(&mut r, |r| decode_removal(r).map(drop)).map(Removals);
@@ -198,29 +198,34 @@ pub fn decode<'a>(frame: &Frame<'a>) -> Result<Payload<'a>, Defect> {
     Ok(payload)
 }
 
-fn decode_ops<'a>(r: &mut Reader<'a>) -> Result<Ops<'a>, Defect> {
-    checked(r, |r| decode_op(r).map(drop)).map(Ops)
+fn decode_ops<'a>(r: &mut Reader<'a>, kind: Kind) -> Result<Ops<'a>, Defect> {
+    checked(r, |r| decode_op(r, kind).map(drop)).map(Ops)
 }
 
 /// An op of the log, which holds no parts.
-fn decode_op<'a>(r: &mut Reader<'a>) -> Result<Op<'a>, Defect> {
+fn decode_op<'a>(r: &mut Reader<'a>, kind: Kind) -> Result<Op<'a>, Defect> {
     match Op::decode(r)? {
         Op::Put(put) if put.type_tag != 0 && matches!(Tag::of_put(&put), Tag::Part(_)) => {
             Err(Defect::Malformed)
         }
+        op if kind != Kind::Txn && op.is_rename() => Err(Defect::Malformed),
         op => Ok(op),
     }
 }
 
 impl Payload<'_> {
-    /// Whether it holds something that format version 1 does not have.
-    pub(crate) fn needs_version_2(&self) -> bool {
-        let is_tagged = |op: Op<'_>| matches!(op, Op::Put(put) if put.type_tag != 0);
+    /// The first format version that has all that it holds.
+    pub(crate) fn format_version(&self) -> u16 {
+        let of_op = |op: Op<'_>| match op {
+            _ if op.is_rename() => FORMAT_VERSION_RENAMES,
+            Op::Put(put) if put.type_tag != 0 => FORMAT_VERSION_COLLECTIONS,
+            _ => FORMAT_VERSION,
+        };
         match *self {
-            Payload::Op(op) => is_tagged(op),
-            Payload::Txn(ops) | Payload::Move(ops) => ops.iter().any(is_tagged),
-            Payload::Config(bytes) => config_needs_version_2(bytes),
-            _ => false,
+            Payload::Op(op) => of_op(op),
+            Payload::Txn(ops) | Payload::Move(ops) => ops.iter().map(of_op).fold(FORMAT_VERSION, u16::max),
+            Payload::Config(bytes) if config_needs_version_2(bytes) => FORMAT_VERSION_COLLECTIONS,
+            _ => FORMAT_VERSION,
         }
     }
 }

@@ -190,21 +190,30 @@ impl Stripe {
     ///
     /// Removes tombstones too: [`flushed_at`](Self::flushed_at) is newer and replaces them.
     pub(crate) fn flush(&mut self, namespace: Option<u16>, before: Lsn) -> usize {
-        self.remove_older(before, |blob| namespace.is_none_or(|namespace| blob.key().namespace == namespace))
+        self.remove_older(namespace, before, |blob| {
+            namespace.is_none_or(|namespace| blob.key().namespace == namespace)
+        })
     }
 
-    /// Removes the chosen entries that are older than `before`.
-    pub(super) fn remove_older(&mut self, before: Lsn, is_chosen: impl Fn(&Blob) -> bool) -> usize {
+    /// Removes the chosen entries that are older than `before`. All are in `namespace`, if it is given.
+    pub(super) fn remove_older(
+        &mut self,
+        namespace: Option<u16>,
+        before: Lsn,
+        is_chosen: impl Fn(&Blob) -> bool,
+    ) -> usize {
         self.flushed_at = self.flushed_at.max(before);
         let live = self.len();
         self.tracked(|stripe| {
-            for slot in 0..stripe.slab.end() as Slot {
+            let mut slot = stripe.skip_to(namespace, 0);
+            while (slot as usize) < stripe.slab.end() {
                 let entry = &stripe.slab[slot];
                 if !entry.is_free() && entry.lsn < before && is_chosen(entry.blob()) {
                     stripe.tell_flush(Some(entry.blob().key()), before);
                     stripe.tell_removal(slot);
                     stripe.remove(slot, false);
                 }
+                slot = stripe.skip_to(namespace, slot + 1);
             }
         });
         live - self.len()

@@ -22,21 +22,21 @@
 //! [u8] key, content type, value
 //! ```
 //!
-//! A large collection has no bytes of value: the blob owns its trees.
+//! A large collection and a long string have no bytes of value there: the blob owns their allocations.
 //!
 //! The layout is private to this process; the bytes on disk are laid out in `format::op`.
 
-use std::fmt;
+use std::{fmt, sync::Arc};
 
 use crate::{
-    allocator::MAPPED_MIN,
+    allocator::{MAPPED_MIN, reserve_resident},
     clock::UnixMillis,
     collection::{Collection, Draft, Large, Mismatch, is_small},
     format::{
         collection::{DataType, Items, Packed, Step, Tag},
         op::{Encoding, Key, Put},
     },
-    index::thin::{Form, Thin},
+    index::thin::{Form, Owned, Thin},
     limits::{CONTENT_TYPE_LEN_MAX, KEY_LEN_MAX, VALUE_LEN_MAX},
 };
 
@@ -46,6 +46,8 @@ const VERSION: u8 = 4;
 const ENCODING: u8 = 8;
 const CONTENT_TYPE: u8 = 16;
 
+/// A long string grows by multiples of this. The allocator extends its mapping without a copy.
+const GROWTH_STEP: usize = 1024;
 /// The key length, in front of the optional fields.
 const FIXED_LEN: usize = 2;
 /// The length of the optional fields, by flags.
@@ -79,10 +81,12 @@ impl Blob {
 
     /// A copy of the value under this key, without an explicit version.
     pub(crate) fn renamed(&self, key: Key<'_>) -> Blob {
-        match self.large() {
-            Some(large) => Blob::of_draft(key, None, Draft::Large(large.clone())),
-            None => Blob::new(&Put { key, version: None, ..self.as_put(None) }),
-        }
+        self.with_head(key, None)
+    }
+
+    fn with_head(&self, key: Key<'_>, version: Option<u64>) -> Blob {
+        let put = Put { key, version, ..self.as_put(None) };
+        self.0.owned().map_or_else(|| Blob::new(&put), |value| Blob::owning(&put, value.clone()))
     }
 
     /// The entry that a put makes, which was decoded and is neither an edit nor a part.
@@ -104,10 +108,7 @@ impl Blob {
                 let head = Head::of(&put(data_type, &[]));
                 Blob(Thin::tagged(head.flags, &[head.as_bytes(), key.bytes, &count[..len], &items]))
             }
-            Draft::Large(large) => {
-                let head = Head::of(&put(large.data_type(), &[]));
-                Blob(Thin::owning(head.flags, &[head.as_bytes(), key.bytes], large))
-            }
+            Draft::Large(large) => Blob::owning(&put(large.data_type(), &[]), Owned::Collection(large)),
         }
     }
 
@@ -123,7 +124,7 @@ impl Blob {
     /// The trees of a large collection.
     #[inline]
     pub(crate) fn large(&self) -> Option<&Large> {
-        self.0.large()
+        if let Owned::Collection(large) = self.0.owned()? { Some(large) } else { None }
     }
 
     /// Its collection at the time `now`; `None` for a string.
@@ -149,18 +150,18 @@ impl Blob {
     /// A step does not fit, or no element is left. The steps before it may have been applied.
     pub(crate) fn edit(&mut self, steps: &[u8], version: Option<u64>) -> Result<(), Mismatch> {
         let Some(data_type) = self.data_type() else { return self.patch(steps, version) };
-        let mut draft = match (self.explicit_version() == version).then(|| self.0.large_mut()).flatten() {
-            Some(large) => {
+        let mut draft = match (self.explicit_version() == version).then(|| self.0.owned_mut()).flatten() {
+            Some(Owned::Collection(large)) => {
                 Step::all(steps).try_for_each(|step| large.apply(step))?;
                 let Some(small) = Draft::shrunk(large) else { return Ok(()) };
                 small
             }
-            None => {
+            _ => {
                 let mut draft = match self.large() {
                     Some(large) => Draft::Large(large.clone()),
                     None => Draft::of(data_type, Packed::of(self.value()), steps.len()),
                 };
-                Step::all(steps).try_for_each(|step| draft.apply(step))?;
+                draft.apply_all(steps)?;
                 draft
             }
         };
@@ -179,33 +180,72 @@ impl Blob {
         if self.encoding().is_some() {
             return Err(Mismatch);
         }
-        let patches = || {
-            Step::all(steps).filter_map(|step| match step {
-                Step::Patch { offset, bytes } => Some((offset..offset + bytes.len(), bytes)),
-                _ => None,
-            })
-        };
-        let old_len = self.value().len();
-        let len = patches().map(|(range, _)| range.end).fold(old_len, usize::max);
-        if len > old_len || self.explicit_version() != version || self.0.bytes_mut().is_none() {
-            let mut value = Vec::with_capacity(len);
-            value.extend_from_slice(self.value());
-            value.resize(len, 0);
-            *self = Blob::new(&Put { version, value: &value, ..self.as_put(None) });
+        let len = Step::patches(steps).map(|(range, _)| range.end).fold(self.value().len(), usize::max);
+        if self.0.owned().is_none() && len > self.value().len() {
+            *self = Blob::of_string(&Put { version, ..self.as_put(None) }, extended(self.value(), len));
+        } else if self.explicit_version() != version || self.0.bytes_mut().is_none() {
+            *self = self.with_head(self.key(), version);
         }
-        let bytes = self.0.bytes_mut().expect("it has no clone");
+        let bytes = match self.0.owned_mut() {
+            Some(Owned::String(string)) => {
+                let string = Arc::make_mut(string);
+                if len > string.capacity() {
+                    string.reserve_exact(len.next_multiple_of(GROWTH_STEP) - string.len());
+                }
+                string.resize(len, 0);
+                &mut string[..]
+            }
+            _ => self.0.bytes_mut().expect("it has no clone"),
+        };
         let start = bytes.len() - len;
-        patches().for_each(|(range, patch)| bytes[start..][range].copy_from_slice(patch));
+        Step::patches(steps).for_each(|(range, patch)| bytes[start..][range].copy_from_slice(patch));
         Ok(())
     }
 
     /// Copies `put` into an allocation of its own. The deadline is left out.
     pub fn new(put: &Put<'_>) -> Blob {
+        if put.value.len() >= MAPPED_MIN {
+            return Blob::of_string(put, extended(put.value, put.value.len()));
+        }
         let head = Head::of(put);
         let pair = if head.flags == 0 { Thin::pair(put.key.bytes, put.value) } else { None };
         Blob(pair.unwrap_or_else(|| {
             Thin::tagged(head.flags, &[head.as_bytes(), put.key.bytes, put.content_type, put.value])
         }))
+    }
+
+    /// The key and the metadata of `put`, with this string. A long one is not copied.
+    pub(crate) fn of_string(put: &Put<'_>, value: Vec<u8>) -> Blob {
+        match value.len() {
+            ..MAPPED_MIN => Blob::new(&Put { value: &value, ..*put }),
+            _ => Blob::owning(put, Owned::String(Arc::new(value))),
+        }
+    }
+
+    /// The key and the metadata of `put`, with another value.
+    fn owning(put: &Put<'_>, value: Owned) -> Blob {
+        let head = Head::of(put);
+        Blob(Thin::owning(head.flags, &[head.as_bytes(), put.key.bytes, put.content_type], value))
+    }
+
+    /// A copy at another address. It shares a large value.
+    pub(crate) fn reallocated(&self) -> Blob {
+        Blob(self.0.copy())
+    }
+
+    /// The trees of a large collection, if it has no clone.
+    pub(crate) fn large_mut(&mut self) -> Option<&mut Large> {
+        if let Owned::Collection(large) = self.0.owned_mut()? { Some(large) } else { None }
+    }
+
+    /// The length of its string before compression, or at least that of its collection in the log.
+    pub(crate) fn raw_len(&self) -> usize {
+        self.encoding().map_or_else(|| self.logged_len(), |encoding| encoding.raw_len as usize)
+    }
+
+    /// At least the length of its whole value in the log.
+    pub(crate) fn logged_len(&self) -> usize {
+        self.large().map_or(self.value().len(), Large::packed_len_max)
     }
 
     /// The key alone, for a tombstone.
@@ -237,6 +277,7 @@ impl Blob {
         let bytes = self.0.bytes();
         match self.0.form() {
             Form::Pair(key_len) => &bytes[usize::from(key_len.get())..],
+            Form::Tagged(_) if let Some(Owned::String(string)) = self.0.owned() => string,
             Form::Tagged(flags) => Tagged { flags, bytes }.value(),
         }
     }
@@ -282,7 +323,13 @@ impl Blob {
     /// The bytes that the allocator uses for this blob, see [`allocated_bytes`].
     #[inline]
     pub fn charge_bytes(&self) -> u64 {
-        allocated_bytes(self.0.allocated_len() as u64) + self.large().map_or(0, Large::charge)
+        let len = self.0.allocated_len() as u64;
+        match self.0.owned() {
+            None => allocated_bytes(len),
+            Some(Owned::Collection(large)) => allocated_bytes(len) + large.charge(),
+            // As one allocation: the others add under 1 %, and a higher charge would evict from the full cache of an earlier release.
+            Some(Owned::String(string)) => allocated_bytes(len + (string.len() - size_of::<usize>()) as u64),
+        }
     }
 
     fn tagged(&self) -> Option<Tagged<'_>> {
@@ -291,6 +338,15 @@ impl Blob {
             Form::Tagged(flags) => Some(Tagged { flags, bytes: self.0.bytes() }),
         }
     }
+}
+
+/// A copy that zeros extend to `len`.
+fn extended(bytes: &[u8], len: usize) -> Vec<u8> {
+    let mut copy = Vec::new();
+    reserve_resident(&mut copy, len);
+    copy.extend_from_slice(bytes);
+    copy.resize(len, 0);
+    copy
 }
 
 /// The bytes of a blob that is not a plain pair.

@@ -20,6 +20,10 @@ const WRITES_AHEAD: u64 = 7;
 /// But this frees at most one part in this many of the limit, so that a small cache stays full.
 const AHEAD_PART: u64 = 512;
 
+/// Consumers may exceed a limit by one part in this many. A startup tolerates as much.
+const RESERVE_PART: u64 = 32;
+/// A small cache gets this much for them, up to a quarter of its limit.
+const RESERVE_MIN: Usage = Usage { items: 4096, bytes: 4 << 20, tombstone_bytes: 0 };
 /// Means that there is no limit.
 const NO_LIMIT: u64 = u64::MAX;
 
@@ -32,6 +36,8 @@ pub(crate) struct Budget {
     max_items: Option<u64>,
     /// Can be changed while writes continue.
     max_bytes: AtomicU64,
+    /// The lowest bytes and items that consumers have found in a full cache since its limits were set.
+    lowest: [AtomicU64; 2],
 }
 
 /// The usage of an entry, of a stripe or of the cache.
@@ -66,6 +72,7 @@ impl Budget {
             tombstone_bytes: AtomicU64::new(0),
             max_items,
             max_bytes: AtomicU64::new(max_bytes.unwrap_or(NO_LIMIT)),
+            lowest: [u64::MAX; 2].map(AtomicU64::new),
         }
     }
 
@@ -86,6 +93,20 @@ impl Budget {
     /// Whether the limit of bytes is exceeded once `extra` bytes are added.
     pub(crate) fn over_bytes(&self, extra: u64) -> bool {
         self.max_bytes().is_some_and(|max| exceeds(self.used().counted(max), extra, Some(max)))
+    }
+
+    /// Whether any of the reserve of consumers is left. It lies above the limits, or above the data if a limit was set below that.
+    /// The last write may exceed it, so that no job is too large to be taken.
+    pub(crate) fn has_reserve(&self) -> bool {
+        let is_left = |used: u64, max: Option<u64>, lowest: &AtomicU64, min: u64| {
+            max.is_none_or(|max| {
+                let base = lowest.fetch_min(used, Ordering::Relaxed).max(max);
+                used.saturating_sub(base) <= (max / RESERVE_PART).max(min.min(max / 4))
+            })
+        };
+        let (used, [bytes, items]) = (self.used(), &self.lowest);
+        is_left(used.live_bytes(), self.max_bytes(), bytes, RESERVE_MIN.bytes)
+            && is_left(used.items, self.max_items, items, RESERVE_MIN.items)
     }
 
     /// The bytes to free until both limits hold. Entries above a limit of items count with
@@ -135,6 +156,7 @@ impl Budget {
     pub(crate) fn set_max_bytes(&self, max: u64) {
         // `NO_LIMIT` would remove the limit, and a cache without one cannot get one again.
         self.max_bytes.store(max.min(NO_LIMIT - 1), Ordering::Relaxed);
+        self.lowest[0].store(u64::MAX, Ordering::Relaxed);
     }
 
     /// The current usage.

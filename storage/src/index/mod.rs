@@ -20,6 +20,7 @@ pub(crate) mod parts;
 #[cfg(test)]
 pub(crate) mod planted;
 pub(crate) mod rebuild;
+mod rename;
 pub(crate) mod share;
 pub(crate) mod slab;
 pub(crate) mod stripe;

@@ -60,17 +60,32 @@ pub(crate) enum What {
     Put(u64, Blob, Option<UnixMillis>),
     /// Another change of a key. Only the key of the blob matters.
     Change(u64, Blob, Change),
+    /// The key of the blob takes the value of another one.
+    Rename(u64, Blob, Renamed),
     /// The keys of the namespace (all, if `None`) are absent from now on.
     Flush(Option<u16>),
     /// The strings that were last written before this are absent from now on.
     EvictBefore(Lsn),
 }
 
+/// What a rename has found under its old key.
+#[derive(Debug)]
+pub(crate) enum Renamed {
+    /// The value under its new key, and its deadline.
+    Value(Blob, Option<UnixMillis>),
+    /// The snapshot is ahead of the rename.
+    Superseded,
+    /// This startup has evicted the value.
+    Evicted,
+    /// Another value than the rename was made for.
+    Mismatch,
+}
+
 impl Record {
     /// The hash of its key, if it is about one.
     pub(crate) fn hash(&self) -> Option<u64> {
         match self.what {
-            What::Put(hash, ..) | What::Change(hash, ..) => Some(hash),
+            What::Put(hash, ..) | What::Change(hash, ..) | What::Rename(hash, ..) => Some(hash),
             What::Flush(_) | What::EvictBefore(_) => None,
         }
     }
@@ -78,7 +93,9 @@ impl Record {
     /// The memory that it takes while it waits.
     pub(crate) fn bytes(&self) -> usize {
         let blob = match &self.what {
-            What::Put(_, blob, _) | What::Change(_, blob, _) => blob.charge_bytes(),
+            What::Put(_, blob, _) | What::Change(_, blob, _) | What::Rename(_, blob, _) => {
+                blob.charge_bytes()
+            }
             What::Flush(_) | What::EvictBefore(_) => 0,
         };
         size_of::<Record>() + blob as usize
@@ -186,7 +203,7 @@ impl Stripe {
     /// Evicts the strings that were last written before `before`, and returns their number. Later,
     /// strings with an older LSN are not added.
     pub(crate) fn evict_before(&mut self, before: Lsn) -> u64 {
-        let evicted = self.remove_older(before, is_string);
+        let evicted = self.remove_older(None, before, is_string);
         let slab = &self.slab;
         self.loaded.retain(|entry| slab.is_live(entry.slot));
         self.evicted_before = before;
@@ -228,9 +245,9 @@ impl Stripe {
                     if before >= self.evicted_before {
                         self.evicted_before = Lsn::ZERO;
                     }
-                    self.remove_older(before, is_string);
+                    self.remove_older(None, before, is_string);
                 }
-                What::Put(..) | What::Change(..) => unreachable!("it was applied"),
+                What::Put(..) | What::Change(..) | What::Rename(..) => unreachable!("it was applied"),
             }
         }
     }
@@ -239,12 +256,35 @@ impl Stripe {
     /// each would stall the thread.
     fn warm_up(&self, records: &[Record]) {
         let touch = |record: &Record| match &record.what {
-            What::Put(hash, blob, _) | What::Change(hash, blob, _) => {
+            What::Put(hash, blob, _) | What::Change(hash, blob, _) | What::Rename(hash, blob, _) => {
                 self.find(*hash, blob.key()).unwrap_or(NIL)
             }
             What::Flush(_) | What::EvictBefore(_) => NIL,
         };
         std::hint::black_box(records.iter().map(touch).fold(0, |all, one| all ^ one));
+    }
+
+    fn replay_rename(&mut self, lsn: Lsn, hash: u64, named: Blob, renamed: Renamed) {
+        if self.find(hash, named.key()).is_some_and(|slot| lsn <= self.slab[slot].lsn) {
+            return;
+        }
+        match renamed {
+            Renamed::Value(blob, deadline) => {
+                self.replay_one(Record { lsn, what: What::Put(hash, blob, deadline) });
+                self.note_rename(hash, named.key());
+            }
+            Renamed::Superseded | Renamed::Evicted => {
+                self.replay_one(Record {
+                    lsn,
+                    what: What::Change(hash, named.clone(), Change::Remove { evicted: false }),
+                });
+                // The eviction must be logged under the new key.
+                if matches!(renamed, Renamed::Evicted) && lsn >= self.evicted_before {
+                    self.add_tombstone(hash, named, lsn);
+                }
+            }
+            Renamed::Mismatch => self.note_mismatch(lsn),
+        }
     }
 
     /// Applies a record about one key. Returns any other one.
@@ -254,6 +294,10 @@ impl Stripe {
                 (self.look_up(hash, blob.key()), None, Change::Put(blob, deadline))
             }
             What::Change(hash, named, change) => (self.look_up(hash, named.key()), Some(named), change),
+            What::Rename(hash, named, renamed) => {
+                self.replay_rename(lsn, hash, named, renamed);
+                return None;
+            }
             What::Flush(_) | What::EvictBefore(_) => return Some(Record { lsn, what }),
         };
         match (lookup, named, &change) {

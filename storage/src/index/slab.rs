@@ -2,13 +2,13 @@
 //!
 //! A slot is found by its number, which stays the same for the life of an entry; the table, the
 //! timer wheel and the queues of the policies all name entries by slot. Growing adds a chunk and
-//! copies nothing, so there is neither a pause nor a doubling of memory. Freed slots are used
-//! again, the last one first.
+//! copies nothing, so there is neither a pause nor a doubling of memory. New entries go to the
+//! lowest chunk with room, so that the higher ones empty and are freed when there are fewer entries.
 //!
 //! An entry is *live* (it has a value and is in one queue of the policy, unless it is *protected* from eviction), a *tombstone* (its key is
 //! kept until the removal is durable, and it is in no queue), or *leaving* between the two, only while
 //! the stripe is locked. The two links of an entry belong to the policy; in a free slot `next` chains
-//! the free list.
+//! the free list of its chunk.
 //!
 //! Not here: the table of keys (`index::stripe`), and the choice of victims (`evict`).
 
@@ -136,12 +136,31 @@ pub(crate) fn charge_of(blob: &Blob, timed: bool) -> u64 {
     blob.charge_bytes() + ENTRY_CHARGE + if timed { TIMER_CHARGE } else { 0 }
 }
 
+/// Namespaces from this one on share a count.
+const NAMESPACE_LAST: usize = 16;
+
+/// How the slots of a chunk are used.
+#[derive(Clone, Debug, Default)]
+struct ChunkUse {
+    /// The first of its free list.
+    free: Slot,
+    len: u16,
+    /// Its entries by namespace, so that a scan can skip it.
+    counts: [u16; NAMESPACE_LAST + 1],
+}
+
+fn count_index(namespace: u16) -> usize {
+    usize::from(namespace).min(NAMESPACE_LAST)
+}
+
 /// The slots of one stripe.
 #[derive(Debug)]
 pub struct Slab {
-    chunks: Vec<Box<[Entry; CHUNK_LEN]>>,
-    /// First of the free list.
-    free: Slot,
+    /// `None` for a chunk without entries.
+    chunks: Vec<Option<Box<[Entry; CHUNK_LEN]>>>,
+    uses: Vec<ChunkUse>,
+    /// One bit for each chunk, which is set if it is full.
+    full: Vec<u64>,
     /// Slots below this number have been used at least once.
     touched: usize,
     in_use: usize,
@@ -149,7 +168,7 @@ pub struct Slab {
 
 impl Slab {
     pub(crate) fn new() -> Slab {
-        Slab { chunks: Vec::new(), free: NIL, touched: 0, in_use: 0 }
+        Slab { chunks: Vec::new(), uses: Vec::new(), full: Vec::new(), touched: 0, in_use: 0 }
     }
 
     /// Whether `slot` holds an entry that a policy may choose.
@@ -198,42 +217,70 @@ impl Slab {
     }
 
     pub(crate) fn get(&self, slot: Slot) -> Option<&Entry> {
-        let chunk = self.chunks.get(slot as usize / CHUNK_LEN)?;
+        let chunk = self.chunks.get(slot as usize / CHUNK_LEN)?.as_ref()?;
         Some(&chunk[slot as usize % CHUNK_LEN])
     }
 
     /// Takes a free slot for a live entry that is in no queue yet.
     pub(crate) fn take(&mut self, hash: u32, blob: Blob, lsn: Lsn) -> Slot {
-        let slot = self.free_slot();
-        self.in_use += 1;
-        self[slot] = Entry { blob: Some(blob), lsn, hash, state: LIVE, ..Entry::EMPTY };
+        let chunk = self.chunk_with_room();
+        let (slot, counted) = (self.uses[chunk].free, count_index(blob.key().namespace));
+        let free = std::mem::replace(
+            &mut self[slot],
+            Entry { blob: Some(blob), lsn, hash, state: LIVE, ..Entry::EMPTY },
+        );
+        assert!(free.is_free(), "the free list holds free slots only");
+        let used = &mut self.uses[chunk];
+        (used.free, used.len) = (free.next, used.len + 1);
+        used.counts[counted] += 1;
+        self.full[chunk / 64] |= u64::from(free.next == NIL) << (chunk % 64);
+        (self.in_use, self.touched) = (self.in_use + 1, self.touched.max(slot as usize + 1));
         slot
     }
 
     /// Frees a slot and returns its blob. The entry must be in no queue.
     pub(crate) fn release(&mut self, slot: Slot) -> Blob {
-        let free = self.free;
+        let chunk = slot as usize / CHUNK_LEN;
+        let free = self.uses[chunk].free;
         let entry = std::mem::replace(&mut self[slot], Entry { next: free, ..Entry::EMPTY });
         assert!(entry.queue == NO_QUEUE, "a freed entry is in no queue");
         assert!(!entry.timed, "a freed entry has no timer");
-        self.free = slot;
+        let (blob, used) = (entry.blob.expect("only a slot in use is released"), &mut self.uses[chunk]);
+        (used.free, used.len) = (slot, used.len - 1);
+        used.counts[count_index(blob.key().namespace)] -= 1;
+        self.full[chunk / 64] &= !(1 << (chunk % 64));
         self.in_use -= 1;
-        entry.blob.expect("only a slot in use is released")
+        // The first chunk stays, or a nearly empty cache would allocate one for each new key.
+        if used.len == 0 && chunk > 0 {
+            self.chunks[chunk] = None;
+        }
+        blob
     }
 
-    fn free_slot(&mut self) -> Slot {
-        if self.free != NIL {
-            let slot = self.free;
-            assert!(self[slot].is_free(), "the free list holds free slots only");
-            self.free = self[slot].next;
-            return slot;
+    /// The lowest chunk that is not full. Allocates it if necessary.
+    fn chunk_with_room(&mut self) -> usize {
+        let word = self.full.iter().take_while(|word| **word == u64::MAX).count();
+        let chunk = 64 * word + self.full.get(word).map_or(0, |word| word.trailing_ones() as usize);
+        if chunk == self.chunks.len() {
+            assert!(chunk * CHUNK_LEN < SLOTS_MAX, "a stripe has at most 2^31 entries");
+            self.chunks.push(None);
+            self.uses.push(ChunkUse::default());
+            self.full.resize(word + 1, 0);
         }
-        if self.touched == self.chunks.len() * CHUNK_LEN {
-            assert!(self.touched < SLOTS_MAX, "a stripe has at most 2^31 entries");
-            self.chunks.push(Box::new([const { Entry::EMPTY }; CHUNK_LEN]));
+        if self.chunks[chunk].is_none() {
+            let (first, mut entries) =
+                ((chunk * CHUNK_LEN) as Slot, Box::new([const { Entry::EMPTY }; CHUNK_LEN]));
+            entries[..CHUNK_LEN - 1].iter_mut().zip(first + 1..).for_each(|(entry, next)| entry.next = next);
+            (self.chunks[chunk], self.uses[chunk].free) = (Some(entries), first);
         }
-        self.touched += 1;
-        (self.touched - 1) as Slot
+        chunk
+    }
+
+    /// The first slot from `from` on whose chunk may have an entry or a tombstone of this namespace.
+    pub(crate) fn next_of(&self, namespace: u16, from: Slot) -> Option<Slot> {
+        let chunk = (from as usize / CHUNK_LEN..self.uses.len())
+            .find(|chunk| self.uses[*chunk].counts[count_index(namespace)] > 0)?;
+        Some(from.max((chunk * CHUNK_LEN) as Slot))
     }
 
     /// Reserves space in the list of chunks for `additional` more entries.
@@ -244,15 +291,29 @@ impl Slab {
 
     /// Asserts that the free list and the count of used slots agree.
     pub(crate) fn check(&self) {
-        let mut free = 0;
-        let mut at = self.free;
-        while at != NIL {
-            assert!(self[at].is_free() && self[at].blob.is_none(), "slot {at} is on the free list");
-            at = self[at].next;
-            free += 1;
-            assert!(free <= self.touched, "the free list has no cycle");
+        for (number, used) in self.uses.iter().enumerate() {
+            let Some(entries) = &self.chunks[number] else {
+                assert_eq!(used.len, 0, "a freed chunk has no entry");
+                continue;
+            };
+            let (mut free, mut at, mut counts) = (0, used.free, [0; NAMESPACE_LAST + 1]);
+            while at != NIL {
+                assert!(self[at].is_free() && self[at].blob.is_none(), "slot {at} is on the free list");
+                at = self[at].next;
+                free += 1;
+                assert!(free <= CHUNK_LEN, "the free list has no cycle");
+            }
+            entries
+                .iter()
+                .flat_map(|entry| &entry.blob)
+                .for_each(|blob| counts[count_index(blob.key().namespace)] += 1);
+            assert_eq!(
+                (free + usize::from(used.len), counts),
+                (CHUNK_LEN, used.counts),
+                "each slot is free or in use"
+            );
         }
-        assert_eq!(free + self.in_use, self.touched, "each slot is free or in use");
+        assert_eq!(self.uses.iter().map(|used| usize::from(used.len)).sum::<usize>(), self.in_use);
     }
 }
 
@@ -260,13 +321,15 @@ impl Index<Slot> for Slab {
     type Output = Entry;
 
     fn index(&self, slot: Slot) -> &Entry {
-        &self.chunks[slot as usize / CHUNK_LEN][slot as usize % CHUNK_LEN]
+        static EMPTY: Entry = Entry::EMPTY;
+        self.get(slot).unwrap_or(&EMPTY)
     }
 }
 
 impl IndexMut<Slot> for Slab {
     fn index_mut(&mut self, slot: Slot) -> &mut Entry {
-        &mut self.chunks[slot as usize / CHUNK_LEN][slot as usize % CHUNK_LEN]
+        &mut self.chunks[slot as usize / CHUNK_LEN].as_mut().expect("its chunk has entries")
+            [slot as usize % CHUNK_LEN]
     }
 }
 

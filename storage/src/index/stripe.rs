@@ -63,6 +63,8 @@ pub(crate) struct Stripe {
     /// Each hash whose fields have deadlines, by the earliest of them.
     field_timers: BTreeSet<(UnixMillis, Slot)>,
     pub(crate) watchers: Watchers,
+    /// The slots that renames have written since a snapshot last reached this stripe (`index::rename`).
+    pub(crate) renamed: BTreeSet<Slot>,
     pub(super) observer: Option<Observing>,
     /// Why entries are being removed, for the observer.
     pub(crate) removing: Option<Reason>,
@@ -146,6 +148,7 @@ impl Stripe {
             wheel: Wheel::new(),
             field_timers: BTreeSet::new(),
             watchers: Watchers::default(),
+            renamed: BTreeSet::new(),
             observer: None,
             removing: None,
             mismatch: None,
@@ -226,6 +229,11 @@ impl Stripe {
     pub(crate) fn find(&self, hash: u64, key: Key<'_>) -> Option<Slot> {
         let hash = kept(hash);
         self.table.find(spread(hash), |&slot| is_of(&self.slab[slot], hash, key)).copied()
+    }
+
+    /// Notes that a rename has written this key.
+    pub(crate) fn note_rename(&mut self, hash: u64, key: Key<'_>) {
+        self.renamed.extend(self.find(hash, key));
     }
 
     /// A wanted entry whose hash has this lower half.
@@ -347,6 +355,19 @@ impl Stripe {
     /// The hashes with a field that has expired at `now`.
     pub(crate) fn due_fields(&self, now: UnixMillis) -> impl Iterator<Item = Slot> {
         self.field_timers.range(..=(now, Slot::MAX)).map(|(_, slot)| *slot)
+    }
+
+    /// Frees the room that its table and its queue of tombstones no longer need.
+    pub(crate) fn shrink(&mut self) {
+        let slab = &self.slab;
+        self.table.shrink_to(2 * slab.len(), |&slot| spread(slab[slot].hash));
+        self.tombstones.shrink_to_fit();
+    }
+
+    /// The value in a slot that is in use. Only its address may change.
+    pub(crate) fn blob_mut(&mut self, slot: Slot) -> Option<&mut Blob> {
+        self.slab.get(slot)?;
+        self.slab[slot].blob.as_mut()
     }
 
     /// Reserves space for `additional` entries, so that loading them does not grow the table.

@@ -9,7 +9,7 @@
 //! ```text
 //! u16  references   atomic
 //! u8   0
-//! u8   tag          six bits of the caller; 64: a pointer to a large collection follows the bytes; 128: the length has four bytes
+//! u8   tag          six bits of the caller; 64: a pointer to a large value follows the bytes; 128: the length has four bytes
 //! u16  length       or u32
 //! ```
 //!
@@ -27,10 +27,20 @@ use std::{
     slice,
     // Not those of `crate::sync`: the count is two bytes of our own allocation, which the atomics of the
     // concurrency tests cannot be.
-    sync::atomic::{AtomicU16, Ordering, fence},
+    sync::{
+        Arc,
+        atomic::{AtomicU16, Ordering, fence},
+    },
 };
 
 use crate::collection::Large;
+
+/// A value in allocations of its own, so that it can grow or get another key without a copy.
+#[derive(Clone)]
+pub(super) enum Owned {
+    Collection(Large),
+    String(Arc<Vec<u8>>),
+}
 
 const COUNT_LEN: usize = 2;
 /// Count, and the two bytes that encode the form.
@@ -39,7 +49,7 @@ const PAIR_HEAD_LEN: usize = COUNT_LEN + 2;
 const WIDE: u8 = 128;
 /// In the tag's byte: the allocation ends with a pointer from `Box::into_raw`, which it owns.
 const OWNER: u8 = 64;
-const POINTER_LEN: usize = size_of::<*mut Large>();
+const POINTER_LEN: usize = size_of::<*mut Owned>();
 
 /// The structure of the bytes, according to the head.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,7 +68,7 @@ pub(super) enum Form {
 pub(super) struct Thin(NonNull<u8>);
 
 // SAFETY: what a `Thin` points to is written only while it has one owner, but for the count, which is atomic.
-// The last owner frees it, whichever thread that is on. `Large` is `Send` and `Sync`.
+// The last owner frees it, whichever thread that is on. `Owned` is `Send` and `Sync`.
 unsafe impl Send for Thin {}
 // SAFETY: as above.
 unsafe impl Sync for Thin {}
@@ -80,10 +90,10 @@ impl Thin {
         Thin::with_flags(tag, parts)
     }
 
-    /// As [`tagged`](Self::tagged), and it owns a collection.
-    pub(super) fn owning(tag: u8, parts: &[&[u8]], large: Large) -> Thin {
+    /// As [`tagged`](Self::tagged), and it owns a value.
+    pub(super) fn owning(tag: u8, parts: &[&[u8]], owned: Owned) -> Thin {
         assert!(tag < OWNER, "a tag has six bits");
-        let pointer = Box::into_raw(Box::new(large));
+        let pointer = Box::into_raw(Box::new(owned));
         let thin = Thin::with_flags(tag | OWNER, parts);
         // SAFETY: `build` has left room for the pointer, and nothing has read or dropped `thin` yet.
         unsafe { thin.pointer().expect("it is an owner").write_unaligned(pointer) };
@@ -103,7 +113,7 @@ impl Thin {
 
     /// Where the pointer of an owner is.
     #[inline]
-    fn pointer(&self) -> Option<*mut *mut Large> {
+    fn pointer(&self) -> Option<*mut *mut Owned> {
         let [first, tag] = self.form_bytes();
         (first == 0 && tag & OWNER != 0).then(|| {
             let (head_len, len) = self.extent();
@@ -111,18 +121,18 @@ impl Thin {
         })
     }
 
-    /// The collection that it owns.
+    /// The value that it owns.
     #[inline]
-    pub(super) fn large(&self) -> Option<&Large> {
+    pub(super) fn owned(&self) -> Option<&Owned> {
         // SAFETY: `owning` has written the pointer. The box lives as long as the count is above zero, and is only written through
-        // `large_mut`, which the borrow of `self` excludes.
+        // `owned_mut`, which the borrow of `self` excludes.
         self.pointer().map(|pointer| unsafe { &*pointer.read_unaligned() })
     }
 
-    /// The owned collection, for changes in place. `None` if a clone shares it.
-    pub(super) fn large_mut(&mut self) -> Option<&mut Large> {
+    /// The owned value, for changes in place. `None` if a clone shares it.
+    pub(super) fn owned_mut(&mut self) -> Option<&mut Owned> {
         let pointer = self.pointer().filter(|_| self.is_unique())?;
-        // SAFETY: as in `large`. There is no other owner, and this one is borrowed mutably.
+        // SAFETY: as in `owned`. There is no other owner, and this one is borrowed mutably.
         Some(unsafe { &mut *pointer.read_unaligned() })
     }
 
@@ -221,14 +231,14 @@ impl Thin {
 
     /// Copies the bytes into an allocation of their own.
     #[cold]
-    fn copy(&self) -> Thin {
+    pub(super) fn copy(&self) -> Thin {
         match self.form() {
             Form::Pair(first) => {
                 let (first, second) = self.bytes().split_at(usize::from(first.get()));
                 Thin::pair(first, second).expect("it was a pair before")
             }
-            Form::Tagged(tag) => match self.large() {
-                Some(large) => Thin::owning(tag, &[self.bytes()], large.clone()),
+            Form::Tagged(tag) => match self.owned() {
+                Some(owned) => Thin::owning(tag, &[self.bytes()], owned.clone()),
                 None => Thin::tagged(tag, &[self.bytes()]),
             },
         }
@@ -331,15 +341,18 @@ mod tests {
 
     #[test]
     fn bytes_and_an_owned_collection_change_only_without_a_clone_and_a_copy_has_its_own() {
-        use crate::format::collection::{DataType, Step};
+        use crate::format::collection::DataType;
         for &len in lens() {
-            let mut thin = Thin::owning(5, &[&bytes(len)], Large::new(DataType::Set));
+            let mut thin = Thin::owning(5, &[&bytes(len)], Owned::String(Arc::default()));
             let (clone, copy) = (thin.clone(), thin.copy());
-            assert!(thin.large_mut().is_none() && thin.bytes_mut().is_none());
+            assert!(thin.owned_mut().is_none() && thin.bytes_mut().is_none());
             drop(clone);
-            thin.large_mut().unwrap().apply(Step::Insert(b"member")).unwrap();
+            *thin.owned_mut().unwrap() = Owned::Collection(Large::new(DataType::Set));
             thin.bytes_mut().unwrap().fill(0xff);
-            assert_eq!([&thin, &copy].map(|thin| thin.large().unwrap().len()), [1, 0]);
+            assert_eq!(
+                [&thin, &copy].map(|thin| matches!(thin.owned(), Some(Owned::String(_)))),
+                [false, true]
+            );
             assert_eq!((copy.form(), copy.bytes()), (Form::Tagged(5), &bytes(len)[..]));
         }
     }

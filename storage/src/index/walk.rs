@@ -70,6 +70,13 @@ impl Stripe {
         (end < all).then_some(end as Slot)
     }
 
+    /// Skips slots without entries of this namespace. Returns where a walk continues, which may be its end.
+    pub(crate) fn skip_to(&self, namespace: Option<u16>, from: Slot) -> Slot {
+        namespace
+            .map_or(Some(from), |namespace| self.slab.next_of(namespace, from))
+            .unwrap_or(self.slots() as Slot)
+    }
+
     /// Number of slots that a walk from 0 visits.
     pub(crate) fn slots(&self) -> usize {
         self.slab.end()

@@ -25,25 +25,37 @@ use crate::{
 
 /// The signal of one client, shared by all its keys.
 #[derive(Debug, Default)]
-pub(crate) struct Signal(Mutex<(bool, Option<Waker>)>);
+pub(crate) struct Signal(Mutex<SignalState>);
+
+#[derive(Debug, Default)]
+struct SignalState {
+    is_raised: bool,
+    /// Its client was woken, and has not looked at its keys yet.
+    is_due: bool,
+    waker: Option<Waker>,
+}
 
 impl Signal {
-    fn lock(&self) -> MutexGuard<'_, (bool, Option<Waker>)> {
+    fn lock(&self) -> MutexGuard<'_, SignalState> {
         self.0.lock().expect("nothing panics under this lock")
     }
 
     fn raise(&self) {
-        let (_, waker) = std::mem::replace(&mut *self.lock(), (true, None));
-        waker.into_iter().for_each(Waker::wake);
+        let before =
+            std::mem::replace(&mut *self.lock(), SignalState { is_raised: true, is_due: true, waker: None });
+        before.waker.into_iter().for_each(Waker::wake);
     }
 
     pub(crate) fn is_raised(&self) -> bool {
-        self.lock().0
+        self.lock().is_raised
     }
 
-    /// Lowers it, and returns whether it was raised. If not, `waker` is woken when it is.
+    /// Lowers it, and returns whether it was raised. If not, its client waits again, and `waker` is woken when it is raised.
     pub(crate) fn take(&self, waker: &Waker) -> bool {
-        std::mem::replace(&mut *self.lock(), (false, Some(waker.clone()))).0
+        let mut state = self.lock();
+        let is_due = state.is_raised;
+        *state = SignalState { is_raised: false, is_due, waker: Some(waker.clone()) };
+        is_due
     }
 }
 
@@ -149,13 +161,23 @@ impl Watchers {
     }
 
     /// The client that has waited longest for the elements of this value.
-    pub(crate) fn oldest(&self, hash: u64, blob: &Blob) -> Option<&Signal> {
+    fn oldest(&self, hash: u64, blob: &Blob) -> Option<&Signal> {
         let wanted = Interest::Elements(blob.data_type().filter(|of| *of != DataType::Stream)?);
         let mut waiters = self.of(kept(hash), blob.key())?.waiters.iter();
         waiters.find(|(interest, _)| *interest == wanted).map(|(_, signal)| &**signal)
     }
 
-    /// Wakes that client.
+    /// Whether a client is about to take elements of this value, or to read them.
+    pub(crate) fn is_awaited(&self, hash: u64, blob: &Blob) -> bool {
+        match blob.data_type() {
+            Some(DataType::Stream) => self
+                .of(kept(hash), blob.key())
+                .is_some_and(|watched| watched.waiters.iter().any(|(_, signal)| signal.lock().is_due)),
+            _ => self.oldest(hash, blob).is_some(),
+        }
+    }
+
+    /// Wakes the [`oldest`](Self::oldest) client.
     pub(crate) fn wake_oldest(&self, hash: u64, blob: &Blob) {
         self.oldest(hash, blob).into_iter().for_each(Signal::raise);
     }

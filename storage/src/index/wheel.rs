@@ -135,6 +135,13 @@ impl Wheel {
         }
     }
 
+    /// Frees the timers of a chunk of the slab that has no entries.
+    pub(super) fn free_chunk_of(&mut self, slot: Slot) {
+        if let Some(chunk) = self.chunks.get_mut(slot as usize / CHUNK_LEN) {
+            *chunk = None;
+        }
+    }
+
     /// The deadline of `slot`, if its timer is armed.
     pub(crate) fn deadline(&self, slot: Slot) -> Option<UnixMillis> {
         let chunk = self.chunks.get(slot as usize / CHUNK_LEN)?.as_ref()?;

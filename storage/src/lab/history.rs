@@ -137,8 +137,18 @@ impl History {
         match payload {
             Payload::Op(op) => self.apply_op(state, lsn, op)?,
             Payload::Txn(ops) | Payload::Move(ops) => {
-                let mut keys = BTreeSet::new();
+                let (mut keys, before) = (BTreeSet::new(), state.clone());
                 for op in ops.iter() {
+                    if let Op::Put(put) = op
+                        && op.is_rename()
+                    {
+                        let (namespace, key, _) =
+                            Edit::of(Tag::of_put(&put).data_type(), put.value).renames().expect("it is one");
+                        let old = before
+                            .get(&(namespace, key.to_vec()))
+                            .ok_or_else(|| format!("lsn={lsn} renames a key that is not there"))?;
+                        state.insert(name_of(put.key), old.clone());
+                    }
                     if !keys.insert(name_of(op.key())) {
                         return Err(format!(
                             "lsn={lsn} changes {:?} twice, and replay skips the second change",
@@ -192,7 +202,8 @@ impl History {
         *self.ops.entry(lsn).or_default() += 1;
         match op {
             Op::Put(put) if let Tag::Edit(data_type) = Tag::of_put(put) => {
-                let (key, Edit { base, steps, .. }) = (put.key, Edit::of(data_type, put.value));
+                let (key, edit) = (put.key, Edit::of(data_type, put.value));
+                let (base, steps) = (edit.base, edit.renames().map_or(edit.steps, |(_, _, rest)| rest));
                 let known = state
                     .get_mut(&name_of(key))
                     .filter(|known| (known.version, known.data_type()) == (base, data_type));

@@ -5,6 +5,7 @@ use crate::{
     engine::{Aborted, AckBarrier, Engine, Entry, Expiry, PATCHED_LEN_MIN, Transaction},
     error::{Error, ErrorKind, Result},
     format::{
+        FORMAT_VERSION_LATEST,
         collection::{DataType, Element},
         op::Key,
     },
@@ -52,7 +53,7 @@ pub(super) fn begin(engine: &Engine, keys: &[Key<'_>], choices: &[u8]) -> Result
             }
             Err(Aborted::NoRoom(_)) => engine.sync().wait()?,
             Err(Aborted::Refused(error)) if error.kind() == ErrorKind::NeedsUpgrade => {
-                engine.upgrade_format()?
+                engine.upgrade_format_to(FORMAT_VERSION_LATEST)?
             }
             Err(Aborted::Refused(error) | Aborted::Work(error)) => return Err(error),
         }
@@ -155,13 +156,17 @@ impl Both<'_, '_> {
     /// Renames or copies.
     fn rename(&mut self, from: usize, held: Option<Held>) -> Result<()> {
         self.model[from] = Some(held.clone());
-        let Some(entry) = self.tx.peek(self.keys[from]) else { return Ok(()) };
-        if self.below(3) > 0 {
-            self.tx.delete(self.keys[from]);
+        if held.is_none() {
+            return Ok(());
+        }
+        let (is_copy, (to, _)) = (self.below(3) == 0, self.take()?);
+        if is_copy {
+            let entry = self.tx.peek(self.keys[from]).expect("the model has it");
+            self.tx.copy(&entry, self.keys[to], entry.deadline().map_or(Expiry::Never, Expiry::At));
+        } else {
+            assert!(self.tx.rename(self.keys[from], self.keys[to]));
             self.model[from] = Some(None);
         }
-        let (to, _) = self.take()?;
-        self.tx.copy(&entry, self.keys[to], entry.deadline().map_or(Expiry::Never, Expiry::At));
         self.model[to] = Some(held);
         Ok(())
     }
@@ -178,7 +183,15 @@ impl Both<'_, '_> {
         let done = self.tx.patch(key, &[(offset, &bytes)]);
         let mut held = held.unwrap_or(Held { value: Value::String(Vec::new()), deadline: None });
         match &mut held.value {
-            Value::String(string) => done.map(|()| patch(string, offset, &bytes))?,
+            Value::String(string) => {
+                done?;
+                patch(string, offset, &bytes);
+                let seen = self.tx.string(key, false)?.unwrap_or_default();
+                assert!(
+                    self.tx.is_doomed() || *seen.slice(offset / 2..usize::MAX) == string[offset / 2..],
+                    "a patch of {key:?} is not seen"
+                );
+            }
             Value::Collection(_) => assert_eq!(done.map_err(|error| error.kind()), Err(ErrorKind::WrongType)),
         }
         Ok(Some(held))

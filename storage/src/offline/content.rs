@@ -2,7 +2,7 @@
 
 use crate::format::{
     collection::{DataType, Edit, Element, Items, Packed, Part, Step, Tag},
-    op::Put,
+    op::{Key, Put},
 };
 
 /// The value of a put that is not a whole string.
@@ -57,6 +57,8 @@ pub enum EditStep<'a> {
         /// The new bytes.
         bytes: &'a [u8],
     },
+    /// Begins with the value of this key, which is renamed.
+    Take(Key<'a>),
 }
 
 impl<'a> Content<'a> {
@@ -91,6 +93,7 @@ impl<'a> EditStep<'a> {
                 EditStep::Splice { at, removed, elements: all(data_type(), items) }
             }
             Step::Patch { offset, bytes } => EditStep::Patch { offset, bytes },
+            Step::Take { namespace, key } => EditStep::Take(Key { namespace, bytes: key }),
         }
     }
 }

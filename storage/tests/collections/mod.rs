@@ -5,6 +5,7 @@ mod gate;
 mod golden;
 mod memory;
 mod moves;
+mod renames;
 mod snapshots;
 mod transactions;
 mod watching;

@@ -107,6 +107,7 @@ fn generated_transactions_arrive_whatever_the_length_of_the_pieces() {
         let lab = Lab::new(settings());
         let (old, (new_lab, new), random) =
             (upgraded(&lab), receiver(&lab), &mut Random::from_seed([seed; 32]));
+        old.upgrade_format_to(2 + u16::from(seed % 2)).unwrap();
         let keys = ["a", "b", "c", "d", "e"];
         (0..50).for_each(|_| change(&old, &keys, random));
         let mut outgoing = old.read_out(everything()).unwrap();

@@ -53,7 +53,7 @@ fn pushes_pops_renames_and_recreations_between_the_chunks_of_a_snapshot_are_appl
         let components = lab.components(7);
         let vfs = wrap(components.vfs.clone(), busy.clone());
         let engine = Engine::open(lab.settings.clone(), Components { vfs, ..components }).unwrap();
-        engine.upgrade_format().unwrap();
+        engine.upgrade_format_to(2 + u16::from(seed % 2)).unwrap();
         for key in busy_keys() {
             push(&engine, &key, b"job", 200);
             (0..130).for_each(|number| {

@@ -211,6 +211,9 @@ impl Core {
                 }
                 self.write_stripe(stripe, &mut writer, &mut pace)?;
             }
+            if group + 1 == groups {
+                self.write_entries(&mut self.index.take_renamed(), &[], &mut writer, &mut pace)?;
+            }
             self.wrote(writer.end_entries()?, &mut pace)?;
             writers.push(writer);
         }
@@ -248,26 +251,34 @@ impl Core {
 
     fn write_stripe(&self, number: usize, writer: &mut GroupWriter, pace: &mut Pace<'_>) -> Result<()> {
         let ranks = self.ranks(number);
-        let (mut from, mut splitter): (Slot, _) = (0, Splitter::default());
-        let mut entries: Vec<walk::SnapshotEntry> = Vec::with_capacity(CHUNK);
-        loop {
-            let next = self.index.lock(number).chunk(from, CHUNK, &mut entries);
-            for entry in entries.drain(..) {
-                let rank = ranks.get(entry.slot as usize).copied().unwrap_or(u16::MAX);
-                while let Some(put) = splitter.next(&entry.blob) {
-                    let put = Put { deadline: entry.deadline, ..put };
-                    let wrote =
-                        writer.push(&SnapshotEntry { lsn: entry.lsn.0, hint: entry.hint, rank, put })?;
-                    if wrote > 0 {
-                        self.wrote(wrote, pace)?;
-                    }
+        self.index.lock(number).renamed.clear();
+        let (mut next, mut entries) = (Some(0), Vec::with_capacity(CHUNK));
+        while let Some(from) = next {
+            next = self.index.lock(number).chunk(from, CHUNK, &mut entries);
+            self.write_entries(&mut entries, &ranks, writer, pace)?;
+        }
+        Ok(())
+    }
+
+    fn write_entries(
+        &self,
+        entries: &mut Vec<walk::SnapshotEntry>,
+        ranks: &[u16],
+        writer: &mut GroupWriter,
+        pace: &mut Pace<'_>,
+    ) -> Result<()> {
+        let mut splitter = Splitter::default();
+        for entry in entries.drain(..) {
+            let rank = ranks.get(entry.slot as usize).copied().unwrap_or(u16::MAX);
+            while let Some(put) = splitter.next(&entry.blob) {
+                let put = Put { deadline: entry.deadline, ..put };
+                let wrote = writer.push(&SnapshotEntry { lsn: entry.lsn.0, hint: entry.hint, rank, put })?;
+                if wrote > 0 {
+                    self.wrote(wrote, pace)?;
                 }
             }
-            match next {
-                Some(next) => from = next,
-                None => return Ok(()),
-            }
         }
+        Ok(())
     }
 
     fn wrote(&self, bytes: u64, pace: &mut Pace<'_>) -> Result<()> {

@@ -4,6 +4,7 @@ mod access_state;
 pub(super) mod background;
 pub(super) mod checkpoint;
 pub(super) mod checkpointer;
+mod defragment;
 pub(super) mod eviction;
 pub(super) mod expiry;
 mod field_expiry;

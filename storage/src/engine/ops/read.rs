@@ -41,6 +41,8 @@ const RANDOM_SLOTS: usize = 64;
 const SCAN_CHUNK: usize = 256;
 /// … and in one call, so that a prefix without matches does not block a caller for long.
 const SCAN_CALL_MAX: usize = 16 * 1024;
+/// A scan for few entries looks at its limit after this many slots.
+const SCAN_CHUNK_MIN: usize = 16;
 
 impl Engine {
     /// The entry of a key. Counts as an access.
@@ -155,7 +157,7 @@ impl Engine {
         let is_wanted = |stripe: &Stripe, key: Key<'_>| {
             key.namespace == prefix.namespace && key.bytes.starts_with(prefix.bytes) && stripe.serves(key)
         };
-        self.core.scan(cursor, limit, is_wanted)
+        self.core.scan(cursor, Some(prefix.namespace), limit, is_wanted)
     }
 }
 
@@ -238,7 +240,8 @@ impl Core {
         // one with a probability of 1/n, so all are equally likely.
         let (mut matches, mut next) = (0, Some(0));
         while let Some(slot) = next {
-            next = self.index.lock(stripe).visit(slot, SCAN_CHUNK, |_, view| {
+            let stripe = self.index.lock(stripe);
+            next = stripe.visit(stripe.skip_to(Some(namespace), slot), SCAN_CHUNK, |_, view| {
                 if is_wanted(&view) {
                     matches += 1;
                     if random.below(matches) == 0 {
@@ -254,20 +257,23 @@ impl Core {
     pub(crate) fn scan(
         self: &Arc<Self>,
         cursor: Cursor,
+        namespace: Option<u16>,
         limit: usize,
         is_wanted: impl Fn(&Stripe, Key<'_>) -> bool,
     ) -> Gate<ScanPage> {
         let now = self.timeline.now();
         let mut page = ScanPage { entries: Vec::new(), next: None, scanned: 0 };
-        let mut rests_on = Lsn::ZERO;
+        let (limit, mut rests_on) = (limit.max(1), Lsn::ZERO);
         page.next = cursor.advance(&self.index, |(mut stripe_no, mut slot)| {
             while stripe_no < self.index.stripe_count() {
-                if page.entries.len() >= limit.max(1) || page.scanned >= SCAN_CALL_MAX {
+                if page.entries.len() >= limit || page.scanned >= SCAN_CALL_MAX {
                     return Some((stripe_no, slot));
                 }
                 let stripe = self.index.lock(stripe_no);
                 rests_on = rests_on.max(if stripe.is_loading() { Lsn::LOADING } else { stripe.flushed_at() });
-                let next = stripe.visit(slot, SCAN_CHUNK, |_, view| {
+                slot = stripe.skip_to(namespace, slot);
+                let chunk = (limit - page.entries.len()).clamp(SCAN_CHUNK_MIN, SCAN_CHUNK);
+                let next = stripe.visit(slot, chunk, |_, view| {
                     if !is_wanted(&stripe, view.blob.key()) {
                         return;
                     }
@@ -277,7 +283,7 @@ impl Core {
                         page.entries.push(Entry::new(view.blob.clone(), view.lsn, view.deadline));
                     }
                 });
-                page.scanned += SCAN_CHUNK.min(stripe.slots().saturating_sub(slot as usize));
+                page.scanned += chunk.min(stripe.slots().saturating_sub(slot as usize));
                 (stripe_no, slot) = next.map_or((stripe_no + 1, 0), |slot| (stripe_no, slot));
             }
             None

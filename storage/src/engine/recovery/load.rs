@@ -9,7 +9,7 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use crate::{
-    engine::{recovery::start_eviction::StartEviction, report::Progress},
+    engine::{recovery::start_eviction::StartEviction, report::Progress, value::PATCHED_LEN_MIN},
     error::Result,
     format::{checksum::Salt, file_name, manifest::Manifest, snapshot::SnapshotEntry},
     index::{parts::Joiner, rebuild::Loading, stripe::charge_of},
@@ -44,7 +44,7 @@ pub(crate) fn load(
     let load = |group: usize| {
         let path = dir.join(file_name::snapshot_group(group));
         let expected = Expected { snapshot: meta, group, dataset_id: *dataset_id, salt: Salt(*salt) };
-        let mut loader = Loader::new(eviction, per_stripe);
+        let mut loader = Loader::new(eviction, per_stripe, meta.begin);
         read_paced(source.vfs, &path, expected, &mut |entry| loader.take(&entry), &mut |_| is_wanted())?;
         loader.flush_all();
         Ok(())
@@ -65,15 +65,17 @@ struct Loader<'a> {
     eviction: &'a StartEviction<'a>,
     /// Entries that the snapshot has for a stripe.
     per_stripe: usize,
+    /// The LSN at which the snapshot began.
+    begin: u64,
     gathered: Vec<Vec<Loading>>,
     gathered_bytes: u64,
     joiner: Joiner,
 }
 
 impl<'a> Loader<'a> {
-    fn new(eviction: &'a StartEviction<'a>, per_stripe: usize) -> Self {
+    fn new(eviction: &'a StartEviction<'a>, per_stripe: usize, begin: u64) -> Self {
         let gathered = std::iter::repeat_with(Vec::new).take(eviction.index.stripe_count()).collect();
-        Loader { eviction, per_stripe, gathered, gathered_bytes: 0, joiner: Joiner::default() }
+        Loader { eviction, per_stripe, begin, gathered, gathered_bytes: 0, joiner: Joiner::default() }
     }
 
     fn take(&mut self, entry: &SnapshotEntry<'_>) {
@@ -82,6 +84,13 @@ impl<'a> Loader<'a> {
         let stripe = index.stripe_of(hash);
         let Some(blob) = self.joiner.take(&entry.put, entry.lsn) else { return };
         self.gathered_bytes += blob.charge_bytes();
+        // A value that was renamed during the snapshot may be in it under both keys.
+        if entry.lsn > self.begin
+            && blob.raw_len() >= PATCHED_LEN_MIN
+            && (blob.type_tag() != 0 || entry.rank == u16::MAX)
+        {
+            self.eviction.tolerate(blob.charge_bytes());
+        }
         self.gathered[stripe].push(Loading {
             hash,
             blob,

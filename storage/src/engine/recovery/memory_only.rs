@@ -52,6 +52,8 @@ pub(crate) fn open(settings: Settings, components: Components) -> Result<Core> {
         manifest: None,
         counters: Counters::default(),
         hits: Hits::default(),
+        inflated: Default::default(),
+        consumer_keys: Default::default(),
         removals: Removals::default(),
         is_archive: false,
         report: RecoveryReport { created: true, ..RecoveryReport::default() },

@@ -181,6 +181,8 @@ pub(crate) fn open(
         manifest: Some(Mutex::new(store)),
         counters,
         hits: Hits::default(),
+        inflated: Default::default(),
+        consumer_keys: Default::default(),
         removals: Removals::default(),
         is_archive,
         report: RecoveryReport { created, clock_ahead, took, warnings, ..report },

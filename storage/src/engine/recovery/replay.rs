@@ -49,6 +49,8 @@ pub(crate) struct Replay<'a> {
     batch_max: usize,
     /// For each part of the hashes, the last frame that the snapshot contains.
     seen: Vec<u64>,
+    /// A buffer for the changes of one frame.
+    changes: Vec<(usize, Record)>,
 }
 
 #[derive(Default)]
@@ -85,7 +87,15 @@ impl<'a> Replay<'a> {
     fn new(queue: &'a Queue<'a>, in_flight: InFlight) -> Self {
         let gathered =
             std::iter::repeat_with(Batch::default).take(queue.eviction.index.stripe_count()).collect();
-        Replay { queue, gathered, gathered_bytes: 0, in_flight, batch_max: BATCH_MAX, seen: Vec::new() }
+        Replay {
+            queue,
+            gathered,
+            gathered_bytes: 0,
+            in_flight,
+            batch_max: BATCH_MAX,
+            seen: Vec::new(),
+            changes: Vec::new(),
+        }
     }
 
     /// Skips frames that the snapshot already contains. Replaying them would briefly restore entries that
@@ -96,10 +106,22 @@ impl<'a> Replay<'a> {
 
     /// Applies one frame, now or later.
     pub(crate) fn frame(&mut self, lsn: Lsn, payload: &Payload<'_>) {
-        let seen = std::mem::take(&mut self.seen);
-        let is_new = |hash| lsn > last_seen(&seen, hash);
-        records(self.queue.eviction.index, lsn, payload, is_new, |stripe, record| self.push(stripe, record));
-        self.seen = seen;
+        let (index, mut changes) = (self.queue.eviction.index, std::mem::take(&mut self.changes));
+        records(
+            index,
+            lsn,
+            payload,
+            |hash| lsn > last_seen(&self.seen, hash),
+            |stripe, record| changes.push((stripe, record)),
+        );
+        // A rename reads another stripe, which must have all earlier frames and nothing of this one.
+        if changes.iter().any(|(_, record)| record.is_rename()) {
+            self.hand_over();
+            drop(self.queue.drain_to(0, self.queue.lock()));
+            changes.iter_mut().for_each(|(_, record)| index.resolve_rename(record));
+        }
+        changes.drain(..).for_each(|(stripe, record)| self.push(stripe, record));
+        self.changes = changes;
     }
 
     fn push(&mut self, stripe: usize, record: Record) {

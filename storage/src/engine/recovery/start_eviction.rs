@@ -34,7 +34,7 @@ use crate::{
     index::{Index, apply::Change, blob::Blob, slab::Slot, stripe::Lookup},
     lsn::Lsn,
     settings::{Eviction, Level, Scope, Settings},
-    sync::{Mutex, MutexGuard},
+    sync::{AtomicU64, Mutex, MutexGuard, Ordering},
     wal::{
         Wal,
         staging::{Body, Urgency},
@@ -75,6 +75,8 @@ impl InFlight {
 pub(crate) struct StartEviction<'a> {
     pub(crate) index: &'a Index,
     tolerance: u64,
+    /// Bytes that may be in the index twice until replay has ended.
+    duplicated: AtomicU64,
     never_evicts: bool,
     role: Role,
     state: Mutex<State>,
@@ -97,12 +99,18 @@ impl<'a> StartEviction<'a> {
         StartEviction {
             index,
             tolerance: tolerance(settings, in_flight),
+            duplicated: AtomicU64::new(0),
             never_evicts: role == Role::Replica
                 || index.lock(0).never_evicts()
                 || index.lock(0).scope() == Scope::Volatile,
             role,
             state: Mutex::default(),
         }
+    }
+
+    /// Evicts nothing for a value of this many bytes, which may be a duplicate.
+    pub(crate) fn tolerate(&self, bytes: u64) {
+        self.duplicated.fetch_add(bytes, Ordering::Relaxed);
     }
 
     /// Entries that were evicted.
@@ -150,12 +158,13 @@ impl<'a> StartEviction<'a> {
     /// locked. Other loading threads wait meanwhile, so entries are not added faster than they are evicted.
     pub(crate) fn make_room(&self) {
         let budget = self.index.budget();
-        if budget.excess() <= self.tolerance || self.never_evicts {
+        let tolerance = self.tolerance + self.duplicated.load(Ordering::Relaxed);
+        if budget.excess() <= tolerance || self.never_evicts {
             return;
         }
         let mut state = self.lock();
         // Another thread may have made room meanwhile.
-        if budget.excess() <= self.tolerance {
+        if budget.excess() <= tolerance {
             return;
         }
         while budget.excess() > 0 {

@@ -15,7 +15,7 @@ use crate::{
         recovery::{recover::mismatch, replay::records},
     },
     error::{Error, ErrorKind, Result},
-    format::{frame, payload::Payload},
+    format::{FORMAT_VERSION_LATEST, frame, payload::Payload},
     index::{PREFETCH_AT_ONCE, rebuild::Record},
     lsn::Lsn,
     settings::Level,
@@ -44,9 +44,10 @@ impl Engine {
     pub fn follow(&self, frames: &[u8]) -> Result<Position> {
         self.core.start_threads(&self.running.threads)?;
         self.core.note_copy()?;
-        if let Some(rest) = self.core.follow(frames)? {
-            self.core.upgrade_format()?;
-            self.core.follow(rest)?;
+        let mut frames = frames;
+        while let Some((version, rest)) = self.core.follow(frames)? {
+            self.core.upgrade_format_to(version)?;
+            frames = rest;
         }
         self.core.note_rotation()?;
         Ok(self.core.wal.last_position())
@@ -63,8 +64,8 @@ impl Core {
         self.record(&mut store, |manifest| manifest.is_copy = true)
     }
 
-    /// Returns the rest of the frames, if the first of them needs format version 2 and the MANIFEST does not have it.
-    fn follow<'f>(&self, frames: &'f [u8]) -> Result<Option<&'f [u8]>> {
+    /// Stops at a frame whose format version the MANIFEST does not have. Returns that version, and the rest of the frames.
+    fn follow<'f>(&self, frames: &'f [u8]) -> Result<Option<(u16, &'f [u8])>> {
         let mut following = self.lock_following();
         self.check_open()?;
         if following.complete_at == Lsn::ZERO {
@@ -79,8 +80,11 @@ impl Core {
         let mut scan = self.wal.scan_next(frames);
         let (mut taken, mut outcome, mut len) = (std::mem::take(&mut following.spare), Ok(None), 0);
         while let Some(next) = scan.next() {
-            if !self.is_upgraded() && next.as_ref().is_ok_and(|(_, payload)| payload.needs_version_2()) {
-                outcome = Ok(Some(&frames[len..]));
+            if self.format_version() < FORMAT_VERSION_LATEST
+                && let Ok((_, payload)) = &next
+                && payload.format_version() > self.format_version()
+            {
+                outcome = Ok(Some((payload.format_version(), &frames[len..])));
                 break;
             }
             match next.map_err(refusal).and_then(|(frame, payload)| {
@@ -193,6 +197,7 @@ impl Core {
 
     /// Applies a frame. All its stripes are locked, so that readers see it whole.
     fn apply_followed(&self, mut changes: Changes) -> Result<()> {
+        changes.values_mut().flatten().for_each(|record| self.index.resolve_rename(record));
         let mut stripes: Vec<_> = changes.keys().map(|stripe| self.index.lock(*stripe)).collect();
         stripes.iter_mut().zip(changes.values_mut()).for_each(|(stripe, records)| stripe.replay(records));
         let damaged = stripes.iter().find_map(|stripe| stripe.mismatch());

@@ -15,9 +15,8 @@ mod outgoing;
 #[cfg(test)]
 mod tests;
 
-use std::sync::Arc;
-
 pub use self::outgoing::Outgoing;
+pub use crate::index::share::Chosen;
 use crate::{
     clock::UnixMillis,
     engine::{core::Engine, ops::ack::Commit},
@@ -28,9 +27,6 @@ use crate::{
     },
     lsn::Lsn,
 };
-
-/// Chooses keys, whatever their namespace.
-pub type Chosen = Arc<dyn Fn(&[u8]) -> bool + Send + Sync>;
 
 /// Appends a put whose deadlines, also those of fields, are converted to another clock.
 fn encode_converted(put: Put<'_>, convert: impl Fn(UnixMillis) -> UnixMillis, out: &mut Vec<u8>) {

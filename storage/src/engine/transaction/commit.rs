@@ -10,13 +10,13 @@ use smallvec::SmallVec;
 
 use super::{
     Transaction,
-    overlay::{KeyState, Written},
+    overlay::{KeyState, Overlay, Written},
     scratch::Scratch,
 };
 use crate::{
     collection::growth_max,
     engine::{
-        core::Core,
+        core::{Core, Engine},
         maintenance::eviction::Need,
         ops::{
             ack::AckBarrier,
@@ -33,13 +33,14 @@ use crate::{
         reader::put_varint,
         stream,
     },
-    index::{apply::Change, blob::Blob, stripe::charge_of},
+    index::{apply::Change, blob::Blob, share::Chosen, stripe::charge_of},
     limits::VALUE_LEN_MAX,
     wal::staging::{Body, Permit, Urgency},
 };
 
-/// A transaction that also removes something may exceed the memory limit by one part in this many, so that a full queue drains.
-const DRAIN_PART: u64 = 64;
+/// A transaction that also removes something may exceed the memory limit by one part in this many, because its growth is
+/// only estimated. The reserve of consumers reaches further.
+const SLACK_PART: u64 = 64;
 
 /// Why a commit has written nothing. `bytes`: about the length of its frame.
 #[derive(Debug)]
@@ -73,14 +74,19 @@ struct Plan {
 }
 
 impl Plan {
-    fn add(&mut self, place: usize, state: &mut KeyState, key: Key<'_>) {
-        let (deadline, charge_before) =
-            (state.deadline, state.before.map_or(0, |before| before.charge as i64));
-        let growth_to = |blob: &Blob| charge_of(blob, deadline.is_some()) as i64 - charge_before;
-        let change = match (state.written, state.before) {
+    /// `is_exact`: edits of collections are applied to a clone to learn their growth, instead of estimating it.
+    fn add(&mut self, overlay: &mut Overlay, place: usize, is_exact: bool) {
+        let Overlay { states, names, .. } = overlay;
+        let source = states[place].source.map(|source| (states[source].key(names), states[source].before));
+        let state = &mut states[place];
+        let (key, deadline, charge_before) =
+            (state.key(names), state.deadline, state.before.map_or(0, |before| before.charge as i64));
+        let change = match (state.written, source.map_or(state.before, |(_, before)| before)) {
             (Written::Nothing, _) => return,
             (Written::Deadline, _) => Change::Touch(deadline),
-            (Written::Steps, Some(before)) => self.edit(state, key, before.version),
+            (Written::Steps, Some(before)) => {
+                self.edit(state, key, source.map(|(key, _)| key), before.version)
+            }
             (_, before) => match (state.current().cloned(), before) {
                 (Some(blob), _) => Change::Put(blob, deadline),
                 (None, Some(_)) => Change::Remove { evicted: false },
@@ -90,15 +96,17 @@ impl Plan {
         self.kind = Some(change.encode(key, self.payload.ready()));
         self.ops += 1;
         let change = match change {
-            // The clone has the result already.
-            Change::Edit(..) if state.applied > 0 => {
+            // The clone has the result.
+            Change::Edit(edit, _)
+                if state.applied > 0 || source.is_some() || is_exact && edit.data_type().is_some() =>
+            {
                 Change::Put(state.current().expect("it was edited").clone(), deadline)
             }
             change => change,
         };
         match &change {
             Change::Put(blob, _) => {
-                self.bytes += growth_to(blob);
+                self.bytes += charge_of(blob, deadline.is_some()) as i64 - charge_before;
                 self.items += i64::from(state.before.is_none());
                 self.adds |= state.written == Written::Whole;
                 self.needs_version_2 |= blob.type_tag() != 0;
@@ -116,9 +124,9 @@ impl Plan {
         self.changes.push((place, change));
     }
 
-    fn edit(&mut self, state: &KeyState, key: Key<'_>, base: u64) -> Change {
+    fn edit(&mut self, state: &KeyState, key: Key<'_>, old_key: Option<Key<'_>>, base: u64) -> Change {
         let value = state.value.as_ref().expect("only a value is edited");
-        let (data_type, mut len) = (value.data_type(), value.value().len());
+        let (data_type, mut len) = (value.data_type(), value.raw_len());
         for step in Step::all(&state.steps) {
             match step {
                 Step::Remove(_) => self.removes = true,
@@ -132,15 +140,18 @@ impl Plan {
                 }
                 // Its header changes in place when entries are removed.
                 Step::Insert([stream::HEADER, ..]) if data_type == Some(DataType::Stream) => {}
-                Step::Insert(_) => self.adds = true,
+                Step::Insert(_) | Step::Take { .. } => self.adds = true,
                 Step::Patch { offset, bytes } => (self.adds, len) = (true, len.max(offset + bytes.len())),
             }
         }
         self.needs_version_2 = true;
         // The end of the payload serves as a buffer.
         let end = self.payload.len();
-        Edit { base, len: data_type.is_none().then_some(len), steps: &state.steps }
-            .encode(self.payload.ready());
+        Edit { base, len: data_type.is_none().then_some(len), steps: &[] }.encode(self.payload.ready());
+        if let Some(Key { namespace, bytes }) = old_key {
+            Step::Take { namespace, key: bytes }.encode(&mut self.payload);
+        }
+        self.payload.extend_from_slice(&state.steps);
         let edit = Blob::new(&Put::plain(key, Tag::Edit(data_type), &self.payload[end..]));
         self.payload.truncate(end);
         Change::Edit(edit, state.deadline)
@@ -150,10 +161,21 @@ impl Plan {
 /// About the most that steps add to the charge of a value.
 fn growth_by(value: &Blob, steps: &[u8]) -> u64 {
     let Some(data_type) = value.data_type() else {
-        let end = |step| if let Step::Patch { offset, bytes } = step { offset + bytes.len() } else { 0 };
-        return Step::all(steps).map(end).max().unwrap_or(0).saturating_sub(value.value().len()) as u64;
+        return Step::patches(steps)
+            .map(|(range, _)| range.end)
+            .max()
+            .unwrap_or(0)
+            .saturating_sub(value.value().len()) as u64;
     };
     growth_max(data_type, value.large().is_none().then(|| Packed::of(value.value())), steps)
+}
+
+impl Engine {
+    /// Chooses the keys in which consumers keep their own records. A transaction that writes only such keys
+    /// [consumes](Transaction::consumes). Only the first call counts.
+    pub fn set_consumer_keys(&self, is_chosen: Chosen) {
+        self.core.consumer_keys.get_or_init(|| is_chosen);
+    }
 }
 
 impl Core {
@@ -178,9 +200,12 @@ impl Transaction<'_> {
             return Err(refusal.into());
         }
         let (core, mut plan) = (self.core, Plan::default());
-        for (place, state) in self.overlay.states.iter_mut().enumerate() {
-            plan.add(place, state, state.key(&self.overlay.names));
+        if !core.is_upgraded() {
+            self.compress_patched()?;
         }
+        // A consumer that frees more than it adds must succeed even when the reserve is used up.
+        let is_exact = self.consumes && core.index.budget().over(0, 0);
+        (0..self.overlay.states.len()).for_each(|place| plan.add(&mut self.overlay, place, is_exact));
         if plan.changes.is_empty() && self.flushes.is_empty() {
             return Ok(AckBarrier::of_read());
         }
@@ -193,9 +218,12 @@ impl Transaction<'_> {
         let (mut freed, mut flushed) = (Vec::new(), Vec::new());
         self.remove_expired(&plan, &mut freed)?;
         let (level, now) = (core.settings.fsync.level(), self.now());
-        let urgency = if plan.adds { Urgency::Write } else { Urgency::Delete };
+        let urgency = if plan.adds && !self.consumes { Urgency::Write } else { Urgency::Delete };
         let extra = (self.flushes.len() * frame::disk_len(OP_OVERHEAD_MAX)) as u64;
-        let mut permit = core.admit_locked(plan.payload.len(), extra, urgency)?.at_level(level);
+        let admit = |urgency| core.admit_locked(plan.payload.len(), extra, urgency);
+        let permit = admit(urgency)
+            .or_else(|retry| if self.is_consumer(&plan) { admit(Urgency::Delete) } else { Err(retry) });
+        let mut permit = permit?.at_level(level);
         let mut lsn = Default::default();
         for namespace in std::mem::take(&mut self.flushes) {
             let mut payload = Vec::new();
@@ -216,10 +244,21 @@ impl Transaction<'_> {
             let lookup =
                 state.lookup.unwrap_or_else(|| stripe.look_up(state.hash, state.key(&self.overlay.names)));
             freed.extend(core.apply(stripe, lookup, lsn, change));
+            if state.source.is_some() {
+                stripe.note_rename(state.hash, state.key(&self.overlay.names));
+            }
             assert!(stripe.mismatch().is_none(), "an edit fits the value that it was made for");
         }
         drop((self.locks, permit));
         Ok(AckBarrier::new(lsn, level))
+    }
+
+    /// Whether it may use the reserves of memory and disk.
+    fn is_consumer(&self, plan: &Plan) -> bool {
+        let mut keys =
+            plan.changes.iter().map(|(place, _)| self.overlay.states[*place].key(&self.overlay.names));
+        self.consumes
+            || self.core.consumer_keys.get().is_some_and(|is_chosen| keys.all(|key| is_chosen(key.bytes)))
     }
 
     /// Whether the changes are allowed, and fit into the cache.
@@ -235,7 +274,7 @@ impl Transaction<'_> {
             flush_refusal(self.locks.stripe(0))?;
         }
         let (budget, Some((first, _))) = (core.index.budget(), plan.changes.first()) else { return Ok(()) };
-        let slack = if plan.removes { budget.max_bytes().unwrap_or(0) / DRAIN_PART } else { 0 };
+        let slack = if plan.removes { budget.max_bytes().unwrap_or(0) / SLACK_PART } else { 0 };
         let need = Need { bytes: plan.bytes.max(0) as u64, items: plan.items.max(0) as u64 };
         if !plan.adds || need == Need::default() || !budget.over_by(need.bytes, need.items, slack) {
             return Ok(());
@@ -262,6 +301,9 @@ impl Transaction<'_> {
             {
                 core.check_fits(Need { bytes: charge_of(blob, deadline.is_some()), items: 1 })?;
             }
+        }
+        if self.is_consumer(plan) && budget.has_reserve() {
+            return Ok(());
         }
         Err(Retry::Memory { bytes, stripe: self.overlay.states[*first].stripe, need })
     }

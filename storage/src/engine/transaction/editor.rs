@@ -2,6 +2,8 @@
 
 use std::{fmt, ops::Range};
 
+use smallvec::SmallVec;
+
 use super::{
     DELETE_OVERHEAD, Quota,
     overlay::{KeyState, Written},
@@ -76,16 +78,26 @@ impl Editor<'_> {
 
     /// Removes the element with this name, unless this is a list. Returns whether it was there.
     pub fn remove(&mut self, name: &[u8]) -> bool {
+        self.remove_all([name]) > 0
+    }
+
+    /// As [`remove`](Self::remove) of each name, and cheaper: a read after a write copies a part of the collection. Returns how many
+    /// were there.
+    pub fn remove_all<'n>(&mut self, names: impl IntoIterator<Item = &'n [u8]>) -> usize {
         let view = self.view();
-        if view.get(name).is_none() {
-            return false;
-        }
-        if view.len() == 1 {
+        let mut names: SmallVec<[_; 4]> = names.into_iter().filter(|name| view.get(name).is_some()).collect();
+        names.sort_unstable();
+        names.dedup();
+        if !names.is_empty() && names.len() == view.len() {
             self.clear();
-        } else if self.admits(0, name.len()) {
-            Step::Remove(name).encode(self.steps());
+        } else {
+            for name in &names {
+                if self.admits(0, name.len()) {
+                    Step::Remove(name).encode(self.steps());
+                }
+            }
         }
-        true
+        names.len()
     }
 
     /// Adds a record to a stream, or replaces the one with its name.

@@ -24,8 +24,8 @@ impl Transaction<'_> {
         limit: usize,
         mut visit: impl FnMut(&[u8], Option<DataType>),
     ) -> Option<Cursor> {
-        for (name, state) in self.overlay.present(namespace).filter(|_| cursor == Cursor::START) {
-            if state.before.is_none() {
+        if cursor == Cursor::START {
+            for (name, state) in self.overlay.present(namespace).filter(|(_, state)| state.before.is_none()) {
                 visit(name, state.value.as_ref().and_then(Blob::data_type));
             }
         }
@@ -47,7 +47,7 @@ impl Transaction<'_> {
             }
             let stripe = &*self.locks.take(number)?;
             let mut rests_on = if stripe.is_loading() { Lsn::LOADING } else { stripe.flushed_at() };
-            let next = stripe.visit(slot, CHUNK, |_, view| {
+            let next = stripe.visit(stripe.skip_to(Some(namespace), slot), CHUNK, |_, view| {
                 let key = view.blob.key();
                 if key.namespace != namespace || !stripe.serves(key) {
                     return;

@@ -82,7 +82,11 @@ impl<'e> Locks<'e> {
     }
 
     pub(super) fn take_all(&mut self) {
-        (0..self.core.index.stripe_count()).for_each(|number| _ = self.take(number));
+        let count = self.core.index.stripe_count();
+        if self.held.len() < count {
+            self.held.reserve(count - self.held.len());
+            (0..count).for_each(|number| _ = self.take(number));
+        }
     }
 
     /// A stripe that it holds.

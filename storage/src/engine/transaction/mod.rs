@@ -11,6 +11,8 @@
 //! | `locks` | the stripes that a transaction holds |
 //! | `overlay` | the state of its keys |
 //! | `editor` | changes of a collection |
+//! | `strings` | reads and changes of parts of a string |
+//! | `rename` | a value under another key |
 //! | `listing` | reads of many keys |
 //! | `commit` | room, the frame, and applying it |
 //! | `scratch` | buffers that are used again |
@@ -21,7 +23,9 @@ mod editor;
 mod listing;
 mod locks;
 mod overlay;
+mod rename;
 mod scratch;
+mod strings;
 mod watch;
 
 use std::{cell::OnceCell, fmt, panic::resume_unwind};
@@ -45,13 +49,10 @@ use crate::{
             apply::OP_OVERHEAD_MAX,
             resolve::{Current, Times},
         },
-        value::{Entry, Expiry, PATCHED_LEN_MIN, Write},
+        value::{Entry, Expiry, Write},
     },
     error::{Error, ErrorKind, Result},
-    format::{
-        collection::{DataType, Step, Tag},
-        op::{Key, Put},
-    },
+    format::{collection::DataType, op::Key},
     index::blob::Blob,
     limits::VALUE_LEN_MAX,
     lsn::Lsn,
@@ -85,6 +86,7 @@ pub struct Transaction<'e> {
     barrier: AckBarrier,
     is_elsewhere: bool,
     only_moves: bool,
+    consumes: bool,
     quota: Quota,
 }
 
@@ -113,6 +115,12 @@ impl Quota {
             self.refusal = Some(Error::new(ErrorKind::TooLarge, what));
         }
         self.refusal.is_none()
+    }
+
+    /// As [`take`](Self::take), for a write that replaces one of `taken` bytes.
+    fn retake(&mut self, taken: &mut usize, bytes: usize) -> bool {
+        self.bytes -= std::mem::replace(taken, bytes);
+        self.take(bytes)
     }
 
     /// Notes the error of a write.
@@ -242,6 +250,7 @@ impl<'e> Transaction<'e> {
             barrier: AckBarrier::default(),
             is_elsewhere: false,
             only_moves: false,
+            consumes: false,
             quota: Quota { bytes: 0, bytes_max, element_len_max, refusal: None },
         }
     }
@@ -277,15 +286,29 @@ impl<'e> Transaction<'e> {
         self.only_moves = true;
     }
 
+    /// Declares that it takes work from a queue. It may then use the reserves of a full cache and of a full disk.
+    pub fn consumes(&mut self) {
+        self.consumes = true;
+    }
+
+    /// About the bytes that it may still write.
+    pub fn room(&self) -> usize {
+        self.quota.bytes_max.saturating_sub(self.quota.bytes)
+    }
+
     /// The entry of a key, with the writes of this transaction. They do not change its version. Counts as an access.
     pub fn get(&mut self, key: Key<'_>) -> Option<Entry> {
         let place = self.place(key);
+        self.count_access(key, place);
+        self.entry(place)
+    }
+
+    fn count_access(&mut self, key: Key<'_>, place: usize) {
         let state = &self.overlay.states[place];
         self.core.count_read(key, state.value.is_some());
         if let Some(before) = &state.before {
             self.locks.stripe(state.stripe).hit(before.slot);
         }
-        self.entry(place)
     }
 
     /// The entry of a key, with the writes of this transaction. Does not count as an access.
@@ -307,44 +330,31 @@ impl<'e> Transaction<'e> {
         state.value.as_ref().map(|_| state.deadline)
     }
 
-    /// The length of a string; `None` if the key is absent. Cheaper than [`peek`](Self::peek) after a patch.
-    ///
-    /// # Errors
-    /// `WrongType`.
-    pub fn len(&mut self, key: Key<'_>) -> Result<Option<usize>> {
-        let place = self.place(key);
-        let state = &self.overlay.states[place];
-        let Some(value) = &state.value else { return Ok(None) };
-        let len = value.encoding().map_or(value.value().len(), |encoding| encoding.raw_len as usize);
-        if value.data_type().is_some() {
-            Err(Error::wrong_type())
-        } else {
-            Ok(Some(len.max(state.patched_len)))
-        }
-    }
-
     /// Writes a string, whatever the key held. Ignores the condition and the level.
     pub fn put(&mut self, key: Key<'_>, write: &Write<'_>) {
-        if self.quota.take(write.value.len())
+        if self.quota.refusal.is_none()
             && let Some(blob) = self.quota.check(self.core.prepare(key, write))
         {
-            self.replace(key, blob, write.expiry);
+            self.replace(key, blob, write.value.len(), write.expiry);
         }
     }
 
     /// Writes the value of an entry to a key, whatever that held. The log gets the whole value.
     pub fn copy(&mut self, entry: &Entry, key: Key<'_>, expiry: Expiry) {
         let blob = entry.blob();
-        let len = blob.large().map_or(blob.value().len(), |large| large.packed_len_max());
-        if self.quota.check(self.core.check_key(key)).is_some() && self.quota.take(len) {
-            self.replace(key, blob.renamed(key), expiry);
+        if self.quota.check(self.core.check_key(key)).is_some() && self.quota.refusal.is_none() {
+            self.replace(key, blob.renamed(key), blob.logged_len(), expiry);
         }
     }
 
-    fn replace(&mut self, key: Key<'_>, blob: Blob, expiry: Expiry) {
+    /// `len`: the bytes that the value adds to the frame.
+    fn replace(&mut self, key: Key<'_>, blob: Blob, len: usize, expiry: Expiry) {
         let (place, times) = (self.place(key), self.times());
-        self.quota.take(key.bytes.len() + OP_OVERHEAD_MAX + blob.content_type().len());
         let state = &mut self.overlay.states[place];
+        self.quota.retake(
+            &mut state.quota_bytes,
+            key.bytes.len() + OP_OVERHEAD_MAX + blob.content_type().len() + len,
+        );
         let deadline = match blob.data_type() {
             None => times.of_put(expiry, state.deadline),
             Some(_) => times.deadline(expiry, state.deadline),
@@ -358,7 +368,7 @@ impl<'e> Transaction<'e> {
         let state = &mut self.overlay.states[place];
         let existed = state.value.is_some();
         if existed {
-            self.quota.take(key.bytes.len() + DELETE_OVERHEAD);
+            self.quota.retake(&mut state.quota_bytes, key.bytes.len() + DELETE_OVERHEAD);
             state.replace(None, None);
         }
         existed
@@ -375,50 +385,6 @@ impl<'e> Transaction<'e> {
         self.quota.take(key.bytes.len() + OP_OVERHEAD_MAX);
         (state.deadline, state.written) = (deadline, state.written.max(Written::Deadline));
         true
-    }
-
-    /// Replaces bytes of a string at each of these offsets, and extends it with zeros if necessary. It keeps its deadline and its
-    /// media type. In format version 2, the log gets only these bytes of a long string.
-    ///
-    /// # Errors
-    /// `WrongType`; as [`Entry::value`].
-    pub fn patch(&mut self, key: Key<'_>, patches: &[(usize, &[u8])]) -> Result<()> {
-        let old_len = self.len(key)?.unwrap_or(0);
-        let len = patches
-            .iter()
-            .map(|(offset, bytes)| offset.saturating_add(bytes.len()))
-            .fold(old_len, usize::max);
-        if self.quota.check(self.core.check_key(key).and(self.core.check_value_len(len))).is_none() {
-            return Ok(());
-        }
-        let (place, is_patched) = (self.place(key), len >= PATCHED_LEN_MIN && self.core.is_upgraded());
-        let state = &mut self.overlay.states[place];
-        if is_patched && state.value.as_ref().is_some_and(|old| old.encoding().is_none()) {
-            let bytes: usize = patches.iter().map(|(_, bytes)| bytes.len() + DELETE_OVERHEAD).sum();
-            // Growth counts too: it takes memory before the commit can refuse it.
-            if self.quota.take(key.bytes.len() + OP_OVERHEAD_MAX + bytes.max(len - old_len)) {
-                state.patched_len = len;
-                let steps = state.more_steps();
-                patches.iter().for_each(|&(offset, bytes)| Step::Patch { offset, bytes }.encode(steps));
-            }
-            return Ok(());
-        }
-        let old = self.entry(place);
-        let value = old.as_ref().map(Entry::value).transpose()?;
-        let value = value.as_deref().unwrap_or_default();
-        let mut new = value.to_vec();
-        new.resize(len, 0);
-        patches.iter().for_each(|(offset, bytes)| new[*offset..][..bytes.len()].copy_from_slice(bytes));
-        let content_type = old.as_ref().and_then(Entry::content_type);
-        let expiry = old.as_ref().and_then(Entry::deadline).map_or(Expiry::Never, Expiry::At);
-        if !is_patched {
-            self.put(key, &Write { content_type, expiry, ..Write::new(&new) });
-        } else if self.quota.take(len) {
-            // Uncompressed, for the patches that follow.
-            let content_type = content_type.unwrap_or_default().as_bytes();
-            self.replace(key, Blob::new(&Put { content_type, ..Put::plain(key, Tag::String, &new) }), expiry);
-        }
-        Ok(())
     }
 
     /// Opens a collection for changes. An absent key is an empty one, and a collection without elements is deleted.
@@ -442,6 +408,7 @@ impl<'e> Transaction<'e> {
             self.flushes.push(namespace);
         }
         self.overlay.forget(namespace);
+        self.detach_from_flushed();
     }
 
     fn is_flushed(&self, namespace: u16) -> bool {

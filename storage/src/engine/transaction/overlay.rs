@@ -65,6 +65,10 @@ pub(super) struct KeyState {
     pub applied: usize,
     /// The length of its string after the last patch.
     pub patched_len: usize,
+    /// After a rename: the state whose entry the steps begin with.
+    pub source: Option<usize>,
+    /// What its whole value has taken of the quota, which another value takes over.
+    pub quota_bytes: usize,
 }
 
 impl KeyState {
@@ -85,6 +89,8 @@ impl KeyState {
             steps,
             applied: 0,
             patched_len: 0,
+            source: None,
+            quota_bytes: 0,
         }
     }
 
@@ -123,6 +129,7 @@ impl KeyState {
     pub(super) fn replace(&mut self, value: Option<Blob>, deadline: Option<UnixMillis>) {
         self.deadline = deadline.filter(|_| value.is_some());
         (self.value, self.written, self.applied, self.patched_len) = (value, Written::Whole, 0, 0);
+        self.source = None;
         self.steps.clear();
     }
 

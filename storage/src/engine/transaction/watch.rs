@@ -86,15 +86,16 @@ impl Engine {
         Waiter(watched)
     }
 
-    /// Whether the key has a collection, and a [`Waiter`] waits for its type. A new client should queue behind that one.
+    /// Whether the key has a collection, and a [`Waiter`] waits for its type; of a stream, one that was woken and does not wait
+    /// again yet. Another client should let that one go first.
     pub fn is_awaited(&self, key: Key<'_>) -> bool {
-        let (index, now) = (&self.core.index, self.core.timeline.now());
+        let index = &self.core.index;
         let hash = index.hash(key);
         let stripe = index.lock(index.stripe_of(hash));
         !stripe.watchers.is_empty()
-            && Current::of(&stripe, hash, key, now)
+            && Current::of(&stripe, hash, key, self.core.timeline.now())
                 .live()
-                .is_some_and(|live| stripe.watchers.oldest(hash, &live.blob).is_some())
+                .is_some_and(|live| stripe.watchers.is_awaited(hash, &live.blob))
     }
 }
 

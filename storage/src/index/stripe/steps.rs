@@ -169,10 +169,14 @@ impl Stripe {
                 blob.edit(steps, edit.explicit_version()).is_ok()
             });
         if !is_applied {
-            self.mismatch.get_or_insert(lsn);
-            // Nobody may read it until the caller has reported that.
-            self.is_loading = true;
+            self.note_mismatch(lsn);
         }
+    }
+
+    /// Notes that the frame `lsn` does not fit its entry. Nobody may read the stripe until the caller has reported that.
+    pub(in crate::index) fn note_mismatch(&mut self, lsn: Lsn) {
+        self.mismatch.get_or_insert(lsn);
+        self.is_loading = true;
     }
 
     pub(in crate::index) fn remove(&mut self, slot: Slot, evicted: bool) -> Blob {
@@ -181,7 +185,11 @@ impl Stripe {
         self.arm(slot, None);
         let found = self.table.find_entry(spread(self.slab[slot].hash), |&other| other == slot);
         found.expect("a slot in use is in the table").remove();
-        self.slab.release(slot)
+        let blob = self.slab.release(slot);
+        if self.slab.get(slot).is_none() {
+            self.wheel.free_chunk_of(slot);
+        }
+        blob
     }
 
     /// Removes an entry and keeps its key as a tombstone until `lsn` is durable. Returns the old blob.

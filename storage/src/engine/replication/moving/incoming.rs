@@ -73,6 +73,7 @@ impl Engine {
             core.check_op(op)?;
             match op {
                 Op::Touch { .. } => return Err(damaged(Defect::Unknown)),
+                _ if op.is_rename() => return Err(damaged(Defect::Unknown)),
                 Op::Put(put) if put.type_tag != 0 && put.version.is_none() => {
                     return Err(damaged(Defect::Malformed));
                 }
@@ -103,7 +104,7 @@ impl Engine {
     /// `Conflict` if this data set serves one of them; else as [`delete`](Self::delete).
     pub fn drop_keys(&self, cursor: Cursor, is_chosen: &Chosen) -> Result<Commit<Option<Cursor>>> {
         let core = &self.core;
-        let page = core.scan(cursor, FRAME_OPS, |_, key| is_chosen(key.bytes)).wait()?;
+        let page = core.scan(cursor, None, FRAME_OPS, |_, key| is_chosen(key.bytes)).wait()?;
         let ops: Vec<Op<'_>> = page.entries.iter().map(|entry| Op::Delete(entry.key())).collect();
         let mut last = Lsn::ZERO;
         for ops in ops.chunks(FRAME_OPS) {

@@ -155,7 +155,7 @@ impl Outgoing {
                 }
                 (None, Some(cursor)) => {
                     let is_chosen = &self.is_chosen;
-                    let page = self.core.scan(cursor, PAGE, |_, key| is_chosen(key.bytes)).wait()?;
+                    let page = self.core.scan(cursor, None, PAGE, |_, key| is_chosen(key.bytes)).wait()?;
                     page.entries.iter().for_each(|entry| self.sent.note(entry, false));
                     self.queue.extend(page.entries.into_iter().map(Queued::Entry));
                     self.scan = page.next;
@@ -226,6 +226,8 @@ impl Changes<'_> {
         }
         let mut empty_edit = Vec::new();
         let put = match op {
+            // The other side may not have the old key.
+            _ if op.is_rename() => return self.resend(key),
             Op::Put(put) => Put { version: put.version.or(Some(lsn)), ..put },
             Op::Delete(_) => {
                 self.delete(key);

@@ -1,4 +1,4 @@
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use super::*;
 use crate::{
@@ -58,7 +58,7 @@ type Content = BTreeMap<(u16, Vec<u8>), (u64, Option<UnixMillis>, usize)>;
 fn content(engine: &Engine) -> Content {
     let (mut found, mut cursor) = (Content::new(), Some(Cursor::START));
     while let Some(at) = cursor {
-        let page = engine.core.scan(at, 100, |_, key| key.bytes[0] == b'm').wait().unwrap();
+        let page = engine.core.scan(at, None, 100, |_, key| key.bytes[0] == b'm').wait().unwrap();
         for entry in &page.entries {
             let key = (entry.key().namespace, entry.key().bytes.to_vec());
             found.insert(key, (entry.version(), entry.deadline(), entry.value_len()));
