@@ -267,6 +267,16 @@ step_clients() {
   .ci/clients/run --emberkeep "$server" --check COMPAT.md
 }
 
+# BullMQ, Celery and a consumer group drain a store whose memory or disk is full.
+step_drain() {
+  prepare clients
+  .ci/clients/run --install
+  local drain=("$CARGO_TARGET_DIR/clients/venv/bin/python" -B .ci/jobs/drain.py "$server" "$CARGO_TARGET_DIR/clients")
+  "${drain[@]}"
+  need_namespaces "draining a full disk"
+  unshare --mount .ci/small-disk tmpfs "${drain[@]}"
+}
+
 # Runs the script of this name, whose head says what it checks.
 check_server() {
   prepare "$1"

@@ -97,7 +97,7 @@ class Subject:
         # The clock of a thread is exact only once the thread sleeps.
         time.sleep(0.0005)
         spent = self.server.cpu_ns() - before
-        if error := re.search(rb"\r\n-[A-Z]{3,} .*", b"\r\n" + replies):
+        if error := re.search(rb"\r\n-[A-Z]{3,} [ -~]{11,}", b"\r\n" + replies):
             sys.exit(f"{requests[:200]!r} has failed: {error[0]!r}")
         return spent
 

@@ -18,8 +18,6 @@
 //!
 //! Not here: how bytes reach a disk and come back. That is the engine's task.
 
-#![forbid(unsafe_code)]
-
 pub mod cli;
 pub mod cluster;
 mod compat;

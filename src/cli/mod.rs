@@ -22,6 +22,7 @@ mod node;
 mod notify;
 mod peers;
 mod pressure;
+mod reclaim;
 mod redis_flags;
 mod reload;
 mod replica_set;

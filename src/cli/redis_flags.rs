@@ -1,4 +1,4 @@
-//! The flags for scripts, notifications, redelivery, and replies that clients of the Redis port do not read.
+//! The flags for scripts, notifications, job queues, and replies that clients do not read.
 
 use std::time::Duration;
 
@@ -28,7 +28,7 @@ pub(super) struct RedisFlags {
     /// A script that needs more memory fails, and writes nothing. Each thread of the Redis port may run one [default: 256MiB]
     #[arg(long, value_name = "SIZE", value_parser = parse_size)]
     script_memory: Option<usize>,
-    /// Memory for all clients of the Redis port that do not read their replies, as in a long pipeline. Beyond it the largest is
+    /// Memory for all clients that do not read their replies, as in a long pipeline. Beyond it the largest is
     /// disconnected [default: 512MiB]
     #[arg(long, value_name = "SIZE", value_parser = parse_size)]
     max_unread: Option<usize>,
@@ -39,6 +39,10 @@ pub(super) struct RedisFlags {
     /// Repeat the flag, or separate prefixes with commas
     #[arg(long, value_name = "PREFIX", value_delimiter = ',')]
     redeliver: Vec<String>,
+    /// Keys in which workers keep their own records, so that a full store still accepts them. Those of Celery and BullMQ with their
+    /// default names always count. Repeat the flag, or separate patterns with commas
+    #[arg(long, value_name = "PATTERN", value_delimiter = ',')]
+    consumer_keys: Vec<String>,
 }
 
 impl RedisFlags {
@@ -51,6 +55,7 @@ impl RedisFlags {
             unread_max: self.max_unread.unwrap_or(usual.unread_max),
             notifications: self.notify_keyspace_events.clone(),
             redeliver: self.redeliver.clone(),
+            consumer_keys: [usual.consumer_keys, self.consumer_keys.clone()].concat(),
         }
     }
 }

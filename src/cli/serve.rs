@@ -28,7 +28,9 @@ use emberkeep_storage::{Components, Fsync, Role, vfs::os::OsVfs};
 use futures_util::FutureExt;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-use super::{exit::Failed, files, notify, peers, pressure, reload, replica_set, serve_flags::MoreSettings};
+use super::{
+    exit::Failed, files, notify, peers, pressure, reclaim, reload, replica_set, serve_flags::MoreSettings,
+};
 use crate::{
     cluster,
     config::{ServerSettings, TlsFiles, threads_on},
@@ -149,6 +151,8 @@ pub(super) fn run(
     node.engine().set_checkpoint_interval(more.checkpoint_interval);
     let node = Arc::new(node);
     runtime.spawn(pressure::watch(node.clone()).boxed());
+    reclaim::start(&node).map_err(no_threads)?;
+    node.traffic().unread.set_max(more.resp.unread_max);
     runtime.spawn(sample_traffic(node.clone()).boxed());
     runtime.spawn(reload::on_hangup(hangups, node.clone(), (read, more.clone()), reread).boxed());
     node.set_names(names);

@@ -29,7 +29,7 @@ pub fn read(input: &mut impl Read, len_max: u64) -> io::Result<Vec<u8>> {
 }
 
 /// Reads a string like [`read`], but skips one that is longer than `wanted_max` and returns its length.
-pub(super) fn read_or_skip(
+pub(crate) fn read_or_skip(
     input: &mut impl Read,
     wanted_max: u64,
     len_max: u64,

@@ -30,8 +30,8 @@ pub enum Fail {
     NeedsUpgrade,
     /// Its keys have no elements: the command is retried when one has.
     Blocked(Box<Block>),
-    /// Clients that have waited longer are about to take elements of its keys: the command is retried after them.
-    Behind,
+    /// Clients that have waited longer are about to take elements of this key: the command is retried after them.
+    Behind(Vec<u8>),
     /// There is no room for a write of this many bytes: the command is retried when there is.
     NoRoom(usize),
     /// The key is moving to another replica set: the command is retried when it has arrived.
@@ -62,7 +62,7 @@ impl Fail {
     pub const NOT_AN_INTEGER: Fail = Fail::text("ERR value is not an integer or out of range");
     pub const NOT_A_FLOAT: Fail = Fail::text("ERR value is not a valid float");
     pub const OVERFLOW: Fail = Fail::text("ERR increment or decrement would overflow");
-    pub const TOO_LONG: Fail = Fail::text("ERR string exceeds maximum allowed size (proto-max-bulk-len)");
+
     pub const NO_SUCH_KEY: Fail = Fail::text("ERR no such key");
     pub const WRONG_TYPE: Fail = Fail::text(WRONG_TYPE);
     pub const NOT_POSITIVE: Fail = Fail::text("ERR value is out of range, must be positive");
@@ -87,7 +87,7 @@ impl Fail {
                 | Fail::Connecting
                 | Fail::NeedsUpgrade
                 | Fail::Blocked(_)
-                | Fail::Behind
+                | Fail::Behind(_)
         )
     }
 
@@ -98,6 +98,17 @@ impl Fail {
 
     pub fn is_wrong_type(&self) -> bool {
         matches!(self, Fail::Text(text) if text == WRONG_TYPE)
+    }
+
+    /// A string would have `len` bytes.
+    pub fn string_too_long(len: u64, max: usize) -> Fail {
+        const TEXT: &str = "ERR string exceeds maximum allowed size (proto-max-bulk-len)";
+        // Beyond the limit of redis-server, the text is exactly its own.
+        if len > 512 << 20 {
+            Fail::text(TEXT)
+        } else {
+            Fail::Text(format!("{TEXT}, len={len} max={max}").into())
+        }
     }
 
     pub fn arity(name: &str) -> Fail {
@@ -117,7 +128,7 @@ impl fmt::Display for Fail {
             Fail::UnknownCommand { text, .. } | Fail::Aborted(text) => f.write_str(text),
             Fail::UnknownScript => f.write_str("NOSCRIPT No matching script. Please use EVAL."),
             Fail::NeedsUpgrade => f.write_str("ERR the data set needs format version 2 for this write"),
-            Fail::Blocked(_) | Fail::Behind => f.write_str("ERR the keys have no elements"),
+            Fail::Blocked(_) | Fail::Behind(_) => f.write_str("ERR the keys have no elements"),
             Fail::NoRoom(_) => f.write_str("ERR there is no room for this write, try again"),
             Fail::Connecting => f.write_str("TRYAGAIN this node is connecting to the other nodes"),
             Fail::Paused => f.write_str("TRYAGAIN the clients of this server are paused"),

@@ -18,7 +18,7 @@ fn page() -> String {
          ## What is not here\n\n{}\n## Commands\n\n{}\n## Subcommands\n\n{}",
         missing(),
         commands(),
-        list(SUBCOMMANDS),
+        subcommands(),
     )
 }
 
@@ -32,6 +32,14 @@ pub(super) fn commands() -> String {
         format!("| {group} | `{}` | {product} {since} | {summary} |\n", name.to_uppercase())
     }));
     out
+}
+
+fn subcommands() -> String {
+    let names: Vec<_> = SUBCOMMANDS
+        .iter()
+        .map(|(command, rows)| (*command, rows.iter().map(|row| row.name).collect::<Vec<_>>()))
+        .collect();
+    list(&names.iter().map(|(command, names)| (*command, &names[..])).collect::<Vec<_>>())
 }
 
 /// The list of refused commands, by reason.

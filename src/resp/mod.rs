@@ -33,7 +33,7 @@ mod scripts;
 mod sentinel_port;
 mod session;
 mod shared;
-mod unread;
+
 mod wire;
 
 pub use self::{

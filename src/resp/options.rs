@@ -3,6 +3,12 @@
 
 use std::time::Duration;
 
+use crate::node::traffic::unread::UNREAD_MAX;
+
+/// Where the workers of Celery and of BullMQ keep their own records.
+const CONSUMER_KEYS: [&str; 5] =
+    ["unacked*", "_kombu.binding.*", "bull:*:lock", "bull:*:stalled*", "bull:*:meta"];
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Options {
     pub runs_scripts: bool,
@@ -15,6 +21,8 @@ pub(crate) struct Options {
     pub notifications: Option<String>,
     /// The prefixes of the lists whose elements are pushed back if a reply is lost.
     pub redeliver: Vec<String>,
+    /// Patterns of the keys whose writes may use the reserve of consumers.
+    pub consumer_keys: Vec<String>,
 }
 
 impl Default for Options {
@@ -23,9 +31,10 @@ impl Default for Options {
             runs_scripts: true,
             script_time: Duration::from_secs(5),
             script_memory: 256 << 20,
-            unread_max: 512 << 20,
+            unread_max: UNREAD_MAX,
             notifications: None,
             redeliver: Vec::new(),
+            consumer_keys: CONSUMER_KEYS.map(str::to_owned).into(),
         }
     }
 }

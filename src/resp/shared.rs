@@ -17,11 +17,11 @@ use super::{
         tracking::Tracking,
     },
     fail::Fail,
+    glob,
     options::Options,
     pause::Pause,
     redelivery::Redelivery,
     scripts::Scripts,
-    unread::Unread,
     wire::reply::Reply,
 };
 use crate::{
@@ -39,7 +39,7 @@ pub struct Shared {
     pub settings: RespSettings,
     pub options: Options,
     pub scripts: Scripts,
-    pub unread: Unread,
+
     pub pause: Pause,
     /// The counters of the engine at the last `CONFIG RESETSTAT`.
     reset_at: Mutex<[u64; 4]>,
@@ -55,6 +55,8 @@ pub struct Shared {
     pub counters: Arc<Counters>,
     /// Clients that wait for elements.
     pub blocked: Arc<AtomicU64>,
+    /// Notified when one of them has had its turn.
+    pub turn_ended: Arc<tokio::sync::Notify>,
     /// In milliseconds since 1970.
     started: u64,
     clients: Mutex<BTreeMap<u64, Arc<Client>>>,
@@ -72,6 +74,10 @@ impl Shared {
         let (started, hub) = (node.now().0, Arc::new(Hub::new(node.is_member())));
         if !is_sentinel {
             node.messages.deliver_to(Arc::<Hub>::downgrade(&hub));
+            let patterns = options.consumer_keys.clone();
+            node.set_consumer_keys(Arc::new(move |key| {
+                patterns.iter().any(|pattern| glob::matches(pattern.as_bytes(), key))
+            }));
         }
         Shared {
             changes: Changes::new(
@@ -79,7 +85,7 @@ impl Shared {
                 Tracking::new(hub.clone()),
             ),
             redelivery: Arc::new(Redelivery::new(&options.redeliver)),
-            unread: Unread::new(options.unread_max),
+
             node,
             requests,
             started,
@@ -96,6 +102,7 @@ impl Shared {
             latency: Latency::default(),
             counters,
             blocked: Arc::default(),
+            turn_ended: Arc::default(),
             clients: Mutex::default(),
             next_id: AtomicU64::new(1),
         }

@@ -87,9 +87,15 @@ fn a_stuck_thread_fails_health_and_another_member_takes_over() {
     let set = Set::start();
     let old = set.primary();
     let mut client = set.redis(old);
-    // The time limit is checked between instructions, and each comparison takes long.
-    let script = r"local a=string.rep('\0',3e7) local b=a..'x' while true do local c=a<b end";
-    client.send(crate::resp::wire::request(&["EVAL", script, "0"]));
+    // The pattern almost matches at each of ten million positions.
+    client.run(&["SADD", "set", &"a".repeat(10_000_000)]);
+    client.send(crate::resp::wire::request(&[
+        "SSCAN",
+        "set",
+        "0",
+        "MATCH",
+        &format!("*{}b*", "?".repeat(1000)),
+    ]));
     set.says(old, "this primary hands over");
     assert_ne!(set.primary(), old);
     assert_eq!(set.ask(old, "GET", "/health", &[], b"").unwrap().status, 503);

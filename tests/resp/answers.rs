@@ -368,3 +368,33 @@ fn a_key_whose_deadline_has_passed_when_it_is_set_is_never_counted() {
         assert_eq!(client.say("DBSIZE").int(), 0, "{line}");
     }
 }
+
+#[test]
+fn command_describes_keys_and_subcommands() {
+    let server = Server::with(&["--memory-only"]);
+    let mut client = server.connect();
+    check(
+        &mut client,
+        &[
+            ("COMMAND GETKEYS MEMORY USAGE a", r#"["a"]"#),
+            ("COMMAND GETKEYS EVAL x 0", "[]"),
+            ("COMMAND INFO get|x", "[nil]"),
+        ],
+    );
+    for (name, specs, subcommands) in [
+        ("get", 1, 0),
+        ("eval", 1, 0),
+        ("xread", 1, 0),
+        ("rename", 2, 0),
+        ("xinfo", 0, 4),
+        ("XGROUP|create", 1, 0),
+        ("memory|stats", 0, 0),
+    ] {
+        let reply = client.run(&["COMMAND", "INFO", name]);
+        assert_eq!(
+            [8, 9].map(|at| reply.items()[0].items()[at].items().len()),
+            [specs, subcommands],
+            "{name}"
+        );
+    }
+}

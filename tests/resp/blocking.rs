@@ -140,3 +140,26 @@ fn a_blocked_client_does_not_delay_a_shutdown() {
     server.process.signal("TERM");
     assert!(server.process.wait().success());
 }
+
+#[test]
+fn a_blocked_client_is_served_between_the_commands_of_a_pipeline() {
+    for threads in ["1", "3"] {
+        let server = Server::with(&["--resp-threads", threads]);
+        let pipeline = |lines: &[&str]| {
+            let mut client = server.connect();
+            client.send(lines.join("\r\n") + "\r\n");
+            lines.iter().for_each(|line| assert!(!client.next().is_error(), "{line}"));
+        };
+        let mut readers = ["XREAD BLOCK 9000 STREAMS x $", "BLPOP list 9"].map(|line| blocked(&server, line));
+        pipeline(&["XADD x 1 end 1", "DEL x", "RPUSH list a", "DEL list", "XGROUP CREATE x g $ MKSTREAM"]);
+        assert_eq!(
+            readers.each_mut().map(|reader| reader.next().to_string()),
+            [r#"[["x", [["1-0", ["end", "1"]]]]]"#, r#"["list", "a"]"#]
+        );
+        let consumers = [1, 2, 3, 4].map(|number| {
+            blocked(&server, &format!("XREADGROUP GROUP g c{number} COUNT 10 BLOCK 9000 STREAMS x >"))
+        });
+        pipeline(&["XADD x * job 1"; 4]);
+        assert_eq!(consumers.map(|mut consumer| consumer.next().to_string().matches("job").count()), [1; 4]);
+    }
+}

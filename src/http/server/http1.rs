@@ -12,7 +12,9 @@ use hyper_util::rt::TokioTimer;
 use tokio::time::sleep;
 use tower::Service as _;
 
-use super::{HEADER_BYTES_MAX, Http, Thread, guarded::Guarded, unread, without_empty_length};
+use super::{
+    HEADER_BYTES_MAX, Http, Thread, guarded::Guarded, unread, unsent::UnsentBytes, without_empty_length,
+};
 use crate::{
     http::layers::caller::Caller,
     net::{port::Stop, stream::Stream},
@@ -21,7 +23,13 @@ use crate::{
 const KEEP_ALIVE: HeaderName = HeaderName::from_static("keep-alive");
 
 /// Serves one connection until either side closes it.
-pub(super) async fn run(stream: Stream, caller: &Arc<Caller>, thread: &Thread, mut stop: Stop) {
+pub(super) async fn run(
+    stream: Stream,
+    caller: &Arc<Caller>,
+    unsent: &Arc<UnsentBytes>,
+    thread: &Thread,
+    mut stop: Stop,
+) {
     let Http { settings, idle_timeout, .. } = &thread.port.0;
     let keep_alive =
         &HeaderValue::try_from(format!("timeout={}", idle_timeout.as_secs())).expect("digits are valid");
@@ -48,7 +56,7 @@ pub(super) async fn run(stream: Stream, caller: &Arc<Caller>, thread: &Thread, m
             if wants_keep_alive && !response.headers().contains_key(header::CONNECTION) {
                 response.headers_mut().insert(KEEP_ALIVE, keep_alive.clone());
             }
-            Ok(response)
+            Ok(response.map(|body| unsent.count_body(body)))
         })
     });
     let connection = http1::Builder::new()

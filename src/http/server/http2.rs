@@ -33,7 +33,7 @@ use tokio::{
 };
 use tower::ServiceExt;
 
-use super::{HEADER_BYTES_MAX, Http, Thread, guarded::Guarded, without_empty_length};
+use super::{HEADER_BYTES_MAX, Http, Thread, guarded::Guarded, unsent::UnsentBytes, without_empty_length};
 use crate::{
     http::{grpc, layers::caller::Caller, message::body::Peeked},
     net::{budget::SMALL, port::Stop, stream::Stream},
@@ -58,22 +58,29 @@ pub(crate) async fn is_spoken(stream: &Stream, within: Duration) -> Option<bool>
 }
 
 /// Serves one connection until either side closes it.
-pub(super) async fn run(stream: Stream, caller: Arc<Caller>, thread: Rc<Thread>, mut stop: Stop) {
+pub(super) async fn run(
+    stream: Stream,
+    caller: Arc<Caller>,
+    counter: &Arc<UnsentBytes>,
+    thread: Rc<Thread>,
+    mut stop: Stop,
+) {
     let Http { settings, idle_timeout, .. } = &thread.port.0;
     // A stream may be silent for hours, so nothing else would notice a client that has vanished.
     emberkeep_client::probe_when_silent(stream.socket()).ok();
     let io = Guarded::new(stream, settings);
     let load = Rc::new(Load::new());
     let handler = service_fn(|request| {
-        let (thread, caller, load) = (thread.clone(), caller.clone(), load.clone());
+        let (thread, caller, load, counter) = (thread.clone(), caller.clone(), load.clone(), counter.clone());
         async move {
             let Ok(room) = thread.port.1.clone().try_acquire_owned() else {
                 return Err(h2::Error::from(h2::Reason::REFUSED_STREAM));
             };
             let exchange = Exchange::begin(load, room);
             let response = respond(&thread, request, &caller).await;
-            let unsent =
-                move |frame: Frame<Bytes>| frame.map_data(|bytes| Unsent::new(bytes, exchange.clone()));
+            let unsent = move |frame: Frame<Bytes>| {
+                frame.map_data(|bytes| Unsent::new(counter.count(bytes), exchange.clone()))
+            };
             Ok(response.map(|body| body.map_frame(unsent)))
         }
     });

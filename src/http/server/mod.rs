@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `http1`, `http2` | one connection |
 //! | `guarded` | its stream |
+//! | `unsent` | the memory of its replies |
 //! | `recovering` | the replies while the data is loaded |
 
 pub(super) mod guarded;
@@ -11,6 +12,7 @@ mod http1;
 mod http2;
 pub(super) mod recovering;
 mod unread;
+mod unsent;
 
 use std::{
     io,
@@ -111,10 +113,19 @@ impl Protocol for Serving {
             () = stop.begun() => return,
         };
         let caller = Arc::new(Caller::new(client.ip()));
-        match is_http2 {
-            Some(true) => http2::run(stream, caller, thread, stop).await,
-            Some(false) => http1::run(stream, &caller, &thread, stop).await,
-            None => {}
+        let unsent = unsent::UnsentBytes::new(client);
+        let serve = async {
+            match is_http2 {
+                Some(true) => http2::run(stream, caller, &unsent, thread.clone(), stop).await,
+                Some(false) => http1::run(stream, &caller, &unsent, &thread, stop).await,
+                None => {}
+            }
+        };
+        let Some((node, _)) = &http.edge.served else { return serve.await };
+        tokio::select! {
+            biased;
+            () = serve => {}
+            () = unsent.exceeds(&node.traffic().unread) => {}
         }
     }
 

@@ -1,7 +1,7 @@
 //! Locking transactions, and the single operations that need none. Nothing here waits: each call adds what its result depends on
 //! to a barrier.
 
-pub(crate) use emberkeep_storage::{Aborted, Transaction, Waiter, Watch, Write};
+pub(crate) use emberkeep_storage::{Aborted, StringView, Transaction, Waiter, Watch, Write};
 use emberkeep_storage::{Error as EngineError, ErrorKind, Incr, PutOutcome};
 
 use crate::node::{AckBarrier, DataType, Entry, IncrOutcome, Key, Node, error::Error};
@@ -66,6 +66,16 @@ impl Node {
     /// Joins the clients that wait for elements of these keys.
     pub(crate) fn waiter<'k>(&self, keys: impl IntoIterator<Item = Key<'k>>, data_type: DataType) -> Waiter {
         self.engine.waiter(keys, data_type)
+    }
+
+    /// Chooses the keys whose writes may use the reserve of consumers.
+    pub(crate) fn set_consumer_keys(&self, is_chosen: emberkeep_storage::Chosen) {
+        self.engine.set_consumer_keys(is_chosen);
+    }
+
+    /// Moves values together, so that pages of the heap become free. Blocks for seconds.
+    pub(crate) fn defragment(&self, pause: impl FnMut()) {
+        self.engine.defragment(pause);
     }
 
     /// Whether the key has elements that a waiting client is about to take.

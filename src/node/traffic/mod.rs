@@ -11,6 +11,7 @@ mod hot_keys;
 mod per_thread;
 mod requests;
 mod slow_log;
+pub(crate) mod unread;
 
 use std::{
     sync::{Arc, OnceLock},
@@ -40,18 +41,20 @@ pub struct Traffic {
     pub slow_log: SlowLog,
     /// Statistics for each second.
     pub history: History,
+    pub(crate) unread: unread::Unread,
     http: OnceLock<Arc<Requests>>,
     redis: OnceLock<Arc<Counters>>,
 }
 
 impl Default for Traffic {
     fn default() -> Traffic {
-        let (hot_keys, slow_log, history, http, redis) = Default::default();
+        let (hot_keys, slow_log, history, unread, http, redis) = Default::default();
         Traffic {
             acknowledgements: Histogram::of_times(Duration::from_micros(50)),
             hot_keys,
             slow_log,
             history,
+            unread,
             http,
             redis,
         }

@@ -1,57 +1,73 @@
-//! One memory budget for all clients that do not read their replies. Beyond it, the one that holds the most is disconnected.
+//! One memory budget for all clients that do not read their replies, on all ports. Beyond it, the one that holds the most is
+//! disconnected.
 
 use std::{
     collections::HashMap,
-    sync::{Arc, Mutex},
+    fmt,
+    net::SocketAddr,
+    sync::{Arc, Mutex, MutexGuard},
 };
 
-use super::client::Client;
+/// The default of `--max-unread`.
+pub(crate) const UNREAD_MAX: usize = 512 << 20;
 
-#[derive(Debug)]
-pub struct Unread {
-    bytes_max: usize,
-    state: Mutex<State>,
+/// A connection with unread replies.
+pub(crate) trait SlowReader: fmt::Debug + Send + Sync {
+    /// Its address, and the name that it has given itself.
+    fn identity(&self) -> (SocketAddr, String);
+    /// Whether all others are disconnected first.
+    fn is_spared(&self) -> bool {
+        false
+    }
+    fn disconnect(&self);
 }
 
 #[derive(Debug, Default)]
+pub(crate) struct Unread(Mutex<State>);
+
+#[derive(Debug, Default)]
 struct State {
-    by_client: HashMap<u64, (Arc<Client>, usize)>,
+    /// By their addresses in memory.
+    readers: HashMap<usize, (Arc<dyn SlowReader>, usize)>,
     bytes: usize,
+    bytes_max: Option<usize>,
 }
 
 impl Unread {
-    pub fn new(bytes_max: usize) -> Unread {
-        Unread { bytes_max, state: Mutex::default() }
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.0.lock().expect("nothing panics under this lock")
+    }
+
+    pub fn set_max(&self, bytes: usize) {
+        self.lock().bytes_max = Some(bytes);
     }
 
     /// The bytes that all clients hold.
     pub fn bytes(&self) -> usize {
-        self.state.lock().expect("nothing panics under this lock").bytes
+        self.lock().bytes
     }
 
     /// Sets the bytes that a client holds. That may disconnect it, or others.
-    pub fn set(&self, client: &Arc<Client>, bytes: usize) {
-        let state = &mut *self.state.lock().expect("nothing panics under this lock");
-        state.bytes -= state.by_client.remove(&client.id).map_or(0, |(_, before)| before);
-        if bytes > 0 && !client.is_killed() {
-            state.by_client.insert(client.id, (client.clone(), bytes));
+    pub fn set(&self, reader: Arc<dyn SlowReader>, bytes: usize) {
+        let (state, id) = (&mut *self.lock(), Arc::as_ptr(&reader).addr());
+        state.bytes -= state.readers.remove(&id).map_or(0, |(_, before)| before);
+        if bytes > 0 {
+            state.readers.insert(id, (reader, bytes));
             state.bytes += bytes;
         }
-        while state.bytes > self.bytes_max {
-            let largest =
-                state.by_client.values().max_by_key(|(client, bytes)| (!client.about().no_evict, *bytes));
-            let (victim, bytes) = largest.cloned().expect("somebody holds these bytes");
-            state.by_client.remove(&victim.id);
+        let max = state.bytes_max.unwrap_or(UNREAD_MAX);
+        while state.bytes > max {
+            let largest = state
+                .readers
+                .iter()
+                .max_by_key(|(_, (reader, bytes))| (!reader.is_spared(), *bytes))
+                .map(|(id, _)| *id);
+            let (victim, bytes) =
+                largest.and_then(|id| state.readers.remove(&id)).expect("somebody holds these bytes");
             state.bytes -= bytes;
-            victim.kill();
-            let client_name = victim.about().name.clone();
-            tracing::warn!(
-                client = %victim.peer,
-                client_name,
-                bytes,
-                max = self.bytes_max,
-                "a client was disconnected: unread replies exceed --max-unread, and it holds the most"
-            );
+            victim.disconnect();
+            let (client, client_name) = victim.identity();
+            tracing::warn!(%client, client_name, bytes, max, "a client was disconnected: unread replies exceed --max-unread, and it holds the most");
         }
     }
 }

@@ -27,8 +27,8 @@ use crate::{
 };
 
 pub const COMMANDS: &[Command] = commands! {
-    "dump" 2 ONE_KEY, "generic" "2.6.0" [ReadOnly] Run::Keys(dump), "Returns a value in the format of RESTORE.";
-    "restore" -4 ONE_KEY, "generic" "2.6.0" [Write DenyOom] Run::Keys(restore), "Creates a key from the output of DUMP.";
+    "dump" 2 ONE_KEY => Read, "generic" "2.6.0" [ReadOnly] Run::Keys(dump), "Returns a value in the format of RESTORE.";
+    "restore" -4 ONE_KEY => Replace, "generic" "2.6.0" [Write DenyOom] Run::Keys(restore), "Creates a key from the output of DUMP.";
 };
 
 const WRONG: &str = "ERR DUMP payload version or checksum are wrong";
@@ -45,6 +45,8 @@ const ELEMENT_OVERHEAD: usize = 32;
 enum Restored {
     String(Vec<u8>),
     Collection(Elements),
+    /// A string of this length, which is too long.
+    TooLong(u64),
 }
 
 /// The payload of a string.
@@ -61,7 +63,9 @@ fn decode(bytes: &[u8], len_max: usize, total_max: usize) -> Result<Restored, &'
     let (&kind, mut rest) = body.split_first().ok_or(BAD)?;
     let value = match Decoder::begin(kind, dialect, &mut rest, len_max as u64).map_err(|_| BAD)? {
         Some(decoder) => Restored::Collection(elements(decoder, &mut rest, total_max)?),
-        None if kind == STRING => Restored::String(string::read(&mut rest, len_max as u64).map_err(|_| BAD)?),
+        None if kind == STRING => string::read_or_skip(&mut rest, len_max as u64, u64::MAX)
+            .map_err(|_| BAD)?
+            .map_or_else(Restored::TooLong, Restored::String),
         None => return Err(OTHER_TYPE),
     };
     if rest.is_empty() { Ok(value) } else { Err(BAD) }
@@ -128,10 +132,15 @@ fn restore(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Do
     }
     let ttl = number::integer(&args[2]).ok_or(Fail::NOT_AN_INTEGER)?;
     let ttl = u64::try_from(ttl).map_err(|_| Fail::text("ERR Invalid TTL value, must be >= 0"))?;
-    let value = decode(&args[3], keys.value_len_max(), keys.reply_len_max()).map_err(Fail::text)?;
+    let (len_max, total_max) = (keys.value_len_max(), keys.reply_len_max());
+    let value = decode(&args[3], len_max, total_max).map_err(|why| match why {
+        TOO_LARGE => Fail::Text(format!("{why}, max={total_max} element_max={len_max}").into()),
+        why => Fail::text(why),
+    })?;
     let now = if absolute { 0 } else { keys.now().0 };
     let deadline = (ttl > 0).then(|| UnixMillis(now.saturating_add(ttl).min(DEADLINE_MAX)));
     match value {
+        Restored::TooLong(len) => return Err(Fail::string_too_long(len, len_max)),
         Restored::String(value) => keys.put("restore", &args[1], &value, deadline),
         Restored::Collection(_) if deadline.is_some_and(|at| at <= keys.now()) => drop(keys.delete(&args[1])),
         Restored::Collection(elements) => {

@@ -1,6 +1,6 @@
-//! The flags of a command. `COMMAND` reports all of them; those with a comment also have an effect here.
+//! The flags of a command. Those with a comment have an effect here.
 
-/// A flag of redis-server. `movablekeys` is not among them, because it follows from the positions of the keys.
+/// A flag of redis-server, or from `Consumes` on one of our own. `movablekeys` is absent, because it follows from the positions of the keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Flag {
     /// It may change data, so a replica refuses it.
@@ -17,6 +17,7 @@ pub enum Flag {
     Fast,
     /// It never enters the slow log.
     SkipSlowlog,
+    /// It adds data.
     DenyOom,
     NoScript,
     Loading,
@@ -24,13 +25,26 @@ pub enum Flag {
     AllowBusy,
     PubSub,
     SkipMonitor,
+    /// A request without keys is valid.
     NoMandatoryKeys,
+    /// It takes work from a queue, so its transaction may use the reserve of a full store.
+    Consumes,
+    /// It needs a `write` key, although it is no write itself.
+    MayWrite,
+    /// It only describes the server, so a `read` key is enough in spite of `Admin`.
+    Describes,
+    /// It has no keys, and neither shows nor changes entries.
+    NoData,
+    /// It is about all entries of the selected database.
+    WholeDatabase,
+    /// It begins a subscription.
+    Subscribes,
 }
 
 impl Flag {
-    /// The name in the reply of `COMMAND`.
-    pub fn name(self) -> &'static str {
-        match self {
+    /// The name in the reply of `COMMAND`, which leaves out our own flags.
+    pub fn name(self) -> Option<&'static str> {
+        Some(match self {
             Flag::Write => "write",
             Flag::ReadOnly => "readonly",
             Flag::Admin => "admin",
@@ -46,7 +60,13 @@ impl Flag {
             Flag::PubSub => "pubsub",
             Flag::SkipMonitor => "skip_monitor",
             Flag::NoMandatoryKeys => "no_mandatory_keys",
-        }
+            Flag::Consumes
+            | Flag::MayWrite
+            | Flag::Describes
+            | Flag::NoData
+            | Flag::WholeDatabase
+            | Flag::Subscribes => return None,
+        })
     }
 
     /// `contains` for constant expressions.

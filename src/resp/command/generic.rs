@@ -55,16 +55,18 @@ pub fn renamenx(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) 
 }
 
 fn move_to(keys: &mut Keys<'_, '_>, from: &[u8], to: &[u8], replaces: bool) -> Result<bool, Fail> {
-    let entry = keys.entry(from).ok_or(Fail::NO_SUCH_KEY)?;
+    if !keys.exists(from) {
+        return Err(Fail::NO_SUCH_KEY);
+    }
     if from == to {
         return Ok(replaces);
     }
     if !replaces && keys.exists(to) {
         return Ok(false);
     }
-    keys.clear(from);
+    keys.tx.rename(keys.key(from), keys.key(to));
     keys.event("rename_from", from);
-    keys.copy("rename_to", &entry, to);
+    keys.event("rename_to", to);
     Ok(true)
 }
 
@@ -99,15 +101,15 @@ pub fn move_key(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) 
     if namespace == keys.namespace {
         return Err(Fail::text("ERR source and destination objects are the same"));
     }
-    let entry = keys.entry(key);
-    let own = std::mem::replace(&mut keys.namespace, namespace);
-    let moved = entry.filter(|_| !keys.exists(key)).inspect(|entry| keys.copy("move_to", entry, key));
-    keys.namespace = own;
-    if moved.is_some() {
-        keys.clear(key);
+    let to = Key { namespace, bytes: key };
+    let is_moved = keys.tx.deadline(to).is_none() && keys.tx.rename(keys.key(key), to);
+    if is_moved {
         keys.event("move_from", key);
+        let own = std::mem::replace(&mut keys.namespace, namespace);
+        keys.event("move_to", key);
+        keys.namespace = own;
     }
-    reply.int(moved.is_some().into());
+    reply.int(is_moved.into());
     Ok(())
 }
 

@@ -26,8 +26,60 @@ pub enum KeySpec {
     GeoRadius {
         options_at: usize,
     },
-    /// The parser of the command finds the positions.
-    Parsed(fn(Args<'_>) -> Range<usize>),
+    /// The first half of the words behind `STREAMS`, which stands at `from` or later. The parser of the command finds them.
+    Streams {
+        from: usize,
+        find: fn(Args<'_>) -> Range<usize>,
+    },
+}
+
+/// What a command does with a key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum KeyUse {
+    /// Reads its existence, type or size.
+    Inspect,
+    Read,
+    /// Reads it, and may change something beside its value.
+    ReadAndTouch,
+    Insert,
+    Update,
+    /// Removes parts of it.
+    Remove,
+    /// Reads it, and adds to it.
+    Merge,
+    /// Reads and updates it.
+    Change,
+    /// Its options decide whether it reads or writes.
+    MayChange,
+    /// Returns or moves what it removes.
+    Take,
+    Create,
+    Replace,
+    Delete,
+    /// It is no key, but has a slot.
+    Channel,
+}
+
+impl KeyUse {
+    /// Its flags in a key specification of `COMMAND`.
+    pub fn flags(self) -> &'static [&'static str] {
+        match self {
+            KeyUse::Inspect => &["RO"],
+            KeyUse::Read => &["RO", "access"],
+            KeyUse::ReadAndTouch => &["RW", "access"],
+            KeyUse::Insert => &["RW", "insert"],
+            KeyUse::Update => &["RW", "update"],
+            KeyUse::Remove => &["RW", "delete"],
+            KeyUse::Merge => &["RW", "access", "insert"],
+            KeyUse::Change => &["RW", "access", "update"],
+            KeyUse::MayChange => &["RW", "access", "update", "variable_flags"],
+            KeyUse::Take => &["RW", "access", "delete"],
+            KeyUse::Create => &["OW", "insert"],
+            KeyUse::Replace => &["OW", "update"],
+            KeyUse::Delete => &["RM", "delete"],
+            KeyUse::Channel => &["not_key"],
+        }
+    }
 }
 
 pub const NO_KEYS: KeySpec = KeySpec::None;
@@ -49,7 +101,7 @@ impl KeySpec {
             KeySpec::GeoRadius { options_at } => {
                 first().chain(option_values(args, options_at, &["STORE", "STOREDIST"])).collect()
             }
-            KeySpec::Parsed(find) => {
+            KeySpec::Streams { find, .. } => {
                 let at = find(args);
                 args.range(at.start, at.end).iter().collect()
             }
@@ -61,7 +113,7 @@ impl KeySpec {
         match self {
             KeySpec::Range(first, last, step) => [first, last, step],
             KeySpec::DestinationAndCounted | KeySpec::Sort | KeySpec::GeoRadius { .. } => [1; 3],
-            KeySpec::None | KeySpec::Counted { .. } | KeySpec::Parsed(_) => [0; 3],
+            KeySpec::None | KeySpec::Counted { .. } | KeySpec::Streams { .. } => [0; 3],
         }
     }
 

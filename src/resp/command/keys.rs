@@ -14,9 +14,9 @@ use crate::{
     node::{
         AckBarrier, Collection, Condition, DataType, Editor, Entry, Expiry, IncrOutcome, Key, Moment,
         UnixMillis, Value,
-        error::Error,
+        error::{Code, Error},
         messages::Message,
-        transaction::{Transaction, Write},
+        transaction::{Refused, StringView, Transaction, Write},
     },
     resp::{
         events::notifications::Event,
@@ -54,8 +54,10 @@ pub struct Keys<'a, 'n> {
     /// Most commands leave nothing.
     pub afterwards: Option<Box<Afterwards>>,
     message_bytes: usize,
-    /// In `EXEC`: the uptime when its first script began. Its scripts share one time limit.
+    /// The uptime when its first script began. All its scripts and all its attempts share one time limit.
     pub scripts_since: Option<Duration>,
+    /// A command has added data, so the transaction is a producer whatever it takes afterwards.
+    pub has_produced: bool,
 }
 
 /// What follows the commit of a transaction.
@@ -114,6 +116,7 @@ impl<'a, 'n> Keys<'a, 'n> {
             afterwards: None,
             message_bytes: 0,
             scripts_since: None,
+            has_produced: false,
         }
     }
 
@@ -236,7 +239,7 @@ impl<'a, 'n> Keys<'a, 'n> {
     }
 
     #[inline]
-    fn or_missed(&mut self, entry: Option<Entry>, key: &[u8]) -> Option<Entry> {
+    fn or_missed<T>(&mut self, entry: Option<T>, key: &[u8]) -> Option<T> {
         if entry.is_none() && self.shared.changes.notifications.wants_misses() {
             self.event("keymiss", key);
         }
@@ -267,19 +270,24 @@ impl<'a, 'n> Keys<'a, 'n> {
         deadline: Option<UnixMillis>,
         condition: Condition<'_>,
     ) -> Result<bool, Fail> {
-        if self.mode == Mode::Multi || self.has_passed(deadline) {
-            let holds = condition.holds(self.exists(key).then_some(0));
-            if holds {
-                self.set(key, value, deadline);
+        if self.mode != Mode::Multi && !self.has_passed(deadline) {
+            let write = Write { expiry: self.expiry(deadline), condition, ..Write::new(value) };
+            match self.shared.node.put_now(self.key(key), write, &mut self.barrier) {
+                Ok(true) => {
+                    self.set_events(key, deadline);
+                    return Ok(true);
+                }
+                // Only a transaction can use the reserve of consumers.
+                Err(Refused::Error(error)) if matches!(error.code(), Code::CacheFull | Code::StorageFull) => {
+                }
+                other => return Ok(other?),
             }
-            return Ok(holds);
         }
-        let write = Write { expiry: self.expiry(deadline), condition, ..Write::new(value) };
-        let is_set = self.shared.node.put_now(self.key(key), write, &mut self.barrier)?;
-        if is_set {
-            self.set_events(key, deadline);
+        let holds = condition.holds(self.exists(key).then_some(0));
+        if holds {
+            self.set(key, value, deadline);
         }
-        Ok(is_set)
+        Ok(holds)
     }
 
     /// [`add`](Self::add), for a command that does nothing else.
@@ -298,6 +306,34 @@ impl<'a, 'n> Keys<'a, 'n> {
     /// The value of a key, which must be a string if it exists.
     pub fn get(&mut self, key: &[u8]) -> Result<Option<Value>, Fail> {
         value_of(self.entry(key))
+    }
+
+    /// As [`get`](Self::get), for a command that may read only parts of the string.
+    pub fn string(&mut self, key: &[u8]) -> Result<Option<StringView>, Fail> {
+        if self.mode == Mode::Lookup {
+            return Ok(self
+                .entry(key)
+                .map(|entry| self.tx.string_of(&entry))
+                .transpose()
+                .map_err(Error::from_engine)?);
+        }
+        let string = self.tx.string(self.key(key), !self.session.no_touch).map_err(Error::from_engine)?;
+        Ok(self.or_missed(string, key))
+    }
+
+    /// Whether a key has this string. One of another length is not decompressed.
+    pub fn equals(&mut self, key: &[u8], wanted: &[u8]) -> Result<bool, Fail> {
+        Ok(self.len(key)?.is_none_or(|len| len == wanted.len())
+            && self.get(key)?.is_some_and(|value| *value == *wanted))
+    }
+
+    /// Refuses a string of this length if it is too long.
+    pub fn check_len(&self, len: usize) -> Done {
+        if len > self.value_len_max() {
+            Err(Fail::string_too_long(len as u64, self.value_len_max()))
+        } else {
+            Ok(())
+        }
     }
 
     /// The length of a string, which is not decompressed for it.
@@ -368,22 +404,18 @@ impl<'a, 'n> Keys<'a, 'n> {
 
     /// Changes a string, or creates it. Keeps its media type and deadline.
     pub fn change(&mut self, event: &'static str, key: &[u8], value: &[u8]) -> Done {
-        if value.len() > self.value_len_max() {
-            return Err(Fail::TOO_LONG);
-        }
+        self.check_len(value.len())?;
         let old = self.peek(key);
         let content_type = old.as_ref().filter(|old| old.data_type().is_none()).and_then(Entry::content_type);
         let expiry = expiry_of(old.as_ref().and_then(Entry::deadline));
-        self.tx.put(self.key(key), &Write { content_type, expiry, ..Write::new(value) });
+        self.tx.put_uncompressed(self.key(key), &Write { content_type, expiry, ..Write::new(value) });
         self.event(event, key);
         Ok(())
     }
 
     /// Replaces bytes of a string at each of these offsets. Creates or extends it with zeros if necessary.
     pub fn patch(&mut self, event: &'static str, key: &[u8], patches: &[(usize, &[u8])]) -> Done {
-        if patches.iter().any(|(offset, bytes)| offset.saturating_add(bytes.len()) > self.value_len_max()) {
-            return Err(Fail::TOO_LONG);
-        }
+        patches.iter().try_for_each(|(offset, bytes)| self.check_len(offset.saturating_add(bytes.len())))?;
         self.tx.patch(self.key(key), patches).map_err(Error::from_engine)?;
         self.event(event, key);
         Ok(())

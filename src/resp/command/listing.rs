@@ -4,8 +4,9 @@
 
 use super::{
     flag::Flag,
+    key_spec::{KeySpec, KeyUse},
     row::Command,
-    subcommand::other_subcommand,
+    subcommand::{HELP, Subcommand, find_subcommand, other_subcommand, subcommands_of},
     table::{TABLE, find},
 };
 use crate::resp::{
@@ -22,9 +23,9 @@ use crate::resp::{
 pub fn command(args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let named = || args.from(2).iter().map(find).collect::<Vec<_>>();
     match (args.get(1), args.len()) {
-        (None, _) => {
+        (word, ..3) if word.is_none_or(|w| is(w, "INFO")) => {
             reply.array(TABLE.len());
-            TABLE.iter().for_each(|command| write_command(command, reply));
+            TABLE.iter().for_each(|command| write_command(command, None, reply));
         }
         (Some(w), 2) if is(w, "COUNT") => reply.int(TABLE.len() as i64),
         (Some(w), 2) if is(w, "LIST") => list(|_| true, reply),
@@ -33,11 +34,10 @@ pub fn command(args: Args<'_>, reply: &mut Reply<'_>) -> Done {
         }
         (Some(w), _) if is(w, "LIST") => return Err(Fail::SYNTAX),
         (Some(w), _) if is(w, "INFO") => {
-            let commands = if args.len() == 2 { TABLE.iter().map(Some).collect() } else { named() };
-            reply.array(commands.len());
-            for command in commands {
-                match command {
-                    Some(command) => write_command(command, reply),
+            reply.array(args.len() - 2);
+            for name in args.from(2).iter() {
+                match find_described(name) {
+                    Some((command, subcommand)) => write_command(command, subcommand, reply),
                     None => reply.nil(),
                 }
             }
@@ -55,7 +55,7 @@ pub fn command(args: Args<'_>, reply: &mut Reply<'_>) -> Done {
                 return Err(Fail::text("ERR Invalid number of arguments specified for command"));
             }
             let keys = command.keys.of(given);
-            if keys.is_empty() {
+            if keys.is_empty() && !command.has(Flag::NoMandatoryKeys) {
                 return Err(Fail::text("ERR The command has no key arguments"));
             }
             reply.array(keys.len());
@@ -73,21 +73,115 @@ fn list(is_wanted: impl Fn(&Command) -> bool, reply: &mut Reply<'_>) {
     names.into_iter().for_each(|name| reply.bulk(name.as_bytes()));
 }
 
-fn write_command(command: &Command, reply: &mut Reply<'_>) {
+/// A command, or `command|subcommand`.
+fn find_described(name: &[u8]) -> Option<(&'static Command, Option<&'static Subcommand>)> {
+    let mut words = name.splitn(2, |byte| *byte == b'|');
+    let command = find(words.next()?)?;
+    match words.next() {
+        None => Some((command, None)),
+        Some(word) => Some((command, Some(find_subcommand(command.name, word)?))),
+    }
+}
+
+fn write_command(command: &Command, subcommand: Option<&Subcommand>, reply: &mut Reply<'_>) {
+    let (name, arity, keys, uses, below) = match subcommand {
+        None => {
+            (command.name.to_owned(), command.arity, command.keys, command.uses, subcommands_of(command.name))
+        }
+        Some(row) => (
+            format!("{}|{}", command.name, row.name.to_ascii_lowercase()),
+            row.arity,
+            row.key.map_or(KeySpec::None, |_| command.keys),
+            row.key.as_slice(),
+            &[][..],
+        ),
+    };
     reply.array(10);
-    reply.bulk(command.name.as_bytes());
-    reply.int(command.arity.into());
+    reply.bulk(name.as_bytes());
+    reply.int(arity.into());
     let movable = command.keys.is_movable().then_some("movablekeys");
-    let flags = command.flags.iter().map(|flag| flag.name()).chain(movable);
+    let flags = command.flags.iter().filter_map(|flag| flag.name()).chain(movable);
     reply.set(flags.clone().count());
     flags.for_each(|flag| reply.simple(flag));
-    command.keys.fixed().into_iter().for_each(|n| reply.int(n.into()));
+    keys.fixed().into_iter().for_each(|n| reply.int(n.into()));
     let categories =
         [format!("@{}", command.group), format!("@{}", if command.writes() { "write" } else { "read" })];
     reply.set(categories.len());
     categories.iter().for_each(|category| reply.simple(category));
-    // Tips, key specifications, subcommands.
-    (0..3).for_each(|_| reply.array(0));
+    // Tips.
+    reply.set(0);
+    write_key_specs(keys, uses, reply);
+    reply.array(below.len() + usize::from(!below.is_empty()));
+    below.iter().chain(below.first().map(|_| &HELP)).for_each(|row| write_command(command, Some(row), reply));
+}
+
+/// A step of the search for keys, as clients know it.
+#[derive(Clone, Copy)]
+enum Search {
+    Index(i64),
+    Keyword(&'static str, usize),
+    Range { last: i32, step: i32, limit: i32 },
+    Counted { step: usize },
+    Unknown,
+}
+
+fn write_key_specs(keys: KeySpec, uses: &[KeyUse], reply: &mut Reply<'_>) {
+    use Search::{Counted, Index, Keyword, Range, Unknown};
+    let (Some(&first_use), Some(&other_use)) = (uses.first(), uses.last()) else { return reply.set(0) };
+    let range = |first: i32, last: i32, step| {
+        [Index(first.into()), Range { last: if last < 0 { last } else { last - first }, step, limit: 0 }]
+    };
+    let (first, one) = ((first_use, range(1, 1, 1)), Range { last: 0, step: 1, limit: 0 });
+    let specs = match keys {
+        KeySpec::None => vec![],
+        KeySpec::Range(from, to, step) if uses.len() == 1 => vec![(first_use, range(from, to, step))],
+        KeySpec::Range(from, to, step) => {
+            vec![(first_use, range(from, from, 1)), (other_use, range(from + step, to, step))]
+        }
+        KeySpec::Counted { at, step } => vec![(first_use, [Index(at as i64), Counted { step }])],
+        KeySpec::DestinationAndCounted => vec![first, (other_use, [Index(2), Counted { step: 1 }])],
+        // The patterns of `BY` and `GET`, and the destination.
+        KeySpec::Sort => [first].into_iter().chain(uses.iter().map(|used| (*used, [Unknown; 2]))).collect(),
+        KeySpec::GeoRadius { options_at } => [first]
+            .into_iter()
+            .chain(["STORE", "STOREDIST"].map(|word| (other_use, [Keyword(word, options_at), one])))
+            .collect(),
+        KeySpec::Streams { from, .. } => {
+            vec![(first_use, [Keyword("STREAMS", from), Range { last: -1, step: 1, limit: 2 }])]
+        }
+    };
+    reply.set(specs.len());
+    for (used, [begin, find]) in specs {
+        reply.map(3);
+        reply.bulk(b"flags");
+        reply.set(used.flags().len());
+        used.flags().iter().for_each(|flag| reply.simple(flag));
+        write_search("begin_search", begin, reply);
+        write_search("find_keys", find, reply);
+    }
+}
+
+fn write_search(name: &str, search: Search, reply: &mut Reply<'_>) {
+    let (kind, keyword, numbers): (_, _, &[(&str, i64)]) = match search {
+        Search::Index(index) => ("index", None, &[("index", index)]),
+        Search::Keyword(word, from) => ("keyword", Some(word), &[("startfrom", from as i64)]),
+        Search::Range { last, step, limit } => {
+            ("range", None, &[("lastkey", last.into()), ("keystep", step.into()), ("limit", limit.into())])
+        }
+        Search::Counted { step } => {
+            ("keynum", None, &[("keynumidx", 0), ("firstkey", 1), ("keystep", step as i64)])
+        }
+        Search::Unknown => ("unknown", None, &[]),
+    };
+    reply.bulk(name.as_bytes());
+    reply.map(2);
+    reply.bulks(["type", kind, "spec"]);
+    reply.map(keyword.iter().len() + numbers.len());
+    keyword.into_iter().for_each(|word| reply.bulks(["keyword", word]));
+    for (field, number) in numbers {
+        reply.bulk(field.as_bytes());
+        reply.int(*number);
+    }
 }
 
 fn write_docs(command: &Command, reply: &mut Reply<'_>) {

@@ -4,9 +4,7 @@
 //! must show that it stays within that part. All other commands are refused.
 
 use super::{
-    control::Control,
-    key_spec::option_values,
-    row::{Command, Run},
+    control::Control, flag::Flag, key_spec::option_values, row::Command, subcommand::find_subcommand,
 };
 use crate::{
     node::access::{Grant, Right},
@@ -26,37 +24,6 @@ use crate::{
         },
     },
 };
-
-/// Commands without keys that neither show nor change entries.
-const WITHOUT_ENTRIES: [&str; 25] = [
-    "acl",
-    "asking",
-    "client",
-    "cluster",
-    "command",
-    "config",
-    "discard",
-    "echo",
-    "exec",
-    "info",
-    "lastsave",
-    "multi",
-    "ping",
-    "punsubscribe",
-    "readonly",
-    "readwrite",
-    "role",
-    "script",
-    "sentinel",
-    "sunsubscribe",
-    "time",
-    "unsubscribe",
-    "unwatch",
-    "wait",
-    "waitaof",
-];
-/// Commands on all entries of the selected database.
-const ON_DATABASE: [&str; 3] = ["dbsize", "flushdb", "randomkey"];
 
 /// Checks the key of a client, which may have been revoked meanwhile, and counts the command for the rate limit.
 ///
@@ -88,18 +55,10 @@ pub fn check_in_script(session: &Session, namespace: u16, command: &Command, arg
 }
 
 fn check_grant(grant: &Grant, namespace: u16, command: &Command, args: Args<'_>) -> Done {
-    let is_any = |names: &[&str]| args.get(1).is_some_and(|word| names.iter().any(|name| is(word, name)));
-    grant.check(match command.name {
-        // Clients read parameters when they connect. None is secret.
-        "config" if is_any(&["GET"]) => Right::Reader,
-        // A function runs with the rights of whoever calls it, so only an admin may choose its code.
-        "function" if is_any(&["LOAD", "RESTORE", "DELETE", "FLUSH", "KILL"]) => Right::Admin,
-        "memory" if is_any(&["PURGE"]) => Right::Admin,
-        "script" if is_any(&["KILL"]) => Right::Admin,
-        // All clients share the cache.
-        "script" if is_any(&["FLUSH"]) && grant.is_limited() => Right::Admin,
-        "script" if is_any(&["FLUSH"]) => Right::Writer,
-        _ => command.needs,
+    grant.check(match args.get(1).and_then(|word| find_subcommand(command.name, word)?.right) {
+        // Such a subcommand changes what all clients share.
+        Some(Right::Writer) if grant.is_limited() => Right::Admin,
+        right => right.unwrap_or(command.needs),
     })?;
     if grant.is_limited() { check_part(grant, namespace, command, args) } else { Ok(()) }
 }
@@ -127,7 +86,7 @@ fn check_part(grant: &Grant, namespace: u16, command: &Command, args: Args<'_>) 
         }
     };
     match command.name {
-        name if WITHOUT_ENTRIES.contains(&name) => {}
+        _ if command.has(Flag::NoData) => {}
         // The command itself refuses an invalid number.
         "select" => {
             if let Some(database) = number::integer(&args[1]).and_then(|n| u16::try_from(n).ok()) {
@@ -149,7 +108,7 @@ fn check_part(grant: &Grant, namespace: u16, command: &Command, args: Args<'_>) 
                 .try_for_each(channel)?;
         }
         "memory" => here().and_then(|()| grant.check_name(args.get(2).unwrap_or_default()))?,
-        name if ON_DATABASE.contains(&name) && grant.prefix.is_empty() => here()?,
+        _ if command.has(Flag::WholeDatabase) && grant.prefix.is_empty() => here()?,
         "move" if !grant.databases.is_empty() => return Err(elsewhere()),
         "copy" if !grant.databases.is_empty() && args.from(3).iter().any(|word| is(word, "DB")) => {
             return Err(elsewhere());
@@ -163,7 +122,7 @@ fn check_part(grant: &Grant, namespace: u16, command: &Command, args: Args<'_>) 
         _ => {
             let keys = command.keys.of(args);
             // Each command that a script calls is checked by itself.
-            if keys.is_empty() && !matches!(command.run, Run::Script) {
+            if keys.is_empty() && !command.has(Flag::NoMandatoryKeys) {
                 return Err(elsewhere());
             }
             here()?;

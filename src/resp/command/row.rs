@@ -2,7 +2,12 @@
 
 use std::{pin::Pin, sync::Arc};
 
-use super::{control::Control, flag::Flag, key_spec::KeySpec, keys::Keys};
+use super::{
+    control::Control,
+    flag::Flag,
+    key_spec::{KeySpec, KeyUse},
+    keys::Keys,
+};
 use crate::{
     node::access::Right,
     resp::{
@@ -21,6 +26,8 @@ pub struct Command {
     pub arity: i32,
     pub flags: &'static [Flag],
     pub keys: KeySpec,
+    /// What it does with its keys: with all of them, or with the first and with the others. Subcommands have their own.
+    pub uses: &'static [KeyUse],
     pub group: &'static str,
     /// The right that the key of the client must have.
     pub needs: Right,
@@ -30,8 +37,7 @@ pub struct Command {
     pub run: Run,
     /// It reads one key and nothing else, so it needs no lock while it works.
     pub is_lookup: bool,
-    /// It begins a subscription.
-    pub subscribes: bool,
+
     /// Its position in the table.
     pub number: usize,
 }
@@ -75,6 +81,26 @@ impl Command {
         if self.arity < 0 { words >= arity } else { words == arity }
     }
 
+    /// Runs its function in a transaction. One that takes work from a queue before it adds any data is a consumer.
+    #[inline]
+    pub fn apply(
+        &self,
+        on_keys: OnKeys,
+        keys: &mut Keys<'_, '_>,
+        args: Args<'_>,
+        reply: &mut Reply<'_>,
+    ) -> Done {
+        let room = keys.tx.room();
+        let done = on_keys(keys, args, reply);
+        if keys.tx.room() != room && !keys.has_produced {
+            match self.has(Flag::Consumes) {
+                true => keys.tx.consumes(),
+                false => keys.has_produced = self.has(Flag::DenyOom),
+            }
+        }
+        done
+    }
+
     pub fn has(&self, flag: Flag) -> bool {
         flag.is_in(self.flags)
     }
@@ -88,61 +114,38 @@ impl Command {
     }
 }
 
-/// The right that the key of the client must have. It follows from the flags, with a few exceptions.
-pub const fn right(name: &str, flags: &[Flag]) -> Right {
+/// The right that the key of the client must have.
+pub const fn right(flags: &[Flag]) -> Right {
     if Flag::NoAuth.is_in(flags) {
         Right::Anyone
-    } else if Flag::Write.is_in(flags) || has(&["eval", "evalsha", "fcall", "publish", "spublish"], name) {
+    } else if Flag::Write.is_in(flags) || Flag::MayWrite.is_in(flags) {
         Right::Writer
-    } else if Flag::Admin.is_in(flags) && !has(&["acl", "cluster", "sentinel"], name) {
+    } else if Flag::Admin.is_in(flags) && !Flag::Describes.is_in(flags) {
         Right::Admin
     } else {
         Right::Reader
     }
 }
 
-const fn has(words: &[&str], wanted: &str) -> bool {
-    let mut n = 0;
-    while n < words.len() {
-        if is_same(words[n].as_bytes(), wanted.as_bytes()) {
-            return true;
-        }
-        n += 1;
-    }
-    false
-}
-
-const fn is_same(one: &[u8], other: &[u8]) -> bool {
-    let mut n = 0;
-    while n < one.len() && n < other.len() && one[n] == other[n] {
-        n += 1;
-    }
-    n == one.len() && n == other.len()
-}
-
 pub const fn is_lookup(flags: &[Flag], keys: KeySpec) -> bool {
     Flag::ReadOnly.is_in(flags) && matches!(keys, KeySpec::Range(1, 1, 1))
 }
 
-pub const fn subscribes(name: &str) -> bool {
-    has(&["subscribe", "psubscribe", "ssubscribe"], name)
-}
-
-/// Rows: name arity keys, group since \[flags\] run, summary.
+/// Rows: name arity keys => uses, group since \[flags\] run, summary.
 macro_rules! commands {
-    ($($name:literal $arity:literal $keys:expr, $group:literal $since:literal [$($flag:ident)*] $run:expr, $summary:literal;)*) => {
+    ($($name:literal $arity:literal $keys:expr $(=> $($uses:ident)*)?, $group:literal $since:literal [$($flag:ident)*] $run:expr, $summary:literal;)*) => {
         &[$($crate::resp::command::row::Command {
             name: $name,
             arity: $arity,
             flags: &[$($crate::resp::command::flag::Flag::$flag),*],
             keys: $keys,
             group: $group,
-            needs: $crate::resp::command::row::right($name, &[$($crate::resp::command::flag::Flag::$flag),*]),
+            needs: $crate::resp::command::row::right(&[$($crate::resp::command::flag::Flag::$flag),*]),
             since: $since,
             summary: $summary,
             run: $run,
             is_lookup: $crate::resp::command::row::is_lookup(&[$($crate::resp::command::flag::Flag::$flag),*], $keys),
-            subscribes: $crate::resp::command::row::subscribes($name),
+            uses: &[$($($crate::resp::command::key_spec::KeyUse::$uses),*)?],
             number: 0,
         }),*]
     };

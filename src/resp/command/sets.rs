@@ -1,6 +1,6 @@
 //! Commands on sets.
 
-use std::collections::HashSet;
+use foldhash::{HashSet, HashSetExt};
 
 use super::{
     elements,
@@ -21,33 +21,36 @@ use crate::{
 };
 
 pub const COMMANDS: &[Command] = commands! {
-    "sadd" -3 ONE_KEY, "set" "1.0.0" [Write DenyOom Fast] Run::Keys(sadd), "Adds members.";
-    "scard" 2 ONE_KEY, "set" "1.0.0" [ReadOnly Fast] Run::Keys(scard), "Counts the members.";
-    "sdiff" -2 KeySpec::Range(1, -1, 1), "set" "1.0.0" [ReadOnly] Run::Keys(|k, a, r| combine(k, a, r, difference)), "Returns the members that only the first set has.";
-    "sdiffstore" -3 KeySpec::Range(1, -1, 1), "set" "1.0.0" [Write DenyOom] Run::Keys(|k, a, r| store(k, a, r, difference, "sdiffstore")), "Stores the result of SDIFF.";
-    "sinter" -2 KeySpec::Range(1, -1, 1), "set" "1.0.0" [ReadOnly] Run::Keys(|k, a, r| combine(k, a, r, |sets| intersection(sets).collect())), "Returns the members that all sets have.";
-    "sintercard" -3 KeySpec::Counted { at: 1, step: 1 }, "set" "7.0.0" [ReadOnly] Run::Keys(sintercard), "Counts the members that all sets have.";
-    "sinterstore" -3 KeySpec::Range(1, -1, 1), "set" "1.0.0" [Write DenyOom] Run::Keys(|k, a, r| store(k, a, r, |sets| intersection(sets).collect(), "sinterstore")), "Stores the result of SINTER.";
-    "sismember" 3 ONE_KEY, "set" "1.0.0" [ReadOnly Fast] Run::Keys(sismember), "Says whether a set has a member.";
-    "smembers" 2 ONE_KEY, "set" "1.0.0" [ReadOnly] Run::Keys(smembers), "Returns all members.";
-    "smismember" -3 ONE_KEY, "set" "6.2.0" [ReadOnly Fast] Run::Keys(smismember), "Says which of these members a set has.";
-    "smove" 4 KeySpec::Range(1, 2, 1), "set" "1.0.0" [Write Fast] Run::Keys(smove), "Moves a member to another set.";
-    "spop" -2 ONE_KEY, "set" "1.0.0" [Write Fast] Run::Keys(spop), "Removes and returns random members.";
-    "srandmember" -2 ONE_KEY, "set" "1.0.0" [ReadOnly] Run::Keys(|k, a, r| elements::random(k, a, r, Set)), "Returns random members.";
-    "srem" -3 ONE_KEY, "set" "1.0.0" [Write Fast] Run::Keys(srem), "Removes members.";
-    "sscan" -3 ONE_KEY, "set" "2.8.0" [ReadOnly] Run::Keys(|k, a, r| elements::scan(k, a, r, Set)), "Lists members, some at a time.";
-    "sunion" -2 KeySpec::Range(1, -1, 1), "set" "1.0.0" [ReadOnly] Run::Keys(|k, a, r| combine(k, a, r, union)), "Returns the members of all sets.";
-    "sunionstore" -3 KeySpec::Range(1, -1, 1), "set" "1.0.0" [Write DenyOom] Run::Keys(|k, a, r| store(k, a, r, union, "sunionstore")), "Stores the result of SUNION.";
+    "sadd" -3 ONE_KEY => Insert, "set" "1.0.0" [Write DenyOom Fast] Run::Keys(sadd), "Adds members.";
+    "scard" 2 ONE_KEY => Inspect, "set" "1.0.0" [ReadOnly Fast] Run::Keys(scard), "Counts the members.";
+    "sdiff" -2 KeySpec::Range(1, -1, 1) => Read, "set" "1.0.0" [ReadOnly] Run::Keys(|k, a, r| combine(k, a, r, difference)), "Returns the members that only the first set has.";
+    "sdiffstore" -3 KeySpec::Range(1, -1, 1) => Replace Read, "set" "1.0.0" [Write DenyOom] Run::Keys(|k, a, r| store(k, a, r, difference, "sdiffstore")), "Stores the result of SDIFF.";
+    "sinter" -2 KeySpec::Range(1, -1, 1) => Read, "set" "1.0.0" [ReadOnly] Run::Keys(|k, a, r| combine(k, a, r, |sets| intersection(sets).collect())), "Returns the members that all sets have.";
+    "sintercard" -3 KeySpec::Counted { at: 1, step: 1 } => Read, "set" "7.0.0" [ReadOnly] Run::Keys(sintercard), "Counts the members that all sets have.";
+    "sinterstore" -3 KeySpec::Range(1, -1, 1) => Replace Read, "set" "1.0.0" [Write DenyOom] Run::Keys(|k, a, r| store(k, a, r, |sets| intersection(sets).collect(), "sinterstore")), "Stores the result of SINTER.";
+    "sismember" 3 ONE_KEY => Inspect, "set" "1.0.0" [ReadOnly Fast] Run::Keys(sismember), "Says whether a set has a member.";
+    "smembers" 2 ONE_KEY => Read, "set" "1.0.0" [ReadOnly] Run::Keys(smembers), "Returns all members.";
+    "smismember" -3 ONE_KEY => Read, "set" "6.2.0" [ReadOnly Fast] Run::Keys(smismember), "Says which of these members a set has.";
+    "smove" 4 KeySpec::Range(1, 2, 1) => Take Insert, "set" "1.0.0" [Write Fast Consumes] Run::Keys(smove), "Moves a member to another set.";
+    "spop" -2 ONE_KEY => Take, "set" "1.0.0" [Write Fast Consumes] Run::Keys(spop), "Removes and returns random members.";
+    "srandmember" -2 ONE_KEY => Read, "set" "1.0.0" [ReadOnly] Run::Keys(|k, a, r| elements::random(k, a, r, Set)), "Returns random members.";
+    "srem" -3 ONE_KEY => Remove, "set" "1.0.0" [Write Fast] Run::Keys(srem), "Removes members.";
+    "sscan" -3 ONE_KEY => Read, "set" "2.8.0" [ReadOnly] Run::Keys(|k, a, r| elements::scan(k, a, r, Set)), "Lists members, some at a time.";
+    "sunion" -2 KeySpec::Range(1, -1, 1) => Read, "set" "1.0.0" [ReadOnly] Run::Keys(|k, a, r| combine(k, a, r, union)), "Returns the members of all sets.";
+    "sunionstore" -3 KeySpec::Range(1, -1, 1) => Replace Read, "set" "1.0.0" [Write DenyOom] Run::Keys(|k, a, r| store(k, a, r, union, "sunionstore")), "Stores the result of SUNION.";
 };
 
 fn sadd(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
-    let (mut set, mut added) = (keys.edit(&args[1], Set)?, 0);
-    for member in args.from(2).iter() {
-        if set.view().get(member).is_none() {
-            set.insert(Element::new(member));
-            added += 1;
-        }
-    }
+    let mut set = keys.edit(&args[1], Set)?;
+    // All reads come before the first write, after which they would copy parts of the set.
+    let (view, mut seen) = (set.view(), HashSet::new());
+    let new: Vec<_> = args
+        .from(2)
+        .iter()
+        .filter(|member| view.get(member).is_none() && (args.len() == 3 || seen.insert(*member)))
+        .collect();
+    new.iter().for_each(|member| set.insert(Element::new(member)));
+    let added = new.len() as i64;
     if added > 0 {
         keys.event("sadd", &args[1]);
     }
@@ -57,7 +60,7 @@ fn sadd(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done 
 
 fn srem(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let mut set = keys.edit(&args[1], Set)?;
-    let removed = args.from(2).iter().filter(|member| set.remove(member)).count();
+    let removed = set.remove_all(args.from(2).iter());
     if removed > 0 {
         keys.edited("srem", &args[1]);
     }
@@ -100,7 +103,7 @@ fn spop(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done 
     if chosen.len() == found.view().len() {
         set.clear();
     } else {
-        chosen.iter().for_each(|element| _ = set.remove(element.name));
+        set.remove_all(chosen.iter().map(|element| element.name));
     }
     keys.edited("spop", &args[1]);
     Ok(())
@@ -151,7 +154,15 @@ fn intersection(sets: &[Found]) -> impl Iterator<Item = &[u8]> {
 
 fn difference(sets: &[Found]) -> Vec<&[u8]> {
     let (first, others) = sets.split_first().expect("there is a key");
-    members(first).filter(|member| others.iter().all(|set| set.view().get(member).is_none())).collect()
+    // Each other set costs the smaller of its size and that of the first, so many small ones stay cheap.
+    let (small, large): (Vec<_>, Vec<_>) =
+        others.iter().partition(|set| set.view().len() < first.view().len());
+    let removed: HashSet<_> = small.into_iter().flat_map(members).collect();
+    members(first)
+        .filter(|member| {
+            !removed.contains(member) && large.iter().all(|set| set.view().get(member).is_none())
+        })
+        .collect()
 }
 
 fn union(sets: &[Found]) -> Vec<&[u8]> {

@@ -23,8 +23,8 @@ use crate::{
 };
 
 pub const COMMANDS: &[Command] = commands! {
-    "sort" -2 KeySpec::Sort, "generic" "1.0.0" [Write DenyOom] Run::Keys(sort), "Returns or stores the sorted elements of a list, a set or a sorted set.";
-    "sort_ro" -2 KeySpec::Sort, "generic" "7.0.0" [ReadOnly] Run::Keys(sort_ro), "Returns the sorted elements of a list, a set or a sorted set.";
+    "sort" -2 KeySpec::Sort => Read Replace, "generic" "1.0.0" [Write DenyOom] Run::Keys(sort), "Returns or stores the sorted elements of a list, a set or a sorted set.";
+    "sort_ro" -2 KeySpec::Sort => Read, "generic" "7.0.0" [ReadOnly] Run::Keys(sort_ro), "Returns the sorted elements of a list, a set or a sorted set.";
 };
 
 /// What `BY` and `GET` make of an element.

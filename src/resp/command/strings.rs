@@ -1,5 +1,7 @@
 //! Commands on values that are strings of bytes.
 
+use std::ops::Range;
+
 use super::{
     bits::between,
     expiry::{self, Unit},
@@ -106,13 +108,13 @@ pub fn set(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Do
         }
         return Ok(());
     }
-    let needs_old = options.gives_old || matches!(options.when, When::Equal(_));
-    let old = if needs_old { keys.get(key)? } else { None };
+
+    let old = if options.gives_old { keys.get(key)? } else { None };
     let happens = match options.when {
         When::Always => true,
         When::Absent => !keys.exists(key),
         When::Present => keys.exists(key),
-        When::Equal(wanted) => old.as_deref().is_some_and(|old| old == wanted),
+        When::Equal(wanted) => keys.equals(key, wanted)?,
     };
     if happens {
         if options.keeps_ttl {
@@ -307,16 +309,15 @@ pub fn strlen(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) ->
 pub fn getrange(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let start = number::integer(&args[2]).ok_or(Fail::NOT_AN_INTEGER)?;
     let end = number::integer(&args[3]).ok_or(Fail::NOT_AN_INTEGER)?;
-    let value = keys.get(&args[1])?;
-    let value = value.as_deref().unwrap_or_default();
-    reply.bulk(range(value, start, end));
+    let value = keys.string(&args[1])?.unwrap_or_default();
+    reply.bulk(&value.slice(range(value.len(), start, end)));
     Ok(())
 }
 
 /// From `start` to `end`, both included; negative ones count from the end.
-fn range(value: &[u8], start: i64, end: i64) -> &[u8] {
-    let (start, end) = between(value.len() as i64, start, end);
-    &value[start as usize..end as usize]
+fn range(len: usize, start: i64, end: i64) -> Range<usize> {
+    let (start, end) = between(len as i64, start, end);
+    start as usize..end as usize
 }
 
 pub fn setrange(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
@@ -334,7 +335,7 @@ pub fn setrange(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) 
 
 /// Deletes a key if it has this value, as Valkey does.
 pub fn delifeq(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
-    let equal = keys.get(&args[1])?.as_deref().is_some_and(|value| *value == args[2]);
+    let equal = keys.equals(&args[1], &args[2])?;
     reply.int((equal && keys.delete(&args[1])).into());
     Ok(())
 }
@@ -356,8 +357,8 @@ mod tests {
             (i64::MIN, i64::MAX, "This is a string"),
         ];
         for (start, end, expected) in table {
-            assert_eq!(range(b"This is a string", start, end), expected.as_bytes(), "{start} {end}");
+            assert_eq!(&"This is a string"[range(16, start, end)], expected, "{start} {end}");
         }
-        assert_eq!(range(b"", 0, -1), b"");
+        assert_eq!(range(0, 0, -1), 0..0);
     }
 }

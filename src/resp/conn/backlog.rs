@@ -2,12 +2,13 @@
 //!
 //! A client that reads slowly gets backpressure. But some send a whole pipeline before they read, and would wait for ever. So while
 //! a client reads nothing, its requests are still received. They run as long as they take more memory than the replies do, so the
-//! backlog is about twice the smaller of the two. It counts against the budget of [`Unread`](crate::resp::unread::Unread).
+//! backlog is about twice the smaller of the two. It counts against the budget of [`Unread`](crate::node::traffic::unread::Unread).
 
 use std::{
     collections::VecDeque,
     future::poll_fn,
     io,
+    net::SocketAddr,
     pin::Pin,
     sync::Arc,
     task::{Context, Poll, ready},
@@ -19,6 +20,7 @@ use tokio::{io::AsyncWrite, time::timeout};
 use super::buffers::poll_read;
 use crate::{
     net::stream::Stream,
+    node::traffic::unread::SlowReader,
     resp::{client::Client, shared::Shared},
 };
 
@@ -36,6 +38,20 @@ pub enum Until {
     Sent,
     /// All replies are sent, or requests have arrived that should run first.
     SentOrAhead,
+}
+
+impl SlowReader for Client {
+    fn identity(&self) -> (SocketAddr, String) {
+        (self.peer, self.about().name.clone())
+    }
+
+    fn is_spared(&self) -> bool {
+        self.about().no_evict
+    }
+
+    fn disconnect(&self) {
+        self.kill();
+    }
 }
 
 #[derive(Debug)]
@@ -170,7 +186,8 @@ impl Backlog {
     /// A client that reads without a pause holds one batch of replies, for a moment. That does not count.
     fn count(&self) {
         if self.was_stuck {
-            self.shared.unread.set(&self.client, self.reply_bytes + self.request_bytes);
+            let bytes = if self.client.is_killed() { 0 } else { self.reply_bytes + self.request_bytes };
+            self.shared.node.traffic().unread.set(self.client.clone(), bytes);
         }
     }
 }

@@ -11,7 +11,10 @@ use std::{
     time::Duration,
 };
 
-use tokio::time::{Instant, sleep_until};
+use tokio::{
+    sync::Notify,
+    time::{Instant, sleep_until},
+};
 
 use crate::{
     node::{Key, Lsn, Role, transaction::Waiter},
@@ -35,6 +38,18 @@ pub struct Blocked {
     seen: (Role, Lsn),
     client: Arc<Client>,
     count: Arc<AtomicU64>,
+    /// Dropped after `waiter`.
+    turn: Turn,
+}
+
+/// Tells the writes that let blocked clients go first to look again.
+#[derive(Debug)]
+struct Turn(Arc<Notify>);
+
+impl Drop for Turn {
+    fn drop(&mut self) {
+        self.0.notify_waiters();
+    }
 }
 
 fn standing(shared: &Shared) -> (Role, Lsn) {
@@ -50,7 +65,14 @@ impl Blocked {
         let waiter = shared.node.waiter(keys, block.data_type);
         shared.blocked.fetch_add(1, Ordering::Relaxed);
         let deadline = block.timeout.and_then(|timeout| Instant::now().checked_add(timeout));
-        Blocked { waiter, deadline, seen: standing(shared), client, count: shared.blocked.clone() }
+        Blocked {
+            waiter,
+            deadline,
+            seen: standing(shared),
+            client,
+            count: shared.blocked.clone(),
+            turn: Turn(shared.turn_ended.clone()),
+        }
     }
 
     /// Resolves when the command is to run again.
@@ -64,8 +86,11 @@ impl Blocked {
                 return Blocking::Waiting;
             }
             tokio::select! {
-                () = self.waiter.woken() => return Blocking::Waiting,
+                biased;
                 () = self.client.unblocked.notified() => return self.client.about().blocking,
+                () = self.waiter.woken() => return Blocking::Waiting,
+                // Only now the waiter counts as waiting again.
+                () = async { self.turn.0.notify_waiters(); std::future::pending().await } => {}
                 () = sleep_until(self.deadline.into_iter().fold(now + CHECK_EVERY, Instant::min)) => {}
             }
         }

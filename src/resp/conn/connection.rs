@@ -208,6 +208,11 @@ impl Connection {
                     }
                     self.check_lease().await?;
                 }
+                // The replies so far stay, so that the pipeline still shares one sync.
+                Pause::Again(Fail::Behind(key)) => {
+                    self.let_others_go_first(&key).await;
+                    self.check_lease().await?;
+                }
                 Pause::Again(fail) => {
                     self.flush(Until::Sent).await?;
                     match fail {

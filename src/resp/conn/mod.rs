@@ -12,5 +12,8 @@ mod run;
 mod serve;
 mod transaction;
 
+#[cfg(test)]
+mod tests;
+
 pub(crate) use self::serve::{serve_sentinel, serve_with};
 pub use self::{loading::serve_loading, serve::serve};

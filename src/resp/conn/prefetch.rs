@@ -26,7 +26,8 @@ pub fn fetch(node: &Node, namespace: u16, pending: &[u8]) -> usize {
         while seen < AHEAD
             && let Ok(Some(len)) = parser.next(&pending[at..])
         {
-            keys[seen] = parser.key_range().map_or(&[], |(from, to)| &pending[at + from..at + to]);
+            keys[seen] =
+                parser.first_key(&pending[at..]).map_or(&[], |(from, to)| &pending[at + from..at + to]);
             seen += 1;
             at += len;
         }

@@ -119,8 +119,10 @@ impl Runner {
 
 fn run(control: &mut Control<'_>, command: &'static Command, args: Args<'_>, reply: &mut Reply<'_>) -> Next {
     let (shared, begin) = (control.shared, reply.len());
-    if shared.blocked.load(Ordering::Relaxed) > 0 && is_behind(control, command, args) {
-        return Next::Again(Fail::Behind);
+    if shared.blocked.load(Ordering::Relaxed) > 0
+        && let Some(key) = awaited_key(control, command, args)
+    {
+        return Next::Again(Fail::Behind(key.to_vec()));
     }
     if shared.hub.is_monitored() && control.session.blocking == Blocking::No && !command.has(Flag::Admin) {
         shared.hub.show(&shown(control, args));
@@ -134,7 +136,7 @@ fn run(control: &mut Control<'_>, command: &'static Command, args: Args<'_>, rep
             let (on_keys, mode) = transaction::in_transaction(command).expect("it is on keys");
             listing::track(shared, control.session, command, args);
             let work = |keys: &mut Keys<'_, '_>, reply: &mut Reply<'_>| {
-                on_keys(keys, args, reply).map(|()| keys.tx.is_unused())
+                command.apply(on_keys, keys, args, reply).map(|()| keys.tx.is_unused())
             };
             let done = transaction::on_keys(control, mode, reply, work);
             // A key that got another type meanwhile has no elements either.
@@ -172,13 +174,13 @@ fn run(control: &mut Control<'_>, command: &'static Command, args: Args<'_>, rep
     next
 }
 
-/// Whether a new blocking command would take an element from a client that has waited for it.
-fn is_behind(control: &Control<'_>, command: &Command, args: Args<'_>) -> bool {
-    let Session { blocking, overtakes, queue, namespace, .. } = &*control.session;
-    let is_awaited = |bytes| control.shared.node.is_awaited(Key { namespace: *namespace, bytes });
-    command.has(Flag::Blocking)
-        && (*blocking, *overtakes, queue.is_some()) == (Blocking::No, false, false)
-        && command.keys.of(args).into_iter().any(is_awaited)
+/// A key of a write whose elements a blocked client is about to get. That client goes first, even in the middle of a pipeline.
+fn awaited_key<'a>(control: &Control<'_>, command: &Command, args: Args<'a>) -> Option<&'a [u8]> {
+    let Session { blocking, overtakes, namespace, .. } = *control.session;
+    if command.needs != Right::Writer || blocking != Blocking::No || overtakes {
+        return None;
+    }
+    command.keys.of(args).into_iter().find(|bytes| control.shared.node.is_awaited(Key { namespace, bytes }))
 }
 
 /// Whether the number of words is right, and the client may send this command now.
@@ -204,7 +206,7 @@ fn check(control: &mut Control<'_>, command: &Command, args: Args<'_>) -> Done {
     if let Some(placement) = control.session.placement(control.shared) {
         routing::check(control, &placement, command, args)?;
     }
-    if command.subscribes {
+    if command.has(Flag::Subscribes) {
         pubsub::check_reception(control.shared, args)?;
     }
     if control.shared.node.role() == Role::Primary || control.shared.is_sentinel {
@@ -247,7 +249,7 @@ fn check_on_replica(control: &Control<'_>, command: &Command, args: Args<'_>) ->
         return Err(routing::to_primary(shared, command, args));
     }
     // Redirect a script that may write before it starts: its first write is too late for `MOVED`.
-    if command.group == "scripting"
+    if matches!(command.run, Run::Script)
         && command.needs == Right::Writer
         && !session.reads_replica
         && let Some(moved) = routing::redirect(shared, command, args)

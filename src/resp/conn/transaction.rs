@@ -69,7 +69,7 @@ pub fn queue(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) -
     if let Some(tracked) = control.session.tracked.as_mut().filter(|tracked| tracked.mode.opts_in) {
         tracked.is_exception |= is_client(["CACHING", "YES"]);
     }
-    queue.bytes += args.bytes() + 64;
+    queue.bytes += args.bytes() + 16 * args.len().max(4);
     if queue.bytes > QUEUE_BYTES_MAX {
         queue.abort();
         return Err(Fail::Text(format!("ERR the transaction is too long, max={QUEUE_BYTES_MAX}").into()));
@@ -153,11 +153,14 @@ pub fn on_keys<T>(
     let (shared, begin, session) = (control.shared, reply.len(), &*control.session);
     let (len_max, mut beside) = (shared.message_len_max(), AckBarrier::default());
     reply.limit(Some(len_max));
+    let mut scripts_since = None;
     let by_client = ByClient::new(session.client.id);
     let done = shared.node.transact(control.barrier, |tx| {
         reply.truncate(begin);
         let mut keys = Keys::new(shared, session, tx, mode);
+        keys.scripts_since = scripts_since;
         let done = work(&mut keys, reply);
+        scripts_since = keys.scripts_since;
         if keys.barrier.is_elsewhere() {
             // The key has moved away since the check.
             return Err(Fail::Moving);
@@ -237,14 +240,12 @@ type Outcome = Option<Result<Range<usize>, Fail>>;
 fn run_queued(keys: &mut Keys<'_, '_>, queue: &Queue, reply: &mut Reply<'_>) -> Result<Vec<Outcome>, Fail> {
     let run = |args: &OwnedArgs| {
         let (command, begin) = (queued(args), reply.len());
-        if matches!(command.run, Run::Script) {
-            keys.scripts_since.get_or_insert_with(|| keys.shared.node.uptime());
-        } else if command.name == "script" {
+        if command.name == "script" {
             script::load_early(keys.shared, args.args());
         }
         let Some((on_keys, _)) = in_transaction(command) else { return Ok(None) };
         listing::track(keys.shared, keys.session, command, args.args());
-        match on_keys(keys, args.args(), reply) {
+        match command.apply(on_keys, keys, args.args(), reply) {
             Err(fail) if fail.ends_transaction() => Err(fail),
             // After an error the other commands still take effect, as in redis-server.
             done => Ok(Some(done.map(|()| begin..reply.len()))),

@@ -52,7 +52,7 @@ fn kind(fail: &Fail) -> Option<&'static str> {
         Fail::UnknownScript
         | Fail::NeedsUpgrade
         | Fail::Blocked(_)
-        | Fail::Behind
+        | Fail::Behind(_)
         | Fail::NoRoom(_)
         | Fail::Moving
         | Fail::Paused

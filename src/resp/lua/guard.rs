@@ -4,6 +4,7 @@
 
 use std::{
     cell::{Cell, RefCell},
+    rc::Rc,
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering},
@@ -11,8 +12,10 @@ use std::{
     time::Duration,
 };
 
-use mlua::{Error, Result};
+use mlua::{Error, Lua, Result};
 use tokio::time::Instant;
+
+use super::patched::{at_each_tick, ticks, want_tick};
 
 /// What one run may use.
 #[derive(Clone, Debug)]
@@ -47,6 +50,8 @@ struct Run {
 pub(super) struct Guard {
     run: RefCell<Option<Run>>,
     abort: Cell<Option<Abort>>,
+    /// The tick at which the clock was read last.
+    checked_at: Cell<u32>,
     /// Bytes in the buffers of functions that wait for a callback.
     held: Cell<usize>,
 }
@@ -61,7 +66,15 @@ impl Drop for Held<'_> {
 }
 
 impl Guard {
+    /// A guard that the interpreter asks at each tick.
+    pub fn install(lua: &Lua) -> Result<Rc<Guard>> {
+        let guard = Rc::<Guard>::default();
+        let own = guard.clone();
+        at_each_tick(lua, move || own.check().is_err()).map(|()| guard)
+    }
+
     pub fn begin(&self, budget: &Budget) {
+        want_tick();
         let kills = budget.kills.load(Ordering::Relaxed);
         self.run.replace(Some(Run { budget: budget.clone(), begun: Instant::now(), kills }));
         self.abort.set(None);
@@ -78,7 +91,19 @@ impl Guard {
     }
 
     /// Fails if the script must end.
+    #[inline]
     pub fn check(&self) -> Result<()> {
+        if self.abort.get().is_none() && self.checked_at.get() == ticks() {
+            Ok(())
+        } else {
+            self.check_limits()
+        }
+    }
+
+    #[cold]
+    fn check_limits(&self) -> Result<()> {
+        self.checked_at.set(ticks());
+        want_tick();
         let why = self.abort.get().or_else(|| match &*self.run.borrow() {
             Some(run) if run.budget.spent + run.begun.elapsed() > run.budget.time => Some(Abort::Time),
             Some(run) if run.budget.kills.load(Ordering::Relaxed) != run.kills => Some(Abort::Killed),
@@ -87,11 +112,11 @@ impl Guard {
         why.map_or(Ok(()), |why| Err(self.abort(why)))
     }
 
-    /// Fails if a buffer of this length could not become a Lua string. Lua does not count our buffers.
+    /// Also fails if a buffer of this length could not become a Lua string. Lua does not count our buffers.
     pub fn check_len(&self, len: usize) -> Result<()> {
         let is_too_long =
             self.run.borrow().as_ref().is_some_and(|run| self.held.get() + len > run.budget.memory);
-        if is_too_long { Err(self.abort(Abort::Memory)) } else { Ok(()) }
+        if is_too_long { Err(self.abort(Abort::Memory)) } else { self.check() }
     }
 
     /// Charges a buffer to the script's memory until the result is dropped. Fails if it does not fit.

@@ -8,15 +8,20 @@
 //! | `source` | the text of a script, and its flags |
 //! | `vm` | compiles and runs scripts and function libraries |
 //! | `sandbox.lua` | the globals |
+//! | `build` | the build script, which patches the interpreter |
+//! | `patched` | what the patches add |
 //! | `guard` | the limits |
 //! | `server` | `redis.call` and its siblings |
+//! | `calls` | the calls into a script and out of it |
 //! | `convert` | replies as Lua values, and the reverse |
 //! | `register` | `redis.register_function` |
 //! | `library` | `cjson`, `cmsgpack`, `struct`, `bit`, and patterns |
 
+mod calls;
 mod convert;
 mod guard;
 mod library;
+mod patched;
 mod register;
 mod server;
 mod source;

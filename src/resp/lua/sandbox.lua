@@ -1,46 +1,19 @@
 -- Builds the globals of all scripts. `host` has the functions that are written in Rust.
 local host = ...
-local caught, is_aborted, tick = host.caught, host.is_aborted, host.tick
-local error, pcall, xpcall, select, type, unpack = error, pcall, xpcall, select, type, unpack
-local rawset, setmetatable, collectgarbage = rawset, setmetatable, collectgarbage
-local floor, rep = math.floor, string.rep
-local insert, remove, sort = table.insert, table.remove, table.sort
-local create, resume = coroutine.create, coroutine.resume
+local caught, is_aborted, read_only = host.caught, host.is_aborted, host.read_only
 
--- Shared tables are empty proxies.
-local READ_ONLY = "Attempt to modify a readonly table"
-local is_proxy = {}
+local error, pcall, xpcall, select, type = error, pcall, xpcall, select, type
+local floor = math.floor
+local resume = coroutine.resume
 
-local function refuse()
-  error(READ_ONLY, 2)
-end
-
-local hidden = setmetatable({}, { __newindex = refuse, __metatable = false })
-is_proxy[hidden] = true
-
-local function read_only(content)
-  local meta = { __index = content, __newindex = refuse, __metatable = hidden }
-  local proxy = setmetatable({}, meta)
-  is_proxy[proxy] = true
-  return proxy, meta
-end
+local refuses_unknown = read_only({
+  __index = function(_, name)
+    error("Script attempted to access nonexistent global variable '" .. tostring(name) .. "'", 2)
+  end,
+})
 
 local function strict(content)
-  return setmetatable(content, {
-    __index = function(_, name)
-      error("Script attempted to access nonexistent global variable '" .. tostring(name) .. "'", 2)
-    end,
-  })
-end
-
--- For the functions that ignore metamethods.
-local function unless_proxy(change)
-  return function(target, ...)
-    if is_proxy[target] then
-      error(READ_ONLY, 2)
-    end
-    return change(target, ...)
-  end
+  return read_only(setmetatable(content, refuses_unknown))
 end
 
 -- An abort passes through everything that catches errors.
@@ -51,75 +24,8 @@ local function checked(ok, ...)
   return ok, caught((...))
 end
 
--- The time limit cannot interrupt a loop in C, so each is bounded here. A sparse table can have a length of billions.
-local MOVES_MAX = 2 ^ 24
-
-local function check_moves(list, at)
-  if at and type(list) == "table" and not (#list - at < MOVES_MAX and at < 2 ^ 31) then
-    error("position out of bounds", 3)
-  end
-  tick()
-end
-
-function table.insert(list, ...)
-  if is_proxy[list] then
-    error(READ_ONLY, 2)
-  elseif select("#", ...) == 2 then
-    check_moves(list, tonumber((...)))
-  end
-  return insert(list, ...)
-end
-
-function table.remove(list, at)
-  if at then
-    check_moves(list, tonumber(at))
-  end
-  return remove(list, at)
-end
-
-local function until_result(visit, step, list, key)
-  for name, value in step, list, key do
-    local result = visit(name, value)
-    if result ~= nil then
-      return result
-    end
-  end
-end
-
-function table.foreach(list, visit)
-  return until_result(visit, next, list)
-end
-
-function table.foreachi(list, visit)
-  local len = #list
-  return until_result(visit, function(_, at)
-    if at < len then
-      return at + 1, rawget(list, at + 1)
-    end
-  end, list, 0)
-end
-
-local function ascending(one, other)
-  return one < other
-end
-
-function table.sort(list, is_before)
-  -- A comparison in C would never check the time.
-  if is_before == nil then
-    return sort(list, ascending)
-  end
-  return sort(list, function(one, other)
-    return is_before(one, other)
-  end)
-end
-
-function string.rep(text, count)
-  tick()
-  return text == "" and text or rep(text, count)
-end
-
 string.find, string.match, string.gsub = host.find, host.match, host.gsub
-string.dump, string.gfind = nil, nil
+string.dump = nil
 
 function string.gmatch(text, pattern)
   local from = 0
@@ -134,13 +40,8 @@ function string.gmatch(text, pattern)
   end
 end
 
-getmetatable("").__metatable = hidden
-
--- Each coroutine counts its instructions from zero.
-function coroutine.create(body)
-  tick()
-  return create(body)
-end
+string.gfind = string.gmatch
+read_only(getmetatable(""))
 
 -- The original puts a position in front of an error, which would hide a lack of memory.
 local function unwrapped(ok, ...)
@@ -226,12 +127,13 @@ local globals = {
   pairs = pairs,
   rawequal = rawequal,
   rawget = rawget,
-  rawset = unless_proxy(rawset),
+  rawset = rawset,
   select = select,
-  setmetatable = unless_proxy(setmetatable),
+  setmetatable = setmetatable,
   tonumber = tonumber,
   tostring = tostring,
   type = type,
+  unpack = unpack,
   bit = read_only(host.bit),
   cjson = read_only(host.cjson),
   cmsgpack = read_only(host.cmsgpack),
@@ -256,30 +158,15 @@ function globals.xpcall(body, handler)
   end))
 end
 
-function globals.unpack(list, first, last)
-  -- Its own check of the range overflows.
-  if first or last then
-    local from, to = tonumber(first) or 1, tonumber(last) or #list
-    if from > to then
-      return
-    elseif not (to - from < 8000 and from > -2 ^ 30 and to < 2 ^ 30) then
-      error("too many results to unpack", 2)
-    end
+function globals.collectgarbage(option, ...)
+  if option ~= "count" then
+    host.note_collector()
   end
-  return unpack(list, first, last)
+  return collectgarbage(option, ...)
 end
 
-function globals.collectgarbage(option)
-  -- The other options would outlast the script.
-  if option ~= nil and option ~= "collect" and option ~= "count" and option ~= "step" then
-    error("bad argument #1 to 'collectgarbage' (only collect, count and step are allowed)", 2)
-  end
-  tick()
-  return collectgarbage(option)
-end
-
-local environment, meta = read_only(strict(globals))
-globals._G = environment
+globals._G = globals
+strict(globals)
 
 -- While a library is loaded, it can only register functions.
 local registrar = { register_function = host.register_function }
@@ -288,7 +175,7 @@ for name, value in pairs(redis) do
     registrar[name] = value
   end
 end
-registrar = read_only(strict(registrar))
+registrar = strict(registrar)
 local while_loading = strict({ redis = registrar, server = registrar })
 
 local function note_line(problem)
@@ -297,23 +184,10 @@ local function note_line(problem)
 end
 
 local function load_library(chunk)
-  meta.__index = while_loading
-  local ok, problem = xpcall(chunk, note_line)
+  local meta = { __index = while_loading }
+  local ok, problem = xpcall(setfenv(chunk, read_only(setmetatable({}, meta))), note_line)
   meta.__index = globals
   return ok, problem
 end
 
-local function run_script(chunk, keys, arguments)
-  globals.KEYS, globals.ARGV = keys, arguments
-  local ok, result = xpcall(chunk, note_line)
-  globals.KEYS, globals.ARGV = nil, nil
-  return ok, result
-end
-
-local function run_function(callback, keys, arguments)
-  return xpcall(function()
-    return callback(keys, arguments)
-  end, note_line)
-end
-
-return environment, load_library, run_script, run_function
+return globals, load_library, note_line

@@ -1,12 +1,17 @@
 //! The table `redis`: how a script reaches the server.
 
-use std::{fmt, rc::Rc};
+use std::{
+    any::Any,
+    fmt,
+    panic::{AssertUnwindSafe, catch_unwind, resume_unwind},
+    rc::Rc,
+};
 
-use mlua::{Error, Lua, LuaString, MultiValue, Result, Table, Value};
+use mlua::{Error, Lua, MultiValue, Result, Table};
 use scoped_tls_hkt::scoped_thread_local;
 
 use super::{
-    convert,
+    convert::{Item, Stack},
     guard::{Abort, Guard},
     source::digest,
 };
@@ -21,12 +26,13 @@ use crate::{
 
 /// `redis.log` writes at most this many bytes.
 const LOGGED_MAX: usize = 1024;
+/// Longer buffers end with their script.
+const KEPT_LEN_MAX: usize = 64 << 10;
 
 /// Runs the commands of a script.
 pub trait Server {
     /// Runs a command of at least one word, and writes its reply or its error. Returns false if the script must end at once.
     fn call(&mut self, args: Args<'_>, reply: &mut Reply<'_>) -> bool;
-
     /// Whether the caller's key permits a command.
     ///
     /// # Errors
@@ -34,32 +40,88 @@ pub trait Server {
     fn permits(&mut self, args: Args<'_>) -> std::result::Result<bool, &'static str>;
 }
 
-/// The server of the running script, and buffers for its commands.
-struct Link<'a> {
-    server: &'a mut dyn Server,
-    proto: Proto,
+/// The buffers for the commands of scripts.
+#[derive(Debug, Default)]
+pub(super) struct Buffers {
     args: OwnedArgs,
     reply: Vec<u8>,
+}
+
+/// The server of the running script.
+struct Link<'a> {
+    server: &'a mut dyn Server,
+    guard: &'a Guard,
+    buffers: &'a mut Buffers,
+    proto: Proto,
+    /// A command has been longer than [`KEPT_LEN_MAX`].
+    has_grown: bool,
+    /// The panic of a command, which must not unwind through Lua.
+    panic: Option<Box<dyn Any + Send>>,
 }
 
 scoped_thread_local!(static mut LINK: for<'a> &'a mut (dyn Linked + 'a));
 
 /// Hides the lifetime of a [`Link`].
 trait Linked {
-    fn parts(&mut self) -> (&mut dyn Server, &mut Proto, &mut OwnedArgs, &mut Vec<u8>);
+    fn proto(&mut self) -> &mut Proto;
+    fn request(&mut self, stack: &Stack, runs: bool) -> Option<&[u8]>;
 }
 
 impl Linked for Link<'_> {
-    fn parts(&mut self) -> (&mut dyn Server, &mut Proto, &mut OwnedArgs, &mut Vec<u8>) {
-        (self.server, &mut self.proto, &mut self.args, &mut self.reply)
+    fn proto(&mut self) -> &mut Proto {
+        &mut self.proto
+    }
+
+    fn request(&mut self, stack: &Stack, runs: bool) -> Option<&[u8]> {
+        let Buffers { args, reply: bytes } = &mut *self.buffers;
+        bytes.clear();
+        let mut reply = Reply::new(bytes, if runs { self.proto } else { Proto::Three });
+        let wrong = collect(self.guard, stack, args).ok()?;
+        let goes_on = catch_unwind(AssertUnwindSafe(|| {
+            match wrong {
+                Some(wrong) => reply.error(wrong),
+                None if runs => return self.server.call(args.args(), &mut reply),
+                None => match self.server.permits(args.args()) {
+                    Ok(is_permitted) => reply.boolean(is_permitted),
+                    Err(wrong) => reply.error(wrong),
+                },
+            }
+            true
+        }));
+        self.has_grown |= args.args().bytes().max(bytes.capacity()) > KEPT_LEN_MAX;
+        if matches!(goes_on, Ok(true)) {
+            return Some(bytes);
+        }
+        self.panic = goes_on.err();
+        self.guard.abort(Abort::ByServer);
+        None
     }
 }
 
-/// Runs a script whose commands go to `server`. Also returns the protocol that the script has chosen.
-pub(super) fn with_server<T>(server: &mut dyn Server, run: impl FnOnce() -> T) -> (T, Proto) {
-    let mut link = Link { server, proto: Proto::Two, args: OwnedArgs::default(), reply: Vec::new() };
+/// Runs a script whose commands go to `server`.
+pub(super) fn with_server<T>(
+    server: &mut dyn Server,
+    guard: &Guard,
+    buffers: &mut Buffers,
+    run: impl FnOnce() -> T,
+) -> T {
+    let mut link = Link { server, guard, buffers, proto: Proto::Two, has_grown: false, panic: None };
     let result = LINK.set(&mut link, run);
-    (result, link.proto)
+    if link.has_grown {
+        *link.buffers = Buffers::default();
+    }
+    link.panic.map_or(result, |panic| resume_unwind(panic))
+}
+
+/// Runs the command on the stack, or only checks its permissions. Returns the reply, which is valid until the next request or the end
+/// of the script; `None` if the script must end.
+pub(super) fn request(stack: &Stack, runs: bool) -> Option<*const [u8]> {
+    LINK.with(|link| link.request(stack, runs).map(std::ptr::from_ref))
+}
+
+/// The protocol that the running script has chosen.
+pub(super) fn proto() -> Proto {
+    LINK.with(|link| *link.proto())
 }
 
 /// An error reply that a script has not caught. It has its own code.
@@ -74,62 +136,30 @@ impl fmt::Display for Refusal {
 
 impl std::error::Error for Refusal {}
 
-fn refusal(text: impl Into<String>) -> Error {
+pub(super) fn refusal(text: impl Into<String>) -> Error {
     Error::external(Refusal(text.into()))
 }
 
 /// Copies the arguments of a call. Returns the reply if they are no command.
-fn collect(guard: &Guard, values: MultiValue, args: &mut OwnedArgs) -> Result<Option<&'static str>> {
+fn collect(guard: &Guard, stack: &Stack, args: &mut OwnedArgs) -> Result<Option<&'static str>> {
     args.clear();
-    if values.is_empty() {
-        return Ok(Some("ERR Please specify at least one argument for this call"));
-    }
     let mut len = 0;
-    for value in values {
-        match value {
-            Value::String(text) => {
-                let text = text.as_bytes();
+    for item in stack.items() {
+        match item {
+            Item::String(text) => {
                 // One string may be passed thousands of times.
                 len += text.len();
                 guard.check_len(len)?;
-                args.push(&text);
+                args.push(text);
             }
-            Value::Integer(number) if number.unsigned_abs() < 1 << 62 => {
-                args.push(itoa::Buffer::new().format(number).as_bytes());
+            Item::Number(number) if number as i64 as f64 == number && number.abs() < (1u64 << 62) as f64 => {
+                args.push(itoa::Buffer::new().format(number as i64).as_bytes())
             }
-            Value::Integer(number) => args.push(format_double(number as f64).as_bytes()),
-            // Minus zero becomes zero.
-            Value::Number(number) => args.push(format_double(number + 0.0).as_bytes()),
+            Item::Number(number) => args.push(format_double(number).as_bytes()),
             _ => return Ok(Some("ERR Command arguments must be strings or integers")),
         }
     }
-    Ok(None)
-}
-
-/// `redis.call` and `redis.pcall`. `raises`: an error reply ends the script, unless that catches it.
-fn call(lua: &Lua, guard: &Guard, values: MultiValue, raises: bool) -> Result<Value> {
-    guard.check()?;
-    LINK.with(|link| {
-        let (server, proto, args, bytes) = link.parts();
-        bytes.clear();
-        let mut reply = Reply::new(bytes, *proto);
-        match collect(guard, values, args)? {
-            Some(wrong) => reply.error(wrong),
-            None if server.call(args.args(), &mut reply) => {}
-            None => return Err(guard.abort(Abort::ByServer)),
-        }
-        match bytes.strip_prefix(b"-").filter(|_| raises) {
-            Some(text) => Err(refusal(String::from_utf8_lossy(text.trim_ascii_end()))),
-            None => convert::to_lua(lua, &mut &bytes[..]),
-        }
-    })
-}
-
-fn permits(guard: &Guard, values: MultiValue) -> Result<bool> {
-    LINK.with(|link| {
-        let (server, _, args, _) = link.parts();
-        collect(guard, values, args)?.map_or_else(|| server.permits(args.args()), Err).map_err(refusal)
-    })
+    Ok((args.args().len() == 0).then_some("ERR Please specify at least one argument for this call"))
 }
 
 fn set_proto(version: Option<f64>) -> Result<()> {
@@ -138,7 +168,7 @@ fn set_proto(version: Option<f64>) -> Result<()> {
         Some(3.0) => Proto::Three,
         _ => return Err(refusal("ERR RESP version must be 2 or 3.")),
     };
-    LINK.with(|link| *link.parts().1 = chosen);
+    LINK.with(|link| *link.proto() = chosen);
     Ok(())
 }
 
@@ -167,21 +197,20 @@ fn log(lua: &Lua, mut values: MultiValue) -> Result<()> {
     Ok(())
 }
 
-/// The functions of `redis` that are written in Rust, and the version.
+/// The functions of `redis` that run no command, and the version.
 pub(super) fn table(lua: &Lua, guard: &Rc<Guard>) -> Result<Table> {
     let redis = lua.create_table()?;
-    for (name, raises) in [("call", true), ("pcall", false)] {
-        let guard = guard.clone();
-        redis.set(name, lua.create_function(move |lua, values| call(lua, &guard, values, raises))?)?;
-    }
-    let own = guard.clone();
-    redis.set("acl_check_cmd", lua.create_function(move |_, values| permits(&own, values))?)?;
     redis.set("setresp", lua.create_function(|_, version| set_proto(version))?)?;
     redis.set("log", lua.create_function(log)?)?;
     let own = guard.clone();
-    let sha1hex = move |_: &Lua, text: Option<LuaString>| {
+    let sha1hex = move |lua: &Lua, mut values: MultiValue| {
         own.check()?;
-        text.map(|text| digest(&text.as_bytes())).ok_or_else(|| refusal("ERR wrong number of arguments"))
+        let value = values
+            .pop_front()
+            .filter(|_| values.is_empty())
+            .ok_or_else(|| refusal("ERR wrong number of arguments"))?;
+        // The reply for an absent key counts as an empty string.
+        Ok(lua.coerce_string(value)?.map_or_else(|| digest(b""), |text| digest(&text.as_bytes())))
     };
     redis.set("sha1hex", lua.create_function(sha1hex)?)?;
     let parts = REDIS_VERSION.split('.').filter_map(|part| part.parse::<u32>().ok());

@@ -2,8 +2,7 @@
 
 use sha1_smol::Sha1;
 
-/// The names of all flags. The last two are accepted for scripts of Redis, and change nothing: every write needs room, and a
-/// replica always serves reads.
+/// The names of all flags. The last is accepted for scripts of Redis, and changes nothing: a replica always serves reads.
 const FLAGS: [&str; 5] = ["no-writes", "no-cluster", "allow-cross-slot-keys", "allow-oom", "allow-stale"];
 
 /// What a script or a function declares about itself.
@@ -12,6 +11,8 @@ pub struct Flags {
     pub no_writes: bool,
     pub no_cluster: bool,
     pub allows_cross_slot: bool,
+    /// It may use the reserve of consumers.
+    pub allows_oom: bool,
 }
 
 impl Flags {
@@ -22,8 +23,8 @@ impl Flags {
         for name in names {
             is_set[FLAGS.iter().position(|known| *known == name).ok_or(name)?] = true;
         }
-        let [no_writes, no_cluster, allows_cross_slot, ..] = is_set;
-        Ok(Flags { no_writes, no_cluster, allows_cross_slot })
+        let [no_writes, no_cluster, allows_cross_slot, allows_oom, _] = is_set;
+        Ok(Flags { no_writes, no_cluster, allows_cross_slot, allows_oom })
     }
 }
 

@@ -2,17 +2,15 @@
 
 use std::{cell::Cell, rc::Rc, sync::Arc};
 
-use mlua::{
-    Error, Function, HookTriggers, Lua, LuaOptions, StdLib, Table, Value, VmState, chunk::ChunkMode,
-    debug::Debug,
-};
+use mlua::{Error, Function, Lua, LuaOptions, StdLib, Table, Value, chunk::ChunkMode};
 
 use super::{
-    convert::Writer,
+    calls,
     guard::{Abort, Budget, Guard},
     library::{self, Settings},
+    patched::{read_only, reset_collector},
     register::{Registered, register_function},
-    server::{self, Refusal, Server, with_server},
+    server::{self, Buffers, Refusal, Server, with_server},
     source::{Source, split_shebang},
 };
 use crate::{
@@ -23,8 +21,6 @@ use crate::{
     resp::wire::{reply::Reply, request::Args},
 };
 
-/// The limits are checked after this many instructions, some microseconds.
-const CHECK_EVERY: u32 = 500;
 /// What a state may hold between two runs, besides the memory of a run. Beyond it the state is replaced.
 const KEPT_MAX: usize = 32 << 20;
 /// Loaded libraries of a state.
@@ -37,7 +33,7 @@ const NO_MEMORY: &[u8] = b"not enough memory";
 const SCRIPT_CHUNK: &str = "@user_script";
 const LIBRARY_CHUNK: &str = "@user_function";
 
-thread_local!(static VM: Cell<Option<Vm>> = const { Cell::new(None) });
+thread_local!(static VM: Cell<Option<Box<Vm>>> = const { Cell::new(None) });
 
 /// What to run.
 #[derive(Clone, Copy, Debug)]
@@ -83,12 +79,15 @@ pub fn run(
 
 fn with_vm<T>(budget: &Budget, work: impl FnOnce(&mut Vm) -> Result<T, Failure>) -> Result<T, Failure> {
     // After a panic it is not put back.
-    let mut vm = VM.take().map_or_else(Vm::new, Ok)?;
+    let mut vm = VM.take().map_or_else(|| Vm::new().map(Box::new), Ok)?;
     vm.guard.begin(budget);
     vm.lua.set_memory_limit(vm.lua.used_memory().saturating_add(budget.memory))?;
     let result = work(&mut vm);
     let result = vm.guard.aborted().map_or(result, |why| Err(Failure::Aborted(why)));
     let has_limit = matches!(result, Err(Failure::Aborted(why)) if why != Abort::ByServer);
+    if !has_limit && vm.settings.has_tuned_collector.take() {
+        reset_collector(&vm.lua)?;
+    }
     if !has_limit && vm.is_small() {
         VM.set(Some(vm));
     }
@@ -176,10 +175,10 @@ struct Vm {
     settings: Rc<Settings>,
     /// Where the last error was raised.
     line: Rc<Cell<Option<usize>>>,
-    environment: Table,
+    globals: Table,
     load_library: Function,
-    run_script: Function,
-    run_function: Function,
+    note_line: Function,
+    buffers: Buffers,
     /// Scripts by their digests, and the callbacks of instances by their numbers. Rust can hold only 8,000 Lua values.
     loaded: Table,
     instances: Vec<Instance>,
@@ -188,34 +187,31 @@ struct Vm {
 impl Vm {
     fn new() -> mlua::Result<Vm> {
         let lua = Lua::new_with(StdLib::TABLE | StdLib::STRING | StdLib::MATH, LuaOptions::default())?;
-        let (guard, settings, line) = (Rc::<Guard>::default(), Rc::default(), Rc::<Cell<_>>::default());
+        let (guard, settings, line) = (Guard::install(&lua)?, Rc::default(), Rc::<Cell<_>>::default());
         let host = library::table(&lua, &guard, &settings)?;
-        host.set("redis", server::table(&lua, &guard)?)?;
+        host.set("redis", calls::with_commands(&lua, server::table(&lua, &guard)?)?)?;
         host.set("register_function", lua.create_function(register_function)?)?;
         let own = guard.clone();
         host.set("caught", lua.create_function(move |lua, problem| caught(lua, &own, problem))?)?;
         let own = guard.clone();
         host.set("is_aborted", lua.create_function(move |_, ()| Ok(own.check().is_err()))?)?;
-        let own = guard.clone();
-        host.set("tick", lua.create_function(move |_, ()| own.check())?)?;
+        host.set("read_only", lua.create_function(read_only)?)?;
         let noted = line.clone();
         let note_line = move |lua: &Lua, ()| Ok(noted.replace(current_line(lua)));
         host.set("note_line", lua.create_function(note_line)?)?;
-        let (environment, load_library, run_script, run_function) =
+        let (globals, load_library, note_line) =
             lua.load(include_str!("sandbox.lua")).set_name("=sandbox").call(host)?;
-        let own = guard.clone();
-        let check = move |_: &Lua, _: &Debug<'_>| own.check().map(|()| VmState::Continue);
-        lua.set_global_hook(HookTriggers::new().every_nth_instruction(CHECK_EVERY), check)?;
+
         let (loaded, instances) = (lua.create_table()?, Vec::new());
         Ok(Vm {
             lua,
             guard,
             settings,
             line,
-            environment,
+            globals,
             load_library,
-            run_script,
-            run_function,
+            note_line,
+            buffers: Buffers::default(),
             loaded,
             instances,
         })
@@ -229,11 +225,9 @@ impl Vm {
     }
 
     fn compile(&self, name: &str, text: &[u8], what: &str) -> Result<Function, Failure> {
-        // The parser of Lua 5.1 does not protect the name of its chunk from the collector.
-        self.lua.gc_stop();
         let chunk = self.lua.load(text).set_name(name).set_mode(ChunkMode::Text);
-        let compiled = chunk.set_environment(self.environment.clone()).into_function();
-        self.lua.gc_restart();
+        let compiled = chunk.set_environment(self.globals.clone()).into_function();
+
         compiled.map_err(|error| match error {
             Error::MemoryError(_) => error.into(),
             error => Failure::Error(format!("ERR Error compiling {what}: {}", message(&error))),
@@ -284,24 +278,23 @@ impl Vm {
         server: &mut dyn Server,
         reply: &mut Reply<'_>,
     ) -> Result<(), Failure> {
-        let (function, runner, name, chunk): (Function, _, _, _) = match program {
-            Program::Script(source) => {
-                (self.script(source)?, &self.run_script, &*source.digest, SCRIPT_CHUNK)
-            }
+        let (function, name, chunk): (Function, _, _) = match program {
+            Program::Script(source) => (self.script(source)?, &*source.digest, SCRIPT_CHUNK),
             Program::Function { library, name, caller } => {
                 let callback = self.instance(library, caller)?.raw_get(name.to_ascii_lowercase())?;
-                (callback, &self.run_function, name, LIBRARY_CHUNK)
+                (callback, name, LIBRARY_CHUNK)
             }
         };
-        let [keys, arguments] =
-            given.map(|words| self.lua.create_sequence_from(words.iter().map(mlua::LuaString::wrap)));
-        let (keys, arguments) = (keys?, arguments?);
+
         self.settings.reset();
         self.line.set(None);
-        let (outcome, proto) = with_server(server, || runner.call((function, keys, arguments)));
-        match outcome? {
-            (true, result) => Ok(Writer { reply, proto, guard: &self.guard }.value(result, 0)?),
-            (false, problem) => Err(match (uncaught(problem), self.line.get()) {
+        let (lua, values, is_script) =
+            (&self.lua, (&self.note_line, &self.globals, function), matches!(program, Program::Script(_)));
+        match with_server(server, &self.guard, &mut self.buffers, || {
+            calls::run(lua, values, is_script, given, reply)
+        })? {
+            None => Ok(()),
+            Some(problem) => Err(match (uncaught(problem), self.line.get()) {
                 (Failure::Error(text), Some(line)) => {
                     Failure::Error(format!("{text} script: {name}, on {chunk}:{line}."))
                 }

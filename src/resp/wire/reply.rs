@@ -23,6 +23,10 @@ pub struct Reply<'a> {
     limit: usize,
 }
 
+fn one_line(text: &[u8]) -> Vec<u8> {
+    text.iter().map(|byte| if matches!(byte, b'\r' | b'\n') { b' ' } else { *byte }).collect()
+}
+
 impl<'a> Reply<'a> {
     pub fn new(out: &'a mut Vec<u8>, proto: Proto) -> Reply<'a> {
         Reply { out, proto, limit: usize::MAX }
@@ -36,6 +40,11 @@ impl<'a> Reply<'a> {
     /// Whether the limit is exceeded. The reply is incomplete then, and must be replaced.
     pub fn is_full(&self) -> bool {
         self.out.len() > self.limit
+    }
+
+    /// The bytes that are left up to the limit.
+    pub(crate) fn room(&self) -> usize {
+        self.limit.saturating_sub(self.out.len())
     }
 
     pub fn proto(&self) -> Proto {
@@ -58,9 +67,17 @@ impl<'a> Reply<'a> {
 
     /// An error: a code in upper case, and what is wrong. Line breaks become spaces.
     pub fn error(&mut self, text: &str) {
-        self.out.push(b'-');
-        self.out.extend(text.bytes().map(|b| if b == b'\r' || b == b'\n' { b' ' } else { b }));
-        self.out.extend_from_slice(b"\r\n");
+        self.error_bytes(text.as_bytes());
+    }
+
+    /// An [`error`](Self::error) of any bytes.
+    pub(crate) fn error_bytes(&mut self, text: &[u8]) {
+        self.line(b'-', &one_line(text));
+    }
+
+    /// A status of any bytes. Line breaks become spaces.
+    pub(crate) fn simple_bytes(&mut self, text: &[u8]) {
+        self.line(b'+', &one_line(text));
     }
 
     pub fn int(&mut self, number: i64) {
@@ -101,22 +118,27 @@ impl<'a> Reply<'a> {
         }
     }
 
-    /// An integer of any length, without line breaks. RESP2 has it as a string.
-    pub fn big_number(&mut self, digits: &str) {
+    /// An integer of any length. RESP2 has it as a string. Line breaks become spaces.
+    pub fn big_number(&mut self, digits: &[u8]) {
         match self.proto {
-            Proto::Two => self.bulk(digits.as_bytes()),
-            Proto::Three => self.line(b'(', digits.as_bytes()),
+            Proto::Two => self.bulk(&one_line(digits)),
+            Proto::Three => self.line(b'(', &one_line(digits)),
         }
     }
 
     /// A text for people that may have several lines.
     pub fn verbatim(&mut self, text: &str) {
+        self.verbatim_bytes(text.as_bytes());
+    }
+
+    /// A [`verbatim`](Self::verbatim) text of any bytes.
+    pub(crate) fn verbatim_bytes(&mut self, text: &[u8]) {
         match self.proto {
-            Proto::Two => self.bulk(text.as_bytes()),
+            Proto::Two => self.bulk(text),
             Proto::Three => {
                 self.number(b'=', text.len() as i64 + 4);
                 self.out.extend_from_slice(b"txt:");
-                self.out.extend_from_slice(text.as_bytes());
+                self.out.extend_from_slice(text);
                 self.out.extend_from_slice(b"\r\n");
             }
         }

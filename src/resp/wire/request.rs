@@ -9,8 +9,8 @@
 
 use std::fmt;
 
-/// The most arguments of a request.
-const ARGS_MAX: usize = 1 << 20;
+/// The most arguments of a request. Their ranges take 128 MiB of the memory for requests.
+const ARGS_MAX: i64 = 1 << 23;
 /// The number of argument ranges that a connection keeps memory for: 1 KiB.
 const RANGES_KEPT: usize = 64;
 /// The longest line that announces a length.
@@ -124,7 +124,8 @@ pub struct OwnedArgs {
 impl OwnedArgs {
     /// Copies the arguments.
     pub fn of(args: Args<'_>) -> OwnedArgs {
-        let mut owned = OwnedArgs::default();
+        let mut owned =
+            OwnedArgs { bytes: Vec::with_capacity(args.bytes()), ranges: Vec::with_capacity(args.len()) };
         args.iter().for_each(|arg| owned.push(arg));
         owned
     }
@@ -195,6 +196,17 @@ impl Parser {
         if self.inline.is_some() { None } else { self.ranges.get(1).copied() }
     }
 
+    /// As [`key_range`](Self::key_range), but skips the script of `EVAL`, `FCALL` and their forms.
+    pub(crate) fn first_key(&self, buf: &[u8]) -> Option<(usize, usize)> {
+        let first = self.key_range()?;
+        let is_script = self.ranges.len() > 3
+            && matches!(
+                buf[self.ranges[0].0..],
+                [b'e' | b'E', b'v' | b'V', ..] | [b'f' | b'F', b'c' | b'C', ..]
+            );
+        Some(if is_script { self.ranges[3] } else { first })
+    }
+
     /// Forgets the last request, even if it is incomplete.
     pub fn forget(&mut self) {
         self.done = false;
@@ -235,8 +247,13 @@ impl Parser {
                 let Some((count, end)) = header(buf, 0, "too big mbulk count string")? else {
                     return Ok(None);
                 };
-                let count = count.filter(|count| *count <= ARGS_MAX as i64);
+                let count = count.filter(|count| *count <= i32::MAX.into());
                 let count = count.ok_or_else(|| protocol("invalid multibulk length"))?;
+                if count > ARGS_MAX {
+                    return Err(protocol(format!(
+                        "invalid multibulk length, arguments={count} max={ARGS_MAX}"
+                    )));
+                }
                 self.at = end;
                 count.max(0) as usize
             }

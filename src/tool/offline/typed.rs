@@ -48,6 +48,9 @@ fn step_text(data_type: Option<DataType>, step: &EditStep<'_>, values: bool) -> 
         (EditStep::Patch { offset, bytes }, _) => {
             format!("patch offset={offset} bytes={}{}", bytes.len(), private(text::shown(bytes)))
         }
+        (EditStep::Take(key), _) => {
+            format!("take namespace={} key={}", key.namespace, text::shown(key.bytes))
+        }
         _ => "unknown".to_owned(),
     }
 }
@@ -117,6 +120,11 @@ fn step_json(data_type: Option<DataType>, step: &EditStep<'_>, values: bool) -> 
             object.extend([("offset".into(), json!(offset)), ("bytes".into(), json!(bytes.len()))]);
             text::put_bytes(&mut private, "value", bytes);
             "patch"
+        }
+        (EditStep::Take(key), _) => {
+            object.insert("namespace".into(), json!(key.namespace));
+            text::put_bytes(&mut object, "key", key.bytes);
+            "take"
         }
         _ => "unknown",
     };

@@ -123,3 +123,28 @@ fn functions_are_managed_as_in_valkey_and_each_takes_the_dump_of_the_other() {
     }
     pair.end();
 }
+
+#[test]
+#[ignore = "needs valkey-server: .ci/run differential"]
+fn commands_and_subcommands_have_the_key_specifications_of_valkey() {
+    let Pair { _servers, mut clients, .. } = Pair::start("2");
+    let all = clients[0].say("COMMAND");
+    let described = all.items().iter().flat_map(|command| command.items()[9].items().iter().chain([command]));
+    // Valkey's PFCOUNT may write, its SUNSUBSCRIBE is routed, and only its sentinels have SENTINEL.
+    for name in described
+        .map(|row| row.items()[0].text())
+        .filter(|name| !["pfcount", "sunsubscribe", "sentinel"].iter().any(|known| name.starts_with(known)))
+    {
+        // The notes of Valkey come first.
+        let specs = |row: &Value| {
+            row.items()[8]
+                .items()
+                .iter()
+                .map(|spec| spec.items().last_chunk::<6>().cloned())
+                .collect::<Vec<_>>()
+        };
+        let [ours, theirs] =
+            clients.each_mut().map(|client| specs(&client.run(&["COMMAND", "INFO", &name]).items()[0]));
+        assert_eq!(ours, theirs, "{name}");
+    }
+}

@@ -8,7 +8,7 @@ use std::thread;
 
 use super::{
     fixture::Server,
-    wire::{Client, Value, ValueExt},
+    wire::{Client, Value, ValueExt, request},
 };
 
 /// Runs a script without keys and arguments.
@@ -150,4 +150,39 @@ fn minus_zero_is_an_integer_and_a_transaction_runs_the_script_that_it_loads() {
         client.say(line);
     }
     assert_eq!(client.say("EXEC").items()[1].int(), 77);
+}
+
+#[test]
+fn scripts_find_what_libraries_probe_for() {
+    let server = Server::with(&["--memory-only"]);
+    let mut client = server.connect();
+    for (script, reply) in [
+        ("local t = {} for n = 1, 7997 do t[n] = n end return redis.call('sadd', 's', unpack(t))", ":7997"),
+        ("return type(rawget(_G, 'cjson'))", r#""table""#),
+        ("return redis.sha1hex(redis.call('get', 'absent')):sub(1, 8)", r#""da39a3ee""#),
+        (
+            "local own = cjson.new() own.encode_number_precision(1) return {own.encode(1.25), cjson.encode(1.25), own._VERSION}",
+            r#"["1", "1.25", "2.1.0"]"#,
+        ),
+        ("return {string.gfind('ab', '.')(), getmetatable('').__index == string}", r#"["a", :1]"#),
+    ] {
+        assert_eq!(eval(&mut client, script), reply, "{script}");
+    }
+    client.send([request(&["EVAL", r"return {ok = 'a\255'}", "0"]), request(&["QUIT"])].concat());
+    assert_eq!(crate::support::client::rest(&mut client).unwrap(), b"+a\xff\r\n+OK\r\n");
+}
+
+/// Keys that collide lie in a table in the order of their insertion.
+#[test]
+fn every_byte_of_a_string_changes_its_hash() {
+    let server = Server::with(&["--memory-only"]);
+    let script = "local orders, count = {}, 0
+        for byte = 1, 200 do
+            local t, order = {}, ''
+            for n = 1, 8 do t[('p'):rep(200) .. string.char(byte, n) .. ('p'):rep(200)] = n end
+            for _, n in pairs(t) do order = order .. n end
+            orders[order], count = true, count + (orders[order] and 0 or 1)
+        end
+        return count";
+    assert!(server.connect().run(&["EVAL", script, "0"]).int() > 100);
 }

@@ -28,6 +28,12 @@ fn a_script_ends_at_its_time_limit_whatever_it_catches_and_writes_nothing() {
         "string.gsub(string.rep('(', 1e6), '%b()', '')",
         "string.gsub('a', '.', spin)",
         "table.sort({3, 2, 1}, spin)",
+        r"local a = ('\0'):rep(1e3):rep(1e4) local b = a .. 'x' while true do local _ = a < b end",
+        "local a, t = ('a'):rep(1e6), {} local b = a .. 'x' for n = 1, 1e5 do t[n] = n % 2 == 0 and a or b end table.sort(t)",
+        "local t = {} for i = 28, 0, -1 do t[2 ^ i] = 1 end t[3] = 1 while true do table.insert(t, 1, 1) end",
+        "while true do string.rep('', 2 ^ 31 - 1) end",
+        "cjson.encode_sparse_array(false, 0) cjson.encode({[5e7] = 1})",
+        "cjson.decode('[' .. ('{},'):rep(1e3):rep(1e3) .. '1]')",
         "local t = {} for i = 28, 0, -1 do t[2 ^ i] = 1 end t[3] = 1 table.foreachi(t, math.randomseed)",
         "local t = {} for _ = 1, 100 do t = {t, t} end return t",
     ] {
@@ -134,6 +140,8 @@ fn nothing_that_a_script_does_reaches_the_next_one() {
         "getmetatable(_G).__index = {}",
         "getmetatable('').__index = {}",
         "rawset(getmetatable(''), 'x', 1)",
+        "getmetatable('').__index.len = nil",
+        "setmetatable(getmetatable(_G), {})",
     ] {
         assert!(eval(&mut client, change).contains("Attempt to modify a readonly table"), "{change}");
     }
@@ -151,7 +159,9 @@ fn nothing_that_a_script_does_reaches_the_next_one() {
         "[:1, :1, :1]"
     );
     assert!(eval(&mut client, "\x1bLuaQ").starts_with("-ERR Error compiling"));
-    assert!(eval(&mut client, "collectgarbage('stop')").starts_with("-ERR"));
+    assert_eq!(eval(&mut client, "collectgarbage('stop') return collectgarbage('setpause', 9999)"), ":200");
+    let garbage = "for _ = 1, 2e5 do local _ = {} end return {collectgarbage('count') < 5000, collectgarbage('setpause', 200)}";
+    assert_eq!(eval(&mut client, garbage), "[:1, :200]");
 
     let seeded =
         eval(&mut client, "cjson.encode_number_precision(1) math.randomseed(1) return math.random(1e15)");
@@ -173,4 +183,32 @@ fn another_thread_can_kill_a_script() {
         assert!(reply.join().unwrap().contains("killed by user"));
     });
     assert_eq!(other.say("EXISTS k").int(), 0);
+}
+
+#[test]
+fn a_text_that_takes_long_to_compile_ends_at_the_time_limit() {
+    let server = Server::with(&["--memory-only", "--script-time", "50ms"]);
+    let reply = eval(&mut server.connect(), &format!("local a if a {} then end", "and a ".repeat(60_000)));
+    assert!(reply.contains("--script-time"), "{reply}");
+}
+
+/// Lua leaves our functions by a jump when an allocation fails.
+#[test]
+fn memory_may_run_out_anywhere_in_a_call() {
+    let server = Server::with(&["--memory-only", "--script-memory", "1MiB", "--script-time", "1h"]);
+    let mut client = server.connect();
+    client.say("HSET h a 1 b 2");
+    client.say("XADD x 1 f v");
+    let script = "redis.call('set', 'k', 1) redis.setresp(3) local kept = {('x'):rep(ARGV[1])}
+        while true do kept = {kept, redis.call('hgetall', 'h'), redis.call('xadd', 'x', '*', 'f', 'v'), pcall(redis.call, 'get', 'h')} end";
+    for shift in 0..40 {
+        assert!(
+            client.run(&["EVAL", script, "0", &(16 * shift).to_string()]).text().contains("--script-memory")
+        );
+    }
+    assert!(client.run(&["EVAL", "return 1", "0", &"x".repeat(2 << 20)]).text().contains("--script-memory"));
+    assert_eq!(
+        eval(&mut client, "return {redis.call('exists', 'k'), redis.call('xlen', 'x'), #ARGV}"),
+        "[:0, :1, :0]"
+    );
 }

@@ -144,7 +144,7 @@ fn memory(shared: &Shared, out: &mut String) {
     line(out, "used_memory_rss", system::resident().map_or(0, |resident| resident.total));
     line(out, "used_memory_dataset", stats.bytes);
     line(out, "total_system_memory", system::allowed_memory().map_or(0, |allowed| allowed.bytes));
-    line(out, "emberkeep_unread_bytes", shared.unread.bytes());
+    line(out, "emberkeep_unread_bytes", shared.node.traffic().unread.bytes());
     let (scripts, script_bytes) = shared.scripts.size();
     line(out, "number_of_cached_scripts", scripts);
     line(out, "used_memory_scripts_eval", script_bytes);

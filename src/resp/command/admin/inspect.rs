@@ -40,7 +40,7 @@ pub fn memory(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) ->
 /// The fields of redis-server that have a counterpart here.
 fn stats(shared: &Shared, reply: &mut Reply<'_>) {
     let (stats, unread, scripts) =
-        (shared.node.stats(), shared.unread.bytes() as u64, shared.scripts.size().1 as u64);
+        (shared.node.stats(), shared.node.traffic().unread.bytes() as u64, shared.scripts.size().1 as u64);
     let dataset = stats.bytes.saturating_sub(stats.tombstone_bytes);
     let overhead = stats.tombstone_bytes + stats.log_buffer_bytes + unread + scripts;
     let fields = [

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, ops::Range};
 
-use super::bit_offset;
+use super::{bit_offset, byte_at};
 use crate::resp::{
     command::{
         keys::Keys,
@@ -112,14 +112,16 @@ fn parse(args: Args<'_>) -> Result<Vec<(Field, Op)>, Fail> {
 
 /// A value that goes on with zeros, and the bytes that were changed in it.
 #[derive(Debug)]
-struct Bitmap<'a> {
-    stored: &'a [u8],
+struct Bitmap<S> {
+    /// Reads a stored byte.
+    stored: S,
+    len: usize,
     changed: BTreeMap<usize, u8>,
 }
 
-impl Bitmap<'_> {
+impl<S: Fn(usize) -> Option<u8>> Bitmap<S> {
     fn byte(&self, at: usize) -> u8 {
-        self.changed.get(&at).or(self.stored.get(at)).copied().unwrap_or(0)
+        self.changed.get(&at).copied().or_else(|| (self.stored)(at)).unwrap_or(0)
     }
 
     /// The bytes of a field as one number.
@@ -162,7 +164,7 @@ impl Bitmap<'_> {
 
     /// The runs of changed bytes with their offsets. They extend the value to `len` if it is shorter.
     fn into_patches(mut self, len: usize) -> Vec<(usize, Vec<u8>)> {
-        if len > self.stored.len() {
+        if len > self.len {
             self.changed.entry(len - 1).or_insert(0);
         }
         let mut patches: Vec<(usize, Vec<u8>)> = Vec::new();
@@ -194,12 +196,10 @@ fn written_len(ops: &[(Field, Op)]) -> usize {
 }
 
 fn run(keys: &mut Keys<'_, '_>, key: &[u8], ops: &[(Field, Op)], reply: &mut Reply<'_>) -> Done {
-    let value = keys.get(key)?;
-    let mut bitmap = Bitmap { stored: value.as_deref().unwrap_or_default(), changed: BTreeMap::new() };
+    let value = keys.string(key)?.unwrap_or_default();
+    let mut bitmap = Bitmap { stored: |at| byte_at(&value, at), len: value.len(), changed: BTreeMap::new() };
     let len = written_len(ops);
-    if len > keys.value_len_max() {
-        return Err(Fail::TOO_LONG);
-    }
+    keys.check_len(len)?;
     reply.array(ops.len());
     for (field, op) in ops {
         match bitmap.run(*field, *op) {
@@ -207,7 +207,7 @@ fn run(keys: &mut Keys<'_, '_>, key: &[u8], ops: &[(Field, Op)], reply: &mut Rep
             None => reply.nil(),
         }
     }
-    let len = len.max(bitmap.stored.len());
+    let len = len.max(bitmap.len);
     let patches = bitmap.into_patches(len);
     if patches.is_empty() {
         return Ok(());
@@ -231,7 +231,11 @@ mod tests {
     fn a_write_changes_only_the_bits_of_its_field() {
         for width in 1..=64 {
             for offset in 0..16 {
-                let mut bitmap = Bitmap { stored: &[0xff; 12], changed: BTreeMap::new() };
+                let mut bitmap = Bitmap {
+                    stored: |at: usize| [0xff; 12].get(at).copied(),
+                    len: 12,
+                    changed: BTreeMap::new(),
+                };
                 let field = field(&format!("i{width}"), offset);
                 assert_eq!(bitmap.run(field, Op::Set(0, Overflow::Fail)), Some(-1));
                 for bit in 0..96 {
@@ -262,7 +266,8 @@ mod tests {
 
     #[test]
     fn patches_hold_the_changed_bytes_and_the_new_end() {
-        let mut bitmap = Bitmap { stored: &[1, 2, 3, 4], changed: BTreeMap::new() };
+        let mut bitmap =
+            Bitmap { stored: |at: usize| [1, 2, 3, 4].get(at).copied(), len: 4, changed: BTreeMap::new() };
         bitmap.set(field("u32", 0), 0x0109_0804);
         assert_eq!(bitmap.into_patches(7), [(1, vec![9, 8]), (6, vec![0])]);
     }

@@ -8,23 +8,26 @@ use super::{
     options,
     row::{Command, Run, commands},
 };
-use crate::resp::{
-    fail::{Done, Fail},
-    wire::{
-        number,
-        reply::Reply,
-        request::{Args, is},
+use crate::{
+    node::transaction::{StringView, Write},
+    resp::{
+        fail::{Done, Fail},
+        wire::{
+            number,
+            reply::Reply,
+            request::{Args, is},
+        },
     },
 };
 
 pub const COMMANDS: &[Command] = commands! {
-    "bitcount" -2 ONE_KEY, "bitmap" "2.6.0" [ReadOnly] Run::Keys(bitcount), "Counts the bits of a value that are set.";
-    "bitfield" -2 ONE_KEY, "bitmap" "3.2.0" [Write DenyOom] Run::Keys(fields::bitfield), "Reads, writes and adds to integers of any width in a value.";
-    "bitfield_ro" -2 ONE_KEY, "bitmap" "6.0.0" [ReadOnly Fast] Run::Keys(fields::bitfield_ro), "Reads integers of any width in a value.";
-    "bitop" -4 KeySpec::Range(2, -1, 1), "bitmap" "2.6.0" [Write DenyOom] Run::Keys(bitop), "Stores the AND, OR or XOR of values, or the NOT of one.";
-    "bitpos" -3 ONE_KEY, "bitmap" "2.8.7" [ReadOnly] Run::Keys(bitpos), "Finds the first bit of a value that is set, or clear.";
-    "getbit" 3 ONE_KEY, "bitmap" "2.2.0" [ReadOnly Fast] Run::Keys(getbit), "Returns a bit of a value.";
-    "setbit" 4 ONE_KEY, "bitmap" "2.2.0" [Write DenyOom] Run::Keys(setbit), "Sets or clears a bit of a value.";
+    "bitcount" -2 ONE_KEY => Read, "bitmap" "2.6.0" [ReadOnly] Run::Keys(bitcount), "Counts the bits of a value that are set.";
+    "bitfield" -2 ONE_KEY => MayChange, "bitmap" "3.2.0" [Write DenyOom] Run::Keys(fields::bitfield), "Reads, writes and adds to integers of any width in a value.";
+    "bitfield_ro" -2 ONE_KEY => Read, "bitmap" "6.0.0" [ReadOnly Fast] Run::Keys(fields::bitfield_ro), "Reads integers of any width in a value.";
+    "bitop" -4 KeySpec::Range(2, -1, 1) => Replace Read, "bitmap" "2.6.0" [Write DenyOom] Run::Keys(bitop), "Stores the AND, OR or XOR of values, or the NOT of one.";
+    "bitpos" -3 ONE_KEY => Read, "bitmap" "2.8.7" [ReadOnly] Run::Keys(bitpos), "Finds the first bit of a value that is set, or clear.";
+    "getbit" 3 ONE_KEY => Read, "bitmap" "2.2.0" [ReadOnly Fast] Run::Keys(getbit), "Returns a bit of a value.";
+    "setbit" 4 ONE_KEY => Change, "bitmap" "2.2.0" [Write DenyOom] Run::Keys(setbit), "Sets or clears a bit of a value.";
 };
 
 /// The offset of a bit that is given in units of `width` bits.
@@ -42,10 +45,14 @@ fn place(offset: u64) -> (usize, u8) {
     ((offset / 8) as usize, 0x80 >> (offset % 8))
 }
 
+fn byte_at(value: &StringView, at: usize) -> Option<u8> {
+    value.slice(at..at + 1).first().copied()
+}
+
 fn getbit(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let (byte, bit) = place(bit_offset(&args[2], 1)?);
-    let value = keys.get(&args[1])?;
-    let is_set = value.as_deref().and_then(|value| value.get(byte)).is_some_and(|byte| byte & bit != 0);
+    let is_set =
+        keys.string(&args[1])?.and_then(|value| byte_at(&value, byte)).is_some_and(|byte| byte & bit != 0);
     reply.int(is_set.into());
     Ok(())
 }
@@ -57,10 +64,8 @@ fn setbit(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Don
         b"1" => true,
         _ => return Err(Fail::text("ERR bit is not an integer or out of range")),
     };
-    let stored = keys.get(&args[1])?.and_then(|value| value.get(byte).copied());
-    if byte >= keys.value_len_max() {
-        return Err(Fail::TOO_LONG);
-    }
+    let stored = keys.string(&args[1])?.and_then(|value| byte_at(&value, byte));
+    keys.check_len(byte + 1)?;
     let old = stored.unwrap_or(0);
     let new = if on { old | bit } else { old & !bit };
     if stored != Some(new) {
@@ -94,7 +99,7 @@ impl Span {
     }
 
     /// Its bits in a value, with an exclusive end. `resolve` is [`between`] or [`clamp`].
-    fn bits(self, value: &[u8], resolve: fn(i64, i64, i64) -> (u64, u64)) -> (u64, u64) {
+    fn bits(self, value: &StringView, resolve: fn(i64, i64, i64) -> (u64, u64)) -> (u64, u64) {
         let units = 8 / self.bits_per_unit * value.len() as u64;
         let (start, end) = resolve(units as i64, self.start, self.end.unwrap_or(-1));
         (self.bits_per_unit * start, self.bits_per_unit * end)
@@ -116,11 +121,31 @@ fn clamp(len: i64, start: i64, end: i64) -> (u64, u64) {
 
 fn bitcount(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let span = Span::parse(args.from(2))?;
-    let value = keys.get(&args[1])?;
-    let value = value.as_deref().unwrap_or_default();
-    let (start, end) = span.bits(value, between);
-    reply.int(count_ones(value, start, end) as i64);
+    let value = keys.string(&args[1])?.unwrap_or_default();
+    let count: u64 =
+        pieces(&value, span.bits(&value, between), |_, bytes, start, end| count_ones(bytes, start, end))
+            .sum();
+    reply.int(count as i64);
     Ok(())
+}
+
+/// Reads the bits `start..end` in pieces, because a piece that the transaction has patched is copied. `read` gets the first bit of a
+/// piece, its bytes, and the range in it.
+fn pieces<T>(
+    value: &StringView,
+    (start, end): (u64, u64),
+    read: impl Fn(u64, &[u8], u64, u64) -> T,
+) -> impl Iterator<Item = T> {
+    const BITS: u64 = 8 * 2048;
+    (start / 8 * 8..end).step_by(BITS as usize).map(move |first| {
+        let end = end.min(first + BITS);
+        read(
+            first,
+            &value.slice((first / 8) as usize..end.div_ceil(8) as usize),
+            start.saturating_sub(first),
+            end - first,
+        )
+    })
 }
 
 /// The number of ones in the bits `start..end` of `value`.
@@ -143,11 +168,16 @@ fn bitpos(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Don
     };
     let span = Span::parse(args.from(3))?;
     // Unless the client names an end, a value goes on with zeros.
-    let position = match keys.get(&args[1])? {
+    let position = match keys.string(&args[1])? {
         None => (!on).then_some(0),
         Some(value) => {
             let (start, end) = span.bits(&value, clamp);
-            find_bit(&value, on, start, end).or((!on && span.end.is_none() && start < end).then_some(end))
+            let found = pieces(&value, (start, end), |first, bytes, start, end| {
+                Some(first + find_bit(bytes, on, start, end)?)
+            })
+            .flatten()
+            .next();
+            found.or((!on && span.end.is_none() && start < end).then_some(end))
         }
     };
     reply.int(position.map_or(-1, |position| position as i64));
@@ -185,7 +215,8 @@ fn bitop(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done
     if result.is_empty() {
         keys.delete(&args[2]);
     } else {
-        keys.put("set", &args[2], &result, None);
+        keys.tx.put_uncompressed(keys.key(&args[2]), &Write::new(&result));
+        keys.event("set", &args[2]);
     }
     reply.int(result.len() as i64);
     Ok(())

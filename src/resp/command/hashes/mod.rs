@@ -18,34 +18,34 @@ use crate::{
 };
 
 pub const COMMANDS: &[Command] = commands! {
-    "hdel" -3 ONE_KEY, "hash" "2.0.0" [Write Fast] Run::Keys(hdel), "Removes fields from a hash.";
-    "hexists" 3 ONE_KEY, "hash" "2.0.0" [ReadOnly Fast] Run::Keys(hexists), "Tells whether a hash has a field.";
-    "hexpire" -6 ONE_KEY, "hash" "9.0.0" [Write Fast] Run::Keys(deadlines::hexpire), "Lets fields expire after a number of seconds.";
-    "hexpireat" -6 ONE_KEY, "hash" "9.0.0" [Write Fast] Run::Keys(deadlines::hexpireat), "Lets fields expire at a Unix time in seconds.";
-    "hexpiretime" -5 ONE_KEY, "hash" "9.0.0" [ReadOnly Fast] Run::Keys(deadlines::hexpiretime), "Returns the deadlines of fields as Unix times in seconds.";
-    "hget" 3 ONE_KEY, "hash" "2.0.0" [ReadOnly Fast] Run::Keys(hget), "Returns the value of a field.";
-    "hgetall" 2 ONE_KEY, "hash" "2.0.0" [ReadOnly] Run::Keys(hgetall), "Returns all fields of a hash with their values.";
-    "hgetdel" -5 ONE_KEY, "hash" "9.1.0" [Write Fast] Run::Keys(deadlines::hgetdel), "Returns the values of fields, and removes them.";
-    "hgetex" -5 ONE_KEY, "hash" "9.0.0" [Write Fast] Run::Keys(deadlines::hgetex), "Returns the values of fields, and changes their deadlines.";
-    "hincrby" 4 ONE_KEY, "hash" "2.0.0" [Write DenyOom Fast] Run::Keys(hincrby), "Adds an integer to a field.";
-    "hincrbyfloat" 4 ONE_KEY, "hash" "2.6.0" [Write DenyOom Fast] Run::Keys(hincrbyfloat), "Adds a floating-point number to a field.";
-    "hkeys" 2 ONE_KEY, "hash" "2.0.0" [ReadOnly] Run::Keys(hkeys), "Returns the names of all fields of a hash.";
-    "hlen" 2 ONE_KEY, "hash" "2.0.0" [ReadOnly Fast] Run::Keys(hlen), "Counts the fields of a hash.";
-    "hmget" -3 ONE_KEY, "hash" "2.0.0" [ReadOnly Fast] Run::Keys(hmget), "Returns the values of several fields.";
-    "hmset" -4 ONE_KEY, "hash" "2.0.0" [Write DenyOom Fast] Run::Keys(hmset), "Writes several fields.";
-    "hpersist" -5 ONE_KEY, "hash" "9.0.0" [Write Fast] Run::Keys(deadlines::hpersist), "Removes the deadlines of fields.";
-    "hpexpire" -6 ONE_KEY, "hash" "9.0.0" [Write Fast] Run::Keys(deadlines::hpexpire), "Lets fields expire after a number of milliseconds.";
-    "hpexpireat" -6 ONE_KEY, "hash" "9.0.0" [Write Fast] Run::Keys(deadlines::hpexpireat), "Lets fields expire at a Unix time in milliseconds.";
-    "hpexpiretime" -5 ONE_KEY, "hash" "9.0.0" [ReadOnly Fast] Run::Keys(deadlines::hpexpiretime), "Returns the deadlines of fields as Unix times in milliseconds.";
-    "hpttl" -5 ONE_KEY, "hash" "9.0.0" [ReadOnly Fast] Run::Keys(deadlines::hpttl), "Returns the milliseconds until fields expire.";
-    "hrandfield" -2 ONE_KEY, "hash" "6.2.0" [ReadOnly] Run::Keys(hrandfield), "Returns random fields of a hash.";
-    "hscan" -3 ONE_KEY, "hash" "2.8.0" [ReadOnly] Run::Keys(hscan), "Returns the fields of a hash, some at a time.";
-    "hset" -4 ONE_KEY, "hash" "2.0.0" [Write DenyOom Fast] Run::Keys(hset), "Writes fields, and counts the new ones.";
-    "hsetex" -6 ONE_KEY, "hash" "9.0.0" [Write DenyOom Fast] Run::Keys(deadlines::hsetex), "Writes fields, with conditions and a deadline.";
-    "hsetnx" 4 ONE_KEY, "hash" "2.0.0" [Write DenyOom Fast] Run::Keys(hsetnx), "Writes a field if it is absent.";
-    "hstrlen" 3 ONE_KEY, "hash" "3.2.0" [ReadOnly Fast] Run::Keys(hstrlen), "Returns the length of the value of a field.";
-    "httl" -5 ONE_KEY, "hash" "9.0.0" [ReadOnly Fast] Run::Keys(deadlines::httl), "Returns the seconds until fields expire.";
-    "hvals" 2 ONE_KEY, "hash" "2.0.0" [ReadOnly] Run::Keys(hvals), "Returns the values of all fields of a hash.";
+    "hdel" -3 ONE_KEY => Remove, "hash" "2.0.0" [Write Fast] Run::Keys(hdel), "Removes fields from a hash.";
+    "hexists" 3 ONE_KEY => Inspect, "hash" "2.0.0" [ReadOnly Fast] Run::Keys(hexists), "Tells whether a hash has a field.";
+    "hexpire" -6 ONE_KEY => Update, "hash" "9.0.0" [Write Fast] Run::Keys(deadlines::hexpire), "Lets fields expire after a number of seconds.";
+    "hexpireat" -6 ONE_KEY => Update, "hash" "9.0.0" [Write Fast] Run::Keys(deadlines::hexpireat), "Lets fields expire at a Unix time in seconds.";
+    "hexpiretime" -5 ONE_KEY => Read, "hash" "9.0.0" [ReadOnly Fast] Run::Keys(deadlines::hexpiretime), "Returns the deadlines of fields as Unix times in seconds.";
+    "hget" 3 ONE_KEY => Read, "hash" "2.0.0" [ReadOnly Fast] Run::Keys(hget), "Returns the value of a field.";
+    "hgetall" 2 ONE_KEY => Read, "hash" "2.0.0" [ReadOnly] Run::Keys(hgetall), "Returns all fields of a hash with their values.";
+    "hgetdel" -5 ONE_KEY => Take, "hash" "9.1.0" [Write Fast] Run::Keys(deadlines::hgetdel), "Returns the values of fields, and removes them.";
+    "hgetex" -5 ONE_KEY => ReadAndTouch, "hash" "9.0.0" [Write Fast] Run::Keys(deadlines::hgetex), "Returns the values of fields, and changes their deadlines.";
+    "hincrby" 4 ONE_KEY => Change, "hash" "2.0.0" [Write DenyOom Fast] Run::Keys(hincrby), "Adds an integer to a field.";
+    "hincrbyfloat" 4 ONE_KEY => Change, "hash" "2.6.0" [Write DenyOom Fast] Run::Keys(hincrbyfloat), "Adds a floating-point number to a field.";
+    "hkeys" 2 ONE_KEY => Read, "hash" "2.0.0" [ReadOnly] Run::Keys(hkeys), "Returns the names of all fields of a hash.";
+    "hlen" 2 ONE_KEY => Inspect, "hash" "2.0.0" [ReadOnly Fast] Run::Keys(hlen), "Counts the fields of a hash.";
+    "hmget" -3 ONE_KEY => Read, "hash" "2.0.0" [ReadOnly Fast] Run::Keys(hmget), "Returns the values of several fields.";
+    "hmset" -4 ONE_KEY => Update, "hash" "2.0.0" [Write DenyOom Fast] Run::Keys(hmset), "Writes several fields.";
+    "hpersist" -5 ONE_KEY => Update, "hash" "9.0.0" [Write Fast] Run::Keys(deadlines::hpersist), "Removes the deadlines of fields.";
+    "hpexpire" -6 ONE_KEY => Update, "hash" "9.0.0" [Write Fast] Run::Keys(deadlines::hpexpire), "Lets fields expire after a number of milliseconds.";
+    "hpexpireat" -6 ONE_KEY => Update, "hash" "9.0.0" [Write Fast] Run::Keys(deadlines::hpexpireat), "Lets fields expire at a Unix time in milliseconds.";
+    "hpexpiretime" -5 ONE_KEY => Read, "hash" "9.0.0" [ReadOnly Fast] Run::Keys(deadlines::hpexpiretime), "Returns the deadlines of fields as Unix times in milliseconds.";
+    "hpttl" -5 ONE_KEY => Read, "hash" "9.0.0" [ReadOnly Fast] Run::Keys(deadlines::hpttl), "Returns the milliseconds until fields expire.";
+    "hrandfield" -2 ONE_KEY => Read, "hash" "6.2.0" [ReadOnly] Run::Keys(hrandfield), "Returns random fields of a hash.";
+    "hscan" -3 ONE_KEY => Read, "hash" "2.8.0" [ReadOnly] Run::Keys(hscan), "Returns the fields of a hash, some at a time.";
+    "hset" -4 ONE_KEY => Update, "hash" "2.0.0" [Write DenyOom Fast] Run::Keys(hset), "Writes fields, and counts the new ones.";
+    "hsetex" -6 ONE_KEY => Insert, "hash" "9.0.0" [Write DenyOom Fast] Run::Keys(deadlines::hsetex), "Writes fields, with conditions and a deadline.";
+    "hsetnx" 4 ONE_KEY => Insert, "hash" "2.0.0" [Write DenyOom Fast] Run::Keys(hsetnx), "Writes a field if it is absent.";
+    "hstrlen" 3 ONE_KEY => Inspect, "hash" "3.2.0" [ReadOnly Fast] Run::Keys(hstrlen), "Returns the length of the value of a field.";
+    "httl" -5 ONE_KEY => Read, "hash" "9.0.0" [ReadOnly Fast] Run::Keys(deadlines::httl), "Returns the seconds until fields expire.";
+    "hvals" 2 ONE_KEY => Read, "hash" "2.0.0" [ReadOnly] Run::Keys(hvals), "Returns the values of all fields of a hash.";
 };
 
 fn hget(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
@@ -178,7 +178,7 @@ fn hsetnx(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Don
 
 fn hdel(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let mut editor = keys.edit(&args[1], Hash)?;
-    let removed = args.from(2).iter().filter(|name| editor.remove(name)).count();
+    let removed = editor.remove_all(args.from(2).iter());
     if removed > 0 {
         keys.edited("hdel", &args[1]);
     }

@@ -44,6 +44,19 @@ pub fn count(histogram: &Histogram) -> i64 {
     (ALPHA * all * all / sum).round() as i64
 }
 
+/// The [`count`] of these registers.
+pub fn count_registers(registers: &[u8; REGISTERS]) -> i64 {
+    // Neighbours are often equal, and would wait for one counter.
+    let mut lanes = [[0u32; 8]; 64];
+    for eight in registers.as_chunks::<8>().0 {
+        for (lane, rank) in eight.iter().enumerate() {
+            let counter = &mut lanes[usize::from(rank % 64)][lane];
+            *counter = counter.wrapping_add(1);
+        }
+    }
+    count(&lanes.map(|counters| counters.iter().sum()))
+}
+
 /// The correction for the share `x` of registers that are empty: x + Σ x^(2^k) 2^(k-1).
 fn sigma(x: f64) -> f64 {
     if x == 1.0 {

@@ -9,7 +9,9 @@
 //!          1rrrrrnn            n times the rank r
 //! ```
 
-use std::ops::Range;
+use std::{cell::RefCell, hash::BuildHasher, ops::Range};
+
+use foldhash::quality::RandomState;
 
 use super::estimate::{self, REGISTERS};
 use crate::resp::fail::Fail;
@@ -37,6 +39,14 @@ const PATCHES_MAX: usize = 1024;
 
 const INVALID: Fail = Fail::text("WRONGTYPE Key is not a valid HyperLogLog string value.");
 const CORRUPTED: Fail = Fail::text("INVALIDOBJ Corrupted HLL object detected");
+
+/// The number of counts that a thread keeps.
+const COUNTS_LEN: usize = 8192;
+
+thread_local! {
+    /// Counts by a secret hash of their sketch, so that no write has to invalidate one.
+    static COUNTS: RefCell<(RandomState, Vec<(u64, i64)>)> = RefCell::new((RandomState::default(), vec![(0, 0); COUNTS_LEN]));
+}
 
 /// A string with the header of a HyperLogLog. Sparse registers are checked when they are read.
 #[derive(Clone, Copy, Debug)]
@@ -75,6 +85,21 @@ impl<'a> Sketch<'a> {
         if cached >= 0 {
             return Ok(cached);
         }
+        COUNTS.with_borrow_mut(|(hasher, counts)| {
+            let hash = hasher.hash_one(self.0);
+            let kept = &mut counts[hash as usize % COUNTS_LEN];
+            if kept.0 != hash {
+                *kept = (hash, self.estimate()?);
+            }
+            Ok(kept.1)
+        })
+    }
+
+    fn estimate(self) -> Result<i64, Fail> {
+        if self.is_dense() {
+            let mut registers = [0; REGISTERS];
+            return self.merge_into(&mut registers).map(|()| estimate::count_registers(&registers));
+        }
         let mut histogram = [0; 64];
         self.visit(|run, rank| histogram[usize::from(rank)] += run.len() as u32)?;
         Ok(estimate::count(&histogram))
@@ -82,15 +107,26 @@ impl<'a> Sketch<'a> {
 
     /// Raises each of `registers` to its own.
     pub fn merge_into(self, registers: &mut [u8; REGISTERS]) -> Result<(), Fail> {
-        self.visit(|run, rank| registers[run].iter_mut().for_each(|register| *register = rank.max(*register)))
+        let raise = |register: &mut u8, rank: u8| *register = rank.max(*register);
+        if !self.is_dense() {
+            return self.visit(|run, rank| {
+                if rank > 0 {
+                    registers[run].iter_mut().for_each(|register| raise(register, rank))
+                }
+            });
+        }
+        let mut own = [0; REGISTERS];
+        for (four, [a, b, c]) in own.as_chunks_mut().0.iter_mut().zip(self.0[HEADER_LEN..].as_chunks().0) {
+            let bits = u32::from_le_bytes([*a, *b, *c, 0]);
+            *four = (bits & 0x3f | bits << 2 & 0x3f00 | bits << 4 & 0x3f_0000 | bits << 6 & 0x3f00_0000)
+                .to_le_bytes();
+        }
+        registers.iter_mut().zip(&own).for_each(|(register, rank)| raise(register, *rank));
+        Ok(())
     }
 
-    /// Calls `visit` with runs of equal registers and their rank, from the first register to the last.
+    /// Calls `visit` with each run of equal registers of a sparse sketch, and their rank.
     fn visit(self, mut visit: impl FnMut(Range<usize>, u8)) -> Result<(), Fail> {
-        if self.is_dense() {
-            (0..REGISTERS).for_each(|index| visit(index..index + 1, get(self.0, index)));
-            return Ok(());
-        }
         let (mut bytes, mut start) = (self.0[HEADER_LEN..].iter().map(|byte| usize::from(*byte)), 0);
         while let Some(byte) = bytes.next() {
             let (last, rank) = match byte >> 6 {

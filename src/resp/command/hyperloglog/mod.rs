@@ -18,9 +18,9 @@ use crate::resp::{
 };
 
 pub const COMMANDS: &[Command] = commands! {
-    "pfadd" -2 ONE_KEY, "hyperloglog" "2.8.9" [Write DenyOom Fast] Run::Keys(pfadd), "Adds elements to a HyperLogLog.";
-    "pfcount" -2 KeySpec::Range(1, -1, 1), "hyperloglog" "2.8.9" [ReadOnly] Run::Keys(pfcount), "Estimates the number of distinct elements in HyperLogLogs.";
-    "pfmerge" -2 KeySpec::Range(1, -1, 1), "hyperloglog" "2.8.9" [Write DenyOom] Run::Keys(pfmerge), "Adds the elements of HyperLogLogs to another.";
+    "pfadd" -2 ONE_KEY => Insert, "hyperloglog" "2.8.9" [Write DenyOom Fast] Run::Keys(pfadd), "Adds elements to a HyperLogLog.";
+    "pfcount" -2 KeySpec::Range(1, -1, 1) => Read, "hyperloglog" "2.8.9" [ReadOnly] Run::Keys(pfcount), "Estimates the number of distinct elements in HyperLogLogs.";
+    "pfmerge" -2 KeySpec::Range(1, -1, 1) => Merge Read, "hyperloglog" "2.8.9" [Write DenyOom] Run::Keys(pfmerge), "Adds the elements of HyperLogLogs to another.";
 };
 
 /// The sketch in the value of a key; an absent one is empty.
@@ -45,20 +45,24 @@ fn pfadd(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done
 /// Unlike redis-server it does not cache the count in the value: that would make a read wait for the log.
 fn pfcount(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     if args.len() == 2 {
-        reply.int(sketch(keys.get(&args[1])?.as_deref())?.count()?);
+        reply.int(
+            sketch(keys.string(&args[1])?.as_ref().map(|value| value.slice(0..usize::MAX)).as_deref())?
+                .count()?,
+        );
         return Ok(());
     }
-    let (mut registers, mut histogram) = ([0; REGISTERS], [0; 64]);
+    let mut registers = [0; REGISTERS];
     merge(keys, args.from(1), &mut registers)?;
-    registers.iter().for_each(|rank| histogram[usize::from(*rank)] += 1);
-    reply.int(estimate::count(&histogram));
+    reply.int(estimate::count_registers(&registers));
     Ok(())
 }
 
 fn pfmerge(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
-    let mut registers = [0; REGISTERS];
-    let has_dense = merge(keys, args.from(1), &mut registers)?;
-    let ranks: Vec<_> = registers.into_iter().enumerate().filter(|(_, rank)| *rank > 0).collect();
+    let (mut own, mut others, mut ranks) = ([0; REGISTERS], [0; REGISTERS], Vec::new());
+    let has_dense = merge(keys, args.range(1, 2), &mut own)? | merge(keys, args.from(2), &mut others)?;
+    ranks.extend(
+        (0..REGISTERS).filter(|index| others[*index] > own[*index]).map(|index| (index, others[index])),
+    );
     let raised = sketch(keys.get(&args[1])?.as_deref())?.raise(&ranks, has_dense)?;
     store(keys, &args[1], raised)?;
     reply.ok();

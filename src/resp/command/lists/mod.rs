@@ -21,28 +21,28 @@ use crate::{
 };
 
 pub const COMMANDS: &[Command] = commands! {
-    "blmove" 6 KeySpec::Range(1, 2, 1), "list" "6.2.0" [Write DenyOom Blocking] Run::Keys(ends::lmove), "As LMOVE, and waits for an element.";
-    "blmpop" -5 KeySpec::Counted { at: 2, step: 1 }, "list" "7.0.0" [Write Blocking] Run::Keys(|k, a, r| ends::mpop(k, a, r, true)), "As LMPOP, and waits for an element.";
-    "blpop" -3 KeySpec::Range(1, -2, 1), "list" "2.0.0" [Write Blocking] Run::Keys(|k, a, r| ends::blocking_pop(k, a, r, Left)), "Pops the first element of one of the lists, and waits for one.";
-    "brpop" -3 KeySpec::Range(1, -2, 1), "list" "2.0.0" [Write Blocking] Run::Keys(|k, a, r| ends::blocking_pop(k, a, r, Right)), "Pops the last element of one of the lists, and waits for one.";
-    "brpoplpush" 4 KeySpec::Range(1, 2, 1), "list" "2.2.0" [Write DenyOom Blocking] Run::Keys(ends::rpoplpush), "As RPOPLPUSH, and waits for an element.";
-    "lindex" 3 ONE_KEY, "list" "1.0.0" [ReadOnly] Run::Keys(lindex), "Returns the element at an index.";
-    "linsert" 5 ONE_KEY, "list" "2.2.0" [Write DenyOom] Run::Keys(linsert), "Inserts an element before or after another one.";
-    "llen" 2 ONE_KEY, "list" "1.0.0" [ReadOnly Fast] Run::Keys(llen), "Counts the elements of a list.";
-    "lmove" 5 KeySpec::Range(1, 2, 1), "list" "6.2.0" [Write DenyOom] Run::Keys(ends::lmove), "Moves an element from an end of a list to an end of another.";
-    "lmpop" -4 KeySpec::Counted { at: 1, step: 1 }, "list" "7.0.0" [Write] Run::Keys(|k, a, r| ends::mpop(k, a, r, false)), "Pops elements from the first list that has any.";
-    "lpop" -2 ONE_KEY, "list" "1.0.0" [Write Fast] Run::Keys(|k, a, r| ends::pop(k, a, r, Left)), "Removes and returns the first elements.";
-    "lpos" -3 ONE_KEY, "list" "6.0.6" [ReadOnly] Run::Keys(lpos), "Finds the indexes of an element.";
-    "lpush" -3 ONE_KEY, "list" "1.0.0" [Write DenyOom Fast] Run::Keys(|k, a, r| ends::push(k, a, r, Left, true)), "Adds elements at the beginning.";
-    "lpushx" -3 ONE_KEY, "list" "2.2.0" [Write DenyOom Fast] Run::Keys(|k, a, r| ends::push(k, a, r, Left, false)), "As LPUSH, if the list exists.";
-    "lrange" 4 ONE_KEY, "list" "1.0.0" [ReadOnly] Run::Keys(lrange), "Returns a range of elements.";
-    "lrem" 4 ONE_KEY, "list" "1.0.0" [Write] Run::Keys(lrem), "Removes elements that equal a value.";
-    "lset" 4 ONE_KEY, "list" "1.0.0" [Write DenyOom] Run::Keys(lset), "Replaces the element at an index.";
-    "ltrim" 4 ONE_KEY, "list" "1.0.0" [Write] Run::Keys(ltrim), "Keeps only a range of elements.";
-    "rpop" -2 ONE_KEY, "list" "1.0.0" [Write Fast] Run::Keys(|k, a, r| ends::pop(k, a, r, Right)), "Removes and returns the last elements.";
-    "rpoplpush" 3 KeySpec::Range(1, 2, 1), "list" "1.2.0" [Write DenyOom] Run::Keys(ends::rpoplpush), "Moves the last element of a list to the beginning of another.";
-    "rpush" -3 ONE_KEY, "list" "1.0.0" [Write DenyOom Fast] Run::Keys(|k, a, r| ends::push(k, a, r, Right, true)), "Adds elements at the end.";
-    "rpushx" -3 ONE_KEY, "list" "2.2.0" [Write DenyOom Fast] Run::Keys(|k, a, r| ends::push(k, a, r, Right, false)), "As RPUSH, if the list exists.";
+    "blmove" 6 KeySpec::Range(1, 2, 1) => Take Insert, "list" "6.2.0" [Write DenyOom Blocking Consumes] Run::Keys(ends::lmove), "As LMOVE, and waits for an element.";
+    "blmpop" -5 KeySpec::Counted { at: 2, step: 1 } => Take, "list" "7.0.0" [Write Blocking Consumes] Run::Keys(|k, a, r| ends::mpop(k, a, r, true)), "As LMPOP, and waits for an element.";
+    "blpop" -3 KeySpec::Range(1, -2, 1) => Take, "list" "2.0.0" [Write Blocking Consumes] Run::Keys(|k, a, r| ends::blocking_pop(k, a, r, Left)), "Pops the first element of one of the lists, and waits for one.";
+    "brpop" -3 KeySpec::Range(1, -2, 1) => Take, "list" "2.0.0" [Write Blocking Consumes] Run::Keys(|k, a, r| ends::blocking_pop(k, a, r, Right)), "Pops the last element of one of the lists, and waits for one.";
+    "brpoplpush" 4 KeySpec::Range(1, 2, 1) => Take Insert, "list" "2.2.0" [Write DenyOom Blocking Consumes] Run::Keys(ends::rpoplpush), "As RPOPLPUSH, and waits for an element.";
+    "lindex" 3 ONE_KEY => Read, "list" "1.0.0" [ReadOnly] Run::Keys(lindex), "Returns the element at an index.";
+    "linsert" 5 ONE_KEY => Insert, "list" "2.2.0" [Write DenyOom] Run::Keys(linsert), "Inserts an element before or after another one.";
+    "llen" 2 ONE_KEY => Inspect, "list" "1.0.0" [ReadOnly Fast] Run::Keys(llen), "Counts the elements of a list.";
+    "lmove" 5 KeySpec::Range(1, 2, 1) => Take Insert, "list" "6.2.0" [Write DenyOom Consumes] Run::Keys(ends::lmove), "Moves an element from an end of a list to an end of another.";
+    "lmpop" -4 KeySpec::Counted { at: 1, step: 1 } => Take, "list" "7.0.0" [Write Consumes] Run::Keys(|k, a, r| ends::mpop(k, a, r, false)), "Pops elements from the first list that has any.";
+    "lpop" -2 ONE_KEY => Take, "list" "1.0.0" [Write Fast Consumes] Run::Keys(|k, a, r| ends::pop(k, a, r, Left)), "Removes and returns the first elements.";
+    "lpos" -3 ONE_KEY => Read, "list" "6.0.6" [ReadOnly] Run::Keys(lpos), "Finds the indexes of an element.";
+    "lpush" -3 ONE_KEY => Insert, "list" "1.0.0" [Write DenyOom Fast] Run::Keys(|k, a, r| ends::push(k, a, r, Left, true)), "Adds elements at the beginning.";
+    "lpushx" -3 ONE_KEY => Insert, "list" "2.2.0" [Write DenyOom Fast] Run::Keys(|k, a, r| ends::push(k, a, r, Left, false)), "As LPUSH, if the list exists.";
+    "lrange" 4 ONE_KEY => Read, "list" "1.0.0" [ReadOnly] Run::Keys(lrange), "Returns a range of elements.";
+    "lrem" 4 ONE_KEY => Remove, "list" "1.0.0" [Write Consumes] Run::Keys(lrem), "Removes elements that equal a value.";
+    "lset" 4 ONE_KEY => Update, "list" "1.0.0" [Write DenyOom] Run::Keys(lset), "Replaces the element at an index.";
+    "ltrim" 4 ONE_KEY => Remove, "list" "1.0.0" [Write] Run::Keys(ltrim), "Keeps only a range of elements.";
+    "rpop" -2 ONE_KEY => Take, "list" "1.0.0" [Write Fast Consumes] Run::Keys(|k, a, r| ends::pop(k, a, r, Right)), "Removes and returns the last elements.";
+    "rpoplpush" 3 KeySpec::Range(1, 2, 1) => Take Insert, "list" "1.2.0" [Write DenyOom Consumes] Run::Keys(ends::rpoplpush), "Moves the last element of a list to the beginning of another.";
+    "rpush" -3 ONE_KEY => Insert, "list" "1.0.0" [Write DenyOom Fast] Run::Keys(|k, a, r| ends::push(k, a, r, Right, true)), "Adds elements at the end.";
+    "rpushx" -3 ONE_KEY => Insert, "list" "2.2.0" [Write DenyOom Fast] Run::Keys(|k, a, r| ends::push(k, a, r, Right, false)), "As RPUSH, if the list exists.";
 };
 
 fn llen(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {

@@ -4,7 +4,7 @@ use emberkeep_client::slot_of;
 
 use super::inside;
 use crate::{
-    node::Role,
+    node::{Role, access::Right},
     placement::{Owner, Placement},
     resp::{
         command::{
@@ -56,7 +56,7 @@ impl<'k, 'a, 'n> Caller<'k, 'a, 'n> {
         let on_keys = on_keys.ok_or(Fail::text("ERR This Redis command is not allowed from script"))?;
         let (shared, session) = (self.keys.shared, self.keys.session);
         permission::check_in_script(session, self.keys.namespace, command, args)?;
-        if self.is_read_only && (command.writes() || command.name.ends_with("publish")) {
+        if self.is_read_only && command.needs == Right::Writer {
             return Err(Fail::text("ERR Write commands are not allowed from read-only scripts."));
         }
         if command.writes() && shared.node.role() != Role::Primary {
@@ -65,7 +65,7 @@ impl<'k, 'a, 'n> Caller<'k, 'a, 'n> {
         session.known_placement().map_or(Ok(()), |placement| self.check_slots(placement, command, args))?;
         shared.counters.by_command.add_untimed(command.number);
         listing::track(shared, session, command, args);
-        on_keys(self.keys, args, reply)
+        command.apply(on_keys, self.keys, args, reply)
     }
 
     fn check_slots(&mut self, placement: &Placement, command: &Command, args: Args<'_>) -> Done {

@@ -25,12 +25,12 @@ use super::{
 };
 
 pub const COMMANDS: &[Command] = commands! {
-    "eval" -3 KeySpec::Counted { at: 2, step: 1 }, "scripting" "2.6.0" [NoScript Stale SkipMonitor NoMandatoryKeys] Run::Script, "Runs a Lua script as one transaction.";
-    "eval_ro" -3 KeySpec::Counted { at: 2, step: 1 }, "scripting" "7.0.0" [ReadOnly NoScript Stale SkipMonitor NoMandatoryKeys] Run::Script, "Runs a Lua script that only reads.";
-    "evalsha" -3 KeySpec::Counted { at: 2, step: 1 }, "scripting" "2.6.0" [NoScript Stale SkipMonitor NoMandatoryKeys] Run::Script, "Runs a script by its digest.";
-    "evalsha_ro" -3 KeySpec::Counted { at: 2, step: 1 }, "scripting" "7.0.0" [ReadOnly NoScript Stale SkipMonitor NoMandatoryKeys] Run::Script, "Runs a script that only reads, by its digest.";
-    "fcall" -3 KeySpec::Counted { at: 2, step: 1 }, "scripting" "7.0.0" [NoScript Stale SkipMonitor NoMandatoryKeys] Run::Script, "Runs a function as one transaction.";
-    "fcall_ro" -3 KeySpec::Counted { at: 2, step: 1 }, "scripting" "7.0.0" [ReadOnly NoScript Stale SkipMonitor NoMandatoryKeys] Run::Script, "Runs a function that only reads.";
+    "eval" -3 KeySpec::Counted { at: 2, step: 1 } => Change, "scripting" "2.6.0" [NoScript Stale SkipMonitor NoMandatoryKeys MayWrite] Run::Script, "Runs a Lua script as one transaction.";
+    "eval_ro" -3 KeySpec::Counted { at: 2, step: 1 } => Read, "scripting" "7.0.0" [ReadOnly NoScript Stale SkipMonitor NoMandatoryKeys] Run::Script, "Runs a Lua script that only reads.";
+    "evalsha" -3 KeySpec::Counted { at: 2, step: 1 } => Change, "scripting" "2.6.0" [NoScript Stale SkipMonitor NoMandatoryKeys MayWrite] Run::Script, "Runs a script by its digest.";
+    "evalsha_ro" -3 KeySpec::Counted { at: 2, step: 1 } => Read, "scripting" "7.0.0" [ReadOnly NoScript Stale SkipMonitor NoMandatoryKeys] Run::Script, "Runs a script that only reads, by its digest.";
+    "fcall" -3 KeySpec::Counted { at: 2, step: 1 } => Change, "scripting" "7.0.0" [NoScript Stale SkipMonitor NoMandatoryKeys MayWrite] Run::Script, "Runs a function as one transaction.";
+    "fcall_ro" -3 KeySpec::Counted { at: 2, step: 1 } => Read, "scripting" "7.0.0" [ReadOnly NoScript Stale SkipMonitor NoMandatoryKeys] Run::Script, "Runs a function that only reads.";
     "function" -2 NO_KEYS, "scripting" "7.0.0" [NoScript] Run::Waits(function::function), "Loads, lists and deletes libraries of functions.";
-    "script" -2 NO_KEYS, "scripting" "2.6.0" [NoScript] Run::Server(cache::script), "Loads, finds, forgets and ends scripts.";
+    "script" -2 NO_KEYS, "scripting" "2.6.0" [NoScript NoData] Run::Server(cache::script), "Loads, finds, forgets and ends scripts.";
 };

@@ -1,9 +1,6 @@
 //! `EVAL`, `EVALSHA`, `FCALL`, and their forms that only read.
 
-use std::{
-    sync::atomic::{AtomicUsize, Ordering},
-    time::Duration,
-};
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use super::{
     cache::{self, budget, fail_of},
@@ -26,8 +23,8 @@ use crate::{
 pub fn run(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let shared = keys.shared;
     let mut budget = budget(shared, shared.options.script_time)?;
-    budget.spent =
-        keys.scripts_since.map_or(Duration::ZERO, |since| shared.node.uptime().saturating_sub(since));
+    let now = shared.node.uptime();
+    budget.spent = now.saturating_sub(*keys.scripts_since.get_or_insert(now));
     let (name, is_read_only) = match args[0].split_last_chunk::<3>() {
         Some((name, suffix)) if is(suffix, "_ro") => (name, true),
         _ => (&args[0], false),
@@ -50,6 +47,9 @@ pub fn run(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Do
     };
     flags.map_or(Ok(()), |flags| check(keys, flags, is_read_only))?;
 
+    if flags.is_some_and(|flags| flags.allows_oom) {
+        keys.tx.consumes();
+    }
     let (namespace, begin, _running) = (keys.namespace, reply.len(), Running::count(&shared.scripts.running));
     let mut caller = Caller::new(keys, given[0], flags, is_read_only);
     let outcome = lua::run(program, given, &budget, &mut caller, reply);

@@ -1,6 +1,8 @@
 //! Unions, intersections and differences. An input may also be a set, whose members have the score 1.
 
-use std::{cmp::Ordering, collections::HashMap};
+use std::cmp::Ordering;
+
+use foldhash::{HashMap, HashMapExt};
 
 use super::output::{self, Layout};
 use crate::{

@@ -67,7 +67,7 @@ fn rank(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>, is_rever
 
 pub fn zrem(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let mut editor = keys.edit(&args[1], DataType::SortedSet)?;
-    let removed = args.from(2).iter().filter(|name| editor.remove(name)).count();
+    let removed = editor.remove_all(args.from(2).iter());
     if removed > 0 {
         keys.edited("zrem", &args[1]);
     }

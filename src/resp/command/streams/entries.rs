@@ -19,8 +19,11 @@ use crate::{
     },
 };
 
-/// With `~`, entries are trimmed this many at a time, as Redis does with its default nodes. Most additions then log no removal.
-const TRIM_STEP: usize = 100;
+/// With `~`, entries are trimmed in steps, as Redis does with its default nodes. Most additions then log no removal. A step has at
+/// most this many entries …
+const STEP_COUNT_MAX: usize = 100;
+/// … and bytes.
+const STEP_LEN_MAX: usize = 4096;
 /// The default of `LIMIT`.
 const TRIM_LIMIT: usize = 10_000;
 
@@ -102,10 +105,23 @@ impl Options {
             return excess;
         }
         let count = excess.min(self.limit.map_or(TRIM_LIMIT, |limit| if limit == 0 { len } else { limit }));
+        if count == 0 || count == len {
+            return count;
+        }
+        let step = [0, count - 1]
+            .into_iter()
+            .flat_map(|rank| stream.entries(rank..rank + 1))
+            .map(|(_, fields)| step_of(fields))
+            .min()
+            .unwrap_or(1);
         // Steps are counted from the first entry ever, as the nodes of Redis are.
-        let begun = (stream.header().removed % TRIM_STEP as u64) as usize;
-        if count == len { count } else { count.saturating_sub((begun + count) % TRIM_STEP) }
+        count.saturating_sub(((stream.header().removed % step as u64) as usize + count) % step)
     }
+}
+
+/// How many entries like this one a step has. As in a node of Redis, an entry counts 10 bytes and each value 3 more; names are shared.
+fn step_of(fields: Fields<'_>) -> usize {
+    (STEP_LEN_MAX / fields.fold(10, |len, (_, value)| len + value.len() + 3)).clamp(1, STEP_COUNT_MAX)
 }
 
 /// The id of `XADD`.

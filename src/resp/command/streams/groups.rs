@@ -173,8 +173,7 @@ pub fn xgroup(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) ->
         }
         Action::DeleteConsumer => {
             let (consumer, _) = seen(&stream, name, &args[4], now);
-            let owned =
-                stream.pending_from(name, StreamId::MIN).filter(|pending| pending.consumer == consumer.name);
+            let owned = stream.pending_of(name, consumer.name, StreamId::MIN);
             let ids: Vec<_> = owned.map(|pending| pending.id).collect();
             reply.int(ids.len() as i64);
             ids.into_iter().for_each(|id| _ = acknowledge(&mut editor, name, id));

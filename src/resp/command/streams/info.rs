@@ -1,11 +1,8 @@
 //! `XINFO`.
 
-use std::collections::BTreeMap;
-
 use super::{
     groups::{Counter, no_group},
     id::{stream_of, write_entry, write_id},
-    pending::counts,
 };
 use crate::{
     node::{
@@ -140,7 +137,7 @@ fn groups(stream: &Stream<'_>, reply: &mut Reply<'_>) {
 }
 
 fn consumers(stream: &Stream<'_>, group: &[u8], now: u64, reply: &mut Reply<'_>) {
-    let (consumers, counts) = (sorted_consumers(stream, group), counts(stream, group));
+    let (consumers, counts) = (sorted_consumers(stream, group), stream.pending_counts(group));
     reply.array(consumers.len());
     for consumer in consumers {
         reply.map(4);
@@ -170,12 +167,7 @@ fn full(stream: &Stream<'_>, count: usize, reply: &mut Reply<'_>) {
         if reply.is_full() {
             return;
         }
-        let mut owned: BTreeMap<_, (usize, Vec<_>)> = BTreeMap::new();
-        for one in all() {
-            let (len, listed) = owned.entry(one.consumer).or_default();
-            listed.extend((*len < count).then_some(one));
-            *len += 1;
-        }
+        let counts = stream.pending_counts(group.name);
         let consumers = sorted_consumers(stream, group.name);
         reply.bulk(b"consumers");
         reply.array(consumers.len());
@@ -184,8 +176,8 @@ fn full(stream: &Stream<'_>, count: usize, reply: &mut Reply<'_>) {
             name(consumer.name, reply);
             number("seen-time", consumer.seen_at, reply);
             number("active-time", consumer.active_at.map_or(-1, u64::cast_signed), reply);
-            let (len, listed) = owned.remove(consumer.name).unwrap_or_default();
-            pending(len, count, listed.into_iter(), false, reply);
+            let len = counts.get(consumer.name).copied().unwrap_or(0);
+            pending(len, count, stream.pending_of(group.name, consumer.name, StreamId::MIN), false, reply);
         }
     }
 }

@@ -30,21 +30,21 @@ use crate::resp::{
 };
 
 pub const COMMANDS: &[Command] = commands! {
-    "xack" -4 ONE_KEY, "stream" "5.0.0" [Write Fast] Run::Keys(pending::xack), "Acknowledges entries that a group has delivered.";
-    "xadd" -5 ONE_KEY, "stream" "5.0.0" [Write DenyOom Fast] Run::Keys(entries::xadd), "Appends an entry, and may trim the stream.";
-    "xautoclaim" -6 ONE_KEY, "stream" "6.2.0" [Write Fast] Run::Keys(pending::xautoclaim), "Gives the entries that have been pending for long to a consumer.";
-    "xclaim" -6 ONE_KEY, "stream" "5.0.0" [Write Fast] Run::Keys(pending::xclaim), "Gives pending entries to a consumer.";
-    "xdel" -3 ONE_KEY, "stream" "5.0.0" [Write Fast] Run::Keys(entries::xdel), "Deletes entries.";
-    "xgroup" -2 KeySpec::Range(2, 2, 1), "stream" "5.0.0" [Write] Run::Keys(groups::xgroup), "Creates, moves and deletes groups and their consumers.";
+    "xack" -4 ONE_KEY => Update, "stream" "5.0.0" [Write Fast Consumes] Run::Keys(pending::xack), "Acknowledges entries that a group has delivered.";
+    "xadd" -5 ONE_KEY => Update, "stream" "5.0.0" [Write DenyOom Fast] Run::Keys(entries::xadd), "Appends an entry, and may trim the stream.";
+    "xautoclaim" -6 ONE_KEY => Remove, "stream" "6.2.0" [Write Fast Consumes] Run::Keys(pending::xautoclaim), "Gives the entries that have been pending for long to a consumer.";
+    "xclaim" -6 ONE_KEY => Update, "stream" "5.0.0" [Write Fast Consumes] Run::Keys(pending::xclaim), "Gives pending entries to a consumer.";
+    "xdel" -3 ONE_KEY => Remove, "stream" "5.0.0" [Write Fast] Run::Keys(entries::xdel), "Deletes entries.";
+    "xgroup" -2 KeySpec::Range(2, 2, 1), "stream" "5.0.0" [Write Consumes] Run::Keys(groups::xgroup), "Creates, moves and deletes groups and their consumers.";
     "xinfo" -2 KeySpec::Range(2, 2, 1), "stream" "5.0.0" [ReadOnly] Run::Keys(info::xinfo), "Describes a stream, its groups or their consumers.";
-    "xlen" 2 ONE_KEY, "stream" "5.0.0" [ReadOnly Fast] Run::Keys(read::xlen), "Counts the entries of a stream.";
-    "xpending" -3 ONE_KEY, "stream" "5.0.0" [ReadOnly] Run::Keys(pending::xpending), "Lists the entries that a group has not acknowledged.";
-    "xrange" -4 ONE_KEY, "stream" "5.0.0" [ReadOnly] Run::Keys(|k, a, r| read::range(k, a, r, false)), "Returns a range of entries.";
-    "xread" -4 KeySpec::Parsed(read::keys_at), "stream" "5.0.0" [ReadOnly Blocking] Run::Keys(|k, a, r| read::xread(k, a, r, false)), "Returns the entries after an id, and may wait for them.";
-    "xreadgroup" -7 KeySpec::Parsed(read::keys_at), "stream" "5.0.0" [Write Blocking] Run::Keys(|k, a, r| read::xread(k, a, r, true)), "As XREAD, for a consumer of a group.";
-    "xrevrange" -4 ONE_KEY, "stream" "5.0.0" [ReadOnly] Run::Keys(|k, a, r| read::range(k, a, r, true)), "Returns a range of entries, the last one first.";
-    "xsetid" -3 ONE_KEY, "stream" "5.0.0" [Write DenyOom Fast] Run::Keys(entries::xsetid), "Sets the last id of a stream.";
-    "xtrim" -4 ONE_KEY, "stream" "5.0.0" [Write] Run::Keys(entries::xtrim), "Removes the oldest entries.";
+    "xlen" 2 ONE_KEY => Inspect, "stream" "5.0.0" [ReadOnly Fast] Run::Keys(read::xlen), "Counts the entries of a stream.";
+    "xpending" -3 ONE_KEY => Read, "stream" "5.0.0" [ReadOnly] Run::Keys(pending::xpending), "Lists the entries that a group has not acknowledged.";
+    "xrange" -4 ONE_KEY => Read, "stream" "5.0.0" [ReadOnly] Run::Keys(|k, a, r| read::range(k, a, r, false)), "Returns a range of entries.";
+    "xread" -4 KeySpec::Streams { from: 1, find: read::keys_at } => Read, "stream" "5.0.0" [ReadOnly Blocking] Run::Keys(|k, a, r| read::xread(k, a, r, false)), "Returns the entries after an id, and may wait for them.";
+    "xreadgroup" -7 KeySpec::Streams { from: 4, find: read::keys_at } => Read, "stream" "5.0.0" [Write Blocking Consumes] Run::Keys(|k, a, r| read::xread(k, a, r, true)), "As XREAD, for a consumer of a group.";
+    "xrevrange" -4 ONE_KEY => Read, "stream" "5.0.0" [ReadOnly] Run::Keys(|k, a, r| read::range(k, a, r, true)), "Returns a range of entries, the last one first.";
+    "xsetid" -3 ONE_KEY => Update, "stream" "5.0.0" [Write DenyOom Fast] Run::Keys(entries::xsetid), "Sets the last id of a stream.";
+    "xtrim" -4 ONE_KEY => Remove, "stream" "5.0.0" [Write] Run::Keys(entries::xtrim), "Removes the oldest entries.";
 };
 
 /// Refuses a wrong subcommand before it is queued, so that its transaction writes nothing.

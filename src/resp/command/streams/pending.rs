@@ -1,12 +1,8 @@
 //! `XACK`, `XPENDING`, `XCLAIM` and `XAUTOCLAIM`.
-//!
-//! Pending entries are kept by group, so finding those of one consumer reads all of the group.
-
-use std::collections::BTreeMap;
 
 use super::{
     groups::{acknowledge, no_key_or_group, seen},
-    id::{self, stream_of, write_entry, write_id},
+    id::{self, Room, stream_of, write_entry, write_id},
 };
 use crate::{
     node::{
@@ -45,15 +41,6 @@ fn group_of<'a>(stream: &Stream<'_>, args: Args<'a>) -> Result<Group<'a>, Fail> 
     Ok(Group { name, last_id, entries_read })
 }
 
-/// The number of pending entries of each consumer that has any.
-pub fn counts<'a>(stream: &Stream<'a>, group: &[u8]) -> BTreeMap<&'a [u8], usize> {
-    let mut counts = BTreeMap::new();
-    stream
-        .pending_from(group, StreamId::MIN)
-        .for_each(|pending| *counts.entry(pending.consumer).or_default() += 1);
-    counts
-}
-
 pub fn xpending(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     if args.len() == 3 {
         let found = keys.read(&args[1], DataType::Stream)?;
@@ -70,10 +57,12 @@ pub fn xpending(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) 
     let (found, now) = (keys.read(&args[1], DataType::Stream)?, keys.now().0);
     let stream = stream_of(found.view());
     let idle = |pending: &Pending<'_>| now.saturating_sub(pending.delivered_at);
-    let listed =
-        stream.pending_from(group_of(&stream, args)?.name, first).take_while(|pending| pending.id <= last);
-    let listed = listed
-        .filter(|pending| consumer.is_none_or(|name| name == pending.consumer) && idle(pending) >= idle_min);
+    let group = group_of(&stream, args)?.name;
+    let listed = consumer.map_or_else(
+        || Box::new(stream.pending_from(group, first)) as _,
+        |name| stream.pending_of(group, name, first),
+    );
+    let listed = listed.take_while(|pending| pending.id <= last).filter(|pending| idle(pending) >= idle_min);
     let (begin, mut len) = (reply.len(), 0);
     for pending in listed.take(count) {
         if reply.is_full() {
@@ -101,7 +90,7 @@ fn summary(stream: &Stream<'_>, group: &[u8], reply: &mut Reply<'_>) {
     };
     write_id(first.id, reply);
     write_id(last.id, reply);
-    let counts = counts(stream, group);
+    let counts = stream.pending_counts(group);
     reply.array(counts.len());
     for (name, count) in counts {
         reply.array(2);
@@ -235,6 +224,7 @@ pub fn xautoclaim(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>
             .filter(|count| (1..=i64::MAX / 16).contains(count))
             .ok_or(Fail::text("ERR COUNT must be > 0"))? as usize;
     }
+    let mut room = Room::new(keys, reply, Some((&args[2], &args[3])), 1);
     let (now, mut editor) = (keys.now().0, keys.edit(&args[1], DataType::Stream)?);
     let stream = stream_of(editor.view());
     let mut claim = Claim { only_ids, ..Claim::new(&stream, args, idle_min, now)? };
@@ -242,7 +232,10 @@ pub fn xautoclaim(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>
     let ids: Vec<_> =
         stream.pending_from(&args[2], first).take(attempts + 1).map(|pending| pending.id).collect();
     let (begin, mut tried) = (reply.len(), 0);
-    while tried < attempts.min(ids.len()) && claim.claimed + claim.gone.len() < count {
+    while tried < attempts.min(ids.len())
+        && claim.claimed + claim.gone.len() < count
+        && room.takes(stream_of(editor.view()).entry(ids[tried]).filter(|_| !only_ids))
+    {
         claim.take(&mut editor, ids[tried], reply);
         tried += 1;
     }

@@ -4,7 +4,7 @@ use std::{ops::Range, time::Duration};
 
 use super::{
     groups::{Counter, no_key_or_group, seen},
-    id::{self, stream_of, write_entry, write_id},
+    id::{self, Room, stream_of, write_entry, write_id},
 };
 use crate::{
     node::{
@@ -25,7 +25,7 @@ use crate::{
     },
 };
 
-/// One reply of `XREADGROUP` has at most this many entries of a stream, so that their records fit into a transaction.
+/// One reply of `XREADGROUP` has at most this many entries of a stream, so that it does not hold up other clients.
 const DELIVERED_MAX: usize = 100_000;
 
 pub fn xlen(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
@@ -117,10 +117,19 @@ impl<'a> Request<'a> {
         Ok(Request { keys: at + 1..at + 1 + words / 2, ..request })
     }
 
-    /// The ranks of the entries after an id, up to the count.
-    fn after(&self, stream: &Stream<'_>, id: StreamId) -> Range<usize> {
+    /// The ranks of the entries after an id, as far as the count and the room allow.
+    fn after(&self, stream: &Stream<'_>, id: StreamId, mut room: Room) -> Range<usize> {
         let start = id.next().map_or(stream.len(), |first| stream.rank_of(first));
-        start..stream.len().min(start.saturating_add(self.count_max()))
+        start
+            ..start
+                + stream
+                    .entries(start..start.saturating_add(self.count_max()))
+                    .take_while(|(_, fields)| room.takes(Some(*fields)))
+                    .count()
+    }
+
+    fn room(&self, keys: &Keys<'_, '_>, reply: &Reply<'_>) -> Room {
+        Room::new(keys, reply, self.member, self.keys.len())
     }
 
     fn count_max(&self) -> usize {
@@ -210,7 +219,7 @@ fn read(
 ) -> bool {
     let Ok(found) = keys.read(key, DataType::Stream) else { return false };
     let stream = stream_of(found.view());
-    let ranks = request.after(&stream, id);
+    let ranks = request.after(&stream, id, request.room(keys, reply));
     reply.array(ranks.len());
     stream.entries(ranks.clone()).for_each(|entry| write_entry(entry, reply));
     !ranks.is_empty()
@@ -225,7 +234,8 @@ fn read_as(
     has_waited: bool,
     reply: &mut Reply<'_>,
 ) -> Result<bool, Fail> {
-    let (now, mut editor) = (keys.now().0, keys.edit(key, DataType::Stream)?);
+    let (now, mut room, mut editor) =
+        (keys.now().0, request.room(keys, reply), keys.edit(key, DataType::Stream)?);
     let stream = stream_of(editor.view());
     let (mut consumer, is_new) = seen(&stream, group, name, now);
     let pending = |id, deliveries| {
@@ -233,11 +243,12 @@ fn read_as(
     };
     let (mut records, mut has_any) = (Vec::new(), true);
     if let Some(first) = id.next() {
-        let owned = stream.pending_from(group, first).filter(|pending| pending.consumer == name);
-        let owned: Vec<_> = owned.take(request.count_max()).collect();
+        let owned = stream.pending_of(group, name, first).map(|pending| (pending, stream.entry(pending.id)));
+        let owned: Vec<_> =
+            owned.take(request.count_max()).take_while(|(_, fields)| room.takes(*fields)).collect();
         reply.array(owned.len());
-        for Pending { id, deliveries, .. } in owned {
-            if let Some(fields) = stream.entry(id) {
+        for (Pending { id, deliveries, .. }, fields) in owned {
+            if let Some(fields) = fields {
                 write_entry((id, fields), reply);
                 records.push(pending(id, deliveries.saturating_add(1)));
             } else {
@@ -249,7 +260,7 @@ fn read_as(
     } else {
         let Group { last_id, entries_read, .. } = stream.group(group).expect("its position was read");
         let (mut moved, ranks) =
-            (Group { name: group, last_id, entries_read }, request.after(&stream, last_id));
+            (Group { name: group, last_id, entries_read }, request.after(&stream, last_id, room));
         has_any = !ranks.is_empty();
         if has_any {
             let counter = Counter::of(&stream);

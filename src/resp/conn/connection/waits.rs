@@ -2,11 +2,11 @@
 
 use std::{sync::atomic::Ordering, time::Duration};
 
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 
 use super::{Connection, End};
 use crate::{
-    node::{READY_WAIT, messages::Reception},
+    node::{Key, READY_WAIT, messages::Reception},
     resp::{
         client::Blocking,
         command::row::Waits,
@@ -21,7 +21,7 @@ use crate::{
 
 /// The interval between two checks for the owner of a key.
 const OWNER_POLL: Duration = Duration::from_millis(1);
-/// How long a blocking command leaves the elements of its keys to clients that have waited for them.
+/// How long a write leaves the elements of its keys to clients that have waited for them.
 const BEHIND_MAX: Duration = Duration::from_millis(100);
 
 impl Connection {
@@ -68,7 +68,7 @@ impl Connection {
     pub(super) async fn wait_out(&mut self, fail: Fail) -> Result<(), End> {
         match fail {
             Fail::NoRoom(bytes) => self.wait_for_room(bytes).await,
-            Fail::Behind => self.let_others_go_first().await,
+
             Fail::NeedsUpgrade => self.upgrade().await,
             Fail::Connecting => self.wait_for_other_nodes().await,
             Fail::Paused => Box::pin(self.wait_for_unpause()).await?,
@@ -78,15 +78,15 @@ impl Connection {
     }
 
     /// Waits a moment for the clients that were woken. One that is stuck delays this one by [`BEHIND_MAX`] at most.
-    async fn let_others_go_first(&mut self) {
-        match self.no_room_since {
-            None => {
-                self.no_room_since = Some(Instant::now());
-                tokio::task::yield_now().await;
-            }
-            Some(since) if since.elapsed() < BEHIND_MAX => tokio::time::sleep(OWNER_POLL).await,
-            Some(_) => self.session.overtakes = true,
+    pub(super) async fn let_others_go_first(&mut self, bytes: &[u8]) {
+        let (deadline, ended) = (
+            *self.no_room_since.get_or_insert_with(Instant::now) + BEHIND_MAX,
+            self.shared.turn_ended.notified(),
+        );
+        if self.shared.node.is_awaited(Key { namespace: self.session.namespace, bytes }) {
+            timeout_at(deadline, ended).await.ok();
         }
+        self.session.overtakes = Instant::now() >= deadline;
     }
 
     /// Waits until the pause may be over. A client that has given up meanwhile must not have its command run.

@@ -97,15 +97,18 @@ fn switch(option: &mut bool, given: &Value) -> Result<bool> {
 pub(super) fn table(lua: &Lua, guard: &Rc<Guard>, settings: &Rc<Settings>) -> Result<Table> {
     let table = lua.create_table()?;
     table.set("null", Value::NULL)?;
+    table.set("_NAME", "cjson")?;
+    // The version of Lua CJSON whose interface this has.
+    table.set("_VERSION", "2.1.0")?;
+    let watch = guard.clone();
+    table.set("new", lua.create_function(move |lua, ()| self::table(lua, &watch, &Rc::default()))?)?;
     let (own, watch) = (settings.clone(), guard.clone());
     let encode =
         move |lua: &Lua, value: Value| lua.create_string(encode::encode(&value, own.json.get(), &watch)?);
     table.set("encode", lua.create_function(encode)?)?;
     let (own, watch) = (settings.clone(), guard.clone());
-    let decode = move |lua: &Lua, text: LuaString| {
-        watch.check()?;
-        decode::decode(lua, &text.as_bytes(), own.json.get())
-    };
+    let decode =
+        move |lua: &Lua, text: LuaString| decode::decode(lua, &watch, &text.as_bytes(), own.json.get());
     table.set("decode", lua.create_function(decode)?)?;
     for (name, configure) in CONFIGURE {
         let own = settings.clone();

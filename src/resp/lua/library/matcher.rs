@@ -10,8 +10,6 @@ use crate::resp::lua::guard::Guard;
 const CAPTURES_MAX: usize = 32;
 /// Each repetition and each capture in a pattern takes one level.
 const DEPTH_MAX: usize = 200;
-/// The time is checked after this many steps.
-const CHECK_EVERY: usize = 1 << 14;
 
 #[derive(Clone, Debug)]
 pub(super) enum Capture {
@@ -26,14 +24,14 @@ pub(super) struct Matcher<'a> {
     text: &'a [u8],
     pattern: &'a [u8],
     guard: &'a Guard,
-    steps: usize,
+
     /// The captures of the last match.
     pub captures: Vec<Capture>,
 }
 
 impl<'a> Matcher<'a> {
     pub fn new(text: &'a [u8], pattern: &'a [u8], guard: &'a Guard) -> Matcher<'a> {
-        Matcher { text, pattern, guard, steps: 0, captures: Vec::new() }
+        Matcher { text, pattern, guard, captures: Vec::new() }
     }
 
     /// The end of a match that begins at `at`.
@@ -42,22 +40,12 @@ impl<'a> Matcher<'a> {
         self.rest(at, self.pattern, 0)
     }
 
-    /// Counts work.
-    pub fn step(&mut self, steps: usize) -> Result<()> {
-        self.steps += steps;
-        if self.steps < CHECK_EVERY {
-            return Ok(());
-        }
-        self.steps = 0;
-        self.guard.check()
-    }
-
     fn rest(&mut self, mut at: usize, mut pattern: &'a [u8], depth: usize) -> Result<Option<usize>> {
         if depth > DEPTH_MAX {
             return wrong("pattern too complex");
         }
         loop {
-            self.step(1)?;
+            self.guard.check()?;
             let step = match pattern {
                 [] => return Ok(Some(at)),
                 [b'$'] => return Ok((at == self.text.len()).then_some(at)),
@@ -70,7 +58,7 @@ impl<'a> Matcher<'a> {
                 [b'%', b'b', ..] => return wrong("unbalanced pattern"),
                 [b'%', b'f', rest @ ..] if rest.starts_with(b"[") => {
                     let (set, rest) = split_item(rest)?;
-                    self.step(set.len())?;
+                    self.guard.check()?;
                     let has = |at: Option<usize>| {
                         matches(set, at.and_then(|at| self.text.get(at)).map_or(0, |byte| *byte))
                     };
@@ -92,7 +80,7 @@ impl<'a> Matcher<'a> {
     }
 
     fn has(&mut self, at: usize, item: &[u8]) -> Result<bool> {
-        self.step(item.len())?;
+        self.guard.check()?;
         Ok(self.text.get(at).is_some_and(|byte| matches(item, *byte)))
     }
 
@@ -166,7 +154,7 @@ impl<'a> Matcher<'a> {
         }
         let mut level = 1;
         for end in at + 1..self.text.len() {
-            self.step(1)?;
+            self.guard.check()?;
             match self.text[end] {
                 byte if byte == close && level == 1 => return Ok(Some(end + 1)),
                 byte if byte == close => level -= 1,
@@ -180,7 +168,7 @@ impl<'a> Matcher<'a> {
     fn repeated(&mut self, at: usize, digit: u8) -> Result<Option<usize>> {
         match digit.checked_sub(b'1').and_then(|number| self.captures.get(usize::from(number))).cloned() {
             Some(Capture::Text(range)) => {
-                self.step(range.len())?;
+                self.guard.check()?;
                 Ok(self.text[at..].starts_with(&self.text[range.clone()]).then_some(at + range.len()))
             }
             Some(Capture::Position(_)) => Ok(None),

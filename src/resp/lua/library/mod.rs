@@ -27,6 +27,8 @@ pub(super) struct Settings {
     json: Cell<json::Options>,
     /// The state of `math.random`; `None` until it is used or seeded.
     random: Cell<Option<u64>>,
+    /// It may have stopped the collector, or changed its pace.
+    pub has_tuned_collector: Cell<bool>,
 }
 
 impl Settings {
@@ -65,6 +67,8 @@ pub(super) fn table(lua: &Lua, guard: &Rc<Guard>, settings: &Rc<Settings>) -> Re
         Ok(())
     };
     host.set("randomseed", lua.create_function(seed)?)?;
+    let own = settings.clone();
+    host.set("note_collector", lua.create_function(move |_, ()| Ok(own.has_tuned_collector.replace(true)))?)?;
     let begun = Instant::now();
     host.set("clock", lua.create_function(move |_, ()| Ok(begun.elapsed().as_secs_f64()))?)?;
     Ok(host)

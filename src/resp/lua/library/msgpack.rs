@@ -36,12 +36,11 @@ fn pack(guard: &Guard, value: &Value, depth: usize, out: &mut Vec<u8>) -> Result
 
 /// As an array if its keys are 1 to n.
 fn pack_table(guard: &Guard, table: &Table, depth: usize, out: &mut Vec<u8>) -> Result<bool> {
-    guard.check()?;
     let (mut count, mut last) = (0, 0);
     table.for_each(|key: Value, _: bool| {
         count += 1;
         last = last.max(if let Value::Integer(index @ 1..) = key { index } else { i64::MAX });
-        Ok(())
+        guard.check()
     })?;
     let is_array = last == i64::from(count);
     let written =
@@ -58,6 +57,7 @@ fn pack_table(guard: &Guard, table: &Table, depth: usize, out: &mut Vec<u8>) -> 
 
 struct Unpacker<'a> {
     lua: &'a Lua,
+    guard: &'a Guard,
     rest: &'a [u8],
 }
 
@@ -71,6 +71,7 @@ impl<'a> Unpacker<'a> {
     }
 
     fn value(&mut self, depth: usize) -> Result<Value> {
+        self.guard.check()?;
         let byte = self.bytes(1)?[0];
         // The markers of one kind follow each other, and each doubles the width.
         let mut field = |first: Marker, width: usize| self.unsigned(width << (byte - first.to_u8()));
@@ -125,7 +126,6 @@ impl<'a> Unpacker<'a> {
 
 /// Up to `limit` values from `offset` on. With a limit, the next offset comes first; -1 at the end.
 fn unpack(lua: &Lua, guard: &Guard, text: &[u8], limit: Option<i64>, offset: i64) -> Result<MultiValue> {
-    guard.check()?;
     let (Ok(count), Ok(offset)) = (limit.map_or(Ok(usize::MAX), usize::try_from), usize::try_from(offset))
     else {
         return wrong(format!(
@@ -136,7 +136,7 @@ fn unpack(lua: &Lua, guard: &Guard, text: &[u8], limit: Option<i64>, offset: i64
     let Some(rest) = text.get(offset..) else {
         return wrong(format!("Start offset {offset} greater than input length {}.", text.len()));
     };
-    let (mut unpacker, mut values) = (Unpacker { lua, rest }, MultiValue::new());
+    let (mut unpacker, mut values) = (Unpacker { lua, guard, rest }, MultiValue::new());
     while !unpacker.rest.is_empty() && values.len() < count {
         if values.len() == RESULTS_MAX {
             return wrong("too many return values at once; use unpack_one or unpack_limit instead.");

@@ -40,13 +40,14 @@ impl Field {
 
 struct Format<'a> {
     rest: &'a [u8],
+    guard: &'a Guard,
     alignment_max: usize,
     is_big_endian: bool,
 }
 
 impl<'a> Format<'a> {
-    fn new(text: &'a [u8]) -> Format<'a> {
-        Format { rest: text, alignment_max: 1, is_big_endian: cfg!(target_endian = "big") }
+    fn new(text: &'a [u8], guard: &'a Guard) -> Format<'a> {
+        Format { rest: text, guard, alignment_max: 1, is_big_endian: cfg!(target_endian = "big") }
     }
 
     fn count(&mut self, default: usize) -> Result<usize> {
@@ -62,6 +63,7 @@ impl<'a> Format<'a> {
 
     fn next(&mut self) -> Result<Option<Field>> {
         while let Some(&letter) = self.rest.split_off_first() {
+            self.guard.check()?;
             let integer = if letter.is_ascii_lowercase() { Kind::Signed } else { Kind::Unsigned };
             let (kind, len) = match letter {
                 b' ' => continue,
@@ -101,7 +103,7 @@ impl<'a> Format<'a> {
 }
 
 fn pack(lua: &Lua, guard: &Guard, format: &[u8], mut values: MultiValue) -> Result<LuaString> {
-    let (mut format, mut out) = (Format::new(format), Vec::new());
+    let (mut format, mut out) = (Format::new(format, guard), Vec::new());
     while let Some(field) = format.next()? {
         guard.check_len(out.len())?;
         out.resize(out.len().next_multiple_of(field.alignment), 0);
@@ -133,11 +135,11 @@ fn pack(lua: &Lua, guard: &Guard, format: &[u8], mut values: MultiValue) -> Resu
 }
 
 /// The values from the position `from` on, which counts from 1, and the position behind them.
-fn unpack(lua: &Lua, format: &[u8], data: &[u8], from: i64) -> Result<MultiValue> {
+fn unpack(lua: &Lua, guard: &Guard, format: &[u8], data: &[u8], from: i64) -> Result<MultiValue> {
     if from < 1 {
         return wrong("offset must be 1 or greater");
     }
-    let (mut format, mut at, mut values) = (Format::new(format), from as usize - 1, MultiValue::new());
+    let (mut format, mut at, mut values) = (Format::new(format, guard), from as usize - 1, MultiValue::new());
     while let Some(field) = format.next()? {
         at = at.next_multiple_of(field.alignment);
         let rest = data.get(at..).unwrap_or_default();
@@ -172,8 +174,8 @@ fn unpack(lua: &Lua, format: &[u8], data: &[u8], from: i64) -> Result<MultiValue
     Ok(values)
 }
 
-fn size(format: &[u8]) -> Result<usize> {
-    let (mut format, mut len) = (Format::new(format), 0usize);
+fn size(guard: &Guard, format: &[u8]) -> Result<usize> {
+    let (mut format, mut len) = (Format::new(format, guard), 0usize);
     while let Some(field) = format.next()? {
         if field.len == 0 {
             return wrong("options 's' and 'c0' have no fixed size");
@@ -187,14 +189,14 @@ pub(super) fn table(lua: &Lua, guard: &Rc<Guard>) -> Result<Table> {
     let table = lua.create_table()?;
     let [for_pack, for_unpack, for_size] = std::array::from_fn(|_| guard.clone());
     let pack = move |lua: &Lua, (format, values): (LuaString, MultiValue)| {
-        for_pack.check().and_then(|()| pack(lua, &for_pack, &format.as_bytes(), values))
+        pack(lua, &for_pack, &format.as_bytes(), values)
     };
     table.set("pack", lua.create_function(pack)?)?;
     let unpack = move |lua: &Lua, (format, data, from): (LuaString, LuaString, Option<i64>)| {
-        for_unpack.check().and_then(|()| unpack(lua, &format.as_bytes(), &data.as_bytes(), from.unwrap_or(1)))
+        unpack(lua, &for_unpack, &format.as_bytes(), &data.as_bytes(), from.unwrap_or(1))
     };
     table.set("unpack", lua.create_function(unpack)?)?;
-    let size = move |_: &Lua, format: LuaString| for_size.check().and_then(|()| size(&format.as_bytes()));
+    let size = move |_: &Lua, format: LuaString| size(&for_size, &format.as_bytes());
     table.set("size", lua.create_function(size)?)?;
     Ok(table)
 }

@@ -84,7 +84,6 @@ impl<'a> Search<'a> {
     ) -> Result<()> {
         let mut bytes = template.iter().copied();
         while let Some(byte) = bytes.next() {
-            self.matcher.step(1)?;
             match (byte == b'%').then(|| bytes.next().unwrap_or(0)) {
                 None => out.push(byte),
                 Some(b'0') => out.extend_from_slice(&self.text[whole.clone()]),

@@ -3,16 +3,20 @@
 use mlua::{Lua, Result, Value};
 
 use super::Options;
-use crate::resp::{lua::library::wrong, wire::number};
+use crate::resp::{
+    lua::{guard::Guard, library::wrong},
+    wire::number,
+};
 
-pub(super) fn decode(lua: &Lua, text: &[u8], options: Options) -> Result<Value> {
-    let mut decoder = Decoder { lua, text, at: 0, options };
+pub(super) fn decode(lua: &Lua, guard: &Guard, text: &[u8], options: Options) -> Result<Value> {
+    let mut decoder = Decoder { lua, guard, text, at: 0, options };
     let value = decoder.value(0)?;
     if decoder.peek().is_some() { decoder.expected("the end") } else { Ok(value) }
 }
 
 struct Decoder<'a> {
     lua: &'a Lua,
+    guard: &'a Guard,
     text: &'a [u8],
     at: usize,
     options: Options,
@@ -53,6 +57,7 @@ impl Decoder<'_> {
     }
 
     fn value(&mut self, depth: usize) -> Result<Value> {
+        self.guard.check()?;
         match self.peek() {
             Some(b'[' | b'{') if depth == self.options.decode_depth => wrong(format!(
                 "Found too many nested data structures ({}) at character {}",
@@ -113,6 +118,7 @@ impl Decoder<'_> {
         let mut bytes = Vec::new();
         self.at += 1;
         loop {
+            self.guard.check()?;
             let rest = &self.text[self.at..];
             let plain = memchr::memchr3(b'"', b'\\', 0, rest).unwrap_or(rest.len());
             bytes.extend_from_slice(&rest[..plain]);

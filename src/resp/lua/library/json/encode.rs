@@ -36,12 +36,19 @@ impl Encoder<'_> {
         if !number.is_finite() && !self.options.encodes_invalid_numbers {
             return wrong("Cannot serialise number: must not be NaN or Inf");
         }
-        self.out.extend(general(number, self.options.precision).as_bytes());
+        match number as i64 {
+            whole
+                if whole as f64 == number
+                    && (1..10u64.pow(self.options.precision as u32)).contains(&whole.unsigned_abs()) =>
+            {
+                self.out.extend(itoa::Buffer::new().format(whole).as_bytes())
+            }
+            _ => self.out.extend(general(number, self.options.precision).as_bytes()),
+        }
         Ok(())
     }
 
     fn string(&mut self, text: &[u8]) -> Result<()> {
-        self.guard.check()?;
         self.out.push(b'"');
         for piece in text.chunks(1 << 16) {
             self.guard.check_len(self.out.len())?;
@@ -59,7 +66,6 @@ impl Encoder<'_> {
     }
 
     fn table(&mut self, table: &Table, depth: usize) -> Result<()> {
-        self.guard.check()?;
         if depth > self.options.encode_depth {
             return wrong(format!("Cannot serialise, excessive nesting ({depth})"));
         }
@@ -105,6 +111,7 @@ impl Encoder<'_> {
     fn array_len(&self, table: &Table) -> Result<usize> {
         let (mut last, mut count) = (0, 0usize);
         for pair in table.pairs::<Value, bool>() {
+            self.guard.check()?;
             let Value::Integer(index @ 1..) = pair?.0 else { return Ok(0) };
             (last, count) = (last.max(index as usize), count + 1);
         }

@@ -1,0 +1,130 @@
+//! Counts the long replies that a client has not read against `--max-unread`. Each keeps its value in memory, also after its key has
+//! changed.
+
+use std::{
+    net::SocketAddr,
+    pin::Pin,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
+    task::{Context, Poll},
+    time::Duration,
+};
+
+use axum::body::{Body, Bytes, HttpBody};
+use http_body::{Frame, SizeHint};
+use tokio::{sync::Notify, time::sleep};
+
+use crate::node::traffic::unread::{SlowReader, Unread};
+
+/// Shorter pieces fit into the buffers that every connection has.
+const COUNTED_MIN: usize = 64 << 10;
+/// A reply that is read within this time does not count.
+const COUNT_EVERY: Duration = Duration::from_millis(100);
+
+/// The unsent replies of one connection.
+#[derive(Debug)]
+pub(super) struct UnsentBytes {
+    client: SocketAddr,
+    bytes: AtomicUsize,
+    added: Notify,
+    disconnected: Notify,
+}
+
+impl UnsentBytes {
+    pub fn new(client: SocketAddr) -> Arc<UnsentBytes> {
+        Arc::new(UnsentBytes {
+            client,
+            bytes: AtomicUsize::new(0),
+            added: Notify::new(),
+            disconnected: Notify::new(),
+        })
+    }
+
+    /// Counts a piece of a reply until the result is dropped.
+    pub fn count(self: &Arc<Self>, bytes: Bytes) -> Bytes {
+        if bytes.len() < COUNTED_MIN {
+            return bytes;
+        }
+        self.bytes.fetch_add(bytes.len(), Relaxed);
+        self.added.notify_one();
+        Bytes::from_owner(Counted(bytes, self.clone()))
+    }
+
+    /// Counts each piece of a body.
+    pub fn count_body(self: &Arc<Self>, body: Body) -> CountedBody {
+        CountedBody(body, self.clone())
+    }
+
+    /// Reports to the budget. Resolves when the connection must end.
+    pub async fn exceeds(self: &Arc<Self>, budget: &Unread) {
+        loop {
+            self.added.notified().await;
+            let _reported = Reported(self, budget);
+            while self.bytes.load(Relaxed) > 0 {
+                tokio::select! {
+                    biased;
+                    () = self.disconnected.notified() => return,
+                    () = sleep(COUNT_EVERY) => budget.set(self.clone(), self.bytes.load(Relaxed)),
+                }
+            }
+        }
+    }
+}
+
+impl SlowReader for UnsentBytes {
+    fn identity(&self) -> (SocketAddr, String) {
+        (self.client, String::new())
+    }
+
+    fn disconnect(&self) {
+        self.disconnected.notify_one();
+    }
+}
+
+/// Unlike `map_frame`, it keeps the length of the body.
+pub(super) struct CountedBody(Body, Arc<UnsentBytes>);
+
+impl HttpBody for CountedBody {
+    type Data = Bytes;
+    type Error = axum::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
+        Pin::new(&mut self.0).poll_frame(cx).map_ok(|frame| frame.map_data(|bytes| self.1.count(bytes)))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.0.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.0.size_hint()
+    }
+}
+
+struct Counted(Bytes, Arc<UnsentBytes>);
+
+impl AsRef<[u8]> for Counted {
+    fn as_ref(&self) -> &[u8] {
+        &self.0
+    }
+}
+
+impl Drop for Counted {
+    fn drop(&mut self) {
+        self.1.bytes.fetch_sub(self.0.len(), Relaxed);
+    }
+}
+
+/// Takes a connection out of the budget, however it ends.
+struct Reported<'a>(&'a Arc<UnsentBytes>, &'a Unread);
+
+impl Drop for Reported<'_> {
+    fn drop(&mut self) {
+        self.1.set(self.0.clone(), 0);
+    }
+}

@@ -1,0 +1,142 @@
+//! Runs the cases of the cost sweep, and counts allocated and logged bytes instead of time.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use emberkeep_storage::{Components, Fsync, Settings};
+
+use super::{
+    outbox::Outbox,
+    run::{Next, Runner},
+};
+use crate::{
+    config::RespSettings,
+    net::budget::Budget,
+    node::{Node, Opening, upgrade::FORMAT_MAX},
+    resp::{
+        Options,
+        command::{row::Run, table::TABLE},
+        fail::Fail,
+        session::Session,
+        shared::Shared,
+        wire::request::OwnedArgs,
+    },
+};
+
+const CASES: &str = include_str!("../../../benches/costs/cases.txt");
+const FILL: &str = include_str!("../../../benches/costs/fill.lua");
+/// Elements of the small and the large keys. A copy of a large one takes at least 160,000 bytes.
+const SIZES: [usize; 2] = [200, 10_000];
+
+/// The growth, the keys and the commands of each case.
+fn cases() -> impl Iterator<Item = [&'static str; 3]> {
+    CASES
+        .lines()
+        .filter(|line| !line.is_empty() && !line.starts_with('#'))
+        .map(|line| Vec::from_iter(line.split(" | ")).try_into().unwrap())
+}
+
+#[test]
+fn every_command_on_data_has_a_case_in_the_cost_sweep() {
+    let names: Vec<_> = cases()
+        .flat_map(|[.., commands]| commands.split("; "))
+        .filter_map(|line| line.split(' ').next())
+        .collect();
+    for command in TABLE.iter().filter(|command| matches!(command.run, Run::Keys(_) | Run::Script)) {
+        assert!(
+            names.contains(&&*command.name.to_uppercase()),
+            "add {} to benches/costs/cases.txt",
+            command.name
+        );
+    }
+}
+
+/// A connection without a socket, so that its commands allocate in the thread of the test.
+struct Direct {
+    shared: Shared,
+    session: Session,
+    _dir: tempfile::TempDir,
+}
+
+impl Direct {
+    async fn open() -> Direct {
+        let (dir, address) = (tempfile::tempdir().unwrap(), ([127, 0, 0, 1], 1).into());
+        let settings = Settings { fsync: Fsync::Never, ..Settings::new(dir.path().join("data")) };
+        let node =
+            Arc::new(Node::open(settings, Components::os().unwrap(), Opening::Primary, &|_| ()).unwrap());
+        node.mark_format(FORMAT_MAX).await.unwrap();
+        let counters = node.traffic().serve_redis(|| TABLE.iter().map(|command| command.name).collect());
+        let options = Options { script_time: std::time::Duration::MAX, ..Options::default() };
+        let shared = Shared::new(
+            node,
+            Arc::new(Budget::new(1 << 30)),
+            (RespSettings::default(), options),
+            (address, false),
+            counters,
+        );
+        Direct { session: Session::new(shared.connect(address, address).unwrap()), shared, _dir: dir }
+    }
+
+    fn run<'a>(&mut self, words: impl IntoIterator<Item = &'a str>) {
+        let (mut args, mut outbox) = (OwnedArgs::default(), Outbox::default());
+        words.into_iter().for_each(|word| args.push(word.as_bytes()));
+        loop {
+            match Runner::default().run(&self.shared, &mut self.session, args.args(), &mut outbox) {
+                Next::Go => break,
+                Next::Again(Fail::NoRoom(_)) => std::thread::sleep(std::time::Duration::from_millis(10)),
+                other => panic!("{other:?}"),
+            }
+        }
+        assert!(!outbox.replies.starts_with(b"-"), "{}", outbox.replies.escape_ascii());
+    }
+
+    /// Allocated and logged bytes: the least of some repetitions, because buffers grow and nodes split now and then.
+    fn cost(&mut self, commands: &str, numbers: std::ops::Range<usize>) -> [u64; 2] {
+        numbers.fold([u64::MAX; 2], |[allocated, logged], number| {
+            let lines: Vec<_> = commands
+                .split("; AGAIN; ")
+                .zip(2 * number..)
+                .map(|(half, number)| half.replace('%', &number.to_string()))
+                .collect();
+            let before = self.shared.node.stats().log_bytes;
+            let counted = allocation_counter::measure(|| {
+                lines.iter().flat_map(|half| half.split("; ")).for_each(|line| self.run(line.split(' ')))
+            });
+            [allocated.min(counted.bytes_total), logged.min(self.shared.node.stats().log_bytes - before)]
+        })
+    }
+}
+
+#[tokio::test]
+async fn small_commands_allocate_and_log_no_more_on_large_keys() {
+    let (mut direct, mut costs) = (Direct::open().await, BTreeMap::<_, Vec<_>>::new());
+    // Scripts by digest and functions run the code of `EVAL`.
+    let cases: Vec<_> = cases()
+        .filter(|[growth, _, commands]| {
+            *growth == "1" && !commands.contains("$sha") && !commands.starts_with("FCALL")
+        })
+        .collect();
+    for (size, group) in SIZES
+        .into_iter()
+        .flat_map(|size| cases.chunk_by(|one, next| one[1] == next[1]).map(move |group| (size, group)))
+    {
+        let keys = || group[0][1].split(' ');
+        direct.run(["FLUSHALL"]);
+        for key in keys() {
+            direct.run(["EVAL", FILL, "0", key, &size.to_string(), "text"]);
+            direct.run(["COPY", key, "original", "REPLACE"]);
+        }
+        for [.., commands] in group {
+            direct.run(["DEL", "new"]);
+            direct.run(["COPY", "original", keys().next_back().unwrap(), "REPLACE"]);
+            for (commands, numbers) in
+                [(commands.to_string(), 1..6), (format!("MULTI; {commands}; AGAIN; {commands}; EXEC"), 6..11)]
+            {
+                let cost = direct.cost(&commands, numbers);
+                costs.entry(commands).or_default().push(cost);
+            }
+        }
+    }
+    // A deeper tree has a longer path to copy, and a dense HyperLogLog has 12 KiB.
+    costs.retain(|_, both| both[1][0] > both[0][0] + 64_000 || both[1][1] > both[0][1] + 200);
+    assert!(costs.is_empty(), "allocated and logged bytes on small and large keys: {costs:?}");
+}
