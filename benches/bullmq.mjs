@@ -1,9 +1,9 @@
-// Whole BullMQ jobs per second: 50 producers and a worker with a concurrency of 50, on the port that the argument names.
+// Whole BullMQ jobs per second: 50 producers and a worker with a concurrency of 50. The arguments are the port and the number of jobs.
 import { createRequire } from "node:module";
 
 // NODE_PATH applies only to `require`.
 const { Queue, Worker } = createRequire(import.meta.url)("bullmq");
-const JOBS = 5000;
+const JOBS = Number(process.argv[3]);
 const CLIENTS = 50;
 
 const connection = { host: "127.0.0.1", port: Number(process.argv[2]) };

@@ -1,15 +1,13 @@
 #!/usr/bin/env python3
-"""Collections and a script beside Valkey: throughput, memory, and pauses.
+"""Collections and scripts beside Valkey: throughput, memory, and pauses.
 
-    benches/data_types.py EMBERKEEP VALKEY_DIR [speed] [memory] [pauses] [script] [bullmq=NODE_MODULES] [strings=OTHER_EMBERKEEP]
+    benches/data_types.py EMBERKEEP VALKEY_DIR [speed] [memory] [pauses] [script] [clients] [bullmq=NODE_MODULES] [strings=OTHER_EMBERKEEP]
 
 EMBERKEEP is target/release/emberkeep, or target/fast/emberkeep for figures that will not be published.
-VALKEY_DIR has valkey-server and valkey-benchmark. Prints Markdown tables.
+VALKEY_DIR has valkey-server and valkey-benchmark. PEER may name another build of Emberkeep instead. Prints Markdown tables.
 """
 
-import hashlib
 import os
-import statistics
 import subprocess
 import sys
 import threading
@@ -17,6 +15,7 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from pathlib import Path
+from statistics import median
 
 from servers import Command, Connection, Server, serve
 
@@ -38,9 +37,28 @@ LOADS: list[Command] = [
     ("XADD", "stream", "*", "field", "value:__rand_int__"),
 ]
 STRING_LOADS: list[Command] = [("SET", "key:__rand_int__", "x" * 100), ("GET", "key:__rand_int__")]
-# A rate limiter with a fixed window.
-LIMITER = "local n = redis.call('incr', KEYS[1]) if n == 1 then redis.call('expire', KEYS[1], ARGV[1]) end return n"
-SCRIPT_LOADS: list[Command] = [("EVALSHA", hashlib.sha1(LIMITER.encode()).hexdigest(), "1", "user:__rand_int__", "60")]
+# Each script with its keys and arguments.
+SCRIPTS: dict[str, Command] = {
+    "a counter with a TTL": (
+        "local n = redis.call('incr', KEYS[1]) if n == 1 then redis.call('expire', KEYS[1], ARGV[1]) end return n",
+        "1", "user:__rand_int__", "60",
+    ),
+    "a sliding window": (
+        """local now = redis.call('time')[1]
+        redis.call('zremrangebyscore', KEYS[1], 0, now - ARGV[1])
+        if redis.call('zcard', KEYS[1]) >= 100 then return 0 end
+        redis.call('zadd', KEYS[1], now, ARGV[2]) redis.call('expire', KEYS[1], ARGV[1]) return 1""",
+        "1", "window:__rand_int__", "60", "request:__rand_int__",
+    ),
+    "a job of seven calls": (
+        """local id = redis.call('incr', KEYS[1])
+        redis.call('hset', 'job:' .. id, 'data', cjson.encode({id = id, user = ARGV[1]}), 'attempts', 0)
+        redis.call('lpush', KEYS[2], id) redis.call('xadd', KEYS[4], 'maxlen', '~', 10000, '*', 'event', 'added', 'id', id)
+        local taken = redis.call('rpop', KEYS[2])
+        redis.call('zadd', KEYS[3], id, taken) return redis.call('hgetall', 'job:' .. taken)""",
+        "4", "id", "waiting", "active", "events", "user:__rand_int__",
+    ),
+}
 
 # The command that adds to each type, and its arguments for element number n.
 TYPES: dict[str, tuple[str, Callable[[int], Command]]] = {
@@ -52,35 +70,38 @@ TYPES: dict[str, tuple[str, Callable[[int], Command]]] = {
 }
 
 
-def rate_of(load: Command, benchmark: Path, port: int, requests: int) -> float:
+def rate_of(load: Command, benchmark: Path, port: int, requests: int, clients: str) -> float:
     if load[0] == "BullMQ":
-        command = ["node", str(Path(__file__).with_name("bullmq.mjs")), str(port)]
+        command = ["node", str(Path(__file__).with_name("bullmq.mjs")), str(port), str(requests)]
         return float(subprocess.check_output(command, env=os.environ | {"NODE_PATH": load[1]}, stderr=subprocess.DEVNULL))
-    flags = ["-p", str(port), "-c", "50", "-P", "16", "-r", "100000", "-n", str(requests), "--csv"]
+    if script := SCRIPTS.get(load[0]):
+        load = ("EVALSHA", Connection(port).bulk("SCRIPT", "LOAD", script[0]).decode(), *script[1:])
+    count, depth = clients.split("x")
+    flags = ["-p", str(port), "-c", count, "-P", depth, "-r", "100000", "-n", str(requests), "--csv"]
     output = subprocess.run([benchmark, *flags, *load], capture_output=True, text=True, check=True).stdout
     return float(output.splitlines()[-1].split('","')[1])
 
 
-def speed(ours: Path, peer: Path, benchmark: Path, loads: list[Command], requests: int) -> None:
-    """Both with `always`, 50 clients with a pipeline of 16. The servers take turns."""
-    rates: dict[Command, list[list[float]]] = {load: [] for load in loads}
+def speed(ours: Path, peer: Path, benchmark: Path, loads: list[Command], requests: int, clients: str = "50x16") -> None:
+    """Both with `always`. The servers take turns."""
+    rates: dict[Command, list[list[float]]] = {load: [[], []] for load in loads}
+    micros: dict[Command, list[list[float]]] = {load: [[], []] for load in loads}
     with ExitStack() as stack:
         servers = [stack.enter_context(serve(binary)) for binary in (ours, peer)]
-        for server in servers if loads is SCRIPT_LOADS else []:
-            Connection(server.port).run([("EVAL", LIMITER, "1", "user", "60")])
         for number in range(ROUNDS):
             for server in servers:
                 Connection(server.port).run([("FLUSHALL",)])
             for load in loads:
-                pair = [0.0, 0.0]
                 for which in (number % 2, 1 - number % 2):
-                    pair[which] = rate_of(load, benchmark, servers[which].port, requests)
-                rates[load].append(pair)
-    print("| command | requests/s | to the peer (range) |\n| --- | ---: | ---: |")
-    for load, pairs in rates.items():
-        ratios = [own / other for own, other in pairs]
-        rate = statistics.median(own for own, _ in pairs)
-        print(f"| {load[0]} | {rate:,.0f} | {statistics.median(ratios):.2f} ({min(ratios):.2f} to {max(ratios):.2f}) |", flush=True)
+                    server = servers[which]
+                    before = server.cpu_ns()
+                    rates[load][which].append(rate_of(load, benchmark, server.port, requests, clients))
+                    micros[load][which].append((server.cpu_ns() - before) / 1000 / requests)
+    print("| load | requests/s | to the peer (range) | CPU, us | of the peer |\n| --- | ---: | ---: | ---: | ---: |")
+    for load in loads:
+        ratios = [own / other for own, other in zip(*rates[load], strict=True)]
+        cells = [f"{load[0]}, {clients}", f"{median(rates[load][0]):,.0f}", f"{median(ratios):.2f} ({min(ratios):.2f} to {max(ratios):.2f})"]
+        print("|", " | ".join(cells + [f"{median(each):.1f}" for each in micros[load]]), "|", flush=True)
 
 
 def fill(kind: str, keys: int, size: int) -> Iterator[Command]:
@@ -139,15 +160,18 @@ def main() -> None:
     if len(sys.argv) < 3:
         sys.exit(__doc__)
     ours, tools = Path(sys.argv[1]).resolve(), Path(sys.argv[2]).resolve()
-    peer, benchmark = tools / "valkey-server", tools / "valkey-benchmark"
-    for part in sys.argv[3:] or ["speed", "script", "memory", "pauses"]:
+    peer, benchmark = Path(os.environ.get("PEER", tools / "valkey-server")).resolve(), tools / "valkey-benchmark"
+    for part in sys.argv[3:] or ["speed", "script", "clients", "memory", "pauses"]:
         match part.partition("="):
             case ("speed", _, _):
                 speed(ours, peer, benchmark, LOADS, REQUESTS)
             case ("script", _, _):
-                speed(ours, peer, benchmark, SCRIPT_LOADS, REQUESTS)
+                speed(ours, peer, benchmark, [(name,) for name in SCRIPTS], REQUESTS // 2)
+                speed(ours, peer, benchmark, [(name,) for name in SCRIPTS], REQUESTS // 8, "50x1")
+            case ("clients", _, _):
+                speed(ours, peer, benchmark, STRING_LOADS, REQUESTS // 2, "256x1")
             case ("bullmq", _, modules):
-                speed(ours, peer, benchmark, [("BullMQ", modules)], 0)
+                speed(ours, peer, benchmark, [("BullMQ", modules)], 5000, "50x1")
             case ("memory", _, _):
                 memory(ours, peer)
             case ("pauses", _, _):

@@ -35,7 +35,7 @@ fn bytes_that_are_no_request_get_one_error_and_the_end() {
     let server = Server::with(&["--memory-only"]);
     for (bytes, error) in [
         (&b"*2\r\n+OK\r\n"[..], "-ERR Protocol error: expected '$', got '+'\r\n"),
-        (b"*9999999\r\n", "-ERR Protocol error: invalid multibulk length\r\n"),
+        (b"*9999999999\r\n", "-ERR Protocol error: invalid multibulk length\r\n"),
         (b"*1\n$4\nPING\n", "-ERR Protocol error: invalid multibulk length\r\n"),
         (b"*1\r\n$4\r\nPINGxx", "-ERR Protocol error: an argument must end with CR LF\r\n"),
         (b"*1\r\n$-1\r\n", "-ERR Protocol error: invalid bulk length\r\n"),

@@ -558,7 +558,7 @@ mod tests {
         let table: [(&[u8], &str); 18] = [
             (b"*2\r\n+OK\r\n", "Protocol error: expected '$', got '+'"),
             (b"*x\r\n", "Protocol error: invalid multibulk length"),
-            (b"*1048577\r\n", "Protocol error: invalid multibulk length"),
+            (b"*2147483648\r\n", "Protocol error: invalid multibulk length"),
             (b"*1\n", "Protocol error: invalid multibulk length"),
             (b"*1\r\n$-1\r\n", "Protocol error: invalid bulk length"),
             (b"*1\r\n$1001\r\n", "Protocol error: invalid bulk length, len=1001 max=1000"),

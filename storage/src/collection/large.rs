@@ -185,7 +185,7 @@ impl Large {
             DataType::List => self.ordered.splice(self.len(), 0, packed.items),
             DataType::Stream if self.is_below(packed.items) => {
                 packed.items.for_each(|item| replace(&mut self.named, None, owner_of(item)));
-                self.ordered.splice(self.len(), 0, packed.items)
+                self.ordered.splice(self.ordered.len(), 0, packed.items)
             }
             DataType::Hash | DataType::Set | DataType::SortedSet if self.len() == 0 => {
                 self.fill(packed.items)

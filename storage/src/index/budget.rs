@@ -83,11 +83,12 @@ impl Budget {
     }
 
     /// Whether a limit is exceeded once `extra_bytes` and `extra_items` are added, if the limit of bytes were higher by `slack`.
+    /// Without extra bytes that limit is ignored.
     pub(crate) fn over_by(&self, extra_bytes: u64, extra_items: u64, slack: u64) -> bool {
         let over_bytes =
             |max: u64| exceeds(self.used().counted(max), extra_bytes, Some(max.saturating_add(slack)));
         exceeds(self.items.load(Ordering::Relaxed), extra_items, self.max_items)
-            || self.max_bytes().is_some_and(over_bytes)
+            || extra_bytes > 0 && self.max_bytes().is_some_and(over_bytes)
     }
 
     /// Whether the limit of bytes is exceeded once `extra` bytes are added.

@@ -343,17 +343,22 @@ mod tests {
     }
 
     #[test]
-    fn the_slot_freed_last_is_used_first() {
+    fn the_lowest_chunk_with_room_is_used_first_and_an_empty_one_is_freed() {
         let mut slab = Slab::new();
         let slots: Vec<_> = (0..600).map(|i| slab.take(i, blob(), Lsn(1))).collect();
         slab.release(slots[3]);
         slab.release(slots[300]);
         slab.check();
-        assert_eq!(slab.take(0, blob(), Lsn(2)), slots[300]);
         assert_eq!(slab.take(0, blob(), Lsn(2)), slots[3]);
+        assert_eq!(slab.take(0, blob(), Lsn(2)), slots[300]);
         assert_eq!(slab.take(0, blob(), Lsn(2)), 600);
         slab.check();
         assert_eq!(slab.len(), 601);
+        (256..512).for_each(|slot| _ = slab.release(slot));
+        slab.check();
+        assert!(slab.get(300).is_none() && slab[300].is_free());
+        assert_eq!([slab.next_of(0, 256), slab.next_of(1, 0)], [Some(512), None]);
+        assert_eq!(slab.take(0, blob(), Lsn(3)), 256);
     }
 
     #[test]

@@ -83,7 +83,7 @@ fn a_script_ends_at_its_memory_limit_and_the_server_stays_small() {
         "local s = big while true do s = s .. s end",
         "pcall(string.rep, 'x', 1e9)",
         "local t = {} while true do pcall(table.insert, t, {}) end",
-        "coroutine.resume(coroutine.create(string.rep), 'x', 1e9)",
+        "coroutine.resume(coroutine.create(function() return ('x'):rep(1e9) end))",
         "local t = {big} for _ = 1, 14 do t = {t, t} end pcall(cjson.encode, t)",
         "local t = {big} for _ = 1, 14 do t = {t, t} end pcall(cmsgpack.pack, t)",
         "pcall(string.gsub, big, '', big)",
