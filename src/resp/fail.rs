@@ -30,8 +30,8 @@ pub enum Fail {
     NeedsUpgrade,
     /// Its keys have no elements: the command is retried when one has.
     Blocked(Box<Block>),
-    /// Clients that have waited longer are about to take elements of this key: the command is retried after them.
-    Behind(Vec<u8>),
+    /// Clients that have waited longer are about to take elements of this key, or else of any: the command is retried after them.
+    Behind(Option<Vec<u8>>),
     /// There is no room for a write of this many bytes: the command is retried when there is.
     NoRoom(usize),
     /// The key is moving to another replica set: the command is retried when it has arrived.
@@ -52,6 +52,8 @@ pub struct Block {
     pub timeout: Option<Duration>,
     /// For streams: the id after which each is read.
     pub after: Vec<StreamId>,
+    /// Or the consumer group that reads them.
+    pub group: Option<Vec<u8>>,
 }
 
 /// The result of a command.

@@ -151,7 +151,7 @@ fn a_blocked_client_is_served_between_the_commands_of_a_pipeline() {
             lines.iter().for_each(|line| assert!(!client.next().is_error(), "{line}"));
         };
         let mut readers = ["XREAD BLOCK 9000 STREAMS x $", "BLPOP list 9"].map(|line| blocked(&server, line));
-        pipeline(&["XADD x 1 end 1", "DEL x", "RPUSH list a", "DEL list", "XGROUP CREATE x g $ MKSTREAM"]);
+        pipeline(&["XADD x 1 end 1", "DEL x", "RPUSH list a", "FLUSHDB", "XGROUP CREATE x g $ MKSTREAM"]);
         assert_eq!(
             readers.each_mut().map(|reader| reader.next().to_string()),
             [r#"[["x", [["1-0", ["end", "1"]]]]]"#, r#"["list", "a"]"#]

@@ -53,20 +53,24 @@ fn consumers_have_a_reserve_that_producers_cannot_take_also_under_a_lowered_limi
                 ("MSET unacked_2 1 other 1", "-OOM…"),
             ],
         );
+        assert!(
+            eval(&mut client, "redis.call('lrem', 'q', 1, 2) redis.call('lpush', 'q', 2, ('v'):rep(500))")
+                .starts_with("-OOM")
+        );
         let allowed = "#!lua flags=allow-oom\nreturn redis.call('rpush', 'more', ('v'):rep(50000))";
         let taken = (0..100).take_while(|_| eval(&mut client, allowed).starts_with(':')).count();
         assert!((3..12).contains(&taken), "the reserve is bounded: {taken}");
+        client.say(&format!("CONFIG SET maxmemory {limit}"));
+        assert!(eval(&mut client, allowed).starts_with("-OOM"));
         // Whatever frees memory still works.
         assert_eq!(
             eval(&mut client, "redis.call('rpop', 'more') return redis.call('set', 'lock', 1)"),
             "+OK"
         );
         client.say("DEL more");
-        let len = client.say("XLEN s").int();
-        assert_eq!(
-            client.say("XREADGROUP GROUP g c STREAMS s >").items()[0].items()[1].items().len() as i64,
-            len - 20
-        );
+        // A read without a count leaves room for other consumers.
+        assert!(client.say("XREADGROUP GROUP g c STREAMS s >").items()[0].items()[1].items().len() > 900);
+        check(&mut client, &[("XAUTOCLAIM s g third 0 0", "[…")]);
     }
 }
 

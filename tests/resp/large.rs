@@ -95,6 +95,10 @@ fn a_consumer_that_is_far_behind_gets_the_entries_that_fit() {
     let [first, second] = ["XREADGROUP GROUP g c STREAMS x >"; 2].map(&mut count);
     assert_eq!(first + second, 90);
     assert_eq!(["XREADGROUP GROUP g c STREAMS x 0", "XREAD STREAMS x 0"].map(count), [first; 2]);
+    assert_eq!(
+        client.say(&format!("XREAD COUNT 1 STREAMS {} {}", "x ".repeat(90), "0 ".repeat(90))).items().len(),
+        first
+    );
     let claimed = client.say("XAUTOCLAIM x g other 0 0");
     assert_eq!(claimed.items()[1].items().len(), first);
     assert_eq!(

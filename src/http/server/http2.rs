@@ -33,7 +33,12 @@ use tokio::{
 };
 use tower::ServiceExt;
 
-use super::{HEADER_BYTES_MAX, Http, Thread, guarded::Guarded, unsent::UnsentBytes, without_empty_length};
+use super::{
+    HEADER_BYTES_MAX, Http, Thread,
+    guarded::Guarded,
+    unsent::{Counted, UnsentBytes},
+    without_empty_length,
+};
 use crate::{
     http::{grpc, layers::caller::Caller, message::body::Peeked},
     net::{budget::SMALL, port::Stop, stream::Stream},
@@ -230,12 +235,12 @@ impl Drop for Exchange {
 
 /// A piece of a reply that is not sent yet.
 struct Unsent {
-    bytes: Bytes,
+    bytes: Counted,
     exchange: Rc<Exchange>,
 }
 
 impl Unsent {
-    fn new(bytes: Bytes, exchange: Rc<Exchange>) -> Unsent {
+    fn new(bytes: Counted, exchange: Rc<Exchange>) -> Unsent {
         exchange.load.unsent.update(|unsent| unsent + 1);
         exchange.load.has_moved();
         Unsent { bytes, exchange }

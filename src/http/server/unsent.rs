@@ -13,6 +13,7 @@ use std::{
 };
 
 use axum::body::{Body, Bytes, HttpBody};
+use bytes::Buf;
 use http_body::{Frame, SizeHint};
 use tokio::{sync::Notify, time::sleep};
 
@@ -20,14 +21,17 @@ use crate::node::traffic::unread::{SlowReader, Unread};
 
 /// Shorter pieces fit into the buffers that every connection has.
 const COUNTED_MIN: usize = 64 << 10;
-/// A reply that is read within this time does not count.
-const COUNT_EVERY: Duration = Duration::from_millis(100);
+/// A client that takes [`SENT_MIN`] bytes in this time is reading, and does not count.
+const COUNT_EVERY: Duration = Duration::from_secs(1);
+const SENT_MIN: usize = 16 << 10;
 
 /// The unsent replies of one connection.
 #[derive(Debug)]
 pub(super) struct UnsentBytes {
     client: SocketAddr,
     bytes: AtomicUsize,
+    /// Since the last count.
+    sent: AtomicUsize,
     added: Notify,
     disconnected: Notify,
 }
@@ -37,19 +41,21 @@ impl UnsentBytes {
         Arc::new(UnsentBytes {
             client,
             bytes: AtomicUsize::new(0),
+            sent: AtomicUsize::new(0),
             added: Notify::new(),
             disconnected: Notify::new(),
         })
     }
 
     /// Counts a piece of a reply until the result is dropped.
-    pub fn count(self: &Arc<Self>, bytes: Bytes) -> Bytes {
-        if bytes.len() < COUNTED_MIN {
-            return bytes;
+    pub fn count(self: &Arc<Self>, bytes: Bytes) -> Counted {
+        let len = bytes.len();
+        if len < COUNTED_MIN {
+            return Counted(bytes, None);
         }
-        self.bytes.fetch_add(bytes.len(), Relaxed);
+        self.bytes.fetch_add(len, Relaxed);
         self.added.notify_one();
-        Bytes::from_owner(Counted(bytes, self.clone()))
+        Counted(bytes, Some((self.clone(), len)))
     }
 
     /// Counts each piece of a body.
@@ -62,12 +68,19 @@ impl UnsentBytes {
         loop {
             self.added.notified().await;
             let _reported = Reported(self, budget);
+            // The socket takes the beginning of a reply whether or not the client reads.
+            sleep(COUNT_EVERY / 10).await;
+            self.sent.store(0, Relaxed);
             while self.bytes.load(Relaxed) > 0 {
                 tokio::select! {
                     biased;
                     () = self.disconnected.notified() => return,
-                    () = sleep(COUNT_EVERY) => budget.set(self.clone(), self.bytes.load(Relaxed)),
+                    () = sleep(COUNT_EVERY) => {}
                 }
+                budget.set(
+                    self.clone(),
+                    if self.sent.swap(0, Relaxed) < SENT_MIN { self.bytes.load(Relaxed) } else { 0 },
+                );
             }
         }
     }
@@ -87,13 +100,13 @@ impl SlowReader for UnsentBytes {
 pub(super) struct CountedBody(Body, Arc<UnsentBytes>);
 
 impl HttpBody for CountedBody {
-    type Data = Bytes;
+    type Data = Counted;
     type Error = axum::Error;
 
     fn poll_frame(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
+    ) -> Poll<Option<Result<Frame<Counted>, axum::Error>>> {
         Pin::new(&mut self.0).poll_frame(cx).map_ok(|frame| frame.map_data(|bytes| self.1.count(bytes)))
     }
 
@@ -106,17 +119,31 @@ impl HttpBody for CountedBody {
     }
 }
 
-struct Counted(Bytes, Arc<UnsentBytes>);
+/// A piece of a reply, and the length that is counted for it.
+pub(super) struct Counted(Bytes, Option<(Arc<UnsentBytes>, usize)>);
 
-impl AsRef<[u8]> for Counted {
-    fn as_ref(&self) -> &[u8] {
+impl Buf for Counted {
+    fn remaining(&self) -> usize {
+        self.0.len()
+    }
+
+    fn chunk(&self) -> &[u8] {
         &self.0
+    }
+
+    fn advance(&mut self, sent: usize) {
+        if let Some((unsent, _)) = &self.1 {
+            unsent.sent.fetch_add(sent, Relaxed);
+        }
+        self.0.advance(sent);
     }
 }
 
 impl Drop for Counted {
     fn drop(&mut self) {
-        self.1.bytes.fetch_sub(self.0.len(), Relaxed);
+        if let Some((unsent, len)) = &self.1 {
+            unsent.bytes.fetch_sub(*len, Relaxed);
+        }
     }
 }
 

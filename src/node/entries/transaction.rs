@@ -4,7 +4,7 @@
 pub(crate) use emberkeep_storage::{Aborted, StringView, Transaction, Waiter, Watch, Write};
 use emberkeep_storage::{Error as EngineError, ErrorKind, Incr, PutOutcome};
 
-use crate::node::{AckBarrier, DataType, Entry, IncrOutcome, Key, Node, error::Error};
+use crate::node::{AckBarrier, DataType, Entry, IncrOutcome, Key, Node, error::Error, stream::StreamId};
 
 /// Why a transaction was not written.
 #[derive(Debug)]
@@ -78,9 +78,18 @@ impl Node {
         self.engine.defragment(pause);
     }
 
-    /// Whether the key has elements that a waiting client is about to take.
-    pub(crate) fn is_awaited(&self, key: Key<'_>) -> bool {
-        self.engine.is_awaited(key)
+    /// Joins the clients that wait for entries of these streams.
+    pub(crate) fn stream_waiter<'k>(
+        &self,
+        keys: impl IntoIterator<Item = (Key<'k>, StreamId)>,
+        group: Option<&[u8]>,
+    ) -> Waiter {
+        self.engine.stream_waiter(keys, group)
+    }
+
+    /// Whether this key, or else any key, has elements that a waiting client is about to get.
+    pub(crate) fn is_awaited(&self, key: Option<Key<'_>>) -> bool {
+        key.map_or_else(|| self.engine.is_any_awaited(), |key| self.engine.is_awaited(key))
     }
 }
 

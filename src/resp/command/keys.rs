@@ -56,8 +56,18 @@ pub struct Keys<'a, 'n> {
     message_bytes: usize,
     /// The uptime when its first script began. All its scripts and all its attempts share one time limit.
     pub scripts_since: Option<Duration>,
-    /// A command has added data, so the transaction is a producer whatever it takes afterwards.
-    pub has_produced: bool,
+    pub queue_role: QueueRole,
+}
+
+/// What a transaction does with queues. Only a consumer may use the reserve of a full store.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum QueueRole {
+    Undecided,
+    /// It took work before it added any data, and has not added to the key that it took from.
+    Consumer {
+        key_hash: u64,
+    },
+    Producer,
 }
 
 /// What follows the commit of a transaction.
@@ -116,7 +126,7 @@ impl<'a, 'n> Keys<'a, 'n> {
             afterwards: None,
             message_bytes: 0,
             scripts_since: None,
-            has_produced: false,
+            queue_role: QueueRole::Undecided,
         }
     }
 
@@ -219,7 +229,7 @@ impl<'a, 'n> Keys<'a, 'n> {
         if self.mode == Mode::Multi {
             Ok(())
         } else {
-            Err(Fail::Blocked(Box::new(Block { keys, data_type, timeout, after: Vec::new() })))
+            Err(Fail::Blocked(Box::new(Block { keys, data_type, timeout, after: Vec::new(), group: None })))
         }
     }
 

@@ -1,12 +1,14 @@
 //! A row of the table of commands. Arity, flags, positions of keys and groups are those of redis-server 7.2.
 
-use std::{pin::Pin, sync::Arc};
+use std::{hash::BuildHasher, pin::Pin, sync::Arc};
+
+use foldhash::fast::FixedState;
 
 use super::{
     control::Control,
     flag::Flag,
     key_spec::{KeySpec, KeyUse},
-    keys::Keys,
+    keys::{Keys, QueueRole},
 };
 use crate::{
     node::access::Right,
@@ -81,7 +83,7 @@ impl Command {
         if self.arity < 0 { words >= arity } else { words == arity }
     }
 
-    /// Runs its function in a transaction. One that takes work from a queue before it adds any data is a consumer.
+    /// Runs its function in a transaction, and updates the [`QueueRole`] if it has written.
     #[inline]
     pub fn apply(
         &self,
@@ -92,11 +94,14 @@ impl Command {
     ) -> Done {
         let room = keys.tx.room();
         let done = on_keys(keys, args, reply);
-        if keys.tx.room() != room && !keys.has_produced {
-            match self.has(Flag::Consumes) {
-                true => keys.tx.consumes(),
-                false => keys.has_produced = self.has(Flag::DenyOom),
-            }
+        if keys.tx.room() != room {
+            let hash = || FixedState::default().hash_one(args.get(1));
+            keys.queue_role = match keys.queue_role {
+                QueueRole::Undecided if self.has(Flag::Consumes) => QueueRole::Consumer { key_hash: hash() },
+                role if self.has(Flag::Consumes) || !self.has(Flag::DenyOom) => role,
+                role @ QueueRole::Consumer { key_hash } if key_hash != hash() => role,
+                _ => QueueRole::Producer,
+            };
         }
         done
     }

@@ -62,7 +62,10 @@ impl Blocked {
         let (client, namespace) = (session.client.clone(), session.namespace);
         client.about().blocking = Blocking::Waiting;
         let keys = args.range(block.keys.start, block.keys.end).iter().map(|bytes| Key { namespace, bytes });
-        let waiter = shared.node.waiter(keys, block.data_type);
+        let waiter = match block.after.is_empty() {
+            true => shared.node.waiter(keys, block.data_type),
+            false => shared.node.stream_waiter(keys.zip(block.after.iter().copied()), block.group.as_deref()),
+        };
         shared.blocked.fetch_add(1, Ordering::Relaxed);
         let deadline = block.timeout.and_then(|timeout| Instant::now().checked_add(timeout));
         Blocked {
@@ -77,6 +80,8 @@ impl Blocked {
 
     /// Resolves when the command is to run again.
     pub async fn woken(&mut self, shared: &Shared) -> Blocking {
+        // Another client may have taken what this one was woken for.
+        self.turn.0.notify_waiters();
         loop {
             let now = Instant::now();
             if self.deadline.is_some_and(|deadline| deadline <= now) {
@@ -86,11 +91,8 @@ impl Blocked {
                 return Blocking::Waiting;
             }
             tokio::select! {
-                biased;
                 () = self.client.unblocked.notified() => return self.client.about().blocking,
                 () = self.waiter.woken() => return Blocking::Waiting,
-                // Only now the waiter counts as waiting again.
-                () = async { self.turn.0.notify_waiters(); std::future::pending().await } => {}
                 () = sleep_until(self.deadline.into_iter().fold(now + CHECK_EVERY, Instant::min)) => {}
             }
         }

@@ -210,7 +210,7 @@ impl Connection {
                 }
                 // The replies so far stay, so that the pipeline still shares one sync.
                 Pause::Again(Fail::Behind(key)) => {
-                    self.let_others_go_first(&key).await;
+                    self.let_others_go_first(key.as_deref()).await;
                     self.check_lease().await?;
                 }
                 Pause::Again(fail) => {

@@ -120,9 +120,9 @@ impl Runner {
 fn run(control: &mut Control<'_>, command: &'static Command, args: Args<'_>, reply: &mut Reply<'_>) -> Next {
     let (shared, begin) = (control.shared, reply.len());
     if shared.blocked.load(Ordering::Relaxed) > 0
-        && let Some(key) = awaited_key(control, command, args)
+        && let Some(fail) = behind(control, command, args)
     {
-        return Next::Again(Fail::Behind(key.to_vec()));
+        return Next::Again(fail);
     }
     if shared.hub.is_monitored() && control.session.blocking == Blocking::No && !command.has(Flag::Admin) {
         shared.hub.show(&shown(control, args));
@@ -174,13 +174,19 @@ fn run(control: &mut Control<'_>, command: &'static Command, args: Args<'_>, rep
     next
 }
 
-/// A key of a write whose elements a blocked client is about to get. That client goes first, even in the middle of a pipeline.
-fn awaited_key<'a>(control: &Control<'_>, command: &Command, args: Args<'a>) -> Option<&'a [u8]> {
+/// Holds a write back if a blocked client is about to get elements of its keys. That client goes first, even in the middle of a pipeline.
+fn behind(control: &Control<'_>, command: &Command, args: Args<'_>) -> Option<Fail> {
     let Session { blocking, overtakes, namespace, .. } = *control.session;
     if command.needs != Right::Writer || blocking != Blocking::No || overtakes {
         return None;
     }
-    command.keys.of(args).into_iter().find(|bytes| control.shared.node.is_awaited(Key { namespace, bytes }))
+    let (node, keys) = (&control.shared.node, command.keys.of(args));
+    if keys.is_empty() && command.writes() {
+        return node.is_awaited(None).then_some(Fail::Behind(None));
+    }
+    keys.into_iter()
+        .find(|bytes| node.is_awaited(Some(Key { namespace, bytes })))
+        .map(|key| Fail::Behind(Some(key.to_vec())))
 }
 
 /// Whether the number of words is right, and the client may send this command now.

@@ -11,7 +11,7 @@ use crate::{
     resp::{
         command::{
             control::Control,
-            keys::{Afterwards, Keys, Mode},
+            keys::{Afterwards, Keys, Mode, QueueRole},
             listing,
             row::{Command, OnKeys, Run, TransactionCommand},
             script,
@@ -161,6 +161,9 @@ pub fn on_keys<T>(
         keys.scripts_since = scripts_since;
         let done = work(&mut keys, reply);
         scripts_since = keys.scripts_since;
+        if matches!(keys.queue_role, QueueRole::Consumer { .. }) {
+            keys.tx.consumes();
+        }
         if keys.barrier.is_elsewhere() {
             // The key has moved away since the check.
             return Err(Fail::Moving);

@@ -4,10 +4,7 @@ use super::{
     large::{BASE_CHARGE, HASH_LEN, Large, Mismatch},
     tree::charge_of,
 };
-use crate::format::{
-    collection::{DataType, Element, Items, Packed, Step, put_item},
-    stream::PENDING,
-};
+use crate::format::collection::{DataType, Element, Items, Packed, Step, put_item};
 
 /// A small collection has at most this many items …
 const SMALL_COUNT_MAX: usize = 128;
@@ -24,7 +21,6 @@ pub(crate) fn is_small(packed: Packed<'_>) -> bool {
 /// About the most that these steps add to the charge of a collection. `small`: its items, if it is small.
 pub(crate) fn growth_max(data_type: DataType, small: Option<Packed<'_>>, steps: &[u8]) -> u64 {
     let in_trees = |item: &[u8]| match data_type {
-        DataType::Stream if item[0] == PENDING => 2 * charge_of(item.len()),
         DataType::List | DataType::Stream => charge_of(item.len()),
         DataType::Set => charge_of(HASH_LEN + item.len()),
         DataType::SortedSet => 2 * charge_of(HASH_LEN + item.len()),

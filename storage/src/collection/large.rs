@@ -104,7 +104,10 @@ impl Large {
 
     /// Its memory in bytes.
     pub(crate) fn charge(&self) -> u64 {
-        BASE_CHARGE + self.named.charge() + self.ordered.charge()
+        // Not the index of pending entries: a higher charge would evict from the full cache of an earlier release.
+        BASE_CHARGE
+            + self.ordered.charge()
+            + if self.data_type == DataType::Stream { 0 } else { self.named.charge() }
     }
 
     /// At least the length of its items when they are packed.

@@ -26,7 +26,7 @@
 //! ```
 //!
 //! `take` is a rename: the edit begins with the value that the other key had before the frame, in the version of the edit. It is only
-//! the first step of an edit, and only in a `Txn` frame.
+//! the first step of an edit, and only in a `Txn` frame. The op of a renamed string repeats its content type.
 //!
 //! A step is resolved: it holds no condition, and does not depend on the layout of a collection in memory.
 

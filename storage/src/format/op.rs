@@ -167,10 +167,14 @@ impl<'a> Op<'a> {
             KIND_TOUCH => Ok(Op::Touch { key, deadline }),
             _ => {
                 let put = decode_put(r, flags, key, type_tag, deadline)?;
-                if tag != Tag::String && (put.encoding.is_some() || !put.content_type.is_empty()) {
+                collection::check(tag, put.value)?;
+                let may_have_type = || tag == Tag::Edit(None) && Op::Put(put).is_rename();
+                if tag != Tag::String
+                    && (put.encoding.is_some() || !put.content_type.is_empty() && !may_have_type())
+                {
                     return Err(Defect::Malformed);
                 }
-                collection::check(tag, put.value).map(|()| Op::Put(put))
+                Ok(Op::Put(put))
             }
         }
     }

@@ -36,7 +36,7 @@ pub(crate) struct Budget {
     max_items: Option<u64>,
     /// Can be changed while writes continue.
     max_bytes: AtomicU64,
-    /// The lowest bytes and items that consumers have found in a full cache since its limits were set.
+    /// The lowest bytes and items that consumers have found in a full cache since startup, or since a limit was lowered.
     lowest: [AtomicU64; 2],
 }
 
@@ -102,12 +102,19 @@ impl Budget {
         let is_left = |used: u64, max: Option<u64>, lowest: &AtomicU64, min: u64| {
             max.is_none_or(|max| {
                 let base = lowest.fetch_min(used, Ordering::Relaxed).max(max);
-                used.saturating_sub(base) <= (max / RESERVE_PART).max(min.min(max / 4))
+                used.saturating_sub(base) <= reserve_of(max, min)
             })
         };
         let (used, [bytes, items]) = (self.used(), &self.lowest);
         is_left(used.live_bytes(), self.max_bytes(), bytes, RESERVE_MIN.bytes)
             && is_left(used.items, self.max_items, items, RESERVE_MIN.items)
+    }
+
+    /// The bytes that one consumer should add at most: the free ones, and a part of the reserve that leaves room for others.
+    pub(crate) fn consumer_share(&self) -> u64 {
+        self.max_bytes().map_or(u64::MAX, |max| {
+            max.saturating_sub(self.used().bytes).max(reserve_of(max, RESERVE_MIN.bytes) / 4)
+        })
     }
 
     /// The bytes to free until both limits hold. Entries above a limit of items count with
@@ -156,8 +163,9 @@ impl Budget {
     /// Changes the limit of bytes. The caller must then evict down to it.
     pub(crate) fn set_max_bytes(&self, max: u64) {
         // `NO_LIMIT` would remove the limit, and a cache without one cannot get one again.
-        self.max_bytes.store(max.min(NO_LIMIT - 1), Ordering::Relaxed);
-        self.lowest[0].store(u64::MAX, Ordering::Relaxed);
+        if max < self.max_bytes.swap(max.min(NO_LIMIT - 1), Ordering::Relaxed) {
+            self.lowest[0].store(u64::MAX, Ordering::Relaxed);
+        }
     }
 
     /// The current usage.
@@ -180,6 +188,10 @@ impl Budget {
         shift(&self.bytes, before.bytes, after.bytes);
         shift(&self.tombstone_bytes, before.tombstone_bytes, after.tombstone_bytes);
     }
+}
+
+fn reserve_of(max: u64, min: u64) -> u64 {
+    (max / RESERVE_PART).max(min.min(max / 4))
 }
 
 fn exceeds(used: u64, extra: u64, max: Option<u64>) -> bool {

@@ -1,21 +1,15 @@
 //! Who wants to know that a key changes: clients that watch it for a transaction, and clients that wait for its elements.
 //!
 //! Every change marks all watchers of its key. It wakes only the oldest waiter, which wakes the next one when it leaves.
-//! Reading a stream takes nothing away from other readers, so all of its waiters wake together.
+//! A stream has such a queue for each consumer group. Its other readers take nothing away, so they wake together.
 
-use std::{
-    cell::Cell,
-    collections::VecDeque,
-    hash::{DefaultHasher, Hash, Hasher},
-    sync::Arc,
-    task::Waker,
-};
+use std::{collections::VecDeque, sync::Arc, task::Waker};
 
 use hashbrown::HashTable;
 
 use crate::{
     clock::UnixMillis,
-    format::{collection::DataType, op::Key},
+    format::{collection::DataType, op::Key, stream::StreamId},
     index::{
         blob::Blob,
         hash::{kept, spread},
@@ -25,42 +19,30 @@ use crate::{
 
 /// The signal of one client, shared by all its keys.
 #[derive(Debug, Default)]
-pub(crate) struct Signal(Mutex<SignalState>);
-
-#[derive(Debug, Default)]
-struct SignalState {
-    is_raised: bool,
-    /// Its client was woken, and has not looked at its keys yet.
-    is_due: bool,
-    waker: Option<Waker>,
-}
+pub(crate) struct Signal(Mutex<(bool, Option<Waker>)>);
 
 impl Signal {
-    fn lock(&self) -> MutexGuard<'_, SignalState> {
+    fn lock(&self) -> MutexGuard<'_, (bool, Option<Waker>)> {
         self.0.lock().expect("nothing panics under this lock")
     }
 
     fn raise(&self) {
-        let before =
-            std::mem::replace(&mut *self.lock(), SignalState { is_raised: true, is_due: true, waker: None });
-        before.waker.into_iter().for_each(Waker::wake);
+        let (_, waker) = std::mem::replace(&mut *self.lock(), (true, None));
+        waker.into_iter().for_each(Waker::wake);
     }
 
     pub(crate) fn is_raised(&self) -> bool {
-        self.lock().is_raised
+        self.lock().0
     }
 
-    /// Lowers it, and returns whether it was raised. If not, its client waits again, and `waker` is woken when it is raised.
+    /// Lowers it, and returns whether it was raised. If not, `waker` is woken when it is.
     pub(crate) fn take(&self, waker: &Waker) -> bool {
-        let mut state = self.lock();
-        let is_due = state.is_raised;
-        *state = SignalState { is_raised: false, is_due, waker: Some(waker.clone()) };
-        is_due
+        std::mem::replace(&mut *self.lock(), (false, Some(waker.clone()))).0
     }
 }
 
 /// Which changes of a key raise a signal.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Interest {
     /// All of them.
     Changes,
@@ -68,6 +50,10 @@ pub(crate) enum Interest {
     Writes,
     /// Writes that leave a collection of this type.
     Elements(DataType),
+    /// Writes that leave a stream with an entry behind this id.
+    Entries(StreamId),
+    /// Writes that leave entries for this consumer group, and the end of the group.
+    Group(Box<[u8]>),
 }
 
 #[derive(Debug)]
@@ -77,31 +63,39 @@ struct Watched {
     watchers: Signals,
     /// Apart, so that a push does not visit every idle worker of its queue.
     waiters: Signals,
-    /// How many of the waiters wait for a stream.
-    readers: usize,
-    /// The [`news_of`] its stream after the last change.
-    news: Cell<Option<u64>>,
 }
 
 impl Watched {
-    /// Wakes all who wait for a stream, unless nothing has changed for them. `blob`: the new value.
-    fn tell_readers(&self, blob: Option<&Blob>) {
-        let news = blob.and_then(news_of);
-        // A client that waits for a group must learn that its stream is gone. It may have joined after the last change.
-        let has_changed = self.news.replace(news) != news || news.is_none();
-        let is_reader = |(interest, _): &&(Interest, _)| *interest == Interest::Elements(DataType::Stream);
-        if has_changed && self.readers > 0 {
-            self.waiters.iter().filter(is_reader).for_each(|(_, signal)| signal.raise());
+    /// The waiters that would get an answer from this value; `None`: the key is absent. Of each queue only the oldest.
+    fn ready<'a>(&'a self, blob: Option<&'a Blob>) -> impl Iterator<Item = &'a (Interest, Arc<Signal>)> {
+        let (data_type, stream) =
+            (blob.and_then(Blob::data_type), blob.and_then(|blob| blob.collection(UnixMillis(0))?.stream()));
+        let (last, mut groups) =
+            (stream.and_then(|stream| stream.id_at(stream.len().wrapping_sub(1))), Vec::new());
+        let ready = self.waiters.iter().filter(move |(interest, _)| match interest {
+            Interest::Elements(DataType::Stream) | Interest::Changes | Interest::Writes => false,
+            Interest::Elements(wanted) => data_type == Some(*wanted),
+            Interest::Entries(after) => last > Some(*after),
+            Interest::Group(name) if groups.contains(&name) => false,
+            Interest::Group(name) => {
+                groups.push(name);
+                stream.and_then(|stream| stream.group(name)).is_none_or(|group| last > Some(group.last_id))
+            }
+        });
+        // The next one is woken when this one leaves.
+        ready.take(if stream.is_some() { usize::MAX } else { 1 })
+    }
+
+    fn changed(&self, blob: Option<&Blob>) {
+        self.ready(blob).for_each(|(_, signal)| signal.raise());
+        // These have not said what they wait for in a stream.
+        if blob.is_none_or(|blob| matches!(blob.data_type(), None | Some(DataType::Stream))) {
+            self.waiters
+                .iter()
+                .filter(|(interest, _)| *interest == Interest::Elements(DataType::Stream))
+                .for_each(|(_, signal)| signal.raise());
         }
     }
-}
-
-/// A hash of all that readers of a stream wait for. Otherwise each idle consumer that notes its presence would wake all others.
-fn news_of(blob: &Blob) -> Option<u64> {
-    let (stream, mut hasher) = (blob.collection(UnixMillis(0))?.stream()?, DefaultHasher::new());
-    (stream.id_at(stream.len().wrapping_sub(1)), stream.added()).hash(&mut hasher);
-    stream.groups().for_each(|group| (group.name, group.last_id).hash(&mut hasher));
-    Some(hasher.finish())
 }
 
 /// The oldest first.
@@ -120,13 +114,10 @@ impl Watchers {
         let hash = kept(hash);
         let entry =
             self.0.entry(spread(hash), |watched| watched.key.key() == key, |watched| spread(watched.hash));
-        let new = || {
-            let (watchers, waiters, readers, news) = Default::default();
-            Watched { hash, key: Blob::bare(key), watchers, waiters, readers, news }
-        };
-        let Watched { watchers, waiters, readers, .. } = entry.or_insert_with(new).into_mut();
-        *readers += usize::from(interest == Interest::Elements(DataType::Stream));
-        if matches!(interest, Interest::Elements(_)) { waiters } else { watchers }
+        let new =
+            || Watched { hash, key: Blob::bare(key), watchers: Signals::new(), waiters: Signals::new() };
+        let Watched { watchers, waiters, .. } = entry.or_insert_with(new).into_mut();
+        if matches!(interest, Interest::Changes | Interest::Writes) { watchers } else { waiters }
             .push_back((interest, signal));
     }
 
@@ -134,13 +125,10 @@ impl Watchers {
         let Ok(mut entry) = self.0.find_entry(spread(kept(hash)), |watched| watched.key.key() == key) else {
             return;
         };
-        let Watched { watchers, waiters, readers, .. } = entry.get_mut();
+        let Watched { watchers, waiters, .. } = entry.get_mut();
         for signals in [&mut *watchers, &mut *waiters] {
             if let Some(at) = signals.iter().position(|(_, other)| Arc::ptr_eq(other, signal)) {
-                let is_reader = signals
-                    .remove(at)
-                    .is_some_and(|(interest, _)| interest == Interest::Elements(DataType::Stream));
-                *readers -= usize::from(is_reader);
+                signals.remove(at);
             }
         }
         if watchers.is_empty() && waiters.is_empty() {
@@ -156,36 +144,31 @@ impl Watchers {
     pub(super) fn written(&self, hash: u32, blob: &Blob) {
         let Some(watched) = self.of(hash, blob.key()) else { return };
         watched.watchers.iter().for_each(|(_, signal)| signal.raise());
-        watched.tell_readers(Some(blob));
-        self.wake_oldest(hash.into(), blob);
+        watched.changed(Some(blob));
     }
 
-    /// The client that has waited longest for the elements of this value.
-    fn oldest(&self, hash: u64, blob: &Blob) -> Option<&Signal> {
-        let wanted = Interest::Elements(blob.data_type().filter(|of| *of != DataType::Stream)?);
-        let mut waiters = self.of(kept(hash), blob.key())?.waiters.iter();
-        waiters.find(|(interest, _)| *interest == wanted).map(|(_, signal)| &**signal)
-    }
-
-    /// Whether a client is about to take elements of this value, or to read them.
+    /// Whether a waiter is about to take elements of this value, or to read them.
     pub(crate) fn is_awaited(&self, hash: u64, blob: &Blob) -> bool {
-        match blob.data_type() {
-            Some(DataType::Stream) => self
-                .of(kept(hash), blob.key())
-                .is_some_and(|watched| watched.waiters.iter().any(|(_, signal)| signal.lock().is_due)),
-            _ => self.oldest(hash, blob).is_some(),
-        }
+        self.of(kept(hash), blob.key()).is_some_and(|watched| watched.ready(Some(blob)).next().is_some())
     }
 
-    /// Wakes the [`oldest`](Self::oldest) client.
-    pub(crate) fn wake_oldest(&self, hash: u64, blob: &Blob) {
-        self.oldest(hash, blob).into_iter().for_each(Signal::raise);
+    /// The keys that have waiters.
+    pub(crate) fn keys(&self) -> impl Iterator<Item = &Blob> {
+        self.0.iter().filter(|watched| !watched.waiters.is_empty()).map(|watched| &watched.key)
+    }
+
+    /// Wakes the next of each queue, after a waiter has left.
+    pub(crate) fn wake_next(&self, hash: u64, key: Key<'_>, blob: Option<&Blob>) {
+        let ready = self.of(kept(hash), key).into_iter().flat_map(|watched| watched.ready(blob));
+        ready
+            .filter(|(interest, _)| !matches!(interest, Interest::Entries(_)))
+            .for_each(|(_, signal)| signal.raise());
     }
 
     /// The key is removed.
     pub(super) fn removed(&self, hash: u32, key: Key<'_>) {
         let Some(watched) = self.of(hash, key) else { return };
-        watched.tell_readers(None);
+        watched.changed(None);
         watched
             .watchers
             .iter()

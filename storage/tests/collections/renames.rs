@@ -18,6 +18,9 @@ use crate::{copy::copy_whole, follow::ship, golden::pinned_in};
 
 const NAMES: u64 = 24;
 
+/// A primary and its replica.
+type Pair = [Engine; 2];
+
 fn latest(engine: Engine) -> Engine {
     engine.upgrade_format_to(3).unwrap();
     engine
@@ -45,7 +48,7 @@ fn shuffle(engine: &Engine, random: &mut Random) {
 
 /// Renames on the primary, and ships that to the replica, whenever either writes to a snapshot.
 #[derive(Clone, Debug, Default)]
-struct Busy(Arc<Mutex<Option<([Engine; 2], Random)>>>);
+struct Busy(Arc<Mutex<Option<(Pair, Random)>>>);
 
 impl Busy {
     fn work(&self, transactions: usize) {
@@ -153,4 +156,38 @@ fn the_golden_ops_of_a_rename_have_these_bytes() {
     all.iter().for_each(|op| op.encode(&mut ops));
     assert!(ops.len() < 100);
     assert_eq!(Ops::parse(&pinned_in("v3", "rename-ops", &ops)).unwrap().iter().count(), 3);
+}
+
+#[test]
+fn a_renamed_value_counts_once_during_startup() {
+    let settings =
+        Settings { max_bytes: Some(400_000), staging_bytes: 16 << 10, stripes: Some(4), ..settings() };
+    let lab = Lab::new(settings);
+    let engine = latest(lab.open().unwrap());
+    (0..25).for_each(|_| push(&engine, "0", &[7; 1000], 10));
+    (0..100).for_each(|number| put(&engine, &format!("string-{number}"), &[7; 500]));
+    for number in 0..8 {
+        assert!(run(&engine, |tx| Ok(
+            tx.rename(number.to_string().as_str().into(), (number + 1).to_string().as_str().into())
+        )));
+        assert_holds(&killed(&lab).open().unwrap(), &state(&engine));
+    }
+}
+
+#[test]
+fn a_reader_of_changes_gets_the_length_and_the_media_type_of_a_renamed_string() {
+    let engine = latest(Lab::new(settings()).open().unwrap());
+    engine
+        .put("old", Write { content_type: Some("text/plain"), ..Write::new(&[7; 5000]) })
+        .unwrap()
+        .wait()
+        .unwrap();
+    let mut reader = engine.read_changes(0, None).unwrap();
+    run(&engine, |tx| Ok(tx.rename("old".into(), "new".into())));
+    let emberkeep_storage::What::Put(new) =
+        reader.read(1 << 20, 0, &|key| key == b"new").unwrap().remove(0).what
+    else {
+        panic!()
+    };
+    assert_eq!((new.value_len, new.content_type.as_deref()), (5000, Some("text/plain")));
 }

@@ -5,7 +5,10 @@ use std::{
     task::{Context, Waker},
 };
 
-use emberkeep_storage::{Waiter, Watch};
+use emberkeep_storage::{
+    Waiter, Watch,
+    stream::{Fields, Group, Record, StreamId},
+};
 
 use super::*;
 
@@ -113,4 +116,26 @@ fn a_key_is_awaited_while_it_has_elements_of_the_type_that_a_waiter_wants() {
     );
     drop(waiting);
     assert!(!engine.is_awaited("list".into()));
+}
+
+#[test]
+fn an_entry_wakes_the_readers_before_it_and_one_consumer_of_each_group() {
+    let engine = upgraded(&Lab::new(settings()));
+    let (id, mut packed) = (|millis| StreamId { millis, seq: 0 }, Vec::new());
+    let insert = |record| {
+        run(&engine, |tx| {
+            tx.edit("x".into(), DataType::Stream).map(|mut stream| stream.insert_record(record))
+        })
+    };
+    [b"a", b"b"]
+        .into_iter()
+        .for_each(|name| insert(Record::Group(Group { name, last_id: id(0), entries_read: None })));
+    let mut waiters = Vec::from(
+        [(0, Some("a")), (0, Some("a")), (0, Some("b")), (0, None), (4, None), (5, None)]
+            .map(|(after, group)| engine.stream_waiter([("x".into(), id(after))], group.map(str::as_bytes))),
+    );
+    insert(Record::Entry(id(5), Fields::pack([&b"f"[..], b"v"], &mut packed).unwrap()));
+    assert_eq!(Vec::from_iter(waiters.iter().map(is_woken)), [true, false, true, true, true, false]);
+    waiters.remove(0);
+    assert!(is_woken(&waiters[0]));
 }

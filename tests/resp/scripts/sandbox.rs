@@ -28,6 +28,7 @@ fn a_script_ends_at_its_time_limit_whatever_it_catches_and_writes_nothing() {
         "string.gsub(string.rep('(', 1e6), '%b()', '')",
         "string.gsub('a', '.', spin)",
         "table.sort({3, 2, 1}, spin)",
+        "collectgarbage('setpause', 0) collectgarbage('setstepmul', 0) collectgarbage() while true do cjson.new() end",
         r"local a = ('\0'):rep(1e3):rep(1e4) local b = a .. 'x' while true do local _ = a < b end",
         "local a, t = ('a'):rep(1e6), {} local b = a .. 'x' for n = 1, 1e5 do t[n] = n % 2 == 0 and a or b end table.sort(t)",
         "local t = {} for i = 28, 0, -1 do t[2 ^ i] = 1 end t[3] = 1 while true do table.insert(t, 1, 1) end",

@@ -5,7 +5,7 @@ use crate::{
         Collection,
         stream::{Fields, Stream, StreamId},
     },
-    resp::{command::keys::Keys, fail::Fail, wire::reply::Reply},
+    resp::{fail::Fail, wire::reply::Reply},
 };
 
 pub const INVALID: Fail = Fail::text("ERR Invalid stream ID specified as stream command argument");
@@ -77,35 +77,5 @@ pub fn write_entry((id, fields): (StreamId, Fields<'_>), reply: &mut Reply<'_>) 
     for (name, value) in fields {
         reply.bulk(name);
         reply.bulk(value);
-    }
-}
-
-/// The room for the entries of one stream, in a reply and in its transaction. A consumer that is far behind gets those that fit.
-#[derive(Debug)]
-pub struct Room {
-    bytes: usize,
-    /// What each delivery adds to the transaction.
-    record_len: usize,
-    is_used: bool,
-}
-
-impl Room {
-    /// One of `shares` equal parts. `member`: the group and the consumer whose deliveries are logged.
-    pub fn new(
-        keys: &Keys<'_, '_>,
-        reply: &Reply<'_>,
-        member: Option<(&[u8], &[u8])>,
-        shares: usize,
-    ) -> Room {
-        let record_len = member.map_or(0, |(group, name)| group.len() + name.len() + 80);
-        // The rest is for the other commands of a transaction.
-        Room { bytes: reply.room().min(keys.tx.room()) / 4 * 3 / shares, record_len, is_used: false }
-    }
-
-    /// Whether an entry fits. The first one always does, because an empty reply would mean that there is none.
-    pub fn takes(&mut self, fields: Option<Fields<'_>>) -> bool {
-        let len = fields.map_or(0, |fields| fields.packed_len() + 24 * fields.count()) + 64;
-        self.bytes = self.bytes.saturating_sub(len.max(self.record_len));
-        !std::mem::replace(&mut self.is_used, true) || self.bytes > 0
     }
 }

@@ -5,6 +5,7 @@
 //! | `id` | ids in arguments and replies |
 //! | `entries` | adding, deleting and trimming |
 //! | `read` | ranges, and `XREAD` with and without a group |
+//! | `room` | how many entries fit into a reply |
 //! | `groups` | `XGROUP`, and the position of a group |
 //! | `pending` | acknowledging, listing and claiming |
 //! | `info` | `XINFO` |
@@ -15,6 +16,7 @@ mod id;
 mod info;
 mod pending;
 mod read;
+mod room;
 
 use super::{
     key_spec::{KeySpec, ONE_KEY},

@@ -2,7 +2,8 @@
 
 use super::{
     groups::{acknowledge, no_key_or_group, seen},
-    id::{self, Room, stream_of, write_entry, write_id},
+    id::{self, stream_of, write_entry, write_id},
+    room::Room,
 };
 use crate::{
     node::{
@@ -224,7 +225,7 @@ pub fn xautoclaim(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>
             .filter(|count| (1..=i64::MAX / 16).contains(count))
             .ok_or(Fail::text("ERR COUNT must be > 0"))? as usize;
     }
-    let mut room = Room::new(keys, reply, Some((&args[2], &args[3])), 1);
+    let mut room = Room::new(keys, reply, Some((&args[2], &args[3])));
     let (now, mut editor) = (keys.now().0, keys.edit(&args[1], DataType::Stream)?);
     let stream = stream_of(editor.view());
     let mut claim = Claim { only_ids, ..Claim::new(&stream, args, idle_min, now)? };

@@ -4,7 +4,8 @@ use std::{ops::Range, time::Duration};
 
 use super::{
     groups::{Counter, no_key_or_group, seen},
-    id::{self, Room, stream_of, write_entry, write_id},
+    id::{self, stream_of, write_entry, write_id},
+    room::Room,
 };
 use crate::{
     node::{
@@ -118,7 +119,7 @@ impl<'a> Request<'a> {
     }
 
     /// The ranks of the entries after an id, as far as the count and the room allow.
-    fn after(&self, stream: &Stream<'_>, id: StreamId, mut room: Room) -> Range<usize> {
+    fn after(&self, stream: &Stream<'_>, id: StreamId, room: &mut Room) -> Range<usize> {
         let start = id.next().map_or(stream.len(), |first| stream.rank_of(first));
         start
             ..start
@@ -126,10 +127,6 @@ impl<'a> Request<'a> {
                     .entries(start..start.saturating_add(self.count_max()))
                     .take_while(|(_, fields)| room.takes(Some(*fields)))
                     .count()
-    }
-
-    fn room(&self, keys: &Keys<'_, '_>, reply: &Reply<'_>) -> Room {
-        Room::new(keys, reply, self.member, self.keys.len())
     }
 
     fn count_max(&self) -> usize {
@@ -181,6 +178,7 @@ pub fn xread(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>, has
         }
     }
     let (begin, mut served) = (reply.len(), 0usize);
+    let room = &mut Room::new(keys, reply, request.member.filter(|_| !request.no_ack));
     for (key, id) in names.iter().zip(&after) {
         let before = reply.len();
         if reply.proto() == Proto::Two {
@@ -188,8 +186,8 @@ pub fn xread(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>, has
         }
         reply.bulk(key);
         let has_any = match request.member {
-            Some(member) => read_as(keys, &request, member, (key, *id), has_waited, reply)?,
-            None => read(keys, &request, key, *id, reply),
+            Some(member) => read_as(keys, &request, member, (key, *id), has_waited, room, reply)?,
+            None => read(keys, &request, key, *id, room, reply),
         };
         served += usize::from(has_any);
         if !has_any {
@@ -203,7 +201,13 @@ pub fn xread(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>, has
         return Ok(());
     }
     if let Some(timeout) = request.block {
-        keys.block_afterwards(Block { keys: request.keys, data_type: DataType::Stream, timeout, after });
+        keys.block_afterwards(Block {
+            keys: request.keys,
+            data_type: DataType::Stream,
+            timeout,
+            after,
+            group: request.member.map(|(group, _)| group.to_vec()),
+        });
     }
     reply.nil_array();
     Ok(())
@@ -215,11 +219,12 @@ fn read(
     request: &Request<'_>,
     key: &[u8],
     id: StreamId,
+    room: &mut Room,
     reply: &mut Reply<'_>,
 ) -> bool {
     let Ok(found) = keys.read(key, DataType::Stream) else { return false };
     let stream = stream_of(found.view());
-    let ranks = request.after(&stream, id, request.room(keys, reply));
+    let ranks = request.after(&stream, id, room);
     reply.array(ranks.len());
     stream.entries(ranks.clone()).for_each(|entry| write_entry(entry, reply));
     !ranks.is_empty()
@@ -232,20 +237,23 @@ fn read_as(
     (group, name): (&[u8], &[u8]),
     (key, id): (&[u8], StreamId),
     has_waited: bool,
+    room: &mut Room,
     reply: &mut Reply<'_>,
 ) -> Result<bool, Fail> {
-    let (now, mut room, mut editor) =
-        (keys.now().0, request.room(keys, reply), keys.edit(key, DataType::Stream)?);
+    let (now, mut editor) = (keys.now().0, keys.edit(key, DataType::Stream)?);
     let stream = stream_of(editor.view());
     let (mut consumer, is_new) = seen(&stream, group, name, now);
     let pending = |id, deliveries| {
         Record::Pending(Pending { group, id, consumer: name, delivered_at: now, deliveries })
     };
-    let (mut records, mut has_any) = (Vec::new(), true);
+    let mut records = Vec::new();
+    let has_any;
     if let Some(first) = id.next() {
         let owned = stream.pending_of(group, name, first).map(|pending| (pending, stream.entry(pending.id)));
         let owned: Vec<_> =
             owned.take(request.count_max()).take_while(|(_, fields)| room.takes(*fields)).collect();
+        // An empty history would mean that nothing is pending, so the stream is left out instead.
+        has_any = !owned.is_empty() || !room.is_full();
         reply.array(owned.len());
         for (Pending { id, deliveries, .. }, fields) in owned {
             if let Some(fields) = fields {

@@ -78,12 +78,12 @@ impl Connection {
     }
 
     /// Waits a moment for the clients that were woken. One that is stuck delays this one by [`BEHIND_MAX`] at most.
-    pub(super) async fn let_others_go_first(&mut self, bytes: &[u8]) {
+    pub(super) async fn let_others_go_first(&mut self, key: Option<&[u8]>) {
         let (deadline, ended) = (
             *self.no_room_since.get_or_insert_with(Instant::now) + BEHIND_MAX,
             self.shared.turn_ended.notified(),
         );
-        if self.shared.node.is_awaited(Key { namespace: self.session.namespace, bytes }) {
+        if self.shared.node.is_awaited(key.map(|bytes| Key { namespace: self.session.namespace, bytes })) {
             timeout_at(deadline, ended).await.ok();
         }
         self.session.overtakes = Instant::now() >= deadline;

@@ -96,6 +96,12 @@ const TIME_LIMIT: &[Patch] = &[
         "if (__builtin_expect(G(L)->ticks != lua_now(), 0)) Protect(lua_checktime(L)); if (0 &&",
     ),
     ("lvm.c", "StkId top = L->base + last + 1;", "if (total > 2 && isLua(L->ci)) lua_checktime(L); @"),
+    // A script can make each allocation collect all garbage. The collector must not raise the error, so it only stops.
+    (
+        "lgc.c",
+        "void luaC_step (lua_State *L) {",
+        "@ if (G(L)->ticks != lua_now() && G(L)->must_end && G(L)->must_end(G(L)->guard)) return;",
+    ),
     ("llex.c", "void luaX_next (LexState *ls) {", "@ lua_checktime(ls->L);"),
     ("lauxlib.c", "luaL_prepbuffer (luaL_Buffer *B) {", "@ lua_checktime(B->L);"),
     ("lauxlib.c", "luaL_addvalue (luaL_Buffer *B) {", "@ lua_checktime(B->L);"),

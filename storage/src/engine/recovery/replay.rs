@@ -119,6 +119,9 @@ impl<'a> Replay<'a> {
             self.hand_over();
             drop(self.queue.drain_to(0, self.queue.lock()));
             changes.iter_mut().for_each(|(_, record)| index.resolve_rename(record));
+            // All at once: in between, the value has both keys, and others would be evicted for it.
+            changes.drain(..).for_each(|(stripe, record)| index.lock(stripe).replay(&mut vec![record]));
+            self.queue.eviction.make_room();
         }
         changes.drain(..).for_each(|(stripe, record)| self.push(stripe, record));
         self.changes = changes;

@@ -91,7 +91,7 @@ pub enum What {
     Flush,
 }
 
-/// A value that was written. A change of a collection, or of a part of a string, has no entry.
+/// A value that was written. A change of a collection or of a part of a string, and the rename of a long string, have no entry.
 #[derive(Clone, Debug)]
 pub struct NewValue {
     /// The key.
@@ -228,8 +228,11 @@ impl Chosen<'_> {
         let (key, version) = (put.key.bytes.to_vec(), put.version.unwrap_or(lsn.0));
         let deadline = put.deadline.map(|at| self.moment.to_system(at));
         let tag = Tag::of_put(put);
+        let content_type =
+            std::str::from_utf8(put.content_type).ok().filter(|text| !text.is_empty()).map(str::to_owned);
         if tag != Tag::String {
-            let content_type = tag.data_type().map(|data_type| data_type.media_type().to_owned());
+            let content_type =
+                tag.data_type().map(|data_type| data_type.media_type().to_owned()).or(content_type);
             let value_len = if tag == Tag::Edit(None) { Edit::of(None, put.value).len } else { None };
             return NewValue {
                 key,
@@ -248,10 +251,7 @@ impl Chosen<'_> {
             key,
             version,
             deadline,
-            content_type: std::str::from_utf8(put.content_type)
-                .ok()
-                .filter(|text| !text.is_empty())
-                .map(str::to_owned),
+            content_type,
             value_len,
             entry: room.map(|_| Entry::new(Blob::new(put), lsn, put.deadline)),
         }

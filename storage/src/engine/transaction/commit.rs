@@ -42,6 +42,9 @@ use crate::{
 /// only estimated. The reserve of consumers reaches further.
 const SLACK_PART: u64 = 64;
 
+/// A full store takes the rename of a long value if its key grows by at most this many bytes.
+const RENAME_GROWTH_MAX: usize = 64;
+
 /// Why a commit has written nothing. `bytes`: about the length of its frame.
 #[derive(Debug)]
 pub(super) enum Retry {
@@ -140,7 +143,8 @@ impl Plan {
                 }
                 // Its header changes in place when entries are removed.
                 Step::Insert([stream::HEADER, ..]) if data_type == Some(DataType::Stream) => {}
-                Step::Insert(_) | Step::Take { .. } => self.adds = true,
+                Step::Insert(_) => self.adds = true,
+                Step::Take { .. } => unreachable!("it is added below"),
                 Step::Patch { offset, bytes } => (self.adds, len) = (true, len.max(offset + bytes.len())),
             }
         }
@@ -149,10 +153,14 @@ impl Plan {
         let end = self.payload.len();
         Edit { base, len: data_type.is_none().then_some(len), steps: &[] }.encode(self.payload.ready());
         if let Some(Key { namespace, bytes }) = old_key {
+            self.adds |= key.bytes.len() > bytes.len() + RENAME_GROWTH_MAX;
             Step::Take { namespace, key: bytes }.encode(&mut self.payload);
         }
         self.payload.extend_from_slice(&state.steps);
-        let edit = Blob::new(&Put::plain(key, Tag::Edit(data_type), &self.payload[end..]));
+        // Readers of changes have not seen the media type under the new key.
+        let content_type = if old_key.is_some() { value.content_type() } else { &[] };
+        let edit =
+            Blob::new(&Put { content_type, ..Put::plain(key, Tag::Edit(data_type), &self.payload[end..]) });
         self.payload.truncate(end);
         Change::Edit(edit, state.deadline)
     }

@@ -291,6 +291,11 @@ impl<'e> Transaction<'e> {
         self.consumes = true;
     }
 
+    /// The memory that it should take at most, if it is a consumer and has the choice.
+    pub fn consumer_share(&self) -> u64 {
+        self.core.index.budget().consumer_share()
+    }
+
     /// About the bytes that it may still write.
     pub fn room(&self) -> usize {
         self.quota.bytes_max.saturating_sub(self.quota.bytes)

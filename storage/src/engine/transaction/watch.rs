@@ -8,7 +8,7 @@ use crate::{
         core::{Core, Engine},
         ops::{ack::AckBarrier, resolve::Current},
     },
-    format::{collection::DataType, op::Key},
+    format::{collection::DataType, op::Key, stream::StreamId},
     index::{
         stripe::Stripe,
         watchers::{Interest, Signal},
@@ -58,7 +58,7 @@ impl Drop for Registration {
             self.locked(key, |stripe, hash, current| {
                 stripe.watchers.remove(hash, key, &self.signal);
                 // This one may have been woken for elements that are still there.
-                current.live().into_iter().for_each(|live| stripe.watchers.wake_oldest(hash, &live.blob));
+                stripe.watchers.wake_next(hash, key, current.live().map(|live| &live.blob));
             });
         }
     }
@@ -80,14 +80,38 @@ impl Engine {
 
     /// Joins the queue of each key. Look at the keys after this call: only later writes wake the waiter.
     pub fn waiter<'k>(&self, keys: impl IntoIterator<Item = Key<'k>>, data_type: DataType) -> Waiter {
-        let mut watched = Registration::new(&self.core);
-        let mut unused = AckBarrier::default();
-        keys.into_iter().for_each(|key| unused.and(watched.add(key, |_| Interest::Elements(data_type))));
+        self.waiter_for(keys.into_iter().map(|key| (key, Interest::Elements(data_type))))
+    }
+
+    /// As [`waiter`](Self::waiter), for the entries of streams behind an id, or else for those that a group has not delivered.
+    pub fn stream_waiter<'k>(
+        &self,
+        keys: impl IntoIterator<Item = (Key<'k>, StreamId)>,
+        group: Option<&[u8]>,
+    ) -> Waiter {
+        // Of a key that is named twice, the lower id counts.
+        let mut keys = Vec::from_iter(keys);
+        keys.sort_unstable();
+        self.waiter_for(keys.into_iter().map(|(key, after)| {
+            (key, group.map_or(Interest::Entries(after), |name| Interest::Group(name.into())))
+        }))
+    }
+
+    fn waiter_for<'k>(&self, keys: impl Iterator<Item = (Key<'k>, Interest)>) -> Waiter {
+        let (mut watched, mut unused) = (Registration::new(&self.core), AckBarrier::default());
+        keys.for_each(|(key, interest)| unused.and(watched.add(key, |_| interest)));
         Waiter(watched)
     }
 
-    /// Whether the key has a collection, and a [`Waiter`] waits for its type; of a stream, one that was woken and does not wait
-    /// again yet. Another client should let that one go first.
+    /// Whether any key [is awaited](Self::is_awaited).
+    pub fn is_any_awaited(&self) -> bool {
+        let index = &self.core.index;
+        (0..index.stripe_count())
+            .flat_map(|stripe| Vec::from_iter(index.lock(stripe).watchers.keys().cloned()))
+            .any(|named| self.is_awaited(named.key()))
+    }
+
+    /// Whether the key has elements for a [`Waiter`]. Another client should let that one go first.
     pub fn is_awaited(&self, key: Key<'_>) -> bool {
         let index = &self.core.index;
         let hash = index.hash(key);
