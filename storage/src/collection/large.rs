@@ -267,8 +267,11 @@ impl Large {
     fn insert(&mut self, item: &[u8]) {
         let name = Element::of(self.data_type, item).name;
         if self.data_type == DataType::Stream {
+            // Streams grow at their end, which takes no search.
+            let is_last = self.ordered.last().is_some_and(|last| last < name);
+            let found = if is_last { Err(self.ordered.len()) } else { self.find(name) };
             let (rank, replaced, old) =
-                self.find(name).map_or_else(|rank| (rank, 0, None), |(rank, old)| (rank, 1, owner_of(old)));
+                found.map_or_else(|rank| (rank, 0, None), |(rank, old)| (rank, 1, owner_of(old)));
             replace(&mut self.named, old, owner_of(item));
             return self.ordered.splice(rank, replaced, Items(&one_item(&[item])));
         }

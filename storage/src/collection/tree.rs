@@ -88,6 +88,16 @@ impl Tree {
         }
     }
 
+    pub(super) fn last(&self) -> Option<&[u8]> {
+        let mut children = &self.root;
+        loop {
+            match &children.last()?.node {
+                Node::Inner(inner) => children = inner,
+                Node::Leaf(bytes) => return Items(bytes).last(),
+            }
+        }
+    }
+
     /// The items from this rank on.
     pub(super) fn iter(&self, rank: usize) -> Iter<'_> {
         Iter { tree: self, rank, leaf: Items::default() }
