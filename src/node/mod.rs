@@ -373,6 +373,11 @@ impl Node {
         self.engine.observe(observer);
     }
 
+    /// Moves values together, so that pages of the heap become free. Blocks for seconds.
+    pub(crate) fn defragment(&self, pause: impl FnMut()) {
+        self.engine.defragment(pause);
+    }
+
     /// Counters of the engine.
     pub fn stats(&self) -> Stats {
         let (mut stats, moment) = (self.engine.stats(), self.engine.moment());

@@ -73,11 +73,6 @@ impl Node {
         self.engine.set_consumer_keys(is_chosen);
     }
 
-    /// Moves values together, so that pages of the heap become free. Blocks for seconds.
-    pub(crate) fn defragment(&self, pause: impl FnMut()) {
-        self.engine.defragment(pause);
-    }
-
     /// Joins the clients that wait for entries of these streams.
     pub(crate) fn stream_waiter<'k>(
         &self,
