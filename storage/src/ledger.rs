@@ -64,6 +64,8 @@ use crate::{
 
 /// Length of a segment. A longer record gets a segment of its own.
 const SEGMENT_BYTES: u64 = 16 << 20;
+/// On a nearly full disk a segment has one part in this many of that length. Without one a restarted member could not even delete.
+const SHORT_PART: u64 = 16;
 /// Number of files that are kept for later segments.
 const SPARES_MAX: usize = 2;
 
@@ -449,8 +451,13 @@ impl Ledger {
         let is_long = capacity > self.segment_bytes;
         let Some(path) = self.spares.pop_if(|_| !is_long) else {
             // Named after its length, which no other spare has. Zeros would double the cost of a long record.
-            let path = self.dir.join(file_name::spare(capacity));
-            return create_spare(&*self.vfs, path, capacity, !is_long, None);
+            let create =
+                |len| create_spare(&*self.vfs, self.dir.join(file_name::spare(len)), len, !is_long, None);
+            let short = self.segment_bytes / SHORT_PART;
+            return match create(capacity) {
+                Err(e) if e.kind() == ErrorKind::DiskFull && len <= short => create(short),
+                created => created,
+            };
         };
         match self.vfs.open(&path, OpenMode::ReadWrite) {
             Ok(file) => Ok(Spare { path, file, capacity }),
