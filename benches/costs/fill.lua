@@ -47,4 +47,6 @@ if name == "stream" then
     redis.call("xreadgroup", "group", "g", "c" .. n, "count", count / 10, "streams", name, ">")
   end
 end
+-- Otherwise the first scripts that are measured would pay for this one.
+collectgarbage()
 return redis.status_reply("OK")
