@@ -1,6 +1,9 @@
 //! A store at its memory limit: consumers drain it, and the process stays near the limit. `.ci/jobs/drain.py` runs real workers.
 
-use std::{io::Write, net::TcpStream};
+use std::{
+    io::{Read, Write},
+    net::TcpStream,
+};
 
 use super::{
     answers::check,
@@ -22,7 +25,7 @@ fn fill(client: &mut Client) {
 #[test]
 fn consumers_have_a_reserve_that_producers_cannot_take_also_under_a_lowered_limit() {
     for limit in ["2mb", "1mb"] {
-        let server = Server::with(&["--memory-only", "--max-memory", "2MiB", "--eviction", "noeviction"]);
+        let mut server = Server::with(&["--memory-only", "--max-memory", "2MiB", "--eviction", "noeviction"]);
         let mut client = server.connect();
         client.say("XGROUP CREATE s g 0 MKSTREAM");
         fill(&mut client);
@@ -57,17 +60,31 @@ fn consumers_have_a_reserve_that_producers_cannot_take_also_under_a_lowered_limi
             eval(&mut client, "redis.call('lrem', 'q', 1, 2) redis.call('lpush', 'q', 2, ('v'):rep(500))")
                 .starts_with("-OOM")
         );
+        let failure = "redis.call('del', 'bull:q:1:lock') return redis.call('hset', 'bull:q:1', 'trace', ('v'):rep(50000))";
+        assert!(eval(&mut client, failure).starts_with("-OOM"));
+        client.say("SET bull:q:1:lock token");
+        assert_eq!(eval(&mut client, failure), ":1");
+        let address = server.process.address().unwrap();
+        let is_stuck = || {
+            let (mut http, mut health) = (TcpStream::connect(address).unwrap(), String::new());
+            http.write_all(b"GET /health HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n").unwrap();
+            http.read_to_string(&mut health).unwrap();
+            health.contains("Queues cannot drain")
+        };
+        assert!(!is_stuck());
         let allowed = "#!lua flags=allow-oom\nreturn redis.call('rpush', 'more', ('v'):rep(50000))";
         let taken = (0..100).take_while(|_| eval(&mut client, allowed).starts_with(':')).count();
         assert!((3..12).contains(&taken), "the reserve is bounded: {taken}");
         client.say(&format!("CONFIG SET maxmemory {limit}"));
         assert!(eval(&mut client, allowed).starts_with("-OOM"));
+        in_time("health says so", is_stuck);
         // Whatever frees memory still works.
         assert_eq!(
             eval(&mut client, "redis.call('rpop', 'more') return redis.call('set', 'lock', 1)"),
             "+OK"
         );
-        client.say("DEL more");
+        client.say("DEL more bull:q:1");
+        in_time("health recovers", || !is_stuck());
         // A read without a count leaves room for other consumers.
         assert!(client.say("XREADGROUP GROUP g c STREAMS s >").items()[0].items()[1].items().len() > 900);
         check(&mut client, &[("XAUTOCLAIM s g third 0 0", "[…")]);

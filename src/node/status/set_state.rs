@@ -199,6 +199,10 @@ impl Node {
                 full.next("Delete entries, or raise the limit. Reads and deletes still work."),
             );
         }
+        if !state.writes && !self.engine.has_reserve() {
+            let used_up = Finding::new(Bad, "Queues cannot drain: the reserve of consumers is used up.");
+            state.findings.push(used_up.next("Add memory or disk space, whichever is full."));
+        }
         if let Some((_, Status::Fail, why)) = self.cluster_check() {
             state.reads = false;
             state.refuse_writes(Finding::new(Bad, "This replica set serves no key.").because(why));
@@ -222,7 +226,7 @@ impl Node {
                 Finding::new(Bad, "Writes hang: the disk does not complete them.").next("Check the disk."),
             );
         } else if stats.disk_full {
-            let next = "Free some space on the disk of the data directory. Then writes work again. Reads and deletes still work.";
+            let next = "Free some space on the disk of the data directory. Then writes work again. Reads work, and deletes while their reserve lasts.";
             state.refuse_writes(
                 Finding::new(Bad, "Writes are refused: the disk is full. Confirmed writes are safe.")
                     .next(next),

@@ -84,7 +84,7 @@ impl Facts {
                 Finding::new(Warn, "Writes wait for a long one that is still being replicated.")
             }
             Cause::Full => Finding::new(Bad, "Writes are refused: the disks are full.")
-                .next("Free some space. Reads and deletes still work."),
+                .next("Free some space. Reads work, and deletes while their reserve lasts."),
             Cause::Outage if answering < needed => {
                 let answer = if answering == 1 { "answers" } else { "answer" };
                 Finding::new(Bad, format!("Writes are refused: only {answering} of {size} nodes {answer}."))

@@ -94,6 +94,11 @@ impl Engine {
     pub fn protected_bytes(&self) -> u64 {
         self.core.index.protected_bytes_seen()
     }
+
+    /// Whether [consumers](crate::Transaction::consumes) have some of their reserves of memory and disk left.
+    pub fn has_reserve(&self) -> bool {
+        self.core.index.budget().has_reserve() && !self.core.wal.is_reserve_used_up()
+    }
 }
 
 impl Core {

@@ -101,13 +101,21 @@ impl Budget {
     pub(crate) fn has_reserve(&self) -> bool {
         let is_left = |used: u64, max: Option<u64>, lowest: &AtomicU64, min: u64| {
             max.is_none_or(|max| {
-                let base = lowest.fetch_min(used, Ordering::Relaxed).max(max);
+                let base = lowest.load(Ordering::Relaxed).max(max);
                 used.saturating_sub(base) <= reserve_of(max, min)
             })
         };
         let (used, [bytes, items]) = (self.used(), &self.lowest);
         is_left(used.live_bytes(), self.max_bytes(), bytes, RESERVE_MIN.bytes)
             && is_left(used.items, self.max_items, items, RESERVE_MIN.items)
+    }
+
+    /// As [`has_reserve`](Self::has_reserve), for a consumer that needs it. From now on it begins no higher than the present data.
+    pub(crate) fn claim_reserve(&self) -> bool {
+        let (used, [bytes, items]) = (self.used(), &self.lowest);
+        bytes.fetch_min(used.live_bytes(), Ordering::Relaxed);
+        items.fetch_min(used.items, Ordering::Relaxed);
+        self.has_reserve()
     }
 
     /// The bytes that one consumer should add at most: the free ones, and a part of the reserve that leaves room for others.

@@ -430,6 +430,10 @@ impl Wal {
         self.staging.admission(|room| room.space)
     }
 
+    pub(crate) fn is_reserve_used_up(&self) -> bool {
+        self.staging.admission(|room| room.is_reserve_used_up)
+    }
+
     /// Size of the segments that are prepared at present.
     pub(crate) fn segment_bytes(&self) -> u64 {
         self.staging.admission(|room| room.segment_bytes)

@@ -37,6 +37,7 @@ fn on_a_full_disk_writes_are_refused_deletes_and_reads_go_on_and_space_brings_wr
     book.holds(&engine, &|| "full".into());
 
     // At least half of the emergency segment can be used.
+    assert!(engine.has_reserve());
     let mut deleted = 0;
     for i in 0..400 {
         let key = format!("small-{i}");
@@ -45,6 +46,7 @@ fn on_a_full_disk_writes_are_refused_deletes_and_reads_go_on_and_space_brings_wr
         book.wrote(&key, None, outcome);
     }
     assert!((55..400).contains(&deleted), "deleted={deleted}");
+    assert!(!engine.has_reserve());
     book.holds(&engine, &|| "deleted".into());
 
     // A restart needs no space, not even when the reserve for deletes is used up.
@@ -66,6 +68,7 @@ fn on_a_full_disk_writes_are_refused_deletes_and_reads_go_on_and_space_brings_wr
     for i in 0..30 {
         put(&engine, &format!("late-{i}"), &vec![i; 3000]);
     }
+    assert!(engine.has_reserve());
     book.holds(&engine, &|| "space is back".into());
     engine.close().unwrap();
     assert!(lab.open().unwrap().recovery().clean);

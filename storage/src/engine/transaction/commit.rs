@@ -179,7 +179,7 @@ fn growth_by(value: &Blob, steps: &[u8]) -> u64 {
 }
 
 impl Engine {
-    /// Chooses the keys in which consumers keep their own records. A transaction that writes only such keys
+    /// Chooses the keys in which consumers keep their own records. A transaction that writes only such keys, or deletes one,
     /// [consumes](Transaction::consumes). Only the first call counts.
     pub fn set_consumer_keys(&self, is_chosen: Chosen) {
         self.core.consumer_keys.get_or_init(|| is_chosen);
@@ -263,10 +263,13 @@ impl Transaction<'_> {
 
     /// Whether it may use the reserves of memory and disk.
     fn is_consumer(&self, plan: &Plan) -> bool {
-        let mut keys =
-            plan.changes.iter().map(|(place, _)| self.overlay.states[*place].key(&self.overlay.names));
-        self.consumes
-            || self.core.consumer_keys.get().is_some_and(|is_chosen| keys.all(|key| is_chosen(key.bytes)))
+        let is_record = |(place, _): &(usize, Change)| {
+            let key = self.overlay.states[*place].key(&self.overlay.names);
+            self.core.consumer_keys.get().is_some_and(|is_chosen| is_chosen(key.bytes))
+        };
+        // A worker that gives up a job deletes its lock.
+        let mut removed = plan.changes.iter().filter(|(_, change)| matches!(change, Change::Remove { .. }));
+        self.consumes || plan.changes.iter().all(is_record) || removed.any(is_record)
     }
 
     /// Whether the changes are allowed, and fit into the cache.
@@ -310,7 +313,7 @@ impl Transaction<'_> {
                 core.check_fits(Need { bytes: charge_of(blob, deadline.is_some()), items: 1 })?;
             }
         }
-        if self.is_consumer(plan) && budget.has_reserve() {
+        if self.is_consumer(plan) && budget.claim_reserve() {
             return Ok(());
         }
         Err(Retry::Memory { bytes, stripe: self.overlay.states[*first].stripe, need })

@@ -102,6 +102,8 @@ pub(crate) struct Admission {
     compacts: bool,
     pub spares: usize,
     pub space: Space,
+    /// The full disk has refused even a delete, and no segment was prepared since.
+    pub is_reserve_used_up: bool,
     /// Bytes of all permits.
     pub(super) reserved: u64,
     /// Length of the segment that is ready for one large frame.
@@ -128,6 +130,7 @@ impl Admission {
             compacts: !config.manual,
             spares,
             space: Space::Free,
+            is_reserve_used_up: false,
             reserved: 0,
             own_ready: None,
             surplus: Vec::new(),
@@ -170,6 +173,8 @@ impl Admission {
         // `own_is_ready` also requests the segment, so it is called even if shared segments must grow first.
         let awaits_segment = alone && !self.own_is_ready(frame) || is_too_long;
         if awaits_segment || !self.has_space(shared, urgency, free) {
+            self.is_reserve_used_up |=
+                urgency == Urgency::Delete && self.space == Space::Full && self.spares < SPARES_SET_ASIDE;
             return Err(self.no_space(urgency, awaits_segment));
         }
         self.reserved += bytes;
@@ -277,6 +282,7 @@ impl Admission {
 
     /// A spare was prepared. Returns the capacity and the number of spares that are no longer needed.
     pub(crate) fn spare_ready(&mut self, capacity: u64) -> (u64, usize) {
+        self.is_reserve_used_up = false;
         if self.missing == 0 {
             self.space = Space::Free;
         }
