@@ -44,12 +44,13 @@ fn segments(disk: &SimDisk) -> Vec<(PathBuf, u64)> {
 #[test]
 fn restarts_on_a_nearly_full_disk_continue_in_short_segments() {
     let (disk, segment_bytes) = (empty_disk(), 64 << 10);
-    disk.set_capacity(Some(2 * segment_bytes - 1));
+
     for index in 1..=5 {
         let (mut ledger, found) =
             Ledger::open_with(Arc::new(disk.clone()), Path::new(DIR), segment_bytes, 1).unwrap();
         assert_eq!(indexes(&found), Vec::from_iter(1..index));
         ledger.append(&[entry(index, 100)]).unwrap();
+        disk.set_capacity(Some(disk.tree().iter().map(|(_, len)| len).sum::<u64>() + segment_bytes / 2));
     }
 }
 
