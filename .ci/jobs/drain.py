@@ -5,6 +5,7 @@
 The memory is full, or with EMBERKEEP_SMALL_DISK the disk.
 """
 
+import itertools
 import os
 import signal
 import socket
@@ -46,12 +47,22 @@ def output_of(command: list[str], stderr: int | None = None) -> Iterator[IO[str]
             kill()
 
 
+def fill_the_rest(port: str) -> None:
+    """Otherwise the small writes of a worker could fit where a job did not."""
+    with socket.create_connection(("127.0.0.1", int(port))) as connection, connection.makefile("rb") as replies:
+        for number in itertools.count():
+            connection.sendall(b"SET rest:%d 1\r\n" % number)
+            if replies.readline() != b"+OK\r\n":
+                return
+
+
 def drain(name: str, port: str) -> None:
     fill = [*QUEUES[name], "fill", port, "8000" if DISK else "2000"]
     filled = subprocess.run(fill, capture_output=True, text=True, timeout=PATIENCE_SECONDS, check=False)
     left = set(filled.stdout.split())
     count = len(left)
     assert count > 100 and ("MISCONF" if DISK else "maxmemory") in filled.stderr, filled.stderr
+    fill_the_rest(port)
     with output_of([*QUEUES[name], "work", port]) as done:
         while left and (line := done.readline()):
             left.discard(line.strip())

@@ -6,8 +6,7 @@ use std::time::Duration;
 use crate::node::traffic::unread::UNREAD_MAX;
 
 /// Where the workers of Celery and of BullMQ keep their own records.
-const CONSUMER_KEYS: [&str; 5] =
-    ["unacked*", "_kombu.binding.*", "bull:*:lock", "bull:*:stalled*", "bull:*:meta"];
+const CONSUMER_KEYS: [&str; 5] = ["unacked*", "_kombu.*", "bull:*:lock", "bull:*:stalled*", "bull:*:meta"];
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Options {
