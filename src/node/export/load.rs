@@ -86,7 +86,7 @@ impl<'e> Storing<'e> {
         let bytes = record.key.len() + record.value.len();
         let key = Key { namespace: record.database, bytes: &record.key };
         let prepared = self.engine.prepare(key, &write_of(record)).map_err(Error::from_engine)?;
-        let expiry = deadline.map_or(Expiry::Never, Expiry::At);
+        let expiry = deadline.into();
         loop {
             match self.engine.put_prepared(&prepared, expiry, Condition::Always, None) {
                 Ok(commit) => {
@@ -115,7 +115,7 @@ impl<'e> Storing<'e> {
         let namespace = u16::try_from(part.database).expect("a file has 16 bits for it");
         let (key, elements) = (Key { namespace, bytes: &part.key }, &part.elements);
         // The deadline comes last, so that the key does not expire between two parts.
-        let expiry = (!part.has_more).then(|| deadline.map_or(Expiry::Never, Expiry::At));
+        let expiry = (!part.has_more).then(|| deadline.into());
         let (must_exist, shape) = (self.is_lasting, self.shape);
         let (exists, shape) = self.transact(|tx| {
             if part.offset == 0 {

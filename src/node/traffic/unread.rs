@@ -62,8 +62,9 @@ impl Unread {
                 .iter()
                 .max_by_key(|(_, (reader, bytes))| (!reader.is_spared(), *bytes))
                 .map(|(id, _)| *id);
-            let (victim, bytes) =
-                largest.and_then(|id| state.readers.remove(&id)).expect("somebody holds these bytes");
+            let (victim, bytes) = largest
+                .and_then(|id| state.readers.remove(&id))
+                .expect("the sum counts only registered readers");
             state.bytes -= bytes;
             victim.disconnect();
             let (client, client_name) = victim.identity();

@@ -4,12 +4,12 @@ use std::collections::HashSet;
 
 use super::{
     key_spec::ONE_KEY,
-    keys::{Keys, expiry_of},
+    keys::Keys,
     options::Words,
     row::{Command, Run, commands},
 };
 use crate::{
-    node::{DEADLINE_MAX, DataType, Element, UnixMillis, error::Error, export::Elements},
+    node::{DEADLINE_MAX, DataType, Element, Expiry, UnixMillis, error::Error, export::Elements},
     rdb::{
         STRING,
         collection::Decoder,
@@ -148,7 +148,7 @@ fn restore(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Do
             keys.clear(key);
             elements.add_to(&mut keys.edit(key, elements.data_type())?, moment);
             if let Some(at) = deadline {
-                keys.tx.touch(keys.key(key), expiry_of(Some(moment.to_engine(at))));
+                keys.tx.touch(keys.key(key), Expiry::At(moment.to_engine(at)));
             }
             keys.edited("restore", key);
         }

@@ -1,9 +1,6 @@
 //! Commands on keys that do not depend on the type of the value.
 
-use super::{
-    keys::{Keys, expiry_of},
-    options::Words,
-};
+use super::{keys::Keys, options::Words};
 use crate::{
     node::{DATABASES, DataType, Key},
     resp::{
@@ -143,7 +140,7 @@ pub fn swapdb(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) ->
         moved.extend(keys.tx.peek(old).map(|entry| (entry, Key { namespace: *to, bytes })));
         keys.tx.delete(old);
     }
-    moved.iter().for_each(|(entry, new)| keys.tx.copy(entry, *new, expiry_of(entry.deadline())));
+    moved.iter().for_each(|(entry, new)| keys.tx.copy(entry, *new, entry.deadline().into()));
     reply.ok();
     Ok(())
 }

@@ -33,7 +33,7 @@ pub enum KeySpec {
     },
 }
 
-/// What a command does with a key.
+/// The kind of access that a command has to a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KeyUse {
     /// Reads its existence, type or size.

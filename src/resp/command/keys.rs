@@ -59,7 +59,7 @@ pub struct Keys<'a, 'n> {
     pub queue_role: QueueRole,
 }
 
-/// What a transaction does with queues. Only a consumer may use the reserve of a full store.
+/// Whether a transaction consumes or produces work. Only a consumer may use the reserve of a full store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum QueueRole {
     Undecided,
@@ -101,11 +101,6 @@ impl Found {
     pub fn exists(&self) -> bool {
         self.entry.is_some()
     }
-}
-
-/// A deadline by the engine's clock.
-pub fn expiry_of(deadline: Option<UnixMillis>) -> Expiry {
-    deadline.map_or(Expiry::Never, Expiry::At)
 }
 
 impl<'a, 'n> Keys<'a, 'n> {
@@ -170,7 +165,7 @@ impl<'a, 'n> Keys<'a, 'n> {
     }
 
     fn expiry(&self, deadline: Option<UnixMillis>) -> Expiry {
-        expiry_of(deadline.map(|at| self.moment().to_engine(at)))
+        Expiry::from(deadline.map(|at| self.moment().to_engine(at)))
     }
 
     /// The entry of a key, of any type. Counts as an access.
@@ -408,7 +403,7 @@ impl<'a, 'n> Keys<'a, 'n> {
 
     /// Writes the value and the deadline of an entry to a key.
     pub fn copy(&mut self, event: &'static str, entry: &Entry, key: &[u8]) {
-        self.tx.copy(entry, self.key(key), expiry_of(entry.deadline()));
+        self.tx.copy(entry, self.key(key), Expiry::from(entry.deadline()));
         self.event(event, key);
     }
 
@@ -417,7 +412,7 @@ impl<'a, 'n> Keys<'a, 'n> {
         self.check_len(value.len())?;
         let old = self.peek(key);
         let content_type = old.as_ref().filter(|old| old.data_type().is_none()).and_then(Entry::content_type);
-        let expiry = expiry_of(old.as_ref().and_then(Entry::deadline));
+        let expiry = Expiry::from(old.as_ref().and_then(Entry::deadline));
         self.tx.put_uncompressed(self.key(key), &Write { content_type, expiry, ..Write::new(value) });
         self.event(event, key);
         Ok(())

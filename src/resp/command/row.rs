@@ -28,7 +28,7 @@ pub struct Command {
     pub arity: i32,
     pub flags: &'static [Flag],
     pub keys: KeySpec,
-    /// What it does with its keys: with all of them, or with the first and with the others. Subcommands have their own.
+    /// The use of all its keys, or that of the first key and that of the others. Subcommands have their own.
     pub uses: &'static [KeyUse],
     pub group: &'static str,
     /// The right that the key of the client must have.

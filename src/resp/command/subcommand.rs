@@ -19,7 +19,7 @@ pub struct Subcommand {
     pub name: &'static str,
     /// As that of a command, with both names.
     pub arity: i32,
-    /// What it does with the key that follows its name, if it has one.
+    /// The use of the key that follows its name, if it has one.
     pub key: Option<KeyUse>,
     /// The right that it needs, if that is not the right of its command.
     pub right: Option<Right>,

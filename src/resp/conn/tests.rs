@@ -82,7 +82,7 @@ impl Direct {
         loop {
             match Runner::default().run(&self.shared, &mut self.session, args.args(), &mut outbox) {
                 Next::Go => break,
-                Next::Again(Fail::NoRoom(_)) => std::thread::sleep(std::time::Duration::from_millis(10)),
+                Next::Again(Fail::NoRoom(bytes)) => self.shared.node.engine().ready(bytes).wait().unwrap(),
                 other => panic!("{other:?}"),
             }
         }

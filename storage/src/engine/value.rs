@@ -192,6 +192,12 @@ pub enum Expiry {
     Keep,
 }
 
+impl From<Option<UnixMillis>> for Expiry {
+    fn from(deadline: Option<UnixMillis>) -> Expiry {
+        deadline.map_or(Expiry::Never, Expiry::At)
+    }
+}
+
 /// What must hold for a write to happen. The check and the write are atomic.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Condition<'a> {

@@ -2,7 +2,7 @@
 
 use crate::{
     clock::UnixMillis,
-    engine::{Aborted, AckBarrier, Engine, Entry, Expiry, PATCHED_LEN_MIN, Transaction},
+    engine::{Aborted, AckBarrier, Engine, Entry, PATCHED_LEN_MIN, Transaction},
     error::{Error, ErrorKind, Result},
     format::{
         FORMAT_VERSION_LATEST,
@@ -162,7 +162,7 @@ impl Both<'_, '_> {
         let (is_copy, (to, _)) = (self.below(3) == 0, self.take()?);
         if is_copy {
             let entry = self.tx.peek(self.keys[from]).expect("the model has it");
-            self.tx.copy(&entry, self.keys[to], entry.deadline().map_or(Expiry::Never, Expiry::At));
+            self.tx.copy(&entry, self.keys[to], entry.deadline().into());
         } else {
             assert!(self.tx.rename(self.keys[from], self.keys[to]));
             self.model[from] = Some(None);
@@ -173,7 +173,7 @@ impl Both<'_, '_> {
 
     fn touch(&mut self, key: Key<'_>, held: Option<Held>) -> Option<Held> {
         let (deadline, now) = ((self.below(3) > 0).then(|| self.soon()), self.tx.moment().engine_now());
-        assert_eq!(self.tx.touch(key, deadline.map_or(Expiry::Never, Expiry::At)), held.is_some());
+        assert_eq!(self.tx.touch(key, deadline.into()), held.is_some());
         held.filter(|_| deadline != Some(now)).map(|held| Held { deadline, ..held })
     }
 

@@ -5,7 +5,7 @@ use crate::{
     resp::{command::keys::Keys, wire::reply::Reply},
 };
 
-/// What is left for the entries of all streams of a command.
+/// The remaining budget for the entries of all streams of a command.
 #[derive(Debug)]
 pub struct Room {
     reply_bytes: usize,

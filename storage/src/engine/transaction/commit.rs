@@ -226,9 +226,10 @@ impl Transaction<'_> {
         let (mut freed, mut flushed) = (Vec::new(), Vec::new());
         self.remove_expired(&plan, &mut freed)?;
         let (level, now) = (core.settings.fsync.level(), self.now());
-        let urgency = if plan.adds && !self.consumes { Urgency::Write } else { Urgency::Delete };
+        let urgency = if plan.adds { Urgency::Write } else { Urgency::Delete };
         let extra = (self.flushes.len() * frame::disk_len(OP_OVERHEAD_MAX)) as u64;
         let admit = |urgency| core.admit_locked(plan.payload.len(), extra, urgency);
+        // Recognising a consumer takes a look at each key, so it is left for a full log.
         let permit = admit(urgency)
             .or_else(|retry| if self.is_consumer(&plan) { admit(Urgency::Delete) } else { Err(retry) });
         let mut permit = permit?.at_level(level);

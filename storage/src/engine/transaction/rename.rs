@@ -2,7 +2,7 @@
 
 use super::{Transaction, overlay::Written};
 use crate::{
-    engine::value::{Expiry, PATCHED_LEN_MIN},
+    engine::value::PATCHED_LEN_MIN,
     error::{Error, ErrorKind},
     format::{FORMAT_VERSION_RENAMES, op::Key},
 };
@@ -34,10 +34,8 @@ impl Transaction<'_> {
             );
             self.quota.refusal.get_or_insert(Error::new(ErrorKind::TooLarge, what));
         }
-        let (expiry, edits) = (
-            old.deadline.map_or(Expiry::Never, Expiry::At),
-            (std::mem::take(&mut old.steps), old.applied, old.patched_len),
-        );
+        let (expiry, edits) =
+            (old.deadline.into(), (std::mem::take(&mut old.steps), old.applied, old.patched_len));
         self.delete(from);
         self.replace(to, value, len, expiry);
         let new = &mut self.overlay.states[new_place];

@@ -5,7 +5,7 @@ use crate::{
     engine::{
         ops::apply::OP_OVERHEAD_MAX,
         string_view::StringView,
-        value::{Entry, Expiry, PATCHED_LEN_MIN, Value, Write},
+        value::{Entry, PATCHED_LEN_MIN, Value, Write},
     },
     error::{Error, Result},
     format::{
@@ -113,7 +113,7 @@ impl Transaction<'_> {
         let old = self.entry(place);
         let value = old.as_ref().map(Entry::value).transpose()?;
         let content_type = old.as_ref().and_then(Entry::content_type);
-        let expiry = old.as_ref().and_then(Entry::deadline).map_or(Expiry::Never, Expiry::At);
+        let expiry = old.as_ref().and_then(Entry::deadline).into();
         self.put_uncompressed(
             key,
             &Write { content_type, expiry, ..Write::new(value.as_deref().unwrap_or_default()) },
