@@ -39,18 +39,21 @@ pub fn tune() {
     }
 }
 
-/// Reserves space for exactly `additional` more bytes, which the caller is about to write. From [`MAPPED_MIN`] to 1 MiB, their
-/// pages are requested with one system call instead of a fault for each.
+/// Reserves space for exactly `additional` more bytes, which the caller is about to write. From [`MAPPED_MIN`] on, their
+/// pages are requested with one system call per MiB instead of a fault for each.
 pub fn reserve_resident(buffer: &mut Vec<u8>, additional: usize) {
     buffer.reserve_exact(additional);
     #[cfg(all(target_os = "linux", target_env = "gnu", not(miri)))]
-    if (MAPPED_MIN..=POPULATED_MAX).contains(&additional) {
+    if additional >= MAPPED_MIN {
         const PAGE_LEN: usize = 4096;
         let spare = buffer.spare_capacity_mut().as_mut_ptr();
         let skipped = spare.addr().next_multiple_of(PAGE_LEN) - spare.addr();
-        // SAFETY: the range is within the allocation, and this advice changes no byte. It fails before Linux 5.14 and with
-        // larger pages, which changes nothing.
-        unsafe { libc::madvise(spare.add(skipped).cast(), additional - skipped, libc::MADV_POPULATE_WRITE) };
+        for start in (skipped..additional).step_by(POPULATED_MAX) {
+            let len = POPULATED_MAX.min(additional - start);
+            // SAFETY: the range is within the allocation, and this advice changes no byte. It fails before Linux 5.14 and with
+            // larger pages, which changes nothing.
+            unsafe { libc::madvise(spare.add(start).cast(), len, libc::MADV_POPULATE_WRITE) };
+        }
     }
 }
 

@@ -17,7 +17,7 @@ use std::{
 
 use tokio::{io::AsyncWrite, time::timeout};
 
-use super::buffers::poll_read;
+use super::buffers::{poll_read, take_back};
 use crate::{
     net::stream::Stream,
     node::traffic::unread::SlowReader,
@@ -146,7 +146,11 @@ impl Backlog {
             match timeout(patience, poll_fn(|cx| self.poll_progress(stream, may_receive, cx))).await {
                 Ok(moved) => moved?,
                 Err(late) if self.is_stuck => return Err(late.into()),
-                Err(_) => (self.is_stuck, self.was_stuck) = (true, true),
+                Err(_) => {
+                    // The budget counts lengths, and the first buffer may be the long one of the pool.
+                    self.replies[0].shrink_to_fit();
+                    (self.is_stuck, self.was_stuck) = (true, true);
+                }
             }
             self.count();
         }
@@ -166,7 +170,7 @@ impl Backlog {
             self.is_stuck = false;
             if is_sent {
                 self.reply_bytes -= std::mem::take(&mut self.sent);
-                self.replies.pop_front();
+                self.replies.pop_front().iter_mut().for_each(take_back);
             }
             return Poll::Ready(Ok(()));
         }

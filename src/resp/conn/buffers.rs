@@ -15,13 +15,16 @@ use tokio::io::{AsyncRead, ReadBuf};
 
 use crate::net::stream::Stream;
 
-/// A buffer that has grown beyond this is freed.
+/// A buffer that has grown beyond this leaves the pool.
 pub const KEPT_LEN_MAX: usize = 64 << 10;
 /// Buffers that a thread keeps: 8 MiB at most.
 const KEPT_MAX: usize = 128;
+/// A thread also keeps one buffer of up to this capacity, for long replies.
+const LONG_LEN_MAX: usize = 4 << 20;
 
 thread_local! {
     static KEPT: RefCell<Vec<Vec<u8>>> = const { RefCell::new(Vec::new()) };
+    static LONG: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
 }
 
 /// Replaces a buffer without memory with one from the pool, if there is one.
@@ -33,6 +36,14 @@ pub fn lend(buffer: &mut Vec<u8>) {
     }
 }
 
+/// As [`lend`], but prefers the long buffer.
+pub fn lend_for_replies(buffer: &mut Vec<u8>) {
+    if buffer.capacity() == 0 {
+        *buffer = LONG.take();
+    }
+    lend(buffer);
+}
+
 /// Returns a buffer to the pool, and discards its bytes.
 pub fn take_back(buffer: &mut Vec<u8>) {
     let mut buffer = std::mem::take(buffer);
@@ -40,6 +51,8 @@ pub fn take_back(buffer: &mut Vec<u8>) {
     KEPT.with_borrow_mut(|kept| {
         if (1..=KEPT_LEN_MAX).contains(&buffer.capacity()) && kept.len() < KEPT_MAX {
             kept.push(buffer);
+        } else if (LONG.with_borrow(Vec::capacity) + 1..=LONG_LEN_MAX).contains(&buffer.capacity()) {
+            LONG.set(buffer);
         }
     });
 }

@@ -3,6 +3,8 @@
 //! Commands choose the kind of a reply. Only this file knows its form in either version. Format:
 //! <https://redis.io/docs/latest/develop/reference/protocol-spec/>.
 
+use emberkeep_storage::allocator::reserve_resident;
+
 use super::number::{as_integer, format_double};
 
 /// The version of the protocol that a client has chosen.
@@ -101,7 +103,7 @@ impl<'a> Reply<'a> {
             return;
         }
         self.number(b'$', bytes.len() as i64);
-        self.out.extend_from_slice(bytes);
+        self.raw(bytes);
         self.out.extend_from_slice(b"\r\n");
     }
 
@@ -201,7 +203,14 @@ impl<'a> Reply<'a> {
     }
 
     /// Adds encoded replies.
+    #[inline]
     pub fn raw(&mut self, bytes: &[u8]) {
+        // With room for a line end, which would otherwise double the buffer.
+        let len = bytes.len() + 2;
+        if len > self.out.capacity() - self.out.len() {
+            self.out.reserve(len);
+            reserve_resident(self.out, len);
+        }
         self.out.extend_from_slice(bytes);
     }
 

@@ -18,6 +18,7 @@ use std::borrow::Cow;
 pub(crate) use self::tally::Tally;
 pub use self::tally::{CodecStats, CompressionStats};
 use crate::{
+    allocator::reserve_resident,
     error::{Error, ErrorKind, Result},
     format::op::Encoding,
     limits::VALUE_LEN_MAX,
@@ -92,6 +93,7 @@ pub fn inflate(stored: &[u8], encoding: Encoding) -> Result<Vec<u8>> {
         let what = format!("there is no memory to inflate a value, bytes={raw_len}");
         return Err(Error::new(ErrorKind::Overloaded, what));
     }
+    reserve_resident(&mut raw, raw_len);
     let inflated = codec::inflate_into(&mut raw, codec, stored);
     if inflated.is_none() || raw.len() != raw_len {
         return Err(damaged(codec, stored, encoding));

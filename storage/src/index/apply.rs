@@ -12,6 +12,7 @@
 //! (`index::rebuild`).
 
 use crate::{
+    allocator::{MAPPED_MIN, reserve_resident},
     clock::UnixMillis,
     evict::policy::Policy,
     format::{
@@ -62,9 +63,17 @@ impl Change {
             && let Some(large) = blob.large()
         {
             let mut items = Vec::new();
+            reserve_resident(&mut items, large.packed_len_max());
+            reserve_resident(&mut value, large.packed_len_max());
             let count = large.pack(0, usize::MAX, &mut items);
             Packed::new(large.data_type(), count, Items(&items)).encode(&mut value);
             put.value = &value;
+        }
+        if let Op::Put(put) = &op
+            && put.value.len() >= MAPPED_MIN
+        {
+            out.reserve(put.value.len() + MAPPED_MIN);
+            reserve_resident(out, put.value.len());
         }
         op.encode(out);
         op_kind(&op)

@@ -37,7 +37,7 @@ pub(super) enum Pause {
 impl Connection {
     /// Runs commands until there is a reason to stop.
     pub(super) fn batch(&mut self) -> Pause {
-        buffers::lend(&mut self.outbox.replies);
+        buffers::lend_for_replies(&mut self.outbox.replies);
         let mut at = 0;
         let mut commands = 0;
         let (mut ahead, mut ends_at) = (0, Duration::MAX);
