@@ -228,6 +228,12 @@ impl Stripe {
         live - self.len()
     }
 
+    /// As [`flush_all`](Self::flush_all), for a stripe that has had no entry since the last one.
+    pub(crate) fn flush_unused(&mut self, lsn: Lsn) {
+        self.tell_flush(None, lsn);
+        self.flushed_at = self.flushed_at.max(lsn);
+    }
+
     /// Applies a flush of all namespaces that is newer than every entry, in constant time: replaces the
     /// content with `empty`. Returns the old content, to be dropped outside the lock.
     pub(crate) fn flush_all(&mut self, empty: Stripe, lsn: Lsn) -> Stripe {

@@ -258,6 +258,10 @@ impl Core {
             stripe.flush(namespace, lsn);
             return None;
         }
+        if stripe.slots() == 0 {
+            stripe.flush_unused(lsn);
+            return None;
+        }
         Some(stripe.flush_all(self.index.empty_stripe(stripe.eviction()), lsn))
     }
 
