@@ -1,6 +1,9 @@
 //! Commands on the bits of a value. Bit 0 is the most significant bit of the first byte.
 
 mod fields;
+mod popcount;
+
+use emberkeep_storage::allocator::reserve_resident;
 
 use super::{
     key_spec::{KeySpec, ONE_KEY},
@@ -151,7 +154,7 @@ fn pieces<T>(
 /// The number of ones in the bits `start..end` of `value`.
 fn count_ones(value: &[u8], start: u64, end: u64) -> u64 {
     let (words, bytes) = value[(start / 8) as usize..(end / 8) as usize].as_chunks::<8>();
-    let in_words = words.iter().map(|word| u64::from(u64::from_ne_bytes(*word).count_ones())).sum::<u64>();
+    let in_words = popcount::of_words(words);
     let in_bytes = bytes.iter().map(|byte| u64::from(byte.count_ones())).sum::<u64>();
     // The ones before a bit in its byte. A shift by eight results in 0.
     let before = |bit: u64| {
@@ -224,10 +227,12 @@ fn bitop(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done
 
 /// Combines the values of keys byte by byte. The shorter ones go on with zeros.
 fn combine(keys: &mut Keys<'_, '_>, sources: Args<'_>, op: impl Fn(u8, u8) -> u8) -> Result<Vec<u8>, Fail> {
-    let mut result = keys.get(&sources[0])?.as_deref().unwrap_or_default().to_vec();
+    let (mut result, first) = (Vec::new(), keys.string(&sources[0])?.unwrap_or_default());
+    reserve_resident(&mut result, first.len());
+    result.extend_from_slice(&first.slice(0..usize::MAX));
     for source in sources.from(1).iter() {
-        let value = keys.get(source)?;
-        let value = value.as_deref().unwrap_or_default();
+        let value = keys.string(source)?.unwrap_or_default();
+        let value = &*value.slice(0..usize::MAX);
         result.resize(result.len().max(value.len()), 0);
         let (both, rest) = result.split_at_mut(value.len());
         both.iter_mut().zip(value).for_each(|(a, b)| *a = op(*a, *b));

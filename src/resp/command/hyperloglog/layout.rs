@@ -9,7 +9,7 @@
 //!          1rrrrrnn            n times the rank r
 //! ```
 
-use std::{cell::RefCell, hash::BuildHasher, ops::Range};
+use std::{cell::RefCell, hash::BuildHasher, hint::select_unpredictable, ops::Range};
 
 use foldhash::quality::RandomState;
 
@@ -126,22 +126,23 @@ impl<'a> Sketch<'a> {
     }
 
     /// Calls `visit` with each run of equal registers of a sparse sketch, and their rank.
-    fn visit(self, mut visit: impl FnMut(Range<usize>, u8)) -> Result<(), Fail> {
-        let (mut bytes, mut start) = (self.0[HEADER_LEN..].iter().map(|byte| usize::from(*byte)), 0);
-        while let Some(byte) = bytes.next() {
-            let (last, rank) = match byte >> 6 {
-                0 => (byte, 0),
-                1 => ((byte & 0x3f) << 8 | bytes.next().ok_or(CORRUPTED)?, 0),
-                _ => (byte & 3, (byte >> 2 & 0x1f) as u8 + 1),
-            };
-            let end = start + last + 1;
-            if end > REGISTERS {
-                return Err(CORRUPTED);
-            }
-            visit(start..end, rank);
-            start = end;
+    fn visit(self, visit: impl FnMut(Range<usize>, u8)) -> Result<(), Fail> {
+        if visit_runs(&self.0[HEADER_LEN..], 0, visit)? == REGISTERS { Ok(()) } else { Err(CORRUPTED) }
+    }
+
+    /// The bytes of a sparse sketch that a change of the registers from `first` to `last` can affect, and the register that they begin with.
+    fn affected(self, first: usize, last: usize) -> Result<(Range<usize>, usize), Fail> {
+        let (mut at, mut register) = (HEADER_LEN, 0);
+        // The bytes begin and end with zeros that stay, so no run continues beyond them.
+        let (mut start, mut end) = ((at, register), self.0.len());
+        while let Some(&byte) = self.0.get(at) {
+            let (len, width) = run_at(self.0, at)?;
+            let is_zero = byte < 0x80;
+            start = select_unpredictable(is_zero & (register < first), (at, register), start);
+            (at, register) = (at + width, register + len);
+            end = select_unpredictable(is_zero & (register > last + 1), end.min(at), end);
         }
-        if start == REGISTERS { Ok(()) } else { Err(CORRUPTED) }
+        if register == REGISTERS { Ok((start.0..end, start.1)) } else { Err(CORRUPTED) }
     }
 
     /// A copy in which each of these registers has at least its rank, and whose cached count is stale. `ranks` must ascend by
@@ -165,9 +166,11 @@ impl<'a> Sketch<'a> {
     /// `None` if the result is too long.
     fn raise_sparse(self, ranks: &[(usize, u8)]) -> Result<Option<Raised>, Fail> {
         let mut runs = Runs { bytes: Vec::with_capacity(SPARSE_LEN_MAX), rank: 0, len: 0 };
-        runs.bytes.extend_from_slice(&self.0[..HEADER_LEN]);
+        let [first, last] = [ranks.first(), ranks.last()].map(|rank| rank.map_or(0, |(index, _)| *index));
+        let (affected, register) = self.affected(first, last)?;
+        runs.bytes.extend_from_slice(&self.0[..affected.start]);
         let (mut ranks, mut is_higher) = (ranks.iter().peekable(), false);
-        self.visit(|mut run, old| {
+        visit_runs(&self.0[affected.clone()], register, |mut run, old| {
             while let Some(&(index, rank)) = ranks.next_if(|(index, _)| *index < run.end) {
                 if rank > old {
                     runs.push(old, index - run.start);
@@ -178,6 +181,7 @@ impl<'a> Sketch<'a> {
             runs.push(old, run.len());
         })?;
         runs.flush();
+        runs.bytes.extend_from_slice(&self.0[affected.end..]);
         Ok((runs.bytes.len() <= SPARSE_LEN_MAX).then_some(Raised {
             bytes: runs.bytes,
             is_higher,
@@ -192,6 +196,34 @@ impl<'a> Sketch<'a> {
         self.visit(|run, rank| run.for_each(|index| _ = set(&mut bytes, index, rank)))?;
         Ok(bytes)
     }
+}
+
+/// The number of registers in the sparse run at this offset, and of its bytes.
+#[inline]
+fn run_at(bytes: &[u8], at: usize) -> Result<(usize, usize), Fail> {
+    let byte = usize::from(bytes[at]);
+    if byte >> 6 == 1 {
+        return Ok((((byte & 0x3f) << 8 | usize::from(*bytes.get(at + 1).ok_or(CORRUPTED)?)) + 1, 2));
+    }
+    Ok((select_unpredictable(byte < 0x80, byte, byte & 3) + 1, 1))
+}
+
+/// Calls `visit` with each of these sparse runs, which begin at the register `start`, and with its rank. Returns where they end.
+fn visit_runs(
+    bytes: &[u8],
+    mut start: usize,
+    mut visit: impl FnMut(Range<usize>, u8),
+) -> Result<usize, Fail> {
+    let mut at = 0;
+    while let Some(&byte) = bytes.get(at) {
+        let (len, width) = run_at(bytes, at)?;
+        if start + len > REGISTERS {
+            return Err(CORRUPTED);
+        }
+        visit(start..start + len, if byte < 0x80 { 0 } else { (byte >> 2 & 0x1f) + 1 });
+        (at, start) = (at + width, start + len);
+    }
+    Ok(start)
 }
 
 fn raise_dense(mut bytes: Vec<u8>, ranks: &[(usize, u8)]) -> Raised {

@@ -60,9 +60,15 @@ fn pfcount(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Do
 fn pfmerge(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let (mut own, mut others, mut ranks) = ([0; REGISTERS], [0; REGISTERS], Vec::new());
     let has_dense = merge(keys, args.range(1, 2), &mut own)? | merge(keys, args.from(2), &mut others)?;
-    ranks.extend(
-        (0..REGISTERS).filter(|index| others[*index] > own[*index]).map(|index| (index, others[index])),
-    );
+    others.iter_mut().zip(&own).for_each(|(other, own)| *other = *own.max(other));
+    // Most blocks are unchanged, and comparing one takes a few instructions.
+    for block in (0..REGISTERS)
+        .step_by(64)
+        .map(|start| start..start + 64)
+        .filter(|block| others[block.clone()] != own[block.clone()])
+    {
+        ranks.extend(block.filter(|index| others[*index] > own[*index]).map(|index| (index, others[index])));
+    }
     let raised = sketch(keys.get(&args[1])?.as_deref())?.raise(&ranks, has_dense)?;
     store(keys, &args[1], raised)?;
     reply.ok();
