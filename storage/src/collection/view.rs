@@ -79,6 +79,9 @@ impl<'a> Collection<'a> {
     fn find(self, name: &[u8]) -> Option<&'a [u8]> {
         match self.form {
             _ if self.data_type == DataType::List => None,
+            Form::Small(_) if self.data_type == DataType::Stream => {
+                self.seek(name).1.filter(|item| Element::of(self.data_type, item).name == name)
+            }
             Form::Small(Packed { mut items, .. }) => {
                 items.find(|item| Element::of(self.data_type, item).name == name)
             }
@@ -140,7 +143,8 @@ impl<'a> Collection<'a> {
         match self.form {
             Form::Small(Packed { items, count, .. }) => items
                 .enumerate()
-                .find(|(_, item)| *item >= probe)
+                // The first byte tells most records of a stream apart, without a call.
+                .find(|(_, item)| item.first() >= probe.first() && *item >= probe)
                 .map_or((count, None), |(rank, item)| (rank, Some(item))),
             Form::Large(large) => {
                 let mut found = large.ordered.seek(probe);

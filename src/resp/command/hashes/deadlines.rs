@@ -77,9 +77,14 @@ fn change_deadlines(
         } else if wants(old)
             && let Some(new) = new
         {
-            editor.insert(new);
+            if !removes {
+                editor.insert(new);
+            }
             changed.insert(name);
         }
+    }
+    if removes {
+        editor.remove_all(changed.iter().copied());
     }
     Ok(!changed.is_empty())
 }
