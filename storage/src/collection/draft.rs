@@ -104,8 +104,11 @@ impl Draft {
             Draft::Small { data_type, count, items } => (*data_type, count, items),
             Draft::Large(large) => return large.apply(step),
         };
-        let rank_of =
-            |items: &[u8], name| Items(items).position(|item| Element::of(data_type, item).name == name);
+        let rank_of = |items: &[u8], name: &[u8]| {
+            // The first byte of a stream's item is its kind.
+            let may_be = |item: &[u8]| data_type != DataType::Stream || item.first() == name.first();
+            Items(items).position(|item| may_be(item) && Element::of(data_type, item).name == name)
+        };
         match step {
             Step::Insert(item) => {
                 let mut old = rank_of(items, Element::of(data_type, item).name);

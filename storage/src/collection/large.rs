@@ -127,7 +127,16 @@ impl Large {
     pub(crate) fn pack(&self, from: usize, len: usize, out: &mut Vec<u8>) -> usize {
         let (tree, skipped) = self.ranked();
         let mut count = 0;
-        for item in tree.iter(from) {
+        // Leaves without hashes have the packed form already.
+        while skipped == 0
+            && let Some((leaf, before)) = tree.leaf(from + count)
+            && out.len() + leaf.0.len() <= len
+        {
+            let rest = leaf.split(before).1;
+            out.extend_from_slice(rest.0);
+            count += rest.count();
+        }
+        for item in tree.iter(from + count) {
             if count > 0 && out.len() + item.len() > len {
                 break;
             }

@@ -63,8 +63,7 @@ impl Change {
             && let Some(large) = blob.large()
         {
             let mut items = Vec::new();
-            reserve_resident(&mut items, large.packed_len_max());
-            reserve_resident(&mut value, large.packed_len_max());
+
             let count = large.pack(0, usize::MAX, &mut items);
             Packed::new(large.data_type(), count, Items(&items)).encode(&mut value);
             put.value = &value;

@@ -79,7 +79,7 @@ impl Engine {
     /// # Errors
     /// `Invalid` for another namespace: those are not counted. `Loading`.
     pub fn count(&self, namespace: u16) -> Result<u64> {
-        self.counts(namespace, Stripe::count)?.sum()
+        Ok(self.counts(namespace, Stripe::count)?.iter().sum())
     }
 
     /// The entries of [`count`](Self::count) that have a deadline.
@@ -87,25 +87,21 @@ impl Engine {
     /// # Errors
     /// As [`count`](Self::count).
     pub fn count_timed(&self, namespace: u16) -> Result<u64> {
-        self.counts(namespace, Stripe::count_timed)?.sum()
+        Ok(self.counts(namespace, Stripe::count_timed)?.iter().sum())
     }
 
     /// A count of each stripe.
-    fn counts(
-        &self,
-        namespace: u16,
-        of: impl Fn(&Stripe, u16) -> u64,
-    ) -> Result<impl Iterator<Item = Result<u64>>> {
+    fn counts(&self, namespace: u16, of: fn(&Stripe, u16) -> u64) -> Result<Vec<u64>> {
         if usize::from(namespace) >= NAMESPACES_COUNTED {
             let what = format!("entries are counted in namespaces 0 to {}", NAMESPACES_COUNTED - 1);
             return Err(Error::invalid(format!("{what}, namespace={namespace}")));
         }
         let index = &self.core.index;
-        let count = move |stripe| {
+        let count = |stripe| {
             let stripe = index.lock(stripe);
             if stripe.is_loading() { Err(loading()) } else { Ok(of(&stripe, namespace)) }
         };
-        Ok((0..index.stripe_count()).map(count))
+        (0..index.stripe_count()).map(count).collect()
     }
 
     /// A uniformly random entry of a namespace below 16, chosen by `seed`. Does not count as an access.
@@ -113,7 +109,7 @@ impl Engine {
     /// # Errors
     /// As [`count`](Self::count).
     pub fn any_of(&self, namespace: u16, seed: u64) -> Result<Gate<Option<Entry>>> {
-        let mut counts = self.counts(namespace, Stripe::count)?.collect::<Result<Vec<_>>>()?;
+        let mut counts = self.counts(namespace, Stripe::count)?;
         let mut seeds = [0; 32];
         seeds[..8].copy_from_slice(&seed.to_le_bytes());
         let mut random = Random::from_seed(seeds);
