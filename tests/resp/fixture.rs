@@ -1,7 +1,8 @@
 //! Servers of the Redis protocol: the real binary, and one in this process for settings without a flag.
 
 use std::{
-    net::{SocketAddr, TcpListener},
+    io::{Read, Write},
+    net::{SocketAddr, TcpListener, TcpStream},
     sync::Arc,
     time::Duration,
 };
@@ -27,6 +28,14 @@ pub struct Server {
 }
 
 impl Server {
+    /// The whole response to a `GET` on the HTTP port.
+    pub fn get(&self, path: &str) -> String {
+        said(
+            self.process.address().unwrap(),
+            &format!("GET {path} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n"),
+        )
+    }
+
     /// With the defaults: every acknowledged write is durable.
     #[track_caller]
     pub fn start() -> Server {
@@ -170,4 +179,12 @@ impl Drop for Local {
             port.stop();
         }
     }
+}
+
+/// Sends a request, and returns all that the server says until it closes the connection.
+pub fn said(address: SocketAddr, request: &str) -> String {
+    let (mut stream, mut text) = (TcpStream::connect(address).unwrap(), String::new());
+    stream.write_all(request.as_bytes()).unwrap();
+    stream.read_to_string(&mut text).unwrap();
+    text
 }

@@ -1,9 +1,6 @@
 //! A store at its memory limit: consumers drain it, and the process stays near the limit. `.ci/jobs/drain.py` runs real workers.
 
-use std::{
-    io::{Read, Write},
-    net::TcpStream,
-};
+use std::{io::Write, net::TcpStream};
 
 use super::{
     answers::check,
@@ -64,13 +61,7 @@ fn consumers_have_a_reserve_that_producers_cannot_take_also_under_a_lowered_limi
         assert!(eval(&mut client, failure).starts_with("-OOM"));
         client.say("SET bull:q:1:lock token");
         assert_eq!(eval(&mut client, failure), ":1");
-        let address = server.process.address().unwrap();
-        let is_stuck = || {
-            let (mut http, mut health) = (TcpStream::connect(address).unwrap(), String::new());
-            http.write_all(b"GET /health HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n").unwrap();
-            http.read_to_string(&mut health).unwrap();
-            health.contains("Queues cannot drain")
-        };
+        let is_stuck = || server.get("/health").contains("Queues cannot drain");
         assert!(!is_stuck());
         let allowed = "#!lua flags=allow-oom\nreturn redis.call('rpush', 'more', ('v'):rep(50000))";
         let taken = (0..100).take_while(|_| eval(&mut client, allowed).starts_with(':')).count();

@@ -1,8 +1,7 @@
 //! What both ports answer while the server loads its data, and that they serve it afterwards.
 
 use std::{
-    io::{Read, Write},
-    net::{SocketAddr, TcpListener, TcpStream},
+    net::{SocketAddr, TcpListener},
     process::Command,
 };
 
@@ -10,7 +9,7 @@ use emberkeep_storage::vfs::{Vfs, os::OsVfs};
 
 use super::{
     answers::check,
-    fixture::field_of,
+    fixture::{field_of, said},
     wire::{Client, ValueExt},
 };
 use crate::support::{
@@ -58,14 +57,6 @@ fn stuck() -> Place {
     OsVfs.remove_file(&segment).unwrap();
     assert!(Command::new("mkfifo").arg(&segment).status().unwrap().success());
     place
-}
-
-fn said(address: SocketAddr, request: &str) -> String {
-    let mut stream = TcpStream::connect(address).unwrap();
-    stream.write_all(request.as_bytes()).unwrap();
-    let mut text = String::new();
-    stream.read_to_string(&mut text).unwrap();
-    text
 }
 
 #[test]
