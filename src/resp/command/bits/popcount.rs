@@ -22,5 +22,6 @@ fn with_avx2(words: &[[u8; 8]]) -> u64 {
 
 #[inline(always)]
 fn portable(words: &[[u8; 8]]) -> u64 {
-    words.iter().map(|word| u64::from(u64::from_ne_bytes(*word).count_ones())).sum()
+    // The overflow check of `sum` would prevent vectorisation.
+    words.iter().map(|word| u64::from(u64::from_ne_bytes(*word).count_ones())).fold(0, u64::wrapping_add)
 }
