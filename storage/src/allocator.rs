@@ -39,6 +39,16 @@ pub fn tune() {
     }
 }
 
+/// Lets all threads that start from now on share one heap. With a tier, values are freed and allocated again by other threads all
+/// the time, and glibc would keep free memory for each of them. A library must not call it.
+pub fn share_heap() {
+    #[cfg(all(target_os = "linux", target_env = "gnu"))]
+    {
+        // SAFETY: as in `tune`.
+        unsafe { libc::mallopt(libc::M_ARENA_MAX, 1) };
+    }
+}
+
 /// Reserves space for exactly `additional` more bytes, which the caller is about to write. From [`MAPPED_MIN`] on, their
 /// pages are requested with one system call per MiB instead of a fault for each.
 pub fn reserve_resident(buffer: &mut Vec<u8>, additional: usize) {

@@ -53,6 +53,10 @@ pub enum ErrorKind {
     WrongType,
     /// The write needs format version 2: call [`Engine::upgrade_format`](crate::Engine::upgrade_format), and repeat it.
     NeedsUpgrade,
+    /// The value is in the tier: [load](crate::Engine::load) or [pin](crate::Pins) it, and repeat the call.
+    Cold,
+    /// The disk of the tier hangs. Nothing was changed; retry later.
+    TierUnavailable,
 }
 
 /// Where damage was found.
@@ -90,6 +94,10 @@ impl Error {
 
     pub(crate) fn invalid(message: impl Into<String>) -> Self {
         Self::new(ErrorKind::Invalid, message)
+    }
+
+    pub(crate) fn cold() -> Self {
+        Self::new(ErrorKind::Cold, "the value is in the tier, and was not loaded")
     }
 
     pub(crate) fn wrong_type() -> Self {

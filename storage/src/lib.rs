@@ -13,6 +13,7 @@
 //! engine  offline                       the public handle; tools for a directory at rest
 //! ledger                                what a member of a replica set keeps besides its data
 //! wal  snapshot  manifest  lock | index  evict   the two halves do not know each other
+//! tier                                  the scratch file for values that do not fit into memory
 //! compress  collection                  compresses values; lists, hashes, sets and sorted sets
 //! format                                encodes and decodes what is on disk
 //! vfs  clock  random  watermark  halt  agreement   the seams
@@ -48,6 +49,7 @@ pub mod settings;
 pub mod sim;
 pub mod snapshot;
 mod sync;
+mod tier;
 pub mod vfs;
 pub mod wal;
 pub mod watermark;
@@ -102,10 +104,10 @@ pub use crate::{
         Aborted, About, AckBarrier, Action, ActionOutcome, Archive, ArchivedSnapshot, Background, BatchOp,
         BatchOutcome, Change, ChangePlace, ChangeReader, CheckpointReport, Chosen, Commit, Committed,
         Components, Condition, Config, Cursor, DataSet, DeleteOutcome, Editor, Engine, Entry, Expiry,
-        Explanation, Gate, Incr, IncrOutcome, MaySync, NewValue, OnRemoval, Outgoing, PATCHED_LEN_MIN,
-        PointInTime, Prepared, Progress, PutOutcome, Ready, RecoveryReport, Restart, Role, ScanPage,
-        ScrubStats, SnapshotCopy, SnapshotSource, Span, Stats, StringView, TouchOutcome, Transaction, Value,
-        Waiter, Watch, What, Write, hit_keys,
+        Explanation, Gate, Incr, IncrOutcome, MaySync, NewValue, OnRemoval, OpenOptions, Outgoing,
+        PATCHED_LEN_MIN, Pins, PointInTime, Prepared, Progress, PutOutcome, Ready, RecoveryReport, Restart,
+        Role, ScanPage, ScrubStats, SnapshotCopy, SnapshotSource, Span, Stats, StringView, TierStats,
+        TouchOutcome, Transaction, Value, Waiter, Watch, What, Write, hit_keys,
     },
     error::{Error, ErrorKind, Result},
     evict::PolicyFactory,
@@ -123,5 +125,6 @@ pub use crate::{
     lsn::Lsn,
     manifest::holds_data,
     settings::{Codec, Eviction, Fsync, Level, Scope, Settings},
+    tier::{TierSettings, readers::COLD_READ_TIMEOUT},
     wal::reader::{LogReader, Position},
 };

@@ -18,6 +18,8 @@
 
 #[path = "shuttle/member.rs"]
 mod member;
+#[path = "shuttle/tier.rs"]
+mod tier;
 #[path = "shuttle/transactions.rs"]
 mod transactions;
 

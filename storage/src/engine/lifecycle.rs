@@ -1,17 +1,15 @@
 //! Opening and closing an engine, its status, and settings that can change while it runs.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 use crate::{
     clock::{Moment, UnixMillis},
     engine::{
-        core::{Components, Core, Engine, Role, Running},
+        core::{Components, Core, Engine, Role},
         maintenance::{checkpoint::CheckpointReport, restart::Restart, threads::Threads},
         ops::ack::{AckBarrier, Gate},
-        recovery::{
-            memory_only,
-            open::{self, Purpose},
-        },
+        options::OpenOptions,
+        recovery::open,
         removal::OnRemoval,
         replication::copy::DataSet,
         report::{Progress, RecoveryReport},
@@ -79,36 +77,7 @@ impl Engine {
         progress: &dyn Fn(Progress),
         revise: &dyn Fn(&[u8], &mut Settings, &mut Scope) -> Duration,
     ) -> Result<Engine> {
-        let core = match settings.fsync {
-            Fsync::Off => {
-                let core = memory_only::open(settings, components)?;
-                core.set_scope(scope);
-                core
-            }
-            _ => {
-                let mut purpose =
-                    Purpose { role: Role::Primary, of: None, is_archive: false, is_member: false, scope };
-                let (mut core, mut first) =
-                    open::open(settings.clone(), components.clone(), purpose, progress)?;
-                let mut revised = settings.clone();
-                let lag = revise(&core.config.get().bytes, &mut revised, &mut purpose.scope);
-                if (revised.max_bytes, revised.eviction, purpose.scope)
-                    != (settings.max_bytes, settings.eviction, scope)
-                {
-                    // Evictions reach the log only when the run begins.
-                    drop(core);
-                    (core, first) = open::open(revised, components, purpose, progress)?;
-                }
-                core.rewind_time(lag);
-                let begun = core.begin_run(first);
-                begun.map_err(|e| core.wal.halt().cause().cloned().unwrap_or(e))?;
-                core.report.run = first;
-                core
-            }
-        };
-        let engine = Engine::new(core)?;
-        engine.core.start_threads(&engine.running.threads)?;
-        Ok(engine)
+        OpenOptions::default().primary(settings, scope, components, progress, revise)
     }
 
     /// Opens the data directory as a replica: it serves reads, and writes, expires and evicts nothing. After a
@@ -126,7 +95,7 @@ impl Engine {
         of: Option<DataSet>,
         progress: &dyn Fn(Progress),
     ) -> Result<Engine> {
-        Self::open_follower(settings, components, of, false, progress)
+        OpenOptions::default().replica(settings, components, of, progress)
     }
 
     /// As [`open_replica`](Self::open_replica), for a member of a replica set. Loads all data even if it exceeds the memory
@@ -140,43 +109,7 @@ impl Engine {
         of: Option<DataSet>,
         progress: &dyn Fn(Progress),
     ) -> Result<Engine> {
-        Self::open_follower(settings, components, of, true, progress)
-    }
-
-    fn open_follower(
-        settings: Settings,
-        components: Components,
-        of: Option<DataSet>,
-        is_member: bool,
-        progress: &dyn Fn(Progress),
-    ) -> Result<Engine> {
-        if settings.fsync == Fsync::Off {
-            return Err(Error::invalid("a replica needs a log, and this engine keeps nothing on a disk"));
-        }
-        let purpose =
-            Purpose { role: Role::Replica, of, is_archive: false, is_member, scope: Scope::default() };
-        Self::open_copy(settings, components, purpose, progress)
-    }
-
-    /// Opens a replica or an archive.
-    pub(super) fn open_copy(
-        settings: Settings,
-        components: Components,
-        purpose: Purpose,
-        progress: &dyn Fn(Progress),
-    ) -> Result<Engine> {
-        let (core, _) = open::open(settings, components, purpose, progress)?;
-        let store = core.lock_manifest()?;
-        core.note_complete(&mut core.lock_following(), &store);
-        drop(store);
-        Engine::new(core)
-    }
-
-    fn new(core: Core) -> Result<Engine> {
-        let core = Arc::new(core);
-        let running = Arc::new(Running { core: core.clone(), threads: Threads::default() });
-        core.start_scrubber(&running.threads)?;
-        Ok(Engine { core, running })
+        OpenOptions::default().member(settings, components, of, progress)
     }
 
     /// What recovery found when the engine was opened.
@@ -433,6 +366,8 @@ impl Engine {
     /// # Errors
     /// `Halted`. A segment that cannot be prepared is not an error here: later writes report it.
     pub fn step(&self) -> Result<()> {
+        // Later writes report a failed spill.
+        self.spill().ok();
         if self.role() == Role::Replica {
             return Ok(());
         }
@@ -482,7 +417,7 @@ impl Engine {
 }
 
 impl Core {
-    fn set_scope(&self, scope: Scope) {
+    pub(super) fn set_scope(&self, scope: Scope) {
         let _switching = self.switching.lock().expect("no panic while the policy is switched");
         if std::mem::replace(&mut *self.scope.lock().expect("no panic while it is copied"), scope) != scope {
             self.index.set_scope(scope, false);
@@ -495,6 +430,7 @@ impl Core {
         if self.closed.swap(true, Ordering::SeqCst) {
             return Ok(());
         }
+        self.index.tier().inspect(|(tier, _)| tier.close());
         // A running snapshot or reload soon notices that the engine is closed, and ends.
         while self.checkpointer.is_running() {
             thread::sleep(Duration::from_millis(1));

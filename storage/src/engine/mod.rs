@@ -17,7 +17,7 @@
 //! | `replication` | replicas, replica sets, slot moves, backups, the change stream |
 //!
 //! Lock order, outermost first: the round of the scrubber, the turn of the checkpointer, MANIFEST, eviction policy,
-//! following, the state of `StartEviction`, stripes in ascending order, the configuration, committer, sync turn, on-disk
+//! following, the state of `StartEviction`, the hand of the tier, stripes in ascending order, the configuration, committer, sync turn, on-disk
 //! state, staging.
 //! The removal listener, the statistics of the scrubber, the spare segments, the runs, the holds, the signals of watchers and the lists of
 //! waiters are leaves: nothing else is locked under them. No I/O and no waiting happens under a stripe, the on-disk
@@ -30,12 +30,14 @@ mod cursor;
 mod lifecycle;
 mod maintenance;
 mod ops;
+mod options;
 mod recovery;
 mod removal;
 mod replication;
 mod report;
 mod stats;
 mod string_view;
+mod tier;
 mod transaction;
 mod upgrade;
 mod value;
@@ -53,6 +55,7 @@ pub use self::{
         read::About,
         ready::Ready,
     },
+    options::OpenOptions,
     removal::OnRemoval,
     replication::{
         archive::{Archive, Span},
@@ -64,6 +67,7 @@ pub use self::{
     report::{Progress, RecoveryReport},
     stats::Stats,
     string_view::StringView,
+    tier::{Pins, TierStats},
     transaction::{Aborted, Editor, Transaction, Waiter, Watch},
     value::{
         Action, ActionOutcome, BatchOp, BatchOutcome, Condition, DeleteOutcome, Entry, Expiry, Incr,

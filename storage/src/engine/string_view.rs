@@ -84,6 +84,7 @@ impl InflatedCache {
         let lock = || self.0.lock().expect("nothing panics under this lock");
         let raw = match blob.encoding() {
             _ if blob.type_tag() != 0 => return Err(Error::wrong_type()),
+            _ if blob.is_cold() => return Err(Error::cold()),
             None => blob.clone(),
             Some(_) if let Some(raw) = lock().inflated.get(&address(blob)) => raw.clone(),
             Some(encoding) => {

@@ -7,7 +7,7 @@ pub const PATCHED_LEN_MIN: usize = 4096;
 
 /// Whether the changes of a value may travel as edits, so that its copy must stay. Shorter ones are sent whole each time.
 pub(crate) fn is_moved_by_edits(blob: &Blob) -> bool {
-    blob.type_tag() != 0 || blob.encoding().is_none() && blob.value().len() >= PATCHED_LEN_MIN
+    blob.type_tag() != 0 || blob.encoding().is_none() && blob.stored_len() >= PATCHED_LEN_MIN
 }
 
 use crate::{
@@ -48,10 +48,11 @@ impl Entry {
     ///
     /// # Errors
     /// `Corrupt` if the stored bytes do not inflate to the recorded length; `Unsupported` for
-    /// a codec of a newer release; `Overloaded` if there is no memory; `WrongType` for a collection.
+    /// a codec of a newer release; `Overloaded` if there is no memory; `WrongType` for a collection; `Cold`.
     pub fn value(&self) -> Result<Value> {
         match self.blob.encoding() {
             None if self.blob.type_tag() != 0 => Err(Error::wrong_type()),
+            _ if self.is_cold() => Err(Error::cold()),
             None => Ok(self.stored()),
             Some(encoding) => compress::inflate(self.blob.value(), encoding).map(Value::inflated),
         }
@@ -64,8 +65,31 @@ impl Entry {
 
     /// Its collection, without the fields that have expired at `now`, the [engine's time](crate::Engine::now). `None` for a string.
     /// Later writes do not change it.
+    ///
+    /// # Panics
+    /// If the collection is [cold](Self::is_cold).
     pub fn collection(&self, now: UnixMillis) -> Option<Collection<'_>> {
         self.blob.collection(now)
+    }
+
+    /// Whether its value is in the tier, and must be [loaded](crate::Engine::load) before it is used. All else about it is known.
+    #[inline]
+    pub fn is_cold(&self) -> bool {
+        self.blob.is_cold()
+    }
+
+    /// The length of its [`stored`](Self::stored) bytes.
+    pub fn stored_len(&self) -> usize {
+        self.blob.stored_len()
+    }
+
+    /// The number of elements of its collection, if that is cold.
+    pub fn cold_len(&self) -> Option<usize> {
+        self.blob.cold_count()
+    }
+
+    pub(crate) fn blob_mut(&mut self) -> &mut Blob {
+        &mut self.blob
     }
 
     pub(crate) fn blob(&self) -> &Blob {
@@ -77,12 +101,16 @@ impl Entry {
         if let Some(large) = self.blob.large() {
             return large.charge() as usize;
         }
-        self.blob.encoding().map_or(self.blob.value().len(), |encoding| encoding.raw_len as usize)
+        self.blob.encoding().map_or(self.stored_len(), |encoding| encoding.raw_len as usize)
     }
 
     /// The bytes as they are stored: shared, and compressed if [`encoding`](Self::encoding) says so. Those of a collection
     /// are of no use.
+    ///
+    /// # Panics
+    /// If it is [cold](Self::is_cold).
     pub fn stored(&self) -> Value {
+        assert!(!self.is_cold(), "a value in the tier is loaded before it is used");
         Value::shared(self.blob.clone())
     }
 

@@ -245,6 +245,7 @@ impl Stripe {
             stripe.watchers = std::mem::take(&mut ended.watchers);
             (stripe.scope, stripe.spares_collections) = (ended.scope, ended.spares_collections);
             stripe.mismatch = ended.mismatch;
+            stripe.pins = std::mem::take(&mut ended.pins);
             stripe.flushed_at = ended.flushed_at.max(lsn);
             stripe.is_loading = ended.is_loading;
             stripe.share.clone_from(&ended.share);

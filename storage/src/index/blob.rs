@@ -8,7 +8,7 @@
 //! are then a pair of `index::thin`, with four bytes of overhead. Everything else is tagged with
 //!
 //! ```text
-//! flags              1 namespace, 2 type tag, 4 version, 8 encoding, 16 content type
+//! flags              1 namespace, 2 type tag, 4 version, 8 encoding, 16 content type, 32 stub
 //! ```
 //! and consists of
 //! ```text
@@ -22,9 +22,12 @@
 //! [u8] key, content type, value
 //! ```
 //!
-//! A large collection and a long string have no bytes of value there: the blob owns their allocations.
+//! A large collection and a long string have no bytes of value there: the blob owns their allocations. A stub has the position of its
+//! value in the tier.
 //!
 //! The layout is private to this process; the bytes on disk are laid out in `format::op`.
+
+pub(crate) mod stub;
 
 use std::{fmt, sync::Arc};
 
@@ -45,6 +48,7 @@ const TYPE_TAG: u8 = 2;
 const VERSION: u8 = 4;
 const ENCODING: u8 = 8;
 const CONTENT_TYPE: u8 = 16;
+const STUB: u8 = 32;
 
 /// A long string grows by multiples of this. The allocator extends its mapping without a copy.
 const GROWTH_STEP: usize = 1024;
@@ -85,8 +89,15 @@ impl Blob {
     }
 
     fn with_head(&self, key: Key<'_>, version: Option<u64>) -> Blob {
-        let put = Put { key, version, ..self.as_put(None) };
-        self.0.owned().map_or_else(|| Blob::new(&put), |value| Blob::owning(&put, value.clone()))
+        let put = Put { key, version, ..self.head() };
+        let Some(old) = self.tagged().filter(|_| self.0.owned().is_some()) else {
+            return Blob::new(&Put { value: self.value(), ..put });
+        };
+        let head = Head::of(&put);
+        Blob(self.0.with_bytes(
+            head.flags | old.flags & STUB,
+            &[head.as_bytes(), key.bytes, put.content_type, old.value()],
+        ))
     }
 
     /// The entry that a put makes, which was decoded and is neither an edit nor a part.
@@ -140,7 +151,8 @@ impl Blob {
     /// The earliest deadline of a field, if it is a hash.
     #[inline]
     pub(crate) fn field_deadline(&self) -> Option<UnixMillis> {
-        let is_hash = self.type_tag() == Tag::Whole(DataType::Hash).byte();
+        // A hash with deadlines does not spill.
+        let is_hash = self.type_tag() == Tag::Whole(DataType::Hash).byte() && !self.is_cold();
         is_hash.then(|| self.collection(UnixMillis(0))?.earliest_deadline())?
     }
 
@@ -245,7 +257,7 @@ impl Blob {
 
     /// At least the length of its whole value in the log.
     pub(crate) fn logged_len(&self) -> usize {
-        self.large().map_or(self.value().len(), Large::packed_len_max)
+        self.large().map_or(self.stored_len(), Large::packed_len_max)
     }
 
     /// The key alone, for a tombstone.
@@ -278,6 +290,7 @@ impl Blob {
         match self.0.form() {
             Form::Pair(key_len) => &bytes[usize::from(key_len.get())..],
             Form::Tagged(_) if let Some(Owned::String(string)) = self.0.owned() => string,
+            Form::Tagged(STUB..) => panic!("a value in the tier is loaded before it is used"),
             Form::Tagged(flags) => Tagged { flags, bytes }.value(),
         }
     }
@@ -309,23 +322,30 @@ impl Blob {
     /// The op that makes this entry. That of a [`large`](Self::large) collection lacks the value.
     #[inline]
     pub fn as_put(&self, deadline: Option<UnixMillis>) -> Put<'_> {
+        Put { deadline, value: self.value(), ..self.head() }
+    }
+
+    /// Its key and metadata, as an op without a value.
+    #[inline]
+    pub(crate) fn head(&self) -> Put<'_> {
         Put {
             key: self.key(),
             type_tag: self.type_tag(),
-            deadline,
+            deadline: None,
             version: self.explicit_version(),
             encoding: self.encoding(),
             content_type: self.content_type(),
-            value: self.value(),
+            value: &[],
         }
     }
 
-    /// The bytes that the allocator uses for this blob, see [`allocated_bytes`].
+    /// The bytes that the allocator uses for this blob, see [`allocated_bytes`]. A stub keeps those of its value.
     #[inline]
     pub fn charge_bytes(&self) -> u64 {
         let len = self.0.allocated_len() as u64;
         match self.0.owned() {
             None => allocated_bytes(len),
+            Some(Owned::Extent(_)) => self.charge_before_spill(),
             Some(Owned::Collection(large)) => allocated_bytes(len) + large.charge(),
             // As one allocation: the others add under 1 %, and a higher charge would evict from the full cache of an earlier release.
             Some(Owned::String(string)) => allocated_bytes(len + (string.len() - size_of::<usize>()) as u64),
@@ -412,7 +432,7 @@ impl<'a> Tagged<'a> {
 
 impl fmt::Debug for Blob {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let value = format_args!("{} bytes", self.value().len());
+        let value = format_args!("{} bytes", self.stored_len());
         f.debug_struct("Blob").field("key", &self.key()).field("value", &value).finish()
     }
 }

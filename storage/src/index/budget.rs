@@ -9,7 +9,13 @@
 //! entries for each new one while the disk is busy. So tombstones up to 1/128 of the limit do not
 //! count. Those beyond do, so memory stays within the limit plus that part.
 
-use crate::sync::{AtomicU64, Ordering};
+use crate::{
+    index::{
+        blob::Blob,
+        residency::{Residency, TierBudget, shift},
+    },
+    sync::{AtomicU64, Ordering},
+};
 
 /// Tombstones may take one part in this many of the limit, on top of it.
 const FREE_RIDE_PART: u64 = 128;
@@ -23,7 +29,8 @@ const AHEAD_PART: u64 = 512;
 /// Consumers may exceed a limit by one part in this many. A startup tolerates as much.
 const RESERVE_PART: u64 = 32;
 /// A small cache gets this much for them, up to a quarter of its limit.
-const RESERVE_MIN: Usage = Usage { items: 4096, bytes: 4 << 20, tombstone_bytes: 0 };
+const RESERVE_BYTES_MIN: u64 = 4 << 20;
+const RESERVE_ITEMS_MIN: u64 = 4096;
 /// Means that there is no limit.
 const NO_LIMIT: u64 = u64::MAX;
 
@@ -38,6 +45,8 @@ pub(crate) struct Budget {
     max_bytes: AtomicU64,
     /// The lowest bytes and items that consumers have found in a full cache since startup, or since a limit was lowered.
     lowest: [AtomicU64; 2],
+    /// The sums and the limit of the tier, if there is one.
+    pub(crate) tier: Option<TierBudget>,
 }
 
 /// The usage of an entry, of a stripe or of the cache.
@@ -49,6 +58,15 @@ pub(crate) struct Usage {
     pub(crate) bytes: u64,
     /// The part of `bytes` that is tombstones.
     pub(crate) tombstone_bytes: u64,
+}
+
+/// What a write adds.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Need {
+    pub bytes: u64,
+    pub items: u64,
+    /// Zero without a tier.
+    pub residency: Residency,
 }
 
 impl Usage {
@@ -73,7 +91,26 @@ impl Budget {
             max_items,
             max_bytes: AtomicU64::new(max_bytes.unwrap_or(NO_LIMIT)),
             lowest: [u64::MAX; 2].map(AtomicU64::new),
+            tier: None,
         }
+    }
+
+    /// Whether a write must evict, or be refused.
+    #[inline]
+    pub(crate) fn lacks(&self, need: Need) -> bool {
+        self.over(need.bytes, need.items) || self.over_unspillable(need)
+    }
+
+    /// Whether a write would exceed the limit of the bytes that cannot spill.
+    #[inline]
+    pub(crate) fn over_unspillable(&self, need: Need) -> bool {
+        self.tier.as_ref().is_some_and(|tier| tier.over(need.residency.unspillable))
+    }
+
+    /// The memory of an entry with this blob. Zero without a tier.
+    #[inline]
+    pub(crate) fn residency_of(&self, blob: &Blob) -> Residency {
+        self.tier.as_ref().map_or_else(Residency::default, |tier| tier.of(blob))
     }
 
     /// Whether a limit is exceeded once `extra_bytes` and `extra_items` are added.
@@ -106,8 +143,8 @@ impl Budget {
             })
         };
         let (used, [bytes, items]) = (self.used(), &self.lowest);
-        is_left(used.live_bytes(), self.max_bytes(), bytes, RESERVE_MIN.bytes)
-            && is_left(used.items, self.max_items, items, RESERVE_MIN.items)
+        is_left(used.live_bytes(), self.max_bytes(), bytes, RESERVE_BYTES_MIN)
+            && is_left(used.items, self.max_items, items, RESERVE_ITEMS_MIN)
     }
 
     /// As [`has_reserve`](Self::has_reserve), for a consumer that needs it. From now on it begins no higher than the present data.
@@ -120,9 +157,10 @@ impl Budget {
 
     /// The bytes that one consumer should add at most: the free ones, and a part of the reserve that leaves room for others.
     pub(crate) fn consumer_share(&self) -> u64 {
-        self.max_bytes().map_or(u64::MAX, |max| {
-            max.saturating_sub(self.used().bytes).max(reserve_of(max, RESERVE_MIN.bytes) / 4)
-        })
+        let by_charge = self.max_bytes().map_or(u64::MAX, |max| {
+            max.saturating_sub(self.used().bytes).max(reserve_of(max, RESERVE_BYTES_MIN) / 4)
+        });
+        self.tier.as_ref().map_or(by_charge, |tier| by_charge.min(tier.consumer_room() / 4))
     }
 
     /// The bytes to free until both limits hold. Entries above a limit of items count with
@@ -204,16 +242,6 @@ fn reserve_of(max: u64, min: u64) -> u64 {
 
 fn exceeds(used: u64, extra: u64, max: Option<u64>) -> bool {
     max.is_some_and(|max| used.saturating_add(extra) > max)
-}
-
-/// Relaxed: the sums guide eviction and order nothing. Each stripe subtracts only what it added
-/// before, so a sum never wraps.
-fn shift(sum: &AtomicU64, before: u64, after: u64) {
-    if after > before {
-        sum.fetch_add(after - before, Ordering::Relaxed);
-    } else if before > after {
-        sum.fetch_sub(before - after, Ordering::Relaxed);
-    }
 }
 
 #[cfg(test)]

@@ -17,12 +17,15 @@ mod hash;
 pub(crate) mod observer;
 mod order;
 pub(crate) mod parts;
+pub(crate) mod pins;
 #[cfg(test)]
 pub(crate) mod planted;
 pub(crate) mod rebuild;
 mod rename;
+pub(crate) mod residency;
 pub(crate) mod share;
 pub(crate) mod slab;
+mod spill;
 pub(crate) mod stripe;
 pub(crate) mod walk;
 pub(crate) mod watchers;
@@ -41,11 +44,12 @@ use crate::{
     evict::{AnyPolicy, PolicyFactory},
     format::op::Key,
     halt::Halt,
-    index::{budget::Budget, share::Share, stripe::Stripe},
+    index::{budget::Budget, residency::TierBudget, share::Share, stripe::Stripe},
     lsn::Lsn,
     prefetch::{prefetch, prefetch_bytes},
     settings::{Eviction, Scope, Settings},
     sync::{AtomicU64, Mutex, MutexGuard, Ordering},
+    tier::Tier,
 };
 
 /// Below this many entries per stripe the hit ratio suffers from the partition.
@@ -69,6 +73,9 @@ pub(crate) struct Index {
     custom: Option<PolicyFactory>,
     halt: Halt,
     resets: AtomicU64,
+    tier: Option<Tier>,
+    /// The stripe and the slot that the sweep of the tier visits next.
+    hand: Mutex<(usize, slab::Slot)>,
 }
 
 /// Stripes share no cache lines. Aligned to two lines, because processors fetch them in pairs.
@@ -89,7 +96,21 @@ impl Index {
         cores: usize,
         custom: Option<PolicyFactory>,
     ) -> Index {
-        let budget = Arc::new(Budget::new(settings.max_items, settings.max_bytes));
+        Index::with_tier(settings, hash_key, cores, custom, Halt::default(), None)
+    }
+
+    /// As [`new`](Self::new), with a tier that shares its `halt`.
+    pub(crate) fn with_tier(
+        settings: &Settings,
+        hash_key: &[u8; 16],
+        cores: usize,
+        custom: Option<PolicyFactory>,
+        halt: Halt,
+        tier: Option<Tier>,
+    ) -> Index {
+        let mut budget = Budget::new(settings.max_items, settings.max_bytes);
+        budget.tier = tier.as_ref().map(|tier| TierBudget::new(tier.settings.spilled_len_min()));
+        let budget = Arc::new(budget);
         let policy = || AnyPolicy::new(settings.eviction, settings.max_bytes.is_some(), custom.as_ref());
         let stripe = || Padded(Mutex::new(Stripe::new(policy(), budget.clone())), AtomicU64::new(0));
         let count = stripe_count(settings, cores);
@@ -99,8 +120,10 @@ impl Index {
             hasher: SipHasher13::new_with_key(hash_key),
             budget,
             custom,
-            halt: Halt::default(),
+            halt,
             resets: AtomicU64::new(0),
+            tier,
+            hand: Mutex::default(),
         }
     }
 

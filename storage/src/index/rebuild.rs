@@ -167,7 +167,7 @@ impl Stripe {
                 && let Some(slot) = stripe.take_coldest()
             {
                 // Keeps the version, but nothing that belongs to the value.
-                let whole = stripe.slab[slot].blob().as_put(None);
+                let whole = stripe.slab[slot].blob().head();
                 let bare =
                     Blob::new(&Put { type_tag: 0, encoding: None, content_type: &[], value: &[], ..whole });
                 stripe.make_tombstone(slot, bare);

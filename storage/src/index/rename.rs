@@ -25,6 +25,12 @@ fn edit_in(blob: &Blob) -> Edit<'_> {
 }
 
 impl Record {
+    /// The key whose value it edits or renames.
+    pub(super) fn base(&self) -> Option<Key<'_>> {
+        let What::Change(_, edit, Change::Edit(..)) = &self.what else { return None };
+        Some(edit_in(edit).renames().map_or(edit.key(), |(namespace, bytes, _)| Key { namespace, bytes }))
+    }
+
     /// Whether it needs [`Index::resolve_rename`] before it is applied.
     pub(crate) fn is_rename(&self) -> bool {
         matches!(&self.what, What::Change(_, edit, Change::Edit(..)) if edit_in(edit).renames().is_some())

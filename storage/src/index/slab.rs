@@ -37,12 +37,16 @@ const ENTRY_CHARGE: u64 = 32 + 12;
 const TIMER_CHARGE: u64 = 14;
 /// The element of a tombstone in its queue.
 const TOMBSTONE_CHARGE: u64 = 16;
+/// The resident bytes of an entry besides its blob. They always include a timer, so that a new deadline needs no room.
+pub(super) const RESIDENT_OVERHEAD: u64 = ENTRY_CHARGE + TIMER_CHARGE;
 
 const FREE: u8 = 0;
 const LIVE: u8 = 1;
 const TOMBSTONE: u8 = 2;
 const LEAVING: u8 = 3;
 const PROTECTED: u8 = 4;
+/// A flag beside the state: the entry was used since the sweep of the tier passed it.
+const REFERENCED: u8 = 128;
 
 const _: () = assert!(size_of::<Entry>() == 32, "half a cache line, and the figure in ENTRY_CHARGE");
 
@@ -77,17 +81,27 @@ impl Entry {
         timed: false,
     };
 
+    fn state(&self) -> u8 {
+        self.state & !REFERENCED
+    }
+
+    /// Marks it as used or unused, for the sweep of the tier. Returns the earlier mark.
+    pub(crate) fn set_referenced(&mut self, is_referenced: bool) -> bool {
+        let new = self.state() | if is_referenced { REFERENCED } else { 0 };
+        std::mem::replace(&mut self.state, new) & REFERENCED != 0
+    }
+
     pub(crate) fn is_free(&self) -> bool {
-        self.state == FREE
+        self.state() == FREE
     }
 
     pub(crate) fn is_live(&self) -> bool {
-        self.state == LIVE || self.state == PROTECTED
+        self.state() == LIVE || self.state() == PROTECTED
     }
 
     /// It is live, and in no queue because it must not be evicted.
     pub(crate) fn is_protected(&self) -> bool {
-        self.state == PROTECTED
+        self.state() == PROTECTED
     }
 
     /// Marks a live entry that is in no queue.
@@ -96,12 +110,12 @@ impl Entry {
     }
 
     pub(crate) fn is_tombstone(&self) -> bool {
-        self.state == TOMBSTONE
+        self.state() == TOMBSTONE
     }
 
     /// It was chosen to be evicted, and the frame that removes it is not applied yet.
     pub(crate) fn is_leaving(&self) -> bool {
-        self.state == LEAVING
+        self.state() == LEAVING
     }
 
     /// Marks a live entry that is in no queue any more.
@@ -173,7 +187,7 @@ impl Slab {
 
     /// Whether `slot` holds an entry that a policy may choose.
     pub fn is_live(&self, slot: Slot) -> bool {
-        self.get(slot).is_some_and(|entry| entry.state == LIVE)
+        self.get(slot).is_some_and(|entry| entry.state() == LIVE)
     }
 
     /// The charge of the entry in bytes, with all overhead.

@@ -14,9 +14,10 @@
 mod check;
 mod prefetch;
 mod steps;
+mod tier;
 
 use std::{
-    collections::{BTreeSet, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     sync::Arc,
 };
 
@@ -26,13 +27,13 @@ use self::prefetch::TableAddress;
 use crate::{
     clock::UnixMillis,
     evict::{AnyPolicy, policy::Policy},
-    format::op::Key,
-    format::payload::Reason,
-    index::observer::Observing,
+    format::{op::Key, payload::Reason},
     index::{
         blob::Blob,
         budget::{Budget, Usage},
         hash::{kept, spread},
+        observer::Observing,
+        residency::Residency,
         share::Share,
         slab::{self, Entry, Slab, Slot},
         watchers::Watchers,
@@ -73,6 +74,9 @@ pub(crate) struct Stripe {
     /// Tombstones in the order of their LSNs. One whose slot has changed since is skipped.
     tombstones: VecDeque<(Lsn, Slot)>,
     used: Usage,
+    residency: Residency,
+    /// The keys that must stay in memory, by the half of their hash that an entry keeps.
+    pub(super) pins: BTreeMap<u32, tier::Pin>,
     /// Live entries of each of the first namespaces.
     counts: [u32; NAMESPACES_COUNTED],
     /// Live entries with a deadline of each of them.
@@ -154,6 +158,8 @@ impl Stripe {
             mismatch: None,
             tombstones: VecDeque::new(),
             used: Usage::default(),
+            residency: Residency::default(),
+            pins: BTreeMap::new(),
             counts: [0; NAMESPACES_COUNTED],
             timed: [0; NAMESPACES_COUNTED],
             budget,
@@ -293,6 +299,10 @@ impl Stripe {
     /// Reports a use of a live entry to the policy.
     pub(crate) fn hit(&mut self, slot: Slot) {
         assert!(self.slab[slot].is_live(), "only a live entry is hit");
+        // A stub is marked when its value is read.
+        if self.budget.tier.is_some() && !self.slab[slot].blob().is_cold() {
+            self.slab[slot].set_referenced(true);
+        }
         if !self.slab[slot].is_protected() {
             self.policy.on_hit(&mut self.slab, slot);
         }

@@ -22,6 +22,7 @@
 
 use std::{
     alloc::{Layout, alloc, dealloc, handle_alloc_error},
+    mem::ManuallyDrop,
     num::NonZeroU8,
     ptr::{self, NonNull},
     slice,
@@ -33,13 +34,15 @@ use std::{
     },
 };
 
-use crate::collection::Large;
+use crate::{collection::Large, tier::extent::Extent};
 
 /// A value in allocations of its own, so that it can grow or get another key without a copy.
 #[derive(Clone)]
 pub(super) enum Owned {
     Collection(Large),
     String(Arc<Vec<u8>>),
+    /// The values of several stubs, which alone share an `Owned`. The bytes of each end with the length of its value.
+    Extent(Arc<Extent>),
 }
 
 const COUNT_LEN: usize = 2;
@@ -47,7 +50,7 @@ const COUNT_LEN: usize = 2;
 const PAIR_HEAD_LEN: usize = COUNT_LEN + 2;
 /// In the tag's byte: the length has four bytes instead of two.
 const WIDE: u8 = 128;
-/// In the tag's byte: the allocation ends with a pointer from `Box::into_raw`, which it owns.
+/// In the tag's byte: the allocation ends with a pointer from `Arc::into_raw`, which it owns.
 const OWNER: u8 = 64;
 const POINTER_LEN: usize = size_of::<*mut Owned>();
 
@@ -92,12 +95,44 @@ impl Thin {
 
     /// As [`tagged`](Self::tagged), and it owns a value.
     pub(super) fn owning(tag: u8, parts: &[&[u8]], owned: Owned) -> Thin {
+        Thin::pointing(tag, parts, Arc::new(owned))
+    }
+
+    /// As [`owning`](Self::owning), for an extent that it shares.
+    pub(super) fn sharing(tag: u8, parts: &[&[u8]], extent: &Arc<Owned>) -> Thin {
+        assert!(matches!(**extent, Owned::Extent(_)), "other values change in place");
+        Thin::pointing(tag, parts, extent.clone())
+    }
+
+    fn pointing(tag: u8, parts: &[&[u8]], owned: Arc<Owned>) -> Thin {
         assert!(tag < OWNER, "a tag has six bits");
-        let pointer = Box::into_raw(Box::new(owned));
+        let pointer = Arc::into_raw(owned).cast_mut();
         let thin = Thin::with_flags(tag | OWNER, parts);
         // SAFETY: `build` has left room for the pointer, and nothing has read or dropped `thin` yet.
         unsafe { thin.pointer().expect("it is an owner").write_unaligned(pointer) };
+        thin.count_in_extent(1);
         thin
+    }
+
+    /// Other bytes with the value that it owns, if it has one.
+    pub(super) fn with_bytes(&self, tag: u8, parts: &[&[u8]]) -> Thin {
+        match self.owned().zip(self.pointer()) {
+            None => Thin::tagged(tag, parts),
+            Some((Owned::Extent(_), pointer)) => {
+                // SAFETY: `pointing` has written the pointer of an `Arc`, whose count `ManuallyDrop` leaves to `self`.
+                let extent = ManuallyDrop::new(unsafe { Arc::from_raw(pointer.read_unaligned()) });
+                Thin::sharing(tag, parts, &extent)
+            }
+            Some((owned, _)) => Thin::owning(tag, parts, owned.clone()),
+        }
+    }
+
+    fn count_in_extent(&self, sign: i64) {
+        if let Some(Owned::Extent(extent)) = self.owned() {
+            extent.count(
+                sign * i64::from(u32::from_le_bytes(*self.bytes().last_chunk().expect("it is a stub"))),
+            );
+        }
     }
 
     fn with_flags(tag: u8, parts: &[&[u8]]) -> Thin {
@@ -124,14 +159,15 @@ impl Thin {
     /// The value that it owns.
     #[inline]
     pub(super) fn owned(&self) -> Option<&Owned> {
-        // SAFETY: `owning` has written the pointer. The box lives as long as the count is above zero, and is only written through
+        // SAFETY: `pointing` has written the pointer. Its target lives as long as the count is above zero, and is only written through
         // `owned_mut`, which the borrow of `self` excludes.
         self.pointer().map(|pointer| unsafe { &*pointer.read_unaligned() })
     }
 
     /// The owned value, for changes in place. `None` if a clone shares it.
     pub(super) fn owned_mut(&mut self) -> Option<&mut Owned> {
-        let pointer = self.pointer().filter(|_| self.is_unique())?;
+        let pointer =
+            self.pointer().filter(|_| self.is_unique() && !matches!(self.owned(), Some(Owned::Extent(_))))?;
         // SAFETY: as in `owned`. There is no other owner, and this one is borrowed mutably.
         Some(unsafe { &mut *pointer.read_unaligned() })
     }
@@ -237,10 +273,7 @@ impl Thin {
                 let (first, second) = self.bytes().split_at(usize::from(first.get()));
                 Thin::pair(first, second).expect("it was a pair before")
             }
-            Form::Tagged(tag) => match self.owned() {
-                Some(owned) => Thin::owning(tag, &[self.bytes()], owned.clone()),
-                None => Thin::tagged(tag, &[self.bytes()]),
-            },
+            Form::Tagged(tag) => self.with_bytes(tag, &[self.bytes()]),
         }
     }
 }
@@ -265,8 +298,9 @@ impl Drop for Thin {
         // Acquire: the reads of all other owners happen before this.
         fence(Ordering::Acquire);
         if let Some(pointer) = self.pointer() {
-            // SAFETY: `owning` has written the pointer of a box, and this was its last owner.
-            drop(unsafe { Box::from_raw(pointer.read_unaligned()) });
+            self.count_in_extent(-1);
+            // SAFETY: `pointing` has written the pointer of an `Arc`, and this allocation holds one count of it.
+            drop(unsafe { Arc::from_raw(pointer.read_unaligned()) });
         }
         let layout = layout(self.allocated_len());
         // SAFETY: it was allocated with this layout, and this was the last that pointed to it.

@@ -68,8 +68,10 @@ struct Watched {
 impl Watched {
     /// The waiters that would get an answer from this value; `None`: the key is absent. Of each queue only the oldest.
     fn ready<'a>(&'a self, blob: Option<&'a Blob>) -> impl Iterator<Item = &'a (Interest, Arc<Signal>)> {
-        let (data_type, stream) =
-            (blob.and_then(Blob::data_type), blob.and_then(|blob| blob.collection(UnixMillis(0))?.stream()));
+        let data_type = blob.and_then(Blob::data_type);
+        let stream = blob
+            .filter(|_| data_type == Some(DataType::Stream))
+            .and_then(|blob| blob.collection(UnixMillis(0))?.stream());
         let (last, mut groups) =
             (stream.and_then(|stream| stream.id_at(stream.len().wrapping_sub(1))), Vec::new());
         let ready = self.waiters.iter().filter(move |(interest, _)| match interest {

@@ -301,7 +301,8 @@ pub fn state_of(engine: &Engine) -> Result<State> {
         let mut cursor = Some(Cursor::START);
         while let Some(at) = cursor {
             let page = engine.scan(at, Key { namespace, bytes: b"" }, 1000).wait()?;
-            for entry in page.entries {
+            for entry in engine.load_each(page.entries) {
+                let entry = entry?;
                 let value = match entry.collection(engine.now()) {
                     Some(collection) => Plain::new(collection.data_type(), collection.iter()).encode(),
                     None => entry.value()?.to_vec(),

@@ -27,18 +27,23 @@ pub mod step;
 mod tests;
 pub mod transactions;
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use crate::{
     clock::UnixMillis,
-    engine::{Background, Components, Engine},
+    engine::{Background, Components, Engine, OpenOptions},
     error::Result,
-    settings::Settings,
+    settings::{Scope, Settings},
     sim::{clock::SimClock, disk::SimDisk},
+    tier::TierSettings,
     vfs::Vfs,
 };
 
 use self::planted::Planted;
+
+/// An engine on a disk with this file has a tier, to which everything spills. So each image of that disk has one too.
+const TIER_MARKER: &str = "/has-tier";
+const TIER_DIR: &str = "/tier";
 
 /// A machine: a disk, a clock, and perhaps a planted bug between the disk and the engine.
 #[derive(Clone, Debug)]
@@ -77,6 +82,8 @@ impl Machine {
             background: Background::Manual,
             policy: None,
         };
-        Engine::open(settings.clone(), components)
+        let tier = TierSettings { spills_all: true, ..TierSettings::new(TIER_DIR, 1 << 30) };
+        let options = OpenOptions::default().tier(self.disk.read_file(TIER_MARKER).map(|_| tier));
+        options.primary(settings.clone(), Scope::default(), components, &|_| {}, &|_, _, _| Duration::ZERO)
     }
 }

@@ -88,6 +88,9 @@ impl Run {
     pub fn record(scenario: &Scenario, planted: Option<Planted>) -> Result<Run, String> {
         let settings = scenario.settings();
         let machine = Machine::new(SimDisk::new(), BEGIN, planted);
+        if scenario.has_tier() {
+            machine.disk.write_file(super::TIER_MARKER, b"");
+        }
         let mut driver = Driver::new(machine, settings, scenario.clone())
             .map_err(|e| format!("an empty directory: {e}"))?;
         for (i, (step, random)) in scenario.steps_with_random().into_iter().enumerate() {

@@ -88,6 +88,11 @@ impl Scenario {
         self.seed.is_multiple_of(5)
     }
 
+    /// Whether the engine has a tier.
+    pub(super) fn has_tier(&self) -> bool {
+        self.seed % 7 == 6
+    }
+
     /// The steps, each with the random numbers of its transactions. Those stay the same if other steps are left out.
     pub(super) fn steps_with_random(&self) -> Vec<(Step, Random)> {
         let mut random = self.random(3);

@@ -27,6 +27,15 @@ fn every_image_of_small_runs_with_collections_is_a_state_of_the_log() {
 }
 
 #[test]
+fn every_image_of_runs_with_a_tier_is_a_state_of_the_log() {
+    let mut sum = Tally::default();
+    for scenario in scenarios().filter(Scenario::has_tier).take(2) {
+        sum.add(explore(&scenario, None).unwrap_or_else(|failure| panic!("{failure}")));
+    }
+    assert!(sum.torn > 0 && sum.snapshots > 0, "{sum:?}");
+}
+
+#[test]
 fn every_bug_that_is_planted_in_the_log_of_collections_is_found() {
     for (bug, words) in [
         (Bug::SplitEdit, "twice"),

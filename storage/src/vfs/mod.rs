@@ -105,6 +105,12 @@ pub trait File: Send + Sync + fmt::Debug {
     fn write_past_cache(&self, offset: u64, buf: &[u8]) -> io::Result<usize> {
         self.write_at(offset, &[IoSlice::new(buf)])
     }
+    /// Lets all further reads and writes bypass the page cache, and returns whether the system can do that. Their offsets, lengths
+    /// and addresses must then be multiples of [`DIRECT_ALIGN`].
+    fn bypass_cache(&self) -> bool {
+        false
+    }
+
     /// Makes all that was written, and the length, durable (fdatasync).
     fn sync_data(&self) -> io::Result<()>;
     /// How many bytes of a long file to write between two syncs. The log on the same disk waits for each of them.

@@ -176,6 +176,10 @@ impl File for OsFile {
         platform::write_past_cache(&self.0, offset, buf)
     }
 
+    fn bypass_cache(&self) -> bool {
+        platform::bypass_cache(&self.0)
+    }
+
     fn sync_data(&self) -> io::Result<()> {
         let begun = Instant::now();
         self.0.sync_data().map(|()| self.1.store(step_after(begun.elapsed()), Ordering::Relaxed))

@@ -7,6 +7,7 @@ mod memory;
 mod moves;
 mod renames;
 mod snapshots;
+mod tier;
 mod transactions;
 mod watching;
 

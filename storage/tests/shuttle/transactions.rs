@@ -43,7 +43,7 @@ fn open(disk: &SimDisk) -> Engine {
     engine
 }
 
-fn spawn(engine: &Engine, times: usize, act: fn(&Engine)) -> thread::JoinHandle<()> {
+pub(super) fn spawn(engine: &Engine, times: usize, act: fn(&Engine)) -> thread::JoinHandle<()> {
     let engine = engine.clone();
     thread::spawn(move || (0..times).for_each(|_| act(&engine)))
 }

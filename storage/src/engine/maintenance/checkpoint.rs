@@ -76,7 +76,12 @@ impl Core {
         let taken = self.take_checkpoint();
         let failure = match &taken {
             Ok(_) => None,
-            Err(e) if matches!(e.kind(), ErrorKind::Io | ErrorKind::DiskFull | ErrorKind::Corrupt) => {
+            Err(e)
+                if matches!(
+                    e.kind(),
+                    ErrorKind::Io | ErrorKind::DiskFull | ErrorKind::Corrupt | ErrorKind::TierUnavailable
+                ) =>
+            {
                 self.checkpointer.failures.fetch_add(1, Ordering::Relaxed);
                 Some(
                     std::error::Error::source(e)
@@ -268,7 +273,10 @@ impl Core {
         pace: &mut Pace<'_>,
     ) -> Result<()> {
         let mut splitter = Splitter::default();
-        for entry in entries.drain(..) {
+        entries.reverse();
+        loop {
+            self.index.load_first(entries.iter_mut().rev().map(|entry| &mut entry.blob))?;
+            let Some(entry) = entries.pop() else { break };
             let rank = ranks.get(entry.slot as usize).copied().unwrap_or(u16::MAX);
             while let Some(put) = splitter.next(&entry.blob) {
                 let put = Put { deadline: entry.deadline, ..put };

@@ -55,7 +55,10 @@ impl Pass {
             for slot in (first..).take(CHUNK) {
                 match stripe.blob_mut(slot) {
                     Some(blob) if blob.large().is_some() => large.push(slot),
-                    Some(blob) if self.covers(blob.address()) && blob.value().len() < MAPPED_MIN => {
+                    Some(blob)
+                        if self.covers(blob.address())
+                            && (blob.is_cold() || blob.value().len() < MAPPED_MIN) =>
+                    {
                         self.blobs.push(std::mem::replace(blob, blob.reallocated()))
                     }
                     _ => {}

@@ -12,8 +12,9 @@ use crate::{
         frame,
         payload::{Limit, Reason},
     },
-    index::{blob::Blob, stripe::Stripe},
+    index::{blob::Blob, budget::Need, stripe::Stripe},
     settings::{Eviction, Level},
+    tier::pressure::Mark,
     wal::staging::{Permit, Urgency},
 };
 
@@ -29,13 +30,6 @@ const SHARE_TOLERANCE: u64 = 16;
 
 /// From this size on, it is worth visiting every stripe to see whether eviction can help a write.
 pub(crate) const LARGE_NEED: u64 = 64 << 10;
-
-/// What a write adds.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Need {
-    pub bytes: u64,
-    pub items: u64,
-}
 
 impl Core {
     /// Log bytes of the removals that a write may cause under its own lock: of one expired entry and
@@ -65,14 +59,14 @@ impl Core {
         let mut key_bytes = 0;
         let mut limit = Limit::Bytes;
         while key_bytes < REMOVAL_KEYS_MAX {
-            let must = budget.over(need.bytes, need.items);
+            let must = budget.lacks(need);
             let may = victims.len() < VICTIMS_AHEAD_MAX
                 && ahead > 0
                 && budget.over_bytes(need.bytes.saturating_add(ahead));
             if !must && !may {
                 break;
             }
-            if victims.is_empty() && !budget.over_bytes(need.bytes) {
+            if victims.is_empty() && !budget.over_bytes(need.bytes) && !budget.over_unspillable(need) {
                 limit = Limit::Items;
             }
             let Some(slot) = stripe.take_victim() else { break };
@@ -83,7 +77,7 @@ impl Core {
             freed.append(&mut self.remove(stripe, permit, Reason::Evicted(limit), &victims, now).1);
             self.counters.evictions.add(stripe.eviction(), limit, victims.len() as u64);
         }
-        !budget.over(need.bytes, need.items)
+        !budget.lacks(need)
     }
 
     /// Bytes to free beyond what this write needs, so that the next writes find room. Zero unless the limit
@@ -105,7 +99,7 @@ impl Core {
         if self.index.budget().holds(need.bytes, need.items) {
             return Ok(());
         }
-        let Need { bytes, items } = need;
+        let Need { bytes, items, .. } = need;
         Err(Error::new(
             ErrorKind::TooLarge,
             format!(
@@ -126,6 +120,7 @@ impl Core {
         // A large write that cannot fit beside the protected entries must not evict all others first.
         if self.index.lock(own).never_evicts()
             || need.bytes >= LARGE_NEED && !self.index.budget().holds(need.bytes + self.protected_bytes(), 0)
+            || self.may_never_be_resident(need)
         {
             return self.expire_for_room(need);
         }
@@ -156,6 +151,21 @@ impl Core {
         Err(Error::new(ErrorKind::Overloaded, "the cache has no room until the next sync"))
     }
 
+    /// Whether a large write may exceed the limit of unspillable bytes even if all is evicted that may be.
+    fn may_never_be_resident(&self, need: Need) -> bool {
+        let bytes = need.residency.unspillable;
+        bytes >= LARGE_NEED
+            && self.index.tier().is_some_and(|(_, tier)| {
+                bytes + self.protected_bytes().min(tier.used().unspillable) > tier.unspillable_max()
+            })
+    }
+
+    /// Refuses a write that adds resident bytes while too few have spilled.
+    #[inline]
+    pub(crate) fn check_resident(&self, need: Need) -> Result<()> {
+        if need.residency.resident > 0 { self.index.check_resident(Mark::Write) } else { Ok(()) }
+    }
+
     pub(crate) fn protected_bytes(&self) -> u64 {
         (0..self.index.stripe_count()).map(|stripe| self.index.lock(stripe).protected_bytes()).sum()
     }
@@ -172,12 +182,14 @@ impl Core {
     fn expire_for_room(&self, need: Need) -> Result<()> {
         let budget = self.index.budget();
         for stripe in 0..self.index.stripe_count() {
-            while budget.over(need.bytes, need.items) && matches!(self.expire_portion(stripe)?, Backlog::More)
-            {
-            }
+            while budget.lacks(need) && matches!(self.expire_portion(stripe)?, Backlog::More) {}
         }
-        if !budget.over(need.bytes, need.items) {
+        if !budget.lacks(need) {
             return Ok(());
+        }
+        if budget.over_unspillable(need) {
+            let what = "memory is full of keys, short values and large collections, which cannot spill: delete entries, or raise the resident limit";
+            return Err(Error::new(ErrorKind::CacheFull, what));
         }
         if budget.over_without_tombstones(need.bytes, need.items) {
             let why = match self.eviction() {

@@ -10,7 +10,7 @@ use crate::{
     clock::UnixMillis,
     engine::{
         core::{Core, Engine},
-        maintenance::eviction::{Need, ROOM_ATTEMPTS, outrun},
+        maintenance::eviction::{ROOM_ATTEMPTS, outrun},
         ops::{
             ack::{Commit, elsewhere},
             apply::OP_OVERHEAD_MAX,
@@ -30,6 +30,7 @@ use crate::{
     index::{
         apply::Change,
         blob::Blob,
+        budget::{Budget, Need},
         stripe::{Stripe, charge_of},
     },
     limits::CONTENT_TYPE_LEN_MAX,
@@ -81,9 +82,10 @@ impl Core {
         let level = self.level(level)?;
         // Makes room for the worst case before any key is looked up, because that may evict keys of
         // this batch.
-        let need = need_max(ops, &blobs);
+        let need = need_max(self.index.budget(), ops, &blobs);
+        self.check_resident(need)?;
         // A batch that adds nothing is accepted above the limit too: deletes make room.
-        let is_full = || need != Need::default() && self.index.budget().over(need.bytes, need.items);
+        let is_full = || need != Need::default() && self.index.budget().lacks(need);
         let frame_max = frame::disk_len(bytes) as u64;
         let own = self.index.stripe_of(self.index.hash(ops[0].key));
         for _ in 0..ROOM_ATTEMPTS {
@@ -318,7 +320,7 @@ fn saved_by(ops: &[BatchOp<'_>], blobs: &[Option<Blob>]) -> usize {
 }
 
 /// The maximum growth of the cache by the batch.
-fn need_max(ops: &[BatchOp<'_>], blobs: &[Option<Blob>]) -> Need {
+fn need_max(budget: &Budget, ops: &[BatchOp<'_>], blobs: &[Option<Blob>]) -> Need {
     let mut need = Need::default();
     for (op, blob) in ops.iter().zip(blobs) {
         match (&op.action, blob) {
@@ -329,6 +331,8 @@ fn need_max(ops: &[BatchOp<'_>], blobs: &[Option<Blob>]) -> Need {
             (_, None) => continue,
         }
         need.items += 1;
+        need.residency =
+            need.residency + budget.residency_of(&blob.clone().unwrap_or_else(|| Blob::bare(op.key)));
     }
     need
 }

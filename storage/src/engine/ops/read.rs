@@ -190,6 +190,7 @@ impl Core {
         let now = self.timeline.now();
         let current = {
             let mut stripe = self.index.lock(self.index.stripe_of(hash));
+            self.index.spill_if_testing(&mut stripe, hash, key);
             let current = Current::of(&stripe, hash, key, now);
             if let (Current::Live(live), true) = (&current, counts) {
                 stripe.hit(live.slot);

@@ -9,10 +9,11 @@ use std::{
 
 use crate::{
     engine::{
-        core::{Core, Engine},
+        core::{Background, Core, Engine},
         ops::{ack::block_on, write},
     },
     error::{ErrorKind, Result},
+    tier::pressure::Mark,
     wal::staging::Urgency,
 };
 
@@ -43,8 +44,12 @@ impl Ready {
 
     fn try_now(&self) -> Result<bool> {
         let frame = write::frame_len_max(self.bytes);
-        match self.core.wal.admit(frame, self.core.removal_allowance(), Urgency::Write) {
-            Ok(_room) => Ok(true),
+        if self.core.background == Background::Manual {
+            self.core.index.spill_down_to(Mark::Write)?;
+        }
+        let in_log = self.core.wal.admit(frame, self.core.removal_allowance(), Urgency::Write).map(drop);
+        match in_log.and_then(|()| self.core.index.check_resident(Mark::Write)) {
+            Ok(()) => Ok(true),
             Err(e) if e.kind() == ErrorKind::Overloaded => Ok(false),
             Err(e) => Err(e),
         }
@@ -59,6 +64,9 @@ impl Future for Ready {
             return Poll::Ready(Ok(()));
         }
         self.core.wal.register_for_room(cx.waker());
+        if let Some((tier, _)) = self.core.index.tier() {
+            tier.pressure.register(cx.waker());
+        }
         // Room that was freed before the waker was registered did not wake this task: check again.
         if self.try_now()? { Poll::Ready(Ok(())) } else { Poll::Pending }
     }

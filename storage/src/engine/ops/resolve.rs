@@ -224,9 +224,13 @@ pub(crate) fn incr(
     Decision::Write(Change::Put(Blob::new(&put), deadline), IncrOutcome::Value(after))
 }
 
-/// A counter is too short to be compressed, so a compressed value is not a counter.
+/// A counter is too short to be compressed or spilled.
 fn counter_of(blob: &Blob) -> Option<i64> {
-    if blob.encoding().is_some() || blob.type_tag() != 0 { None } else { parse_counter(blob.value()) }
+    if blob.encoding().is_some() || blob.is_cold() || blob.type_tag() != 0 {
+        None
+    } else {
+        parse_counter(blob.value())
+    }
 }
 
 /// Reads a counter: an optional minus and digits, nothing else, as it would be written.

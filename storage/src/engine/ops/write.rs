@@ -7,7 +7,7 @@ use crate::{
     clock::UnixMillis,
     engine::{
         core::{Core, Engine},
-        maintenance::eviction::{LARGE_NEED, Need, ROOM_ATTEMPTS, outrun},
+        maintenance::eviction::{LARGE_NEED, ROOM_ATTEMPTS, outrun},
         ops::{
             ack::{AckBarrier, Commit, elsewhere},
             apply::OP_OVERHEAD_MAX,
@@ -23,7 +23,8 @@ use crate::{
     },
     index::{
         apply::Change,
-        blob::Blob,
+        blob::{Blob, stub::COUNTER_LEN_MAX},
+        budget::Need,
         stripe::{Stripe, charge_of},
     },
     limits::CONTENT_TYPE_LEN_MAX,
@@ -196,10 +197,11 @@ impl Core {
             };
             let mut lookup = current.lookup();
             if let Change::Put(blob, deadline) = &change {
-                let need = need_of(&stripe, blob, *deadline, current.live());
-                if self.index.budget().over(need.bytes, need.items) {
+                let need = self.need_of(&stripe, blob, *deadline, current.live());
+                self.check_resident(need)?;
+                if self.index.budget().lacks(need) {
                     // Checks its whole size, because the entry that it replaces may be evicted for it.
-                    self.check_fits(need_of(&stripe, blob, *deadline, None))?;
+                    self.check_fits(self.need_of(&stripe, blob, *deadline, None))?;
                     let may_be_hopeless =
                         need.bytes >= LARGE_NEED && (self.is_upgraded() || stripe.protected() > 0);
                     if may_be_hopeless || !self.evict_here(&mut stripe, &mut permit, need, now, &mut freed) {
@@ -219,6 +221,27 @@ impl Core {
             return Ok(answer(self, outcome, lsn, level));
         }
         Err(outrun())
+    }
+
+    /// How much a put adds to the cache.
+    #[inline]
+    fn need_of(
+        &self,
+        stripe: &Stripe,
+        blob: &Blob,
+        deadline: Option<UnixMillis>,
+        replaced: Option<&LiveEntry>,
+    ) -> Need {
+        let (bytes, residency) =
+            (charge_of(blob, deadline.is_some()), self.index.budget().residency_of(blob));
+        match replaced {
+            Some(live) => Need {
+                bytes: bytes.saturating_sub(stripe.charge(live.slot)),
+                items: 0,
+                residency: residency - stripe.residency(live.slot),
+            },
+            None => Need { bytes, items: 1, residency },
+        }
     }
 
     pub(crate) fn times(&self, now: UnixMillis) -> Times {
@@ -295,21 +318,4 @@ pub(crate) fn flush_refusal(stripe: &Stripe) -> Result<()> {
         return Err(Error::invalid(what));
     }
     Ok(())
-}
-
-/// The longest counter: `-9223372036854775808`.
-const COUNTER_LEN_MAX: usize = 20;
-
-/// How much a put adds to the cache.
-pub(crate) fn need_of(
-    stripe: &Stripe,
-    blob: &Blob,
-    deadline: Option<UnixMillis>,
-    replaced: Option<&LiveEntry>,
-) -> Need {
-    let charge = charge_of(blob, deadline.is_some());
-    match replaced {
-        Some(live) => Need { bytes: charge.saturating_sub(stripe.charge(live.slot)), items: 0 },
-        None => Need { bytes: charge, items: 1 },
-    }
 }

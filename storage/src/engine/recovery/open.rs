@@ -42,6 +42,7 @@ use crate::{
         manifest::{Manifest, SnapshotMeta},
         payload::Limit,
     },
+    halt::Halt,
     index::Index,
     lock::{self, lock},
     lsn::Lsn,
@@ -50,6 +51,7 @@ use crate::{
     settings::{Eviction, Scope, Settings},
     snapshot,
     sync::{AtomicBool, AtomicU64, Mutex},
+    tier::{Tier, TierSettings},
     vfs::{DirLock, Vfs},
     wal::{
         self, Wal,
@@ -81,6 +83,7 @@ pub(crate) fn open(
     settings: Settings,
     components: Components,
     purpose: Purpose,
+    tier: Option<&TierSettings>,
     progress: &dyn Fn(Progress),
 ) -> Result<(Core, Lsn)> {
     let Purpose { role, of, is_archive, is_member, scope } = purpose;
@@ -106,7 +109,9 @@ pub(crate) fn open(
 
     let manual = background == Background::Manual;
     let cores = crate::engine::maintenance::threads::cores();
-    let index = Index::new(&settings, &hash_key(store.current()), cores, policy);
+    let halt = Halt::default();
+    let tier = tier.map(|tier| Tier::open(tier.clone(), &vfs, &clock, &halt, !manual)).transpose()?;
+    let index = Index::with_tier(&settings, &hash_key(store.current()), cores, policy, halt, tier);
     index.set_scope(scope, role == Role::Primary);
     let recovery = Recovery {
         vfs: &*vfs,
@@ -126,6 +131,10 @@ pub(crate) fn open(
     })?;
     let Recovered { found, snapshot, config: dataset_config, mut report } = recovered;
     index.set_scope(scope, false);
+    if let Some((tier, budget)) = index.tier() {
+        index.check_resident_limit(tier.settings.max_resident)?;
+        budget.set_limit(tier.settings.max_resident);
+    }
     migrated.add_to(&mut report);
     if let Some(damaged) = store.current().snapshot.as_ref().filter(|_| snapshot.is_none()) {
         if let Err(e) = snapshot::set_aside(&*vfs, data_dir, damaged.begin) {
@@ -184,6 +193,7 @@ pub(crate) fn open(
         inflated: Default::default(),
         consumer_keys: Default::default(),
         removals: Removals::default(),
+        peers_resident: Mutex::default(),
         is_archive,
         report: RecoveryReport { created, clock_ahead, took, warnings, ..report },
         scope: Mutex::new(scope),
@@ -226,8 +236,18 @@ fn refuse_foreign<'n>(data_dir: &Path, names: impl Iterator<Item = &'n str> + Cl
         return Ok(());
     }
     let ours = |name: &str| {
-        [LOCK, WAL_DIR, SNAP_DIR, SET_DIR, LOST_DIR, EXPORT_DIR, ROLE_FILE, file_name::ORIGIN_FILE]
-            .contains(&name)
+        [
+            LOCK,
+            WAL_DIR,
+            SNAP_DIR,
+            SET_DIR,
+            LOST_DIR,
+            EXPORT_DIR,
+            ROLE_FILE,
+            file_name::ORIGIN_FILE,
+            file_name::TIER_DIR,
+        ]
+        .contains(&name)
             || name.ends_with(TMP)
     };
     match names.clone().find(|name| !ours(name) && *name != LOST_AND_FOUND) {

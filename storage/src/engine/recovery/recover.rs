@@ -87,7 +87,9 @@ impl Recovery<'_> {
         let in_flight = InFlight::up_to(IN_FLIGHT_MAX.min(settings.staging_bytes as usize));
         let eviction = StartEviction::new(index, settings, in_flight, role);
         let log_alone;
-        let source = match load(source, &eviction, threads, progress, is_wanted) {
+        let source = match load(source, &eviction, threads, progress, &|| {
+            is_wanted().and_then(|()| eviction.check_tier())
+        }) {
             Ok(entries) => {
                 report.snapshot_entries = entries;
                 source
@@ -116,6 +118,7 @@ impl Recovery<'_> {
             let value = judged(&mut found)?;
             Ok::<_, Error>((found, value))
         })?;
+        eviction.check_tier()?;
         if let Some(lsn) = index.mismatch() {
             return Err(mismatch(settings, lsn));
         }

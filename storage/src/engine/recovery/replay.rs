@@ -118,9 +118,17 @@ impl<'a> Replay<'a> {
         if changes.iter().any(|(_, record)| record.is_rename()) {
             self.hand_over();
             drop(self.queue.drain_to(0, self.queue.lock()));
+            let Some(bases) = self
+                .queue
+                .eviction
+                .with_tier(|index| index.pin_bases(changes.iter().map(|(_, record)| record)))
+            else {
+                return;
+            };
             changes.iter_mut().for_each(|(_, record)| index.resolve_rename(record));
             // All at once: in between, the value has both keys, and others would be evicted for it.
             changes.drain(..).for_each(|(stripe, record)| index.lock(stripe).replay(&mut vec![record]));
+            drop(bases);
             self.queue.eviction.make_room();
         }
         changes.drain(..).for_each(|(stripe, record)| self.push(stripe, record));
@@ -304,14 +312,29 @@ impl<'a> Queue<'a> {
     fn apply<'s>(&'s self, number: usize, mut state: MutexGuard<'s, State>) -> MutexGuard<'s, State> {
         let (taken, mut batches) = self.take(number, &mut state);
         drop(state);
-        let mut stripe = self.eviction.index.lock(number);
-        batches.iter_mut().for_each(|batch| stripe.replay(&mut batch.records));
-        drop(stripe);
+        batches.iter_mut().for_each(|batch| self.apply_batch(number, &mut batch.records));
         drop(taken);
         self.eviction.make_room();
         let mut state = self.lock();
         state.empty.extend(batches.into_iter().map(|batch| batch.records));
         state
+    }
+
+    /// Empties `records`. Those that edit cold values are applied in portions, so that memory stays bounded.
+    fn apply_batch(&self, number: usize, records: &mut Vec<Record>) {
+        while let Some((bases, count)) =
+            self.eviction.with_tier(|index| index.pin_first_bases(records.iter()))
+        {
+            let mut rest = records.split_off(count);
+            self.eviction.index.lock(number).replay(records);
+            drop(bases);
+            if rest.is_empty() {
+                break;
+            }
+            records.append(&mut rest);
+            self.eviction.make_room();
+        }
+        records.clear();
     }
 
     /// Takes the batches of a stripe. No other thread takes this stripe until `Taken` is dropped.

@@ -19,6 +19,8 @@
 //! After a crash before the end, some or none of the removals are logged. No request was served, and
 //! the next start evicts again.
 
+use std::sync::OnceLock;
+
 use crate::{
     clock::UnixMillis,
     engine::{
@@ -35,6 +37,7 @@ use crate::{
     lsn::Lsn,
     settings::{Eviction, Level, Scope, Settings},
     sync::{AtomicU64, Mutex, MutexGuard, Ordering},
+    tier::pressure::Mark,
     wal::{
         Wal,
         staging::{Body, Urgency},
@@ -80,6 +83,8 @@ pub(crate) struct StartEviction<'a> {
     never_evicts: bool,
     role: Role,
     state: Mutex<State>,
+    /// The first error of the tier. Nothing more is loaded after it.
+    tier_error: OnceLock<Error>,
 }
 
 #[derive(Debug, Default)]
@@ -105,6 +110,7 @@ impl<'a> StartEviction<'a> {
                 || index.lock(0).scope() == Scope::Volatile,
             role,
             state: Mutex::default(),
+            tier_error: OnceLock::new(),
         }
     }
 
@@ -154,9 +160,34 @@ impl<'a> StartEviction<'a> {
         *self.lock() = State::default();
     }
 
+    /// Evicts and spills what exceeds the limits. No stripe may be locked.
+    pub(crate) fn make_room(&self) {
+        self.evict_excess();
+        // Data that was in memory because the tier was full must fit there again.
+        self.with_tier(|index| {
+            index.spill_down_to(Mark::Spill).or_else(|e| {
+                if index.is_above(Mark::Startup) || index.halt().cause().is_some() { Err(e) } else { Ok(()) }
+            })
+        });
+    }
+
+    /// Runs work that may use the tier. `None` if it fails, or if earlier work has.
+    pub(crate) fn with_tier<T>(&self, work: impl FnOnce(&'a Index) -> Result<T>) -> Option<T> {
+        self.check_tier()
+            .and_then(|()| work(self.index))
+            .map_err(|error| self.tier_error.get_or_init(|| error))
+            .ok()
+    }
+
+    /// # Errors
+    /// The tier has failed, so the index is incomplete.
+    pub(crate) fn check_tier(&self) -> Result<()> {
+        self.tier_error.get().cloned().map_or(Ok(()), Err)
+    }
+
     /// Evicts down to the limits if they are exceeded by more than the tolerance. No stripe may be
     /// locked. Other loading threads wait meanwhile, so entries are not added faster than they are evicted.
-    pub(crate) fn make_room(&self) {
+    fn evict_excess(&self) {
         let budget = self.index.budget();
         let tolerance = self.tolerance + self.duplicated.load(Ordering::Relaxed);
         if budget.excess() <= tolerance || self.never_evicts {

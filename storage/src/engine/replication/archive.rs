@@ -19,6 +19,7 @@ use crate::{
     clock::UnixMillis,
     engine::{
         core::{Components, Core, Engine, Role},
+        options::OpenOptions,
         recovery::{open::Purpose, set_aside::set_aside},
         replication::copy::{ArchivedSnapshot, DataSet, SnapshotCopy, SnapshotSource, position_of},
     },
@@ -84,7 +85,7 @@ impl Archive {
             is_member: false,
             scope: Default::default(),
         };
-        Engine::open_copy(settings, components, purpose, &|_| {}).map(Archive)
+        OpenOptions::default().copy(settings, components, purpose, &|_| {}).map(Archive)
     }
 
     /// The data set that it copies.

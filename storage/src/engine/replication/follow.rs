@@ -16,10 +16,11 @@ use crate::{
     },
     error::{Error, ErrorKind, Result},
     format::{FORMAT_VERSION_LATEST, frame, payload::Payload},
-    index::{PREFETCH_AT_ONCE, rebuild::Record},
+    index::{Index, PREFETCH_AT_ONCE, pins::PinSet, rebuild::Record},
     lsn::Lsn,
     settings::Level,
     sync::MutexGuard,
+    tier::pressure::Mark,
     wal::{read::Bad, reader::Position},
 };
 
@@ -44,6 +45,15 @@ impl Engine {
     pub fn follow(&self, frames: &[u8]) -> Result<Position> {
         self.core.start_threads(&self.running.threads)?;
         self.core.note_copy()?;
+        // Callers wait for a full disk, and retry.
+        self.core.spill_for_follower().map_err(|e| {
+            self.core
+                .wal
+                .halt()
+                .check()
+                .err()
+                .unwrap_or_else(|| Error::new(ErrorKind::DiskFull, e.to_string()))
+        })?;
         let mut frames = frames;
         while let Some((version, rest)) = self.core.follow(frames)? {
             self.core.upgrade_format_to(version)?;
@@ -183,13 +193,20 @@ impl Core {
             hashes.clear();
             hashes.extend(batch.iter().filter_map(|(_, record)| record.hash()));
             self.index.prefetch(&hashes);
-            for (stripe, record) in batch.drain(..) {
-                one.push(record);
-                let mut stripe = self.index.lock(stripe);
-                stripe.replay(&mut one);
-                let damaged = stripe.mismatch();
-                drop(stripe);
-                self.halt_if(damaged)?;
+            while !batch.is_empty() {
+                let (bases, count) = self
+                    .index
+                    .pin_first_bases(batch.iter().map(|(_, record)| record))
+                    .map_err(|e| self.cannot_apply(e))?;
+                for (stripe, record) in batch.drain(..count) {
+                    one.push(record);
+                    let mut stripe = self.index.lock(stripe);
+                    stripe.replay(&mut one);
+                    let damaged = stripe.mismatch();
+                    drop(stripe);
+                    self.halt_if(damaged)?;
+                }
+                self.unpin(bases);
             }
         }
         Ok(())
@@ -197,12 +214,33 @@ impl Core {
 
     /// Applies a frame. All its stripes are locked, so that readers see it whole.
     fn apply_followed(&self, mut changes: Changes) -> Result<()> {
+        let bases = self.index.pin_bases(changes.values().flatten()).map_err(|e| self.cannot_apply(e))?;
         changes.values_mut().flatten().for_each(|record| self.index.resolve_rename(record));
         let mut stripes: Vec<_> = changes.keys().map(|stripe| self.index.lock(*stripe)).collect();
         stripes.iter_mut().zip(changes.values_mut()).for_each(|(stripe, records)| stripe.replay(records));
         let damaged = stripes.iter().find_map(|stripe| stripe.mismatch());
         drop(stripes);
+        self.unpin(bases);
         self.halt_if(damaged)
+    }
+
+    /// Leaves spilling to its thread, unless that has fallen behind.
+    fn spill_for_follower(&self) -> Result<()> {
+        self.index.check_resident(Mark::Follower).or_else(|_| self.index.spill_down_to(Mark::Follower))
+    }
+
+    /// Short edits may have brought long values into memory.
+    fn unpin(&self, bases: Option<PinSet<&Index>>) {
+        if bases.is_some_and(|bases| bases.bytes > 0) {
+            // The next call reports an error: these frames are in the log, and must be applied.
+            self.spill_for_follower().ok();
+        }
+    }
+
+    /// Refuses reads from now on, because the index lacks frames of the log.
+    fn cannot_apply(&self, error: Error) -> Error {
+        self.index.set_loading(true);
+        self.wal.halt().check().err().unwrap_or(error)
     }
 
     /// Halts the log if the frame `damaged` does not fit its entry.

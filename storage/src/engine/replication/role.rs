@@ -156,6 +156,8 @@ impl Core {
         let run_id = self.random.lock().expect("no panic with random numbers").next_id();
         self.wal.begin_run(first, run_id, node_id, self.timeline.now())?;
         self.timeline.confirm();
+        // The last primary may have had a higher resident limit.
+        self.index.tier().inspect(|(_, budget)| budget.keep_present_data());
         // If the power fails before this is durable, the next start finds the new segment by the chain.
         match self.record(&mut store, |manifest| manifest.is_copy = false) {
             Err(e) if e.kind() == ErrorKind::Halted => return Err(e),

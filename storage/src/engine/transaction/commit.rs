@@ -17,7 +17,6 @@ use crate::{
     collection::growth_max,
     engine::{
         core::{Core, Engine},
-        maintenance::eviction::Need,
         ops::{
             ack::AckBarrier,
             apply::{OP_OVERHEAD_MAX, REMOVAL_KEY_OVERHEAD},
@@ -33,8 +32,16 @@ use crate::{
         reader::put_varint,
         stream,
     },
-    index::{apply::Change, blob::Blob, share::Chosen, stripe::charge_of},
+    index::{
+        apply::Change,
+        blob::Blob,
+        budget::{Budget, Need},
+        residency::Residency,
+        share::Chosen,
+        stripe::charge_of,
+    },
     limits::VALUE_LEN_MAX,
+    tier::pressure::Mark,
     wal::staging::{Body, Permit, Urgency},
 };
 
@@ -51,6 +58,7 @@ pub(super) enum Retry {
     Never(Error),
     Log { bytes: usize, extra: u64, urgency: Urgency },
     Memory { bytes: usize, stripe: usize, need: Need },
+    Spill { bytes: usize, error: Error },
 }
 
 impl From<Error> for Retry {
@@ -71,6 +79,8 @@ struct Plan {
     /// Growth of the cache.
     bytes: i64,
     items: i64,
+    /// With a tier: the memory of the changed entries before and afterwards.
+    residency: (Residency, Residency),
     adds: bool,
     removes: bool,
     needs_version_2: bool,
@@ -78,7 +88,7 @@ struct Plan {
 
 impl Plan {
     /// `is_exact`: edits of collections are applied to a clone to learn their growth, instead of estimating it.
-    fn add(&mut self, overlay: &mut Overlay, place: usize, is_exact: bool) {
+    fn add(&mut self, overlay: &mut Overlay, place: usize, budget: &Budget, is_exact: bool) {
         let Overlay { states, names, .. } = overlay;
         let source = states[place].source.map(|source| (states[source].key(names), states[source].before));
         let state = &mut states[place];
@@ -98,6 +108,9 @@ impl Plan {
         };
         self.kind = Some(change.encode(key, self.payload.ready()));
         self.ops += 1;
+        // Only the result shows whether a small collection can still spill.
+        let is_exact = is_exact
+            || budget.tier.is_some() && state.value.as_ref().is_some_and(|value| value.large().is_none());
         let change = match change {
             // The clone has the result.
             Change::Edit(edit, _)
@@ -111,16 +124,28 @@ impl Plan {
             Change::Put(blob, _) => {
                 self.bytes += charge_of(blob, deadline.is_some()) as i64 - charge_before;
                 self.items += i64::from(state.before.is_none());
+                self.residency.1 = self.residency.1 + budget.residency_of(blob);
                 self.adds |= state.written == Written::Whole;
                 self.needs_version_2 |= blob.type_tag() != 0;
             }
-            Change::Edit(..) => {
-                self.bytes += growth_by(state.value.as_ref().expect("it is edited"), &state.steps) as i64
+            Change::Edit(edit, _) => {
+                let value = state.value.as_ref().expect("it is edited");
+                let growth = growth_by(value, &state.steps);
+                self.bytes += growth as i64;
+                if budget.tier.is_some() {
+                    self.residency.1 =
+                        self.residency.1 + budget.residency_of(value) + Residency::of_edit(edit, growth);
+                }
             }
             Change::Touch(_) => self.adds = true,
             Change::Remove { .. } => {
                 (self.bytes, self.items, self.removes) = (self.bytes - charge_before, self.items - 1, true)
             }
+        }
+        if let Some(before) = state.before
+            && !matches!(change, Change::Touch(_))
+        {
+            self.residency.0 = self.residency.0 + before.residency;
         }
         // The entry is edited in place only if it has no clone.
         state.value = None;
@@ -211,9 +236,12 @@ impl Transaction<'_> {
         if !core.is_upgraded() {
             self.compress_patched()?;
         }
+        let budget = core.index.budget();
         // A consumer that frees more than it adds must succeed even when the reserve is used up.
-        let is_exact = self.consumes && core.index.budget().over(0, 0);
-        (0..self.overlay.states.len()).for_each(|place| plan.add(&mut self.overlay, place, is_exact));
+        let is_exact = self.consumes
+            && (budget.over(0, 0)
+                || budget.tier.as_ref().is_some_and(|tier| tier.used().unspillable > tier.unspillable_max()));
+        (0..self.overlay.states.len()).for_each(|place| plan.add(&mut self.overlay, place, budget, is_exact));
         if plan.changes.is_empty() && self.flushes.is_empty() {
             return Ok(AckBarrier::of_read());
         }
@@ -287,22 +315,37 @@ impl Transaction<'_> {
         }
         let (budget, Some((first, _))) = (core.index.budget(), plan.changes.first()) else { return Ok(()) };
         let slack = if plan.removes { budget.max_bytes().unwrap_or(0) / SLACK_PART } else { 0 };
-        let need = Need { bytes: plan.bytes.max(0) as u64, items: plan.items.max(0) as u64 };
-        if !plan.adds || need == Need::default() || !budget.over_by(need.bytes, need.items, slack) {
+        let need = Need {
+            bytes: plan.bytes.max(0) as u64,
+            items: plan.items.max(0) as u64,
+            residency: plan.residency.1 - plan.residency.0,
+        };
+        if let Err(error) = core.check_resident(need)
+            && !self.flushes.contains(&None)
+            && !((self.only_moves || self.is_consumer(plan))
+                && core.index.check_resident(Mark::Consumer).is_ok())
+        {
+            return Err(Retry::Spill { bytes, error });
+        }
+        let is_over = (need.bytes, need.items) != (0, 0) && budget.over_by(need.bytes, need.items, slack);
+        if !plan.adds || !is_over && !budget.over_unspillable(need) {
             return Ok(());
         }
         if !self.flushes.is_empty() {
-            let mut left = budget.used();
+            let (mut left, mut residency) = (budget.used(), need.residency);
             for stripe in self.locks.all() {
                 stripe.visit(0, usize::MAX, |slot, view| {
                     if !view.is_tombstone
                         && self.flushes.iter().any(|of| of.is_none_or(|of| of == view.blob.key().namespace))
                     {
                         (left.bytes, left.items) = (left.bytes - stripe.charge(slot), left.items - 1);
+                        residency = residency - stripe.residency(slot);
                     }
                 });
             }
-            if budget.holds(left.live_bytes() + need.bytes, left.items + need.items) {
+            if budget.holds(left.live_bytes() + need.bytes, left.items + need.items)
+                && !budget.over_unspillable(Need { residency, ..need })
+            {
                 return Ok(());
             }
         }
@@ -311,10 +354,12 @@ impl Transaction<'_> {
             if let (Change::Put(blob, deadline), Written::Whole) =
                 (change, self.overlay.states[*place].written)
             {
-                core.check_fits(Need { bytes: charge_of(blob, deadline.is_some()), items: 1 })?;
+                core.check_fits(Need { bytes: charge_of(blob, deadline.is_some()), items: 1, ..need })?;
             }
         }
-        if self.is_consumer(plan) && budget.claim_reserve() {
+        let fits_in_memory =
+            budget.tier.as_ref().is_none_or(|tier| need.residency.unspillable <= tier.consumer_room());
+        if self.is_consumer(plan) && fits_in_memory && (!is_over || budget.claim_reserve()) {
             return Ok(());
         }
         Err(Retry::Memory { bytes, stripe: self.overlay.states[*first].stripe, need })

@@ -13,11 +13,13 @@
 //! | `editor` | changes of a collection |
 //! | `strings` | reads and changes of parts of a string |
 //! | `rename` | a value under another key |
+//! | `cold` | values that are in the tier |
 //! | `listing` | reads of many keys |
 //! | `commit` | room, the frame, and applying it |
 //! | `scratch` | buffers that are used again |
 //! | `watch` | watching keys between transactions |
 
+mod cold;
 mod commit;
 mod editor;
 mod listing;
@@ -87,6 +89,8 @@ pub struct Transaction<'e> {
     is_elsewhere: bool,
     only_moves: bool,
     consumes: bool,
+    /// Set once its work has needed a cold value: those that the work has not taken.
+    cold: Option<Vec<Entry>>,
     quota: Quota,
 }
 
@@ -134,7 +138,8 @@ impl Engine {
     /// `barrier` what an answer must wait for, also after an error.
     ///
     /// `work` may run several times, so it must change nothing else. It holds locks: it must not wait, and must not call the engine
-    /// once it has used a key. If it panics, nothing is written and the engine goes on.
+    /// once it has used a key. If it panics, nothing is written and the engine goes on. With a tier, this call blocks while it
+    /// loads cold values, unless the work [takes them](Transaction::take_cold).
     ///
     /// ```
     /// use emberkeep_storage::{AckBarrier, Components, DataType, Engine, Error, Settings};
@@ -173,7 +178,7 @@ impl Core {
         barrier: &mut AckBarrier,
         mut work: impl FnMut(&mut Transaction<'_>) -> Result<T, E>,
     ) -> Result<T, Aborted<E>> {
-        let (mut wanted, mut attempts) = (Wanted::default(), 0);
+        let (mut wanted, mut attempts, mut pins) = (Wanted::default(), 0, None);
         loop {
             let mut tx = Transaction::begin(self, &wanted);
             let done = match catch_panic(|| work(&mut tx)) {
@@ -193,6 +198,14 @@ impl Core {
             }
             if tx.locks.has_missed() {
                 wanted = tx.locks.wanted();
+                continue;
+            }
+            if let Some(cold) = tx.cold.take() {
+                drop(tx);
+                if cold.is_empty() {
+                    return Err(done.err().map_or_else(|| Aborted::Refused(Error::cold()), Aborted::Work));
+                }
+                self.pin_all(&mut pins, &cold).map_err(Aborted::Refused)?;
                 continue;
             }
             if tx.is_elsewhere {
@@ -225,6 +238,7 @@ impl Core {
             Retry::Log { bytes, .. } | Retry::Memory { bytes, .. } if attempts == ROOM_ATTEMPTS => {
                 (bytes, Err(outrun()))
             }
+            Retry::Spill { bytes, error } => (bytes, Err(error)),
             Retry::Log { bytes, extra, urgency } => (bytes, self.admit_bytes(bytes, extra, urgency)),
             Retry::Memory { bytes, stripe, need } => (bytes, self.evict_elsewhere(stripe, need)),
         };
@@ -251,6 +265,7 @@ impl<'e> Transaction<'e> {
             is_elsewhere: false,
             only_moves: false,
             consumes: false,
+            cold: None,
             quota: Quota { bytes: 0, bytes_max, element_len_max, refusal: None },
         }
     }
@@ -278,6 +293,10 @@ impl<'e> Transaction<'e> {
     /// Whether it will write nothing, whatever its work still does: it has broken a limit, or it runs again. Its reads may be wrong
     /// from then on, so long work should end.
     pub fn is_doomed(&self) -> bool {
+        self.cold.is_some() || self.has_failed()
+    }
+
+    fn has_failed(&self) -> bool {
         self.locks.has_missed() || self.is_elsewhere || self.quota.refusal.is_some()
     }
 
@@ -305,6 +324,7 @@ impl<'e> Transaction<'e> {
     pub fn get(&mut self, key: Key<'_>) -> Option<Entry> {
         let place = self.place(key);
         self.count_access(key, place);
+        self.require_value(place);
         self.entry(place)
     }
 
@@ -319,6 +339,17 @@ impl<'e> Transaction<'e> {
     /// The entry of a key, with the writes of this transaction. Does not count as an access.
     pub fn peek(&mut self, key: Key<'_>) -> Option<Entry> {
         let place = self.place(key);
+        self.require_value(place);
+        self.entry(place)
+    }
+
+    /// As [`get`](Self::get) if it `counts`, or else as [`peek`](Self::peek), for work that needs no value. The entry may be
+    /// [cold](Entry::is_cold).
+    pub fn metadata(&mut self, key: Key<'_>, counts: bool) -> Option<Entry> {
+        let place = self.place(key);
+        if counts {
+            self.count_access(key, place);
+        }
         self.entry(place)
     }
 
@@ -347,6 +378,9 @@ impl<'e> Transaction<'e> {
     /// Writes the value of an entry to a key, whatever that held. The log gets the whole value.
     pub fn copy(&mut self, entry: &Entry, key: Key<'_>, expiry: Expiry) {
         let blob = entry.blob();
+        if blob.is_cold() {
+            self.quota.refusal.get_or_insert_with(Error::cold);
+        }
         if self.quota.check(self.core.check_key(key)).is_some() && self.quota.refusal.is_none() {
             self.replace(key, blob.renamed(key), blob.logged_len(), expiry);
         }
@@ -398,10 +432,12 @@ impl<'e> Transaction<'e> {
     /// `WrongType`.
     pub fn edit<'t>(&'t mut self, key: Key<'t>, data_type: DataType) -> Result<Editor<'t>> {
         let (place, times) = (self.place(key), self.times());
-        let state = &mut self.overlay.states[place];
-        if state.value.as_ref().is_some_and(|value| value.data_type() != Some(data_type)) {
+        if self.overlay.states[place].value.as_ref().is_some_and(|value| value.data_type() != Some(data_type))
+        {
             return Err(Error::wrong_type());
         }
+        self.require_value(place);
+        let state = &mut self.overlay.states[place];
         Ok(Editor { core: self.core, key, data_type, state, quota: &mut self.quota, times })
     }
 
@@ -434,6 +470,7 @@ impl<'e> Transaction<'e> {
         let mut state = KeyState::absent(hash, self.core.index.stripe_of(hash));
         let (now, is_flushed) = (self.now(), self.is_flushed(key.namespace));
         if let Some(stripe) = self.locks.take(state.stripe) {
+            self.core.index.spill_if_testing(stripe, hash, key);
             let current = Current::of(stripe, hash, key, now);
             match current.rests_on() {
                 Lsn::ELSEWHERE => self.is_elsewhere = true,

@@ -15,6 +15,7 @@ use crate::{
     format::op::Key,
     index::{
         blob::Blob,
+        residency::Residency,
         slab::Slot,
         stripe::{Lookup, Stripe},
     },
@@ -42,6 +43,7 @@ pub(super) struct Before {
     pub lsn: Lsn,
     pub version: u64,
     pub charge: u64,
+    pub residency: Residency,
 }
 
 #[derive(Debug)]
@@ -100,8 +102,13 @@ impl KeyState {
         match current {
             Current::Live(live) => {
                 let (slot, lsn) = (live.slot, live.lsn);
-                self.before =
-                    Some(Before { slot, lsn, version: live.version(), charge: stripe.charge(slot) });
+                self.before = Some(Before {
+                    slot,
+                    lsn,
+                    version: live.version(),
+                    charge: stripe.charge(slot),
+                    residency: stripe.residency(slot),
+                });
                 (self.value, self.deadline) = (Some(live.blob), live.deadline);
             }
             Current::Expired { slot, .. } => self.expired = Some(slot),

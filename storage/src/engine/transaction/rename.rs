@@ -14,6 +14,8 @@ impl Transaction<'_> {
             return self.deadline(from).is_some();
         }
         let (old_place, new_place, room) = (self.place(from), self.place(to), self.room());
+        // A stub stays under its key, by whose hash compaction finds it.
+        self.require_value(old_place);
         let old = &mut self.overlay.states[old_place];
         let Some(value) = old.value.as_ref().map(|value| value.renamed(to)) else { return false };
         if old_place == new_place {

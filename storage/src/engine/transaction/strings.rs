@@ -38,6 +38,7 @@ impl Transaction<'_> {
         if counts {
             self.count_access(key, place);
         }
+        self.require_value(place);
         let state = &mut self.overlay.states[place];
         // Each read looks through the recorded patches, until that has cost about as much as a private copy of the string.
         if state.applied == 0
@@ -91,6 +92,7 @@ impl Transaction<'_> {
             return Ok(());
         }
         let place = self.place(key);
+        self.require_value(place);
         let state = &self.overlay.states[place];
         let is_raw = state.value.as_ref().is_some_and(|old| old.encoding().is_none());
         if !is_raw || state.written != Written::Whole && (len < PATCHED_LEN_MIN || !self.core.is_upgraded()) {

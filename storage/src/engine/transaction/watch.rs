@@ -140,7 +140,7 @@ impl Transaction<'_> {
     /// transaction ends. Call it before any write.
     pub fn has_changed(&mut self, watch: &Watch) -> bool {
         let mut versions = watch.keys().zip(watch.0.keys.values());
-        versions.any(|(key, version)| self.peek(key).map(|entry| entry.version()) != *version)
+        versions.any(|(key, version)| self.metadata(key, false).map(|entry| entry.version()) != *version)
             || watch.0.signal.is_raised()
     }
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeSet, HashSet};
 use super::{NAMESPACES_COUNTED, Stripe};
 use crate::{
     evict::policy::Policy,
-    index::{budget::Usage, hash::spread, slab::Slot},
+    index::{budget::Usage, hash::spread, residency::Residency, slab::Slot},
 };
 
 impl Stripe {
@@ -17,7 +17,7 @@ impl Stripe {
         let waiting: HashSet<_> = self.tombstones.iter().collect();
         let (mut used, mut timers, mut protected, mut field_timers) =
             (Usage::default(), 0, 0, BTreeSet::new());
-        let mut protected_bytes = 0;
+        let (mut protected_bytes, mut residency) = (0, Residency::default());
         let (mut counts, mut timed) = ([0; NAMESPACES_COUNTED], [0; NAMESPACES_COUNTED]);
         for slot in 0..self.slab.end() as Slot {
             let entry = &self.slab[slot];
@@ -41,6 +41,9 @@ impl Stripe {
                 "slot {slot} is protected as the scope says"
             );
             used.items += u64::from(entry.is_live());
+            if entry.is_live() {
+                residency = residency + self.budget.residency_of(entry.blob());
+            }
             if let Some(count) = counts.get_mut(usize::from(entry.blob().key().namespace)) {
                 *count += u32::from(entry.is_live());
             }
@@ -54,7 +57,7 @@ impl Stripe {
                 "tombstone {slot} will be reaped"
             );
         }
-        assert_eq!(used, self.used, "sums equal a recount");
+        assert_eq!((used, residency), (self.used, self.residency), "sums equal a recount");
         assert_eq!(counts, self.counts, "counts of namespaces equal a recount");
         assert_eq!(timed, self.timed, "counts of deadlines equal a recount");
         assert_eq!(timers, self.wheel.len(), "each timer is that of an entry");

@@ -18,9 +18,12 @@ use crate::{
 impl Stripe {
     /// Runs `change` and then updates the budget once. Must not be nested.
     pub(in crate::index) fn tracked<R>(&mut self, change: impl FnOnce(&mut Stripe) -> R) -> R {
-        let before = self.used;
+        let (before, residency) = (self.used, self.residency);
         let result = change(self);
         self.budget.change(before, self.used);
+        if let Some(tier) = &self.budget.tier {
+            tier.change(residency, self.residency);
+        }
         result
     }
 
@@ -224,7 +227,7 @@ impl Stripe {
     }
 
     /// Changes a live entry, and updates the sums and its queue, if it is in one yet.
-    fn recharged<R>(&mut self, slot: Slot, change: impl FnOnce(&mut Stripe) -> R) -> R {
+    pub(super) fn recharged<R>(&mut self, slot: Slot, change: impl FnOnce(&mut Stripe) -> R) -> R {
         assert!(self.slab[slot].is_live(), "only a live entry changes");
         let old = self.uncharge(slot);
         let result = change(self);
@@ -255,6 +258,11 @@ impl Stripe {
             self.field_timers.insert((deadline, slot));
         }
         let part = self.part(slot);
+        if let Some(tier) = &self.budget.tier
+            && part.items > 0
+        {
+            self.residency = self.residency + tier.of(self.slab[slot].blob());
+        }
         self.used.items += part.items;
         self.used.bytes += part.bytes;
         self.used.tombstone_bytes += part.tombstone_bytes;
@@ -273,6 +281,11 @@ impl Stripe {
             self.field_timers.remove(&(deadline, slot));
         }
         let part = self.part(slot);
+        if let Some(tier) = &self.budget.tier
+            && part.items > 0
+        {
+            self.residency = self.residency - tier.of(self.slab[slot].blob());
+        }
         self.used.items -= part.items;
         self.used.bytes -= part.bytes;
         self.used.tombstone_bytes -= part.tombstone_bytes;

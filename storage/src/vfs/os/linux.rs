@@ -31,6 +31,10 @@ pub(super) fn write_past_cache(file: &fs::File, offset: u64, buf: &[u8]) -> io::
     portable::write_past_cache(file, offset, buf)
 }
 
+pub(super) fn bypass_cache(file: &fs::File) -> bool {
+    fcntl_getfl(file).and_then(|flags| fcntl_setfl(file, flags | OFlags::DIRECT)).is_ok()
+}
+
 pub(super) fn allocate(file: &fs::File, len: u64) -> io::Result<bool> {
     loop {
         match rustix::fs::fallocate(file, FallocateFlags::empty(), 0, len) {

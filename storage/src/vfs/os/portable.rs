@@ -9,6 +9,12 @@ pub(super) fn write_past_cache(file: &fs::File, offset: u64, buf: &[u8]) -> io::
     file.write_at(buf, offset)
 }
 
+/// POSIX has no direct I/O.
+#[cfg(any(not(target_os = "linux"), feature = "portable"))]
+pub(super) fn bypass_cache(_: &fs::File) -> bool {
+    false
+}
+
 /// Extends the file and reports that nothing is reserved, so the caller writes the blocks.
 ///
 /// Not rustix's `fallocate`: on macOS it truncates a longer file.

@@ -11,7 +11,7 @@ use crate::{
     engine::{
         core::{Core, Engine},
         cursor::Cursor,
-        maintenance::eviction::{Need, ROOM_ATTEMPTS, outrun},
+        maintenance::eviction::{ROOM_ATTEMPTS, outrun},
         ops::{ack::Commit, apply::OP_OVERHEAD_MAX, batch::Locked},
         value::version_of,
     },
@@ -27,10 +27,14 @@ use crate::{
     index::{
         apply::Change,
         blob::Blob,
+        budget::Need,
+        pins::PinSet,
+        residency::Residency,
         stripe::{Lookup, View, charge_of},
     },
     lsn::Lsn,
     settings::Level,
+    tier::readers::COLD_READ_TIMEOUT,
     wal::staging::{Body, Urgency},
 };
 
@@ -197,19 +201,26 @@ impl Core {
     fn write_ops(&self, ops: &[Op<'_>]) -> Result<Lsn> {
         let Some(first) = ops.first() else { return Ok(Lsn::ZERO) };
         let wanted: Vec<Change> = ops.iter().map(change_of).collect();
-        let mut need = Need::default();
+        let (mut need, mut bases) = (Need::default(), PinSet::new(&self.index));
         for change in &wanted {
             match change {
                 Change::Put(blob, _) => {
-                    (need.bytes, need.items) = (need.bytes + charge_of(blob, true), need.items + 1)
+                    (need.bytes, need.items) = (need.bytes + charge_of(blob, true), need.items + 1);
+                    need.residency = need.residency + self.index.budget().residency_of(blob);
                 }
-                Change::Edit(edit, _) => need.bytes += edit.charge_bytes(),
+                Change::Edit(edit, _) => {
+                    need.bytes += edit.charge_bytes();
+                    need.residency = need.residency + Residency::of_edit(edit, edit.charge_bytes());
+                    bases.add(edit.key());
+                }
                 Change::Touch(_) | Change::Remove { .. } => {}
             }
         }
+        self.check_resident(need)?;
+        bases.wait(COLD_READ_TIMEOUT)?;
         let urgency = if need.bytes > 0 { Urgency::Write } else { Urgency::Delete };
         let frame_max = frame::disk_len(OP_OVERHEAD_MAX + ops.iter().map(op_len).sum::<usize>()) as u64;
-        let is_full = || need.bytes > 0 && self.index.budget().over(need.bytes, need.items);
+        let is_full = || need.bytes > 0 && self.index.budget().lacks(need);
         let own = self.index.stripe_of(self.index.hash(first.key()));
         for _ in 0..ROOM_ATTEMPTS {
             self.check_open()?;

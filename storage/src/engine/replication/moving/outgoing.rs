@@ -140,6 +140,10 @@ impl Outgoing {
     pub fn next(&mut self, bytes_max: usize) -> Result<Vec<u8>> {
         let mut piece = Vec::new();
         while piece.len() < bytes_max {
+            self.core.index.load_first(self.queue.iter_mut().map_while(|queued| match queued {
+                Queued::Entry(entry) => Some(entry.blob_mut()),
+                Queued::Ops(_) => None,
+            }))?;
             match (self.queue.front(), self.scan) {
                 (Some(Queued::Entry(entry)), _) => match self.splitter.next(entry.blob()) {
                     Some(put) => write_put(

@@ -1,0 +1,150 @@
+//! Opens an engine in one of its roles.
+
+use std::{sync::Arc, time::Duration};
+
+use crate::{
+    engine::{
+        core::{Components, Core, Engine, Role, Running},
+        maintenance::threads::Threads,
+        recovery::{
+            memory_only,
+            open::{self, Purpose},
+        },
+        replication::copy::DataSet,
+        report::Progress,
+    },
+    error::{Error, Result},
+    settings::{Fsync, Scope, Settings},
+    tier::TierSettings,
+};
+
+/// Opens an engine with choices that [`Settings`] has no fields for.
+#[derive(Clone, Debug, Default)]
+pub struct OpenOptions {
+    tier: Option<TierSettings>,
+}
+
+impl OpenOptions {
+    /// With a tier, reads outside of transactions may return [cold](crate::Entry::is_cold) entries. Opening fails with `Invalid` if
+    /// the data that cannot spill exceeds its limit.
+    #[must_use]
+    pub fn tier(self, tier: Option<TierSettings>) -> OpenOptions {
+        OpenOptions { tier }
+    }
+
+    /// As [`Engine::open_scoped`].
+    ///
+    /// # Errors
+    /// As there.
+    pub fn primary(
+        &self,
+        settings: Settings,
+        scope: Scope,
+        components: Components,
+        progress: &dyn Fn(Progress),
+        revise: &dyn Fn(&[u8], &mut Settings, &mut Scope) -> Duration,
+    ) -> Result<Engine> {
+        let core = match settings.fsync {
+            Fsync::Off if self.tier.is_some() => {
+                return Err(Error::invalid("a tier needs a log, and this engine keeps nothing on a disk"));
+            }
+            Fsync::Off => {
+                let core = memory_only::open(settings, components)?;
+                core.set_scope(scope);
+                core
+            }
+            _ => {
+                let mut purpose =
+                    Purpose { role: Role::Primary, of: None, is_archive: false, is_member: false, scope };
+                let (mut core, mut first) =
+                    open::open(settings.clone(), components.clone(), purpose, self.tier.as_ref(), progress)?;
+                let mut revised = settings.clone();
+                let lag = revise(&core.config.get().bytes, &mut revised, &mut purpose.scope);
+                if (revised.max_bytes, revised.eviction, purpose.scope)
+                    != (settings.max_bytes, settings.eviction, scope)
+                {
+                    // Evictions reach the log only when the run begins.
+                    drop(core);
+                    (core, first) = open::open(revised, components, purpose, self.tier.as_ref(), progress)?;
+                }
+                core.rewind_time(lag);
+                let begun = core.begin_run(first);
+                begun.map_err(|e| core.wal.halt().cause().cloned().unwrap_or(e))?;
+                core.report.run = first;
+                core
+            }
+        };
+        let engine = Engine::new(core)?;
+        engine.core.start_threads(&engine.running.threads)?;
+        Ok(engine)
+    }
+
+    /// As [`Engine::open_replica`].
+    ///
+    /// # Errors
+    /// As there.
+    pub fn replica(
+        &self,
+        settings: Settings,
+        components: Components,
+        of: Option<DataSet>,
+        progress: &dyn Fn(Progress),
+    ) -> Result<Engine> {
+        self.follower(settings, components, of, false, progress)
+    }
+
+    /// As [`Engine::open_member`].
+    ///
+    /// # Errors
+    /// As there.
+    pub fn member(
+        &self,
+        settings: Settings,
+        components: Components,
+        of: Option<DataSet>,
+        progress: &dyn Fn(Progress),
+    ) -> Result<Engine> {
+        self.follower(settings, components, of, true, progress)
+    }
+
+    fn follower(
+        &self,
+        settings: Settings,
+        components: Components,
+        of: Option<DataSet>,
+        is_member: bool,
+        progress: &dyn Fn(Progress),
+    ) -> Result<Engine> {
+        if settings.fsync == Fsync::Off {
+            return Err(Error::invalid("a replica needs a log, and this engine keeps nothing on a disk"));
+        }
+        let purpose =
+            Purpose { role: Role::Replica, of, is_archive: false, is_member, scope: Scope::default() };
+        self.copy(settings, components, purpose, progress)
+    }
+
+    /// Opens a replica or an archive.
+    pub(super) fn copy(
+        &self,
+        settings: Settings,
+        components: Components,
+        purpose: Purpose,
+        progress: &dyn Fn(Progress),
+    ) -> Result<Engine> {
+        let (core, _) = open::open(settings, components, purpose, self.tier.as_ref(), progress)?;
+        let store = core.lock_manifest()?;
+        core.note_complete(&mut core.lock_following(), &store);
+        drop(store);
+        Engine::new(core)
+    }
+}
+
+impl Engine {
+    fn new(core: Core) -> Result<Engine> {
+        let core = Arc::new(core);
+        let running = Arc::new(Running { core: core.clone(), threads: Threads::default() });
+        core.start_scrubber(&running.threads)?;
+        core.start_spiller()?;
+        Ok(Engine { core, running })
+    }
+}

@@ -1,0 +1,158 @@
+//! The space of the value file. Values that spill together form an *extent*, which never changes. It may use any free pages, so the
+//! file does not fragment. They are free again when the last stub of the extent is dropped, so no reader finds them reused.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Range,
+    sync::{
+        Arc, Mutex, Weak,
+        atomic::{AtomicU64, Ordering},
+    },
+};
+
+use super::lock;
+
+/// One search for the emptiest extents returns one part in this many of all.
+const VICTIMS_PART: usize = 32;
+
+/// The pages of the file.
+#[derive(Debug, Default)]
+pub(crate) struct Space {
+    pub(super) page_len: usize,
+    /// Bytes of all values that have a stub.
+    live_bytes: AtomicU64,
+    state: Mutex<Pages>,
+}
+
+#[derive(Debug, Default)]
+struct Pages {
+    count: u32,
+    free: BTreeSet<u32>,
+    /// By their first page.
+    extents: BTreeMap<u32, Weak<Extent>>,
+    /// The next extents to be compacted, the emptiest last.
+    victims: Vec<Weak<Extent>>,
+}
+
+/// Values that were written together, one behind the other.
+#[derive(Debug)]
+pub(crate) struct Extent {
+    space: Arc<Space>,
+    pages: Box<[u32]>,
+    /// Of their keys, so that compaction finds their stubs.
+    pub hashes: Box<[u64]>,
+    live_bytes: AtomicU64,
+}
+
+/// Where a value is.
+#[derive(Clone, Debug)]
+pub(crate) struct Location {
+    pub extent: Arc<Extent>,
+    pub range: Range<usize>,
+    pub crc: u32,
+}
+
+impl PartialEq for Location {
+    fn eq(&self, other: &Location) -> bool {
+        Arc::ptr_eq(&self.extent, &other.extent) && self.range == other.range
+    }
+}
+
+impl Space {
+    pub(super) fn new(page_len: usize) -> Space {
+        Space { page_len, ..Space::default() }
+    }
+
+    /// The length of the file.
+    pub(crate) fn file_bytes(&self) -> u64 {
+        u64::from(lock(&self.state).count) * self.page_len as u64
+    }
+
+    /// Bytes of the pages in use, and of the live values in them.
+    pub(crate) fn used_and_live(&self) -> (u64, u64) {
+        let state = lock(&self.state);
+        (
+            (u64::from(state.count) - state.free.len() as u64) * self.page_len as u64,
+            self.live_bytes.load(Ordering::Relaxed),
+        )
+    }
+
+    /// An extent of the lowest free pages; `None` if there are too few.
+    pub(super) fn take(self: &Arc<Self>, len: usize, hashes: &[u64]) -> Option<Arc<Extent>> {
+        let (mut state, count) = (lock(&self.state), len.div_ceil(self.page_len));
+        (state.free.len() >= count).then(|| {
+            let pages = (0..count).filter_map(|_| state.free.pop_first()).collect();
+            let extent = Arc::new(Extent {
+                space: self.clone(),
+                pages,
+                hashes: hashes.into(),
+                live_bytes: AtomicU64::new(0),
+            });
+            state.extents.insert(extent.pages[0], Arc::downgrade(&extent));
+            extent
+        })
+    }
+
+    /// Adds the pages of a file that has grown to this length.
+    pub(super) fn extend_to(&self, file_bytes: u64) {
+        let state = &mut *lock(&self.state);
+        let count =
+            u32::try_from(file_bytes / self.page_len as u64).expect("the file is shorter than 16 TiB");
+        state.free.extend(std::mem::replace(&mut state.count, count)..count);
+    }
+
+    /// Gives up this many bytes at the end of the file, if twice as many are free there.
+    pub(super) fn cut_end(&self, bytes: u64) -> bool {
+        let (state, pages) = (&mut *lock(&self.state), (bytes / self.page_len as u64) as u32);
+        let is_free = state.free.range(state.count.saturating_sub(2 * pages)..).count() == 2 * pages as usize;
+        if is_free {
+            state.count -= pages;
+            state.free.split_off(&state.count);
+        }
+        is_free
+    }
+
+    /// One of the extents with the smallest share of live bytes.
+    pub(crate) fn victim(&self) -> Option<Arc<Extent>> {
+        let next =
+            || std::iter::from_fn(|| lock(&self.state).victims.pop()).find_map(|victim| victim.upgrade());
+        next().or_else(|| {
+            // Dropping an extent takes the lock, so none is upgraded under it.
+            let mut all: Vec<_> = lock(&self.state).extents.values().cloned().collect();
+            all.sort_by_cached_key(|extent| {
+                extent
+                    .upgrade()
+                    .map(|extent| extent.live_bytes.load(Ordering::Relaxed) / extent.pages.len() as u64)
+            });
+            all.truncate(all.len().div_ceil(VICTIMS_PART));
+            all.reverse();
+            lock(&self.state).victims = all;
+            next()
+        })
+    }
+}
+
+impl Extent {
+    /// Counts the value of a stub that is created, or with a negative length, dropped.
+    pub(crate) fn count(&self, len: i64) {
+        for sum in [&self.live_bytes, &self.space.live_bytes] {
+            sum.fetch_add(len.cast_unsigned(), Ordering::Relaxed);
+        }
+    }
+
+    /// The offset in the file of its byte `at`, and how many bytes are contiguous from there.
+    pub(super) fn run_at(&self, at: usize) -> (u64, usize) {
+        let page_len = self.space.page_len;
+        let (pages, within) = (&self.pages[at / page_len..], at % page_len);
+        let count = pages.iter().zip(pages[0]..).take_while(|(page, next)| *page == next).count();
+        (u64::from(pages[0]) * page_len as u64 + within as u64, count * page_len - within)
+    }
+}
+
+impl Drop for Extent {
+    fn drop(&mut self) {
+        let mut state = lock(&self.space.state);
+        state.extents.remove(&self.pages[0]);
+        state.free.extend(&self.pages);
+    }
+}

@@ -1,0 +1,253 @@
+//! Writes and reads the value file, in aligned blocks that bypass the page cache.
+//!
+//! A failed write leaves its values in memory. A failed read halts the log: only a restart can get the value back, from the snapshot
+//! and the log. No error here is `Corrupt` or has a source, because callers would take it for damage to durable data.
+
+use std::{
+    cell::RefCell,
+    io::{self, IoSlice},
+    ops::Range,
+    path::{Path, PathBuf},
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+
+use super::{
+    TierSettings,
+    extent::{Extent, Location, Space},
+    lock,
+};
+use crate::{
+    allocator::reserve_resident,
+    clock::Clock,
+    error::{Error, ErrorKind, Result},
+    halt::Halt,
+    sync,
+    vfs::{DIRECT_ALIGN, File, OpenMode, Vfs, read_exact_at, remove_if_there, write_all_at},
+};
+
+/// The disk hangs if one call takes this long.
+const HUNG_AFTER: Duration = Duration::from_secs(3);
+/// The file grows by an eighth, but by at most this many bytes, and shrinks by as many.
+const STEP_MAX: u64 = 64 << 20;
+/// The longest write and the longest read. Many threads read, and each keeps its buffer.
+const WRITE_LEN_MAX: usize = 1 << 20;
+const READ_LEN_MAX: usize = 256 << 10;
+
+#[derive(Debug)]
+pub(crate) struct ValueFile {
+    vfs: Arc<dyn Vfs>,
+    path: PathBuf,
+    file: Arc<dyn File>,
+    pub(super) clock: Arc<dyn Clock>,
+    halt: Halt,
+    pub space: Arc<Space>,
+    pub written_bytes: AtomicU64,
+    /// Held while its length changes.
+    resizing: sync::Mutex<()>,
+    /// When each running call began, the oldest first.
+    running: Mutex<Vec<Duration>>,
+}
+
+pub(super) fn failure(what: &str, path: &Path, error: &io::Error) -> Error {
+    match error.kind() {
+        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => Error::new(
+            ErrorKind::DiskFull,
+            format!(
+                "the disk of the tier is full: free some space on it or delete entries, path={}",
+                path.display()
+            ),
+        ),
+        _ => Error::new(ErrorKind::Io, format!("{what}: {error}, path={}", path.display())),
+    }
+}
+
+/// Runs `work` with this thread's buffer, at an address that direct I/O accepts.
+fn with_buffer<T>(len: usize, work: impl FnOnce(&mut [u8]) -> T) -> T {
+    thread_local!(static BUFFER: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) });
+    let mut buffer = BUFFER.take();
+    buffer.resize(buffer.len().max(len + DIRECT_ALIGN), 0);
+    let start = buffer.as_ptr().align_offset(DIRECT_ALIGN);
+    let result = work(&mut buffer[start..start + len]);
+    BUFFER.set(buffer);
+    result
+}
+
+impl ValueFile {
+    pub(super) fn create(
+        settings: &TierSettings,
+        vfs: Arc<dyn Vfs>,
+        clock: Arc<dyn Clock>,
+        halt: Halt,
+    ) -> io::Result<ValueFile> {
+        let path = settings.own_dir().join("values");
+        remove_if_there(&*vfs, &path)?;
+        let file = vfs.open(&path, OpenMode::CreateNew)?;
+        if !settings.spills_all && !file.bypass_cache() {
+            tracing::info!(file = %path.display(), "the file system of the tier has no direct I/O, so it uses the page cache");
+        }
+        let (written_bytes, resizing, running) = Default::default();
+        Ok(ValueFile {
+            vfs,
+            path,
+            file,
+            clock,
+            halt,
+            space: Arc::new(Space::new(settings.page_len())),
+            written_bytes,
+            resizing,
+            running,
+        })
+    }
+
+    pub(super) fn remove(&self) {
+        if let Err(error) = self.vfs.remove_file(&self.path) {
+            tracing::debug!(%error, "the file of the tier stays until the next startup");
+        }
+    }
+
+    fn timed<T>(&self, call: impl FnOnce() -> T) -> T {
+        let begun = self.clock.monotonic();
+        lock(&self.running).push(begun);
+        let result = call();
+        let mut running = lock(&self.running);
+        let own = running.iter().position(|other| *other == begun).expect("it was added above");
+        running.remove(own);
+        result
+    }
+
+    /// The number of calls that hang.
+    pub(super) fn hung_calls(&self) -> usize {
+        let now = self.clock.monotonic();
+        lock(&self.running).iter().take_while(|begun| now >= **begun + HUNG_AFTER).count()
+    }
+
+    /// The duration of the oldest call, if that hangs; else zero.
+    pub(crate) fn hung_for(&self) -> Duration {
+        let oldest = lock(&self.running).first().map(|begun| self.clock.monotonic().saturating_sub(*begun));
+        oldest.filter(|took| *took >= HUNG_AFTER).unwrap_or_default()
+    }
+
+    /// An error if a call hangs.
+    pub(super) fn hang(&self) -> Option<Error> {
+        (self.hung_calls() > 0).then(|| self.timeout())
+    }
+
+    pub(crate) fn timeout(&self) -> Error {
+        Error::new(
+            ErrorKind::TierUnavailable,
+            format!("the disk of the tier does not answer in time, path={}", self.path.display()),
+        )
+    }
+
+    /// Writes values, none of them empty, as one extent. `hashes`: those of their keys.
+    ///
+    /// # Errors
+    /// `DiskFull`, `Io`.
+    pub(crate) fn write(&self, values: &[&[u8]], hashes: &[u64]) -> Result<Arc<Extent>> {
+        let len = values.iter().map(|value| value.len()).sum::<usize>().next_multiple_of(DIRECT_ALIGN);
+        let failed = |e| failure("cannot write to the tier", &self.path, &e);
+        let extent = self.allocate(len, hashes).map_err(failed)?;
+        let (mut at, mut values, mut rest) = (0, values.iter(), &[][..]);
+        while at < len {
+            let (offset, run) = extent.run_at(at);
+            with_buffer(run.min(len - at).min(WRITE_LEN_MAX), |buffer| {
+                let mut filled = 0;
+                while filled < buffer.len() {
+                    if rest.is_empty() {
+                        rest = values.next().copied().unwrap_or(&[0; DIRECT_ALIGN]);
+                    }
+                    let piece;
+                    (piece, rest) = rest.split_at(rest.len().min(buffer.len() - filled));
+                    buffer[filled..][..piece.len()].copy_from_slice(piece);
+                    filled += piece.len();
+                }
+                at += filled;
+                self.timed(|| write_all_at(&*self.file, offset, &mut [IoSlice::new(buffer)]))
+            })
+            .map_err(failed)?;
+        }
+        self.written_bytes.fetch_add(len as u64, Ordering::Relaxed);
+        Ok(extent)
+    }
+
+    fn allocate(&self, len: usize, hashes: &[u64]) -> io::Result<Arc<Extent>> {
+        let _resizing = self.resizing.lock().expect("nothing panics under this lock");
+        loop {
+            if let Some(extent) = self.space.take(len, hashes) {
+                return Ok(extent);
+            }
+            self.timed(|| {
+                // Half of the free space stays: the log may share the disk, and a failed allocation can keep what it has got.
+                let (old, room) =
+                    (self.space.file_bytes(), self.vfs.free_space(&self.path).unwrap_or(u64::MAX) / 2);
+                if room < len as u64 {
+                    return Err(io::ErrorKind::StorageFull.into());
+                }
+                let new = old
+                    + (old / 8)
+                        .min(STEP_MAX)
+                        .clamp(len as u64, room)
+                        .next_multiple_of(self.space.page_len as u64);
+                self.file.allocate(new).map(|_| self.space.extend_to(new))
+            })?;
+        }
+    }
+
+    /// Returns free pages at the end of the file to the file system.
+    pub(crate) fn shrink(&self) {
+        let _resizing = self.resizing.lock().expect("nothing panics under this lock");
+        if self.space.cut_end(STEP_MAX)
+            && let Err(error) = self.timed(|| self.file.set_len(self.space.file_bytes()))
+        {
+            tracing::debug!(%error, "the file of the tier keeps its length");
+        }
+    }
+
+    /// Reads a value.
+    ///
+    /// # Errors
+    /// `Io`, and the log has halted.
+    pub(super) fn read(&self, location: &Location) -> Result<Vec<u8>> {
+        let value = self.read_unchecked(&location.extent, location.range.clone())?;
+        self.check(location, &value).map(|()| value)
+    }
+
+    /// Reads bytes of an extent. Each value in them needs a [`check`](Self::check).
+    pub(crate) fn read_unchecked(&self, extent: &Extent, range: Range<usize>) -> Result<Vec<u8>> {
+        let (mut bytes, mut at) = (Vec::new(), range.start / DIRECT_ALIGN * DIRECT_ALIGN);
+        reserve_resident(&mut bytes, range.len());
+        while at < range.end {
+            let (offset, run) = extent.run_at(at);
+            let len = run.min(range.end - at).min(READ_LEN_MAX);
+            with_buffer(len.next_multiple_of(DIRECT_ALIGN), |buffer| {
+                self.timed(|| read_exact_at(&*self.file, offset, buffer))
+                    .map(|()| bytes.extend_from_slice(&buffer[range.start.saturating_sub(at)..len]))
+            })
+            .map_err(|error| self.unreadable(offset, &error.to_string()))?;
+            at += len;
+        }
+        Ok(bytes)
+    }
+
+    /// Halts the log unless these are the bytes that were written.
+    pub(crate) fn check(&self, location: &Location, value: &[u8]) -> Result<()> {
+        match crc32fast::hash(value) == location.crc {
+            true => Ok(()),
+            false => {
+                Err(self.unreadable(location.extent.run_at(location.range.start).0, "its checksum is wrong"))
+            }
+        }
+    }
+
+    fn unreadable(&self, offset: u64, why: &str) -> Error {
+        let what = "a value in the tier cannot be read, and a restart rebuilds the tier";
+        let error =
+            Error::new(ErrorKind::Io, format!("{what}: {why}, file={} offset={offset}", self.path.display()));
+        self.halt.raise(error.clone());
+        error
+    }
+}
