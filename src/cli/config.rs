@@ -54,12 +54,12 @@ pub(super) fn run(flags: ConfigFlags, given: &[sources::Given]) -> Result<ExitCo
             if let Some(why) = sources::repeated(given).next() {
                 return Err(Failed::usage(Error::invalid(why)));
             }
-            let settings = serve.into_settings().map_err(Failed::usage)?;
+            let (settings, _) = serve.into_all_settings().map_err(Failed::usage)?;
             settings.tls.as_ref().map(load_tls).transpose().map_err(Failed::usage)?;
             "the settings are valid\n".to_owned()
         }
         Config::Show(show) => {
-            show.serve.into_settings().map_err(Failed::usage)?;
+            show.serve.into_all_settings().map_err(Failed::usage)?;
             shown(given, show.origin)
         }
         Config::Default => commented(),
@@ -177,7 +177,7 @@ mod tests {
         }
         assert!(argv.len() > 15, "{argv:?}");
         let matches = ServeFlags::augment_args(Command::new("emberkeep")).get_matches_from(argv);
-        let settings = ServeFlags::from_arg_matches(&matches).unwrap().into_settings().unwrap();
+        let settings = ServeFlags::from_arg_matches(&matches).unwrap().into_all_settings().unwrap().0;
         assert_eq!(settings, ServerSettings::default());
     }
 

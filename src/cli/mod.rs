@@ -30,6 +30,7 @@ mod sections;
 mod serve;
 mod serve_flags;
 mod sources;
+mod tier_flags;
 mod tool;
 
 use std::{
@@ -137,8 +138,7 @@ fn settings_of(argv: Vec<OsString>) -> Result<(ServerSettings, MoreSettings), Er
     let (argv, _) = with_sources(argv)?;
     let args = Args::try_parse_from(argv).map_err(|e| Error::invalid(e.to_string()))?;
     let flags = if let Some(Command::Serve(flags)) = args.command { flags } else { args.serve };
-    let more = flags.more_settings();
-    Ok((flags.into_settings()?, more))
+    flags.into_all_settings()
 }
 
 fn serve(
@@ -147,8 +147,7 @@ fn serve(
     given: &[sources::Given],
 ) -> Result<ExitCode, exit::Failed> {
     allocator::tune();
-    let more = flags.more_settings();
-    let settings = flags.into_settings().map_err(usage)?;
+    let (settings, more) = flags.into_all_settings().map_err(usage)?;
     observe::init_log(&settings.log).map_err(usage)?;
     sources::repeated(given).for_each(|why| tracing::warn!("{why}"));
     serve::run(settings, more, Box::new(move || settings_of(as_given.clone())))?;

@@ -3,13 +3,13 @@
 //! `max_bytes` limits only the entries, and a process needs more memory than that. When the process comes near the
 //! container's limit, `max_bytes` is lowered to the current size of the cache, so that it stops growing, and further
 //! if that is not enough. New entries reuse the memory of evicted ones, even if the system does not get it back. When
-//! the pressure is gone, the configured limit applies again.
+//! the pressure is gone, the configured limit applies again. With a tier the resident limit changes instead, so values spill.
 
 use std::{sync::Arc, time::Duration};
 
 use crate::{
     config::units::show_bytes,
-    node::{Node, live::Change},
+    node::{Node, error::Result, live::Change},
     system::{self, Limiter},
 };
 
@@ -50,43 +50,59 @@ fn next_limit(facts: Facts) -> Option<u64> {
     (next != limit).then_some(next)
 }
 
+/// The bytes of the entries in memory, and their limit.
+fn usage(node: &Node) -> (u64, Option<u64>) {
+    let stats = node.stats();
+    node.tier_stats()
+        .map_or((stats.bytes, stats.max_bytes), |tier| (tier.resident_bytes, Some(tier.max_resident)))
+}
+
+async fn set_limit(node: &Node, max: u64) -> Result<()> {
+    let by = "memory of the container";
+    match node.engine().tier() {
+        Some(_) => node.set_max_resident(max, by),
+        None => {
+            node.change_here(Change { max_bytes: Some(max), ..Change::default() }, node.policy().scope, by)
+                .await
+        }
+    }
+}
+
 /// Checks the memory every second while the server runs. Returns at once if no container limits it.
 pub(super) async fn watch(node: Arc<Node>) {
     // `configured` is the limit that the operator set last. A limit other than `lowered` was set by the operator.
-    let (mut configured, mut lowered) = (node.stats().max_bytes, None);
+    let (mut configured, mut lowered) = (usage(&node).1, None);
     while let Some(allowed) = system::allowed_memory().filter(|allowed| allowed.by == Limiter::Cgroup) {
         tokio::time::sleep(LOOK_EVERY).await;
-        let stats = node.stats();
-        if lowered != stats.max_bytes {
-            (configured, lowered) = (stats.max_bytes, None);
+        let (used, max) = usage(&node);
+        if lowered != max {
+            (configured, lowered) = (max, None);
         }
-        let (Some(limit), Some(configured), Some(resident)) =
-            (stats.max_bytes, configured, system::resident())
-        else {
+        let (Some(limit), Some(configured), Some(resident)) = (max, configured, system::resident()) else {
             continue;
         };
         let facts = Facts {
             resident: resident.anonymous + resident.shared,
             allowed: allowed.bytes,
-            used: stats.bytes,
+            used,
             limit,
             configured,
         };
         let Some(next) = next_limit(facts) else { continue };
         if next < configured && lowered.is_none() {
+            let flag = if node.engine().tier().is_some() { "--max-resident" } else { "--max-memory" };
             tracing::warn!(
                 "this process uses {} of the {} that its container allows, so the cache is limited to {}; give the \
-                 container more memory, or the server a lower --max-memory",
+                 container more memory, or the server a lower {flag}",
                 show_bytes(facts.resident),
                 show_bytes(allowed.bytes),
                 show_bytes(next)
             );
         }
-        let change = Change { max_bytes: Some(next), ..Change::default() };
-        if let Err(error) = node.change_here(change, node.policy().scope, "memory of the container").await {
+        if let Err(error) = set_limit(&node, next).await {
             tracing::debug!("the memory limit was not changed: {}", error.detail());
         }
-        lowered = (next < configured).then_some(next);
+        lowered = usage(&node).1.filter(|max| *max < configured);
     }
 }
 

@@ -2,14 +2,14 @@
 //!
 //! All or nothing: if any setting is wrong, none changes, and the error is logged.
 
-use std::sync::Arc;
+use std::{path::Path, sync::Arc};
 
 use tokio::signal::unix::Signal;
 
 use super::serve_flags::MoreSettings;
 use crate::{
     config::ServerSettings,
-    node::{Fsync, Node, Scope, error::Result, live::Change},
+    node::{Fsync, Node, error::Result, live::Change},
 };
 
 /// Reads the settings again, from the same sources as the start.
@@ -22,24 +22,26 @@ pub(super) async fn on_hangup(
     (started, more): (ServerSettings, MoreSettings),
     reread: Reread,
 ) {
-    let mut now = (started.clone(), more.scope);
+    let mut now = (started.clone(), more.clone());
     while hangups.recv().await.is_some() {
         let changed = match reread() {
-            Ok((next, next_more)) => apply(&node, &now, &next, next_more.scope).await.map(|()| {
+            Ok((next, next_more)) => apply(&node, &now, &next, &next_more).await.map(|()| {
                 node.engine().set_checkpoint_interval(next_more.checkpoint_interval);
                 if needs_restart(&started, &next)
+                    || tier_dir(&more) != tier_dir(&next_more)
                     || more
                         != (MoreSettings {
+                            tier: more.tier.clone(),
                             checkpoint_interval: more.checkpoint_interval,
                             scope: more.scope,
-                            ..next_more
+                            ..next_more.clone()
                         })
                 {
                     tracing::warn!("the settings were read again; some changes need a restart");
                 } else {
                     tracing::info!("the settings were read again");
                 }
-                (next, next_more.scope)
+                (next, next_more)
             }),
             Err(error) => Err(error),
         };
@@ -52,20 +54,30 @@ pub(super) async fn on_hangup(
 
 async fn apply(
     node: &Node,
-    now: &(ServerSettings, Scope),
+    now: &(ServerSettings, MoreSettings),
     next: &ServerSettings,
-    scope: Scope,
+    more: &MoreSettings,
 ) -> Result<()> {
-    let mut change = difference(&now.0, next);
-    if scope != now.1 {
+    let (mut change, scope) = (difference(&now.0, next), more.scope);
+    if scope != now.1.scope {
         change.eviction = Some(next.engine.eviction);
     }
     node.check_change(&change)?;
+    if let Some(tier) = &more.tier
+        && more.tier != now.1.tier
+        && node.engine().tier().is_some()
+    {
+        node.set_max_resident(tier.max_resident, "SIGHUP")?;
+    }
     // A replica set takes new flags when all its members have them.
     let flags = if node.is_member() { change.take_shared(scope) } else { change.clone().take_shared(scope) };
     node.change_here(change, scope, "SIGHUP").await?;
     node.change_flags(flags);
     Ok(())
+}
+
+fn tier_dir(more: &MoreSettings) -> Option<&Path> {
+    more.tier.as_ref().map(|tier| &*tier.dir)
 }
 
 fn difference(now: &ServerSettings, next: &ServerSettings) -> Change {

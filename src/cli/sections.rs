@@ -10,7 +10,7 @@ const SECTIONS: [(&str, &str); 8] = [
     ),
     (
         "Memory and TTL",
-        "max-memory max-items eviction default-ttl max-age compress compress-level compress-threshold",
+        "max-memory max-resident tier-dir max-items eviction default-ttl max-age compress compress-level compress-threshold",
     ),
     ("Security", "admin-key-file insecure-no-auth rate-limit tls-cert tls-key tls-client-ca peer-key-file"),
     (

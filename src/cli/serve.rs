@@ -24,7 +24,7 @@ use std::{
 };
 
 use emberkeep_client::PeerKey;
-use emberkeep_storage::{Components, Fsync, Role, vfs::os::OsVfs};
+use emberkeep_storage::{Components, Fsync, Role, allocator, vfs::os::OsVfs};
 use futures_util::FutureExt;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
@@ -41,7 +41,7 @@ use crate::{
         tls::{Files, Tls},
     },
     node::{
-        Node, Opening, Scope,
+        Node, Opening,
         error::{Code, Error, Result},
         replication::Names,
         traffic::History,
@@ -71,6 +71,9 @@ pub(super) fn run(
     more: MoreSettings,
     reread: reload::Reread,
 ) -> Result<(), Failed> {
+    if more.tier.is_some() {
+        allocator::share_heap();
+    }
     let read = settings.clone();
     files::fit(&mut settings);
     let listener = listen(settings.listen, "--port")?;
@@ -115,8 +118,7 @@ pub(super) fn run(
     };
     let (node, seat) = startup
         .open(|opening| {
-            let open =
-                || open((&settings, more.scope), &listener, key.clone(), &names, &loading, opening.clone());
+            let open = || open((&settings, &more), &listener, key.clone(), &names, &loading, opening.clone());
             open().or_else(|error| match opening {
                 // It may be a copy, which must not call its original's set.
                 Some(_) => Err(error),
@@ -459,7 +461,7 @@ fn listen_for_redis(settings: &ServerSettings) -> Result<(Option<TcpListener>, O
 /// Opens the data, in the role `opening` if one is given. Also returns what starts this node as a member of its replica
 /// set, if it is in one.
 fn open(
-    (settings, scope): (&ServerSettings, Scope),
+    (settings, more): (&ServerSettings, &MoreSettings),
     listener: &TcpListener,
     key: Option<PeerKey>,
     names: &Names,
@@ -489,7 +491,15 @@ fn open(
         }
         loading.set(shown);
     };
-    let open = || Node::open_scoped(settings.engine.clone(), scope, components, opening, &progress);
+    let open = || {
+        Node::open_scoped(
+            settings.engine.clone(),
+            (more.scope, more.tier.clone()),
+            components,
+            opening,
+            &progress,
+        )
+    };
     let has_ledger = seat.is_some() && settings.engine.fsync != Fsync::Off;
     Ok((if has_ledger { open_checked(&vfs, &settings.engine.data_dir, open) } else { open() }?, seat))
 }

@@ -16,24 +16,29 @@ use super::{
         parse_span_or_none,
     },
     log_flags::LogFlags,
+    tier_flags::TierFlags,
 };
 use crate::{
     cli::redis_flags::RedisFlags,
     config::{
         AccessSettings, PeerSettings, RespSettings, ServerSettings, TlsFiles, memory::MemoryLimit, units,
     },
-    node::upgrade::FORMAT_MAX,
     node::{
-        Codec, Fsync, Policy, Scope, Settings,
+        Codec, Fsync, Policy, Scope, Settings, TierSettings,
         error::{Error, Result},
+        upgrade::FORMAT_MAX,
     },
     replica_set::timing::Timing,
     resp,
 };
 
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(3600);
+/// A snapshot reads and writes all cold values.
+const CHECKPOINT_INTERVAL_WITH_TIER: Duration = Duration::from_secs(24 * 3600);
 /// Above the 60 s of common load balancers.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(75);
+/// With a tier, `--max-replay` defaults to the limit of all data, or else to the most that a node should hold.
+const MAX_REPLAY_WITHOUT_LIMIT: u64 = 200 << 30;
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
 pub(super) enum FsyncFlag {
@@ -145,11 +150,12 @@ pub(super) struct ServeFlags {
     /// least --segment-size [default: 256MiB]
     #[arg(long, value_name = "SIZE", value_parser = units::parse_bytes)]
     checkpoint_size: Option<u64>,
-    /// Also take a snapshot this long after the last one, if anything has changed; none disables it [default: 1h]
+    /// Also take a snapshot this long after the last one, if anything has changed; none disables it. With
+    /// --max-resident the default is 24h [default: 1h]
     #[arg(long, value_name = "SPAN", value_parser = parse_interval)]
     checkpoint_interval: Option<SpanOrNone>,
     /// Take a snapshot after this many bytes of log at the latest, even if the last one is larger. Bounds the time of
-    /// a restart [default: 2GiB]
+    /// a restart. With --max-resident the default is --max-memory, if that is more [default: 2GiB]
     #[arg(long, value_name = "SIZE", value_parser = units::parse_bytes)]
     max_replay: Option<u64>,
     /// Maximum number of bytes per second that a snapshot writes [default: 64MiB]
@@ -161,6 +167,9 @@ pub(super) struct ServeFlags {
     scrub_rate: Option<u64>,
     #[command(flatten)]
     limits: LimitFlags,
+
+    #[command(flatten)]
+    tier: TierFlags,
     #[command(flatten)]
     compression: CompressionFlags,
     #[command(flatten)]
@@ -343,13 +352,22 @@ pub(super) struct MoreSettings {
     /// `--eviction` was given.
     pub has_eviction: bool,
     pub resp: resp::Options,
+    pub tier: Option<TierSettings>,
 }
 
 impl ServeFlags {
-    pub(super) fn more_settings(&self) -> MoreSettings {
+    /// As [`into_settings`](Self::into_settings), with those that [`ServerSettings`] lacks.
+    pub(super) fn into_all_settings(self) -> Result<(ServerSettings, MoreSettings)> {
+        let (more, tier) = (self.more_settings(), self.tier.clone());
+        let settings = self.into_settings()?;
+        let tier = tier.settings(&settings.engine).map_err(by_flag)?;
+        Ok((settings, MoreSettings { tier, ..more }))
+    }
+
+    fn more_settings(&self) -> MoreSettings {
         let timing = self.peers.election_timeout.map_or_else(Timing::default, |election| Timing { election });
-        let checkpoint_interval =
-            self.checkpoint_interval.map_or(Some(CHECKPOINT_INTERVAL), |SpanOrNone(span)| span);
+        let usual = if self.tier.is_on() { CHECKPOINT_INTERVAL_WITH_TIER } else { CHECKPOINT_INTERVAL };
+        let checkpoint_interval = self.checkpoint_interval.map_or(Some(usual), |SpanOrNone(span)| span);
         let idle_timeout = self.idle_timeout.unwrap_or(IDLE_TIMEOUT);
         let scope = self.limits.eviction.map(|policy| policy.scope).unwrap_or_default();
         MoreSettings {
@@ -365,11 +383,12 @@ impl ServeFlags {
             scope,
             has_eviction: self.limits.eviction.is_some(),
             resp: self.redis.options(),
+            tier: None,
         }
     }
 
     /// The defaults, overridden by what was given, and validated.
-    pub(super) fn into_settings(self) -> Result<ServerSettings> {
+    fn into_settings(self) -> Result<ServerSettings> {
         let mut settings = ServerSettings::default();
         let has_data_dir = self.data_dir.is_some();
         let bind = self.bind.unwrap_or(settings.listen.ip());
@@ -415,6 +434,11 @@ impl ServeFlags {
         let usual = engine.checkpoint_bytes.max(engine.segment_bytes);
         engine.checkpoint_bytes = self.checkpoint_size.unwrap_or(usual);
         let usual = engine.max_replay_bytes.max(engine.checkpoint_bytes);
+        let usual = if self.tier.is_on() {
+            usual.max(engine.max_bytes.unwrap_or(MAX_REPLAY_WITHOUT_LIMIT))
+        } else {
+            usual
+        };
         engine.max_replay_bytes = self.max_replay.unwrap_or(usual);
         replace(&mut engine.checkpoint_bytes_per_sec, self.checkpoint_rate);
         replace(&mut engine.scrub_bytes_per_sec, self.scrub_rate);
@@ -515,6 +539,7 @@ pub(super) fn by_flag(error: Error) -> Error {
         ("fsync_interval_ms ", "--fsync-interval in milliseconds "),
         ("max_bytes ", "--max-memory in bytes "),
         ("max_items ", "--max-items "),
+        ("max_resident ", "--max-resident in bytes "),
         ("compress_level ", "--compress-level "),
         ("compress_threshold ", "--compress-threshold in bytes "),
         ("segment_bytes ", "--segment-size in bytes "),
@@ -536,170 +561,4 @@ fn replace<T>(place: &mut T, given: Option<T>) {
 }
 
 #[cfg(test)]
-mod tests {
-    use crate::node::Eviction;
-    use clap::Parser;
-
-    use super::{
-        super::args::{Args, Command},
-        *,
-    };
-
-    fn settings(argv: &[&str]) -> Result<ServerSettings> {
-        let argv = std::iter::once("emberkeep").chain(argv.iter().copied()).map(Into::into);
-        let args = Args::try_parse_from(super::super::argv::normalised(argv))
-            .map_err(|e| Error::invalid(e.to_string()))?;
-        match args.command {
-            Some(Command::Serve(flags)) => flags.into_settings(),
-            None => args.serve.into_settings(),
-            Some(other) => panic!("no flags of `serve`: {other:?}"),
-        }
-    }
-
-    #[test]
-    fn no_flags_mean_the_defaults() {
-        assert_eq!(settings(&[]).unwrap(), ServerSettings::default());
-        assert_eq!(settings(&["serve"]).unwrap(), ServerSettings::default());
-    }
-
-    #[test]
-    fn every_flag_reaches_its_setting() {
-        let given = settings(&[
-            "-port",
-            ":9000",
-            "--data-dir",
-            "/d",
-            "--fsync",
-            "interval",
-            "--fsync-interval",
-            "50ms",
-            "--halt-grace",
-            "1m",
-            "--allow-host",
-            "a.example,b.example",
-            "--allow-host",
-            "c.example",
-            "--segment-size",
-            "1MiB",
-            "--checkpoint-size",
-            "8MiB",
-            "--max-replay",
-            "32MiB",
-            "--checkpoint-rate",
-            "16MiB",
-            "--scrub-rate",
-            "1MiB",
-            "--max-memory",
-            "64MiB",
-            "-capacity",
-            "100",
-            "--eviction",
-            "lru",
-            "--compress",
-            "gzip",
-            "--compress-level",
-            "9",
-            "--compress-threshold",
-            "4KiB",
-        ])
-        .unwrap();
-        assert_eq!(given.listen.to_string(), "127.0.0.1:9000");
-        let engine = given.engine;
-        assert_eq!(
-            (engine.data_dir, engine.fsync, engine.eviction),
-            ("/d".into(), Fsync::Interval, Eviction::Lru)
-        );
-        assert_eq!(engine.fsync_interval, Duration::from_millis(50));
-        assert_eq!((engine.max_bytes, engine.max_items), (Some(64 << 20), Some(100)));
-        assert_eq!((engine.segment_bytes, engine.checkpoint_bytes), (1 << 20, 8 << 20));
-        let compression = (engine.compress, engine.compress_level, engine.compress_threshold);
-        assert_eq!(compression, (Some(Codec::Gzip), Some(9), 4096));
-        assert_eq!(settings(&["--compress", "none"]).unwrap().engine.compress, None);
-        assert_eq!((engine.max_replay_bytes, engine.checkpoint_bytes_per_sec), (32 << 20, 16 << 20));
-        assert_eq!(engine.scrub_bytes_per_sec, 1 << 20);
-        assert_eq!(settings(&["--scrub-rate", "0"]).unwrap().engine.scrub_bytes_per_sec, 0);
-        let raised = settings(&["--checkpoint-size", "8GiB"]).unwrap().engine;
-        assert_eq!(raised.max_replay_bytes, 8 << 30);
-        let raised = settings(&["--segment-size", "512MiB"]).unwrap().engine;
-        assert_eq!((raised.segment_bytes, raised.checkpoint_bytes), (512 << 20, 512 << 20));
-        assert_eq!(given.http.allow_hosts, ["a.example", "b.example", "c.example"]);
-        assert_eq!(given.halt_grace, Some(Duration::from_secs(60)));
-        assert_eq!(settings(&["--halt-grace", "0"]).unwrap().halt_grace, Some(Duration::ZERO));
-        assert_eq!(settings(&["--halt-grace", "none"]).unwrap().halt_grace, None);
-        assert_eq!(settings(&["serve", "--max-memory", "none"]).unwrap().engine.max_bytes, None);
-        let share = settings(&["--max-memory", "50%"]).unwrap();
-        let half = MemoryLimit::Percent(50).bytes().unwrap();
-        assert_eq!((share.memory_percent, share.engine.max_bytes), (Some(50), half));
-    }
-
-    #[test]
-    fn names_that_users_of_redis_know_are_accepted() {
-        for (argv, fsync) in [("everysec", Fsync::Interval), ("no", Fsync::Never), ("ALWAYS", Fsync::Always)]
-        {
-            assert_eq!(settings(&["--fsync", argv]).unwrap().engine.fsync, fsync, "{argv}");
-        }
-        assert_eq!(settings(&["--eviction", "allkeys-lru"]).unwrap().engine.eviction, Eviction::Lru);
-    }
-
-    #[test]
-    fn threads_of_the_http_port_follow_the_flag_or_the_cores() {
-        let threads = |argv: &[&str]| settings(argv).map(|settings| settings.http.threads);
-        let (cores, peers) =
-            (std::thread::available_parallelism().unwrap().get(), "--peers=localhost:1,localhost:2");
-        assert_eq!(threads(&[]).unwrap(), cores);
-        assert_eq!(threads(&[peers, "--http-threads", "2"]).unwrap(), 2);
-        assert!(threads(&["--http-threads", "0"]).unwrap_err().detail().contains("1..=256"));
-    }
-
-    #[test]
-    fn threads_of_the_redis_port_are_at_least_one_and_need_the_port() {
-        assert_eq!(settings(&["--resp-threads", "3"]).unwrap().resp.unwrap().threads, 3);
-        assert!(settings(&["--resp-threads", "0"]).unwrap_err().detail().contains("1..=256"));
-        let without_port = settings(&["--resp-port", "off", "--resp-threads", "2"]).unwrap_err();
-        assert!(without_port.detail().contains("leave out one"), "{without_port}");
-    }
-
-    #[test]
-    fn a_wrong_value_is_refused_and_says_what_is_right() {
-        let table: &[(&[&str], &str)] = &[
-            (&["--port", "70000"], "65535"),
-            (&["--port", "x"], "65535"),
-            (&["--fsync", "sometimes"], "always, interval, never"),
-            (&["--fsync-interval", "2h"], "longest interval is 60s"),
-            (&["--fsync-interval", "100"], "means seconds: write 100ms"),
-            (&["--eviction", "volatile-fifo"], "volatile-lru"),
-            (&["--halt-grace", "forever"], "100ms"),
-            (&["--halt-grace", "forever"], "none"),
-            (&["--segment-size", "32KiB"], "at least 64KiB"),
-            (&["--segment-size", "2GiB"], "at most 1GiB"),
-            (&["--checkpoint-size", "1MiB"], "at least 67108864"),
-            (&["--checkpoint-size", "1MiB"], "--checkpoint-size"),
-            (&["--max-replay", "1MiB"], "at least 67108864"),
-            (&["--max-replay", "1MiB"], "--max-replay"),
-            (&["--checkpoint-rate", "1KiB"], "at least 1048576"),
-            (&["--checkpoint-rate", "1KiB"], "--checkpoint-rate"),
-            (&["--max-memory", "1KiB"], "at least 65536"),
-            (&["--max-memory", "1KiB"], "--max-memory"),
-            (&["--max-memory", "0%"], "from 1% to 95%"),
-            (&["--max-memory", "120%"], "from 1% to 95%"),
-            (&["--max-memory", "lots"], "such as 60%"),
-            (&["--max-items", "0"], "--max-items"),
-            (&["--compress", "lz4"], "zstd, gzip, none"),
-            (&["--compress-level", "20"], "--compress-level of zstd must be from 1 to 19"),
-            (
-                &["--compress", "gzip", "--compress-level", "10"],
-                "--compress-level of gzip must be from 1 to 9",
-            ),
-            (&["--compress-level", "0"], "from 1 to 19"),
-            (&["--compress-threshold", "10"], "--compress-threshold in bytes must be from 64"),
-            (&["--bind", "0.0.0.0"], "--insecure-no-auth"),
-            (&["--allow-host", "http://a.b:80"], "--allow-host takes names without scheme and port"),
-            (&["--sentinel-name", "my master"], "--sentinel-name takes"),
-            (&["--prot", "1"], "--port"),
-        ];
-        for (argv, right) in table {
-            let error = settings(argv).unwrap_err();
-            assert!(error.detail().contains(right), "{argv:?}: {error}");
-        }
-    }
-}
+mod tests;

@@ -58,6 +58,15 @@ metrics! {
     };
     Gauge "memory_limit_bytes" [] "Memory limit for entries, if there is one.", |from, out| if let Some(limit) = from.stats.max_bytes { out.put(limit) };
     Gauge "memory_unevictable_bytes" [] "Memory of the entries that the eviction policy keeps. When it reaches the limit, writes are refused.", |from, out| out.put(from.node.unevictable_bytes(&from.stats));
+    Gauge "tier_resident_bytes" [] "With a tier: bytes of the entries in memory.", |from, out| if let Some(tier) = &from.tier { out.put(tier.resident_bytes) };
+    Gauge "tier_resident_limit_bytes" [] "With a tier: `--max-resident`.", |from, out| if let Some(tier) = &from.tier { out.put(tier.max_resident) };
+    Gauge "tier_unspillable_bytes" [] "With a tier: the resident bytes that cannot spill.", |from, out| if let Some(tier) = &from.tier { out.put(tier.unspillable_bytes) };
+    Gauge "tier_unspillable_limit_bytes" [] "With a tier: above this many of those, writes evict or are refused.", |from, out| if let Some(tier) = &from.tier { out.put(tier.unspillable_max) };
+    Gauge "tier_cold_bytes" [] "With a tier: bytes of the values in it.", |from, out| if let Some(tier) = &from.tier { out.put(tier.cold_bytes) };
+    Gauge "tier_file_bytes" [] "With a tier: the length of its file.", |from, out| if let Some(tier) = &from.tier { out.put(tier.file_bytes) };
+    Gauge "tier_failing" [] "With a tier: 1 if its disk is full, hangs or refuses writes.", |from, out| if let Some(tier) = &from.tier { out.put(tier.problem.is_some()) };
+    Counter "tier_written_bytes_total" [] "With a tier: bytes written to it.", |from, out| if let Some(tier) = &from.tier { out.put(tier.written_bytes) };
+    Histogram "tier_read_duration_seconds" [] "With a tier: duration of the read of a cold value, also for a snapshot, including its wait for a thread.", |from, out| if let Some(tier) = &from.tier { out.put(Value::Times(tier.read_times.clone())) };
     Counter "evictions_total" ["policy" "reason"] "Entries removed to make room, by eviction policy and by the limit that was reached: bytes, items, or start if the data did not fit when it was loaded.", |from, out| {
         let policies = Eviction::ALL.into_iter().chain([Eviction::Custom]);
         for (policy, limit) in policies.flat_map(|policy| Limit::ALL.map(|limit| (policy, limit))) {

@@ -1,7 +1,7 @@
 //! The types of a metric and of its values.
 
 use crate::node::{
-    Node, Stats,
+    Node, Stats, TierStats,
     traffic::{Command, Distribution, EndpointReport},
 };
 
@@ -45,6 +45,7 @@ impl Kind {
 pub(super) struct Reading<'a> {
     pub node: &'a Node,
     pub stats: Stats,
+    pub tier: Option<TierStats>,
     pub verdict: crate::node::verdict::Verdict,
     /// Empty before HTTP is served.
     pub requests: Vec<EndpointReport>,
@@ -58,6 +59,7 @@ impl<'a> Reading<'a> {
         Reading {
             node,
             stats: node.reported_stats(),
+            tier: node.tier_stats(),
             verdict: node.verdict(),
             requests: traffic.http().map(|requests| requests.report()).unwrap_or_default(),
             commands: traffic.redis().map(|redis| redis.by_command.report()).unwrap_or_default(),

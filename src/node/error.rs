@@ -188,7 +188,7 @@ impl Error {
             ErrorKind::EmptyKey => Code::InvalidKey,
             ErrorKind::KeyTooLong => Code::KeyTooLarge,
             ErrorKind::ValueTooLong => Code::ValueTooLarge,
-            ErrorKind::Overloaded => Code::Overloaded,
+            ErrorKind::Overloaded | ErrorKind::TierUnavailable => Code::Overloaded,
             ErrorKind::DiskFull => Code::StorageFull,
             ErrorKind::CacheFull => Code::CacheFull,
             ErrorKind::TooLarge => Code::CacheTooSmall,

@@ -55,12 +55,14 @@ pub use emberkeep_storage::{
     stream,
 };
 use emberkeep_storage::{
-    CheckpointReport, Components, DataSet, Engine, ErrorKind, Progress, RecoveryReport, Restart,
+    CheckpointReport, Components, DataSet, Engine, ErrorKind, OpenOptions, Progress, RecoveryReport, Restart,
     clock::Clock, histogram::Histogram, vfs::Vfs,
 };
 use futures_util::FutureExt;
 
-pub(crate) use emberkeep_storage::{Effect, Observed, Observer, allocator::trim as trim_allocator};
+pub(crate) use emberkeep_storage::{
+    Effect, Observed, Observer, Pins, TierSettings, TierStats, allocator::trim as trim_allocator,
+};
 
 use self::{
     access::Access,
@@ -191,13 +193,13 @@ impl Node {
         opening: Opening,
         progress: &dyn Fn(Progress),
     ) -> Result<Node> {
-        Node::open_scoped(settings, Scope::default(), components, opening, progress)
+        Node::open_scoped(settings, (Scope::default(), None), components, opening, progress)
     }
 
-    /// Opens the engine like [`Node::open`], with this scope of eviction.
+    /// Opens the engine like [`Node::open`], with this scope of eviction and this tier.
     pub(crate) fn open_scoped(
         settings: Settings,
-        scope: Scope,
+        (scope, tier): (Scope, Option<TierSettings>),
         components: Components,
         opening: Opening,
         progress: &dyn Fn(Progress),
@@ -212,15 +214,16 @@ impl Node {
         let (clock, vfs) = (components.clock.clone(), components.vfs.clone());
         let started = clock.monotonic();
         let set_settings = set_settings::SetSettings::new(&settings, scope);
+        let options = OpenOptions::default().tier(tier);
         let engine = match &opening {
             Opening::Primary => {
-                Engine::open_scoped(settings, scope, components, progress, &|config, settings, scope| {
+                options.primary(settings, scope, components, progress, &|config, settings, scope| {
                     document::inherit(config, settings, scope);
                     document::clock_lag_of(config)
                 })
             }
-            Opening::Replica(_, of) => Engine::open_replica(settings, components, *of, progress),
-            Opening::Member(of) => Engine::open_member(settings, components, *of, progress),
+            Opening::Replica(_, of) => options.replica(settings, components, *of, progress),
+            Opening::Member(of) => options.member(settings, components, *of, progress),
         };
         let engine = engine.map_err(Error::from_engine)?;
         if engine.role() == Role::Replica {

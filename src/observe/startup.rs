@@ -55,6 +55,24 @@ pub(crate) fn block_with(
     let durability = if node.is_member() { durability_of_set(node) } else { durability(settings) };
     line(&mut out, "durability", &durability);
     line(&mut out, "memory", &memory(settings, memory::origin(memory_percent, allowed)));
+    if let Some(tier) = node.engine().tier() {
+        line(
+            &mut out,
+            "tier",
+            &format!(
+                "at most {} of that is resident; other values spill to {}",
+                show_bytes(tier.max_resident),
+                tier.own_dir().display()
+            ),
+        );
+        if settings.max_bytes.is_some_and(|max| max <= tier.max_resident) {
+            line(
+                &mut out,
+                "warning",
+                "--max-memory limits all data, and is not above --max-resident: raise it to use the tier",
+            );
+        }
+    }
     line(&mut out, "eviction", node.policy().name());
     line(&mut out, "compression", &compression(settings));
     if settings.fsync != Fsync::Off {
@@ -66,7 +84,11 @@ pub(crate) fn block_with(
         }
     }
     let warning = if node.is_member_without_disk() { memory::warning_without_disks } else { memory::warning };
-    let out_of_reach = warning(settings.max_bytes, allowed);
+    let out_of_reach = match node.engine().tier() {
+        Some(tier) => warning(Some(tier.max_resident), allowed)
+            .map(|text| text.replace("--max-memory", "--max-resident")),
+        None => warning(settings.max_bytes, allowed),
+    };
     for warning in node.recovery().warnings.iter().chain(&out_of_reach) {
         line(&mut out, "warning", warning);
     }

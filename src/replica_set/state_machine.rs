@@ -85,7 +85,12 @@ impl EngineData {
             stalled.get_or_insert((Instant::now(), stats.durable));
         }
         let pending_ms = stalled.map_or(0, |(since, _)| excess_ms(since.elapsed(), self.proposer.last_len()));
-        self.applying.read().and(Disk { pending_ms, is_full: stats.disk_full, ..Disk::default() })
+        // A primary whose tier hangs or takes no values gives way, as with the disk of its log.
+        let tier = self.node.tier_stats();
+        let pending_ms = pending_ms.max(tier.as_ref().map_or(0, |tier| tier.hung_for.as_millis() as u64));
+        let is_full =
+            stats.disk_full || tier.is_some_and(|tier| tier.problem.is_some() && tier.hung_for.is_zero());
+        self.applying.read().and(Disk { pending_ms, is_full, ..Disk::default() })
     }
 
     /// Notices when the log has no room: then no write reaches the disk that could be timed.

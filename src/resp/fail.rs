@@ -5,11 +5,10 @@
 use std::{borrow::Cow, fmt, ops::Range, time::Duration};
 
 use crate::node::{
-    DataType,
+    DataType, Entry,
     error::{Code, Error},
     stream::StreamId,
-    transaction::Aborted,
-    transaction::Refused,
+    transaction::{Aborted, Refused},
 };
 
 const READ_ONLY: &str = "READONLY You can't write against a read only replica.";
@@ -34,6 +33,8 @@ pub enum Fail {
     Behind(Option<Vec<u8>>),
     /// There is no room for a write of this many bytes: the command is retried when there is.
     NoRoom(usize),
+    /// These values are in the tier: the command is retried when they are loaded.
+    Cold(Vec<Entry>),
     /// The key is moving to another replica set: the command is retried when it has arrived.
     Moving,
     /// The first subscription of this node waits for the connections to the other nodes.
@@ -83,7 +84,8 @@ impl Fail {
     pub fn is_retried(&self) -> bool {
         matches!(
             self,
-            Fail::NoRoom(_)
+            Fail::Cold(_)
+                | Fail::NoRoom(_)
                 | Fail::Moving
                 | Fail::Paused
                 | Fail::Connecting
@@ -132,6 +134,7 @@ impl fmt::Display for Fail {
             Fail::NeedsUpgrade => f.write_str("ERR the data set needs format version 2 for this write"),
             Fail::Blocked(_) | Fail::Behind(_) => f.write_str("ERR the keys have no elements"),
             Fail::NoRoom(_) => f.write_str("ERR there is no room for this write, try again"),
+            Fail::Cold(_) => f.write_str("TRYAGAIN a value is being loaded from the tier"),
             Fail::Connecting => f.write_str("TRYAGAIN this node is connecting to the other nodes"),
             Fail::Paused => f.write_str("TRYAGAIN the clients of this server are paused"),
             Fail::Moving => f.write_str("TRYAGAIN the key is moving to another replica set"),

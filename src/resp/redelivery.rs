@@ -178,7 +178,10 @@ impl Redelivery {
             }
             let suspects = std::mem::take(&mut self.lock().suspects);
             for key in suspects.into_iter().filter(|_| standing.is_some()) {
-                if !self.push_back(node, &key) {
+                // Its transaction would block this thread for a list that is in the tier.
+                let mut lists = node.pins();
+                (0..DATABASES).for_each(|namespace| lists.add(Key { namespace, bytes: &key }));
+                if node.load_pinned(&mut lists).await.is_err() || !self.push_back(node, &key) {
                     self.lock().suspects.insert(key);
                 }
                 tokio::task::yield_now().await;

@@ -36,6 +36,8 @@ pub struct Session {
     pub waits_after: Vec<StreamId>,
     /// The current command has let other clients go first for long enough.
     pub overtakes: bool,
+    /// The current command has run before, and has waited for values of the tier.
+    pub rerun: Option<Rerun>,
     pub channels: BTreeSet<Vec<u8>>,
     pub patterns: BTreeSet<Vec<u8>>,
     pub shards: BTreeSet<Vec<u8>>,
@@ -64,6 +66,15 @@ pub struct Session {
     pub is_followed: bool,
     mailbox: Option<Mailbox>,
     pub inbox: Option<Inbox>,
+}
+
+/// The state that a command keeps while it waits for values of the tier.
+#[derive(Clone, Copy, Debug)]
+pub struct Rerun {
+    /// The uptime when its first script began.
+    pub scripts_since: Option<Duration>,
+    /// It has waited more than once.
+    pub is_repeated: bool,
 }
 
 /// Client-side caching.
@@ -147,6 +158,7 @@ impl Session {
             blocking: Blocking::No,
             waits_after: Vec::new(),
             overtakes: false,
+            rerun: None,
             channels: BTreeSet::new(),
             patterns: BTreeSet::new(),
             shards: BTreeSet::new(),

@@ -72,9 +72,12 @@ impl Service {
         }
     }
 
-    /// The value of a string for a reply. It shares the bytes in the cache, unless it must be decompressed.
+    /// The value of a string for a reply. It shares the bytes in the cache, unless it must be loaded or decompressed.
     pub(crate) async fn value(&self, entry: &Entry) -> Result<Bytes> {
         let share = match entry.encoding() {
+            None if entry.is_cold() => {
+                self.room_for(entry.value_len(), "too many large values are being sent").await?
+            }
             None => Share::default(),
             Some(_) => {
                 let what =
@@ -83,6 +86,12 @@ impl Service {
             }
         };
         Ok(share.hold(self.node.value(entry).await?))
+    }
+
+    /// The stored bytes of a cold string for a reply.
+    pub(crate) async fn stored(&self, entry: Entry) -> Result<Bytes> {
+        let share = self.room_for(entry.stored_len(), "too many large values are being sent").await?;
+        Ok(share.hold(self.node.loaded(entry).await?.stored()))
     }
 
     /// The JSON of a page for a reply.

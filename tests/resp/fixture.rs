@@ -29,7 +29,7 @@ pub struct Server {
 
 impl Server {
     /// The whole response to a `GET` on the HTTP port.
-    pub fn get(&self, path: &str) -> String {
+    pub fn get(&mut self, path: &str) -> String {
         said(
             self.process.address().unwrap(),
             &format!("GET {path} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n"),

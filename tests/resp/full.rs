@@ -61,14 +61,14 @@ fn consumers_have_a_reserve_that_producers_cannot_take_also_under_a_lowered_limi
         assert!(eval(&mut client, failure).starts_with("-OOM"));
         client.say("SET bull:q:1:lock token");
         assert_eq!(eval(&mut client, failure), ":1");
-        let is_stuck = || server.get("/health").contains("Queues cannot drain");
+        let mut is_stuck = || server.get("/health").contains("Queues cannot drain");
         assert!(!is_stuck());
         let allowed = "#!lua flags=allow-oom\nreturn redis.call('rpush', 'more', ('v'):rep(50000))";
         let taken = (0..100).take_while(|_| eval(&mut client, allowed).starts_with(':')).count();
         assert!((3..12).contains(&taken), "the reserve is bounded: {taken}");
         client.say(&format!("CONFIG SET maxmemory {limit}"));
         assert!(eval(&mut client, allowed).starts_with("-OOM"));
-        in_time("health says so", is_stuck);
+        in_time("health says so", &mut is_stuck);
         // Whatever frees memory still works.
         assert_eq!(
             eval(&mut client, "redis.call('rpop', 'more') return redis.call('set', 'lock', 1)"),

@@ -27,6 +27,7 @@ mod removed;
 pub mod scripts;
 mod snapshots;
 mod streams;
+mod tier;
 mod told;
 mod tracking;
 mod transactions;

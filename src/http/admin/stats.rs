@@ -51,6 +51,9 @@ pub(crate) async fn stats(State(app): Shared, request: Request) -> Result<Respon
     let prefix = request.extensions().get::<Pass>().map(|pass| String::from_utf8_lossy(&pass.grant().prefix));
     groups["server"]["key_prefix"] = prefix.filter(|prefix| !prefix.is_empty()).into();
     groups.insert("memory".to_owned(), memory(&app));
+    if let Some(figures) = app.node.tier_figures() {
+        groups.insert("tier".to_owned(), figures.into_iter().collect());
+    }
     groups.insert("replication".to_owned(), replication::report(&app.node));
     Ok(json_reply(Value::Object(groups)))
 }
@@ -70,7 +73,7 @@ fn memory(app: &App) -> Value {
     let stats = app.node.stats();
     let known = Known {
         // As charged: keys, values, slots, table, timers, and the data of the eviction policy.
-        entries: stats.bytes.saturating_sub(stats.tombstone_bytes),
+        entries: app.node.resident_bytes(&stats),
         tombstones: stats.tombstone_bytes,
         log_buffers: stats.log_buffer_bytes,
         large_requests: app.bodies.0.held_bytes(),

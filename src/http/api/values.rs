@@ -111,7 +111,9 @@ pub(super) async fn answer(app: &App, read: Read<'_>, found: Option<Entry>) -> R
     if read.is_head {
         let len = representation::len(&entry, form);
         response.headers_mut().insert(header::CONTENT_LENGTH, HeaderValue::from(len));
-    } else if form.is_some() || entry.encoding().is_none() {
+    } else if form.is_some() && entry.is_cold() {
+        *response.body_mut() = Body::from(Box::pin(app.service.stored(entry)).await?);
+    } else if form.is_some() || entry.encoding().is_none() && !entry.is_cold() {
         *response.body_mut() = Body::from(Bytes::from_owner(entry.stored()));
     } else {
         *response.body_mut() = Body::from(Box::pin(app.service.value(&entry)).await?);

@@ -49,7 +49,7 @@ pub(crate) fn put_vary(map: &mut HeaderMap) {
 
 /// The length of a value in this form, in bytes.
 pub(crate) fn len(entry: &Entry, form: Form) -> usize {
-    if form.is_some() { entry.stored().len() } else { entry.value_len() }
+    if form.is_some() { entry.stored_len() } else { entry.value_len() }
 }
 
 /// The ETag of a version in a form.

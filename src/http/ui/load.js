@@ -1,9 +1,9 @@
-// The hot keys and the slow requests.
+// The hot keys, the slow requests, and the SSD tier.
 
 import { openKey } from './keys.js';
 import { readable } from './value.js';
 import { at, fill, sayOrHide, say } from './page.js';
-import { moment, percent, span } from './units.js';
+import { bytes, moment, percent, span } from './units.js';
 
 const SHOWN = 8;
 
@@ -34,4 +34,15 @@ export function showSlow(slow) {
   say(at('slow-note'), slow?.slower_than_us ? `over ${span(slow.slower_than_us / 1000)}` : '');
   const none = slow ? 'There are none.' : 'To see them, use a key with the role admin: they contain parts of commands.';
   sayOrHide(at('slow-none'), shown.length ? '' : none);
+}
+
+/** `tier` is undefined on a server without one. */
+export function showTier(tier) {
+  at('tier').hidden = !tier;
+  if (!tier) return;
+  say(at('tier-resident'), `${bytes(tier.resident_bytes)} of ${bytes(tier.max_resident_bytes)}`);
+  say(at('tier-unspillable'), `${bytes(tier.unspillable_bytes)} of ${bytes(tier.max_unspillable_bytes)}`);
+  say(at('tier-cold'), `${bytes(tier.cold_bytes)} in a file of ${bytes(tier.file_bytes)}`);
+  const times = `mean ${span(tier.cold_read_mean_us / 1000)}, p99 ${span(tier.cold_read_p99_us / 1000)}`;
+  say(at('tier-reads'), tier.cold_reads ? `${tier.cold_reads.toLocaleString('en')}: ${times}` : 'none');
 }

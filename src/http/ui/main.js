@@ -3,7 +3,7 @@
 import { Refused, Silent, hasSecret, read, setSecret } from './api.js';
 import { showHistory } from './charts.js';
 import { showItems } from './keys.js';
-import { showHot, showSlow } from './load.js';
+import { showHot, showSlow, showTier } from './load.js';
 import { byName, showNodes, showScope } from './nodes.js';
 import { at, say } from './page.js';
 import { hideFacts, showFacts, showVerdict } from './safety.js';
@@ -61,6 +61,7 @@ async function lookOnce() {
   showHistory(history, stats.entries.max_bytes);
   showHot(hot);
   showSlow(slow);
+  showTier(stats.tier);
   showItems(stats.entries.items, Boolean(set?.cluster), stats.server.key_prefix ?? '');
 }
 

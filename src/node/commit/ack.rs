@@ -81,6 +81,17 @@ impl Node {
         if self.commit_level() == Level::Disk { self.barrier_now() } else { AckBarrier::default() }
     }
 
+    /// As [`room`](Self::room), but leaves it to the retry to report a full disk, because a delete or a consumer has a reserve there.
+    pub(crate) async fn room_for_retry(&self, bytes: usize) -> Result<()> {
+        match self.room(bytes).await {
+            Err(error) if error.code() == Code::StorageFull => {
+                tokio::time::sleep(std::time::Duration::from_millis(5)).await
+            }
+            room => room?,
+        }
+        Ok(())
+    }
+
     /// Waits for room for a write of this many bytes, after one was refused as overloaded.
     ///
     /// # Errors
@@ -90,6 +101,9 @@ impl Node {
         loop {
             match tokio::time::timeout(crate::node::READY_WAIT, self.engine.ready(bytes)).await {
                 Ok(room) => break room.map_err(Error::from_engine)?,
+                Err(_) if let Some(problem) = self.tier_stats().and_then(|tier| tier.problem) => {
+                    return Err(Error::from_engine(problem));
+                }
                 Err(_) if self.is_replicating() => {}
                 Err(_) => return Err(Error::new(Code::Overloaded, "the log is still full, try again")),
             }

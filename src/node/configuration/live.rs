@@ -125,6 +125,16 @@ impl Node {
         Ok(())
     }
 
+    /// Changes the resident limit of this node. `by`: the requester, for the log.
+    ///
+    /// # Errors
+    /// `InvalidArgument` without a tier, and if the data that cannot spill does not fit.
+    pub(crate) fn set_max_resident(&self, max_resident: u64, by: &str) -> Result<()> {
+        self.engine.set_max_resident(max_resident).map_err(Error::from_engine)?;
+        tracing::info!(target: "audit", max_resident, "settings were changed by={by}");
+        Ok(())
+    }
+
     /// The time after which a change leads to a snapshot on the disk. `None`: there are no timed snapshots.
     pub(crate) fn checkpoint_interval(&self) -> Option<Duration> {
         self.engine.checkpoint_interval().filter(|_| !self.is_memory_only())

@@ -92,10 +92,10 @@ impl Node {
     /// # Errors
     /// `CorruptRecord` if it cannot be decompressed, `Unsupported` if a newer release wrote it, `WrongType` for a collection.
     pub async fn value(&self, entry: &Entry) -> Result<Value> {
+        let entry = self.loaded(entry.clone()).await?;
         if entry.encoding().is_none() {
             return entry.value().map_err(Error::from_engine);
         }
-        let entry = entry.clone();
         run_for(entry.value_len(), move || entry.value().map_err(Error::from_engine)).await
     }
 
@@ -235,7 +235,7 @@ impl Node {
     ) -> Result<Commit<T>> {
         let mut give_up = None;
         loop {
-            self.room(bytes).await?;
+            self.room_for_retry(bytes).await?;
             // The wait for a long write on a slow link does not count.
             give_up.take_if(|_| self.is_replicating());
             let give_up = *give_up.get_or_insert_with(|| Instant::now() + READY_WAIT);

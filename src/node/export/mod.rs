@@ -296,8 +296,11 @@ fn entries_of(engine: &Engine, database: u16, each: &mut Visit<'_>) -> Result<()
             return Err(Error::new(Code::Recovering, "this node has reloaded its data meanwhile: try again"));
         }
         let moment = engine.moment();
-        for entry in page.entries.iter().filter(|e| e.deadline().is_none_or(|at| at > moment.engine_now())) {
-            items_of(entry, moment, each)?;
+        for entry in engine.load_each(page.entries) {
+            let entry = entry.map_err(Error::from_engine)?;
+            if entry.deadline().is_none_or(|at| at > moment.engine_now()) {
+                items_of(&entry, moment, each)?;
+            }
         }
         next = page.next;
     }

@@ -83,6 +83,7 @@ impl Node {
         let mut checks = vec![log, disk, snapshot, scrub(&stats.scrub), serving];
         checks.extend(self.stuck_thread().map(|why| ("threads", Status::Fail, why)));
         checks.extend(self.memory_check(&stats));
+        checks.extend(self.tier_check());
         checks.extend(self.clock_check());
         checks.extend(self.following());
         checks.extend(view.checks());

@@ -4,5 +4,6 @@ pub(crate) mod finding;
 pub(super) mod health;
 mod last_backup;
 pub(crate) mod set_state;
+mod tier;
 pub(crate) mod verdict;
 pub(super) mod watchdog;

@@ -25,6 +25,15 @@ pub(crate) async fn collect(handlers: Arc<PeerHandlers>) {
         let others = handlers.consensus.others();
         asking.extract_if(.., |id, _| !others.contains_key(id)).for_each(|(_, task)| task.abort());
         handlers.links.reports.retain(|id| others.contains_key(id));
+        if handlers.node.engine().tier().is_some() {
+            let limits = handlers
+                .links
+                .reports
+                .all()
+                .into_values()
+                .filter_map(|answered| answered.report?.max_resident);
+            handlers.node.engine().set_peers_resident(limits.min());
+        }
         while tasks.try_join_next().is_some() {}
         for id in others.into_keys() {
             asking.entry(id).or_insert_with(|| tasks.spawn(ask(handlers.clone(), id)));

@@ -91,6 +91,7 @@ impl PeerHandlers {
             durable: durable.index,
             durable_term: durable.term,
             flags: self.node.flags(),
+            max_resident: self.node.tier_stats().map(|tier| tier.max_resident),
             allows_one: self.node.replication().leader_lease().allows_one(),
             format: self.node.format_version(),
             clock_ms: Some(self.node.engine().moment().now().0),

@@ -42,6 +42,8 @@ pub(crate) struct Report {
     pub flags: Values,
     /// It has `--min-write-level one`.
     pub allows_one: bool,
+    /// Its `--max-resident`.
+    pub max_resident: Option<u64>,
     /// The format version of its data directory.
     pub format: u16,
     /// Its system clock.

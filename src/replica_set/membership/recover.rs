@@ -12,11 +12,12 @@ use emberkeep_storage::{Agree, Components, Lsn, Position, Settings, holds_data, 
 
 use crate::{
     node::{
-        Node, Opening,
+        Node, Opening, Scope, TierSettings,
         error::{Code, Error, Result},
         role::{Decision, Membership},
     },
     replica_set::raft,
+    system,
 };
 
 /// Commits every group at once: no other member is left.
@@ -26,6 +27,25 @@ struct Alone;
 impl Agree for Alone {
     fn agree(&self, _: Lsn, _: Vec<u8>) -> emberkeep_storage::Result<()> {
         Ok(())
+    }
+}
+
+/// The member may have had a tier, and more data than memory. So values spill beyond half of it, if the rest fits there.
+fn open_within_memory(settings: &Settings, components: &Components) -> Result<Node> {
+    let open = |tier| {
+        Node::open_scoped(
+            settings.clone(),
+            (Scope::default(), tier),
+            components.clone(),
+            Opening::Member(None),
+            &|_| (),
+        )
+    };
+    match open(
+        system::allowed_memory().map(|allowed| TierSettings::new(&settings.data_dir, allowed.bytes / 2)),
+    ) {
+        Err(error) if matches!(error.code(), Code::InvalidArgument | Code::StorageFull) => open(None),
+        opened => opened,
     }
 }
 
@@ -46,7 +66,7 @@ pub fn recover(settings: Settings, components: Components) -> Result<Position> {
     if !holds_data(&*vfs, &data_dir).map_err(Error::from_engine)? {
         return Err(Error::invalid("this member has no data: recover one that has"));
     }
-    let node = Node::open(settings, components, Opening::Member(None), &|_| ())?;
+    let node = open_within_memory(&settings, &components)?;
     let damaged = |why: &dyn std::fmt::Display| {
         let what = "the ledger of this member cannot be read; to continue without its latest writes, \
                     move the folder `set` away and run this again";

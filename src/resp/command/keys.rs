@@ -49,6 +49,8 @@ pub struct Keys<'a, 'n> {
     mode: Mode,
     /// The result of a lookup, so that the command sees one state of its key.
     looked_up: Option<Option<Entry>>,
+    /// The command needs the value of that lookup, which is in the tier.
+    lacks_value: bool,
     /// What the operations beside the transaction depend on.
     pub barrier: AckBarrier,
     /// Most commands leave nothing.
@@ -117,6 +119,7 @@ impl<'a, 'n> Keys<'a, 'n> {
             namespace: session.namespace,
             mode,
             looked_up: None,
+            lacks_value: false,
             barrier: AckBarrier::default(),
             afterwards: None,
             message_bytes: 0,
@@ -168,9 +171,29 @@ impl<'a, 'n> Keys<'a, 'n> {
         Expiry::from(deadline.map(|at| self.moment().to_engine(at)))
     }
 
+    /// The first run of a command has counted its reads.
+    #[inline]
+    fn counts_reads(&self) -> bool {
+        !self.session.no_touch && self.session.rerun.is_none()
+    }
+
+    /// The entries whose values the command has needed and seen as absent, because they are in the tier.
+    #[inline]
+    pub fn take_cold(&mut self) -> Option<Vec<Entry>> {
+        if self.lacks_value { self.looked_up.take().map(Vec::from_iter) } else { self.tx.take_cold() }
+    }
+
     /// The entry of a key, of any type. Counts as an access.
     pub fn entry(&mut self, key: &[u8]) -> Option<Entry> {
-        let entry = self.look_up(key, !self.session.no_touch);
+        let entry = match (self.mode, self.counts_reads()) {
+            (Mode::Lookup, counts) => {
+                let entry = self.look_up(key, counts);
+                self.lacks_value = entry.as_ref().is_some_and(Entry::is_cold);
+                entry.filter(|_| !self.lacks_value)
+            }
+            (_, true) => self.tx.get(self.key(key)),
+            (_, false) => self.tx.peek(self.key(key)),
+        };
         self.or_missed(entry, key)
     }
 
@@ -179,7 +202,7 @@ impl<'a, 'n> Keys<'a, 'n> {
         self.look_up(key, true).is_some()
     }
 
-    /// The entry of a key, of any type. Does not count as an access.
+    /// The type, length and deadline of a key, whose value may be cold. Does not count as an access.
     pub fn peek(&mut self, key: &[u8]) -> Option<Entry> {
         self.look_up(key, false)
     }
@@ -187,13 +210,12 @@ impl<'a, 'n> Keys<'a, 'n> {
     #[inline]
     fn look_up(&mut self, key: &[u8], counts: bool) -> Option<Entry> {
         let key = self.key(key);
-        match (self.mode, counts) {
-            (Mode::Lookup, _) => self
+        match self.mode {
+            Mode::Lookup => self
                 .looked_up
                 .get_or_insert_with(|| self.shared.node.look_up(key, counts, &mut self.barrier))
                 .clone(),
-            (_, true) => self.tx.get(key),
-            (_, false) => self.tx.peek(key),
+            Mode::Alone | Mode::Multi => self.tx.metadata(key, counts),
         }
     }
 
@@ -239,7 +261,10 @@ impl<'a, 'n> Keys<'a, 'n> {
         if self.mode == Mode::Multi {
             return self.get(key);
         }
-        let entry = self.shared.node.look_up(self.key(key), !self.session.no_touch, &mut self.barrier);
+        let entry = self.shared.node.look_up(self.key(key), self.counts_reads(), &mut self.barrier);
+        if entry.as_ref().is_some_and(Entry::is_cold) {
+            return Err(Fail::Cold(Vec::from_iter(entry)));
+        }
         value_of(self.or_missed(entry, key))
     }
 
@@ -322,7 +347,7 @@ impl<'a, 'n> Keys<'a, 'n> {
                 .transpose()
                 .map_err(Error::from_engine)?);
         }
-        let string = self.tx.string(self.key(key), !self.session.no_touch).map_err(Error::from_engine)?;
+        let string = self.tx.string(self.key(key), self.counts_reads()).map_err(Error::from_engine)?;
         Ok(self.or_missed(string, key))
     }
 

@@ -11,7 +11,7 @@ mod generic;
 mod geo;
 mod hashes;
 mod hyperloglog;
-mod key_spec;
+pub mod key_spec;
 pub mod keys;
 mod lcs;
 pub mod listing;

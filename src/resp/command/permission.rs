@@ -42,7 +42,7 @@ fn check_pass(control: &mut Control<'_>, command: &Command, args: Args<'_>) -> D
     let (node, session) = (&control.shared.node, &mut *control.session);
     session.has_pass(control.shared);
     let pass = session.pass.as_ref().ok_or(Fail::NO_AUTH)?;
-    if session.blocking == Blocking::No {
+    if session.blocking == Blocking::No && session.rerun.is_none() {
         node.count_request(pass, session.client.peer.ip())?;
     }
     let grant = pass.grant();

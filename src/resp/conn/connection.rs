@@ -4,9 +4,10 @@
 //! the server reads no more requests from it. One that reads nothing gets a `backlog`, and a deadline. A large request first takes its
 //! share of the memory for requests, which both ports use. An idle connection holds no buffers.
 //!
-//! This file has the state and the loop. Its steps are `receive`, `batch`, `waits` and `send`.
+//! This file has the state and the loop. Its steps are `receive`, `batch`, `cold`, `waits` and `send`.
 
 mod batch;
+mod cold;
 mod receive;
 mod refusals;
 mod send;
@@ -84,6 +85,8 @@ struct Connection {
     no_room_since: Option<Instant>,
     /// The first pending request waits for elements.
     blocked: Option<Blocked>,
+    /// The values of the tier that the first pending requests need.
+    loaded: Option<Box<cold::Loaded>>,
     /// If it has replies, it also has requests to run next.
     backlog: Option<Box<Backlog>>,
     /// When the reply with the first of its tickets was sent.
@@ -114,12 +117,13 @@ pub async fn run(
         group_commit,
         no_room_since: None,
         blocked: None,
+        loaded: None,
         backlog: None,
         popped_at: None,
         shared: shared.clone(),
     };
     let end = connection.serve(&mut stop).await;
-    (connection.blocked, connection.backlog) = (None, None);
+    (connection.blocked, connection.backlog, connection.loaded) = (None, None, None);
     // A close proves no delivery: a proxy that drops a reply closes in order too.
     connection.session.tickets.clear();
     match end {
@@ -187,7 +191,14 @@ impl Connection {
     async fn work(&mut self) -> Result<(), End> {
         self.check_lease().await?;
         loop {
-            match self.batch() {
+            let pause = self.batch();
+            if !matches!(
+                pause,
+                Pause::Again(Fail::Cold(_) | Fail::NoRoom(_) | Fail::Behind(_) | Fail::NeedsUpgrade)
+            ) {
+                self.loaded = None;
+            }
+            match pause {
                 Pause::NeedsMore => {
                     // A client must not find the old value of its own write in its cache.
                     if self.session.tracked.is_some() {
@@ -211,6 +222,16 @@ impl Connection {
                 // The replies so far stay, so that the pipeline still shares one sync.
                 Pause::Again(Fail::Behind(key)) => {
                     self.let_others_go_first(key.as_deref()).await;
+                    self.check_lease().await?;
+                }
+                Pause::Again(Fail::Cold(entries)) => {
+                    if let Err(fail) = Box::pin(self.load(entries)).await {
+                        self.refuse_next(fail);
+                        self.flush(Until::SentOrAhead).await?;
+                    }
+                    if self.session.client.is_killed() {
+                        return Err(End::Done);
+                    }
                     self.check_lease().await?;
                 }
                 Pause::Again(fail) => {

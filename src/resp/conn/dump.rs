@@ -64,8 +64,12 @@ fn write(node: &Node, mut out: impl Write) -> io::Result<()> {
                 engine.scan(cursor, Key { namespace, bytes: b"" }, PAGE).wait().map_err(io::Error::other)?;
             // Redis refuses a file with the same key twice. One that is written again comes in the same part of the index.
             let names = || page.entries.iter().map(|entry| entry.key().bytes.to_vec());
-            for (entry, _) in page.entries.iter().zip(names()).filter(|(_, name)| seen.insert(name.clone())) {
-                add(node, &mut file, entry)?;
+            for (entry, _) in engine
+                .load_each(page.entries.clone())
+                .zip(names())
+                .filter(|(_, name)| seen.insert(name.clone()))
+            {
+                add(node, &mut file, &entry.map_err(io::Error::other)?)?;
             }
             if page.next.is_some_and(Cursor::is_restart) {
                 return Err(io::Error::other("this node has reloaded its data meanwhile"));

@@ -124,7 +124,11 @@ fn run(control: &mut Control<'_>, command: &'static Command, args: Args<'_>, rep
     {
         return Next::Again(fail);
     }
-    if shared.hub.is_monitored() && control.session.blocking == Blocking::No && !command.has(Flag::Admin) {
+    if shared.hub.is_monitored()
+        && control.session.rerun.is_none()
+        && control.session.blocking == Blocking::No
+        && !command.has(Flag::Admin)
+    {
         shared.hub.show(&shown(control, args));
     }
     let mut is_short = false;

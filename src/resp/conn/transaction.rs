@@ -7,7 +7,7 @@ use std::ops::Range;
 
 use crate::{
     net::budget::Share,
-    node::{AckBarrier, Key, messages::Message},
+    node::{AckBarrier, Key, messages::Message, transaction::Aborted},
     resp::{
         command::{
             control::Control,
@@ -19,7 +19,7 @@ use crate::{
         },
         events::{changes::ByClient, notifications::Event},
         fail::{Done, Fail, NO_MEMORY, too_long},
-        session::{QUEUE_BYTES_MAX, Queue, Session, Watched},
+        session::{QUEUE_BYTES_MAX, Queue, Rerun, Session, Watched},
         wire::{
             reply::Reply,
             request::{Args, OwnedArgs, is},
@@ -153,7 +153,7 @@ pub fn on_keys<T>(
     let (shared, begin, session) = (control.shared, reply.len(), &*control.session);
     let (len_max, mut beside) = (shared.message_len_max(), AckBarrier::default());
     reply.limit(Some(len_max));
-    let mut scripts_since = None;
+    let mut scripts_since = session.rerun.and_then(|rerun| rerun.scripts_since);
     let by_client = ByClient::new(session.client.id);
     let done = shared.node.transact(control.barrier, |tx| {
         reply.truncate(begin);
@@ -161,6 +161,9 @@ pub fn on_keys<T>(
         keys.scripts_since = scripts_since;
         let done = work(&mut keys, reply);
         scripts_since = keys.scripts_since;
+        if let Some(cold) = keys.take_cold() {
+            return Err(Fail::Cold(cold));
+        }
         if matches!(keys.queue_role, QueueRole::Consumer { .. }) {
             keys.tx.consumes();
         }
@@ -173,6 +176,9 @@ pub fn on_keys<T>(
     });
     drop(by_client);
     reply.limit(None);
+    if matches!(done, Err(Aborted::Work(Fail::Cold(_)))) {
+        control.session.rerun = Some(Rerun { scripts_since, is_repeated: session.rerun.is_some() });
+    }
     // An error may depend on a value that was read, too.
     control.barrier.and(beside);
     let (value, namespace, afterwards) = done?;

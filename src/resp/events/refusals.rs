@@ -53,6 +53,7 @@ fn kind(fail: &Fail) -> Option<&'static str> {
         | Fail::NeedsUpgrade
         | Fail::Blocked(_)
         | Fail::Behind(_)
+        | Fail::Cold(_)
         | Fail::NoRoom(_)
         | Fail::Moving
         | Fail::Paused

@@ -9,6 +9,7 @@ use super::{
 use crate::{
     config::{memory::warning_without_disks, units::show_bytes},
     name,
+    system::Allowed,
 };
 
 /// Above this, clients notice the latency: each write waits for a sync.
@@ -26,7 +27,7 @@ pub fn judge(facts: &Facts) -> Vec<Check> {
         sync(facts),
         file_system(facts),
         space(facts),
-        memory(facts),
+        memory(facts.allowed, facts.max_memory, "--max-memory"),
         open_files(facts),
         swap(facts),
         clock(facts),
@@ -46,7 +47,7 @@ pub(crate) fn judge_without_disks(facts: &Facts) -> Vec<Check> {
     checks
 }
 
-fn check(name: &'static str, verdict: Verdict, reason: impl Into<String>, remedy: &str) -> Check {
+pub(super) fn check(name: &'static str, verdict: Verdict, reason: impl Into<String>, remedy: &str) -> Check {
     let remedy = if remedy.is_empty() { None } else { Some(remedy.to_owned()) };
     Check { name, verdict, reason: reason.into(), remedy }
 }
@@ -126,29 +127,28 @@ fn space(facts: &Facts) -> Check {
     }
 }
 
-fn memory(facts: &Facts) -> Check {
-    let Some(allowed) = facts.allowed else {
+/// `flag` has set the limit `max`.
+pub(super) fn memory(allowed: Option<Allowed>, max: Option<u64>, flag: &str) -> Check {
+    let Some(allowed) = allowed else {
         return check("memory", Ok, "the system does not report a limit", "");
     };
     let limit = format!("this process may use {} ({})", show_bytes(allowed.bytes), allowed.by.as_str());
-    let remedy = "use --max-memory 60%, or give the server more memory";
-    match facts.max_memory {
+    let remedy = &format!("use {flag} 60%, or give the server more memory");
+    match max {
         None => check("memory", Warn, format!("the cache has no limit; {limit}"), remedy),
         Some(max) if max > allowed.bytes => {
             let reason = format!(
-                "--max-memory is {}; {limit}: the kernel would kill the server before the cache is full",
+                "{flag} is {}; {limit}: the kernel would kill the server before the cache is full",
                 show_bytes(max)
             );
             check("memory", Fail, reason, remedy)
         }
         Some(max) if max > allowed.bytes / 100 * MEMORY_SHARE_MAX => {
-            let reason = format!(
-                "--max-memory is {}; {limit}: that leaves little memory for requests",
-                show_bytes(max)
-            );
+            let reason =
+                format!("{flag} is {}; {limit}: that leaves little memory for requests", show_bytes(max));
             check("memory", Warn, reason, remedy)
         }
-        Some(max) => check("memory", Ok, format!("--max-memory is {}; {limit}", show_bytes(max)), ""),
+        Some(max) => check("memory", Ok, format!("{flag} is {}; {limit}", show_bytes(max)), ""),
     }
 }
 

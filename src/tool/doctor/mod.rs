@@ -7,6 +7,7 @@
 
 mod judge;
 mod probe;
+mod tier;
 
 use std::{
     io,
@@ -22,8 +23,8 @@ use emberkeep_storage::{
 };
 use serde_json::{Value, json};
 
-pub(crate) use self::judge::judge_without_disks;
 pub use self::{judge::judge, probe::SyncTimes};
+pub(crate) use self::{judge::judge_without_disks, tier::judge_with_tier};
 use crate::{
     config::ServerSettings,
     node::Fsync,

@@ -132,7 +132,11 @@ impl Node {
         if found.is_none() {
             return Ok(None);
         }
-        let source = Source { entry: entry.clone(), moment: self.engine.moment(), paging: paging.clone() };
+        let source = Source {
+            entry: self.loaded(entry.clone()).await?,
+            moment: self.engine.moment(),
+            paging: paging.clone(),
+        };
         let measure = move || {
             let mut counted = Counter(0);
             let next = source.write(&mut counted);
@@ -144,7 +148,7 @@ impl Node {
     /// The number of elements of the collection in an entry; `None` for a string.
     pub(crate) fn length_of(&self, entry: &Entry) -> Option<usize> {
         entry.data_type()?;
-        entry.collection(self.engine.now()).map(length)
+        entry.cold_len().or_else(|| entry.collection(self.engine.now()).map(length))
     }
 
     /// Refuses to replace a collection by a page: a client that writes back what it has read would destroy it.

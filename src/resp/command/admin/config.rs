@@ -3,7 +3,7 @@
 use std::{sync::atomic::Ordering, time::Duration};
 
 use crate::{
-    config::units::{parse_span, show_span},
+    config::units::{parse_bytes, parse_span, show_span},
     node::{DATABASES, Fsync, Node, Policy, Scope, live::Change},
     resp::{
         command::subcommand::other_subcommand,
@@ -43,6 +43,14 @@ pub async fn config(shared: &Shared, args: Args<'_>, reply: &mut Reply<'_>) -> D
                 Parameter::Scope(scope) => Some(*scope),
                 _ => None,
             });
+            if let Some(Parameter::MaxResident(max)) =
+                own.iter().find(|parameter| matches!(parameter, Parameter::MaxResident(_)))
+            {
+                if args.len() > 4 {
+                    return Err(failed(b"max-resident", "it may be refused, so it must be set alone"));
+                }
+                shared.node.set_max_resident(*max, "CONFIG SET")?;
+            }
             shared.node.change_with(change, scope.unwrap_or_default(), letters, "CONFIG SET").await?;
             own.into_iter().for_each(|parameter| set(shared, parameter));
             reply.ok();
@@ -103,6 +111,7 @@ fn all(shared: &Shared) -> Vec<(&'static str, String)> {
         ("slowlog-max-len", slowlog.len_max.load(Ordering::Relaxed).to_string()),
         ("timeout", "0".to_owned()),
     ];
+    all.extend(shared.node.tier_stats().map(|tier| ("max-resident", tier.max_resident.to_string())));
     if shared.options.runs_scripts {
         let millis = shared.options.script_time.as_millis();
         all.extend(["busy-reply-threshold", "lua-time-limit"].map(|name| (name, millis.to_string())));
@@ -123,6 +132,7 @@ fn failed(name: &[u8], why: &str) -> Fail {
 enum Parameter {
     CheckpointInterval(Option<Duration>),
     LatencyThreshold(u64),
+    MaxResident(u64),
     Notifications(String),
     Scope(Scope),
     SlowFrom(i64),
@@ -136,7 +146,7 @@ fn set(shared: &Shared, parameter: Parameter) {
         }
         Parameter::LatencyThreshold(millis) => shared.latency.set_threshold_millis(millis),
         Parameter::Notifications(_) => shared.take_notifications(),
-        Parameter::Scope(_) => {}
+        Parameter::MaxResident(_) | Parameter::Scope(_) => {}
         Parameter::SlowFrom(micros) => {
             shared.node.traffic().slow_log.from_micros.store(micros, Ordering::Relaxed)
         }
@@ -162,6 +172,11 @@ fn parse(shared: &Shared, name: &[u8], value: &[u8], change: &mut Change) -> Res
             change.max_bytes = Some(bytes);
             return Ok(None);
         }
+        w if is(w, "max-resident") => Parameter::MaxResident(
+            memory(text)
+                .or_else(|| parse_bytes(text).ok())
+                .ok_or_else(|| wrong("argument must be a memory value"))?,
+        ),
         w if is(w, "maxmemory-policy") => {
             let policy = Policy::parse(text).map_err(|error| wrong(error.detail()))?;
             change.eviction = Some(policy.eviction);

@@ -152,6 +152,9 @@ fn memory(shared: &Shared, out: &mut String) {
     line(out, "maxmemory_policy", shared.node.policy().redis_name());
     line(out, "emberkeep_eviction_policy", policy_name(shared.node.eviction()));
     line(out, "emberkeep_eviction_scope", shared.node.policy().scope_name());
+    for (name, value) in shared.node.tier_figures().into_iter().flatten() {
+        line(out, &format!("emberkeep_tier_{name}"), value);
+    }
 }
 
 fn persistence(shared: &Shared, out: &mut String) {

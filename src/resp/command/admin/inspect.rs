@@ -104,6 +104,9 @@ pub fn object(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) ->
 
 /// How a value is stored: the form of a collection, or the compression of a string.
 fn encoding(entry: &Entry) -> &'static str {
+    if entry.cold_len().is_some() {
+        return "packed";
+    }
     if let Some(collection) = entry.collection(Default::default()) {
         return match collection.data_type() {
             DataType::Stream => "stream",

@@ -19,12 +19,16 @@ use crate::{
     },
 };
 
+/// After a cold value, a script continues for this many calls and twice as many as it has made, to find more that load in parallel.
+const SPECULATIVE_CALLS_MIN: usize = 64;
+
 pub struct Caller<'k, 'a, 'n> {
     keys: &'k mut Keys<'a, 'n>,
     is_read_only: bool,
     allows_cross_slot: bool,
     /// In a cluster: the slot of its first key.
     slot: Option<u16>,
+    speculative_calls: usize,
     /// Why the script was ended early.
     pub stopped_by: Option<Fail>,
 }
@@ -43,6 +47,7 @@ impl<'k, 'a, 'n> Caller<'k, 'a, 'n> {
             allows_cross_slot,
             slot: declared.get(0).filter(|_| !allows_cross_slot).map(slot_of),
             stopped_by: None,
+            speculative_calls: SPECULATIVE_CALLS_MIN,
         }
     }
 
@@ -103,7 +108,12 @@ impl Server for Caller<'_, '_, '_> {
             }
             Ok(()) => {}
         }
-        self.stopped_by.is_none() && !self.keys.tx.is_doomed()
+        self.speculative_calls = match self.keys.tx.is_doomed() {
+            false => self.speculative_calls + 2,
+            true if self.keys.tx.only_lacks_values() => self.speculative_calls.saturating_sub(1),
+            true => 0,
+        };
+        self.stopped_by.is_none() && self.speculative_calls > 0
     }
 
     fn permits(&mut self, args: Args<'_>) -> Result<bool, &'static str> {

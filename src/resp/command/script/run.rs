@@ -58,6 +58,8 @@ pub fn run(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Do
     keys.namespace = namespace;
     match outcome {
         Ok(()) => {}
+        // The error may come from a wrong read, and no client gets it.
+        Err(Failure::Error(_)) if keys.tx.only_lacks_values() => {}
         Err(Failure::Error(text)) => {
             shared.refuse(&Fail::Text(text.into()), &keys.session.client, begin, reply)
         }

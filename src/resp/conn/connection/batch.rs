@@ -84,6 +84,7 @@ impl Connection {
                 Next::Go => {
                     at += len;
                     (self.no_room_since, self.blocked, self.session.blocking) = (None, None, Blocking::No);
+                    self.session.rerun = None;
                     // A stuck client delays a pipeline only once.
                     self.session.overtakes &= at < self.pending.len();
                     if self.session.timed_until > ends_at && at < self.pending.len() {

@@ -124,7 +124,7 @@ impl Connection {
 
 /// Extends the share of a request to `needed` bytes. Waits only if the request holds nothing yet, so that requests cannot
 /// deadlock. Returns false if there was no room.
-async fn take_memory(requests: &Budget, share: &mut Share, needed: u64, may_wait: bool) -> bool {
+pub(super) async fn take_memory(requests: &Budget, share: &mut Share, needed: u64, may_wait: bool) -> bool {
     if requests.extend(share, needed) {
         return true;
     }

@@ -25,7 +25,7 @@ impl Connection {
         if let Ok(Some(len)) = parser.next(&self.pending) {
             let fail = transaction::refused(&mut self.session, parser.args(&self.pending), fail);
             self.pending.drain(..len);
-            (self.begun, self.share, self.blocked) = Default::default();
+            (self.begun, self.share, self.blocked, self.loaded, self.session.rerun) = Default::default();
             self.session.blocking = Blocking::No;
             if self.session.replies == Replies::On {
                 self.refuse(&fail);

@@ -115,7 +115,7 @@ impl Connection {
 
     /// Waits until the current command can run again, or refuses it if that takes too long.
     async fn wait_for_room(&mut self, bytes: usize) {
-        let room = self.shared.node.room(bytes).await;
+        let room = self.shared.node.room_for_retry(bytes).await;
         // The wait for a long write on a slow link does not count.
         if self.shared.node.is_replicating() {
             self.no_room_since = None;

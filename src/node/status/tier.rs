@@ -1,0 +1,85 @@
+//! The state of the tier, for statistics, health and the verdict.
+
+use emberkeep_storage::TierStats;
+
+use super::{
+    finding::{Finding, Severity::Bad},
+    set_state::SetState,
+};
+use crate::node::{Node, Stats, Status};
+
+impl Node {
+    /// `None` without a tier.
+    pub(crate) fn tier_stats(&self) -> Option<TierStats> {
+        self.engine.tier_stats()
+    }
+
+    /// The bytes of the entries that are in memory.
+    pub(crate) fn resident_bytes(&self, stats: &Stats) -> u64 {
+        self.tier_stats()
+            .map_or(stats.bytes.saturating_sub(stats.tombstone_bytes), |tier| tier.resident_bytes)
+    }
+
+    /// The figures of the tier by their names in `INFO` and `/v1/stats`.
+    pub(crate) fn tier_figures(&self) -> Option<[(&'static str, u64); 10]> {
+        let tier = self.tier_stats()?;
+        let times = &tier.read_times;
+        // Above the last bucket, its bound is the best that is known.
+        let p99 = times
+            .quantile(0.99)
+            .or_else(|| times.buckets().last().filter(|_| times.count() > 0).map(|(bound, _)| bound));
+        Some([
+            ("max_resident_bytes", tier.max_resident),
+            ("resident_bytes", tier.resident_bytes),
+            ("unspillable_bytes", tier.unspillable_bytes),
+            ("max_unspillable_bytes", tier.unspillable_max),
+            ("cold_bytes", tier.cold_bytes),
+            ("file_bytes", tier.file_bytes),
+            ("written_bytes", tier.written_bytes),
+            ("cold_reads", times.count()),
+            ("cold_read_mean_us", times.sum.checked_div(times.count()).unwrap_or(0) / 1000),
+            ("cold_read_p99_us", p99.unwrap_or(0) / 1000),
+        ])
+    }
+
+    pub(super) fn tier_check(&self) -> Option<(&'static str, Status, String)> {
+        let TierStats { problem, unspillable_bytes: bytes, unspillable_max, max_resident, .. } =
+            self.tier_stats()?;
+        let (status, text) = match problem {
+            Some(problem) => (Status::Warn, problem.to_string()),
+            None if bytes > max_resident => (
+                Status::Warn,
+                format!(
+                    "the data that cannot spill exceeds --max-resident: raise it, or the next startup refuses it, bytes={bytes} max={max_resident}"
+                ),
+            ),
+            None if bytes > unspillable_max / 10 * 9 => (
+                Status::Warn,
+                format!(
+                    "memory is nearly full of data that cannot spill: at the limit, writes evict or are refused, bytes={bytes} max={unspillable_max}"
+                ),
+            ),
+            None => (Status::Ok, "works".to_owned()),
+        };
+        Some(("tier", status, text))
+    }
+
+    /// Notes it if the tier keeps this primary from taking writes.
+    pub(super) fn judge_tier(&self, state: &mut SetState, stats: &Stats) {
+        let Some(tier) = self.tier_stats().filter(|_| state.is_primary) else { return };
+        let is_all_kept = state.memory.unevictable_bytes >= stats.bytes.saturating_sub(stats.tombstone_bytes);
+        if let Some(problem) = tier.problem.filter(|_| tier.resident_bytes > tier.max_resident) {
+            let full = Finding::new(Bad, "Writes are refused: values cannot spill to the tier.")
+                .because(problem.to_string());
+            state.refuse_writes(
+                full.next("Check the disk of the tier. Keys in memory and deletes still work."),
+            );
+        } else if is_all_kept && tier.unspillable_bytes >= tier.unspillable_max - tier.unspillable_max / 1000
+        {
+            let full = Finding::new(Bad, "Writes are refused: the memory is full of data that cannot spill.");
+            state.refuse_writes(
+                full.next("Delete entries, or raise --max-resident. Reads and deletes still work."),
+            );
+        }
+    }
+}
