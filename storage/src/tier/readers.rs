@@ -4,7 +4,7 @@ use std::{
     collections::VecDeque,
     future::poll_fn,
     io,
-    sync::{Arc, Condvar, Mutex, Weak},
+    sync::{Arc, Condvar, Mutex, MutexGuard, Weak},
     task::{Poll, Waker},
     thread,
     time::Duration,
@@ -42,6 +42,8 @@ struct Queue {
     /// Each batch with its next location. They take turns, so a long one delays no short one.
     batches: VecDeque<(Weak<Batch>, usize)>,
     idle_threads: usize,
+    /// An idle thread was woken, and has not run yet.
+    is_waking: bool,
     is_stopped: bool,
 }
 
@@ -114,9 +116,7 @@ impl Readers {
         if self.has_threads {
             let mut queue = lock(&pool.queue);
             queue.batches.push_back((Arc::downgrade(&batch), 0));
-            let idle = queue.idle_threads;
-            drop(queue);
-            (0..count.min(idle)).for_each(|_| pool.has_work.notify_one());
+            pool.wake_one(queue);
         } else {
             (0..count).for_each(|number| pool.read(&batch, number));
         }
@@ -125,6 +125,17 @@ impl Readers {
 }
 
 impl Pool {
+    /// Each thread wakes the next one while reads are left. So a serving thread makes one system call for many reads.
+    fn wake_one(&self, mut queue: MutexGuard<'_, Queue>) {
+        if !queue.batches.is_empty()
+            && queue.idle_threads > 0
+            && !std::mem::replace(&mut queue.is_waking, true)
+        {
+            drop(queue);
+            self.has_work.notify_one();
+        }
+    }
+
     /// Blocks until there is a read to do; `None` once it has stopped and all are done.
     fn next(&self) -> Option<(Arc<Batch>, usize)> {
         let mut queue = lock(&self.queue);
@@ -134,6 +145,7 @@ impl Pool {
                 if number + 1 < batch.locations.len() {
                     queue.batches.push_back((queued, number + 1));
                 }
+                self.wake_one(queue);
                 return Some((batch, number));
             }
             if queue.is_stopped {
@@ -141,7 +153,7 @@ impl Pool {
             }
             queue.idle_threads += 1;
             queue = self.has_work.wait(queue).expect("nothing panics under this lock");
-            queue.idle_threads -= 1;
+            (queue.idle_threads, queue.is_waking) = (queue.idle_threads - 1, false);
         }
     }
 
