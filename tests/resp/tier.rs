@@ -72,6 +72,10 @@ fn scripts_load_undeclared_keys_within_their_time_limit() {
     let (_server, mut client) = filled(&["--script-time", "60s"]);
     let sum = "local sum = 0 for n = 0, 2999 do sum = sum + (redis.call('hget', 'h' .. n, 'user') or 0) end return sum";
     assert_eq!(eval(&mut client, sum), ":4498500");
+    assert_eq!(
+        eval(&mut client, "local v = redis.call('get', 's1500') while not v do end return #v"),
+        ":4000"
+    );
     let chain = |len: usize| {
         format!(
             "local n = 0 redis.call('incr', 'runs') for _ = 1, {len} do n = tonumber(redis.call('getrange', 's' .. n, 0, 7)) end return n"

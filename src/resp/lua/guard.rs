@@ -80,6 +80,13 @@ impl Guard {
         self.abort.set(None);
     }
 
+    /// Lets the script run twice as long again as it has so far, at most.
+    pub fn shorten(&self) {
+        if let Some(Run { budget, begun, .. }) = &mut *self.run.borrow_mut() {
+            budget.time = budget.time.min(budget.spent + 3 * begun.elapsed() + Duration::from_millis(1));
+        }
+    }
+
     pub fn aborted(&self) -> Option<Abort> {
         self.abort.get()
     }

@@ -33,6 +33,10 @@ const KEPT_LEN_MAX: usize = 64 << 10;
 pub trait Server {
     /// Runs a command of at least one word, and writes its reply or its error. Returns false if the script must end at once.
     fn call(&mut self, args: Args<'_>, reply: &mut Reply<'_>) -> bool;
+    /// Whether the script has got wrong replies, and continues only to show which keys it needs.
+    fn is_speculative(&self) -> bool {
+        false
+    }
     /// Whether the caller's key permits a command.
     ///
     /// # Errors
@@ -90,6 +94,9 @@ impl Linked for Link<'_> {
         }));
         self.has_grown |= args.args().bytes().max(bytes.capacity()) > KEPT_LEN_MAX;
         if matches!(goes_on, Ok(true)) {
+            if self.server.is_speculative() {
+                self.guard.shorten();
+            }
             return Some(bytes);
         }
         self.panic = goes_on.err();

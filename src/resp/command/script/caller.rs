@@ -116,6 +116,10 @@ impl Server for Caller<'_, '_, '_> {
         self.stopped_by.is_none() && self.speculative_calls > 0
     }
 
+    fn is_speculative(&self) -> bool {
+        self.keys.tx.only_lacks_values()
+    }
+
     fn permits(&mut self, args: Args<'_>) -> Result<bool, &'static str> {
         let command = find(&args[0]).ok_or("ERR Invalid command passed to server.acl_check_cmd()")?;
         if !command.takes(args.len()) {

@@ -53,12 +53,13 @@ impl Connection {
         let (mut parser, mut rest, bytes_max) =
             (Parser::new(usize::MAX >> 1), &self.pending[..], pins.bytes() + AHEAD_BYTES);
         // A script may stop at its first cold key, so its declared keys are loaded ahead in each round.
-        for _ in 0..if rerun.is_repeated { 1 } else { AHEAD_REQUESTS } {
+        for number in 0..if rerun.is_repeated { 1 } else { AHEAD_REQUESTS } {
             let Ok(Some(len)) = parser.next(rest) else { break };
             let args = parser.args(rest);
             if let Some(command) = args.get(0).and_then(find)
                 && command.takes(args.len())
                 && needs_values(command)
+                && (number > 0 || rerun.scripts_since.is_some())
             {
                 command.keys.of(args).into_iter().for_each(|bytes| {
                     pins.add_ahead(Key { namespace: self.session.namespace, bytes }, bytes_max)
