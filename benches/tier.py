@@ -112,11 +112,12 @@ def part_memcached(place: Path) -> None:
         while not done.wait(0.2):
             drop_cache(place)
 
-    store = f"ext_path={place}/extstore:{MIB * 3 // 2}M,ext_threads=16,ext_wbuf_size=32,ext_max_sleep=1000"
-    with running(["memcached", "-u", place.owner(), "-l", "127.0.0.1", "-p", port, "-t", 2, "-m", RESIDENT_MIB, "-o", store]) as process:
+    store = f"ext_path={place}/extstore:{2 * MIB}M,ext_drop_under=1,ext_threads=16,slab_automove_freeratio=0.1,ext_max_sleep=1000"
+    # Without -M it evicts what it cannot spill in time.
+    flags = ["-u", place.owner(), "-l", "127.0.0.1", "-p", port, "-t", 2, "-M", "-m", RESIDENT_MIB, "-o", store]
+    with running(["memcached", *flags]) as process:
         time.sleep(2)
         subject, dropper = Subject(process.pid, port, None, "memcached"), threading.Thread(target=keep_uncached, daemon=True)
-        # It evicts what it cannot write in time, so one connection fills it.
         subject.report("fill", subject.load("fill", KEYS, "1x4"))
         drop_cache(place)
         dropper.start()

@@ -17,6 +17,8 @@ pub fn files(data_dir: &Path, prefix: &str) -> Vec<PathBuf> {
         }
     }
     found.retain(|path| path.strip_prefix(data_dir).unwrap().to_string_lossy().starts_with(prefix));
+    // The scratch file of a tier is deleted whenever its engine closes.
+    found.retain(|path| !path.ends_with("emberkeep-tier/values"));
     found.sort();
     found
 }

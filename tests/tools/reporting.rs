@@ -157,7 +157,8 @@ fn every_file_of_a_directory_is_recognised() {
     server.kill();
     let mut kinds = std::collections::BTreeSet::new();
     for (path, _) in contents(&place.data_dir()) {
-        if path.ends_with("LOCK") {
+        // The scratch file of a tier has no format.
+        if path.ends_with("LOCK") || path.ends_with("emberkeep-tier/values") {
             continue;
         }
         let said = run(&["inspect", "--json", path.to_str().unwrap()]);

@@ -8,6 +8,7 @@
 //! that each value belongs to its key.
 
 use std::{
+    collections::VecDeque,
     error::Error,
     io::{BufRead, BufReader, Read, Write},
     net::TcpStream,
@@ -78,7 +79,8 @@ impl Load {
             keys.iter().try_for_each(|key| self.encode(*key, &mut out))?;
             let begun = Instant::now();
             (&socket).write_all(&out)?;
-            for key in keys {
+            let mut keys = VecDeque::from(keys);
+            while let Some(key) = keys.pop_front() {
                 line.clear();
                 replies.read_line(&mut line)?;
                 match line.trim_end() {
@@ -87,6 +89,14 @@ impl Load {
                     "$4096" | "VA 4096" => {
                         replies.read_exact(&mut value)?;
                         assert!(value.starts_with(&word_of(key, 0)), "key {key} has another value");
+                    }
+                    // memcached has not spilled enough yet.
+                    "SERVER_ERROR out of memory storing object" if begun.elapsed().as_secs() < 30 => {
+                        thread::sleep(Duration::from_millis(1));
+                        out.clear();
+                        self.encode(key, &mut out)?;
+                        (&socket).write_all(&out)?;
+                        keys.push_back(key);
                     }
                     other => return Err(other.into()),
                 }
