@@ -54,18 +54,20 @@ fn next_limit(facts: Facts) -> Option<u64> {
 fn usage(node: &Node) -> (u64, Option<u64>) {
     let stats = node.stats();
     node.tier_stats()
-        .map_or((stats.bytes, stats.max_bytes), |tier| (tier.resident_bytes, Some(tier.max_resident)))
+        .map_or((stats.bytes, stats.max_bytes), |tier| (tier.resident_bytes, Some(tier.resident_target)))
 }
 
 async fn set_limit(node: &Node, max: u64) -> Result<()> {
-    let by = "memory of the container";
-    match node.engine().tier() {
-        Some(_) => node.set_max_resident(max, by),
-        None => {
-            node.change_here(Change { max_bytes: Some(max), ..Change::default() }, node.policy().scope, by)
-                .await
-        }
+    if node.engine().tier().is_some() {
+        node.engine().shrink_resident(max);
+        return Ok(());
     }
+    node.change_here(
+        Change { max_bytes: Some(max), ..Change::default() },
+        node.policy().scope,
+        "memory of the container",
+    )
+    .await
 }
 
 /// Checks the memory every second while the server runs. Returns at once if no container limits it.

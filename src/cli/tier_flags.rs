@@ -12,7 +12,7 @@ use crate::{
     },
 };
 
-/// With this variable, a server with a log has a tier to which everything spills, so that any test suite can run on cold values.
+/// If this variable is 1, a server with a log has a tier to which everything spills, so that any test suite can run on cold values.
 const SPILL_ALL: &str = "EMBERKEEP_TEST_SPILL_ALL";
 
 // A doc comment would become the text of the command.
@@ -41,7 +41,8 @@ impl TierFlags {
             (self.max_resident.map_or(Ok(None), MemoryLimit::bytes)?, engine.fsync != Fsync::Off);
         let mut tier =
             TierSettings::new(self.tier_dir.as_ref().unwrap_or(&engine.data_dir), max.unwrap_or(1 << 50));
-        tier.spills_all = max.is_none() && has_log && std::env::var_os(SPILL_ALL).is_some();
+        tier.spills_all =
+            max.is_none() && has_log && std::env::var_os(SPILL_ALL).is_some_and(|value| value == "1");
         match max {
             None if self.tier_dir.is_some() && self.max_resident.is_none() => {
                 Err(Error::invalid("--tier-dir needs --max-resident"))

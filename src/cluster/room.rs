@@ -75,6 +75,7 @@ impl Cluster {
             placement,
             listed,
             bytes.unwrap_or(0).saturating_mul(missing) / from.slots.len().max(1) as u64,
+            0,
         )
     }
 
@@ -83,19 +84,28 @@ impl Cluster {
     /// # Errors
     /// `CacheFull`.
     pub(super) fn check_piece(&self, placement: &Placement, len: usize) -> Result<()> {
-        placement
-            .coming()
-            .map_or(Ok(()), |(_, listed)| self.check_room(placement, listed, CHARGE * len as u64))
+        placement.coming().map_or(Ok(()), |(_, listed)| {
+            self.check_room(placement, listed, CHARGE * len as u64, CHARGE * len as u64)
+        })
     }
 
-    fn check_room(&self, placement: &Placement, listed: &Move, more: u64) -> Result<()> {
+    /// `unspillable`: the part of `more` that may have to stay in memory in spite of a tier.
+    fn check_room(&self, placement: &Placement, listed: &Move, more: u64, unspillable: u64) -> Result<()> {
         let stats = self.node.stats();
-        let needed = stats.bytes.saturating_add(more);
-        let Some(max) = stats.max_bytes.filter(|max| needed > *max) else { return Ok(()) };
+        let limits = [
+            stats.max_bytes.map(|max| ("memory limit", max, stats.bytes.saturating_add(more))),
+            self.node
+                .tier_stats()
+                .map(|tier| ("--max-resident", tier.unspillable_max, tier.unspillable_bytes + unspillable)),
+        ];
+        let Some((limit, max, needed)) = limits.into_iter().flatten().find(|(_, max, needed)| needed > max)
+        else {
+            return Ok(());
+        };
         let is_leaving = placement.map.sets.get(&listed.from).is_none_or(|from| from.weight == 0);
         let refuses = stats.evictions == 0 && !is_leaving || self.node.eviction() == Eviction::NoEviction;
         let why = format!(
-            "set {} has too little memory for its share of the keys, so it {}: raise its memory limit, or lower its weight \
+            "set {} has too little memory for its share of the keys, so it {}: raise its {limit}, or lower its weight \
              with `cluster weight`, limit_bytes={max} needed_bytes={needed}",
             placement.own,
             if refuses { "takes no more slots" } else { "evicts keys" },

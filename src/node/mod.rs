@@ -61,7 +61,8 @@ use emberkeep_storage::{
 use futures_util::FutureExt;
 
 pub(crate) use emberkeep_storage::{
-    Effect, Observed, Observer, Pins, TierSettings, TierStats, allocator::trim as trim_allocator,
+    Effect, Observed, Observer, Pins, TierSettings, TierStats,
+    allocator::{reserve_resident, trim as trim_allocator},
 };
 
 use self::{

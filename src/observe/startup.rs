@@ -65,7 +65,9 @@ pub(crate) fn block_with(
                 tier.own_dir().display()
             ),
         );
-        if settings.max_bytes.is_some_and(|max| max <= tier.max_resident) {
+        if tier.spills_all {
+            line(&mut out, "warning", "EMBERKEEP_TEST_SPILL_ALL is set, so every read goes to the disk");
+        } else if settings.max_bytes.is_some_and(|max| max <= tier.max_resident) {
             line(
                 &mut out,
                 "warning",

@@ -199,7 +199,7 @@ impl Node {
                 full.next("Delete entries, or raise the limit. Reads and deletes still work."),
             );
         }
-        self.judge_tier(&mut state, &stats);
+        self.judge_tier(&mut state);
         if !state.writes && !self.engine.has_reserve() {
             let used_up = Finding::new(Bad, "Queues cannot drain: the reserve of consumers is used up.");
             state.findings.push(used_up.next("Add memory or disk space, whichever is full."));

@@ -65,17 +65,16 @@ impl Node {
     }
 
     /// Notes it if the tier keeps this primary from taking writes.
-    pub(super) fn judge_tier(&self, state: &mut SetState, stats: &Stats) {
+    pub(super) fn judge_tier(&self, state: &mut SetState) {
         let Some(tier) = self.tier_stats().filter(|_| state.is_primary) else { return };
-        let is_all_kept = state.memory.unevictable_bytes >= stats.bytes.saturating_sub(stats.tombstone_bytes);
-        if let Some(problem) = tier.problem.filter(|_| tier.resident_bytes > tier.max_resident) {
+        let kept = if state.memory.never_evicts { tier.unspillable_bytes } else { tier.protected_bytes };
+        if let Some(problem) = tier.problem.filter(|_| tier.resident_bytes > tier.resident_target) {
             let full = Finding::new(Bad, "Writes are refused: values cannot spill to the tier.")
                 .because(problem.to_string());
             state.refuse_writes(
                 full.next("Check the disk of the tier. Keys in memory and deletes still work."),
             );
-        } else if is_all_kept && tier.unspillable_bytes >= tier.unspillable_max - tier.unspillable_max / 1000
-        {
+        } else if kept >= tier.unspillable_max - tier.unspillable_max / 1000 {
             let full = Finding::new(Bad, "Writes are refused: the memory is full of data that cannot spill.");
             state.refuse_writes(
                 full.next("Delete entries, or raise --max-resident. Reads and deletes still work."),

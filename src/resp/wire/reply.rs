@@ -3,9 +3,8 @@
 //! Commands choose the kind of a reply. Only this file knows its form in either version. Format:
 //! <https://redis.io/docs/latest/develop/reference/protocol-spec/>.
 
-use emberkeep_storage::allocator::reserve_resident;
-
 use super::number::{as_integer, format_double};
+use crate::node::reserve_resident;
 
 /// The version of the protocol that a client has chosen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

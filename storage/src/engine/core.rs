@@ -141,8 +141,7 @@ pub(crate) struct Core {
     pub(super) inflated: InflatedCache,
     pub(super) consumer_keys: OnceLock<Chosen>,
     pub(super) removals: Removals,
-    /// The lowest resident limit of the other members. Held while a resident limit changes.
-    pub(super) peers_resident: Mutex<Option<u64>>,
+
     /// Only the files matter: the index stays empty and is never read.
     pub(super) is_archive: bool,
     pub(super) report: RecoveryReport,

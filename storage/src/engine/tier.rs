@@ -28,14 +28,18 @@ const PINNED_BYTES_MAX: usize = 256 << 20;
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct TierStats {
-    /// The limit in force.
+    /// The limit that was set.
     pub max_resident: u64,
+    /// The limit in force, which [memory pressure](Engine::shrink_resident) may have lowered.
+    pub resident_target: u64,
     /// Bytes of the entries in memory.
     pub resident_bytes: u64,
     /// The part of them that cannot spill: keys, stubs, short values and large collections.
     pub unspillable_bytes: u64,
     /// Above this many of those, writes evict or are refused.
     pub unspillable_max: u64,
+    /// The unspillable bytes of the entries that the [scope](crate::Scope) of eviction keeps.
+    pub protected_bytes: u64,
     /// Bytes of the values in the tier.
     pub cold_bytes: u64,
     /// The length of its file.
@@ -106,8 +110,11 @@ impl Engine {
     /// `None` without a tier.
     pub fn tier_stats(&self) -> Option<TierStats> {
         let (tier, budget) = self.core.index.tier()?;
+        let max_resident = tier.limits().own;
         Some(TierStats {
-            max_resident: tier.pressure.max(),
+            max_resident,
+            resident_target: tier.pressure.max(),
+            protected_bytes: budget.protected(),
             resident_bytes: budget.used().resident,
             unspillable_bytes: budget.used().unspillable,
             unspillable_max: budget.unspillable_max(),
@@ -164,20 +171,29 @@ impl Engine {
             Error::invalid("this engine was opened without a tier: set a resident limit at its start")
         })?;
         TierSettings { max_resident: max, ..tier.settings.clone() }.validate()?;
-        let peers = self.core.peers_resident.lock().expect("nothing panics under this lock");
         index.check_resident_limit(max)?;
+        let mut limits = tier.limits();
+        limits.own = max;
         tier.pressure.set_max(max);
-        budget.set_limit(peers.map_or(max, |lowest| lowest.min(max)));
+        budget.set_limit(max.min(limits.peers));
         Ok(())
+    }
+
+    /// Lets values spill from this many resident bytes on, if that is below the limit. Unlike a lower limit, it does not change
+    /// which writes are admitted. Has no effect without a tier.
+    pub fn shrink_resident(&self, target: u64) {
+        if let Some((tier, _)) = self.core.index.tier() {
+            tier.pressure.set_max(target.min(tier.limits().own));
+        }
     }
 
     /// Sets the lowest resident limit of the other members, so that this one admits no data that they cannot hold. Has no effect
     /// without a tier.
     pub fn set_peers_resident(&self, lowest: Option<u64>) {
         if let Some((tier, budget)) = self.core.index.tier() {
-            let mut peers = self.core.peers_resident.lock().expect("nothing panics under this lock");
-            *peers = lowest;
-            budget.set_limit(lowest.unwrap_or(u64::MAX).min(tier.pressure.max()));
+            let mut limits = tier.limits();
+            limits.peers = lowest.unwrap_or(u64::MAX);
+            budget.set_limit(limits.own.min(limits.peers));
         }
     }
 }

@@ -240,6 +240,7 @@ impl Stripe {
         self.tracked(|stripe| {
             let mut ended = std::mem::replace(stripe, empty);
             ended.watchers.flushed();
+            ended.set_protected_unspillable(0);
             ended.tell_flush(None, lsn);
             stripe.observer = ended.observer.take();
             stripe.watchers = std::mem::take(&mut ended.watchers);

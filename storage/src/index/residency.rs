@@ -57,6 +57,8 @@ pub(crate) struct TierBudget {
     pub spilled_len_min: usize,
     resident: AtomicU64,
     unspillable: AtomicU64,
+    /// The unspillable bytes of the entries that must not be evicted.
+    pub(super) protected: AtomicU64,
     /// The lowest resident limit of the nodes that hold this data.
     lowest_limit: AtomicU64,
     unspillable_max: AtomicU64,
@@ -64,8 +66,8 @@ pub(crate) struct TierBudget {
 
 impl TierBudget {
     pub(crate) fn new(spilled_len_min: usize) -> TierBudget {
-        let [resident, unspillable, lowest_limit, unspillable_max] = [0; 4].map(AtomicU64::new);
-        TierBudget { spilled_len_min, resident, unspillable, lowest_limit, unspillable_max }
+        let [resident, unspillable, protected, lowest_limit, unspillable_max] = [0; 5].map(AtomicU64::new);
+        TierBudget { spilled_len_min, resident, unspillable, protected, lowest_limit, unspillable_max }
     }
 
     pub(crate) fn of(&self, blob: &Blob) -> Residency {
@@ -114,6 +116,16 @@ impl TierBudget {
     /// Whether a write of this many unspillable bytes would exceed their limit.
     pub(super) fn over(&self, extra: u64) -> bool {
         extra > 0 && self.used().unspillable + extra > self.unspillable_max()
+    }
+
+    /// The unspillable bytes that the scope of eviction keeps.
+    pub(crate) fn protected(&self) -> u64 {
+        self.protected.load(Ordering::Relaxed)
+    }
+
+    /// Whether a write of this many unspillable bytes would exceed their limit even if all were evicted that may be.
+    pub(crate) fn is_hopeless(&self, extra: u64) -> bool {
+        extra > 0 && self.protected() + extra > self.unspillable_max()
     }
 
     /// The unspillable bytes that consumers may still add. With more, the next startup would refuse its limit.

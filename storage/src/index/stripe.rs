@@ -60,6 +60,8 @@ pub(crate) struct Stripe {
     /// Live entries that are protected, and their charge.
     protected: usize,
     protected_bytes: u64,
+    /// With a tier: their unspillable bytes.
+    protected_unspillable: u64,
     wheel: Wheel,
     /// Each hash whose fields have deadlines, by the earliest of them.
     field_timers: BTreeSet<(UnixMillis, Slot)>,
@@ -149,6 +151,7 @@ impl Stripe {
             spares_collections: false,
             protected: 0,
             protected_bytes: 0,
+            protected_unspillable: 0,
             wheel: Wheel::new(),
             field_timers: BTreeSet::new(),
             watchers: Watchers::default(),

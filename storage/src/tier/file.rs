@@ -57,7 +57,7 @@ pub(super) fn failure(what: &str, path: &Path, error: &io::Error) -> Error {
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => Error::new(
             ErrorKind::DiskFull,
             format!(
-                "the disk of the tier is full: free some space on it or delete entries, path={}",
+                "the disk of the tier is full: free some space on it or raise the resident limit, path={}",
                 path.display()
             ),
         ),

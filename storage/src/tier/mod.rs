@@ -41,8 +41,17 @@ pub(crate) struct Tier {
     pub file: Arc<ValueFile>,
     pub readers: Readers,
     pub pressure: Pressure,
+    limits: Mutex<Limits>,
     /// `None` once it is closed.
     dir_lock: Mutex<Option<Box<dyn DirLock>>>,
+}
+
+/// The resident limits that operators have set. The one in force may be lower.
+#[derive(Debug)]
+pub(crate) struct Limits {
+    pub own: u64,
+    /// The lowest of the other members.
+    pub peers: u64,
 }
 
 impl Tier {
@@ -76,11 +85,16 @@ impl Tier {
         let readers = Readers::start(file.clone(), has_threads).map_err(failed)?;
         Ok(Tier {
             pressure: Pressure::new(settings.max_resident),
+            limits: Mutex::new(Limits { own: settings.max_resident, peers: u64::MAX }),
             settings,
             file,
             readers,
             dir_lock: Mutex::new(Some(dir_lock)),
         })
+    }
+
+    pub(crate) fn limits(&self) -> MutexGuard<'_, Limits> {
+        lock(&self.limits)
     }
 
     /// Why values cannot be read or spilled at the moment.

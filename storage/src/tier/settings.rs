@@ -8,7 +8,7 @@ use crate::{
 };
 
 const RESIDENT_MIN: u64 = 1 << 20;
-/// A shorter value would save too little beside its stub.
+/// A shorter string would save too little beside its stub.
 const SPILLED_LEN_MIN: usize = 512;
 const BATCH_LEN_MIN: u64 = 64 << 10;
 const BATCH_LEN_MAX: u64 = 1 << 20;
@@ -48,7 +48,7 @@ impl TierSettings {
         }
     }
 
-    /// The fewest stored bytes of a value that spills.
+    /// The fewest stored bytes of a string that spills.
     pub(crate) fn spilled_len_min(&self) -> usize {
         if self.spills_all { 1 } else { SPILLED_LEN_MIN }
     }

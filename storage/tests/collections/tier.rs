@@ -277,6 +277,7 @@ fn a_full_tier_refuses_growth_while_reads_hot_keys_and_deletes_work() {
     assert_holds(&node.killed().open(), &state(&engine));
     // No extent becomes empty.
     (0..count).step_by(3).for_each(|number| delete(&engine, &number.to_string()));
+    engine.step().unwrap();
     (count..count + count / 6).for_each(|number| try_put(&engine, number, LEN).unwrap());
 
     node.ssd.capacity.store(0, SeqCst);
@@ -308,8 +309,7 @@ fn a_damaged_value_halts_the_engine_and_reaches_no_reader_and_no_snapshot() {
                     .find(|(path, _)| path.extension().is_some_and(|it| it == "snap"))
                     .unwrap();
                 node.lab.disk.flip_bit(&file, 1000, 0);
-                node.lab.pass(25 * 60 * MINUTE);
-                (0..100).for_each(|_| drop(engine.scrub_step()));
+                (0..100).map_while(|_| engine.scrub_step().ok()).for_each(|pause| node.lab.pass(pause));
                 assert!(engine.stats().scrub.is_damaged());
                 node.lab.disk.flip_bit(&file, 1000, 0);
             }
@@ -377,4 +377,47 @@ fn a_primary_admits_only_what_its_smallest_peer_can_hold() {
         tx.consumes();
         push_in(tx, "active", &[0; 1000], 30)
     });
+}
+
+#[test]
+fn collections_that_shrink_can_still_spill() {
+    let node = Tiered::new();
+    let (engine, keys) = (node.open(), Vec::from_iter((0..3000).map(|number| number.to_string())));
+    for removes in [false, true] {
+        for key in &keys {
+            engine.ready(0).wait().unwrap();
+            if removes { drop(pop(&engine, key)) } else { push(&engine, key, &[0; 450], 2) }
+        }
+    }
+    assert_bounded(&engine);
+    assert_eq!(node.killed().open().stats().items, 3000);
+}
+
+#[test]
+fn a_write_evicts_only_if_that_makes_room_for_it() {
+    let engine = Tiered::new().open();
+    (0..300).for_each(|number| try_put(&engine, number, LEN).unwrap());
+    let consume = |tx: &mut Transaction<'_>| {
+        tx.consumes();
+        push_in(tx, "active", &[0; 1000], 10)
+    };
+    while tier(&engine).unspillable_bytes < RESIDENT * 97 / 100 {
+        engine.ready(0).wait().unwrap();
+        run(&engine, consume);
+    }
+    assert_eq!(try_put(&engine, 300, 8).unwrap_err().kind(), ErrorKind::CacheFull);
+    assert_eq!(state(&engine).len(), 301);
+}
+
+#[test]
+fn memory_pressure_makes_values_spill_and_admits_the_same_data() {
+    let mut node = Tiered::new();
+    node.tier.max_resident = 8 * RESIDENT;
+    let engine = node.open();
+    fill(&engine);
+    engine.shrink_resident(RESIDENT);
+    engine.spill().unwrap();
+    assert_bounded(&engine);
+    (COUNT..3 * COUNT).for_each(|number| try_put(&engine, number, 400).unwrap());
+    assert_eq!(engine.stats().evictions, 0);
 }

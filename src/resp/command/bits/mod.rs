@@ -3,8 +3,6 @@
 mod fields;
 mod popcount;
 
-use emberkeep_storage::allocator::reserve_resident;
-
 use super::{
     key_spec::{KeySpec, ONE_KEY},
     keys::Keys,
@@ -12,7 +10,10 @@ use super::{
     row::{Command, Run, commands},
 };
 use crate::{
-    node::transaction::{StringView, Write},
+    node::{
+        reserve_resident,
+        transaction::{StringView, Write},
+    },
     resp::{
         fail::{Done, Fail},
         wire::{

@@ -58,7 +58,7 @@ impl Core {
         let mut victims = Vec::new();
         let mut key_bytes = 0;
         let mut limit = Limit::Bytes;
-        while key_bytes < REMOVAL_KEYS_MAX {
+        while key_bytes < REMOVAL_KEYS_MAX && !self.is_hopeless(need) {
             let must = budget.lacks(need);
             let may = victims.len() < VICTIMS_AHEAD_MAX
                 && ahead > 0
@@ -120,7 +120,7 @@ impl Core {
         // A large write that cannot fit beside the protected entries must not evict all others first.
         if self.index.lock(own).never_evicts()
             || need.bytes >= LARGE_NEED && !self.index.budget().holds(need.bytes + self.protected_bytes(), 0)
-            || self.may_never_be_resident(need)
+            || self.is_hopeless(need)
         {
             return self.expire_for_room(need);
         }
@@ -151,13 +151,9 @@ impl Core {
         Err(Error::new(ErrorKind::Overloaded, "the cache has no room until the next sync"))
     }
 
-    /// Whether a large write may exceed the limit of unspillable bytes even if all is evicted that may be.
-    fn may_never_be_resident(&self, need: Need) -> bool {
-        let bytes = need.residency.unspillable;
-        bytes >= LARGE_NEED
-            && self.index.tier().is_some_and(|(_, tier)| {
-                bytes + self.protected_bytes().min(tier.used().unspillable) > tier.unspillable_max()
-            })
+    /// Whether no eviction can make room for the unspillable bytes of a write.
+    fn is_hopeless(&self, need: Need) -> bool {
+        self.index.tier().is_some_and(|(_, tier)| tier.is_hopeless(need.residency.unspillable))
     }
 
     /// Refuses a write that adds resident bytes while too few have spilled.

@@ -193,7 +193,7 @@ pub(crate) fn open(
         inflated: Default::default(),
         consumer_keys: Default::default(),
         removals: Removals::default(),
-        peers_resident: Mutex::default(),
+
         is_archive,
         report: RecoveryReport { created, clock_ahead, took, warnings, ..report },
         scope: Mutex::new(scope),

@@ -87,7 +87,10 @@ impl Recovery<'_> {
         let in_flight = InFlight::up_to(IN_FLIGHT_MAX.min(settings.staging_bytes as usize));
         let eviction = StartEviction::new(index, settings, in_flight, role);
         let log_alone;
-        let source = match load(source, &eviction, threads, progress, &|| {
+        // A thread that spills waits for the disk half of the time.
+        let loaders =
+            if index.tier().is_some() && background == Background::Threads { 2 * threads } else { threads };
+        let source = match load(source, &eviction, loaders, progress, &|| {
             is_wanted().and_then(|()| eviction.check_tier())
         }) {
             Ok(entries) => {

@@ -108,9 +108,14 @@ impl Plan {
         };
         self.kind = Some(change.encode(key, self.payload.ready()));
         self.ops += 1;
-        // Only the result shows whether a small collection can still spill.
+        // Only the result shows whether a small collection that grows can still spill.
         let is_exact = is_exact
-            || budget.tier.is_some() && state.value.as_ref().is_some_and(|value| value.large().is_none());
+            || budget.tier.is_some()
+                && state.value.as_ref().is_some_and(|value| {
+                    matches!(change, Change::Edit(..))
+                        && value.large().is_none()
+                        && growth_by(value, &state.steps) > 0
+                });
         let change = match change {
             // The clone has the result.
             Change::Edit(edit, _)

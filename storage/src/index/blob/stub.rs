@@ -19,6 +19,8 @@ use crate::{
 
 /// About the bytes of a stub besides its key and content type, including its hash in the extent.
 const OVERHEAD: usize = 48;
+/// The bytes of a small collection besides its key and its value, at most.
+const HEAD_LEN: usize = 19;
 /// Later namespaces hold records of the server, which it reads without waiting.
 const NAMESPACES_SPILLED: u16 = 16;
 /// The longest counter: `-9223372036854775808`.
@@ -102,8 +104,10 @@ impl Blob {
         }
     }
 
-    /// Whether its value is in memory, has at least `len_min` bytes, and is of a kind that the index never reads by itself.
+    /// Whether its value is in memory, and of a kind that the index never reads by itself. A string needs `len_min` bytes.
     pub(crate) fn can_spill(&self, len_min: usize) -> bool {
+        // A removal of elements is never refused, so it must not leave more unspillable bytes than a stub has.
+        let len_min = if self.type_tag() == 0 { len_min } else { len_min.min(OVERHEAD - HEAD_LEN) };
         !self.is_cold()
             && self.value().len() >= len_min
             && self.key().namespace < NAMESPACES_SPILLED

@@ -17,7 +17,7 @@ impl Stripe {
         let waiting: HashSet<_> = self.tombstones.iter().collect();
         let (mut used, mut timers, mut protected, mut field_timers) =
             (Usage::default(), 0, 0, BTreeSet::new());
-        let (mut protected_bytes, mut residency) = (0, Residency::default());
+        let (mut protected_bytes, mut protected_unspillable, mut residency) = (0, 0, Residency::default());
         let (mut counts, mut timed) = ([0; NAMESPACES_COUNTED], [0; NAMESPACES_COUNTED]);
         for slot in 0..self.slab.end() as Slot {
             let entry = &self.slab[slot];
@@ -42,7 +42,9 @@ impl Stripe {
             );
             used.items += u64::from(entry.is_live());
             if entry.is_live() {
-                residency = residency + self.budget.residency_of(entry.blob());
+                let own = self.budget.residency_of(entry.blob());
+                residency = residency + own;
+                protected_unspillable += if entry.is_protected() { own.unspillable } else { 0 };
             }
             if let Some(count) = counts.get_mut(usize::from(entry.blob().key().namespace)) {
                 *count += u32::from(entry.is_live());
@@ -65,8 +67,8 @@ impl Stripe {
         let queued = self.policy.check(&self.slab) + self.loaded.len();
         assert_eq!(queued + protected, self.len(), "each live entry is in exactly one queue, or protected");
         assert_eq!(
-            (protected, protected_bytes),
-            (self.protected, self.protected_bytes),
+            (protected, protected_bytes, protected_unspillable),
+            (self.protected, self.protected_bytes, self.protected_unspillable),
             "protected entries equal a recount"
         );
         assert_eq!(field_timers, self.field_timers, "each hash with deadlines has one timer");

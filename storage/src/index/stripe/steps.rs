@@ -51,7 +51,9 @@ impl Stripe {
             }
             _ => {}
         }
+        self.count_protected(slot, false);
         self.slab[slot].set_protected(is_protected);
+        self.count_protected(slot, true);
     }
 
     /// Moves a live entry into the order of eviction or out of it, if the scope says so.
@@ -230,7 +232,9 @@ impl Stripe {
     pub(super) fn recharged<R>(&mut self, slot: Slot, change: impl FnOnce(&mut Stripe) -> R) -> R {
         assert!(self.slab[slot].is_live(), "only a live entry changes");
         let old = self.uncharge(slot);
+        self.count_protected(slot, false);
         let result = change(self);
+        self.count_protected(slot, true);
         let new = self.charge_new(slot);
         if self.slab[slot].is_protected() {
             self.protected_bytes = self.protected_bytes + new - old;

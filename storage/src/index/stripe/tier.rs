@@ -9,7 +9,12 @@ use smallvec::SmallVec;
 
 use super::Stripe;
 use crate::{
-    index::{blob::Blob, hash::kept, residency::Residency, slab::Slot},
+    index::{
+        blob::Blob,
+        hash::kept,
+        residency::{Residency, shift},
+        slab::Slot,
+    },
     tier::extent::Extent,
 };
 
@@ -55,6 +60,23 @@ impl Stripe {
             .get(&entry.hash)
             .and_then(|pin| pin.loans.iter().find(|loan| loan.value.address() == entry.blob().address()));
         tier.of(loan.map_or(entry.blob(), |loan| &loan.stub))
+    }
+
+    /// Adds an entry to the sums of protected unspillable bytes, or takes it out, if it is protected.
+    #[inline]
+    pub(super) fn count_protected(&mut self, slot: Slot, adds: bool) {
+        if let Some(tier) = &self.budget.tier
+            && self.slab[slot].is_protected()
+        {
+            let (sum, bytes) = (self.protected_unspillable, tier.of(self.slab[slot].blob()).unspillable);
+            self.set_protected_unspillable(if adds { sum + bytes } else { sum - bytes });
+        }
+    }
+
+    pub(in crate::index) fn set_protected_unspillable(&mut self, bytes: u64) {
+        if let Some(tier) = &self.budget.tier {
+            shift(&tier.protected, std::mem::replace(&mut self.protected_unspillable, bytes), bytes);
+        }
     }
 
     /// The value in this slot, if it may spill now.
