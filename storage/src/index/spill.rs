@@ -3,6 +3,8 @@
 //! A clock sweep chooses the values, because an eviction policy may have no victims. Compaction writes nothing: it brings the last
 //! values of an extent back into memory, and the sweep spills them again. So it also works on a full disk.
 
+use std::sync::Arc;
+
 use crate::{
     error::{Error, ErrorKind, Result},
     format::op::Key,
@@ -13,7 +15,7 @@ use crate::{
         slab::Slot,
         stripe::Stripe,
     },
-    tier::{Tier, pressure::Mark},
+    tier::{Tier, extent::Extent, pressure::Mark},
 };
 
 /// Slots that the sweep visits under one lock.
@@ -22,7 +24,7 @@ const CHUNK: usize = 256;
 const USED_EIGHTHS: u64 = 14;
 /// … or on a full disk, this many.
 const USED_EIGHTHS_WHEN_FULL: u64 = 9;
-/// Extents that one step compacts at most. With only one, garbage would stay as it is while values spill.
+/// Extents that one step compacts. With only one, garbage would stay as it is while values spill.
 const COMPACTED_MAX: usize = 2;
 /// This many batches of garbage are always tolerated.
 const GARBAGE_BATCHES: u64 = 2;
@@ -93,10 +95,7 @@ impl Index {
     /// `DiskFull`, `Io`.
     pub(crate) fn spill_step(&self) -> Result<bool> {
         let Some((tier, budget)) = self.tier() else { return Ok(false) };
-        let mut has_compacted = false;
-        for _ in 0..if tier.pressure.failure().is_none() { COMPACTED_MAX } else { 0 } {
-            has_compacted |= self.compact(tier, USED_EIGHTHS)?;
-        }
+        let has_compacted = tier.pressure.failure().is_none() && self.compact(tier, USED_EIGHTHS)?;
         let mut values = Vec::new();
         for spares_used in [true, false] {
             if values.is_empty() && self.is_due(Mark::Spill) {
@@ -177,23 +176,32 @@ impl Index {
         values
     }
 
-    /// Empties one extent if the used pages exceed this many eighths of the live values. Returns whether it has loaded a value.
+    /// Empties some extents if the used pages exceed this many eighths of the live values. Returns whether it has loaded a value.
     fn compact(&self, tier: &Tier, eighths: u64) -> Result<bool> {
         let (used, live) = tier.file.space.used_and_live();
         let is_due = used > live / 8 * eighths + GARBAGE_BATCHES * tier.settings.batch_len() as u64;
-        let Some(extent) = is_due.then(|| tier.file.space.victim()).flatten() else { return Ok(false) };
+        let mut victims =
+            std::iter::from_fn(|| tier.file.space.victim()).take(if is_due { COMPACTED_MAX } else { 0 });
+        // The garbage may all be in extents that only readers still hold.
+        victims.try_fold(false, |has_loaded, extent| {
+            Ok(extent.is_sparser_than(eighths) && self.empty(tier, &extent)? || has_loaded)
+        })
+    }
+
+    /// Brings the values of an extent back into memory. Returns whether the index had any.
+    fn empty(&self, tier: &Tier, extent: &Arc<Extent>) -> Result<bool> {
         let stubs: Vec<_> = extent
             .hashes
             .iter()
             .filter_map(|&hash| {
-                let stub = self.lock(self.stripe_of(hash)).stub_in(hash, &extent)?;
+                let stub = self.lock(self.stripe_of(hash)).stub_in(hash, extent)?;
                 Some((hash, stub.location()?, stub))
             })
             .collect();
         let Some(end) = stubs.iter().map(|(_, location, _)| location.range.end).max() else {
             return Ok(false);
         };
-        let bytes = tier.file.read_unchecked(&extent, 0..end)?;
+        let bytes = tier.file.read_unchecked(extent, 0..end)?;
         for (hash, location, stub) in stubs {
             let value = &bytes[location.range.clone()];
             tier.file.check(&location, value)?;

@@ -140,6 +140,12 @@ impl Extent {
         }
     }
 
+    /// Whether its pages exceed this many eighths of its live values.
+    pub(crate) fn is_sparser_than(&self, eighths: u64) -> bool {
+        (8 * self.pages.len() * self.space.page_len) as u64
+            > eighths * self.live_bytes.load(Ordering::Relaxed)
+    }
+
     /// The offset in the file of its byte `at`, and how many bytes are contiguous from there.
     pub(super) fn run_at(&self, at: usize) -> (u64, usize) {
         let page_len = self.space.page_len;
