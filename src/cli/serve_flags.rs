@@ -37,8 +37,6 @@ const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(3600);
 const CHECKPOINT_INTERVAL_WITH_TIER: Duration = Duration::from_secs(24 * 3600);
 /// Above the 60 s of common load balancers.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(75);
-/// With a tier, `--max-replay` defaults to the limit of all data, or else to the most that a node should hold.
-const MAX_REPLAY_WITHOUT_LIMIT: u64 = 200 << 30;
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
 pub(super) enum FsyncFlag {
@@ -141,7 +139,7 @@ pub(super) struct ServeFlags {
     #[arg(long, value_name = "SPAN", value_parser = parse_span_or_none)]
     halt_grace: Option<SpanOrNone>,
     /// Maximum size of a log file. Four are allocated at a time; the first ones have 4MiB, later ones grow with the
-    /// log [default: 64MiB]
+    /// log. With --max-resident below 512MiB the default is 16MiB [default: 64MiB]
     #[arg(long, value_name = "SIZE", value_parser = parse_segment)]
     segment_size: Option<u64>,
     #[command(flatten)]
@@ -429,16 +427,13 @@ impl ServeFlags {
         replace(&mut engine.max_bytes, self.limits.max_memory.map(MemoryLimit::bytes).transpose()?);
         replace(&mut engine.max_items, self.limits.max_items.map(|limit| limit.0));
         (engine.default_ttl, engine.max_age) = (self.lifetimes.default_ttl, self.lifetimes.max_age);
+        self.tier.change_defaults(engine)?;
         replace(&mut engine.segment_bytes, self.segment_size);
         // The engine requires at least one segment for both.
         let usual = engine.checkpoint_bytes.max(engine.segment_bytes);
         engine.checkpoint_bytes = self.checkpoint_size.unwrap_or(usual);
         let usual = engine.max_replay_bytes.max(engine.checkpoint_bytes);
-        let usual = if self.tier.is_on() {
-            usual.max(engine.max_bytes.unwrap_or(MAX_REPLAY_WITHOUT_LIMIT))
-        } else {
-            usual
-        };
+
         engine.max_replay_bytes = self.max_replay.unwrap_or(usual);
         replace(&mut engine.checkpoint_bytes_per_sec, self.checkpoint_rate);
         replace(&mut engine.scrub_bytes_per_sec, self.scrub_rate);

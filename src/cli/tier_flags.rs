@@ -15,6 +15,13 @@ use crate::{
 /// If this variable is 1, a server with a log has a tier to which everything spills, so that any test suite can run on cold values.
 const SPILL_ALL: &str = "EMBERKEEP_TEST_SPILL_ALL";
 
+/// Without a limit of all data, `--max-replay` defaults to the most that a node should hold.
+const MAX_REPLAY_WITHOUT_LIMIT: u64 = 200 << 30;
+/// A startup holds a whole log segment in memory. So below this resident limit …
+const SMALL_RESIDENT: u64 = 512 << 20;
+/// … segments have this length.
+const SMALL_SEGMENT: u64 = 16 << 20;
+
 // A doc comment would become the text of the command.
 #[derive(Clone, Debug, Args)]
 pub(super) struct TierFlags {
@@ -35,10 +42,25 @@ impl TierFlags {
         self.max_resident.is_some_and(|limit| limit != MemoryLimit::None)
     }
 
+    /// Adapts the default sizes of the log to a tier.
+    pub(super) fn change_defaults(&self, engine: &mut Settings) -> Result<()> {
+        let Some(max) = self.max_bytes()? else { return Ok(()) };
+        // Otherwise snapshots would write many times more than the log.
+        engine.max_replay_bytes =
+            engine.max_replay_bytes.max(engine.max_bytes.unwrap_or(MAX_REPLAY_WITHOUT_LIMIT));
+        if max < SMALL_RESIDENT {
+            engine.segment_bytes = SMALL_SEGMENT;
+        }
+        Ok(())
+    }
+
+    fn max_bytes(&self) -> Result<Option<u64>> {
+        self.max_resident.map_or(Ok(None), MemoryLimit::bytes)
+    }
+
     /// The tier of an engine with these settings.
     pub(super) fn settings(&self, engine: &Settings) -> Result<Option<TierSettings>> {
-        let (max, has_log) =
-            (self.max_resident.map_or(Ok(None), MemoryLimit::bytes)?, engine.fsync != Fsync::Off);
+        let (max, has_log) = (self.max_bytes()?, engine.fsync != Fsync::Off);
         let mut tier =
             TierSettings::new(self.tier_dir.as_ref().unwrap_or(&engine.data_dir), max.unwrap_or(1 << 50));
         tier.spills_all =

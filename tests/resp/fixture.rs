@@ -88,6 +88,11 @@ pub fn resident(process: &Process) -> u64 {
     status(process, "VmRSS:")
 }
 
+/// The most resident memory that a process has had, in bytes.
+pub fn peak(process: &Process) -> u64 {
+    status(process, "VmHWM:")
+}
+
 /// Memory that a process has reserved, touched or not, in bytes.
 pub fn reserved(process: &Process) -> u64 {
     status(process, "VmData:")

@@ -114,3 +114,26 @@ fn a_damaged_tier_halts_the_server_and_a_restart_rebuilds_it() {
     server.kill_and_restart();
     assert_eq!(server.connect().say("GET s0").text(), "1       ".repeat(LEN / 8));
 }
+
+#[test]
+#[cfg(all(target_os = "linux", target_env = "gnu"))]
+fn a_restart_after_a_kill_stays_within_the_stated_memory() {
+    use super::fixture::peak;
+
+    let mut server = Server::with(&["--max-resident", "16MiB", "--compress", "none", "--fsync", "never"]);
+    // Most of that is the code of a debug build.
+    let (empty, mut client) = (peak(&server.process), server.connect());
+    for batch in 0..300 {
+        assert_eq!(
+            eval(
+                &mut client,
+                &format!("for n = 1, 64 do redis.call('set', '{batch}:' .. n, ('v'):rep(8000)) end return 1")
+            ),
+            ":1"
+        );
+    }
+    server.kill_and_restart();
+    check(&mut server.connect(), &[("DBSIZE", ":19200")]);
+    let grown = peak(&server.process) - empty;
+    assert!(grown < (16 << 20) * 6 / 5 + (48 << 20), "{} MiB", grown >> 20);
+}

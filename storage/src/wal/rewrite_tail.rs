@@ -58,12 +58,12 @@ impl Found {
     /// `Io` or `DiskFull`: the segment under its name is whole, old or new.
     pub fn rewrite_tail(&mut self, vfs: &dyn Vfs, data_dir: &Path) -> Result<Option<Active>> {
         self.keep_torn_tail(vfs, data_dir);
-        let Some(last) = self.last.take() else { return Ok(None) };
+        let Some(mut last) = self.last.take() else { return Ok(None) };
         let end = self.tail.end.offset as usize;
-        let rewritten = rewrite(vfs, &data_dir.join(WAL_DIR), &last.path, last.header, &last.bytes[..end])
-            .map_err(|e| {
-                Error::io(format!("cannot rewrite the last log segment file={}", last.path.display()), e)
-            })?;
+        let rewritten =
+            rewrite(vfs, &data_dir.join(WAL_DIR), &last.path, last.header, &mut last.bytes[..end]).map_err(
+                |e| Error::io(format!("cannot rewrite the last log segment file={}", last.path.display()), e),
+            )?;
         Ok(rewritten.map(|(file, capacity)| Active { file, capacity, run_id: last.header.run_id }))
     }
 
@@ -99,7 +99,7 @@ fn rewrite(
     dir: &Path,
     path: &Path,
     header: SegmentHeader,
-    bytes: &[u8],
+    bytes: &mut [u8],
 ) -> io::Result<Option<(Arc<dyn File>, u64)>> {
     let Some(Spare { path: from, file, capacity }) = take_set_aside(vfs, dir, bytes.len() as u64)? else {
         write_new(vfs, path, bytes)?;
@@ -108,7 +108,8 @@ fn rewrite(
     };
     // This file may have been prepared with another length than the old one.
     let header = SegmentHeader { prepared_len: capacity, ..header }.encode();
-    write_checked(&*file, &[&header, &bytes[SEGMENT_HEADER_LEN..]].concat())?;
+    bytes[..SEGMENT_HEADER_LEN].copy_from_slice(&header);
+    write_checked(&*file, bytes)?;
     match vfs.exchange(&from, path) {
         Err(e) if e.kind() == io::ErrorKind::Unsupported => vfs.rename(&from, path)?,
         outcome => outcome?,
