@@ -140,6 +140,15 @@ groups:
           action: Free space on the disk of the data directory, or delete keys. Writes resume by themselves.
           runbook: docs/production.md#emberkeepdiskfull-writes-are-refused
 
+      - alert: EmberkeepTierFailing
+        expr: emberkeep_tier_failing == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "The disk of the SSD tier of {{ $labels.instance }} is full, hangs or refuses writes"
+          action: Free space on that disk, or restart the node with another --tier-dir. Nothing is lost.
+          runbook: docs/production.md#emberkeeptierfailing-the-disk-of-the-tier-has-a-fault
+
       # A server with `--fsync never` syncs only for snapshots, and a replica set keeps unsynced writes in its ledger:
       # neither is at risk. EmberkeepNodeDiskSlow watches the disks of a replica set.
       - alert: EmberkeepUnsyncedData

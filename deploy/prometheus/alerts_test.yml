@@ -220,6 +220,15 @@ tests:
       - <<: *firing
         exp_samples: [{ labels: '{alertname="EmberkeepDiskFull", instance="full"}', value: 1 }]
 
+  - name: EmberkeepTierFailing
+    interval: 1m
+    input_series:
+      - { series: 'emberkeep_tier_failing{job="emberkeep", instance="full"}', values: '0x10 1x20' }
+      - { series: 'emberkeep_tier_failing{job="emberkeep", instance="stalled once"}', values: '0x19 1 0x10' }
+    promql_expr_test:
+      - <<: *firing
+        exp_samples: [{ labels: '{alertname="EmberkeepTierFailing", instance="full"}', value: 1 }]
+
   - name: EmberkeepUnsyncedData
     interval: 1m
     input_series:

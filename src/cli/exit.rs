@@ -5,6 +5,7 @@
 use std::{path::Path, sync::Arc};
 
 use emberkeep_storage::{
+    format::file_name::TIER_DIR,
     offline::needs_migration,
     vfs::{Vfs, os::OsVfs},
 };
@@ -39,7 +40,7 @@ impl Failed {
     /// Exit code 7: the log stopped while the server ran or stopped, because the disk failed or a thread panicked.
     pub(super) fn halted(error: Error, fsync: Fsync) -> Self {
         // Only a failed system call has a source.
-        let is_disk = std::error::Error::source(&error).is_some();
+        let is_disk = std::error::Error::source(&error).is_some() || is_of_tier(&error);
         let advice =
             format!("{}\n{}", known_after_a_halt(fsync), if is_disk { CHECK_DISK } else { REPORT_BUG });
         Failed { error, code: 7, advice: Some(advice) }
@@ -101,9 +102,14 @@ impl From<Error> for Failed {
             Code::CorruptRecord | Code::CorruptExport => 6,
             _ => 5,
         };
-        let advice = advice(error.code()).map(str::to_owned);
+        let advice = advice(error.code()).filter(|_| !is_of_tier(&error)).map(str::to_owned);
         Failed { error, code, advice }
     }
+}
+
+/// An error of the tier has no source, and names its directory and its own remedy.
+fn is_of_tier(error: &Error) -> bool {
+    error.detail().contains(&format!("/{TIER_DIR}"))
 }
 
 fn advice(code: Code) -> Option<&'static str> {

@@ -19,6 +19,13 @@ use crate::{
 /// An entry takes at most this many times its length in a piece, because of the index. Only the last piece is estimated so.
 const CHARGE: u64 = 2;
 
+/// The name of a limit, its bytes, and the bytes that are needed.
+type Demand = (&'static str, u64, u64);
+
+fn exceeded(limits: [Option<Demand>; 2]) -> Option<Demand> {
+    limits.into_iter().flatten().find(|(_, max, needed)| needed > max)
+}
+
 impl Cluster {
     /// Checks that the other sets can hold what a leaving set has and they may not evict. A set that does not answer is no obstacle.
     ///
@@ -45,9 +52,16 @@ impl Cluster {
                 .map(|(.., giver)| if memory.never_evicts { giver.bytes } else { giver.unevictable_bytes })
                 .sum();
             let needed = memory.unevictable_bytes + kept / weights * weight;
-            if let Some(max) = memory.max_bytes.filter(|max| needed > *max) {
+            let resident: u64 = givers.iter().filter_map(|(.., giver)| Some(giver.kept_resident?.0)).sum();
+            let limits = [
+                memory.max_bytes.map(|max| ("memory limit", max, needed)),
+                memory
+                    .kept_resident
+                    .map(|(own, max)| ("--max-resident", max, own + resident / weights * weight)),
+            ];
+            if let Some((limit, max, needed)) = exceeded(limits) {
                 let what = format!(
-                    "the keys of set {leaving} do not fit into set {number}, and must not be evicted: raise its memory limit first"
+                    "the keys of set {leaving} do not fit into set {number}, and must not be evicted: raise its {limit} first"
                 );
                 return Err(Error::new(
                     Code::CacheFull,
@@ -98,8 +112,7 @@ impl Cluster {
                 .tier_stats()
                 .map(|tier| ("--max-resident", tier.unspillable_max, tier.unspillable_bytes + unspillable)),
         ];
-        let Some((limit, max, needed)) = limits.into_iter().flatten().find(|(_, max, needed)| needed > max)
-        else {
+        let Some((limit, max, needed)) = exceeded(limits) else {
             return Ok(());
         };
         let is_leaving = placement.map.sets.get(&listed.from).is_none_or(|from| from.weight == 0);

@@ -88,9 +88,9 @@ impl EngineData {
         // A primary whose tier hangs or takes no values gives way, as with the disk of its log.
         let tier = self.node.tier_stats();
         let pending_ms = pending_ms.max(tier.as_ref().map_or(0, |tier| tier.hung_for.as_millis() as u64));
-        let is_full =
-            stats.disk_full || tier.is_some_and(|tier| tier.problem.is_some() && tier.hung_for.is_zero());
-        self.applying.read().and(Disk { pending_ms, is_full, ..Disk::default() })
+        let is_of_tier = !stats.disk_full && tier.as_ref().is_some_and(|tier| tier.problem.is_some());
+        let is_full = stats.disk_full || is_of_tier && tier.is_some_and(|tier| tier.hung_for.is_zero());
+        self.applying.read().and(Disk { pending_ms, is_full, is_of_tier, ..Disk::default() })
     }
 
     /// Notices when the log has no room: then no write reaches the disk that could be timed.

@@ -102,6 +102,8 @@ pub(crate) struct Memory {
     pub bytes: u64,
     pub unevictable_bytes: u64,
     pub never_evicts: bool,
+    /// With a tier: the bytes that can neither spill nor be evicted, and their limit.
+    pub kept_resident: Option<(u64, u64)>,
 }
 
 impl SetState {
@@ -159,6 +161,7 @@ impl Node {
             bytes: stats.bytes,
             unevictable_bytes: self.unevictable_bytes(&stats),
             never_evicts: self.eviction() == Eviction::NoEviction,
+            kept_resident: None,
         };
         // An incomplete member forwards its reads.
         state.reads = state.writes || !self.is_incomplete();

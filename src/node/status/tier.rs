@@ -64,10 +64,15 @@ impl Node {
         Some(("tier", status, text))
     }
 
-    /// Notes it if the tier keeps this primary from taking writes.
+    /// Adds the memory of the tier, and notes it if the tier keeps this primary from reading or writing.
     pub(super) fn judge_tier(&self, state: &mut SetState) {
-        let Some(tier) = self.tier_stats().filter(|_| state.is_primary) else { return };
+        let Some(tier) = self.tier_stats() else { return };
         let kept = if state.memory.never_evicts { tier.unspillable_bytes } else { tier.protected_bytes };
+        state.memory.kept_resident = Some((kept, tier.unspillable_max));
+        if !state.is_primary {
+            return;
+        }
+        state.reads &= tier.hung_for.is_zero();
         if let Some(problem) = tier.problem.filter(|_| tier.resident_bytes > tier.resident_target) {
             let full = Finding::new(Bad, "Writes are refused: values cannot spill to the tier.")
                 .because(problem.to_string());

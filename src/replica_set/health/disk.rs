@@ -35,6 +35,8 @@ pub(crate) struct Disk {
     pub is_full: bool,
     /// A write waits for room.
     pub awaits_room: bool,
+    /// The fault is that of the disk of its tier.
+    pub is_of_tier: bool,
 }
 
 impl Disk {
@@ -47,6 +49,7 @@ impl Disk {
             usual_ms: self.usual_ms.max(other.usual_ms),
             is_full: self.is_full || other.is_full,
             awaits_room: self.awaits_room || other.awaits_room,
+            is_of_tier: self.is_of_tier || other.is_of_tier,
         }
     }
 
@@ -70,7 +73,9 @@ impl Disk {
 
     /// What is wrong with it, to follow "the disk".
     pub fn problem(self, timing: Timing) -> Option<String> {
-        if self.is_full {
+        if self.is_of_tier {
+            Some(format!("for the tier {}", if self.is_full { "is full or refuses writes" } else { "hangs" }))
+        } else if self.is_full {
             Some("is full".to_owned())
         } else if self.pending() >= timing.election {
             Some(format!("has not completed a write for {} s", self.pending_ms.div_ceil(1000)))
@@ -138,6 +143,7 @@ impl Meter {
             usual_ms: recent.into_iter().min().unwrap_or(0),
             is_full: writes.awaits_room,
             awaits_room: writes.awaits_room,
+            is_of_tier: false,
         }
     }
 

@@ -358,8 +358,15 @@ impl Facts {
 mod tests {
     use super::*;
 
-    const WELL: Disk =
-        Disk { is_busy: false, pending_ms: 0, worst_ms: 2, usual_ms: 1, is_full: false, awaits_room: false };
+    const WELL: Disk = Disk {
+        is_busy: false,
+        pending_ms: 0,
+        worst_ms: 2,
+        usual_ms: 1,
+        is_full: false,
+        awaits_room: false,
+        is_of_tier: false,
+    };
     const HUNG: Disk = Disk { is_busy: true, pending_ms: 4000, ..WELL };
     const SLOW: Disk = Disk { worst_ms: 900, usual_ms: 800, ..WELL };
     const FULL: Disk = Disk { is_full: true, ..WELL };

@@ -27,7 +27,8 @@ pub(crate) fn judge_with_tier(facts: &Facts, tier: &TierSettings) -> Vec<Check> 
 fn disk(facts: &Facts, tier: &TierSettings) -> Check {
     let dir = tier.dir.ancestors().find(|dir| dir.exists()).unwrap_or(Path::new("."));
     if let Err(why) = probe::measure(&OsVfs, &SystemClock, dir) {
-        let remedy = "give the user of the server write access there, or choose another --tier-dir";
+        let remedy =
+            "free some space there, give the user of the server write access, or choose another --tier-dir";
         return check("tier", Verdict::Fail, format!("cannot write to {}: {why}", dir.display()), remedy);
     }
     if let Some(kind @ ("tmpfs" | "ramfs")) = host::file_system(dir).as_deref() {

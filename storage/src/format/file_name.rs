@@ -47,7 +47,7 @@ pub const LOST_AND_FOUND: &str = "lost+found";
 /// The directory of exports.
 pub const EXPORT_DIR: &str = "exports";
 /// The directory of the SSD tier. Its name says whose it is, because it may lie outside the data directory.
-pub(crate) const TIER_DIR: &str = "emberkeep-tier";
+pub const TIER_DIR: &str = "emberkeep-tier";
 /// The suffix of an unfinished file or directory.
 pub const TMP: &str = ".tmp";
 
