@@ -348,6 +348,19 @@ fn a_node_that_waits_takes_the_place_of_a_dead_one_in_any_set() {
 
 /// Regression: it joined, and evicted a sixth of the keys without a warning.
 #[test]
+fn a_set_with_a_tier_takes_no_slots_whose_keys_do_not_fit_into_its_memory() {
+    let mut cluster = Cluster::of_one();
+    let written: BTreeMap<_, _> = (0..700).map(|n| (format!("{n:0>3500}"), n.to_string())).collect();
+    written.iter().for_each(|(key, value)| cluster.put(0, key, value));
+    let small = cluster.add(free_ports(2), &["--join", &cluster.url(0), "--max-resident", "1MiB"]);
+    cluster.begin(small);
+    crate::support::wait::eventually(|| {
+        cluster.status(0)["cluster"]["problem"].to_string().contains("raise its --max-resident")
+    });
+    cluster.expect(&written);
+}
+
+#[test]
 fn a_set_that_is_too_small_for_its_share_takes_no_slots_that_do_not_fit_and_says_so() {
     let mut cluster = Cluster::of_one();
     let (count, len) = sized((300, 1000), (600, 500));
