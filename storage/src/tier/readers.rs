@@ -82,6 +82,7 @@ impl Readers {
         for _ in 0..if has_threads { THREADS } else { 0 } {
             let pool = readers.pool.clone();
             let run = move || {
+                avoid_preemption();
                 while let Some((batch, number)) = pool.next() {
                     pool.read(&batch, number)
                 }
@@ -121,6 +122,19 @@ impl Readers {
             (0..count).for_each(|number| pool.read(&batch, number));
         }
         Reads { pool, batch }
+    }
+}
+
+/// Keeps this thread from preempting a serving thread each time that it wakes, which takes a seventh of the CPU time of a cold read.
+#[cfg_attr(
+    all(target_os = "linux", target_env = "gnu"),
+    expect(unsafe_code, reason = "the call has no safe wrapper")
+)]
+fn avoid_preemption() {
+    #[cfg(all(target_os = "linux", target_env = "gnu"))]
+    {
+        // SAFETY: the call reads the parameter, and keeps no pointer. It may be refused, which changes nothing.
+        unsafe { libc::sched_setscheduler(0, libc::SCHED_BATCH, &libc::sched_param { sched_priority: 0 }) };
     }
 }
 
