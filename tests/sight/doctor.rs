@@ -41,3 +41,15 @@ fn it_prints_a_line_for_people() {
     assert!(out.contains("  sync         p50 ") && out.contains("HTTP port"), "{out}{err}");
     assert!(!missing.exists());
 }
+
+#[test]
+fn with_a_tier_it_checks_that_disk_and_the_resident_limit() {
+    let place = Place::new();
+    let data_dir = place.dir.path().to_str().unwrap();
+    let flags =
+        ["doctor", "--port", "0", "--resp-port", "0", "--data-dir", data_dir, "--max-resident", "8MiB"];
+    let (_, out, err) = run(&[&flags[..], &["--max-memory", "900TiB"]].concat(), &[]);
+    assert!(out.contains("warn  tier ") && out.contains("ok    memory "), "{out}{err}");
+    let (code, out, err) = run(&[&flags[..], &["--tier-dir", "/dev/null/tier"]].concat(), &[]);
+    assert!(code == 5 && out.contains("fail  tier         cannot write to /dev/null"), "{out}{err}");
+}
