@@ -141,7 +141,6 @@ pub(crate) struct Core {
     pub(super) inflated: InflatedCache,
     pub(super) consumer_keys: OnceLock<Chosen>,
     pub(super) removals: Removals,
-
     /// Only the files matter: the index stays empty and is never read.
     pub(super) is_archive: bool,
     pub(super) report: RecoveryReport,

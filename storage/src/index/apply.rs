@@ -63,7 +63,6 @@ impl Change {
             && let Some(large) = blob.large()
         {
             let mut items = Vec::new();
-
             let count = large.pack(0, usize::MAX, &mut items);
             Packed::new(large.data_type(), count, Items(&items)).encode(&mut value);
             put.value = &value;

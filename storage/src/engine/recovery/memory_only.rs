@@ -55,7 +55,6 @@ pub(crate) fn open(settings: Settings, components: Components) -> Result<Core> {
         inflated: Default::default(),
         consumer_keys: Default::default(),
         removals: Removals::default(),
-
         is_archive: false,
         report: RecoveryReport { created: true, ..RecoveryReport::default() },
         scope: Mutex::default(),

@@ -193,7 +193,6 @@ pub(crate) fn open(
         inflated: Default::default(),
         consumer_keys: Default::default(),
         removals: Removals::default(),
-
         is_archive,
         report: RecoveryReport { created, clock_ahead, took, warnings, ..report },
         scope: Mutex::new(scope),
