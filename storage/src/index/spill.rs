@@ -89,13 +89,14 @@ impl Index {
                 })
     }
 
-    /// Compacts a little and spills one batch, as far as they are due. Returns whether it did either.
+    /// Compacts a little and spills one batch, as far as they are due. Returns whether that has changed anything.
     ///
     /// # Errors
     /// `DiskFull`, `Io`.
     pub(crate) fn spill_step(&self) -> Result<bool> {
         let Some((tier, budget)) = self.tier() else { return Ok(false) };
-        let has_compacted = tier.pressure.failure().is_none() && self.compact(tier, USED_EIGHTHS)?;
+        let (used_before, _) = tier.file.space.used_and_live();
+        let loaded = if tier.pressure.failure().is_none() { self.compact(tier, USED_EIGHTHS)? } else { 0 };
         let mut values = Vec::new();
         for spares_used in [true, false] {
             if values.is_empty() && self.is_due(Mark::Spill) {
@@ -107,13 +108,14 @@ impl Index {
         });
         let is_full = spilled.as_ref().is_err_and(|error| error.kind() == ErrorKind::DiskFull);
         let spilled =
-            if is_full && !self.is_above(Mark::Startup) && self.compact(tier, USED_EIGHTHS_WHEN_FULL)? {
+            if is_full && !self.is_above(Mark::Startup) && self.compact(tier, USED_EIGHTHS_WHEN_FULL)? > 0 {
                 Ok(())
             } else {
                 spilled
             };
         tier.pressure.note(budget.used().resident, spilled.clone().err());
-        spilled.map(|()| has_compacted || !values.is_empty())
+        // While readers hold the emptiest extents, a step may only move the same values to another page.
+        spilled.map(|()| loaded != values.len() || tier.file.space.used_and_live().0 < used_before)
     }
 
     /// For [`spills_all`](crate::TierSettings::spills_all): spills a key that is about to be read.
@@ -176,20 +178,18 @@ impl Index {
         values
     }
 
-    /// Empties some extents if the used pages exceed this many eighths of the live values. Returns whether it has loaded a value.
-    fn compact(&self, tier: &Tier, eighths: u64) -> Result<bool> {
+    /// Empties some extents if the used pages exceed this many eighths of the live values. Returns how many values it loaded.
+    fn compact(&self, tier: &Tier, eighths: u64) -> Result<usize> {
         let (used, live) = tier.file.space.used_and_live();
         let is_due = used > live / 8 * eighths + GARBAGE_BATCHES * tier.settings.batch_len() as u64;
-        let mut victims =
+        let victims =
             std::iter::from_fn(|| tier.file.space.victim()).take(if is_due { COMPACTED_MAX } else { 0 });
         // The garbage may all be in extents that only readers still hold.
-        victims.try_fold(false, |has_loaded, extent| {
-            Ok(extent.is_sparser_than(eighths) && self.empty(tier, &extent)? || has_loaded)
-        })
+        victims.filter(|extent| extent.is_sparser_than(eighths)).map(|extent| self.empty(tier, &extent)).sum()
     }
 
-    /// Brings the values of an extent back into memory. Returns whether the index had any.
-    fn empty(&self, tier: &Tier, extent: &Arc<Extent>) -> Result<bool> {
+    /// Brings the values of an extent back into memory. Returns how many of them the index had.
+    fn empty(&self, tier: &Tier, extent: &Arc<Extent>) -> Result<usize> {
         let stubs: Vec<_> = extent
             .hashes
             .iter()
@@ -199,15 +199,15 @@ impl Index {
             })
             .collect();
         let Some(end) = stubs.iter().map(|(_, location, _)| location.range.end).max() else {
-            return Ok(false);
+            return Ok(0);
         };
-        let bytes = tier.file.read_unchecked(extent, 0..end)?;
+        let (bytes, count) = (tier.file.read_unchecked(extent, 0..end)?, stubs.len());
         for (hash, location, stub) in stubs {
             let value = &bytes[location.range.clone()];
             tier.file.check(&location, value)?;
             let value = stub.loaded(value.to_vec());
             self.lock(self.stripe_of(hash)).restore(hash, &stub, value);
         }
-        Ok(true)
+        Ok(count)
     }
 }
