@@ -1,6 +1,9 @@
 //! Damaged files in a replica set: it becomes whole without an operator, or says why it needs one.
 
-use std::{collections::BTreeMap, path::PathBuf};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::PathBuf,
+};
 
 use super::Set;
 use crate::support::{
@@ -33,7 +36,9 @@ impl Set {
             kept.retain(|path| path.to_string_lossy().contains("-damaged"));
             let is_whole = status["nodes"].as_array().is_some_and(|nodes| nodes.len() == 3)
                 && self.json(node, "/stats")["acks"] == "2/3";
-            let is_trimmed = kept.iter().all(|path| !path.ends_with("STATE-0"));
+            // Files are deleted in the order of the directory, and each healing keeps at most one.
+            let healing = |path: &PathBuf| path.to_string_lossy().split("-damaged").next().map(String::from);
+            let is_trimmed = BTreeSet::from_iter(kept.iter().map(healing)).len() == kept.len();
             if is_whole && is_trimmed { Ok(kept) } else { Err(format!("{status} {kept:?}")) }
         })
     }
