@@ -27,6 +27,8 @@ pub const MANIFESTS: [&str; 2] = ["MANIFEST-0", "MANIFEST-1"];
 pub const ROLE_FILE: &str = "ROLE";
 /// Lets the server recognise a copy of the directory. The engine does not read it.
 pub const ORIGIN_FILE: &str = "ORIGIN";
+/// The server keeps the plan of its last recovery from a disaster in this file.
+pub const RECOVERY_FILE: &str = "RECOVERY";
 /// The directory of the log.
 pub const WAL_DIR: &str = "wal";
 /// In the directory of the log: where a migration writes the new one.

@@ -224,15 +224,18 @@ impl Payload<'_> {
         match *self {
             Payload::Op(op) => of_op(op),
             Payload::Txn(ops) | Payload::Move(ops) => ops.iter().map(of_op).fold(FORMAT_VERSION, u16::max),
-            Payload::Config(bytes) if config_needs_version_2(bytes) => FORMAT_VERSION_COLLECTIONS,
+            Payload::Config(bytes) => version_of_config(bytes),
             _ => FORMAT_VERSION,
         }
     }
 }
 
-/// The server begins a configuration like this if releases of format version 1 cannot read it.
-pub(crate) fn config_needs_version_2(bytes: &[u8]) -> bool {
-    bytes.starts_with(br#"{"format":2,"#)
+/// The format version that a configuration needs. The server begins it with any version above 1.
+pub(crate) fn version_of_config(bytes: &[u8]) -> u16 {
+    match bytes.strip_prefix(br#"{"format":"#) {
+        Some([digit @ (b'2' | b'3'), b',', ..]) => (digit - b'0').into(),
+        _ => FORMAT_VERSION,
+    }
 }
 
 /// The frame kind of a single op.

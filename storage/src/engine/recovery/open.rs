@@ -244,6 +244,7 @@ fn refuse_foreign<'n>(data_dir: &Path, names: impl Iterator<Item = &'n str> + Cl
             EXPORT_DIR,
             ROLE_FILE,
             file_name::ORIGIN_FILE,
+            file_name::RECOVERY_FILE,
             file_name::TIER_DIR,
         ]
         .contains(&name)

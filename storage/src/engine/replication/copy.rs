@@ -27,11 +27,11 @@ use crate::{
     },
     error::{Error, ErrorKind, Result},
     format::{
+        FORMAT_VERSION, FORMAT_VERSION_COLLECTIONS,
         checksum::Salt,
         file_name::{self, COPY, SNAP_DIR},
         frame,
         manifest::{Manifest, SnapshotMeta},
-        payload::config_needs_version_2,
         payload::{self, Payload},
         snapshot::SnapshotEntry,
     },
@@ -400,8 +400,7 @@ impl SnapshotCopy {
     pub fn finish(self, progress: &dyn Fn(Progress)) -> Result<Position> {
         assert!(self.missing().is_none(), "finished before the copy was complete");
         match self.verify() {
-            Ok(false) => {}
-            Ok(true) => self.core.upgrade_format()?,
+            Ok(version) => self.core.upgrade_format_to(version)?,
             Err(e) => return self.discard().and(Err(e)),
         }
         if self.core.is_archive {
@@ -412,14 +411,15 @@ impl SnapshotCopy {
         Ok(self.core.wal.last_position())
     }
 
-    /// Returns whether it needs format version 2.
-    fn verify(&self) -> Result<bool> {
+    /// Returns the format version that it needs.
+    fn verify(&self) -> Result<u16> {
         let mut has_collections = false;
         for group in 0..self.meta.groups.len() {
             let mut each = |entry: SnapshotEntry<'_>| has_collections |= entry.put.type_tag != 0;
             self.core.read_group(&self.dir, &self.meta, group, &mut each, &mut |_| self.core.check_open())?;
         }
-        Ok(has_collections || config_needs_version_2(&self.meta.config.bytes))
+        let of_entries = if has_collections { FORMAT_VERSION_COLLECTIONS } else { FORMAT_VERSION };
+        Ok(of_entries.max(payload::version_of_config(&self.meta.config.bytes)))
     }
 
     fn discard(&self) -> Result<()> {
