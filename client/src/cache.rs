@@ -60,6 +60,7 @@ pub(crate) struct Shared {
 pub struct Builder {
     urls: String,
     api_key: Option<String>,
+    zone: Option<String>,
     /// `None`: values are not encrypted.
     keys: Option<Vec<EncryptionKey>>,
 }
@@ -68,6 +69,12 @@ impl Builder {
     /// Sends this API key with each request.
     pub fn api_key(self, api_key: impl Into<String>) -> Builder {
         Builder { api_key: Some(api_key.into()), ..self }
+    }
+
+    /// Names the zone of this application, as `--zone` does for a server. The reads of [`Cache::with_replicas`] prefer its nodes.
+    /// If they have no vote, their values are as old as the last contact between the zones.
+    pub fn zone(self, zone: impl Into<String>) -> Builder {
+        Builder { zone: Some(zone.into()), ..self }
     }
 
     /// Encrypts all values in the application, with the first of these keys. All of the keys decrypt: to replace a key, put the
@@ -99,7 +106,7 @@ impl Builder {
         }
         let seed = getrandom::u64().map_err(|e| invalid(format!("the system has no random numbers: {e}")))?;
         let shared = Shared {
-            router: Router::new(Directory::new(seeds, self.api_key), seed),
+            router: Router::new(Directory::new(seeds, self.api_key).in_zone(self.zone), seed),
             seal: Seal::new(self.keys.unwrap_or_default()),
         };
         let terms =
@@ -120,7 +127,7 @@ impl Cache {
 
     /// As [`new`](Self::new), with an API key or encryption.
     pub fn builder(urls: &str) -> Builder {
-        Builder { urls: urls.to_owned(), api_key: None, keys: None }
+        Builder { urls: urls.to_owned(), api_key: None, zone: None, keys: None }
     }
 
     /// The maximum time of a request, with all attempts. Default 2 s; longer than a year counts as a year.

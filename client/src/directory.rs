@@ -43,6 +43,8 @@ pub(crate) struct Directory {
     /// The nodes that the application has named.
     seeds: Vec<Address>,
     api_key: Option<String>,
+    /// The zone of the application.
+    zone: Option<String>,
     nodes: Mutex<HashMap<Address, Arc<Node>>>,
     known: Mutex<Known>,
     /// Held while the map is fetched.
@@ -61,7 +63,11 @@ struct Known {
 impl Directory {
     pub(crate) fn new(seeds: Vec<Address>, api_key: Option<String>) -> Directory {
         let (nodes, known, learning, probe_results) = Default::default();
-        Directory { seeds, api_key, nodes, known, learning, probe_results }
+        Directory { seeds, api_key, zone: None, nodes, known, learning, probe_results }
+    }
+
+    pub(crate) fn in_zone(self, zone: Option<String>) -> Directory {
+        Directory { zone, ..self }
     }
 
     /// The nodes that the application has named.
@@ -238,7 +244,7 @@ impl Directory {
             return Ok((Map::of_replication(&report, asked), report.primary(asked)));
         }
         let status: Status = json(reply)?;
-        Ok((Map::of_status(status, asked), None))
+        Ok((Map::of_status(status, asked, self.zone.as_deref()), None))
     }
 
     async fn get(&self, from: &Address, path: &'static str) -> Result<Reply> {

@@ -20,6 +20,8 @@ pub(crate) struct Set {
     /// The primary first, if one is known.
     pub(crate) nodes: Vec<Address>,
     pub(crate) has_primary: bool,
+    /// The nodes that reads avoid: those outside the zone of this client, or else those without a vote, which may be far behind.
+    pub(crate) far: Vec<Address>,
 }
 
 /// All sets, and the set of each slot.
@@ -42,7 +44,8 @@ pub(crate) struct Status {
 #[derive(Debug, Deserialize)]
 struct Member {
     id: String,
-    url: String,
+    #[serde(flatten)]
+    node: Node,
 }
 
 #[derive(Debug, Deserialize)]
@@ -61,6 +64,8 @@ struct Listed {
 #[derive(Debug, Deserialize)]
 struct Node {
     url: String,
+    zone: Option<String>,
+    votes: Option<bool>,
 }
 
 /// `GET /v1/replication`.
@@ -80,16 +85,25 @@ impl Replication {
 
 impl Map {
     /// The map that a member of a replica set or a cluster reports. Addresses may be relative to the node that was `asked`.
-    pub(crate) fn of_status(status: Status, asked: &Address) -> Map {
+    pub(crate) fn of_status(status: Status, asked: &Address, zone: Option<&str>) -> Map {
         let address = |url: &str| Address::named(url, asked.host()).ok();
+        let far = |nodes: Vec<&Node>| {
+            let is_near = |node: &Node| zone.is_some() && node.zone.as_deref() == zone;
+            let has_near = nodes.iter().any(|node| is_near(node));
+            let far = nodes
+                .into_iter()
+                .filter(|node| if has_near { !is_near(node) } else { node.votes == Some(false) });
+            far.filter_map(|node| address(&node.url)).collect()
+        };
         let (members, primary) = (status.nodes, status.primary);
         // A node learns a new primary of its own set at once, and one of another set later.
         let first = members.iter().filter(|member| Some(&member.id) == primary.as_ref());
         let others = members.iter().filter(|member| Some(&member.id) != primary.as_ref());
         let own = Set {
             number: status.cluster.as_ref().map(|cluster| cluster.own),
-            nodes: first.chain(others).filter_map(|member| address(&member.url)).collect(),
+            nodes: first.chain(others).filter_map(|member| address(&member.node.url)).collect(),
             has_primary: primary.is_some(),
+            far: far(members.iter().map(|member| &member.node).collect()),
         };
         let Some(cluster) = status.cluster else { return Map { sets: vec![own], slots: vec![] } };
         let mut slots = vec![0; usize::from(SLOTS)];
@@ -104,6 +118,7 @@ impl Map {
                 number: Some(listed.number),
                 nodes: listed.nodes.iter().filter_map(|node| address(&node.url)).collect(),
                 has_primary: true,
+                far: far(listed.nodes.iter().collect()),
             },
         };
         Map { sets: cluster.sets.iter().map(set).collect(), slots }
@@ -115,7 +130,10 @@ impl Map {
         let first = report.primary(asked);
         let nodes =
             first.into_iter().chain([asked.clone()]).chain(report.replicas.iter().filter_map(address));
-        Map { sets: vec![Set { number: None, nodes: nodes.collect(), has_primary: true }], slots: vec![] }
+        Map {
+            sets: vec![Set { number: None, nodes: nodes.collect(), has_primary: true, far: vec![] }],
+            slots: vec![],
+        }
     }
 
     /// The set that has a slot. `None` only if the map is empty.
@@ -160,7 +178,7 @@ mod tests {
     }
 
     fn map(status: &str) -> Map {
-        Map::of_status(serde_json::from_str(status).unwrap(), &address("10.0.0.1:8080"))
+        Map::of_status(serde_json::from_str(status).unwrap(), &address("10.0.0.1:8080"), None)
     }
 
     const CLUSTER: &str = r#"{"primary":"b","term":7,"nodes":[
@@ -211,6 +229,19 @@ mod tests {
         assert_eq!(corrected.set_of(5).unwrap().nodes, ["d:1", "c:1"].map(address));
         assert_eq!(corrected.set_of(6), map.set_of(6), "the others stay");
         assert_eq!(map.corrected(5, &address("unknown:1")), None);
+    }
+
+    #[test]
+    fn reads_stay_in_the_zone_of_the_client_or_else_with_the_voters() {
+        let status = r#"{"primary":"a","nodes":[{"id":"a","url":"a:1","zone":"east","votes":true},{"id":"b","url":"b:1","zone":"west","votes":false}]}"#;
+        for (zone, far) in
+            [(Some("west"), "a:1"), (Some("east"), "b:1"), (Some("north"), "b:1"), (None, "b:1")]
+        {
+            assert_eq!(
+                Map::of_status(serde_json::from_str(status).unwrap(), &address("a:1"), zone).sets[0].far,
+                [address(far)]
+            );
+        }
     }
 
     /// A status comes from a network.

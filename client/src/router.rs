@@ -246,7 +246,10 @@ impl Router {
         let any_answers = readers != Readers::Primary;
         let mut own: Vec<&Address> = set.iter().flat_map(|set| &set.nodes).collect();
         if any_answers {
-            self.put_better_first(&mut own);
+            let is_far = |node: &&Address| set.is_some_and(|set| set.far.contains(node));
+            own.sort_by_key(is_far);
+            let near = own.partition_point(|node| !is_far(node));
+            self.put_better_first(&mut own[..near]);
         }
         let has_primary = set.is_some_and(|set| set.has_primary);
         let own = own.iter().enumerate().map(|(at, node)| (*node, any_answers || at == 0 && has_primary));
