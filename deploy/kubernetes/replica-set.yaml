@@ -111,6 +111,10 @@ spec:
             - name: NAMESPACE
               valueFrom:
                 fieldRef: { fieldPath: metadata.namespace }
+            # Kubernetes 1.35 copies this label from the machine to the pod. Without it the node has no zone.
+            - name: EMBERKEEP_ZONE
+              valueFrom:
+                fieldRef: { fieldPath: "metadata.labels['topology.kubernetes.io/zone']" }
             # Resolves in every namespace, whatever the domain of the cluster is.
             - { name: DOMAIN, value: emberkeep-nodes.$(NAMESPACE).svc }
             - { name: SCHEME, value: http }

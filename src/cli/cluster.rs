@@ -12,13 +12,13 @@ use emberkeep_storage::{Components, Settings, holds_data, vfs::Vfs, vfs::os::OsV
 
 use super::{exit::Failed, node::print};
 use crate::{
-    node::role::Decision,
     node::{
         error::{Code, Error, Result},
-        role::origin::Origin,
+        role::{Decision, origin::Origin},
     },
+    placement::zones::parse_zone,
     replica_set,
-    tool::cluster,
+    tool::{cluster, zones},
 };
 
 const ABOUT: &str = "\
@@ -33,6 +33,9 @@ Examples:
   emberkeep cluster transfer cache3
   emberkeep cluster weight 2 0
   emberkeep cluster upgrade --to 3
+  emberkeep cluster zones --primary east --voting east
+  emberkeep cluster switch west
+  emberkeep cluster recover --zone west --url http://west1:8080
 
 Exit codes of status:
   0 every set takes writes   1 a set takes none
@@ -108,15 +111,39 @@ enum Cluster {
         #[arg(long, value_name = "VERSION")]
         to: Option<u16>,
     },
-    /// Recover when most nodes are lost for good: makes the directory of a stopped node independent of its replica
-    /// set.
+    /// Choose the zones that vote, and the one in which the primaries belong. Without flags, show the setting.
+    Zones {
+        /// Zone of the primaries [default: any]
+        #[arg(long, value_name = "ZONE", value_parser = parse_zone)]
+        primary: Option<String>,
+        /// Zones that vote, separated by commas. The members of the others only follow [default: all]
+        #[arg(long, value_name = "ZONES", value_delimiter = ',', value_parser = parse_zone)]
+        voting: Vec<String>,
+        /// Let all zones vote and lead
+        #[arg(long, conflicts_with_all = ["primary", "voting"])]
+        reset: bool,
+    },
+    /// Move the primaries to another zone, and the votes too if it has none. No write is lost.
+    Switch {
+        /// The new zone of the primaries
+        #[arg(value_parser = parse_zone)]
+        zone: String,
+    },
+    /// Recover when most voters are lost for good: continue with the members of one zone, or make the directory of a stopped
+    /// node independent of its replica set.
     Recover {
         /// Data directory of the stopped node
-        #[arg(long, value_name = "DIR")]
-        data_dir: PathBuf,
+        #[arg(long, value_name = "DIR", required_unless_present = "zone", requires = "accept_data_loss")]
+        data_dir: Option<PathBuf>,
+        /// Zone that has survived; --url names a node there. Without --accept-data-loss it only shows what would be kept
+        #[arg(long, value_parser = parse_zone, conflicts_with = "data_dir")]
+        zone: Option<String>,
         /// Confirm that acknowledged writes are lost if only the lost nodes had them
-        #[arg(long, required = true)]
+        #[arg(long)]
         accept_data_loss: bool,
+        /// Recover a cluster although most members of one of its sets in that zone do not answer
+        #[arg(long, conflicts_with = "data_dir")]
+        allow_missing: bool,
     },
     /// Let a restored or copied directory replace its original, from its next startup on. Stop the original first.
     Attach {
@@ -155,7 +182,13 @@ pub(super) fn run(flags: ClusterFlags) -> Result<ExitCode, Failed> {
         Cluster::Weight { set, weight } => cluster::weigh(&url, set, weight),
         Cluster::Forget { set, .. } => cluster::forget(&url, set),
         Cluster::Upgrade { to } => cluster::upgrade(&url, to),
-        Cluster::Recover { data_dir, .. } => recover(data_dir),
+        Cluster::Zones { primary: None, voting, reset: false } if voting.is_empty() => zones::show(&url),
+        Cluster::Zones { primary, voting, .. } => zones::set(&url, primary.as_deref(), &voting),
+        Cluster::Switch { zone } => zones::switch(&url, &zone),
+        Cluster::Recover { zone: Some(zone), accept_data_loss, allow_missing, .. } => {
+            zones::recover(&url, &zone, accept_data_loss, allow_missing)
+        }
+        Cluster::Recover { data_dir, .. } => recover(data_dir.expect("clap requires it without a zone")),
         Cluster::Attach { data_dir } => mark(
             &data_dir,
             &Origin::Attached,

@@ -20,7 +20,7 @@ const SECTIONS: [(&str, &str); 8] = [
     ),
     (
         "Replication and clusters",
-        "replica-of peers join replace-after heal-interval node-id sentinel-name sentinel-port election-timeout min-write-level redis-cluster discard-after \
+        "replica-of peers join replace-after heal-interval node-id zone sentinel-name sentinel-port election-timeout min-write-level redis-cluster discard-after \
          default-read-level advertise advertise-resp replica-log",
     ),
     ("Scripts", "scripts script-time script-memory"),

@@ -101,6 +101,7 @@ pub(super) fn run(
         crate::tool::backup::check_restored(&settings.engine.data_dir)?;
     }
     let loading = Arc::<http::Loading>::default();
+    more.zone.iter().for_each(|zone| loading.greeting.set_zone(zone));
     let recovering = answer_while_recovering(
         &listener,
         resp_listener.as_ref(),
@@ -158,6 +159,7 @@ pub(super) fn run(
     runtime.spawn(sample_traffic(node.clone()).boxed());
     runtime.spawn(reload::on_hangup(hangups, node.clone(), (read, more.clone()), reread).boxed());
     node.set_names(names);
+    more.zone.iter().for_each(|zone| node.greeting().set_zone(zone));
     format::begin(&node, seat.as_ref(), (more.new_format, settings.peers.join.is_some()), key.as_ref())?;
     more.resp.notifications.iter().for_each(|letters| node.start_notifications(letters));
     node.resume_inherited();
@@ -234,7 +236,7 @@ pub(super) fn run(
     });
     jobs.into_iter().for_each(|jobs| jobs.wait(JOBS_DEADLINE));
     if restarts {
-        tracing::error!("this member cannot restart itself, and heals at its next start: {}", restart());
+        tracing::error!("this member cannot restart itself, so start it again: {}", restart());
     }
     closed?;
     match fsync {
@@ -301,7 +303,7 @@ fn stop(ports: Vec<Port>) -> Vec<Jobs> {
 }
 
 /// Serves until a signal or a halted log. Running requests finish, or are cut off at the drain deadline. Returns
-/// background jobs that may still run, and whether the server must start again to heal.
+/// background jobs that may still run, and whether the server must start again.
 async fn serve(
     listener: TcpListener,
     redis: Redis,
@@ -354,6 +356,7 @@ async fn serve(
         [notify::follow_set(node.clone()).boxed(), node.clone().log_verdicts().boxed()].map(tokio::spawn);
     let (why, restarts) = tokio::select! {
         signal = signals.next() => (signal, false),
+        () = node.until_restart_is_requested() => ("this member restarts after a recovery", true),
         _ = node.halted(settings.halt_grace) => match node.must_heal() {
             true => ("this member restarts to heal", true),
             false => ("the log has stopped", false),

@@ -28,6 +28,7 @@ use crate::{
         error::{Error, Result},
         upgrade::FORMAT_MAX,
     },
+    placement::zones::parse_zone,
     replica_set::timing::Timing,
     resp,
 };
@@ -205,6 +206,9 @@ struct PeerFlags {
     /// Name of this node in its replica set [default: its host and port]
     #[arg(long, value_name = "NAME")]
     node_id: Option<String>,
+    /// Data centre or availability zone of this node; `cluster zones` chooses those that vote and lead. Empty means none
+    #[arg(long, value_name = "NAME", value_parser = |name: &str| if name.is_empty() { Ok(String::new()) } else { parse_zone(name) })]
+    zone: Option<String>,
     /// Name by which Redis Sentinel clients ask for the primary of the replica set; use the same on all nodes
     /// [default: mymaster]
     #[arg(long, value_name = "NAME")]
@@ -334,6 +338,7 @@ const HEAL_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 pub(super) struct MoreSettings {
     pub timing: Timing,
     pub heal_interval: Option<Duration>,
+    pub zone: Option<String>,
     /// The newest format with which a new data set begins.
     pub new_format: u16,
     /// `--min-write-level one`.
@@ -371,6 +376,7 @@ impl ServeFlags {
         MoreSettings {
             timing,
             heal_interval: self.peers.heal_interval.map_or(Some(HEAL_INTERVAL), |SpanOrNone(span)| span),
+            zone: self.peers.zone.clone().filter(|zone| !zone.is_empty()),
             new_format: self.peers.format_version.unwrap_or(FORMAT_MAX),
             allows_one: self.peers.min_write_level == Some(WriteLevelFlag::One),
             reads_locally: self.peers.default_read_level == Some(ReadLevelFlag::One),

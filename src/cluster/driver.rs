@@ -414,6 +414,7 @@ impl Cluster {
                         listed.from
                     );
                     cluster.end_coming().await;
+                    cluster.tell_old_set(&placement, &listed).await;
                     tokio::time::sleep(PAUSE).await;
                     if error.code() == Code::CacheFull {
                         timeout(SHORTAGE_PAUSE, cluster.until_resized(&placement)).await.ok();

@@ -23,7 +23,8 @@ use tokio::{
 use super::{
     hints::{Hint, Hints},
     message::{
-        ASK, GOSSIP, NEXT_PIECE, Named, NextPiece, Piece, Reply, Request, STATE, UNSUPPORTED, decode, encode,
+        ASK, GOSSIP, NEXT_PIECE, Named, NextPiece, Piece, RECOVER, Reply, Request, STATE, UNSUPPORTED,
+        decode, encode,
     },
     rivals,
     sets::{Transport, ask, check_reachable},
@@ -261,7 +262,8 @@ impl Cluster {
                 }
                 Request::Freeze(id) => self.freeze(id).await,
                 Request::Inherit => self.node.inheritance().map(Reply::Inheritance),
-                Request::Spare => Ok(Reply::Spare(self.give_spare())),
+                Request::Spare => Ok(Reply::Spare(self.give_spare(None).await)),
+                Request::SpareIn(zone) => Ok(Reply::Spare(self.give_spare(Some(&zone)).await)),
                 Request::Upgrade => Ok(Reply::upgraded(self.node.upgrade_format().await)),
                 Request::UpgradeTo(version) => {
                     Ok(Reply::upgraded(self.node.upgrade_format_to(version).await))
@@ -586,6 +588,9 @@ impl Respond for Visitor {
                 }
                 NEXT_PIECE => self.cluster.next_piece(NextPiece::decode(request)?).await,
                 GOSSIP => return self.cluster.hints.receive(request).map(|()| vec![]),
+                RECOVER => {
+                    self.cluster.take_recovery_step(decode(&request)?).await.map(|survivor| encode(&survivor))
+                }
                 STATE => Ok(encode(&self.cluster.node.set_state())),
                 // A newer release may have more requests.
                 _ => return Err(format!("{UNSUPPORTED}, kind={kind}")),

@@ -21,6 +21,8 @@ pub(super) const NEXT_PIECE: u8 = 2;
 pub(super) const GOSSIP: u8 = 3;
 /// Asks any node for its `SetState`, in JSON. Releases up to 23ada547 refuse it.
 pub(super) const STATE: u8 = 4;
+/// Asks any member to take a `RecoveryStep`, and is answered with a `Survivor`, both in JSON.
+pub(super) const RECOVER: u8 = 5;
 
 /// Begins the refusal of an unknown kind, in every release.
 pub(super) const UNSUPPORTED: &str = "this release does not support this request";
@@ -75,6 +77,8 @@ pub(super) enum Request {
     Inherit,
     /// Asks a set to upgrade to a later version. They cannot decode this either.
     UpgradeTo(u16),
+    /// As [`Spare`](Self::Spare), for a node in this zone. Nor can they decode this.
+    SpareIn(String),
 }
 
 #[derive(Debug, Serialize, Deserialize)]

@@ -14,6 +14,7 @@
 //! | `hints`, `gossip` | which nodes answer, and their load |
 //! | `survey` | whether the other sets work |
 //! | `spares` | replaces a dead node with one that waits |
+//! | `zones`, `recovery` | the operator's commands for zones, and for the loss of one |
 //!
 //! Only primaries do this work, except for gossip. Their decisions are in their logs, so a new primary continues where the last
 //! one has stopped. An interrupted move is cancelled, and planned again.
@@ -24,6 +25,7 @@ mod gossip;
 mod handlers;
 mod hints;
 mod message;
+mod recovery;
 mod rivals;
 mod room;
 mod sets;
@@ -33,5 +35,6 @@ mod survey;
 #[cfg(test)]
 mod tests;
 mod upgrade;
+mod zones;
 
 pub use self::{driver::start, handlers::Cluster, hints::Hint, message::PROTOCOL};

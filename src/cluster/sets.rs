@@ -9,13 +9,14 @@ use std::{
 
 use bytes::Bytes;
 use emberkeep_client::{Address, PeerKey};
-use futures_util::{StreamExt, stream::FuturesUnordered};
+use futures_util::{StreamExt, future::BoxFuture, stream::FuturesUnordered};
 
-use super::message::{ASK, Reply, Request, STATE, decode, encode};
+use super::message::{ASK, RECOVER, Reply, Request, STATE, decode, encode};
 use crate::{
     node::{
         error::{Code, Error, Result},
         replication::Advertised,
+        zones::ZONE_FIELD,
     },
     replica_set::link::{Link, LinkError},
     replication::{
@@ -46,6 +47,11 @@ pub(super) trait Transport: Send + Sync {
 
     /// Asks a node for its status.
     fn status(&self, of: &Address) -> Probed;
+
+    /// Asks a spare for its zone. `own` is the address of the caller.
+    fn zone(&self, _of: &Address, _own: &str) -> BoxFuture<'static, Option<String>> {
+        Box::pin(async { None })
+    }
 }
 
 /// Connections to other nodes.
@@ -70,10 +76,19 @@ impl Transport for Links {
         Box::pin(async move {
             let answer = link.call(kind, request, within).await;
             // After a partition, TCP would wait long before it sends again.
-            if kind == STATE && matches!(answer, Err(LinkError::Lost(_))) {
+            if matches!(kind, STATE | RECOVER) && matches!(answer, Err(LinkError::Lost(_))) {
                 link.reset();
             }
             answer.map_err(|why| why.to_string())
+        })
+    }
+
+    fn zone(&self, of: &Address, own: &str) -> BoxFuture<'static, Option<String>> {
+        let (peer, own) = (Peer::new(of.clone(), self.key.clone()), own.to_owned());
+        Box::pin(async move {
+            let hello: serde_json::Value =
+                tokio::time::timeout(STATUS_MAX, peer.greet(&own, true)).await.ok()?.ok()?;
+            hello[ZONE_FIELD].as_str().map(str::to_owned)
         })
     }
 

@@ -9,6 +9,9 @@
 //! 5  let the first set complete the move        this set serves the slots
 //! ```
 //!
+//! Zones without votes must have the copy before steps 3 and 5. Otherwise the old set's deletes could reach them first, and a
+//! recovery there would find the keys in neither set.
+//!
 //! If a step fails, or this primary dies, the move is cancelled unless it was completed, and the old set serves the slots again.
 //! Every attempt begins at step 0, also if this set has evicted the copy of a collection whose edits arrive.
 
@@ -43,6 +46,14 @@ const PIECE_MAX: Duration = Duration::from_secs(10);
 /// When a piece is shorter than this, the slots are frozen.
 const NEARLY: usize = 64 << 10;
 
+/// How long the zones without votes may take for one answer, and how often they are asked again.
+const REMOTE_ANSWER_MAX: Duration = Duration::from_secs(5);
+const REMOTE_RETRY_PAUSE: Duration = Duration::from_millis(500);
+/// A move that has begun waits this long for them, and then begins again.
+const REMOTE_OUTAGE_MAX: Duration = Duration::from_secs(600);
+/// How long they may take for the last changes. No set serves the slots meanwhile.
+const REMOTE_FROZEN_MAX: Duration = Duration::from_millis(1200);
+
 /// The result of a move.
 #[derive(Debug, Default)]
 pub(super) struct Taken {
@@ -64,6 +75,7 @@ struct Fetched {
 impl Cluster {
     /// Carries out a move to this set. When this returns without an error, this set serves the slots, also after a crash.
     pub(super) async fn take(&self, placement: &Placement, id: u64) -> Result<Taken> {
+        self.until_remote_is_current(id).await?;
         // An earlier attempt may have asked to complete the move, without getting the answer.
         self.consult(placement, &Request::Restart(id)).await?;
         let placement = &*self.placement()?;
@@ -88,15 +100,35 @@ impl Cluster {
         let begun = Instant::now();
         self.receive(placement, id, listed, &source, &mut taken).await?;
         taken.frozen = begun.elapsed();
-        // Otherwise the old set learns it only with its next report, and its clients wait until then.
-        if let Some(common) = self.node.common().await? {
-            let told =
-                ask(&*self.transport, old, Some(&placement.map.cluster), &Request::Learn(common)).await;
-            if let Err(error) = told {
-                tracing::debug!("the old set of a move does not know yet that it is complete: {error}");
-            }
-        }
+        self.tell_old_set(placement, listed).await;
         Ok(taken)
+    }
+
+    /// Otherwise the old set learns the end of a move only with its next report, and its clients wait until then.
+    pub(super) async fn tell_old_set(&self, Placement { map, .. }: &Placement, listed: &Move) {
+        if let Ok(Some(common)) = self.node.common().await
+            && let Err(error) =
+                ask(&*self.transport, map.nodes(listed.from), Some(&map.cluster), &Request::Learn(common))
+                    .await
+        {
+            tracing::debug!("the old set of a move does not know yet that it has ended: {error}");
+        }
+    }
+
+    async fn sync_remote(&self, within: Duration) -> Result<()> {
+        let Some(set) = self.node.zoned_set() else { return Ok(()) };
+        set.sync_remote(within).await
+    }
+
+    /// Pauses a move while a zone without votes is cut off or behind. Health says so meanwhile.
+    async fn until_remote_is_current(&self, id: u64) -> Result<()> {
+        while let Err(error) = self.sync_remote(REMOTE_ANSWER_MAX).await {
+            if !self.placement()?.map.moves.contains_key(&id) {
+                return Err(error);
+            }
+            tokio::time::sleep(REMOTE_RETRY_PAUSE).await;
+        }
+        Ok(())
     }
 
     /// Steps 3 to 5: lets the old set freeze the slots, copies the last changes, and completes the move.
@@ -123,6 +155,7 @@ impl Cluster {
         self.number_above(Lsn(last)).await?;
         // Synced whatever `--fsync` says, because the old set will delete its copy.
         self.node.engine().sync().await.map_err(Error::from_commit)?;
+        self.sync_remote(REMOTE_FROZEN_MAX).await?;
         self.consult(placement, &Request::Complete(id)).await?;
         let now = self.node.placement();
         let is_ours = now.as_ref().is_some_and(|now| {
@@ -159,17 +192,34 @@ impl Cluster {
                 piece = stored.and(next)?;
             }
             self.store(placement, piece, taken).await?;
-            // A slow store makes the last piece stale. Copy the changes since then now, not while the slots are frozen.
-            let reached = loop {
-                if let (reached @ 1.., ..NEARLY) = self.copy_piece(placement, &node.http, id, taken).await? {
-                    break reached;
-                }
-            };
-            // Begins a new term if necessary, while the old set still serves the slots.
-            self.number_above(Lsn(reached)).await?;
+            self.catch_up(placement, &node.http, id, taken).await?;
             return Ok(node.http.clone());
         }
         Err(last)
+    }
+
+    /// A slow store, or a slow zone, makes the last piece stale. Copies the changes since then now, not while the slots are frozen.
+    async fn catch_up(
+        &self,
+        placement: &Placement,
+        from: &Address,
+        id: u64,
+        taken: &mut Taken,
+    ) -> Result<()> {
+        loop {
+            if let (reached @ 1.., ..NEARLY) = self.copy_piece(placement, from, id, taken).await? {
+                // Begins a new term if necessary, while the old set still serves the slots.
+                self.number_above(Lsn(reached)).await?;
+                if self.sync_remote(REMOTE_FROZEN_MAX).await.is_ok() {
+                    return Ok(());
+                }
+                // The old set keeps its log for this move, so the wait has an end.
+                let late = |_| Error::new(Code::Behind, "a zone without votes has not received the copy");
+                tokio::time::timeout(REMOTE_OUTAGE_MAX, self.until_remote_is_current(id))
+                    .await
+                    .map_err(late)??;
+            }
+        }
     }
 
     /// Copies the next piece. Returns the LSN as in [`Piece`], and the length of the entries.

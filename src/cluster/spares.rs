@@ -13,11 +13,16 @@ use std::{
 use emberkeep_client::Address;
 use tokio::{task::JoinHandle, time::Instant};
 
+use futures_util::future::join_all;
+
 use super::{
     handlers::Cluster,
     message::{Reply, Request},
 };
-use crate::{node::error::Result, placement::FIRST};
+use crate::{
+    node::error::Result,
+    placement::{FIRST, zones::ZoneState},
+};
 
 /// A spare that was offered to one set is not offered to another one for this time.
 const GIVEN_FOR: Duration = Duration::from_secs(600);
@@ -46,25 +51,30 @@ impl Cluster {
         for name in silent {
             losses.silent.entry(name).or_insert_with(Instant::now);
         }
-        let dead = losses.silent.iter().find(|(_, since)| since.elapsed() > after);
         let is_busy = losses.replacing.as_ref().is_some_and(|replacing| !replacing.is_finished());
-        let (Some((name, _)), false) = (dead, is_busy) else { return Ok(()) };
-        if losses.tried_at.is_some_and(|at| at.elapsed() < PAUSE) {
+        if is_busy || losses.tried_at.is_some_and(|at| at.elapsed() < PAUSE) {
+            return Ok(());
+        }
+        let dead: Vec<&String> =
+            losses.silent.iter().filter(|(_, since)| since.elapsed() > after).map(|(name, _)| name).collect();
+        if dead.is_empty() {
             return Ok(());
         }
         losses.tried_at = Some(Instant::now());
         // Retries with the same spare: an earlier attempt may have added it already.
-        let again = losses.chosen.take_if(|(dead, ..)| dead == name).filter(|(.., tries)| *tries < TRIES_MAX);
-        let (spare, tries) = match again {
-            Some((_, spare, tries)) => (Some(spare), tries),
-            None => (self.find_spare().await?, 0),
-        };
-        let Some(spare) = spare else { return Ok(()) };
+        let mut chosen =
+            losses.chosen.take().filter(|(name, _, tries)| dead.contains(&name) && *tries < TRIES_MAX);
+        for name in dead {
+            if chosen.is_none() {
+                chosen = self.spare_for(name).await?.map(|spare| (name.clone(), spare, 0));
+            }
+        }
+        let Some((name, spare, tries)) = chosen else { return Ok(()) };
         losses.chosen = Some((name.clone(), spare.clone(), tries + 1));
         tracing::warn!(
             "a spare takes the place of a node that has not answered for {after:?}, node={name} spare={spare}"
         );
-        let (members, name) = (members.clone(), name.clone());
+        let members = members.clone();
         losses.replacing = Some(tokio::spawn(async move {
             match members.own().add(spare.clone(), Some(name.clone())).await {
                 Ok(()) => tracing::info!("{spare} has taken the place of {name}"),
@@ -74,15 +84,30 @@ impl Cluster {
         Ok(())
     }
 
-    async fn find_spare(&self) -> Result<Option<Address>> {
+    /// Prefers the zone of the dead member. If only some zones vote, no other will do.
+    async fn spare_for(&self, name: &str) -> Result<Option<Address>> {
+        let view = self.node.set_view();
+        let ZoneState { policy, members } = &view.state.zones;
+        let dead = members.iter().find(|member| member.name == name || member.uid == name);
+        if let Some(zone) = dead.and_then(|dead| dead.zone.as_deref()) {
+            let near = self.find_spare(Some(zone)).await;
+            if matches!(near, Ok(Some(_))) || !policy.voting.is_empty() {
+                return near;
+            }
+        }
+        self.find_spare(None).await
+    }
+
+    async fn find_spare(&self, zone: Option<&str>) -> Result<Option<Address>> {
         match self.node.placement().filter(|placement| !placement.is_awaited()) {
             Some(placement) if placement.own != FIRST => {
-                match self.ask_first(&placement, &Request::Spare).await? {
+                let request = zone.map_or(Request::Spare, |zone| Request::SpareIn(zone.to_owned()));
+                match self.ask_first(&placement, &request).await? {
                     Reply::Spare(spare) => Ok(spare),
                     _ => Ok(None),
                 }
             }
-            _ => Ok(self.give_spare()),
+            _ => Ok(self.give_spare(zone).await),
         }
     }
 
@@ -103,11 +128,16 @@ impl Cluster {
         all.map(|spare| (spare.to_string(), spare)).collect::<BTreeMap<_, _>>().into_values().collect()
     }
 
-    /// A spare that was not offered to a set lately.
-    pub(super) fn give_spare(&self) -> Option<Address> {
+    /// A spare that was not offered to a set lately, in this zone if one is named.
+    pub(super) async fn give_spare(&self, zone: Option<&str>) -> Option<Address> {
+        let if_there = async |spare: Address| {
+            (zone.is_none() || self.transport.zone(&spare, &self.node.names().http).await.as_deref() == zone)
+                .then_some(spare)
+        };
+        let spares = join_all(self.spares().into_iter().map(if_there)).await;
         let mut given = self.given.lock().unwrap_or_else(PoisonError::into_inner);
         given.retain(|_, at| at.elapsed() < GIVEN_FOR);
-        let spare = self.spares().into_iter().find(|spare| !given.contains_key(&spare.to_string()))?;
+        let spare = spares.into_iter().flatten().find(|spare| !given.contains_key(&spare.to_string()))?;
         given.insert(spare.to_string(), Instant::now());
         Some(spare)
     }

@@ -6,6 +6,8 @@
 //!
 //! The sets have one node each: how several nodes of a set agree is tested in `replica_set::tests::simulation`.
 
+mod zones;
+
 use std::{
     collections::BTreeMap,
     sync::{

@@ -8,7 +8,7 @@ use axum::{extract::Request as HttpRequest, http::Method, response::Response};
 use super::{
     admin::{
         api_keys, cluster, config, durability, exports, history, hot_keys, metrics, probes, replica_set,
-        replication, snapshots, stats, status,
+        replication, snapshots, stats, status, zones,
     },
     api::{batch, compat, explain, listing, values, watch},
     endpoint::{Policy, Route, Subject, Timeout},
@@ -99,12 +99,15 @@ routes! {
     POST "/v1/log/backup", Peer Here Admin Problem Request log::backup, [] [] [], "A backup is complete. The node keeps its time, for the metric." "";
     POST "/v1/log/successor", Peer Here Admin Problem Request log::successor, [] [] [], "Another node was promoted, so this one stops taking writes." "";
     GET "/cluster/status", Report Here Reader Compat Request replica_set::status, [] [] [200 Report], "The members of the replica set with state and lag, its primary, and whether writes can commit. A single node lists itself." "";
-    POST "/cluster/nodes", Arrange Here Admin Problem Export replica_set::add, [url replaces] [] [200 Report], "Adds the node at `?url=` to the replica set. It replaces the node `&replaces=`, or else the one with the same name or address. Replies when the new node has the data and votes." "";
+    POST "/cluster/nodes", Arrange Here Admin Problem Export replica_set::add, [url replaces] [] [200 Report], "Adds the node at `?url=` to the replica set. It replaces the node `&replaces=`, or else the one with the same name or address. Replies when the new node has the data, and votes if its zone does." "";
     DELETE "/cluster/nodes/{name}", Arrange Here Admin Problem Export replica_set::remove, [] [] [200 Report], "Removes a node from the replica set, by its name." "";
     POST "/cluster/primary", Arrange Here Admin Problem Request replica_set::transfer, [name] [] [200 Report], "Makes the node `?name=` the primary of the replica set, without losing writes. Replies when that is done." "";
     POST "/cluster/sets/{number}", Arrange Cluster Admin Problem Request cluster::weigh, [weight] [] [200 Report], "Changes the share of the keys that a replica set has. With `?weight=2` it has twice as many as with `1`. With `0` all its keys move to other sets, and then it can be stopped." "";
     DELETE "/cluster/sets/{number}", Arrange Cluster Admin Problem Request cluster::forget, [] [] [200 Report], "Removes a replica set that has lost all its disks. The entries that only it had are lost. Refused while the set answers." "";
     POST "/cluster/upgrade", Arrange Here Admin Problem Export cluster::upgrade, [format_to] [] [200 Report], "Upgrades the data of all replica sets, or of a single node, to format version 2, which collections need, or with `?to=3` to version 3. Release 84258ad reads only version 1, and 23ada547 up to 2. A set with a member that cannot read it or does not answer is not upgraded, and the error names it." "";
+    POST "/cluster/zones", Arrange Cluster Admin Problem Request zones::set, [primary voting] [] [200 Report], "Sets the zone of the primaries with `?primary=`, and the zones that vote with `&voting=a,b`; a missing one means any or all. Replies when that is stored. All sets follow it when `zones.pending` of `/cluster/status` is empty." "";
+    POST "/cluster/switch", Arrange Cluster Admin Problem Request zones::switch, [zone] [] [200 Report], "Makes `?zone=` the zone of the primaries, and the only voting one if it does not vote yet. No write is lost. Replies when that is stored." "";
+    POST "/cluster/recover", Operate Here Admin Problem Export zones::recover, [zone accept_data_loss allow_missing] [] [200 Report], "After the loss of the voting site: reports the last write of each set in `?zone=`, which must be that of this node. With `&accept_data_loss=true` the members there restart, and continue without the others." "";
     GET "/v1/cluster/link", Peer Here Admin Problem Request links::cluster_link, [] [] [], "A connection for requests between replica sets." "";
     GET "/v1/messages", Peer Here Admin Problem Request links::messages, [] [] [], "The messages of publish and subscribe, for the other nodes." "";
     GET "/v1/set/hello", Peer Here Admin Problem Request links::hello, [] [] [], "Describes this node to nodes that want to form a replica set with it." "";

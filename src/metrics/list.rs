@@ -115,6 +115,12 @@ metrics! {
             out.with(["silent"], set.silent.len() as u64);
         }
     };
+    Gauge "zone_lag_seconds" ["zone"] "With zones: the age of the oldest write that no member of this set in a zone has. It keeps growing while the link is down.", |from, out| {
+        from.node.set_view().state.zones.lags().for_each(|(zone, (ms, _))| out.with([zone], ms as f64 / 1e3));
+    };
+    Gauge "zone_lag_bytes" ["zone"] "Approximate size of the writes that the zone lacks.", |from, out| {
+        from.node.set_view().state.zones.lags().for_each(|(zone, (_, bytes))| out.with([zone], bytes));
+    };
     Gauge "replica_set_has_primary" [] "In a replica set: 1 if this node knows or is the primary. At 0 this node takes no writes.", |from, out| {
         if from.node.is_member() { out.put(u64::from(from.node.replica_set().primary.is_some())) }
     };

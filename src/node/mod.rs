@@ -95,6 +95,7 @@ pub(crate) use self::{
     events::messages,
     status::{finding, set_state, verdict},
     time::{clock_lag, skew},
+    topology::{recovery, zones},
 };
 pub use crate::compat::node::*;
 
@@ -150,6 +151,7 @@ pub struct Node {
     greeting: Greeting,
     set_settings: set_settings::SetSettings,
     gate: upgrade::Gate,
+    zones: zones::Known,
     functions: functions::Known,
     pub(crate) messages: messages::Messages,
 }
@@ -269,6 +271,7 @@ impl Node {
             greeting: Greeting::default(),
             set_settings,
             gate: upgrade::Gate::default(),
+            zones: zones::Known::default(),
             functions: functions::Known::default(),
             messages: messages::Messages::default(),
         };

@@ -19,6 +19,7 @@ mod map;
 mod ring;
 mod served;
 mod slots;
+pub(crate) mod zones;
 
 use std::collections::BTreeSet;
 

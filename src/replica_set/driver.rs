@@ -21,10 +21,16 @@ use tokio::{
 use super::{
     elections,
     handlers::PeerHandlers,
-    health::{polling, publish, publish::Publisher},
+    health::{
+        polling,
+        publish::{self, Publisher},
+    },
     membership::{addresses, bootstrap::Hello, healing, rejoin},
     proposer::Proposer,
-    raft::{Consensus, Executor, Group, ledger, ledger::NoLedger},
+    raft::{
+        Consensus, Executor, Group, Suffrage,
+        ledger::{self, NoLedger},
+    },
     read_index, settings,
     state_machine::EngineData,
     timing::{PROMOTE_EVERY, STEP_DOWN_POLL, Timing, ticks},
@@ -33,6 +39,7 @@ use super::{
         peer_server::{Answer, Members},
     },
     upgrade, warmth,
+    zones::steering,
 };
 use crate::node::{
     Node,
@@ -106,6 +113,7 @@ impl Driver {
         let Start { hello, me, founds } = start;
         // An empty directory is incomplete until it has copied the data.
         node.replication().set_complete(hello.has_data || founds.is_some());
+        node.load_recovery_plan().map_err(|error| io::Error::other(error.detail().to_owned()))?;
         let executor = Executor::start(network.has_sockets())?;
         let runtime = executor.handle();
         let (proposer, proposed) = Proposer::new(node.replication().leader_lease().clone());
@@ -116,7 +124,7 @@ impl Driver {
         let mut founded = founds.unwrap_or_default();
         // The terms of Raft begin with 1, but the data may already have LSNs of higher terms.
         let base = node.stats().term;
-        founded.values_mut().for_each(|member| member.base = base);
+        founded.values_mut().for_each(|member| member.base = member.base.max(base));
         // A founder with data begins alone. The Raft log does not contain that data, so the others have to copy it first.
         let invited = match hello.has_data {
             true => founded.extract_if(.., |id, _| *id != hello.id).collect(),
@@ -140,6 +148,11 @@ impl Driver {
         })?;
         node.share_settings(Arc::<PeerHandlers>::downgrade(&handlers));
         node.share_gate(Arc::<PeerHandlers>::downgrade(&handlers));
+        node.share_zones(Arc::<PeerHandlers>::downgrade(&handlers));
+        let own = Arc::downgrade(&handlers);
+        handlers.consensus.decide_suffrage_by(move |id| {
+            own.upgrade().map_or(Suffrage::Unknown, |own| own.layout().suffrage(id, &own.links.reports))
+        });
         if let Err(error) = node.apply_set_settings() {
             tracing::warn!("this member does not use the settings of its set: {error}");
         }
@@ -160,6 +173,7 @@ impl Driver {
         runtime.spawn(settings::keep(handlers.clone()).boxed());
         runtime.spawn(rejoin::replace_restarted(handlers.clone()).boxed());
         runtime.spawn(healing::trim_when_voting(handlers.clone()).boxed());
+        runtime.spawn(steering::steer(handlers.clone()).boxed());
         runtime.spawn(read_index::serve(handlers.clone()).boxed());
         runtime.spawn(upgrade::follow(handlers.clone()).boxed());
         runtime.spawn(warmth::share_hits(handlers.clone()).boxed());

@@ -88,7 +88,7 @@ async fn lead(handlers: &PeerHandlers, term: u64, role: Role, roles: &mut Roles)
         settled = consensus.commit_barrier() => settled.is_ok(),
         _ = roles.after(&role) => false,
     };
-    if !is_settled || roles.now() != role {
+    if !is_settled || roles.now() != role || handlers.links.is_fenced() {
         return sleep(LEADER_PAUSE).await;
     }
     consensus.agree_on_time().await;
@@ -124,6 +124,12 @@ async fn lead(handlers: &PeerHandlers, term: u64, role: Role, roles: &mut Roles)
             return sleep(LEADER_PAUSE).await;
         }
         Err(panic) => tracing::error!("this member does not become the primary: {panic}"),
+    }
+    // Before the first lease, so that no client is served by the old map.
+    if let Err(error) = handlers.node.finish_recovery(consensus.id()) {
+        tracing::warn!("this member cannot finish its recovery yet: {error}");
+        resign(handlers).await;
+        return sleep(CANNOT_LEAD_PAUSE).await;
     }
     handlers.news.notify_one();
     tokio::select! {
@@ -207,7 +213,8 @@ async fn is_over(handlers: &PeerHandlers, role: &Role, roles: &mut Roles) {
 /// A majority with full disks counts as lost, or writes would wait for it without end.
 fn is_alone(handlers: &PeerHandlers) -> bool {
     let consensus = &handlers.consensus;
-    handlers.quorum_lacks_room()
+    handlers.links.is_fenced()
+        || handlers.quorum_lacks_room()
         || consensus.since_quorum().is_some_and(|silence| silence > consensus.timing().silence())
 }
 

@@ -19,22 +19,24 @@ use tokio::{sync::Notify, task::spawn_blocking, time::Instant};
 use super::{
     health::{disk::Disk, standing::Standing},
     identity::is_healed_from,
-    raft::{Consensus, Role, uid},
+    raft::{Consensus, Data as _, Role, uid},
     state_machine::EngineData,
     timing::{LEVEL_ALL_MAX, LEVEL_ALL_WITH_PROGRESS_MAX},
     transport::{
         kinds::{
             ACCESS_STATE, CAN_UPGRADE, CAN_UPGRADE_TO, CHANGE, HITS, MESSAGE, MESSAGE_WITH_TIME, READ_INDEX,
-            REPORT, RETIRE, STATUS, UPGRADE, UPGRADE_TO, WAIT,
+            REPORT, RETIRE, STATUS, SYNC, UPGRADE, UPGRADE_TO, WAIT,
         },
         links::{Lane, Links},
         peer_server::{Answer, Answering, Changing, Reporting, Respond},
     },
+    zones::{lag::LastLags, layout::Layout},
 };
 use crate::node::{
     Node,
     error::{Code, Error, Result},
     role::Member,
+    run_blocking,
 };
 
 /// The request is valid, but the set cannot carry it out now.
@@ -56,6 +58,9 @@ pub(crate) struct PeerHandlers {
     pub(super) news: Notify,
     /// Held while the format is upgraded, and while a node joins that may not read the latest one.
     pub(super) gate: tokio::sync::Mutex<()>,
+    pub(super) last_lags: LastLags,
+    /// The attempt of a recovery for which this member has stopped. Locked while one changes the directory.
+    pub(super) recovery: tokio::sync::Mutex<Option<u64>>,
     standing: Mutex<Standing>,
     is_removed: AtomicBool,
 }
@@ -72,7 +77,7 @@ impl PeerHandlers {
     ) -> PeerHandlers {
         let standing = Standing::new(consensus.id(), run, consensus.timing(), consensus.has_history());
         consensus.set_ballot(standing.ballot());
-        let (news, gate, is_removed) = Default::default();
+        let (news, gate, last_lags, recovery, is_removed) = Default::default();
         PeerHandlers {
             node,
             consensus,
@@ -82,6 +87,8 @@ impl PeerHandlers {
             redeliver,
             news,
             gate,
+            last_lags,
+            recovery,
             standing: Mutex::new(standing),
             is_removed,
         }
@@ -102,6 +109,16 @@ impl PeerHandlers {
     /// The disk of this member, under the ledger and under the engine.
     pub(super) fn disk(&self) -> Disk {
         self.consensus.disk().and(self.data.disk())
+    }
+
+    pub(super) fn layout(&self) -> Layout {
+        Layout::of(&self.node, &self.consensus, &self.links.reports)
+    }
+
+    /// Makes all applied entries durable in the log of the engine.
+    pub(super) async fn sync_data(&self) -> Result<()> {
+        let data = self.data.clone();
+        run_blocking(move || data.sync().map(drop).map_err(unable)).await
     }
 
     /// Waits until a member has applied the entries up to this index.
@@ -206,13 +223,21 @@ impl Answer for PeerHandlers {
 
     fn replaceable(&self) -> Vec<String> {
         let (voters, mut lost) = (self.consensus.voters(), self.silent());
-        // With an odd number of voters, a silent member without a vote is only left over from a command.
-        if voters.len().is_multiple_of(2) {
-            let is_lost = |id: &u64| !voters.contains(id) && self.consensus.has_lost(*id);
-            let members = self.consensus.members();
-            let is_healing = |old: &u64| members.keys().any(|id| is_healed_from(*id, *old));
-            lost.extend(members.keys().filter(|id| is_lost(id) && !is_healing(id)).map(|id| uid(*id)));
-        }
+        let (members, layout) = (self.consensus.members(), self.layout());
+        let is_needed = |id: &u64| match layout.remote.contains(id) {
+            // If its whole zone is silent, only the link may be down.
+            true => layout
+                .zones
+                .iter()
+                .any(|(other, zone)| layout.zones.get(id) == Some(zone) && !self.consensus.has_lost(*other)),
+            // With an odd number of voters, a silent member without a vote is only left over from a command.
+            false => voters.len().is_multiple_of(2),
+        };
+        let is_lost = |id: &u64| !voters.contains(id) && self.consensus.has_lost(*id);
+        let is_healing = |old: &u64| members.keys().any(|id| is_healed_from(*id, *old));
+        lost.extend(
+            members.keys().filter(|id| is_lost(id) && is_needed(id) && !is_healing(id)).map(|id| uid(*id)),
+        );
         lost
     }
 
@@ -264,9 +289,12 @@ impl Respond for PeerHandlers {
                     let retired = self.retire(request.try_get_u64_le().map_err(cut)?).await;
                     return retired.map(|()| vec![]).map_err(|error| error.detail().to_owned());
                 }
-                WAIT => {
-                    let index = request.try_get_u64_le().map_err(cut)?;
-                    return self.consensus.wait_for(index, LEVEL_ALL_MAX).await.map(|()| vec![]);
+                WAIT | SYNC => {
+                    self.consensus.wait_for(request.try_get_u64_le().map_err(cut)?, LEVEL_ALL_MAX).await?;
+                    if kind == SYNC {
+                        self.sync_data().await.map_err(|error| error.detail().to_owned())?;
+                    }
+                    return Ok(vec![]);
                 }
                 MESSAGE_WITH_TIME => Some(request.try_get_u64_le().map_err(cut)?),
                 MESSAGE => None,

@@ -18,6 +18,7 @@
 //! | `membership` | forms the set, and adds, moves and removes members |
 //! | `health` | how each member is doing, and what follows for the set |
 //! | `settings`, `upgrade` | keep the settings and the format version the same on all members |
+//! | `zones` | keeps votes and the lead in their zones, and takes part in the recovery from a lost one |
 //! | `timing` | every interval and timeout |
 
 pub mod driver;
@@ -36,6 +37,7 @@ pub(crate) mod timing;
 mod transport;
 mod upgrade;
 mod warmth;
+mod zones;
 
 pub use self::{
     membership::{bootstrap, recover},
@@ -44,6 +46,7 @@ pub use self::{
 pub(crate) use self::{
     membership::{healing, identity},
     transport::links::Sockets,
+    zones::survivor::FormerMember,
 };
 
 // The names of earlier releases.

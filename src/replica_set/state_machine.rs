@@ -72,6 +72,10 @@ impl EngineData {
         }
     }
 
+    pub(super) fn zone(&self) -> Option<&String> {
+        self.node.zone()
+    }
+
     /// The state of the disk under the engine's log.
     pub(super) fn disk(&self) -> Disk {
         let stats = self.node.stats();

@@ -133,6 +133,13 @@ pub(crate) const SETTINGS_ARRIVAL_MAX: Duration = Duration::from_secs(5);
 /// How long a member may take to sync the mark of a new format version.
 pub(crate) const FORMAT_MARK_MAX: Duration = Duration::from_secs(3);
 
+// Zones
+
+/// The lead moves to a better zone only if the successor lags by less. Writes pause while it catches up.
+pub(crate) const ZONE_HANDOVER_LAG_MAX: Duration = Duration::from_secs(1);
+/// How long a member that stops for a recovery waits for its last writes, or for the end of a copy.
+pub(crate) const RECOVERY_STOP_MAX: Duration = Duration::from_secs(15);
+
 // Health
 
 /// How often a member asks each other one for its report.
@@ -179,6 +186,7 @@ const _: () = {
     assert_fits(2, CONNECT_DEADLINE, FIRST_ANSWER_MAX, "one failed connection would refuse a new member");
     let search = SEARCH_EVERY.saturating_add(HELLO_DEADLINE);
     assert_fits(2, search, ADDRESS_ADOPTED_WITHIN, "a command would give up during one search");
+    assert_fits(1, COPY_STALLED_AFTER, RECOVERY_STOP_MAX, "a copy from a lost site would fail a recovery");
     assert_fits(2, REPORT_EVERY, UNREADY_AFTER, "one lost report would make a node unready");
 };
 
@@ -222,6 +230,11 @@ impl Timing {
     /// By this time every follower of a silent leader has campaigned.
     pub fn silence(self) -> Duration {
         self.election + self.jitter()
+    }
+
+    /// The lead returns to a member of the primary zone that has been healthy for this time: a minute by default.
+    pub fn probation(self) -> Duration {
+        40 * self.election
     }
 
     /// What has made no progress for this time is stuck.

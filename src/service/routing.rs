@@ -229,10 +229,10 @@ impl Service {
         if let (Target::Key(key), Kind::Read) = (target, cx.kind) {
             let (hot_keys, now) = (&node.traffic().hot_keys, node.monotonic());
             hot_keys.add(0, key, now);
-            // Any node of the set can answer. Reads of a hot key are spread over all of them.
-            if cx.allows_stale() && hot_keys.is_hot(0, key, now) && !nodes.is_empty() {
-                let next = self.next_node.fetch_add(1, Ordering::Relaxed) % nodes.len();
-                nodes.rotate_left(next);
+            // Any node of the set can answer. Reads of a hot key are spread over the nearest ones.
+            let near = if cx.allows_stale() { node.put_nearest_first(number, &mut nodes) } else { 0 };
+            if near > 1 && hot_keys.is_hot(0, key, now) {
+                nodes[..near].rotate_left(self.next_node.fetch_add(1, Ordering::Relaxed) % near);
             }
         }
         Ok(Some(nodes))

@@ -7,7 +7,7 @@ use hyper::Method;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::node::ask;
+use super::{node::ask, zones};
 use crate::node::upgrade::{FORMAT_COLLECTIONS, describe_format};
 use crate::{
     config::units::show_bytes,
@@ -59,7 +59,8 @@ pub fn status(node: &Address, as_json: bool) -> Result<(String, bool)> {
         writeln!(out, "\nWRITES DO NOT COMMIT: {problem}").expect("writing to a string does not fail");
     }
     if !has_primary {
-        let nodes: Vec<_> = reply["nodes"].as_array().into_iter().flatten().collect();
+        let nodes: Vec<_> =
+            reply["nodes"].as_array().into_iter().flatten().filter(|node| node["votes"] != false).collect();
         let answering = nodes.iter().filter(|node| node["state"] != "silent").count();
         let (of, needed) = (nodes.len(), nodes.len() / 2 + 1);
         let what = if answering < needed { "NOTHING CAN BE WRITTEN" } else { "A PRIMARY IS BEING ELECTED" };
@@ -68,6 +69,9 @@ pub fn status(node: &Address, as_json: bool) -> Result<(String, bool)> {
     }
     if !reply["cluster"].is_null() {
         out = out + "\n" + &sets(&reply["cluster"]);
+    }
+    if !reply["zones"].is_null() {
+        out = out + "\n" + &zones::describe(&reply);
     }
     for spare in reply["spares"].as_array().into_iter().flatten().filter_map(Value::as_str) {
         writeln!(out, "spare: {spare} replaces a node that fails")
@@ -163,7 +167,7 @@ pub(crate) fn upgrade(node: &Address, to: Option<u16>) -> Result<String> {
 /// As [`status`].
 pub fn add(node: &Address, new: &Address) -> Result<String> {
     ask(node, Method::POST, &format!("/cluster/nodes?url={new}"), None)?;
-    Ok(format!("{new} is a member of the replica set now: it has all data, and votes\n"))
+    Ok(format!("{new} is a member of the replica set now: it has all data, and {}\n", vote_of(node, new)))
 }
 
 /// Puts a new node in the place of the one with this name.
@@ -172,7 +176,21 @@ pub fn add(node: &Address, new: &Address) -> Result<String> {
 /// As [`status`].
 pub fn replace(node: &Address, name: &str, new: &Address) -> Result<String> {
     ask(node, Method::POST, &format!("/cluster/nodes?url={new}&replaces={}", plain(name)?), None)?;
-    Ok(format!("{new} has replaced {name} in the replica set: it has all data, and votes. Stop {name}\n"))
+    Ok(format!(
+        "{new} has replaced {name} in the replica set: it has all data, and {}. Stop {name}\n",
+        vote_of(node, new)
+    ))
+}
+
+/// Says whether a new member votes.
+fn vote_of(node: &Address, new: &Address) -> &'static str {
+    let status = ask(node, Method::GET, "/cluster/status", None).unwrap_or_default();
+    let is_remote = |member: &Value| member["url"] == *new.to_string() && member["votes"] == false;
+    if status["nodes"].as_array().into_iter().flatten().any(is_remote) {
+        "follows without a vote"
+    } else {
+        "votes"
+    }
 }
 
 /// Makes the node of this name the primary.

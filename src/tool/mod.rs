@@ -15,6 +15,7 @@ pub mod offline;
 mod output;
 pub(crate) mod progress;
 pub mod svg;
+pub(crate) mod zones;
 
 use tokio::runtime::{Builder, Runtime};
 

@@ -15,9 +15,12 @@ use crate::{
         App, Shared,
         message::{error::Result, json::json_reply, query::Query},
     },
-    node::error::{Code, Error},
-    node::upgrade::{FORMAT_COLLECTIONS, FORMAT_MAX},
-    placement::{Advertised, Move, Placement, Set},
+    node::{
+        Node,
+        error::{Code, Error},
+        upgrade::{FORMAT_COLLECTIONS, FORMAT_MAX},
+    },
+    placement::{Advertised, Move, Placement, Set, zones::ZoneState},
 };
 
 /// The cluster as this node knows it.
@@ -49,6 +52,33 @@ pub(crate) fn describe(placement: &Placement, cluster: Option<&Cluster>) -> Valu
         "sets": map.sets.iter().map(set).collect::<Vec<_>>(),
         "moves": map.moves.values().map(listed).collect::<Vec<_>>(),
     })
+}
+
+/// Adds the zones to the reply of `/cluster/status`.
+pub(super) fn describe_zones(node: &Node, status: &mut Value) {
+    let sets = node.zones_of_sets();
+    if sets.values().all(|set| set.members.is_empty()) {
+        return;
+    }
+    let policy = &node.stored_zones().policy;
+    let pending = |(number, set): (&u16, &ZoneState)| {
+        let what = match set.policy.revision < policy.revision {
+            true => "it does not answer, or does not have the setting yet".to_owned(),
+            false => {
+                policy.pending(&set.members).filter(|_| policy.revision > 0 && !set.members.is_empty())?
+            }
+        };
+        Some(format!("set {number}: {what}"))
+    };
+    status["zones"] = json!(policy);
+    status["zones"]["pending"] = sets.iter().filter_map(pending).collect();
+    let listed = status.pointer_mut("/cluster/sets").and_then(Value::as_array_mut).into_iter().flatten();
+    for node in listed.filter_map(|set| set["nodes"].as_array_mut()).flatten() {
+        if let Some(member) = sets.values().find_map(|set| set.at(node["url"].as_str()?)) {
+            (node["zone"], node["votes"]) = (json!(member.zone), member.votes.into());
+            node["lag"] = json!(member.lag.map(|(ms, bytes)| json!({ "ms": ms, "bytes": bytes })));
+        }
+    }
 }
 
 /// Changes the weight of a set, which determines its share of the slots.

@@ -45,6 +45,7 @@ pub(crate) async fn status(State(app): Shared, request: Request) -> Result<Respo
         status["cluster"] = cluster::describe(&placement, app.cluster.as_deref());
         status["cluster"]["problem"] = app.node.shortage().into();
     }
+    cluster::describe_zones(&app.node, &mut status);
     let spares = app.cluster.as_ref().map(|cluster| cluster.spares()).unwrap_or_default();
     status["spares"] = spares.iter().map(Address::to_string).collect();
     Ok(json_reply(status))
@@ -125,9 +126,9 @@ pub(crate) async fn transfer(State(app): Shared, request: Request) -> Result<Res
 }
 
 /// Completes a change even if the client disconnects.
-async fn to_the_end(
-    change: impl Future<Output = crate::node::error::Result<()>> + Send + 'static,
-) -> crate::node::error::Result<()> {
+pub(super) async fn to_the_end<T: Send + 'static>(
+    change: impl Future<Output = crate::node::error::Result<T>> + Send + 'static,
+) -> crate::node::error::Result<T> {
     let changed = tokio::spawn(change.boxed()).await;
     changed.map_err(|panic| Error::new(Code::Io, format!("the change failed: {panic}")))?
 }

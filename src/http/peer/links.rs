@@ -20,7 +20,7 @@ use crate::{
         access::Pass,
         error::{Code, Error},
     },
-    replica_set::message::PROTOCOL,
+    replica_set::{FormerMember, message::PROTOCOL},
     replication::messages,
 };
 
@@ -28,6 +28,12 @@ pub(crate) async fn set_link(State(app): Shared, mut request: Request) -> Result
     let query = Query::parse(request.uri().query(), &["to"])?;
     refuse_api_key(&request, "the members of a replica set")?;
     let members = app.members()?;
+    if let Some(former) = query.text("to")?.and_then(|id| FormerMember::of(&app.node, id.parse().ok()?)) {
+        upgrade::check(&request, PROTOCOL)?;
+        return Ok(upgrade::switch(&mut request, PROTOCOL, move |io| {
+            members.serve_by(former, move || take_over(io))
+        }));
+    }
     // A node with an emptied disk has lost the votes of the old member at this address, and must not count as that member. The
     // proof of the peer key covers the target too, so it cannot be replayed to another member.
     if query.text("to")? != Some(&*members.own().id().to_string()) {

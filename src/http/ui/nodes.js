@@ -1,7 +1,7 @@
 // The nodes with their roles and states, and the hash slots of each replica set.
 
 import { at, fill, make, say } from './page.js';
-import { count, percent, span } from './units.js';
+import { bytes, count, percent, span } from './units.js';
 
 const SLOTS = 16_384;
 /** Colours of sets. They repeat after that. */
@@ -24,16 +24,28 @@ const STATES = {
 export function showNodes({ stats, set }) {
   const groups = set ? groupsOf(set) : [{ nodes: withoutSet(stats) }];
   const table = at('node-table');
-  const isGrouped = groups.length > 1;
-  while (table.tBodies.length > groups.length) table.tBodies[table.tBodies.length - 1].remove();
-  groups.forEach(({ title, colour, nodes }, number) => {
+  const parts = groups.flatMap(byZone);
+  const isGrouped = parts.length > 1;
+  while (table.tBodies.length > parts.length) table.tBodies[table.tBodies.length - 1].remove();
+  parts.forEach(({ title, colour, nodes }, number) => {
     const body = table.tBodies[number] ?? table.appendChild(make('tbody'));
-    const head = isGrouped ? [[{ tag: 'span', className: `set ${colour}`, text: title }]] : [];
+    const head = isGrouped ? [[{ tag: 'span', className: colour ? `set ${colour}` : '', text: title }]] : [];
     fill(body, [...head, ...nodes.map(row)]);
     body.classList.toggle('grouped', isGrouped);
   });
   say(at('nodes-note'), note(stats, set, groups));
   showRing(set?.cluster);
+}
+
+/** Splits the nodes of a set by their zones, if they have any. */
+function byZone(group) {
+  const zones = [...new Set(group.nodes.map(({ zone }) => zone ?? ''))].sort();
+  if (!zones.some(Boolean)) return [group];
+  return zones.map(name => {
+    const nodes = group.nodes.filter(({ zone }) => (zone ?? '') === name);
+    const title = `${name ? `Zone ${name}` : 'No zone'}${nodes.every(({ votes }) => votes === false) ? ', without votes' : ''}`;
+    return { ...group, nodes, title: group.title ? `${group.title}. ${title}` : title };
+  });
 }
 
 /** Sorts `node2` before `node10`. A node without a name goes by its address. */
@@ -67,11 +79,12 @@ function note({ replication }, set, groups) {
   return replication.role === 'replica' && set?.nodes ? 'The dashboard of the primary shows the state of the other nodes.' : '';
 }
 
-function row({ id, url, role, state, lag, problem }) {
+function row({ id, url, role, state, lag, problem, zone }) {
   const [sign, level, meaning] = STATES[state ?? 'unknown'] ?? ['', 'none', state];
   const address = url.replace(/^https?:\/\//, '');
   const name = id && id !== address ? `${id} (${address})` : address;
-  const behind = role !== 'primary' && lag?.ms ? `, ${span(lag.ms)} behind` : '';
+  const size = zone && lag?.bytes ? ` and ${bytes(lag.bytes)}` : '';
+  const behind = role !== 'primary' && lag?.ms ? `, ${span(lag.ms)}${size} behind` : '';
   const href = address === location.host ? null : dashboardOf(url);
   const text = `${meaning}${behind}${problem ? `: ${problem}` : ''}`;
   return [
@@ -115,9 +128,9 @@ function asHeard(node, known) {
 }
 
 /** The primary is listed first. If it does not answer, another node may be the primary by now. */
-function ofOtherSet({ url, state }, place, [first]) {
+function ofOtherSet(node, place, [first]) {
   const role = place === 0 ? 'primary' : 'replica';
-  return { url, state, role: first.state === 'silent' ? null : role };
+  return { ...node, role: first.state === 'silent' ? null : role };
 }
 
 const colour = number => `set${(number - 1) % COLOURS}`;

@@ -3,6 +3,7 @@
 //! It is in the log, so it is the same in all copies of the data set. Each change replaces the whole document with one frame.
 
 use std::{
+    collections::BTreeMap,
     sync::{Arc, MutexGuard, PoisonError},
     time::Duration,
 };
@@ -14,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     policy::Policy,
     set_settings::{Chosen, Stored, is_nearly},
+    upgrade::{FORMAT_COLLECTIONS, FORMAT_ZONES},
 };
 use crate::{
     node::{
@@ -21,14 +23,14 @@ use crate::{
         error::{Code, Error, Result},
         time::clock_lag::ClockLag,
     },
-    placement::{Placement, ServedSince, Slots},
+    placement::{Placement, ServedSince, Slots, zones::ZonePolicy},
 };
 
 /// The content of the configuration. An unknown field is an error: it comes from a newer release.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(in crate::node) struct Document {
-    /// 2 if another field needs that format version. It comes first, where the storage of replicas and backups looks for it.
+    /// The format version that the other fields need, if it is above 1. It comes first, where the storage of replicas and backups looks for it.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub format: u64,
     /// Its primary was started with an operator's key, so every copy requires keys too.
@@ -53,6 +55,24 @@ pub(in crate::node) struct Document {
     /// Only in format version 2.
     #[serde(default, skip_serializing_if = "ClockLag::is_zero")]
     pub clock_lag: ClockLag,
+    /// Only in format version 3.
+    #[serde(default, skip_serializing_if = "StoredZones::is_empty")]
+    pub zones: StoredZones,
+}
+
+/// The zones of a replica set.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct StoredZones {
+    pub policy: ZonePolicy,
+    /// The last `--zone` of each member, so that it is known while the member is silent.
+    pub members: BTreeMap<u64, String>,
+}
+
+impl StoredZones {
+    pub fn is_empty(&self) -> bool {
+        *self == StoredZones::default()
+    }
 }
 
 /// The key of a client.
@@ -104,6 +124,16 @@ impl Document {
         let nodes = document.pointer_mut("/placement/map/sets/1/nodes")?;
         *nodes = serde_json::from_str(&nodes.to_string().replace("://:", "://localhost:")).ok()?;
         serde_json::from_value(document).ok()
+    }
+
+    fn format_needed(&self) -> u16 {
+        if !self.zones.is_empty() {
+            FORMAT_ZONES
+        } else if self.functions.is_some() || !self.clock_lag.is_zero() {
+            FORMAT_COLLECTIONS
+        } else {
+            0
+        }
     }
 
     fn served(&self) -> Slots {
@@ -232,7 +262,7 @@ impl Node {
         let before = self.engine.config().bytes;
         let mut document = Document::parse(&before)?;
         let outcome = change(&mut document)?;
-        document.format = if document.functions.is_some() || !document.clock_lag.is_zero() { 2 } else { 0 };
+        document.format = document.format_needed().into();
         let bytes = serde_json::to_vec(&document).expect("names and numbers are valid JSON");
         let mut barrier = AckBarrier::new(self.engine.config_lsn(), Level::Disk);
         if bytes != *before {

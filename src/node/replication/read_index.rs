@@ -23,6 +23,8 @@ pub(crate) const CATCH_UP_MAX: Duration = Duration::from_secs(1);
 pub(crate) struct ReadIndex {
     /// `--default-read-level one`.
     is_off: AtomicBool,
+    /// This member is in a zone without votes, where a round trip to the primary would be slow.
+    is_remote: AtomicBool,
     wanted: Notify,
     /// The number of the last round that has begun, and of the last one that a read needs.
     begun: AtomicU64,
@@ -34,6 +36,14 @@ pub(crate) struct ReadIndex {
 impl ReadIndex {
     pub fn switch_off(&self) {
         self.is_off.store(true, Ordering::Relaxed);
+    }
+
+    pub fn set_remote(&self, is_remote: bool) {
+        self.is_remote.store(is_remote, Ordering::Relaxed);
+    }
+
+    fn is_on(&self) -> bool {
+        !self.is_off.load(Ordering::Relaxed) && !self.is_remote.load(Ordering::Relaxed)
     }
 
     /// Calls `ask` whenever reads wait. Never returns.
@@ -65,7 +75,7 @@ impl Node {
 
     /// Whether a read without a level must first [catch up](Self::catch_up).
     pub(crate) fn must_catch_up(&self) -> bool {
-        self.is_member() && !self.replication.read_index.is_off.load(Ordering::Relaxed) && self.may_be_stale()
+        self.is_member() && self.replication.read_index.is_on() && self.may_be_stale()
     }
 
     /// Waits until this member has every write that was acknowledged before the call. False if that is not known in time.

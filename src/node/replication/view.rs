@@ -54,6 +54,8 @@ pub(crate) struct SetView {
     pub members: Option<(Status, String)>,
     /// The health check of the settings.
     pub settings: Option<(Status, String)>,
+    /// The health check of the zones, if the set has any.
+    pub zones: Option<(Status, String)>,
     /// What is wrong with the disk of this member.
     pub disk: Option<String>,
     pub disk_delay: Duration,
@@ -90,6 +92,7 @@ impl SetView {
             ("writes", Some(writes)),
             ("members", Some(members.clone())),
             ("settings", self.settings.clone()),
+            ("zones", self.zones.clone()),
         ];
         checks
             .into_iter()

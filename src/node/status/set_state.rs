@@ -14,7 +14,10 @@ use super::finding::{
     Finding,
     Severity::{Bad, Note, Warn},
 };
-use crate::node::{Node, Status, replication::Link};
+use crate::{
+    node::{Node, Status, replication::Link},
+    placement::zones::ZoneState,
+};
 
 /// How long a status waits for the first answer of a set.
 const FIRST_ANSWER_MAX: Duration = Duration::from_secs(4);
@@ -86,6 +89,8 @@ pub(crate) struct SetState {
     /// The node that says this is the primary.
     pub is_primary: bool,
     pub memory: Memory,
+    pub format_version: u16,
+    pub zones: ZoneState,
     /// No node of the set has answered.
     #[serde(skip)]
     pub is_silent: bool,
@@ -156,6 +161,7 @@ impl Node {
         let mut state =
             if self.is_member() { self.set_view().state.clone() } else { self.state_without_set(&stats) };
         state.is_primary = self.role() == Role::Primary;
+        state.format_version = self.format_version();
         state.memory = Memory {
             max_bytes: stats.max_bytes,
             bytes: stats.bytes,
@@ -224,7 +230,13 @@ impl Node {
             Fsync::Interval | Fsync::Never => Guarantee::Os,
             Fsync::Off => Guarantee::Memory,
         };
-        let mut state = SetState { reads: true, writes: true, guarantee, ..SetState::default() };
+        let mut state = SetState {
+            reads: true,
+            writes: true,
+            guarantee,
+            zones: self.zones_without_set(),
+            ..SetState::default()
+        };
         if self.is_disk_hung.load(Ordering::Relaxed) {
             state.refuse_writes(
                 Finding::new(Bad, "Writes hang: the disk does not complete them.").next("Check the disk."),

@@ -63,6 +63,7 @@ impl Node {
         let others = self.other_sets();
         for (number, state) in &others {
             findings.extend(of_other_set(*number, state.as_ref()));
+            findings.extend(state.as_ref().and_then(|state| self.lacks_zones(*number, state)));
             let state = state.clone().unwrap_or_default();
             (reads, writes) = (reads && state.reads, writes && state.writes);
             survives_failures = survives_failures.min(state.survives_failures);
@@ -73,7 +74,7 @@ impl Node {
         let is_cluster_explained =
             others.iter().any(|(_, state)| state.as_ref().is_some_and(|state| !state.writes));
         let is_explained = |name: &str| match name {
-            "log" | "threads" | "scrub" => true,
+            "log" | "threads" | "scrub" | "zones" => true,
             "disk" | "writes" | "members" | "primary" => is_set_explained,
             "cluster" => is_cluster_explained || !reads,
             _ => false,
@@ -96,6 +97,14 @@ impl Node {
         }
         findings.sort_by_key(|finding| std::cmp::Reverse(finding.level));
         Verdict { level: findings[0].level, reads, writes, guarantee, survives_failures, findings }
+    }
+
+    /// For another set that has not stored the zone policy of this one.
+    fn lacks_zones(&self, number: u16, state: &SetState) -> Option<Finding> {
+        (state.is_primary && state.zones.policy.revision < self.stored_zones().policy.revision).then(|| {
+            Finding::new(Warn, format!("Safe, but replica set {number} does not have the zone setting yet."))
+                .next("If this lasts, repeat `cluster zones`, which names the reason.")
+        })
     }
 
     fn all_is_well(&self, guarantee: Guarantee, is_only_set: bool) -> Finding {

@@ -20,12 +20,16 @@ use crate::{
     name,
     node::{
         AckBarrier, Lsn, Node,
-        configuration::document::{Document, FENCED, StoredKey, refuse_if_fenced},
+        configuration::{
+            document::{Document, FENCED, StoredKey, refuse_if_fenced},
+            upgrade::FORMAT_ZONES,
+        },
         error::{Code, Error, Result},
         replication::Advertised,
         status::health::Status,
+        topology::role::origin::SUPERSEDED,
     },
-    placement::{FIRST, Map, Owner, Placement, Set},
+    placement::{FIRST, Map, Owner, Placement, Set, zones::ZonePolicy},
 };
 
 /// How long a request waits while no set serves its slot. Usually this takes a few milliseconds.
@@ -97,6 +101,20 @@ pub struct Common {
     /// The keys of clients.
     keys: Vec<StoredKey>,
     is_protected: bool,
+    #[serde(default)]
+    pub(crate) zones: ZonePolicy,
+}
+
+impl Common {
+    pub(super) fn of(Document { placement, keys, is_protected, zones, .. }: Document) -> Option<Common> {
+        placement.map(|placement| Common { map: placement.map, keys, is_protected, zones: zones.policy })
+    }
+
+    /// Gives a document the API keys of the cluster.
+    pub(super) fn share_keys(&self, document: &mut Document) {
+        document.keys.clone_from(&self.keys);
+        document.is_protected |= self.is_protected;
+    }
 }
 
 impl Node {
@@ -134,10 +152,12 @@ impl Node {
     ///
     /// Frozen slots stay frozen: the live cluster may have completed their move, and this copy may be attached later.
     pub(crate) fn detach(&self, why: &str, at: Option<Advertised>) {
+        let remedy = match why {
+    SUPERSEDED => "Export the writes that it alone has, start it with an empty directory, and run `cluster add` in that zone".to_owned(),
+    _ => format!("To replace the original, stop that for good, run `{} cluster attach --data-dir DIR`, and restart this server", name::PRODUCT),
+};
         let notice = format!(
-            "this server is a detached copy, because {why}: it serves only its own keys, and talks to no other node. To replace \
-             the original, stop that for good, run `{} cluster attach --data-dir DIR`, and restart this server",
-            name::PRODUCT
+            "this server is a detached copy, because {why}: it serves only its own keys, and talks to no other node. {remedy}"
         );
         tracing::warn!("{notice}, dir={}", self.data_dir().display());
         self.cluster.detached.get_or_init(|| Detached { notice, at });
@@ -396,8 +416,7 @@ impl Node {
     /// The errors of a read; `Unsupported`.
     pub(crate) async fn common(&self) -> Result<Option<Common>> {
         let config = self.engine.committed_config().await.map_err(Error::from_engine)?;
-        let Document { placement, keys, is_protected, .. } = Document::parse(&config.bytes)?;
-        Ok(placement.map(|placement| Common { map: placement.map, keys, is_protected }))
+        Ok(Common::of(Document::parse(&config.bytes)?))
     }
 
     /// Adopts the decisions of the first set, if they are newer. `own`: the number of this set, if it has just joined.
@@ -407,16 +426,18 @@ impl Node {
     pub(crate) fn learn(&self, common: Common, own: Option<u16>) -> Result<AckBarrier> {
         let ((), barrier) = self.change_document(|document| {
             let is_new = match (&mut document.placement, own) {
-                (Some(placement), _) => placement.learn(common.map),
+                (Some(placement), _) => placement.learn(common.map.clone()),
                 (None, Some(own)) => {
-                    document.placement = Some(Placement { own, map: common.map, frozen: [].into() });
+                    document.placement = Some(Placement { own, map: common.map.clone(), frozen: [].into() });
                     true
                 }
                 (None, None) => false,
             };
             if is_new {
-                document.keys = common.keys;
-                document.is_protected |= common.is_protected;
+                common.share_keys(document);
+                if self.format_version() >= FORMAT_ZONES {
+                    document.zones.policy = common.zones;
+                }
             }
             Ok(())
         })?;

@@ -2,7 +2,7 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{Mutex, MutexGuard, PoisonError},
+    sync::{Mutex, MutexGuard, OnceLock, PoisonError},
     time::Duration,
 };
 
@@ -12,6 +12,8 @@ use tokio::time::Instant;
 
 use crate::node::configuration::upgrade::{FORMAT_FIELD, FORMAT_MAX};
 
+/// The field of a greeting that has the `--zone` of its node.
+pub(crate) const ZONE_FIELD: &str = "zone";
 /// A node that waits for a set asks again within this time.
 const ASKED_WITHIN: Duration = Duration::from_secs(5);
 /// Maximum number of callers. The oldest are forgotten.
@@ -21,6 +23,7 @@ const CALLERS_MAX: usize = 100;
 #[derive(Debug, Default)]
 pub struct Greeting {
     text: Mutex<String>,
+    zone: OnceLock<String>,
     callers: Callers,
     searchers: Callers,
 }
@@ -31,9 +34,19 @@ impl Greeting {
         let mut hello = serde_json::to_value(hello).expect("a greeting is JSON");
         if let Some(fields) = hello.as_object_mut() {
             fields.insert(FORMAT_FIELD.to_owned(), FORMAT_MAX.into());
+            fields.extend(self.zone.get().map(|zone| (ZONE_FIELD.to_owned(), zone.as_str().into())));
         }
         let text = hello.to_string();
         *self.text.lock().unwrap_or_else(PoisonError::into_inner) = text;
+    }
+
+    /// Adds the zone to later texts, so that a set can choose a spare by it.
+    pub(crate) fn set_zone(&self, zone: &str) {
+        self.zone.get_or_init(|| zone.to_owned());
+    }
+
+    pub(in crate::node) fn zone(&self) -> Option<&String> {
+        self.zone.get()
     }
 
     /// Copies the text of another greeting.

@@ -3,4 +3,6 @@
 pub mod cluster;
 pub(crate) mod greeting;
 pub(super) mod memory_only;
+pub(crate) mod recovery;
 pub mod role;
+pub(crate) mod zones;

@@ -67,6 +67,9 @@ async fn ask(handlers: Arc<PeerHandlers>, id: u64) {
                 Err(error) => Err(error.to_string()),
             };
             let report = answer.as_ref().ok().and_then(Option::as_ref);
+            if let Some(report) = report.filter(|report| !report.recovered_by.is_empty()) {
+                handlers.yield_to(&report.recovered_by).await;
+            }
             let has_restarted = report
                 .is_some_and(|report| run.replace(report.run).is_some_and(|before| before != report.run));
             if is_refused || has_restarted {

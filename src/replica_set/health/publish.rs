@@ -86,6 +86,8 @@ impl PeerHandlers {
             redeliver: Some(self.redeliver.clone()),
             resp: self.node.names().resp.clone(),
             sentinel: self.sentinel,
+            zone: self.node.zone().cloned(),
+            recovered_by: [].into(),
             disk: self.disk(),
             idle_ms: self.consensus.idle().as_millis() as u64,
             durable: durable.index,
@@ -132,6 +134,8 @@ impl PeerHandlers {
             members,
             progress: consensus.progress(),
             waiting: self.data.waiting(),
+            layout: self.layout(),
+            last_lags: self.last_lags.extrapolated(&self.node.stats()),
         }
     }
 }
@@ -140,6 +144,7 @@ impl PeerHandlers {
 pub(crate) async fn publish(handlers: Arc<PeerHandlers>, hello: Hello) {
     let (consensus, mut roles) = (&handlers.consensus, handlers.consensus.roles());
     let mut publisher = Publisher::new(handlers.clone(), hello);
+    let mut may_be_superseded = consensus.has_history() && !handlers.node.stored_zones().is_empty();
     loop {
         let role = roles.now();
         if matches!(role, Role::Stopped { .. }) {
@@ -149,14 +154,20 @@ pub(crate) async fn publish(handlers: Arc<PeerHandlers>, hello: Hello) {
             || handlers.data.is_resigning()
             || handlers.node.stuck_thread().is_some();
         let is_unable = matches!(role, Role::Leader { .. }) && handlers.data.leads().is_none();
+        let mut answers = handlers.links.reports.fresh();
+        // Remote members are no part of the majority that must confirm this one.
+        answers.retain(|id, _| !consensus.is_remote(*id));
+        // Another zone may have recovered the set while this member was down.
+        may_be_superseded = may_be_superseded
+            && !consensus.others().into_keys().all(|id| handlers.links.reports.has_tried(id));
         {
             let mut standing = handlers.standing();
-            standing.update(
-                &handlers.links.reports.fresh(),
-                consensus.voters().len(),
-                consensus.last_entry(),
-            );
-            consensus.set_ballot(Ballot { is_reluctant, ..standing.ballot() });
+            standing.update(&answers, consensus.voters().len(), consensus.last_entry());
+            consensus.set_ballot(Ballot {
+                is_reluctant,
+                abstains: standing.ballot().abstains || may_be_superseded,
+                ..standing.ballot()
+            });
             standing.unable_since = is_unable.then(|| standing.unable_since.unwrap_or_else(Instant::now));
             if standing.is_twin() {
                 handlers.links.fence();
@@ -225,6 +236,7 @@ impl Publisher {
             .then(|| self.last_entry.filter(|(known, _)| *known == last).unwrap_or((last, Instant::now())));
         let node = &self.handlers.node;
         node.replication().set_view(view);
+        node.replication().read_index.set_remote(facts.is_remote(facts.own));
         let leadership = Some(Leadership {
             role: node.role(),
             step_downs: node.replication().leader_lease().ended(),
@@ -347,7 +359,12 @@ impl Publisher {
             }
             _ if !self.has_been_current => Some(STARTING.to_owned()),
             // Until then the restart of another node would end the set.
-            _ if is_memory_only(facts.own) && !consensus.is_settled_voter() => Some(JOINING.to_owned()),
+            _ if is_memory_only(facts.own)
+                && !consensus.is_settled_voter()
+                && !facts.is_remote(facts.own) =>
+            {
+                Some(JOINING.to_owned())
+            }
             _ => age
                 .filter(|age| *age > long)
                 .map(|age| format!("this member is {} s behind its primary", age.as_secs())),
@@ -380,6 +397,7 @@ impl Publisher {
             sentinels: sentinels.chain(self.handlers.sentinel.map(|port| (facts.own, port))).collect(),
             members: Some(facts.members_check(&verdict)),
             settings: Some(self.handlers.settings_check(stored)),
+            zones: facts.zones_check(&verdict),
             disk: disk.problem(facts.timing),
             disk_delay: disk.delay(),
             quorum_skews: facts.quorum_skews(),

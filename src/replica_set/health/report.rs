@@ -4,7 +4,7 @@
 //! commit. A member uses them to abstain, give up the lead, campaign early, find the others, and tell the operator what is wrong.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::{Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
@@ -33,6 +33,10 @@ pub(crate) struct Report {
     pub resp: Option<String>,
     /// Its port of `--sentinel-port`.
     pub sentinel: Option<u16>,
+    /// Its `--zone`.
+    pub zone: Option<String>,
+    /// These members, the sender among them, have left the set to found it again.
+    pub recovered_by: BTreeSet<u64>,
     pub disk: Disk,
     /// The time since it last received or stored entries.
     pub idle_ms: u64,
@@ -185,6 +189,21 @@ impl Reports {
             Some(known.error.is_none() && known.answered.as_ref()?.report.as_ref()?.disk.awaits_room)
         };
         self.lock().get(&id).and_then(is_full).unwrap_or(false)
+    }
+
+    /// The zone in the last answer of a member. `None`: it has never answered.
+    pub fn zone(&self, id: u64) -> Option<Option<String>> {
+        Some(self.lock().get(&id)?.answered.as_ref()?.report.as_ref().and_then(|report| report.zone.clone()))
+    }
+
+    /// Whether a member has reported another zone than this.
+    pub fn is_outside(&self, id: u64, zone: &str) -> bool {
+        self.zone(id).flatten().is_some_and(|its| its != zone)
+    }
+
+    /// Whether a request to this member has been answered, or has failed.
+    pub fn has_tried(&self, id: u64) -> bool {
+        self.lock().contains_key(&id)
     }
 
     /// Why a member did not answer the last time.

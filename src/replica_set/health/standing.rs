@@ -28,6 +28,8 @@ pub(crate) struct Standing {
     ballot: Ballot,
     /// Where another process has answered as this member. Final: a partition may hide that process later.
     twin: Option<String>,
+    /// Why a recovery has taken it out of its set. Final too.
+    pub withdrawn: Option<&'static str>,
     /// Why it must not vote.
     pub fault: Option<String>,
     /// Since when it has been elected without taking writes.
@@ -46,6 +48,7 @@ impl Standing {
             confirmed_by: BTreeSet::new(),
             ballot,
             twin: None,
+            withdrawn: None,
             fault: None,
             unable_since: None,
         }
@@ -81,9 +84,11 @@ impl Standing {
         // A member that cannot reach the others still answers them.
         let is_confirmed =
             2 * (self.confirmed_by.len() + 1) > voters || self.started.elapsed() > self.timing.patience();
-        self.ballot.abstains = self.is_twin() || self.ballot.abstains && !is_confirmed;
+        self.ballot.abstains =
+            self.is_twin() || self.withdrawn.is_some() || self.ballot.abstains && !is_confirmed;
         self.fault = match &self.twin {
-            Some(at) => Some(format!(
+            _ if let Some(why) = self.withdrawn => Some(why.to_owned()),
+Some(at) => Some(format!(
                 "another process has answered as the same member at {at}, so this one takes no part: stop this one, or stop \
                  the other one and restart this one"
             )),

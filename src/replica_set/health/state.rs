@@ -27,14 +27,17 @@ impl Facts {
             (false, true) => Guarantee::Disk,
             (false, false) => Guarantee::Quorum,
         };
-        let working = self.count_voters(verdict, |id, member| {
-            matches!(member.state, State::Ready | State::Following)
-                && !self.disk(id).is_full
-                && !is_far_behind(member)
-        });
+        let working = self.count_voters(verdict, |id, member| self.is_current(id, member));
         let survives_failures = working.saturating_sub(self.quorum());
-        let mut state =
-            SetState { reads: true, writes: true, guarantee, survives_failures, ..SetState::default() };
+        let mut state = SetState {
+            reads: true,
+            writes: true,
+            guarantee,
+            survives_failures,
+            zones: self.zone_state(verdict),
+            ..SetState::default()
+        };
+        state.findings.extend(self.zone_findings(verdict));
         match &verdict.trouble {
             Some(trouble) => {
                 state.refuse_writes(self.of_trouble(trouble, verdict, is_lasting).because(&trouble.why))
@@ -59,6 +62,13 @@ impl Facts {
             );
         }
         state
+    }
+
+    /// Whether a member stores writes, and is at most seconds behind.
+    pub fn is_current(&self, id: u64, member: &Condition) -> bool {
+        matches!(member.state, State::Ready | State::Following)
+            && !self.disk(id).is_full
+            && !is_far_behind(member)
     }
 
     /// The number of voters that answer.
@@ -87,8 +97,20 @@ impl Facts {
                 .next("Free some space. Reads work, and deletes while their reserve lasts."),
             Cause::Outage if answering < needed => {
                 let answer = if answering == 1 { "answers" } else { "answer" };
-                Finding::new(Bad, format!("Writes are refused: only {answering} of {size} nodes {answer}."))
-                    .next(format!("{needed} nodes are needed. Start the silent ones, or check the network."))
+                let refused = Finding::new(
+                    Bad,
+                    format!(
+                        "Writes are refused: only {answering} of {size} {}nodes {answer}.",
+                        self.voting_word()
+                    ),
+                );
+                let next = format!("{needed} nodes are needed. Start the silent ones, or check the network.");
+                match self.layout.zones.get(&self.own).filter(|_| self.is_remote(self.own)) {
+                    Some(zone) => refused
+                        .next(format!("{next} If their site is lost, see what a recovery would keep:"))
+                        .run(&format!("cluster recover --zone {zone} --url THIS-NODE")),
+                    None => refused.next(next),
+                }
             }
             Cause::Outage if self.primary.is_none() && !is_troubled && !is_lasting => {
                 Finding::new(Warn, "Writes wait: the nodes are electing a new primary.")
@@ -106,7 +128,9 @@ impl Facts {
             State::Silent => ("does not answer", Some("Start it again")),
             State::Broken => ("is broken", Some("Repair it")),
             _ if condition.problem.is_some() => ("has a problem", None),
-            state if state == State::Copying || !self.voters.contains(&id) => ("is copying the data", None),
+            state if state == State::Copying || !self.voters.contains(&id) && !self.is_remote(id) => {
+                ("is copying the data", None)
+            }
             _ if is_far_behind(condition) => ("is still catching up", None),
             _ => return None,
         };

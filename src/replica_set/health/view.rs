@@ -27,6 +27,7 @@ use crate::{
         membership::identity::is_memory_only,
         raft::{Lag, Progress, uid},
         timing::Timing,
+        zones::layout::Layout,
     },
 };
 
@@ -53,6 +54,9 @@ pub(crate) struct Facts {
     pub progress: BTreeMap<u64, Progress>,
     /// On the primary: for how long a write has been waiting for a quorum, and its length.
     pub waiting: Option<(Duration, usize)>,
+    pub layout: Layout,
+    /// With zones: the lag of each member if it has received nothing since it was last known.
+    pub last_lags: BTreeMap<u64, Lag>,
 }
 
 /// Why a leader gives way.
@@ -79,6 +83,11 @@ impl Facts {
         self.members
             .get(&id)
             .map_or(if id == self.own { "this node" } else { "a former member" }, |member| &member.name)
+    }
+
+    /// Whether a member follows without a vote, and is meant to.
+    pub fn is_remote(&self, id: u64) -> bool {
+        self.layout.remote.contains(&id) && !self.voters.contains(&id)
     }
 
     pub fn quorum(&self) -> usize {
@@ -137,7 +146,11 @@ impl Facts {
             _ => State::Copying,
         };
         let error = || self.errors.get(&id).filter(|_| state == State::Silent).cloned();
-        let lag = if state == State::Ready { Some(Lag::default()) } else { lag };
+        let lag = if state == State::Ready {
+            Some(Lag::default())
+        } else {
+            lag.or(progress.and(self.last_lags.get(&id).copied()))
+        };
         Condition { state, problem: self.problem(id).or_else(error), lag }
     }
 
@@ -155,8 +168,9 @@ impl Facts {
                 match size {
                     0 => "this member waits until the primary of its replica set reaches it".to_owned(),
                     _ => format!(
-                        "nothing can be written, because this replica set has no primary: {answering} of its {size} nodes \
+                        "nothing can be written, because this replica set has no primary: {answering} of its {size} {}nodes \
                      answer, {needed} are needed; {}{}",
+                        self.voting_word(),
                         listed(),
                         self.rescue(answering)
                     ),
@@ -210,6 +224,11 @@ impl Facts {
         }
     }
 
+    /// Qualifies a number of voters, if there are other members.
+    pub fn voting_word(&self) -> &'static str {
+        if self.layout.remote.is_empty() { "" } else { "voting " }
+    }
+
     /// What to do if only `left` members of a set without disks remain: waiting helps only if the others still run.
     fn rescue(&self, left: usize) -> &'static str {
         if left >= self.quorum() || !is_memory_only(self.own) {
@@ -241,7 +260,9 @@ impl Facts {
         match self.primary {
             // A silent member without an error is one that a new primary has not heard yet.
             _ if unwell.values().any(|member| member.problem.is_some()) => (Status::Warn, self.list(&unwell)),
-            _ if let Some(id) = self.members.keys().find(|id| !self.voters.contains(id)) => {
+            _ if let Some(id) =
+                self.members.keys().find(|id| !self.voters.contains(id) && !self.is_remote(**id)) =>
+            {
                 (Status::Warn, format!("{} does not vote until it has copied the data", self.name(*id)))
             }
             Some(primary) if !has_port(&primary) && self.members.keys().any(has_port) => {
@@ -280,7 +301,12 @@ impl Facts {
             self.voters.iter().copied().filter(|id| is_current(id) && !self.is_broken(*id)).collect();
         let is_ineligible = |id: u64| self.report(id).is_some_and(|report| report.is_ineligible);
         able.sort_by_key(|id| {
-            (self.problem(*id).is_some(), is_ineligible(*id), std::cmp::Reverse(self.progress[id].index))
+            (
+                self.problem(*id).is_some(),
+                is_ineligible(*id),
+                self.layout.rank(*id),
+                std::cmp::Reverse(self.progress[id].index),
+            )
         });
         able
     }
@@ -329,7 +355,7 @@ impl Facts {
     pub fn status(&self) -> Value {
         let Verdict { mut members, trouble } = self.verdict();
         let mut sorted: Vec<_> = self.members.iter().collect();
-        sorted.sort_by_key(|(_, member)| &member.name);
+        sorted.sort_by_key(|(id, member)| (self.layout.zones.get(id), &member.name));
         let node = |(id, member): (&u64, &Member)| {
             let Condition { state, problem, lag } = members.remove(id).unwrap_or_default();
             json!({
@@ -338,6 +364,8 @@ impl Facts {
                 "url": member.http,
                 "redis": member.resp,
                 "role": if self.primary == Some(*id) { "primary" } else { "replica" },
+                "zone": self.layout.zones.get(id),
+                "votes": self.voters.contains(id),
                 "state": state,
                 "problem": problem,
                 "lag": lag,

@@ -25,15 +25,13 @@ use crate::{
         error::{Error, Result},
         role::{Formed, Member, TWO_ARE_NO_SET},
     },
+    placement::zones::VOTERS_MIN,
     replica_set::timing::{BOOTSTRAP_PAUSE, HELLO_DEADLINE},
     replication::{
         follower::Limits,
         peer::{NoReply, Peer},
     },
 };
-
-/// With two members, neither could continue without the other.
-pub(crate) const SIZE_MIN: usize = 3;
 
 const MIXED: &str = "either all nodes of a replica set have --memory-only, or none";
 
@@ -185,7 +183,7 @@ fn judge(own: &Hello, answers: &[(Address, Result<Hello, String>)]) -> Result<Re
     if !silent.is_empty() {
         return Ok(Err(silent.join(", ")));
     }
-    if others.len() + 1 < SIZE_MIN {
+    if others.len() + 1 < VOTERS_MIN {
         let is_own = |(_, hello): &&(Address, Result<Hello, String>)| {
             hello.as_ref().is_ok_and(|hello| hello.id == own.id)
         };

@@ -8,15 +8,13 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use super::{
-    bootstrap::{Hello, SIZE_MIN},
-    identity::is_healed_from,
-};
+use super::{bootstrap::Hello, identity::is_healed_from};
 use crate::{
     node::{
         error::{Code, Error, Result},
         role::Member,
     },
+    placement::zones::VOTERS_MIN,
     replica_set::{
         handlers::{PeerHandlers, unable},
         health::report::{Report, State},
@@ -48,6 +46,11 @@ impl PeerHandlers {
         // Checked first: this primary stops accepting writes before the other node could refuse.
         let condition = facts.verdict().members.remove(&successor).unwrap_or_default();
         let obstacle = match condition.problem {
+            _ if facts.is_remote(successor)
+                || to.is_some() && facts.layout.rank(successor) > facts.layout.rank(facts.own) =>
+            {
+                "is outside the primary zone: run `cluster switch`".to_owned()
+            }
             _ if !facts.voters.contains(&successor) => "still copies the data, so it cannot lead".to_owned(),
             Some(problem) if condition.state == State::Broken || facts.disk(successor).is_full => {
                 format!("cannot lead: {problem}")
@@ -55,7 +58,9 @@ impl PeerHandlers {
             _ if self.consensus.silent().is_none_or(|silent| silent.contains(&successor)) => {
                 "does not answer, so it cannot lead".to_owned()
             }
-            _ if condition.lag.is_none() => "is too far behind to lead".to_owned(),
+            _ if facts.progress.get(&successor).is_none_or(|known| known.behind.is_none()) => {
+                "is too far behind to lead".to_owned()
+            }
             _ if !self.becomes_eligible((successor, &facts.members[&successor])).await => {
                 "cannot lead yet after its restart".to_owned()
             }
@@ -176,7 +181,7 @@ impl PeerHandlers {
         // After an interrupted replacement the set has one voter too many.
         let left = voters.difference(&old).count();
         let shrinks =
-            left < voters.len() && (left < SIZE_MIN || replaces.is_some() && left.is_multiple_of(2));
+            left < voters.len() && (left < VOTERS_MIN || replaces.is_some() && left.is_multiple_of(2));
         if is_itself || voters.contains(&hello.id) && shrinks {
             let what = "is in the set already, so it cannot replace a node: start a new one with an empty directory, or run `cluster remove`";
             return Err(Error::invalid(format!("{address} {what}, name={}", members[&hello.id].name)));
@@ -186,7 +191,8 @@ impl PeerHandlers {
         }
         for id in &old {
             // It may be a healthy node whose flags were copied to the new one.
-            if replaces.is_none() && self.consensus.voters().contains(id) && !self.is_gone(*id).await {
+            let is_settled = self.consensus.voters().contains(id) || self.consensus.is_remote(*id);
+            if replaces.is_none() && is_settled && !self.is_gone(*id).await {
                 let what = "is in the set and answers: start the new node with another --node-id, or run `cluster replace`";
                 return Err(Error::invalid(format!("{} {what}", members[id].name)));
             }
@@ -196,9 +202,10 @@ impl PeerHandlers {
             self.consensus.add(hello.id, member).await.map_err(unable)?;
         }
         for id in old {
-            let removed = self.consensus.remove(id, SIZE_MIN.min(voters.len())).await;
-            let was_member = removed
-                .map_err(|e| unable(format!("the new node votes, but the old one was not removed: {e}")))?;
+            let removed = self.consensus.remove(id, VOTERS_MIN.min(voters.len())).await;
+            let was_member = removed.map_err(|e| {
+                unable(format!("the new node is a member, but the old one was not removed: {e}"))
+            })?;
             if !was_member && replaces.is_some() && !is_known {
                 return Err(unable(
                     "the new node votes, but another command has removed the old one: if that is a node too many, run `cluster remove`",
@@ -237,7 +244,7 @@ impl PeerHandlers {
     pub(crate) async fn remove_node(&self, name: String) -> Result<()> {
         let id = find(&self.consensus.members(), &name)?;
         let voters = self.consensus.voters();
-        if voters.contains(&id) && voters.len() <= SIZE_MIN {
+        if voters.contains(&id) && voters.len() <= VOTERS_MIN {
             let what =
                 "a replica set needs three nodes, so this one can only be replaced: run `cluster replace`";
             return Err(Error::invalid(format!("{what}, name={name}")));
@@ -245,7 +252,7 @@ impl PeerHandlers {
         if id == self.consensus.id() {
             return Err(Error::invalid(format!("{name} {IS_PRIMARY}")));
         }
-        self.consensus.remove(id, SIZE_MIN).await.map(drop).map_err(unable)
+        self.consensus.remove(id, VOTERS_MIN).await.map(drop).map_err(unable)
     }
 }
 

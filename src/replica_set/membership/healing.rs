@@ -278,7 +278,10 @@ impl PeerHandlers {
 
 /// Step 4: deletes the old data of a healed member, which takes the room of the next snapshot.
 pub(crate) async fn trim_when_voting(handlers: Arc<PeerHandlers>) {
-    while !handlers.consensus.is_settled_voter() {
+    let consensus = &handlers.consensus;
+    while !(consensus.is_settled_voter()
+        || consensus.is_remote(consensus.id()) && consensus.since_current().is_some())
+    {
         ticks(PROMOTE_EVERY).await;
     }
     let (vfs, dir, id) = (handlers.node.vfs(), handlers.node.data_dir().to_owned(), handlers.consensus.id());

@@ -14,7 +14,7 @@ mod timers;
 use std::{
     collections::{BTreeMap, BTreeSet},
     io,
-    sync::{Arc, MutexGuard, PoisonError},
+    sync::{Arc, MutexGuard, OnceLock, PoisonError},
     time::Duration,
 };
 
@@ -35,7 +35,7 @@ use tokio::{
 };
 
 pub use self::{
-    membership::{Progress, uid},
+    membership::{Progress, Suffrage, uid},
     timers::Ballot,
 };
 use super::{
@@ -75,6 +75,7 @@ pub struct Consensus {
     changing: Arc<Mutex<()>>,
     /// The members that have asked to give up their votes.
     retiring: Arc<std::sync::Mutex<BTreeSet<u64>>>,
+    suffrage: Arc<OnceLock<membership::SuffrageOf>>,
     /// Keeps a message of the leader from renewing the vote holdoff, between the check that it has ended and the vote.
     holdoff: Arc<Mutex<()>>,
     leader_gone: Arc<Notify>,
@@ -188,6 +189,7 @@ impl Consensus {
             copying: Arc::default(),
             changing: Arc::default(),
             retiring: Arc::default(),
+            suffrage: Arc::default(),
             holdoff: Arc::default(),
             leader_gone: Arc::default(),
             awaited,
@@ -405,6 +407,13 @@ impl Consensus {
     pub async fn wait_for(&self, index: u64, within: Duration) -> Result<(), String> {
         let wait = self.raft.wait(Some(within));
         wait.applied_index_at_least(Some(index), "an entry").await.map(drop).map_err(|e| e.to_string())
+    }
+
+    /// Whether the data have all that this member knows to be committed.
+    pub(crate) fn has_applied_all(&self) -> bool {
+        let metrics = self.raft.metrics();
+        let now = metrics.borrow_watched();
+        now.last_applied >= now.local_committed
     }
 
     /// Stops taking part and closes the ledger.

@@ -71,7 +71,7 @@ impl Request {
         let rest: Vec<_> =
             self.entries().iter().filter_map(group).map(|group| group.frames.clone()).collect();
         let lens: Vec<_> = rest.iter().map(Bytes::len).collect();
-        Body { head: encode(&(lens, self.head())), rest }
+        Body { rest, ..encode(&(lens, self.head())).into() }
     }
 
     /// Decodes a message.

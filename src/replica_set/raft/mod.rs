@@ -37,7 +37,7 @@ mod writer;
 
 pub use self::{
     codec::groups,
-    consensus::{Ballot, Consensus, Progress, Role, Roles, uid},
+    consensus::{Ballot, Consensus, Progress, Role, Roles, Suffrage, uid},
     executor::Executor,
     log::Lag,
     machine::{Data, Time},

@@ -26,6 +26,7 @@ mod network;
 mod planted;
 mod seeds;
 mod time;
+mod zones;
 
 use std::{
     collections::BTreeMap,
@@ -107,10 +108,21 @@ fn run_with(
     id: fn(usize) -> u64,
     disturb: impl FnOnce(&mut Set) -> Result<(), String>,
 ) -> Result<String, String> {
+    run_in(&[], seed, bug, id, disturb)
+}
+
+/// As [`run_with`], with one member in each of these zones if there are any.
+fn run_in(
+    zones: &'static [&'static str],
+    seed: u64,
+    bug: Option<Bug>,
+    id: fn(usize) -> u64,
+    disturb: impl FnOnce(&mut Set) -> Result<(), String>,
+) -> Result<String, String> {
     let runtime = Executor::start(false).unwrap();
     let mut random = Random::from_seed(std::array::from_fn(|at| (seed >> (at % 8 * 8)) as u8));
     let mut network = Network::new(fork(&mut random), runtime.handle().clone(), bug);
-    network.allows_one = seed % 2 == 1;
+    (network.allows_one, network.zones) = (seed % 2 == 1, zones);
     let network = Arc::new(network);
     let clients = Arc::new(Clients::new(network.clone()));
     let mut set = Set::found(random, network, id);
@@ -137,7 +149,7 @@ impl Set {
             http: format!("http://localhost:{}", 8000 + at),
             ..role::Member::default()
         };
-        let size = 3 + random.below(3) as usize;
+        let size = if network.zones.is_empty() { 3 + random.below(3) as usize } else { network.zones.len() };
         let all: BTreeMap<u64, role::Member> = (0..size).map(|at| (id(at), member(at))).collect();
         let start = |at: usize| {
             let hello = Hello { id: id(at), name: at.to_string(), ..Hello::default() };

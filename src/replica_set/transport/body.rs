@@ -7,6 +7,8 @@ use bytes::Bytes;
 pub(crate) struct Body {
     pub head: Vec<u8>,
     pub rest: Vec<Bytes>,
+    /// It goes to another zone, whose link may be narrow or billed by the byte.
+    pub is_compressible: bool,
 }
 
 impl Body {
@@ -19,7 +21,6 @@ impl Body {
     }
 
     /// The body as its receiver gets it.
-    #[cfg(test)]
     pub fn to_vec(&self) -> Vec<u8> {
         self.pieces().collect::<Vec<_>>().concat()
     }
@@ -27,6 +28,6 @@ impl Body {
 
 impl From<Vec<u8>> for Body {
     fn from(head: Vec<u8>) -> Body {
-        Body { head, rest: Vec::new() }
+        Body { head, rest: Vec::new(), is_compressible: false }
     }
 }

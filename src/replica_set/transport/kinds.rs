@@ -29,3 +29,5 @@ pub(crate) const CAN_UPGRADE_TO: u8 = 12;
 pub(crate) const UPGRADE_TO: u8 = 13;
 /// A chunk of the primary's `Engine::access_state`. Releases up to 23ada547 refuse it.
 pub(crate) const ACCESS_STATE: u8 = 14;
+/// As [`WAIT`], and then syncs the log. Only members of a zone without votes get it.
+pub(crate) const SYNC: u8 = 15;

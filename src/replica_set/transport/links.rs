@@ -32,7 +32,7 @@ use crate::{
     replication::peer::Peer,
 };
 
-pub(crate) const FENCED: &str = "this member runs twice";
+pub(crate) const FENCED: &str = "this member takes no part in its set";
 /// Only shorter messages carry the time of the primary.
 const SHORT: usize = 16 << 10;
 
@@ -182,7 +182,13 @@ impl Links {
         within: Duration,
     ) -> Called<Bytes> {
         let (network, begun) = (self.network.clone(), Instant::now());
-        let answer = network.call((id, &self.address(id, to)), lane, kind, request.into(), within);
+        let answer = network.call(
+            (id, &self.address(id, to)),
+            lane,
+            kind,
+            self.for_member(id, request.into()),
+            within,
+        );
         let is_patient = lane != Lane::Waits && within > self.timing.election / 2;
         Box::pin(async move {
             let answer = answer.await;
@@ -193,10 +199,18 @@ impl Links {
         })
     }
 
+    /// Has a request compressed if the member is in another zone.
+    fn for_member(&self, id: u64, request: Body) -> Body {
+        Body {
+            is_compressible: self.data.zone().is_some_and(|own| self.reports.is_outside(id, own)),
+            ..request
+        }
+    }
+
     /// Sends entries. Fails only if the member reports that it has received and stored nothing for a while.
     fn send_entries(&self, (id, to): (u64, &Member), kind: u8, request: Body) -> Called<Bytes> {
         let (network, reports, mut http) = (self.network.clone(), self.reports.clone(), self.address(id, to));
-        let patience = self.timing.patience();
+        let (patience, request) = (self.timing.patience(), self.for_member(id, request));
         Box::pin(async move {
             // A member that cannot answer may still receive. Entries would keep it from replacing this leader.
             while reports.error(id).is_some() {

@@ -2,7 +2,7 @@
 //!
 //! | offset | size | meaning |
 //! |---|---|---|
-//! | 0 | 4 | length of the body |
+//! | 0 | 4 | length of the body; the top bit is set if it is one frame of zstd, which only members that report a zone are sent |
 //! | 4 | 1 | request: its kind, chosen by the caller; answer: its status, [`ANSWERED`] or [`REFUSED`] |
 //! | 5 | 8 | number of the request; its answer has the same |
 //! | 13 | | body |
@@ -22,7 +22,10 @@ use tokio::{
     time::timeout,
 };
 
-use super::body::Body;
+use super::{
+    body::Body,
+    compression::{compress, decompress},
+};
 use crate::replica_set::timing::MESSAGE_SILENCE_MAX;
 
 /// The name and version of this layout, in the `Upgrade` header. A release with a newer one offers both, and uses the one that
@@ -37,6 +40,7 @@ pub const ANSWERED: u8 = 0;
 pub const REFUSED: u8 = 1;
 
 const HEAD_LEN: usize = 13;
+const COMPRESSED: u32 = 1 << 31;
 /// Shorter messages do not count towards [`memory`]: the number of connections limits them.
 const LONG: usize = 64 << 10;
 /// The first allocation for a longer body.
@@ -71,8 +75,9 @@ pub(crate) async fn send(
     if body.len() > BODY_LEN_MAX {
         return Err(io::Error::new(io::ErrorKind::InvalidInput, too_long(body.len())));
     }
+    let (body, flag) = compress(&body).await?.map_or((body, 0), |packed| (packed.into(), COMPRESSED));
     let mut head = [0; HEAD_LEN];
-    head[..4].copy_from_slice(&(body.len() as u32).to_le_bytes());
+    head[..4].copy_from_slice(&(body.len() as u32 | flag).to_le_bytes());
     head[4] = tag;
     head[5..].copy_from_slice(&number.to_le_bytes());
     // One system call for a short message, and no copy of a long one.
@@ -103,7 +108,8 @@ pub(crate) async fn receive(
         .await
         .map_err(|e| if e.kind() == io::ErrorKind::UnexpectedEof { closed() } else { e })?;
     let mut head = &head[..];
-    let (len, tag, number) = (head.get_u32_le() as usize, head.get_u8(), head.get_u64_le());
+    let (len, tag, number) = (head.get_u32_le(), head.get_u8(), head.get_u64_le());
+    let (is_compressed, len) = (len & COMPRESSED != 0, (len & !COMPRESSED) as usize);
     if len > BODY_LEN_MAX {
         return Err(io::Error::new(io::ErrorKind::InvalidData, too_long(len)));
     }
@@ -126,6 +132,7 @@ pub(crate) async fn receive(
             receiving(tag);
         }
     }
+    let body = if is_compressed { decompress(body).await? } else { body };
     Ok(Message { tag, number, body: body.into(), memory })
 }
 

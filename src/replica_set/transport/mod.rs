@@ -10,6 +10,7 @@
 //! key and the same TLS as replication.
 
 pub(super) mod body;
+mod compression;
 pub(super) mod kinds;
 pub mod link;
 pub(super) mod links;

@@ -150,7 +150,15 @@ impl Members {
         &self,
         open: impl FnOnce() -> io::Result<C> + Send + 'static,
     ) {
-        let answer = self.answer.clone();
+        self.serve_by(self.answer.clone(), open);
+    }
+
+    /// As [`serve`](Self::serve), with other handlers.
+    pub(crate) fn serve_by<C: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
+        &self,
+        answer: Arc<dyn Respond>,
+        open: impl FnOnce() -> io::Result<C> + Send + 'static,
+    ) {
         let memory = self.memory.clone();
         let serve = async move {
             let Err(why) = async { answer_all(open()?, &*answer, &memory).await }.await;

@@ -150,7 +150,7 @@ impl Connection {
             w if is(w, "HELLO") => match proto_of(args, self.proto) {
                 Ok(proto) => {
                     self.proto = proto;
-                    write_hello(proto, self.id, ("standalone", Role::Primary), reply);
+                    write_hello(proto, self.id, ("standalone", Role::Primary), None, reply);
                 }
                 Err(fail) => reply.error(&fail.to_string()),
             },

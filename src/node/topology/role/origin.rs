@@ -31,6 +31,9 @@ use crate::node::{
     export::NewFile,
 };
 
+/// Why a member of a lost site is detached when it returns. The text is stored, so it must not change.
+pub(crate) const SUPERSEDED: &str = "its replica set was recovered without it in another zone";
+
 const TEMPORARY: &str = "ORIGIN.tmp";
 const VERSION: u16 = 1;
 /// Maximum length of the file. A longer one is invalid.

@@ -18,13 +18,16 @@ use tokio::{
 };
 
 use super::{Consensus, Role};
-use crate::replica_set::{
-    membership::identity::is_memory_only,
-    raft::{
-        log::Lag,
-        types::{LogId, Member, Types},
+use crate::{
+    placement::zones::VOTERS_MIN,
+    replica_set::{
+        membership::identity::is_memory_only,
+        raft::{
+            log::Lag,
+            types::{LogId, Member, Types},
+        },
+        timing::{FIRST_ANSWER_MAX, PROPOSAL_RETRY_PAUSE, SNAPSHOT_TIME_MAX},
     },
-    timing::{FIRST_ANSWER_MAX, PROPOSAL_RETRY_PAUSE, SNAPSHOT_TIME_MAX},
 };
 
 /// A new member becomes a voter when it lacks at most this many entries: a moment of load.
@@ -41,7 +44,35 @@ pub struct Progress {
     pub behind: Option<(Lsn, Lag)>,
 }
 
+/// Whether a member should vote.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Suffrage {
+    /// Its set has never had a zone policy, so all members vote.
+    Universal,
+    Voter,
+    /// It follows without a vote.
+    Remote,
+    /// It has not reported its zone yet.
+    Unknown,
+}
+
+pub(super) type SuffrageOf = Box<dyn Fn(u64) -> Suffrage + Send + Sync>;
+
 impl Consensus {
+    /// Sets who should vote, once. It is asked after a barrier, when the data have every committed change.
+    pub(crate) fn decide_suffrage_by(&self, suffrage: impl Fn(u64) -> Suffrage + Send + Sync + 'static) {
+        self.suffrage.get_or_init(|| Box::new(suffrage));
+    }
+
+    fn suffrage(&self, id: u64) -> Suffrage {
+        self.suffrage.get().map_or(Suffrage::Universal, |suffrage| suffrage(id))
+    }
+
+    /// Whether a member follows without a vote, and is meant to.
+    pub(crate) fn is_remote(&self, id: u64) -> bool {
+        !self.voters().contains(&id) && self.suffrage(id) == Suffrage::Remote
+    }
+
     /// Invites the other members to a set that this one has formed alone, because it had data before. They copy that data first,
     /// because the Raft log does not contain it. [`settle_voters`](Self::settle_voters) then makes them voters.
     ///
@@ -69,36 +100,54 @@ impl Consensus {
         self.change(ChangeMembers::AddNodes(others)).await
     }
 
-    /// If this member leads, finishes an interrupted change, and makes voters of the learners that answer and have nearly all entries.
+    /// If this member leads, finishes an interrupted change, and gives and takes votes by each member's [`Suffrage`].
     ///
     /// # Errors
     /// If this member does not lead any more.
     pub async fn settle_voters(&self) -> io::Result<()> {
-        let now = self.raft.metrics().borrow_watched().clone();
-        let (Some(known), Some(last)) = (now.replication, now.last_log_index) else { return Ok(()) };
+        if !self.raft.is_leader() {
+            return Ok(());
+        }
         self.finish_change().await?;
-        for id in now.membership_config.membership().non_write_voter_ids() {
-            let matched = known.get(&id).copied().flatten();
-            if self.answers(id) && matched.is_some_and(|matched| matched.index + NEARLY >= last) {
-                self.promote(id).await?;
-            }
+        // Another command may remove a learner meanwhile.
+        let is_due = |id: u64| {
+            self.members().contains_key(&id)
+                && !self.voters().contains(&id)
+                && matches!(self.suffrage(id), Suffrage::Universal | Suffrage::Voter)
+        };
+        for id in self.members().into_keys().filter(|id| is_due(*id) && self.has_nearly_all(*id)) {
+            self.change_if(|| is_due(id), ChangeMembers::AddVoterIds([id].into())).await?;
+        }
+        if !self.surplus_voters().is_empty() {
+            self.demote_all(|| self.surplus_voters()).await?;
         }
         Ok(())
     }
 
-    /// Makes a learner a voter, unless another command has removed it meanwhile.
-    async fn promote(&self, id: u64) -> io::Result<()> {
-        self.change_if(|| self.members().contains_key(&id), ChangeMembers::AddVoterIds([id].into())).await
+    /// Whether a member answers this leader, and lacks few entries.
+    fn has_nearly_all(&self, id: u64) -> bool {
+        self.progress().get(&id).is_some_and(|known| {
+            known.answers && known.index.is_some_and(|index| index + NEARLY >= self.last_index())
+        })
     }
 
-    /// Adds a voter. Returns when it has the data and votes.
+    /// The voters that should be remote, once the others include this leader and can commit without them.
+    fn surplus_voters(&self) -> BTreeSet<u64> {
+        let (surplus, kept): (BTreeSet<u64>, BTreeSet<u64>) =
+            self.voters().iter().partition(|id| self.suffrage(**id) == Suffrage::Remote);
+        let working = || 1 + kept.iter().filter(|id| self.has_nearly_all(**id)).count();
+        let is_safe = || kept.contains(&self.id()) && kept.len() >= VOTERS_MIN && 2 * working() > kept.len();
+        if surplus.is_empty() || is_safe() { surplus } else { BTreeSet::new() }
+    }
+
+    /// Adds a member. Returns when it has the data, and votes unless it is remote.
     ///
     /// # Errors
     /// If this member does not lead, or the new one does not answer.
     pub async fn add(&self, id: u64, member: Member) -> io::Result<()> {
         self.change(ChangeMembers::AddNodes(BTreeMap::from([(id, member)]))).await?;
         let (begun, mut has_answered) = (Instant::now(), false);
-        while !self.voters().contains(&id) {
+        while !(self.voters().contains(&id) || self.is_remote(id) && self.has_nearly_all(id)) {
             if !matches!(self.roles().now(), Role::Leader { .. }) {
                 return Err(io::Error::other("another node leads now: ask again"));
             }
@@ -129,10 +178,15 @@ impl Consensus {
     /// # Errors
     /// If this member does not lead.
     pub async fn demote(&self, id: u64) -> io::Result<()> {
+        self.demote_all(|| [id].into()).await
+    }
+
+    /// `chosen` is called when earlier changes have ended.
+    async fn demote_all(&self, chosen: impl Fn() -> BTreeSet<u64>) -> io::Result<()> {
         let _turn = self.begin_change().await?;
-        if self.voters().contains(&id) {
-            let change = ChangeMembers::RemoveVoters(BTreeSet::from([id]));
-            self.raft.change_membership(change, true).await.map_err(explain)?;
+        let ids = &chosen() & &self.voters();
+        if !ids.is_empty() {
+            self.raft.change_membership(ChangeMembers::RemoveVoters(ids), true).await.map_err(explain)?;
         }
         Ok(())
     }
@@ -193,7 +247,7 @@ impl Consensus {
         now.nodes().map(|(id, member)| (*id, member.clone())).collect()
     }
 
-    /// The members that vote. The others are still copying the data.
+    /// The members that vote. The others are remote, or still copy the data.
     pub fn voters(&self) -> BTreeSet<u64> {
         self.raft.voter_ids().collect()
     }
@@ -297,8 +351,11 @@ impl Consensus {
             // Without disks it guesses a demotion if the member is silent. After a wrong guess that stays a learner, and votes
             // again once it answers.
             let retires = |id| self.retiring.lock().unwrap_or_else(PoisonError::into_inner).contains(id);
-            let was_demoted =
-                old.difference(new).any(|id| retires(id) || is_memory_only(self.id()) && !self.answers(*id));
+            // With zones it guesses so too, because the policy may have changed again since.
+            let was_demoted = self.suffrage(self.id()) != Suffrage::Universal
+                || old
+                    .difference(new)
+                    .any(|id| retires(id) || is_memory_only(self.id()) && !self.answers(*id));
             self.raft.change_membership(change, was_demoted).await.map_err(explain)?;
         }
         Ok(turn)

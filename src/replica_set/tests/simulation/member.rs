@@ -29,7 +29,7 @@ use super::{
     network::{Network, Wire},
 };
 use crate::{
-    node::{Node, Opening, error::Error, replication::Names},
+    node::{Node, Opening, error::Error, replication::Names, upgrade::FORMAT_ZONES},
     replica_set::{
         driver::{Driver, Options, Start},
         membership::{healing::open_checked, identity::is_memory_only},
@@ -113,6 +113,10 @@ impl Member {
         }));
         let node = Arc::new(self.open(of, seed, network).map_err(|e| e.to_string())?);
         node.set_names(Names { http: self.start.me.http.clone(), resp: None });
+        if let Some(zone) = network.zones.get(self.at) {
+            node.greeting().set_zone(zone);
+            node.engine().upgrade_format_to(FORMAT_ZONES).map_err(|e| e.to_string())?;
+        }
         if network.allows_one {
             node.replication().leader_lease().allow_one();
         }

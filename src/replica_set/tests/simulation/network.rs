@@ -45,6 +45,8 @@ pub struct Network {
     pub bug: Option<Bug>,
     /// All members have `--min-write-level one`.
     pub allows_one: bool,
+    /// The `--zone` of each member.
+    pub zones: &'static [&'static str],
     /// Delivers messages, also if the sender has died since.
     pub courier: Handle,
     /// Wakes all clients for a burst of operations.
@@ -96,7 +98,14 @@ impl Network {
             terms: BTreeMap::new(),
             broken,
         };
-        Network { bug, allows_one: false, courier, bursts: Notify::new(), wires: Mutex::new(wires) }
+        Network {
+            bug,
+            allows_one: false,
+            zones: &[],
+            courier,
+            bursts: Notify::new(),
+            wires: Mutex::new(wires),
+        }
     }
 
     pub fn wires(&self) -> MutexGuard<'_, Wires> {

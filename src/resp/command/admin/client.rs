@@ -144,7 +144,7 @@ pub fn hello(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) -
         Some(_) => "cluster",
         None => "standalone",
     };
-    write_hello(proto, control.session.client.id, (mode, node.role()), reply);
+    write_hello(proto, control.session.client.id, (mode, node.role()), node.zone(), reply);
     Ok(())
 }
 
@@ -160,9 +160,15 @@ pub fn proto_of(args: Args<'_>, current: Proto) -> Result<Proto, Fail> {
 }
 
 /// Writes the reply to `HELLO`. `id` is that of the client.
-pub fn write_hello(proto: Proto, id: u64, (mode, role): (&str, Role), reply: &mut Reply<'_>) {
+pub fn write_hello(
+    proto: Proto,
+    id: u64,
+    (mode, role): (&str, Role),
+    zone: Option<&String>,
+    reply: &mut Reply<'_>,
+) {
     reply.set_proto(proto);
-    reply.map(7);
+    reply.map(7 + usize::from(zone.is_some()));
     for (field, value) in [("server", "redis"), ("version", name::REDIS_VERSION)] {
         reply.bulk(field.as_bytes());
         reply.bulk(value.as_bytes());
@@ -178,6 +184,10 @@ pub fn write_hello(proto: Proto, id: u64, (mode, role): (&str, Role), reply: &mu
     }
     reply.bulk(b"modules");
     reply.array(0);
+    if let Some(zone) = zone {
+        reply.bulk(b"availability_zone");
+        reply.bulk(zone.as_bytes());
+    }
 }
 
 /// The longest name of a client. Lists of clients and every entry of the slow log hold a copy.

@@ -111,6 +111,7 @@ fn all(shared: &Shared) -> Vec<(&'static str, String)> {
         ("slowlog-max-len", slowlog.len_max.load(Ordering::Relaxed).to_string()),
         ("timeout", "0".to_owned()),
     ];
+    all.extend(shared.node.zone().map(|zone| ("availability-zone", zone.clone())));
     all.extend(shared.node.tier_stats().map(|tier| ("max-resident", tier.max_resident.to_string())));
     if shared.options.runs_scripts {
         let millis = shared.options.script_time.as_millis();

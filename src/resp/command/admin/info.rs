@@ -115,6 +115,7 @@ fn server(shared: &Shared, out: &mut String) {
     line(out, "server_time_usec", shared.node.now().0 * 1000);
     line(out, "uptime_in_seconds", uptime);
     line(out, "uptime_in_days", uptime / 86_400);
+    line(out, "availability_zone", shared.node.zone().map_or("", String::as_str));
 }
 
 fn clients(shared: &Shared, out: &mut String) {

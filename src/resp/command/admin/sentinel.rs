@@ -134,7 +134,7 @@ fn answer(seen: &Seen<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
             (None, None) => return Err(Fail::text("NOQUORUM no primary is elected at the moment")),
             (None, Some(_)) => {
                 let what = "usable Sentinels. Quorum and failover authorization can be reached";
-                reply.simple(&format!("OK {} {what}", set.voters.saturating_sub(set.silent.len())));
+                reply.simple(&format!("OK {} {what}", set.members.len().saturating_sub(set.silent.len())));
             }
         },
         _ => return other_subcommand("SENTINEL", args, reply),

@@ -1,0 +1,103 @@
+//! Says whether the set would survive the loss of a zone, and whether it follows its policy.
+
+use std::collections::BTreeMap;
+
+use super::{report::Verdict, view::Facts};
+use crate::{
+    node::{
+        Status,
+        finding::{Finding, Severity::Warn},
+    },
+    placement::zones::{ZoneMember, ZoneState},
+    replica_set::raft::{Lag, uid},
+};
+
+impl Facts {
+    pub fn zone_state(&self, verdict: &Verdict) -> ZoneState {
+        let policy = self.layout.policy.clone();
+        let has_zones = !self.layout.zones.is_empty() || policy.revision > 0;
+        let members = self.members.iter().filter(|_| has_zones).map(|(id, member)| {
+            let condition = verdict.members.get(id);
+            ZoneMember {
+                name: member.name.clone(),
+                uid: uid(*id),
+                url: member.http.clone(),
+                zone: self.layout.zones.get(id).cloned(),
+                votes: self.voters.contains(id),
+                is_remote: self.layout.remote.contains(id),
+                is_primary: self.primary == Some(*id),
+                is_current: condition.is_some_and(|condition| self.is_current(*id, condition)),
+                lag: condition.and_then(|condition| condition.lag).map(|lag| (lag.ms, lag.bytes)),
+            }
+        });
+        ZoneState { members: members.collect(), policy }
+    }
+
+    /// The lag of each member by the ledger of this leader, or as the primary reports it.
+    pub fn measured_lags(&self) -> BTreeMap<u64, Option<Lag>> {
+        let measured =
+            |id: u64, told| self.progress.get(&id).map_or(told, |own| own.behind.map(|(_, lag)| lag));
+        self.verdict().members.into_iter().map(|(id, member)| (id, measured(id, member.lag))).collect()
+    }
+
+    /// Without a primary there are none, because no member is known to be current.
+    pub fn zone_findings(&self, verdict: &Verdict) -> Vec<Finding> {
+        let state = self.zone_state(verdict);
+        if self.primary.is_none() || state.members.is_empty() {
+            return vec![];
+        }
+        let behind = state.by_zone().into_iter().filter_map(|(zone, members)| of_remote_zone(zone, &members));
+        behind.chain(of_policy(&state)).collect()
+    }
+
+    /// The health check of the zones, if the set has any.
+    pub fn zones_check(&self, verdict: &Verdict) -> Option<(Status, String)> {
+        match self.zone_findings(verdict).first() {
+            Some(finding) => Some((Status::Warn, finding.to_string())),
+            None if self.layout.zones.is_empty() => None,
+            None if self.primary.is_none() => {
+                Some((Status::Warn, "their state is unknown without a primary".to_owned()))
+            }
+            None => Some((Status::Ok, self.layout.policy.to_string())),
+        }
+    }
+}
+
+fn of_remote_zone(zone: &str, members: &[&ZoneMember]) -> Option<Finding> {
+    let sentence = match members.iter().filter(|member| member.is_current).count() {
+        current if members.iter().any(|member| !member.is_remote) || 2 * current > members.len() => {
+            return None;
+        }
+        0 => format!("Zone {zone} is not up to date: a recovery there would lose the latest writes."),
+        _ => format!("Safe, but most members of zone {zone} are not up to date."),
+    };
+    Some(Finding::new(Warn, sentence).next("Check its nodes and the link. Slots do not move meanwhile."))
+}
+
+fn of_policy(state @ ZoneState { policy, members }: &ZoneState) -> Option<Finding> {
+    if let Some(misfit) = policy.misfit(members) {
+        let finding =
+            Finding::new(Warn, "Safe, but the members do not fit the zone setting.").because(misfit);
+        return Some(
+            finding.next("Add members, correct their --zone, or change the setting with `cluster zones`."),
+        );
+    }
+    if let Some(pending) = policy.pending(members).filter(|_| policy.revision > 0) {
+        let finding =
+            Finding::new(Warn, "Safe, but the set does not follow its zone setting yet.").because(pending);
+        return Some(
+            finding.next(
+                "It does so by itself, once the members of those zones have been healthy for a minute.",
+            ),
+        );
+    }
+    let finding = Finding::new(
+        Warn,
+        format!("Safe, but the loss of zone {} would stop writes.", state.critical_zone()?),
+    );
+    Some(
+        finding
+            .because("the other zones are no quorum")
+            .next("Spread the voters over three zones, or let one vote with `cluster zones --voting`."),
+    )
+}

@@ -1,0 +1,228 @@
+//! The part of a member in the loss of a site: it syncs what a recovery must find, takes the steps of one (`node::recovery`), and
+//! detaches if one took place without it.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    future::ready,
+    sync::Arc,
+    time::Duration,
+};
+
+use bytes::Bytes;
+use futures_util::{
+    StreamExt,
+    future::{BoxFuture, try_join_all},
+    stream::FuturesUnordered,
+};
+use tokio::{
+    sync::MutexGuard,
+    time::{sleep, timeout},
+};
+
+use crate::{
+    node::{
+        Node,
+        error::{Error, Result},
+        recovery::{RecoveryPlan, RecoveryStep, Survivor},
+        replication::show_id,
+        role::origin::{Origin, SUPERSEDED},
+        run_blocking,
+        zones::{ZonedSet, check_format},
+    },
+    replica_set::{
+        handlers::{PeerHandlers, unable},
+        health::report::Report,
+        timing::{COMMAND_POLL, RECOVERY_STOP_MAX},
+        transport::{
+            kinds::{REPORT, SYNC},
+            links::Lane,
+            peer_server::{Answering, Respond},
+        },
+    },
+};
+
+const STOPPED: &str = "it has stopped for a recovery: if that was interrupted, run `cluster recover` again";
+
+impl ZonedSet for PeerHandlers {
+    fn sync_remote(&self, within: Duration) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            let (layout, mut zones) = (self.layout(), BTreeMap::<&str, Vec<u64>>::new());
+            for (id, zone) in layout.zones.iter().filter(|(id, _)| layout.remote.contains(id)) {
+                zones.entry(zone).or_default().push(*id);
+            }
+            try_join_all(zones.into_iter().map(|(zone, ids)| self.sync_zone(zone, ids, within)))
+                .await
+                .map(drop)
+        })
+    }
+
+    fn recover(&self, step: RecoveryStep) -> BoxFuture<'_, Result<Survivor>> {
+        Box::pin(async move {
+            match step {
+                RecoveryStep::Inspect => {}
+                RecoveryStep::Stop(attempt) => self.stop_for_recovery(attempt).await?,
+                RecoveryStep::Store(attempt, plan) => self.store_plan(attempt, *plan).await?,
+                RecoveryStep::Restart(attempt) => {
+                    self.in_attempt(attempt).await.map(|_turn| self.node.request_restart())?
+                }
+            }
+            self.as_survivor()
+        })
+    }
+}
+
+impl PeerHandlers {
+    async fn sync_zone(&self, zone: &str, ids: Vec<u64>, within: Duration) -> Result<()> {
+        self.consensus.announce_commit();
+        let (index, others) = (self.consensus.last_index().to_le_bytes(), self.consensus.others());
+        let sync = async |id: u64| match others.get(&id) {
+            Some(member) => {
+                self.links.call((id, member), Lane::Waits, SYNC, index.to_vec(), within).await.is_ok()
+            }
+            // During a switch the primary itself is in such a zone.
+            None => id == self.consensus.id() && self.sync_data().await.is_ok(),
+        };
+        let (mut answers, mut missing) =
+            (FuturesUnordered::from_iter(ids.iter().copied().map(sync)), ids.len() / 2 + 1);
+        while missing > 0 {
+            let has_synced = answers
+                .next()
+                .await
+                .ok_or_else(|| unable(format!("most members of zone {zone} are silent or behind")))?;
+            missing -= usize::from(has_synced);
+        }
+        Ok(())
+    }
+
+    fn as_survivor(&self) -> Result<Survivor> {
+        let (node, facts) = (&self.node, self.facts());
+        let (engine, plan) = (node.engine(), node.recovery_plan());
+        let (policy, common) = node.recovered_state(facts.own)?;
+        let (mut members, mut zones) = (facts.members, facts.layout.zones);
+        // Raft learns them only when the founder invites the others.
+        if let Some(plan) = plan.filter(|plan| plan.id == facts.own && members.len() < 2) {
+            members.clone_from(&plan.set.members);
+            zones = members.keys().filter_map(|id| Some((*id, plan.policy.primary.clone()?))).collect();
+        }
+        let defect = match (engine.count(0), check_format(node.format_version())) {
+            _ if node.is_memory_only() => Some("it has no disk: export its data instead".to_owned()),
+            (Err(error), _) => Some(error.to_string()),
+            (_, Err(error)) => Some(error.detail().to_owned()),
+            _ => node.stats().halted,
+        };
+        Ok(Survivor {
+            id: facts.own,
+
+            zone: zones.get(&facts.own).cloned(),
+            data_set: show_id(engine.data_set().map_err(Error::from_engine)?.id),
+            members,
+            zones,
+            voters: facts.voters,
+            primary: facts.primary,
+            is_stopped: self.standing().withdrawn == Some(STOPPED),
+            defect,
+            lsn: node.stats().appended.0,
+            last_write_ms: engine.moment().to_system(engine.last_frame_at()).0,
+            silence_ms: self
+                .consensus
+                .since_leader()
+                .into_iter()
+                .chain(self.data.since_leading())
+                .min()
+                .map(|span| span.as_millis() as u64),
+            policy,
+            common,
+            nodes: plan.map(|plan| plan.nodes.clone()).unwrap_or_default(),
+        })
+    }
+
+    /// Ends the lease, and all messages of Raft, until this member restarts.
+    fn withdraw(&self, why: &'static str) {
+        if self.standing().withdrawn.replace(why) != Some(why) {
+            tracing::warn!("this member takes no more writes, because {why}");
+        }
+        self.links.fence();
+        self.data.leave();
+        self.news.notify_one();
+    }
+
+    async fn stop_for_recovery(&self, attempt: u64) -> Result<()> {
+        *self.recovery.lock().await = Some(attempt);
+        self.withdraw(STOPPED);
+        let data = self.data.clone();
+        let stopped = async {
+            run_blocking(move || data.resign().map_err(unable)).await?;
+            while self.data.is_copying() || !self.consensus.has_applied_all() {
+                sleep(COMMAND_POLL).await;
+            }
+            self.sync_data().await
+        };
+        timeout(RECOVERY_STOP_MAX, stopped)
+            .await
+            .map_err(|_| unable("its disk has not taken its last writes in time"))?
+    }
+
+    /// Two recoveries at the same time would split the set, so only the later one continues.
+    async fn in_attempt(&self, attempt: u64) -> Result<MutexGuard<'_, Option<u64>>> {
+        let turn = self.recovery.lock().await;
+        if *turn == Some(attempt) {
+            Ok(turn)
+        } else {
+            Err(unable("it has restarted, or another recovery is running"))
+        }
+    }
+
+    async fn store_plan(&self, attempt: u64, mut plan: RecoveryPlan) -> Result<()> {
+        let (_turn, node) = (self.in_attempt(attempt).await?, self.node.clone());
+        if node.stats().appended.0 != plan.lsn {
+            return Err(unable("its log has grown since it stopped"));
+        }
+        run_blocking(move || {
+            // The founder of an interrupted attempt may return, and call this node by the id that it planned.
+            if let Some(earlier) = RecoveryPlan::load(&*node.vfs(), node.data_dir())? {
+                plan.former_ids.extend(earlier.former_ids.into_iter().chain([earlier.id]));
+            }
+            plan.save(&*node.vfs(), node.data_dir())
+        })
+        .await
+    }
+
+    /// These members have founded the set again. If this one is not among them, it restarts as a detached copy.
+    pub(crate) async fn yield_to(&self, survivors: &BTreeSet<u64>) {
+        if survivors.contains(&self.consensus.id()) {
+            return self.withdraw(STOPPED);
+        }
+        self.withdraw(SUPERSEDED);
+        // All survivors answer at once, and the file has one writer.
+        let _turn = self.recovery.lock().await;
+        let node = self.node.clone();
+        match run_blocking(move || {
+            Origin::Detached(SUPERSEDED.to_owned()).save(&*node.vfs(), node.data_dir(), None)
+        })
+        .await
+        {
+            Ok(()) => self.node.request_restart(),
+            Err(error) => tracing::debug!("this member is not detached yet: {error}"),
+        }
+    }
+}
+
+/// Answers those that call a recovered node by its former id. Every member asks all others for reports, so it needs no call back.
+pub(crate) struct FormerMember(Report);
+
+impl FormerMember {
+    /// `None` if this node had no such id.
+    pub fn of(node: &Node, id: u64) -> Option<Arc<FormerMember>> {
+        let plan = node.recovery_plan().filter(|plan| plan.former_ids.contains(&id))?;
+        Some(Arc::new(FormerMember(Report { recovered_by: plan.survivors.clone(), ..Report::default() })))
+    }
+}
+
+impl Respond for FormerMember {
+    fn answer(&self, kind: u8, _: Bytes) -> Answering<'_> {
+        Box::pin(ready(match kind {
+            REPORT => serde_json::to_vec(&self.0).map_err(|error| error.to_string()),
+            _ => Err("this member has left the set in a recovery".to_owned()),
+        }))
+    }
+}
