@@ -140,6 +140,15 @@ step_nemesis() {
     "${server_tests[@]}" nemesis:: -- --ignored --nocapture --test-threads "${NEMESIS_AT_ONCE:-3}"
 }
 
+# The runbook of docs/zones.md on a slow and lossy link.
+step_zones() {
+  need_namespaces "zones"
+  prepare nemesis
+  [ -c /dev/net/tun ] || skip "zones: delays need /dev/net/tun"
+  EMBERKEEP_NETWORK=private some_tests "${isolated[@]}" bash -euc 'mount -t tmpfs none /run; "$@"; exit' zones \
+    "${server_tests[@]}" "zones::${1:-runbook::a_cluster_in_two_sites}" -- --ignored --show-output --test-threads 1
+}
+
 # The simulation of slot moves finds injected bugs.
 step_moves() { some_tests "${unit_tests[@]}" cluster::tests::the_simulation -- --ignored --nocapture; }
 

@@ -28,6 +28,7 @@ mod time;
 mod verdict;
 mod version;
 mod warmth;
+mod zones;
 
 use std::{
     collections::BTreeMap,
@@ -151,12 +152,17 @@ impl Set {
         self.nodes[node] = Some(Process::run(&[&own, flags].concat()));
     }
 
-    /// Starts one more node, which waits to be added.
-    fn begin_another(&mut self) -> usize {
+    /// Lists one more node, which does not run yet.
+    fn make_room(&mut self) {
         let ports = free_ports(2);
         self.ports.push((ports[0], ports[1]));
         self.peers.push(ports[0]);
         self.nodes.push(None);
+    }
+
+    /// Starts one more node, which waits to be added.
+    fn begin_another(&mut self) -> usize {
+        self.make_room();
         self.begin(self.nodes.len() - 1);
         self.nodes.len() - 1
     }

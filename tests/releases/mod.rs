@@ -9,5 +9,5 @@ mod collection;
 mod data;
 mod fixture;
 mod interface;
-mod node;
-mod rolling;
+pub mod node;
+pub mod rolling;

@@ -110,39 +110,9 @@ impl Host {
         }
     }
 
-    /// Delays the packets of this host in both directions, until the returned value is dropped. Not every kernel has netem.
+    /// Delays the packets of this host in both directions, until the returned value is dropped.
     pub fn delay(&self, millis: u32) -> Delay {
-        let (name, lan, dir) = (&self.name, self.lan, tempfile::tempdir().unwrap());
-        for command in [
-            format!("ip link add b{name} type bridge"),
-            format!("ip tuntap add mode tap name i{name}"),
-            format!("ip tuntap add mode tap name o{name}"),
-            format!("ip link set i{name} master b{name} up"),
-            format!("ip link set o{name} master lan{lan} up"),
-            format!("ip link set b{name} up"),
-        ] {
-            run(&command);
-        }
-        let socket = dir.path().join("hub").display().to_string();
-        // Both end when their input does.
-        let start = |program: &str, arguments: &[&str]| {
-            Command::new(program)
-                .args(arguments)
-                .stdin(Stdio::piped())
-                .stdout(Stdio::null())
-                .stderr(Stdio::null())
-                .spawn()
-                .unwrap()
-        };
-        let hub = start("vde_switch", &["--hub", "--tap", &format!("i{name}"), "--sock", &socket]);
-        eventually(|| Path::new(&socket).join("ctl").exists());
-        let filter =
-            start("wirefilter", &["-v", &format!("{socket}:tap://o{name}"), "-d", &millis.to_string()]);
-        let is_open =
-            || Command::new("ip").args(["link", "show", &format!("o{name}")]).output().unwrap().stdout;
-        eventually(|| String::from_utf8_lossy(&is_open()).contains("LOWER_UP"));
-        run(&format!("ip link set {name} master b{name}"));
-        Delay { name: name.clone(), lan, programs: [filter, hub], _dir: dir }
+        behind_link(&[self], &["-d", &millis.to_string()])
     }
 
     /// Gives this host another address.
@@ -192,9 +162,9 @@ impl Host {
     }
 }
 
-/// See [`Host::delay`].
+/// See [`behind_link`].
 pub struct Delay {
-    name: String,
+    names: Vec<String>,
     lan: u8,
     programs: [Child; 2],
     _dir: TempDir,
@@ -202,8 +172,8 @@ pub struct Delay {
 
 impl Drop for Delay {
     fn drop(&mut self) {
-        let name = &self.name;
-        run(&format!("ip link set {name} master lan{}", self.lan));
+        self.names.iter().for_each(|name| run(&format!("ip link set {name} master lan{}", self.lan)));
+        let name = &self.names[0];
         for program in &mut self.programs {
             program.kill().and_then(|()| program.wait()).unwrap();
         }
@@ -220,4 +190,42 @@ pub fn cut(a: &Host, b: &Host) {
 pub fn heal(a: &Host, b: &Host) {
     a.hears_all();
     b.hears_all();
+}
+
+/// Puts hosts behind one link with these options of `wirefilter`, until the returned value is dropped. Not every kernel has netem.
+pub fn behind_link(hosts: &[&Host], options: &[&str]) -> Delay {
+    let (name, lan, dir) = (&hosts[0].name, hosts[0].lan, tempfile::tempdir().unwrap());
+    for command in [
+        format!("ip link add b{name} type bridge"),
+        format!("ip tuntap add mode tap name i{name}"),
+        format!("ip tuntap add mode tap name o{name}"),
+        format!("ip link set i{name} master b{name} up"),
+        format!("ip link set o{name} master lan{lan} up"),
+        format!("ip link set b{name} up"),
+    ] {
+        run(&command);
+    }
+    let socket = dir.path().join("hub").display().to_string();
+    // Both end when their input does.
+    let start = |program: &str, arguments: &[&str]| {
+        Command::new(program)
+            .args(arguments)
+            .stdin(Stdio::piped())
+            .stdout(Stdio::null())
+            .stderr(Stdio::null())
+            .spawn()
+            .unwrap()
+    };
+    let hub = start("vde_switch", &["--hub", "--tap", &format!("i{name}"), "--sock", &socket]);
+    eventually(|| Path::new(&socket).join("ctl").exists());
+    let filter = start("wirefilter", &[&["-v", &format!("{socket}:tap://o{name}")], options].concat());
+    let is_open = || Command::new("ip").args(["link", "show", &format!("o{name}")]).output().unwrap().stdout;
+    eventually(|| String::from_utf8_lossy(&is_open()).contains("LOWER_UP"));
+    hosts.iter().for_each(|host| run(&format!("ip link set {} master b{name}", host.name)));
+    Delay {
+        names: hosts.iter().map(|host| host.name.clone()).collect(),
+        lan,
+        programs: [filter, hub],
+        _dir: dir,
+    }
 }

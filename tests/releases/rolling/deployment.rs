@@ -48,7 +48,7 @@ impl Deployment {
     /// Starts one or two sets.
     pub fn start(sets: usize, binary: &Path) -> Deployment {
         let place = Place::new();
-        let admin = Https::with_new_certificate(place.dir.path());
+        let admin = Https::with_new_certificate(place.dir.path(), vec!["127.0.0.1".to_owned()]);
         let nodes =
             (0..3 * sets).map(|n| Node::new(place.dir.path(), format!("node{n}"), [0, 0], vec![])).collect();
         let mut new = Deployment {

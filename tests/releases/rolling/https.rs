@@ -33,8 +33,8 @@ pub struct Https {
 
 impl Https {
     /// Writes a certificate and its key into `dir`, and returns an admin's client.
-    pub fn with_new_certificate(dir: &Path) -> Https {
-        let made = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
+    pub fn with_new_certificate(dir: &Path, hosts: Vec<String>) -> Https {
+        let made = rcgen::generate_simple_self_signed(hosts).unwrap();
         fs::write(dir.join(CERTIFICATE), made.cert.pem()).unwrap();
         fs::write(dir.join(PRIVATE_KEY), made.signing_key.serialize_pem()).unwrap();
         let mut roots = RootCertStore::empty();

@@ -79,7 +79,7 @@ impl<T: Send + 'static> Load<T> {
     }
 
     /// Repeats `write` with the numbers of the writer and of the attempt.
-    fn spawn(&mut self, mut write: impl FnMut(usize, usize) -> Option<T> + Send + 'static) {
+    pub fn spawn(&mut self, mut write: impl FnMut(usize, usize) -> Option<T> + Send + 'static) {
         let (written, stops, writer) = (self.written.clone(), self.stops.clone(), self.writers.len());
         self.writers.push(thread::spawn(move || {
             for number in (0..).take_while(|_| !stops.load(Relaxed)) {

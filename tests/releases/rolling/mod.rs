@@ -7,8 +7,8 @@
 //! ```
 
 mod deployment;
-mod https;
-mod load;
+pub mod https;
+pub mod load;
 
 use std::{
     env, fs,
