@@ -46,6 +46,8 @@ use crate::{
 
 /// Bytes of entries that are sent at once.
 const PIECE_LEN: usize = 256 << 10;
+/// How long a move waits for the zones without votes. Its slots may be frozen meanwhile.
+const REMOTE_SYNC_MAX: Duration = Duration::from_millis(1200);
 /// A set that has been silent for this time takes part in no new move.
 pub(super) const SILENCE_MAX: Duration = Duration::from_secs(5);
 
@@ -224,7 +226,11 @@ impl Cluster {
             }
             let is_for_first = !matches!(
                 request,
-                Request::Freeze(_) | Request::Learn(_) | Request::Upgrade | Request::UpgradeTo(_)
+                Request::Freeze(_)
+                    | Request::Learn(_)
+                    | Request::Upgrade
+                    | Request::UpgradeTo(_)
+                    | Request::SyncRemote
             );
             if let Some(placement) =
                 placement.as_ref().filter(|placement| is_for_first && placement.own != FIRST)
@@ -261,6 +267,9 @@ impl Cluster {
                     .await
                 }
                 Request::Freeze(id) => self.freeze(id).await,
+                Request::SyncRemote => {
+                    Ok(Reply::Synced(self.sync_own_remote().await.map_err(|error| error.detail().to_owned())))
+                }
                 Request::Inherit => self.node.inheritance().map(Reply::Inheritance),
                 Request::Spare => Ok(Reply::Spare(self.give_spare(None).await)),
                 Request::SpareIn(zone) => Ok(Reply::Spare(self.give_spare(Some(&zone)).await)),
@@ -462,6 +471,12 @@ impl Cluster {
 
     async fn committed_map(&self) -> Result<Common> {
         self.node.common().await?.ok_or_else(no_cluster)
+    }
+
+    /// Waits briefly until the zones without votes have all that this set has committed. Returns them.
+    pub(super) async fn sync_own_remote(&self) -> Result<BTreeSet<String>> {
+        let Some(set) = self.node.zoned_set() else { return Ok(BTreeSet::new()) };
+        set.sync_remote(REMOTE_SYNC_MAX).await
     }
 
     /// Stops serving the slots of a move.

@@ -2,6 +2,8 @@
 //!
 //! Every request may be repeated safely.
 
+use std::collections::BTreeSet;
+
 use bytes::{Buf, BufMut, Bytes};
 use emberkeep_client::Address;
 use emberkeep_storage::UnixMillis;
@@ -79,6 +81,8 @@ pub(super) enum Request {
     UpgradeTo(u16),
     /// As [`Spare`](Self::Spare), for a node in this zone. Nor can they decode this.
     SpareIn(String),
+    /// Asks the old set of a move to wait for its zones without votes. Sent only if there are any.
+    SyncRemote,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -98,6 +102,8 @@ pub(super) enum Reply {
     /// The set has that format, or why not.
     Upgraded(Result<(), String>),
     Inheritance(Inheritance),
+    /// Its zones without votes, or why they are not up to date.
+    Synced(Result<BTreeSet<String>, String>),
     /// This node cannot answer. Ask these instead.
     Ask(Vec<Advertised>),
 }

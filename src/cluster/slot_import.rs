@@ -9,13 +9,14 @@
 //! 5  let the first set complete the move        this set serves the slots
 //! ```
 //!
-//! Zones without votes must have the copy before steps 3 and 5. Otherwise the old set's deletes could reach them first, and a
-//! recovery there would find the keys in neither set.
+//! The remote members of both sets must be up to date before steps 3 and 5. Otherwise a recovery in their zone could find the keys in
+//! neither set, or keep writes of the old set and lose earlier ones.
 //!
 //! If a step fails, or this primary dies, the move is cancelled unless it was completed, and the old set serves the slots again.
 //! Every attempt begins at step 0, also if this set has evicted the copy of a collection whose edits arrive.
 
 use std::{
+    collections::BTreeSet,
     sync::{Arc, PoisonError},
     time::Duration,
 };
@@ -46,13 +47,10 @@ const PIECE_MAX: Duration = Duration::from_secs(10);
 /// When a piece is shorter than this, the slots are frozen.
 const NEARLY: usize = 64 << 10;
 
-/// How long the zones without votes may take for one answer, and how often they are asked again.
-const REMOTE_ANSWER_MAX: Duration = Duration::from_secs(5);
+/// How often a move asks again whether the zones without votes are up to date.
 const REMOTE_RETRY_PAUSE: Duration = Duration::from_millis(500);
-/// A move that has begun waits this long for them, and then begins again.
+/// A move waits this long for them, and then begins again: the old set keeps its log meanwhile.
 const REMOTE_OUTAGE_MAX: Duration = Duration::from_secs(600);
-/// How long they may take for the last changes. No set serves the slots meanwhile.
-const REMOTE_FROZEN_MAX: Duration = Duration::from_millis(1200);
 
 /// The result of a move.
 #[derive(Debug, Default)]
@@ -115,20 +113,41 @@ impl Cluster {
         }
     }
 
-    async fn sync_remote(&self, within: Duration) -> Result<()> {
-        let Some(set) = self.node.zoned_set() else { return Ok(()) };
-        set.sync_remote(within).await
+    /// Waits briefly for the remote members of both sets of a move.
+    async fn sync_remote(&self, Placement { map, .. }: &Placement, id: u64) -> Result<()> {
+        let of_old_set = async {
+            let Some(listed) =
+                map.moves.get(&id).filter(|_| !self.node.stored_zones().policy.voting.is_empty())
+            else {
+                return Ok(BTreeSet::new());
+            };
+            match ask(&*self.transport, map.nodes(listed.from), Some(&map.cluster), &Request::SyncRemote)
+                .await?
+            {
+                (Reply::Synced(synced), _) => synced.map_err(|why| Error::new(Code::Behind, why)),
+                _ => Err(unexpected()),
+            }
+        };
+        let (own, old) = tokio::try_join!(self.sync_own_remote(), of_old_set)?;
+        match old.difference(&own).next() {
+            Some(zone) => {
+                Err(Error::new(Code::Behind, format!("this set has no remote member in zone {zone}")))
+            }
+            None => Ok(()),
+        }
     }
 
-    /// Pauses a move while a zone without votes is cut off or behind. Health says so meanwhile.
-    async fn until_remote_is_current(&self, id: u64) -> Result<()> {
-        while let Err(error) = self.sync_remote(REMOTE_ANSWER_MAX).await {
-            if !self.placement()?.map.moves.contains_key(&id) {
+    /// Pauses a move while a zone without votes is cut off or behind, which health reports. Returns whether it has paused.
+    async fn until_remote_is_current(&self, id: u64) -> Result<bool> {
+        let (begun, mut has_paused) = (Instant::now(), false);
+        while let Err(error) = self.sync_remote(&*self.placement()?, id).await {
+            if !self.placement()?.map.moves.contains_key(&id) || begun.elapsed() > REMOTE_OUTAGE_MAX {
                 return Err(error);
             }
+            has_paused = true;
             tokio::time::sleep(REMOTE_RETRY_PAUSE).await;
         }
-        Ok(())
+        Ok(has_paused)
     }
 
     /// Steps 3 to 5: lets the old set freeze the slots, copies the last changes, and completes the move.
@@ -155,7 +174,7 @@ impl Cluster {
         self.number_above(Lsn(last)).await?;
         // Synced whatever `--fsync` says, because the old set will delete its copy.
         self.node.engine().sync().await.map_err(Error::from_commit)?;
-        self.sync_remote(REMOTE_FROZEN_MAX).await?;
+        self.sync_remote(placement, id).await?;
         self.consult(placement, &Request::Complete(id)).await?;
         let now = self.node.placement();
         let is_ours = now.as_ref().is_some_and(|now| {
@@ -210,14 +229,9 @@ impl Cluster {
             if let (reached @ 1.., ..NEARLY) = self.copy_piece(placement, from, id, taken).await? {
                 // Begins a new term if necessary, while the old set still serves the slots.
                 self.number_above(Lsn(reached)).await?;
-                if self.sync_remote(REMOTE_FROZEN_MAX).await.is_ok() {
+                if !self.until_remote_is_current(id).await? {
                     return Ok(());
                 }
-                // The old set keeps its log for this move, so the wait has an end.
-                let late = |_| Error::new(Code::Behind, "a zone without votes has not received the copy");
-                tokio::time::timeout(REMOTE_OUTAGE_MAX, self.until_remote_is_current(id))
-                    .await
-                    .map_err(late)??;
             }
         }
     }

@@ -177,6 +177,13 @@ impl ZoneState {
         self.by_zone().into_iter().find(|(_, members)| is_critical(members)).map(|(zone, _)| zone)
     }
 
+    /// One of the zones of the cluster in which this set needs a member: a remote one, or any second one.
+    pub fn lacking<'a>(&self, all: &BTreeSet<&'a str>) -> Option<&'a str> {
+        let own = self.by_zone();
+        let needs_all = own.len() == 1 || !self.policy.voting.is_empty();
+        all.iter().copied().find(|zone| needs_all && !own.contains_key(zone))
+    }
+
     /// The member at this address.
     pub fn at(&self, url: &str) -> Option<&ZoneMember> {
         self.members.iter().find(|member| member.url == url)

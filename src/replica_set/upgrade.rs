@@ -70,7 +70,9 @@ impl PeerHandlers {
     /// Checks the nodes that a founder with data invites. The gate stays closed while the result is held.
     pub(super) async fn admit_all(&self, invited: &BTreeMap<u64, Member>) -> Result<MutexGuard<'_, ()>> {
         let closed = self.gate.lock().await;
-        if self.format_version() > 1 && self.consensus.others().is_empty() {
+        // The survivors of a recovery have the data, and one that is down must not hold up the others.
+        let is_recovered = self.node.recovery_plan().is_some_and(|plan| plan.id == self.consensus.id());
+        if self.format_version() > 1 && self.consensus.others().is_empty() && !is_recovered {
             for member in invited.values() {
                 let address = member.http.parse().map_err(Error::invalid)?;
                 let format_max = self.links.network.format_max(&address, &self.node.names().http).await;

@@ -226,12 +226,17 @@ impl Service {
             )));
         }
         let mut nodes = placement.map.nodes(number).to_vec();
+        // A remote node writes through the member that it reads from, which replies when it has the write.
+        let is_remote = node.replication().read_index.is_remote();
+        if is_remote && cx.kind == Kind::Write {
+            node.put_nearest_first(number, &mut nodes);
+        }
         if let (Target::Key(key), Kind::Read) = (target, cx.kind) {
             let (hot_keys, now) = (&node.traffic().hot_keys, node.monotonic());
             hot_keys.add(0, key, now);
             // Any node of the set can answer. Reads of a hot key are spread over the nearest ones.
             let near = if cx.allows_stale() { node.put_nearest_first(number, &mut nodes) } else { 0 };
-            if near > 1 && hot_keys.is_hot(0, key, now) {
+            if near > 1 && !is_remote && hot_keys.is_hot(0, key, now) {
                 nodes[..near].rotate_left(self.next_node.fetch_add(1, Ordering::Relaxed) % near);
             }
         }

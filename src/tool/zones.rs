@@ -95,7 +95,9 @@ fn until_followed(node: &Address, reply: &Value) -> Result<String> {
             Ok(status) if status["zones"]["revision"].as_u64() >= reply["revision"].as_u64() => {
                 let mut pending = texts(&status["zones"]["pending"])
                     .filter(|why| !lost.iter().any(|set| why.starts_with(set)));
-                let Some(why) = pending.next() else { return Ok(describe(&status)) };
+                let Some(why) = pending.next().or_else(|| uninvited(reply, &status)) else {
+                    return Ok(describe(&status));
+                };
                 why
             }
             Ok(_) => format!("{node} does not have it yet"),
@@ -112,6 +114,22 @@ fn until_followed(node: &Address, reply: &Value) -> Result<String> {
     ))
 }
 
+/// The founder of a recovered set is its only member at first.
+fn uninvited(reply: &Value, status: &Value) -> Option<String> {
+    sets(status).find_map(|(number, set)| {
+        let planned =
+            all(&reply["sets"]).find(|planned| planned["set"] == number && !planned["source"].is_null())?;
+        let voters = all(&set["nodes"]).filter(|node| node["votes"] == true).count() as u64;
+        (voters < planned["answering"].as_u64()?).then(|| format!("set {number}: not all survivors vote yet"))
+    })
+}
+
+/// The sets in a reply of `/cluster/status`, with their numbers.
+fn sets(status: &Value) -> impl Iterator<Item = (u64, &Value)> {
+    let only = status["cluster"].is_null().then_some(status);
+    all(&status["cluster"]["sets"]).chain(only).map(|set| (set["number"].as_u64().unwrap_or(1), set))
+}
+
 /// The zones in a reply of `/cluster/status`. Empty if there are none.
 pub(super) fn describe(status: &Value) -> String {
     let zones = &status["zones"];
@@ -121,14 +139,11 @@ pub(super) fn describe(status: &Value) -> String {
         primary: zones["primary"].as_str().map(str::to_owned),
         voting: texts(&zones["voting"]).collect(),
     };
-    let sets: Vec<&Value> =
-        if status["cluster"].is_null() { vec![status] } else { all(&status["cluster"]["sets"]).collect() };
+
     let mut rows = BTreeMap::<(&str, u64), Vec<&Value>>::new();
-    for set in sets {
+    for (number, set) in sets(status) {
         for node in all(&set["nodes"]) {
-            rows.entry((node["zone"].as_str().unwrap_or("-"), set["number"].as_u64().unwrap_or(1)))
-                .or_default()
-                .push(node);
+            rows.entry((node["zone"].as_str().unwrap_or("-"), number)).or_default().push(node);
         }
     }
     let row = |((zone, set), nodes): ((&str, u64), Vec<&Value>)| {

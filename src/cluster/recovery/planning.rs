@@ -92,7 +92,7 @@ impl<'a> Remains<'a> {
             match member.primary.and_then(|id| member.members.get_key_value(&id)) {
                 Some((id, primary)) => Some((format!("its primary {} answers", primary.name), is_here(id))),
                 None => (2 * voters.len() > member.voters.len())
-                    .then(|| ("most of its voters answer".to_owned(), false)),
+                    .then(|| ("most of its voters answer".to_owned(), voters.iter().all(is_here))),
             }
         };
         running.iter().filter_map(sign).min_by_key(|(why, is_here)| (*is_here, why.clone()))
@@ -163,9 +163,10 @@ impl<'a> Situation<'a> {
                 "set {number} is not lost, because {why}: run `cluster switch {}`, or first stop the nodes of the other zones",
                 self.zone
             )),
-            Some((_, (_, true))) => {
-                Err(format!("nothing is lost: in every set a primary answers in zone {}", self.zone))
-            }
+            Some((_, (_, true))) => Err(format!(
+                "nothing is lost: in every set a primary or a quorum answers in zone {}",
+                self.zone
+            )),
             None => Ok(()),
         }
     }
@@ -219,11 +220,9 @@ impl<'a> Situation<'a> {
             ZonePolicy { revision: policy.revision + 1, ..policy.switched_to(&self.zone.to_owned()) };
         let common = self.newest.common.clone().map(|common| self.new_cluster(common, name, &policy));
         // Of all sets, because a move gives its new set the terms of the old one.
-        let terms = self
-            .sets
-            .values()
-            .flat_map(|set| &set.survivors)
-            .flat_map(|(_, member)| [Lsn(member.lsn).term(), member.members[&member.id].base]);
+        let terms = self.sets.values().flat_map(|set| &set.survivors).flat_map(|(_, member)| {
+            [Lsn(member.lsn).term(), member.members[&member.id].base, member.planned_base]
+        });
         let (base, mut plans) = (terms.max().unwrap_or_default() + TERMS_SKIPPED, Vec::new());
         for (number, remains) in &self.sets {
             let Some((_, founder)) = remains.founder else { continue };

@@ -1,13 +1,19 @@
-//! Slot moves to a set that has remote members.
+//! Slot moves between sets that have remote members.
+
+use std::collections::BTreeSet;
 
 use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
 use super::*;
-use crate::node::{
-    error::{Error, Result},
-    recovery::{RecoveryStep, Survivor},
-    zones::ZonedSet,
+use crate::{
+    node::{
+        error::{Error, Result},
+        recovery::{RecoveryStep, Survivor},
+        upgrade::FORMAT_ZONES,
+        zones::ZonedSet,
+    },
+    placement::zones::ZonePolicy,
 };
 
 /// A link that fails when the old set first freezes its slots, until the test repairs it.
@@ -24,14 +30,14 @@ impl Link {
 }
 
 impl ZonedSet for Link {
-    fn sync_remote(&self, within: Duration) -> BoxFuture<'_, Result<()>> {
+    fn sync_remote(&self, within: Duration) -> BoxFuture<'_, Result<BTreeSet<String>>> {
         self.has_failed.fetch_or(self.is_frozen(), Ordering::SeqCst);
         Box::pin(async move {
             if self.has_failed.load(Ordering::SeqCst) && !self.is_repaired.load(Ordering::SeqCst) {
                 sleep(within).await;
                 return Err(Error::new(Code::Behind, "the link is down"));
             }
-            Ok(())
+            Ok(BTreeSet::new())
         })
     }
 
@@ -42,6 +48,12 @@ impl ZonedSet for Link {
 
 #[tokio::test(start_paused = true)]
 async fn a_move_that_loses_the_link_after_its_freeze_is_cancelled_within_two_seconds_and_waits() {
+    for set in [0, 1] {
+        lose_the_link_of(set).await;
+    }
+}
+
+async fn lose_the_link_of(set: usize) {
     let machines = [0; 2].map(|skew_ms| Machine { disk: SimDisk::new(), skew_ms, running: None });
     let state = Shape { machines: machines.into(), fault: None, messages: 0, cut: None };
     let world = Arc::new(World { seed: 0, bug: None, state: Mutex::new(state) });
@@ -50,7 +62,12 @@ async fn a_move_that_loses_the_link_after_its_freeze_is_cancelled_within_two_sec
     // The old set is not the first, so it has to be told.
     let [new, old] = [0, 1].map(|at| world.running(at).unwrap().0);
     let link = Arc::new(Link { old: old.node.clone(), has_failed: false.into(), is_repaired: false.into() });
-    new.node.share_zones(Arc::<Link>::downgrade(&link));
+    [&new, &old][set].node.share_zones(Arc::<Link>::downgrade(&link));
+    new.node.upgrade_format_to(FORMAT_ZONES).await.unwrap();
+    new.node
+        .store_zone_policy(ZonePolicy { voting: ["east".to_owned()].into(), ..ZonePolicy::default() })
+        .await
+        .unwrap();
     let served = || old.node.placement().unwrap().served().len();
     let before = served();
     new.weigh(1, 3).await.unwrap();

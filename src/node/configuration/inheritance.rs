@@ -46,6 +46,10 @@ impl Node {
         let own = self.inheritance()?;
         // An earlier release among the members keeps the version, and the set still works.
         if let Err(error) = self.upgrade_format_to(format).await {
+            // A set with zones retries instead: it would take slots that no recovery can find.
+            if self.zone().is_some() {
+                return Err(error);
+            }
             tracing::warn!("this set keeps an older format than its cluster: {error}");
         }
         if functions.is_some() {

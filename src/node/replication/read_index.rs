@@ -42,8 +42,12 @@ impl ReadIndex {
         self.is_remote.store(is_remote, Ordering::Relaxed);
     }
 
+    pub fn is_remote(&self) -> bool {
+        self.is_remote.load(Ordering::Relaxed)
+    }
+
     fn is_on(&self) -> bool {
-        !self.is_off.load(Ordering::Relaxed) && !self.is_remote.load(Ordering::Relaxed)
+        !self.is_off.load(Ordering::Relaxed) && !self.is_remote()
     }
 
     /// Calls `ask` whenever reads wait. Never returns.

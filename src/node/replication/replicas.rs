@@ -111,10 +111,13 @@ impl Node {
         self.replication.replicas().connected.values().map(view).chain(set).collect()
     }
 
-    /// [`replicas`](Self::replicas) without silent members. Redisson waits for as many replicas as `INFO` lists.
+    /// [`replicas`](Self::replicas) without silent and remote members. Redisson waits for as many replicas as `INFO` lists.
     pub(crate) fn answering_replicas(&self) -> Vec<Replica> {
-        let (mut replicas, set) = (self.replicas(), self.replication.set());
+        let (mut replicas, view, set) = (self.replicas(), self.set_view(), self.replication.set());
         replicas.retain(|replica| set.silent.iter().all(|id| set.members.get(id) != Some(&replica.at)));
+        replicas.retain(|replica| {
+            view.state.zones.at(&replica.at.http.to_string()).is_none_or(|it| !it.is_remote)
+        });
         replicas
     }
 

@@ -61,9 +61,10 @@ impl Node {
             self.set_state();
         let (is_set_explained, mut weakest) = (findings.iter().any(|finding| finding.level >= Warn), None);
         let others = self.other_sets();
+        findings.extend(self.zone_findings());
         for (number, state) in &others {
             findings.extend(of_other_set(*number, state.as_ref()));
-            findings.extend(state.as_ref().and_then(|state| self.lacks_zones(*number, state)));
+
             let state = state.clone().unwrap_or_default();
             (reads, writes) = (reads && state.reads, writes && state.writes);
             survives_failures = survives_failures.min(state.survives_failures);
@@ -97,14 +98,6 @@ impl Node {
         }
         findings.sort_by_key(|finding| std::cmp::Reverse(finding.level));
         Verdict { level: findings[0].level, reads, writes, guarantee, survives_failures, findings }
-    }
-
-    /// For another set that has not stored the zone policy of this one.
-    fn lacks_zones(&self, number: u16, state: &SetState) -> Option<Finding> {
-        (state.is_primary && state.zones.policy.revision < self.stored_zones().policy.revision).then(|| {
-            Finding::new(Warn, format!("Safe, but replica set {number} does not have the zone setting yet."))
-                .next("If this lasts, repeat `cluster zones`, which names the reason.")
-        })
     }
 
     fn all_is_well(&self, guarantee: Guarantee, is_only_set: bool) -> Finding {

@@ -153,9 +153,12 @@ impl Node {
     /// Frozen slots stay frozen: the live cluster may have completed their move, and this copy may be attached later.
     pub(crate) fn detach(&self, why: &str, at: Option<Advertised>) {
         let remedy = match why {
-    SUPERSEDED => "Export the writes that it alone has, start it with an empty directory, and run `cluster add` in that zone".to_owned(),
-    _ => format!("To replace the original, stop that for good, run `{} cluster attach --data-dir DIR`, and restart this server", name::PRODUCT),
-};
+            SUPERSEDED => "Export the writes that it alone has, start it with an empty directory, and add it with `cluster add`".to_owned(),
+            _ => format!(
+                "To replace the original, stop that for good, run `{} cluster attach --data-dir DIR`, and restart this server",
+                name::PRODUCT
+            ),
+        };
         let notice = format!(
             "this server is a detached copy, because {why}: it serves only its own keys, and talks to no other node. {remedy}"
         );

@@ -55,7 +55,6 @@ pub(crate) enum RecoveryStep {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Survivor {
     pub id: u64,
-
     pub zone: Option<String>,
     pub data_set: String,
     pub members: BTreeMap<u64, Member>,
@@ -64,6 +63,8 @@ pub(crate) struct Survivor {
     /// The primary that it is, or hears.
     pub primary: Option<u64>,
     pub is_stopped: bool,
+    /// The base of the terms in a plan that it has not started with. The founder of that plan may have.
+    pub planned_base: u64,
     /// Why its data cannot found a set.
     pub defect: Option<String>,
     /// The end of its log, which has only committed frames, and the time of that frame in milliseconds since 1970.

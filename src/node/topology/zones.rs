@@ -1,7 +1,7 @@
 //! The zone of this node, and the zones that its replica set has stored. `replica_set::zones` acts on them.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::{Arc, Mutex, OnceLock, PoisonError, Weak},
     time::Duration,
 };
@@ -19,6 +19,7 @@ use crate::{
             upgrade::FORMAT_ZONES,
         },
         error::{Code, Error, Result},
+        finding::{Finding, Severity::Warn},
     },
     placement::{
         Advertised, FIRST,
@@ -28,8 +29,8 @@ use crate::{
 
 /// What the cluster asks of this node's replica set.
 pub(crate) trait ZonedSet: Send + Sync {
-    /// Waits until most members of each zone without votes have synced all that this primary has committed.
-    fn sync_remote(&self, within: Duration) -> BoxFuture<'_, Result<()>>;
+    /// Waits until most members of each zone without votes have synced all that this primary has committed. Returns those zones.
+    fn sync_remote(&self, within: Duration) -> BoxFuture<'_, Result<BTreeSet<String>>>;
 
     /// Takes a step of a recovery, and describes this member afterwards.
     fn recover(&self, step: RecoveryStep) -> BoxFuture<'_, Result<Survivor>>;
@@ -127,7 +128,35 @@ impl Node {
         all.chain([(placement.as_ref().map_or(FIRST, |placement| placement.own), own)]).collect()
     }
 
-    /// Orders the nodes of another set for a read that any of them can answer: those in this zone first, and remote ones last.
+    /// Names the sets whose zones differ from those of the others.
+    pub(in crate::node) fn zone_findings(&self) -> Vec<Finding> {
+        let policy = &self.stored_zones().policy;
+        if self.zone().is_none() && policy.revision == 0 {
+            return vec![];
+        }
+        let sets = self.zones_of_sets();
+        let all: BTreeSet<&str> = sets.values().flat_map(|set| set.by_zone().into_keys()).collect();
+        let others = self.other_sets();
+        let late = others.iter().filter(|(_, set)| {
+            set.as_ref().is_some_and(|set| set.is_primary && set.zones.policy.revision < policy.revision)
+        });
+        let late = late.map(|(number, _)| {
+            Finding::new(Warn, format!("Safe, but replica set {number} does not have the zone setting yet."))
+                .next("If this lasts, repeat `cluster zones`, which names the reason.")
+        });
+        // Sets of one zone each are no attempt to survive the loss of one.
+        let spans_zones = sets.values().any(|set| set.by_zone().len() > 1);
+        let narrow = sets.iter().filter(|_| spans_zones).filter_map(|(number, set)| {
+            let sentence = format!("Replica set {number} has no member in zone {}.", set.lacking(&all)?);
+            Some(
+                Finding::new(Warn, sentence)
+                    .next("Add one with `cluster add`, or that site cannot continue its keys."),
+            )
+        });
+        late.chain(narrow).collect()
+    }
+
+    /// Orders the nodes of another set for a request that any of them can take: those in this zone first, and remote ones last.
     /// Returns how many are as good as the first.
     pub(crate) fn put_nearest_first(&self, set: u16, nodes: &mut [Advertised]) -> usize {
         let answers = self.zone().map(|_| self.survey.answers());

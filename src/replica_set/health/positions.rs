@@ -2,6 +2,8 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
+use emberkeep_storage::Lsn;
+
 use crate::{
     node::replication::{Advertised, Replica},
     replica_set::{handlers::PeerHandlers, raft::Role},
@@ -16,7 +18,12 @@ impl PeerHandlers {
             let (lsn, lag) = progress.behind?;
             Some(Replica {
                 at: members.get(&id)?.clone(),
-                lsn: if lag.frames == 0 { lsn.max(durable) } else { lsn },
+                lsn: match lag.frames {
+                    // A recovery discards the ledger.
+                    _ if self.consensus.is_remote(id) => Lsn(self.links.reports.applied(id)?),
+                    0 => lsn.max(durable),
+                    _ => lsn,
+                },
                 behind_frames: lag.frames,
                 behind_bytes: lag.bytes,
                 behind: Some(Duration::from_millis(lag.ms)),

@@ -92,6 +92,7 @@ impl PeerHandlers {
             idle_ms: self.consensus.idle().as_millis() as u64,
             durable: durable.index,
             durable_term: durable.term,
+            applied: self.node.stats().durable.0,
             flags: self.node.flags(),
             max_resident: self.node.tier_stats().map(|tier| tier.max_resident),
             allows_one: self.node.replication().leader_lease().allows_one(),

@@ -43,6 +43,8 @@ pub(crate) struct Report {
     /// The index and the term of `Consensus::durable_entry`.
     pub durable: u64,
     pub durable_term: u64,
+    /// The last frame that it has applied.
+    pub applied: u64,
     pub flags: Values,
     /// It has `--min-write-level one`.
     pub allows_one: bool,
@@ -194,6 +196,11 @@ impl Reports {
     /// The zone in the last answer of a member. `None`: it has never answered.
     pub fn zone(&self, id: u64) -> Option<Option<String>> {
         Some(self.lock().get(&id)?.answered.as_ref()?.report.as_ref().and_then(|report| report.zone.clone()))
+    }
+
+    /// The last frame that a member has reported as applied.
+    pub fn applied(&self, id: u64) -> Option<u64> {
+        Some(self.lock().get(&id)?.answered.as_ref()?.report.as_ref()?.applied)
     }
 
     /// Whether a member has reported another zone than this.

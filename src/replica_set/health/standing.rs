@@ -30,6 +30,8 @@ pub(crate) struct Standing {
     twin: Option<String>,
     /// Why a recovery has taken it out of its set. Final too.
     pub withdrawn: Option<&'static str>,
+    /// The base of the terms in the last plan that a recovery has given it.
+    pub planned_base: u64,
     /// Why it must not vote.
     pub fault: Option<String>,
     /// Since when it has been elected without taking writes.
@@ -49,6 +51,7 @@ impl Standing {
             ballot,
             twin: None,
             withdrawn: None,
+            planned_base: 0,
             fault: None,
             unable_since: None,
         }
@@ -88,7 +91,7 @@ impl Standing {
             self.is_twin() || self.withdrawn.is_some() || self.ballot.abstains && !is_confirmed;
         self.fault = match &self.twin {
             _ if let Some(why) = self.withdrawn => Some(why.to_owned()),
-Some(at) => Some(format!(
+            Some(at) => Some(format!(
                 "another process has answered as the same member at {at}, so this one takes no part: stop this one, or stop \
                  the other one and restart this one"
             )),

@@ -2,7 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use super::{report::Verdict, view::Facts};
+use super::{
+    report::{Condition, State, Verdict},
+    view::Facts,
+};
 use crate::{
     node::{
         Status,
@@ -35,9 +38,15 @@ impl Facts {
 
     /// The lag of each member by the ledger of this leader, or as the primary reports it.
     pub fn measured_lags(&self) -> BTreeMap<u64, Option<Lag>> {
-        let measured =
-            |id: u64, told| self.progress.get(&id).map_or(told, |own| own.behind.map(|(_, lag)| lag));
-        self.verdict().members.into_iter().map(|(id, member)| (id, measured(id, member.lag))).collect()
+        let measured = |id: u64, told: Condition| match self.progress.get(&id) {
+            Some(own) => own.behind.map(|(_, lag)| lag),
+            // The report lacks the writes since it was made.
+            None if told.state == State::Silent => {
+                told.lag.into_iter().chain(self.last_lags.get(&id).copied()).max_by_key(|lag| lag.bytes)
+            }
+            None => told.lag,
+        };
+        self.verdict().members.into_iter().map(|(id, told)| (id, measured(id, told))).collect()
     }
 
     /// Without a primary there are none, because no member is known to be current.

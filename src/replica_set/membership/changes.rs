@@ -26,7 +26,8 @@ use crate::{
 };
 
 /// Why the leader cannot be removed.
-const IS_PRIMARY: &str = "is the primary: let another node lead first, with `cluster transfer`";
+const IS_PRIMARY: &str =
+    "is the primary: let another node lead first, with `cluster transfer` or `cluster switch`";
 
 impl PeerHandlers {
     /// Hands the leadership to the member of this name, else to the one that has most of the log. Returns when that one leads.

@@ -17,6 +17,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{
     body::Body,
+    copy_turns::CopyTurns,
     kinds::{MESSAGE, MESSAGE_WITH_TIME},
     link::{Link, LinkError, route_to},
 };
@@ -144,12 +145,13 @@ pub(crate) struct Links {
     /// Where members were found that did not answer at their address in the membership.
     found: Mutex<BTreeMap<u64, String>>,
     is_fenced: AtomicBool,
+    copy_turns: CopyTurns,
 }
 
 impl Links {
     pub fn new(network: Arc<dyn Network>, data: Arc<EngineData>, timing: Timing) -> Links {
-        let (found, is_fenced) = Default::default();
-        Links { network, reports: Arc::new(Reports::new(timing)), data, timing, found, is_fenced }
+        let (found, is_fenced, copy_turns) = Default::default();
+        Links { network, reports: Arc::new(Reports::new(timing)), data, timing, found, is_fenced, copy_turns }
     }
 
     /// Ends all messages of Raft from and to this process.
@@ -207,6 +209,18 @@ impl Links {
         }
     }
 
+    fn order_copy(&self, to @ (id, _): (u64, &Member), kind: u8, request: Body) -> Called<Bytes> {
+        let (copy, reports) =
+            (self.call(to, Lane::Copy, kind, request, UNTIL_ANSWERED), self.reports.clone());
+        let Some(zone) = reports.zone(id).flatten().filter(|zone| self.data.zone() != Some(zone)) else {
+            return copy;
+        };
+        let copy = self.copy_turns.take(zone, copy, move || reports.error(id).is_some());
+        Box::pin(async {
+            copy.await.ok_or_else(|| LinkError::Lost("the member does not answer".to_owned()))?
+        })
+    }
+
     /// Sends entries. Fails only if the member reports that it has received and stored nothing for a while.
     fn send_entries(&self, (id, to): (u64, &Member), kind: u8, request: Body) -> Called<Bytes> {
         let (network, reports, mut http) = (self.network.clone(), self.reports.clone(), self.address(id, to));
@@ -250,7 +264,7 @@ impl Transport for Links {
         let answer = match class {
             MessageClass::Signal(within) => self.call(to, Lane::Signals, kind, request, within),
             MessageClass::Entries => self.send_entries(to, kind, request),
-            MessageClass::Copy => self.call(to, Lane::Copy, kind, request, UNTIL_ANSWERED),
+            MessageClass::Copy => self.order_copy(to, kind, request),
         };
         Box::pin(async move { answer.await.map(|bytes| bytes.to_vec()).map_err(io::Error::other) })
     }

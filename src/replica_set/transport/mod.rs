@@ -11,6 +11,7 @@
 
 pub(super) mod body;
 mod compression;
+mod copy_turns;
 pub(super) mod kinds;
 pub mod link;
 pub(super) mod links;

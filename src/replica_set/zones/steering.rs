@@ -86,16 +86,13 @@ impl Steering {
             return None;
         }
         let is_commanded = self.followed != layout.policy.revision;
+        // Until a switch is complete, every write needs the link.
+        let is_switching = layout.remote.contains(&facts.own);
+        let probation = if is_switching { facts.timing.patience() } else { facts.timing.probation() };
         let is_stable = |id: &u64| {
-            self.healthy
-                .get(id)
-                .is_some_and(|(_, since)| is_commanded || since.elapsed() >= facts.timing.probation())
+            self.healthy.get(id).is_some_and(|(_, since)| is_commanded || since.elapsed() >= probation)
         };
-        let is_near = |id: &u64| {
-            facts.progress[id]
-                .behind
-                .is_some_and(|(_, lag)| u128::from(lag.ms) < ZONE_HANDOVER_LAG_MAX.as_millis())
-        };
+        let is_near = |id: &u64| facts.progress[id].lags_less_than(ZONE_HANDOVER_LAG_MAX);
         facts
             .successors()
             .into_iter()

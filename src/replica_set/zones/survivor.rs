@@ -44,15 +44,18 @@ use crate::{
 const STOPPED: &str = "it has stopped for a recovery: if that was interrupted, run `cluster recover` again";
 
 impl ZonedSet for PeerHandlers {
-    fn sync_remote(&self, within: Duration) -> BoxFuture<'_, Result<()>> {
+    fn sync_remote(&self, within: Duration) -> BoxFuture<'_, Result<BTreeSet<String>>> {
         Box::pin(async move {
             let (layout, mut zones) = (self.layout(), BTreeMap::<&str, Vec<u64>>::new());
+            // The new voters of a switch may still lack writes.
+            if !layout.remote.is_disjoint(&self.consensus.voters()) {
+                return Err(unable("the votes are moving to another zone"));
+            }
             for (id, zone) in layout.zones.iter().filter(|(id, _)| layout.remote.contains(id)) {
                 zones.entry(zone).or_default().push(*id);
             }
-            try_join_all(zones.into_iter().map(|(zone, ids)| self.sync_zone(zone, ids, within)))
-                .await
-                .map(drop)
+            try_join_all(zones.iter().map(|(zone, ids)| self.sync_zone(zone, ids, within))).await?;
+            Ok(zones.into_keys().map(String::from).collect())
         })
     }
 
@@ -72,15 +75,15 @@ impl ZonedSet for PeerHandlers {
 }
 
 impl PeerHandlers {
-    async fn sync_zone(&self, zone: &str, ids: Vec<u64>, within: Duration) -> Result<()> {
+    async fn sync_zone(&self, zone: &str, ids: &[u64], within: Duration) -> Result<()> {
         self.consensus.announce_commit();
         let (index, others) = (self.consensus.last_index().to_le_bytes(), self.consensus.others());
-        let sync = async |id: u64| match others.get(&id) {
-            Some(member) => {
-                self.links.call((id, member), Lane::Waits, SYNC, index.to_vec(), within).await.is_ok()
-            }
-            // During a switch the primary itself is in such a zone.
-            None => id == self.consensus.id() && self.sync_data().await.is_ok(),
+        // A member that is known to be late fails at once.
+        let progress = self.consensus.progress();
+        let is_near = |id| progress.get(&id).is_some_and(|it| it.answers && it.lags_less_than(within));
+        let sync = async |id: u64| {
+            let Some(member) = others.get(&id).filter(|_| is_near(id)) else { return false };
+            self.links.call((id, member), Lane::Waits, SYNC, index.to_vec(), within).await.is_ok()
         };
         let (mut answers, mut missing) =
             (FuturesUnordered::from_iter(ids.iter().copied().map(sync)), ids.len() / 2 + 1);
@@ -110,9 +113,10 @@ impl PeerHandlers {
             (_, Err(error)) => Some(error.detail().to_owned()),
             _ => node.stats().halted,
         };
+        let planned_base = self.standing().planned_base;
         Ok(Survivor {
             id: facts.own,
-
+            planned_base,
             zone: zones.get(&facts.own).cloned(),
             data_set: show_id(engine.data_set().map_err(Error::from_engine)?.id),
             members,
@@ -177,6 +181,7 @@ impl PeerHandlers {
         if node.stats().appended.0 != plan.lsn {
             return Err(unable("its log has grown since it stopped"));
         }
+        self.standing().planned_base = plan.set.members.get(&plan.id).map_or(0, |own| own.base);
         run_blocking(move || {
             // The founder of an interrupted attempt may return, and call this node by the id that it planned.
             if let Some(earlier) = RecoveryPlan::load(&*node.vfs(), node.data_dir())? {
@@ -211,10 +216,13 @@ impl PeerHandlers {
 pub(crate) struct FormerMember(Report);
 
 impl FormerMember {
-    /// `None` if this node had no such id.
+    /// `None` if this node had no such id, or still waits for its founder: an abandoned recovery must not stop the old site.
     pub fn of(node: &Node, id: u64) -> Option<Arc<FormerMember>> {
         let plan = node.recovery_plan().filter(|plan| plan.former_ids.contains(&id))?;
-        Some(Arc::new(FormerMember(Report { recovered_by: plan.survivors.clone(), ..Report::default() })))
+        let is_founded = plan.id == plan.set.founder || node.pending_recovery(plan.id).is_none();
+        is_founded.then(|| {
+            Arc::new(FormerMember(Report { recovered_by: plan.survivors.clone(), ..Report::default() }))
+        })
     }
 }
 

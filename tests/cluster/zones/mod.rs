@@ -1,5 +1,6 @@
 //! Zones on loopback. `runbook` has the slow link and the cuts.
 
+mod measure;
 mod runbook;
 mod sites;
 
@@ -7,9 +8,12 @@ use std::collections::BTreeMap;
 
 use self::sites::TWO_SITES;
 use super::Set;
-use crate::support::{
-    process::Process,
-    wait::{eventually, wait_for},
+use crate::{
+    resp::wire::ValueExt,
+    support::{
+        process::Process,
+        wait::{eventually, wait_for},
+    },
 };
 
 impl Set {
@@ -104,7 +108,10 @@ fn a_remote_member_reads_locally_and_the_voters_do_not_wait_for_it() {
     }
     for primary in [1, 2] {
         set.command(primary, &format!("transfer node{primary}")).unwrap();
-        eventually(|| set.status(primary)["nodes"][3]["lag"]["bytes"].as_u64() > Some(25 << 20));
+        wait_for("the lag", || {
+            let lag = set.status(primary)["nodes"][3]["lag"].take();
+            (lag["bytes"].as_u64() > Some(25 << 20)).then_some(()).ok_or(lag)
+        });
     }
     set.nodes[3].as_ref().unwrap().signal("CONT");
     set.until_finding(0, "on the disk of 2 of 3 nodes");
@@ -163,5 +170,52 @@ fn a_spare_replaces_a_member_of_its_own_zone_only() {
         set.make_room();
         set.begin_in(spare, zone);
         eventually(|| members(&set) == ["node0 true", "node1 true", third, "node3 false", "node5 false"]);
+    }
+}
+
+#[test]
+fn redis_clients_learn_the_zone_wait_for_it_and_follow_a_switch() {
+    let set = Set::in_two_sites(TWO_SITES, &[]);
+    let (mut east, mut west) = (set.redis(set.primary()), set.redis(3));
+    assert!(west.say("INFO server").text().contains("availability_zone:west\r\n"));
+    assert!(west.say("HELLO").to_string().contains(r#""availability_zone", "west""#));
+    // Redisson waits for all that are listed.
+    eventually(|| east.say("INFO replication").text().contains("connected_slaves:2"));
+    for count in 1..=5 {
+        assert_eq!([east.say("INCR count").int(), east.say("WAIT 5 0").int()], [count, 5]);
+        assert_eq!(set.get(3, "count"), Some(count.to_string().into_bytes()));
+    }
+
+    let mut listener = set.redis(3);
+    listener.say("SUBSCRIBE +switch-master");
+    wait_for("the switch", || set.command(0, "switch west"));
+    let primary = set.primary();
+    assert!(primary >= 3);
+    while !listener.next().items()[2].text().ends_with(&set.ports[primary].1.to_string()) {}
+    set.all_name(primary);
+    assert_eq!(set.redis(primary).say("INCR count").int(), 6);
+}
+
+#[test]
+fn a_set_gets_slots_only_with_a_remote_member_and_that_site_reads_its_own_writes() {
+    let first = Set::in_two_sites(&TWO_SITES[..4], &[]);
+    let join = format!("--join=http://localhost:{}", first.ports[0].0).leak();
+    let mut second = Set::in_zones(&TWO_SITES[..3], vec![&*join].leak());
+    let slots = |node| first.status(node)["cluster"]["sets"][1]["slots"].as_u64();
+    first.until_finding(0, "Replica set 2 has no member in zone west");
+    second.until_finding(0, "Replica set 2 has no member in zone west");
+    assert_eq!(slots(0), Some(0));
+
+    second.make_room();
+    second.begin_in(3, "west");
+    wait_for("its startup", || second.command(0, &format!("add localhost:{}", second.ports[3].0)));
+    eventually(|| slots(3) == Some(8192) && first.status(3)["verdict"]["level"] == "ok");
+    let key = first.key_of_set(2);
+    let read = || first.ask(3, "GET", &format!("/v1/keys/{key}"), &[], b"").unwrap();
+    // The map lists the new member a moment later.
+    eventually(|| read().header("emberkeep-possibly-stale").is_some());
+    for value in 0..50 {
+        assert!(first.put(3, &key, &[value]));
+        assert_eq!(read().body, [value]);
     }
 }

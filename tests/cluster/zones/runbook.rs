@@ -5,14 +5,17 @@ use std::{fs, thread, time::Duration};
 use serde_json::Value;
 
 use super::sites::{Ack, Sites, TWO_SITES, printed};
-use crate::support::{size::sized, wait::wait_for};
+use crate::support::{
+    size::sized,
+    wait::{eventually, wait_for},
+};
 
 const LINK: &[&str] = &["-d", "40+5", "-l", "1"];
 const EAST: usize = 0;
 const WEST: usize = 3;
 
 #[test]
-#[ignore = "needs namespaces: .ci/deep zones"]
+#[ignore = "needs namespaces: .ci/deep all_zones"]
 fn a_set_in_two_sites() {
     two_sites(1);
 }
@@ -24,7 +27,7 @@ fn a_cluster_in_two_sites() {
 }
 
 #[test]
-#[ignore = "needs namespaces: .ci/deep zones"]
+#[ignore = "needs namespaces: .ci/deep all_zones"]
 fn a_cluster_in_three_sites_survives_the_loss_of_each() {
     let mut sites = Sites::start(2, &["east", "west", "north"], LINK);
     wait_for("the setting", || sites.run(EAST, &printed("--voting").replace("--voting east", "")));
@@ -157,12 +160,17 @@ fn bring_back(sites: &mut Sites, lost: &[Ack]) {
     sites.heal();
     let mut exported = String::new();
     for node in sites.in_zone("east") {
-        sites.until(node, "its detachment", |status| status["verdict"].to_string().contains("detached copy"));
+        eventually(|| {
+            sites
+                .json(node, "/health", "ONE")
+                .is_ok_and(|health| health.to_string().contains("Export the writes"))
+        });
         sites
             .admin
             .request(sites.hosts[node].address(), "PUT", &format!("/v1/keys/{}", lost[0].key), "ONE", b"")
             .unwrap_err();
-        sites.run(node, printed("emberkeep export")).unwrap();
+        let warning = sites.run(node, printed("emberkeep export")).unwrap_err();
+        assert!(warning.contains("without contact to a primary"), "{warning}");
         exported += &fs::read_to_string(sites.hosts[node].dir().join(format!("node{node}.ndjson"))).unwrap();
         sites.nodes[node] = None;
         sites.run(node, printed("mv data")).unwrap();

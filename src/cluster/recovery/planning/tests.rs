@@ -104,3 +104,11 @@ fn neither_an_incomplete_copy_nor_another_cluster_takes_part() {
     let answers = [west(), vec![copying, member(3, 4, 99, &other)]].concat();
     assert_eq!(Vec::from_iter(situation(&answers).survivors().map(Address::port)), [14, 15, 24, 25]);
 }
+
+#[test]
+fn a_repeated_recovery_skips_the_terms_that_the_interrupted_one_planned() {
+    let mut answers = west();
+    answers[0].1.planned_base = TERMS_SKIPPED;
+    let (_, plan) = situation(&answers).plans("new".to_owned(), || 1).remove(0);
+    assert_eq!(plan.set.members[&plan.id].base, 2 * TERMS_SKIPPED);
+}

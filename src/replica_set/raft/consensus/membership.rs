@@ -4,6 +4,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     io,
     sync::PoisonError,
+    time::Duration,
 };
 
 use emberkeep_storage::Lsn;
@@ -42,6 +43,12 @@ pub struct Progress {
     pub index: Option<u64>,
     /// The last frame on its disk, and what it lacks. `None`: that is not known yet, or it has to copy the data.
     pub behind: Option<(Lsn, Lag)>,
+}
+
+impl Progress {
+    pub(crate) fn lags_less_than(self, span: Duration) -> bool {
+        self.behind.is_some_and(|(_, lag)| u128::from(lag.ms) < span.as_millis())
+    }
 }
 
 /// Whether a member should vote.
