@@ -137,7 +137,7 @@ fn cut_under_load(sites: &mut Sites) -> Duration {
 fn until_current(sites: &mut Sites, node: usize) {
     let begun = Instant::now();
     loop {
-        let member = sites.json(0, "/cluster/status", "ONE").unwrap()["nodes"][node].take();
+        let member = sites.until(0, "a status", |_| true)["nodes"][node].take();
         if member["state"] == "following" && member["lag"]["ms"].as_u64() < Some(500) {
             return;
         }
