@@ -164,7 +164,7 @@ impl<'a> Situation<'a> {
                 self.zone
             )),
             Some((_, (_, true))) => Err(format!(
-                "nothing is lost: in every set a primary or a quorum answers in zone {}",
+                "no recovery is needed any more: in every set a primary or a quorum answers in zone {}",
                 self.zone
             )),
             None => Ok(()),

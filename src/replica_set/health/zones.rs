@@ -91,7 +91,9 @@ fn of_policy(state @ ZoneState { policy, members }: &ZoneState) -> Option<Findin
             finding.next("Add members, correct their --zone, or change the setting with `cluster zones`."),
         );
     }
-    if let Some(pending) = policy.pending(members).filter(|_| policy.revision > 0) {
+    // A member that is down or behind is the cause, and has its own finding.
+    let all_work = members.iter().all(|member| member.is_current || member.is_remote);
+    if let Some(pending) = policy.pending(members).filter(|_| policy.revision > 0 && all_work) {
         let finding =
             Finding::new(Warn, "Safe, but the set does not follow its zone setting yet.").because(pending);
         return Some(

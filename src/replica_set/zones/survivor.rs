@@ -41,7 +41,7 @@ use crate::{
     },
 };
 
-const STOPPED: &str = "it has stopped for a recovery: if that was interrupted, run `cluster recover` again";
+const STOPPED: &str = "it has stopped for a recovery: if that was interrupted, run `cluster recover` again, or abandon it as docs/zones.md says";
 
 impl ZonedSet for PeerHandlers {
     fn sync_remote(&self, within: Duration) -> BoxFuture<'_, Result<BTreeSet<String>>> {

@@ -143,7 +143,7 @@ fn an_interrupted_recovery_is_repeated_and_the_old_site_takes_no_write_after_its
     wait_for("the recovery", || set.command(3, "recover --zone west --accept-data-loss"));
     set.until_finding(4, "on the disk of 2 of 3 nodes");
     set.expect(&written);
-    set.refuses(3, "recover --zone west --accept-data-loss", "nothing is lost");
+    set.refuses(3, "recover --zone west --accept-data-loss", "no recovery is needed");
 
     (0..3).for_each(|node| set.begin_in(node, "east"));
     for node in 0..3 {
@@ -218,4 +218,19 @@ fn a_set_gets_slots_only_with_a_remote_member_and_that_site_reads_its_own_writes
         assert!(first.put(3, &key, &[value]));
         assert_eq!(read().body, [value]);
     }
+}
+
+#[test]
+fn the_only_survivor_takes_new_members() {
+    let mut set = Set::in_zones(&["east", "north", "west"], &[]);
+    let written = set.write_some(2);
+    (0..2).for_each(|node| set.kill(node));
+    wait_for("the recovery", || set.command(2, "recover --zone west --accept-data-loss"));
+    for (node, zone) in [(0, "east"), (1, "north")] {
+        std::fs::remove_dir_all(set.dir.path().join(node.to_string())).unwrap();
+        set.begin_in(node, zone);
+        wait_for("its startup", || set.command(2, &format!("add localhost:{}", set.ports[node].0)));
+    }
+    set.until_finding(0, "on the disk of 2 of 3 nodes");
+    set.expect(&written);
 }

@@ -75,7 +75,7 @@ fn it_is_refused_while_a_set_works_elsewhere_or_all_work() {
     assert!(refusal(&|all| all[1].1.primary = Some(11)).contains("n11 answers"));
     assert_eq!(refusal(&|all| all[0].1.primary = Some(14)), "", "only one set had switched");
     let both_lead = |all: &mut Answers| (all[0].1.primary, all[2].1.primary) = (Some(14), Some(24));
-    assert!(refusal(&both_lead).contains("nothing is lost"));
+    assert!(refusal(&both_lead).contains("no recovery is needed"));
     assert_eq!(
         refusal(&|all| {
             both_lead(all);

@@ -96,15 +96,19 @@ impl Consensus {
         if is_invited {
             return Ok(());
         }
+        self.purge_first_entry().await?;
+        self.change(ChangeMembers::AddNodes(others)).await
+    }
+
+    /// Afterwards the log alone is not enough for a new member, so it copies the data that the founder had before.
+    async fn purge_first_entry(&self) -> io::Result<()> {
         self.commit_barrier().await?;
-        // Purges the first entry. Then the log alone is not enough for a new member, and it copies the data.
         let applied = self.last_index();
         self.wait_for(applied, SNAPSHOT_TIME_MAX).await.map_err(io::Error::other)?;
         self.checkpoint().await?;
         self.raft.trigger().purge_log(0).await.map_err(io::Error::other)?;
         let wait = self.raft.wait(Some(SNAPSHOT_TIME_MAX));
-        wait.metrics(|now| now.purged.is_some(), "a purge").await.map_err(io::Error::other)?;
-        self.change(ChangeMembers::AddNodes(others)).await
+        wait.metrics(|now| now.purged.is_some(), "a purge").await.map(drop).map_err(io::Error::other)
     }
 
     /// If this member leads, finishes an interrupted change, and gives and takes votes by each member's [`Suffrage`].
@@ -152,6 +156,10 @@ impl Consensus {
     /// # Errors
     /// If this member does not lead, or the new one does not answer.
     pub async fn add(&self, id: u64, member: Member) -> io::Result<()> {
+        // The only survivor of a recovery has invited nobody.
+        if self.others().is_empty() {
+            self.purge_first_entry().await?;
+        }
         self.change(ChangeMembers::AddNodes(BTreeMap::from([(id, member)]))).await?;
         let (begun, mut has_answered) = (Instant::now(), false);
         while !(self.voters().contains(&id) || self.is_remote(id) && self.has_nearly_all(id)) {
