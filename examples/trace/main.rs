@@ -16,6 +16,7 @@
 
 mod chart;
 mod kept;
+mod prediction;
 mod reference;
 mod replay;
 mod report;
@@ -53,6 +54,10 @@ struct Flags {
     /// Stop in the middle of the trace, and compare the hit ratio of the next `capacity` requests after each kind of restart
     #[arg(long, requires_all = ["trace", "capacity"])]
     restart: bool,
+    /// Compare the predicted hit ratios with full runs at half, twice and four times the limit. With --max-bytes the objects get mixed sizes
+    /// and TTLs
+    #[arg(long, requires = "trace")]
+    predict: bool,
     /// Only these traces of the table
     #[arg(long, value_delimiter = ',')]
     only: Vec<String>,
@@ -96,6 +101,9 @@ fn run(flags: &Flags) -> Result<bool, String> {
         stripes: flags.stripes,
         seed: 0,
     };
+    if flags.predict {
+        return prediction::compare(&requests, cache).map(|()| true).map_err(|e| e.to_string());
+    }
     if flags.restart {
         return restart::compare(&requests, cache).map(|()| true).map_err(|e| e.to_string());
     }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use emberkeep_storage::{
     Background, Components, Engine, ErrorKind, Eviction, Fsync, Settings, Write,
-    clock::SystemClock,
+    clock::{Clock, SystemClock},
     sim::{disk::SimDisk, no_log::no_log},
     vfs::Vfs,
 };
@@ -47,7 +47,7 @@ impl Counts {
 /// # Errors
 /// The error of the engine, or that it holds more or fewer entries than its limit.
 pub fn replay(requests: &[Request], cache: Cache) -> Result<Counts, String> {
-    let engine = open(cache).map_err(|e| format!("cannot open an engine: {e}"))?;
+    let engine = open(cache, Arc::new(SystemClock)).map_err(|e| format!("cannot open an engine: {e}"))?;
     let value = vec![0; requests.iter().map(|request| request.size as usize).max().unwrap_or(0)];
     let mut counts = Counts::default();
     for request in requests {
@@ -73,8 +73,12 @@ pub fn replay(requests: &[Request], cache: Cache) -> Result<Counts, String> {
 }
 
 pub fn put(engine: &Engine, key: &[u8], value: &[u8]) -> Result<(), String> {
+    write(engine, key, Write::new(value))
+}
+
+pub fn write(engine: &Engine, key: &[u8], write: Write<'_>) -> Result<(), String> {
     loop {
-        match engine.put(key, Write::new(value)) {
+        match engine.put(key, write) {
             // No caller waits for the log.
             Ok(commit) => {
                 drop(commit);
@@ -87,20 +91,19 @@ pub fn put(engine: &Engine, key: &[u8], value: &[u8]) -> Result<(), String> {
 }
 
 /// Opens an engine that discards its log. The same seed gives the same hash key.
-fn open(cache: Cache) -> emberkeep_storage::Result<Engine> {
+pub fn open(cache: Cache, clock: Arc<dyn Clock>) -> emberkeep_storage::Result<Engine> {
     let disk = SimDisk::new();
     disk.stop_recording();
-    open_on(no_log(Arc::new(disk)), cache)
+    open_with(no_log(Arc::new(disk)), clock, cache)
 }
 
 pub fn open_on(vfs: Arc<dyn Vfs>, cache: Cache) -> emberkeep_storage::Result<Engine> {
-    let components = Components {
-        vfs,
-        clock: Arc::new(SystemClock),
-        seed: [cache.seed; 32],
-        background: Background::Manual,
-        policy: None,
-    };
+    open_with(vfs, Arc::new(SystemClock), cache)
+}
+
+fn open_with(vfs: Arc<dyn Vfs>, clock: Arc<dyn Clock>, cache: Cache) -> emberkeep_storage::Result<Engine> {
+    let components =
+        Components { vfs, clock, seed: [cache.seed; 32], background: Background::Manual, policy: None };
     let settings = Settings {
         fsync: Fsync::Never,
         max_items: cache.max_items,

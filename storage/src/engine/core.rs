@@ -14,6 +14,7 @@ use crate::{
         counters::Counters,
         maintenance::{checkpointer::Checkpointer, scrubber::Scrubber, threads::Threads},
         ops::hits::Hits,
+        prediction::Predictor,
         removal::Removals,
         report::RecoveryReport,
         string_view::InflatedCache,
@@ -138,6 +139,7 @@ pub(crate) struct Core {
     pub(super) counters: Counters,
     /// A sample of the keys that readers ask for.
     pub(super) hits: Hits,
+    pub(super) predictor: Predictor,
     pub(super) inflated: InflatedCache,
     pub(super) consumer_keys: OnceLock<Chosen>,
     pub(super) removals: Removals,

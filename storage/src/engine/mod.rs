@@ -31,6 +31,7 @@ mod lifecycle;
 mod maintenance;
 mod ops;
 mod options;
+mod prediction;
 mod recovery;
 mod removal;
 mod replication;
@@ -56,6 +57,7 @@ pub use self::{
         ready::Ready,
     },
     options::OpenOptions,
+    prediction::Prediction,
     removal::OnRemoval,
     replication::{
         archive::{Archive, Span},

@@ -344,8 +344,8 @@ impl Blob {
     pub fn charge_bytes(&self) -> u64 {
         let len = self.0.allocated_len() as u64;
         match self.0.owned() {
-            None => allocated_bytes(len),
-            Some(Owned::Extent(_)) => self.charge_before_spill(),
+            None if !self.is_cold() => allocated_bytes(len),
+            None | Some(Owned::Extent(_)) => self.charge_before_spill(),
             Some(Owned::Collection(large)) => allocated_bytes(len) + large.charge(),
             // As one allocation: the others add under 1 %, and a higher charge would evict from the full cache of an earlier release.
             Some(Owned::String(string)) => allocated_bytes(len + (string.len() - size_of::<usize>()) as u64),

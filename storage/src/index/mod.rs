@@ -14,6 +14,7 @@ pub(crate) mod apply;
 pub(crate) mod blob;
 pub(crate) mod budget;
 mod hash;
+pub(crate) mod miniature;
 pub(crate) mod observer;
 mod order;
 pub(crate) mod parts;

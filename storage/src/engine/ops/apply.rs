@@ -73,7 +73,12 @@ impl Core {
     ) -> Option<Blob> {
         // In the other modes no read waits for the disk.
         let keeps_tombstones = self.settings.fsync == Fsync::Always;
-        stripe.apply(lookup, lsn, change, keeps_tombstones)
+        let apply = |stripe: &mut Stripe, change| stripe.apply(lookup, lsn, change, keeps_tombstones);
+        if self.samples_change(stripe, lookup) {
+            self.apply_sampled(stripe, lookup, change, apply)
+        } else {
+            apply(stripe, change)
+        }
     }
 
     /// Removes entries that have expired or are evicted, by one frame, and notifies the listener. Copies of entries that another

@@ -17,7 +17,7 @@ use crate::{
             resolve::{self, Current, Decision, LiveEntry, Times},
         },
         value::{
-            Action, ActionOutcome, BatchOp, BatchOutcome, DeleteOutcome, IncrOutcome, PutOutcome,
+            Action, ActionOutcome, BatchOp, BatchOutcome, Condition, DeleteOutcome, IncrOutcome, PutOutcome,
             TouchOutcome,
         },
     },
@@ -135,6 +135,10 @@ impl Core {
     fn prepare_all(&self, ops: &[BatchOp<'_>]) -> Result<Vec<Option<Blob>>> {
         let blob = |op: &BatchOp<'_>| match &op.action {
             Action::Put(write) => self.prepare(op.key, write).map(Some),
+            Action::Delete(Condition::Always) => {
+                self.sample_delete(op.key);
+                Ok(None)
+            }
             Action::Incr(..) | Action::Delete(_) | Action::Touch(..) | Action::Check(_) => Ok(None),
         };
         ops.iter().map(blob).collect()

@@ -195,6 +195,9 @@ impl Core {
             if let (Current::Live(live), true) = (&current, counts) {
                 stripe.hit(live.slot);
             }
+            if counts {
+                self.sample_read(hash, || stripe.sampled(current.live()?.slot));
+            }
             current
         };
         if counts {

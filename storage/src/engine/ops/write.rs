@@ -145,6 +145,9 @@ impl Core {
         level: Option<Level>,
     ) -> Result<Commit<DeleteOutcome>> {
         self.check_key(key)?;
+        if matches!(condition, Condition::Always) {
+            self.sample_delete(key);
+        }
         self.write(key, key.bytes.len(), Urgency::Delete, level, Core::commit, |current, _| {
             resolve::delete(current, condition)
         })
@@ -277,6 +280,7 @@ impl Core {
         namespace: Option<u16>,
         lsn: Lsn,
     ) -> Option<Stripe> {
+        self.predictor.stop();
         if namespace.is_some() {
             stripe.flush(namespace, lsn);
             return None;

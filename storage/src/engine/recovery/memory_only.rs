@@ -52,6 +52,7 @@ pub(crate) fn open(settings: Settings, components: Components) -> Result<Core> {
         manifest: None,
         counters: Counters::default(),
         hits: Hits::default(),
+        predictor: Default::default(),
         inflated: Default::default(),
         consumer_keys: Default::default(),
         removals: Removals::default(),

@@ -190,6 +190,7 @@ pub(crate) fn open(
         manifest: Some(Mutex::new(store)),
         counters,
         hits: Hits::default(),
+        predictor: Default::default(),
         inflated: Default::default(),
         consumer_keys: Default::default(),
         removals: Removals::default(),

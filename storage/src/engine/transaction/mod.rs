@@ -331,6 +331,8 @@ impl<'e> Transaction<'e> {
     fn count_access(&mut self, key: Key<'_>, place: usize) {
         let state = &self.overlay.states[place];
         self.core.count_read(key, state.value.is_some());
+        self.core
+            .sample_read(state.hash, || self.locks.stripe(state.stripe).sampled(state.before.as_ref()?.slot));
         if let Some(before) = &state.before {
             self.locks.stripe(state.stripe).hit(before.slot);
         }
@@ -409,6 +411,8 @@ impl<'e> Transaction<'e> {
         if existed {
             self.quota.retake(&mut state.quota_bytes, key.bytes.len() + DELETE_OVERHEAD);
             state.replace(None, None);
+        } else {
+            self.core.sample_delete(key);
         }
         existed
     }

@@ -10,8 +10,8 @@ use std::sync::Arc;
 use super::{Blob, Head, STUB, allocated_bytes, array};
 use crate::{
     format::{
-        collection::{DataType, Packed},
-        op::Put,
+        collection::{DataType, Packed, Tag},
+        op::{Key, Put},
     },
     index::thin::{Form, Owned, Thin},
     tier::extent::{Extent, Location},
@@ -56,6 +56,20 @@ pub(crate) fn stubs_of<'a>(extent: Arc<Extent>, blobs: impl Iterator<Item = &'a 
 }
 
 impl Blob {
+    /// A stub without a value anywhere, which stands for an entry in a miniature cache. Its TTL follows its charge.
+    pub(crate) fn placeholder(key: Key<'_>, charge: u32, ttl_ms: u64) -> Blob {
+        let head = Head::of(&Put::plain(key, Tag::String, &[]));
+        Blob(Thin::tagged(
+            head.flags | STUB,
+            &[head.as_bytes(), key.bytes, &[0], &charge.to_le_bytes(), &ttl_ms.to_le_bytes()],
+        ))
+    }
+
+    /// The TTL of a [`placeholder`](Self::placeholder).
+    pub(crate) fn placeholder_ttl_ms(&self) -> u64 {
+        u64::from_le_bytes(array(self.stub_fields(), 5))
+    }
+
     /// Whether it is a stub, which has no [`value`](Self::value).
     #[inline]
     pub(crate) fn is_cold(&self) -> bool {
