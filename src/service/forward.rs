@@ -19,9 +19,12 @@ use emberkeep_client::{Address, Client};
 use http_body_util::BodyExt;
 use tokio::time::timeout;
 
+use bytes::Bytes;
+
 use super::{
     Service,
     call::{Context, Kind, Seq},
+    hot_copies::{Source, is_plain_read},
 };
 use crate::{
     name,
@@ -76,9 +79,17 @@ pub(crate) struct Hop {
     pub to: Address,
     /// What kind of node forwards it.
     by: HeaderValue,
+    /// The only key that the request can change, if that is known.
+    pub(super) key: Option<Bytes>,
+    /// A copy may answer instead.
+    pub(super) hot: Option<Source>,
 }
 
 impl Hop {
+    fn new(to: Address, by: HeaderValue) -> Hop {
+        Hop { to, by, key: None, hot: None }
+    }
+
     /// To one of these nodes of another replica set.
     pub(super) fn to_set(node: &Node, nodes: &[Advertised], request: &HeaderMap) -> Result<Hop> {
         let by = request.get(FORWARDED_BY);
@@ -87,7 +98,7 @@ impl Hop {
             let what = "the key is moving to another replica set, and nothing was done: repeat the request";
             return Err(Error::new(Code::Moving, what));
         };
-        Ok(Hop { to: to.http.clone(), by })
+        Ok(Hop::new(to.http.clone(), by))
     }
 
     pub(super) fn to_primary(node: &Node, request: &HeaderMap) -> Result<Hop> {
@@ -101,7 +112,7 @@ impl Hop {
         }
         let to = upstream.takes_writes().clone();
         if node.is_member() && request.get(FORWARDED_BY).is_some_and(|by| by == MEMBER) {
-            return Ok(Hop { to, by: MEMBER_AGAIN });
+            return Ok(Hop::new(to, MEMBER_AGAIN));
         }
         // A replica outside the replica set does not always know the current primary.
         let may_hop_again = |by: &HeaderValue| node.is_member() && (by == OUTSIDE || SETS.contains(by));
@@ -109,7 +120,7 @@ impl Hop {
             let what = "this node is a replica too, and the request was forwarded once already";
             return Err(Error::new(Code::ReadOnly, format!("{what}, primary={to}")));
         }
-        Ok(Hop { to, by: if node.is_member() { MEMBER } else { OUTSIDE } })
+        Ok(Hop::new(to, if node.is_member() { MEMBER } else { OUTSIDE }))
     }
 }
 
@@ -178,6 +189,20 @@ impl Service {
         if forbids_forwarding(request.headers()) {
             return Err(Error::new(Code::Misdirected, format!("another node answers this, node={}", hop.to)));
         }
+        if let Some(source) = hop.hot.as_ref().filter(|_| is_plain_read(&request)) {
+            return Box::pin(
+                self.hot_copies.read(cx, source, request, |request| self.send_in_time(cx, hop, request)),
+            )
+            .await;
+        }
+        let reply = self.send_in_time(cx, hop, request).await;
+        if cx.kind.changes_state() {
+            self.hot_copies.invalidate(hop.key.as_ref());
+        }
+        reply
+    }
+
+    async fn send_in_time(&self, cx: Context, hop: &Hop, request: Request<Body>) -> Result<Response<Body>> {
         let (reply, late) = match SETS.contains(&hop.by) {
             true => (timeout(cx.timeout, pin!(self.send_to_set(cx.kind, hop, request))).await, SET_IS_SILENT),
             false => (

@@ -8,6 +8,7 @@
 //! | `call` | the types of requests and replies |
 //! | `routing` | finds the replica set of a key, and its primary |
 //! | `forward` | sends a request to that node |
+//! | `hot_copies` | keeps its replies for hot keys for a moment |
 //! | `local`, `consistency` | runs a request here, and holds back its reply |
 //! | `keys`, `batch`, `watch` | the operations, with both steps |
 //! | `event` | the types of the change stream |
@@ -18,6 +19,7 @@ pub(crate) mod call;
 mod consistency;
 pub(crate) mod event;
 pub(crate) mod forward;
+mod hot_copies;
 mod keys;
 pub(crate) mod local;
 mod remote;
@@ -49,6 +51,7 @@ pub(crate) struct Service {
     watches: Arc<Semaphore>,
     /// Counts up, to spread the reads of a hot key over the nodes of another replica set.
     next_node: AtomicUsize,
+    pub(crate) hot_copies: hot_copies::HotCopies,
 }
 
 impl Service {
@@ -59,7 +62,7 @@ impl Service {
         timeout: Duration,
     ) -> Service {
         let watches = Arc::new(Semaphore::new(watch::WATCHES_MAX));
-        let (clients, next_node) = Default::default();
-        Service { node, members, requests, inflated, timeout, clients, watches, next_node }
+        let (clients, next_node, hot_copies) = Default::default();
+        Service { node, members, requests, inflated, timeout, clients, watches, next_node, hot_copies }
     }
 }

@@ -197,7 +197,7 @@ fn headers_of(condition: Condition<'_>) -> Vec<(HeaderName, String)> {
     }
 }
 
-fn field<T: FromStr>(map: &HeaderMap, name: &str) -> Option<T> {
+pub(super) fn field<T: FromStr>(map: &HeaderMap, name: &str) -> Option<T> {
     map.get(name)?.to_str().ok()?.parse().ok()
 }
 
@@ -218,7 +218,7 @@ fn receipt(reply: &Response<Body>) -> Result<Receipt> {
     })
 }
 
-async fn read(body: Body, len_max: u64, kind: Kind) -> Result<Bytes> {
+pub(super) async fn read(body: Body, len_max: u64, kind: Kind) -> Result<Bytes> {
     let collected = Limited::new(body, len_max as usize).collect().await;
     collected.map(|body| body.to_bytes()).map_err(|e| incomplete(kind, e))
 }

@@ -12,8 +12,9 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::{
     Service,
-    call::{Call, Context, Kind},
+    call::{Call, Consistency, Context, Kind},
     forward::{Hop, SET_IS_SILENT},
+    hot_copies::Source,
     local::Pending,
 };
 use crate::{
@@ -116,17 +117,22 @@ impl Service {
         target: &Target,
         headers: &HeaderMap,
     ) -> Result<Option<Hop>> {
+        let key = || if let Target::Key(key) = target { Some(key.clone()) } else { None };
         if self.is_sharded(cx) {
             let found = timeout(cx.timeout, self.other_set(cx, target)).await;
-            if let Some(nodes) = found.map_err(|_| cx.kind.timed_out(SET_IS_SILENT))?? {
+            if let Some((nodes, hot)) = found.map_err(|_| cx.kind.timed_out(SET_IS_SILENT))?? {
                 let hop = timeout(cx.timeout, self.hop_to_set(&nodes, headers)).await;
-                return hop.map_err(|_| Error::new(Code::Behind, SET_IS_SILENT))?.map(Some);
+                let mut hop = hop.map_err(|_| Error::new(Code::Behind, SET_IS_SILENT))??;
+                (hop.key, hop.hot) = (key(), hot);
+                return Ok(Some(hop));
             }
         }
         if !self.needs_primary(cx) {
             return Ok(None);
         }
-        Box::pin(self.hop_to_primary(cx, headers)).await
+        let mut hop = Box::pin(self.hop_to_primary(cx, headers)).await?;
+        hop.iter_mut().for_each(|hop| hop.key = key());
+        Ok(hop)
     }
 
     /// Skips nodes that refuse a connection.
@@ -189,8 +195,13 @@ impl Service {
         }
     }
 
-    /// The nodes of the set that is the target, in the order in which to try them; `None` if it is this one.
-    async fn other_set(&self, cx: Context, target: &Target) -> Result<Option<Vec<Advertised>>> {
+    /// The nodes of the set that is the target, in the order in which to try them, and the source of a copy;
+    /// `None` if it is this one.
+    async fn other_set(
+        &self,
+        cx: Context,
+        target: &Target,
+    ) -> Result<Option<(Vec<Advertised>, Option<Source>)>> {
         let node = &self.node;
         let placement = match target {
             Target::Key(key) => node.wait_for_owner(slot_of(key)).await?,
@@ -236,11 +247,18 @@ impl Service {
             hot_keys.add(0, key, now);
             // Any node of the set can answer. Reads of a hot key are spread over the nearest ones.
             let near = if cx.allows_stale() { node.put_nearest_first(number, &mut nodes) } else { 0 };
-            if near > 1 && !is_remote && hot_keys.is_hot(0, key, now) {
+            let is_hot = near > 0 && hot_keys.is_hot(0, key, now);
+            if is_hot && cx.consistency == Some(Consistency::One) {
+                return Ok(Some((
+                    nodes,
+                    Some(Source { key: key.clone(), set: number, epoch: placement.map.epoch }),
+                )));
+            }
+            if is_hot && !is_remote {
                 nodes[..near].rotate_left(self.next_node.fetch_add(1, Ordering::Relaxed) % near);
             }
         }
-        Ok(Some(nodes))
+        Ok(Some((nodes, None)))
     }
 
     pub(super) fn context(&self, call: &Call, kind: Kind) -> Context {

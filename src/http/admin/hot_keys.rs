@@ -30,6 +30,7 @@ pub(crate) async fn list(State(app): Shared, request: Request) -> Result<Respons
         put_text(&mut fields, "key", &hot.key);
         fields.insert("share".into(), rounded(hot.share));
         fields.insert("error".into(), rounded(hot.error));
+        fields.insert("copied".into(), app.service.hot_copies.has(&hot.key).into());
         Value::Object(fields)
     });
     Ok(json_reply(json!({ "sample": sample, "keys": shown.collect::<Vec<_>>() })))

@@ -11,7 +11,7 @@ export function showHot({ keys }) {
   const shown = keys.slice(0, SHOWN);
   fill(at('hot').tBodies[0], shown.map(key => [
     { tag: 'button', type: 'button', className: 'key', text: readable(key), data: { key: key.key64 ?? '', name: key.key ?? '' } },
-    percent(key.share),
+    percent(key.share) + (key.copied ? ', copied here' : ''),
   ]));
   at('hot').hidden = !shown.length;
   sayOrHide(at('hot-none'), shown.length ? '' : 'There are no hot keys.');
