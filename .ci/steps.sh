@@ -149,6 +149,9 @@ step_zones() {
     "${server_tests[@]}" "zones::${1:-runbook::a_cluster_in_two_sites}" -- --ignored --show-output --test-threads 1
 }
 
+# A local cluster grows and shrinks under load.
+step_autoscale() { some_tests "${server_tests[@]}" cluster::dev -- --ignored; }
+
 # The simulation of slot moves finds injected bugs.
 step_moves() { some_tests "${unit_tests[@]}" cluster::tests::the_simulation -- --ignored --nocapture; }
 

@@ -56,7 +56,7 @@ metadata:
   labels: &labels
     app.kubernetes.io/name: emberkeep-set
 spec:
-  # As many as --peers names. `kubectl scale` does not change the members of the set.
+  # Each three pods are a set. Remove this line when autoscale.yaml chooses the number.
   replicas: 3
   serviceName: emberkeep-nodes
   # The nodes of a new set wait for each other, so the first one would never become ready alone.
@@ -101,9 +101,7 @@ spec:
             - --node-id=$(POD)
             - --advertise=$(SCHEME)://$(POD).$(DOMAIN):8080
             - --advertise-resp=$(POD).$(DOMAIN):6379
-            - --peers=$(SCHEME)://emberkeep-set-0.$(DOMAIN):8080
-            - --peers=$(SCHEME)://emberkeep-set-1.$(DOMAIN):8080
-            - --peers=$(SCHEME)://emberkeep-set-2.$(DOMAIN):8080
+            - --set-size=3
           env:
             - name: POD
               valueFrom:

@@ -8,6 +8,7 @@ use super::{
     config::ConfigFlags,
     crash_explore::{self, CrashExploreFlags},
     crash_test::{self, ABOUT, CrashTestFlags},
+    dev,
     doctor::{self, DoctorFlags},
     export::{self, ExportFlags},
     generated,
@@ -68,6 +69,9 @@ pub(super) enum Command {
     Key(KeyFlags),
     /// Show and change the members of a replica set, and the sets of a cluster.
     Cluster(ClusterFlags),
+    /// Run a local cluster for development, and restart its nodes when they die.
+    #[command(after_help = dev::AFTER)]
+    Dev(dev::DevFlags),
     /// Promote a replica to primary: it accepts writes from then on.
     #[command(after_help = node::EXIT_CODES)]
     Promote(node::NodeFlags),

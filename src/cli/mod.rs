@@ -2,12 +2,14 @@
 
 mod args;
 mod argv;
+mod autoscale_flags;
 mod backup;
 mod bench;
 mod cluster;
 mod config;
 mod crash_explore;
 mod crash_test;
+mod dev;
 mod doctor;
 mod exit;
 mod export;
@@ -84,6 +86,7 @@ pub fn run(argv: impl IntoIterator<Item = OsString>) -> ExitCode {
         Some(Command::Config(flags)) => config::run(flags, &given),
         Some(Command::Key(flags)) => key::run(flags),
         Some(Command::Cluster(flags)) => cluster::run(flags),
+        Some(Command::Dev(flags)) => dev::run(flags),
         Some(Command::Import(flags)) => import::run(flags),
         Some(Command::Export(flags)) => export::run(flags),
         Some(Command::CrashTest(flags)) => crash_test::run(flags),

@@ -2,7 +2,7 @@
 
 use clap::Arg;
 
-const SECTIONS: [(&str, &str); 8] = [
+const SECTIONS: [(&str, &str); 9] = [
     ("Settings file", "config"),
     (
         "Network",
@@ -23,6 +23,7 @@ const SECTIONS: [(&str, &str); 8] = [
         "replica-of peers join replace-after heal-interval node-id zone sentinel-name sentinel-port election-timeout min-write-level redis-cluster discard-after \
          default-read-level advertise advertise-resp replica-log",
     ),
+    ("Autoscaling", "autoscale autoscale-hit-ratio autoscale-grow-after autoscale-shrink-after set-size"),
     ("Scripts", "scripts script-time script-memory"),
     ("Logging", "log-format log-level log-requests log-slow"),
 ];

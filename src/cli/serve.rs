@@ -97,6 +97,7 @@ pub(super) fn run(
     // From here on SIGHUP does not end the process.
     let hangups = runtime.block_on(async { signal(SignalKind::hangup()) }).map_err(no_threads)?;
     runtime.spawn(notify::watchdog().boxed());
+    runtime.spawn(crate::tool::dev::exit_with_parent().boxed());
     if settings.engine.fsync != Fsync::Off {
         crate::tool::backup::check_restored(&settings.engine.data_dir)?;
     }
@@ -214,6 +215,7 @@ pub(super) fn run(
         )
     });
     let others = http::Others { members, cluster: cluster.transpose().map_err(no_threads)? };
+    others.cluster.iter().for_each(|cluster| cluster.start_autoscaler(more.autoscale.clone()));
     drop(stop(recovering));
     let fsync = settings.engine.fsync;
     let signals = runtime.block_on(async { Signals::new() }).map_err(no_threads)?;

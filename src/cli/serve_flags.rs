@@ -10,6 +10,7 @@ use clap::{Args as ClapArgs, ValueEnum};
 use emberkeep_client::Address;
 
 use super::{
+    autoscale_flags::AutoscaleFlags,
     flag_values::{
         Limit, ListedPeer, RespPort, SpanOrNone, parse_count, parse_election_timeout, parse_fsync_interval,
         parse_idle_timeout, parse_interval, parse_origin, parse_port, parse_resp_port, parse_segment,
@@ -28,7 +29,7 @@ use crate::{
         error::{Error, Result},
         upgrade::FORMAT_MAX,
     },
-    placement::zones::parse_zone,
+    placement::{autoscale::Autoscale, zones::parse_zone},
     replica_set::timing::Timing,
     resp,
 };
@@ -169,6 +170,8 @@ pub(super) struct ServeFlags {
 
     #[command(flatten)]
     tier: TierFlags,
+    #[command(flatten)]
+    autoscale: AutoscaleFlags,
     #[command(flatten)]
     compression: CompressionFlags,
     #[command(flatten)]
@@ -356,6 +359,7 @@ pub(super) struct MoreSettings {
     pub has_eviction: bool,
     pub resp: resp::Options,
     pub tier: Option<TierSettings>,
+    pub autoscale: Autoscale,
 }
 
 impl ServeFlags {
@@ -388,6 +392,7 @@ impl ServeFlags {
             has_eviction: self.limits.eviction.is_some(),
             resp: self.redis.options(),
             tier: None,
+            autoscale: self.autoscale.settings(),
         }
     }
 
@@ -460,6 +465,7 @@ impl ServeFlags {
             ..
         } = self.peers;
         let members: Vec<_> = members.into_iter().filter_map(|ListedPeer(peer)| peer).collect();
+        let (members, join) = self.autoscale.peers(advertise.as_ref())?.unwrap_or((members, join));
         if !has_data_dir && (!members.is_empty() || join.is_some()) {
             // Nodes that start in the same working directory need data directories of their own.
             let own = node_id.clone().unwrap_or_else(|| settings.listen.port().to_string());

@@ -8,9 +8,15 @@
 //! | the new set of a move | takes the slots over (`taking`) |
 //! | the old set of a move | asks for a decision if the slots stay frozen |
 //! | a set with a dead member | replaces it with a spare (`spares`) |
+//! | a set that the autoscaler has drained | joins again when it is wanted |
 //! | all | remove the entries of slots that they do not have any more |
 
-use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    io,
+    sync::{Arc, PoisonError},
+    time::Duration,
+};
 
 use emberkeep_client::{Address, PeerKey, slot_of};
 use futures_util::FutureExt;
@@ -141,6 +147,12 @@ pub(super) async fn drive(cluster: Arc<Cluster>, join: Option<Address>) {
                 cluster.forget_all_outgoing();
             }
         }
+        let settled = cluster
+            .node
+            .placement()
+            .filter(|placement| !placement.is_changing() && memory.sweeping.is_none());
+        *cluster.settled_slots.lock().unwrap_or_else(PoisonError::into_inner) =
+            settled.and(memory.kept.as_ref()).map(Slots::len);
         timeout(TICK, cluster.news.notified()).await.ok();
     }
 }
@@ -181,7 +193,9 @@ impl Cluster {
             match ask(&*self.transport, &[Advertised { http: first, resp: None }], None, &Request::Inherit)
                 .await
             {
-                Ok((Reply::Inheritance(inheritance), _)) => node.inherit(inheritance).await?,
+                Ok((Reply::Inheritance(inheritance), _)) => {
+                    node.inherit(inheritance, node.zone().is_some() || !common.scaling.is_empty()).await?
+                }
                 Err(error) if !error.detail().contains(MALFORMED) => return Err(error),
                 _ => tracing::warn!(
                     "the first set runs an earlier release, so this set keeps its own eviction policy, notifications and functions"
@@ -190,6 +204,25 @@ impl Cluster {
             let learnt = node.learn(common, Some(number))?;
             node.wait_for(learnt).await?;
             tracing::info!("this replica set is in the cluster, number={number}");
+        }
+        Ok(())
+    }
+
+    /// A set that the autoscaler has drained empties itself, and joins again when it is wanted. Any other stays out.
+    async fn stand_by(self: &Arc<Self>, memory: &mut Memory, placement: &Placement) -> Result<()> {
+        let (scaling, data_set, map) = (self.node.scaling(), self.data_set()?, &placement.map);
+        // Its last attempt was interrupted.
+        let is_listed = map.sets.values().any(|set| set.data_set == data_set);
+        if !is_listed && !scaling.has_drained(placement.own) {
+            return Err(Error::invalid(LEFT));
+        }
+        self.forget_outgoing(placement);
+        self.sweep(memory, placement).await;
+        if memory.sweeping.is_none() && (is_listed || scaling.recalls(placement.own, map)) {
+            // Finds the primary of this very cluster.
+            let (_, first) =
+                ask(&*self.transport, map.nodes(FIRST), Some(&map.cluster), &self.report(placement)?).await?;
+            self.join_at(&first).await?;
         }
         Ok(())
     }
@@ -264,7 +297,7 @@ impl Cluster {
         }
         let Some(placement) = self.node.placement().filter(|_| !self.node.is_fenced()) else { return Ok(()) };
         if !placement.map.sets.contains_key(&placement.own) {
-            return Err(Error::invalid(LEFT));
+            return self.stand_by(memory, &placement).await;
         }
         self.forget_outgoing(&placement);
         self.thaw(memory, &placement).await?;

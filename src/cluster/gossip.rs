@@ -1,7 +1,7 @@
 //! Spreads [hints](super::hints) between the nodes of a cluster.
 //!
 //! The library foca implements SWIM (Das, Gupta, Motivala, 2002): each second a node pings one of the others. If that one is
-//! silent, others ping it too. The pings carry the hints, so the load of a node does not grow with the cluster.
+//! silent, others ping it too. The pings carry the hints, so only their length grows with the cluster.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -229,5 +229,78 @@ impl Cluster {
         let others: BTreeMap<String, Address> =
             all.filter(|node| node.http != own).map(|node| (node.http.to_string(), node.http)).collect();
         (!others.is_empty()).then(|| (own, others.into_values().collect()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const STEP: Duration = Duration::from_millis(100);
+
+    /// Runs the first nodes for a second without delay or loss; the others are dead. Returns the bytes that each has sent.
+    async fn run_second(nodes: &mut [Gossip], addresses: &[Address], second: u64) -> usize {
+        let mut sent = 0;
+        for step in 10 * second..10 * (second + 1) {
+            tokio::time::advance(STEP).await;
+            for at in 0..nodes.len() {
+                if (step + at as u64).is_multiple_of(10 * PUBLISH_EVERY.as_secs()) {
+                    let hint = Hint {
+                        node: addresses[at].to_string(),
+                        at: (1 << 40) + step,
+                        reads: 50_000,
+                        bytes: 1 << 30,
+                        ..Hint::default()
+                    };
+                    nodes[at].publish(&[&addresses[..at], &addresses[at + 1..]].concat(), &hint);
+                }
+                nodes[at].tick();
+                while let Some((to, message)) = nodes[at].out.to_send() {
+                    sent += message.len();
+                    let to = usize::from(to.at.parse::<Address>().unwrap().port() - addresses[0].port());
+                    nodes.get_mut(to).into_iter().for_each(|node| node.receive(&message));
+                }
+            }
+        }
+        sent / nodes.len()
+    }
+
+    #[tokio::test(start_paused = true)]
+    #[ignore = "300 nodes: .ci/deep many_sets"]
+    async fn a_hundred_sets_share_their_hints_and_notice_a_dead_node() {
+        for count in [24, 300] {
+            let addresses =
+                Vec::from_iter((0..count).map(|at| {
+                    Address::new("emberkeep-set-100.emberkeep-nodes.default.svc", 8000 + at as u16)
+                }));
+            let mut nodes = Vec::from_iter(addresses.iter().map(|own| Gossip::new(own, 1, Arc::default())));
+            let mut sent = Vec::new();
+            for second in 0..30 {
+                sent.push(run_second(&mut nodes, &addresses, second).await);
+            }
+            let sees = |nodes: &[Gossip], count| {
+                nodes.iter().all(|node| node.heard.lock().unwrap().up.len() == count)
+            };
+            let fresh = |node: &Gossip| {
+                node.heard
+                    .lock()
+                    .unwrap()
+                    .hints
+                    .values()
+                    .filter(|(_, at)| at.elapsed().as_secs() < 10)
+                    .count()
+            };
+            assert!(sees(&nodes, count) && nodes.iter().all(|node| fresh(node) == count));
+            let mut seconds = 0;
+            while !sees(&nodes[..count - 1], count - 1) {
+                run_second(&mut nodes[..count - 1], &addresses, 30 + seconds).await;
+                seconds += 1;
+                assert!(seconds < 30, "not all notice it");
+            }
+            println!(
+                "result: each of {count} nodes sends {} bytes a second, and notices a death within {seconds} s",
+                sent[20..].iter().sum::<usize>() / 10
+            );
+        }
     }
 }

@@ -70,6 +70,8 @@ pub struct Cluster {
     /// Counts the attempts to take slots over. Work for an earlier one may still run in another thread.
     pub(super) attempts: Arc<Mutex<u64>>,
     pub(super) hints: Hints,
+    /// The number of slots of this set, if it has no keys of others.
+    pub(super) settled_slots: Mutex<Option<usize>>,
     /// Spares that were given to replica sets.
     pub(super) given: Mutex<BTreeMap<String, Instant>>,
     /// After this time a spare takes the place of a node that does not answer. `None`: never.
@@ -109,6 +111,7 @@ impl Cluster {
             attempts,
             hints,
             given: Mutex::default(),
+            settled_slots: Mutex::default(),
             replace_after: None,
             #[cfg(test)]
             drops_nothing: false,

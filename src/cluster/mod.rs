@@ -19,6 +19,7 @@
 //! Only primaries do this work, except for gossip. Their decisions are in their logs, so a new primary continues where the last
 //! one has stopped. An interrupted move is cancelled, and planned again.
 
+mod autoscale;
 mod copies;
 mod driver;
 mod gossip;

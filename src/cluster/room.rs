@@ -2,7 +2,7 @@
 //!
 //! A move must not be what makes a set evict: its users would lose keys that the cluster has kept so far. So a set that has never
 //! evicted takes no slots that do not fit. One that evicts anyway, or takes the keys of a set that leaves, only warns,
-//! unless its policy is `noeviction`.
+//! unless its policy is `noeviction`, or the autoscaler drains that set.
 
 use emberkeep_client::SLOTS;
 use futures_util::future::join_all;
@@ -13,7 +13,7 @@ use crate::{
         Eviction,
         error::{Code, Error, Result},
     },
-    placement::{Move, Placement},
+    placement::{Move, Placement, autoscale::CANCEL_FILL},
 };
 
 /// An entry takes at most this many times its length in a piece, because of the index. Only the last piece is estimated so.
@@ -22,7 +22,7 @@ const CHARGE: u64 = 2;
 /// The name of a limit, its bytes, and the bytes that are needed.
 type Demand = (&'static str, u64, u64);
 
-fn exceeded(limits: [Option<Demand>; 2]) -> Option<Demand> {
+fn exceeded<const N: usize>(limits: [Option<Demand>; N]) -> Option<Demand> {
     limits.into_iter().flatten().find(|(_, max, needed)| needed > max)
 }
 
@@ -77,6 +77,10 @@ impl Cluster {
     /// # Errors
     /// `CacheFull`.
     pub(super) fn check_share(&self, placement: &Placement, listed: &Move) -> Result<()> {
+        // The autoscaler has checked better figures: these include the keys that have already moved.
+        if self.node.scaling().has_drained(listed.from) {
+            return Ok(());
+        }
         let sets = &placement.map.sets;
         let (Some(own), Some(from)) = (sets.get(&listed.to), sets.get(&listed.from)) else { return Ok(()) };
         let is_of_giver = |url: &String| from.nodes.iter().any(|node| node.http.to_string() == *url);
@@ -106,17 +110,22 @@ impl Cluster {
     /// `unspillable`: the part of `more` that may have to stay in memory in spite of a tier.
     fn check_room(&self, placement: &Placement, listed: &Move, more: u64, unspillable: u64) -> Result<()> {
         let stats = self.node.stats();
+        let is_leaving = placement.map.sets.get(&listed.from).is_none_or(|from| from.weight == 0);
+        let is_drained = is_leaving && self.node.scaling().has_drained(listed.from);
+        // Clients write meanwhile, and must not evict either.
+        let usable = |max: u64| if is_drained { (max as f64 * CANCEL_FILL) as u64 } else { max };
         let limits = [
-            stats.max_bytes.map(|max| ("memory limit", max, stats.bytes.saturating_add(more))),
-            self.node
-                .tier_stats()
-                .map(|tier| ("--max-resident", tier.unspillable_max, tier.unspillable_bytes + unspillable)),
+            stats.max_bytes.map(|max| ("memory limit", usable(max), stats.bytes.saturating_add(more))),
+            self.node.tier_stats().map(|tier| {
+                ("--max-resident", usable(tier.unspillable_max), tier.unspillable_bytes + unspillable)
+            }),
+            stats.max_items.filter(|_| is_drained).map(|max| ("--max-items", usable(max), stats.items)),
         ];
         let Some((limit, max, needed)) = exceeded(limits) else {
             return Ok(());
         };
-        let is_leaving = placement.map.sets.get(&listed.from).is_none_or(|from| from.weight == 0);
-        let refuses = stats.evictions == 0 && !is_leaving || self.node.eviction() == Eviction::NoEviction;
+        let refuses =
+            is_drained || stats.evictions == 0 && !is_leaving || self.node.eviction() == Eviction::NoEviction;
         let why = format!(
             "set {} has too little memory for its share of the keys, so it {}: raise its {limit}, or lower its weight \
              with `cluster weight`, limit_bytes={max} needed_bytes={needed}",

@@ -45,6 +45,7 @@ files! {
     "nodes.js" SCRIPT;
     "charts.js" SCRIPT;
     "load.js" SCRIPT;
+    "sizing.js" SCRIPT;
     "keys.js" SCRIPT;
     "value.js" SCRIPT;
 }

@@ -48,6 +48,9 @@ metrics! {
 
     Counter "keyspace_hits_total" [] "Reads that found their key.", |from, out| out.put(from.stats.hits);
     Counter "keyspace_misses_total" [] "Reads that did not find their key.", |from, out| out.put(from.stats.misses);
+    Gauge "predicted_hit_ratio" ["memory_factor"] "The hit ratio that the primary would have with 0.5, 1, 2 and 4 times its memory. Absent with too little traffic.", |from, out| {
+        from.node.predicted_hit_ratios().into_iter().flatten().for_each(|(factor, ratio)| out.with([&factor.to_string()], ratio));
+    };
     Gauge "hottest_key_ratio" [] "Share of the reads that go to the most-read key, which `/v1/hotkeys` names.", |from, out| out.put(from.node.hot_keys().0.first().map_or(0.0, |hottest| hottest.share));
     Gauge "items" [] "Entries, including expired ones that are not removed yet.", |from, out| out.put(from.stats.items);
     Gauge "items_limit" [] "Maximum number of entries, if there is one.", |from, out| if let Some(limit) = from.stats.max_items { out.put(limit) };
@@ -114,6 +117,9 @@ metrics! {
             out.with(["broken"], broken as u64);
             out.with(["silent"], set.silent.len() as u64);
         }
+    };
+    Gauge "cluster_wanted_nodes" [] "The nodes that the platform should run. It covers all nodes that own slots. Take the maximum of all nodes.", |from, out| {
+        if let Some(nodes) = from.node.wanted_nodes() { out.put(nodes as u64) }
     };
     Gauge "zone_lag_seconds" ["zone"] "With zones: the age of the oldest write that no member of this set in a zone has. It keeps growing while the link is down.", |from, out| {
         from.node.set_view().state.zones.lags().for_each(|(zone, (ms, _))| out.with([zone], ms as f64 / 1e3));

@@ -95,7 +95,7 @@ pub(crate) use self::{
     events::messages,
     status::{finding, set_state, verdict},
     time::{clock_lag, skew},
-    topology::{recovery, zones},
+    topology::{recovery, sizing, zones},
 };
 pub use crate::compat::node::*;
 
@@ -152,6 +152,7 @@ pub struct Node {
     set_settings: set_settings::SetSettings,
     gate: upgrade::Gate,
     zones: zones::Known,
+    sizing: sizing::Known,
     functions: functions::Known,
     pub(crate) messages: messages::Messages,
 }
@@ -272,6 +273,7 @@ impl Node {
             set_settings,
             gate: upgrade::Gate::default(),
             zones: zones::Known::default(),
+            sizing: sizing::Known::default(),
             functions: functions::Known::default(),
             messages: messages::Messages::default(),
         };

@@ -13,7 +13,7 @@ use super::{Slots, target};
 /// The number of the set that keeps the map.
 pub const FIRST: u16 = 1;
 /// The map has to fit into the configuration of a data set.
-const SETS_MAX: usize = 100;
+pub(super) const SETS_MAX: usize = 100;
 /// Maps with a greater epoch are refused, because it could overflow. No real cluster gets there.
 const EPOCH_MAX: u64 = 1 << 60;
 /// The most nodes of a set.

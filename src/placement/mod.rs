@@ -15,6 +15,7 @@
 //! log, so it keeps its promises after a crash. No slot has two owners, because only the old set freezes a move, and only the map
 //! decides what follows.
 
+pub(crate) mod autoscale;
 mod map;
 mod ring;
 mod served;

@@ -86,7 +86,13 @@ fn summary(status: &Value) -> String {
         .map(|verdict| format!("verdict: {verdict}\n"))
         .unwrap_or_default();
     let version = status["format_version"].as_u64().unwrap_or(1);
-    format!("{verdict}format {}\n", describe_format(version.try_into().unwrap_or(u16::MAX)))
+    let autoscale = &status["autoscale"];
+    let mode = if autoscale["automatic"] == true { "" } else { " (advice only)" };
+    let size = autoscale["reason"]
+        .as_str()
+        .map(|reason| format!("wanted nodes: {}{mode}. {reason}\n", autoscale["wanted_nodes"]))
+        .unwrap_or_default();
+    format!("{size}{verdict}format {}\n", describe_format(version.try_into().unwrap_or(u16::MAX)))
 }
 
 /// The replica sets of a cluster, and the slots that are moving.

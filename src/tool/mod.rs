@@ -5,6 +5,7 @@ pub mod bench;
 pub mod cluster;
 pub mod crash_explore;
 pub mod crash_test;
+pub(crate) mod dev;
 pub mod doctor;
 pub mod export;
 pub mod health;

@@ -8,6 +8,7 @@
 mod addresses;
 mod copies;
 mod damage;
+mod dev;
 mod failover;
 mod format;
 mod lease;

@@ -41,6 +41,18 @@ pub fn free_ports(count: usize) -> Vec<u16> {
     numbers
 }
 
+/// The first of `count` consecutive free ports. Other tests skip them while the listener lives.
+pub fn consecutive_ports(count: u16) -> (u16, TcpListener) {
+    const BLOCK: u16 = 100;
+    let listen = |port| TcpListener::bind(("127.0.0.1", port)).ok();
+    let claim = |block| {
+        listen(block)
+            .filter(|_| (1..=count).all(|at| listen(block + at).is_some()))
+            .map(|claim| (block + 1, claim))
+    };
+    (12_000..20_000).step_by(BLOCK.into()).find_map(claim).expect("some ports are free")
+}
+
 /// Waits until no other test on this machine holds this port. Unlike a lock file it works across checkouts and users.
 pub fn lock(port: u16) -> TcpListener {
     wait_for(&format!("port {port}"), || TcpListener::bind(("127.0.0.1", port)))

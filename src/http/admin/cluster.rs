@@ -54,6 +54,16 @@ pub(crate) fn describe(placement: &Placement, cluster: Option<&Cluster>) -> Valu
     })
 }
 
+/// The advice of the autoscaler.
+pub(super) fn describe_size(node: &Node) -> Option<Value> {
+    let (wanted, sizing) = (node.wanted_nodes()?, node.cluster_sizing().unwrap_or_default());
+    let (sets, reason) = sizing.advice.map(|advice| (advice.sets, advice.reason)).unzip();
+    let reason = reason.unwrap_or_else(|| "The primary of the first set has given no advice.".to_owned());
+    Some(
+        json!({ "automatic": sizing.is_automatic, "wanted_nodes": wanted, "advised_sets": sets, "reason": reason }),
+    )
+}
+
 /// Adds the zones to the reply of `/cluster/status`.
 pub(super) fn describe_zones(node: &Node, status: &mut Value) {
     let sets = node.zones_of_sets();

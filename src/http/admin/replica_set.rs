@@ -46,6 +46,7 @@ pub(crate) async fn status(State(app): Shared, request: Request) -> Result<Respo
         status["cluster"]["problem"] = app.node.shortage().into();
     }
     cluster::describe_zones(&app.node, &mut status);
+    status["autoscale"] = cluster::describe_size(&app.node).into();
     let spares = app.cluster.as_ref().map(|cluster| cluster.spares()).unwrap_or_default();
     status["spares"] = spares.iter().map(Address::to_string).collect();
     Ok(json_reply(status))
@@ -72,7 +73,7 @@ fn alone(app: &App, request: &Request) -> Value {
     json!({
         "primary": primary,
         "term": node.stats().term,
-        "nodes": [{ "id": node.name(), "url": own.map(|own| own.to_string()), "role": role_name(role), "state": state }],
+        "nodes": [{ "id": node.name(), "url": own.map(|own| own.to_string()), "role": role_name(role), "state": state, "zone": node.zone() }],
         "writable": problem.is_none(),
         "problem": problem,
     })

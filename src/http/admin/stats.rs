@@ -51,6 +51,13 @@ pub(crate) async fn stats(State(app): Shared, request: Request) -> Result<Respon
     let prefix = request.extensions().get::<Pass>().map(|pass| String::from_utf8_lossy(&pass.grant().prefix));
     groups["server"]["key_prefix"] = prefix.filter(|prefix| !prefix.is_empty()).into();
     groups.insert("memory".to_owned(), memory(&app));
+    let prediction = match app.node.predicted_hit_ratios() {
+        Ok(curve) => {
+            json!({ "curve": Value::from_iter(curve.map(|(factor, ratio)| json!({ "memory_factor": factor, "hit_ratio": ratio }))) })
+        }
+        Err(why) => json!({ "curve": [], "problem": why }),
+    };
+    groups.insert("prediction".to_owned(), prediction);
     if let Some(figures) = app.node.tier_figures() {
         groups.insert("tier".to_owned(), figures.into_iter().collect());
     }

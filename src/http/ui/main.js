@@ -7,6 +7,7 @@ import { showHot, showSlow, showTier } from './load.js';
 import { byName, showNodes, showScope } from './nodes.js';
 import { at, say } from './page.js';
 import { hideFacts, showFacts, showVerdict } from './safety.js';
+import { showSizing } from './sizing.js';
 import { clock, span } from './units.js';
 import { judge } from './verdict.js';
 
@@ -59,6 +60,7 @@ async function lookOnce() {
   showNodes(facts);
   showScope(facts);
   showHistory(history, stats.entries.max_bytes);
+  showSizing(stats.prediction, stats.entries.max_bytes, set?.autoscale);
   showHot(hot);
   showSlow(slow);
   showTier(stats.tier);
@@ -67,8 +69,8 @@ async function lookOnce() {
 
 /** A node outside of a replica set lists itself, but has no members. It may still be part of a cluster. */
 function asSet(status) {
-  const { replica_set: isSet, nodes, cluster, spares } = status;
-  if (isSet === false || !nodes) return cluster ? { cluster, spares } : null;
+  const { replica_set: isSet, nodes, cluster, spares, autoscale } = status;
+  if (isSet === false || !nodes) return cluster ? { cluster, spares, autoscale } : null;
   return { ...status, nodes: byName(nodes) };
 }
 

@@ -23,7 +23,7 @@ use crate::{
         error::{Code, Error, Result},
         time::clock_lag::ClockLag,
     },
-    placement::{Placement, ServedSince, Slots, zones::ZonePolicy},
+    placement::{Placement, ServedSince, Slots, autoscale::Scaling, zones::ZonePolicy},
 };
 
 /// The content of the configuration. An unknown field is an error: it comes from a newer release.
@@ -58,6 +58,9 @@ pub(in crate::node) struct Document {
     /// Only in format version 3.
     #[serde(default, skip_serializing_if = "StoredZones::is_empty")]
     pub zones: StoredZones,
+    /// Only in format version 3.
+    #[serde(default, skip_serializing_if = "Scaling::is_empty")]
+    pub scaling: Scaling,
 }
 
 /// The zones of a replica set.
@@ -127,7 +130,7 @@ impl Document {
     }
 
     fn format_needed(&self) -> u16 {
-        if !self.zones.is_empty() {
+        if !self.zones.is_empty() || !self.scaling.is_empty() {
             FORMAT_ZONES
         } else if self.functions.is_some() || !self.clock_lag.is_zero() {
             FORMAT_COLLECTIONS

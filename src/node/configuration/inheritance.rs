@@ -38,21 +38,22 @@ impl Node {
         })
     }
 
-    /// Stores an inheritance in the log of this set, and applies it. May be repeated.
+    /// Stores an inheritance in the log of this set, and applies it. May be repeated. `needs_format`: zones or the
+    /// autoscaler would not work without the format of the cluster, so the join is retried instead.
     pub(crate) async fn inherit(
         &self,
         Inheritance { eviction, notifications, functions, format }: Inheritance,
+        needs_format: bool,
     ) -> Result<()> {
         let own = self.inheritance()?;
         // An earlier release among the members keeps the version, and the set still works.
         if let Err(error) = self.upgrade_format_to(format).await {
-            // A set with zones retries instead: it would take slots that no recovery can find.
-            if self.zone().is_some() {
+            if needs_format {
                 return Err(error);
             }
             tracing::warn!("this set keeps an older format than its cluster: {error}");
         }
-        if functions.is_some() {
+        if functions != own.functions {
             self.upgrade_format().await?;
             let ((), barrier) = self.change_document(|document| {
                 document.functions = functions;

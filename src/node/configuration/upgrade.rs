@@ -21,7 +21,7 @@ use crate::node::{
 pub(crate) const FORMAT_MAX: u16 = emberkeep_storage::format::FORMAT_VERSION_LATEST;
 /// The version that collections and functions need.
 pub(crate) const FORMAT_COLLECTIONS: u16 = 2;
-/// The version that stores zones.
+/// The version that stores zones, and the steps of the autoscaler.
 pub(crate) const FORMAT_ZONES: u16 = 3;
 /// The header in which a node or a tool sends [`FORMAT_MAX`]. A parameter would not do: earlier releases refuse unknown ones.
 pub(crate) const FORMAT_HEADER: &str = "emberkeep-format";

@@ -15,7 +15,7 @@ use super::finding::{
     Severity::{Bad, Note, Warn},
 };
 use crate::{
-    node::{Node, Status, replication::Link},
+    node::{Node, Status, replication::Link, sizing::Sizing},
     placement::zones::ZoneState,
 };
 
@@ -91,6 +91,7 @@ pub(crate) struct SetState {
     pub memory: Memory,
     pub format_version: u16,
     pub zones: ZoneState,
+    pub sizing: Option<Sizing>,
     /// No node of the set has answered.
     #[serde(skip)]
     pub is_silent: bool,
@@ -162,6 +163,7 @@ impl Node {
             if self.is_member() { self.set_view().state.clone() } else { self.state_without_set(&stats) };
         state.is_primary = self.role() == Role::Primary;
         state.format_version = self.format_version();
+        state.sizing = self.sizing();
         state.memory = Memory {
             max_bytes: stats.max_bytes,
             bytes: stats.bytes,
@@ -218,6 +220,7 @@ impl Node {
             state.refuse_writes(Finding::new(Bad, "This replica set serves no key.").because(why));
         }
         state.findings.extend(of_damage(&stats.scrub));
+        state.findings.extend(state.sizing.as_ref().and_then(Sizing::finding));
         state
     }
 

@@ -29,7 +29,7 @@ use crate::{
         status::health::Status,
         topology::role::origin::SUPERSEDED,
     },
-    placement::{FIRST, Map, Owner, Placement, Set, zones::ZonePolicy},
+    placement::{FIRST, Map, Owner, Placement, Set, autoscale::Scaling, zones::ZonePolicy},
 };
 
 /// How long a request waits while no set serves its slot. Usually this takes a few milliseconds.
@@ -39,6 +39,8 @@ const UNDECIDED_POLL: Duration = Duration::from_millis(1);
 /// Reported by a set with the weight 0 after all its keys have moved away.
 pub(crate) const LEFT: &str =
     "this replica set has left the cluster and can be stopped; to come back, it needs empty directories";
+const DRAINED: &str =
+    "the autoscaler has drained this replica set: it can be stopped, and joins again when a set is wanted";
 /// How long a node that could not be reached is the last choice.
 const AVOIDED_FOR: Duration = Duration::from_secs(3);
 /// A request gives up on the primary of another set when this many checks in a row, at this interval, have found a new one.
@@ -103,11 +105,21 @@ pub struct Common {
     is_protected: bool,
     #[serde(default)]
     pub(crate) zones: ZonePolicy,
+    #[serde(default)]
+    pub(crate) scaling: Scaling,
 }
 
 impl Common {
-    pub(super) fn of(Document { placement, keys, is_protected, zones, .. }: Document) -> Option<Common> {
-        placement.map(|placement| Common { map: placement.map, keys, is_protected, zones: zones.policy })
+    pub(super) fn of(
+        Document { placement, keys, is_protected, zones, scaling, .. }: Document,
+    ) -> Option<Common> {
+        placement.map(|placement| Common {
+            map: placement.map,
+            keys,
+            is_protected,
+            zones: zones.policy,
+            scaling,
+        })
     }
 
     /// Gives a document the API keys of the cluster.
@@ -261,6 +273,12 @@ impl Node {
         shortages.values().find(|(at, _)| self.uptime_since(*at) < SHORTAGE_FOR).map(|(_, why)| why.clone())
     }
 
+    /// Whether this set, or on the first one the set with that number, is too small for its share.
+    pub(crate) fn has_shortage(&self, set: Option<u16>) -> bool {
+        let shortages = self.cluster.shortages.read().unwrap_or_else(PoisonError::into_inner);
+        shortages.get(&set).is_some_and(|(at, _)| self.uptime_since(*at) < SHORTAGE_FOR)
+    }
+
     fn conflict(&self) -> Option<String> {
         let conflict = self.cluster.conflict.read().unwrap_or_else(PoisonError::into_inner).clone();
         conflict.filter(|(at, _)| self.uptime_since(*at) < CONFLICT_FOR).map(|(_, why)| why)
@@ -376,7 +394,11 @@ impl Node {
         } else if self.is_fenced() {
             ("cluster", Status::Fail, self.conflict().unwrap_or_else(|| FENCED.to_owned()))
         } else if !placement.map.sets.contains_key(&placement.own) {
-            ("cluster", Status::Warn, LEFT.to_owned())
+            (
+                "cluster",
+                Status::Warn,
+                if self.scaling().has_drained(placement.own) { DRAINED } else { LEFT }.to_owned(),
+            )
         } else if let Some(conflict) = self.conflict().or(self.shortage()).filter(|_| silent.is_empty()) {
             ("cluster", Status::Warn, conflict)
         } else if silent.is_empty() && !unwritable.is_empty() {
@@ -409,7 +431,14 @@ impl Node {
         self.change_document(|document| {
             // A stale map with a raised epoch could win over the current one.
             refuse_if_fenced(document.is_fenced || self.distrusts_map())?;
-            change(&mut document.placement)
+            let last_number =
+                |document: &Document| document.placement.as_ref().map(|placement| placement.map.last_number);
+            let before = last_number(document);
+            let changed = change(&mut document.placement)?;
+            if let Some(placement) = document.placement.as_ref().filter(|_| last_number(document) > before) {
+                document.scaling.note_join(&placement.map);
+            }
+            Ok(changed)
         })
     }
 
@@ -429,7 +458,11 @@ impl Node {
     pub(crate) fn learn(&self, common: Common, own: Option<u16>) -> Result<AckBarrier> {
         let ((), barrier) = self.change_document(|document| {
             let is_new = match (&mut document.placement, own) {
-                (Some(placement), _) => placement.learn(common.map.clone()),
+                (Some(placement), _) => {
+                    // A drained set joins again under a new number.
+                    placement.own = own.unwrap_or(placement.own);
+                    placement.learn(common.map.clone())
+                }
                 (None, Some(own)) => {
                     document.placement = Some(Placement { own, map: common.map.clone(), frozen: [].into() });
                     true
@@ -439,7 +472,7 @@ impl Node {
             if is_new {
                 common.share_keys(document);
                 if self.format_version() >= FORMAT_ZONES {
-                    document.zones.policy = common.zones;
+                    (document.zones.policy, document.scaling) = (common.zones, common.scaling);
                 }
             }
             Ok(())

@@ -5,4 +5,5 @@ pub(crate) mod greeting;
 pub(super) mod memory_only;
 pub(crate) mod recovery;
 pub mod role;
+pub(crate) mod sizing;
 pub(crate) mod zones;

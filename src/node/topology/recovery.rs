@@ -204,6 +204,7 @@ impl Node {
                     Some(Placement { own: *own, map: common.map.clone(), frozen: [].into() });
                 document.is_fenced = false;
                 common.share_keys(document);
+                document.scaling.clone_from(&common.scaling);
             }
             Ok(())
         })?;

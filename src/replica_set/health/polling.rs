@@ -70,6 +70,11 @@ async fn ask(handlers: Arc<PeerHandlers>, id: u64) {
             if let Some(report) = report.filter(|report| !report.recovered_by.is_empty()) {
                 handlers.yield_to(&report.recovered_by).await;
             }
+            if let Some(sizing) =
+                report.and_then(|report| report.sizing.clone()).filter(|_| !handlers.is_primary())
+            {
+                handlers.node.set_sizing(sizing);
+            }
             let has_restarted = report
                 .is_some_and(|report| run.replace(report.run).is_some_and(|before| before != report.run));
             if is_refused || has_restarted {

@@ -101,6 +101,7 @@ impl PeerHandlers {
             skew: Default::default(),
             fault,
             sees: self.links.reports.seen(),
+            sizing: self.data.leads().and_then(|_| self.node.sizing()),
             primary: None,
         }
     }

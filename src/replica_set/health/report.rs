@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use super::disk::Disk;
 use crate::{
-    node::{replication::view::Trouble, set_settings::Values, skew::Skew},
+    node::{replication::view::Trouble, set_settings::Values, sizing::Sizing, skew::Skew},
     replica_set::{
         raft::{Lag, ledger::Place},
         timing::{HEARTBEAT, REPORT_EVERY, Timing},
@@ -71,6 +71,8 @@ pub(crate) struct Report {
     pub is_ineligible: bool,
     /// Its `--redeliver`. `None`: its release does not report it.
     pub redeliver: Option<Vec<String>>,
+    /// On the primary.
+    pub sizing: Option<Sizing>,
     /// What it knows of the other members.
     pub sees: BTreeMap<u64, Seen>,
     /// On the primary: its term, and how it judges the set.

@@ -11,7 +11,12 @@ use std::{
 use emberkeep_client::Connection;
 use tokio::time::sleep;
 
-use super::{clock::Clock, end::Failed, random::Random, server::Server};
+use super::{
+    clock::Clock,
+    end::Failed,
+    random::Random,
+    server::{Server, peer_flags},
+};
 
 /// Ports below the ephemeral ones. Another program could get an ephemeral port while its node is down.
 const PORTS: std::ops::Range<u16> = 20_000..32_000;
@@ -121,17 +126,6 @@ impl Nodes {
         first..first + size
     }
 
-    /// The flags that name other nodes.
-    fn flags_of(&self, node: usize) -> Vec<OsString> {
-        let (mates, address) = (self.mates(node), |node: usize| self.set.machines[node].address.to_string());
-        let peers: Vec<_> = mates.clone().map(address).collect();
-        let mut flags = vec!["--peers".into(), peers.join(",").into()];
-        if mates.start > 0 {
-            flags.extend(["--join".into(), address(0).into()]);
-        }
-        flags
-    }
-
     /// Starts the nodes that are not running.
     pub(super) fn start(&mut self) -> io::Result<()> {
         for (node, Machine { launcher, address }) in self.set.machines.clone().iter().enumerate() {
@@ -142,11 +136,12 @@ impl Nodes {
             let data_dir = self.data_dir.join(node.to_string()).into();
             let mut command = launcher.iter().cloned().chain([self.program.clone().into()]);
             let program = command.next().expect("at least the program");
-            let arguments = command
-                .chain(own.map(OsString::from))
-                .chain([data_dir])
-                .chain(self.flags.clone())
-                .chain(self.flags_of(node));
+            let arguments =
+                command.chain(own.map(OsString::from)).chain([data_dir]).chain(self.flags.clone()).chain(
+                    peer_flags(node, self.count() / self.set.sets, |node| {
+                        self.set.machines[node].address.to_string()
+                    }),
+                );
             self.servers[node] = Some(Server::start(program.as_ref(), arguments)?);
         }
         Ok(())

@@ -1,7 +1,7 @@
 //! The server as a process of its own. Dropping it kills the process, so no run leaves one behind.
 
 use std::{
-    ffi::OsStr,
+    ffi::{OsStr, OsString},
     io::{self, BufRead, BufReader, Read},
     net::SocketAddr,
     path::Path,
@@ -202,6 +202,11 @@ impl Server {
         io::Error::new(io::ErrorKind::TimedOut, text)
     }
 
+    /// Its output since the last call, so that a long run keeps none.
+    pub(crate) fn take_output(&self) -> String {
+        std::mem::take(&mut self.output.lock().expect("no panic with the output"))
+    }
+
     /// Its output so far, on both streams.
     pub fn output(&self) -> String {
         self.output.lock().expect("no panic with the output").clone()
@@ -214,6 +219,15 @@ impl Drop for Server {
         self.child.kill().ok();
         self.child.wait().ok();
     }
+}
+
+/// The flags that name other nodes, if each `size` consecutive nodes are a set.
+pub(crate) fn peer_flags(node: usize, size: usize, address: impl Fn(usize) -> String) -> Vec<OsString> {
+    let first = node - node % size;
+    let peers = (size > 1)
+        .then(|| ["--peers".into(), Vec::from_iter((first..first + size).map(&address)).join(",").into()]);
+    let join = (first > 0).then(|| ["--join".into(), address(0).into()]);
+    peers.into_iter().chain(join).flatten().collect()
 }
 
 /// Collects the lines of one stream. Sends the address in them to `found`.

@@ -1,7 +1,7 @@
 //! Sets in several sites with TLS and keys, which are operated by the commands of `docs/zones.md`. All sites but the first are behind
 //! a slow link. The test reaches every node, also during a cut.
 
-use std::{collections::BTreeMap, env, fs, path::PathBuf, process::Command, thread};
+use std::{env, fs, path::PathBuf, process::Command, thread};
 
 use serde_json::Value;
 
@@ -180,16 +180,7 @@ impl Sites {
 
     /// The writes that the primaries lack. No key may have another version.
     pub fn lost<'a>(&mut self, node: usize, acks: &'a [Ack]) -> Vec<&'a Ack> {
-        let (mut found, mut cursor) = (BTreeMap::<String, u64>::new(), Some(String::new()));
-        while let Some(from) = cursor {
-            let page =
-                wait_for("a page", || self.json(node, &format!("/v1/keys?limit=1000{from}"), "QUORUM"));
-            let entry = |key: &Value| {
-                (key["key"].as_str().unwrap().to_owned(), key["version"].as_str().unwrap().parse().unwrap())
-            };
-            found.extend(page["keys"].as_array().unwrap().iter().map(entry));
-            cursor = page["cursor"].as_str().map(|cursor| format!("&cursor={cursor}"));
-        }
+        let found = self.admin.versions(self.hosts[node].address());
         acks.iter()
             .filter(|ack| found.get(&ack.key).inspect(|version| assert_eq!(**version, ack.version)).is_none())
             .collect()

@@ -17,7 +17,10 @@ use emberkeep_client::{
 };
 use tokio_rustls::rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned, crypto::aws_lc_rs};
 
-use crate::releases::node::{ADMIN_KEY, CERTIFICATE, successful};
+use crate::{
+    releases::node::{ADMIN_KEY, CERTIFICATE, successful},
+    support::wait::wait_for,
+};
 
 /// The file with the key of [`CERTIFICATE`].
 pub const PRIVATE_KEY: &str = "key.pem";
@@ -66,6 +69,25 @@ impl Https {
         write_request(&mut request, method, target, &headers, body);
         let decode = |received: &[u8]| Ok(Reply::decode(received, false)?.map(|(reply, _)| reply));
         successful(self.exchange(to, &request, decode).map_err(|e| e.to_string())?)
+    }
+
+    /// The version of each key, as the primaries list them.
+    pub fn versions(&mut self, to: SocketAddr) -> BTreeMap<String, u64> {
+        let (mut found, mut cursor) = (BTreeMap::new(), Some(String::new()));
+        while let Some(from) = cursor {
+            let page = wait_for("a page", || {
+                self.request(to, "GET", &format!("/v1/keys?limit=1000{from}"), "QUORUM", b"")
+            });
+            let page: serde_json::Value = serde_json::from_slice(&page.body).unwrap();
+            for key in page["keys"].as_array().unwrap() {
+                found.insert(
+                    key["key"].as_str().unwrap().to_owned(),
+                    key["version"].as_str().unwrap().parse().unwrap(),
+                );
+            }
+            cursor = page["cursor"].as_str().map(|cursor| format!("&cursor={cursor}"));
+        }
+        found
     }
 
     /// Sends a command to a Redis port once.

@@ -1,0 +1,153 @@
+//! Measures the load on each primary, and runs the [autoscaler](crate::placement::autoscale) on that of the first set.
+
+use std::{
+    sync::{Arc, PoisonError},
+    time::Duration,
+};
+
+use emberkeep_client::SLOTS;
+use tokio::time::{Instant, sleep};
+
+use super::handlers::Cluster;
+use crate::{
+    node::{
+        run_blocking,
+        set_state::SetState,
+        sizing::{LoadHistory, Sizing},
+        upgrade::FORMAT_ZONES,
+    },
+    placement::{
+        FIRST, Placement,
+        autoscale::{Autoscale, Autoscaler, CANCEL_FILL, Load, Observed},
+    },
+};
+
+const EVERY: Duration = Duration::from_secs(1);
+/// A prediction covers one part in this many of `grow_after`, so that a short burst does not outlast that time.
+const WINDOW_PART: u32 = 5;
+/// Health warns if a wanted set has not joined within this time.
+const PLATFORM_MAX: Duration = Duration::from_mins(10);
+
+/// What a primary remembers between two rounds.
+#[derive(Default)]
+struct Memory {
+    autoscaler: Autoscaler,
+    /// Since when the platform owes a set.
+    waiting_since: Option<Instant>,
+}
+
+impl Cluster {
+    /// Starts to measure and to decide, until the process ends.
+    pub(crate) fn start_autoscaler(self: &Arc<Self>, settings: Autoscale) {
+        let cluster = self.clone();
+        self.runtime.spawn(async move {
+            loop {
+                cluster.size_while_leading(&settings).await;
+                cluster.node.engine().end_prediction();
+                sleep(EVERY).await;
+            }
+        });
+    }
+
+    async fn size_while_leading(&self, settings: &Autoscale) {
+        let (mut memory, mut history) = (Memory::default(), LoadHistory::default());
+        while self.leads() {
+            let (node, placement) = (self.node.clone(), self.node.placement());
+            let slots = match placement {
+                Some(_) => *self.settled_slots.lock().unwrap_or_else(PoisonError::into_inner),
+                None => Some(SLOTS.into()),
+            };
+            let window = EVERY.max(settings.grow_after / WINDOW_PART);
+            let measured =
+                run_blocking(move || Ok((node.measure_load(&mut history, slots, window), history)));
+            let Ok((load, rest)) = measured.await else { return };
+            history = rest;
+            let sizing = match placement.as_deref() {
+                Some(placement) if placement.own != FIRST || self.node.is_fenced() => {
+                    Sizing { load, ..Sizing::default() }
+                }
+                placement => self.decide_size(&mut memory, settings, placement, load).await,
+            };
+            self.node.set_sizing(sizing);
+            sleep(EVERY).await;
+        }
+    }
+
+    async fn decide_size(
+        &self,
+        memory: &mut Memory,
+        settings: &Autoscale,
+        placement: Option<&Placement>,
+        load: Load,
+    ) -> Sizing {
+        let (node, scaling) = (&self.node, self.node.scaling());
+        let (sets, states): (Vec<_>, Vec<_>) = self.observe(placement, load).into_iter().unzip();
+        let (advice, step) = memory.autoscaler.decide(settings, &scaling, &sets, node.monotonic());
+        let is_automatic = settings.sets.is_some();
+        memory.waiting_since =
+            (scaling.wanted > sets.len()).then(|| memory.waiting_since.unwrap_or_else(Instant::now));
+        let problem = if is_automatic
+            && states.iter().any(|state| state.is_primary && state.format_version < FORMAT_ZONES)
+        {
+            Some(format!("it needs format version {FORMAT_ZONES}: run `cluster upgrade --to {FORMAT_ZONES}`"))
+        } else if let Some(step) = step {
+            tracing::info!("autoscaling: {}", advice.reason);
+            let stored = node.scale(step, placement.map(|placement| placement.map.epoch)).await;
+            self.news.notify_one();
+            stored.err().map(|error| error.detail().to_owned())
+        } else {
+            let is_late = memory.waiting_since.is_some_and(|since| since.elapsed() > PLATFORM_MAX);
+            is_late.then(|| "the platform has not started the nodes of emberkeep_cluster_wanted_nodes, or they cannot join".to_owned())
+        };
+        let epoch = placement.map_or(0, |placement| placement.map.epoch);
+        let sizing = Sizing { load, advice: Some(advice), is_automatic, problem, epoch, wanted_nodes: 0 };
+        Sizing { wanted_nodes: node.nodes_for(&sizing), ..sizing }
+    }
+
+    /// All sets, in the order of their addresses. `own`: the load of this one.
+    fn observe(&self, placement: Option<&Placement>, own: Load) -> Vec<(Observed, SetState)> {
+        let node = &self.node;
+        let listed = match placement {
+            Some(placement) => placement
+                .map
+                .by_address()
+                .iter()
+                .map(|(number, set)| (*number, set.weight, set.slots.len(), set.nodes.len()))
+                .collect(),
+            None => vec![(FIRST, 1, SLOTS.into(), self.own_names().len())],
+        };
+        let observe = |(number, weight, slots, nodes)| {
+            let other = (number != FIRST).then_some(number);
+            let state = if other.is_some() {
+                node.survey.answers().get(&other).cloned().unwrap_or_default()
+            } else {
+                node.set_state()
+            };
+            let load =
+                if other.is_some() { state.sizing.as_ref().map(|sizing| sizing.load) } else { Some(own) };
+            let is_moving = placement
+                .is_some_and(|placement| placement.map.moves.values().any(|listed| listed.to == number));
+            let is_healthy = state.writes && (state.survives_failures > 0 || nodes == 1);
+            let obstacle = match load.filter(|_| state.is_primary) {
+                None => Some("does not report its load"),
+                Some(load) if is_moving || weight == 0 || slots == 0 || load.settled_slots != Some(slots) => {
+                    Some("is moving keys")
+                }
+                // A set that is full refuses writes, and another set is the remedy.
+                Some(load) if !state.writes && load.fullest(|fill| fill.unevictable) > CANCEL_FILL => None,
+                Some(_) => (!is_healthy).then_some("is not healthy"),
+            };
+            (
+                Observed {
+                    number,
+                    weight,
+                    load: load.unwrap_or_default(),
+                    obstacle,
+                    lacks_room: node.has_shortage(other),
+                },
+                state,
+            )
+        };
+        listed.into_iter().map(observe).collect()
+    }
+}

@@ -1,0 +1,379 @@
+//! Decides how many replica sets a cluster needs. The platform starts and stops their processes.
+//!
+//! It grows by one set if the entries that cannot be evicted fill the memory, or if more memory would raise the hit ratio. It shrinks by
+//! one only if all entries fit easily into the rest, so a full cache never does. Only a step is stored: a new primary restarts the timers.
+
+#[cfg(test)]
+mod tests;
+
+use std::{collections::BTreeSet, ops::RangeInclusive, time::Duration};
+
+use serde::{Deserialize, Serialize};
+
+use super::{FIRST, Map, Set, map::SETS_MAX};
+
+/// It grows if unevictable entries take this part of a limit, and without the largest key of each set still that part.
+const PRESSURE: f64 = 0.75;
+const DIVISIBLE_PRESSURE: f64 = 0.25;
+/// Memory pressure ends in refused writes, so it waits this many times less than a low hit ratio.
+const URGENCY: u32 = 10;
+/// What another set must add to the hit ratio.
+const GAIN_MIN: f64 = 0.02;
+/// It shrinks if each remaining set would stay below this part of its limits, and gives up if one passes that part.
+const SHRINK_FILL: f64 = 0.6;
+pub(crate) const CANCEL_FILL: f64 = 0.85;
+
+/// The operator's settings.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Autoscale {
+    /// The number of sets. `None`: it only advises.
+    pub sets: Option<RangeInclusive<usize>>,
+    /// The hit ratio that is good enough.
+    pub hit_percent: u8,
+    pub grow_after: Duration,
+    pub shrink_after: Duration,
+}
+
+impl Default for Autoscale {
+    fn default() -> Autoscale {
+        Autoscale {
+            sets: None,
+            hit_percent: 95,
+            grow_after: Duration::from_mins(5),
+            shrink_after: Duration::from_mins(30),
+        }
+    }
+}
+
+/// Reads `MIN..MAX`.
+pub(crate) fn parse_sets(text: &str) -> Result<RangeInclusive<usize>, String> {
+    match text.split_once("..").map(|(min, max)| (min.trim().parse(), max.trim().parse())) {
+        Some((Ok(min @ 1..), Ok(max @ ..=SETS_MAX))) if min <= max => Ok(min..=max),
+        _ => Err(format!("name the least and the most replica sets, from 1 to {SETS_MAX}, such as 1..3")),
+    }
+}
+
+/// The steps that the first set has taken. They travel with the map.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Scaling {
+    /// The sets that the platform was asked for.
+    pub wanted: usize,
+    /// The numbers and former weights of the sets that it has drained, in that order. The last may still be in the map.
+    pub drained: Vec<(u16, u32)>,
+}
+
+impl Scaling {
+    pub fn is_empty(&self) -> bool {
+        *self == Scaling::default()
+    }
+
+    pub fn has_drained(&self, set: u16) -> bool {
+        self.drained.iter().any(|(number, _)| *number == set)
+    }
+
+    /// Whether this drained set is the one to join again. The platform keeps the nodes that were drained last.
+    pub fn recalls(&self, set: u16, map: &Map) -> bool {
+        self.wanted > map.sets.len() && self.drained.last().is_some_and(|(number, _)| *number == set)
+    }
+
+    /// A new set has joined, and takes the place of the last drained one.
+    pub fn note_join(&mut self, map: &Map) {
+        self.drained.pop_if(|(number, _)| !map.sets.contains_key(number));
+    }
+
+    /// Takes a step. Without a map there is one set, which can only want more.
+    pub fn apply(&mut self, step: Step, map: Option<&mut Map>) -> Result<(), String> {
+        match (step, map) {
+            (Step::Want(sets), _) => self.wanted = sets,
+            (Step::Drain(number), Some(map)) => {
+                let weight = map.sets.get(&number).map_or(1, |set| set.weight);
+                map.weigh(number, 0)?;
+                self.drained.push((number, weight));
+                self.wanted = map.sets.len() - 1;
+            }
+            (Step::Keep(number, weight), Some(map)) => {
+                map.weigh(number, weight)?;
+                self.drained.retain(|(drained, _)| *drained != number);
+                self.wanted = map.sets.len();
+            }
+            (_, None) => return Err("the only set cannot leave".to_owned()),
+        }
+        Ok(())
+    }
+}
+
+impl Map {
+    /// The sets in the order in which a platform starts their nodes: `cache-9` before `cache-10`, then by port.
+    pub(crate) fn by_address(&self) -> Vec<(u16, &Set)> {
+        let mut sets: Vec<_> = self.sets.iter().map(|(number, set)| (*number, set)).collect();
+        sets.sort_by_key(|(_, set)| {
+            set.nodes.iter().map(|node| (node.http.host().len(), node.http.host(), node.http.port())).max()
+        });
+        sets
+    }
+
+    /// The nodes of this many sets, and never fewer than are listed. A new set is like the last one.
+    pub(crate) fn nodes_for(&self, sets: usize) -> usize {
+        // A member that heals is listed twice.
+        let size = |(_, set): (u16, &Set)| {
+            BTreeSet::from_iter(set.nodes.iter().map(|node| node.http.authority())).len()
+        };
+        let sizes: Vec<usize> = self.by_address().into_iter().map(size).collect();
+        sizes.iter().sum::<usize>() + sets.saturating_sub(sizes.len()) * sizes.last().unwrap_or(&0)
+    }
+}
+
+/// The use of one limit of a set.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Fill {
+    pub max: u64,
+    pub used: u64,
+    pub unevictable: u64,
+    /// The part of the largest key, which no slot move divides.
+    pub largest: u64,
+}
+
+/// The reads of a minute, and their hits per million at half, once, twice and four times the memory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Curve {
+    pub reads_per_minute: u64,
+    pub hits_per_million: [u32; 4],
+}
+
+impl Curve {
+    pub fn ratios(self) -> [f64; 4] {
+        self.hits_per_million.map(|hits| f64::from(hits) / 1e6)
+    }
+}
+
+/// What the primary of a set has measured.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Load {
+    /// Of its memory, its resident memory and its entries, where it has such a limit.
+    pub fills: [Option<Fill>; 3],
+    pub curve: Option<Curve>,
+    /// The number of its slots, once it has removed the keys of all others.
+    pub settled_slots: Option<usize>,
+}
+
+impl Load {
+    /// The largest share that this part has of a limit.
+    pub fn fullest(&self, part: impl Fn(&Fill) -> u64) -> f64 {
+        self.fills.iter().flatten().map(|fill| part(fill) as f64 / fill.max as f64).fold(0.0, f64::max)
+    }
+}
+
+/// A set, as the first one sees it.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Observed {
+    pub number: u16,
+    pub weight: u32,
+    pub load: Load,
+    /// Why nothing may change now.
+    pub obstacle: Option<&'static str>,
+    /// It has refused slots for lack of memory.
+    pub lacks_room: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Step {
+    /// Asks the platform for this many sets.
+    Want(usize),
+    Drain(u16),
+    /// Ends a drain, and gives the set this weight.
+    Keep(u16, u32),
+}
+
+/// The number of sets that the cluster should have, and why, in one sentence.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Advice {
+    pub sets: usize,
+    pub reason: String,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Need {
+    Memory,
+    Hits,
+    Less,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Autoscaler {
+    /// Since when the cluster has had a need without a break.
+    since: Option<(Need, Duration)>,
+}
+
+impl Autoscaler {
+    /// `sets` are in the order of [`Map::by_address`], and `now` is monotonic.
+    pub fn decide(
+        &mut self,
+        settings: &Autoscale,
+        scaling: &Scaling,
+        sets: &[Observed],
+        now: Duration,
+    ) -> (Advice, Option<Step>) {
+        let (count, since) = (sets.len(), self.since.take());
+        if let Some(decided) = continue_step(settings, scaling, sets) {
+            return decided;
+        }
+        let stay =
+            |why: &str| (Advice { sets: count, reason: format!("The size stays, because {why}.") }, None);
+        if let Some((number, obstacle)) = sets.iter().find_map(|set| Some((set.number, set.obstacle?))) {
+            return stay(&format!("set {number} {obstacle}"));
+        }
+        let range = settings.sets.clone().unwrap_or(1..=SETS_MAX);
+        let (need, why) = match need_of(settings, sets, count > *range.start()) {
+            (Some(Need::Memory | Need::Hits), why) if count >= *range.end() => {
+                return stay(&format!("the maximum is reached, although {why}"));
+            }
+            (Some(need), why) => (need, why),
+            (None, why) => return stay(&why),
+        };
+        let begun = since.filter(|(before, _)| *before == need).map_or(now, |(_, begun)| begun);
+        self.since = Some((need, begun));
+        let (after, wanted, step, change) = match need {
+            Need::Memory => {
+                (settings.grow_after / URGENCY, count + 1, Step::Want(count + 1), "One more set is needed")
+            }
+            Need::Hits => (settings.grow_after, count + 1, Step::Want(count + 1), "One more set is needed"),
+            Need::Less => {
+                (settings.shrink_after, count - 1, Step::Drain(sets[count - 1].number), "One set can go")
+            }
+        };
+        match after.saturating_sub(now - begun).as_millis().div_ceil(1000) {
+            0 => (
+                Advice { sets: wanted, reason: format!("{change}, because {why}.") },
+                settings.sets.is_some().then_some(step),
+            ),
+            left => (
+                Advice { sets: count, reason: format!("{change} if this lasts for {left} s more: {why}.") },
+                None,
+            ),
+        }
+    }
+}
+
+/// Finishes or cancels the last step, and keeps to the range.
+fn continue_step(
+    settings: &Autoscale,
+    scaling: &Scaling,
+    sets: &[Observed],
+) -> Option<(Advice, Option<Step>)> {
+    let count = sets.len();
+    let advise = |sets, reason| Advice { sets, reason };
+    if let Some(&(number, weight)) = scaling.drained.last()
+        && let Some(leaving) = sets.iter().find(|set| set.number == number)
+    {
+        let keep = |weight, why| {
+            (advise(count, format!("Set {number} stays, because {why}.")), Some(Step::Keep(number, weight)))
+        };
+        let is_full = |set: &Observed| {
+            set.number != number && (set.lacks_room || set.load.fullest(|fill| fill.used) > CANCEL_FILL)
+        };
+        return Some(match leaving.weight {
+            0 if sets.iter().any(is_full) => keep(weight, "its keys no longer fit into the others"),
+            0 => (
+                advise(
+                    count - 1,
+                    format!("Set {number} gives its keys to the others, which have room for them."),
+                ),
+                None,
+            ),
+            weight => keep(weight, "an operator has given it a weight"),
+        });
+    }
+    let wanted = settings.sets.as_ref().map_or(0, |range| scaling.wanted.clamp(*range.start(), *range.end()));
+    let step = (wanted != scaling.wanted).then_some(Step::Want(wanted));
+    if wanted > count {
+        return Some((
+            advise(
+                wanted,
+                format!(
+                    "The cluster has {count} of {wanted} sets, and waits for the platform to start the rest."
+                ),
+            ),
+            step,
+        ));
+    }
+    step.map(|step| (advise(count, "The cluster adopts the range of --autoscale.".to_owned()), Some(step)))
+}
+
+fn need_of(settings: &Autoscale, sets: &[Observed], may_shrink: bool) -> (Option<Need>, String) {
+    if sets.iter().any(|set| set.load.fills.iter().all(Option::is_none)) {
+        return (None, "a set has no limit".to_owned());
+    }
+    let pressure = share_of(sets, |fill| fill.unevictable);
+    if pressure > PRESSURE
+        && share_of(sets, |fill| fill.unevictable.saturating_sub(fill.largest)) > DIVISIBLE_PRESSURE
+    {
+        return (
+            Some(Need::Memory),
+            format!("entries that cannot be evicted take {} of the limit", percent(pressure)),
+        );
+    }
+    if let Some(fill) = fill_without_last(sets).filter(|fill| may_shrink && *fill < SHRINK_FILL) {
+        return (Some(Need::Less), format!("the other sets would be at most {} full", percent(fill)));
+    }
+    let is_low = |ratio| ratio * 100.0 < f64::from(settings.hit_percent);
+    let full = percent(share_of(sets, |fill| fill.used));
+    match hit_ratios(sets) {
+        Some((now, then)) if is_low(now) && then - now >= GAIN_MIN => (
+            Some(Need::Hits),
+            format!("another set would raise the hit ratio from {} to {}", percent(now), percent(then)),
+        ),
+        _ if pressure > PRESSURE => {
+            (None, "a single key fills the memory, and more sets cannot divide it".to_owned())
+        }
+        Some((now, _)) if is_low(now) => {
+            (None, format!("another set would add little to the hit ratio of {}", percent(now)))
+        }
+        Some((now, _)) => {
+            (None, format!("the cache is {full} full, and has a hit ratio of {}", percent(now)))
+        }
+        None => (None, format!("the cache is {full} full, and has no prediction of its hit ratio")),
+    }
+}
+
+/// The largest share that this part has of a limit of the whole cluster.
+fn share_of(sets: &[Observed], part: impl Fn(Fill) -> u64) -> f64 {
+    let share = |limit: usize| {
+        let fills = || sets.iter().filter_map(|set| set.load.fills[limit]);
+        fills().map(|fill| part(fill) as f64).sum::<f64>()
+            / fills().map(|fill| fill.max as f64).sum::<f64>().max(1.0)
+    };
+    (0..sets[0].load.fills.len()).map(share).fold(0.0, f64::max)
+}
+
+/// How full the fullest set could be after the last has left. `None` if that cannot leave, or has other kinds of limits.
+fn fill_without_last(sets: &[Observed]) -> Option<f64> {
+    let (last, others) = sets.split_last().filter(|(last, _)| last.number != FIRST)?;
+    let (weights, mut fullest) = (f64::from(others.iter().map(|set| set.weight).sum::<u32>()), 0.0);
+    for set in others {
+        for (own, given) in
+            set.load.fills.iter().zip(last.load.fills).filter_map(|(own, given)| Some(((*own)?, given)))
+        {
+            let Fill { used, largest, .. } = given?;
+            let share = used.saturating_sub(largest) as f64 * f64::from(set.weight) / weights;
+            fullest =
+                f64::max(fullest, (own.used as f64 + share + largest.min(used) as f64) / own.max as f64);
+        }
+    }
+    Some(fullest)
+}
+
+/// The hit ratio now and with one more set, which lies between once and twice the memory.
+fn hit_ratios(sets: &[Observed]) -> Option<(f64, f64)> {
+    let curves = || sets.iter().filter_map(|set| set.load.curve);
+    let reads: f64 = curves().map(|curve| curve.reads_per_minute as f64).sum();
+    let [now, doubled] = [1, 2].map(|at| {
+        curves().map(|curve| curve.ratios()[at] * curve.reads_per_minute as f64).sum::<f64>() / reads
+    });
+    (reads > 0.0).then(|| (now, now + (doubled - now) / sets.len() as f64))
+}
+
+fn percent(ratio: f64) -> String {
+    format!("{:.0} %", ratio * 100.0)
+}

@@ -1,0 +1,211 @@
+//! The policy and the map in virtual time, on a platform that does at once what the metric asks.
+
+use emberkeep_client::{Address, SLOTS};
+
+use super::*;
+use crate::placement::Advertised;
+
+/// The limit of each set.
+const MAX: u64 = 1_000_000;
+const ROUND: Duration = Duration::from_secs(10);
+const HOUR: u64 = 3600;
+
+/// What clients do at one moment. Sizes are multiples of [`MAX`].
+#[derive(Clone, Copy, Default)]
+struct Demand {
+    unevictable: f64,
+    /// One key on the first set.
+    huge: f64,
+    /// Is read uniformly.
+    cached: f64,
+}
+
+struct World {
+    settings: Autoscale,
+    map: Map,
+    scaling: Scaling,
+    autoscaler: Autoscaler,
+    now: Duration,
+    /// The number of sets after each change.
+    sizes: Vec<usize>,
+}
+
+fn pods(set: usize) -> Vec<Advertised> {
+    let at = |pod, port| Address::new(format!("emberkeep-set-{pod}.emberkeep-nodes.default.svc"), port);
+    (3 * set..3 * set + 3).map(|pod| Advertised { http: at(pod, 8080), resp: Some(at(pod, 6379)) }).collect()
+}
+
+impl World {
+    fn new(sets: Option<RangeInclusive<usize>>) -> World {
+        let (scaling, autoscaler, now, sizes) = Default::default();
+        World {
+            settings: Autoscale { sets, ..Autoscale::default() },
+            map: Map::of_one("0".to_owned(), pods(0)),
+            scaling,
+            autoscaler,
+            now,
+            sizes,
+        }
+    }
+
+    fn observe(&self, demand: Demand) -> Vec<Observed> {
+        let observe = |(number, set): (u16, &Set)| {
+            let share = set.slots.len() as f64 / f64::from(SLOTS);
+            let [largest, spread, cached] = [
+                if number == FIRST { demand.huge } else { 0.0 },
+                demand.unevictable * share,
+                demand.cached * share,
+            ]
+            .map(|size| (size * MAX as f64) as u64);
+            let unevictable = MAX.min(largest + spread);
+            let hits = [0.5, 1.0, 2.0, 4.0]
+                .map(|factor| ((factor * MAX as f64 / cached as f64).min(1.0) * 1e6) as u32);
+            let load = Load {
+                fills: [
+                    Some(Fill { max: MAX, used: MAX.min(unevictable + cached), unevictable, largest }),
+                    None,
+                    None,
+                ],
+                curve: Some(Curve { reads_per_minute: 10_000, hits_per_million: hits }),
+                settled_slots: None,
+            };
+            Observed {
+                number,
+                weight: set.weight,
+                load,
+                obstacle: (!self.map.moves.is_empty()).then_some("is moving keys"),
+                lacks_room: false,
+            }
+        };
+        self.map.by_address().into_iter().map(observe).collect()
+    }
+
+    fn round(&mut self, demand: Demand) -> Advice {
+        self.now += ROUND;
+        let (sets, epoch) = (self.observe(demand), self.map.epoch);
+        let (advice, step) = self.autoscaler.decide(&self.settings, &self.scaling, &sets, self.now);
+        step.into_iter().for_each(|step| self.scaling.apply(step, Some(&mut self.map)).unwrap());
+        let running = self.map.nodes_for(self.scaling.wanted) / 3;
+        // The higher pods happen to join first.
+        for set in (sets.len()..running).rev() {
+            self.map.join(&format!("{set:032}"), 1, pods(set)).unwrap();
+            self.scaling.note_join(&self.map);
+        }
+        assert_eq!(
+            self.map.by_address().last().unwrap().1.nodes,
+            pods(running - 1),
+            "the metric covers every set"
+        );
+        self.map.moves.clone().into_keys().for_each(|id| assert!(self.map.complete(id)));
+        if self.map.epoch > epoch {
+            self.map.plan(|_| true);
+        }
+        self.sizes.extend(Some(self.map.sets.len()).filter(|size| *size != sets.len()));
+        advice
+    }
+
+    /// `demand` gets the seconds since the call. Returns the last reason.
+    fn run(&mut self, seconds: u64, demand: impl Fn(u64) -> Demand) -> String {
+        (0..seconds)
+            .step_by(ROUND.as_secs() as usize)
+            .map(|second| self.round(demand(second)))
+            .fold(String::new(), |_, advice| advice.reason)
+    }
+}
+
+fn kept(unevictable: f64) -> Demand {
+    Demand { unevictable, ..Demand::default() }
+}
+
+fn cached(cached: f64) -> Demand {
+    Demand { cached, ..Demand::default() }
+}
+
+#[test]
+fn neither_a_scan_nor_a_burst_nor_a_huge_key_adds_a_set() {
+    let mut world = World::new(Some(1..=5));
+    assert!(world.run(HOUR, |_| cached(1000.0)).contains("would add little"));
+    world.run(HOUR, |second| cached(if second % 600 < 240 { 1.8 } else { 0.5 }));
+    assert!(world.run(HOUR, |_| Demand { huge: 0.9, ..kept(0.05) }).contains("a single key"));
+    assert_eq!(world.sizes, [0; 0]);
+}
+
+#[test]
+fn a_cache_grows_until_its_hit_ratio_is_good_and_stays_while_it_is_full() {
+    let mut world = World::new(Some(1..=5));
+    world.run(5 * HOUR, |_| cached(2.9));
+    world.run(5 * HOUR, |_| cached(1000.0));
+    assert_eq!(world.sizes, [2, 3]);
+    assert!(world.run(HOUR, |_| kept(9.0)).contains("the maximum is reached"));
+    assert_eq!(world.sizes, [2, 3, 4, 5]);
+}
+
+#[test]
+fn a_daily_wave_takes_each_step_once_a_day_and_a_small_one_none() {
+    let wave = |mean: f64, height: f64| {
+        move |second: u64| {
+            let [day, ripple] = [24 * HOUR, HOUR / 3]
+                .map(|period| (second as f64 / period as f64 * std::f64::consts::TAU).cos());
+            kept(mean - height * day + 0.05 * ripple)
+        }
+    };
+    let mut world = World::new(Some(1..=5));
+    world.run(72 * HOUR, wave(1.1, 0.9));
+    assert_eq!(std::mem::take(&mut world.sizes), [2, 3, 2, 1].repeat(3));
+    world.run(72 * HOUR, wave(0.8, 0.2));
+    assert_eq!(world.sizes, [2]);
+}
+
+#[test]
+fn without_a_range_it_only_advises() {
+    let mut world = World::new(None);
+    assert!(world.run(HOUR, |_| kept(0.9)).starts_with("One more set is needed, because"));
+    world.map.join("1", 1, pods(1)).unwrap();
+    world.map.plan(|_| true);
+    assert!(world.run(HOUR, |_| kept(0.1)).starts_with("One set can go, because"));
+    assert_eq!((world.map.nodes_for(1), world.scaling), (6, Scaling::default()));
+}
+
+#[test]
+fn the_highest_pods_drain_and_a_new_primary_cancels_that_if_the_keys_grow() {
+    let mut world = World::new(Some(5..=5));
+    world.run(HOUR, |_| kept(0.1));
+    world.settings.sets = Some(1..=5);
+    while world.scaling.drained.is_empty() {
+        world.round(kept(0.1));
+    }
+    assert_eq!(world.scaling.drained, [(2, 1)]);
+    world.autoscaler = Autoscaler::default();
+    assert!(world.round(kept(4.5)).reason.contains("no longer fit"));
+    assert_eq!(
+        (world.map.sets[&2].weight, world.scaling.wanted, world.scaling.has_drained(2)),
+        (1, 5, false)
+    );
+}
+
+#[test]
+fn the_set_that_was_drained_last_returns_first() {
+    let (mut scaling, map) = (Scaling { wanted: 1, drained: vec![(3, 1), (2, 1)] }, World::new(None).map);
+    assert!(!scaling.recalls(2, &map));
+    scaling.wanted = 2;
+    assert_eq!([2, 3, 4].map(|set| scaling.recalls(set, &map)), [true, false, false]);
+}
+
+#[test]
+#[ignore = "plans thousands of moves: .ci/deep many_sets"]
+fn a_hundred_sets_are_reached_step_by_step_and_their_map_fits() {
+    let mut world = World::new(Some(1..=SETS_MAX));
+    world.run(24 * HOUR, |_| kept(80.0));
+    assert_eq!(world.sizes, Vec::from_iter(2..=SETS_MAX));
+    let (len, most) = (
+        serde_json::to_vec(&world.map).unwrap().len(),
+        world.map.sets.values().map(|set| set.slots.len()).max().unwrap(),
+    );
+    println!(
+        "result: the map has {len} bytes after {} epochs; the largest set has {most} slots",
+        world.map.epoch
+    );
+    assert!(len < emberkeep_storage::limits::CONFIG_LEN_MAX && most <= 173 && world.map.is_sound());
+    world.run(HOUR, |_| kept(50.0));
+    assert_eq!(world.map.sets.len(), SETS_MAX - 1);
+}
