@@ -107,7 +107,7 @@ def hot_key(binary: Path) -> None:
 
 def prediction(binary: Path, client: str) -> None:
     """The same keys fill half of one limit, and too little of the other for sampling."""
-    for megabytes in [16, 256]:
+    for megabytes in [16, 1024]:
         with serve(binary, "never", f"{megabytes}MiB") as sampled, serve(binary, "never", f"{megabytes * 3 // 2}MiB") as plain:
             keys = megabytes * 3300
             for server in [sampled, plain]:

@@ -19,7 +19,7 @@ pub(super) struct AutoscaleFlags {
     #[arg(long, value_name = "MIN..MAX", value_parser = parse_sets, conflicts_with_all = ["memory_only", "replica_of"])]
     autoscale: Option<RangeInclusive<usize>>,
     /// The hit ratio, in percent, from which on no set is added for more hits [default: 95]
-    #[arg(long, value_name = "PERCENT", value_parser = clap::value_parser!(u8).range(..=100))]
+    #[arg(long, value_name = "PERCENT", value_parser = parse_percent)]
     autoscale_hit_ratio: Option<u8>,
     /// How long a low hit ratio must last before a set is added. Memory pressure needs a tenth of it [default: 5m]
     #[arg(long, value_name = "SPAN", value_parser = units::parse_span)]
@@ -38,6 +38,7 @@ impl AutoscaleFlags {
         let usual = Autoscale::default();
         Autoscale {
             sets: self.autoscale.clone(),
+            set_size: self.set_size.map_or(usual.set_size, |size| size as usize),
             hit_percent: self.autoscale_hit_ratio.unwrap_or(usual.hit_percent),
             grow_after: self.autoscale_grow_after.unwrap_or(usual.grow_after),
             shrink_after: self.autoscale_shrink_after.unwrap_or(usual.shrink_after),
@@ -58,6 +59,14 @@ impl AutoscaleFlags {
             .map(|size| advertise.and_then(|own| numbered_peers(own, size)).ok_or_else(wrong))
             .transpose()
     }
+}
+
+fn parse_percent(text: &str) -> Result<u8, &'static str> {
+    text.trim_end_matches('%')
+        .parse()
+        .ok()
+        .filter(|percent| *percent <= 100)
+        .ok_or("name a whole percentage up to 100, such as 95")
 }
 
 fn numbered_peers(own: &Address, size: u32) -> Option<(Vec<Address>, Option<Address>)> {

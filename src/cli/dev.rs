@@ -85,6 +85,9 @@ fn options(
     }
     let (nodes, sets_max) = (usize::from(nodes), autoscale.as_ref().map(|range| *range.end()));
     let count = sets_max.unwrap_or(sets) * nodes;
+    if count > nodes && is_given(&"--memory-only") {
+        return Err(Error::invalid("several sets need disks: leave out --memory-only"));
+    }
     if usize::from(port.abs_diff(resp_port)) < count
         || usize::from(u16::MAX - port.max(resp_port)) + 1 < count
     {

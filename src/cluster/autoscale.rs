@@ -18,13 +18,15 @@ use crate::{
     },
     placement::{
         FIRST, Placement,
-        autoscale::{Autoscale, Autoscaler, CANCEL_FILL, Load, Observed},
+        autoscale::{Autoscale, Autoscaler, Load, Observed, SILENT},
     },
 };
 
 const EVERY: Duration = Duration::from_secs(1);
 /// A prediction covers one part in this many of `grow_after`, so that a short burst does not outlast that time.
 const WINDOW_PART: u32 = 5;
+/// From this part of a limit on, full memory explains refused writes.
+const FULL: f64 = 0.99;
 /// Health warns if a wanted set has not joined within this time.
 const PLATFORM_MAX: Duration = Duration::from_mins(10);
 
@@ -82,14 +84,16 @@ impl Cluster {
     ) -> Sizing {
         let (node, scaling) = (&self.node, self.node.scaling());
         let (sets, states): (Vec<_>, Vec<_>) = self.observe(placement, load).into_iter().unzip();
-        let (advice, step) = memory.autoscaler.decide(settings, &scaling, &sets, node.monotonic());
+        let (mut advice, step) = memory.autoscaler.decide(settings, &scaling, &sets, node.monotonic());
         let is_automatic = settings.sets.is_some();
         memory.waiting_since =
             (scaling.wanted > sets.len()).then(|| memory.waiting_since.unwrap_or_else(Instant::now));
         let problem = if is_automatic
             && states.iter().any(|state| state.is_primary && state.format_version < FORMAT_ZONES)
         {
-            Some(format!("it needs format version {FORMAT_ZONES}: run `cluster upgrade --to {FORMAT_ZONES}`"))
+            Some(format!(
+                "autoscaling needs format version {FORMAT_ZONES}: run `cluster upgrade --to {FORMAT_ZONES}`"
+            ))
         } else if let Some(step) = step {
             tracing::info!("autoscaling: {}", advice.reason);
             let stored = node.scale(step, placement.map(|placement| placement.map.epoch)).await;
@@ -99,8 +103,19 @@ impl Cluster {
             let is_late = memory.waiting_since.is_some_and(|since| since.elapsed() > PLATFORM_MAX);
             is_late.then(|| "the platform has not started the nodes of emberkeep_cluster_wanted_nodes, or they cannot join".to_owned())
         };
+        if let Some(problem) = &problem {
+            advice.reason = format!("The size stays, because {problem}.");
+        }
         let epoch = placement.map_or(0, |placement| placement.map.epoch);
-        let sizing = Sizing { load, advice: Some(advice), is_automatic, problem, epoch, wanted_nodes: 0 };
+        let sizing = Sizing {
+            load,
+            advice: Some(advice),
+            is_automatic,
+            problem,
+            epoch,
+            wanted_nodes: 0,
+            set_size: settings.set_size,
+        };
         Sizing { wanted_nodes: node.nodes_for(&sizing), ..sizing }
     }
 
@@ -129,12 +144,12 @@ impl Cluster {
                 .is_some_and(|placement| placement.map.moves.values().any(|listed| listed.to == number));
             let is_healthy = state.writes && (state.survives_failures > 0 || nodes == 1);
             let obstacle = match load.filter(|_| state.is_primary) {
-                None => Some("does not report its load"),
+                None => Some(SILENT),
                 Some(load) if is_moving || weight == 0 || slots == 0 || load.settled_slots != Some(slots) => {
                     Some("is moving keys")
                 }
                 // A set that is full refuses writes, and another set is the remedy.
-                Some(load) if !state.writes && load.fullest(|fill| fill.unevictable) > CANCEL_FILL => None,
+                Some(load) if !state.writes && load.fullest(|fill| fill.unevictable) > FULL => None,
                 Some(_) => (!is_healthy).then_some("is not healthy"),
             };
             (

@@ -235,6 +235,7 @@ impl Cluster {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::cluster::hints::HINT_MAX;
 
     const STEP: Duration = Duration::from_millis(100);
 
@@ -274,6 +275,12 @@ mod tests {
                     Address::new("emberkeep-set-100.emberkeep-nodes.default.svc", 8000 + at as u16)
                 }));
             let mut nodes = Vec::from_iter(addresses.iter().map(|own| Gossip::new(own, 1, Arc::default())));
+            // They know each other, as in a cluster that has grown set by set.
+            for Gossip { foca, out, .. } in &mut nodes {
+                let all =
+                    addresses.iter().map(|at| foca::Member::alive(Member { at: at.to_string(), since: 1 }));
+                foca.apply_many(all, false, out).unwrap();
+            }
             let mut sent = Vec::new();
             for second in 0..30 {
                 sent.push(run_second(&mut nodes, &addresses, second).await);
@@ -281,16 +288,14 @@ mod tests {
             let sees = |nodes: &[Gossip], count| {
                 nodes.iter().all(|node| node.heard.lock().unwrap().up.len() == count)
             };
-            let fresh = |node: &Gossip| {
-                node.heard
-                    .lock()
-                    .unwrap()
-                    .hints
-                    .values()
-                    .filter(|(_, at)| at.elapsed().as_secs() < 10)
-                    .count()
+            assert!(sees(&nodes, count));
+            let ages = |node: &Gossip| {
+                Vec::from_iter(node.heard.lock().unwrap().hints.values().map(|(_, at)| at.elapsed()))
             };
-            assert!(sees(&nodes, count) && nodes.iter().all(|node| fresh(node) == count));
+            let ages = Vec::from_iter(nodes.iter().flat_map(ages));
+            let oldest = *ages.iter().max().unwrap();
+            println!("result: the oldest hint arrived {oldest:?} ago");
+            assert!(ages.len() == count * count && oldest < HINT_MAX);
             let mut seconds = 0;
             while !sees(&nodes[..count - 1], count - 1) {
                 run_second(&mut nodes[..count - 1], &addresses, 30 + seconds).await;

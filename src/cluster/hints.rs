@@ -16,7 +16,7 @@ use tokio::{
 };
 
 /// Older hints are ignored.
-const HINT_MAX: Duration = Duration::from_secs(20);
+pub(super) const HINT_MAX: Duration = Duration::from_secs(20);
 /// Messages that wait to be read; further ones are dropped, as in any network.
 const WAITING_MAX: usize = 256;
 

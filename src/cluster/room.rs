@@ -124,8 +124,15 @@ impl Cluster {
         let Some((limit, max, needed)) = exceeded(limits) else {
             return Ok(());
         };
-        let refuses =
-            is_drained || stats.evictions == 0 && !is_leaving || self.node.eviction() == Eviction::NoEviction;
+        if is_drained {
+            let why = format!(
+                "set {} is near its {limit}, so it takes no more slots of set {}",
+                placement.own, listed.from
+            );
+            self.node.note_shortage(Some(&why));
+            return Err(Error::new(Code::CacheFull, why));
+        }
+        let refuses = stats.evictions == 0 && !is_leaving || self.node.eviction() == Eviction::NoEviction;
         let why = format!(
             "set {} has too little memory for its share of the keys, so it {}: raise its {limit}, or lower its weight \
              with `cluster weight`, limit_bytes={max} needed_bytes={needed}",

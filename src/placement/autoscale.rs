@@ -8,6 +8,7 @@ mod tests;
 
 use std::{collections::BTreeSet, ops::RangeInclusive, time::Duration};
 
+use emberkeep_client::Address;
 use serde::{Deserialize, Serialize};
 
 use super::{FIRST, Map, Set, map::SETS_MAX};
@@ -23,6 +24,9 @@ const GAIN_MIN: f64 = 0.02;
 const SHRINK_FILL: f64 = 0.6;
 pub(crate) const CANCEL_FILL: f64 = 0.85;
 
+/// The obstacle of a set without a primary.
+pub(crate) const SILENT: &str = "does not report its load";
+
 /// The operator's settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Autoscale {
@@ -32,6 +36,8 @@ pub(crate) struct Autoscale {
     pub hit_percent: u8,
     pub grow_after: Duration,
     pub shrink_after: Duration,
+    /// The value of `--set-size`, or 1.
+    pub set_size: usize,
 }
 
 impl Default for Autoscale {
@@ -39,6 +45,7 @@ impl Default for Autoscale {
         Autoscale {
             sets: None,
             hit_percent: 95,
+            set_size: 1,
             grow_after: Duration::from_mins(5),
             shrink_after: Duration::from_mins(30),
         }
@@ -59,8 +66,25 @@ pub(crate) fn parse_sets(text: &str) -> Result<RangeInclusive<usize>, String> {
 pub(crate) struct Scaling {
     /// The sets that the platform was asked for.
     pub wanted: usize,
-    /// The numbers and former weights of the sets that it has drained, in that order. The last may still be in the map.
-    pub drained: Vec<(u16, u32)>,
+    /// The sets that it has drained, in that order. The last may still be in the map.
+    pub drained: Vec<Drained>,
+}
+
+/// A set as it was before its drain.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Drained {
+    number: u16,
+    weight: u32,
+    data_set: String,
+    node: Option<Address>,
+}
+
+impl Drained {
+    /// Whether it has returned as this set, with its directories or with new ones.
+    fn is_now(&self, set: &Set) -> bool {
+        set.data_set == self.data_set || set.nodes.iter().any(|node| Some(&node.http) == self.node.as_ref())
+    }
 }
 
 impl Scaling {
@@ -69,17 +93,21 @@ impl Scaling {
     }
 
     pub fn has_drained(&self, set: u16) -> bool {
-        self.drained.iter().any(|(number, _)| *number == set)
+        self.drained.iter().any(|drained| drained.number == set)
     }
 
     /// Whether this drained set is the one to join again. The platform keeps the nodes that were drained last.
     pub fn recalls(&self, set: u16, map: &Map) -> bool {
-        self.wanted > map.sets.len() && self.drained.last().is_some_and(|(number, _)| *number == set)
+        self.wanted > map.sets.len() && self.drained.last().is_some_and(|drained| drained.number == set)
     }
 
-    /// A new set has joined, and takes the place of the last drained one.
-    pub fn note_join(&mut self, map: &Map) {
-        self.drained.pop_if(|(number, _)| !map.sets.contains_key(number));
+    /// Follows a change of the map. A set that is forgotten in the middle of its drain must keep its keys.
+    pub fn follow(&mut self, before: &Map, after: &Map) {
+        self.drained.retain(|drained| {
+            let had_slots = before.sets.get(&drained.number).is_some_and(|set| !set.slots.is_empty());
+            after.sets.contains_key(&drained.number)
+                || !had_slots && !after.sets.values().any(|set| drained.is_now(set))
+        });
     }
 
     /// Takes a step. Without a map there is one set, which can only want more.
@@ -87,14 +115,22 @@ impl Scaling {
         match (step, map) {
             (Step::Want(sets), _) => self.wanted = sets,
             (Step::Drain(number), Some(map)) => {
-                let weight = map.sets.get(&number).map_or(1, |set| set.weight);
+                let Set { weight, data_set, nodes, .. } =
+                    map.sets.get(&number).ok_or("that set has left")?.clone();
                 map.weigh(number, 0)?;
-                self.drained.push((number, weight));
+                // Some platforms never use an address again.
+                self.drained.drain(..self.drained.len().saturating_sub(SETS_MAX));
+                self.drained.push(Drained {
+                    number,
+                    weight,
+                    data_set,
+                    node: nodes.first().map(|node| node.http.clone()),
+                });
                 self.wanted = map.sets.len() - 1;
             }
             (Step::Keep(number, weight), Some(map)) => {
                 map.weigh(number, weight)?;
-                self.drained.retain(|(drained, _)| *drained != number);
+                self.drained.retain(|drained| drained.number != number);
                 self.wanted = map.sets.len();
             }
             (_, None) => return Err("the only set cannot leave".to_owned()),
@@ -113,11 +149,12 @@ impl Map {
         sets
     }
 
-    /// The nodes of this many sets, and never fewer than are listed. A new set is like the last one.
-    pub(crate) fn nodes_for(&self, sets: usize) -> usize {
+    /// The nodes of this many sets, and never fewer than are listed. A new set is like the last one. A set with fewer
+    /// than `size_min` has lost a member, whose place on the platform stays.
+    pub(crate) fn nodes_for(&self, sets: usize, size_min: usize) -> usize {
         // A member that heals is listed twice.
         let size = |(_, set): (u16, &Set)| {
-            BTreeSet::from_iter(set.nodes.iter().map(|node| node.http.authority())).len()
+            BTreeSet::from_iter(set.nodes.iter().map(|node| node.http.authority())).len().max(size_min)
         };
         let sizes: Vec<usize> = self.by_address().into_iter().map(size).collect();
         sizes.iter().sum::<usize>() + sets.saturating_sub(sizes.len()) * sizes.last().unwrap_or(&0)
@@ -264,7 +301,7 @@ fn continue_step(
 ) -> Option<(Advice, Option<Step>)> {
     let count = sets.len();
     let advise = |sets, reason| Advice { sets, reason };
-    if let Some(&(number, weight)) = scaling.drained.last()
+    if let Some(&Drained { number, weight, .. }) = scaling.drained.last()
         && let Some(leaving) = sets.iter().find(|set| set.number == number)
     {
         let keep = |weight, why| {
@@ -274,6 +311,9 @@ fn continue_step(
             set.number != number && (set.lacks_room || set.load.fullest(|fill| fill.used) > CANCEL_FILL)
         };
         return Some(match leaving.weight {
+            0 if leaving.obstacle == Some(SILENT) => {
+                (advise(count - 1, format!("The drain waits, because set {number} {SILENT}.")), None)
+            }
             0 if sets.iter().any(is_full) => keep(weight, "its keys no longer fit into the others"),
             0 => (
                 advise(
@@ -285,20 +325,26 @@ fn continue_step(
             weight => keep(weight, "an operator has given it a weight"),
         });
     }
-    let wanted = settings.sets.as_ref().map_or(0, |range| scaling.wanted.clamp(*range.start(), *range.end()));
+    // Follows sets that have joined by hand: if one of them leaves, the platform must not stop another.
+    let wanted = settings
+        .sets
+        .as_ref()
+        .map_or(0, |range| scaling.wanted.clamp(*range.start(), *range.end()).max(count));
     let step = (wanted != scaling.wanted).then_some(Step::Want(wanted));
     if wanted > count {
         return Some((
             advise(
                 wanted,
                 format!(
-                    "The cluster has {count} of {wanted} sets, and waits for the platform to start the rest."
+                    "The cluster has {count} of {wanted} sets, and waits for the rest to start and join."
                 ),
             ),
             step,
         ));
     }
-    step.map(|step| (advise(count, "The cluster adopts the range of --autoscale.".to_owned()), Some(step)))
+    step.map(|step| {
+        (advise(count, "The autoscaler adopts its range and the present size.".to_owned()), Some(step))
+    })
 }
 
 fn need_of(settings: &Autoscale, sets: &[Observed], may_shrink: bool) -> (Option<Need>, String) {
@@ -333,7 +379,7 @@ fn need_of(settings: &Autoscale, sets: &[Observed], may_shrink: bool) -> (Option
         Some((now, _)) => {
             (None, format!("the cache is {full} full, and has a hit ratio of {}", percent(now)))
         }
-        None => (None, format!("the cache is {full} full, and has no prediction of its hit ratio")),
+        None => (None, format!("the cache is {full} full")),
     }
 }
 

@@ -71,7 +71,9 @@ impl Placement {
 
     /// Who serves a slot.
     pub fn owner(&self, slot: u16) -> Owner<'_> {
-        match self.map.owner(slot) {
+        // Most requests reach the right set, and should not pay for a search of all.
+        let own = self.map.sets.get(&self.own).filter(|own| own.slots.has(slot));
+        match own.map(|own| (self.own, own)).or_else(|| self.map.owner(slot)) {
             Some((number, _)) if number == self.own => {
                 match self.frozen_moves().any(|frozen| frozen.slots.has(slot)) {
                     true => Owner::Undecided,

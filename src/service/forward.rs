@@ -15,11 +15,10 @@ use axum::{
     body::Body,
     http::{HeaderMap, HeaderName, HeaderValue, Request, Response, header},
 };
+use bytes::Bytes;
 use emberkeep_client::{Address, Client};
 use http_body_util::BodyExt;
 use tokio::time::timeout;
-
-use bytes::Bytes;
 
 use super::{
     Service,
@@ -190,10 +189,10 @@ impl Service {
             return Err(Error::new(Code::Misdirected, format!("another node answers this, node={}", hop.to)));
         }
         if let Some(source) = hop.hot.as_ref().filter(|_| is_plain_read(&request)) {
-            return Box::pin(
+            let read = Box::pin(
                 self.hot_copies.read(cx, source, request, |request| self.send_in_time(cx, hop, request)),
-            )
-            .await;
+            );
+            return timeout(cx.timeout, read).await.map_err(|_| cx.kind.timed_out(SET_IS_SILENT))?;
         }
         let reply = self.send_in_time(cx, hop, request).await;
         if cx.kind.changes_state() {
@@ -219,7 +218,12 @@ impl Service {
             self.node.placement().and_then(|placement| HeaderValue::try_from(&placement.map.cluster).ok());
         request.headers_mut().extend(cluster.map(|cluster| (CLUSTER, cluster)));
         let sent = self
-            .send_until(hop, request, self.node.until_replaced_in_set(&hop.to), kind != Kind::Arrange)
+            .send_until(
+                hop,
+                request,
+                self.node.until_replaced_in_set(&hop.to, kind == Kind::Read),
+                kind != Kind::Arrange,
+            )
             .await;
         sent.map_err(|(may_have_arrived, error)| {
             self.node.avoid(&hop.to);
@@ -268,7 +272,7 @@ impl Service {
     ) -> Result<Response<Body>, (bool, String)> {
         tokio::select! {
             sent = self.send(hop, request) => sent.map_err(|error| (error.may_have_arrived(), error.to_string())),
-            () = replaced, if may_stop => Err((true, format!("{} has not answered, and is no longer the primary", hop.to))),
+            () = replaced, if may_stop => Err((true, format!("{} has not answered, and is no longer the primary or is down", hop.to))),
         }
     }
 

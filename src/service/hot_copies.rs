@@ -20,7 +20,7 @@ use axum::{
 use bytes::Bytes;
 use tokio::{
     sync::{OnceCell, OwnedSemaphorePermit, Semaphore},
-    time::{Instant, timeout},
+    time::Instant,
 };
 
 use super::{
@@ -65,6 +65,14 @@ struct Tracked {
     reached: Arc<AtomicU64>,
     fetch: Arc<Fetch>,
     read_at: Instant,
+    /// The fetch before this one made a copy.
+    was_copied: bool,
+}
+
+impl Tracked {
+    fn is_copied(&self) -> bool {
+        self.fetch.outcome.get().map_or(self.was_copied, |(_, copy)| copy.is_some())
+    }
 }
 
 /// One fetch, which all requests share until its copy is too old.
@@ -118,10 +126,7 @@ impl HotCopies {
 
     /// Whether this key was served from a copy lately.
     pub(crate) fn has(&self, key: &[u8]) -> bool {
-        let is_copied = |tracked: &Tracked| {
-            tracked.read_at.elapsed() < FORM_IDLE_MAX
-                && !matches!(tracked.fetch.outcome.get(), Some((_, None)))
-        };
+        let is_copied = |tracked: &Tracked| tracked.read_at.elapsed() < FORM_IDLE_MAX && tracked.is_copied();
         self.forms().iter().any(|(form, tracked)| form.source.key == key && is_copied(tracked))
     }
 
@@ -135,14 +140,18 @@ impl HotCopies {
         &self,
         cx: Context,
         source: &Source,
-        request: Request<Body>,
+        mut request: Request<Body>,
         forward: impl Fn(Request<Body>) -> F,
     ) -> Result<Response<Body>> {
+        request.headers_mut().remove(CONSISTENCY);
+        // The key may have moved to that set.
+        if cx.min_seq.and_then(|seq| seq.set).is_some_and(|set| set != source.set) {
+            return forward(request).await;
+        }
         let Some((fetch, reached)) = self.current_fetch(source, request.headers()) else {
             return forward(request).await;
         };
-        let needed =
-            cx.min_seq.filter(|seq| seq.set.is_none_or(|set| set == source.set)).map_or(0, |seq| seq.lsn);
+        let needed = cx.min_seq.map_or(0, |seq| seq.lsn);
         if needed > fetch.covers {
             let reply = forward(request).await?;
             reached.fetch_max(if reply.status() == StatusCode::OK { needed } else { 0 }, Relaxed);
@@ -155,11 +164,8 @@ impl HotCopies {
                 let mut parts = parts.clone();
                 let covered = Seq { lsn: fetch.covers, set: Some(source.set) }.to_string();
                 parts.headers.insert(MIN_SEQ, covered.parse().expect("digits are a valid header"));
-                parts.headers.remove(CONSISTENCY);
-                let fetched =
-                    timeout(cx.timeout, self.fetch(forward(Request::from_parts(parts, Body::empty())))).await;
-                let (reply, copy) = match fetched
-                    .unwrap_or_else(|_| Err(Kind::Read.timed_out("another node does not answer")))
+
+                let (reply, copy) = match self.fetch(forward(Request::from_parts(parts, Body::empty()))).await
                 {
                     Ok((reply, copy)) => (Ok(reply), copy),
                     Err(error) => (Err(error), None),
@@ -180,14 +186,14 @@ impl HotCopies {
         let (form, mut forms, now) = (Form { source: source.clone(), headers }, self.forms(), Instant::now());
         let is_over =
             |tracked: &Tracked| tracked.fetch.outcome.get().is_some_and(|(at, _)| now - *at >= KEPT_FOR);
-        if !forms.contains_key(&form) {
+        if forms.get(&form).is_none_or(is_over) {
             let idle_max = if forms.len() < FORMS_MAX && self.memory.available_permits() > LEN_MAX as usize {
                 FORM_IDLE_MAX
             } else {
                 KEPT_FOR
             };
             forms.retain(|_, tracked| now - tracked.read_at < idle_max);
-            if forms.len() == FORMS_MAX {
+            if forms.len() == FORMS_MAX && !forms.contains_key(&form) {
                 return None;
             }
         }
@@ -195,10 +201,12 @@ impl HotCopies {
             reached: Arc::default(),
             fetch: Arc::default(),
             read_at: now,
+            was_copied: false,
         });
         let covers = tracked.reached.load(Relaxed);
         // If every reader needs more, none would ever begin the fetch.
         if is_over(tracked) || !tracked.fetch.outcome.initialized() && tracked.fetch.covers < covers {
+            tracked.was_copied = tracked.is_copied();
             tracked.fetch = Arc::new(Fetch { covers, ..Fetch::default() });
         }
         tracked.read_at = now;

@@ -236,7 +236,7 @@ impl Service {
                 known.join(" ")
             )));
         }
-        let mut nodes = placement.map.nodes(number).to_vec();
+        let (mut nodes, mut hot) = (placement.map.nodes(number).to_vec(), None);
         // A remote node writes through the member that it reads from, which replies when it has the write.
         let is_remote = node.replication().read_index.is_remote();
         if is_remote && cx.kind == Kind::Write {
@@ -248,17 +248,17 @@ impl Service {
             // Any node of the set can answer. Reads of a hot key are spread over the nearest ones.
             let near = if cx.allows_stale() { node.put_nearest_first(number, &mut nodes) } else { 0 };
             let is_hot = near > 0 && hot_keys.is_hot(0, key, now);
-            if is_hot && cx.consistency == Some(Consistency::One) {
-                return Ok(Some((
-                    nodes,
-                    Some(Source { key: key.clone(), set: number, epoch: placement.map.epoch }),
-                )));
-            }
-            if is_hot && !is_remote {
+            hot = (is_hot && cx.consistency == Some(Consistency::One)).then(|| Source {
+                key: key.clone(),
+                set: number,
+                epoch: placement.map.epoch,
+            });
+            // A follower may lack this node's last write, unless it asks its primary first.
+            if is_hot && !is_remote && (hot.is_none() || node.replication().read_index.is_on()) {
                 nodes[..near].rotate_left(self.next_node.fetch_add(1, Ordering::Relaxed) % near);
             }
         }
-        Ok(Some((nodes, None)))
+        Ok(Some((nodes, hot)))
     }
 
     pub(super) fn context(&self, call: &Call, kind: Kind) -> Context {

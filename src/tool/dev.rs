@@ -18,6 +18,7 @@ use emberkeep_client::{Client, empty};
 use futures_util::future::join_all;
 use http_body_util::{BodyExt, Limited};
 use hyper::Request;
+use serde_json::Value;
 use tokio::{
     signal::unix::{SignalKind, signal},
     time::{sleep, timeout},
@@ -145,6 +146,9 @@ impl Platform<'_> {
                     .find_map(Result::err);
                 is_ready = problem.is_none();
                 if is_ready {
+                    is_ready = self.start_listed_sets().await?;
+                }
+                if is_ready {
                     say("ready: kill a node to see it return, or press Ctrl-C to stop all");
                 }
             } else if let Some(sets_max) = options.sets_max {
@@ -169,6 +173,21 @@ impl Platform<'_> {
                 }
                 Some(_) => {}
             }
+        }
+    }
+
+    /// The directory of an earlier run may have more sets. Returns whether all were running.
+    async fn start_listed_sets(&mut self) -> io::Result<bool> {
+        let status = self.nodes[0].get("/cluster/status").await.unwrap_or_default();
+        let status: Value = serde_json::from_str(&status).unwrap_or_default();
+        match status["cluster"]["sets"].as_array().map_or(1, Vec::len) {
+            sets if sets > self.options.sets_max.unwrap_or(self.options.sets) => Err(io::Error::other(
+                format!("its data is spread over {sets} sets, so allow as many with --sets or --autoscale"),
+            )),
+            sets if sets * self.options.nodes > self.nodes.len() => {
+                self.resize(sets * self.options.nodes).await.map(|()| false)
+            }
+            _ => Ok(true),
         }
     }
 

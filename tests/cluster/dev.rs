@@ -38,23 +38,28 @@ struct Dev {
     _claim: TcpListener,
 }
 
+/// `flags` has a `--`.
+fn command(dir: &TempDir, port: u16, flags: &str) -> Command {
+    let line = format!(
+        "dev --port {port} --resp-port {} --data-dir . {flags} --tls-cert {CERTIFICATE} --tls-key {PRIVATE_KEY} --segment-size 1MiB",
+        port + NODES_MAX
+    );
+    let variables = [
+        ("SSL_CERT_FILE", CERTIFICATE),
+        ("EMBERKEEP_ADMIN_KEY", ADMIN_KEY),
+        ("EMBERKEEP_PEER_KEY", &"p".repeat(32)),
+    ];
+    let mut command = Command::new(binary());
+    command.args(line.split(' ')).envs(variables).current_dir(dir);
+    command
+}
+
 impl Dev {
-    /// `flags` has a `--`.
     fn start(flags: &str) -> Dev {
         let (dir, (port, claim)) = (tempfile::tempdir().unwrap(), consecutive_ports(2 * NODES_MAX));
         let admin =
             Https::with_new_certificate(dir.path(), ["localhost", "127.0.0.1"].map(String::from).into());
-        let line = format!(
-            "dev --port {port} --resp-port {} --data-dir . {flags} --tls-cert {CERTIFICATE} --tls-key {PRIVATE_KEY} --segment-size 1MiB",
-            port + NODES_MAX
-        );
-        let variables = [
-            ("SSL_CERT_FILE", CERTIFICATE),
-            ("EMBERKEEP_ADMIN_KEY", ADMIN_KEY),
-            ("EMBERKEEP_PEER_KEY", &"p".repeat(32)),
-        ];
-        let process =
-            Process::start(Command::new(binary()).args(line.split(' ')).envs(variables).current_dir(&dir));
+        let process = Process::start(&mut command(&dir, port, flags));
         let dev = Dev { process, port, admin, dir, _claim: claim };
         eventually(|| dev.process.output().contains("ready"));
         dev
@@ -172,6 +177,8 @@ fn a_killed_node_returns_and_a_signal_ends_all() {
     }
     dev.process.signal("INT");
     assert!(dev.process.wait().success() && dev.running() == 0);
+    let mut fewer = Process::start(&mut command(&dev.dir, dev.port, "--nodes 1 --"));
+    assert!(!fewer.wait().success() && fewer.output().contains("spread over 2 sets"), "{}", fewer.output());
 }
 
 #[test]

@@ -56,11 +56,10 @@ pub(crate) fn describe(placement: &Placement, cluster: Option<&Cluster>) -> Valu
 
 /// The advice of the autoscaler.
 pub(super) fn describe_size(node: &Node) -> Option<Value> {
-    let (wanted, sizing) = (node.wanted_nodes()?, node.cluster_sizing().unwrap_or_default());
-    let (sets, reason) = sizing.advice.map(|advice| (advice.sets, advice.reason)).unzip();
-    let reason = reason.unwrap_or_else(|| "The primary of the first set has given no advice.".to_owned());
+    let (wanted, sizing) = (node.wanted_nodes()?, node.cluster_sizing()?);
+    let advice = sizing.advice?;
     Some(
-        json!({ "automatic": sizing.is_automatic, "wanted_nodes": wanted, "advised_sets": sets, "reason": reason }),
+        json!({ "automatic": sizing.is_automatic, "wanted_nodes": wanted, "advised_sets": advice.sets, "reason": advice.reason }),
     )
 }
 

@@ -46,7 +46,7 @@ impl ReadIndex {
         self.is_remote.load(Ordering::Relaxed)
     }
 
-    fn is_on(&self) -> bool {
+    pub fn is_on(&self) -> bool {
         !self.is_off.load(Ordering::Relaxed) && !self.is_remote()
     }
 

@@ -62,6 +62,7 @@ impl Node {
         let (is_set_explained, mut weakest) = (findings.iter().any(|finding| finding.level >= Warn), None);
         let others = self.other_sets();
         findings.extend(self.zone_findings());
+        findings.extend(self.of_new_set());
         for (number, state) in &others {
             findings.extend(of_other_set(*number, state.as_ref()));
 
@@ -98,6 +99,20 @@ impl Node {
         }
         findings.sort_by_key(|finding| std::cmp::Reverse(finding.level));
         Verdict { level: findings[0].level, reads, writes, guarantee, survives_failures, findings }
+    }
+
+    /// For a set that has no slots yet, and cannot take them.
+    fn of_new_set(&self) -> Option<Finding> {
+        let (placement, answers) = (self.placement()?, self.survey.answers());
+        let mut new = placement.map.sets.iter().filter(|(_, set)| set.weight > 0 && set.slots.is_empty());
+        new.find_map(|(number, _)| {
+            let state = answers.get(&Some(*number)).filter(|state| state.reads && !state.writes)?;
+            let why = state.findings.iter().max_by_key(|finding| finding.level)?;
+            Some(
+                Finding::new(Warn, format!("Safe, but replica set {number} cannot take its slots."))
+                    .because(&why.sentence),
+            )
+        })
     }
 
     fn all_is_well(&self, guarantee: Guarantee, is_only_set: bool) -> Finding {

@@ -339,18 +339,17 @@ impl Node {
         nodes.iter().min_by_key(|node| self.is_avoided(node)).cloned()
     }
 
-    /// Waits until the set that this node was the primary of has another one. Never returns for a follower.
-    pub(crate) async fn until_replaced_in_set(&self, primary: &Address) {
+    /// Waits until the set that this node was the primary of has another one. Never returns for a follower. `or_silent`: also
+    /// until no node of that set answers.
+    pub(crate) async fn until_replaced_in_set(&self, primary: &Address, or_silent: bool) {
         let number = self.placement().and_then(|placement| {
             let is_led = |set: &Set| set.nodes.first().is_some_and(|first| first.http == *primary);
             placement.map.sets.iter().find(|(_, set)| is_led(set)).map(|(number, _)| *number)
         });
         let is_replaced = || {
-            self.survey
-                .answers()
-                .get(&number)
-                .and_then(|state| state.primary.as_ref())
-                .is_some_and(|now| now != primary)
+            self.survey.answers().get(&number).is_some_and(|state| {
+                state.primary.as_ref().map_or(or_silent && state.is_silent, |now| now != primary)
+            })
         };
         // Both the map and the survey may be a moment old, and a primary that has handed over still answers.
         let mut checks = 0;
@@ -431,12 +430,10 @@ impl Node {
         self.change_document(|document| {
             // A stale map with a raised epoch could win over the current one.
             refuse_if_fenced(document.is_fenced || self.distrusts_map())?;
-            let last_number =
-                |document: &Document| document.placement.as_ref().map(|placement| placement.map.last_number);
-            let before = last_number(document);
+            let before = document.placement.clone();
             let changed = change(&mut document.placement)?;
-            if let Some(placement) = document.placement.as_ref().filter(|_| last_number(document) > before) {
-                document.scaling.note_join(&placement.map);
+            if let (Some(before), Some(after)) = (&before, &document.placement) {
+                document.scaling.follow(&before.map, &after.map);
             }
             Ok(changed)
         })

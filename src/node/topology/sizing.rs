@@ -17,7 +17,7 @@ use crate::{
         finding::{Finding, Severity},
     },
     placement::{
-        FIRST,
+        FIRST, Map,
         autoscale::{Advice, Curve, Fill, Load, Scaling, Step},
     },
 };
@@ -40,6 +40,7 @@ pub(crate) struct Sizing {
     /// The wanted nodes by the map of this epoch.
     pub wanted_nodes: usize,
     pub epoch: u64,
+    pub set_size: usize,
     /// Why `--autoscale` has no effect.
     pub problem: Option<String>,
 }
@@ -127,7 +128,7 @@ impl Node {
             stats.max_items.map(|max| Fill {
                 max,
                 used: stats.items,
-                unevictable: if never_evicts { stats.items } else { 0 },
+                unevictable: if never_evicts { stats.items } else { self.engine.protected_items() },
                 largest: 1,
             }),
         ];
@@ -180,8 +181,9 @@ impl Node {
         let advised = sizing.advice.as_ref().filter(|_| !sizing.is_automatic).map_or(1, |advice| advice.sets);
         let sets = advised.max(self.scaling().wanted);
         match self.placement() {
-            Some(placement) => placement.map.nodes_for(sets),
-            None => sets * self.replica_set().members.len().max(1),
+            Some(placement) => placement.map.nodes_for(sets, sizing.set_size),
+            None => Map::of_one(String::new(), self.replica_set().members.into_values().collect())
+                .nodes_for(sets, sizing.set_size),
         }
     }
 

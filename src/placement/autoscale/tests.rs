@@ -3,7 +3,7 @@
 use emberkeep_client::{Address, SLOTS};
 
 use super::*;
-use crate::placement::Advertised;
+use crate::placement::{Advertised, target};
 
 /// The limit of each set.
 const MAX: u64 = 1_000_000;
@@ -85,11 +85,11 @@ impl World {
         let (sets, epoch) = (self.observe(demand), self.map.epoch);
         let (advice, step) = self.autoscaler.decide(&self.settings, &self.scaling, &sets, self.now);
         step.into_iter().for_each(|step| self.scaling.apply(step, Some(&mut self.map)).unwrap());
-        let running = self.map.nodes_for(self.scaling.wanted) / 3;
+        let running = self.map.nodes_for(self.scaling.wanted, 3) / 3;
         // The higher pods happen to join first.
         for set in (sets.len()..running).rev() {
             self.map.join(&format!("{set:032}"), 1, pods(set)).unwrap();
-            self.scaling.note_join(&self.map);
+            self.scaling.follow(&self.map, &self.map);
         }
         assert_eq!(
             self.map.by_address().last().unwrap().1.nodes,
@@ -163,7 +163,7 @@ fn without_a_range_it_only_advises() {
     world.map.join("1", 1, pods(1)).unwrap();
     world.map.plan(|_| true);
     assert!(world.run(HOUR, |_| kept(0.1)).starts_with("One set can go, because"));
-    assert_eq!((world.map.nodes_for(1), world.scaling), (6, Scaling::default()));
+    assert_eq!((world.map.nodes_for(1, 3), world.scaling), (6, Scaling::default()));
 }
 
 #[test]
@@ -174,7 +174,11 @@ fn the_highest_pods_drain_and_a_new_primary_cancels_that_if_the_keys_grow() {
     while world.scaling.drained.is_empty() {
         world.round(kept(0.1));
     }
-    assert_eq!(world.scaling.drained, [(2, 1)]);
+    assert!(world.scaling.has_drained(2));
+    let (mut scaling, mut without) = (world.scaling.clone(), world.map.clone());
+    without.forget(2).unwrap();
+    scaling.follow(&world.map, &without);
+    assert!(!scaling.has_drained(2), "a forgotten set would delete its keys");
     world.autoscaler = Autoscaler::default();
     assert!(world.round(kept(4.5)).reason.contains("no longer fit"));
     assert_eq!(
@@ -184,27 +188,48 @@ fn the_highest_pods_drain_and_a_new_primary_cancels_that_if_the_keys_grow() {
 }
 
 #[test]
-fn the_set_that_was_drained_last_returns_first() {
-    let (mut scaling, map) = (Scaling { wanted: 1, drained: vec![(3, 1), (2, 1)] }, World::new(None).map);
-    assert!(!scaling.recalls(2, &map));
-    scaling.wanted = 2;
-    assert_eq!([2, 3, 4].map(|set| scaling.recalls(set, &map)), [true, false, false]);
+fn the_set_that_was_drained_last_returns_first_also_if_another_has_new_volumes() {
+    let mut world = World::new(Some(1..=3));
+    world.run(3 * HOUR, |second| kept(if second < HOUR { 2.0 } else { 0.1 }));
+    let World { scaling, map, .. } = &mut world;
+    assert!(!scaling.recalls(2, map));
+    scaling.wanted = 3;
+    assert_eq!([2, 3].map(|set| scaling.recalls(set, map)), [true, false]);
+    map.join("new", 1, pods(2)).unwrap();
+    scaling.follow(map, map);
+    assert!(scaling.recalls(2, map) && !scaling.has_drained(3));
 }
 
 #[test]
-#[ignore = "plans thousands of moves: .ci/deep many_sets"]
+fn the_metric_covers_the_highest_pod_when_a_lower_member_or_set_is_removed() {
+    let mut world = World::new(Some(1..=3));
+    [1, 2].into_iter().for_each(|set| drop(world.map.join(&set.to_string(), 1, pods(set))));
+    world.round(kept(0.1));
+    world.map.report(FIRST, pods(0)[1..].to_vec());
+    world.map.forget(2).unwrap();
+    assert_eq!(world.map.nodes_for(world.scaling.wanted, 3), 9);
+}
+
+#[test]
+#[ignore = "plans hundreds of moves: .ci/deep many_sets"]
 fn a_hundred_sets_are_reached_step_by_step_and_their_map_fits() {
     let mut world = World::new(Some(1..=SETS_MAX));
-    world.run(24 * HOUR, |_| kept(80.0));
-    assert_eq!(world.sizes, Vec::from_iter(2..=SETS_MAX));
+    // The slots of a cluster that has grown to 98 sets, one at a time.
+    let mut owners = vec![FIRST; SLOTS.into()];
+    for set in 1..98 {
+        world.map.join(&format!("{set:032}"), 1, pods(set)).unwrap();
+        owners = target(&world.map.sets.keys().map(|number| (*number, 1)).collect(), &owners);
+    }
+    for (number, set) in &mut world.map.sets {
+        set.slots = (0..SLOTS).filter(|slot| owners[usize::from(*slot)] == *number).collect();
+    }
+    world.run(HOUR, |_| kept(80.0));
+    assert_eq!(world.sizes, [99, 100]);
     let (len, most) = (
         serde_json::to_vec(&world.map).unwrap().len(),
         world.map.sets.values().map(|set| set.slots.len()).max().unwrap(),
     );
-    println!(
-        "result: the map has {len} bytes after {} epochs; the largest set has {most} slots",
-        world.map.epoch
-    );
+    println!("result: the map has {len} bytes; the largest set has {most} slots");
     assert!(len < emberkeep_storage::limits::CONFIG_LEN_MAX && most <= 173 && world.map.is_sound());
     world.run(HOUR, |_| kept(50.0));
     assert_eq!(world.map.sets.len(), SETS_MAX - 1);

@@ -123,6 +123,11 @@ impl Engine {
         *self.core.predictor.state() = State::default();
     }
 
+    /// The number of entries that must not be evicted.
+    pub fn protected_items(&self) -> u64 {
+        self.core.evictable_and_protected()[1].items
+    }
+
     /// About the charge of the largest entry, if that outweighs the rest of its stripe.
     pub fn largest_entry_bytes(&self) -> u64 {
         let index = &self.core.index;
@@ -167,7 +172,15 @@ impl Core {
 
     fn adjust_sample(&self, limit: Size) {
         let ([evictable, protected], eviction) = (self.evictable_and_protected(), self.eviction());
-        let mean = (evictable.bytes / evictable.items.max(1)).max(1);
+        // The mean of a few small entries beside many protected ones would change all the time.
+        let typical = if evictable.bytes.saturating_mul(CHARGE_PART) < protected.bytes
+            && evictable.items < protected.items
+        {
+            protected
+        } else {
+            evictable
+        };
+        let mean = (typical.bytes / typical.items.max(1)).max(1);
         let wanted = f64::min(ENTRIES / limit.items.min(limit.bytes / mean) as f64, 1.0);
         let mut state = self.predictor.state();
         let mut rate = self.predictor.threshold.load(Relaxed) as f64 / RANKS;

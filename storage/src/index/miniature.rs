@@ -79,7 +79,7 @@ pub(crate) struct Miniatures {
     caches: [Miniature; 4],
     /// Larger entries would outweigh the rest of the sample. They count as they do in the real cache.
     charge_max: u64,
-    missed: Box<[u64; MISSES_KEPT]>,
+    missed: Box<[Option<u64>; MISSES_KEPT]>,
     reads: u64,
 }
 
@@ -103,7 +103,7 @@ impl Miniatures {
         Miniatures {
             caches: MEMORY_FACTORS.map(cache),
             charge_max: 0,
-            missed: Box::new([0; MISSES_KEPT]),
+            missed: Box::new([None; MISSES_KEPT]),
             reads: 0,
         }
     }
@@ -128,7 +128,7 @@ impl Miniatures {
         match found {
             Some(entry) if !self.admits(&entry) => return,
             Some(_) => {}
-            None => self.missed[hash as usize % MISSES_KEPT] = hash,
+            None => self.missed[hash as usize % MISSES_KEPT] = Some(hash),
         }
         // The largest comes first, because it is the most likely to know the whole TTL.
         let mut known = None;
@@ -145,7 +145,8 @@ impl Miniatures {
 
     /// `entry`: the new one; `None` for a delete.
     pub fn write(&mut self, hash: u64, entry: Option<Sampled>, now: UnixMillis) {
-        let follows_miss = std::mem::take(&mut self.missed[hash as usize % MISSES_KEPT]) == hash;
+        let follows_miss =
+            self.missed[hash as usize % MISSES_KEPT].take_if(|missed| *missed == hash).is_some();
         let blob = entry.filter(|entry| self.admits(entry)).map(|entry| placeholder(hash, entry, now));
         for cache in &mut self.caches {
             match (&blob, cache.look_up(hash, now)) {

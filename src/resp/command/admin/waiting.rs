@@ -104,9 +104,9 @@ pub fn wait_aof<'a>(shared: &'a Arc<Shared>, args: Args<'a>, reply: &'a mut Repl
         let everything = shared.node.barrier_now();
         let sync = async {
             if local == 0 {
-                return Ok(
-                    shared.node.is_reached(everything) && shared.node.wait_for(everything).await.is_ok()
-                );
+                return Ok(shared.node.is_reached(everything)
+                    && shared.node.wait_for(everything).await.is_ok()
+                    && shared.node.stats().halted.is_none());
             }
             let synced = shared.node.wait_for(everything);
             match within {
