@@ -5,7 +5,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    num::{NonZeroU32, NonZeroUsize},
+    num::{NonZeroU8, NonZeroU32, NonZeroUsize},
     sync::{Arc, Mutex, PoisonError},
     time::Duration,
 };
@@ -110,6 +110,8 @@ impl Gossip {
             max_packet_size: NonZeroUsize::new(MESSAGE_MAX).expect("it is not zero"),
             // Pings carry the hints already.
             periodic_gossip: None,
+            // With the default for ten nodes, some of 300 never hear of a death.
+            max_transmissions: NonZeroU8::new(15).expect("it is not zero"),
             ..Config::new_lan(NonZeroU32::new(10).expect("it is not zero"))
         };
         let (own, listener) = (Member { at: own.to_string(), since }, Listener(heard.clone()));
