@@ -25,7 +25,7 @@ use tokio::{
 
 use super::{
     call::{Context, Kind, Seq},
-    remote::{field, read},
+    reply::{field, read},
 };
 use crate::{
     name::header::{CONSISTENCY, FORWARDED_BY, MIN_SEQ, POSSIBLY_STALE, STALENESS_MS, TTL_MS},

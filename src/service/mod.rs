@@ -12,7 +12,7 @@
 //! | `local`, `consistency` | runs a request here, and holds back its reply |
 //! | `keys`, `batch`, `watch` | the operations, with both steps |
 //! | `event` | the types of the change stream |
-//! | `remote` | the operations as nodes send them to each other: in the HTTP API, which every release speaks |
+//! | `remote`, `reply` | the operations as nodes send them to each other: in the HTTP API, which every release speaks |
 
 pub(crate) mod batch;
 pub(crate) mod call;
@@ -23,6 +23,7 @@ mod hot_copies;
 mod keys;
 pub(crate) mod local;
 mod remote;
+mod reply;
 pub(crate) mod routing;
 mod watch;
 

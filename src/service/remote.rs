@@ -1,6 +1,6 @@
 //! Runs an operation on another node. Nodes use the HTTP API for this, because every release speaks it.
 
-use std::{borrow::Cow, str::FromStr};
+use std::borrow::Cow;
 
 use axum::{
     body::Body,
@@ -9,7 +9,6 @@ use axum::{
 use bytes::Bytes;
 use emberkeep_client::transport::events::{self, Decoder};
 use futures_util::{StreamExt, stream::try_unfold};
-use http_body_util::{BodyExt, Limited};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
@@ -18,6 +17,7 @@ use super::{
     call::{Action, Call, Found, Guard, JSON, Kind, Op, Outcome, Receipt, Seq, TEXT},
     event::{Event, EventKind, Events, PutEvent, Subscription},
     forward::Hop,
+    reply::{field, incomplete, read},
 };
 use crate::{
     name::header::{ACKS, CONSISTENCY, DURABILITY, EXPIRES_AT, MIN_SEQ, POSSIBLY_STALE, SEQ, STALENESS_MS},
@@ -197,10 +197,6 @@ fn headers_of(condition: Condition<'_>) -> Vec<(HeaderName, String)> {
     }
 }
 
-pub(super) fn field<T: FromStr>(map: &HeaderMap, name: &str) -> Option<T> {
-    map.get(name)?.to_str().ok()?.parse().ok()
-}
-
 fn version_in(map: &HeaderMap) -> Option<u64> {
     map.get(header::ETAG)?.to_str().ok()?.trim_matches('"').parse().ok()
 }
@@ -216,16 +212,6 @@ fn receipt(reply: &Response<Body>) -> Result<Receipt> {
         expires_at: field(map, EXPIRES_AT),
         acks: map.get(ACKS).cloned(),
     })
-}
-
-pub(super) async fn read(body: Body, len_max: u64, kind: Kind) -> Result<Bytes> {
-    let collected = Limited::new(body, len_max as usize).collect().await;
-    collected.map(|body| body.to_bytes()).map_err(|e| incomplete(kind, e))
-}
-
-fn incomplete(kind: Kind, why: impl std::fmt::Display) -> Error {
-    let code = if kind.changes_state() { Code::OutcomeUnknown } else { Code::Behind };
-    Error::new(code, format!("the reply of another node is not usable: {why}"))
 }
 
 /// An operation in `/v1/batch`. The form of its value determines its content type.

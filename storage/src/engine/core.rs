@@ -14,7 +14,7 @@ use crate::{
         counters::Counters,
         maintenance::{checkpointer::Checkpointer, scrubber::Scrubber, threads::Threads},
         ops::hits::Hits,
-        prediction::Predictor,
+        predictor::Predictor,
         removal::Removals,
         report::RecoveryReport,
         string_view::InflatedCache,

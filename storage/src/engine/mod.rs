@@ -32,6 +32,7 @@ mod maintenance;
 mod ops;
 mod options;
 mod prediction;
+mod predictor;
 mod recovery;
 mod removal;
 mod replication;

@@ -3,14 +3,13 @@
 //! The miniatures only say how many hits each size gains or loses against today's. That difference is added to the real hits, so it does
 //! not matter whether the sample has the hottest keys. While everything would fit into half the limits, nothing is sampled.
 
-// The concurrency tests never sample, so these need no place in their schedules.
-use std::sync::{
-    Mutex, MutexGuard, PoisonError,
-    atomic::{AtomicU64, Ordering::Relaxed},
-};
+use std::sync::atomic::Ordering::Relaxed;
 
 use crate::{
-    engine::core::{Core, Engine},
+    engine::{
+        core::{Core, Engine},
+        predictor::State,
+    },
     format::op::Key,
     index::{
         apply::Change,
@@ -49,49 +48,6 @@ impl std::ops::AddAssign for Prediction {
         self.reads += other.reads;
         self.samples += other.samples;
         self.hits.iter_mut().zip(other.hits).for_each(|(own, hits)| *own += hits);
-    }
-}
-
-#[derive(Debug, Default)]
-pub(super) struct Predictor {
-    /// Keys with a lower rank are sampled.
-    threshold: AtomicU64,
-    /// Locked after a stripe, never before one.
-    state: Mutex<State>,
-}
-
-#[derive(Debug, Default)]
-struct State {
-    miniatures: Option<(Eviction, Miniatures)>,
-    /// The real hits and misses at the last call.
-    counted: Option<[u64; 2]>,
-}
-
-impl Predictor {
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    #[inline]
-    pub fn is_on(&self) -> bool {
-        self.threshold.load(Relaxed) > 0
-    }
-
-    #[inline]
-    fn samples(&self, rank: u64) -> bool {
-        rank < self.threshold.load(Relaxed)
-    }
-
-    #[cold]
-    fn with_miniatures(&self, change: impl FnOnce(&mut Miniatures)) {
-        if let Some((_, miniatures)) = &mut self.state().miniatures {
-            change(miniatures);
-        }
-    }
-
-    /// Stops sampling. The miniatures are freed by the next prediction, so a stripe may be locked.
-    pub fn stop(&self) {
-        self.threshold.store(0, Relaxed);
     }
 }
 
