@@ -89,8 +89,12 @@ impl Cluster {
             .await?;
         }
         // This node may be among them, and finishes its running requests first.
-        self.take_steps(plans.into_iter().map(|(at, _)| (at, RecoveryStep::Restart(attempt))).collect())
-            .await?;
+        let restarts =
+            plans.into_iter().map(|(at, _)| self.ask_member(at, RecoveryStep::Restart(attempt), STEP_MAX));
+        // A member may restart before its answer has arrived. The command waits until all vote, and health names one that is still stopped.
+        for why in join_all(restarts).await.into_iter().filter_map(Result::err) {
+            tracing::warn!("a member has not confirmed its restart: {why}");
+        }
         Ok(settled.report())
     }
 
