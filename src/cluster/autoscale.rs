@@ -30,7 +30,7 @@ const FULL: f64 = 0.99;
 /// Health warns if a wanted set has not joined within this time.
 const PLATFORM_MAX: Duration = Duration::from_mins(10);
 
-/// What a primary remembers between two rounds.
+/// The timers that the primary keeps between two rounds.
 #[derive(Default)]
 struct Memory {
     autoscaler: Autoscaler,

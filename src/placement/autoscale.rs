@@ -18,7 +18,7 @@ const PRESSURE: f64 = 0.75;
 const DIVISIBLE_PRESSURE: f64 = 0.25;
 /// Memory pressure ends in refused writes, so it waits this many times less than a low hit ratio.
 const URGENCY: u32 = 10;
-/// What another set must add to the hit ratio.
+/// The least gain in hit ratio for which the cluster adds a set.
 const GAIN_MIN: f64 = 0.02;
 /// It shrinks if each remaining set would stay below this part of its limits, and gives up if one passes that part.
 const SHRINK_FILL: f64 = 0.6;
@@ -184,7 +184,7 @@ impl Curve {
     }
 }
 
-/// What the primary of a set has measured.
+/// The use of the limits and the predicted hit ratios of one set, as its primary measures them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Load {

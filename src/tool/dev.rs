@@ -144,10 +144,7 @@ impl Platform<'_> {
                     .await
                     .into_iter()
                     .find_map(Result::err);
-                is_ready = problem.is_none();
-                if is_ready {
-                    is_ready = self.start_listed_sets().await?;
-                }
+                is_ready = problem.is_none() && self.start_listed_sets().await?;
                 if is_ready {
                     say("ready: kill a node to see it return, or press Ctrl-C to stop all");
                 }

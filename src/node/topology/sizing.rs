@@ -29,7 +29,7 @@ const SAMPLES_MIN: u64 = 2000;
 /// A prediction looks back at most this far for them.
 const HISTORY_MAX: Duration = Duration::from_hours(1);
 
-/// What the primary of a set tells its followers and the other sets.
+/// The load and the advice that a primary reports to its followers and to the other sets.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Sizing {
@@ -109,14 +109,13 @@ impl Node {
             .predictions
             .extend(of.and_then(|_| self.engine.predict()).map(|prediction| (now, prediction)));
         history.predictions.drain(..history.predictions.partition_point(|(at, _)| now - *at > HISTORY_MAX));
-        let (largest, never_evicts) =
-            (self.engine.largest_entry_bytes(), self.eviction() == Eviction::NoEviction);
-        let resident = self.tier_stats().zip(self.set_state().memory.kept_resident);
+        let (largest, memory) = (self.engine.largest_entry_bytes(), self.set_state().memory);
+        let resident = self.tier_stats().zip(memory.kept_resident);
         let fills = [
             stats.max_bytes.map(|max| Fill {
                 max,
                 used: stats.bytes,
-                unevictable: self.unevictable_bytes(&stats),
+                unevictable: memory.unevictable_bytes,
                 largest,
             }),
             resident.map(|(tier, (unevictable, max))| Fill {
@@ -128,7 +127,7 @@ impl Node {
             stats.max_items.map(|max| Fill {
                 max,
                 used: stats.items,
-                unevictable: if never_evicts { stats.items } else { self.engine.protected_items() },
+                unevictable: if memory.never_evicts { stats.items } else { self.engine.protected_items() },
                 largest: 1,
             }),
         ];
@@ -139,7 +138,7 @@ impl Node {
         *self.sizing.lock() = Some((self.monotonic(), sizing));
     }
 
-    /// That of this set's primary.
+    /// The last report of this set's primary, unless it is too old.
     pub(crate) fn sizing(&self) -> Option<Sizing> {
         self.sizing
             .lock()
@@ -148,7 +147,7 @@ impl Node {
             .map(|(_, sizing)| sizing.clone())
     }
 
-    /// That of the first set.
+    /// The last report of the first set's primary.
     pub(crate) fn cluster_sizing(&self) -> Option<Sizing> {
         match self.placement().is_none_or(|placement| placement.own == FIRST) {
             true => self.sizing(),
