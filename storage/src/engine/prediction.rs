@@ -21,7 +21,10 @@ use crate::{
 };
 
 /// The entries of the miniature of today's size. It takes up to twice as many: then all four need 11 MiB.
-const ENTRIES: f64 = 6000.0;
+const ENTRIES_MAX: f64 = 6000.0;
+/// A small cache samples this part of its keys, because a sampled access costs as much as two others. But it takes this many entries.
+const RATE: f64 = 0.01;
+const ENTRIES_MIN: f64 = 1500.0;
 /// The sample is drawn again if its rate is wrong by this factor.
 const DRIFT_MAX: f64 = 1.8;
 /// Sampling begins above this part of a limit, and ends below that one.
@@ -137,7 +140,8 @@ impl Core {
             evictable
         };
         let mean = (typical.bytes / typical.items.max(1)).max(1);
-        let wanted = f64::min(ENTRIES / limit.items.min(limit.bytes / mean) as f64, 1.0);
+        let fitting = limit.items.min(limit.bytes / mean) as f64;
+        let wanted = RATE.clamp(ENTRIES_MIN / fitting, ENTRIES_MAX / fitting).min(1.0);
         let mut state = self.predictor.state();
         let mut rate = self.predictor.threshold.load(Relaxed) as f64 / RANKS;
         state
@@ -153,7 +157,7 @@ impl Core {
                 |limit: u64, protected: u64| ((limit as f64 * factor - protected as f64) * rate) as u64;
             Size {
                 bytes: scaled(limit.bytes, protected.bytes),
-                items: scaled(limit.items, protected.items).min((2.0 * ENTRIES * factor) as u64),
+                items: scaled(limit.items, protected.items).min((2.0 * ENTRIES_MAX * factor) as u64),
             }
         });
         let charge_max = if rate < 1.0 { (limit.bytes as f64 * rate) as u64 / CHARGE_PART } else { u64::MAX };
@@ -191,7 +195,7 @@ impl Core {
         }
     }
 
-    fn sample_write(&self, hash: u64, entry: Option<Sampled>) {
+    pub(super) fn sample_write(&self, hash: u64, entry: Option<Sampled>) {
         if self.predictor.samples(rank(hash)) {
             self.predictor.with_miniatures(|miniatures| miniatures.write(hash, entry, self.timeline.now()));
         }

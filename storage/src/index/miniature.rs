@@ -131,14 +131,22 @@ impl Miniatures {
             None => self.missed[hash as usize % MISSES_KEPT] = Some(hash),
         }
         // The largest comes first, because it is the most likely to know the whole TTL.
-        let mut known = None;
+        let (mut known, mut blob) = (None, None);
         for cache in self.caches.iter_mut().rev() {
-            if let Lookup::Found(slot) = cache.look_up(hash, now) {
-                cache.hits += 1;
-                cache.stripe.hit(slot);
-                known.get_or_insert_with(|| cache.stripe.view(slot).blob.clone());
-            } else if let Some(entry) = found {
-                cache.put(hash, known.get_or_insert_with(|| placeholder(hash, entry, now)), now);
+            match (cache.look_up(hash, now), found) {
+                (Lookup::Found(slot), _) => {
+                    cache.hits += 1;
+                    cache.stripe.hit(slot);
+                    known.get_or_insert((&cache.stripe, slot));
+                }
+                (missing, Some(entry)) => {
+                    let blob = blob.get_or_insert_with(|| match known {
+                        Some((stripe, slot)) => stripe.view(slot).blob.clone(),
+                        None => placeholder(hash, entry, now),
+                    });
+                    cache.put(hash, missing, blob, now);
+                }
+                (_, None) => {}
             }
         }
     }
@@ -151,7 +159,7 @@ impl Miniatures {
         for cache in &mut self.caches {
             match (&blob, cache.look_up(hash, now)) {
                 (Some(_), Lookup::Found(_)) if follows_miss => {}
-                (Some(blob), _) => cache.put(hash, blob, now),
+                (Some(blob), lookup) => cache.put(hash, lookup, blob, now),
                 (None, Lookup::Found(slot)) => cache.remove(slot, false),
                 (None, Lookup::Missing { .. }) => {}
             }
@@ -177,7 +185,8 @@ impl Miniature {
         }
     }
 
-    fn put(&mut self, hash: u64, blob: &Blob, now: UnixMillis) {
+    /// `lookup`: of this key, which has not expired.
+    fn put(&mut self, hash: u64, mut lookup: Lookup, blob: &Blob, now: UnixMillis) {
         let mut expired = Vec::new();
         self.stripe.due(now, EXPIRY_BUDGET, &mut expired);
         expired.into_iter().for_each(|slot| self.remove(slot, false));
@@ -185,7 +194,7 @@ impl Miniature {
             .filter(|ms| *ms > 0)
             .map(|ms| UnixMillis(DEADLINE_MAX.min(now.0 + ms)));
         let charge = super::stripe::charge_of(blob, deadline.is_some());
-        let need = match self.look_up(hash, now) {
+        let need = match lookup {
             Lookup::Found(slot) => Size { bytes: charge.saturating_sub(self.stripe.charge(slot)), items: 0 },
             Lookup::Missing { .. } => Size { bytes: charge, items: 1 },
         };
@@ -194,8 +203,10 @@ impl Miniature {
         {
             let Some(victim) = self.stripe.take_victim() else { return };
             self.remove(victim, true);
+            if matches!(lookup, Lookup::Found(slot) if slot == victim) {
+                lookup = Lookup::Missing { hash };
+            }
         }
-        let lookup = self.look_up(hash, now);
         self.stripe.apply(lookup, Lsn::ZERO, Change::Put(blob.clone(), deadline), false);
     }
 

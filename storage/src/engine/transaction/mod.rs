@@ -412,7 +412,7 @@ impl<'e> Transaction<'e> {
             self.quota.retake(&mut state.quota_bytes, key.bytes.len() + DELETE_OVERHEAD);
             state.replace(None, None);
         } else {
-            self.core.sample_delete(key);
+            self.core.sample_write(state.hash, None);
         }
         existed
     }
