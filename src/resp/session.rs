@@ -191,12 +191,12 @@ impl Session {
     }
 
     /// The place of this node in its cluster, if there is one.
-    pub fn placement(&mut self, shared: &Shared) -> Option<Arc<Placement>> {
+    pub fn placement(&mut self, shared: &Shared) -> Option<&Placement> {
         let at = shared.node.placement_lsn();
         if self.placement.0 != at {
             self.placement = (at, shared.node.placement());
         }
-        self.placement.1.clone()
+        self.known_placement()
     }
 
     /// The placement as it was when the current command was checked.

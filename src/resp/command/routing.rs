@@ -2,10 +2,10 @@
 
 use emberkeep_client::slot_of;
 
-use super::{control::Control, row::Command};
+use super::{control::Control, key_spec::KeySpec, row::Command};
 use crate::{
     node::{Role, cluster::NOT_IN_COPY, replication::Advertised},
-    placement::{Owner, Placement},
+    placement::Owner,
     resp::{
         fail::{Done, Fail},
         shared::Shared,
@@ -18,13 +18,12 @@ use crate::{
 /// # Errors
 /// `MOVED` with the node that serves the keys; `CROSSSLOT`; `CLUSTERDOWN` if no node is known; `Fail::Moving` while the owner is
 /// undecided.
-pub fn check(control: &mut Control<'_>, placement: &Placement, command: &Command, args: Args<'_>) -> Done {
+pub fn check(control: &mut Control<'_>, command: &Command, args: Args<'_>) -> Done {
     let session = &mut *control.session;
-    let mut slots = command.keys.of(args).into_iter().map(slot_of);
-    let slot = match (slots.next(), &mut session.queue) {
+    let slot = match (common_slot(command, args)?, &mut session.queue) {
         (None, Some(queue)) if command.name == "exec" => queue.slot,
         (None, _) => None,
-        (Some(slot), _) if slots.any(|other| other != slot) => return Err(Fail::CROSS_SLOT),
+
         (Some(slot), Some(queue)) => match *queue.slot.get_or_insert(slot) == slot {
             true => Some(slot),
             false => return Err(Fail::CROSS_SLOT),
@@ -37,6 +36,7 @@ pub fn check(control: &mut Control<'_>, placement: &Placement, command: &Command
         let is_refused = node.is_fenced() && (command.reads_keys() || command.writes());
         return if is_refused { Err(Fail::Moving) } else { Ok(()) };
     };
+    let Some(placement) = session.known_placement() else { return Ok(()) };
     match node.owner(placement, slot) {
         Owner::Undecided => match node.refuse_detached(NOT_IN_COPY) {
             // Not CLUSTERDOWN, which clients retry.
@@ -50,6 +50,17 @@ pub fn check(control: &mut Control<'_>, placement: &Placement, command: &Command
         Owner::Own if command.group == "pubsub" => Ok(()),
         Owner::Own => Err(moved_to_primary(slot, control.shared)),
     }
+}
+
+/// The slot of all keys of a request, if it has any.
+fn common_slot(command: &Command, args: Args<'_>) -> Result<Option<u16>, Fail> {
+    // Most commands have one key, and need no list.
+    if matches!(command.keys, KeySpec::Range(1, 1, 1)) {
+        return Ok(args.get(1).map(slot_of));
+    }
+    let mut slots = command.keys.of(args).into_iter().map(slot_of);
+    let first = slots.next();
+    if slots.all(|slot| Some(slot) == first) { Ok(first) } else { Err(Fail::CROSS_SLOT) }
 }
 
 /// Refuses a command that needs the primary. Only `MOVED` makes a client of Redis Cluster look for it.

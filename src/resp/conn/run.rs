@@ -213,8 +213,8 @@ fn check(control: &mut Control<'_>, command: &Command, args: Args<'_>) -> Done {
     if control.session.listens_only() && !may_listen(command) {
         return Err(only_listens(command.name));
     }
-    if let Some(placement) = control.session.placement(control.shared) {
-        routing::check(control, &placement, command, args)?;
+    if control.session.placement(control.shared).is_some() {
+        routing::check(control, command, args)?;
     }
     if command.has(Flag::Subscribes) {
         pubsub::check_reception(control.shared, args)?;
