@@ -73,6 +73,13 @@ impl Budget {
     }
 }
 
+impl From<OwnedSemaphorePermit> for Share {
+    /// A share of another limit than a [`Budget`].
+    fn from(permit: OwnedSemaphorePermit) -> Share {
+        Share(Some(permit))
+    }
+}
+
 impl Share {
     /// Whether the message holds nothing.
     pub fn is_empty(&self) -> bool {

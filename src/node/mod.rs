@@ -142,6 +142,8 @@ pub struct Node {
     /// Held while the configuration of the data set is changed.
     configuring: Mutex<()>,
     history: Mutex<document::History>,
+    /// With the LSN of the configuration that it was read from.
+    cached_document: std::sync::Mutex<(Lsn, Arc<document::Document>)>,
     cluster: cluster::Known,
     access: Access,
     set_log_level: OnceLock<live::SetLogLevel>,
@@ -259,6 +261,7 @@ impl Node {
             deciding,
             configuring: Mutex::default(),
             history: Mutex::default(),
+            cached_document: Default::default(),
             explaining: Arc::default(),
             log_reads: Arc::new(tokio::sync::Semaphore::new(changes::READS_MAX)),
             cluster: cluster::Known::default(),

@@ -19,7 +19,7 @@ use axum::{
 };
 use bytes::Bytes;
 use tokio::{
-    sync::{OnceCell, OwnedSemaphorePermit, Semaphore},
+    sync::{OnceCell, Semaphore},
     time::Instant,
 };
 
@@ -29,6 +29,7 @@ use super::{
 };
 use crate::{
     name::header::{CONSISTENCY, FORWARDED_BY, MIN_SEQ, POSSIBLY_STALE, STALENESS_MS, TTL_MS},
+    net::budget::Share,
     node::error::Result,
 };
 
@@ -87,15 +88,6 @@ struct HotCopy {
     headers: HeaderMap,
     value: Bytes,
     asked_at: Instant,
-}
-
-/// A value that counts against [`BYTES_MAX`] until its last reply has left.
-struct Counted(Vec<u8>, #[expect(dead_code, reason = "it is only dropped")] OwnedSemaphorePermit);
-
-impl AsRef<[u8]> for Counted {
-    fn as_ref(&self) -> &[u8] {
-        &self.0
-    }
 }
 
 pub(crate) struct HotCopies {
@@ -227,8 +219,7 @@ impl HotCopies {
         let Some(permit) = len.and_then(|len| self.memory.clone().try_acquire_many_owned(len).ok()) else {
             return Ok((Response::from_parts(parts, body), None));
         };
-        let value =
-            Bytes::from_owner(Counted(read(body, LEN_MAX.into(), Kind::Read).await?.to_vec(), permit));
+        let value = Share::from(permit).hold(read(body, LEN_MAX.into(), Kind::Read).await?.to_vec());
         let copy = HotCopy { headers: parts.headers.clone(), value: value.clone(), asked_at };
         Ok((Response::from_parts(parts, value.into()), Some(copy)))
     }

@@ -241,6 +241,16 @@ impl Node {
         Document::parse(&self.engine.config().bytes)
     }
 
+    /// The document, parsed once after each change. One that cannot be read is empty here, and `access` reports it.
+    pub(in crate::node) fn cached_document(&self) -> Arc<Document> {
+        let lsn = self.engine.config_lsn();
+        let mut cached = self.cached_document.lock().unwrap_or_else(PoisonError::into_inner);
+        if cached.0 != lsn {
+            *cached = (lsn, Arc::new(self.document().unwrap_or_default()));
+        }
+        cached.1.clone()
+    }
+
     /// The slots of this primary, and since when it has served them.
     pub(crate) fn served_since(&self) -> ServedSince {
         self.history().served.clone()

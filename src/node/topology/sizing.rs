@@ -187,8 +187,7 @@ impl Node {
     }
 
     pub(crate) fn scaling(&self) -> Scaling {
-        // `access` reports a configuration that cannot be read.
-        self.document().unwrap_or_default().scaling
+        self.cached_document().scaling.clone()
     }
 
     /// Takes a step of the autoscaler on the first set, unless the map is no longer that of `epoch`.

@@ -2,7 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex, OnceLock, PoisonError, Weak},
+    sync::{Arc, OnceLock, Weak},
     time::Duration,
 };
 
@@ -13,7 +13,7 @@ pub(crate) use super::greeting::ZONE_FIELD;
 use super::recovery::{RecoveryPlan, RecoveryStep, Survivor};
 use crate::{
     node::{
-        AckBarrier, Lsn, Node, Role,
+        AckBarrier, Node, Role,
         configuration::{
             document::{StoredZones, refuse_if_fenced},
             upgrade::FORMAT_ZONES,
@@ -38,8 +38,6 @@ pub(crate) trait ZonedSet: Send + Sync {
 
 #[derive(Default)]
 pub(in crate::node) struct Known {
-    /// With the LSN of the configuration that they were read from.
-    stored: Mutex<(Lsn, Arc<StoredZones>)>,
     set: OnceLock<Weak<dyn ZonedSet>>,
     pub(super) recovery: OnceLock<RecoveryPlan>,
     restart: Notify,
@@ -63,14 +61,8 @@ impl Node {
         self.greeting.zone()
     }
 
-    pub(crate) fn stored_zones(&self) -> Arc<StoredZones> {
-        let lsn = self.engine.config_lsn();
-        let mut stored = self.zones.stored.lock().unwrap_or_else(PoisonError::into_inner);
-        if stored.0 != lsn {
-            // `access` reports a configuration that cannot be read.
-            *stored = (lsn, Arc::new(self.document().unwrap_or_default().zones));
-        }
-        stored.1.clone()
+    pub(crate) fn stored_zones(&self) -> StoredZones {
+        self.cached_document().zones.clone()
     }
 
     /// # Errors
