@@ -77,8 +77,12 @@ fn shown(given: &[sources::Given], with_origin: bool) -> String {
             continue;
         }
         let found = given.iter().find(|given| given.name == name);
-        let value = found.map(|given| given.value.clone()).or_else(|| default_of(&arg));
+        let value = found.map(|given| given.shown_value().to_owned()).or_else(|| default_of(&arg));
         let Some(value) = value else { continue };
+        // As a setting, the placeholder would become the password.
+        if name == sources::SECRET {
+            out += "# ";
+        }
         out += &line(&arg, name, &value);
         if with_origin {
             out += &found.map_or_else(|| "  # default".to_owned(), |given| format!("  # {}", given.from));

@@ -1,13 +1,16 @@
-//! The flags for scripts, notifications, job queues, and replies that clients do not read.
+//! The flags for users, scripts, notifications, job queues, and replies that clients do not read.
 
-use std::time::Duration;
+use std::{path::PathBuf, time::Duration};
 
 use clap::{Args as ClapArgs, ValueEnum};
 
 use crate::{
     config::units,
-    node::error::{Error, Result},
-    resp::{Options, are_letters},
+    node::{
+        error::{Error, Result},
+        users::hex_hash,
+    },
+    resp::{Options, UserSettings, are_letters},
 };
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -43,6 +46,13 @@ pub(super) struct RedisFlags {
     /// default names always count. Repeat the flag, or separate patterns with commas
     #[arg(long, value_name = "PATTERN", value_delimiter = ',')]
     consumer_keys: Vec<String>,
+    /// Password of the Redis user default. HTTP and gRPC then need an API key. Other users of this machine can see a flag, so
+    /// prefer EMBERKEEP_REQUIREPASS or the settings file
+    #[arg(long, value_name = "PASSWORD", allow_hyphen_values = true)]
+    requirepass: Option<String>,
+    /// ACL file of Redis, with the users of the Redis port
+    #[arg(long, value_name = "FILE")]
+    aclfile: Option<PathBuf>,
 }
 
 impl RedisFlags {
@@ -55,6 +65,15 @@ impl RedisFlags {
             unread_max: self.max_unread.unwrap_or(usual.unread_max),
             notifications: self.notify_keyspace_events.clone(),
             redeliver: self.redeliver.clone(),
+            users: UserSettings {
+                password_hash: self
+                    .requirepass
+                    .as_ref()
+                    .filter(|password| !password.is_empty())
+                    .map(|password| hex_hash(password.as_bytes())),
+                file: self.aclfile.clone(),
+                ..usual.users
+            },
             consumer_keys: [usual.consumer_keys, self.consumer_keys.clone()].concat(),
         }
     }

@@ -12,7 +12,10 @@ const SECTIONS: [(&str, &str); 9] = [
         "Memory and TTL",
         "max-memory max-resident tier-dir max-items eviction default-ttl max-age compress compress-level compress-threshold",
     ),
-    ("Security", "admin-key-file insecure-no-auth rate-limit tls-cert tls-key tls-client-ca peer-key-file"),
+    (
+        "Security",
+        "admin-key-file requirepass aclfile insecure-no-auth rate-limit tls-cert tls-key tls-client-ca peer-key-file",
+    ),
     (
         "Durability",
         "data-dir fsync memory-only fsync-interval halt-grace segment-size checkpoint-size checkpoint-interval max-replay \

@@ -42,9 +42,11 @@ use crate::{
     },
     node::{
         Node, Opening,
+        access::NEEDS_PEER_KEY,
         error::{Code, Error, Result},
         replication::Names,
         traffic::History,
+        users::DEFAULT_USER,
     },
     observe::{self, startup},
     replica_set::{
@@ -83,6 +85,14 @@ pub(super) fn run(
     peers::refuse_itself(&settings.peers, &listener)?;
     let key = peers::key(&settings.peers)?;
     let operator_key = settings.access.operator_key()?;
+    let users = more.resp.users.read()?;
+    let has_peers = !settings.peers.members.is_empty() || settings.peers.join.is_some();
+    if has_peers
+        && key.is_none()
+        && users.as_ref().and_then(|users| users.get(DEFAULT_USER)).is_some_and(|user| !user.is_open())
+    {
+        return Err(Error::invalid(NEEDS_PEER_KEY).into());
+    }
     let tls = settings.tls.as_ref().map(load_tls).transpose()?;
     let no_threads = |e| Error::new(Code::Io, format!("cannot start threads: {e}"));
     // Waits for signals. The ports have threads of their own.
@@ -144,6 +154,7 @@ pub(super) fn run(
     }
     node.protect(operator_key.as_deref(), settings.access.insecure_no_auth);
     node.set_rate_limit(settings.access.rate_limit);
+    node.set_protected_mode(more.is_protected);
     if operator_key.is_some() && node.role() == Role::Primary {
         node.mark_protected()?;
     }
@@ -216,6 +227,8 @@ pub(super) fn run(
     });
     let others = http::Others { members, cluster: cluster.transpose().map_err(no_threads)? };
     others.cluster.iter().for_each(|cluster| cluster.start_autoscaler(more.autoscale.clone()));
+    node.configure_users(users, key.is_some())?;
+    runtime.spawn(node.clone().store_configured_users().boxed());
     drop(stop(recovering));
     let fsync = settings.engine.fsync;
     let signals = runtime.block_on(async { Signals::new() }).map_err(no_threads)?;

@@ -1,7 +1,7 @@
 //! The flags of `serve`, and how they become settings.
 
 use std::{
-    net::{IpAddr, SocketAddr},
+    net::{IpAddr, Ipv4Addr, SocketAddr},
     path::PathBuf,
     time::Duration,
 };
@@ -360,6 +360,8 @@ pub(super) struct MoreSettings {
     pub resp: resp::Options,
     pub tier: Option<TierSettings>,
     pub autoscale: Autoscale,
+    /// Clients on other machines always need a password or a key.
+    pub is_protected: bool,
 }
 
 impl ServeFlags {
@@ -367,8 +369,14 @@ impl ServeFlags {
     pub(super) fn into_all_settings(self) -> Result<(ServerSettings, MoreSettings)> {
         let (more, tier) = (self.more_settings(), self.tier.clone());
         let settings = self.into_settings()?;
+        more.resp.users.read()?;
         let tier = tier.settings(&settings.engine).map_err(by_flag)?;
         Ok((settings, MoreSettings { tier, ..more }))
+    }
+
+    /// A password can be removed while the server runs, which must not open it to the network.
+    fn is_protected(&self) -> bool {
+        self.redis.options().users != resp::UserSettings::default() && !self.access.insecure_no_auth
     }
 
     fn more_settings(&self) -> MoreSettings {
@@ -392,6 +400,7 @@ impl ServeFlags {
             has_eviction: self.limits.eviction.is_some(),
             resp: self.redis.options(),
             tier: None,
+            is_protected: self.is_protected(),
             autoscale: self.autoscale.settings(),
         }
     }
@@ -400,6 +409,7 @@ impl ServeFlags {
     fn into_settings(self) -> Result<ServerSettings> {
         let mut settings = ServerSettings::default();
         let has_data_dir = self.data_dir.is_some();
+        let is_protected = self.is_protected();
         let bind = self.bind.unwrap_or(settings.listen.ip());
         settings.listen = SocketAddr::new(bind, self.port.unwrap_or(settings.listen.port()));
         settings.access = self.access.into_settings();
@@ -483,7 +493,9 @@ impl ServeFlags {
             advertise,
             advertise_resp,
         };
-        settings.validate().map_err(by_flag)?;
+        settings
+            .validate_for(if is_protected { Ipv4Addr::LOCALHOST.into() } else { bind })
+            .map_err(by_flag)?;
         Ok(settings)
     }
 }

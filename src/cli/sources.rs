@@ -23,6 +23,8 @@ const OTHER_NAMES: [(&str, &str); 2] = [("CACHE_PORT", "port"), ("CACHE_PEERS", 
 const ALIASES: [(&str, &str); 2] = [("max-size-bytes", "max-memory"), ("capacity", "max-items")];
 /// The most characters of a line, or of a value, that an error repeats.
 const SHOWN_MAX: usize = 200;
+/// The setting whose value is never shown.
+pub(super) const SECRET: &str = "requirepass";
 /// Settings of Redis, by which its file is recognised.
 const OF_REDIS: [&str; 9] = [
     "maxmemory",
@@ -46,6 +48,13 @@ pub(super) struct Given {
     pub(super) from: Source,
     /// The file names it more than once. The last one counts.
     pub(super) is_repeated: bool,
+}
+
+impl Given {
+    /// Without a password.
+    pub(super) fn shown_value(&self) -> &str {
+        if self.name == SECRET { "(redacted)" } else { &self.value }
+    }
 }
 
 /// Where a setting was given.
@@ -117,8 +126,8 @@ pub(super) fn given(
 /// A message for each setting that the file names twice.
 pub(super) fn repeated(given: &[Given]) -> impl Iterator<Item = String> {
     let repeated = given.iter().filter(|given| given.is_repeated);
-    repeated.map(|Given { name, value, from, .. }| {
-        format!("{from}: {name} is set more than once, and {value:?} counts")
+    repeated.map(|given| {
+        format!("{}: {} is set more than once, and {:?} counts", given.from, given.name, given.shown_value())
     })
 }
 

@@ -41,6 +41,7 @@ use crate::{
         cluster::LEFT,
         error::{Code, Error, Result},
         replication::Advertised,
+        upgrade::FORMAT_MAX,
     },
     placement::{FIRST, Placement, Slots},
     replica_set::members::Members,
@@ -79,6 +80,7 @@ pub fn start(
     let mut cluster = Cluster::new(links, hints, node.clone(), members, runtime.handle().clone());
     cluster.replace_after = replace_after;
     let cluster = Arc::new(cluster);
+    node.forward_users_by(Arc::<Cluster>::downgrade(&cluster));
     let (node, driven) = (node.clone(), cluster.clone());
     runtime.spawn(gossip(cluster.clone(), said).boxed());
     let run = move || node.run_thread(|| runtime.block_on(drive(driven, join).boxed_local()));
@@ -194,7 +196,11 @@ impl Cluster {
                 .await
             {
                 Ok((Reply::Inheritance(inheritance), _)) => {
-                    node.inherit(inheritance, node.zone().is_some() || !common.scaling.is_empty()).await?
+                    node.inherit(
+                        inheritance,
+                        node.zone().is_some() || !common.scaling.is_empty() || !common.users.is_empty(),
+                    )
+                    .await?
                 }
                 Err(error) if !error.detail().contains(MALFORMED) => return Err(error),
                 _ => tracing::warn!(
@@ -235,6 +241,7 @@ impl Cluster {
             asked: asked.clone(),
             max_key: settings.max_key_bytes as u64,
             max_value: settings.max_value_bytes as u64,
+            format_max: FORMAT_MAX,
         })
     }
 

@@ -36,6 +36,7 @@ use crate::{
         error::{Code, Error, Result},
         replication::{Advertised, show_id},
         run_blocking,
+        upgrade::{FORMAT_ZONES, too_new},
     },
     placement::{FIRST, Map, Placement, Set},
     replica_set::{
@@ -241,7 +242,10 @@ impl Cluster {
                 return Ok(Reply::Ask(placement.map.nodes(FIRST).to_vec()));
             }
             match request {
-                Request::Join { data_set, nodes, asked, max_key, max_value } => {
+                Request::Join { data_set, nodes, asked, max_key, max_value, format_max } => {
+                    if self.node.has_stored_users() && format_max < FORMAT_ZONES {
+                        return Err(Error::invalid(too_new(FORMAT_ZONES)));
+                    }
                     let nodes = nodes.iter().filter_map(|node| node.seen_from(host)).collect();
                     self.check_limits(max_key, max_value)?;
                     self.join(&data_set, nodes, &asked).await
@@ -272,6 +276,9 @@ impl Cluster {
                 Request::Freeze(id) => self.freeze(id).await,
                 Request::SyncRemote => {
                     Ok(Reply::Synced(self.sync_own_remote().await.map_err(|error| error.detail().to_owned())))
+                }
+                Request::Users(next) => {
+                    Ok(Reply::Users(self.store_users(next).await.map_err(|error| error.detail().to_owned())))
                 }
                 Request::Inherit => self.node.inheritance().map(Reply::Inheritance),
                 Request::Spare => Ok(Reply::Spare(self.give_spare(None).await)),

@@ -9,7 +9,7 @@ use emberkeep_client::Address;
 use emberkeep_storage::UnixMillis;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-use crate::node::{Inheritance, cluster::Common, replication::Advertised};
+use crate::node::{Inheritance, cluster::Common, replication::Advertised, users::Users};
 
 /// The protocol is the same as within a replica set.
 pub use crate::replica_set::message::PROTOCOL;
@@ -50,7 +50,16 @@ impl Named {
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Request {
     /// Asks the first set to let this one join. `asked` is the address at which the caller reaches the cluster.
-    Join { data_set: String, nodes: Vec<Named>, asked: Address, max_key: u64, max_value: u64 },
+    Join {
+        data_set: String,
+        nodes: Vec<Named>,
+        asked: Address,
+        max_key: u64,
+        max_value: u64,
+        /// Releases up to 23ada547 omit it.
+        #[serde(default)]
+        format_max: u16,
+    },
     /// Reports the nodes of a set to the first one, and asks for a map that is newer than `epoch`.
     Report {
         number: u16,
@@ -83,6 +92,8 @@ pub(super) enum Request {
     SpareIn(String),
     /// Asks the old set of a move to wait for its zones without votes. Sent only if there are any.
     SyncRemote,
+    /// Asks the first set to store these users.
+    Users(Users),
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -102,6 +113,8 @@ pub(super) enum Reply {
     /// The set has that format, or why not.
     Upgraded(Result<(), String>),
     Inheritance(Inheritance),
+    /// The users that are stored now, or why the change has failed.
+    Users(Result<Users, String>),
     /// Its zones without votes, or why they are not up to date.
     Synced(Result<BTreeSet<String>, String>),
     /// This node cannot answer. Ask these instead.

@@ -13,6 +13,7 @@
 //! | `slot_import` | takes over the slots of a move |
 //! | `hints`, `gossip` | which nodes answer, and their load |
 //! | `survey` | whether the other sets work |
+//! | `users` | forwards changes of users |
 //! | `spares` | replaces a dead node with one that waits |
 //! | `zones`, `recovery` | the operator's commands for zones, and for the loss of one |
 //!
@@ -36,6 +37,7 @@ mod survey;
 #[cfg(test)]
 mod tests;
 mod upgrade;
+mod users;
 mod zones;
 
 pub use self::{driver::start, handlers::Cluster, hints::Hint, message::PROTOCOL};

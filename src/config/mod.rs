@@ -7,7 +7,12 @@ pub mod log;
 pub mod memory;
 pub mod units;
 
-use std::{net::SocketAddr, path::PathBuf, thread, time::Duration};
+use std::{
+    net::{IpAddr, SocketAddr},
+    path::PathBuf,
+    thread,
+    time::Duration,
+};
 
 use emberkeep_client::Address;
 use emberkeep_storage::{Fsync, Settings};
@@ -256,13 +261,18 @@ impl ServerSettings {
     /// # Errors
     /// `InvalidArgument`, with the valid values.
     pub fn validate(&self) -> Result<()> {
+        self.validate_for(self.listen.ip())
+    }
+
+    /// As [`validate`](Self::validate), if clients without a password could come through this address.
+    pub(crate) fn validate_for(&self, bind: IpAddr) -> Result<()> {
         let has_key = self.access.operator_key()?.is_some();
-        if !self.listen.ip().is_loopback() && !self.access.insecure_no_auth && !has_key {
+        if !bind.is_loopback() && !self.access.insecure_no_auth && !has_key {
             return Err(Error::invalid(format!(
                 "other machines could read and write the cache without a key; set one with --admin-key-file \
                  or {}, or use --bind 127.0.0.1, or --insecure-no-auth if the network is trusted, bind={}",
                 name::ENV_ADMIN_KEY,
-                self.listen.ip()
+                bind
             )));
         }
         if self.access.insecure_no_auth && has_key {

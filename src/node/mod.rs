@@ -90,7 +90,7 @@ pub use self::{
     topology::{cluster, greeting::Greeting, role},
 };
 pub(crate) use self::{
-    configuration::{functions, inheritance::Inheritance, policy::Policy, set_settings, upgrade},
+    configuration::{functions, inheritance::Inheritance, policy::Policy, set_settings, upgrade, users},
     entries::{store, transaction},
     events::messages,
     status::{finding, set_state, verdict},

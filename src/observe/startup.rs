@@ -105,6 +105,9 @@ pub(crate) fn block_with(
     }
     let access = match (node.requires_key(), node.has_keys()) {
         (false, _) => "clients need no key",
+        (true, false) if !node.has_closing_key() => {
+            "the Redis port has users; HTTP and gRPC are closed until there is an API key (--admin-key-file)"
+        }
         (true, true) => "clients need a key",
         (true, false) => {
             "clients need a key, but none exists, because this data had an operator's key: start with \

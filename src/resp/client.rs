@@ -11,7 +11,7 @@ use std::{
 
 use tokio::sync::Notify;
 
-use crate::node::access::Grant;
+use super::acl::rules::Permissions;
 
 /// A connection, as others see it.
 #[derive(Debug)]
@@ -50,8 +50,8 @@ pub struct About {
     pub is_resp3: bool,
     pub no_touch: bool,
     pub reads_replica: bool,
-    /// The rights of the client's API key.
-    pub grant: Option<Arc<Grant>>,
+    /// `None`: it has to log in.
+    pub permissions: Option<Arc<Permissions>>,
     /// `CLIENT NO-EVICT`: if unread replies take too much memory, other clients are disconnected first.
     pub no_evict: bool,
 }
@@ -69,9 +69,9 @@ pub enum Blocking {
 }
 
 impl About {
-    /// The name of its key.
+    /// The name of its user or API key.
     pub fn user(&self) -> &str {
-        self.grant.as_ref().map_or("default", |grant| &grant.name)
+        self.permissions.as_ref().map_or("default", |permissions| &permissions.name)
     }
 
     /// Whether it has subscribed to anything.
@@ -100,6 +100,43 @@ impl Client {
     /// Locks until the guard is dropped, so call it only once per expression.
     pub fn about(&self) -> MutexGuard<'_, About> {
         self.about.lock().expect("nothing panics under this lock")
+    }
+
+    /// Its line in `CLIENT LIST`. `now`: the uptime.
+    pub fn line(&self, now: Duration) -> String {
+        let about = self.about().clone();
+        let letters = [
+            (about.monitors, 'O'),
+            (about.listens(), 'P'),
+            (about.queued.is_some(), 'x'),
+            (about.blocking != Blocking::No, 'b'),
+            (about.reads_replica, 'r'),
+            (about.no_evict, 'e'),
+            (about.no_touch, 'T'),
+        ];
+        let flags: String =
+            letters.into_iter().filter_map(|(is_set, letter)| is_set.then_some(letter)).collect();
+        format!(
+            "id={} addr={} laddr={} name={} age={} idle={} flags={} db={} sub={} psub={} multi={} watch={} \
+             cmd={} user={} resp={} lib-name={} lib-ver={}\n",
+            self.id,
+            self.peer,
+            self.local,
+            about.name,
+            now.saturating_sub(self.connected).as_secs(),
+            now.saturating_sub(about.last_used).as_secs(),
+            if flags.is_empty() { "N" } else { &flags },
+            about.database,
+            about.channels,
+            about.patterns,
+            about.queued.map_or(-1, |queued| queued as i64),
+            about.watched,
+            about.command,
+            about.user(),
+            if about.is_resp3 { 3 } else { 2 },
+            about.lib_name,
+            about.lib_version,
+        )
     }
 
     /// Makes the connection end soon.

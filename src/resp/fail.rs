@@ -80,6 +80,11 @@ impl Fail {
         Fail::Text(Cow::Borrowed(text))
     }
 
+    /// An error with the code `ERR`.
+    pub fn error(what: impl fmt::Display) -> Fail {
+        Fail::Text(format!("ERR {what}").into())
+    }
+
     /// Whether the command has done nothing, and runs again after a wait.
     pub fn is_retried(&self) -> bool {
         matches!(
@@ -122,6 +127,19 @@ impl Fail {
     pub fn expire_time(name: &str) -> Fail {
         Fail::Text(format!("ERR invalid expire time in '{name}' command").into())
     }
+}
+
+/// The beginning of a client's word, for a message. Control characters and invalid UTF-8 are escaped.
+pub fn quoted(word: &[u8]) -> String {
+    let mut text = String::new();
+    for chunk in word[..word.len().min(128)].utf8_chunks() {
+        chunk
+            .valid()
+            .chars()
+            .for_each(|c| if c.is_control() { text.extend(c.escape_default()) } else { text.push(c) });
+        text.extend(chunk.invalid().escape_ascii().map(char::from));
+    }
+    text
 }
 
 /// The error reply.

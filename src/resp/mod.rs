@@ -7,6 +7,7 @@
 //! |---|---|
 //! | `wire` | requests and replies as bytes |
 //! | `events` | messages, notifications and logs about the commands of other clients |
+//! | `acl` | the rules of users and API keys |
 //! | `lua` | the sandbox for scripts |
 //! | `command` | the table of commands, and what each does; **a new command goes here** |
 //! | `conn` | connections: reading, running in order; `conn/outbox` decides when a reply may leave |
@@ -16,6 +17,7 @@
 //!
 //! `COMPAT.md` lists what is supported.
 
+mod acl;
 mod client;
 mod command;
 #[cfg(test)]
@@ -43,6 +45,6 @@ pub use self::{
 pub(crate) use self::{
     conn::{serve_sentinel, serve_with},
     events::notifications::are_letters,
-    options::Options,
+    options::{Options, UserSettings},
 };
 pub use crate::compat::resp::*;

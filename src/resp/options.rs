@@ -1,9 +1,9 @@
 //! The settings of this port that [`RespSettings`](crate::config::RespSettings) lacks: programs of earlier releases name all its
 //! fields.
 
-use std::time::Duration;
+use std::{path::PathBuf, time::Duration};
 
-use crate::node::traffic::unread::UNREAD_MAX;
+use crate::node::{traffic::unread::UNREAD_MAX, users::UserMap};
 
 /// Where the workers of Celery and of BullMQ keep their own records.
 const CONSUMER_KEYS: [&str; 5] = ["unacked*", "_kombu.*", "bull:*:lock", "bull:*:stalled*", "bull:*:meta"];
@@ -22,6 +22,19 @@ pub(crate) struct Options {
     pub redeliver: Vec<String>,
     /// Patterns of the keys whose writes may use the reserve of consumers.
     pub consumer_keys: Vec<String>,
+    pub users: UserSettings,
+}
+
+/// The settings that define users.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct UserSettings {
+    /// Of `requirepass`.
+    pub password_hash: Option<String>,
+    pub file: Option<PathBuf>,
+    /// The `user` lines of a configuration file of Redis.
+    pub inline: UserMap,
+    /// `acl-pubsub-default allchannels`.
+    pub has_channels: bool,
 }
 
 impl Default for Options {
@@ -33,6 +46,7 @@ impl Default for Options {
             unread_max: UNREAD_MAX,
             notifications: None,
             redeliver: Vec::new(),
+            users: UserSettings::default(),
             consumer_keys: CONSUMER_KEYS.map(str::to_owned).into(),
         }
     }

@@ -1,13 +1,19 @@
 //! The state of one client: its database, queued commands, watched keys and subscriptions.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeSet, VecDeque},
+    sync::Arc,
+    time::Duration,
+};
 
 use super::{
+    acl::{log::Refusal, rules::Permissions},
     client::{About, Blocking, Client},
     events::{
         hub::{Inbox, Kind, Mailbox},
         tracking::Mode,
     },
+    fail::Fail,
     redelivery::Ticket,
     shared::Shared,
     wire::{reply::Proto, request::OwnedArgs},
@@ -25,12 +31,16 @@ pub const QUEUE_BYTES_MAX: usize = 64 << 20;
 #[derive(Debug)]
 pub struct Session {
     pub client: Arc<Client>,
-    /// The permissions of its key. `None`: the client must authenticate first.
+    /// `None`: the client must authenticate first.
     pub pass: Option<Pass>,
+    /// Those of the pass.
+    pub permissions: Arc<Permissions>,
     pub proto: Proto,
     pub namespace: u16,
     pub queue: Option<Queue>,
     pub watched: Option<Watched>,
+    /// The rest of the reply to `EXEC`. It is written step by step, because some commands wait.
+    pub rest_of_exec: VecDeque<Executed>,
     pub blocking: Blocking,
     /// While it waits for streams: the id after which each is read.
     pub waits_after: Vec<StreamId>,
@@ -137,6 +147,15 @@ impl Queue {
     }
 }
 
+/// A queued command, after the commands on keys have run.
+#[derive(Debug)]
+pub enum Executed {
+    Replied(Vec<u8>),
+    Failed(Fail),
+    /// It is on the server, and has yet to run.
+    Due(OwnedArgs),
+}
+
 /// Keys that must not change before the next `EXEC`.
 #[derive(Debug)]
 pub struct Watched {
@@ -151,10 +170,12 @@ impl Session {
         Session {
             client,
             pass: None,
+            permissions: Arc::default(),
             proto: Proto::Two,
             namespace: 0,
             queue: None,
             watched: None,
+            rest_of_exec: VecDeque::new(),
             blocking: Blocking::No,
             waits_after: Vec::new(),
             overtakes: false,
@@ -180,14 +201,49 @@ impl Session {
         }
     }
 
-    /// Whether the client has access, which ends when its key is revoked. Updates its permissions.
+    /// Whether the client has access, which ends when its key is revoked or its user is deleted. Updates its permissions.
+    #[inline]
     pub fn has_pass(&mut self, shared: &Shared) -> bool {
-        let node = &shared.node;
-        if !self.pass.as_ref().is_some_and(|pass| node.is_current(pass)) {
-            let renewed = self.pass.as_ref().and_then(|pass| node.renewed(pass));
-            self.pass = renewed.or_else(|| node.pass(None, self.client.peer.ip()).ok());
+        if !self.pass.as_ref().is_some_and(|pass| shared.node.is_current(pass)) {
+            self.renew_pass(shared);
         }
         self.pass.is_some()
+    }
+
+    fn renew_pass(&mut self, shared: &Shared) {
+        let (node, before) = (&shared.node, self.permissions.clone());
+        let renewed = self.pass.as_ref().and_then(|pass| node.renewed(pass));
+        let is_deleted = renewed.is_none()
+            && self.pass.as_ref().is_some_and(|pass| pass.has_key() && pass.user().is_some());
+        let may_be_default = renewed.is_none() && !is_deleted && !self.client.is_killed();
+        self.set_pass(if may_be_default { node.default_pass(self.client.peer.ip()) } else { renewed });
+        if is_deleted || self.permissions != before && !self.may_keep_listening() {
+            self.set_pass(None);
+            self.client.kill();
+        }
+    }
+
+    /// Whether new permissions cover the messages that the client has asked for.
+    fn may_keep_listening(&self) -> bool {
+        let has = |name: &Vec<u8>, is_pattern| {
+            self.permissions.selectors.iter().any(|selector| selector.has_channel(name, is_pattern))
+        };
+        !self.monitors
+            && self.tracked.is_none()
+            && self.channels.iter().chain(&self.shards).all(|name| has(name, false))
+            && self.patterns.iter().all(|name| has(name, true))
+    }
+
+    pub fn set_pass(&mut self, pass: Option<Pass>) {
+        let permissions = pass.as_ref().map(|pass| Arc::new(Permissions::of(pass)));
+        self.client.about().permissions.clone_from(&permissions);
+        (self.pass, self.permissions) = (pass, permissions.unwrap_or_default());
+    }
+
+    /// Adds an entry to `ACL LOG`.
+    pub fn log_refusal(&self, shared: &Shared, command: &'static str, refusal: Refusal) {
+        self.show(command);
+        shared.acl_log.add(refusal, self.client.line(shared.node.uptime()), shared.node.now());
     }
 
     /// The place of this node in its cluster, if there is one.
@@ -277,10 +333,7 @@ impl Session {
         about.monitors = self.monitors;
         about.no_touch = self.no_touch;
         about.reads_replica = self.reads_replica;
-        let grant = self.pass.as_ref().map(Pass::grant);
-        if about.grant.as_ref().map(Arc::as_ptr) != grant.map(Arc::as_ptr) {
-            about.grant = grant.cloned();
-        }
+
         about.is_resp3 = self.proto == Proto::Three;
     }
 }

@@ -11,6 +11,7 @@ use std::{
 };
 
 use super::{
+    acl::log::AclLog,
     client::Client,
     events::{
         changes::Changes, hub::Hub, latency::Latency, refusals::Refusals, sentinel::Followers,
@@ -52,6 +53,7 @@ pub struct Shared {
     pub changes: Arc<Changes>,
     pub redelivery: Arc<Redelivery>,
     pub latency: Latency,
+    pub acl_log: AclLog,
     pub counters: Arc<Counters>,
     /// Clients that wait for elements.
     pub blocked: Arc<AtomicU64>,
@@ -100,6 +102,7 @@ impl Shared {
             followers: Default::default(),
             refusals: Refusals::default(),
             latency: Latency::default(),
+            acl_log: AclLog::default(),
             counters,
             blocked: Arc::default(),
             turn_ended: Arc::default(),
@@ -185,6 +188,17 @@ impl Shared {
     pub fn disconnect(&self, client: &Client) {
         self.lock().remove(&client.id);
         self.counters.connected.fetch_sub(1, Ordering::Relaxed);
+    }
+
+    /// Closes the connections of users that no longer exist. Those on other nodes, and this `own` one, close at their next event.
+    pub fn disconnect_deleted_users(&self, own: u64) {
+        let users = self.node.users();
+        for client in self.clients().iter().filter(|client| client.id != own) {
+            let permissions = client.about().permissions.clone();
+            if permissions.is_some_and(|of| of.api_key.is_none() && !users.contains_key(&of.name)) {
+                client.kill();
+            }
+        }
     }
 
     /// All connections, the oldest first.

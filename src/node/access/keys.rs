@@ -96,6 +96,9 @@ impl Node {
     /// `InvalidArgument`, with the rule that is broken; `ReadOnly` on a replica; the errors of a write.
     pub fn add_key(&self, key: NewKey, by: &str) -> Result<(String, AckBarrier)> {
         check(&key)?;
+        if self.user(&key.name).is_some() {
+            return Err(Error::invalid(format!("a user of the Redis port has this name, name={}", key.name)));
+        }
         let (random, secret) = (nonce(), nonce());
         let id = &random[..ID_LEN];
         let secret = format!("{BEGIN}{id}_{secret}");

@@ -7,17 +7,21 @@
 //! As soon as there is any key, every client needs one. While there is none, every client has all rights. A server that other
 //! machines can reach does not start like that (`config`).
 //!
+//! The Redis port also has *users* with passwords (`login`). Once its user `default` is restricted, the other ports need a key.
+//!
 //! A connection caches its [`Pass`]. One atomic load checks that it is still valid, so a revoked key is refused from the next
 //! request on.
 
 mod keys;
+mod login;
 mod throttle;
+mod user_changes;
 
 use std::{
     collections::HashMap,
     net::IpAddr,
     sync::{
-        Arc, Mutex, OnceLock, PoisonError,
+        Arc, Mutex, OnceLock, PoisonError, Weak,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
@@ -26,14 +30,16 @@ use std::{
 use sha2::{Digest as _, Sha256};
 
 pub use self::keys::{KeyInfo, NewKey};
-use self::throttle::Throttle;
+pub(crate) use self::user_changes::{ForwardUsers, NEEDS_PEER_KEY};
+use self::{throttle::Throttle, user_changes::Configured};
 use super::{
     Key, Lsn, Node,
     configuration::document::Document,
     error::{Code, Error, Result},
+    users::{DEFAULT_USER, User, Users},
 };
 
-/// How many wrong operator's keys one address may send in a burst. After that, one per second.
+/// How many wrong operator's keys, or passwords of one user, an address may send in a burst. After that, one per second.
 const WRONG_MAX: u32 = 20;
 /// Minimum length of the operator's key. A shorter one could be guessed.
 const OPERATOR_KEY_MIN: usize = 16;
@@ -158,12 +164,15 @@ pub struct Pass {
     at: Lsn,
     /// It belongs to an admin, so it permits everything.
     is_unlimited: bool,
+    user: Option<Arc<User>>,
+    /// The client needed no password, but this node may not have had the users yet.
+    is_provisional: bool,
 }
 
 impl Pass {
     fn new(grant: Arc<Grant>, id: Option<Arc<str>>, at: Lsn) -> Pass {
         let is_unlimited = grant.right == Right::Admin && !grant.is_limited();
-        Pass { grant, id, at, is_unlimited }
+        Pass { grant, id, at, is_unlimited, user: None, is_provisional: false }
     }
 
     /// What the client may do.
@@ -183,14 +192,24 @@ pub(super) struct Access {
     rules: OnceLock<Rules>,
     /// The keys of the data set, as parsed at the last lookup.
     table: Mutex<Arc<Table>>,
-    /// Wrong keys, by address.
-    wrong: Throttle<IpAddr>,
+    /// Wrong keys and passwords.
+    wrong: Throttle<Guesser>,
+    configured: Mutex<Option<Configured>>,
+    /// Why they are not stored.
+    unstored: Mutex<String>,
+    forward: OnceLock<Weak<dyn ForwardUsers>>,
+    has_peer_key: AtomicBool,
+    /// Protected mode: clients on other machines need a password or a key.
+    is_local_only: AtomicBool,
     limits_rate: AtomicBool,
     /// Requests, by the id of a key, or by address.
     rate: Throttle<Who>,
     everybody: Arc<Grant>,
     operator: Arc<Grant>,
 }
+
+/// An address, and on the Redis port the hash of a user's name.
+type Guesser = (IpAddr, Option<[u8; 32]>);
 
 /// The client whose requests are counted together.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -211,6 +230,7 @@ struct Table {
     keys: HashMap<Arc<str>, ([u8; 32], Arc<Grant>)>,
     /// Keys are needed although there is none: they cannot be read, or the primary has an operator's key.
     is_closed: bool,
+    users: Users,
 }
 
 impl Default for Access {
@@ -223,6 +243,11 @@ impl Default for Access {
             rules: OnceLock::new(),
             table: Mutex::default(),
             wrong: Throttle::new(1, WRONG_MAX),
+            configured: Mutex::default(),
+            unstored: Mutex::default(),
+            forward: OnceLock::new(),
+            has_peer_key: AtomicBool::new(false),
+            is_local_only: AtomicBool::new(false),
             limits_rate: AtomicBool::new(false),
             rate: Throttle::new(1, 1),
             everybody: all("default"),
@@ -234,6 +259,10 @@ impl Default for Access {
 impl Access {
     fn rules(&self) -> &Rules {
         self.rules.get_or_init(Rules::default)
+    }
+
+    fn is_stranger(&self, from: IpAddr) -> bool {
+        self.is_local_only.load(Ordering::Relaxed) && !from.to_canonical().is_loopback()
     }
 }
 
@@ -264,8 +293,22 @@ impl Node {
         assert!(self.access.rules.set(rules).is_ok(), "this is decided before the first request");
     }
 
-    /// Whether clients need a key.
+    /// In protected mode, clients on other machines are never served without a password or a key.
+    pub(crate) fn set_protected_mode(&self, is_on: bool) {
+        self.access.is_local_only.store(is_on, Ordering::Relaxed);
+    }
+
+    pub(crate) fn protected_mode(&self) -> bool {
+        self.access.is_local_only.load(Ordering::Relaxed)
+    }
+
+    /// Whether clients need a key. On the Redis port a user's password may do instead.
     pub fn requires_key(&self) -> bool {
+        self.has_closing_key() || self.keys().users.restricts_default()
+    }
+
+    /// Whether a key closes all ports.
+    pub(crate) fn has_closing_key(&self) -> bool {
         let rules = self.access.rules();
         !rules.is_open && (rules.operator.is_some() || self.keys().needs_keys())
     }
@@ -291,8 +334,10 @@ impl Node {
     /// `Recovering` for an unknown key on a replica, or in a joining set, that may not have received it yet.
     pub fn pass(&self, secret: Option<&[u8]>, from: IpAddr) -> Result<Pass> {
         let access = &self.access;
-        if !self.requires_key() {
-            return Ok(Pass::new(access.everybody.clone(), None, self.engine.config_lsn()));
+        // First, so that a change in between is noticed at the next request.
+        let at = self.engine.config_lsn();
+        if !self.requires_key() && !access.is_stranger(from) {
+            return Ok(Pass::new(access.everybody.clone(), None, at));
         }
         let Some(secret) = secret else {
             let what = "this server requires an API key: send `Authorization: Bearer KEY` over HTTP, or AUTH on the Redis port";
@@ -315,19 +360,26 @@ impl Node {
                 false => refused(),
             });
         }
-        let now = self.monotonic();
-        access.wrong.check(&from, now).map_err(|wait| {
-            let what =
-                format!("too many wrong keys from this address, try again in {} ms", wait.as_millis() + 1);
-            Error::new(Code::RateLimited, what)
-        })?;
-        // The time that it takes to compare hashes reveals nothing about the key.
-        if access.rules().operator == Some(hash(secret)) {
-            return Ok(Pass::new(access.operator.clone(), Some(OPERATOR.into()), table.at));
+        self.check_guesses(&(from, None))?;
+        if let Some(pass) = self.operator_pass(secret, &table) {
+            return Ok(pass);
         }
-        access.wrong.take(from, now);
+        access.wrong.take((from, None), self.monotonic());
         tracing::warn!(%from, "a client has sent a wrong operator's key");
         Err(refused())
+    }
+
+    fn check_guesses(&self, guesser: &Guesser) -> Result<()> {
+        self.access.wrong.check(guesser, self.monotonic()).map_err(|wait| {
+            let what = "too many wrong keys or passwords from this address";
+            Error::new(Code::RateLimited, format!("{what}, try again in {} ms", wait.as_millis() + 1))
+        })
+    }
+
+    fn operator_pass(&self, secret: &[u8], table: &Table) -> Option<Pass> {
+        // The time that it takes to compare hashes reveals nothing about the key.
+        (self.access.rules().operator == Some(hash(secret)))
+            .then(|| Pass::new(self.access.operator.clone(), Some(OPERATOR.into()), table.at))
     }
 
     /// Whether requests with this pass need no further checks: it permits everything, and no rate limit is set.
@@ -345,6 +397,9 @@ impl Node {
     /// Checks a pass again after a change of the configuration. `None` if it is no longer valid.
     pub fn renewed(&self, pass: &Pass) -> Option<Pass> {
         let table = self.keys();
+        if let Some(user) = &pass.user {
+            return self.renewed_user(pass, user, &table);
+        }
         let grant = match &pass.id {
             None if self.requires_key() => return None,
             None => &pass.grant,
@@ -358,7 +413,7 @@ impl Node {
     fn keys(&self) -> Arc<Table> {
         let mut current = self.access.table.lock().unwrap_or_else(PoisonError::into_inner);
         if current.at != self.engine.config_lsn() {
-            *current = Arc::new(Table::of(&self.engine.config()));
+            *current = Arc::new(Table::of(self));
         }
         current.clone()
     }
@@ -405,17 +460,25 @@ impl Table {
         (*stored == hash(secret)).then(|| Pass::new(grant.clone(), Some(id.clone()), self.at))
     }
 
-    fn of(config: &emberkeep_storage::Config) -> Table {
+    fn of(node: &Node) -> Table {
+        let config = node.engine.config();
         let at = config.lsn;
         match Document::parse(&config.bytes) {
             Ok(document) => {
                 let keys =
                     document.keys.iter().filter_map(|key| Some((key.id.as_str().into(), keys::grant(key)?)));
-                Table { at, keys: keys.collect(), is_closed: document.is_protected }
+                Table {
+                    at,
+                    keys: keys.collect(),
+                    is_closed: document.is_protected,
+                    users: node.with_configured(document.users),
+                }
             }
             Err(error) => {
                 tracing::error!("no key of the data set is accepted: {}", error.detail());
-                Table { at, keys: HashMap::new(), is_closed: true }
+                // Not even `--insecure-no-auth` opens data whose passwords cannot be read.
+                let all = [(DEFAULT_USER.to_owned(), User::default())].into();
+                Table { at, keys: HashMap::new(), is_closed: true, users: Users { all, ..Users::default() } }
             }
         }
     }

@@ -16,6 +16,7 @@ use super::{
     policy::Policy,
     set_settings::{Chosen, Stored, is_nearly},
     upgrade::{FORMAT_COLLECTIONS, FORMAT_ZONES},
+    users::Users,
 };
 use crate::{
     node::{
@@ -61,6 +62,9 @@ pub(in crate::node) struct Document {
     /// Only in format version 3.
     #[serde(default, skip_serializing_if = "Scaling::is_empty")]
     pub scaling: Scaling,
+    /// Only in format version 3.
+    #[serde(default, skip_serializing_if = "Users::is_empty")]
+    pub users: Users,
 }
 
 /// The zones of a replica set.
@@ -130,7 +134,7 @@ impl Document {
     }
 
     fn format_needed(&self) -> u16 {
-        if !self.zones.is_empty() || !self.scaling.is_empty() {
+        if !self.zones.is_empty() || !self.scaling.is_empty() || !self.users.is_empty() {
             FORMAT_ZONES
         } else if self.functions.is_some() || !self.clock_lag.is_zero() {
             FORMAT_COLLECTIONS

@@ -7,3 +7,4 @@ pub mod live;
 pub(super) mod policy;
 pub(crate) mod set_settings;
 pub(crate) mod upgrade;
+pub(crate) mod users;

@@ -21,7 +21,7 @@ use crate::node::{
 pub(crate) const FORMAT_MAX: u16 = emberkeep_storage::format::FORMAT_VERSION_LATEST;
 /// The version that collections and functions need.
 pub(crate) const FORMAT_COLLECTIONS: u16 = 2;
-/// The version that stores zones, and the steps of the autoscaler.
+/// The version that stores zones, users, imports, and the steps of the autoscaler.
 pub(crate) const FORMAT_ZONES: u16 = 3;
 /// The header in which a node or a tool sends [`FORMAT_MAX`]. A parameter would not do: earlier releases refuse unknown ones.
 pub(crate) const FORMAT_HEADER: &str = "emberkeep-format";
@@ -92,6 +92,20 @@ impl Node {
     /// Whether the data set may hold collections.
     pub(crate) fn is_upgraded(&self) -> bool {
         self.format_version() >= FORMAT_COLLECTIONS
+    }
+
+    /// Refuses to store `what` in data that an earlier release can still take back.
+    pub(crate) fn require_latest_format(&self, what: &str) -> Result<()> {
+        match self.format_version() {
+            FORMAT_ZONES.. => Ok(()),
+            version => Err(Error::new(
+                Code::NeedsUpgrade,
+                format!(
+                    "{what} need format version {FORMAT_ZONES}, and this data has {}",
+                    describe_format(version)
+                ),
+            )),
+        }
     }
 
     /// Connects this member with its set, once.

@@ -17,6 +17,7 @@ pub(super) mod file;
 mod json;
 mod line;
 mod load;
+mod notes;
 mod part;
 mod stream;
 

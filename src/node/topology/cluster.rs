@@ -23,6 +23,7 @@ use crate::{
         configuration::{
             document::{Document, FENCED, StoredKey, refuse_if_fenced},
             upgrade::FORMAT_ZONES,
+            users::Users,
         },
         error::{Code, Error, Result},
         replication::Advertised,
@@ -107,11 +108,13 @@ pub struct Common {
     pub(crate) zones: ZonePolicy,
     #[serde(default)]
     pub(crate) scaling: Scaling,
+    #[serde(default)]
+    pub(crate) users: Users,
 }
 
 impl Common {
     pub(super) fn of(
-        Document { placement, keys, is_protected, zones, scaling, .. }: Document,
+        Document { placement, keys, is_protected, zones, scaling, users, .. }: Document,
     ) -> Option<Common> {
         placement.map(|placement| Common {
             map: placement.map,
@@ -119,13 +122,15 @@ impl Common {
             is_protected,
             zones: zones.policy,
             scaling,
+            users,
         })
     }
 
-    /// Gives a document the API keys of the cluster.
+    /// Gives a document the API keys and the users of the cluster.
     pub(super) fn share_keys(&self, document: &mut Document) {
         document.keys.clone_from(&self.keys);
         document.is_protected |= self.is_protected;
+        document.users.clone_from(&self.users);
     }
 }
 

@@ -3,13 +3,15 @@
 //! This module is above the table, so that no other command depends on the table.
 
 use super::{
+    categories,
     flag::Flag,
     key_spec::{KeySpec, KeyUse},
     row::Command,
-    subcommand::{HELP, Subcommand, find_subcommand, other_subcommand, subcommands_of},
+    subcommand::{HELP, Subcommand, find_subcommand, full_name, other_subcommand, subcommands_of},
     table::{TABLE, find},
 };
 use crate::resp::{
+    acl::category::Categories,
     fail::{Done, Fail},
     glob,
     session::Session,
@@ -31,6 +33,12 @@ pub fn command(args: Args<'_>, reply: &mut Reply<'_>) -> Done {
         (Some(w), 2) if is(w, "LIST") => list(|_| true, reply),
         (Some(w), 5) if is(w, "LIST") && is(&args[2], "FILTERBY") && is(&args[3], "PATTERN") => {
             list(|command| glob::matches(&args[4], command.name.as_bytes()), reply);
+        }
+        (Some(w), 5) if is(w, "LIST") && is(&args[2], "FILTERBY") && is(&args[3], "ACLCAT") => {
+            list_category(
+                Categories::parse(&String::from_utf8_lossy(&args[4])).unwrap_or(Categories::empty()),
+                reply,
+            );
         }
         (Some(w), _) if is(w, "LIST") => return Err(Fail::SYNTAX),
         (Some(w), _) if is(w, "INFO") => {
@@ -73,6 +81,25 @@ fn list(is_wanted: impl Fn(&Command) -> bool, reply: &mut Reply<'_>) {
     names.into_iter().for_each(|name| reply.bulk(name.as_bytes()));
 }
 
+/// Writes the names of the commands and subcommands of a category.
+pub fn list_category(category: Categories, reply: &mut Reply<'_>) {
+    let mut names = Vec::new();
+    for command in TABLE.iter() {
+        let below = subcommands_of(command.name);
+        let rows = below
+            .iter()
+            .chain(below.first().map(|_| &HELP))
+            .map(Some)
+            .chain((command.takes(1) || below.is_empty()).then_some(None));
+        names.extend(
+            rows.filter(|row| categories::of(command, *row).intersects(category))
+                .map(|row| full_name(command.name, row)),
+        );
+    }
+    reply.array(names.len());
+    names.iter().for_each(|name| reply.bulk(name.as_bytes()));
+}
+
 /// A command, or `command|subcommand`.
 fn find_described(name: &[u8]) -> Option<(&'static Command, Option<&'static Subcommand>)> {
     let mut words = name.splitn(2, |byte| *byte == b'|');
@@ -89,7 +116,7 @@ fn write_command(command: &Command, subcommand: Option<&Subcommand>, reply: &mut
             (command.name.to_owned(), command.arity, command.keys, command.uses, subcommands_of(command.name))
         }
         Some(row) => (
-            format!("{}|{}", command.name, row.name.to_ascii_lowercase()),
+            full_name(command.name, subcommand),
             row.arity,
             row.key.map_or(KeySpec::None, |_| command.keys),
             row.key.as_slice(),
@@ -104,10 +131,9 @@ fn write_command(command: &Command, subcommand: Option<&Subcommand>, reply: &mut
     reply.set(flags.clone().count());
     flags.for_each(|flag| reply.simple(flag));
     keys.fixed().into_iter().for_each(|n| reply.int(n.into()));
-    let categories =
-        [format!("@{}", command.group), format!("@{}", if command.writes() { "write" } else { "read" })];
+    let categories = categories::of(command, subcommand).names();
     reply.set(categories.len());
-    categories.iter().for_each(|category| reply.simple(category));
+    categories.iter().for_each(|category| reply.simple(&format!("@{category}")));
     // Tips.
     reply.set(0);
     write_key_specs(keys, uses, reply);

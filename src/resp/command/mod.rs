@@ -2,6 +2,7 @@
 
 pub mod admin;
 mod bits;
+mod categories;
 pub mod control;
 mod dump;
 mod elements;

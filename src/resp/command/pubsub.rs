@@ -79,8 +79,7 @@ pub fn listen(control: &mut Control<'_>, kind: Kind, args: Args<'_>, reply: &mut
         return Err(Fail::Text(format!("ERR the pattern is too long, max={PATTERN_LEN_MAX}").into()));
     }
     let mailbox = control.session.mailbox(control.shared);
-    let limited =
-        control.session.pass.as_ref().map(|pass| pass.grant().clone()).filter(|grant| grant.is_limited());
+    let limited = control.session.permissions.limited_key().cloned();
     for name in args.from(1).iter() {
         // Every other subscription was checked by its name.
         let only = limited.clone().filter(|_| kind == Kind::Pattern && name == EVERYTHING);

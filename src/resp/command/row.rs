@@ -13,7 +13,9 @@ use super::{
 use crate::{
     node::access::Right,
     resp::{
+        acl::category::Categories,
         fail::Done,
+        session::Session,
         shared::Shared,
         wire::{reply::Reply, request::Args},
     },
@@ -40,6 +42,8 @@ pub struct Command {
     /// It reads one key and nothing else, so it needs no lock while it works.
     pub is_lookup: bool,
 
+    /// Set by the table.
+    pub categories: Categories,
     /// Its position in the table.
     pub number: usize,
 }
@@ -50,8 +54,12 @@ pub type OnKeys = fn(&mut Keys<'_, '_>, Args<'_>, &mut Reply<'_>) -> Done;
 pub type OnServer = fn(&mut Control<'_>, Args<'_>, &mut Reply<'_>) -> Done;
 
 /// On the server, with a wait.
-pub type Waits =
-    for<'a> fn(&'a Arc<Shared>, Args<'a>, &'a mut Reply<'_>) -> Pin<Box<dyn Future<Output = Done> + 'a>>;
+pub type Waits = for<'a> fn(
+    &'a Arc<Shared>,
+    &'a mut Session,
+    Args<'a>,
+    &'a mut Reply<'_>,
+) -> Pin<Box<dyn Future<Output = Done> + 'a>>;
 
 /// How a command is run.
 #[derive(Clone, Copy, Debug)]
@@ -65,6 +73,8 @@ pub enum Run {
     Waits(Waits),
     /// `COMMAND`. It describes this table, so it cannot be named here.
     Listing,
+    /// `ACL`, which looks commands up too.
+    Acl,
 }
 
 /// The commands of a transaction.
@@ -79,8 +89,7 @@ pub enum TransactionCommand {
 impl Command {
     /// Whether a request may have this number of words.
     pub fn takes(&self, words: usize) -> bool {
-        let arity = self.arity.unsigned_abs() as usize;
-        if self.arity < 0 { words >= arity } else { words == arity }
+        takes(self.arity, words)
     }
 
     /// Runs its function in a transaction, and updates the [`QueueRole`] if it has written.
@@ -132,6 +141,11 @@ pub const fn right(flags: &[Flag]) -> Right {
     }
 }
 
+/// Whether this number of words fits an arity.
+pub fn takes(arity: i32, words: usize) -> bool {
+    if arity < 0 { words >= arity.unsigned_abs() as usize } else { words == arity as usize }
+}
+
 pub const fn is_lookup(flags: &[Flag], keys: KeySpec) -> bool {
     Flag::ReadOnly.is_in(flags) && matches!(keys, KeySpec::Range(1, 1, 1))
 }
@@ -151,6 +165,7 @@ macro_rules! commands {
             run: $run,
             is_lookup: $crate::resp::command::row::is_lookup(&[$($crate::resp::command::flag::Flag::$flag),*], $keys),
             uses: &[$($($crate::resp::command::key_spec::KeyUse::$uses),*)?],
+            categories: $crate::resp::acl::category::Categories::empty(),
             number: 0,
         }),*]
     };

@@ -44,7 +44,23 @@ pub const HELP: Subcommand = row("HELP", 2);
 
 /// All other subcommands, by their commands.
 pub static SUBCOMMANDS: &[(&str, &[Subcommand])] = &[
-    ("ACL", &[row("LIST", 2), row("USERS", 2), row("WHOAMI", 2)]),
+    (
+        "ACL",
+        &[
+            row("CAT", -2),
+            row("DELUSER", -3).needs(Right::Admin),
+            row("DRYRUN", -4).needs(Right::Admin),
+            row("GENPASS", -2),
+            row("GETUSER", 3).needs(Right::Admin),
+            row("LIST", 2),
+            row("LOAD", 2).needs(Right::Admin),
+            row("LOG", -2).needs(Right::Admin),
+            row("SAVE", 2).needs(Right::Admin),
+            row("SETUSER", -3).needs(Right::Admin),
+            row("USERS", 2),
+            row("WHOAMI", 2),
+        ],
+    ),
     (
         "CLIENT",
         &[
@@ -53,17 +69,17 @@ pub static SUBCOMMANDS: &[(&str, &[Subcommand])] = &[
             row("GETREDIR", 2),
             row("ID", 2),
             row("INFO", 2),
-            row("KILL", -3),
-            row("LIST", -2),
+            row("KILL", -3).needs(Right::Admin),
+            row("LIST", -2).needs(Right::Admin),
             row("NO-EVICT", 3),
             row("NO-TOUCH", 3),
-            row("PAUSE", -3),
+            row("PAUSE", -3).needs(Right::Admin),
             row("REPLY", 3),
             row("SETINFO", 4),
             row("SETNAME", 3),
             row("TRACKING", -3),
             row("TRACKINGINFO", 2),
-            row("UNBLOCK", -3),
+            row("UNBLOCK", -3).needs(Right::Admin),
             row("UNPAUSE", 2),
         ],
     ),
@@ -186,6 +202,13 @@ pub fn find_subcommand(command: &str, word: &[u8]) -> Option<&'static Subcommand
     rows.iter().chain(rows.first().map(|_| &HELP)).find(|row| is(word, row.name))
 }
 
+/// `command`, or `command|subcommand`, in lower case.
+pub fn full_name(command: &str, subcommand: Option<&Subcommand>) -> String {
+    subcommand
+        .map_or_else(|| command.to_owned(), |row| format!("{command}|{}", row.name))
+        .to_ascii_lowercase()
+}
+
 /// Handles the subcommands that a command has not run itself. Answers `HELP`. Any other one is an error: the number of its
 /// arguments is wrong, or the subcommand is unknown.
 pub fn other_subcommand(command: &str, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
@@ -199,8 +222,8 @@ pub fn other_subcommand(command: &str, args: Args<'_>, reply: &mut Reply<'_>) ->
         reply.simple("    Print this help.");
         return Ok(());
     }
-    if let Some(Subcommand { name, .. }) = find_subcommand(command, word) {
-        return Err(Fail::arity(&format!("{command}|{name}").to_ascii_lowercase()));
+    if let known @ Some(_) = find_subcommand(command, word) {
+        return Err(Fail::arity(&full_name(command, known)));
     }
     let word: Vec<u8> = word.iter().copied().take(128).collect();
     Err(Fail::Text(format!("ERR unknown subcommand '{}'. Try {command} HELP.", word.escape_ascii()).into()))

@@ -7,8 +7,8 @@
 use std::sync::LazyLock;
 
 use super::{
-    admin::{acl, client, cluster, inspect, latency, sentinel, server, sync, waiting},
-    bits, dump, expiry, generic, geo, hashes, hyperloglog,
+    admin::{client, cluster, inspect, latency, sentinel, server, sync, waiting},
+    bits, categories, dump, expiry, generic, geo, hashes, hyperloglog,
     key_spec::{KeySpec, NO_KEYS, ONE_KEY},
     lcs, lists, pubsub,
     row::{Command, Run, TransactionCommand, commands},
@@ -34,7 +34,9 @@ pub static TABLE: LazyLock<Vec<Command>> = LazyLock::new(|| {
     ];
     let mut table = groups.concat();
     table.sort_unstable_by_key(|command| command.name);
-    table.iter_mut().enumerate().for_each(|(number, command)| command.number = number);
+    for (number, command) in table.iter_mut().enumerate() {
+        (command.number, command.categories) = (number, categories::of_command(command));
+    }
     table
 });
 
@@ -52,7 +54,7 @@ pub fn find(name: &[u8]) -> Option<&'static Command> {
 
 /// The commands on strings, on keys of any type, and on the server.
 const COMMANDS: &[Command] = commands! {
-    "acl" -2 NO_KEYS, "server" "6.0.0" [Admin NoScript Loading Stale NoData Describes] Run::Server(acl::acl), "Describes the API keys as users.";
+    "acl" -2 NO_KEYS, "server" "6.0.0" [Admin NoScript Loading Stale NoData Describes] Run::Acl, "Changes and describes users and their permissions.";
     "append" 3 ONE_KEY => Insert, "string" "2.0.0" [Write DenyOom Fast] Run::Keys(strings::append), "Appends to a value, or creates it.";
     "asking" 1 NO_KEYS, "cluster" "3.0.0" [Fast NoData] Run::Server(server::ok), "Does nothing: a key is never in two replica sets.";
     "auth" -2 NO_KEYS, "connection" "1.0.0" [NoScript Loading Stale Fast NoAuth AllowBusy] Run::Server(client::auth), "Authenticates the connection.";

@@ -13,7 +13,7 @@ use crate::{
     resp::{
         client::{Blocking, Client},
         command::{
-            admin::client::only_listens,
+            admin::{acl::acl, client::only_listens},
             control::Control,
             flag::Flag,
             keys::Keys,
@@ -132,6 +132,10 @@ fn run(control: &mut Control<'_>, command: &'static Command, args: Args<'_>, rep
         shared.hub.show(&shown(control, args));
     }
     let mut is_short = false;
+    let wait = |waits| {
+        shared.counters.by_command.add_untimed(command.number);
+        Next::Wait(waits)
+    };
     let done = match command.run {
         _ if control.session.queue.is_some() && !transaction::runs_at_once(command) => {
             transaction::queue(control, args, reply)
@@ -162,10 +166,8 @@ fn run(control: &mut Control<'_>, command: &'static Command, args: Args<'_>, rep
         }
         Run::Server(on_server) => on_server(control, args, reply),
         Run::Transaction(step) => transaction::run(control, step, args, reply),
-        Run::Waits(waits) => {
-            shared.counters.by_command.add_untimed(command.number);
-            return Next::Wait(waits);
-        }
+        Run::Waits(waits) => return wait(waits),
+        Run::Acl => return wait(acl),
         Run::Listing => listing::command(args, reply),
     };
     if matches!(&done, Err(fail) if !fail.is_retried()) {

@@ -41,6 +41,8 @@ use crate::{
 
 /// The reply to a client that does not use TLS on a port that has it.
 pub const WANTS_TLS: &[u8] = b"-ERR this port is encrypted: connect with rediss://, or redis-cli --tls\r\n";
+const PROTECTED: &[u8] = b"-DENIED this server is in protected mode and has no password, so it serves only clients on its own machine: \
+    set requirepass, or protected-mode no\r\n";
 /// The interval of looking for slots that have moved.
 const SLOTS_POLL: Duration = Duration::from_millis(100);
 /// Connections beyond the limit that can get their error at the same time.
@@ -148,9 +150,12 @@ impl Protocol for Redis {
     }
 
     async fn serve(thread: Rc<Thread>, stream: Stream, client: SocketAddr, stop: Stop) {
+        if thread.redis.shared.node.is_protected_from(client.ip()) {
+            return connection::turn_away(stream, PROTECTED).await;
+        }
         let local = stream.socket().local_addr().unwrap_or(thread.redis.shared.address);
         let Some(client) = thread.redis.shared.connect(client, local) else {
-            return connection::turn_away(stream).await;
+            return connection::turn_away(stream, b"-ERR max number of clients reached\r\n").await;
         };
         let _counted = thread.group_commit.connect();
         let _connected = Connected { thread: thread.clone(), client: client.clone(), _counted };

@@ -10,16 +10,18 @@ use crate::{
     node::{AckBarrier, Key, messages::Message, transaction::Aborted},
     resp::{
         command::{
+            admin::{acl, waiting},
             control::Control,
             keys::{Afterwards, Keys, Mode, QueueRole},
             listing,
-            row::{Command, OnKeys, Run, TransactionCommand},
+            permission::{self, Context, Request},
+            row::{Command, OnKeys, Run, TransactionCommand, Waits},
             script,
             table::find,
         },
         events::{changes::ByClient, notifications::Event},
         fail::{Done, Fail, NO_MEMORY, too_long},
-        session::{QUEUE_BYTES_MAX, Queue, Rerun, Session, Watched},
+        session::{Executed, QUEUE_BYTES_MAX, Queue, Rerun, Session, Watched},
         wire::{
             reply::Reply,
             request::{Args, OwnedArgs, is},
@@ -232,14 +234,45 @@ fn exec(control: &mut Control<'_>, reply: &mut Reply<'_>) -> Done {
         return Ok(());
     };
     reply.array(outcomes.len());
-    for (args, outcome) in queue.commands.iter().zip(outcomes) {
+    for (args, outcome) in queue.commands.into_iter().zip(outcomes) {
+        let rest = &mut control.session.rest_of_exec;
         match outcome {
-            Some(Ok(range)) => reply.raw(&written[range]),
-            Some(Err(fail)) => control.shared.refuse(&fail, &control.session.client, reply.len(), reply),
-            None => run_on_server(control, args, reply),
+            Some(Ok(range)) if rest.is_empty() => reply.raw(&written[range]),
+            Some(Ok(range)) => rest.push_back(Executed::Replied(written[range].to_vec())),
+            Some(Err(fail)) => rest.push_back(Executed::Failed(fail)),
+            None => rest.push_back(Executed::Due(args)),
         }
     }
     Ok(())
+}
+
+/// Continues the reply to `EXEC`. Returns the next command that waits, after which it must be called again.
+pub fn resume_exec(control: &mut Control<'_>, reply: &mut Reply<'_>) -> Option<(Waits, OwnedArgs)> {
+    while let Some(next) = control.session.rest_of_exec.pop_front() {
+        let begin = reply.len();
+        let done = match next {
+            Executed::Replied(bytes) => {
+                reply.raw(&bytes);
+                Ok(())
+            }
+            Executed::Failed(fail) => Err(fail),
+            Executed::Due(args) => match (queued(&args).run, queued(&args).name) {
+                (_, "save" | "shutdown" | "sync") => {
+                    Err(Fail::text("ERR Command not allowed inside a transaction"))
+                }
+                (_, "wait" | "waitaof") => waiting::without_waiting(control.shared, args.args(), reply),
+                (Run::Server(on_server), _) => on_server(control, args.args(), reply),
+                (Run::Waits(waits), _) => return Some((waits, args)),
+                (Run::Acl, _) => return Some((acl::acl, args)),
+                (Run::Listing, _) => listing::command(args.args(), reply),
+                _ => unreachable!("the others have run"),
+            },
+        };
+        if let Err(fail) = done {
+            control.shared.refuse(&fail, &control.session.client, begin, reply);
+        }
+    }
+    None
 }
 
 /// For a command on keys: where its reply is, or its error. `None` for another command.
@@ -249,6 +282,11 @@ type Outcome = Option<Result<Range<usize>, Fail>>;
 fn run_queued(keys: &mut Keys<'_, '_>, queue: &Queue, reply: &mut Reply<'_>) -> Result<Vec<Outcome>, Fail> {
     let run = |args: &OwnedArgs| {
         let (command, begin) = (queued(args), reply.len());
+        // The rules, or the database, may have changed since it was queued.
+        let request = Request { database: keys.namespace, command, args: args.args() };
+        if let Err(fail) = permission::check_in(Context::Multi, keys.shared, keys.session, request) {
+            return Ok(Some(Err(fail)));
+        }
         if command.name == "script" {
             script::load_early(keys.shared, args.args());
         }
@@ -261,24 +299,6 @@ fn run_queued(keys: &mut Keys<'_, '_>, queue: &Queue, reply: &mut Reply<'_>) -> 
         }
     };
     queue.commands.iter().map(run).collect()
-}
-
-/// Runs a command that is not on keys. An error becomes its reply.
-fn run_on_server(control: &mut Control<'_>, args: &OwnedArgs, reply: &mut Reply<'_>) {
-    let (shared, begin, command) = (control.shared, reply.len(), queued(args));
-    let done = match command.run {
-        Run::Server(on_server) if command.name != "sync" => on_server(control, args.args(), reply),
-        Run::Listing => listing::command(args.args(), reply),
-        // No command blocks inside a transaction.
-        Run::Waits(_) if command.name == "wait" => {
-            reply.int(shared.node.replicas_with(shared.node.stats().appended) as i64);
-            Ok(())
-        }
-        _ => Err(Fail::text("ERR Command not allowed inside a transaction")),
-    };
-    if let Err(fail) = done {
-        shared.refuse(&fail, &control.session.client, begin, reply);
-    }
 }
 
 #[cfg(test)]

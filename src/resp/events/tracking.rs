@@ -11,7 +11,10 @@ use std::{
 };
 
 use super::hub::{Hub, INVALIDATE, Mailbox, Push};
-use crate::node::{Key, Lsn, access::Grant};
+use crate::{
+    node::{Key, Lsn},
+    resp::acl::rules::Permissions,
+};
 
 /// The memory for the keys of all clients. Beyond it an eighth of them is invalidated.
 const BYTES_MAX: usize = 128 << 20;
@@ -39,7 +42,7 @@ pub struct Mode {
 struct Tracker {
     mode: Mode,
     mailbox: Mailbox,
-    grant: Option<Arc<Grant>>,
+    permissions: Arc<Permissions>,
     is_broken: bool,
 }
 
@@ -106,12 +109,12 @@ impl Tracking {
     }
 
     /// Begins to track for a client, or changes its mode.
-    pub fn begin(&self, id: u64, mode: Mode, mailbox: Mailbox, grant: Option<Arc<Grant>>) {
+    pub fn begin(&self, id: u64, mode: Mode, mailbox: Mailbox, permissions: Arc<Permissions>) {
         let mut state = self.lock();
         if mode.is_broadcast && !state.broadcast.contains(&id) {
             state.broadcast.push(id);
         }
-        state.trackers.insert(id, Tracker { mode, mailbox, grant, is_broken: false });
+        state.trackers.insert(id, Tracker { mode, mailbox, permissions, is_broken: false });
         self.is_on.store(true, Ordering::SeqCst);
     }
 
@@ -179,9 +182,8 @@ impl Tracking {
             }
         }
         let wants = |id: &u64| {
-            let Tracker { mode, grant, .. } = &state.trackers[id];
-            mode.prefixes.iter().any(|prefix| key.bytes.starts_with(prefix))
-                && grant.as_ref().is_none_or(|grant| grant.check_key(key).is_ok())
+            let Tracker { mode, permissions, .. } = &state.trackers[id];
+            mode.prefixes.iter().any(|prefix| key.bytes.starts_with(prefix)) && permissions.may_track(key)
         };
         let clients: Vec<u64> = state.broadcast.iter().copied().filter(wants).collect();
         if !clients.is_empty() {

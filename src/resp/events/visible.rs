@@ -9,8 +9,14 @@ use crate::resp::wire::request::{Args, is};
 
 const REDACTED: &[u8] = b"(redacted)";
 /// Parameters of `CONFIG SET` whose values are secret.
-const SECRET_PARAMETERS: [&str; 5] =
-    ["masterauth", "masteruser", "requirepass", "tls-client-key-file-pass", "tls-key-file-pass"];
+const SECRET_PARAMETERS: [&str; 6] = [
+    "masterauth",
+    "primaryauth",
+    "masteruser",
+    "requirepass",
+    "tls-client-key-file-pass",
+    "tls-key-file-pass",
+];
 
 /// The words of a command, with `(redacted)` in the place of each secret.
 #[derive(Clone, Copy, Debug)]

@@ -1,12 +1,34 @@
-//! `ACL`: the API keys, described as the users of Redis. Only an admin sees other keys than its own.
+//! `ACL`. API keys are shown as users, but `emberkeep key` changes them.
 
-use std::fmt::Write;
+use std::sync::Arc;
 
+use emberkeep_client::peer::nonce;
+
+use super::{
+    user_rules::{self, Refused, UNMATCHED},
+    waiting::Waiting,
+};
 use crate::{
-    node::access::{Grant, Right},
+    node::{
+        Node,
+        users::{DEFAULT_USER, User},
+    },
     resp::{
-        command::{control::Control, subcommand::other_subcommand},
-        fail::{Done, Fail},
+        acl::{
+            category::Categories,
+            rules::{Permissions, Selector},
+        },
+        command::{
+            listing::list_category,
+            options::int,
+            permission::Request,
+            row::takes,
+            subcommand::{other_subcommand, subcommands_of},
+            table::find,
+        },
+        fail::{Done, Fail, quoted},
+        session::Session,
+        shared::Shared,
         wire::{
             reply::Reply,
             request::{Args, is},
@@ -14,24 +36,135 @@ use crate::{
     },
 };
 
-pub fn acl(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
-    match (&args[1], args.len()) {
-        (w, 2) if is(w, "WHOAMI") => {
-            let name = control.session.pass.as_ref().map_or("default", |pass| &pass.grant().name);
-            reply.bulk(name.as_bytes());
-        }
-        (w, 2) if is(w, "USERS") || is(w, "LIST") => {
-            let (node, pass) = (&control.shared.node, control.session.pass.as_ref().ok_or(Fail::NO_AUTH)?);
-            let sees_all = pass.has_key() && pass.grant().right == Right::Admin;
-            let grants = if sees_all { node.grants()? } else { vec![(**pass.grant()).clone()] };
-            reply.array(grants.len());
-            for grant in grants {
-                reply.bulk(if is(w, "LIST") { rules(&grant, pass.has_key()) } else { grant.name }.as_bytes());
+/// The rules of one `ACL SETUSER`, whose cost grows with their square.
+const RULES_LEN_MAX: usize = 64 << 10;
+
+pub fn acl<'a>(
+    shared: &'a Arc<Shared>,
+    session: &'a mut Session,
+    args: Args<'a>,
+    reply: &'a mut Reply<'_>,
+) -> Waiting<'a> {
+    Box::pin(async move {
+        match (&args[1], args.len()) {
+            (w, 3..) if is(w, "SETUSER") => set_user(shared, args).await.map(|()| reply.ok())?,
+            (w, 3..) if is(w, "DELUSER") => reply.int(delete_users(&shared.node, args.from(2)).await?),
+            (w, 2) if is(w, "LOAD") => {
+                let settings = Some(&shared.options.users).filter(|settings| settings.file.is_some());
+                let settings =
+                    settings.ok_or(Fail::text("ERR This instance is not configured to use an ACL file."))?;
+                shared.node.load_users(settings.read()?.unwrap_or_default()).await?;
+                reply.ok();
             }
+            _ => return describe(shared, session, args, reply),
         }
-        (w, 3..) if is(w, "SETUSER") || is(w, "DELUSER") => {
+        let (subcommand, user) = (quoted(&args[1]).to_uppercase(), args.get(2).map(quoted));
+        tracing::info!(target: "audit", user, by = session.permissions.name, "users were changed with ACL {subcommand}");
+        shared.disconnect_deleted_users(session.client.id);
+        Ok(())
+    })
+}
+
+fn refuse_api_key(node: &Node, name: &str) -> Done {
+    if node.user(name).is_none() && node.grants()?.iter().any(|grant| grant.name == name) {
+        return Err(Fail::error(format_args!(
+            "'{name}' is an API key: see `emberkeep key add` and `key revoke`"
+        )));
+    }
+    Ok(())
+}
+
+async fn set_user(shared: &Shared, args: Args<'_>) -> Done {
+    let (node, name) = (&shared.node, user_rules::check_name(&args[2]).map_err(Fail::error)?);
+    refuse_api_key(node, name)?;
+    if args.bytes() > RULES_LEN_MAX {
+        return Err(Fail::error(format_args!("the rules are too long, max={RULES_LEN_MAX}")));
+    }
+    node.change_users(|users| {
+        let user = user_rules::apply(
+            node.user_in(users, name).unwrap_or_default(),
+            args.from(3).iter(),
+            shared.options.users.has_channels,
+        );
+        let user = user.map_err(|Refused(rule, why)| match why {
+            UNMATCHED => Fail::error(format_args!("{why} starting at '{rule}'.")),
+            _ => Fail::error(format_args!("Error in ACL SETUSER modifier '{rule}': {why}")),
+        })?;
+        users.put(name, User { overrides_keys: name == DEFAULT_USER && node.has_closing_key(), ..user });
+        Ok(())
+    })
+    .await
+}
+
+async fn delete_users(node: &Arc<Node>, names: Args<'_>) -> Result<i64, Fail> {
+    let names = || names.iter().filter_map(|name| str::from_utf8(name).ok());
+    if names().any(|name| name == DEFAULT_USER) {
+        return Err(Fail::text("ERR The 'default' user cannot be removed"));
+    }
+    names().try_for_each(|name| refuse_api_key(node, name))?;
+    node.change_users(|users| Ok(names().filter_map(|name| users.all.remove(name)).count() as i64)).await
+}
+
+/// The API keys and the users that a client may see. A key other than an admin's sees only itself, and no hash of a key is shown.
+fn visible(node: &Node, own: &Permissions) -> Result<Vec<(User, Permissions)>, Fail> {
+    let of_key = |grant| (User { is_on: true, ..User::default() }, Permissions::of_key(grant));
+    if let Some(grant) = own.api_key.clone().filter(|_| !own.is_unlimited) {
+        return Ok(vec![of_key(grant)]);
+    }
+    let users =
+        node.users().into_iter().map(|(name, user)| (user.clone(), Permissions::of_user(&name, &user)));
+    Ok(node.grants()?.into_iter().map(Arc::new).map(of_key).chain(users).collect())
+}
+
+/// The subcommands that change no user.
+fn describe(shared: &Shared, session: &Session, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+    let all = || visible(&shared.node, &session.permissions);
+    let named =
+        || all().map(|all| all.into_iter().rfind(|(_, permissions)| *permissions.name.as_bytes() == args[2]));
+    match (&args[1], args.len()) {
+        (w, 2) if is(w, "WHOAMI") => reply.bulk(session.permissions.name.as_bytes()),
+        (w, 2) if is(w, "USERS") => {
+            write_texts(all()?.iter().map(|(_, permissions)| &permissions.name), reply)
+        }
+        (w, 2) if is(w, "LIST") => write_texts(all()?.iter().map(line), reply),
+        (w, 3) if is(w, "GETUSER") => match named()? {
+            Some((user, permissions)) => write_user(&user, &permissions.selectors, reply),
+            None => reply.nil(),
+        },
+        (w, 2) if is(w, "CAT") => write_texts(Categories::all().names().iter(), reply),
+        (w, 3) if is(w, "CAT") => {
+            let name = quoted(&args[2]);
+            list_category(
+                Categories::parse(&name)
+                    .ok_or_else(|| Fail::error(format_args!("Unknown category '{name}'")))?,
+                reply,
+            );
+        }
+        (w, 2 | 3) if is(w, "GENPASS") => {
+            let bits @ 1..=4096 = args.get(2).map_or(Ok(256), int)? else {
+                return Err(Fail::text(
+                    "ERR ACL GENPASS argument must be the number of bits for the output password, a positive number up to 4096",
+                ));
+            };
+            reply.bulk(&Vec::from_iter(
+                std::iter::repeat_with(nonce).flat_map(String::into_bytes).take((bits as usize).div_ceil(4)),
+            ));
+        }
+        (w, 4..) if is(w, "DRYRUN") => {
+            let (_, permissions) =
+                named()?.ok_or_else(|| Fail::error(format_args!("User '{}' not found", quoted(&args[2]))))?;
+            dry_run(&permissions, session.namespace, args.from(3), reply)?;
+        }
+        (w, 3) if is(w, "LOG") && is(&args[2], "RESET") => {
+            shared.acl_log.reset();
+            reply.ok();
+        }
+        (w, 2 | 3) if is(w, "LOG") => {
+            shared.acl_log.write(args.get(2).map_or(Ok(10), int)?.max(0) as usize, shared.node.now(), reply)
+        }
+        (w, 2) if is(w, "SAVE") => {
             return Err(Fail::text(
-                "ERR this server has keys instead of users: see `emberkeep key add` and `key revoke`",
+                "ERR this server never writes an ACL file: users are stored with the data at once, and ACL LIST prints them",
             ));
         }
         _ => return other_subcommand("ACL", args, reply),
@@ -39,24 +172,75 @@ pub fn acl(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> 
     Ok(())
 }
 
-/// Without the hash of the key.
-fn rules(grant: &Grant, has_key: bool) -> String {
-    let mut prefix = String::new();
-    for &byte in &grant.prefix {
-        match byte {
-            b'*' | b'?' | b'[' | b'\\' => write!(prefix, "\\{}", char::from(byte)),
-            b'!'..=b'~' => write!(prefix, "{}", char::from(byte)),
-            _ => write!(prefix, "\\x{byte:02x}"),
-        }
-        .expect("writing to a string does not fail");
-    }
-    let commands = match grant.right {
-        Right::Admin => "+@all",
-        Right::Writer => "+@all -@admin",
-        _ => "+@all -@admin -@write",
+fn dry_run(permissions: &Permissions, database: u16, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+    let is_known = |request: &Request<'_>| {
+        args.len() == 1 || request.subcommand().is_some() || subcommands_of(request.command.name).is_empty()
     };
-    let databases: Vec<_> = grant.databases.iter().map(u16::to_string).collect();
-    let databases = if databases.is_empty() { String::new() } else { format!(" db={}", databases.join(",")) };
-    let password = if has_key { "" } else { " nopass" };
-    format!("user {} on{password} sanitize-payload ~{prefix}* &{prefix}*{databases} {commands}", grant.name)
+    let request = find(&args[0]).map(|command| Request { database, command, args }).filter(is_known);
+    let request =
+        request.ok_or_else(|| Fail::error(format_args!("Command '{}' not found", quoted(&args[0]))))?;
+    if !takes(request.subcommand().map_or(request.command.arity, |row| row.arity), args.len()) {
+        return Err(Fail::arity(&request.name()));
+    }
+    match request.decide(permissions) {
+        Ok(()) => reply.ok(),
+        Err(denial) => reply.bulk(request.explain(permissions, denial, true).as_bytes()),
+    }
+    Ok(())
+}
+
+fn flags(user: &User) -> Vec<&'static str> {
+    [
+        Some(if user.is_on { "on" } else { "off" }),
+        user.is_nopass.then_some("nopass"),
+        Some("sanitize-payload"),
+    ]
+    .into_iter()
+    .flatten()
+    .collect()
+}
+
+/// The line of an ACL file.
+fn line((user, permissions): &(User, Permissions)) -> String {
+    let hashes = user.hashes.iter().map(|hash| format!(" #{hash}"));
+    let selectors = permissions
+        .selectors
+        .iter()
+        .enumerate()
+        .map(|(at, selector)| if at == 0 { format!(" {selector}") } else { format!(" ({selector})") });
+    format!(
+        "user {} {}{}",
+        permissions.name,
+        flags(user).join(" "),
+        String::from_iter(hashes.chain(selectors))
+    )
+}
+
+fn write_user(user: &User, selectors: &[Selector], reply: &mut Reply<'_>) {
+    // `databases` is absent unless it limits the user, as in the version of Redis that this server reports.
+    let fields = |selector: &Selector| 3 + usize::from(!selector.has_all_databases());
+    let write = |selector: &Selector, reply: &mut Reply<'_>| {
+        let described = ["commands", "keys", "channels", "databases"].into_iter().zip(selector.describe());
+        described.take(fields(selector)).for_each(|(name, rules)| reply.bulks([name, &rules]));
+    };
+    let blank = Selector::default();
+    let ((root, others), flags) = (selectors.split_first().unwrap_or((&blank, &[])), flags(user));
+    reply.map(3 + fields(root));
+    reply.bulk(b"flags");
+    reply.set(flags.len());
+    flags.iter().for_each(|flag| reply.bulk(flag.as_bytes()));
+    reply.bulk(b"passwords");
+    write_texts(user.hashes.iter(), reply);
+    write(root, reply);
+    reply.bulk(b"selectors");
+    reply.array(others.len());
+    for selector in others {
+        reply.map(fields(selector));
+        write(selector, reply);
+    }
+}
+
+fn write_texts(texts: impl ExactSizeIterator<Item = impl AsRef<[u8]>>, reply: &mut Reply<'_>) {
+    reply.array(texts.len());
+    texts.for_each(|text| reply.bulk(text.as_ref()));
 }

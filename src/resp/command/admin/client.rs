@@ -3,14 +3,15 @@
 use std::time::Duration;
 
 use super::{
-    clients::{kill, line, list},
+    clients::{kill, list},
     tracking,
     waiting::millis,
 };
 use crate::{
     name,
-    node::{Role, access::Right},
+    node::{Role, access::Right, users::DEFAULT_USER},
     resp::{
+        acl::log::{Refusal, kept},
         client::{About, Blocking},
         command::{control::Control, options::Words, subcommand::other_subcommand},
         fail::{Done, Fail},
@@ -78,11 +79,11 @@ pub fn unwatch(control: &mut Control<'_>, _: Args<'_>, reply: &mut Reply<'_>) ->
     Ok(())
 }
 
-/// `AUTH key`, or `AUTH name key`.
+/// `AUTH password`, or `AUTH user password`. An API key is a password too.
 pub fn auth(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     match args.len() {
         2 if !control.shared.node.requires_key() => return Err(Fail::text(NO_PASSWORD)),
-        2 => log_in(control, DEFAULT_USER, &args[1])?,
+        2 => log_in(control, b"", &args[1])?,
         3 => log_in(control, &args[1], &args[2])?,
         _ => return Err(Fail::SYNTAX),
     }
@@ -90,17 +91,20 @@ pub fn auth(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) ->
     Ok(())
 }
 
-/// The name of the user for clients that only have a password.
-const DEFAULT_USER: &[u8] = b"default";
-const WRONG_PASS: Fail = Fail::text("WRONGPASS invalid username-password pair or user is disabled.");
-
-/// Authenticates a client with its key. While no key is needed, any key is accepted.
-fn log_in(control: &mut Control<'_>, user: &[u8], key: &[u8]) -> Done {
-    let (node, from) = (&control.shared.node, control.session.client.peer.ip());
-    let pass = node.pass(Some(key), from)?;
-    if !user.is_empty() && user != DEFAULT_USER && user != pass.grant().name.as_bytes() {
-        return Err(WRONG_PASS);
-    }
+fn log_in(control: &mut Control<'_>, user: &[u8], password: &[u8]) -> Done {
+    let user = if user.is_empty() { DEFAULT_USER.as_bytes() } else { user };
+    let pass = control.shared.node.log_in(
+        str::from_utf8(user).unwrap_or_default(),
+        password,
+        control.session.client.peer.ip(),
+    );
+    let pass = pass.inspect_err(|_| {
+        let refusal =
+            Refusal { reason: "auth", context: "toplevel", object: "AUTH".into(), user: kept(user) };
+        control.session.log_refusal(control.shared, "auth", refusal);
+    })?;
+    // Checks the subscriptions against the user's current rules.
+    control.session.has_pass(control.shared);
     if control.session.pass.as_ref().is_some_and(|before| before.grant() != pass.grant()) {
         if control.session.tracked.is_some() {
             return Err(Fail::text("ERR end CLIENT TRACKING before you log in with another key"));
@@ -108,7 +112,7 @@ fn log_in(control: &mut Control<'_>, user: &[u8], key: &[u8]) -> Done {
         // The subscriptions depend on the rights of the old key.
         control.session.leave(control.shared);
     }
-    control.session.pass = Some(pass);
+    control.session.set_pass(Some(pass));
     Ok(())
 }
 
@@ -128,7 +132,7 @@ pub fn hello(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) -
             _ => return Err(wrong()),
         }
     }
-    if control.session.pass.is_none() && control.shared.node.requires_key() {
+    if !control.session.has_pass(control.shared) {
         let what = "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO <proto> AUTH \
                     <user> <pass> option can be used to authenticate the client and select the RESP protocol version at \
                     the same time";
@@ -211,7 +215,7 @@ pub fn client(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) 
     control.session.show("client");
     match (&args[1], args.len()) {
         (w, 2) if is(w, "ID") => reply.int(own.id as i64),
-        (w, 2) if is(w, "INFO") => reply.verbatim(&line(&own, control)),
+        (w, 2) if is(w, "INFO") => reply.verbatim(&own.line(control.shared.node.uptime())),
         (w, 2) if is(w, "GETNAME") => {
             let name = own.about().name.clone();
             reply.bulk_or_nil(Some(name.as_bytes()).filter(|name| !name.is_empty()));
@@ -225,15 +229,12 @@ pub fn client(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) 
             reply.ok();
         }
         (w, _) if is(w, "LIST") => {
-            needs_admin(control)?;
             list(control, args, reply)?;
         }
         (w, 3..) if is(w, "KILL") => {
-            needs_admin(control)?;
             kill(control, args, reply)?;
         }
         (w, 3 | 4) if is(w, "UNBLOCK") => {
-            needs_admin(control)?;
             let end = match args.get(3) {
                 Some(how) if is(how, "ERROR") => Blocking::Cancelled,
                 Some(how) if !is(how, "TIMEOUT") => {
@@ -262,7 +263,6 @@ pub fn client(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) 
         }
         (w, 2) if is(w, "GETREDIR") => reply.int(tracking::redirect(control)),
         (w, 3 | 4) if is(w, "PAUSE") => {
-            needs_admin(control)?;
             let holds_reads = match args.get(3).unwrap_or(b"ALL") {
                 mode if is(mode, "ALL") || is(mode, "WRITE") => is(mode, "ALL"),
                 _ => return Err(Fail::text("ERR CLIENT PAUSE mode must be WRITE or ALL")),
@@ -272,7 +272,8 @@ pub fn client(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) 
         }
         (w, 2) if is(w, "UNPAUSE") => {
             if control.shared.pause.holds(|| true) {
-                needs_admin(control)?;
+                // Any API key may send it while it changes nothing.
+                control.session.permissions.api_key.iter().try_for_each(|grant| grant.check(Right::Admin))?;
                 control.shared.pause.end();
             }
             reply.ok();
@@ -289,12 +290,6 @@ pub fn client(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) 
         _ => return other_subcommand("CLIENT", args, reply),
     }
     Ok(())
-}
-
-/// Only administrators see and close other connections.
-fn needs_admin(control: &Control<'_>) -> Done {
-    let pass = control.session.pass.as_ref().ok_or(Fail::NO_AUTH)?;
-    Ok(pass.grant().check(Right::Admin)?)
 }
 
 fn on_or_off(word: &[u8]) -> Result<bool, Fail> {

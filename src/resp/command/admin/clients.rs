@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use crate::resp::{
-    client::{Blocking, Client},
+    client::Client,
     command::{control::Control, options::Words},
-    fail::{Done, Fail},
+    fail::{Done, Fail, quoted},
     wire::{
         number,
         reply::Reply,
@@ -57,44 +57,8 @@ pub fn list(control: &Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Don
     }
     let (clients, now) = (control.shared.clients(), control.shared.node.uptime());
     let selected = clients.iter().filter(|client| filter.selects(client, now));
-    reply.verbatim(&selected.map(|client| line(client, control)).collect::<String>());
+    reply.verbatim(&selected.map(|client| client.line(now)).collect::<String>());
     Ok(())
-}
-
-pub fn line(client: &Client, control: &Control<'_>) -> String {
-    let now = control.shared.node.uptime();
-    let about = client.about().clone();
-    let letters = [
-        (about.monitors, 'O'),
-        (about.listens(), 'P'),
-        (about.queued.is_some(), 'x'),
-        (about.blocking != Blocking::No, 'b'),
-        (about.reads_replica, 'r'),
-        (about.no_evict, 'e'),
-        (about.no_touch, 'T'),
-    ];
-    let flags: String = letters.into_iter().filter_map(|(is_set, letter)| is_set.then_some(letter)).collect();
-    format!(
-        "id={} addr={} laddr={} name={} age={} idle={} flags={} db={} sub={} psub={} multi={} watch={} \
-         cmd={} user={} resp={} lib-name={} lib-ver={}\n",
-        client.id,
-        client.peer,
-        client.local,
-        about.name,
-        now.saturating_sub(client.connected).as_secs(),
-        now.saturating_sub(about.last_used).as_secs(),
-        if flags.is_empty() { "N" } else { &flags },
-        about.database,
-        about.channels,
-        about.patterns,
-        about.queued.map_or(-1, |queued| queued as i64),
-        about.watched,
-        about.command,
-        about.user(),
-        if about.is_resp3 { 3 } else { 2 },
-        about.lib_name,
-        about.lib_version,
-    )
 }
 
 pub fn kill(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
@@ -114,9 +78,16 @@ pub fn kill(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) ->
             w if is(w, "ID") => filter.ids = Some(vec![positive("ERR client-id should be greater than 0")?]),
             w if is(w, "ADDR") => filter.address = Some(value),
             w if is(w, "LADDR") => filter.local = Some(value),
-            w if is(w, "USER") => filter.user = Some(value),
+            w if is(w, "USER") => {
+                let (node, name) = (&control.shared.node, String::from_utf8_lossy(value));
+                if node.user(&name).is_none() && node.grants()?.iter().all(|grant| grant.name != name) {
+                    return Err(Fail::error(format_args!("No such user '{}'", quoted(value))));
+                }
+                filter.user = Some(value);
+            }
             w if is(w, "TYPE") => filter.kind = Some(kind_of(value)?),
             w if is(w, "MAXAGE") => {
+                number::integer(value).ok_or(Fail::text("ERR maxage is not an integer or out of range"))?;
                 filter.older_than = Some(Duration::from_secs(
                     positive("ERR maxage should be greater than 0")?.unsigned_abs(),
                 ));

@@ -4,7 +4,11 @@ use std::{sync::atomic::Ordering, time::Duration};
 
 use crate::{
     config::units::{parse_bytes, parse_span, show_span},
-    node::{DATABASES, Fsync, Node, Policy, Scope, live::Change},
+    node::{
+        DATABASES, Fsync, Node, Policy, Scope,
+        live::Change,
+        users::{DEFAULT_USER, User, Users},
+    },
     resp::{
         command::subcommand::other_subcommand,
         events::notifications::are_letters,
@@ -18,6 +22,9 @@ use crate::{
         },
     },
 };
+
+/// The most entries of the slow log and its relatives.
+const LOG_LEN_MAX: i64 = 100_000;
 
 /// `CONFIG` and its subcommands.
 pub async fn config(shared: &Shared, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
@@ -51,6 +58,12 @@ pub async fn config(shared: &Shared, args: Args<'_>, reply: &mut Reply<'_>) -> D
                 }
                 shared.node.set_max_resident(*max, "CONFIG SET")?;
             }
+            shared.node.check_change(&change)?;
+            if let Some(Parameter::Password(password)) =
+                own.iter().find(|parameter| matches!(parameter, Parameter::Password(_)))
+            {
+                require_password(shared, password).await?;
+            }
             shared.node.change_with(change, scope.unwrap_or_default(), letters, "CONFIG SET").await?;
             own.into_iter().for_each(|parameter| set(shared, parameter));
             reply.ok();
@@ -67,6 +80,22 @@ pub async fn config(shared: &Shared, args: Args<'_>, reply: &mut Reply<'_>) -> D
         }
         _ => return other_subcommand("CONFIG", args, reply),
     }
+    Ok(())
+}
+
+async fn require_password(shared: &Shared, password: &[u8]) -> Done {
+    let change = |users: &mut Users| {
+        let mut user = users.all.get(DEFAULT_USER).cloned().unwrap_or_else(User::open);
+        user.require(password);
+        if user == User::open() {
+            users.all.remove(DEFAULT_USER);
+        } else {
+            users.put(DEFAULT_USER, user);
+        }
+        Done::Ok(())
+    };
+    shared.node.change_users(change).await?;
+    tracing::info!(target: "audit", "the password of the user default was changed by=CONFIG SET");
     Ok(())
 }
 
@@ -88,7 +117,11 @@ fn get(shared: &Shared, args: Args<'_>, reply: &mut Reply<'_>) {
 fn all(shared: &Shared) -> Vec<(&'static str, String)> {
     let settings = shared.node.settings();
     let slowlog = &shared.node.traffic().slow_log;
+    let users = &shared.options.users;
     let mut all = vec![
+        ("acl-pubsub-default", if users.has_channels { "allchannels" } else { "resetchannels" }.to_owned()),
+        ("aclfile", users.file.as_ref().map(|path| path.display().to_string()).unwrap_or_default()),
+        ("acllog-max-len", shared.acl_log.len_max.load(Ordering::Relaxed).to_string()),
         ("appendfsync", append_fsync(&shared.node).to_owned()),
         ("appendonly", if settings.fsync == Fsync::Off { "no" } else { "yes" }.to_owned()),
         ("bind", shared.address.ip().to_string()),
@@ -103,6 +136,7 @@ fn all(shared: &Shared) -> Vec<(&'static str, String)> {
         ("maxmemory-policy", shared.node.policy().name().to_owned()),
         ("notify-keyspace-events", shared.changes.notifications.letters()),
         ("port", shared.address.port().to_string()),
+        ("protected-mode", if shared.node.protected_mode() { "yes" } else { "no" }.to_owned()),
         ("proto-max-bulk-len", settings.max_value_bytes.to_string()),
         ("rate-limit", shared.node.rate_limit().unwrap_or(0).to_string()),
         ("replica-read-only", "yes".to_owned()),
@@ -117,8 +151,8 @@ fn all(shared: &Shared) -> Vec<(&'static str, String)> {
         let millis = shared.options.script_time.as_millis();
         all.extend(["busy-reply-threshold", "lua-time-limit"].map(|name| (name, millis.to_string())));
     }
-    // An empty value says that no password is needed. Keys are never shown.
-    if !shared.node.requires_key() {
+    // An empty value says that no password is needed. Passwords are never shown.
+    if !shared.node.requires_password() {
         all.push(("requirepass", String::new()));
     }
     all
@@ -136,6 +170,9 @@ enum Parameter {
     MaxResident(u64),
     Notifications(String),
     Scope(Scope),
+    Password(Vec<u8>),
+    ProtectedMode(bool),
+    AclLogLen(usize),
     SlowFrom(i64),
     SlowLen(usize),
 }
@@ -147,7 +184,9 @@ fn set(shared: &Shared, parameter: Parameter) {
         }
         Parameter::LatencyThreshold(millis) => shared.latency.set_threshold_millis(millis),
         Parameter::Notifications(_) => shared.take_notifications(),
-        Parameter::MaxResident(_) | Parameter::Scope(_) => {}
+        Parameter::MaxResident(_) | Parameter::Password(_) | Parameter::Scope(_) => {}
+        Parameter::ProtectedMode(is_on) => shared.node.set_protected_mode(is_on),
+        Parameter::AclLogLen(len) => shared.acl_log.len_max.store(len, Ordering::Relaxed),
         Parameter::SlowFrom(micros) => {
             shared.node.traffic().slow_log.from_micros.store(micros, Ordering::Relaxed)
         }
@@ -157,16 +196,24 @@ fn set(shared: &Shared, parameter: Parameter) {
 
 /// Adds a parameter of the node to `change`, or returns a parameter of this port.
 fn parse(shared: &Shared, name: &[u8], value: &[u8], change: &mut Change) -> Result<Option<Parameter>, Fail> {
+    if is(name, "requirepass") {
+        return Ok((!value.is_empty() || shared.node.requires_password())
+            .then(|| Parameter::Password(value.to_vec())));
+    }
     let wrong = |why: &str| failed(name, why);
     let text = std::str::from_utf8(value).map_err(|_| wrong("the value is not UTF-8"))?;
     let integer =
         || number::integer(value).ok_or_else(|| wrong("argument couldn't be parsed into an integer"));
+    let up_to = |max: i64| match integer()? {
+        number if (0..=max).contains(&number) => Ok(number.unsigned_abs()),
+        _ => Err(wrong(&format!("argument must be between 0 and {max} inclusive"))),
+    };
     Ok(Some(match name {
-        w if is(w, "latency-monitor-threshold") => {
-            let millis = u64::try_from(integer()?);
-            let out_of_range = |_| wrong("argument must be between 0 and 9223372036854775807 inclusive");
-            Parameter::LatencyThreshold(millis.map_err(out_of_range)?)
+        w if is(w, "acllog-max-len") => Parameter::AclLogLen(up_to(LOG_LEN_MAX)? as usize),
+        w if is(w, "protected-mode") && (is(value, "yes") || is(value, "no")) => {
+            Parameter::ProtectedMode(is(value, "yes"))
         }
+        w if is(w, "latency-monitor-threshold") => Parameter::LatencyThreshold(up_to(i64::MAX)?),
         w if is(w, "maxmemory") => {
             let bytes = memory(text).filter(|bytes| *bytes > 0);
             let bytes = bytes.ok_or_else(|| wrong("argument must be a memory value above zero"))?;
@@ -210,11 +257,7 @@ fn parse(shared: &Shared, name: &[u8], value: &[u8], change: &mut Change) -> Res
             Parameter::CheckpointInterval(parse_save_rule(text).map_err(wrong)?)
         }
         w if is(w, "slowlog-log-slower-than") => Parameter::SlowFrom(integer()?),
-        w if is(w, "slowlog-max-len") => {
-            let len = Some(integer()?).filter(|len| (0..=100_000).contains(len));
-            let len = len.ok_or_else(|| wrong("argument must be between 0 and 100000 inclusive"))?;
-            Parameter::SlowLen(len as usize)
-        }
+        w if is(w, "slowlog-max-len") => Parameter::SlowLen(up_to(LOG_LEN_MAX)? as usize),
         w => match all(shared).into_iter().find(|(known, _)| is(w, known)) {
             // Clients set parameters that they need. The current value is no change.
             Some((_, current)) if current == text || !is(w, "dir") && current.eq_ignore_ascii_case(text) => {

@@ -12,4 +12,5 @@ pub mod sentinel;
 pub mod server;
 pub mod sync;
 mod tracking;
+pub mod user_rules;
 pub mod waiting;

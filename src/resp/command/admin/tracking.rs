@@ -45,8 +45,13 @@ pub fn begin(control: &mut Control<'_>, args: Args<'_>) -> Done {
         mode.prefixes = merged(old.map(|old| old.prefixes.clone()).unwrap_or_default(), mode.prefixes)?;
     }
     let (shared, session) = (control.shared, &mut *control.session);
-    let grant = session.pass.as_ref().map(|pass| pass.grant().clone());
-    shared.changes.tracking.begin(session.client.id, mode.clone(), session.mailbox(shared), grant);
+
+    shared.changes.tracking.begin(
+        session.client.id,
+        mode.clone(),
+        session.mailbox(shared),
+        session.permissions.clone(),
+    );
     shared.changes.adjust();
     session.tracked = Some(Box::new(Tracked { mode, is_exception: false, is_announced: false }));
     Ok(())
@@ -62,12 +67,12 @@ fn parse(control: &Control<'_>, args: Args<'_>) -> Result<Mode, Fail> {
             w if is(w, "REDIRECT") => {
                 let id = int(words.value()?)?.cast_unsigned();
                 // The names of keys must not reach a client with other rights.
-                let user = control.session.client.about().grant.clone();
+                let user = control.session.client.about().permissions.clone();
                 if !control
                     .shared
                     .clients()
                     .iter()
-                    .any(|client| client.id == id && client.about().grant == user)
+                    .any(|client| client.id == id && client.about().permissions == user)
                 {
                     return Err(Fail::text("ERR The client ID you want redirect to does not exist"));
                 }

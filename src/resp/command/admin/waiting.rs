@@ -9,7 +9,9 @@ use super::config;
 use crate::{
     node::{Role, error::Code},
     resp::{
+        command::options::int,
         fail::{Done, Fail},
+        session::Session,
         shared::Shared,
         wire::{
             number,
@@ -29,7 +31,12 @@ pub fn millis(text: &[u8]) -> Result<u64, Fail> {
 
 /// `NO ONE` promotes this replica. Else the arguments are the Redis address of another node. This node asks it for its HTTP
 /// address, because replication uses HTTP.
-pub fn replica_of<'a>(shared: &'a Arc<Shared>, args: Args<'a>, reply: &'a mut Reply<'_>) -> Waiting<'a> {
+pub fn replica_of<'a>(
+    shared: &'a Arc<Shared>,
+    _: &'a mut Session,
+    args: Args<'a>,
+    reply: &'a mut Reply<'_>,
+) -> Waiting<'a> {
     Box::pin(async move {
         if is(&args[1], "NO") && is(&args[2], "ONE") {
             // As in redis-server, this is no error on a primary.
@@ -66,7 +73,12 @@ fn within(millis: u64) -> Option<Duration> {
 }
 
 /// Counts the replicas that have all writes up to now on their disks.
-pub fn wait<'a>(shared: &'a Arc<Shared>, args: Args<'a>, reply: &'a mut Reply<'_>) -> Waiting<'a> {
+pub fn wait<'a>(
+    shared: &'a Arc<Shared>,
+    _: &'a mut Session,
+    args: Args<'a>,
+    reply: &'a mut Reply<'_>,
+) -> Waiting<'a> {
     Box::pin(async move {
         let count = number::integer(&args[1]).ok_or(Fail::NOT_AN_INTEGER)?;
         let within = within(millis(&args[2])?);
@@ -80,7 +92,12 @@ pub fn wait<'a>(shared: &'a Arc<Shared>, args: Args<'a>, reply: &'a mut Reply<'_
     })
 }
 
-pub fn wait_aof<'a>(shared: &'a Arc<Shared>, args: Args<'a>, reply: &'a mut Reply<'_>) -> Waiting<'a> {
+pub fn wait_aof<'a>(
+    shared: &'a Arc<Shared>,
+    _: &'a mut Session,
+    args: Args<'a>,
+    reply: &'a mut Reply<'_>,
+) -> Waiting<'a> {
     Box::pin(async move {
         let local = number::integer(&args[1]).ok_or(Fail::NOT_AN_INTEGER)?;
         let replicas =
@@ -125,7 +142,27 @@ pub fn wait_aof<'a>(shared: &'a Arc<Shared>, args: Args<'a>, reply: &'a mut Repl
     })
 }
 
-pub fn save<'a>(shared: &'a Arc<Shared>, _: Args<'a>, reply: &'a mut Reply<'_>) -> Waiting<'a> {
+/// `WAIT` and `WAITAOF` in a transaction or a script: they say what has been reached.
+pub fn without_waiting(shared: &Shared, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+    args.range(1, args.len() - 1).iter().try_for_each(|count| int(count).map(drop))?;
+    millis(&args[args.len() - 1])?;
+    let (node, stats) = (&shared.node, shared.node.stats());
+    let mut replicas = node.replicas_with(stats.appended);
+    if is(&args[0], "WAITAOF") {
+        reply.array(2);
+        reply.int((!node.is_memory_only() && stats.durable >= stats.appended).into());
+        replicas *= usize::from(!node.is_memory_only());
+    }
+    reply.int(replicas as i64);
+    Ok(())
+}
+
+pub fn save<'a>(
+    shared: &'a Arc<Shared>,
+    _: &'a mut Session,
+    _: Args<'a>,
+    reply: &'a mut Reply<'_>,
+) -> Waiting<'a> {
     Box::pin(async move {
         match shared.node.snapshot().await {
             Ok(_) => {
@@ -140,7 +177,12 @@ pub fn save<'a>(shared: &'a Arc<Shared>, _: Args<'a>, reply: &'a mut Reply<'_>) 
     })
 }
 
-pub fn bgsave<'a>(shared: &'a Arc<Shared>, args: Args<'a>, reply: &'a mut Reply<'_>) -> Waiting<'a> {
+pub fn bgsave<'a>(
+    shared: &'a Arc<Shared>,
+    _: &'a mut Session,
+    args: Args<'a>,
+    reply: &'a mut Reply<'_>,
+) -> Waiting<'a> {
     Box::pin(async move {
         if args.len() > 2 || args.get(1).is_some_and(|word| !is(word, "SCHEDULE")) {
             return Err(Fail::SYNTAX);
@@ -150,7 +192,12 @@ pub fn bgsave<'a>(shared: &'a Arc<Shared>, args: Args<'a>, reply: &'a mut Reply<
 }
 
 /// A snapshot replaces the log, so this is the same as `BGSAVE`.
-pub fn bgrewriteaof<'a>(shared: &'a Arc<Shared>, _: Args<'a>, reply: &'a mut Reply<'_>) -> Waiting<'a> {
+pub fn bgrewriteaof<'a>(
+    shared: &'a Arc<Shared>,
+    _: &'a mut Session,
+    _: Args<'a>,
+    reply: &'a mut Reply<'_>,
+) -> Waiting<'a> {
     Box::pin(async move { begin_snapshot(shared, "Background append only file rewriting started", reply) })
 }
 
@@ -173,6 +220,11 @@ fn begin_snapshot(shared: &Shared, started: &str, reply: &mut Reply<'_>) -> Done
     Ok(())
 }
 
-pub fn config<'a>(shared: &'a Arc<Shared>, args: Args<'a>, reply: &'a mut Reply<'_>) -> Waiting<'a> {
+pub fn config<'a>(
+    shared: &'a Arc<Shared>,
+    _: &'a mut Session,
+    args: Args<'a>,
+    reply: &'a mut Reply<'_>,
+) -> Waiting<'a> {
     Box::pin(config::config(shared, args, reply))
 }

@@ -9,7 +9,8 @@ use crate::{
     resp::{
         command::{
             keys::Keys,
-            listing, permission,
+            listing,
+            permission::{self, Context, Request},
             row::{Command, Run},
             table::find,
         },
@@ -60,7 +61,12 @@ impl<'k, 'a, 'n> Caller<'k, 'a, 'n> {
             if let Run::Keys(on_keys) = command.run { Some(on_keys) } else { inside::find(command.name) };
         let on_keys = on_keys.ok_or(Fail::text("ERR This Redis command is not allowed from script"))?;
         let (shared, session) = (self.keys.shared, self.keys.session);
-        permission::check_in_script(session, self.keys.namespace, command, args)?;
+        permission::check_in(
+            Context::Script,
+            shared,
+            session,
+            Request { database: self.keys.namespace, command, args },
+        )?;
         if self.is_read_only && command.needs == Right::Writer {
             return Err(Fail::text("ERR Write commands are not allowed from read-only scripts."));
         }
@@ -125,6 +131,8 @@ impl Server for Caller<'_, '_, '_> {
         if !command.takes(args.len()) {
             return Err("ERR Wrong number of args for server.acl_check_cmd()");
         }
-        Ok(permission::check_in_script(self.keys.session, self.keys.namespace, command, args).is_ok())
+        Ok(Request { database: self.keys.namespace, command, args }
+            .decide(&self.keys.session.permissions)
+            .is_ok())
     }
 }

@@ -15,6 +15,7 @@ use crate::{
         fail::{Done, Fail},
         glob,
         lua::{self, Abort, Failure},
+        session::Session,
         shared::Shared,
         wire::{
             reply::Reply,
@@ -26,7 +27,12 @@ use crate::{
 /// How long a library may take to register its functions.
 const LOAD_TIME: Duration = Duration::from_millis(500);
 
-pub fn function<'a>(shared: &'a Arc<Shared>, args: Args<'a>, reply: &'a mut Reply<'_>) -> Waiting<'a> {
+pub fn function<'a>(
+    shared: &'a Arc<Shared>,
+    _: &'a mut Session,
+    args: Args<'a>,
+    reply: &'a mut Reply<'_>,
+) -> Waiting<'a> {
     Box::pin(async move {
         let node = &shared.node;
         match (&args[1], args.len()) {
@@ -67,10 +73,6 @@ async fn current(shared: &Shared) -> Result<Arc<Functions>, Fail> {
     Ok(functions)
 }
 
-fn refused(what: impl std::fmt::Display) -> Fail {
-    Fail::Text(format!("ERR {what}").into())
-}
-
 /// What happens to the libraries that exist.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Conflict {
@@ -84,7 +86,7 @@ enum Conflict {
 async fn load(shared: &Shared, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let options = args.range(2, args.len() - 1);
     if let Some(word) = options.iter().find(|word| !is(word, "REPLACE")) {
-        return Err(refused(format_args!(
+        return Err(Fail::error(format_args!(
             "Unknown option given: {}",
             word[..word.len().min(128)].escape_ascii()
         )));
@@ -103,14 +105,14 @@ async fn restore(shared: &Shared, args: Args<'_>) -> Done {
         w if is(w, "REPLACE") => Conflict::Replace,
         w if is(w, "FLUSH") => Conflict::Flush,
         _ => {
-            return Err(refused(
+            return Err(Fail::error(
                 "Wrong restore policy given, value should be either FLUSH, APPEND or REPLACE.",
             ));
         }
     };
     let codes = payload::functions(&args[2], shared.node.settings().max_value_bytes as u64);
     let mut libraries = Vec::new();
-    for code in codes.ok_or_else(|| refused("DUMP payload version or checksum are wrong"))? {
+    for code in codes.ok_or_else(|| Fail::error("DUMP payload version or checksum are wrong"))? {
         libraries.push(compile(shared, &code)?);
         tokio::task::yield_now().await;
     }
@@ -127,33 +129,33 @@ async fn store(shared: &Shared, libraries: Vec<Library>, conflict: Conflict) -> 
 /// Runs the code of a library, to learn its name and its functions.
 fn compile(shared: &Shared, code: &[u8]) -> Result<Library, Fail> {
     let budget = budget(shared, LOAD_TIME)?;
-    let (line, _) = lua::split_shebang(code).ok_or_else(|| refused("Missing library metadata"))?;
+    let (line, _) = lua::split_shebang(code).ok_or_else(|| Fail::error("Missing library metadata"))?;
     let mut words = line[2..].split_ascii_whitespace();
     if let Some(engine) =
         Some(words.next().unwrap_or_default()).filter(|engine| !engine.eq_ignore_ascii_case("lua"))
     {
-        return Err(refused(format_args!("Engine '{engine}' not found")));
+        return Err(Fail::error(format_args!("Engine '{engine}' not found")));
     }
     let mut name = None;
     for word in words {
         let value = word
             .strip_prefix("name=")
-            .ok_or_else(|| refused(format_args!("Invalid metadata value given: {word}")))?;
+            .ok_or_else(|| Fail::error(format_args!("Invalid metadata value given: {word}")))?;
         if name.replace(value.trim_matches('"')).is_some() {
-            return Err(refused("Invalid metadata value, name argument was given multiple times"));
+            return Err(Fail::error("Invalid metadata value, name argument was given multiple times"));
         }
     }
-    let name = name.ok_or_else(|| refused("Library name was not given"))?.to_owned();
+    let name = name.ok_or_else(|| Fail::error("Library name was not given"))?.to_owned();
     if !is_valid_name(&name) {
         let what = "Library names can only contain letters, numbers, or underscores(_) and must be at least one character long";
-        return Err(refused(what));
+        return Err(Fail::error(what));
     }
     let text = str::from_utf8(code)
-        .map_err(|_| refused("the code of a library must be UTF-8: escape other bytes"))?;
+        .map_err(|_| Fail::error("the code of a library must be UTF-8: escape other bytes"))?;
     match lua::functions_of(code, &budget) {
-        Ok(functions) if functions.is_empty() => Err(refused("No functions registered")),
+        Ok(functions) if functions.is_empty() => Err(Fail::error("No functions registered")),
         Ok(functions) => Ok(Library { name, code: text.to_owned(), functions }),
-        Err(Failure::Aborted(Abort::Time)) => Err(refused("FUNCTION LOAD timeout")),
+        Err(Failure::Aborted(Abort::Time)) => Err(Fail::error("FUNCTION LOAD timeout")),
         Err(failure) => Err(fail_of(failure, &budget)),
     }
 }
@@ -188,11 +190,11 @@ fn list(functions: &Functions, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
             w if is(w, "WITHCODE") && !has_code => has_code = true,
             w if is(w, "LIBRARYNAME") && pattern.is_none() => {
                 pattern = Some(scan::checked(
-                    words.next().ok_or_else(|| refused("library name argument was not given"))?,
+                    words.next().ok_or_else(|| Fail::error("library name argument was not given"))?,
                 )?);
             }
             w => {
-                return Err(refused(format_args!(
+                return Err(Fail::error(format_args!(
                     "Unknown argument {}",
                     w[..w.len().min(128)].escape_ascii()
                 )));

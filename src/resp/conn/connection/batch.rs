@@ -7,10 +7,13 @@ use crate::{
     net::budget::Share,
     resp::{
         client::Blocking,
-        command::row::Waits,
-        conn::{buffers, prefetch, run::Next},
+        command::{control::Control, row::Waits},
+        conn::{buffers, prefetch, run::Next, transaction},
         fail::Fail,
-        wire::request::{Broken, OwnedArgs},
+        wire::{
+            reply::Reply,
+            request::{Broken, OwnedArgs},
+        },
     },
 };
 
@@ -42,6 +45,11 @@ impl Connection {
         let mut commands = 0;
         let (mut ahead, mut ends_at) = (0, Duration::MAX);
         let pause = loop {
+            if !self.session.rest_of_exec.is_empty()
+                && let Some((waits, args)) = self.resume_exec()
+            {
+                break Pause::Wait(waits, args);
+            }
             if self.session.closing {
                 break Pause::Close;
             }
@@ -87,7 +95,10 @@ impl Connection {
                     self.session.rerun = None;
                     // A stuck client delays a pipeline only once.
                     self.session.overtakes &= at < self.pending.len();
-                    if self.session.timed_until > ends_at && at < self.pending.len() {
+                    if self.session.timed_until > ends_at
+                        && at < self.pending.len()
+                        && self.session.rest_of_exec.is_empty()
+                    {
                         break Pause::Slow;
                     }
                 }
@@ -122,6 +133,19 @@ impl Connection {
             self.session.show(self.runner.last_command());
         }
         pause
+    }
+
+    fn resume_exec(&mut self) -> Option<(Waits, OwnedArgs)> {
+        let Connection { shared, session, outbox, .. } = self;
+        let (begin, mut reply) = (outbox.replies.len(), Reply::new(&mut outbox.replies, session.proto));
+        let next = transaction::resume_exec(
+            &mut Control { shared, session, barrier: &mut outbox.barrier },
+            &mut reply,
+        );
+        if session.is_silent {
+            reply.truncate(begin);
+        }
+        next
     }
 
     /// Ends the timing of the last commands, and begins that of the next one.

@@ -49,9 +49,8 @@ pub fn refuse_broken(broken: &Broken, out: &mut Vec<u8>) {
     }
 }
 
-/// Refuses a client because the limit of connections is reached.
-pub async fn turn_away(mut stream: Stream) {
-    let text = b"-ERR max number of clients reached\r\n";
+/// Refuses a client with this reply.
+pub async fn turn_away(mut stream: Stream, text: &[u8]) {
     // The connection ends even if this fails.
     send_all(&mut stream, text, Duration::from_secs(1)).await.ok();
 }

@@ -55,7 +55,7 @@ impl Connection {
     pub(super) async fn wait_for(&mut self, waits: Waits, args: OwnedArgs) {
         let begin = self.outbox.replies.len();
         let mut reply = Reply::new(&mut self.outbox.replies, self.session.proto);
-        if let Err(fail) = waits(&self.shared, args.args(), &mut reply).await {
+        if let Err(fail) = waits(&self.shared, &mut self.session, args.args(), &mut reply).await {
             self.runner.count_error(&self.shared);
             self.shared.refuse(&fail, &self.session.client, begin, &mut reply);
         }

@@ -1,0 +1,36 @@
+//! Short texts that belong to one node. They are hidden files in `exports`, because every release ignores the files of that folder.
+
+use std::{
+    io::{self, Write as _},
+    sync::PoisonError,
+};
+
+use emberkeep_storage::vfs::{OpenMode, read_exact_at};
+
+use super::NewFile;
+use crate::node::Node;
+
+const LEN_MAX: u64 = 1 << 20;
+
+impl Node {
+    /// `None` if it was never written. Blocks.
+    pub(in crate::node) fn read_note(&self, name: &str) -> io::Result<Option<String>> {
+        let file = match self.vfs.open(&self.exports.dir().join(name), OpenMode::Read) {
+            Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
+                return Ok(None);
+            }
+            file => file?,
+        };
+        let mut bytes = vec![0; file.len()?.min(LEN_MAX) as usize];
+        read_exact_at(&*file, 0, &mut bytes)?;
+        Ok(Some(String::from_utf8_lossy(&bytes).into_owned()))
+    }
+
+    /// Replaces it atomically. Blocks.
+    pub(in crate::node) fn write_note(&self, name: &str, text: &str) -> io::Result<()> {
+        let _turn = self.deciding.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut file = NewFile::create(&*self.vfs, &self.exports.dir(), name, format!("{name}.tmp"))?;
+        file.write_all(text.as_bytes())?;
+        file.publish().map(drop)
+    }
+}

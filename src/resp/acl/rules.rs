@@ -1,0 +1,310 @@
+//! What a client may do: the selectors of a user, or the one that an API key stands for.
+
+use std::{
+    collections::BTreeSet,
+    fmt::{self, Write},
+    sync::Arc,
+};
+
+use super::category::Categories;
+use crate::{
+    node::{
+        Key,
+        access::{Grant, Pass, Right},
+        users::User,
+    },
+    resp::glob::{self, PATTERN_LEN_MAX},
+};
+
+pub const SYNTAX: &str = "Syntax error";
+pub const UNKNOWN_NAME: &str = "Unknown command or category name in ACL";
+const AFTER_ALL_KEYS: &str = "Adding a pattern after the * pattern (or the 'allkeys' flag) is not valid and does not have any effect. \
+                              Try 'resetkeys' to start with an empty list of patterns";
+const AFTER_ALL_CHANNELS: &str = "Adding a pattern after the * pattern (or the 'allchannels' flag) is not valid and does not have any \
+                                  effect. Try 'resetchannels' to start with an empty list of channels";
+
+bitflags::bitflags! {
+    /// What is done to a key. Its existence, type and size need neither.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+    pub struct KeyAccess: u8 {
+        const READ = 1;
+        const WRITE = 2;
+    }
+}
+
+/// The default permits nothing.
+#[derive(Debug, Default, PartialEq)]
+pub struct Permissions {
+    pub name: String,
+    /// One of them must permit a whole request.
+    pub selectors: Vec<Selector>,
+    /// The API key that they stand for.
+    pub api_key: Option<Arc<Grant>>,
+    pub is_unlimited: bool,
+}
+
+impl Permissions {
+    pub fn of(pass: &Pass) -> Permissions {
+        pass.user().map_or_else(
+            || Permissions::of_key(pass.grant().clone()),
+            |user| Permissions::of_user(&pass.grant().name, user),
+        )
+    }
+
+    pub fn of_user(name: &str, user: &User) -> Permissions {
+        let selectors = user.selectors.iter().map(|text| Selector::stored(text)).collect();
+        Permissions { name: name.to_owned(), selectors, api_key: None, is_unlimited: user.is_unlimited() }
+    }
+
+    pub fn of_key(grant: Arc<Grant>) -> Permissions {
+        let pattern = [&grant.prefix[..], b"*"].concat();
+        let selector = Selector {
+            base: grant.right,
+            commands: Vec::new(),
+            keys: vec![(pattern.clone(), KeyAccess::all())],
+            channels: vec![pattern],
+            databases: (!grant.databases.is_empty())
+                .then(|| grant.databases.iter().map(|&number| number.into()).collect()),
+        };
+        let is_unlimited = grant.right == Right::Admin && !grant.is_limited();
+        Permissions {
+            name: grant.name.clone(),
+            selectors: vec![selector],
+            api_key: Some(grant),
+            is_unlimited,
+        }
+    }
+
+    /// The API key, if it is for a part of the data.
+    pub fn limited_key(&self) -> Option<&Arc<Grant>> {
+        self.api_key.as_ref().filter(|grant| grant.is_limited())
+    }
+
+    /// Whether the client may learn that this key has changed.
+    pub fn may_track(&self, key: Key<'_>) -> bool {
+        self.selectors.iter().any(|selector| {
+            selector.has_database(key.namespace.into()) && selector.has_key(key.bytes, KeyAccess::empty())
+        })
+    }
+}
+
+/// A command, as rules see it.
+#[derive(Clone, Copy, Debug)]
+pub struct Subject<'a> {
+    pub name: &'a str,
+    pub first_arg: Option<&'a [u8]>,
+    pub categories: Categories,
+    /// The role of the API keys that may run it.
+    pub needs: Right,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+struct CommandRule {
+    allows: bool,
+    /// `@category`, `command` or `command|first-argument`, in lower case.
+    name: String,
+    categories: Categories,
+}
+
+impl CommandRule {
+    fn matches(&self, subject: Subject<'_>) -> bool {
+        match self.name.strip_prefix(subject.name).map(str::as_bytes) {
+            Some([]) => true,
+            Some([b'|', wanted @ ..]) => {
+                subject.first_arg.is_some_and(|word| word.eq_ignore_ascii_case(wanted))
+            }
+            _ => self.categories.intersects(subject.categories),
+        }
+    }
+}
+
+/// Commands, with the keys, channels and databases that they may use.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Selector {
+    /// The commands before any rule: `Anyone` is `-@all`, and `Admin` is `+@all`.
+    base: Right,
+    /// The last one that matches decides.
+    commands: Vec<CommandRule>,
+    keys: Vec<(Vec<u8>, KeyAccess)>,
+    channels: Vec<Vec<u8>>,
+    /// `None`: all.
+    databases: Option<BTreeSet<i64>>,
+}
+
+impl Default for Selector {
+    fn default() -> Selector {
+        Selector {
+            base: Right::Anyone,
+            commands: Vec::new(),
+            keys: Vec::new(),
+            channels: Vec::new(),
+            databases: None,
+        }
+    }
+}
+
+impl Selector {
+    /// Reads what `Display` has written. With a rule of a later release it permits nothing.
+    pub fn stored(text: &str) -> Selector {
+        let mut selector = Selector::default();
+        text.split(' ')
+            .try_for_each(|rule| selector.apply(rule))
+            .map_or_else(|_| Selector::default(), |()| selector)
+    }
+
+    /// Adds a rule. The caller checks the names of commands.
+    pub fn apply(&mut self, rule: &str) -> Result<(), &'static str> {
+        if rule.contains(is_separator) {
+            return Err(SYNTAX);
+        }
+        if rule.len() > PATTERN_LEN_MAX {
+            return Err("A rule has at most 1024 bytes");
+        }
+        match &*rule.to_ascii_lowercase() {
+            "allkeys" | "~*" => self.keys = vec![(b"*".into(), KeyAccess::all())],
+            "resetkeys" => self.keys.clear(),
+            "allchannels" | "&*" => self.channels = vec![b"*".into()],
+            "resetchannels" => self.channels.clear(),
+            "allcommands" | "+@all" => (self.base, self.commands) = (Right::Admin, Vec::new()),
+            "nocommands" | "-@all" => (self.base, self.commands) = (Right::Anyone, Vec::new()),
+            "alldbs" => self.databases = None,
+            "resetdbs" => self.databases = Some(BTreeSet::new()),
+            lower if let Some(list) = lower.strip_prefix("db=") => {
+                let numbers = list.split(',').map(|number| number.parse::<u32>().map(i64::from));
+                self.databases = Some(numbers.collect::<Result<_, _>>().map_err(|_| SYNTAX)?);
+            }
+            lower if let Some(name) = lower.strip_prefix(['+', '-']) => {
+                self.add_command(lower.starts_with('+'), name)?
+            }
+            _ if let Some(pattern) = rule.strip_prefix('&') => self.add_channel(pattern.into())?,
+            _ => self.add_key(rule)?,
+        }
+        Ok(())
+    }
+
+    fn add_command(&mut self, allows: bool, name: &str) -> Result<(), &'static str> {
+        let categories = name
+            .strip_prefix('@')
+            .map_or(Some(Categories::empty()), Categories::parse)
+            .ok_or(UNKNOWN_NAME)?;
+        self.commands.retain(|old| old.name != name && old.name.split('|').next() != Some(name));
+        self.commands.push(CommandRule { allows, name: name.to_owned(), categories });
+        Ok(())
+    }
+
+    fn add_channel(&mut self, pattern: Vec<u8>) -> Result<(), &'static str> {
+        if self.channels == [b"*"] {
+            return Err(AFTER_ALL_CHANNELS);
+        }
+        if !self.channels.contains(&pattern) {
+            self.channels.push(pattern);
+        }
+        Ok(())
+    }
+
+    fn add_key(&mut self, rule: &str) -> Result<(), &'static str> {
+        let (letters, pattern) = rule.split_once('~').ok_or(SYNTAX)?;
+        let access = match &*letters.to_ascii_uppercase() {
+            "" | "%RW" | "%WR" => KeyAccess::all(),
+            "%R" => KeyAccess::READ,
+            "%W" => KeyAccess::WRITE,
+            _ => return Err(SYNTAX),
+        };
+        if self.has_all_keys(KeyAccess::all()) {
+            return Err(AFTER_ALL_KEYS);
+        }
+        match self.keys.iter_mut().find(|(known, _)| known == pattern.as_bytes()) {
+            Some((_, known)) => *known |= access,
+            None => self.keys.push((pattern.into(), access)),
+        }
+        // No pattern may follow this one when the selector is read again.
+        if self.has_all_keys(KeyAccess::all()) { self.apply("allkeys") } else { Ok(()) }
+    }
+
+    pub fn has_command(&self, subject: Subject<'_>) -> bool {
+        self.commands
+            .iter()
+            .rfind(|rule| rule.matches(subject))
+            .map_or(self.base >= subject.needs, |rule| rule.allows)
+    }
+
+    pub fn has_key(&self, key: &[u8], access: KeyAccess) -> bool {
+        self.keys.iter().any(|(pattern, given)| given.contains(access) && glob::matches(pattern, key))
+    }
+
+    pub fn has_all_keys(&self, access: KeyAccess) -> bool {
+        self.keys.iter().any(|(pattern, given)| given.contains(access) && pattern == b"*")
+    }
+
+    /// A pattern must be one of the selector's own.
+    pub fn has_channel(&self, name: &[u8], is_pattern: bool) -> bool {
+        self.channels
+            .iter()
+            .any(|own| if is_pattern { own == b"*" || own == name } else { glob::matches(own, name) })
+    }
+
+    pub fn has_database(&self, number: i64) -> bool {
+        self.databases.as_ref().is_none_or(|numbers| numbers.contains(&number))
+    }
+
+    pub fn has_all_databases(&self) -> bool {
+        self.databases.is_none()
+    }
+
+    /// The rules for commands, keys, channels and databases, as `ACL GETUSER` shows them.
+    pub fn describe(&self) -> [String; 4] {
+        let base = match self.base {
+            Right::Anyone => "-@all",
+            Right::Reader => "+@all -@admin -@write",
+            Right::Writer => "+@all -@admin",
+            Right::Admin => "+@all",
+        };
+        let commands = self
+            .commands
+            .iter()
+            .fold(base.to_owned(), |text, rule| text + if rule.allows { " +" } else { " -" } + &rule.name);
+        let keys = self
+            .keys
+            .iter()
+            .map(|(pattern, access)| shown(["", "%R~", "%W~", "~"][usize::from(access.bits())], pattern));
+        let channels = self.channels.iter().map(|pattern| shown("&", pattern));
+        let databases = match &self.databases {
+            None => String::new(),
+            Some(numbers) if numbers.is_empty() => "resetdbs".to_owned(),
+            Some(numbers) => format!("db={}", Vec::from_iter(numbers.iter().map(i64::to_string)).join(",")),
+        };
+        [commands, Vec::from_iter(keys).join(" "), Vec::from_iter(channels).join(" "), databases]
+    }
+}
+
+/// As in `ACL LIST`.
+impl fmt::Display for Selector {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let [commands, keys, channels, databases] = self.describe();
+        let reset = if channels == "&*" { "" } else { "resetchannels" };
+        [&keys, reset, &channels, &databases]
+            .iter()
+            .filter(|part| !part.is_empty())
+            .try_for_each(|part| write!(f, "{part} "))?;
+        f.write_str(&commands)
+    }
+}
+
+/// Whether a character would end a word of an ACL file.
+pub fn is_separator(character: char) -> bool {
+    matches!(character, '\0' | ' ' | '\t'..='\r')
+}
+
+/// Only the prefix of an API key can have bytes that need an escape.
+fn shown(sign: &str, pattern: &[u8]) -> String {
+    match str::from_utf8(pattern) {
+        Ok(text) if !text.contains(is_separator) => format!("{sign}{text}"),
+        _ => pattern.iter().fold(sign.to_owned(), |mut text, &byte| {
+            match byte {
+                b'!'..=b'~' => text.push(byte.into()),
+                _ => write!(text, "\\x{byte:02x}").expect("writing to a string does not fail"),
+            }
+            text
+        }),
+    }
+}
