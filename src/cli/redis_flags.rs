@@ -65,6 +65,7 @@ impl RedisFlags {
             unread_max: self.max_unread.unwrap_or(usual.unread_max),
             notifications: self.notify_keyspace_events.clone(),
             redeliver: self.redeliver.clone(),
+            numbers: usual.numbers,
             users: UserSettings {
                 password_hash: self
                     .requirepass

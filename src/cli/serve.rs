@@ -331,6 +331,7 @@ async fn serve(
     let failed = |e: io::Error| Error::new(Code::Io, format!("cannot start serving: {e}"));
     let address = listener.local_addr().map_err(failed)?;
     let requests = Arc::new(Budget::new(settings.request_bytes_max));
+    let mut stop_requests = node.stop_requests.subscribe();
     let redis_line = redis.line();
     let redis_threads = settings.resp.as_ref().filter(|_| redis.listener.is_some()).map(|resp| resp.threads);
     let mut ports = Vec::new();
@@ -371,6 +372,7 @@ async fn serve(
         [notify::follow_set(node.clone()).boxed(), node.clone().log_verdicts().boxed()].map(tokio::spawn);
     let (why, restarts) = tokio::select! {
         signal = signals.next() => (signal, false),
+        _ = stop_requests.changed() => ("SHUTDOWN", false),
         () = node.until_restart_is_requested() => ("this member restarts after a recovery", true),
         _ = node.halted(settings.halt_grace) => match node.must_heal() {
             true => ("this member restarts to heal", true),

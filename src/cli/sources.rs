@@ -282,7 +282,7 @@ impl Unreadable {
             !line.contains('=') && line.split_once(' ').is_some_and(|(name, _)| OF_REDIS.contains(&name))
         };
         let why = match text.lines().any(is_of_redis) {
-            true => "this looks like a redis.conf, not TOML; docs/from-redis.md translates its settings",
+            true => "this looks like a redis.conf, not TOML: `emberkeep redis-server FILE` reads it",
             false => &self.why,
         };
         FileSpan::of(file, text, self.at, self.at + 1).error(why)
@@ -387,6 +387,9 @@ impl FileSpan {
     fn error(&self, why: &str) -> Error {
         let FileSpan { file, line, text, before, len } = self;
         let (number, gap) = (line.to_string(), " ".repeat(line.to_string().len()));
+        if text.contains(SECRET) {
+            return Error::invalid(format!("{file}, line {line}: {}", shortened(why)));
+        }
         let caret = " ".repeat(*before) + &"^".repeat(*len);
         let why = if why.len() > 3 * SHOWN_MAX { &shortened(why) } else { why };
         Error::invalid(format!("{file}, line {line}: {why}\n{gap} |\n{number} | {text}\n{gap} | {caret}"))

@@ -115,6 +115,8 @@ pub struct Node {
     clock: Arc<dyn Clock>,
     started: Duration,
     closing: AtomicBool,
+    /// `SHUTDOWN` sends here, if the owner of the node listens.
+    pub(crate) stop_requests: tokio::sync::watch::Sender<()>,
     is_disk_hung: AtomicBool,
     watchdog: status::watchdog::Watchdog,
     pub(crate) survey: set_state::Survey,
@@ -250,6 +252,7 @@ impl Node {
             closing,
             is_disk_hung: AtomicBool::new(false),
             watchdog: Default::default(),
+            stop_requests: Default::default(),
             survey: Default::default(),
             ledger_sync_times: Arc::new(Histogram::of_times(Duration::from_micros(50))),
             snapshots,
@@ -361,6 +364,11 @@ impl Node {
     /// clock, and `node` converts them.
     pub fn now(&self) -> UnixMillis {
         self.engine.moment().now()
+    }
+
+    /// The system clock itself. [`now`](Self::now) may be a millisecond behind it.
+    pub(crate) fn wall_clock(&self) -> UnixMillis {
+        self.clock.wall()
     }
 
     /// Time since it was opened.

@@ -4,7 +4,7 @@ use std::{
     net::SocketAddr,
     sync::{
         Arc, Mutex, MutexGuard,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -27,8 +27,12 @@ pub struct Client {
     pub unblocked: Notify,
     /// It was connected while this node was the primary of a replica set.
     pub expects_primary: AtomicBool,
+    /// The seconds that were counted while it waited for a request, or [`BUSY`].
+    idle: AtomicU64,
     about: Mutex<About>,
 }
+
+const BUSY: u64 = u64::MAX;
 
 /// What `CLIENT LIST` shows of a connection.
 #[derive(Clone, Debug, Default)]
@@ -93,6 +97,7 @@ impl Client {
             is_killed: AtomicBool::new(false),
             unblocked: Notify::new(),
             expects_primary: AtomicBool::new(false),
+            idle: AtomicU64::new(0),
             about: Mutex::new(about),
         }
     }
@@ -137,6 +142,17 @@ impl Client {
             about.lib_name,
             about.lib_version,
         )
+    }
+
+    pub fn set_idle(&self, is_idle: bool) {
+        self.idle.store(if is_idle { 0 } else { BUSY }, Ordering::Relaxed);
+    }
+
+    /// Returns the seconds so far; 0 while it is busy.
+    pub fn count_idle_second(&self) -> u64 {
+        self.idle
+            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |seconds| seconds.checked_add(1))
+            .map_or(0, |before| before + 1)
     }
 
     /// Makes the connection end soon.

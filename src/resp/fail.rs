@@ -55,6 +55,8 @@ pub struct Block {
     pub after: Vec<StreamId>,
     /// Or the consumer group that reads them.
     pub group: Option<Vec<u8>>,
+    /// Time alone may give it elements, so it is also retried at intervals.
+    pub is_polled: bool,
 }
 
 /// The result of a command.

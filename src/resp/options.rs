@@ -23,6 +23,8 @@ pub(crate) struct Options {
     /// Patterns of the keys whose writes may use the reserve of consumers.
     pub consumer_keys: Vec<String>,
     pub users: UserSettings,
+    /// Numeric parameters of `CONFIG SET`, at startup.
+    pub numbers: Vec<(String, i64)>,
 }
 
 /// The settings that define users.
@@ -46,6 +48,7 @@ impl Default for Options {
             unread_max: UNREAD_MAX,
             notifications: None,
             redeliver: Vec::new(),
+            numbers: Vec::new(),
             users: UserSettings::default(),
             consumer_keys: CONSUMER_KEYS.map(str::to_owned).into(),
         }

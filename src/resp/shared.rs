@@ -14,8 +14,8 @@ use super::{
     acl::log::AclLog,
     client::Client,
     events::{
-        changes::Changes, hub::Hub, latency::Latency, refusals::Refusals, sentinel::Followers,
-        tracking::Tracking,
+        activity::Activity, changes::Changes, hub::Hub, latency::Latency, refusals::Refusals,
+        sentinel::Followers, tracking::Tracking,
     },
     fail::Fail,
     glob,
@@ -28,7 +28,10 @@ use super::{
 use crate::{
     config::RespSettings,
     net::budget::Budget,
-    node::{Fsync, Node, traffic::Counters},
+    node::{
+        Fsync, Node,
+        traffic::{Counters, SlowLog},
+    },
 };
 
 /// The shared state of all connections.
@@ -54,6 +57,12 @@ pub struct Shared {
     pub redelivery: Arc<Redelivery>,
     pub latency: Latency,
     pub acl_log: AclLog,
+    /// `COMMANDLOG`: large requests, and large replies.
+    pub large_logs: [SlowLog; 2],
+    activity: Mutex<Activity>,
+    /// The time limit of scripts, and of idle connections. 0 is none.
+    pub script_millis: AtomicU64,
+    pub idle_seconds: AtomicU64,
     pub counters: Arc<Counters>,
     /// Clients that wait for elements.
     pub blocked: Arc<AtomicU64>,
@@ -87,6 +96,7 @@ impl Shared {
                 Tracking::new(hub.clone()),
             ),
             redelivery: Arc::new(Redelivery::new(&options.redeliver)),
+            script_millis: AtomicU64::new(options.script_time.as_millis().try_into().unwrap_or(0)),
 
             node,
             requests,
@@ -103,6 +113,9 @@ impl Shared {
             refusals: Refusals::default(),
             latency: Latency::default(),
             acl_log: AclLog::default(),
+            large_logs: [SlowLog::of_large(), SlowLog::of_large()],
+            activity: Mutex::default(),
+            idle_seconds: AtomicU64::new(0),
             counters,
             blocked: Arc::default(),
             turn_ended: Arc::default(),
@@ -119,7 +132,42 @@ impl Shared {
         }
         self.refusals.note(fail, client);
         reply.truncate(begin);
-        reply.error(&fail.to_string());
+        let text = fail.to_string();
+        self.activity().count_error(&text);
+        reply.error(&text);
+    }
+
+    pub fn activity(&self) -> MutexGuard<'_, Activity> {
+        self.activity.lock().expect("nothing panics under this lock")
+    }
+
+    pub fn script_time(&self) -> Duration {
+        match self.script_millis.load(Ordering::Relaxed) {
+            0 => Duration::MAX,
+            millis => Duration::from_millis(millis),
+        }
+    }
+
+    /// Once a second, samples the activity and closes idle connections.
+    pub async fn housekeeping(&self) {
+        loop {
+            let (now, Counters { commands, read_bytes, written_bytes, .. }) =
+                (self.node.uptime(), &*self.counters);
+            let bytes = self.node.stats().bytes;
+            self.activity().sample(
+                now,
+                [commands, read_bytes, written_bytes].map(|total| total.load(Ordering::Relaxed)),
+            );
+            self.activity().peak(bytes);
+            self.node.engine().advance_idle_clock(now);
+            if let seconds @ 1.. = self.idle_seconds.load(Ordering::Relaxed) {
+                self.clients()
+                    .iter()
+                    .filter(|client| client.count_idle_second() > seconds)
+                    .for_each(|client| client.kill());
+            }
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        }
     }
 
     /// Publishes the keyspace notifications that the node is set to.

@@ -20,7 +20,7 @@ use crate::node::{
 pub struct Change {
     /// The eviction policy, with the standard scope.
     pub eviction: Option<Eviction>,
-    /// Memory for entries, in bytes.
+    /// Memory for entries, in bytes. `u64::MAX` is no limit.
     pub max_bytes: Option<u64>,
     /// Time between syncs, for a server that acknowledges writes before it syncs them.
     pub fsync_interval: Option<Duration>,
@@ -156,7 +156,8 @@ impl Node {
         if let Some(max) = change.max_bytes {
             let settings = Settings { max_bytes: Some(max), ..self.settings().clone() };
             settings.validate().map_err(Error::from_engine)?;
-            if self.stats().max_bytes.is_none() {
+            // A set stores a limit together with the flag that it overrides.
+            if self.is_member() && self.settings().max_bytes.is_none() {
                 let what = "this server was started without a memory limit: restart it with --max-memory";
                 return Err(Error::invalid(what));
             }

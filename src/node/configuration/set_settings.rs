@@ -229,7 +229,7 @@ impl Node {
         if let Some(name) = wanted.eviction.filter(|name| Some(name) != before.eviction.as_ref()) {
             Policy::parse(&name)?.apply(&self.engine)?;
         }
-        // An engine that was opened without a limit cannot get one. `/health` says so.
+        // A member that was started without a limit does not take one. `/health` says so.
         match (wanted.max_bytes, self.settings().max_bytes) {
             (Some(max), Some(_)) if wanted.max_bytes != before.max_bytes => {
                 self.engine.set_max_bytes(max).map_err(Error::from_engine)

@@ -4,8 +4,8 @@
 
 use std::{
     sync::{
-        Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak,
-        atomic::{AtomicU32, Ordering},
+        Arc, Mutex, MutexGuard, PoisonError, Weak,
+        atomic::{AtomicU32, AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -24,7 +24,8 @@ const MARGIN: u64 = 3;
 pub(in crate::node) struct Watchdog {
     /// The name of each serving thread, and the checks that it has missed.
     threads: Mutex<Vec<(String, Weak<AtomicU32>)>>,
-    busy_max: OnceLock<Duration>,
+    /// In seconds.
+    script_time: AtomicU64,
 }
 
 impl Watchdog {
@@ -47,7 +48,7 @@ impl Node {
 
     /// Checks the serving threads, from another one. Never returns.
     pub(crate) async fn run_watchdog(self: Arc<Self>, script_time: Duration) {
-        self.watchdog.busy_max.get_or_init(|| script_time.max(BUSY_MIN));
+        self.allow_busy_threads(script_time);
         loop {
             sleep(CHECK_EVERY).await;
             self.watchdog.threads().retain(|(_, missed)| {
@@ -56,9 +57,14 @@ impl Node {
         }
     }
 
+    /// A thread that runs a script for this long is not stuck.
+    pub(crate) fn allow_busy_threads(&self, script_time: Duration) {
+        self.watchdog.script_time.store(script_time.as_secs(), Ordering::Relaxed);
+    }
+
     /// Says which thread is stuck, if one is.
     pub(crate) fn stuck_thread(&self) -> Option<String> {
-        let busy_max = self.watchdog.busy_max.get()?.as_secs();
+        let busy_max = self.watchdog.script_time.load(Ordering::Relaxed).max(BUSY_MIN.as_secs());
         let is_stuck = |missed: Arc<AtomicU32>| {
             u64::from(missed.load(Ordering::Relaxed)) >= busy_max.saturating_add(MARGIN)
         };

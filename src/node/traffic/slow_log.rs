@@ -83,8 +83,29 @@ impl SlowLog {
         client: String,
         name: String,
     ) {
+        self.add_measured(at_secs, took.as_micros() as u64, words, client, name);
+    }
+
+    /// A log of large commands: its threshold and its entries have bytes in the place of microseconds.
+    pub(crate) fn of_large() -> SlowLog {
+        SlowLog { from_micros: AtomicI64::new(1 << 20), ..SlowLog::default() }
+    }
+
+    #[inline]
+    pub(crate) fn is_large(&self, bytes: usize) -> bool {
+        bytes as u64 >= self.from_micros.load(Ordering::Relaxed).cast_unsigned()
+    }
+
+    pub(crate) fn add_measured<'w>(
+        &self,
+        at_secs: u64,
+        micros: u64,
+        words: impl ExactSizeIterator<Item = &'w [u8]>,
+        client: String,
+        name: String,
+    ) {
         let id = self.next_id.fetch_add(1, Ordering::Relaxed);
-        let slow = Slow { id, at_secs, micros: took.as_micros() as u64, args: cut(words), client, name };
+        let slow = Slow { id, at_secs, micros, args: cut(words), client, name };
         let mut entries = self.lock();
         entries.push_front(slow);
         entries.truncate(self.len_max.load(Ordering::Relaxed));

@@ -25,7 +25,7 @@ pub fn of_command(command: &Command) -> C {
         | match command.name {
             "dbsize" => flags | C::KEYSPACE,
             "flushall" | "flushdb" | "keys" | "migrate" | "restore" | "swapdb" => {
-                flags.difference(ADMIN) | C::KEYSPACE | C::DANGEROUS
+                flags | C::KEYSPACE | C::DANGEROUS
             }
             "sort" | "sort_ro" => flags | C::SET | C::SORTEDSET | C::LIST | C::DANGEROUS,
             "info" => C::DANGEROUS,

@@ -9,7 +9,9 @@ use super::{
     row::{Command, Run, commands},
 };
 use crate::{
-    node::{DEADLINE_MAX, DataType, Element, Expiry, UnixMillis, error::Error, export::Elements},
+    node::{
+        DEADLINE_MAX, DataType, Element, Entry, Expiry, Moment, UnixMillis, error::Error, export::Elements,
+    },
     rdb::{
         STRING,
         collection::Decoder,
@@ -89,23 +91,25 @@ fn elements(mut decoder: Decoder, input: &mut &[u8], total_max: usize) -> Result
 }
 
 fn dump(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
-    let Some(entry) = keys.entry(&args[1]) else {
-        reply.nil();
-        return Ok(());
+    let dumped = keys
+        .entry(&args[1])
+        .map(|entry| payload_of(&entry, keys.moment(), keys.reply_len_max()))
+        .transpose()?;
+    reply.bulk_or_nil(dumped.flatten().as_deref());
+    Ok(())
+}
+
+/// `None` if all fields of a hash have expired.
+pub fn payload_of(entry: &Entry, moment: Moment, len_max: usize) -> Result<Option<Vec<u8>>, Fail> {
+    let Some(collection) = entry.collection(moment.engine_now()) else {
+        return Ok(Some(encode(&entry.value().map_err(Error::from_engine)?)));
     };
-    let Some(collection) = keys.view(&entry) else {
-        reply.bulk(&encode(&entry.value().map_err(Error::from_engine)?));
-        return Ok(());
-    };
-    let (moment, len_max) = (keys.moment(), keys.reply_len_max());
     let elements = collection
         .iter()
         .map(|element| Element { deadline: element.deadline.map(|at| moment.to_system(at)), ..element });
     let dumped =
         payload::of_collection(collection.data_type(), elements, len_max).ok_or_else(|| too_long(len_max))?;
-    // All fields of a hash may have expired.
-    reply.bulk_or_nil(Some(&dumped[..]).filter(|_| !collection.is_empty()));
-    Ok(())
+    Ok(Some(dumped).filter(|_| !collection.is_empty()))
 }
 
 fn restore(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {

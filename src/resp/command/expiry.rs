@@ -169,7 +169,7 @@ fn millis_left(at: UnixMillis, now: UnixMillis) -> u64 {
 }
 
 fn told(keys: &mut Keys<'_, '_>, key: &[u8], number: fn(UnixMillis, UnixMillis) -> u64) -> i64 {
-    let now = keys.now();
+    let now = keys.now_for_ttl();
     match keys.deadline(key) {
         None => -2,
         Some(None) => -1,

@@ -31,6 +31,8 @@ pub enum Flag {
     Consumes,
     /// It needs a `write` key, although it is no write itself.
     MayWrite,
+    /// It needs an `admin` key, although it is a write.
+    AdminKey,
     /// It only describes the server, so a `read` key is enough in spite of `Admin`.
     Describes,
     /// It has no keys, and neither shows nor changes entries.
@@ -62,6 +64,7 @@ impl Flag {
             Flag::NoMandatoryKeys => "no_mandatory_keys",
             Flag::Consumes
             | Flag::MayWrite
+            | Flag::AdminKey
             | Flag::Describes
             | Flag::NoData
             | Flag::WholeDatabase

@@ -31,6 +31,8 @@ pub enum KeySpec {
         from: usize,
         find: fn(Args<'_>) -> Range<usize>,
     },
+    /// The third argument, or all behind `KEYS`.
+    Migrate(fn(Args<'_>) -> Range<usize>),
 }
 
 /// The kind of access that a command has to a key.
@@ -101,7 +103,7 @@ impl KeySpec {
             KeySpec::GeoRadius { options_at } => {
                 first().chain(option_values(args, options_at, &["STORE", "STOREDIST"])).collect()
             }
-            KeySpec::Streams { find, .. } => {
+            KeySpec::Streams { find, .. } | KeySpec::Migrate(find) => {
                 let at = find(args);
                 args.range(at.start, at.end).iter().collect()
             }
@@ -113,6 +115,7 @@ impl KeySpec {
         match self {
             KeySpec::Range(first, last, step) => [first, last, step],
             KeySpec::DestinationAndCounted | KeySpec::Sort | KeySpec::GeoRadius { .. } => [1; 3],
+            KeySpec::Migrate(_) => [3, 3, 1],
             KeySpec::None | KeySpec::Counted { .. } | KeySpec::Streams { .. } => [0; 3],
         }
     }

@@ -19,12 +19,12 @@ use crate::{
         transaction::{Refused, StringView, Transaction, Write},
     },
     resp::{
-        events::notifications::Event,
+        events::{notifications::Event, visible::Visible},
         fail::{Block, Done, Fail},
         redelivery::Ticket,
         session::Session,
         shared::Shared,
-        wire::number,
+        wire::{number, request::Args},
     },
 };
 
@@ -79,6 +79,8 @@ pub struct Afterwards {
     /// The messages that scripts have published.
     pub messages: Vec<Message>,
     pub tickets: Vec<Ticket>,
+    /// The calls of scripts, for `MONITOR`, and their bytes.
+    pub monitored: (Vec<String>, usize),
     /// What the client waits for.
     pub blocks: Option<Box<Block>>,
 }
@@ -156,6 +158,12 @@ impl<'a, 'n> Keys<'a, 'n> {
     /// The time of the transaction by the system clock, which all deadlines in this type use.
     pub fn now(&self) -> UnixMillis {
         self.moment().now()
+    }
+
+    /// The time from which a TTL is reported. Not behind the system clock, from which a client may have computed the deadline;
+    /// but within a transaction the time stands still.
+    pub fn now_for_ttl(&self) -> UnixMillis {
+        if self.is_shared() { self.now() } else { self.now().max(self.shared.node.wall_clock()) }
     }
 
     /// A random number. The log gets what it has chosen.
@@ -246,7 +254,14 @@ impl<'a, 'n> Keys<'a, 'n> {
         if self.mode == Mode::Multi {
             Ok(())
         } else {
-            Err(Fail::Blocked(Box::new(Block { keys, data_type, timeout, after: Vec::new(), group: None })))
+            Err(Fail::Blocked(Box::new(Block {
+                keys,
+                data_type,
+                timeout,
+                after: Vec::new(),
+                group: None,
+                is_polled: false,
+            })))
         }
     }
 
@@ -510,6 +525,18 @@ impl<'a, 'n> Keys<'a, 'n> {
         }
         self.afterwards.get_or_insert_default().messages.push(message);
         Ok(())
+    }
+
+    /// Shows the call of a script to monitors when the transaction is done, because it may run several times.
+    pub fn monitor(&mut self, args: Args<'_>) {
+        let now = self.now();
+        let (lines, bytes) = &mut self.afterwards.get_or_insert_default().monitored;
+        // More than this would disconnect a monitor anyway.
+        if *bytes <= self.shared.settings.output_bytes_max {
+            let line = Visible::of(args).line(now, self.namespace, "lua");
+            *bytes += line.len();
+            lines.push(line);
+        }
     }
 
     /// The event of an edit, and `del` if that has removed the last element.

@@ -160,6 +160,10 @@ fn write_key_specs(keys: KeySpec, uses: &[KeyUse], reply: &mut Reply<'_>) {
     let (first, one) = ((first_use, range(1, 1, 1)), Range { last: 0, step: 1, limit: 0 });
     let specs = match keys {
         KeySpec::None => vec![],
+        KeySpec::Migrate(_) => vec![
+            (first_use, range(3, 3, 1)),
+            (first_use, [Keyword("KEYS", 6), Range { last: -1, step: 1, limit: 0 }]),
+        ],
         KeySpec::Range(from, to, step) if uses.len() == 1 => vec![(first_use, range(from, to, step))],
         KeySpec::Range(from, to, step) => {
             vec![(first_use, range(from, from, 1)), (other_use, range(from + step, to, step))]

@@ -3,18 +3,8 @@
 /// The explanations, each with its commands.
 pub static MISSING: &[(&str, &[&str])] = &[
     (
-        "it has no counterpart in this server, which has no modules",
-        &[
-            "migrate",
-            "module",
-            "failover",
-            "debug",
-            "shutdown",
-            "lolwut",
-            "pfdebug",
-            "pfselftest",
-            "restore-asking",
-        ],
+        "it has no counterpart in this server",
+        &["failover", "debug", "pfdebug", "pfselftest", "restore-asking"],
     ),
     (
         "this server does not replicate as Redis does: `emberkeep export FILE.rdb` writes a dump file",

@@ -132,6 +132,8 @@ impl Command {
 pub const fn right(flags: &[Flag]) -> Right {
     if Flag::NoAuth.is_in(flags) {
         Right::Anyone
+    } else if Flag::AdminKey.is_in(flags) {
+        Right::Admin
     } else if Flag::Write.is_in(flags) || Flag::MayWrite.is_in(flags) {
         Right::Writer
     } else if Flag::Admin.is_in(flags) && !Flag::Describes.is_in(flags) {

@@ -43,7 +43,38 @@ enum When<'a> {
     Always,
     Absent,
     Present,
-    Equal(&'a [u8]),
+    Matches(Comparison, &'a [u8]),
+}
+
+/// `IFEQ`, `IFNE`, `IFDEQ` or `IFDNE`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Comparison {
+    is_negated: bool,
+    is_of_digest: bool,
+}
+
+impl Comparison {
+    fn of(word: &[u8]) -> Option<Comparison> {
+        let at = ["IFEQ", "IFNE", "IFDEQ", "IFDNE"].iter().position(|name| is(word, name))?;
+        Some(Comparison { is_negated: at % 2 == 1, is_of_digest: at >= 2 })
+    }
+
+    /// An absent key equals nothing.
+    fn holds(self, keys: &mut Keys<'_, '_>, key: &[u8], wanted: &[u8]) -> Result<bool, Fail> {
+        if !self.is_of_digest {
+            return Ok(keys.equals(key, wanted)? != self.is_negated);
+        }
+        match digest_of(keys, key)? {
+            Some(own) if own.len() != wanted.len() => {
+                Err(Fail::text("ERR must be exactly 16 hexadecimal characters"))
+            }
+            own => Ok(own.is_some_and(|own| is(wanted, &own)) != self.is_negated),
+        }
+    }
+}
+
+fn digest_of(keys: &mut Keys<'_, '_>, key: &[u8]) -> Result<Option<String>, Fail> {
+    Ok(keys.get(key)?.map(|value| format!("{:016x}", twox_hash::XxHash3_64::oneshot(&value))))
 }
 
 /// The options of `SET`.
@@ -63,7 +94,7 @@ impl<'a> SetOptions<'a> {
             When::Always => Some(Condition::Always),
             When::Absent => Some(Condition::Absent),
             When::Present => Some(Condition::Present),
-            When::Equal(_) => None,
+            When::Matches(..) => None,
         }
     }
 
@@ -78,7 +109,11 @@ impl<'a> SetOptions<'a> {
             match word {
                 w if is(w, "NX") && may_be(When::Absent) => options.when = When::Absent,
                 w if is(w, "XX") && may_be(When::Present) => options.when = When::Present,
-                w if is(w, "IFEQ") && may_be(When::Always) => options.when = When::Equal(words.value()?),
+                w if let Some(comparison) = Comparison::of(w)
+                    && may_be(When::Always) =>
+                {
+                    options.when = When::Matches(comparison, words.value()?);
+                }
                 w if is(w, "GET") => options.gives_old = true,
                 w if is(w, "KEEPTTL") && options.expiry.is_none() => options.keeps_ttl = true,
                 w => match Unit::of_option(w) {
@@ -114,7 +149,7 @@ pub fn set(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Do
         When::Always => true,
         When::Absent => !keys.exists(key),
         When::Present => keys.exists(key),
-        When::Equal(wanted) => keys.equals(key, wanted)?,
+        When::Matches(comparison, wanted) => comparison.holds(keys, key, wanted)?,
     };
     if happens {
         if options.keeps_ttl {
@@ -227,7 +262,7 @@ pub fn msetex(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) ->
         return Err(Fail::text("ERR wrong number of key-value pairs"));
     }
     let options = SetOptions::parse(args, end)?;
-    if options.gives_old || matches!(options.when, When::Equal(_)) {
+    if options.gives_old || matches!(options.when, When::Matches(..)) {
         return Err(Fail::SYNTAX);
     }
     let now = keys.now();
@@ -238,7 +273,7 @@ pub fn msetex(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) ->
     let happens = match options.when {
         When::Absent => !names.any(|key| keys.exists(key)),
         When::Present => names.all(|key| keys.exists(key)),
-        When::Always | When::Equal(_) => true,
+        When::Always | When::Matches(..) => true,
     };
     if happens {
         for n in (0..pairs.len()).step_by(2) {
@@ -337,6 +372,28 @@ pub fn setrange(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) 
 pub fn delifeq(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let equal = keys.equals(&args[1], &args[2])?;
     reply.int((equal && keys.delete(&args[1])).into());
+    Ok(())
+}
+
+pub fn delex(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+    let holds = match (args.len(), keys.peek(&args[1])) {
+        (2, _) | (4, None) => true,
+        (4, Some(entry)) if entry.data_type().is_some() => {
+            return Err(Fail::text("ERR Key should be of string type if conditions are specified"));
+        }
+        (4, Some(_)) => {
+            let comparison = Comparison::of(&args[2])
+                .ok_or(Fail::text("ERR Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE"))?;
+            comparison.holds(keys, &args[1], &args[3])?
+        }
+        _ => return Err(Fail::arity("delex")),
+    };
+    reply.int((holds && keys.delete(&args[1])).into());
+    Ok(())
+}
+
+pub fn digest(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+    reply.bulk_or_nil(digest_of(keys, &args[1])?.as_ref().map(String::as_bytes));
     Ok(())
 }
 

@@ -7,10 +7,10 @@
 use std::sync::LazyLock;
 
 use super::{
-    admin::{client, cluster, inspect, latency, sentinel, server, sync, waiting},
-    bits, categories, dump, expiry, generic, geo, hashes, hyperloglog,
+    admin::{client, inspect, latency, sentinel, server, slot_keys, sync, waiting},
+    bits, categories, dump, expiry, generic, geo, hashes, hyperloglog, increx,
     key_spec::{KeySpec, NO_KEYS, ONE_KEY},
-    lcs, lists, pubsub,
+    lcs, lists, migrate, pubsub,
     row::{Command, Run, TransactionCommand, commands},
     scan, script, sets, sort, sorted_sets, streams, strings,
 };
@@ -61,15 +61,18 @@ const COMMANDS: &[Command] = commands! {
     "bgrewriteaof" 1 NO_KEYS, "server" "1.0.0" [Admin NoScript] Run::Waits(waiting::bgrewriteaof), "Starts a snapshot, and prunes the log behind it.";
     "bgsave" -1 NO_KEYS, "server" "1.0.0" [Admin NoScript] Run::Waits(waiting::bgsave), "Starts a snapshot in the background.";
     "client" -2 NO_KEYS, "connection" "2.4.0" [NoScript Loading Stale NoData] Run::Server(client::client), "Lists, names, pauses and closes connections.";
-    "cluster" -2 NO_KEYS, "cluster" "3.0.0" [Admin Stale NoData Describes] Run::Server(cluster::cluster), "Describes the cluster, if there is one.";
+    "cluster" -2 NO_KEYS, "cluster" "3.0.0" [Admin Stale NoData Describes] Run::Waits(slot_keys::cluster), "Describes the cluster, if there is one.";
     "command" -1 NO_KEYS, "server" "2.8.13" [Loading Stale NoData] Run::Listing, "Describes commands.";
+    "commandlog" -2 NO_KEYS, "server" "9.0.0" [Admin Loading Stale] Run::Server(server::commandlog), "Returns the last slow or large commands.";
     "config" -2 NO_KEYS, "server" "2.0.0" [Admin NoScript Loading Stale NoData] Run::Waits(waiting::config), "Reads parameters, and changes some.";
     "copy" -3 KeySpec::Range(1, 2, 1) => Read Replace, "generic" "6.2.0" [Write DenyOom] Run::Keys(generic::copy), "Copies a value to another key.";
     "dbsize" 1 NO_KEYS, "server" "1.0.0" [ReadOnly Fast WholeDatabase] Run::Keys(scan::dbsize), "Counts the keys of the selected database.";
     "decr" 2 ONE_KEY => Change, "string" "1.0.0" [Write DenyOom Fast] Run::Keys(strings::decr), "Subtracts one from a counter.";
     "decrby" 3 ONE_KEY => Change, "string" "1.0.0" [Write DenyOom Fast] Run::Keys(strings::decrby), "Subtracts from a counter.";
     "del" -2 KeySpec::Range(1, -1, 1) => Delete, "generic" "1.0.0" [Write] Run::Keys(generic::del), "Deletes keys.";
+    "delex" -2 ONE_KEY => MayChange, "string" "8.4.0" [Write Fast] Run::Keys(strings::delex), "Deletes a key if its value or its digest meets a condition.";
     "delifeq" 3 ONE_KEY => Delete, "string" "9.0.0" [Write Fast] Run::Keys(strings::delifeq), "Deletes a key if it has this value.";
+    "digest" 2 ONE_KEY => Read, "string" "8.4.0" [ReadOnly Fast] Run::Keys(strings::digest), "Returns a hash of a value.";
     "discard" 1 NO_KEYS, "transactions" "2.0.0" [NoScript Loading Stale Fast AllowBusy NoData] Run::Transaction(TransactionCommand::Discard), "Drops the queued commands.";
     "echo" 2 NO_KEYS, "connection" "1.0.0" [Loading Stale Fast NoData] Run::Server(client::echo), "Returns its argument.";
     "exec" 1 NO_KEYS, "transactions" "1.2.0" [NoScript Loading Stale SkipSlowlog NoData] Run::Transaction(TransactionCommand::Exec), "Runs the queued commands as one transaction.";
@@ -88,13 +91,17 @@ const COMMANDS: &[Command] = commands! {
     "incr" 2 ONE_KEY => Change, "string" "1.0.0" [Write DenyOom Fast] Run::Keys(strings::incr), "Adds one to a counter.";
     "incrby" 3 ONE_KEY => Change, "string" "1.0.0" [Write DenyOom Fast] Run::Keys(strings::incrby), "Adds to a counter.";
     "incrbyfloat" 3 ONE_KEY => Change, "string" "2.6.0" [Write DenyOom Fast] Run::Keys(strings::incrbyfloat), "Adds to a number.";
+    "increx" -2 ONE_KEY => Change, "string" "8.8.0" [Write DenyOom Fast] Run::Keys(increx::increx), "Adds to a number within bounds, and sets its deadline.";
     "info" -1 NO_KEYS, "server" "1.0.0" [Loading Stale NoData] Run::Server(server::info), "Returns facts and counters of the server.";
     "keys" 2 NO_KEYS, "generic" "1.0.0" [ReadOnly] Run::Keys(scan::keys), "Lists the keys that match a pattern.";
     "lastsave" 1 NO_KEYS, "server" "1.0.0" [Loading Stale Fast NoData] Run::Server(server::lastsave), "Returns the time of the last snapshot.";
     "latency" -2 NO_KEYS, "server" "2.8.13" [Admin NoScript Loading Stale] Run::Server(latency::latency), "Returns latency spikes of the server.";
     "lcs" -3 KeySpec::Range(1, 2, 1) => Read, "string" "7.0.0" [ReadOnly] Run::Keys(lcs::lcs), "Finds the longest common subsequence of two values.";
+    "lolwut" -1 NO_KEYS, "server" "5.0.0" [Fast NoData] Run::Server(server::lolwut), "Returns the version as a text.";
     "memory" -2 KeySpec::Range(2, 2, 1), "server" "4.0.0" [ReadOnly] Run::Keys(inspect::memory), "Returns the memory of a key, or of the server.";
     "mget" -2 KeySpec::Range(1, -1, 1) => Read, "string" "1.0.0" [ReadOnly Fast] Run::Keys(strings::mget), "Returns several values, read atomically.";
+    "migrate" -6 KeySpec::Migrate(migrate::keys_at) => Take, "generic" "2.6.0" [Write NoScript AdminKey] Run::Waits(migrate::migrate), "Moves keys to another server.";
+    "module" -2 NO_KEYS, "server" "4.0.0" [Admin NoScript NoData Describes] Run::Server(server::module), "Lists the modules, of which there are none.";
     "monitor" 1 NO_KEYS, "server" "1.0.0" [Admin NoScript Loading Stale] Run::Server(pubsub::monitor), "Shows every command that the server runs.";
     "move" 3 ONE_KEY => Change, "generic" "1.0.0" [Write Fast] Run::Keys(generic::move_key), "Moves a key to another database.";
     "mset" -3 KeySpec::Range(1, -1, 2) => Replace, "string" "1.0.1" [Write DenyOom] Run::Keys(strings::mset), "Sets several values, all or none.";
@@ -131,6 +138,7 @@ const COMMANDS: &[Command] = commands! {
     "setex" 4 ONE_KEY => Replace, "string" "2.0.0" [Write DenyOom] Run::Keys(strings::setex), "Sets a value with a lifetime in seconds.";
     "setnx" 3 ONE_KEY => Create, "string" "1.0.0" [Write DenyOom Fast] Run::Keys(strings::setnx), "Sets a value if the key does not exist.";
     "setrange" 4 ONE_KEY => Update, "string" "2.2.0" [Write DenyOom] Run::Keys(strings::setrange), "Replaces a part of a value.";
+    "shutdown" -1 NO_KEYS, "server" "1.0.0" [Admin NoScript Loading Stale AllowBusy] Run::Server(server::shutdown), "Stops this node cleanly.";
     "slaveof" 3 NO_KEYS, "server" "1.0.0" [Admin NoScript Stale] Run::Waits(waiting::replica_of), "The old name of REPLICAOF.";
     "slowlog" -2 NO_KEYS, "server" "2.2.12" [Admin Loading Stale] Run::Server(server::slowlog), "Returns the last slow commands.";
     "spublish" 3 ONE_KEY => Channel, "pubsub" "7.0.0" [PubSub Loading Stale Fast MayWrite] Run::Server(pubsub::publish), "Sends a message to the subscribers of a sharded channel.";
@@ -148,8 +156,8 @@ const COMMANDS: &[Command] = commands! {
     "unlink" -2 KeySpec::Range(1, -1, 1) => Delete, "generic" "4.0.0" [Write Fast] Run::Keys(generic::del), "Deletes keys.";
     "unsubscribe" -1 NO_KEYS, "pubsub" "2.0.0" [PubSub NoScript Loading Stale NoData] Run::Server(|c, a, r| pubsub::leave(c, Kind::Channel, a, r)), "Unsubscribes from channels.";
     "unwatch" 1 NO_KEYS, "transactions" "2.2.0" [NoScript Loading Stale Fast AllowBusy NoData] Run::Server(client::unwatch), "Forgets the watched keys.";
-    "wait" 3 NO_KEYS, "generic" "3.0.0" [NoScript NoData] Run::Waits(waiting::wait), "Waits until replicas have the writes on their disks.";
-    "waitaof" 4 NO_KEYS, "generic" "7.2.0" [NoScript NoData] Run::Waits(waiting::wait_aof), "Waits until the writes are on the disk.";
+    "wait" 3 NO_KEYS, "generic" "3.0.0" [NoData] Run::Waits(waiting::wait), "Waits until replicas have the writes on their disks.";
+    "waitaof" 4 NO_KEYS, "generic" "7.2.0" [NoData] Run::Waits(waiting::wait_aof), "Waits until the writes are on the disk.";
     "watch" -2 KeySpec::Range(1, -1, 1) => Inspect, "transactions" "2.2.0" [NoScript Loading Stale Fast AllowBusy] Run::Transaction(TransactionCommand::Watch), "Makes the next EXEC fail if one of the keys changes before it.";
 };
 
@@ -164,7 +172,7 @@ mod tests {
         for command in TABLE.iter() {
             assert_eq!(find(command.name.to_uppercase().as_bytes()).unwrap().name, command.name);
         }
-        assert!(find(b"module").is_none() && find(b"").is_none() && find(&[b'a'; 100]).is_none());
+        assert!(find(b"debug").is_none() && find(b"").is_none() && find(&[b'a'; 100]).is_none());
     }
 
     #[test]
@@ -183,7 +191,7 @@ mod tests {
                 && !["keys", "randomkey", "scan"].contains(&command.name)
                 && matches!(command.run, Run::Keys(_) | Run::Script)
                 // A sharded channel has a slot, as a key has.
-                || ["spublish", "ssubscribe"].contains(&command.name)
+                || ["spublish", "ssubscribe"].contains(&command.name) || command.name == "migrate"
                 // Of its subcommands, `USAGE` has a key.
                 || command.name == "memory";
             let has_keys = !matches!(command.keys, KeySpec::None) && command.group != "transactions";

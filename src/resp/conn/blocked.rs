@@ -34,6 +34,7 @@ const CHECK_EVERY: Duration = Duration::from_millis(250);
 pub struct Blocked {
     waiter: Waiter,
     deadline: Option<Instant>,
+    is_polled: bool,
     /// The role of the node, and the LSN of its configuration, when the command ran last.
     seen: (Role, Lsn),
     client: Arc<Client>,
@@ -71,6 +72,7 @@ impl Blocked {
         Blocked {
             waiter,
             deadline,
+            is_polled: block.is_polled,
             seen: standing(shared),
             client,
             count: shared.blocked.clone(),
@@ -94,6 +96,9 @@ impl Blocked {
                 () = self.client.unblocked.notified() => return self.client.about().blocking,
                 () = self.waiter.woken() => return Blocking::Waiting,
                 () = sleep_until(self.deadline.into_iter().fold(now + CHECK_EVERY, Instant::min)) => {}
+            }
+            if self.is_polled {
+                return Blocking::Waiting;
             }
         }
     }

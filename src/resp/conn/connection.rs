@@ -149,7 +149,12 @@ pub async fn run(
 impl Connection {
     async fn serve(&mut self, stop: &mut Stop) -> Result<(), End> {
         loop {
-            match self.next(stop).await {
+            self.session.client.set_idle(
+                self.blocked.is_none() && !self.session.monitors && self.session.subscriptions() == 0,
+            );
+            let event = self.next(stop).await;
+            self.session.client.set_idle(false);
+            match event {
                 Event::Read(Ok(0)) => return Ok(()),
                 Event::Stop => return self.send(Until::Sent).await,
                 Event::Read(len) => {

@@ -25,7 +25,7 @@ use crate::{
             table::find,
         },
         events::visible::Visible,
-        fail::{Done, Fail},
+        fail::{Done, Fail, quoted},
         sentinel_port,
         session::{Replies, Session},
         shared::Shared,
@@ -129,7 +129,11 @@ fn run(control: &mut Control<'_>, command: &'static Command, args: Args<'_>, rep
         && control.session.blocking == Blocking::No
         && !command.has(Flag::Admin)
     {
-        shared.hub.show(&shown(control, args));
+        shared.hub.show(&Visible::of(args).line(
+            shared.node.now(),
+            control.session.namespace,
+            control.session.client.peer,
+        ));
     }
     let mut is_short = false;
     let wait = |waits| {
@@ -237,7 +241,8 @@ fn passes_pause(command: &Command, args: Args<'_>) -> bool {
 
 /// Whether a command waits during `CLIENT PAUSE … WRITE`.
 fn may_write(session: &Session, command: &Command) -> bool {
-    let writes = |command: &Command| command.needs == Right::Writer || command.name == "function";
+    let writes =
+        |command: &Command| command.needs == Right::Writer || command.writes() || command.name == "function";
     match &session.queue {
         Some(queue) => {
             command.name == "exec"
@@ -282,8 +287,7 @@ fn check_on_replica(control: &Control<'_>, command: &Command, args: Args<'_>) ->
 }
 
 fn unknown(args: Args<'_>) -> Fail {
-    let name: Vec<u8> = args[0].iter().copied().take(128).collect();
-    let name = name.escape_ascii();
+    let name = quoted(&args[0]);
     if let Some((known, why)) = why_not(&args[0]) {
         let text = format!("ERR unknown command '{name}': {why} (see {REDIS_MANUAL_PATH} on the HTTP port)");
         return Fail::UnknownCommand { text, known: Some(known) };
@@ -294,7 +298,7 @@ fn unknown(args: Args<'_>) -> Fail {
             break;
         }
         let arg: Vec<u8> = arg.iter().copied().take(128 - shown.len()).collect();
-        shown.push_str(&format!("'{}' ", arg.escape_ascii()));
+        shown.push_str(&format!("'{}' ", quoted(&arg)));
     }
     let text = format!("ERR unknown command '{name}', with args beginning with: {shown}");
     Fail::UnknownCommand { text, known: None }
@@ -325,6 +329,12 @@ fn time(
 ) {
     let Control { shared, session, .. } = control;
     let slow_log = &shared.node.traffic().slow_log;
+    for (log, bytes) in shared.large_logs.iter().zip([args.bytes(), reply_len]) {
+        if log.is_large(bytes) {
+            let (peer, name) = (session.client.peer.to_string(), session.client.about().name.clone());
+            log.add_measured(shared.node.now().0 / 1000, bytes as u64, Visible::of(args).words(), peer, name);
+        }
+    }
     let is_timed_alone = shared.latency.is_on() || slow_log.times_each();
     let has_room = session.tally.add(command.number);
     if is_short && session.is_followed && has_room && !is_timed_alone && args.bytes() + reply_len < TIMED_FROM
@@ -345,11 +355,4 @@ fn time(
         slow_log.log(at_secs, took, command.name, session.client.peer, &name);
         slow_log.add(at_secs, took, Visible::of(args).words(), session.client.peer.to_string(), name);
     }
-}
-
-/// A command as `MONITOR` shows it.
-fn shown(control: &Control<'_>, args: Args<'_>) -> String {
-    let now = control.shared.node.now().0;
-    let (database, peer) = (control.session.namespace, control.session.client.peer);
-    format!("{}.{:03}000 [{database} {peer}]{}", now / 1000, now % 1000, Visible::of(args))
 }

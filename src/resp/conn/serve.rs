@@ -31,7 +31,7 @@ use crate::{
     placement::Owner,
     resp::{
         client::Client,
-        command::table::TABLE,
+        command::{admin::numbers::Number, table::TABLE},
         events::{failover::publish_primaries, hub::Kind},
         manual,
         options::Options,
@@ -118,6 +118,9 @@ fn serve_as(
     let shared = Arc::new(Shared::new(node, requests, (settings, options), (address, is_sentinel), counters));
     if !is_sentinel {
         shared.take_notifications();
+        shared.options.numbers.iter().for_each(|(name, value)| {
+            (Number::named(name.as_bytes()).expect("it was checked").set)(&shared, *value)
+        });
     }
     let redis = Redis { shared, has_first: AtomicBool::new(false), tls };
     Port::serve("resp", listener, &Arc::new(redis), limits).map_err(failed)
@@ -175,6 +178,7 @@ impl Protocol for Redis {
                     publish_primaries(shared),
                     shared.follow_notifications(),
                     follow_slots(shared),
+                    shared.housekeeping(),
                     redeliver
                 );
             }

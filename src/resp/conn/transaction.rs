@@ -190,7 +190,7 @@ pub fn on_keys<T>(
 
 fn follow_up(
     control: &mut Control<'_>,
-    Afterwards { events, messages, tickets, blocks }: Afterwards,
+    Afterwards { events, messages, tickets, monitored, blocks }: Afterwards,
 ) -> Done {
     let (shared, barrier) = (control.shared, *control.barrier);
     for Event { name, namespace, key } in events {
@@ -204,6 +204,7 @@ fn follow_up(
     messages
         .into_iter()
         .for_each(|message| _ = shared.node.messages.publish(Message { barrier, ..message }, true));
+    monitored.0.iter().for_each(|line| shared.hub.show(line));
     control.session.tickets.extend(tickets);
     blocks.map_or(Ok(()), |block| Err(Fail::Blocked(block)))
 }
@@ -257,7 +258,7 @@ pub fn resume_exec(control: &mut Control<'_>, reply: &mut Reply<'_>) -> Option<(
             }
             Executed::Failed(fail) => Err(fail),
             Executed::Due(args) => match (queued(&args).run, queued(&args).name) {
-                (_, "save" | "shutdown" | "sync") => {
+                (_, "migrate" | "save" | "shutdown" | "sync") => {
                     Err(Fail::text("ERR Command not allowed inside a transaction"))
                 }
                 (_, "wait" | "waitaof") => waiting::without_waiting(control.shared, args.args(), reply),

@@ -1,5 +1,6 @@
 //! Messages, keyspace notifications, invalidations, `MONITOR`, `SLOWLOG` and `LATENCY`, and the announcement of a new primary.
 
+pub mod activity;
 pub mod changes;
 pub mod channels;
 pub mod failover;

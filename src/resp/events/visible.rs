@@ -5,7 +5,10 @@
 
 use std::fmt;
 
-use crate::resp::wire::request::{Args, is};
+use crate::{
+    node::UnixMillis,
+    resp::wire::request::{Args, is},
+};
 
 const REDACTED: &[u8] = b"(redacted)";
 /// Parameters of `CONFIG SET` whose values are secret.
@@ -27,6 +30,11 @@ impl<'a> Visible<'a> {
         Visible(args)
     }
 
+    /// The line of `MONITOR`.
+    pub fn line(self, UnixMillis(now): UnixMillis, database: u16, client: impl fmt::Display) -> String {
+        format!("{}.{:03}000 [{database} {client}]{self}", now / 1000, now % 1000)
+    }
+
     pub fn words(self) -> impl ExactSizeIterator<Item = &'a [u8]> {
         let args = self.0;
         args.iter().enumerate().map(move |(n, word)| if is_secret(args, n) { REDACTED } else { word })
@@ -36,7 +44,16 @@ impl<'a> Visible<'a> {
 /// As `MONITOR` shows it: each word in quotes, after a space.
 impl fmt::Display for Visible<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.words().try_for_each(|word| write!(f, " \"{}\"", word.escape_ascii()))
+        self.words().try_for_each(|word| {
+            f.write_str(" \"")?;
+            word.iter().try_for_each(|byte| match byte {
+                b'\'' => f.write_str("'"),
+                7 => f.write_str("\\a"),
+                8 => f.write_str("\\b"),
+                _ => byte.escape_ascii().fmt(f),
+            })?;
+            f.write_str("\"")
+        })
     }
 }
 
@@ -49,6 +66,7 @@ fn is_secret(args: Args<'_>, n: usize) -> bool {
         w if is(w, "AUTH") => n > 0,
         // AUTH user password
         w if is(w, "HELLO") => follows(1, "AUTH") || follows(2, "AUTH"),
+        w if is(w, "MIGRATE") => follows(1, "AUTH") || follows(1, "AUTH2") || follows(2, "AUTH2"),
         w if is(w, "CONFIG") => SECRET_PARAMETERS.iter().any(|name| follows(1, name)),
         // The rules of a user contain passwords and their digests.
         w if is(w, "ACL") => n > 1,
@@ -75,6 +93,7 @@ mod tests {
                 r#" "CONFIG" "SET" "port" "1" "RequirePass" "(redacted)""#,
             ),
             ("ACL SETUSER ada >secret", r#" "ACL" "SETUSER" "(redacted)" "(redacted)""#),
+            ("MIGRATE h 1 k AUTH2 ada secret", r#" "MIGRATE" "h" "1" "k" "AUTH2" "(redacted)" "(redacted)""#),
             ("ACL WHOAMI", r#" "ACL" "WHOAMI""#),
             ("SET auth value", r#" "SET" "auth" "value""#),
         ] {

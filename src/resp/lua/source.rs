@@ -34,6 +34,8 @@ pub struct Source {
     pub digest: String,
     /// Without the shebang, but with the end of its line: errors name the right lines.
     pub body: Vec<u8>,
+    /// What precedes the body.
+    pub shebang: String,
     /// `None` without a shebang.
     pub flags: Option<Flags>,
 }
@@ -45,7 +47,7 @@ impl Source {
         let Some((line, body)) = split_shebang(text) else {
             return match text.starts_with(b"#!") {
                 true => Err("ERR Invalid script shebang".to_owned()),
-                false => Ok(Source { digest, body: text.to_vec(), flags: None }),
+                false => Ok(Source { digest, body: text.to_vec(), shebang: String::new(), flags: None }),
             };
         };
         let mut words = line.split_ascii_whitespace();
@@ -59,7 +61,7 @@ impl Source {
         }
         let flags =
             Flags::parse(names).map_err(|name| format!("ERR Unexpected flag in script shebang: {name}"))?;
-        Ok(Source { digest, body: body.to_vec(), flags: Some(flags) })
+        Ok(Source { digest, body: body.to_vec(), shebang: line, flags: Some(flags) })
     }
 }
 

@@ -138,6 +138,12 @@ impl Engine {
         Ok(())
     }
 
+    /// Sets the time by which [idle times](crate::Transaction::idle_time) are measured. Call it about once a second. Until then
+    /// they take no memory.
+    pub fn advance_idle_clock(&self, uptime: Duration) {
+        self.core.index.budget().seconds.store(uptime.as_secs() as u32, Ordering::Relaxed);
+    }
+
     /// Which entries the policy may evict.
     pub fn scope(&self) -> Scope {
         *self.core.scope.lock().expect("no panic while it is copied")
@@ -173,21 +179,23 @@ impl Engine {
     }
 
     /// Changes the limit of memory, until the engine is closed, and evicts down to it. Writes continue meanwhile. A replica
-    /// evicts nothing.
+    /// evicts nothing. `u64::MAX` is no limit.
     ///
     /// # Errors
-    /// `Invalid` below 64 KiB, and if the engine was opened without a limit. Then nothing was changed. `CacheFull`: the
+    /// `Invalid` below 64 KiB. Then nothing was changed. `CacheFull`: the
     /// limit applies from now on, but the policy evicts nothing. `Halted`; `Closed`.
     pub fn set_max_bytes(&self, max: u64) -> Result<()> {
         let core = &self.core;
         let settings = Settings { max_bytes: Some(max), ..core.settings.clone() };
         settings.validate()?;
-        if core.index.budget().max_bytes().is_none() {
-            return Err(Error::invalid(
-                "this engine was opened without a limit of memory: set one at its start",
-            ));
-        }
+        let switching = core.switching.lock().expect("no panic while the policy is switched");
+        let had_limit = core.index.budget().max_bytes().is_some();
         core.index.budget().set_max_bytes(max);
+        if had_limit != core.index.budget().max_bytes().is_some() {
+            // Policies weigh entries by their bytes only under such a limit.
+            core.index.set_eviction(core.eviction());
+        }
+        drop(switching);
         if core.role() == Role::Replica {
             return Ok(());
         }

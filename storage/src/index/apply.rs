@@ -154,6 +154,7 @@ impl Stripe {
                     Lookup::Found(tombstone) => self.revive(tombstone, blob, lsn, deadline),
                     Lookup::Missing { hash } => self.add(hash, blob, lsn, deadline),
                 };
+                self.note_use(slot);
                 match self.may_evict(slot) {
                     true => self.policy.on_insert(&mut self.slab, slot),
                     false => self.protect(slot, true),

@@ -43,6 +43,8 @@ pub(crate) struct Budget {
     max_items: Option<u64>,
     /// Can be changed while writes continue.
     max_bytes: AtomicU64,
+    /// The coarse time of [`super::idle`], in seconds. The concurrency tests never advance it.
+    pub(crate) seconds: std::sync::atomic::AtomicU32,
     /// The lowest bytes and items that consumers have found in a full cache since startup, or since a limit was lowered.
     lowest: [AtomicU64; 2],
     /// The sums and the limit of the tier, if there is one.
@@ -88,6 +90,7 @@ impl Budget {
             items: AtomicU64::new(0),
             bytes: AtomicU64::new(0),
             tombstone_bytes: AtomicU64::new(0),
+            seconds: 0.into(),
             max_items,
             max_bytes: AtomicU64::new(max_bytes.unwrap_or(NO_LIMIT)),
             lowest: [u64::MAX; 2].map(AtomicU64::new),
@@ -208,8 +211,7 @@ impl Budget {
 
     /// Changes the limit of bytes. The caller must then evict down to it.
     pub(crate) fn set_max_bytes(&self, max: u64) {
-        // `NO_LIMIT` would remove the limit, and a cache without one cannot get one again.
-        if max < self.max_bytes.swap(max.min(NO_LIMIT - 1), Ordering::Relaxed) {
+        if max < self.max_bytes.swap(max, Ordering::Relaxed) {
             self.lowest[0].store(u64::MAX, Ordering::Relaxed);
         }
     }

@@ -14,6 +14,7 @@ pub(crate) mod apply;
 pub(crate) mod blob;
 pub(crate) mod budget;
 mod hash;
+mod idle;
 pub(crate) mod miniature;
 pub(crate) mod observer;
 mod order;

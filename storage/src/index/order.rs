@@ -35,6 +35,7 @@ impl Stripe {
             policy.restore(&mut self.slab, slot, 0);
         }
         self.policy = policy;
+        self.adjust_idle_times();
     }
 
     /// Restores an order that was read at `saved_at`. Entries that were written since then are warmer than the rest.

@@ -18,7 +18,7 @@ mod tier;
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
-    sync::Arc,
+    sync::{Arc, atomic::Ordering::Relaxed},
 };
 
 use hashbrown::HashTable;
@@ -32,6 +32,7 @@ use crate::{
         blob::Blob,
         budget::{Budget, Usage},
         hash::{kept, spread},
+        idle::IdleTimes,
         observer::Observing,
         residency::Residency,
         share::Share,
@@ -53,6 +54,7 @@ pub(crate) struct Stripe {
     table: HashTable<Slot>,
     table_address: TableAddress,
     pub(super) policy: AnyPolicy,
+    idle: Option<IdleTimes>,
     /// Which entries are in the queues of the policy.
     pub(super) scope: Scope,
     /// Collections are protected whatever the scope, while a start may evict: the log may still hold edits of them.
@@ -144,6 +146,7 @@ impl Stripe {
     pub(crate) fn new(policy: AnyPolicy, budget: Arc<Budget>) -> Stripe {
         Stripe {
             slab: Slab::new(),
+            idle: IdleTimes::of(policy.eviction(), budget.seconds.load(Relaxed)),
             table: HashTable::new(),
             table_address: TableAddress::default(),
             policy,
@@ -302,6 +305,7 @@ impl Stripe {
     /// Reports a use of a live entry to the policy.
     pub(crate) fn hit(&mut self, slot: Slot) {
         assert!(self.slab[slot].is_live(), "only a live entry is hit");
+        self.note_use(slot);
         // A stub is marked when its value is read.
         if self.budget.tier.is_some() && !self.slab[slot].blob().is_cold() {
             self.slab[slot].set_referenced(true);
@@ -309,6 +313,24 @@ impl Stripe {
         if !self.slab[slot].is_protected() {
             self.policy.on_hit(&mut self.slab, slot);
         }
+    }
+
+    #[inline]
+    pub(super) fn note_use(&mut self, slot: Slot) {
+        if let Some(idle) = &mut self.idle {
+            idle.note_use(slot, self.budget.seconds.load(Relaxed));
+        }
+    }
+
+    /// `None` if the policy keeps no times.
+    pub(crate) fn idle_seconds(&self, slot: Slot) -> Option<u32> {
+        Some(self.idle.as_ref()?.seconds(slot, self.budget.seconds.load(Relaxed)))
+    }
+
+    /// Begins or ends the measurement of idle times for a new policy.
+    pub(super) fn adjust_idle_times(&mut self) {
+        self.idle = IdleTimes::of(self.eviction(), self.budget.seconds.load(Relaxed))
+            .map(|new| self.idle.take().unwrap_or(new));
     }
 
     /// Prepares an eviction by deadline. After a startup, a flush or a promotion, no round of expiry has sorted the timers yet.

@@ -11,7 +11,7 @@ use crate::{
     node::replication::{Advertised, ReplicaSet, view::Cause},
     placement::{Map, Placement, Set},
     resp::{
-        command::{control::Control, subcommand::other_subcommand},
+        command::subcommand::other_subcommand,
         fail::{Done, Fail},
         shared::Shared,
         wire::{
@@ -66,8 +66,8 @@ fn failed_ports(shared: &Shared, placement: &Placement) -> Vec<Address> {
         .collect()
 }
 
-pub fn cluster(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
-    let shared = control.shared;
+/// The subcommands that describe the map. `local`: the address that the client has connected to.
+pub fn describe(shared: &Shared, local: IpAddr, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let placement = seen(shared).ok_or(Fail::text("ERR This instance has cluster support disabled"))?;
     let (mut placement, members) = (Arc::unwrap_or_clone(placement), own_nodes(shared));
     // The map learns of a new primary only through the first set, which may have none itself.
@@ -75,7 +75,7 @@ pub fn cluster(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>)
         own.nodes = members;
     }
     let failed = failed_ports(shared, &placement);
-    let placement = reached_at(placement, control.session.client.local.ip());
+    let placement = reached_at(placement, local);
     let sets = &placement.map.sets;
     match (&args[1], args.len()) {
         (w, 2) if is(w, "SLOTS") => {

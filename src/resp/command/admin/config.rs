@@ -1,9 +1,10 @@
 //! `CONFIG`: the parameters that clients of Redis read, and those that can be changed.
 
-use std::{sync::atomic::Ordering, time::Duration};
+use std::time::Duration;
 
+use super::numbers::{NUMBERS, Number};
 use crate::{
-    config::units::{parse_bytes, parse_span, show_span},
+    config::units::{parse_bytes, parse_redis_bytes, parse_span, show_span},
     node::{
         DATABASES, Fsync, Node, Policy, Scope,
         live::Change,
@@ -16,15 +17,11 @@ use crate::{
         glob,
         shared::Shared,
         wire::{
-            number,
             reply::Reply,
             request::{Args, is},
         },
     },
 };
-
-/// The most entries of the slow log and its relatives.
-const LOG_LEN_MAX: i64 = 100_000;
 
 /// `CONFIG` and its subcommands.
 pub async fn config(shared: &Shared, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
@@ -70,6 +67,7 @@ pub async fn config(shared: &Shared, args: Args<'_>, reply: &mut Reply<'_>) -> D
         }
         (w, 2) if is(w, "RESETSTAT") => {
             shared.counters.reset();
+            shared.activity().errors.clear();
             shared.key_counts(true);
             reply.ok();
         }
@@ -116,12 +114,11 @@ fn get(shared: &Shared, args: Args<'_>, reply: &mut Reply<'_>) {
 /// Every parameter with its current value.
 fn all(shared: &Shared) -> Vec<(&'static str, String)> {
     let settings = shared.node.settings();
-    let slowlog = &shared.node.traffic().slow_log;
+
     let users = &shared.options.users;
     let mut all = vec![
         ("acl-pubsub-default", if users.has_channels { "allchannels" } else { "resetchannels" }.to_owned()),
         ("aclfile", users.file.as_ref().map(|path| path.display().to_string()).unwrap_or_default()),
-        ("acllog-max-len", shared.acl_log.len_max.load(Ordering::Relaxed).to_string()),
         ("appendfsync", append_fsync(&shared.node).to_owned()),
         ("appendonly", if settings.fsync == Fsync::Off { "no" } else { "yes" }.to_owned()),
         ("bind", shared.address.ip().to_string()),
@@ -129,7 +126,6 @@ fn all(shared: &Shared) -> Vec<(&'static str, String)> {
         ("dir", shared.node.data_dir().display().to_string()),
         ("fsync-interval", show_span(shared.node.fsync_interval().unwrap_or_default())),
         ("io-threads", shared.settings.threads.to_string()),
-        ("latency-monitor-threshold", shared.latency.threshold_millis().to_string()),
         ("maxclients", shared.settings.connections_max.to_string()),
         ("maxmemory", shared.node.stats().max_bytes.unwrap_or(0).to_string()),
         // The exact name: tools write back what they have read, and `allkeys-*` would make queues evictable.
@@ -141,16 +137,15 @@ fn all(shared: &Shared) -> Vec<(&'static str, String)> {
         ("rate-limit", shared.node.rate_limit().unwrap_or(0).to_string()),
         ("replica-read-only", "yes".to_owned()),
         ("save", save_rule(&shared.node)),
-        ("slowlog-log-slower-than", slowlog.from_micros.load(Ordering::Relaxed).to_string()),
-        ("slowlog-max-len", slowlog.len_max.load(Ordering::Relaxed).to_string()),
-        ("timeout", "0".to_owned()),
     ];
     all.extend(shared.node.zone().map(|zone| ("availability-zone", zone.clone())));
     all.extend(shared.node.tier_stats().map(|tier| ("max-resident", tier.max_resident.to_string())));
-    if shared.options.runs_scripts {
-        let millis = shared.options.script_time.as_millis();
-        all.extend(["busy-reply-threshold", "lua-time-limit"].map(|name| (name, millis.to_string())));
-    }
+    let numbers = NUMBERS
+        .iter()
+        .filter(|number| shared.options.runs_scripts || !number.names.contains(&"lua-time-limit"));
+    all.extend(
+        numbers.flat_map(|number| number.names.iter().map(|name| (*name, (number.get)(shared).to_string()))),
+    );
     // An empty value says that no password is needed. Passwords are never shown.
     if !shared.node.requires_password() {
         all.push(("requirepass", String::new()));
@@ -166,15 +161,12 @@ fn failed(name: &[u8], why: &str) -> Fail {
 /// A parameter that a [`Change`] lacks, and its new value.
 enum Parameter {
     CheckpointInterval(Option<Duration>),
-    LatencyThreshold(u64),
+    Number(&'static Number, i64),
     MaxResident(u64),
     Notifications(String),
     Scope(Scope),
     Password(Vec<u8>),
     ProtectedMode(bool),
-    AclLogLen(usize),
-    SlowFrom(i64),
-    SlowLen(usize),
 }
 
 fn set(shared: &Shared, parameter: Parameter) {
@@ -182,15 +174,10 @@ fn set(shared: &Shared, parameter: Parameter) {
         Parameter::CheckpointInterval(interval) => {
             shared.node.set_checkpoint_interval(interval, "CONFIG SET")
         }
-        Parameter::LatencyThreshold(millis) => shared.latency.set_threshold_millis(millis),
+        Parameter::Number(number, value) => (number.set)(shared, value),
         Parameter::Notifications(_) => shared.take_notifications(),
         Parameter::MaxResident(_) | Parameter::Password(_) | Parameter::Scope(_) => {}
         Parameter::ProtectedMode(is_on) => shared.node.set_protected_mode(is_on),
-        Parameter::AclLogLen(len) => shared.acl_log.len_max.store(len, Ordering::Relaxed),
-        Parameter::SlowFrom(micros) => {
-            shared.node.traffic().slow_log.from_micros.store(micros, Ordering::Relaxed)
-        }
-        Parameter::SlowLen(len) => shared.node.traffic().slow_log.len_max.store(len, Ordering::Relaxed),
     }
 }
 
@@ -202,26 +189,22 @@ fn parse(shared: &Shared, name: &[u8], value: &[u8], change: &mut Change) -> Res
     }
     let wrong = |why: &str| failed(name, why);
     let text = std::str::from_utf8(value).map_err(|_| wrong("the value is not UTF-8"))?;
-    let integer =
-        || number::integer(value).ok_or_else(|| wrong("argument couldn't be parsed into an integer"));
-    let up_to = |max: i64| match integer()? {
-        number if (0..=max).contains(&number) => Ok(number.unsigned_abs()),
-        _ => Err(wrong(&format!("argument must be between 0 and {max} inclusive"))),
-    };
+
     Ok(Some(match name {
-        w if is(w, "acllog-max-len") => Parameter::AclLogLen(up_to(LOG_LEN_MAX)? as usize),
         w if is(w, "protected-mode") && (is(value, "yes") || is(value, "no")) => {
             Parameter::ProtectedMode(is(value, "yes"))
         }
-        w if is(w, "latency-monitor-threshold") => Parameter::LatencyThreshold(up_to(i64::MAX)?),
+        w if let Some(number) = Number::named(w) => {
+            Parameter::Number(number, number.parse(value).map_err(|why| wrong(&why))?)
+        }
         w if is(w, "maxmemory") => {
-            let bytes = memory(text).filter(|bytes| *bytes > 0);
-            let bytes = bytes.ok_or_else(|| wrong("argument must be a memory value above zero"))?;
-            change.max_bytes = Some(bytes);
+            let bytes = parse_redis_bytes(text).ok_or_else(|| wrong("argument must be a memory value"))?;
+            change.max_bytes = Some(if bytes == 0 { u64::MAX } else { bytes })
+                .filter(|_| bytes > 0 || shared.node.stats().max_bytes.is_some());
             return Ok(None);
         }
         w if is(w, "max-resident") => Parameter::MaxResident(
-            memory(text)
+            parse_redis_bytes(text)
                 .or_else(|| parse_bytes(text).ok())
                 .ok_or_else(|| wrong("argument must be a memory value"))?,
         ),
@@ -256,8 +239,7 @@ fn parse(shared: &Shared, name: &[u8], value: &[u8], change: &mut Change) -> Res
             }
             Parameter::CheckpointInterval(parse_save_rule(text).map_err(wrong)?)
         }
-        w if is(w, "slowlog-log-slower-than") => Parameter::SlowFrom(integer()?),
-        w if is(w, "slowlog-max-len") => Parameter::SlowLen(up_to(LOG_LEN_MAX)? as usize),
+
         w => match all(shared).into_iter().find(|(known, _)| is(w, known)) {
             // Clients set parameters that they need. The current value is no change.
             Some((_, current)) if current == text || !is(w, "dir") && current.eq_ignore_ascii_case(text) => {
@@ -298,23 +280,6 @@ fn parse_save_rule(text: &str) -> Result<Option<Duration>, &'static str> {
     }
 }
 
-/// A size as redis-server reads it: `1k` is 1,000 bytes, `1kb` 1,024.
-fn memory(text: &str) -> Option<u64> {
-    let digits_len = text.bytes().take_while(u8::is_ascii_digit).count();
-    let (digits, unit) = text.split_at(digits_len);
-    let factor = match unit.to_ascii_lowercase().as_str() {
-        "" | "b" => 1,
-        "k" => 1000,
-        "kb" => 1 << 10,
-        "m" => 1_000_000,
-        "mb" => 1 << 20,
-        "g" => 1_000_000_000,
-        "gb" => 1 << 30,
-        _ => return None,
-    };
-    digits.parse::<u64>().ok()?.checked_mul(factor)
-}
-
 /// The flag of this server that sets a parameter.
 fn flag(parameter: &[u8]) -> Option<&'static str> {
     let flags = [
@@ -322,8 +287,6 @@ fn flag(parameter: &[u8]) -> Option<&'static str> {
         ("bind", "--bind"),
         ("dir", "--data-dir"),
         ("io-threads", "--resp-threads"),
-        ("busy-reply-threshold", "--script-time"),
-        ("lua-time-limit", "--script-time"),
         ("port", "--resp-port"),
     ];
     flags.into_iter().find(|(known, _)| is(parameter, known)).map(|(_, flag)| flag)

@@ -20,7 +20,7 @@ use crate::{
 
 type Section = (&'static str, fn(&Shared, &mut String));
 
-const SECTIONS: [Section; 9] = [
+const SECTIONS: [Section; 10] = [
     ("Server", server),
     ("Clients", clients),
     ("Memory", memory),
@@ -28,6 +28,7 @@ const SECTIONS: [Section; 9] = [
     ("Stats", stats),
     ("Replication", replication),
     ("CPU", cpu),
+    ("Errorstats", error_stats),
     ("Cluster", cluster),
     ("Keyspace", keyspace),
 ];
@@ -37,6 +38,7 @@ const OF_SENTINEL: [Section; 3] =
 
 /// Also part of `INFO all`.
 const COMMANDS: Section = ("Commandstats", command_stats);
+const LATENCIES: Section = ("Latencystats", latency_stats);
 /// Only part of the reply if the client names it: it repeats most other sections.
 const METRICS: Section = ("Metrics", |shared, out| out.push_str(&metrics::info(&shared.node)));
 
@@ -54,7 +56,7 @@ pub fn text(shared: &Shared, asked: &[String]) -> String {
         false => SECTIONS
             .map(|section| (all || usual, section))
             .into_iter()
-            .chain([(all, COMMANDS), (false, METRICS)])
+            .chain([(all, COMMANDS), (all, LATENCIES), (false, METRICS)])
             .collect(),
     };
     let mut out = String::new();
@@ -80,6 +82,27 @@ fn command_stats(shared: &Shared, out: &mut String) {
             "calls={calls},usec={micros},usec_per_call={each:.2},rejected_calls={rejected},failed_calls={failed}"
         );
         line(out, &format!("cmdstat_{}", command.name), about);
+    }
+}
+
+/// Each percentile is the upper bound of a bucket.
+fn latency_stats(shared: &Shared, out: &mut String) {
+    for command in shared.counters.by_command.report() {
+        if let [Some(p50), Some(p99), Some(p999)] =
+            [0.5, 0.99, 0.999].map(|part| Some(command.times.quantile(part)? as f64 / 1000.0))
+        {
+            line(
+                out,
+                &format!("latency_percentiles_usec_{}", command.name),
+                format_args!("p50={p50:.3},p99={p99:.3},p99.9={p999:.3}"),
+            );
+        }
+    }
+}
+
+fn error_stats(shared: &Shared, out: &mut String) {
+    for (code, count) in &shared.activity().errors {
+        line(out, &format!("errorstat_{code}"), format_args!("count={count}"));
     }
 }
 
@@ -142,7 +165,14 @@ fn memory(shared: &Shared, out: &mut String) {
     let stats = shared.node.stats();
     line(out, "used_memory", stats.bytes);
     line(out, "used_memory_human", format_args!("{:.2}M", stats.bytes as f64 / f64::from(1 << 20)));
-    line(out, "used_memory_rss", system::resident().map_or(0, |resident| resident.total));
+    let (resident, peak) =
+        (system::resident().map_or(0, |resident| resident.total), shared.activity().peak(stats.bytes));
+    line(out, "used_memory_rss", resident);
+    line(out, "used_memory_peak", peak);
+    line(out, "used_memory_peak_human", format_args!("{:.2}M", peak as f64 / f64::from(1 << 20)));
+    // Asking the allocator would walk its free lists.
+    let allocated = stats.bytes + stats.log_buffer_bytes;
+    line(out, "mem_fragmentation_ratio", format_args!("{:.2}", resident as f64 / allocated.max(1) as f64));
     line(out, "used_memory_dataset", stats.bytes);
     line(out, "total_system_memory", system::allowed_memory().map_or(0, |allowed| allowed.bytes));
     line(out, "emberkeep_unread_bytes", shared.node.traffic().unread.bytes());
@@ -199,6 +229,10 @@ fn stats(shared: &Shared, out: &mut String) {
     line(out, "total_commands_processed", count(&counters.commands));
     line(out, "total_net_input_bytes", count(&counters.read_bytes));
     line(out, "total_net_output_bytes", count(&counters.written_bytes));
+    let [commands, input, output] = shared.activity().rates;
+    line(out, "instantaneous_ops_per_sec", commands.round());
+    line(out, "instantaneous_input_kbps", format_args!("{:.2}", input / 1024.0));
+    line(out, "instantaneous_output_kbps", format_args!("{:.2}", output / 1024.0));
     line(out, "rejected_connections", count(&counters.refused));
     line(out, "total_error_replies", count(&counters.errors));
     line(out, "client_output_buffer_limit_disconnections", count(&counters.slow_readers));

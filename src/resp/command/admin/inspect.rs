@@ -95,9 +95,12 @@ pub fn object(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) ->
                 "ERR An LFU maxmemory policy is not selected, access frequency not tracked. Please note that when switching between policies at runtime LRU and LFU data will take some time to adjust.",
             ));
         }
-        _ => {
-            return Err(Fail::text("ERR idle times are not tracked: the eviction order has no times"));
+        _ if counts_uses => {
+            return Err(Fail::text(
+                "ERR An LFU maxmemory policy is selected, idle time not tracked: s3fifo and lfu count uses, see OBJECT FREQ",
+            ));
         }
+        _ => reply.int(keys.tx.idle_time(keys.key(&args[2])).unwrap_or_default().as_secs().cast_signed()),
     }
     Ok(())
 }

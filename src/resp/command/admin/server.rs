@@ -2,9 +2,19 @@
 
 use super::info;
 use crate::{
-    node::{Role, UnixMillis, replication::Link, traffic::Slow},
+    name::{PRODUCT, REDIS_VERSION, VERSION},
+    node::{
+        Role, UnixMillis,
+        replication::Link,
+        traffic::{Slow, SlowLog},
+    },
     resp::{
-        command::{control::Control, subcommand::other_subcommand},
+        command::{
+            control::Control,
+            options::int,
+            row::takes,
+            subcommand::{find_subcommand, other_subcommand},
+        },
         fail::{Done, Fail},
         wire::{
             number,
@@ -21,6 +31,41 @@ pub fn ok(_: &mut Control<'_>, _: Args<'_>, reply: &mut Reply<'_>) -> Done {
 
 pub fn info(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     reply.verbatim(&info::text(control.shared, &info::sections(args)));
+    Ok(())
+}
+
+pub fn lolwut(_: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+    args.get(2).filter(|_| is(&args[1], "VERSION")).map(int).transpose()?;
+    reply.verbatim(&format!("{PRODUCT} {VERSION}, which answers as Redis ver. {REDIS_VERSION}\n"));
+    Ok(())
+}
+
+pub fn module(_: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+    if args.len() != 2 || !is(&args[1], "LIST") {
+        return other_subcommand("MODULE", args, reply);
+    }
+    reply.array(0);
+    Ok(())
+}
+
+/// Stops as SIGTERM does. The log keeps every write, so `SAVE` and `NOSAVE` make no difference. Success has no reply.
+pub fn shutdown(control: &mut Control<'_>, args: Args<'_>, _: &mut Reply<'_>) -> Done {
+    let (node, has) = (&control.shared.node, |option: &str| args.iter().any(|word| is(word, option)));
+    if has("ABORT") && args.len() == 2 {
+        return Err(Fail::text("ERR No shutdown in progress."));
+    }
+    let is_option = |word| ["SAVE", "NOSAVE", "NOW", "FORCE"].iter().any(|option| is(word, option));
+    if !args.from(1).iter().all(is_option) || has("SAVE") && has("NOSAVE") {
+        return Err(Fail::SYNTAX);
+    }
+    if has("SAVE") && !has("FORCE") && node.is_memory_only() {
+        return Err(Fail::text("ERR this server keeps nothing on a disk, so it cannot save"));
+    }
+    node.stop_requests
+        .send(())
+        .map_err(|_| Fail::text("ERR the program that embeds this server decides when it stops"))?;
+    tracing::info!(target: "audit", by = control.session.permissions.name, "SHUTDOWN was requested");
+    control.session.closing = true;
     Ok(())
 }
 
@@ -82,7 +127,30 @@ pub fn role(control: &mut Control<'_>, _: Args<'_>, reply: &mut Reply<'_>) -> Do
 }
 
 pub fn slowlog(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
-    let log = &control.shared.node.traffic().slow_log;
+    use_log("SLOWLOG", &control.shared.node.traffic().slow_log, args, reply)
+}
+
+/// `SLOWLOG`, with the kind of log as the last argument.
+pub fn commandlog(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+    if args.len() == 2
+        || !find_subcommand("COMMANDLOG", &args[1]).is_some_and(|row| takes(row.arity, args.len()))
+    {
+        return other_subcommand("COMMANDLOG", args, reply);
+    }
+    let log = match &args[args.len() - 1] {
+        w if is(w, "slow") => &control.shared.node.traffic().slow_log,
+        w if is(w, "large-request") => &control.shared.large_logs[0],
+        w if is(w, "large-reply") => &control.shared.large_logs[1],
+        _ => {
+            return Err(Fail::text(
+                "ERR type should be one of the following: slow, large-request, large-reply",
+            ));
+        }
+    };
+    use_log("COMMANDLOG", log, args.range(0, args.len() - 1), reply)
+}
+
+fn use_log(command: &str, log: &SlowLog, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     match (&args[1], args.len()) {
         (w, 2) if is(w, "LEN") => reply.int(log.count() as i64),
         (w, 2) if is(w, "RESET") => {
@@ -96,7 +164,7 @@ pub fn slowlog(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>)
             reply.array(entries.len());
             entries.iter().for_each(|slow| write_slow(slow, reply));
         }
-        _ => return other_subcommand("SLOWLOG", args, reply),
+        _ => return other_subcommand(command, args, reply),
     }
     Ok(())
 }

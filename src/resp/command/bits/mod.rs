@@ -210,6 +210,10 @@ fn bitop(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done
         w if is(w, "AND") => combine(keys, sources, |a, b| a & b)?,
         w if is(w, "OR") => combine(keys, sources, |a, b| a | b)?,
         w if is(w, "XOR") => combine(keys, sources, |a, b| a ^ b)?,
+        w if is(w, "DIFF") => against_rest("DIFF", keys, sources, |rest, first| first & !rest)?,
+        w if is(w, "DIFF1") => against_rest("DIFF1", keys, sources, |rest, first| rest & !first)?,
+        w if is(w, "ANDOR") => against_rest("ANDOR", keys, sources, |rest, first| rest & first)?,
+        w if is(w, "ONE") => set_once(keys, sources)?,
         w if !is(w, "NOT") => return Err(Fail::SYNTAX),
         _ if sources.len() > 1 => {
             return Err(Fail::text("ERR BITOP NOT must be called with a single source key."));
@@ -231,15 +235,47 @@ fn combine(keys: &mut Keys<'_, '_>, sources: Args<'_>, op: impl Fn(u8, u8) -> u8
     let (mut result, first) = (Vec::new(), keys.string(&sources[0])?.unwrap_or_default());
     reserve_resident(&mut result, first.len());
     result.extend_from_slice(&first.slice(0..usize::MAX));
-    for source in sources.from(1).iter() {
-        let value = keys.string(source)?.unwrap_or_default();
-        let value = &*value.slice(0..usize::MAX);
-        result.resize(result.len().max(value.len()), 0);
-        let (both, rest) = result.split_at_mut(value.len());
-        both.iter_mut().zip(value).for_each(|(a, b)| *a = op(*a, *b));
-        rest.iter_mut().for_each(|a| *a = op(*a, 0));
-    }
+    sources.from(1).iter().try_for_each(|source| merge(keys, &mut result, source, &op))?;
     Ok(result)
+}
+
+/// Combines the value of a key into `result`. The shorter of them continues with zeros.
+fn merge<T: Copy + Default>(
+    keys: &mut Keys<'_, '_>,
+    result: &mut Vec<T>,
+    source: &[u8],
+    op: impl Fn(T, u8) -> T,
+) -> Done {
+    let value = keys.string(source)?.unwrap_or_default();
+    let value = &*value.slice(0..usize::MAX);
+    result.resize(result.len().max(value.len()), T::default());
+    let (both, rest) = result.split_at_mut(value.len());
+    both.iter_mut().zip(value).for_each(|(a, b)| *a = op(*a, *b));
+    rest.iter_mut().for_each(|a| *a = op(*a, 0));
+    Ok(())
+}
+
+/// Combines the union of all sources but the first with that one.
+fn against_rest(
+    name: &str,
+    keys: &mut Keys<'_, '_>,
+    sources: Args<'_>,
+    op: impl Fn(u8, u8) -> u8,
+) -> Result<Vec<u8>, Fail> {
+    if sources.len() < 2 {
+        return Err(Fail::error(format_args!("BITOP {name} must be called with at least two source keys.")));
+    }
+    let mut result = combine(keys, sources.from(1), |a, b| a | b)?;
+    merge(keys, &mut result, &sources[0], op).map(|()| result)
+}
+
+/// The bits that exactly one source has.
+fn set_once(keys: &mut Keys<'_, '_>, sources: Args<'_>) -> Result<Vec<u8>, Fail> {
+    let mut seen = Vec::<(u8, u8)>::new();
+    sources.iter().try_for_each(|source| {
+        merge(keys, &mut seen, source, |(once, twice), byte| (once | byte, twice | once & byte))
+    })?;
+    Ok(seen.into_iter().map(|(once, twice)| once & !twice).collect())
 }
 
 #[cfg(test)]

@@ -34,5 +34,5 @@ const DIGESTS: [(&str, &str); 23] = [
 pub fn find(digest: &str) -> Option<Arc<Source>> {
     let (_, name) = DIGESTS.iter().find(|(known, _)| *known == digest)?;
     let body = format!("{}return run.{name}()", include_str!("builtin.lua")).into_bytes();
-    Some(Arc::new(Source { digest: digest.to_owned(), body, flags: None }))
+    Some(Arc::new(Source { digest: digest.to_owned(), body, shebang: String::new(), flags: None }))
 }

@@ -71,9 +71,7 @@ pub fn by_digest(shared: &Shared, digest: &[u8]) -> Option<Arc<Source>> {
 /// Does the work of a queued `SCRIPT LOAD`, for the commands behind it. The command itself runs later, and reports any error.
 pub fn load_early(shared: &Shared, args: Args<'_>) {
     if args.len() == 3 && is(&args[1], "LOAD") {
-        budget(shared, shared.options.script_time)
-            .and_then(|budget| by_text(shared, &args[2], true, &budget))
-            .ok();
+        budget(shared, shared.script_time()).and_then(|budget| by_text(shared, &args[2], true, &budget)).ok();
     }
 }
 
@@ -85,7 +83,7 @@ pub fn script(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) 
             args.from(2).iter().for_each(|digest| reply.int(by_digest(shared, digest).is_some().into()));
         }
         (w, 3) if is(w, "LOAD") => {
-            let source = by_text(shared, &args[2], true, &budget(shared, shared.options.script_time)?)?;
+            let source = by_text(shared, &args[2], true, &budget(shared, shared.script_time())?)?;
             reply.bulk(source.digest.as_bytes());
         }
         (w, 2 | 3) if is(w, "FLUSH") => {
@@ -94,6 +92,13 @@ pub fn script(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) 
             }
             shared.scripts.clear();
             reply.ok();
+        }
+        (w, 3) if is(w, "SHOW") => {
+            let source = shared
+                .scripts
+                .get(&String::from_utf8_lossy(&args[2]).to_ascii_lowercase())
+                .ok_or(Fail::text("NOSCRIPT No matching script."))?;
+            reply.bulk(&[source.shebang.as_bytes(), &source.body].concat());
         }
         (w, 2) if is(w, "KILL") => kill(shared, reply)?,
         _ => return other_subcommand("SCRIPT", args, reply),

@@ -75,6 +75,9 @@ impl<'k, 'a, 'n> Caller<'k, 'a, 'n> {
         }
         session.known_placement().map_or(Ok(()), |placement| self.check_slots(placement, command, args))?;
         shared.counters.by_command.add_untimed(command.number);
+        if shared.hub.is_monitored() {
+            self.keys.monitor(args);
+        }
         listing::track(shared, session, command, args);
         command.apply(on_keys, self.keys, args, reply)
     }

@@ -2,7 +2,7 @@
 
 use crate::resp::{
     command::{
-        admin::{info, server::write_time},
+        admin::{info, server::write_time, waiting::without_waiting},
         keys::Keys,
         pubsub,
         row::OnKeys,
@@ -18,6 +18,7 @@ pub fn find(name: &str) -> Option<OnKeys> {
     Some(match name {
         "echo" | "ping" => echo,
         "info" => some_info,
+        "wait" | "waitaof" => |keys, args, reply| without_waiting(keys.shared, args, reply),
         "publish" | "spublish" => publish,
         "pubsub" => |keys, args, reply| pubsub::describe(&keys.shared.hub, args, reply),
         // The time stands still, as it does for deadlines.

@@ -22,7 +22,7 @@ use crate::{
 /// Runs any of these commands. `keys` must be in [`Mode::Multi`](crate::resp::command::keys::Mode::Multi).
 pub fn run(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let shared = keys.shared;
-    let mut budget = budget(shared, shared.options.script_time)?;
+    let mut budget = budget(shared, shared.script_time())?;
     let now = shared.node.uptime();
     budget.spent = now.saturating_sub(*keys.scripts_since.get_or_insert(now));
     let (name, is_read_only) = match args[0].split_last_chunk::<3>() {

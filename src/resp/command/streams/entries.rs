@@ -1,6 +1,9 @@
-//! `XADD`, `XTRIM`, `XDEL` and `XSETID`.
+//! `XADD`, `XTRIM` and `XSETID`.
 
-use super::id::{self, stream_of, write_id};
+use super::{
+    deleting::{References, acknowledge_everywhere, is_needed, remove, without},
+    id::{self, stream_of, write_id},
+};
 use crate::{
     node::{
         DataType, Editor,
@@ -41,6 +44,7 @@ struct Options {
     /// 0 is no limit.
     limit: Option<usize>,
     needs_key: bool,
+    references: Option<References>,
 }
 
 fn syntax(what: &str) -> Fail {
@@ -73,6 +77,11 @@ impl Options {
                 Some(next) if is(word, "LIMIT") => {
                     (options.limit, at) = (Some(not_negative("LIMIT", next)?), at + 1)
                 }
+                _ if options.references.is_none()
+                    && let Some(references) = References::of(word) =>
+                {
+                    options.references = Some(references)
+                }
                 _ if adds && is(word, "NOMKSTREAM") => options.needs_key = true,
                 _ if adds => break,
                 _ => return Err(Fail::SYNTAX),
@@ -91,6 +100,43 @@ impl Options {
             }
             _ => Ok(()),
         }
+    }
+
+    /// Whether trimming depends on the groups, or changes them.
+    fn minds_groups(&self) -> bool {
+        self.references.unwrap_or_default() != References::Keep
+    }
+
+    /// Returns the number of trimmed entries.
+    fn trim(&self, editor: &mut Editor<'_>) -> usize {
+        let stream = stream_of(editor.view());
+        let (count, mut header) = (self.trimmed(&stream, None), stream.header());
+        let mut runs = Vec::from_iter((count > 0).then_some(0..count));
+        if self.references == Some(References::Respect) {
+            // Later entries go in the place of those that are needed.
+            let end =
+                if let Some(Keep::From(first)) = self.keep { stream.rank_of(first) } else { stream.len() };
+            let read = stream.groups().map(|group| group.last_id).min().unwrap_or(StreamId::MAX);
+            let entries = stream.entries(0..end).map(|(id, _)| id).take_while(|id| *id <= read).enumerate();
+            let ranks: Vec<_> = entries
+                .filter(|(_, id)| !is_needed(&stream, *id))
+                .map(|(rank, _)| rank)
+                .take(count)
+                .collect();
+            runs = ranks
+                .chunk_by(|rank, next| rank + 1 == *next)
+                .map(|run| run[0]..run[0] + run.len())
+                .collect();
+        } else if self.minds_groups() {
+            Vec::from_iter(stream.entries(0..count).map(|(id, _)| id))
+                .into_iter()
+                .for_each(|id| acknowledge_everywhere(editor, id));
+        }
+        for run in runs.iter().rev() {
+            header = without(header, run.len());
+            remove(editor, run.clone(), header);
+        }
+        runs.iter().map(ExactSizeIterator::len).sum()
     }
 
     /// How many entries are trimmed, of those of the stream and a new one.
@@ -157,20 +203,6 @@ impl NewId {
     }
 }
 
-/// Removes the entries with these ranks, and writes the header that counts them.
-fn remove(editor: &mut Editor<'_>, ranks: std::ops::Range<usize>, header: Header) {
-    // A stream from a file may have no header yet. Without any record its key would be deleted.
-    if ranks.len() == editor.view().len() {
-        editor.insert_record(Record::Header(header));
-    }
-    editor.remove_range(ranks);
-    editor.insert_record(Record::Header(header));
-}
-
-fn without(header: Header, count: usize) -> Header {
-    Header { removed: header.removed.saturating_add(count as u64), ..header }
-}
-
 pub fn xadd(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let (options, at) = Options::parse(args, true)?;
     let wanted = args.get(at).map(NewId::parse).transpose()?;
@@ -189,12 +221,15 @@ pub fn xadd(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> D
     let stream = stream_of(editor.view());
     let (len, header) = (stream.len(), stream.header());
     let id = wanted.after(header.last_id, now)?;
-    let trimmed = options.trimmed(&stream, Some(id));
+    let mut trimmed = if options.minds_groups() { 0 } else { options.trimmed(&stream, Some(id)) };
     if trimmed > 0 {
         remove(&mut editor, 0..trimmed.min(len), Header { last_id: id, ..without(header, trimmed) });
     }
     if trimmed <= len {
         editor.insert_record(Record::Entry(id, fields));
+    }
+    if options.minds_groups() {
+        trimmed = options.trim(&mut editor);
     }
     keys.event("xadd", &args[1]);
     if trimmed > 0 {
@@ -207,35 +242,11 @@ pub fn xadd(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> D
 pub fn xtrim(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let (options, _) = Options::parse(args, false)?;
     options.check(false)?;
-    let mut editor = keys.edit(&args[1], DataType::Stream)?;
-    let stream = stream_of(editor.view());
-    let trimmed = options.trimmed(&stream, None);
+    let trimmed = options.trim(&mut keys.edit(&args[1], DataType::Stream)?);
     if trimmed > 0 {
-        let header = without(stream.header(), trimmed);
-        remove(&mut editor, 0..trimmed, header);
         keys.event("xtrim", &args[1]);
     }
     reply.int(trimmed as i64);
-    Ok(())
-}
-
-pub fn xdel(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
-    let (mut editor, mut count) = (keys.edit(&args[1], DataType::Stream)?, 0);
-    let ids =
-        args.from(2).iter().filter(|_| editor.exists()).map(id::strict).collect::<Result<Vec<_>, _>>()?;
-    for id in ids {
-        let stream = stream_of(editor.view());
-        let ranks = stream.ranks(id, id);
-        if !ranks.is_empty() {
-            let header = without(stream.header(), 1);
-            remove(&mut editor, ranks, Header { max_deleted_id: header.max_deleted_id.max(id), ..header });
-            count += 1;
-        }
-    }
-    if count > 0 {
-        keys.event("xdel", &args[1]);
-    }
-    reply.int(count);
     Ok(())
 }
 

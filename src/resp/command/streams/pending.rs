@@ -1,4 +1,4 @@
-//! `XACK`, `XPENDING`, `XCLAIM` and `XAUTOCLAIM`.
+//! `XACK`, `XNACK`, `XPENDING`, `XCLAIM` and `XAUTOCLAIM`.
 
 use super::{
     groups::{acknowledge, no_key_or_group, seen},
@@ -13,9 +13,9 @@ use crate::{
     resp::{
         command::{
             keys::Keys,
-            options::{Words, int},
+            options::{Words, at_least, int},
         },
-        fail::{Done, Fail},
+        fail::{Done, Fail, quoted},
         wire::{
             number,
             reply::Reply,
@@ -27,11 +27,66 @@ use crate::{
 /// `XAUTOCLAIM` looks at this many pending entries for each one that it may claim.
 const ATTEMPTS_EACH: usize = 10;
 
+/// Replies have signed numbers. `XNACK FATAL` sets this one.
+pub const DELIVERIES_MAX: u64 = i64::MAX as u64;
+
 pub fn xack(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let mut editor = keys.edit(&args[1], DataType::Stream)?;
     let has_group = stream_of(editor.view()).group(&args[2]).is_some();
     let ids = args.from(3).iter().filter(|_| has_group).map(id::strict).collect::<Result<Vec<_>, _>>()?;
     reply.int(ids.into_iter().filter(|id| acknowledge(&mut editor, &args[2], *id)).count() as i64);
+    Ok(())
+}
+
+/// A released entry has no consumer, and counts as delivered at time 0.
+pub fn xnack(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+    let mut editor = keys.edit(&args[1], DataType::Stream)?;
+    let group = group_of(&stream_of(editor.view()), args)?.name;
+    let recount: fn(u64) -> u64 = match &args[3] {
+        w if is(w, "SILENT") => |deliveries| deliveries.saturating_sub(1),
+        w if is(w, "FAIL") => |deliveries| deliveries,
+        w if is(w, "FATAL") => |_| DELIVERIES_MAX,
+        _ => return Err(Fail::text("ERR mode must be SILENT, FAIL, or FATAL")),
+    };
+    let (mut words, mut ids, mut retries, mut is_forced) = (Words::new(args, 4), None, None, false);
+    while let Some(word) = words.next() {
+        match word {
+            w if is(w, "FORCE") => is_forced = true,
+            w if is(w, "RETRYCOUNT") => {
+                retries = Some(
+                    u64::try_from(int(words.value()?)?)
+                        .map_err(|_| Fail::text("ERR Invalid RETRYCOUNT value, must be >= 0"))?,
+                );
+            }
+            w if is(w, "IDS") => {
+                let count = at_least(1, words.value()?, Fail::text("ERR numids must be a positive integer"))?;
+                ids = Some(
+                    (0..count)
+                        .map(|_| words.next())
+                        .collect::<Option<Vec<_>>>()
+                        .ok_or(Fail::text("ERR number of IDs doesn't match numids"))?,
+                );
+            }
+            w => return Err(Fail::error(format_args!("Unrecognized XNACK option '{}'", quoted(w)))),
+        }
+    }
+    let (ids, mut count) = (ids.ok_or(Fail::text("ERR syntax error, expected IDS keyword"))?, 0);
+    for id in ids.into_iter().map(id::strict).collect::<Result<Vec<_>, _>>()? {
+        let stream = stream_of(editor.view());
+        let forced = || stream.entry(id).filter(|_| is_forced).map(|_| 0);
+        if let Some(before) = stream.pending(group, id).map(|pending| pending.deliveries).or_else(forced) {
+            let deliveries = retries.unwrap_or(recount(before));
+            editor.insert_record(Record::Pending(Pending {
+                group,
+                id,
+                consumer: &[],
+                delivered_at: 0,
+                deliveries,
+            }));
+            count += 1;
+        }
+    }
+    reply.int(count);
     Ok(())
 }
 
@@ -72,7 +127,11 @@ pub fn xpending(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) 
         reply.array(4);
         write_id(pending.id, reply);
         reply.bulk(pending.consumer);
-        reply.int(idle(&pending) as i64);
+        reply.int(if pending.consumer.is_empty() && pending.delivered_at == 0 {
+            -1
+        } else {
+            idle(&pending) as i64
+        });
         reply.int(pending.deliveries as i64);
         len += 1;
     }
@@ -91,7 +150,8 @@ fn summary(stream: &Stream<'_>, group: &[u8], reply: &mut Reply<'_>) {
     };
     write_id(first.id, reply);
     write_id(last.id, reply);
-    let counts = stream.pending_counts(group);
+    let mut counts = stream.pending_counts(group);
+    counts.retain(|name, _| !name.is_empty() || stream.consumer(group, name).is_some());
     reply.array(counts.len());
     for (name, count) in counts {
         reply.array(2);
@@ -150,7 +210,8 @@ impl<'a> Claim<'a> {
         } else {
             write_entry((id, fields), reply)
         }
-        let deliveries = self.deliveries.unwrap_or(before.saturating_add((!self.only_ids).into()));
+        let deliveries =
+            self.deliveries.unwrap_or(before.saturating_add((!self.only_ids).into()).min(DELIVERIES_MAX));
         editor.insert_record(Record::Pending(Pending {
             group,
             id,

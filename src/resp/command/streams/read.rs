@@ -5,12 +5,13 @@ use std::{ops::Range, time::Duration};
 use super::{
     groups::{Counter, no_key_or_group, seen},
     id::{self, stream_of, write_entry, write_id},
+    pending::DELIVERIES_MAX,
     room::Room,
 };
 use crate::{
     node::{
         DataType,
-        stream::{Group, Pending, Record, Stream, StreamId},
+        stream::{Fields, Group, Pending, Record, Stream, StreamId},
     },
     resp::{
         client::Blocking,
@@ -75,6 +76,8 @@ struct Request<'a> {
     /// The group and the consumer.
     member: Option<(&'a [u8], &'a [u8])>,
     no_ack: bool,
+    /// `CLAIM`: entries that have been pending for this many milliseconds come first.
+    claims_after: Option<u64>,
 }
 
 impl<'a> Request<'a> {
@@ -98,6 +101,15 @@ impl<'a> Request<'a> {
                 (w, Some(_), Some(_)) if is(w, "GROUP") && !has_group => return Err(only_group("GROUP")),
                 (w, Some(group), Some(name)) if is(w, "GROUP") => {
                     (request.member, at) = (Some((group, name)), at + 3)
+                }
+                (w, Some(_), _) if is(w, "CLAIM") && !has_group => return Err(only_group("CLAIM")),
+                (w, Some(millis), _) if is(w, "CLAIM") => {
+                    let millis = int(millis)
+                        .map_err(|_| Fail::text("ERR min-idle-time is not an integer or out of range"))?;
+                    let millis = millis
+                        .try_into()
+                        .map_err(|_| Fail::text("ERR min-idle-time must be a positive integer"))?;
+                    (request.claims_after, at) = (Some(millis), at + 2);
                 }
                 (w, ..) if is(w, "NOACK") && !has_group => return Err(only_group("NOACK")),
                 (w, ..) if is(w, "NOACK") => (request.no_ack, at) = (true, at + 1),
@@ -127,6 +139,24 @@ impl<'a> Request<'a> {
                     .entries(start..start.saturating_add(self.count_max()))
                     .take_while(|(_, fields)| room.takes(Some(*fields)))
                     .count()
+    }
+
+    /// The pending entries that `CLAIM` takes, the oldest delivery first.
+    fn claimed<'s>(
+        &self,
+        stream: &Stream<'s>,
+        group: &[u8],
+        now: u64,
+        room: &mut Room,
+    ) -> Vec<(Pending<'s>, Fields<'s>)> {
+        let Some(idle_min) = self.claims_after else { return Vec::new() };
+        let mut due: Vec<_> = stream
+            .pending_from(group, StreamId::MIN)
+            .filter(|pending| now.saturating_sub(pending.delivered_at) >= idle_min)
+            .collect();
+        due.sort_by_key(|pending| pending.delivered_at);
+        let present = due.into_iter().filter_map(|pending| Some((pending, stream.entry(pending.id)?)));
+        present.take(self.count_max()).take_while(|(_, fields)| room.takes(Some(*fields))).collect()
     }
 
     fn count_max(&self) -> usize {
@@ -207,6 +237,7 @@ pub fn xread(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>, has
             timeout,
             after,
             group: request.member.map(|(group, _)| group.to_vec()),
+            is_polled: request.claims_after.is_some(),
         });
     }
     reply.nil_array();
@@ -243,7 +274,8 @@ fn read_as(
     let (now, mut editor) = (keys.now().0, keys.edit(key, DataType::Stream)?);
     let stream = stream_of(editor.view());
     let (mut consumer, is_new) = seen(&stream, group, name, now);
-    let pending = |id, deliveries| {
+    let pending = |id, deliveries: u64| {
+        let deliveries = deliveries.min(DELIVERIES_MAX);
         Record::Pending(Pending { group, id, consumer: name, delivered_at: now, deliveries })
     };
     let mut records = Vec::new();
@@ -267,14 +299,23 @@ fn read_as(
         }
     } else {
         let Group { last_id, entries_read, .. } = stream.group(group).expect("its position was read");
-        let (mut moved, ranks) =
+        let claimed = request.claimed(&stream, group, now, room);
+        let (mut moved, mut ranks) =
             (Group { name: group, last_id, entries_read }, request.after(&stream, last_id, room));
-        has_any = !ranks.is_empty();
+        ranks.end = ranks.end.min(ranks.start + request.count_max() - claimed.len());
+        has_any = claimed.len() + ranks.len() > 0;
         if has_any {
             let counter = Counter::of(&stream);
-            reply.array(ranks.len());
+            reply.array(claimed.len() + ranks.len());
+            for (Pending { id, delivered_at, deliveries, .. }, fields) in claimed {
+                write_claimed((id, fields), [now.saturating_sub(delivered_at), deliveries], reply);
+                records.push(pending(id, deliveries.saturating_add(1)));
+            }
             for (id, fields) in stream.entries(ranks) {
-                write_entry((id, fields), reply);
+                match request.claims_after {
+                    Some(_) => write_claimed((id, fields), [0, 0], reply),
+                    None => write_entry((id, fields), reply),
+                }
                 counter.advance(&mut moved, id);
                 records.extend((!request.no_ack).then(|| pending(id, 1)));
             }
@@ -290,4 +331,13 @@ fn read_as(
         keys.event("xgroup-createconsumer", key);
     }
     Ok(has_any)
+}
+
+/// An entry, with its idle time and its deliveries so far.
+fn write_claimed((id, fields): (StreamId, Fields<'_>), numbers: [u64; 2], reply: &mut Reply<'_>) {
+    reply.array(4);
+    write_id(id, reply);
+    reply.array(2 * fields.count());
+    fields.flat_map(<[_; 2]>::from).for_each(|word| reply.bulk(word));
+    numbers.into_iter().for_each(|number| reply.int(number.cast_signed()));
 }

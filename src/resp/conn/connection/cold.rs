@@ -36,7 +36,7 @@ impl Connection {
     /// Pins and loads the keys of these entries for the first pending request.
     pub(super) async fn load(&mut self, entries: Vec<Entry>) -> Done {
         let (shared, rerun) = (&self.shared, self.session.rerun.expect("the failure has set it"));
-        let limit = shared.options.script_time;
+        let limit = shared.script_time();
         if rerun.scripts_since.is_some_and(|since| shared.node.uptime().saturating_sub(since) > limit) {
             let what = "ERR the script has reached its time limit while it loaded values from the tier, and has written nothing";
             return Err(Fail::Text(

@@ -1,5 +1,7 @@
 //! Reads of many keys in a transaction. They see its writes.
 
+use std::time::Duration;
+
 use super::Transaction;
 use crate::{
     engine::{About, Cursor, cursor::ScanPosition},
@@ -108,6 +110,15 @@ impl Transaction<'_> {
             count + u64::from(state.value.is_some())
                 - u64::from(state.before.is_some() || state.expired.is_some())
         })
+    }
+
+    /// The time since a key was last read or written, counted from the startup at most. `None` if it was absent before this
+    /// transaction, and under the policies `s3fifo` and `lfu`.
+    pub fn idle_time(&mut self, key: Key<'_>) -> Option<Duration> {
+        let place = self.place(key);
+        let state = &self.overlay.states[place];
+        let slot = state.before?.slot;
+        Some(Duration::from_secs(self.locks.stripe(state.stripe).idle_seconds(slot)?.into()))
     }
 
     /// As [`Engine::about`](crate::Engine::about).
