@@ -14,7 +14,12 @@ use crate::{
     node::error::{Error, Result},
     tool::{
         api_key,
-        import::{self, Options, address::Address, origin::Origin},
+        import::{
+            self, Options,
+            address::Address,
+            follow::{self, Step},
+            origin::Origin,
+        },
     },
 };
 
@@ -28,7 +33,8 @@ pub(super) const EXIT_CODES: &str = "\
 Exit codes:
   0 everything that can be copied was copied
   1 incomplete: the target refused some keys, or evicted some during the import; or the source is a
-    replica without a primary, or serves only some slots
+    replica without a primary, or serves only some slots; or --verify has found differences; or the
+    import that --follow served was aborted
   2 wrong usage, or the state file belongs to another import
   5 a server cannot be reached or refuses: the same command continues from the state file;
     or the target is not emberkeep: nothing was written; or the file cannot be read to its end
@@ -43,6 +49,8 @@ Both servers can be in use during the import. A key that is in the source from t
 that the target has already is not changed, unless --overwrite is given. If the import is interrupted, the same command \
 continues where it stopped.
 
+To switch without losing a write, use --follow, then --verify and --cut-over while that runs.
+
 Either side may be any node of a cluster or of a replica set.
 
 A file is an RDB file of Redis or Valkey, or has one JSON object per line, as `emberkeep export` writes them. It may be \
@@ -54,6 +62,7 @@ const PASSWORD_VARIABLE: &str = "REDISCLI_AUTH";
 
 /// The flags of `import`.
 #[derive(Debug, ClapArgs)]
+#[command(group = clap::ArgGroup::new("step").conflicts_with_all(["db", "pattern", "overwrite", "rate", "retries", "state", "json"]))]
 pub(super) struct ImportFlags {
     /// Source: a server as redis://[user:password@]host[:port][/db], a file, or - for stdin. Other users of this
     /// machine can see a password on the command line: set REDISCLI_AUTH instead, as for redis-cli (with a user:
@@ -84,11 +93,35 @@ pub(super) struct ImportFlags {
     /// Print the report as JSON
     #[arg(long)]
     json: bool,
+    /// Copy a running server into an empty target, and then repeat each of its writes until the cut-over
+    #[arg(long, group = "step")]
+    follow: bool,
+    /// With --follow: replace what was imported with a new copy
+    #[arg(long, requires = "follow", conflicts_with_all = ["verify", "cut_over", "abort"])]
+    recopy: bool,
+    /// Compare all keys of both servers
+    #[arg(long, group = "step")]
+    verify: bool,
+    /// Make the source refuse writes, wait for its last ones, and open the target for writes
+    #[arg(long, group = "step")]
+    cut_over: bool,
+    /// End --follow without a cut-over, and restore the settings of the source
+    #[arg(long, group = "step")]
+    abort: bool,
 }
 
 pub(super) fn run(flags: ImportFlags) -> Result<ExitCode, Failed> {
     let json = flags.json;
+    let steps = [
+        (flags.follow, Step::Follow { recopies: flags.recopy }),
+        (flags.verify, Step::Verify),
+        (flags.cut_over, Step::CutOver),
+        (flags.abort, Step::Abort),
+    ];
     let options = flags.into_options(password()?)?;
+    if let Some((_, step)) = steps.into_iter().find(|(is_given, _)| *is_given) {
+        return switch(step, &options);
+    }
     let unfinished = import::interrupt::Unfinished::deleted_at_signal(&options)?;
     let (report, doubt) = import::run_with_doubt(&options, unfinished)?;
     let text = if json { format!("{}\n", report.json()) } else { report.text() };
@@ -101,6 +134,18 @@ pub(super) fn run(flags: ImportFlags) -> Result<ExitCode, Failed> {
         writeln!(io::stderr(), "{}: the import may be incomplete: {why}", crate::name::PRODUCT).ok();
     }
     Ok(if report.is_whole() && doubt.is_none() { ExitCode::SUCCESS } else { ExitCode::from(PARTLY) })
+}
+
+fn switch(step: Step, options: &Options) -> Result<ExitCode, Failed> {
+    let Origin::Server(source @ Address { db: None, .. }) = &options.source else {
+        return Err(Error::invalid(
+            "this step takes all databases of a running server: name it as redis://host:port",
+        )
+        .into());
+    };
+    let (report, is_good) = follow::run(step, source, &options.target)?;
+    writeln!(io::stdout(), "{report}").ok();
+    Ok(if is_good { ExitCode::SUCCESS } else { ExitCode::from(PARTLY) })
 }
 
 /// The password of the source, if the environment has one.

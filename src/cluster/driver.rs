@@ -182,7 +182,7 @@ impl Cluster {
 
     async fn join_at(&self, asked: &Address) -> Result<()> {
         let node = &self.node;
-        if (0..crate::node::DATABASES).any(|database| node.count(database).unwrap_or(1) > 0) {
+        if !node.has_no_keys() || node.is_importing() {
             let what = "this replica set has data of its own, so it cannot join another one: start it with empty directories, and \
                         copy the data with `import`";
             return Err(Error::invalid(what));
@@ -354,7 +354,9 @@ impl Cluster {
         if let Some(nodes) = own_nodes {
             map.report(FIRST, nodes);
         }
-        map.plan(is_heard);
+        if !self.node.is_importing() {
+            map.plan(is_heard);
+        }
         // Replaces the map only if it has not changed meanwhile. If it has, the next round plans again.
         if map.epoch > placement.map.epoch {
             let epoch = placement.map.epoch;

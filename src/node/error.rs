@@ -128,6 +128,8 @@ codes! {
     WrongType "wrong-type", "Key holds another type";
     /// The write needs format version 2, and a node of the replica set cannot read that, or does not answer.
     NeedsUpgrade "needs-upgrade", "Data set cannot be upgraded now";
+    /// An import follows another server, and clients cannot write until its cut-over.
+    Importing "importing", "An import is running";
 }
 
 /// An error with its code and a message: lower case, variables last.
@@ -204,6 +206,7 @@ impl Error {
             ErrorKind::Unconfirmed => Code::Behind,
             ErrorKind::Pruned => Code::TooOld,
             ErrorKind::Conflict => Code::Fork,
+            ErrorKind::Importing => Code::Importing,
             ErrorKind::WrongType => Code::WrongType,
             ErrorKind::NeedsUpgrade => Code::NeedsUpgrade,
             _ => Code::Io,

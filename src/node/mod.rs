@@ -91,7 +91,7 @@ pub use self::{
 };
 pub(crate) use self::{
     configuration::{functions, inheritance::Inheritance, policy::Policy, set_settings, upgrade, users},
-    entries::{store, transaction},
+    entries::{import, store, transaction},
     events::messages,
     status::{finding, set_state, verdict},
     time::{clock_lag, skew},
@@ -222,7 +222,7 @@ impl Node {
         let (clock, vfs) = (components.clock.clone(), components.vfs.clone());
         let started = clock.monotonic();
         let set_settings = set_settings::SetSettings::new(&settings, scope);
-        let options = OpenOptions::default().tier(tier);
+        let options = OpenOptions::default().tier(tier).share_keys(document::share_of);
         let engine = match &opening {
             Opening::Primary => {
                 options.primary(settings, scope, components, progress, &|config, settings, scope| {
@@ -240,7 +240,7 @@ impl Node {
             engine.rewind_time(document::clock_lag_of(&engine.config().bytes));
         }
         given.iter().for_each(|given| engine.limit_held_log(given.replica_log_bytes));
-        engine.share_keys(document::share_of);
+
         let (snapshots, export_turn, closing, replication, names, promotion, deciding, access) =
             Default::default();
         let node = Node {

@@ -43,6 +43,8 @@ pub struct Reader<R> {
     /// The decoder of the last entry, if that is a collection.
     collection: Option<Decoder>,
     libraries: Vec<Vec<u8>>,
+    /// Set if commands may follow the file: the code of the libraries that were not taken yet.
+    codes: Option<Vec<Vec<u8>>>,
 }
 
 /// A key with its value.
@@ -90,12 +92,23 @@ impl<R: Read> Reader<R> {
             reads_collections: false,
             collection: None,
             libraries: Vec::new(),
+            codes: None,
         })
     }
 
     /// Skips longer strings instead of reading them, and gives them the type [`TOO_LONG`].
     pub(crate) fn limit_values(&mut self, len_max: u64) {
         self.value_len_max = len_max;
+    }
+
+    /// Reads the base of a stream of commands, such as an append-only file: keeps functions, and leaves what follows the end unread.
+    pub(crate) fn read_as_base(&mut self) {
+        self.codes = Some(Vec::new());
+    }
+
+    /// The code of the function libraries of a base, since the last call.
+    pub(crate) fn take_codes(&mut self) -> Vec<Vec<u8>> {
+        self.codes.as_mut().map(std::mem::take).unwrap_or_default()
     }
 
     /// The names of the function libraries so far.
@@ -164,7 +177,7 @@ impl<R: Read> Reader<R> {
             [AUX] => {
                 let mut short = || string::read_or_skip(input, 64, u64::MAX).map(Result::unwrap_or_default);
                 let (name, value) = (short()?, short()?);
-                if matches!(&*name, b"aof-base" | b"aof-preamble") && value != b"0" {
+                if matches!(&*name, b"aof-base" | b"aof-preamble") && value != b"0" && self.codes.is_none() {
                     return Err(unsupported(APPEND_ONLY));
                 }
             }
@@ -174,6 +187,13 @@ impl<R: Read> Reader<R> {
                 ));
             }
             [KEY_META] => skip::key_metadata(input)?,
+            [FUNCTION] if let Some(codes) = &mut self.codes => {
+                let kept: u64 = codes.iter().map(|code| code.len() as u64 + 64).sum();
+                codes.push(string::read(
+                    input,
+                    self.value_len_max.checked_sub(kept).ok_or_else(|| wrong("it has too many functions"))?,
+                )?);
+            }
             [FUNCTION] => {
                 let code = string::read_or_skip(input, LIBRARY_LEN_MAX, u64::MAX)?.unwrap_or_default();
                 let mut words = code[..code.len().min(200)].split(u8::is_ascii_whitespace);
@@ -222,6 +242,10 @@ impl<R: Read> Reader<R> {
             if stored != 0 && stored != computed {
                 return Err(wrong(format!("the checksum is wrong, stored={stored:x} computed={computed:x}")));
             }
+        }
+        if self.codes.is_some() {
+            self.is_over = true;
+            return Ok(());
         }
         let mut rest = Vec::new();
         (&mut self.input).take(MARK_LEN as u64 + 1).read_to_end(&mut rest)?;

@@ -208,6 +208,7 @@ pub fn text_of(error: &Error) -> String {
         Code::StorageFull => format!("MISCONF no space: {detail}"),
         Code::WalWriteFailed => format!("MISCONF the log has stopped, restart to recover: {detail}"),
         Code::ReadOnly => READ_ONLY.to_owned(),
+        Code::Importing => format!("READONLY {detail}"),
         Code::WrongType => WRONG_TYPE.to_owned(),
         Code::Recovering => format!("LOADING {detail}"),
         Code::Unauthenticated => format!("WRONGPASS {detail}"),

@@ -28,7 +28,11 @@ pub(super) fn commands() -> String {
     let mut sorted: Vec<&Command> = TABLE.iter().collect();
     sorted.sort_by_key(|command| (command.group, command.name));
     out.extend(sorted.into_iter().map(|Command { group, name, since, summary, .. }| {
-        let product = if since.starts_with("9.") { "Valkey" } else { "Redis" };
+        let product = match &since[..2] {
+            "0." => "Emberkeep",
+            "9." => "Valkey",
+            _ => "Redis",
+        };
         format!("| {group} | `{}` | {product} {since} | {summary} |\n", name.to_uppercase())
     }));
     out

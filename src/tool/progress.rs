@@ -77,8 +77,13 @@ impl Bar {
 
     /// Reports an event, on a line of its own.
     pub fn say(&self, text: &str) {
-        self.bar.suspend(|| drop(writeln!(io::stderr(), "{}: {text}", name::PRODUCT)));
+        self.bar.suspend(|| say(text));
     }
+}
+
+/// Reports an event of a tool that has no bar.
+pub(crate) fn say(text: impl std::fmt::Display) {
+    writeln!(io::stderr(), "{}: {text}", name::PRODUCT).ok();
 }
 
 impl Drop for Bar {

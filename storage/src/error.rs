@@ -57,6 +57,8 @@ pub enum ErrorKind {
     Cold,
     /// The disk of the tier hangs. Nothing was changed; retry later.
     TierUnavailable,
+    /// Only an [import](crate::Share::is_importing) may write.
+    Importing,
 }
 
 /// Where damage was found.

@@ -118,6 +118,7 @@ pub(crate) fn status(code: Code) -> StatusCode {
         | Code::Fork
         | Code::NoMember
         | Code::WrongType
+        | Code::Importing
         | Code::NeedsUpgrade => StatusCode::CONFLICT,
         Code::TooOld => StatusCode::GONE,
         Code::Misdirected => StatusCode::MISDIRECTED_REQUEST,

@@ -65,6 +65,28 @@ pub(in crate::node) struct Document {
     /// Only in format version 3.
     #[serde(default, skip_serializing_if = "Users::is_empty")]
     pub users: Users,
+    /// The last import. Only in format version 3.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub import: Option<Import>,
+}
+
+/// An import that repeats the writes of another server.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Import {
+    /// Keeps the tools of an earlier import out.
+    pub id: String,
+    pub state: ImportState,
+    /// What one tool leaves for the next, such as the settings of the source before its fence.
+    pub notes: BTreeMap<String, String>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum ImportState {
+    Running,
+    Complete,
+    Aborted,
 }
 
 /// The zones of a replica set.
@@ -134,7 +156,11 @@ impl Document {
     }
 
     fn format_needed(&self) -> u16 {
-        if !self.zones.is_empty() || !self.scaling.is_empty() || !self.users.is_empty() {
+        if !self.zones.is_empty()
+            || !self.scaling.is_empty()
+            || !self.users.is_empty()
+            || self.import.is_some()
+        {
             FORMAT_ZONES
         } else if self.functions.is_some() || !self.clock_lag.is_zero() {
             FORMAT_COLLECTIONS
@@ -143,7 +169,11 @@ impl Document {
         }
     }
 
-    fn served(&self) -> Slots {
+    pub fn is_importing(&self) -> bool {
+        self.import.as_ref().is_some_and(|import| import.state == ImportState::Running)
+    }
+
+    pub fn served(&self) -> Slots {
         self.placement.as_ref().map_or_else(Slots::all, Placement::served)
     }
 }
@@ -181,6 +211,7 @@ impl History {
 struct Served {
     slots: Slots,
     is_changing: bool,
+    is_importing: bool,
 }
 
 impl Share for Served {
@@ -191,16 +222,24 @@ impl Share for Served {
     fn is_changing(&self) -> bool {
         self.is_changing
     }
+
+    fn is_importing(&self) -> bool {
+        self.is_importing
+    }
 }
 
 /// The keys that this set serves, for the engine. None if the document cannot be read: another set may have them.
 pub(in crate::node) fn share_of(config: &[u8]) -> Option<Arc<dyn Share>> {
-    let (slots, is_changing) = match Document::parse(config) {
-        Ok(Document { placement: None, .. }) => return None,
-        Ok(Document { placement: Some(placement), .. }) => (placement.served(), placement.is_changing()),
-        Err(_) => (Slots::default(), true),
+    let served = match Document::parse(config) {
+        Ok(document) if document.placement.is_none() && !document.is_importing() => return None,
+        Ok(document) => Served {
+            slots: document.served(),
+            is_changing: document.placement.as_ref().is_some_and(Placement::is_changing),
+            is_importing: document.is_importing(),
+        },
+        Err(_) => Served { slots: Slots::default(), is_changing: true, is_importing: false },
     };
-    Some(Arc::new(Served { slots, is_changing }))
+    Some(Arc::new(served))
 }
 
 /// How far the time of the log is behind the system clock.

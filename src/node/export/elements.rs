@@ -106,9 +106,10 @@ impl Elements {
             let end = editor.view().len();
             return editor.splice(end, 0, self.iter().map(|element| element.name));
         }
+        let expired_until = editor.expired_until();
         self.iter()
             .map(|element| Element { deadline: element.deadline.map(|at| moment.to_engine(at)), ..element })
-            .filter(|element| element.deadline.is_none_or(|at| at > moment.engine_now()))
+            .filter(|element| element.deadline.is_none_or(|at| at > expired_until))
             .for_each(|element| editor.insert(element));
     }
 

@@ -219,6 +219,12 @@ impl Node {
             state.reads = false;
             state.refuse_writes(Finding::new(Bad, "This replica set serves no key.").because(why));
         }
+        if self.is_importing() {
+            let importing = Finding::new(Warn, "Writes are refused: an import follows another server.");
+            state.refuse_writes(
+                importing.next("End it with `emberkeep import --cut-over`, or with `--abort`."),
+            );
+        }
         state.findings.extend(of_damage(&stats.scrub));
         state.findings.extend(state.sizing.as_ref().and_then(Sizing::finding));
         state

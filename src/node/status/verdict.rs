@@ -76,7 +76,7 @@ impl Node {
         let is_cluster_explained =
             others.iter().any(|(_, state)| state.as_ref().is_some_and(|state| !state.writes));
         let is_explained = |name: &str| match name {
-            "log" | "threads" | "scrub" | "zones" => true,
+            "log" | "threads" | "scrub" | "zones" | "import" => true,
             "disk" | "writes" | "members" | "primary" => is_set_explained,
             "cluster" => is_cluster_explained || !reads,
             _ => false,

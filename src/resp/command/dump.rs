@@ -146,7 +146,7 @@ fn restore(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Do
     match value {
         Restored::TooLong(len) => return Err(Fail::string_too_long(len, len_max)),
         Restored::String(value) => keys.put("restore", &args[1], &value, deadline),
-        Restored::Collection(_) if deadline.is_some_and(|at| at <= keys.now()) => drop(keys.delete(&args[1])),
+        Restored::Collection(_) if keys.has_passed(deadline) => drop(keys.delete(&args[1])),
         Restored::Collection(elements) => {
             let (key, moment) = (&args[1], keys.moment());
             keys.clear(key);

@@ -229,7 +229,7 @@ impl<'a, 'n> Keys<'a, 'n> {
 
     /// The collection of an entry; `None` for a string.
     pub fn view<'e>(&self, entry: &'e Entry) -> Option<Collection<'e>> {
-        entry.collection(self.tx.now())
+        entry.collection(self.tx.expired_until())
     }
 
     /// The collection of a key, which must have this type if it exists.
@@ -239,7 +239,7 @@ impl<'a, 'n> Keys<'a, 'n> {
             return Err(Fail::WRONG_TYPE);
         }
         // Only fields expire, and reading the clock takes time.
-        let now = if data_type == DataType::Hash { self.tx.now() } else { UnixMillis(0) };
+        let now = if data_type == DataType::Hash { self.tx.expired_until() } else { UnixMillis(0) };
         Ok(Found { entry, data_type, now })
     }
 
@@ -424,8 +424,8 @@ impl<'a, 'n> Keys<'a, 'n> {
     }
 
     #[inline]
-    fn has_passed(&self, deadline: Option<UnixMillis>) -> bool {
-        deadline.is_some_and(|at| at <= self.now())
+    pub fn has_passed(&self, deadline: Option<UnixMillis>) -> bool {
+        deadline.is_some_and(|at| at <= self.now() && !self.tx.is_import())
     }
 
     fn set_events(&mut self, key: &[u8], deadline: Option<UnixMillis>) {

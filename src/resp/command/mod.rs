@@ -12,6 +12,7 @@ mod generic;
 mod geo;
 mod hashes;
 mod hyperloglog;
+pub mod import_batch;
 mod increx;
 pub mod key_spec;
 pub mod keys;

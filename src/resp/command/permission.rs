@@ -157,6 +157,8 @@ impl<'a> Request<'a> {
     fn check(self, selector: &Selector, part: Option<&Grant>) -> Decision<'a> {
         let (Request { command, args, .. }, subcommand) = (self, self.subcommand());
         let categories = categories::of(command, subcommand);
+        // An import can write any key.
+        require(!command.name.starts_with("import"), Denial::Command(Right::Admin))?;
         self.check_databases(selector, categories)?;
         let needs = match subcommand.and_then(|row| row.right) {
             // Such a subcommand changes what all clients share.

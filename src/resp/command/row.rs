@@ -35,7 +35,8 @@ pub struct Command {
     pub group: &'static str,
     /// The right that the key of the client must have.
     pub needs: Right,
-    /// The version of Redis that introduced it. Versions 9.x are those of Valkey, whose form of the command this is.
+    /// The version of Redis that introduced it. Versions 9.x are those of Valkey, whose form of the command this is,
+    /// and 0.x are ours.
     pub since: &'static str,
     pub summary: &'static str,
     pub run: Run,
@@ -75,6 +76,8 @@ pub enum Run {
     Listing,
     /// `ACL`, which looks commands up too.
     Acl,
+    /// `IMPORTBATCH`, which calls other commands.
+    ImportBatch,
 }
 
 /// The commands of a transaction.

@@ -123,6 +123,13 @@ pub static SUBCOMMANDS: &[(&str, &[Subcommand])] = &[
         row("RESTORE", -3, "<payload> [FLUSH|APPEND|REPLACE]", "Stores the libraries of a DUMP.").needs(Right::Admin),
         row("STATS", 2, "", "Counts libraries and functions."),
     ]),
+    ("IMPORT", &[
+        row("ABORT", 3, "<id>", "Ends an import without a cut-over."),
+        row("BEGIN", 2, "", "Begins import mode on an empty replica set."),
+        row("COMPLETE", 3, "<id>", "Ends an import at its cut-over."),
+        row("NOTE", 5, "<id> <name> <text>", "Keeps a text for a later run of the tool."),
+        row("STATUS", 2, "", "Describes the import in JSON."),
+    ]),
     ("LATENCY", &[
         row("DOCTOR", 2, "", "Summarises the spikes."),
         row("HISTOGRAM", -2, "[<command> ...]", "Returns the distribution of run times."),

@@ -144,7 +144,7 @@ fn run(control: &mut Control<'_>, command: &'static Command, args: Args<'_>, rep
         _ if control.session.queue.is_some() && !transaction::runs_at_once(command) => {
             transaction::queue(control, args, reply)
         }
-        Run::Keys(_) | Run::Script => {
+        Run::Keys(_) | Run::Script | Run::ImportBatch => {
             let (on_keys, mode) = transaction::in_transaction(command).expect("it is on keys");
             listing::track(shared, control.session, command, args);
             let work = |keys: &mut Keys<'_, '_>, reply: &mut Reply<'_>| {

@@ -12,6 +12,7 @@ use crate::{
         command::{
             admin::{acl, waiting},
             control::Control,
+            import_batch,
             keys::{Afterwards, Keys, Mode, QueueRole},
             listing,
             permission::{self, Context, Request},
@@ -31,6 +32,7 @@ use crate::{
 
 /// The memory of a watched key besides two copies of its name.
 const WATCH_OVERHEAD: usize = 256;
+const NOT_IN_TRANSACTION: Fail = Fail::text("ERR Command not allowed inside a transaction");
 
 /// Applies the refusal of a command to an open transaction. A refused `EXEC` ends the transaction. Any other refusal makes the
 /// next `EXEC` fail.
@@ -64,6 +66,11 @@ pub fn queue(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) -
     let is_client = |words: [&str; 2]| {
         args.len() > 2 && is(&args[0], "CLIENT") && is(&args[1], words[0]) && is(&args[2], words[1])
     };
+    // A transaction would keep the writes of a batch that fails.
+    if is(&args[0], "IMPORTBATCH") {
+        queue.abort();
+        return Err(NOT_IN_TRANSACTION);
+    }
     if is_client(["TRACKING", "ON"]) {
         queue.abort();
         return Err(Fail::text("ERR CLIENT TRACKING ON is not allowed inside a transaction"));
@@ -139,6 +146,7 @@ fn watch(control: &mut Control<'_>, args: Args<'_>) -> Done {
 pub fn in_transaction(command: &Command) -> Option<(OnKeys, Mode)> {
     match command.run {
         Run::Keys(on_keys) => Some((on_keys, if command.is_lookup { Mode::Lookup } else { Mode::Alone })),
+        Run::ImportBatch => Some((import_batch::run, Mode::Multi)),
         Run::Script => Some((script::run::run, Mode::Multi)),
         _ => None,
     }
@@ -258,9 +266,7 @@ pub fn resume_exec(control: &mut Control<'_>, reply: &mut Reply<'_>) -> Option<(
             }
             Executed::Failed(fail) => Err(fail),
             Executed::Due(args) => match (queued(&args).run, queued(&args).name) {
-                (_, "migrate" | "save" | "shutdown" | "sync") => {
-                    Err(Fail::text("ERR Command not allowed inside a transaction"))
-                }
+                (_, "migrate" | "save" | "shutdown" | "sync") => Err(NOT_IN_TRANSACTION),
                 (_, "wait" | "waitaof") => waiting::without_waiting(control.shared, args.args(), reply),
                 (Run::Server(on_server), _) => on_server(control, args.args(), reply),
                 (Run::Waits(waits), _) => return Some((waits, args)),

@@ -37,13 +37,22 @@ impl Trouble {
     }
 }
 
+impl std::fmt::Display for Trouble {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(match self {
+            Trouble::Lost(why) => why,
+            Trouble::Fatal(error) => error.detail(),
+        })
+    }
+}
+
 /// A connection to one server, logged in.
 #[derive(Debug)]
 pub struct Connection {
     /// The name of the server in messages: its role and its address.
     pub(super) name: String,
     place: client::Address,
-    socket: client::Connection,
+    pub(super) socket: client::Connection,
     /// The next pipeline, and the number of its commands.
     staged: Vec<u8>,
     count: usize,
@@ -55,8 +64,17 @@ impl Connection {
     /// # Errors
     /// `Lost` if there is no connection, `Fatal` if the login is refused.
     pub fn open(role: &str, address: &Address) -> Result<Connection, Trouble> {
+        Connection::open_within(role, address, SILENCE_MAX)
+    }
+
+    /// As [`open`](Self::open), for a server that counts as lost after this silence.
+    pub(super) fn open_within(
+        role: &str,
+        address: &Address,
+        silence_max: Duration,
+    ) -> Result<Connection, Trouble> {
         let name = format!("{role} {address}");
-        let socket = client::Connection::to(&address.place(), SILENCE_MAX).map_err(|e| lost(&name, &e))?;
+        let socket = client::Connection::to(&address.place(), silence_max).map_err(|e| lost(&name, &e))?;
         let mut connection =
             Connection { name, place: address.place(), socket, staged: Vec::new(), count: 0 };
         match &address.login {
@@ -78,11 +96,26 @@ impl Connection {
     /// # Errors
     /// `Lost`: it is then unknown which of the commands were executed.
     pub fn send(&mut self) -> Result<Vec<Reply>, Trouble> {
-        let sent = self.socket.send(&self.staged);
+        let count = self.flush()?;
+        (0..count).map(|_| self.reply()).collect()
+    }
+
+    /// Sends the staged commands, and returns their number. Each needs a call of [`reply`](Self::reply).
+    pub(super) fn flush(&mut self) -> Result<usize, Trouble> {
+        let (sent, count) = (self.socket.send(&self.staged), std::mem::take(&mut self.count));
         self.staged.clear();
-        let count = std::mem::take(&mut self.count);
-        let replies = sent.and_then(|()| (0..count).map(|_| self.socket.value()).collect());
-        replies.map_err(|e: io::Error| self.broken(&e))
+        sent.map(|()| count).map_err(|e| self.broken(&e))
+    }
+
+    pub(super) fn reply(&mut self) -> Result<Reply, Trouble> {
+        self.socket.value().map_err(|e| self.broken(&e))
+    }
+
+    /// Sends one command, and returns its reply, which may be an error.
+    pub(super) fn call(&mut self, words: &[&[u8]]) -> Result<Reply, Trouble> {
+        self.stage(words);
+        self.flush()?;
+        self.reply()
     }
 
     /// Sends one command, and returns its reply, which is not an error.
@@ -143,7 +176,7 @@ impl Connection {
         ))
     }
 
-    fn broken(&self, error: &io::Error) -> Trouble {
+    pub(super) fn broken(&self, error: &io::Error) -> Trouble {
         let name = &self.name;
         match error.kind() {
             io::ErrorKind::InvalidData => Trouble::fatal(format!("{name}: {error}")),
@@ -155,7 +188,7 @@ impl Connection {
 fn lost(name: &str, error: &io::Error) -> Trouble {
     Trouble::Lost(match error.kind() {
         io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut => {
-            format!("{name}: no answer within {} s", SILENCE_MAX.as_secs())
+            format!("{name}: no answer in time")
         }
         _ => format!("{name}: {error}"),
     })

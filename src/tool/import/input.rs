@@ -213,7 +213,11 @@ impl Input {
     }
 }
 
-fn next_of_rdb(reader: &mut rdb::Reader<Source>, open: &mut Option<Part>) -> io::Result<Option<Entry>> {
+/// `open`: the next part of the collection that is being read.
+pub(super) fn next_of_rdb(
+    reader: &mut rdb::Reader<impl Read>,
+    open: &mut Option<Part>,
+) -> io::Result<Option<Entry>> {
     let mut part = match open.take() {
         Some(part) => part,
         None => {

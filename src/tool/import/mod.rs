@@ -22,6 +22,7 @@
 //! | `fetch`, `spool`, `upload` | collections: reading them, keeping them meanwhile, writing large ones |
 //! | `slot_scan` | the primaries of a source that is a cluster |
 //! | `connection`, `address` | pipelines over one blocking connection; addresses |
+//! | `follow`, `writes` | the other kind of import, which repeats every write of its source |
 //! | `state`, `report` | the progress: saved for the next run, and at the end |
 //!
 //! The target must be emberkeep: any other server is refused before the first write. Keys that the target
@@ -40,6 +41,7 @@ pub(super) mod connection;
 mod copy;
 mod elements;
 pub(super) mod fetch;
+pub(crate) mod follow;
 mod input;
 pub(crate) mod interrupt;
 pub(super) mod libraries;
@@ -54,6 +56,7 @@ mod storing;
 mod stream;
 mod target;
 mod upload;
+pub(crate) mod writes;
 
 use std::{path::PathBuf, thread, time::Duration};
 

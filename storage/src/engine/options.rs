@@ -14,6 +14,7 @@ use crate::{
         report::Progress,
     },
     error::{Error, Result},
+    index::share::ShareOf,
     settings::{Fsync, Scope, Settings},
     tier::TierSettings,
 };
@@ -22,6 +23,7 @@ use crate::{
 #[derive(Clone, Debug, Default)]
 pub struct OpenOptions {
     tier: Option<TierSettings>,
+    share_of: Option<ShareOf>,
 }
 
 impl OpenOptions {
@@ -29,7 +31,13 @@ impl OpenOptions {
     /// the data that cannot spill exceeds its limit.
     #[must_use]
     pub fn tier(self, tier: Option<TierSettings>) -> OpenOptions {
-        OpenOptions { tier }
+        OpenOptions { tier, ..self }
+    }
+
+    /// As [`Engine::share_keys`], but before the first entry can expire.
+    #[must_use]
+    pub fn share_keys(self, share_of: ShareOf) -> OpenOptions {
+        OpenOptions { share_of: Some(share_of), ..self }
     }
 
     /// As [`Engine::open_scoped`].
@@ -74,7 +82,7 @@ impl OpenOptions {
                 core
             }
         };
-        let engine = Engine::new(core)?;
+        let engine = Engine::new(core, self.share_of)?;
         engine.core.start_threads(&engine.running.threads)?;
         Ok(engine)
     }
@@ -135,16 +143,18 @@ impl OpenOptions {
         let store = core.lock_manifest()?;
         core.note_complete(&mut core.lock_following(), &store);
         drop(store);
-        Engine::new(core)
+        Engine::new(core, self.share_of)
     }
 }
 
 impl Engine {
-    fn new(core: Core) -> Result<Engine> {
+    fn new(core: Core, share_of: Option<ShareOf>) -> Result<Engine> {
         let core = Arc::new(core);
         let running = Arc::new(Running { core: core.clone(), threads: Threads::default() });
         core.start_scrubber(&running.threads)?;
         core.start_spiller()?;
-        Ok(Engine { core, running })
+        let engine = Engine { core, running };
+        share_of.into_iter().for_each(|share_of| engine.share_keys(share_of));
+        Ok(engine)
     }
 }

@@ -14,6 +14,12 @@ pub trait Share: fmt::Debug + Send + Sync {
 
     /// Whether keys are moving to or from another data set. Then a flush is refused: moving keys would survive it, or be lost.
     fn is_changing(&self) -> bool;
+
+    /// Whether the keys mirror those of another server. Then nothing expires or is evicted, and only transactions that
+    /// [import](crate::Transaction::import) may write.
+    fn is_importing(&self) -> bool {
+        false
+    }
 }
 
 /// Reads the share from the configuration of the data set. `None`: it serves all keys. Must depend on nothing else, so that

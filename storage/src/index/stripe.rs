@@ -237,6 +237,12 @@ impl Stripe {
         self.share.as_ref().is_none_or(|share| share.has(key.bytes))
     }
 
+    /// See [`Share::is_importing`].
+    #[inline]
+    pub(crate) fn is_importing(&self) -> bool {
+        self.share.as_ref().is_some_and(|share| share.is_importing())
+    }
+
     /// The entry of `key`, live or tombstone.
     pub(crate) fn find(&self, hash: u64, key: Key<'_>) -> Option<Slot> {
         let hash = kept(hash);
@@ -372,7 +378,7 @@ impl Stripe {
 
     /// Whether nothing is ever evicted.
     pub(crate) fn never_evicts(&self) -> bool {
-        self.policy.never_evicts()
+        self.policy.never_evicts() || self.is_importing()
     }
 
     /// Adds to `out` entries whose deadline has passed, in at most `budget` units of work; see

@@ -5,6 +5,7 @@ pub mod client;
 mod clients;
 pub mod cluster;
 pub mod config;
+pub mod import;
 pub mod info;
 pub mod inspect;
 pub mod latency;

@@ -33,7 +33,7 @@ pub fn millis(text: &[u8]) -> Result<u64, Fail> {
 /// address, because replication uses HTTP.
 pub fn replica_of<'a>(
     shared: &'a Arc<Shared>,
-    _: &'a mut Session,
+    session: &'a mut Session,
     args: Args<'a>,
     reply: &'a mut Reply<'_>,
 ) -> Waiting<'a> {
@@ -50,8 +50,14 @@ pub fn replica_of<'a>(
         let port = number::integer(&args[2]).and_then(|port| u16::try_from(port).ok());
         let port = port.ok_or(Fail::text("ERR Invalid master port"))?;
         let server = Address::new(String::from_utf8_lossy(&args[1]), port);
-        let run_id =
-            emberkeep_client::info(&server, "server", "run_id").await.map_err(|e| failed(e.to_string()))?;
+        let advice = format!(
+            "to take over from Redis or Valkey, run `emberkeep import redis://{} --to {} --follow`",
+            server.authority(),
+            session.client.local
+        );
+        let run_id = emberkeep_client::info(&server, "server", "run_id")
+            .await
+            .map_err(|e| failed(format!("{e}; {advice}")))?;
         if run_id.is_some_and(|run_id| run_id == shared.run_id()) {
             return Err(Fail::text(
                 "ERR this is the address of the server itself: use that of another server",
@@ -59,8 +65,9 @@ pub fn replica_of<'a>(
         }
         let http = emberkeep_client::info(&server, "server", "emberkeep_http").await;
         let http = http.map_err(|e| failed(e.to_string()))?;
-        let http =
-            http.ok_or(Fail::text("ERR that server is not an emberkeep server, so it cannot be followed"))?;
+        let http = http.ok_or_else(|| {
+            failed(format!("that server is not an emberkeep server, so it cannot be followed; {advice}"))
+        })?;
         let primary = Address::named(&http, server.host()).map_err(failed)?;
         shared.node.follow(primary)?;
         reply.ok();

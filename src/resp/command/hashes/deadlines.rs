@@ -54,7 +54,7 @@ fn deadline(keys: &Keys<'_, '_>, command: &str, unit: Unit, number: &[u8]) -> Re
 }
 
 fn has_passed(keys: &Keys<'_, '_>, deadline: Option<UnixMillis>) -> bool {
-    deadline.is_some_and(|at| at <= keys.tx.now())
+    deadline.is_some_and(|at| at <= keys.tx.expired_until())
 }
 
 /// Gives the named fields a deadline, or none; one that has passed removes them. `wants` gets each field as the names before

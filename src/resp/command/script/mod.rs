@@ -15,7 +15,7 @@ mod builtin;
 mod cache;
 mod caller;
 mod function;
-mod inside;
+pub mod inside;
 pub mod run;
 
 pub use self::cache::load_early;

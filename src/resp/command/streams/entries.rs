@@ -91,11 +91,12 @@ impl Options {
         Ok((options, at))
     }
 
-    fn check(&self, adds: bool) -> Done {
+    /// A primary of Redis replaces `~` with `=` for its replicas, and keeps `LIMIT`.
+    fn check(&self, adds: bool, is_import: bool) -> Done {
         match (self.keep, self.limit) {
             (None, Some(1..)) => Err(syntax("LIMIT cannot be used without specifying a trimming strategy")),
             (None, _) if !adds => Err(syntax("XTRIM must be called with a trimming strategy")),
-            (_, Some(_)) if !self.is_approximate => {
+            (_, Some(_)) if !self.is_approximate && !is_import => {
                 Err(syntax("LIMIT cannot be used without the special ~ option"))
             }
             _ => Ok(()),
@@ -206,7 +207,7 @@ impl NewId {
 pub fn xadd(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let (options, at) = Options::parse(args, true)?;
     let wanted = args.get(at).map(NewId::parse).transpose()?;
-    options.check(true)?;
+    options.check(true, keys.tx.is_import())?;
     let mut packed = Vec::with_capacity(args.bytes());
     let fields = wanted.and_then(|_| Fields::pack(args.from(at + 1).iter(), &mut packed));
     let (wanted, fields) = wanted.zip(fields).ok_or_else(|| Fail::arity("xadd"))?;
@@ -241,7 +242,7 @@ pub fn xadd(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> D
 
 pub fn xtrim(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let (options, _) = Options::parse(args, false)?;
-    options.check(false)?;
+    options.check(false, keys.tx.is_import())?;
     let trimmed = options.trim(&mut keys.edit(&args[1], DataType::Stream)?);
     if trimmed > 0 {
         keys.event("xtrim", &args[1]);

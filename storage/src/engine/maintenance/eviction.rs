@@ -58,7 +58,7 @@ impl Core {
         let mut victims = Vec::new();
         let mut key_bytes = 0;
         let mut limit = Limit::Bytes;
-        while key_bytes < REMOVAL_KEYS_MAX && !self.is_hopeless(need) {
+        while key_bytes < REMOVAL_KEYS_MAX && !stripe.is_importing() && !self.is_hopeless(need) {
             let must = budget.lacks(need);
             let may = victims.len() < VICTIMS_AHEAD_MAX
                 && ahead > 0
@@ -189,6 +189,7 @@ impl Core {
         }
         if budget.over_without_tombstones(need.bytes, need.items) {
             let why = match self.eviction() {
+                _ if self.index.lock(0).is_importing() => "evicts nothing during an import",
                 Eviction::NoEviction => "its eviction policy is noeviction",
                 _ => "its eviction policy keeps the entries that are left, which have no deadline",
             };

@@ -77,6 +77,9 @@ impl Core {
         let now = self.timeline.now();
         let mut stripe = self.index.lock(number);
         stripe.reap(self.committed());
+        if stripe.is_importing() {
+            return Ok(Backlog::Empty);
+        }
         let mut due = Vec::new();
         let more = stripe.due(now, PORTION, &mut due);
         // The edits that move here need their value, and one of them may bring a later deadline.

@@ -24,6 +24,9 @@ impl Core {
         let (now, bytes_max) = (self.timeline.now(), portion_bytes(&self.settings));
         let due: Vec<Blob> = {
             let stripe = self.index.lock(number);
+            if stripe.is_importing() {
+                return Ok(Backlog::Empty);
+            }
             let views = stripe.due_fields(now).map(|slot| stripe.view(slot));
             let is_due = |view: &View<'_>| {
                 stripe.serves(view.blob.key()) || !is_moving(&stripe) && view.is_hidden(now)

@@ -101,6 +101,7 @@ impl Core {
             if is_full() {
                 continue;
             }
+            super::write::import_refusal(locked.stripe(own))?;
             let mut overlay = Overlay { keys: Vec::new(), by_key: HashMap::new() };
             for op in ops {
                 overlay.add(op.key, self, |hash, stripe| {

@@ -15,7 +15,7 @@ use crate::{
         },
         value::{Condition, DeleteOutcome, Expiry, Incr, IncrOutcome, PutOutcome, TouchOutcome, Write},
     },
-    error::{Error, Result},
+    error::{Error, ErrorKind, Result},
     format::{
         frame::{self, Kind},
         op::Key,
@@ -189,6 +189,7 @@ impl Core {
             // Dropped after the lock is released: freeing a large value takes long.
             let mut freed = Vec::new();
             let mut stripe = self.index.lock(own);
+            import_refusal(&stripe)?;
             stripe.reap(self.committed());
             let current = self.current(&mut stripe, &mut permit, hash, key, now, &mut freed);
             if current.rests_on() == Lsn::ELSEWHERE {
@@ -261,6 +262,7 @@ impl Core {
         let mut permit = self.wal.admit(body.frame_len(), 0, Urgency::Delete)?.at_level(level);
         // Locks all stripes, so that no write comes between the frame and its effect.
         let mut stripes = self.index.lock_all();
+        import_refusal(&stripes[0])?;
         flush_refusal(&stripes[0])?;
         let lsn = self.wal.append(&mut permit, Kind::Flush, body, self.timeline.now());
         let ended: Vec<_> = stripes
@@ -313,6 +315,18 @@ impl Core {
             current => current,
         }
     }
+}
+
+/// Refuses a write of a client during an import.
+#[inline]
+pub(crate) fn import_refusal(stripe: &Stripe) -> Result<()> {
+    if stripe.is_importing() {
+        return Err(Error::new(
+            ErrorKind::Importing,
+            "an import follows another server, which takes the writes until the cut-over",
+        ));
+    }
+    Ok(())
 }
 
 /// Refuses a flush while keys move.

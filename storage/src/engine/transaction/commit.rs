@@ -20,7 +20,7 @@ use crate::{
         ops::{
             ack::AckBarrier,
             apply::{OP_OVERHEAD_MAX, REMOVAL_KEY_OVERHEAD},
-            write::{flush_refusal, frame_len_max},
+            write::{flush_refusal, frame_len_max, import_refusal},
         },
     },
     error::{Error, ErrorKind, Result},
@@ -310,6 +310,10 @@ impl Transaction<'_> {
     fn check(&mut self, plan: &Plan) -> Result<(), Retry> {
         let (core, bytes) = (self.core, plan.payload.len());
         core.wal.check_run()?;
+        if !self.imports {
+            let locked = plan.changes.first().map_or(0, |(place, _)| self.overlay.states[*place].stripe);
+            import_refusal(self.locks.stripe(locked))?;
+        }
         if plan.needs_version_2 {
             core.check_upgraded()?;
             // A decoder takes no longer value.

@@ -43,6 +43,11 @@ impl fmt::Debug for Editor<'_> {
 }
 
 impl Editor<'_> {
+    /// As [`Transaction::expired_until`](super::Transaction::expired_until).
+    pub fn expired_until(&self) -> crate::clock::UnixMillis {
+        self.times.now
+    }
+
     /// The collection with all changes so far.
     pub fn view(&mut self) -> Collection<'_> {
         let (now, data_type) = (self.times.now, self.data_type);

@@ -41,7 +41,7 @@ impl Transaction<'_> {
         limit: usize,
         mut visit: impl FnMut(&[u8], Option<DataType>),
     ) -> Option<ScanPosition> {
-        let (core, now, is_flushed) = (self.core, self.now(), self.is_flushed(namespace));
+        let (core, now, is_flushed) = (self.core, self.expired_until(), self.is_flushed(namespace));
         let mut seen = 0;
         while number < core.index.stripe_count() && !is_flushed {
             if seen >= limit.max(1) {

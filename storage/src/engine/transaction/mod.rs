@@ -89,6 +89,7 @@ pub struct Transaction<'e> {
     is_elsewhere: bool,
     only_moves: bool,
     consumes: bool,
+    imports: bool,
     /// Set once its work has needed a cold value: those that the work has not taken.
     cold: Option<Vec<Entry>>,
     quota: Quota,
@@ -265,6 +266,7 @@ impl<'e> Transaction<'e> {
             is_elsewhere: false,
             only_moves: false,
             consumes: false,
+            imports: false,
             cold: None,
             quota: Quota { bytes: 0, bytes_max, element_len_max, refusal: None },
         }
@@ -281,8 +283,30 @@ impl<'e> Transaction<'e> {
         *self.moment.get_or_init(|| self.core.timeline.moment().at(self.now()))
     }
 
+    /// Declares, before it uses a key, that it repeats the writes of another server, which alone decides what has expired. It then sees
+    /// expired keys and fields, and stores deadlines as they are. Locks all keys.
+    pub fn import(&mut self) {
+        self.imports = true;
+        self.locks.take_all();
+    }
+
+    /// Whether [`import`](Self::import) was called.
+    pub fn is_import(&self) -> bool {
+        self.imports
+    }
+
+    /// The latest deadline that has passed for it.
+    #[inline]
+    pub fn expired_until(&self) -> UnixMillis {
+        if self.imports { UnixMillis(0) } else { self.now() }
+    }
+
     fn times(&self) -> Times {
-        self.core.times(self.now())
+        if self.imports {
+            Times { now: self.expired_until(), default_ttl: None, max_age: None }
+        } else {
+            self.core.times(self.now())
+        }
     }
 
     /// Whether it holds no lock, so that the engine may be called.
@@ -472,7 +496,7 @@ impl<'e> Transaction<'e> {
             return self.overlay.spare();
         }
         let mut state = KeyState::absent(hash, self.core.index.stripe_of(hash));
-        let (now, is_flushed) = (self.now(), self.is_flushed(key.namespace));
+        let (now, is_flushed) = (self.expired_until(), self.is_flushed(key.namespace));
         if let Some(stripe) = self.locks.take(state.stripe) {
             self.core.index.spill_if_testing(stripe, hash, key);
             let current = Current::of(stripe, hash, key, now);

@@ -1,0 +1,231 @@
+//! Import mode: a replica set repeats the writes of another server, and takes no others.
+//!
+//! The mode is in the configuration, so it survives restarts and failovers. Each batch of writes stores its position in the
+//! source's stream in the same frame, in a hash of a hidden namespace, and runs only from the position before. So it runs once.
+
+use std::collections::BTreeMap;
+
+use emberkeep_client::{peer::nonce, slot_of};
+use serde::{Deserialize, Serialize};
+
+pub(crate) use crate::node::configuration::document::{Import, ImportState};
+use crate::{
+    node::{
+        AckBarrier, DATABASES, DataType, Element, Key, Node, Role, Status,
+        configuration::document::{Document, refuse_if_fenced},
+        error::{Code, Error, Result},
+        transaction::{Aborted, Transaction},
+    },
+    placement::{FIRST, Slots},
+};
+
+/// The namespace of the positions. The one before it has the copies of `--redeliver`.
+const HIDDEN: u16 = DATABASES + 1;
+/// Begins the refusal of a batch whose position is not the stored one, or whose import has ended.
+pub(crate) const STALE: &str = "the import has ended, or is at another position";
+
+/// What a node tells the import tool.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct ImportStatus {
+    /// The Redis ports of all nodes of its set and its cluster.
+    pub nodes: Vec<(String, u16)>,
+    /// Only a primary reports the rest.
+    pub is_primary: bool,
+    pub set: u16,
+    pub slots: Slots,
+    pub import: Option<Import>,
+    /// By the shard of the source.
+    pub positions: BTreeMap<String, String>,
+}
+
+/// The key of the positions, which must be in one of the set's own slots. A set without slots has none.
+fn positions_key(document: &Document) -> Option<Vec<u8>> {
+    let slots = Some(document.served()).filter(|slots| !slots.is_empty())?;
+    (0u32..).map(|number| number.to_string().into_bytes()).find(|key| slots.has(slot_of(key)))
+}
+
+impl Node {
+    /// The last import.
+    pub(crate) fn import(&self) -> Option<Import> {
+        self.cached_document().import.clone()
+    }
+
+    pub(crate) fn is_importing(&self) -> bool {
+        self.cached_document().is_importing()
+    }
+
+    /// Whether no database has a key.
+    pub(crate) fn has_no_keys(&self) -> bool {
+        (0..DATABASES).all(|database| self.count(database).is_ok_and(|count| count == 0))
+    }
+
+    pub(in crate::node) fn import_check(&self) -> Option<(&'static str, Status, String)> {
+        let what = "import mode: clients cannot write, and nothing is evicted, until `import --cut-over` or `import --abort`";
+        self.is_importing().then(|| ("import", Status::Warn, what.to_owned()))
+    }
+
+    /// Begins import mode, unless it has begun.
+    pub(crate) async fn begin_import(&self) -> Result<()> {
+        self.require_latest_format("imports that follow a server")?;
+        if self.settings().default_ttl.or(self.settings().max_age).is_some() {
+            return Err(Error::invalid(
+                "an import keeps the TTLs of its source: start the server without --default-ttl and --max-age",
+            ));
+        }
+        let not_empty =
+            || Error::invalid("an import that follows a server needs an empty target, and this one has keys");
+        if self.is_importing() {
+            return Ok(());
+        }
+        if !self.has_no_keys() {
+            return Err(not_empty());
+        }
+        self.forget_positions().await?;
+        let id = nonce();
+        let barrier = self.change_import(|document| {
+            if document.placement.as_ref().is_some_and(|placement| !placement.map.moves.is_empty()) {
+                return Err(Error::new(Code::Moving, "slots are moving between the sets"));
+            }
+            if !document.is_importing() {
+                document.import =
+                    Some(Import { id: id.clone(), state: ImportState::Running, notes: BTreeMap::new() });
+            }
+            Ok(())
+        })?;
+        // A client may have written just before the mode began.
+        if !self.has_no_keys() {
+            return self.end_import(&id, ImportState::Aborted).await.and(Err(not_empty()));
+        }
+        self.wait_for(barrier).await
+    }
+
+    /// May be repeated with the same `end`.
+    pub(crate) async fn end_import(&self, id: &str, end: ImportState) -> Result<()> {
+        let barrier = self.change_import(|document| {
+            let import = document
+                .import
+                .as_mut()
+                .filter(|import| import.id == id && [ImportState::Running, end].contains(&import.state));
+            import.map(|import| import.state = end).ok_or_else(|| Error::invalid(STALE))
+        })?;
+        self.wait_for(barrier).await?;
+        self.forget_positions().await
+    }
+
+    /// An empty text removes the note.
+    pub(crate) async fn note_import(&self, id: &str, name: &str, text: &str) -> Result<()> {
+        let barrier = self.change_import(|document| {
+            let notes = &mut document
+                .import
+                .as_mut()
+                .filter(|import| import.id == id)
+                .ok_or_else(|| Error::invalid(STALE))?
+                .notes;
+            if text.is_empty() {
+                notes.remove(name)
+            } else {
+                notes.insert(name.to_owned(), text.to_owned())
+            };
+            Ok(())
+        })?;
+        self.wait_for(barrier).await
+    }
+
+    fn change_import(&self, change: impl FnOnce(&mut Document) -> Result<()>) -> Result<AckBarrier> {
+        let ((), barrier) = self.change_document(|document| {
+            refuse_if_fenced(document.is_fenced || self.distrusts_map())?;
+            let was_importing = document.is_importing();
+            change(document)?;
+            // The first set plans no moves during an import. A new epoch discards a plan from before, and causes one afterwards.
+            if was_importing != document.is_importing()
+                && !self.is_detached()
+                && let Some(placement) =
+                    document.placement.as_mut().filter(|placement| placement.own == FIRST)
+            {
+                placement.map.epoch += 1;
+            }
+            Ok(())
+        })?;
+        Ok(barrier)
+    }
+
+    async fn forget_positions(&self) -> Result<()> {
+        self.with_positions(|tx, key| _ = tx.delete(key)).await
+    }
+
+    /// Returns when the result, and the configuration, are committed.
+    async fn with_positions<T: Default>(
+        &self,
+        work: impl Fn(&mut Transaction<'_>, Key<'_>) -> T,
+    ) -> Result<T> {
+        let Some(bytes) = &positions_key(&self.cached_document()) else { return Ok(T::default()) };
+        let mut barrier = AckBarrier::default();
+        let done = self.transact(&mut barrier, |tx| Ok(work(tx, Key { namespace: HIDDEN, bytes })));
+        self.engine.committed_config().await.map_err(Error::from_engine)?;
+        self.wait_for(barrier).await?;
+        done.map_err(|aborted| match aborted {
+            Aborted::Work(error) => error,
+            Aborted::NoRoom(_) => Error::new(Code::Overloaded, "overloaded: the log has no room, try again"),
+            Aborted::Refused(error) => Error::from_engine(error),
+        })
+    }
+
+    pub(crate) async fn import_status(&self) -> Result<ImportStatus> {
+        let (document, placement, set) = (self.cached_document(), self.placement(), self.replica_set());
+        let in_cluster =
+            placement.iter().flat_map(|placement| placement.map.sets.values()).flat_map(|set| &set.nodes);
+        let ports = set.nodes().into_iter().chain(in_cluster).filter_map(|node| node.resp.clone());
+        let nodes = self
+            .upstream()
+            .and_then(|upstream| upstream.resp)
+            .into_iter()
+            .chain(ports)
+            .map(|at| (at.host().to_owned(), at.port()))
+            .collect();
+        let is_primary = self.role() == Role::Primary
+            && !placement.as_ref().is_some_and(|placement| placement.is_awaited());
+        Ok(ImportStatus {
+            nodes,
+            is_primary,
+            set: placement.as_ref().map_or(FIRST, |placement| placement.own),
+            slots: document.served(),
+            import: document.import.clone(),
+            positions: if is_primary { self.with_positions(read_positions).await? } else { BTreeMap::new() },
+        })
+    }
+
+    /// Makes a new transaction a batch of the import `id`, which takes a shard of the source from one position to another. An
+    /// empty position is none.
+    pub(crate) fn advance_import(
+        &self,
+        tx: &mut Transaction<'_>,
+        id: &str,
+        shard: &str,
+        [from, to]: [&str; 2],
+    ) -> Result<()> {
+        // With all keys locked, the configuration cannot change.
+        tx.import();
+        let document = self.cached_document();
+        let is_running =
+            document.is_importing() && document.import.as_ref().is_some_and(|import| import.id == id);
+        let bytes = &positions_key(&document).filter(|_| is_running).ok_or_else(|| Error::invalid(STALE))?;
+        let key = Key { namespace: HIDDEN, bytes };
+        let mut positions = read_positions(tx, key);
+        if positions.insert(shard.to_owned(), to.to_owned()).unwrap_or_default() != from {
+            return Err(Error::invalid(STALE));
+        }
+        positions.retain(|_, position| !position.is_empty());
+        tx.delete(key);
+        let mut hash = tx.edit(key, DataType::Hash).map_err(Error::from_engine)?;
+        positions
+            .iter()
+            .for_each(|(shard, position)| hash.insert(Element::field(shard.as_bytes(), position.as_bytes())));
+        Ok(())
+    }
+}
+
+fn read_positions(tx: &mut Transaction<'_>, key: Key<'_>) -> BTreeMap<String, String> {
+    let (entry, text) = (tx.peek(key), |bytes| String::from_utf8_lossy(bytes).into_owned());
+    let hash = entry.as_ref().and_then(|entry| entry.collection(tx.now()));
+    hash.iter().flat_map(|hash| hash.iter()).map(|field| (text(field.name), text(field.value))).collect()
+}

@@ -1,0 +1,45 @@
+//! `IMPORT`: how `emberkeep import --follow` begins, inspects and ends import mode.
+
+use std::sync::Arc;
+
+use super::waiting::Waiting;
+use crate::{
+    node::import::ImportState,
+    resp::{
+        command::subcommand::other_subcommand,
+        session::Session,
+        shared::Shared,
+        wire::{
+            reply::Reply,
+            request::{Args, is},
+        },
+    },
+};
+
+pub fn import<'a>(
+    shared: &'a Arc<Shared>,
+    session: &'a mut Session,
+    args: Args<'a>,
+    reply: &'a mut Reply<'_>,
+) -> Waiting<'a> {
+    Box::pin(async move {
+        let (node, text) = (&shared.node, |at: usize| String::from_utf8_lossy(&args[at]));
+        match (&args[1], args.len()) {
+            (w, 2) if is(w, "STATUS") => {
+                reply.bulk(
+                    &serde_json::to_vec(&node.import_status().await?)
+                        .expect("names and numbers are valid JSON"),
+                );
+                return Ok(());
+            }
+            (w, 2) if is(w, "BEGIN") => node.begin_import().await?,
+            (w, 3) if is(w, "COMPLETE") => node.end_import(&text(2), ImportState::Complete).await?,
+            (w, 3) if is(w, "ABORT") => node.end_import(&text(2), ImportState::Aborted).await?,
+            (w, 5) if is(w, "NOTE") => node.note_import(&text(2), &text(3), &text(4)).await?,
+            _ => return other_subcommand("IMPORT", args, reply),
+        }
+        tracing::info!(target: "audit", by = session.permissions.name, "IMPORT {} was run", text(1).to_uppercase());
+        reply.ok();
+        Ok(())
+    })
+}

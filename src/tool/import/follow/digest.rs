@@ -1,0 +1,242 @@
+//! Digests of keys that are equal on Redis and here if their contents are. The payloads of `DUMP` are not. Collections are read in pages.
+
+use std::hash::{DefaultHasher, Hash, Hasher};
+
+use emberkeep_client::resp::Value as Reply;
+use emberkeep_storage::limits::DEADLINE_MAX;
+
+use super::sets::is_temporary;
+use crate::{
+    node::skew::Skew,
+    tool::import::{
+        connection::{Connection, Trouble},
+        stream::{bytes, field, items},
+    },
+};
+
+/// Elements in one reply.
+const PAGE: usize = 500;
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Digest {
+    /// The reply to `TYPE`.
+    kind: String,
+    /// The sum of the hashes of its parts, so that their order does not matter.
+    content: u64,
+    deadline: Option<i64>,
+    /// The sum and the number of the deadlines of fields.
+    field_deadlines: (i128, i128),
+    /// Of the key and its fields.
+    pub earliest_deadline: Option<i64>,
+}
+
+impl Digest {
+    /// How the key on the target differs from this one on the source.
+    pub fn difference(&self, target: &Digest) -> Option<&'static str> {
+        // A new primary reports deadlines by its own clock.
+        let skew = Skew::BETWEEN_NODES_MAX.as_millis();
+        let deadlines = [self, target].map(|of| [(of.deadline.map_or(0, i128::from), 1), of.field_deadlines]);
+        Some(match (&*self.kind, &*target.kind) {
+            ("none", "none") => return None,
+            (_, "none") => "is missing in the target",
+            ("none", _) => "is only in the target",
+            (own, other) if own != other => "has another type",
+            _ if self.content != target.content => "has other contents",
+            _ if deadlines[0]
+                .iter()
+                .zip(deadlines[1])
+                .any(|((own, count), (other, _))| own.abs_diff(other) > skew * count.unsigned_abs()) =>
+            {
+                "has another TTL"
+            }
+            _ => return None,
+        })
+    }
+
+    fn add(&mut self, part: impl Hash) {
+        let mut hasher = DefaultHasher::new();
+        part.hash(&mut hasher);
+        self.content = self.content.wrapping_add(hasher.finish());
+    }
+
+    fn note_deadline(&mut self, reply: &Reply) -> Option<i64> {
+        let Reply::Int(at @ 0..) = *reply else { return None };
+        self.earliest_deadline = Some(self.earliest_deadline.map_or(at, |earliest| earliest.min(at)));
+        Some(at.min(DEADLINE_MAX.cast_signed()))
+    }
+}
+
+/// A request about a key.
+#[derive(Debug)]
+enum Step {
+    Type,
+    Deadline,
+    String,
+    /// The same registers of a HyperLogLog have several encodings, so its count is compared. Has the value in case it is none.
+    Count(Vec<u8>),
+    List(usize),
+    SortedSet(usize),
+    Set(Vec<u8>),
+    Hash(Vec<u8>),
+    FieldDeadlines(Vec<Vec<u8>>),
+    Stream,
+    Entries(Vec<u8>),
+    Groups,
+    Pending {
+        group: Vec<u8>,
+        from: Vec<u8>,
+    },
+}
+
+impl Step {
+    fn stage(&self, connection: &mut Connection, key: &[u8], page: usize) {
+        let number = |number: usize| number.to_string().into_bytes();
+        let count = &number(page);
+        match self {
+            Step::Type => connection.stage(&[b"TYPE", key]),
+            Step::Deadline => connection.stage(&[b"PEXPIRETIME", key]),
+            Step::String => connection.stage(&[b"GET", key]),
+            Step::Count(_) => connection.stage(&[b"PFCOUNT", key]),
+            Step::List(from) => connection.stage(&[b"LRANGE", key, &number(*from), &number(from + page - 1)]),
+            Step::SortedSet(from) => {
+                connection.stage(&[b"ZRANGE", key, &number(*from), &number(from + page - 1), b"WITHSCORES"])
+            }
+            Step::Set(cursor) => connection.stage(&[b"SSCAN", key, cursor, b"COUNT", count]),
+            Step::Hash(cursor) => connection.stage(&[b"HSCAN", key, cursor, b"COUNT", count]),
+            Step::FieldDeadlines(names) => {
+                let count = number(names.len());
+                connection.stage(&Vec::from_iter(
+                    [b"HPEXPIRETIME", key, b"FIELDS", &count]
+                        .into_iter()
+                        .chain(names.iter().map(Vec::as_slice)),
+                ));
+            }
+            Step::Stream => connection.stage(&[b"XINFO", b"STREAM", key]),
+            Step::Entries(from) => connection.stage(&[b"XRANGE", key, from, b"+", b"COUNT", count]),
+            Step::Groups => connection.stage(&[b"XINFO", b"GROUPS", key]),
+            Step::Pending { group, from } => connection.stage(&[b"XPENDING", key, group, from, b"+", count]),
+        }
+    }
+
+    /// Adds a reply to the digest, and returns the next steps. `None` if it has another form, because the key has changed.
+    fn take(self, reply: &Reply, page: usize, digest: &mut Digest) -> Option<Vec<Step>> {
+        let mut next = Vec::new();
+        // For lists of entries that begin with an id: where the next page begins.
+        let after = || Some([b"(", bytes(items(items(reply)?.get(page - 1)?)?.first()?)?].concat());
+        match (self, reply) {
+            (Step::Type, Reply::Simple(kind)) => {
+                digest.kind.clone_from(kind);
+                next = match &**kind {
+                    "string" => vec![Step::String],
+                    "list" => vec![Step::List(0)],
+                    "zset" => vec![Step::SortedSet(0)],
+                    "set" => vec![Step::Set(b"0".into())],
+                    "hash" => vec![Step::Hash(b"0".into())],
+                    "stream" => vec![Step::Stream, Step::Entries(b"-".into()), Step::Groups],
+                    _ => return Some(next),
+                };
+                next.push(Step::Deadline);
+            }
+            (Step::Deadline, _) => digest.deadline = digest.note_deadline(reply),
+            (Step::String, Reply::Bulk(value)) if value.starts_with(b"HYLL") => {
+                next.push(Step::Count(value.clone()))
+            }
+            (Step::String, Reply::Bulk(value)) => digest.add(value),
+            (Step::Count(_), Reply::Int(count)) => digest.add(count),
+            (Step::Count(value), _) => digest.add(value),
+            (Step::List(from), Reply::Array(elements)) => {
+                (from..).zip(elements).for_each(|(rank, element)| digest.add((rank, bytes(element))));
+                next.extend((elements.len() == page).then_some(Step::List(from + page)));
+            }
+            (Step::SortedSet(from), Reply::Array(words)) => {
+                for [member, score] in words.as_chunks().0 {
+                    let score: f64 = str::from_utf8(bytes(score)?).ok()?.parse().ok()?;
+                    digest.add((bytes(member), (score + 0.0).to_bits()));
+                }
+                next.extend((words.len() == 2 * page).then_some(Step::SortedSet(from + page)));
+            }
+            (step @ (Step::Set(_) | Step::Hash(_)), Reply::Array(parts)) => {
+                let (cursor, words, is_hash) =
+                    (bytes(parts.first()?)?.to_vec(), texts(parts.get(1)?)?, matches!(step, Step::Hash(_)));
+                words.chunks(1 + usize::from(is_hash)).for_each(|element| digest.add(element));
+                next.extend((is_hash && !words.is_empty()).then(|| {
+                    Step::FieldDeadlines(words.iter().step_by(2).map(|name| name.to_vec()).collect())
+                }));
+                next.extend((cursor != b"0").then_some(if is_hash {
+                    Step::Hash(cursor)
+                } else {
+                    Step::Set(cursor)
+                }));
+            }
+            // Older servers lack the command.
+            (Step::FieldDeadlines(names), _) => {
+                for (name, reply) in names.iter().zip(items(reply).unwrap_or_default()) {
+                    if let Some(at) = digest.note_deadline(reply) {
+                        digest.add(name);
+                        digest.field_deadlines =
+                            (digest.field_deadlines.0 + i128::from(at), digest.field_deadlines.1 + 1);
+                    }
+                }
+            }
+            (Step::Stream, _) => digest.add(bytes(field(reply, "last-generated-id")?)),
+            (Step::Entries(_), Reply::Array(entries)) => {
+                for entry in entries {
+                    let [id, fields] = items(entry)? else { return None };
+                    digest.add((bytes(id), texts(fields)));
+                }
+                next.extend(after().map(Step::Entries));
+            }
+            (Step::Groups, Reply::Array(groups)) => {
+                for group in groups {
+                    let name = bytes(field(group, "name")?)?;
+                    digest.add((name, bytes(field(group, "last-delivered-id")?)));
+                    next.push(Step::Pending { group: name.to_vec(), from: b"-".into() });
+                }
+            }
+            // Redis does not replicate every change of the time and the count of deliveries.
+            (Step::Pending { group, .. }, Reply::Array(entries)) => {
+                for entry in entries {
+                    let [id, consumer, ..] = items(entry)? else { return None };
+                    digest.add((&group, bytes(id), bytes(consumer)));
+                }
+                next.extend(after().map(|from| Step::Pending { group, from }));
+            }
+            _ => return None,
+        }
+        Some(next)
+    }
+}
+
+pub(super) fn texts(reply: &Reply) -> Option<Vec<&[u8]>> {
+    items(reply)?.iter().map(bytes).collect()
+}
+
+/// The digests of keys of the selected database. That of a key which changes meanwhile equals no other, or an earlier state.
+pub(super) fn read(connection: &mut Connection, keys: &[&[u8]]) -> Result<Vec<Digest>, Trouble> {
+    let mut digests = vec![Digest::default(); keys.len()];
+    let mut steps = Vec::from_iter((0..keys.len()).map(|at| (at, Step::Type, PAGE)));
+    while !steps.is_empty() {
+        steps.iter().for_each(|(at, step, page)| step.stage(connection, keys[*at], *page));
+        connection.flush()?;
+        for (at, step, page) in std::mem::take(&mut steps) {
+            match connection.reply()? {
+                Reply::Error(text) if text.starts_with("ERR the reply would be too long") && page > 1 => {
+                    steps.push((at, step, page / 2))
+                }
+                Reply::Error(text) if is_temporary(&text) => {
+                    return Err(Trouble::Lost(format!("{} refuses: {text}", connection.name)));
+                }
+                Reply::Error(text)
+                    if text.starts_with("NOPERM") || matches!(step, Step::Type | Step::Deadline) =>
+                {
+                    return Err(connection.refused(&text));
+                }
+                reply => match step.take(&reply, page, &mut digests[at]) {
+                    Some(next) => steps.extend(next.into_iter().map(|step| (at, step, page))),
+                    None => digests[at].add(&connection.name),
+                },
+            }
+        }
+    }
+    Ok(digests)
+}

@@ -1,0 +1,163 @@
+//! The replication link to a primary of the source. A thread receives into queues, and acknowledges what the target has stored.
+
+use std::{
+    io::ErrorKind,
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicU64, Ordering},
+    },
+    thread,
+    time::{Duration, Instant},
+};
+
+use emberkeep_client::resp::Value as Reply;
+
+use super::queue::Queue;
+use crate::tool::import::{
+    address::Address,
+    connection::{Connection, Trouble},
+};
+
+/// How soon a new offset is acknowledged, for clients that `WAIT`, and how often an unchanged one.
+const ACK_SOON: Duration = Duration::from_millis(20);
+const ACK_EVERY: Duration = Duration::from_secs(1);
+/// A primary sends a ping every 10 seconds.
+const SILENCE_MAX: Duration = Duration::from_secs(60);
+const LINE_LEN_MAX: usize = 4096;
+
+/// The link ends when only its thread holds this.
+#[derive(Debug, Default)]
+pub(super) struct Link {
+    /// The replication id.
+    pub history: String,
+    /// Set if the source sends a dump: the offset that it ends at.
+    pub dump_offset: Option<u64>,
+    pub dump: Queue,
+    pub stream: Queue,
+    /// The offset that the target has.
+    pub stored: AtomicU64,
+    /// Why the link has ended. Set before the queues end early.
+    pub end: OnceLock<Trouble>,
+}
+
+impl Link {
+    /// Asks for the stream behind an offset of a history, or else for a dump.
+    pub fn open(primary: &Address, after: Option<(&str, u64)>) -> Result<Arc<Link>, Trouble> {
+        let mut connection = Connection::open("source", primary)?;
+        if let Reply::Error(text) = connection.call(&[b"REPLCONF", b"capa", b"eof", b"capa", b"psync2"])? {
+            return Err(refusal(&connection, &text));
+        }
+        let (history, next) =
+            after.map_or(("?", "-1".to_owned()), |(history, offset)| (history, (offset + 1).to_string()));
+        connection.stage(&[b"PSYNC", history.as_bytes(), next.as_bytes()]);
+        connection.flush()?;
+        let answer = line(&mut connection)?;
+        let (history, dump_offset) = match Vec::from_iter(answer.split(' '))[..] {
+            ["+CONTINUE", history] if after.is_some() => (history, None),
+            ["+FULLRESYNC", history, offset] if let Ok(offset) = offset.parse() => (history, Some(offset)),
+            _ => return Err(refusal(&connection, answer.trim_start_matches('-'))),
+        };
+        let link = Arc::new(Link { history: history.to_owned(), dump_offset, ..Link::default() });
+        let own = link.clone();
+        thread::spawn(move || {
+            if let Err(trouble) =
+                own.receive_dump(&mut connection).and_then(|()| own.receive_stream(&mut connection))
+            {
+                own.end.get_or_init(|| trouble);
+            }
+            own.dump.close();
+            own.stream.close();
+        });
+        Ok(link)
+    }
+
+    fn is_wanted(self: &Arc<Self>) -> bool {
+        Arc::strong_count(self) > 1
+    }
+
+    /// Why the link has ended, if it has.
+    pub fn trouble(&self) -> Option<Trouble> {
+        self.end.get().map(|trouble| match trouble {
+            Trouble::Lost(why) => Trouble::Lost(why.clone()),
+            Trouble::Fatal(error) => Trouble::Fatal(error.clone()),
+        })
+    }
+
+    /// A dump has a length, or ends with a mark. Nothing follows a mark until the first acknowledgement.
+    fn receive_dump(self: &Arc<Self>, connection: &mut Connection) -> Result<(), Trouble> {
+        if self.dump_offset.is_none() {
+            return Ok(());
+        }
+        let header = line(connection)?;
+        let (mark, mut left) = match (header.strip_prefix("$EOF:"), header.strip_prefix('$').map(str::parse))
+        {
+            (Some(mark), _) => (mark.as_bytes(), usize::MAX),
+            (_, Some(Ok(len))) => (&b""[..], len),
+            _ => return Err(refusal(connection, &header)),
+        };
+        while self.is_wanted() {
+            let bytes = connection.socket.received();
+            let (len, is_marked) =
+                (bytes.len().saturating_sub(mark.len()).min(left), !mark.is_empty() && bytes.ends_with(mark));
+            self.dump.push(&bytes[..len]).map_err(Trouble::no_scratch)?;
+            connection.socket.take(len + if is_marked { mark.len() } else { 0 });
+            left -= len;
+            if is_marked || left == 0 {
+                break;
+            }
+            connection.socket.receive().map_err(|e| connection.broken(&e))?;
+        }
+        self.dump.close();
+        Ok(())
+    }
+
+    fn receive_stream(self: &Arc<Self>, connection: &mut Connection) -> Result<(), Trouble> {
+        connection.socket.stream().set_read_timeout(Some(ACK_SOON)).map_err(|e| connection.broken(&e))?;
+        let (mut heard_at, mut acknowledged) = (Instant::now(), None::<(u64, Instant)>);
+        while self.is_wanted() {
+            let len = connection.socket.received().len();
+            self.stream.push(connection.socket.received()).map_err(Trouble::no_scratch)?;
+            connection.socket.take(len);
+            let stored = self.stored.load(Ordering::Relaxed);
+            if acknowledged.is_none_or(|(offset, at)| offset != stored || at.elapsed() >= ACK_EVERY) {
+                connection.stage(&[b"REPLCONF", b"ACK", stored.to_string().as_bytes()]);
+                connection.flush()?;
+                acknowledged = Some((stored, Instant::now()));
+            }
+            match connection.socket.receive() {
+                Ok(()) => heard_at = Instant::now(),
+                Err(e) if e.kind() == ErrorKind::WouldBlock && heard_at.elapsed() < SILENCE_MAX => {}
+                Err(e) => return Err(connection.broken(&e)),
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The next line that is not empty. A primary sends empty ones while it prepares a dump.
+fn line(connection: &mut Connection) -> Result<String, Trouble> {
+    loop {
+        let bytes = connection.socket.received();
+        let Some(end) = memchr::memchr(b'\n', bytes).or((bytes.len() > LINE_LEN_MAX).then_some(LINE_LEN_MAX))
+        else {
+            connection.socket.receive().map_err(|e| connection.broken(&e))?;
+            continue;
+        };
+        let text = String::from_utf8_lossy(&bytes[..end]).trim().replace(char::is_control, "?");
+        connection.socket.take(end + 1);
+        if !text.is_empty() {
+            return Ok(text);
+        }
+    }
+}
+
+fn refusal(connection: &Connection, text: &str) -> Trouble {
+    match connection.refused(text) {
+        Trouble::Fatal(_) => Trouble::fatal(format!(
+            "{} refuses PSYNC: {text}\nits user needs +psync and +replconf. If the service forbids them, make a paused copy: stop the \
+             writes, and run `emberkeep import` without --follow (docs/from-redis.md)",
+            connection.name
+        )),
+        lost => lost,
+    }
+}

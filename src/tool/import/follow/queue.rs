@@ -1,0 +1,100 @@
+//! A pipe of any capacity, in temporary files. A slow target must not make the source buffer its stream, which it would give up.
+
+use std::{
+    collections::VecDeque,
+    fs::File,
+    io::{self, Read},
+    os::unix::fs::FileExt,
+    sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError},
+};
+
+/// A file is deleted when it has been read.
+const FILE_LEN: u64 = 64 << 20;
+
+#[derive(Debug, Default)]
+struct State {
+    /// Each with its length.
+    files: VecDeque<(Arc<File>, u64)>,
+    /// Bytes of the first file that were read.
+    read: u64,
+    is_closed: bool,
+}
+
+impl State {
+    fn is_empty(&self) -> bool {
+        self.files.len() <= 1 && self.files.front().is_none_or(|(_, len)| self.read == *len)
+    }
+}
+
+/// For one writer and one reader.
+#[derive(Debug, Default)]
+pub(super) struct Queue(Mutex<State>, Condvar);
+
+impl Queue {
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub fn push(&self, bytes: &[u8]) -> io::Result<()> {
+        if bytes.is_empty() {
+            return Ok(());
+        }
+        let mut state = self.lock();
+        if state.files.back().is_none_or(|(_, len)| *len >= FILE_LEN) {
+            state.files.push_back((Arc::new(tempfile::tempfile()?), 0));
+        }
+        let (file, len) = state.files.back_mut().expect("it was just added");
+        file.write_all_at(bytes, *len)?;
+        *len += bytes.len() as u64;
+        self.1.notify_one();
+        Ok(())
+    }
+
+    /// The reader gets the rest, and then the end.
+    pub fn close(&self) {
+        self.lock().is_closed = true;
+        self.1.notify_one();
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.lock().is_empty()
+    }
+}
+
+impl Read for &Queue {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let mut state = self
+            .1
+            .wait_while(self.lock(), |state| state.is_empty() && !state.is_closed)
+            .unwrap_or_else(PoisonError::into_inner);
+        if state.is_empty() {
+            return Ok(0);
+        }
+        if state.read == state.files[0].1 {
+            state.files.pop_front();
+            state.read = 0;
+        }
+        let ((file, end), at) = (state.files[0].clone(), state.read);
+        let len = buffer.len().min((end - at) as usize);
+        state.read += len as u64;
+        drop(state);
+        file.read_exact_at(&mut buffer[..len], at).map(|()| len)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn bytes_pass_in_order_and_read_files_are_deleted() {
+        let (queue, mut piece) = (Queue::default(), vec![0; FILE_LEN as usize / 2 + 1]);
+        (1..=3).for_each(|byte| queue.push(&vec![byte; piece.len()]).unwrap());
+        queue.close();
+        for byte in 1..=3 {
+            (&queue).read_exact(&mut piece).unwrap();
+            assert!(piece == vec![byte; piece.len()]);
+        }
+        assert_eq!(((&queue).read(&mut piece).unwrap(), queue.lock().files.len()), (0, 1));
+    }
+}

@@ -1,0 +1,217 @@
+//! `--follow`: checks both sides, begins import mode, and reports the progress until the import ends.
+
+use std::{
+    collections::{BTreeSet, VecDeque},
+    sync::{atomic::Ordering::Relaxed, mpsc::RecvTimeoutError},
+    time::{Duration, Instant},
+};
+
+use emberkeep_client::resp::Value as Reply;
+
+use super::{
+    follower::{Followers, send_batch},
+    sets::Sets,
+    shards::{RESHARDED, Source, needs_recopy},
+    verify::{NOTE, Verified},
+};
+use crate::{
+    config::units::show_bytes,
+    name::PRODUCT,
+    node::{import::ImportState, skew::Skew},
+    tool::{
+        import::{connection::Trouble, source::field},
+        progress::say,
+    },
+};
+
+const POLL: Duration = Duration::from_millis(100);
+const LINE_EVERY: Duration = Duration::from_secs(2);
+/// A smaller backlog lasts only seconds on a busy source.
+const BACKLOG_ADVISED: u64 = 64 << 20;
+
+pub(super) fn follow(
+    source: &mut Source,
+    sets: &mut Sets,
+    recopies: bool,
+) -> Result<(String, bool), Trouble> {
+    check(source, sets)?;
+    name_missing(source, sets)?;
+    let is_new = !sets.all[0].is(ImportState::Running);
+    let followed = begin(source, sets, recopies)
+        .and_then(|()| report(&Followers::start(source, sets, recopies)?, source, sets));
+    // A target that has received nothing must not stay closed to writes.
+    if followed.is_err()
+        && is_new
+        && sets.attempt(Sets::refresh).is_ok()
+        && sets.all.iter().all(|set| set.status.positions.is_empty())
+    {
+        sets.all
+            .iter_mut()
+            .filter(|set| set.is(ImportState::Running))
+            .try_for_each(|set| set.import("ABORT", &[]))?;
+    }
+    followed
+}
+
+fn check(source: &mut Source, sets: &mut Sets) -> Result<(), Trouble> {
+    if !source.is_cluster && sets.all.len() > 1 {
+        return Err(Trouble::fatal(
+            "a command of a source without cluster mode may use keys of several sets: import into one replica set, and add the others afterwards",
+        ));
+    }
+    for shard in &mut source.shards {
+        let backlog = shard.head()?.backlog_len;
+        let connection = shard.connection()?;
+        let info = connection.text("INFO", "server")?;
+        let major =
+            field(&info, "redis_version").and_then(|version| version.split('.').next()?.parse::<u32>().ok());
+        // Earlier versions send relative TTLs and whole scripts.
+        if major < Some(7) || field(&info, "server_name") == Some(PRODUCT) {
+            let what = "only Redis 7 and later, and Valkey, can be followed with PSYNC: make a paused copy, without --follow";
+            return Err(Trouble::fatal(format!("{}: {what}", connection.name)));
+        }
+        for set in &mut sets.all {
+            let skew = set.connection.time()?.skew_of(&connection.time()?);
+            if skew.span() > Skew::BETWEEN_NODES_MAX {
+                let what = "which would change TTLs: synchronise the clocks";
+                return Err(Trouble::fatal(format!(
+                    "the clock of {} is {skew} that of {}, {what}",
+                    connection.name, set.connection.name
+                )));
+            }
+        }
+        if backlog < BACKLOG_ADVISED {
+            say(format_args!(
+                "{} keeps only {} of its latest writes, and a longer interruption needs a new copy: raise its repl-backlog-size",
+                connection.name,
+                show_bytes(backlog)
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Names the commands that the source has run and the target lacks.
+fn name_missing(source: &mut Source, sets: &mut Sets) -> Result<(), Trouble> {
+    let (target, mut used, mut missing) = (&mut sets.all[0].connection, BTreeSet::new(), Vec::new());
+    for shard in &mut source.shards {
+        let stats = shard.connection()?.text("INFO", "commandstats")?;
+        used.extend(
+            stats
+                .lines()
+                .filter_map(|line| Some(line.strip_prefix("cmdstat_")?.split_once(':')?.0.to_owned())),
+        );
+    }
+    let counts_uses =
+        matches!(field(&target.text("INFO", "memory")?, "emberkeep_eviction_policy"), Some("s3fifo" | "lfu"));
+    let untracked = if counts_uses { "object|idletime" } else { "object|freq" };
+    for name in used.iter().filter(|name| *name != "psync") {
+        if name == untracked {
+            missing.push(format!("{name} (under this eviction policy)"));
+        } else if target.ask(&[b"COMMAND", b"INFO", name.as_bytes()])? == Reply::Array(vec![Reply::Nil]) {
+            missing.push(name.escape_debug().to_string());
+        }
+    }
+    if !missing.is_empty() {
+        say(format_args!("the source has run commands that {PRODUCT} lacks: {}", missing.join(", ")));
+    }
+    Ok(())
+}
+
+fn begin(source: &Source, sets: &mut Sets, recopies: bool) -> Result<(), Trouble> {
+    if !sets.all[0].is(ImportState::Running) && sets.all.iter().any(|set| set.is(ImportState::Running)) {
+        return Err(Trouble::fatal(
+            "the last import has ended only on some sets: repeat its --cut-over or --abort",
+        ));
+    }
+    sets.retrying(|sets| {
+        // The first set comes first, and from then on no slot moves.
+        let slots = Vec::from_iter(sets.all.iter().map(|set| set.status.slots.clone()));
+        sets.all.iter_mut().try_for_each(|set| set.import("BEGIN", &[]))?;
+        if !sets.all.iter().map(|set| &set.status.slots).eq(&slots) || !source.is_cluster && slots.len() > 1 {
+            return Err(Trouble::Lost("slots of the target have moved".to_owned()));
+        }
+        for set in &mut sets.all {
+            for name in set
+                .status
+                .positions
+                .clone()
+                .keys()
+                .filter(|name| source.shards.iter().all(|shard| shard.name != **name))
+            {
+                if !recopies {
+                    return Err(needs_recopy(format_args!("{RESHARDED}, or this is another source")));
+                }
+                send_batch(set, name, "", b"")?;
+            }
+        }
+        Ok(())
+    })?;
+    if recopies { sets.set_note(NOTE, None::<&Verified>) } else { Ok(()) }
+}
+
+fn report(followers: &Followers, source: &mut Source, sets: &mut Sets) -> Result<(String, bool), Trouble> {
+    let (mut lag, mut line_at, mut commands, mut last) = (Lag::default(), Instant::now(), 0, String::new());
+    loop {
+        let stopped = followers.stopped.recv_timeout(POLL);
+        let measured = sets.attempt(Sets::refresh).and_then(|()| lag.measure(source, sets));
+        match (sets.import().map(|import| import.state), stopped) {
+            (Some(ImportState::Complete), _) => return Ok(("the cut-over is complete".to_owned(), true)),
+            (Some(ImportState::Aborted), _) => return Ok(("the import was aborted".to_owned(), false)),
+            (_, Ok(trouble)) => return Err(trouble),
+            (_, Err(RecvTimeoutError::Disconnected)) => return Err(Trouble::fatal("the import has failed")),
+            _ if line_at.elapsed() < LINE_EVERY => continue,
+            _ => {}
+        }
+        let before = std::mem::replace(&mut commands, followers.counts.commands.load(Relaxed));
+        let rate = (commands - before) as f64
+            / std::mem::replace(&mut line_at, Instant::now()).elapsed().as_secs_f64();
+        let line = match measured {
+            Ok(Some((bytes, time))) => {
+                format!(
+                    "following: {commands} commands, {rate:.0} a second, lag {} ms and {}",
+                    time.as_millis(),
+                    show_bytes(bytes)
+                )
+            }
+            Ok(None) | Err(Trouble::Fatal(_)) => {
+                format!("copying: {} keys", followers.counts.keys.load(Relaxed))
+            }
+            Err(Trouble::Lost(why)) => {
+                source.reopen().map(|found| *source = found).ok();
+                format!("the lag is unknown: {why}")
+            }
+        };
+        if line != last {
+            say(&line);
+            last = line;
+        }
+    }
+}
+
+/// When the shards of the source had offsets that the target has not reached.
+#[derive(Default)]
+struct Lag(VecDeque<(Instant, Vec<u64>)>);
+
+impl Lag {
+    /// In bytes and in time; `None` during the copy.
+    fn measure(&mut self, source: &mut Source, sets: &Sets) -> Result<Option<(u64, Duration)>, Trouble> {
+        let (mut heads, mut stored) = (Vec::new(), Vec::new());
+        for shard in &mut source.shards {
+            let head = shard.head()?;
+            stored.push(sets.slowest(shard, &head)?.map(|position| position.offset));
+            heads.push(head.offset);
+        }
+        let bytes: Option<u64> =
+            heads.iter().zip(&stored).map(|(head, stored)| Some(head.saturating_sub((*stored)?))).sum();
+        if self.0.back().is_none_or(|(_, before)| *before != heads) {
+            self.0.push_back((Instant::now(), heads));
+        }
+        while self
+            .0
+            .pop_front_if(|(_, heads)| heads.iter().zip(&stored).all(|(head, stored)| Some(*head) <= *stored))
+            .is_some()
+        {}
+        Ok(bytes.map(|bytes| (bytes, self.0.front().map(|(at, _)| at.elapsed()).unwrap_or_default())))
+    }
+}

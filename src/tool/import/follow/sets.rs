@@ -1,0 +1,230 @@
+//! The target: the primaries of its replica sets, which are found again after a failover.
+
+use std::{
+    thread,
+    time::{Duration, Instant},
+};
+
+use emberkeep_client::{Address as Place, resp::Value as Reply};
+
+use super::shards::{Head, Position, Shard, needs_recopy};
+use crate::{
+    node::import::{Import, ImportState, ImportStatus},
+    placement::Slots,
+    tool::import::{
+        address::Address,
+        connection::{Connection, Trouble},
+    },
+};
+
+const SILENCE_MAX: Duration = Duration::from_secs(15);
+/// How long a step that someone waits for is retried.
+const RETRY_FOR: Duration = Duration::from_secs(30);
+pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// The beginnings of refusals that an election, time or an operator ends.
+const TEMPORARY: [&str; 10] = [
+    "READONLY",
+    "TIMEOUT",
+    "LOADING",
+    "TRYAGAIN",
+    "MOVED",
+    "CLUSTERDOWN",
+    "MASTERDOWN",
+    "MISCONF",
+    "OOM",
+    "ERR overloaded",
+];
+
+/// Whether a retry may end this refusal.
+pub(super) fn is_temporary(text: &str) -> bool {
+    TEMPORARY.iter().any(|code| text.starts_with(code)) || text.contains("try again")
+}
+
+#[derive(Debug)]
+pub(super) struct Set {
+    pub connection: Connection,
+    pub status: ImportStatus,
+}
+
+impl Set {
+    fn open(address: &Address) -> Result<Set, Trouble> {
+        let mut connection = Connection::open_within("target", address, SILENCE_MAX)?;
+        Ok(Set { status: status(&mut connection)?, connection })
+    }
+
+    /// Sends a command. A refusal that may end is `Lost`, and any other one is returned as the reply.
+    pub fn call(&mut self, words: &[&[u8]]) -> Result<Reply, Trouble> {
+        match self.connection.call(words)? {
+            Reply::Error(text) if is_temporary(&text) => {
+                Err(Trouble::Lost(format!("{} refuses: {text}", self.connection.name)))
+            }
+            reply => Ok(reply),
+        }
+    }
+
+    /// Sends a subcommand of `IMPORT`. All but `BEGIN` take the id.
+    pub fn import(&mut self, subcommand: &str, more: &[&[u8]]) -> Result<(), Trouble> {
+        let id = self.id();
+        let words = [b"IMPORT", subcommand.as_bytes(), id.as_bytes()];
+        match self.call(&[&words[..if subcommand == "BEGIN" { 2 } else { 3 }], more].concat())? {
+            Reply::Error(text) => Err(self.connection.refused(&text)),
+            _ => status(&mut self.connection).map(|status| self.status = status),
+        }
+    }
+
+    pub fn id(&self) -> String {
+        self.status.import.as_ref().map(|import| import.id.clone()).unwrap_or_default()
+    }
+
+    pub fn is(&self, state: ImportState) -> bool {
+        self.status.import.as_ref().is_some_and(|import| import.state == state)
+    }
+
+    pub fn position(&self, shard: &str) -> Option<Position> {
+        Position::parse(self.status.positions.get(shard)?)
+    }
+}
+
+fn status(connection: &mut Connection) -> Result<ImportStatus, Trouble> {
+    match connection.call(&[b"IMPORT", b"STATUS"])? {
+        Reply::Bulk(json) if let Ok(status) = serde_json::from_slice(&json) => Ok(status),
+        Reply::Error(text) if text.starts_with("ERR unknown command") => {
+            Err(Trouble::fatal(format!("{} is not emberkeep, or runs an earlier release", connection.name)))
+        }
+        Reply::Error(text) if text.starts_with("NO") => Err(Trouble::fatal(format!(
+            "{} refuses: {text}\nset EMBERKEEP_KEY to an admin's key, or log in as a user without restrictions",
+            connection.name
+        ))),
+        Reply::Error(text) => Err(Trouble::Lost(format!("{} refuses: {text}", connection.name))),
+        reply => Err(connection.unexpected("IMPORT STATUS", &reply)),
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Sets {
+    /// Every node that was heard of.
+    nodes: Vec<Address>,
+    /// Those that have slots, by their numbers.
+    pub all: Vec<Set>,
+    /// A connection may be dead, or in the middle of a reply.
+    is_broken: bool,
+}
+
+impl Sets {
+    pub fn open(address: &Address) -> Result<Sets, Trouble> {
+        // A server that was never reached is not retried: the address may be wrong.
+        Connection::open("target", address)?;
+        let mut sets = Sets { nodes: vec![address.clone()], all: Vec::new(), is_broken: true };
+        sets.retrying(|_| Ok(())).map(|()| sets)
+    }
+
+    /// For another thread, which connects at its first attempt.
+    pub fn fork(&self) -> Sets {
+        Sets { nodes: self.nodes.clone(), all: Vec::new(), is_broken: true }
+    }
+
+    fn connect(&mut self) -> Result<(), Trouble> {
+        let (mut found, mut missing, mut at) = (Vec::new(), Slots::all(), 0);
+        let mut why = "a replica set of the target has no primary, or slots are moving".to_owned();
+        while !missing.is_empty() {
+            let Some(node) = self.nodes.get(at).cloned() else { return Err(Trouble::Lost(why)) };
+            at += 1;
+            let set = match Set::open(&node) {
+                Err(Trouble::Lost(lost)) => {
+                    why = lost;
+                    continue;
+                }
+                set => set?,
+            };
+            for other in set.status.nodes.iter().map(|(host, port)| node.at(&Place::new(host, *port))) {
+                if !self.nodes.contains(&other) {
+                    self.nodes.push(other);
+                }
+            }
+            if set.status.is_primary
+                && !set.status.slots.is_empty()
+                && set.status.slots.iter().all(|slot| missing.has(slot))
+            {
+                missing.remove(&set.status.slots);
+                // The next search begins with the nodes that have answered.
+                self.nodes[..at].rotate_right(1);
+                found.push(set);
+            }
+        }
+        found.sort_by_key(|set| set.status.set);
+        self.all = found;
+        Ok(())
+    }
+
+    /// Runs `step` once. After an error, the next attempt connects again and reads the status of all sets.
+    pub fn attempt<T>(&mut self, step: impl FnOnce(&mut Sets) -> Result<T, Trouble>) -> Result<T, Trouble> {
+        if self.is_broken {
+            self.connect()?;
+            self.is_broken = false;
+        }
+        step(self).inspect_err(|_| self.is_broken = true)
+    }
+
+    /// Runs a step that may be repeated, through a failover.
+    pub fn retrying<T>(
+        &mut self,
+        mut step: impl FnMut(&mut Sets) -> Result<T, Trouble>,
+    ) -> Result<T, Trouble> {
+        let begun = Instant::now();
+        loop {
+            match self.attempt(&mut step) {
+                Err(Trouble::Lost(_)) if begun.elapsed() < RETRY_FOR => thread::sleep(RETRY_PAUSE),
+                done => return done,
+            }
+        }
+    }
+
+    /// Reads the status of all sets again.
+    pub fn refresh(&mut self) -> Result<(), Trouble> {
+        self.all.iter_mut().try_for_each(|set| match status(&mut set.connection)? {
+            status if status.is_primary && status.slots == set.status.slots => {
+                set.status = status;
+                Ok(())
+            }
+            _ => Err(Trouble::Lost(format!("{} is no longer the primary of its slots", set.connection.name))),
+        })
+    }
+
+    pub fn are(&self, state: ImportState) -> bool {
+        self.all.iter().all(|set| set.is(state))
+    }
+
+    /// The first set decides how an import ends, and keeps its notes.
+    pub fn import(&self) -> Option<&Import> {
+        self.all[0].status.import.as_ref()
+    }
+
+    pub fn note<T: serde::de::DeserializeOwned>(&self, name: &str) -> Option<T> {
+        serde_json::from_str(self.import()?.notes.get(name)?).ok()
+    }
+
+    /// `None` removes the note.
+    pub fn set_note(&mut self, name: &str, note: Option<&impl serde::Serialize>) -> Result<(), Trouble> {
+        let text =
+            note.map(|note| serde_json::to_vec(note).expect("texts are valid JSON")).unwrap_or_default();
+        self.retrying(|sets| sets.all[0].import("NOTE", &[name.as_bytes(), &text]))
+    }
+
+    /// The position of the set that is furthest behind with a shard. `None` until all have its dump. `head` must be newer than
+    /// their status.
+    pub fn slowest(&self, shard: &Shard, head: &Head) -> Result<Option<Position>, Trouble> {
+        let positions = Vec::from_iter(self.all.iter().map(|set| set.position(&shard.name)));
+        if let Some(ours) = positions.iter().flatten().find(|position| !head.continues(position)) {
+            return Err(needs_recopy(format_args!(
+                "the history of source {} does not continue what was imported: it has restarted, has lost writes in a failover, or is \
+                 another server; imported={}:{} source={}:{}",
+                shard.primary, ours.history, ours.offset, head.history, head.offset
+            )));
+        }
+        let loaded: Option<Vec<_>> = positions
+            .into_iter()
+            .map(|position| position.filter(|position| position.copy.is_none()))
+            .collect();
+        Ok(loaded.and_then(|positions| positions.into_iter().min_by_key(|position| position.offset)))
+    }
+}
