@@ -57,6 +57,9 @@ pub(super) enum Command {
     /// Serve the cache over HTTP and the Redis protocol (the default).
     #[command(after_help = MORE, after_long_help = EXIT_CODES)]
     Serve(ServeFlags),
+    /// Serve with the arguments and the configuration file of redis-server.
+    #[command(after_help = super::redis_server::USAGE)]
+    RedisServer,
     /// Back up the data of a running node. Later backups copy only what is new.
     #[command(after_help = backup::BACKUP)]
     Backup(backup::BackupFlags),

@@ -54,6 +54,14 @@ impl Failed {
             return Failed::from(error);
         }
         let (program, dir) = (name::PRODUCT, data_dir.display());
+        if error.code() == Code::Unsupported
+            && ["dump.rdb", "appendonlydir"].iter().any(|name| data_dir.join(name).exists())
+        {
+            let advice = format!(
+                "it has files of Redis: `{program} redis-server --dir {dir}` loads them, and `{program} import` copies a dump into a running server"
+            );
+            return Failed { advice: Some(advice), ..Failed::from(error) };
+        }
         Failed::from(error).if_damaged(format!(
             "no data was changed; `{program} wal verify --data-dir {dir}` shows details, and `{program} wal repair \
              --data-dir {dir}` what can be kept; copy the directory before you repair it"

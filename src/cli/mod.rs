@@ -26,11 +26,13 @@ mod peers;
 mod pressure;
 mod reclaim;
 mod redis_flags;
+mod redis_server;
 mod reload;
 mod replica_set;
 mod sections;
 mod serve;
 mod serve_flags;
+mod settings;
 mod sources;
 mod tier_flags;
 mod tool;
@@ -46,7 +48,8 @@ use emberkeep_storage::allocator;
 
 use self::{
     args::{Args, Command},
-    serve_flags::{MoreSettings, ServeFlags},
+    serve_flags::ServeFlags,
+    settings::MoreSettings,
 };
 use crate::{
     config::{ServerSettings, log::LogSettings},
@@ -57,6 +60,10 @@ use crate::{
 
 /// Runs the program with these arguments, the first being its own name.
 pub fn run(argv: impl IntoIterator<Item = OsString>) -> ExitCode {
+    let argv = Vec::from_iter(argv);
+    if let Some(arguments) = redis_server::arguments(&argv) {
+        return redis_server::run(arguments, settings_of).unwrap_or_else(|failed| ended(&failed));
+    }
     let argv = argv::normalised(argv);
     let as_given = argv.clone();
     let (argv, given) = match with_sources(argv) {
@@ -83,6 +90,7 @@ pub fn run(argv: impl IntoIterator<Item = OsString>) -> ExitCode {
     let result = log.map_err(usage).and_then(|()| match args.command {
         Some(Command::Serve(flags)) => serve(flags, as_given, &given),
         None => serve(args.serve, as_given, &given),
+        Some(Command::RedisServer) => redis_server::run(&[], settings_of),
         Some(Command::Config(flags)) => config::run(flags, &given),
         Some(Command::Key(flags)) => key::run(flags),
         Some(Command::Cluster(flags)) => cluster::run(flags),

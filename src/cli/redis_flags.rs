@@ -53,6 +53,12 @@ pub(super) struct RedisFlags {
     /// ACL file of Redis, with the users of the Redis port
     #[arg(long, value_name = "FILE")]
     aclfile: Option<PathBuf>,
+    /// Also serve the Redis protocol on this Unix socket, without TLS; with --resp-port off only there
+    #[arg(long, value_name = "PATH")]
+    pub(super) unixsocket: Option<PathBuf>,
+    /// Permissions of --unixsocket in octal, such as 770 [default: by the umask]
+    #[arg(long, value_name = "MODE", value_parser = parse_mode)]
+    pub(super) unixsocketperm: Option<u32>,
 }
 
 impl RedisFlags {
@@ -66,6 +72,7 @@ impl RedisFlags {
             notifications: self.notify_keyspace_events.clone(),
             redeliver: self.redeliver.clone(),
             numbers: usual.numbers,
+            unix_socket: self.unixsocket.clone(),
             users: UserSettings {
                 password_hash: self
                     .requirepass
@@ -78,6 +85,13 @@ impl RedisFlags {
             consumer_keys: [usual.consumer_keys, self.consumer_keys.clone()].concat(),
         }
     }
+}
+
+fn parse_mode(text: &str) -> Result<u32> {
+    u32::from_str_radix(text, 8)
+        .ok()
+        .filter(|mode| *mode <= 0o777)
+        .ok_or_else(|| Error::invalid(format!("permissions are octal, up to 777, got={text:?}")))
 }
 
 fn parse_time(text: &str) -> Result<Duration> {

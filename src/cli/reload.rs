@@ -6,7 +6,7 @@ use std::{path::Path, sync::Arc};
 
 use tokio::signal::unix::Signal;
 
-use super::serve_flags::MoreSettings;
+use super::settings::MoreSettings;
 use crate::{
     config::ServerSettings,
     node::{Fsync, Node, error::Result, live::Change},

@@ -6,7 +6,7 @@ const SECTIONS: [(&str, &str); 9] = [
     ("Settings file", "config"),
     (
         "Network",
-        "port http-threads resp-port resp-threads bind cors-origin allow-host idle-timeout max-unread notify-keyspace-events redeliver consumer-keys",
+        "port http-threads resp-port resp-threads bind unixsocket unixsocketperm cors-origin allow-host idle-timeout max-unread notify-keyspace-events redeliver consumer-keys",
     ),
     (
         "Memory and TTL",

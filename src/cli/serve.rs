@@ -13,10 +13,12 @@
 
 mod copies;
 mod format;
+mod redis_files;
+mod sockets;
 
 use std::{
     io::{self, Write},
-    net::{SocketAddr, TcpListener},
+    net::TcpListener,
     os::unix::process::CommandExt,
     process::Command,
     sync::Arc,
@@ -28,15 +30,17 @@ use emberkeep_storage::{Components, Fsync, Role, allocator, vfs::os::OsVfs};
 use futures_util::FutureExt;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
+use self::sockets::{Sockets, Transient};
 use super::{
-    exit::Failed, files, notify, peers, pressure, reclaim, reload, replica_set, serve_flags::MoreSettings,
+    exit::Failed, files, notify, peers, pressure, reclaim, reload, replica_set, settings::MoreSettings,
 };
 use crate::{
     cluster,
     config::{ServerSettings, TlsFiles, threads_on},
-    http, name,
+    http,
     net::{
         budget::Budget,
+        listeners::Listeners,
         port::{Jobs, Port},
         tls::{Files, Tls},
     },
@@ -61,6 +65,8 @@ use crate::{
 const PROGRESS_EVERY: Duration = Duration::from_secs(1);
 /// After a longer start, a primary asks its replicas once more whether one of them was promoted.
 const LONG_START: Duration = Duration::from_secs(1);
+/// Programs that start a redis-server expect its first reply to work, so a short startup gives none before its end.
+const LOADING_AFTER: Duration = Duration::from_secs(3);
 /// How often a stop reports that it waits for the disk.
 const CLOSING_EVERY: Duration = Duration::from_secs(2);
 /// How long a stop waits for jobs that no client waits for any more, such as an export. The log is closed by then.
@@ -78,10 +84,11 @@ pub(super) fn run(
     }
     let read = settings.clone();
     files::fit(&mut settings);
-    let listener = listen(settings.listen, "--port")?;
-    let (resp_listener, resp_refusal) = listen_for_redis(&settings)?;
-    let listen_as_sentinel = |port| listen(SocketAddr::new(settings.listen.ip(), port), "--sentinel-port");
-    let sentinel = more.sentinel_port.map(listen_as_sentinel).transpose()?;
+    let mut transient = Transient::default();
+    let sockets = Sockets::open(&settings, &more, &mut transient)?;
+    let (listener, resp_listener) =
+        sockets.named().map_err(|e| Error::new(Code::CannotListen, format!("cannot listen: {e}")))?;
+    more.redis_server.iter().flat_map(|mode| &mode.pidfile).for_each(|path| transient.write_pid(path));
     peers::refuse_itself(&settings.peers, &listener)?;
     let key = peers::key(&settings.peers)?;
     let operator_key = settings.access.operator_key()?;
@@ -113,13 +120,7 @@ pub(super) fn run(
     }
     let loading = Arc::<http::Loading>::default();
     more.zone.iter().for_each(|zone| loading.greeting.set_zone(zone));
-    let recovering = answer_while_recovering(
-        &listener,
-        resp_listener.as_ref(),
-        &settings,
-        (&loading, &key),
-        tls.as_ref(),
-    )?;
+    let recovering = answer_while_recovering(&sockets, (&settings, &more), (&loading, &key), tls.as_ref())?;
     let names = peers::names(&settings.peers, &listener, resp_listener.as_ref(), tls.is_some())?;
     let startup = copies::Startup {
         settings: &settings,
@@ -173,6 +174,9 @@ pub(super) fn run(
     node.set_names(names);
     more.zone.iter().for_each(|zone| node.greeting().set_zone(zone));
     format::begin(&node, seat.as_ref(), (more.new_format, settings.peers.join.is_some()), key.as_ref())?;
+    if let Some(mode) = &more.redis_server {
+        redis_files::load(&node, &mode.files, &more.resp, &runtime)?;
+    }
     more.resp.notifications.iter().for_each(|letters| node.start_notifications(letters));
     node.resume_inherited();
     if more.has_eviction {
@@ -191,7 +195,11 @@ pub(super) fn run(
         timing: more.timing,
         peers: settings.peers.members.clone(),
         redeliver: more.resp.redeliver.clone(),
-        sentinel: sentinel.as_ref().and_then(|listener| listener.local_addr().ok()).map(|at| at.port()),
+        sentinel: sockets
+            .sentinel
+            .as_ref()
+            .and_then(|listener| listener.local_addr().ok())
+            .map(|at| at.port()),
     };
     if more.reads_locally {
         node.replication().read_index.switch_off();
@@ -233,10 +241,10 @@ pub(super) fn run(
     let fsync = settings.engine.fsync;
     let signals = runtime.block_on(async { Signals::new() }).map_err(no_threads)?;
     stopped_early.abort();
-    let redis = Redis { listener: resp_listener, refusal: resp_refusal, sentinel };
+    // These clones would keep the ports open during the stop.
+    drop((listener, resp_listener));
     let (jobs, restarts) = runtime.block_on(
-        serve(listener, redis, &node, (settings, more), (key, others, member.as_ref()), tls, signals)
-            .boxed_local(),
+        serve(sockets, &node, (settings, more), (key, others, member.as_ref()), tls, signals).boxed_local(),
     )?;
     if let Some(member) = member {
         runtime.block_on(member.stop());
@@ -275,18 +283,29 @@ fn restart() -> io::Error {
 /// Answers on both ports that the data is being loaded. Connections that arrive after these ports have stopped wait
 /// in the queues of the listeners, which the server uses afterwards.
 fn answer_while_recovering(
-    http: &TcpListener,
-    redis: Option<&TcpListener>,
-    settings: &ServerSettings,
+    sockets: &Sockets,
+    (settings, more): (&ServerSettings, &MoreSettings),
     (loading, key): (&Arc<http::Loading>, &Option<PeerKey>),
     tls: Option<&Arc<Tls>>,
 ) -> Result<Vec<Port>> {
     let answer = || {
-        let (http, loading) = (http.try_clone()?, loading.clone());
-        let mut ports =
-            vec![http::serve_recovering(http, settings.http.clone(), loading, key.clone(), tls.cloned())?];
-        if let (Some(redis), Some(settings)) = (redis, &settings.resp) {
-            ports.push(resp::serve_loading(redis.try_clone()?, settings.clone(), tls.cloned())?);
+        let mut ports = Vec::new();
+        if let Some(http) = &sockets.http {
+            ports.push(http::serve_recovering_on(
+                http.try_clone()?,
+                settings.http.clone(),
+                loading.clone(),
+                key.clone(),
+                tls.cloned(),
+            )?);
+        }
+        if let (Some(redis), Some(settings)) = (&sockets.redis, &settings.resp) {
+            let delay = if more.redis_server.is_some() { LOADING_AFTER } else { Duration::ZERO };
+            ports.push(resp::serve_loading_on(
+                Listeners { delay, ..redis.try_clone()? },
+                settings.clone(),
+                tls.cloned(),
+            )?);
         }
         Ok(ports)
     };
@@ -320,8 +339,7 @@ fn stop(ports: Vec<Port>) -> Vec<Jobs> {
 /// Serves until a signal or a halted log. Running requests finish, or are cut off at the drain deadline. Returns
 /// background jobs that may still run, and whether the server must start again.
 async fn serve(
-    listener: TcpListener,
-    redis: Redis,
+    Sockets { http, redis, redis_line, sentinel }: Sockets,
     node: &Arc<Node>,
     (settings, more): (ServerSettings, MoreSettings),
     (key, others, member): (Option<PeerKey>, http::Others, Option<&Driver>),
@@ -329,13 +347,13 @@ async fn serve(
     mut signals: Signals,
 ) -> Result<(Vec<Jobs>, bool)> {
     let failed = |e: io::Error| Error::new(Code::Io, format!("cannot start serving: {e}"));
-    let address = listener.local_addr().map_err(failed)?;
+    let address = http.as_ref().map(Listeners::local_addr).transpose().map_err(failed)?;
     let requests = Arc::new(Budget::new(settings.request_bytes_max));
     let mut stop_requests = node.stop_requests.subscribe();
-    let redis_line = redis.line();
-    let redis_threads = settings.resp.as_ref().filter(|_| redis.listener.is_some()).map(|resp| resp.threads);
+
+    let redis_threads = settings.resp.as_ref().filter(|_| redis.is_some()).map(|resp| resp.threads);
     let mut ports = Vec::new();
-    if let (Some(listener), Some(settings)) = (redis.listener, settings.resp.clone()) {
+    if let (Some(listener), Some(settings)) = (redis, settings.resp.clone()) {
         ports.push(resp::serve_with(
             listener,
             node.clone(),
@@ -344,26 +362,31 @@ async fn serve(
             tls.clone(),
         )?);
     }
-    if let (Some(listener), Some(settings)) = (redis.sentinel, settings.resp.clone()) {
+    if let (Some(listener), Some(settings)) = (sentinel, settings.resp.clone()) {
         ports.push(resp::serve_sentinel(listener, node.clone(), requests.clone(), settings, tls.clone())?);
     }
-    ports.push(http::serve_with(
-        listener,
-        node.clone(),
-        requests,
-        (settings.http.clone(), more.idle_timeout),
-        key,
-        tls,
-        others,
-    )?);
-    let block = startup::block_with(
+    if let Some(listener) = http {
+        ports.push(http::serve_with(
+            listener,
+            node.clone(),
+            requests,
+            (settings.http.clone(), more.idle_timeout),
+            key,
+            tls,
+            others,
+        )?);
+    }
+    let mut block = startup::block_with(
         node,
         address,
         settings.tls.is_some(),
         &redis_line,
-        (redis_threads, Some(settings.http.threads)),
+        (redis_threads, address.map(|_| settings.http.threads)),
         settings.memory_percent,
     );
+    if more.redis_server.is_some() {
+        block += "* Ready to accept connections tcp\n";
+    }
     // A closed stdout must not stop the server.
     io::stdout().write_all(block.as_bytes()).ok();
     io::stdout().flush().ok();
@@ -416,66 +439,6 @@ pub(super) fn load_tls(files: &TlsFiles) -> Result<Arc<Tls>> {
     // Other nodes may require a client certificate.
     emberkeep_client::transport::present_certificate(cert.clone(), key.clone());
     Tls::load(Files { cert, key, client_ca }).map_err(Error::invalid)
-}
-
-/// Listens on an address. `flag` is the flag for its port.
-fn listen(address: SocketAddr, flag: &str) -> Result<TcpListener> {
-    let listen = || {
-        let listener = TcpListener::bind(address)?;
-        listener.set_nonblocking(true)?;
-        // A backlog of 128 overflows when a pool of clients connects.
-        rustix::net::listen(&listener, 1024)?;
-        Ok(listener)
-    };
-    listen().map_err(|e: io::Error| {
-        let why = match e.kind() {
-            io::ErrorKind::AddrInUse => "another program has this port; stop it,".to_owned(),
-            _ => format!("{e}; choose another address with --bind,"),
-        };
-        let what = format!("cannot listen on {address}: {why} or choose another port with {flag}");
-        Error::new(Code::CannotListen, what)
-    })
-}
-
-/// The port of the Redis protocol, or why there is none.
-struct Redis {
-    listener: Option<TcpListener>,
-    refusal: Option<String>,
-    /// The port of `--sentinel-port`.
-    sentinel: Option<TcpListener>,
-}
-
-impl Redis {
-    /// Its line in the start-up block.
-    fn line(&self) -> String {
-        match (&self.listener, &self.refusal) {
-            (Some(listener), _) => match listener.local_addr() {
-                Ok(address) => format!("on {address}"),
-                Err(error) => format!("on an unknown address: {error}"),
-            },
-            (None, Some(refusal)) => format!("NOT SERVED: {refusal}"),
-            (None, None) => "off".to_owned(),
-        }
-    }
-}
-
-/// Listens for the Redis protocol. If the default port is in use, usually by a redis-server, only HTTP is served.
-fn listen_for_redis(settings: &ServerSettings) -> Result<(Option<TcpListener>, Option<String>)> {
-    let Some(resp) = &settings.resp else { return Ok((None, None)) };
-    let address = SocketAddr::new(settings.listen.ip(), resp.port);
-    match listen(address, "--resp-port") {
-        Ok(listener) => Ok((Some(listener), None)),
-        Err(error) if resp.required => Err(error),
-        Err(error) => {
-            let what = format!(
-                "{}. Until then redis-cli on port {} talks to the other program, not to {}",
-                error.detail(),
-                resp.port,
-                name::PRODUCT
-            );
-            Ok((None, Some(what)))
-        }
-    }
 }
 
 /// Opens the data, in the role `opening` if one is given. Also returns what starts this node as a member of its replica

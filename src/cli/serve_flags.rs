@@ -17,6 +17,7 @@ use super::{
         parse_span_or_none,
     },
     log_flags::LogFlags,
+    settings::{Bind, MoreSettings},
     tier_flags::TierFlags,
 };
 use crate::{
@@ -25,11 +26,11 @@ use crate::{
         AccessSettings, PeerSettings, RespSettings, ServerSettings, TlsFiles, memory::MemoryLimit, units,
     },
     node::{
-        Codec, Fsync, Policy, Scope, Settings, TierSettings,
+        Codec, Fsync, Policy, Settings,
         error::{Error, Result},
         upgrade::FORMAT_MAX,
     },
-    placement::{autoscale::Autoscale, zones::parse_zone},
+    placement::zones::parse_zone,
     replica_set::timing::Timing,
     resp,
 };
@@ -98,9 +99,9 @@ pub(super) struct ServeFlags {
     /// Threads that serve the Redis protocol, 1 to 256 [default: 1 on one or two cores, else one per core]
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..=256))]
     resp_threads: Option<u16>,
-    /// IP address that both ports listen on [default: 127.0.0.1]
-    #[arg(long, value_name = "ADDRESS")]
-    bind: Option<IpAddr>,
+    /// IP addresses that all ports listen on, separated by commas [default: 127.0.0.1]
+    #[arg(long, value_name = "ADDRESS", value_delimiter = ',')]
+    bind: Vec<IpAddr>,
     #[command(flatten)]
     lifetimes: LifetimeFlags,
     #[command(flatten)]
@@ -336,34 +337,6 @@ pub(super) struct LimitFlags {
 /// A disk that damages files twice a day needs an operator.
 const HEAL_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 
-/// The settings that [`ServerSettings`] lacks: programs of earlier releases name all its fields.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct MoreSettings {
-    pub timing: Timing,
-    pub heal_interval: Option<Duration>,
-    pub zone: Option<String>,
-    /// The newest format with which a new data set begins.
-    pub new_format: u16,
-    /// `--min-write-level one`.
-    pub allows_one: bool,
-    /// `--default-read-level one`.
-    pub reads_locally: bool,
-    /// `--http-threads` was given.
-    pub has_http_threads: bool,
-    pub sentinel_port: Option<u16>,
-    pub checkpoint_interval: Option<Duration>,
-    pub idle_timeout: Duration,
-    /// Of the eviction policy.
-    pub scope: Scope,
-    /// `--eviction` was given.
-    pub has_eviction: bool,
-    pub resp: resp::Options,
-    pub tier: Option<TierSettings>,
-    pub autoscale: Autoscale,
-    /// Clients on other machines always need a password or a key.
-    pub is_protected: bool,
-}
-
 impl ServeFlags {
     /// As [`into_settings`](Self::into_settings), with those that [`ServerSettings`] lacks.
     pub(super) fn into_all_settings(self) -> Result<(ServerSettings, MoreSettings)> {
@@ -377,6 +350,18 @@ impl ServeFlags {
     /// A password can be removed while the server runs, which must not open it to the network.
     fn is_protected(&self) -> bool {
         self.redis.options().users != resp::UserSettings::default() && !self.access.insecure_no_auth
+    }
+
+    fn binds(&self) -> Vec<Bind> {
+        let usual = self.bind.is_empty().then_some(Ipv4Addr::LOCALHOST.into());
+        Bind::ordered(
+            self.bind
+                .iter()
+                .copied()
+                .chain(usual)
+                .map(|address| Bind { address, is_optional: false })
+                .collect(),
+        )
     }
 
     fn more_settings(&self) -> MoreSettings {
@@ -400,6 +385,10 @@ impl ServeFlags {
             has_eviction: self.limits.eviction.is_some(),
             resp: self.redis.options(),
             tier: None,
+            binds: self.binds(),
+            has_resp_port: !matches!(self.resp_port, Some(RespPort(None))),
+            unix_mode: self.redis.unixsocketperm.filter(|mode| *mode > 0),
+            redis_server: None,
             is_protected: self.is_protected(),
             autoscale: self.autoscale.settings(),
         }
@@ -410,7 +399,7 @@ impl ServeFlags {
         let mut settings = ServerSettings::default();
         let has_data_dir = self.data_dir.is_some();
         let is_protected = self.is_protected();
-        let bind = self.bind.unwrap_or(settings.listen.ip());
+        let bind = self.binds()[0].address;
         settings.listen = SocketAddr::new(bind, self.port.unwrap_or(settings.listen.port()));
         settings.access = self.access.into_settings();
         settings.tls = self.tls.into_settings()?;
@@ -418,7 +407,7 @@ impl ServeFlags {
         settings.http.allow_hosts = self.allow_host;
         if let Some(RespPort(port)) = self.resp_port {
             let resp = |port| RespSettings { port, required: true, ..RespSettings::default() };
-            settings.resp = port.map(resp);
+            settings.resp = port.or(self.redis.unixsocket.as_ref().map(|_| 0)).map(resp);
         }
         if let Some(threads) = self.resp_threads {
             let off = || Error::invalid("--resp-threads has no meaning with --resp-port off: leave out one");

@@ -233,7 +233,14 @@ fn in_file(path: &Path, all: &[Arg]) -> Result<Vec<Given>> {
     Ok(found)
 }
 
-/// Checks one value by the definition of its flag. The error is the message for the user.
+/// Checks one value by the definition of its flag. Returns it as an argument, or a message for the user.
+pub(super) fn check_named(name: &str, value: &str) -> Result<Option<String>, String> {
+    let all = all();
+    let arg =
+        all.iter().find(|arg| name_of(arg) == name).ok_or_else(|| format!("there is no setting {name:?}"))?;
+    check(arg, value).map(|()| argument(name, value))
+}
+
 fn check(arg: &Arg, value: &str) -> Result<(), String> {
     if matches!(arg.get_action(), ArgAction::SetTrue) {
         return match value {

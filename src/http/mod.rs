@@ -36,6 +36,7 @@ use tower::{ServiceBuilder, service_fn};
 
 #[doc(hidden)]
 pub use self::grpc::read_calls;
+pub(crate) use self::server::recovering::serve_recovering_on;
 pub use self::{admin::probes::Loading, api::key, server::recovering::serve_recovering};
 use self::{
     endpoint::{Endpoint, Handler},
@@ -52,7 +53,7 @@ use self::{
 use crate::{
     cluster::Cluster,
     config::HttpSettings,
-    net::{budget::Budget, port::Port, tls::Tls},
+    net::{budget::Budget, listeners::Listeners, port::Port, tls::Tls},
     node::{
         Node,
         error::{Code, Error, Result},
@@ -112,12 +113,12 @@ pub fn serve(
     others: Others,
 ) -> Result<Port> {
     let idle_timeout = settings.header_deadline;
-    serve_with(listener, node, requests, (settings, idle_timeout), peer_key, tls, others)
+    serve_with(listener.into(), node, requests, (settings, idle_timeout), peer_key, tls, others)
 }
 
 /// Serves HTTP like [`serve`], and closes a connection that has no next request within `idle_timeout`.
 pub(crate) fn serve_with(
-    listener: TcpListener,
+    listener: Listeners,
     node: Arc<Node>,
     requests: Arc<Budget>,
     (settings, idle_timeout): (HttpSettings, Duration),

@@ -11,6 +11,7 @@
 
 pub mod budget;
 pub(crate) mod discard;
+pub(crate) mod listeners;
 pub mod peers;
 pub mod port;
 pub mod stream;

@@ -11,14 +11,12 @@
 use std::{
     fmt, io,
     net::{SocketAddr, TcpListener},
-    os::fd::AsFd,
     rc::Rc,
     sync::Arc,
     thread,
     time::Duration,
 };
 
-use rustix::net::sockopt;
 use tokio::{
     net::TcpStream,
     runtime::{Builder, Runtime},
@@ -31,7 +29,11 @@ use tokio::{
     time::{Instant, sleep, timeout_at},
 };
 
-use super::{stream::Stream, tls::Tls};
+use super::{
+    listeners::{Accepted, Accepting, Listeners},
+    stream::Stream,
+    tls::Tls,
+};
 
 /// Scripts can nest calls and tables deeply. Only the pages that are used take memory.
 const STACK_LEN: usize = 16 << 20;
@@ -112,8 +114,7 @@ pub struct Port {
 
 /// A connection on its way to its thread.
 struct Dealt {
-    stream: std::net::TcpStream,
-    client: SocketAddr,
+    accepted: Accepted,
     permit: OwnedSemaphorePermit,
 }
 
@@ -128,7 +129,16 @@ impl Port {
         protocol: &Arc<P>,
         limits: Limits,
     ) -> io::Result<Port> {
-        listener.set_nonblocking(true)?;
+        Port::serve_on(name, listener.into(), protocol, limits)
+    }
+
+    /// As [`serve`](Self::serve), on several sockets.
+    pub(crate) fn serve_on<P: Protocol>(
+        name: &str,
+        listener: Listeners,
+        protocol: &Arc<P>,
+        limits: Limits,
+    ) -> io::Result<Port> {
         let (stop, stopping) = watch::channel(false);
         let drain_deadline = limits.drain_deadline;
         let mut port = Port { address: listener.local_addr()?, stop, threads: Vec::new(), drain_deadline };
@@ -224,7 +234,7 @@ struct Thread<P> {
 
 impl<P: Protocol> Thread<P> {
     /// Serves until the port stops; the first thread accepts too.
-    async fn run(self, accept: Option<(TcpListener, Vec<UnboundedSender<Dealt>>)>) {
+    async fn run(self, accept: Option<(Listeners, Vec<UnboundedSender<Dealt>>)>) {
         let Thread { protocol, mut dealt, stop, limits, all_drained } = self;
         let shared = Rc::new(protocol.clone().begin_thread());
         let mut background = spawn_local(P::background(shared.clone()));
@@ -247,10 +257,10 @@ impl<P: Protocol> Thread<P> {
                 // Removes ended connections from the set.
                 Some(_) = connections.join_next() => {}
                 next = dealt.recv() => {
-                    let Some(Dealt { stream, client, permit }) = next else { break };
+                    let Some(Dealt { accepted: Accepted { stream, client, is_plain }, permit }) = next else { break };
                     let (protocol, shared, stop) = (protocol.clone(), shared.clone(), stop.clone());
                     connections.spawn_local(async move {
-                        match open(&*protocol, stream).await {
+                        match open(&*protocol, stream, is_plain).await {
                             Ok(stream) => P::serve(shared, stream, client, stop).await,
                             Err(error) => tracing::debug!(%client, %error, "a connection was not served"),
                         }
@@ -274,37 +284,30 @@ impl<P: Protocol> Thread<P> {
 }
 
 /// Turns an accepted socket into a stream, encrypted if the port is.
-async fn open<P: Protocol>(protocol: &P, socket: std::net::TcpStream) -> io::Result<Stream> {
+async fn open<P: Protocol>(protocol: &P, socket: std::net::TcpStream, is_plain: bool) -> io::Result<Stream> {
     let socket = TcpStream::from_std(socket)?;
-    match protocol.tls() {
+    match protocol.tls().filter(|_| !is_plain) {
         Some(tls) => tls.accept(socket, P::WANTS_TLS).await,
         None => Ok(Stream::Plain(socket)),
     }
 }
 
 /// Accepts connections and distributes them, for as long as it is polled.
-async fn deal(listener: TcpListener, dealers: &[UnboundedSender<Dealt>], room: &Arc<Semaphore>) {
-    let listener = match tokio::net::TcpListener::from_std(listener) {
+async fn deal(listener: Listeners, dealers: &[UnboundedSender<Dealt>], room: &Arc<Semaphore>) {
+    let mut listener = match listener.start().await {
         Ok(listener) => listener,
         Err(error) => return tracing::error!("cannot accept connections: {error}"),
     };
     for dealer in dealers.iter().cycle() {
         // The permit first: connections beyond the limit wait in the accept queue of the system.
         let permit = room.clone().acquire_owned().await.expect("the semaphore is never closed");
-        let (stream, client) = accept(&listener).await;
-        if let Err(error) = stream.set_nodelay(true).and_then(|()| keep_alive(&stream)) {
-            tracing::debug!("cannot set the options of a connection: {error}");
-        }
-        match stream.into_std() {
-            // Sending fails only if that thread has ended.
-            Ok(stream) => drop(dealer.send(Dealt { stream, client, permit })),
-            Err(error) => tracing::warn!("cannot serve a connection: {error}"),
-        }
+        // Sending fails only if that thread has ended.
+        drop(dealer.send(Dealt { accepted: accept(&mut listener).await, permit }));
     }
 }
 
 /// The next connection. Retries after errors: a lack of file descriptors ends when other connections close.
-async fn accept(listener: &tokio::net::TcpListener) -> (TcpStream, SocketAddr) {
+async fn accept(listener: &mut Accepting) -> Accepted {
     loop {
         match listener.accept().await {
             Ok(accepted) => return accepted,
@@ -317,13 +320,6 @@ async fn accept(listener: &tokio::net::TcpListener) -> (TcpStream, SocketAddr) {
             }
         }
     }
-}
-
-/// Lets the system end the connection of a machine that has vanished: after five silent minutes and some probes, as in Redis.
-fn keep_alive(socket: impl AsFd) -> io::Result<()> {
-    sockopt::set_socket_keepalive(&socket, true)?;
-    sockopt::set_tcp_keepidle(&socket, Duration::from_secs(300))?;
-    Ok(sockopt::set_tcp_keepintvl(&socket, Duration::from_secs(10))?)
 }
 
 #[cfg(test)]

@@ -26,13 +26,13 @@ pub fn block(
     redis_threads: Option<usize>,
     memory_percent: Option<u8>,
 ) -> String {
-    block_with(node, address, is_encrypted, redis, (redis_threads, None), memory_percent)
+    block_with(node, Some(address), is_encrypted, redis, (redis_threads, None), memory_percent)
 }
 
-/// As [`block`], also with the number of HTTP threads.
+/// As [`block`], also with the number of HTTP threads. Without an address, HTTP is off.
 pub(crate) fn block_with(
     node: &Node,
-    address: SocketAddr,
+    address: Option<SocketAddr>,
     is_encrypted: bool,
     redis: &str,
     (redis_threads, http_threads): (Option<usize>, Option<usize>),
@@ -116,7 +116,12 @@ pub(crate) fn block_with(
     };
     line(&mut out, "access", access);
     let scheme = if is_encrypted { "https" } else { "http" };
-    writeln!(out, "listening on {scheme}://{address}").expect("writing to a string does not fail");
+    match address {
+        Some(address) => {
+            writeln!(out, "listening on {scheme}://{address}").expect("writing to a string does not fail")
+        }
+        None => line(&mut out, "http", "off; --http-port 8080 turns on the dashboard, metrics and backups"),
+    }
     out
 }
 

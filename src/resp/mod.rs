@@ -26,6 +26,7 @@ mod conn;
 mod events;
 mod fail;
 pub mod glob;
+mod loader;
 mod lua;
 pub(crate) mod manual;
 mod options;
@@ -38,13 +39,15 @@ mod shared;
 
 mod wire;
 
+pub(crate) use self::{
+    command::admin::{numbers::Number, user_rules::define_user},
+    conn::{serve_loading_on, serve_sentinel, serve_with},
+    events::notifications::are_letters,
+    loader::Loader,
+    options::{Options, UserSettings},
+};
 pub use self::{
     conn::{serve, serve_loading},
     wire::request,
-};
-pub(crate) use self::{
-    conn::{serve_sentinel, serve_with},
-    events::notifications::are_letters,
-    options::{Options, UserSettings},
 };
 pub use crate::compat::resp::*;

@@ -23,6 +23,7 @@ pub(crate) struct Options {
     /// Patterns of the keys whose writes may use the reserve of consumers.
     pub consumer_keys: Vec<String>,
     pub users: UserSettings,
+    pub unix_socket: Option<PathBuf>,
     /// Numeric parameters of `CONFIG SET`, at startup.
     pub numbers: Vec<(String, i64)>,
 }
@@ -48,6 +49,7 @@ impl Default for Options {
             unread_max: UNREAD_MAX,
             notifications: None,
             redeliver: Vec::new(),
+            unix_socket: None,
             numbers: Vec::new(),
             users: UserSettings::default(),
             consumer_keys: CONSUMER_KEYS.map(str::to_owned).into(),

@@ -14,13 +14,7 @@ pub(super) mod recovering;
 mod unread;
 mod unsent;
 
-use std::{
-    io,
-    net::{SocketAddr, TcpListener},
-    rc::Rc,
-    sync::Arc,
-    time::Duration,
-};
+use std::{io, net::SocketAddr, rc::Rc, sync::Arc, time::Duration};
 
 use axum::{
     Router,
@@ -36,6 +30,7 @@ use super::{
 use crate::{
     config::HttpSettings,
     net::{
+        listeners::Listeners,
         port::{Limits, Port, Protocol, Stop},
         stream::Stream,
         tls::Tls,
@@ -74,10 +69,10 @@ struct Thread {
 }
 
 impl Http {
-    pub(super) fn serve(self, listener: TcpListener) -> io::Result<Port> {
+    pub(super) fn serve(self, listener: Listeners) -> io::Result<Port> {
         let HttpSettings { threads, connections_max, drain_deadline, .. } = self.settings;
         let serving = Arc::new(Serving(self, Arc::new(Semaphore::new(connections_max))));
-        Port::serve("http", listener, &serving, Limits { threads, connections_max, drain_deadline })
+        Port::serve_on("http", listener, &serving, Limits { threads, connections_max, drain_deadline })
     }
 }
 

@@ -28,6 +28,7 @@ use crate::{
         peer::links,
         router, ui,
     },
+    net::listeners::Listeners,
     net::{peers::Verdict, port::Port, tls::Tls},
     node::error::{Code, Error},
     service::call::Kind,
@@ -42,6 +43,16 @@ const HAND_OVER: Duration = Duration::from_millis(100);
 /// If the system refuses a thread.
 pub fn serve_recovering(
     listener: TcpListener,
+    settings: HttpSettings,
+    loading: Arc<Loading>,
+    peer_key: Option<PeerKey>,
+    tls: Option<Arc<Tls>>,
+) -> io::Result<Port> {
+    serve_recovering_on(listener.into(), settings, loading, peer_key, tls)
+}
+
+pub(crate) fn serve_recovering_on(
+    listener: Listeners,
     settings: HttpSettings,
     loading: Arc<Loading>,
     peer_key: Option<PeerKey>,

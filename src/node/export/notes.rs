@@ -14,7 +14,7 @@ const LEN_MAX: u64 = 1 << 20;
 
 impl Node {
     /// `None` if it was never written. Blocks.
-    pub(in crate::node) fn read_note(&self, name: &str) -> io::Result<Option<String>> {
+    pub(crate) fn read_note(&self, name: &str) -> io::Result<Option<String>> {
         let file = match self.vfs.open(&self.exports.dir().join(name), OpenMode::Read) {
             Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
                 return Ok(None);
@@ -27,7 +27,7 @@ impl Node {
     }
 
     /// Replaces it atomically. Blocks.
-    pub(in crate::node) fn write_note(&self, name: &str, text: &str) -> io::Result<()> {
+    pub(crate) fn write_note(&self, name: &str, text: &str) -> io::Result<()> {
         let _turn = self.deciding.lock().unwrap_or_else(PoisonError::into_inner);
         let mut file = NewFile::create(&*self.vfs, &self.exports.dir(), name, format!("{name}.tmp"))?;
         file.write_all(text.as_bytes())?;

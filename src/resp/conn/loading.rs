@@ -20,6 +20,7 @@ use crate::{
     name::REDIS_VERSION,
     net::{
         discard::finish,
+        listeners::Listeners,
         port::{Limits, Port, Protocol, Stop},
         stream::{Stream, send_all},
         tls::Tls,
@@ -49,9 +50,17 @@ pub fn serve_loading(
     settings: RespSettings,
     tls: Option<Arc<Tls>>,
 ) -> io::Result<Port> {
+    serve_loading_on(listener.into(), settings, tls)
+}
+
+pub(crate) fn serve_loading_on(
+    listener: Listeners,
+    settings: RespSettings,
+    tls: Option<Arc<Tls>>,
+) -> io::Result<Port> {
     let connections_max = settings.connections_max.min(CONNECTIONS_MAX);
     let limits = Limits { threads: 1, connections_max, drain_deadline: settings.drain_deadline };
-    Port::serve("loading", listener, &Arc::new(Loading { settings, tls }), limits)
+    Port::serve_on("loading", listener, &Arc::new(Loading { settings, tls }), limits)
 }
 
 struct Loading {

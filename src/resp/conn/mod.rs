@@ -15,5 +15,8 @@ mod transaction;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use self::serve::{serve_sentinel, serve_with};
 pub use self::{loading::serve_loading, serve::serve};
+pub(crate) use self::{
+    loading::serve_loading_on,
+    serve::{serve_sentinel, serve_with},
+};

@@ -19,6 +19,7 @@ use crate::{
     config::RespSettings,
     net::{
         budget::Budget,
+        listeners::Listeners,
         port::{Limits, Port, Protocol, Stop},
         stream::Stream,
         tls::Tls,
@@ -60,7 +61,7 @@ pub fn serve(
     settings: RespSettings,
     tls: Option<Arc<Tls>>,
 ) -> Result<Port> {
-    serve_with(listener, node, requests, (settings, Options::default()), tls)
+    serve_with(listener.into(), node, requests, (settings, Options::default()), tls)
 }
 
 /// Serves the Redis protocol like [`serve`], with further settings.
@@ -68,7 +69,7 @@ pub fn serve(
 /// # Errors
 /// `Io` if no thread can be started.
 pub(crate) fn serve_with(
-    listener: TcpListener,
+    listener: Listeners,
     node: Arc<Node>,
     requests: Arc<Budget>,
     settings: (RespSettings, Options),
@@ -83,7 +84,7 @@ pub(crate) fn serve_with(
 /// # Errors
 /// `Io` if no thread can be started.
 pub(crate) fn serve_sentinel(
-    listener: TcpListener,
+    listener: Listeners,
     node: Arc<Node>,
     requests: Arc<Budget>,
     settings: RespSettings,
@@ -101,7 +102,7 @@ pub(crate) fn serve_sentinel(
 
 fn serve_as(
     is_sentinel: bool,
-    listener: TcpListener,
+    listener: Listeners,
     node: Arc<Node>,
     requests: Arc<Budget>,
     (settings, options): (RespSettings, Options),
@@ -123,7 +124,7 @@ fn serve_as(
         });
     }
     let redis = Redis { shared, has_first: AtomicBool::new(false), tls };
-    Port::serve("resp", listener, &Arc::new(redis), limits).map_err(failed)
+    Port::serve_on("resp", listener, &Arc::new(redis), limits).map_err(failed)
 }
 
 struct Redis {

@@ -130,6 +130,12 @@ impl OwnedArgs {
         owned
     }
 
+    /// The words of a line, with the quotes of an inline command. `None` if they are unbalanced.
+    pub(crate) fn of_line(line: &[u8]) -> Option<OwnedArgs> {
+        let mut words = OwnedArgs::default();
+        split_line(line, &mut words.bytes, &mut words.ranges).map(|()| words)
+    }
+
     pub(crate) fn push(&mut self, arg: &[u8]) {
         let from = self.bytes.len();
         self.bytes.extend_from_slice(arg);

@@ -137,6 +137,10 @@ fn all(shared: &Shared) -> Vec<(&'static str, String)> {
         ("rate-limit", shared.node.rate_limit().unwrap_or(0).to_string()),
         ("replica-read-only", "yes".to_owned()),
         ("save", save_rule(&shared.node)),
+        (
+            "unixsocket",
+            shared.options.unix_socket.as_ref().map(|path| path.display().to_string()).unwrap_or_default(),
+        ),
     ];
     all.extend(shared.node.zone().map(|zone| ("availability-zone", zone.clone())));
     all.extend(shared.node.tier_stats().map(|tier| ("max-resident", tier.max_resident.to_string())));

@@ -1,0 +1,82 @@
+//! The directives of Redis and Valkey that are not applied: those without an effect here, and those that are refused.
+
+use super::directives::Directive;
+use crate::{
+    node::{DATABASES, error::Result},
+    resp::glob,
+};
+
+/// They tune what this server lacks or decides itself. None of them could make it safer or stricter.
+const WITHOUT_EFFECT: &str = "\
+    active-defrag-* active-expire-effort activedefrag activerehashing always-show-logo aof-load-corrupt-tail-max-size \
+    aof-rewrite-* aof-timestamp-enabled aof-use-rdb-preamble array-* auto-aof-rewrite-* *cpulist bind-source-addr \
+    client-output-buffer-limit client-query-buffer-limit cluster-* crash-* disable-thp dual-channel-replication-enabled \
+    dynamic-hz enable-debug-command enable-module-command enable-protected-configs events-per-io-thread \
+    extended-redis-compatibility hash-max-* hash-seed hide-user-data-from-log hll-sparse-max-bytes hz ignore-warnings \
+    io-threads-do-reads jemalloc-bg-thread key-memory-histograms latency-tracking* lazyfree-* lfu-* list-compress-depth \
+    list-max-* locale-collate log-format log-timestamp-format lookahead lua-* masterauth masteruser max-new-* \
+    maxmemory-clients maxmemory-eviction-tenacity maxmemory-samples min-*-max-lag mptcp no-appendfsync-on-rewrite \
+    oom-score-adj* prefetch-batch-max-size primaryauth primaryuser proc-title-template propagation-error-behavior \
+    proto-max-bulk-len rdb-* rdbchecksum rdbcompression repl-* replica-* sanitize-dump-payload set-max-* set-proc-title \
+    shutdown-* slave-* slot-migration-* slowlog-entry-* stop-writes-on-bgsave-error stream-* syslog-* tcp-backlog \
+    tcp-keepalive tls-auto-reload-interval tls-client-* tls-cluster tls-dh-params-file tls-prefer-server-ciphers \
+    tls-replication tls-session-* tracking-table-max-keys vset-* zset-max-*";
+
+/// Names, the value that asks for nothing, and why any other one is refused.
+const REFUSED: [(&str, &str, &str); 10] = [
+    (
+        "replicaof slaveof",
+        "no one",
+        "to take over from a Redis, run `emberkeep import --follow`; for copies, form a replica set (docs/cluster.md)",
+    ),
+    (
+        "cluster-enabled sentinel",
+        "no",
+        "replica sets and clusters are formed with --peers and --join (docs/cluster.md)",
+    ),
+    (
+        "min-replicas-to-write min-slaves-to-write",
+        "0",
+        "form a replica set, which acknowledges a write when a majority has it (docs/cluster.md)",
+    ),
+    (
+        "rename-command",
+        "",
+        "commands cannot be renamed: forbid one with an ACL rule, as in `user default on >password ~* &* +@all -flushall`",
+    ),
+    ("loadmodule", "", "this server has no modules"),
+    ("unixsocketgroup", "", "give the directory of the socket that group, with the setgid bit"),
+    ("tls-protocols", "tlsv1.2 tlsv1.3", "this server always offers TLS 1.2 and 1.3"),
+    (
+        "tls-ciphers tls-ciphersuites tls-ca-cert-dir tls-key-file-pass",
+        "",
+        "TLS takes a certificate, a key without a passphrase and a CA file, and chooses its ciphers",
+    ),
+    ("tls-auth-clients-user", "off", "a certificate does not log a user in"),
+    ("import-mode rdma-* socket-mark-id", "no", "this server lacks it"),
+];
+
+/// Succeeds if the directive may stay without an effect.
+pub(super) fn check(directive: &Directive, has_tls: bool) -> Result<()> {
+    let is_among = |patterns: &str| {
+        patterns.split(' ').any(|pattern| glob::matches(pattern.as_bytes(), directive.name.as_bytes()))
+    };
+    match REFUSED.iter().find(|(names, ..)| is_among(names)) {
+        _ if !has_tls
+            && is_among(
+                "tls-cert-file tls-key-file tls-ca-cert-* tls-auth-clients* tls-protocols tls-cipher*",
+            ) =>
+        {
+            Ok(())
+        }
+        Some((_, neutral, _)) if directive.words.join(&b' ').eq_ignore_ascii_case(neutral.as_bytes()) => {
+            Ok(())
+        }
+        Some((.., why)) => Err(directive.refuse(why)),
+        None if directive.name == "databases" && directive.number::<u16>()? > DATABASES => {
+            Err(directive.refuse(format_args!("this server has {DATABASES} databases")))
+        }
+        None if is_among(WITHOUT_EFFECT) || is_among("databases tls-ca-cert-file appendfsync") => Ok(()),
+        None => Err(directive.refuse("there is no such directive")),
+    }
+}

@@ -1,0 +1,267 @@
+//! Turns directives into settings. Where `serve` has a flag for one, that flag checks its value.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ffi::OsString,
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, ToSocketAddrs},
+    num::NonZeroU32,
+    path::PathBuf,
+};
+
+use super::{
+    directives::{Directive, Directives},
+    known,
+};
+use crate::{
+    cli::{
+        settings::{Bind, MoreSettings, RedisFiles, RedisServer},
+        sources,
+    },
+    config::{ServerSettings, units::parse_redis_bytes},
+    name::PRODUCT,
+    node::{
+        error::{Error, Result},
+        users::hex_hash,
+    },
+    resp::{Number, UserSettings, define_user},
+};
+
+/// The prefix of the directives that are flags of `serve`.
+const OWN: &str = "emberkeep-";
+
+/// The settings for a command line of `serve`, with those of the environment.
+pub(in crate::cli) type SettingsOf = fn(Vec<OsString>) -> Result<(ServerSettings, MoreSettings)>;
+
+pub(super) struct Translated {
+    pub settings: ServerSettings,
+    pub more: MoreSettings,
+    pub without_effect: BTreeSet<String>,
+    pub logfile: Option<PathBuf>,
+    pub detaches: bool,
+}
+
+pub(super) fn translate(directives: &Directives, settings_of: SettingsOf) -> Result<Translated> {
+    let port = |name, default| {
+        Ok::<_, Error>(Some(directives.number(name)?.unwrap_or(default)).filter(|port: &u16| *port > 0))
+    };
+    let (plain_port, tls_port, http_port) =
+        (port("port", 6379)?, port("tls-port", 0)?, port("http-port", 0)?);
+    if plain_port.or(tls_port).is_none() && directives.text("unixsocket")?.is_none() {
+        return Err(Error::invalid(
+            "port is 0, and there is no tls-port and no unixsocket: the server would listen nowhere",
+        ));
+    }
+    let mut flags = Flags { directives, arguments: BTreeMap::new() };
+    flags.put("bind", "127.0.0.1");
+    flags.put("port", http_port.unwrap_or(0));
+    flags.put("resp-port", tls_port.or(plain_port).map_or("off".to_owned(), |port| port.to_string()));
+    if tls_port.is_some() {
+        flags.tls()?;
+    }
+    flags.durability()?;
+    flags.others()?;
+    let (mut settings, mut more) = settings_of(
+        [PRODUCT.to_owned()].into_iter().chain(flags.arguments.into_values()).map(OsString::from).collect(),
+    )?;
+    let peers = &settings.peers;
+    if http_port.is_none()
+        && (!peers.members.is_empty() || peers.join.is_some() || peers.replica_of.is_some())
+    {
+        return Err(Error::invalid("nodes talk to each other over HTTP: add http-port"));
+    }
+    if let (Some(resp), Some(max)) = (&mut settings.resp, directives.number::<NonZeroU32>("maxclients")?) {
+        resp.connections_max = max.get() as usize;
+    }
+    for directive in directives.every(|name| Number::named(name.as_bytes()).is_some()) {
+        let value = Number::named(directive.name.as_bytes()).expect("it was found").parse(directive.word()?);
+        more.resp.numbers.push((directive.name.clone(), value.map_err(|why| directive.refuse(why))?));
+    }
+    add_users(directives, &mut more.resp.users)?;
+    (more.binds, more.is_protected) = (binds(directives)?, directives.is_yes("protected-mode", true)?);
+    more.has_eviction = directives.last("maxmemory-policy").is_some();
+    more.redis_server = Some(RedisServer {
+        has_http: http_port.is_some(),
+        plain_port: tls_port.and(plain_port),
+        pidfile: directives.path("pidfile")?,
+        files: files(directives)?,
+    });
+    let supervisor = directives
+        .last("supervised")
+        .map_or(Ok("no"), |directive| directive.choice(&["no", "auto", "systemd"]))?;
+    let is_supervised = supervisor != "no" && std::env::var_os("NOTIFY_SOCKET").is_some();
+    let (logfile, detaches) =
+        (directives.path("logfile")?, directives.is_yes("daemonize", false)? && !is_supervised);
+    let unused = directives
+        .unused()
+        .map(|directive| known::check(directive, tls_port.is_some()).map(|()| directive.name.clone()));
+    Ok(Translated { settings, more, without_effect: unused.collect::<Result<_>>()?, logfile, detaches })
+}
+
+/// The command line of `serve`.
+struct Flags<'d> {
+    directives: &'d Directives,
+    /// By the name of the flag.
+    arguments: BTreeMap<String, String>,
+}
+
+impl Flags<'_> {
+    fn put(&mut self, flag: &str, value: impl std::fmt::Display) {
+        self.arguments.insert(flag.to_owned(), format!("--{flag}={value}"));
+    }
+
+    /// Sets a flag if there is such a directive.
+    fn map(&mut self, name: &str, flag: &str, value: impl Fn(&Directive) -> Result<String>) -> Result<()> {
+        if let Some(directive) = self.directives.last(name).filter(|directive| directive.words != [b""]) {
+            let argument =
+                sources::check_named(flag, &value(directive)?).map_err(|why| directive.refuse(why))?;
+            self.arguments.extend(argument.map(|argument| (flag.to_owned(), argument)));
+        }
+        Ok(())
+    }
+
+    fn copy(&mut self, name: &str, flag: &str) -> Result<()> {
+        self.map(name, flag, |directive| directive.text().map(str::to_owned))
+    }
+
+    fn path(&mut self, name: &str, flag: &str) -> Result<bool> {
+        Ok(self.directives.path(name)?.map(|path| self.put(flag, path.display())).is_some())
+    }
+
+    fn tls(&mut self) -> Result<()> {
+        let port = self.directives.last("tls-port").expect("it is set");
+        let missing = |what| Err(port.refuse(what));
+        let clients = self
+            .directives
+            .last("tls-auth-clients")
+            .map_or(Ok("yes"), |directive| directive.choice(&["yes", "no", "optional"]))?;
+        if !self.path("tls-cert-file", "tls-cert")? || !self.path("tls-key-file", "tls-key")? {
+            return missing("it needs tls-cert-file and tls-key-file");
+        }
+        if clients == "yes" && !self.path("tls-ca-cert-file", "tls-client-ca")? {
+            return missing("it needs tls-ca-cert-file, or tls-auth-clients no");
+        }
+        Ok(())
+    }
+
+    fn durability(&mut self) -> Result<()> {
+        let directives = self.directives;
+        if let Some(directive) = directives.last("dir").filter(|_| !directives.dir.is_dir()) {
+            return Err(directive.refuse(format_args!("{} is not a directory", directives.dir.display())));
+        }
+        self.put("data-dir", directives.dir.join(PRODUCT).display());
+        // The log has every write, so only the longest interval of snapshots matters.
+        let (rules, mut seconds) = (directives.every(|name| name == "save"), None);
+        for rule in &rules {
+            let numbers: Option<Vec<u32>> =
+                rule.words.iter().map(|word| str::from_utf8(word).ok()?.parse().ok()).collect();
+            let numbers = numbers
+                .filter(|numbers| numbers.len() % 2 == 0)
+                .ok_or_else(|| rule.refuse("it takes pairs of seconds and changes, or \"\""))?;
+            seconds = numbers.into_iter().step_by(2).max().map(|own| own.max(seconds.unwrap_or(1)));
+        }
+        if !directives.is_yes("appendonly", false)? && !rules.is_empty() && seconds.is_none() {
+            self.arguments.insert("memory-only".to_owned(), "--memory-only".to_owned());
+            return Ok(());
+        }
+        if !rules.is_empty() {
+            self.put(
+                "checkpoint-interval",
+                seconds.map_or("none".to_owned(), |seconds| format!("{seconds}s")),
+            );
+        }
+        self.map("appendfsync", "fsync", |directive| {
+            directive.choice(&["always", "everysec", "no"]).map(str::to_owned)
+        })
+    }
+
+    fn others(&mut self) -> Result<()> {
+        self.put("max-memory", "none");
+        self.put("eviction", "noeviction");
+        self.put("log-format", "text");
+        self.map("maxmemory", "max-memory", |directive| match parse_redis_bytes(directive.text()?) {
+            Some(0) => Ok("none".to_owned()),
+            Some(bytes @ 65_536..) => Ok(format!("{bytes}B")),
+            _ => Err(directive.refuse("it takes 0, or a size from 64kb, such as 256mb")),
+        })?;
+        self.map("maxmemory-policy", "eviction", |directive| directive.text().map(str::to_ascii_lowercase))?;
+        self.map("loglevel", "log-level", |directive| {
+            Ok(match directive.choice(&["debug", "verbose", "notice", "warning", "nothing"])? {
+                "debug" => "debug",
+                "warning" => "warn",
+                "nothing" => "off",
+                _ => "info",
+            }
+            .to_owned())
+        })?;
+        self.path("unixsocket", "unixsocket")?;
+        self.copy("unixsocketperm", "unixsocketperm")?;
+        self.copy("io-threads", "resp-threads")?;
+        self.copy("notify-keyspace-events", "notify-keyspace-events")?;
+        self.copy("availability-zone", "zone")?;
+        for directive in self.directives.every(|name| name.starts_with(OWN)) {
+            match &directive.name[OWN.len()..] {
+                "bind" | "port" | "resp-port" => return Err(directive.refuse("use bind, port and http-port")),
+                flag => self.copy(&directive.name, flag)?,
+            }
+        }
+        Ok(())
+    }
+}
+
+fn add_users(directives: &Directives, users: &mut UserSettings) -> Result<()> {
+    let channels = directives
+        .last("acl-pubsub-default")
+        .map(|directive| directive.choice(&["allchannels", "resetchannels"]));
+    users.has_channels = channels.transpose()? == Some("allchannels");
+    let password = directives
+        .last("requirepass")
+        .map(Directive::word)
+        .transpose()?
+        .filter(|password| !password.is_empty());
+    users.password_hash = password.map(hex_hash).or(users.password_hash.take());
+    users.file = directives.path("aclfile")?.or(users.file.take());
+    for directive in directives.every(|name| name == "user") {
+        let words = Vec::from_iter(directive.words.iter().map(Vec::as_slice));
+        define_user(&mut users.inline, &words, users.has_channels).map_err(|why| directive.refuse(why))?;
+    }
+    users.read().map(drop)
+}
+
+fn binds(directives: &Directives) -> Result<Vec<Bind>> {
+    let [any_v4, any_v6]: [IpAddr; 2] = [Ipv4Addr::UNSPECIFIED.into(), Ipv6Addr::UNSPECIFIED.into()];
+    let Some(directive) = directives.last("bind") else {
+        return Ok(vec![
+            Bind { address: any_v4, is_optional: false },
+            Bind { address: any_v6, is_optional: true },
+        ]);
+    };
+    let mut binds = Vec::new();
+    for word in directive.words.iter().map(|word| String::from_utf8_lossy(word)) {
+        let address = match word.strip_prefix('-').unwrap_or(&word) {
+            "*" => Some(any_v4),
+            "::*" => Some(any_v6),
+            // IPv4 comes first.
+            host => (host, 0).to_socket_addrs().ok().and_then(|all| all.map(|address| address.ip()).min()),
+        };
+        let address = address.ok_or_else(|| directive.refuse(format_args!("{word:?} is no address")))?;
+        binds.push(Bind { address, is_optional: word.starts_with('-') });
+    }
+    if binds.is_empty() {
+        Err(directive.refuse("it needs an address; port 0 turns TCP off"))
+    } else {
+        Ok(Bind::ordered(binds))
+    }
+}
+
+fn files(directives: &Directives) -> Result<RedisFiles> {
+    let (dir, aof) = (&directives.dir, directives.text("appendfilename")?.unwrap_or("appendonly.aof"));
+    Ok(RedisFiles {
+        dump: dir.join(directives.text("dbfilename")?.unwrap_or("dump.rdb")),
+        manifest: dir
+            .join(directives.text("appenddirname")?.unwrap_or("appendonlydir"))
+            .join(format!("{aof}.manifest")),
+        old_aof: dir.join(aof),
+        has_aof: directives.is_yes("appendonly", false)?,
+        allows_cut: directives.is_yes("aof-load-truncated", true)?,
+    })
+}
