@@ -60,7 +60,7 @@ async function lookOnce() {
   showNodes(facts);
   showScope(facts);
   showHistory(history, stats.entries.max_bytes);
-  showSizing(stats.prediction, stats.entries.max_bytes, set?.autoscale);
+  showSizing(stats.prediction, stats.entries, set?.autoscale);
   showHot(hot);
   showSlow(slow);
   showTier(stats.tier);

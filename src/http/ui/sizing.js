@@ -7,10 +7,10 @@ import { bytes, percent } from './units.js';
 
 /**
  * @param {{curve: Point[], problem?: string}} prediction
- * @param {number | null} limit The memory that entries may take, in bytes.
+ * @param {{max_bytes: number | null, max_items: number | null}} limits The prediction scales both.
  * @param {{reason: string, automatic: boolean} | null | undefined} advice
  */
-export function showSizing({ curve, problem }, limit, advice) {
+export function showSizing({ curve, problem }, { max_bytes: limit, max_items: items }, advice) {
   sayOrHide(at('curve-none'), problem);
   sayOrHide(at('advice'), advice && `${advice.automatic ? 'Autoscaling' : 'Advice'}: ${advice.reason}`);
   at('curve')?.toggleAttribute('hidden', !curve.length);
@@ -19,5 +19,6 @@ export function showSizing({ curve, problem }, limit, advice) {
   at('curve-line')?.setAttribute('d', places.map((place, column) => `${column ? 'L' : 'M'}${place}`).join(''));
   at('curve-points')?.setAttribute('d', places.map(place => `M${place}h0`).join(''));
   const sizes = limit === null ? [] : [curve.map(({ memory_factor: factor }) => bytes(factor * limit))];
-  fill(at('curve-values'), [...sizes, curve.map(({ hit_ratio: ratio }) => percent(ratio))]);
+  const counts = items === null ? [] : [curve.map(({ memory_factor: factor }) => `${Math.floor(factor * items)} keys`)];
+  fill(at('curve-values'), [...sizes, ...counts, curve.map(({ hit_ratio: ratio }) => percent(ratio))]);
 }

@@ -376,7 +376,11 @@ impl Node {
         let Some(placement) = self.placement() else { return vec![] };
         let is_silent = |node: &Advertised| self.is_avoided(node);
         let others = placement.map.sets.iter().filter(|(number, _)| **number != placement.own);
-        others.filter(|(_, set)| set.nodes.iter().all(is_silent)).map(|(number, _)| *number).collect()
+        // On a congested link the first gossip to a new set may be late, although the set answers the survey.
+        let answers = self.survey.answers();
+        let unheard =
+            others.filter(|(number, _)| answers.get(&Some(**number)).is_none_or(|state| state.is_silent));
+        unheard.filter(|(_, set)| set.nodes.iter().all(is_silent)).map(|(number, _)| *number).collect()
     }
 
     /// For [`health`](Node::health). `None`: the node is in no cluster.
