@@ -3,7 +3,9 @@
 //! The directories contain the addresses of their nodes, so the nodes run on their original ports. Each fixture has ports of its
 //! own. They are locked and reserved before any node starts.
 
-use std::{collections::BTreeMap, fs, net::TcpListener, path::Path, time::UNIX_EPOCH};
+use std::{
+    collections::BTreeMap, fs, net::TcpListener, os::unix::fs::MetadataExt, path::Path, time::UNIX_EPOCH,
+};
 
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use flate2::read::GzDecoder;
@@ -86,6 +88,7 @@ impl Fixture {
         // An upgraded node has its original files. Files that were modified before their creation would look like a clone.
         archive.set_preserve_mtime(false);
         archive.unpack(dir).unwrap();
+        nodes.iter().for_each(|node| claim_origin(&dir.join(&node.name).join("ORIGIN")));
         // Releases with collections describe their long entries here.
         if let Ok(long) = fs::read(dir.join("entries.json")) {
             entries.extend(serde_json::from_slice::<Vec<Entry>>(&long).unwrap());
@@ -95,6 +98,14 @@ impl Fixture {
             Fixture { nodes: vec![], entries, api_keys, replies, clock_behind_ms, place, _lock: None };
         (fixture, lock_port, nodes)
     }
+}
+
+/// Makes an unpacked `ORIGIN` name its own file, as it does on the node that wrote it.
+fn claim_origin(path: &Path) {
+    let Ok(file) = fs::metadata(path) else { return };
+    let mut stamp: serde_json::Value = serde_json::from_slice(&fs::read(path).unwrap()).unwrap();
+    stamp["file"] = serde_json::json!({ "inode": file.ino(), "created": file.created().ok() });
+    fs::write(path, stamp.to_string()).unwrap();
 }
 
 impl Entry {
