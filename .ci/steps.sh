@@ -230,6 +230,18 @@ step_foreign() {
   PATH=$tools/redis8/bin:$PATH some_tests "${server_tests[@]}" topologies::foreign -- --ignored
 }
 
+# Users, the start as redis-server and the switch under load, with real servers of Redis 7 and 8 and Valkey 9.
+step_switch() {
+  need_namespaces "the switch from Redis"
+  command -v micromamba >/dev/null || skip "Redis 8 and Valkey 9 need micromamba"
+  prepare switch
+  .ci/clients/run --install
+  (conda_tools redis8 && conda_tools valkey9)
+  EMBERKEEP=$server TOOLS=$tools CLIENTS=$CARGO_TARGET_DIR/clients \
+    "${isolated[@]}" bash -euc 'ip link set lo up; ip address add 192.0.2.1 dev lo; "$@"; exit' switch \
+    "$CARGO_TARGET_DIR/clients/venv/bin/python" -B -m pytest -p no:cacheprovider --tb=short .ci/switch
+}
+
 # The commands of the pages on backups, clusters and production.
 step_manual() {
   prepare manual

@@ -25,6 +25,7 @@ declare -A packages_of=(
   [readme]='curl:curl'
   [s3]='curl:curl ip:iproute2'
   [scripts]='shellcheck:shellcheck python3-venv'
+  [switch]='ip:iproute2 redis-server'
   [syscalls]='strace:strace'
   [tls]='curl:curl openssl:openssl redis-cli:redis-tools python3-redis'
   [trace]='curl:curl zstd:zstd'

@@ -5,6 +5,7 @@ mod keys;
 mod scripts;
 mod settings;
 mod tls;
+pub mod users;
 
 use std::{
     net::SocketAddr,

@@ -50,7 +50,7 @@ fn a_script_and_a_function_reach_only_what_their_caller_may() {
     );
     assert_eq!(shop.say("FCALL swap 0 mine").to_string(), "nil");
 
-    assert_eq!(admin.say("ACL USERS").to_string(), "[\"operator\", \"shop\", \"board\"]");
+    assert_eq!(admin.say("ACL USERS").to_string(), "[\"operator\", \"shop\", \"board\", \"default\"]");
     assert_eq!(
         shop.say("ACL LIST").to_string(),
         "[\"user shop on sanitize-payload ~shop:* &shop:* db=0 +@all -@admin\"]"

@@ -26,6 +26,7 @@ pub mod sets;
 mod settings;
 mod status;
 mod time;
+mod users;
 mod verdict;
 mod version;
 mod warmth;

@@ -137,11 +137,15 @@ fn redis_commands_and_subcommands_remain() {
     });
     check("redis", &["NONESUCH", "CLIENT NONESUCH"], |words| {
         let (question, name) = match words {
-            [command, subcommand] => ([*command, "HELP"], Value::Simple((*subcommand).into())),
-            _ => (["COMMAND", "LIST"], Value::Bulk(words[0].to_lowercase().into())),
+            [command, subcommand] => ([*command, "HELP"], subcommand.to_string()),
+            _ => (["COMMAND", "LIST"], words[0].to_lowercase()),
         };
         let connection = if words[0] == "SENTINEL" { &mut to_member } else { &mut to_single };
-        matches!(connection.command(&question).unwrap(), Value::Array(names) if names.contains(&name))
+        let Value::Array(lines) = connection.command(&question).unwrap() else { return false };
+        lines.iter().any(|line| match line {
+            Value::Simple(usage) => usage.split(' ').next() == Some(&name),
+            other => *other == Value::Bulk(name.clone().into()),
+        })
     });
 }
 

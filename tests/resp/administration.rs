@@ -21,7 +21,7 @@ fn the_filters_of_list_and_kill_select_clients() {
     check(
         &mut client,
         &[
-            ("CLIENT KILL USER nobody", ":0"),
+            ("CLIENT KILL USER nobody", "-ERR No such user 'nobody'"),
             ("CLIENT KILL MAXAGE 1000", ":0"),
             ("CLIENT KILL TYPE normal", ":1"),
         ],
@@ -136,6 +136,7 @@ fn every_command_with_movable_keys_finds_them() {
         ("sort sort_ro", "a BY STORE STORE c STORE b"),
         ("georadius", "a 0 0 1 km STOREDIST b"),
         ("georadiusbymember", "a STORE 1 km STORE b"),
+        ("migrate", r#"host 1 "" 0 5 KEYS a b"#),
         ("xread", "COUNT 1 STREAMS a b 0 0"),
         ("xreadgroup", "GROUP STREAMS c STREAMS a b > >"),
     ];

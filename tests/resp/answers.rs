@@ -259,8 +259,8 @@ fn a_value_that_was_dumped_is_restored() {
 fn what_is_not_here_says_so_and_why_and_the_connection_goes_on() {
     answers(&[
         (
-            "MODULE LIST",
-            "-ERR unknown command 'MODULE': it has no counterpart in this server, which has no modules (see /docs/redis on the HTTP port)",
+            "PSYNC ? -1",
+            "-ERR unknown command 'PSYNC': this server does not replicate as Redis does: `emberkeep export FILE.rdb` writes a dump file (see /docs/redis on the HTTP port)",
         ),
         ("NOPE", "-ERR unknown command 'NOPE', with args beginning with: "),
         ("NOPE a b", "-ERR unknown command 'NOPE', with args beginning with: 'a' 'b' "),
@@ -290,10 +290,10 @@ fn the_server_tells_about_itself() {
         ("CONFIG GET maxmemory-policy save", "[\"maxmemory-policy\", …"),
         ("CONFIG SET port 1", "-ERR CONFIG SET failed (possibly related to argument 'port')…"),
         // The current value.
-        ("CONFIG SET timeout 0", "+OK"),
+        ("CONFIG SET databases 16", "+OK"),
         (
-            "CONFIG SET timeout 300",
-            "-ERR CONFIG SET failed (possibly related to argument 'timeout') - it cannot…",
+            "CONFIG SET databases 300",
+            "-ERR CONFIG SET failed (possibly related to argument 'databases') - it cannot…",
         ),
         ("CONFIG SET nothing 1", "-ERR Unknown option or number of arguments for CONFIG SET - 'nothing'"),
         ("CONFIG SET maxmemory-policy allkeys-lru", "+OK"),

@@ -9,7 +9,7 @@ use crate::{
 /// They tune what this server lacks or decides itself. None of them could make it safer or stricter.
 const WITHOUT_EFFECT: &str = "\
     active-defrag-* active-expire-effort activedefrag activerehashing always-show-logo aof-load-corrupt-tail-max-size \
-    aof-rewrite-* aof-timestamp-enabled aof-use-rdb-preamble array-* auto-aof-rewrite-* *cpulist bind-source-addr \
+    aof-disable-auto-gc aof-rewrite-* aof-timestamp-enabled aof-use-rdb-preamble array-* auto-aof-rewrite-* *cpulist bind-source-addr \
     client-output-buffer-limit client-query-buffer-limit cluster-* crash-* disable-thp dual-channel-replication-enabled \
     dynamic-hz enable-debug-command enable-module-command enable-protected-configs events-per-io-thread \
     extended-redis-compatibility hash-max-* hash-seed hide-user-data-from-log hll-sparse-max-bytes hz ignore-warnings \
@@ -17,13 +17,13 @@ const WITHOUT_EFFECT: &str = "\
     list-max-* locale-collate log-format log-timestamp-format lookahead lua-* masterauth masteruser max-new-* \
     maxmemory-clients maxmemory-eviction-tenacity maxmemory-samples min-*-max-lag mptcp no-appendfsync-on-rewrite \
     oom-score-adj* prefetch-batch-max-size primaryauth primaryuser proc-title-template propagation-error-behavior \
-    proto-max-bulk-len rdb-* rdbchecksum rdbcompression repl-* replica-* sanitize-dump-payload set-max-* set-proc-title \
+    proto-max-bulk-len rdb-* rdbchecksum rdbcompression rdma-* repl-* replica-* sanitize-dump-payload set-max-* set-proc-title \
     shutdown-* slave-* slot-migration-* slowlog-entry-* stop-writes-on-bgsave-error stream-* syslog-* tcp-backlog \
     tcp-keepalive tls-auto-reload-interval tls-client-* tls-cluster tls-dh-params-file tls-prefer-server-ciphers \
     tls-replication tls-session-* tracking-table-max-keys vset-* zset-max-*";
 
 /// Names, the value that asks for nothing, and why any other one is refused.
-const REFUSED: [(&str, &str, &str); 10] = [
+const REFUSED: [(&str, &str, &str); 11] = [
     (
         "replicaof slaveof",
         "no one",
@@ -53,7 +53,8 @@ const REFUSED: [(&str, &str, &str); 10] = [
         "TLS takes a certificate, a key without a passphrase and a CA file, and chooses its ciphers",
     ),
     ("tls-auth-clients-user", "off", "a certificate does not log a user in"),
-    ("import-mode rdma-* socket-mark-id", "no", "this server lacks it"),
+    ("import-mode", "no", "`emberkeep import --follow` begins import mode"),
+    ("rdma-port socket-mark-id", "0", "this server lacks it"),
 ];
 
 /// Succeeds if the directive may stay without an effect.

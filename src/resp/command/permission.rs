@@ -194,7 +194,9 @@ impl<'a> Request<'a> {
             "move" => named(2)?,
             "copy" => (3..args.len()).filter(|at| is(&args[*at], "DB")).try_for_each(|at| named(at + 1))?,
             "cluster" if is(&args[1], "GETKEYSINSLOT") || is(&args[1], "COUNTKEYSINSLOT") => {}
+            _ if categories.intersects(Categories::READ | Categories::WRITE) => {}
             _ if command.has(Flag::NoData)
+                || self.subcommand().is_some() && !categories.contains(Categories::KEYSPACE)
                 || command.group == "pubsub"
                 || categories.contains(Categories::ADMIN) =>
             {

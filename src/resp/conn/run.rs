@@ -4,7 +4,7 @@
 //! Nothing here blocks. The writes that a reply depends on are added to the barrier of the [`Outbox`]. A partial reply is
 //! removed before a retry.
 
-use std::sync::atomic::Ordering;
+use std::{sync::atomic::Ordering, time::Duration};
 
 use super::{outbox::Outbox, transaction};
 use crate::{
@@ -136,10 +136,7 @@ fn run(control: &mut Control<'_>, command: &'static Command, args: Args<'_>, rep
         ));
     }
     let mut is_short = false;
-    let wait = |waits| {
-        shared.counters.by_command.add_untimed(command.number);
-        Next::Wait(waits)
-    };
+
     let done = match command.run {
         _ if control.session.queue.is_some() && !transaction::runs_at_once(command) => {
             transaction::queue(control, args, reply)
@@ -170,8 +167,8 @@ fn run(control: &mut Control<'_>, command: &'static Command, args: Args<'_>, rep
         }
         Run::Server(on_server) => on_server(control, args, reply),
         Run::Transaction(step) => transaction::run(control, step, args, reply),
-        Run::Waits(waits) => return wait(waits),
-        Run::Acl => return wait(acl),
+        Run::Waits(waits) => return wait(control, command, args, waits),
+        Run::Acl => return wait(control, command, args, acl),
         Run::Listing => listing::command(args, reply),
     };
     if matches!(&done, Err(fail) if !fail.is_retried()) {
@@ -182,6 +179,13 @@ fn run(control: &mut Control<'_>, command: &'static Command, args: Args<'_>, rep
         time(control, command, args, reply.len().saturating_sub(begin), is_short);
     }
     next
+}
+
+/// A wait is not timed, so only a slow log that takes every command has this one.
+fn wait(control: &Control<'_>, command: &'static Command, args: Args<'_>, waits: Waits) -> Next {
+    control.shared.counters.by_command.add_untimed(command.number);
+    log_if_slow(control, command, args, Duration::ZERO);
+    Next::Wait(waits)
 }
 
 /// Holds a write back if a blocked client is about to get elements of its keys. That client goes first, even in the middle of a pipeline.
@@ -349,6 +353,12 @@ fn time(
         let event = if command.has(Flag::Fast) { "fast-command" } else { "command" };
         shared.latency.note(event, took, shared.node.now());
     }
+    log_if_slow(control, command, args, took);
+}
+
+fn log_if_slow(control: &Control<'_>, command: &'static Command, args: Args<'_>, took: Duration) {
+    let Control { shared, session, .. } = control;
+    let slow_log = &shared.node.traffic().slow_log;
     if slow_log.is_slow(took) && !command.has(Flag::SkipSlowlog) {
         let name = session.client.about().name.clone();
         let at_secs = shared.node.now().0 / 1000;

@@ -47,6 +47,8 @@ impl Link {
         if let Reply::Error(text) = connection.call(&[b"REPLCONF", b"capa", b"eof", b"capa", b"psync2"])? {
             return Err(refusal(&connection, &text));
         }
+        // Valkey gives an older replica no dump that has fields with a TTL. Redis refuses the option.
+        connection.call(&[b"REPLCONF", b"version", b"9.0.0"])?;
         let (history, next) =
             after.map_or(("?", "-1".to_owned()), |(history, offset)| (history, (offset + 1).to_string()));
         connection.stage(&[b"PSYNC", history.as_bytes(), next.as_bytes()]);

@@ -1,0 +1,106 @@
+"""The start as redis-server. These tests have a network of their own, with the second address 192.0.2.1."""
+
+import shutil
+import socket
+import sys
+from pathlib import Path
+
+import pytest
+from conftest import EMBERKEEP, PRODUCTS, TOOLS, Client, until
+from redis import Redis
+from test_follow import fill
+
+OUTSIDE = "192.0.2.1"
+
+
+def start(site, arguments):
+    port = site.port()
+    return site.run(f"emberkeep redis-server {arguments} --port {port}", port)
+
+
+def test_pytest_redis_starts_it_through_a_link(site):
+    (site.path / "redis-server").symlink_to(EMBERKEEP)
+    (site.path / "test_it.py").write_text("def test_it(redisdb):\n    assert (redisdb.incr('n'), redisdb.info()['server_name']) == (1, 'emberkeep')\n")
+    site.run(f"{sys.executable} -m pytest --redis-exec {site.path}/redis-server test_it.py").ends(0, "1 passed")
+
+
+@pytest.mark.parametrize("stock", [Path("/etc/redis/redis.conf"), TOOLS / "redis8/etc/redis.conf"])
+def test_a_stock_file_starts_a_daemon(site, stock):
+    server = start(site, f"{stock} --dir {site.path} --daemonize yes --logfile log --pidfile pid").ends(0)
+    client = server.client()
+    assert f"process_id:{int((site.path / 'pid').read_text())}" in client("INFO")
+    assert [client("CONFIG GET", name)[1] for name in ["maxmemory", "maxmemory-policy", "appendonly"]] == ["0", "noeviction", "yes"]
+    with pytest.raises(ConnectionResetError):
+        client("SHUTDOWN")
+    until(lambda: not (site.path / "pid").exists())
+    log = (site.path / "log").read_text()
+    assert "Ready to accept connections" in log and log.count("client-output-buffer-limit") == 1 and "listening on" not in log
+
+
+@pytest.mark.parametrize("product", PRODUCTS)
+def test_every_directive_of_a_product_is_known(site, product):
+    words = site.redis(product).client()("CONFIG GET *")
+    lines = [f'{name} "{value}"\n' for name, value in zip(words[::2], words[1::2]) if value]
+    (site.path / "all.conf").write_text("".join(lines))
+    start(site, "all.conf").says("Ready to accept connections")
+
+
+def test_a_file_is_read_as_redis_reads_it_and_a_removed_password_stops_working(site):
+    (site.path / "conf.d").mkdir()
+    (secrets := site.path / "conf.d/a.conf").write_text('RequirePass "a b\\x21#"\nuser shop on >pw ~* +get\n')
+    (site.path / "r.conf").write_text("# it's a comment\r\n\tMAXMEMORY 1GB\r\ninclude conf.d/*.conf\r\nunixsocket 'r.sock'\r\nunixsocketperm 600")
+    server = start(site, "r.conf --maxmemory 256mb --timeout 99").says("Ready")
+    local = Redis(unix_socket_path=str(site.path / "r.sock"), password="a b!#")
+    assert local.set("k", "v") and local.config_get("maxmemory", "timeout") == {"maxmemory": "268435456", "timeout": "99"}
+    assert (site.path / "r.sock").stat().st_mode & 0o777 == 0o600
+    assert Client(server.port, OUTSIDE)("AUTH shop pw; GET k") == "v"
+    secrets.unlink()
+    client = server.kill().start().client()
+    assert client("GET k") == "v" and "WRONGPASS" in client("AUTH shop pw")
+    assert Client(server.port, OUTSIDE).read().startswith("-DENIED")
+    assert client("CONFIG SET protected-mode no") == "OK" and Client(server.port, OUTSIDE)("GET k") == "v"
+
+
+@pytest.mark.parametrize("line", [
+    'rename-command FLUSHALL ""', "min-replicas-to-write 1", "replicaof localhost 1", "requirepas s3cret", "requirepass s3cret more", "databases 17",
+    'requirepass "s3cret', "user a on >s3cret +nonsense", "appendonly maybe", "maxmemory 1x", "include r.conf", "include absent", "tls-port 1",
+])
+def test_a_directive_is_refused_with_its_line(site, line):
+    (site.path / "r.conf").write_text(f"hz 10\n{line}\n")
+    assert "s3cret" not in start(site, "r.conf").ends(2, "r.conf:2").output()
+
+
+def test_our_own_command_line_has_several_addresses_and_a_socket(site):
+    server = site.emberkeep(f"--bind 127.0.0.1,{OUTSIDE} --unixsocket r.sock --requirepass pw", http := site.port())
+    assert server.client()("AUTH pw; INCR n") == 1 and Client(server.port, OUTSIDE)("AUTH pw; INCR n") == 2
+    site.emberkeep("--unixsocket r.sock").ends(3, "r.sock")
+    assert Redis(unix_socket_path=str(site.path / "r.sock"), password="pw").incr("n") == 3
+    socket.create_connection((OUTSIDE, http)).close()
+    site.emberkeep(f"--bind 127.0.0.1,{OUTSIDE}").ends(2, "--insecure-no-auth")
+
+
+@pytest.mark.parametrize("product, flags", [
+    ("redis7", "--appendonly yes --aof-use-rdb-preamble no"), ("redis8", "--appendonly yes --aof-timestamp-enabled yes"),
+    ("valkey", "--appendonly yes"), ("valkey", "--appendonly no"),
+])
+def test_the_first_start_loads_all_or_nothing_and_changes_no_file(site, product, flags):
+    old = site.redis(product, flags)
+    source, has_aof = old.client(), "only yes" in flags
+    fill(source, product, "early")
+    source("BGREWRITEAOF" if has_aof else "PING")
+    until(lambda: "aof_rewrite_in_progress:0" in source("INFO"))
+    fill(source, product, "late")
+    source("PING" if has_aof else "SAVE")
+    place = shutil.copytree(site.path / str(old.port), site.path / "copy")
+    last = next(place.rglob("*.incr.aof" if has_aof else "dump.rdb"))
+    whole = last.read_bytes()
+    last.write_bytes(whole[:-1] + bytes([whole[-1] ^ 1]))
+    server = start(site, f"--dir copy {flags}").ends(6, "nothing was loaded")
+    last.write_bytes(whole + b"*1\r\n$5\r\nMULTI\r\n*2\r\n$4\r\nINCR\r\n$1\r\nn\r\n*1\r\n$4\r\nEX" * has_aof)
+    files = {file: file.read_bytes() for file in place.rglob("*") if file.is_file() and "emberkeep" not in file.relative_to(place).parts}
+    client = server.start().client()
+    old.kill().start().client()  # An AOF of commands has no pending entries that were trimmed.
+    site.tool(old, server, "--verify").ends(0, "none differs")
+    client.ok("FLUSHALL")
+    assert server.kill().start().client()("DBSIZE") == 0
+    assert all(file.read_bytes() == content for file, content in files.items())

@@ -1,0 +1,42 @@
+//! Users in a replica set and in a cluster.
+
+use super::Set;
+use crate::{
+    access::users::expect,
+    support::{
+        client::{Connection, connect},
+        wait::eventually,
+    },
+};
+
+fn redis(set: &Set, node: usize) -> Connection {
+    connect(([127, 0, 0, 1], set.ports[node].1).into()).unwrap()
+}
+
+fn logs_in(set: &Set, user: &str) -> bool {
+    set.running()
+        .all(|node| redis(set, node).command(&["AUTH", user, "pw"]).unwrap().to_string().contains("OK"))
+}
+
+#[test]
+fn any_node_changes_the_users_of_all_sets_and_they_survive_a_failover() {
+    let mut first = Set::start();
+    let follower = (first.primary() + 1) % 3;
+    expect(
+        &mut redis(&first, follower),
+        "CONFIG SET requirepass pw => --peer-key-file\nACL SETUSER early on >pw => OK\nAUTH early pw => OK",
+    );
+    let second = first.join(&[]);
+    assert!(logs_in(&second, "early"));
+    std::thread::scope(|scope| {
+        for (node, mut connection) in (0..3).map(|node| (node, redis(&second, node))) {
+            scope.spawn(move || {
+                expect(&mut connection, &format!("ACL SETUSER u{node} on >pw => OK\nAUTH u{node} pw => OK"))
+            });
+        }
+    });
+    first.kill(first.primary());
+    first.primary();
+    eventually(|| ["u0", "u1", "u2"].iter().all(|user| logs_in(&first, user) && logs_in(&second, user)));
+    expect(&mut redis(&second, 0), "ACL DELUSER early => 1\nAUTH early pw => WRONGPASS");
+}
