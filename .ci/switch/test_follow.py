@@ -134,6 +134,34 @@ def test_an_empty_restart_of_the_source_deletes_nothing_without_recopy(site):
     assert target("MGET kept other") == [None, "2"]
 
 
+def test_a_target_has_one_writer_before_and_after_the_cut_over(site):
+    old, other, new = site.redis("valkey"), site.redis("valkey"), site.emberkeep()
+    source, target, _ = old.client(), new.client(), other.client()
+    source("RPUSH jobs a")
+    tool = site.tool(old, new, "--follow").says("following")
+    assert "READONLY" in target("FUNCTION FLUSH") and "READONLY" in target(f"MIGRATE 127.0.0.1 {other.port} jobs 0 9000")
+    site.tool(old, new, "--cut-over").ends(0)
+    tool.ends(0)
+    site.tool(other, new, "--cut-over").ends(1, "is not fenced")
+    target.ok("LPOP jobs; FUNCTION FLUSH")
+    tool.start().ends(5, "needs --recopy")
+    site.tool(old, new, "--follow --recopy").says("following")
+    site.tool(old, new, "--abort").ends(0)
+    assert (source("SET a 1"), other.client()("DBSIZE")) == ("OK", 0)
+
+
+def test_two_migrations_of_a_key_leave_it_on_the_target(site):
+    to, new = site.redis("valkey"), site.emberkeep()
+    target, clients = to.client(), [new.client(), new.client()]
+    clients[0]("MSET k v busy 1 free 1")
+    target("SET busy 0; CLIENT PAUSE 500")
+    for client in clients:
+        client.socket.sendall(b"MIGRATE 127.0.0.1 %d k 0 9000 REPLACE\r\n" % to.port)
+    assert ({client.read() for client in clients}, target("GET k")) == ({"OK", "NOKEY"}, "v")
+    assert "BUSYKEY" in clients[0](f"MIGRATE 127.0.0.1 {to.port} '' 0 9000 KEYS busy free")
+    assert target("MGET busy free") == ["0", "1"]
+
+
 def test_what_cannot_be_followed_stops_the_tool_and_an_abort_restores_the_source(site):
     old, new = site.redis("redis8", "--min-replicas-max-lag 0"), site.emberkeep()
     source, target = old.client(), new.client()

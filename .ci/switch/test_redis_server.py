@@ -104,3 +104,16 @@ def test_the_first_start_loads_all_or_nothing_and_changes_no_file(site, product,
     client.ok("FLUSHALL")
     assert server.kill().start().client()("DBSIZE") == 0
     assert all(file.read_bytes() == content for file, content in files.items())
+
+
+def test_other_arguments_at_a_restart_drop_neither_data_nor_rules(site):
+    (site.path / "appendonly.aof").write_bytes(b"*2\r\n$4\r\nINCR\r\n$1\r\nn\r\n")
+    server = start(site, "--requirepass a")
+    server.client().ok("AUTH a; ACL SETUSER default -flushall")
+    server.kill()
+    server = start(site, "--requirepass b --appendonly yes")
+    client = server.client()
+    assert "WRONGPASS" in client("AUTH a") and "NOPERM" in client("AUTH b; FLUSHALL") and client("GET n") == "1"
+    server.kill()
+    start(site, "--save ''").ends(2, "would be ignored")
+    start(site, "--tls-replication yes").ends(2, "needs tls-port")

@@ -238,6 +238,11 @@ pub(super) fn check_named(name: &str, value: &str) -> Result<Option<String>, Str
     let all = all();
     let arg =
         all.iter().find(|arg| name_of(arg) == name).ok_or_else(|| format!("there is no setting {name:?}"))?;
+    let value = match (arg.get_action(), value) {
+        (ArgAction::SetTrue, "yes") => "true",
+        (ArgAction::SetTrue, "no") => "false",
+        _ => value,
+    };
     check(arg, value).map(|()| argument(name, value))
 }
 

@@ -27,6 +27,8 @@ pub struct Client {
     pub unblocked: Notify,
     /// It was connected while this node was the primary of a replica set.
     pub expects_primary: AtomicBool,
+    /// It has sent a batch of an import.
+    pub imports: AtomicBool,
     /// The seconds that were counted while it waited for a request, or [`BUSY`].
     idle: AtomicU64,
     about: Mutex<About>,
@@ -97,6 +99,7 @@ impl Client {
             is_killed: AtomicBool::new(false),
             unblocked: Notify::new(),
             expects_primary: AtomicBool::new(false),
+            imports: AtomicBool::new(false),
             idle: AtomicU64::new(0),
             about: Mutex::new(about),
         }

@@ -45,6 +45,8 @@ pub struct Shared {
     pub scripts: Scripts,
 
     pub pause: Pause,
+    /// Held during `MIGRATE`.
+    pub migrating: Arc<tokio::sync::Mutex<()>>,
     /// The counters of the engine at the last `CONFIG RESETSTAT`.
     reset_at: Mutex<[u64; 4]>,
     pub address: SocketAddr,
@@ -105,6 +107,7 @@ impl Shared {
             options,
             scripts: Scripts::default(),
             pause: Pause::default(),
+            migrating: Arc::default(),
             reset_at: Mutex::default(),
             address,
             is_sentinel,

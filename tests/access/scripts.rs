@@ -53,7 +53,7 @@ fn a_script_and_a_function_reach_only_what_their_caller_may() {
     assert_eq!(admin.say("ACL USERS").to_string(), "[\"operator\", \"shop\", \"board\", \"default\"]");
     assert_eq!(
         shop.say("ACL LIST").to_string(),
-        "[\"user shop on sanitize-payload ~shop:* &shop:* db=0 +@all -@admin\"]"
+        "[\"user shop on sanitize-payload ~shop:* resetchannels &shop:* db=0 +@all -@admin\"]"
     );
     assert!(shop.say("CLIENT PAUSE 1").text().starts_with("NOPERM"));
     assert_eq!(admin.say("CLIENT KILL USER shop").int(), 1);

@@ -136,7 +136,7 @@ fn every_command_with_movable_keys_finds_them() {
         ("sort sort_ro", "a BY STORE STORE c STORE b"),
         ("georadius", "a 0 0 1 km STOREDIST b"),
         ("georadiusbymember", "a STORE 1 km STORE b"),
-        ("migrate", r#"host 1 "" 0 5 KEYS a b"#),
+        ("migrate", "host 1 '' 0 5 KEYS a b"),
         ("xread", "COUNT 1 STREAMS a b 0 0"),
         ("xreadgroup", "GROUP STREAMS c STREAMS a b > >"),
     ];

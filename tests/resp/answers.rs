@@ -307,10 +307,9 @@ fn the_server_tells_about_itself() {
         ("COMMAND DOCS get", "[\"get\", [\"summary\", …"),
         ("ACL WHOAMI", "\"default\""),
         (
-            "ACL SETUSER ada on",
-            "-ERR this server has keys instead of users: see `emberkeep key add` and `key revoke`",
+            "OBJECT HELP",
+            "[+OBJECT <subcommand> [<arg> [value] [opt] ...]. Subcommands are:, +ENCODING <key>, …",
         ),
-        ("OBJECT HELP", "[+OBJECT <subcommand> [<arg> [value] [opt] ...]. Subcommands are:, +ENCODING, …"),
         ("AUTH default secret", "+OK"),
         ("AUTH nobody secret", "-WRONGPASS invalid username-password pair or user is disabled."),
         ("AUTH secret", "-ERR AUTH <password> called without any password configured…"),

@@ -6,7 +6,7 @@ use crate::{
     resp::glob,
 };
 
-/// They tune what this server lacks or decides itself. None of them could make it safer or stricter.
+/// They tune what this server lacks or decides itself.  None of them affects access or durability.
 const WITHOUT_EFFECT: &str = "\
     active-defrag-* active-expire-effort activedefrag activerehashing always-show-logo aof-load-corrupt-tail-max-size \
     aof-disable-auto-gc aof-rewrite-* aof-timestamp-enabled aof-use-rdb-preamble array-* auto-aof-rewrite-* *cpulist bind-source-addr \
@@ -69,6 +69,12 @@ pub(super) fn check(directive: &Directive, has_tls: bool) -> Result<()> {
             ) =>
         {
             Ok(())
+        }
+        _ if !has_tls
+            && is_among("tls-replication tls-cluster")
+            && directive.choice(&["yes", "no"])? == "yes" =>
+        {
+            Err(directive.refuse("it needs tls-port, which encrypts the links between nodes too"))
         }
         Some((_, neutral, _)) if directive.words.join(&b' ').eq_ignore_ascii_case(neutral.as_bytes()) => {
             Ok(())

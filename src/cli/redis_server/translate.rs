@@ -8,6 +8,8 @@ use std::{
     path::PathBuf,
 };
 
+use emberkeep_storage::{holds_data, vfs::os::OsVfs};
+
 use super::{
     directives::{Directive, Directives},
     known,
@@ -160,6 +162,10 @@ impl Flags<'_> {
             seconds = numbers.into_iter().step_by(2).max().map(|own| own.max(seconds.unwrap_or(1)));
         }
         if !directives.is_yes("appendonly", false)? && !rules.is_empty() && seconds.is_none() {
+            let own = directives.dir.join(PRODUCT);
+            if holds_data(&OsVfs, &own).map_err(Error::from_engine)? {
+                return Err(rules[rules.len() - 1].refuse(format_args!("without persistence the data and the users in {} would be ignored: add `appendonly yes`, or move that directory away", own.display())));
+            }
             self.arguments.insert("memory-only".to_owned(), "--memory-only".to_owned());
             return Ok(());
         }

@@ -43,16 +43,18 @@ pub(super) fn load(
     let is_interrupted = state.as_deref() == Some(LOADING) && node.is_importing();
     if state.as_deref() == Some(DONE) || !is_interrupted && (node.is_importing() || !node.has_no_keys()) {
         if let Some(file) = settings.find().unwrap_or_default().first() {
-            tracing::info!(
-                "{} is not loaded, because this is not the first startup in its directory",
-                file.display()
+            tracing::warn!(
+                "{} is not loaded, because this is not the first startup here. If Redis has newer data, stop this server and move {} away",
+                file.display(),
+                node.data_dir().display()
             );
         }
         return if state.as_deref() == Some(DONE) { Ok(()) } else { note(DONE) };
     }
     let files = settings.find()?;
     if files.is_empty() && !is_interrupted {
-        return note(DONE);
+        // The next startup may have `appendonly yes`.
+        return if settings.manifest.exists() || settings.old_aof.exists() { Ok(()) } else { note(DONE) };
     }
     if node.role() != Role::Primary || node.is_member() {
         return Err(Error::invalid(

@@ -9,7 +9,7 @@ use std::{
 };
 
 use crate::{
-    cli::settings::{Bind, MoreSettings},
+    cli::settings::MoreSettings,
     config::ServerSettings,
     name,
     net::listeners::{self, Listeners},
@@ -51,7 +51,7 @@ impl Sockets {
         more: &MoreSettings,
         transient: &mut Transient,
     ) -> Result<Sockets> {
-        let (on, mode) = (|port, flag| listen(&more.binds, port, flag), more.redis_server.as_ref());
+        let (on, mode) = (|port, flag| listen(more, port, flag), more.redis_server.as_ref());
         let port = |port, flag| on(port, flag).map(|tcp| Listeners { tcp, ..Listeners::default() });
         let [http_flag, redis_flag] =
             if mode.is_some() { ["--http-port", "--port"] } else { ["--port", "--resp-port"] };
@@ -121,11 +121,13 @@ impl Sockets {
 }
 
 /// Listens on one port of all addresses. `flag` is the flag for that port.
-fn listen(binds: &[Bind], mut port: u16, flag: &str) -> Result<Vec<TcpListener>> {
-    let mut all = Vec::new();
+fn listen(more: &MoreSettings, mut port: u16, flag: &str) -> Result<Vec<TcpListener>> {
+    let (binds, mut all) = (&more.binds, Vec::new());
     for bind in binds {
         let address = SocketAddr::new(bind.address, port);
-        let why = match listeners::bind(address, binds.len() > 1).and_then(listeners::listen) {
+        let why = match listeners::bind(address, binds.len() > 1 || more.redis_server.is_some())
+            .and_then(listeners::listen)
+        {
             Ok(listener) => {
                 port = listener.local_addr().map_or(port, |chosen| chosen.port());
                 all.push(listener);

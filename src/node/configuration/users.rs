@@ -92,16 +92,16 @@ impl Users {
             self.all.remove(&name);
         }
         for (name, user) in defined {
-            let text = format!(
-                "{} {} {} {}",
-                user.is_on,
-                user.is_nopass,
-                user.hashes.join(" "),
-                user.selectors.join("\n")
-            );
-            let digest = hex_hash(text.as_bytes());
-            if self.configured.insert(name.clone(), digest.clone()) != Some(digest) {
-                self.put(name, user.clone());
+            let rules = hex_hash(user.selectors.join("\n").as_bytes());
+            let login = format!("{} {} {}", user.is_on, user.is_nopass, user.hashes.join(" "));
+            let digest = format!("{} {}", &rules[..32], &hex_hash(login.as_bytes())[..32]);
+            match (self.configured.insert(name.clone(), digest.clone()), self.all.get(name)) {
+                (Some(old), _) if old == digest => {}
+                // A new password does not undo rules that were added by command.
+                (Some(old), Some(stored)) if old.starts_with(&rules[..32]) => {
+                    self.put(name, User { selectors: stored.selectors.clone(), ..user.clone() })
+                }
+                _ => self.put(name, user.clone()),
             }
         }
     }

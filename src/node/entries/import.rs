@@ -87,8 +87,10 @@ impl Node {
                 return Err(Error::new(Code::Moving, "slots are moving between the sets"));
             }
             if !document.is_importing() {
-                document.import =
-                    Some(Import { id: id.clone(), state: ImportState::Running, notes: BTreeMap::new() });
+                // The source may still be fenced, and the notes have its settings.
+                let last = document.import.take().filter(|last| last.state == ImportState::Complete);
+                let notes = last.map(|last| last.notes).unwrap_or_default();
+                document.import = Some(Import { id: id.clone(), state: ImportState::Running, notes });
             }
             Ok(())
         })?;

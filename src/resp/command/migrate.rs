@@ -6,7 +6,7 @@ use std::{ops::Range, sync::Arc, time::Duration};
 
 use emberkeep_client::{Address, Connection, resp::Value};
 
-use super::{admin::waiting::Waiting, dump::payload_of, options::int};
+use super::{admin::waiting::Waiting, dump::payload_of, import_batch::IMPORTING, options::int};
 use crate::{
     node::{AckBarrier, Key, run_blocking, transaction::Transaction},
     resp::{
@@ -76,7 +76,13 @@ pub fn migrate<'a>(
         let timeout = Duration::from_millis(
             u64::try_from(int(&args[5])?).ok().filter(|millis| *millis > 0).unwrap_or(1000),
         );
+        if !options.copies && shared.node.is_importing() {
+            return Err(IMPORTING);
+        }
+        // A second migration of a key would find it gone, and delete it on the target too.
+        let turn = shared.migrating.clone().lock_owned().await;
         let run = move || {
+            let _turn = turn;
             Ok(Migration { shared: &shared, args: owned.args(), options, address, timeout, target: None }
                 .run(namespace))
         };
@@ -97,9 +103,14 @@ struct Migration<'a> {
 
 impl Migration<'_> {
     fn run(mut self, namespace: u16) -> Result<&'static str, Fail> {
+        let mut outcome = Ok(());
         for bytes in self.args.range(self.options.keys.start, self.options.keys.end).iter() {
-            self.move_key(Key { namespace, bytes })?;
+            match self.move_key(Key { namespace, bytes }) {
+                Err(Fail::Text(text)) if text.contains("error: BUSYKEY") => outcome = Err(Fail::Text(text)),
+                moved => moved?,
+            }
         }
+        outcome?;
         Ok(if self.target.is_some() { "OK" } else { "NOKEY" })
     }
 

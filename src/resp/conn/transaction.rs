@@ -267,6 +267,10 @@ pub fn resume_exec(control: &mut Control<'_>, reply: &mut Reply<'_>) -> Option<(
             Executed::Failed(fail) => Err(fail),
             Executed::Due(args) => match (queued(&args).run, queued(&args).name) {
                 (_, "migrate" | "save" | "shutdown" | "sync") => Err(NOT_IN_TRANSACTION),
+                // It lists the keys of the database that is selected now.
+                (_, "cluster") if let Err(fail) = permission::check(control, queued(&args), args.args()) => {
+                    Err(fail)
+                }
                 (_, "wait" | "waitaof") => waiting::without_waiting(control.shared, args.args(), reply),
                 (Run::Server(on_server), _) => on_server(control, args.args(), reply),
                 (Run::Waits(waits), _) => return Some((waits, args)),

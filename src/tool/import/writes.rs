@@ -188,7 +188,11 @@ impl<R: Read> Dump<R> {
         while !is_over {
             let writes = self.next().map_err(&failed)?;
             is_over = writes.is_empty();
-            if writes.into_iter().fold(is_over, |_, write| batch.push(write)) {
+            let mut is_full = false;
+            for write in writes {
+                is_full = batch.push(write);
+            }
+            if is_full || is_over {
                 sink.store(&batch.take())?;
                 stored(std::mem::take(&mut self.keys));
             }

@@ -29,12 +29,15 @@ const LOAD_TIME: Duration = Duration::from_millis(500);
 
 pub fn function<'a>(
     shared: &'a Arc<Shared>,
-    _: &'a mut Session,
+    session: &'a mut Session,
     args: Args<'a>,
     reply: &'a mut Reply<'_>,
 ) -> Waiting<'a> {
     Box::pin(async move {
         let node = &shared.node;
+        if ["LOAD", "RESTORE", "DELETE", "FLUSH"].iter().any(|word| is(&args[1], word)) {
+            crate::resp::command::import_batch::check_writer(node, session)?;
+        }
         match (&args[1], args.len()) {
             (w, 3..) if is(w, "LOAD") => return load(shared, args, reply).await,
             (w, 3 | 4) if is(w, "RESTORE") => restore(shared, args).await?,

@@ -83,6 +83,9 @@ impl Options {
                     options.references = Some(references)
                 }
                 _ if adds && is(word, "NOMKSTREAM") => options.needs_key = true,
+                _ if adds && (is(word, "IDMP") || is(word, "IDMPAUTO")) => {
+                    return Err(Fail::text("ERR this server lacks the options IDMP and IDMPAUTO of XADD"));
+                }
                 _ if adds => break,
                 _ => return Err(Fail::SYNTAX),
             }

@@ -23,8 +23,16 @@ const DONE: &str = "the target takes writes now: point your programs at it";
 
 pub(super) fn cut_over(address: &Address, sets: &mut Sets) -> Result<(String, bool), Trouble> {
     if sets.all[0].is(ImportState::Complete) {
-        return end(sets, "COMPLETE")
-            .map(|()| (format!("an earlier cut-over is complete, and {DONE}"), true));
+        end(sets, "COMPLETE")?;
+        return Ok(match Source::open(address).and_then(|mut source| fence::check(&mut source)) {
+            Ok(()) => (format!("an earlier cut-over is complete, and {DONE}"), true),
+            Err(why) => (
+                format!(
+                    "an earlier cut-over is complete, but the target may lack writes of this source: {why}"
+                ),
+                false,
+            ),
+        });
     }
     let verified: Option<Verified> = sets.note(verify::NOTE);
     if verified.as_ref().is_some_and(|verified| verified.has_differences) {
@@ -43,6 +51,7 @@ pub(super) fn cut_over(address: &Address, sets: &mut Sets) -> Result<(String, bo
         fence::check(source)?;
         drain(source, sets, &mut followers)?;
         let mut comparison = Comparison::new(source, sets);
+        comparison.compare_functions()?;
         verified.iter().try_for_each(|verified| comparison.compare_busy(verified))?;
         if !comparison.differences.is_empty() {
             return Err(Trouble::fatal(comparison.differences.join("\n")));

@@ -124,6 +124,10 @@ fn begin(source: &Source, sets: &mut Sets, recopies: bool) -> Result<(), Trouble
             "the last import has ended only on some sets: repeat its --cut-over or --abort",
         ));
     }
+    // The target is in use, even if it has no key at the moment.
+    if sets.all[0].is(ImportState::Complete) && !recopies {
+        return Err(Trouble::fatal("the cut-over to this target is complete: another import needs --recopy"));
+    }
     sets.retrying(|sets| {
         // The first set comes first, and from then on no slot moves.
         let slots = Vec::from_iter(sets.all.iter().map(|set| set.status.slots.clone()));
@@ -174,7 +178,8 @@ fn report(followers: &Followers, source: &mut Source, sets: &mut Sets) -> Result
                     show_bytes(bytes)
                 )
             }
-            Ok(None) | Err(Trouble::Fatal(_)) => {
+            Err(trouble @ Trouble::Fatal(_)) => format!("the lag is unknown: {trouble}"),
+            Ok(None) => {
                 format!("copying: {} keys", followers.counts.keys.load(Relaxed))
             }
             Err(Trouble::Lost(why)) => {

@@ -308,7 +308,7 @@ impl<'a> Comparison<'a> {
     }
 
     /// Each set must have the libraries of all shards.
-    fn compare_functions(&mut self) -> Result<(), Trouble> {
+    pub fn compare_functions(&mut self) -> Result<(), Trouble> {
         let mut theirs = BTreeSet::new();
         for shard in &mut self.source.shards {
             theirs.extend(libraries(shard.connection()?)?);
