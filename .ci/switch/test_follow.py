@@ -6,6 +6,7 @@ import signal
 import string
 import subprocess
 from pathlib import Path
+from urllib.request import urlopen
 
 import pytest
 from conftest import CLIENTS, PRODUCTS, until
@@ -148,6 +149,16 @@ def test_a_target_has_one_writer_before_and_after_the_cut_over(site):
     site.tool(old, new, "--follow --recopy").says("following")
     site.tool(old, new, "--abort").ends(0)
     assert (source("SET a 1"), other.client()("DBSIZE")) == ("OK", 0)
+
+
+def test_health_tells_a_dead_import_from_an_idle_one(site):
+    old, ports = site.redis("valkey"), [site.port(), site.port()]
+    targets = [site.emberkeep(http=port) for port in ports]
+    assert all(server.client() for server in [old, *targets])
+    tools = [site.tool(old, new, "--follow").says("following") for new in targets]
+    tools[1].kill()
+    until(lambda: b"does not advance" in urlopen(f"http://localhost:{ports[1]}/health").read())
+    assert b"an import follows" in urlopen(f"http://localhost:{ports[0]}/health").read()
 
 
 def test_two_migrations_of_a_key_leave_it_on_the_target(site):

@@ -106,6 +106,12 @@ def test_the_first_start_loads_all_or_nothing_and_changes_no_file(site, product,
     assert all(file.read_bytes() == content for file, content in files.items())
 
 
+def test_a_directory_that_a_failed_startup_has_left_takes_the_files(site):
+    site.run("emberkeep --port 0 --resp-port 0 --data-dir emberkeep --format-version 1").says("listening on").kill()
+    (site.path / "appendonly.aof").write_bytes(b"*2\r\n$4\r\nINCR\r\n$1\r\nn\r\n")
+    assert start(site, "--appendonly yes").says("Ready to accept").client()("GET n") == "1"
+
+
 def test_other_arguments_at_a_restart_drop_neither_data_nor_rules(site):
     (site.path / "appendonly.aof").write_bytes(b"*2\r\n$4\r\nINCR\r\n$1\r\nn\r\n")
     server = start(site, "--requirepass a")

@@ -21,6 +21,7 @@ use crate::{
         Node, Role,
         error::{Code, Error, Result},
         import::ImportState,
+        upgrade::FORMAT_MAX,
     },
     resp::{Loader, Options, request::OwnedArgs},
     tool::import::writes::{Batch, Commands, Dump, Sink, Write, encode},
@@ -61,6 +62,8 @@ pub(super) fn load(
             "only a single node loads the files of Redis: move them away, and copy the data with `emberkeep import`",
         ));
     }
+    // The startup that created the directory may have ended before it set the version.
+    node.engine().upgrade_format_to(FORMAT_MAX).map_err(Error::from_engine)?;
     note(LOADING)?;
     runtime.block_on(node.begin_import())?;
     let id = node.import().expect("it has begun").id;
@@ -84,7 +87,7 @@ pub(super) fn load(
 
 fn unreadable(file: &Path, error: &io::Error) -> Error {
     let code = if error.kind() == io::ErrorKind::InvalidData { Code::CorruptExport } else { Code::Io };
-    Error::new(code, format!("nothing was loaded, because {} cannot be: {error}", file.display()))
+    Error::new(code, format!("nothing was loaded, because of {}: {error}", file.display()))
 }
 
 fn damaged(why: impl Into<String>) -> io::Error {

@@ -21,6 +21,10 @@ use crate::{
 
 /// The namespace of the positions. The one before it has the copies of `--redeliver`.
 const HIDDEN: u16 = DATABASES + 1;
+/// The field beside the positions with the time of the last batch. No shard has this name.
+const STORED_AT: &[u8] = b"";
+/// A source sends a ping every 10 seconds, which moves its position.
+const SILENCE_MAX_MS: u64 = 15_000;
 /// Begins the refusal of a batch whose position is not the stored one, or whose import has ended.
 pub(crate) const STALE: &str = "the import has ended, or is at another position";
 
@@ -62,6 +66,20 @@ impl Node {
     pub(in crate::node) fn import_check(&self) -> Option<(&'static str, Status, String)> {
         let what = "import mode: clients cannot write, and nothing is evicted, until `import --cut-over` or `import --abort`";
         self.is_importing().then(|| ("import", Status::Warn, what.to_owned()))
+    }
+
+    /// Whether this set has stored a batch lately. A set without slots gets none.
+    pub(in crate::node) fn import_advances(&self) -> bool {
+        let Some(bytes) = &positions_key(&self.cached_document()) else { return true };
+        let (entry, now) = (
+            self.look_up(Key { namespace: HIDDEN, bytes }, false, &mut AckBarrier::default()),
+            self.engine.now(),
+        );
+        let field = entry
+            .as_ref()
+            .and_then(|entry| entry.collection(now)?.iter().find(|field| field.name == STORED_AT));
+        let at = field.and_then(|field| str::from_utf8(field.value).ok()?.parse::<u64>().ok());
+        at.is_some_and(|at| now.0 < at + SILENCE_MAX_MS)
     }
 
     /// Begins import mode, unless it has begun.
@@ -218,7 +236,9 @@ impl Node {
         }
         positions.retain(|_, position| !position.is_empty());
         tx.delete(key);
+        let now = tx.now().0.to_string();
         let mut hash = tx.edit(key, DataType::Hash).map_err(Error::from_engine)?;
+        hash.insert(Element::field(STORED_AT, now.as_bytes()));
         positions
             .iter()
             .for_each(|(shard, position)| hash.insert(Element::field(shard.as_bytes(), position.as_bytes())));
@@ -229,5 +249,9 @@ impl Node {
 fn read_positions(tx: &mut Transaction<'_>, key: Key<'_>) -> BTreeMap<String, String> {
     let (entry, text) = (tx.peek(key), |bytes| String::from_utf8_lossy(bytes).into_owned());
     let hash = entry.as_ref().and_then(|entry| entry.collection(tx.now()));
-    hash.iter().flat_map(|hash| hash.iter()).map(|field| (text(field.name), text(field.value))).collect()
+    hash.iter()
+        .flat_map(|hash| hash.iter())
+        .filter(|field| field.name != STORED_AT)
+        .map(|field| (text(field.name), text(field.value)))
+        .collect()
 }

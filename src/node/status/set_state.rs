@@ -219,7 +219,10 @@ impl Node {
             state.reads = false;
             state.refuse_writes(Finding::new(Bad, "This replica set serves no key.").because(why));
         }
-        if self.is_importing() {
+        if self.is_importing() && !self.import_advances() {
+            let stalled = Finding::new(Warn, "Writes are refused for an import, which does not advance.");
+            state.refuse_writes(stalled.next("Read the output of `emberkeep import --follow`, and start it again if it has ended. `--abort` ends the import."));
+        } else if self.is_importing() {
             let importing = Finding::new(Warn, "Writes are refused: an import follows another server.");
             state.refuse_writes(
                 importing.next("End it with `emberkeep import --cut-over`, or with `--abort`."),

@@ -161,7 +161,7 @@ impl Connection {
                  source in REDISCLI_AUTH"
             )),
             "NOPERM" if self.name.starts_with("source") => Trouble::fatal(format!(
-                "{told}\na user of Redis needs +@read +@connection +@transaction +info, and in a cluster +cluster|slots +cluster|nodes"
+                "{told}\na user of Redis needs ~* +@read +@connection +@transaction +info +function|list, and in a cluster +cluster|slots +cluster|nodes"
             )),
             _ => Trouble::fatal(told),
         }

@@ -208,7 +208,7 @@ fn persistence(shared: &Shared, out: &mut String) {
     line(out, "aof_enabled", u8::from(logs));
     line(out, "aof_rewrite_in_progress", saves);
     line(out, "aof_last_bgrewrite_status", status);
-    line(out, "aof_last_write_status", if stats.halted.is_some() { "err" } else { "ok" });
+    line(out, "aof_last_write_status", if stats.halted.is_some() || stats.disk_full { "err" } else { "ok" });
     line(out, "emberkeep_appendfsync", append_fsync(&shared.node));
     line(out, "emberkeep_durability", fsync.as_str());
     line(out, "emberkeep_appended_seq", stats.appended.0);

@@ -154,7 +154,7 @@ impl UserSettings {
             for (line, number) in text.lines().zip(1..) {
                 let defined = match &Vec::from_iter(line.split_ascii_whitespace().map(str::as_bytes))[..] {
                     [] | [[b'#', ..], ..] => Ok(()),
-                    _ if line.trim().contains('\r') => Err("a line ends with LF or CRLF".to_owned()),
+                    _ if line.trim().contains('\r') => Err("a line must end with LF or CRLF".to_owned()),
                     [first, words @ ..] if first.eq_ignore_ascii_case(b"user") => {
                         define_user(&mut users, words, self.has_channels)
                     }

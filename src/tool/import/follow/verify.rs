@@ -126,6 +126,7 @@ pub(super) fn verify(source: &mut Source, sets: &mut Sets) -> Result<(String, bo
     let mut report = match differences.len() {
         0 => format!("compared {count} keys: none differs"),
         found @ DIFFERENCES_MAX.. => format!("{}\nstopped after {found} differences", differences.join("\n")),
+        1 => format!("{}\ncompared {count} keys: 1 difference", differences[0]),
         found => format!("{}\ncompared {count} keys: {found} differences", differences.join("\n")),
     };
     if busy > 0 {
