@@ -64,6 +64,13 @@ pub fn resident() -> Option<Resident> {
     resident_of(&read(Path::new("/proc/self/status"))?)
 }
 
+/// The threads of this process; `None` if the system does not report them.
+pub(crate) fn threads() -> Option<u64> {
+    read(Path::new("/proc/self/status"))?
+        .lines()
+        .find_map(|line| line.strip_prefix("Threads:")?.trim().parse().ok())
+}
+
 /// CPU seconds of this process in user mode and in the kernel; `None` if the system does not report them.
 pub fn cpu_seconds() -> Option<(f64, f64)> {
     cpu_seconds_of(&read(Path::new("/proc/self/stat"))?)

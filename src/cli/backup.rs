@@ -12,7 +12,7 @@ use emberkeep_client::Address;
 use emberkeep_storage::{Clock, Lsn, PointInTime, SystemClock, UnixMillis};
 use futures_util::FutureExt;
 
-use super::{exit::Failed, node::print, peers};
+use super::{exit::Failed, node::print, peers, url::UrlFlag};
 use crate::{
     config::{
         PeerSettings,
@@ -66,11 +66,13 @@ Exit codes:
 /// What to copy, and where to.
 #[derive(Debug, Args)]
 pub(super) struct BackupFlags {
-    /// Address of the node, such as http://localhost:8080
-    #[arg(value_name = "URL")]
-    node: Address,
+    #[command(flatten)]
+    url: UrlFlag,
+    /// The same as --url; it may be left out
+    #[arg(value_name = "URL", required_unless_present = "file")]
+    first: Option<String>,
     /// Directory of the backup, which is created if it does not exist; or s3://BUCKET/PREFIX
-    #[arg(value_name = "DIR", required_unless_present = "file", conflicts_with = "file")]
+    #[arg(value_name = "DIR", conflicts_with = "file")]
     place: Option<Location>,
     /// Write the current data into this compressed file, instead of a directory
     #[arg(long, value_name = "FILE")]
@@ -118,10 +120,17 @@ fn parse_moment(text: &str) -> Result<PointInTime> {
     })
 }
 
-pub(super) fn backup(flags: BackupFlags) -> Result<ExitCode, Failed> {
+pub(super) fn backup(mut flags: BackupFlags) -> Result<ExitCode, Failed> {
+    if let Some(only) = flags.first.take_if(|_| flags.place.is_none() && flags.file.is_none()) {
+        if only.parse::<Address>().is_ok() {
+            return Err(Error::invalid("a backup needs a directory <DIR>, or --file").into());
+        }
+        flags.place = Some(only.parse()?);
+    }
+    let node =
+        flags.url.or_argument(flags.first.map(|text| text.parse()).transpose().map_err(Error::invalid)?)?;
     let key = peers::key(&PeerSettings { key_file: flags.peer_key_file, ..PeerSettings::default() })?;
-    let (job, begun) =
-        (Job { node: flags.node, key, keep: flags.keep, one_set: flags.one_set }, SystemClock.monotonic());
+    let (job, begun) = (Job { node, key, keep: flags.keep, one_set: flags.one_set }, SystemClock.monotonic());
     let bar = Bar::new(Unit::Bytes, flags.quiet);
     let copy = async {
         let show = |event: Event<'_>| show_on(&bar, event);

@@ -49,9 +49,10 @@ Exit codes:
 /// The flags of `bench`.
 #[derive(Debug, ClapArgs)]
 pub(super) struct BenchFlags {
-    /// Server to test: http://host:port or redis://host:port
-    #[arg(long, value_name = "URL", default_value = "http://127.0.0.1:8080")]
-    url: Target,
+    /// Server to test: http://host:port or redis://host:port. In a cluster, each connection of the Redis protocol keeps to one
+    /// primary and its keys [default: EMBERKEEP_URL, else this machine]
+    #[arg(long, value_name = "URL")]
+    url: Option<Target>,
     /// Second server, for a comparison: both get the same load in turns. Refused if their durability differs
     #[arg(long, value_name = "URL")]
     compare: Option<Target>,
@@ -106,7 +107,7 @@ pub(super) struct BenchFlags {
 pub(super) fn run(flags: BenchFlags) -> Result<ExitCode, Failed> {
     let load = flags.load();
     let bar = Bar { terminal: io::stderr().is_terminal() };
-    let measured = flags.measure(&load, &bar);
+    let measured = flags.measure(&flags.url.clone().map_or_else(super::url::default, Ok)?, &load, &bar);
     bar.end();
     let Measured { reports, text, json } = measured.map_err(failed)?;
     if let Some(path) = &flags.svg {
@@ -146,15 +147,15 @@ impl BenchFlags {
         }
     }
 
-    fn measure(&self, load: &Load, bar: &Bar) -> Result<Measured, Failure> {
+    fn measure(&self, url: &Target, load: &Load, bar: &Bar) -> Result<Measured, Failure> {
         let show = |progress: Progress| bar.show(progress);
         let Some(other) = &self.compare else {
-            let subject = Subject::ask(&self.url)?;
-            let tally = bench::run(&self.url, load, &show)?;
+            let subject = Subject::ask(url)?;
+            let tally = bench::run(url, load, &show)?;
             let report = Report { subject, load: load.clone(), tally };
             return Ok(Measured { text: report.text(), json: report.json(), reports: vec![report] });
         };
-        let both = bench::compare([&self.url, other], load, &show)?;
+        let both = bench::compare([url, other], load, &show)?;
         Ok(Measured { text: both.text(), json: both.json(), reports: both.reports.into() })
     }
 }
@@ -256,7 +257,7 @@ mod tests {
     #[test]
     fn the_defaults_are_a_short_look_at_the_server_of_this_machine() {
         let flags = parse(&[]).unwrap();
-        assert_eq!(flags.url.to_string(), "http://127.0.0.1:8080");
+        assert_eq!(flags.url, None);
         let load = flags.load();
         assert_eq!((load.connections, load.span, load.requests), (50, Some(SPAN), None));
         assert_eq!((load.keys, load.value_len, load.read_share), (100_000, 100, 0.8));
@@ -285,7 +286,7 @@ mod tests {
         for argv in [dashed, single] {
             let flags = parse(&argv).unwrap();
             let load = flags.load();
-            assert_eq!(flags.url.to_string(), "redis://h:7");
+            assert_eq!(flags.url.as_ref().unwrap().to_string(), "redis://h:7");
             assert_eq!((load.connections, load.span), (3, Some(Duration::from_secs(2))));
             assert_eq!((load.keys, load.value_len, load.read_share), (5, 1024, 0.25));
         }

@@ -10,7 +10,7 @@ use clap::{Args, Subcommand};
 use emberkeep_client::Address;
 use emberkeep_storage::{Components, Settings, holds_data, vfs::Vfs, vfs::os::OsVfs};
 
-use super::{exit::Failed, node::print};
+use super::{exit::Failed, node::print, url::UrlFlag};
 use crate::{
     node::{
         error::{Code, Error, Result},
@@ -58,9 +58,8 @@ const NO_PRIMARY: u8 = 1;
 pub(super) struct ClusterFlags {
     #[command(subcommand)]
     command: Cluster,
-    /// Address of any node of the replica set
-    #[arg(long, global = true, value_name = "URL", default_value = "http://localhost:8080")]
-    url: Address,
+    #[command(flatten)]
+    url: UrlFlag,
 }
 
 #[derive(Debug, Subcommand)]
@@ -166,6 +165,7 @@ enum Cluster {
 
 pub(super) fn run(flags: ClusterFlags) -> Result<ExitCode, Failed> {
     let ClusterFlags { command, url } = flags;
+    let url = url.address()?;
     print(match command {
         Cluster::Status { json } => {
             let (text, has_primary) = match cluster::status(&url, json) {

@@ -9,10 +9,7 @@ use std::{
 
 use clap::{Args as ClapArgs, ValueEnum};
 
-use super::{
-    exit::Failed,
-    import::{EMBERKEEP, password},
-};
+use super::{exit::Failed, import::password, url::RedisPort};
 use crate::{
     config::units::{show_bytes, show_span},
     name,
@@ -20,7 +17,6 @@ use crate::{
     tool::{
         api_key,
         export::{self, Dialect, Exported, Format, Options},
-        import::address::Address,
     },
 };
 
@@ -48,10 +44,10 @@ A hash, set or sorted set above 64 MiB may have elements of both. The file gets 
 pub(super) struct ExportFlags {
     /// File to write, replaced if it exists; - writes to stdout
     file: PathBuf,
-    /// Redis port of the emberkeep to read: redis://[user:password@]host[:port][/db]. With /db only that database is
-    /// copied. A password can also come from REDISCLI_AUTH
-    #[arg(long, value_name = "ADDRESS", default_value = EMBERKEEP, value_parser = Address::parse)]
-    from: Address,
+    /// The emberkeep to read: its HTTP address, or redis://[user:password@]host[:port][/db]. With /db only that database is
+    /// copied. A password can also come from REDISCLI_AUTH [default: EMBERKEEP_URL, else 127.0.0.1:6379]
+    #[arg(long, visible_alias = "url", value_name = "ADDRESS")]
+    from: Option<RedisPort>,
     /// Format of the file [default: by its extension, .rdb or .ndjson]
     #[arg(long, value_enum)]
     format: Option<FormatFlag>,
@@ -84,8 +80,9 @@ pub(super) fn run(flags: ExportFlags) -> Result<ExitCode, Failed> {
 }
 
 impl ExportFlags {
-    fn into_options(mut self, password: Option<String>) -> Result<Options> {
-        self.from.add_password(password.or_else(api_key));
+    fn into_options(self, password: Option<String>) -> Result<Options> {
+        let mut source = RedisPort::find(self.from)?;
+        source.add_password(password.or_else(api_key));
         let by_ending = match self.file.extension().and_then(|ending| ending.to_str()) {
             Some("ndjson") => Some(Format::Ndjson),
             Some("rdb") => Some(Format::Rdb),
@@ -99,7 +96,7 @@ impl ExportFlags {
             Error::invalid("the file name does not end in .rdb or .ndjson: choose the format with --format")
         })?;
         let file = Some(self.file).filter(|file| file.as_os_str() != "-");
-        Ok(Options { source: self.from, format, file })
+        Ok(Options { source, format, file })
     }
 }
 

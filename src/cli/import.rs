@@ -9,7 +9,7 @@ use std::{
 
 use clap::Args as ClapArgs;
 
-use super::exit::Failed;
+use super::{exit::Failed, url::RedisPort};
 use crate::{
     node::error::{Error, Result},
     tool::{
@@ -24,8 +24,6 @@ use crate::{
 };
 
 const STATE: &str = "emberkeep-import.state";
-/// The default address of emberkeep's Redis port.
-pub(super) const EMBERKEEP: &str = "127.0.0.1:6379";
 /// Exit code: the target refused or evicted some keys.
 const PARTLY: u8 = 1;
 
@@ -69,9 +67,10 @@ pub(super) struct ImportFlags {
     /// redis://user:@host)
     #[arg(value_parser = Origin::parse)]
     source: Origin,
-    /// Redis port of the emberkeep to write to, as host:port or redis://user:password@host:port
-    #[arg(long, value_name = "ADDRESS", default_value = EMBERKEEP, value_parser = Address::parse)]
-    to: Address,
+    /// The emberkeep to write to: its HTTP address, or its Redis port as host:port or redis://user:password@host:port
+    /// [default: EMBERKEEP_URL, else 127.0.0.1:6379]
+    #[arg(long, visible_alias = "url", value_name = "ADDRESS")]
+    to: Option<RedisPort>,
     /// Copy only the database with this number, as /db in the source does [default: all databases]
     #[arg(long, value_name = "DB")]
     db: Option<u32>,
@@ -157,8 +156,9 @@ pub(super) fn password() -> Result<Option<String>> {
 impl ImportFlags {
     /// `password` is for the source, unless its address has one.
     fn into_options(mut self, password: Option<String>) -> Result<Options> {
+        let mut target = RedisPort::find(self.to)?;
         // The target is emberkeep, so the API key is its password.
-        self.to.add_password(api_key());
+        target.add_password(api_key());
         let source_db = match &mut self.source {
             Origin::Server(address) => {
                 address.add_password(password);
@@ -166,7 +166,7 @@ impl ImportFlags {
             }
             Origin::File(_) | Origin::Stdin => None,
         };
-        if self.to.db.is_some() {
+        if target.db.is_some() {
             return Err(Error::invalid("--to must not name a database: databases keep their numbers"));
         }
         if self.pattern.is_some() && !matches!(self.source, Origin::Server(_)) {
@@ -184,7 +184,7 @@ impl ImportFlags {
         };
         Ok(Options {
             source: self.source,
-            target: self.to,
+            target,
             db,
             pattern: self.pattern,
             overwrite: self.overwrite,

@@ -3,9 +3,8 @@
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
-use emberkeep_client::Address;
 
-use super::{exit::Failed, node::print};
+use super::{exit::Failed, node::print, url::UrlFlag};
 use crate::tool::keys;
 
 const ABOUT: &str = "\
@@ -23,9 +22,8 @@ Examples:
 pub(super) struct KeyFlags {
     #[command(subcommand)]
     command: Key,
-    /// Address of the server, or of any node with the same data
-    #[arg(long, global = true, value_name = "URL", default_value = "http://localhost:8080")]
-    url: Address,
+    #[command(flatten)]
+    url: UrlFlag,
 }
 
 #[derive(Debug, Subcommand)]
@@ -60,6 +58,7 @@ enum Key {
 
 pub(super) fn run(flags: KeyFlags) -> Result<ExitCode, Failed> {
     let KeyFlags { command, url } = flags;
+    let url = url.address()?;
     print(match command {
         Key::Add { name, role, prefix, databases } => keys::add(&url, &name, &role, &prefix, &databases),
         Key::List { json } => keys::list(&url, json),

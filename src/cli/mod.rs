@@ -36,6 +36,7 @@ mod settings;
 mod sources;
 mod tier_flags;
 mod tool;
+mod url;
 
 use std::{
     ffi::OsString,
@@ -63,6 +64,10 @@ pub fn run(argv: impl IntoIterator<Item = OsString>) -> ExitCode {
     let argv = Vec::from_iter(argv);
     if let Some(arguments) = redis_server::arguments(&argv) {
         return redis_server::run(arguments, settings_of).unwrap_or_else(|failed| ended(&failed));
+    }
+    if argv.get(1).is_some_and(|word| word == "stop" || word == "shutdown") {
+        let what = "a server stops cleanly at SIGTERM (`kill PID`), at Ctrl-C, or with `redis-cli SHUTDOWN`";
+        return ended(&usage(Error::invalid(format!("there is no such command: {what}"))));
     }
     let argv = argv::normalised(argv);
     let as_given = argv.clone();

@@ -8,7 +8,7 @@ use std::{
 use clap::Args;
 use emberkeep_client::Address;
 
-use super::exit::Failed;
+use super::{exit::Failed, url::UrlFlag};
 use crate::{
     node::error::{Code, Error, Result},
     tool::node,
@@ -22,9 +22,17 @@ Exit codes:
 /// A running node.
 #[derive(Debug, Args)]
 pub(super) struct NodeFlags {
-    /// Address of the node
-    #[arg(value_name = "URL", default_value = "http://localhost:8080")]
-    node: Address,
+    /// The same as --url
+    #[arg(value_name = "URL")]
+    node: Option<Address>,
+    #[command(flatten)]
+    url: UrlFlag,
+}
+
+impl NodeFlags {
+    fn address(self) -> Result<Address> {
+        self.url.or_argument(self.node)
+    }
 }
 
 /// A running node, and how to show it.
@@ -38,11 +46,11 @@ pub(super) struct ReplicationFlags {
 }
 
 pub(super) fn promote(flags: NodeFlags) -> Result<ExitCode, Failed> {
-    print(node::promote(&flags.node))
+    print(node::promote(&flags.address()?))
 }
 
 pub(super) fn replication(flags: ReplicationFlags) -> Result<ExitCode, Failed> {
-    print(node::replication(&flags.node.node, flags.json))
+    print(node::replication(&flags.node.address()?, flags.json))
 }
 
 /// Prints the result of a request to a node. An error gets its exit code.

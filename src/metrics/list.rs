@@ -175,6 +175,7 @@ metrics! {
 
     Counter "process_cpu_seconds_total" [] "CPU time of the process, in user mode and in the kernel.", |_from, out| if let Some((user, system)) = system::cpu_seconds() { out.put(user + system) };
     Gauge "process_resident_memory_bytes" [] "Resident memory of the process.", |_from, out| if let Some(resident) = system::resident() { out.put(resident.total) };
+    Gauge "process_threads" [] "Threads of the process.", |_from, out| if let Some(threads) = system::threads() { out.put(threads) };
     Gauge "process_open_fds" [] "Open files and sockets of the process.", |_from, out| if let Some((open, _)) = system::open_files() { out.put(open) };
     Gauge "process_max_fds" [] "Maximum number of open files and sockets of the process.", |_from, out| if let Some((_, limit)) = system::open_files() { out.put(limit) };
     Gauge "process_start_time_seconds" [] "Time at which the process was started, in seconds since 1970.", |_from, out| if let Some(at) = system::started_at() { out.put(at) };

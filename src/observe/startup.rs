@@ -118,6 +118,12 @@ pub(crate) fn block_with(
     let scheme = if is_encrypted { "https" } else { "http" };
     match address {
         Some(address) => {
+            let host = if address.ip().is_unspecified() {
+                format!("localhost:{}", address.port())
+            } else {
+                address.to_string()
+            };
+            line(&mut out, "dashboard", &format!("{scheme}://{host}/ui"));
             writeln!(out, "listening on {scheme}://{address}").expect("writing to a string does not fail")
         }
         None => line(&mut out, "http", "off; --http-port 8080 turns on the dashboard, metrics and backups"),

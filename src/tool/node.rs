@@ -37,6 +37,17 @@ pub fn promote(node: &Address) -> Result<String> {
     Ok(format!("{node} accepts writes now.\n{lost}\nLast position of the old primary here: {position}\n"))
 }
 
+/// The Redis port of a node, at the host by which its HTTP port is reached.
+pub(crate) fn redis_url(node: &Address) -> Result<String> {
+    let reply = ask(node, Method::GET, "/v1/stats", None)?;
+    let port = reply["server"]["redis"].as_str().and_then(|address| address.rsplit(':').next()?.parse().ok());
+    let port = port.ok_or_else(|| {
+        Error::invalid(format!("{node} reports no Redis port: name one as redis://host:port"))
+    })?;
+    let scheme = if node.is_encrypted() { "rediss" } else { "redis" };
+    Ok(format!("{scheme}://{}", Address::new(node.host(), port).authority()))
+}
+
 /// The role of a node, its primary and its replicas, and how far behind they are, as a table or as JSON.
 ///
 /// # Errors

@@ -64,6 +64,7 @@ fn talk(mut client: Connection, appendfsync: &str, answer: &Answer, counted: &At
         let reply = match words[0].as_str() {
             "INFO" if words[1] == "server" => bulk("redis_version:7.2.0\r\n"),
             "INFO" => bulk("aof_enabled:1\r\n"),
+            "CLUSTER" => b"-ERR This instance has cluster support disabled\r\n".to_vec(),
             "CONFIG" => [b"*2\r\n".to_vec(), bulk("appendfsync"), bulk(appendfsync)].concat(),
             name => answer(counted.fetch_add(1, Ordering::SeqCst), name),
         };

@@ -63,6 +63,16 @@ impl Sockets {
         let mut refusal = None;
         if let Some(resp) = settings.resp.as_ref().filter(|_| more.has_resp_port) {
             match on(resp.port, redis_flag) {
+                Err(_) if http.is_some() && resp.port != 0 && resp.port == settings.listen.port() => {
+                    let why = format!(
+                        "{http_flag} is for HTTP, which has taken port {}: {redis_flag} is for the Redis protocol",
+                        resp.port
+                    );
+                    if resp.required {
+                        return Err(Error::new(Code::CannotListen, why));
+                    }
+                    refusal = Some(format!("NOT SERVED: {why}"));
+                }
                 Ok(tcp) => redis.tcp = tcp,
                 Err(error) if resp.required => return Err(error),
                 // Usually a redis-server has the default port.

@@ -28,6 +28,7 @@ mod draw;
 mod events;
 mod key;
 mod report;
+mod route;
 mod run;
 mod subject;
 mod tally;

@@ -14,6 +14,7 @@ use super::{
     Failure, Load,
     connection::Connection,
     draw::{Draw, Values},
+    route::Route,
     tally::Tally,
     target::Target,
     wire::Wire,
@@ -56,26 +57,36 @@ pub(super) fn fill(target: &Target, load: &Load, show: &dyn Fn(Progress)) -> Res
     if !load.fill {
         return Ok(());
     }
+    Route::all(target, load.keys)?.iter().try_for_each(|route| fill_one(route, load, show))
+}
+
+fn fill_one(route: &Route, load: &Load, show: &dyn Fn(Progress)) -> Result<(), Failure> {
+    // Threads take equal shares of the numbers, which are not equal shares of the keys of one primary.
+    let (target, threads) = (&route.target, if route.has_all() { load.threads } else { 1 });
+    let keys = (0..load.keys).filter(|number| route.has(*number)).count() as u64;
     let pipeline = (FILL_BYTES_MAX / load.value_len.max(1)).clamp(1, FILL_PIPELINE) as u32;
     let all = Load {
         pipeline,
         rate: None,
         span: None,
         warmup: Duration::ZERO,
-        requests: Some(load.keys),
+        requests: Some(keys),
+        threads,
         ..load.clone()
     };
     let threads = all.threads_started();
     let draw = |thread| Draw::Fill { next: thread, step: threads };
-    let tally = phase(target, &all, &draw, &|progress| show(Progress { is_filling: true, ..progress }))?;
-    if tally.answered() == load.keys {
+    let tally = phase(std::slice::from_ref(route), &all, &draw, &|progress| {
+        show(Progress { is_filling: true, ..progress })
+    })?;
+    if tally.answered() == keys {
         return Ok(());
     }
     let kinds: Vec<String> = tally.errors.iter().map(|(kind, count)| format!("{count} x {kind}")).collect();
     Err(Failure::Unreachable(format!(
         "{target} did not store all keys before the run: {} of {}, {}",
         tally.answered(),
-        load.keys,
+        keys,
         kinds.join(", ")
     )))
 }
@@ -87,7 +98,12 @@ pub(super) fn measure(
     turn: u64,
     show: &dyn Fn(Progress),
 ) -> Result<Tally, Failure> {
-    phase(target, load, &|thread| Draw::mixed(load, Random::new(SEED + turn).part(thread)), show)
+    phase(
+        &Route::all(target, load.keys)?,
+        load,
+        &|thread| Draw::mixed(load, Random::new(SEED + turn).part(thread)),
+        show,
+    )
 }
 
 impl Load {
@@ -104,20 +120,24 @@ impl Load {
 }
 
 fn phase(
-    target: &Target,
+    routes: &[Route],
     load: &Load,
     draw: &dyn Fn(u64) -> Draw,
     show: &dyn Fn(Progress),
 ) -> Result<Tally, Failure> {
+    let target = &routes[0].target;
     let failed = |e: io::Error| Failure::Unreachable(format!("the load on {target} cannot run: {e}"));
     let (wire, values, so_far) =
         (Wire::new(target, load), Values::new(load.value_len, Random::new(SEED)), SoFar::default());
     let connections = (0..load.connections)
-        .map(|_| Connection::new(target.connect().map_err(Failure::Unreachable)?).map_err(failed))
+        .map(|number| {
+            Connection::new(Route::of(routes, number.into()).target.connect().map_err(Failure::Unreachable)?)
+                .map_err(failed)
+        })
         .collect::<Result<Vec<_>, Failure>>()?;
     let measure_from = load.warmup.as_nanos() as u64;
     let job = Job {
-        target,
+        routes,
         wire: &wire,
         values: &values,
         pipeline: load.pipeline as usize,

@@ -10,8 +10,8 @@ use super::{
     connection::{Connection, Waiting},
     draw::{Draw, Values},
     events::Events,
+    route::Route,
     tally::Tally,
-    target::Target,
     wire::{Answer, Wire},
 };
 
@@ -21,7 +21,7 @@ const GRACE: Duration = Duration::from_secs(10);
 /// What all threads of a run share. Moments are nanoseconds since `begun`.
 #[derive(Debug)]
 pub(super) struct Job<'a> {
-    pub(super) target: &'a Target,
+    pub(super) routes: &'a [Route],
     pub(super) wire: &'a Wire,
     pub(super) values: &'a Values,
     pub(super) pipeline: usize,
@@ -232,8 +232,11 @@ impl<'a> Worker<'a> {
     }
 
     fn stage(&mut self, at: usize, since: u64) {
+        let route = Route::of(self.job.routes, self.slots[at].number);
         let Some(connection) = &mut self.slots[at].connection else { return };
-        let request = self.draw.request();
+        let request = std::iter::repeat_with(|| self.draw.request())
+            .find(|request| route.has(request.key))
+            .expect("it has no end");
         self.job.wire.stage(&mut connection.output, request, self.job.values);
         connection.waiting.push_back(Waiting { since, is_read: request.is_read });
         self.under_way += 1;
@@ -295,7 +298,7 @@ impl<'a> Worker<'a> {
         self.events.remove(lost.socket.stream(), at)?;
         drop(lost);
         self.slots[at].is_blocked = false;
-        match self.job.target.connect() {
+        match Route::of(self.job.routes, self.slots[at].number).target.connect() {
             Ok(socket) => {
                 let connection = Connection::new(socket)?;
                 self.events.add(connection.socket.stream(), at)?;

@@ -1,0 +1,136 @@
+//! The server that a tool talks to: `--url`, else `EMBERKEEP_URL`, else this machine.
+
+use std::{net::IpAddr, str::FromStr};
+
+use clap::Args;
+use emberkeep_client::Address;
+
+use super::flag_values::parse_port;
+use crate::{
+    config::ServerSettings,
+    name,
+    node::error::{Error, Result},
+    tool::{import::address::Address as RedisAddress, node},
+};
+
+const VARIABLE: &str = "EMBERKEEP_URL";
+const REDIS_DEFAULT: &str = "127.0.0.1:6379";
+
+#[derive(Debug, Args)]
+pub(super) struct UrlFlag {
+    /// Address of a node [default: EMBERKEEP_URL, else this machine with the port in EMBERKEEP_PORT, CACHE_PORT or 8080]
+    #[arg(long, global = true, value_name = "URL")]
+    url: Option<Address>,
+}
+
+impl UrlFlag {
+    pub(super) fn address(self) -> Result<Address> {
+        self.url.map_or_else(default, Ok)
+    }
+
+    /// For a tool that also takes the address as an argument.
+    pub(super) fn or_argument(self, argument: Option<Address>) -> Result<Address> {
+        match argument {
+            Some(_) if self.url.is_some() => {
+                Err(Error::invalid("name the node once: with --url, or as an argument"))
+            }
+            Some(address) => Ok(address),
+            None => self.address(),
+        }
+    }
+}
+
+/// The server of a tool without `--url`.
+pub(super) fn default<T: FromStr<Err = String>>() -> Result<T> {
+    let text = match variable(VARIABLE) {
+        Some(text) => text,
+        None => local(variable(name::ENV_BIND), variable(name::ENV_PORT).or_else(|| variable("CACHE_PORT")))?
+            .to_string(),
+    };
+    text.parse().map_err(|why| Error::invalid(format!("{VARIABLE}: {why}")))
+}
+
+/// Kubernetes sets `EMBERKEEP_PORT=tcp://…` for a service of that name.
+fn variable(name: &str) -> Option<String> {
+    emberkeep_client::input::variable(name)?.into_string().ok().filter(|value| !value.starts_with("tcp://"))
+}
+
+/// The server of a tool that speaks the Redis protocol.
+#[derive(Clone, Debug)]
+pub(super) enum RedisPort {
+    At(RedisAddress),
+    /// The node at this HTTP address is asked for it.
+    Of(Address),
+}
+
+impl FromStr for RedisPort {
+    type Err = String;
+
+    fn from_str(text: &str) -> std::result::Result<RedisPort, String> {
+        match text.split_once("://") {
+            Some(("http" | "https", _)) => text.parse().map(RedisPort::Of),
+            _ => RedisAddress::parse(text).map(RedisPort::At).map_err(|why| why.to_string()),
+        }
+    }
+}
+
+impl RedisPort {
+    pub(super) fn find(given: Option<RedisPort>) -> Result<RedisAddress> {
+        let text = match given {
+            Some(RedisPort::At(address)) => return Ok(address),
+            Some(RedisPort::Of(http)) => node::redis_url(&http)?,
+            None if variable(VARIABLE).is_some() => return RedisPort::find(Some(default()?)),
+            None => REDIS_DEFAULT.to_owned(),
+        };
+        RedisAddress::parse(&text)
+    }
+}
+
+/// The address at which its own machine reaches a server with this environment.
+fn local(bind: Option<String>, port: Option<String>) -> Result<Address> {
+    let wrong = |name: &str, why: String| {
+        Error::invalid(format!("{name}: {why}; correct it, or name the server with --url"))
+    };
+    let port = match port {
+        Some(port) => parse_port(&port).map_err(|e| wrong(name::ENV_PORT, e.detail().to_owned()))?,
+        None => ServerSettings::default().listen.port(),
+    };
+    if port == 0 {
+        return Err(wrong(
+            name::ENV_PORT,
+            "with 0 the system chooses the port, which is not known here".to_owned(),
+        ));
+    }
+    let bind = bind.map(|bind| {
+        bind.split(',')
+            .next()
+            .unwrap_or_default()
+            .trim()
+            .parse::<IpAddr>()
+            .map_err(|e| wrong(name::ENV_BIND, e.to_string()))
+    });
+    Ok(match bind.transpose()? {
+        Some(one) if !one.is_unspecified() => Address::new(one.to_string(), port),
+        _ => Address::new("localhost", port),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_server_is_reached_where_its_environment_says() {
+        let of = |bind: Option<&str>, port: Option<&str>| {
+            let address = local(bind.map(str::to_owned), port.map(str::to_owned));
+            address.map(|address| address.to_string()).map_err(|e| e.detail().to_owned())
+        };
+        assert_eq!(of(None, None).unwrap(), "http://localhost:8080");
+        assert_eq!(of(Some("0.0.0.0"), Some(":9000")).unwrap(), "http://localhost:9000");
+        assert_eq!(of(Some("::"), None).unwrap(), "http://localhost:8080");
+        assert_eq!(of(Some("10.0.0.7,::1"), None).unwrap(), "http://10.0.0.7:8080");
+        assert!(of(None, Some("0")).unwrap_err().contains("--url"));
+        assert!(of(None, Some("http")).unwrap_err().contains("EMBERKEEP_PORT"));
+        assert!(of(Some("eth0"), None).unwrap_err().contains("EMBERKEEP_BIND"));
+    }
+}
