@@ -295,7 +295,7 @@ impl Cache {
         // As a plain write the request is not retried here: the caller decides that for each operation.
         let effect = if is_read { Effect::Read } else { Effect::Write };
         let slot = ops.first().map_or(0, |first| slot_of(&first.op.key));
-        let mut call = Call::new(Method::POST, "/v1/batch".to_owned(), slot, effect)?;
+        let mut call = Call::new(&self.terms, Method::POST, "/v1/batch".to_owned(), slot, effect)?;
         call.is_for_several = is_retry;
         call.headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
         let ops = ops.iter().map(|pending| self.json(&pending.op)).collect();

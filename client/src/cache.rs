@@ -109,8 +109,13 @@ impl Builder {
             router: Router::new(Directory::new(seeds, self.api_key).in_zone(self.zone), seed),
             seal: Seal::new(self.keys.unwrap_or_default()),
         };
-        let terms =
-            Terms { timeout: TIMEOUT_DEFAULT, consistency: None, durability: None, reads_replicas: false };
+        let terms = Terms {
+            timeout: TIMEOUT_DEFAULT,
+            consistency: None,
+            durability: None,
+            reads_replicas: false,
+            database: 0,
+        };
         Ok(Cache { shared: Arc::new(shared), session: Arc::default(), terms })
     }
 }
@@ -157,6 +162,12 @@ impl Cache {
         self.with(Terms { reads_replicas: true, ..self.terms })
     }
 
+    /// The database of all keys, from 0 to 15, as after `SELECT` on the Redis port. The default is 0.
+    #[must_use]
+    pub fn with_database(&self, database: u16) -> Cache {
+        self.with(Terms { database, ..self.terms })
+    }
+
     /// A client with a session of its own. Reads from replicas then include its own writes, but not always those of the other
     /// clones, so replicas have to wait less often.
     #[must_use]
@@ -175,7 +186,7 @@ impl Cache {
     /// `Unavailable`, `Denied`, `Invalid`, `Undecryptable`; `WrongType` for a collection, if this client encrypts.
     pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Entry>> {
         let key = key.as_ref();
-        let call = Call::new(Method::GET, key_path("keys", key), slot_of(key), Effect::Read)?;
+        let call = Call::new(&self.terms, Method::GET, key_path("keys", key), slot_of(key), Effect::Read)?;
         let reply = self.shared.router.send(&call, &self.terms, &self.session).await?.reply;
         if reply.status != 200 {
             return Ok(None);

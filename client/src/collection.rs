@@ -161,7 +161,7 @@ impl Pages {
             }
             NextPage::None => return Ok(None),
         }
-        let mut call = Call::new(Method::GET, target, slot_of(&self.key), Effect::Read)?;
+        let mut call = Call::new(&self.cache.terms, Method::GET, target, slot_of(&self.key), Effect::Read)?;
         if let Some(tag) = wanted {
             call.headers.insert(IF_MATCH, HeaderValue::try_from(tag).expect("digits are a valid header"));
         }

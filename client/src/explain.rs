@@ -64,7 +64,7 @@ impl Cache {
     /// `Unavailable`, `Denied`, `Invalid`.
     pub async fn explain(&self, key: impl AsRef<[u8]>) -> Result<Explanation> {
         let key = key.as_ref();
-        let call = Call::new(Method::GET, key_path("explain", key), slot_of(key), Effect::Read)?;
+        let call = Call::new(&self.terms, Method::GET, key_path("explain", key), slot_of(key), Effect::Read)?;
         let reply = self.shared.router.send(&call, &self.terms, &self.session).await?.reply;
         let JsonExplanation { state, explanation, at } =
             serde_json::from_slice(&reply.body).map_err(|e| {

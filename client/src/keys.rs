@@ -112,7 +112,7 @@ impl Keys {
                 NextPage::None => return Ok(None),
             };
             let target = format!("/v1/keys?prefix64={}&limit={PAGE_LEN}{cursor}", self.prefix64);
-            let mut call = Call::new(Method::GET, target, 0, Effect::Read)?;
+            let mut call = Call::new(&self.cache.terms, Method::GET, target, 0, Effect::Read)?;
             call.is_for_several = true;
             let Cache { shared, session, terms } = &self.cache;
             // Only the process that has returned a cursor accepts it, so all pages come from the primary.

@@ -37,6 +37,7 @@ mod slot;
 mod tests;
 mod text;
 pub mod transport;
+mod update;
 mod watch;
 mod write;
 

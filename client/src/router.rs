@@ -43,6 +43,14 @@ pub(crate) struct Terms {
     pub(crate) durability: Option<Durability>,
     /// Replicas may answer reads.
     pub(crate) reads_replicas: bool,
+    pub(crate) database: u16,
+}
+
+impl Terms {
+    /// Adds the database to a query. Database 0 is not named, because servers before 0.2.0 would refuse that.
+    pub(crate) fn with_database(&self, target: String, separator: char) -> String {
+        if self.database == 0 { target } else { format!("{target}{separator}db={}", self.database) }
+    }
 }
 
 /// A request about one key, or about several of the same replica set.
@@ -96,8 +104,15 @@ impl AnsweredBy {
 impl Call {
     /// # Errors
     /// `Invalid` if the target is too long for a URL.
-    pub(crate) fn new(method: Method, target: String, slot: u16, effect: Effect) -> Result<Call> {
-        let target = target.try_into();
+    pub(crate) fn new(
+        terms: &Terms,
+        method: Method,
+        target: String,
+        slot: u16,
+        effect: Effect,
+    ) -> Result<Call> {
+        let separator = if target.contains('?') { '&' } else { '?' };
+        let target = terms.with_database(target, separator).try_into();
         let target = target
             .map_err(|e| Error::new(ErrorKind::Invalid, format!("the key does not fit into a URL: {e}")))?;
         let (headers, body) = Default::default();

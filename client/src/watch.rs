@@ -70,7 +70,11 @@ impl Cache {
         // With an outdated map, an existing set would look like a new one, and its old changes would be reported.
         let map = self.shared.router.directory.latest_map(deadline).await?;
         let (sender, changes) = mpsc::channel(WAITING_MAX);
-        let newcomer = Follower::from_the_beginning(self.shared.clone(), sender, parameters);
+        let newcomer = Follower::from_the_beginning(
+            self.shared.clone(),
+            sender,
+            self.terms.with_database(parameters, '&'),
+        );
         let mut followers = JoinSet::new();
         for set in &map.sets {
             let mut follower = newcomer.of_set(number(set));

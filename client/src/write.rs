@@ -16,6 +16,7 @@ use crate::{
     cache::Cache,
     entry::Written,
     error::{Error, ErrorKind, Result},
+    reply::Reply,
     retry::Effect,
     router::Call,
     slot::slot_of,
@@ -42,7 +43,7 @@ impl Condition {
         }
     }
 
-    fn put_into(self, headers: &mut HeaderMap) {
+    pub(crate) fn put_into(self, headers: &mut HeaderMap) {
         match self {
             Condition::Always => {}
             Condition::Absent => drop(headers.insert(IF_NONE_MATCH, HeaderValue::from_static("*"))),
@@ -75,6 +76,19 @@ impl Cache {
     /// Deletes a key when the returned [`Delete`] is awaited.
     pub fn delete(&self, key: impl AsRef<[u8]>) -> Delete<'_> {
         Delete::new(self, key.as_ref())
+    }
+
+    /// Sends a write to an existing key. `None`: there is none.
+    pub(crate) async fn change(&self, call: &Call, slot: u16) -> Result<Option<Written>> {
+        let reply = self.shared.router.send(call, &self.terms, &self.session).await?.reply;
+        (reply.status != 404).then(|| self.confirmed(&reply, slot)).transpose()
+    }
+
+    /// Makes later reads of the session include the write.
+    pub(crate) fn confirmed(&self, reply: &Reply, slot: u16) -> Result<Written> {
+        let (written, at) = Written::of(reply)?;
+        self.session.has_written(slot, Some(at));
+        Ok(written)
     }
 }
 
@@ -130,7 +144,7 @@ impl<'c> Put<'c> {
     async fn send(self) -> Result<Written> {
         let Put { cache, key, value, lifetime, content_type, condition } = self;
         let (slot, target) = (slot_of(&key), key_path("keys", &key) + &lifetime.unwrap_or_default());
-        let mut call = Call::new(Method::PUT, target, slot, condition.effect())?;
+        let mut call = Call::new(&cache.terms, Method::PUT, target, slot, condition.effect())?;
         condition.put_into(&mut call.headers);
         if let Some(content_type) = content_type {
             let value = HeaderValue::try_from(content_type)
@@ -139,9 +153,7 @@ impl<'c> Put<'c> {
         }
         call.body = value;
         let answered = cache.shared.router.send(&call, &cache.terms, &cache.session).await?;
-        let (written, at) = Written::of(&answered.reply)?;
-        cache.session.has_written(slot, Some(at));
-        Ok(written)
+        cache.confirmed(&answered.reply, slot)
     }
 }
 
@@ -181,15 +193,10 @@ impl<'c> Delete<'c> {
     async fn send(self) -> Result<Option<Written>> {
         let Delete { cache, key, condition } = self;
         let slot = slot_of(&key);
-        let mut call = Call::new(Method::DELETE, key_path("keys", &key), slot, condition.effect())?;
+        let mut call =
+            Call::new(&cache.terms, Method::DELETE, key_path("keys", &key), slot, condition.effect())?;
         condition.put_into(&mut call.headers);
-        let reply = cache.shared.router.send(&call, &cache.terms, &cache.session).await?.reply;
-        if reply.status == 404 {
-            return Ok(None);
-        }
-        let (written, at) = Written::of(&reply)?;
-        cache.session.has_written(slot, Some(at));
-        Ok(Some(written))
+        cache.change(&call, slot).await
     }
 }
 

@@ -47,6 +47,7 @@ files! {
     "load.js" SCRIPT;
     "sizing.js" SCRIPT;
     "keys.js" SCRIPT;
+    "search.js" SCRIPT;
     "value.js" SCRIPT;
 }
 

@@ -30,6 +30,7 @@ mod entries;
 pub mod error;
 mod events;
 pub mod export;
+pub(crate) mod glob;
 pub mod replication;
 mod status;
 pub mod text;

@@ -25,7 +25,10 @@ mod compat;
 mod conn;
 mod events;
 mod fail;
-pub mod glob;
+pub mod glob {
+    //! Patterns of keys and channels.
+    pub use crate::node::glob::*;
+}
 mod loader;
 mod lua;
 pub(crate) mod manual;

@@ -189,11 +189,12 @@ impl Service {
         barrier: &mut AckBarrier,
         room: &Room<'_>,
     ) -> Result<Outcome> {
-        let (node, key, condition, level) = (&self.node, &*op.key, op.guard.condition(), call.durability);
+        let (node, key, condition, level) =
+            (&self.node, call.key(&op.key), op.guard.condition(), call.durability);
         node.refuse_fenced()?;
         match &op.action {
             Action::Get => {
-                let entry = node.get(key).await?.ok_or_else(Error::key_not_found)?;
+                let entry = node.get_in(key).await?.ok_or_else(Error::key_not_found)?;
                 // Measuring a page is work, which a full reply can do without.
                 room.take(0)?;
                 let page = node.page(&entry, &Paging::default()).await?;
@@ -208,14 +209,25 @@ impl Service {
             }
             Action::Put { value, content_type, expiry } => {
                 let (value, content_type) = (value.clone(), Some(*content_type));
-                let written =
-                    node.put(&Put { key, value, content_type, expiry: *expiry, condition, level }).await?;
+                let put = Put { key: key.bytes, value, content_type, expiry: *expiry, condition, level };
+                let written = node.put_in(key.namespace, &put).await?;
                 barrier.and(written.barrier);
                 Ok(Outcome::Stored { version: written.seq, created: written.created })
             }
+            Action::Increment { by, expiry } => {
+                let (value, written) = node.increment(key, *by, *expiry, level).await?;
+                barrier.and(written.barrier);
+                Ok(Outcome::Counted { value, version: written.seq })
+            }
+            Action::Touch(expiry) => {
+                let written = node.touch(key, *expiry, condition, level).await?;
+                barrier.and(written.barrier);
+                Ok(Outcome::Stored { version: written.seq, created: false })
+            }
             Action::Delete => {
-                barrier
-                    .and(node.delete(key, condition, level).await?.ok_or_else(Error::key_not_found)?.barrier);
+                barrier.and(
+                    node.delete_in(key, condition, level).await?.ok_or_else(Error::key_not_found)?.barrier,
+                );
                 Ok(Outcome::Deleted)
             }
         }

@@ -9,7 +9,7 @@ use axum::{
 use bytes::Bytes;
 
 use crate::node::{
-    Condition, Expiry, Key, Level, Node,
+    Condition, DATABASES, Expiry, Key, Level, Node,
     access::{Pass, Right},
     error::{Code, Error, Result},
 };
@@ -19,6 +19,8 @@ pub(crate) const BYTES: &str = "application/octet-stream";
 /// The content types of a string in JSON, and of any other JSON value.
 pub(crate) const TEXT: &str = "text/plain; charset=utf-8";
 pub(crate) const JSON: &str = "application/json";
+
+pub(crate) const UNCONDITIONAL: &str = "an increment takes no condition";
 
 /// What a request does. This determines which node answers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -113,6 +115,13 @@ impl Context {
     }
 }
 
+/// # Errors
+/// `InvalidArgument` unless it is the number of a database.
+pub(crate) fn database(number: Option<u32>) -> Result<u16> {
+    let known = number.and_then(|number| u16::try_from(number).ok()).filter(|number| *number < DATABASES);
+    known.ok_or_else(|| Error::invalid(format!("the database must be a number from 0 to {}", DATABASES - 1)))
+}
+
 /// The client of an operation, and the levels that it asks for.
 #[derive(Debug, Default)]
 pub(crate) struct Call {
@@ -120,6 +129,7 @@ pub(crate) struct Call {
     pub pass: Option<Pass>,
     /// For another node: the client's API key, the ids of the request, and who has forwarded it.
     pub headers: HeaderMap,
+    pub database: u16,
     pub consistency: Option<Consistency>,
     pub durability: Option<Level>,
     pub min_seq: Option<Seq>,
@@ -135,12 +145,19 @@ impl Call {
     pub(super) fn check(&self, right: Right, key: &[u8]) -> Result<()> {
         let Some(grant) = self.pass.as_ref().map(Pass::grant) else { return Ok(()) };
         grant.check(right)?;
-        grant.check_key(Key { namespace: 0, bytes: key })
+        grant.check_key(self.key(key))
+    }
+
+    pub(super) fn key<'k>(&self, bytes: &'k [u8]) -> Key<'k> {
+        Key { namespace: self.database, bytes }
     }
 
     /// The operation, if it is valid and permitted.
     pub(super) fn admit<'o>(&self, op: &'o Result<Op>) -> Result<&'o Op> {
         let op = op.as_ref().map_err(Error::clone)?;
+        if matches!(op.action, Action::Increment { .. }) && op.guard != Guard::Always {
+            return Err(Error::invalid(UNCONDITIONAL));
+        }
         self.check(if matches!(op.action, Action::Get) { Right::Reader } else { Right::Writer }, &op.key)
             .map(|()| op)
     }
@@ -188,6 +205,12 @@ pub(crate) enum Action {
         expiry: Expiry,
     },
     Delete,
+    /// The expiry is that of a new counter.
+    Increment {
+        by: i64,
+        expiry: Expiry,
+    },
+    Touch(Expiry),
 }
 
 /// The condition of a write in a batch.
@@ -223,4 +246,8 @@ pub(crate) enum Outcome {
         created: bool,
     },
     Deleted,
+    Counted {
+        value: i64,
+        version: u64,
+    },
 }

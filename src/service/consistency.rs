@@ -30,7 +30,8 @@ pub(crate) enum Effect {
 
 impl Effect {
     pub(crate) fn of_error(error: &Error) -> Effect {
-        let shows_state = matches!(error.code(), Code::KeyNotFound | Code::PreconditionFailed);
+        let shows_state =
+            matches!(error.code(), Code::KeyNotFound | Code::PreconditionFailed | Code::WrongType);
         if shows_state { Effect::Read } else { Effect::None }
     }
 }

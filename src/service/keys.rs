@@ -13,7 +13,7 @@ use super::{
 use crate::{
     net::budget::Share,
     node::{
-        Condition, Entry, Put, READY_WAIT, Written,
+        Condition, Entry, Expiry, Put, READY_WAIT, Written,
         access::Right,
         error::{Code, Error, Result},
         store::page::{Page, Paging},
@@ -26,7 +26,7 @@ impl Service {
         call.check(Right::Reader, key)?;
         let local = || async {
             let staleness = self.node.staleness().map(|age| age.as_millis() as u64);
-            let entry = self.node.get(key).await?.ok_or_else(Error::key_not_found)?;
+            let entry = self.node.get_in(call.key(key)).await?.ok_or_else(Error::key_not_found)?;
             let value = self.shown(&entry, paging).await?;
             let reply = Found {
                 len: value.len() as u64,
@@ -48,7 +48,7 @@ impl Service {
     pub(crate) async fn put(&self, call: &Call, put: Put<'_>) -> Result<Receipt> {
         let put = &Put { level: call.durability, ..put };
         call.check(Right::Writer, put.key)?;
-        let local = || async { Ok(self.receipt(call, self.node.put(put).await?)) };
+        let local = || async { Ok(self.receipt(call, self.node.put_in(call.database, put).await?)) };
         let target = Target::Key(Bytes::copy_from_slice(put.key));
         self.execute((call, Kind::Write, target), local, |hop| self.remote_put(call, hop, put)).await
     }
@@ -57,10 +57,43 @@ impl Service {
     pub(crate) async fn delete(&self, call: &Call, key: &Bytes, condition: Condition<'_>) -> Result<Receipt> {
         call.check(Right::Writer, key)?;
         let local = || async {
-            let deleted = self.node.delete(key, condition, call.durability).await?;
+            let deleted = self.node.delete_in(call.key(key), condition, call.durability).await?;
             Ok(self.receipt(call, deleted.ok_or_else(Error::key_not_found)?))
         };
         let remote = |hop| self.remote_delete(call, hop, key, condition);
+        self.execute((call, Kind::Write, Target::Key(key.clone())), local, remote).await
+    }
+
+    /// Returns the new value.
+    pub(crate) async fn increment(
+        &self,
+        call: &Call,
+        key: &Bytes,
+        by: i64,
+        expiry: Expiry,
+    ) -> Result<(i64, Receipt)> {
+        call.check(Right::Writer, key)?;
+        let local = || async {
+            let (value, written) = self.node.increment(call.key(key), by, expiry, call.durability).await?;
+            let Pending { reply, effect, barrier } = self.receipt(call, written);
+            Ok(Pending { reply: (value, reply), effect, barrier })
+        };
+        let remote = |hop| self.remote_increment(call, hop, key, by, expiry);
+        self.execute((call, Kind::Write, Target::Key(key.clone())), local, remote).await
+    }
+
+    pub(crate) async fn touch(
+        &self,
+        call: &Call,
+        key: &Bytes,
+        expiry: Expiry,
+        condition: Condition<'_>,
+    ) -> Result<Receipt> {
+        call.check(Right::Writer, key)?;
+        let local = || async {
+            Ok(self.receipt(call, self.node.touch(call.key(key), expiry, condition, call.durability).await?))
+        };
+        let remote = |hop| self.remote_touch(call, hop, key, expiry, condition);
         self.execute((call, Kind::Write, Target::Key(key.clone())), local, remote).await
     }
 

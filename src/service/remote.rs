@@ -66,12 +66,7 @@ impl Service {
     }
 
     pub(super) async fn remote_put(&self, call: &Call, hop: Hop, put: &Put<'_>) -> Result<Receipt> {
-        let query = match put.expiry {
-            Expiry::Never => String::new(),
-            Expiry::In(ttl) => format!("?ttl={}ms", ttl.as_millis()),
-            Expiry::At(at) => format!("?expires_at={}", at.0),
-            Expiry::Keep => "?keepttl=true".to_owned(),
-        };
+        let query = query_of(put.expiry);
         let mut headers = headers_of(put.condition);
         headers.extend(put.content_type.map(|text| (header::CONTENT_TYPE, text.to_owned())));
         receipt(
@@ -93,6 +88,33 @@ impl Service {
                 .request(call, &hop, (Method::DELETE, path(key), Bytes::new(), headers_of(condition)))
                 .await?,
         )
+    }
+
+    pub(super) async fn remote_increment(
+        &self,
+        call: &Call,
+        hop: Hop,
+        key: &[u8],
+        by: i64,
+        expiry: Expiry,
+    ) -> Result<(i64, Receipt)> {
+        let target = format!("/v1/incr64/{}{}&by={by}", encode64(key), query_of(expiry));
+        let reply = self.request(call, &hop, (Method::POST, target, Bytes::new(), vec![])).await?;
+        let (receipt, body) = (receipt(&reply)?, reply.into_body());
+        let value = serde_json::from_slice(&read(body, RESULT_LEN_MAX, Kind::Write).await?);
+        Ok((value.map_err(|e| incomplete(Kind::Write, e))?, receipt))
+    }
+
+    pub(super) async fn remote_touch(
+        &self,
+        call: &Call,
+        hop: Hop,
+        key: &[u8],
+        expiry: Expiry,
+        condition: Condition<'_>,
+    ) -> Result<Receipt> {
+        let message = (Method::PATCH, path(key) + &query_of(expiry), Bytes::new(), headers_of(condition));
+        receipt(&self.request(call, &hop, message).await?)
     }
 
     /// Returns one result for each operation. `values_max`: the total length of the values in them.
@@ -143,9 +165,13 @@ impl Service {
         &self,
         call: &Call,
         hop: &Hop,
-        (method, target, body, more): Message,
+        (method, mut target, body, more): Message,
     ) -> Result<Response<Body>> {
         let kind = if method == Method::GET { Kind::Read } else { Kind::Write };
+        // A node of an earlier release refuses the parameter.
+        if call.database != 0 {
+            target += &format!("{}db={}", if target.contains('?') { '&' } else { '?' }, call.database);
+        }
         let mut request = Request::new(Body::from(body));
         // Only the key has no limit yet.
         *request.uri_mut() =
@@ -183,6 +209,15 @@ impl Service {
 
 fn path(key: &[u8]) -> String {
     ["/v1/keys64/", &encode64(key)].concat()
+}
+
+fn query_of(expiry: Expiry) -> String {
+    match expiry {
+        Expiry::Never => "?ttl=none".to_owned(),
+        Expiry::In(ttl) => format!("?ttl={}ms", ttl.as_millis()),
+        Expiry::At(at) => format!("?expires_at={}", at.0),
+        Expiry::Keep => "?keepttl=true".to_owned(),
+    }
 }
 
 fn headers_of(condition: Condition<'_>) -> Vec<(HeaderName, String)> {
@@ -229,6 +264,8 @@ struct WireOp<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     ttl: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    by: Option<i64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     if_version: Option<String>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     if_absent: bool,
@@ -255,17 +292,25 @@ impl WireOp<'_> {
             if_absent: op.guard == Guard::Absent,
             ..WireOp::default()
         };
+        let ttl_of = |expiry: &Expiry| {
+            if let Expiry::In(ttl) = expiry { Some(format!("{}ms", ttl.as_millis())) } else { None }
+        };
         match &op.action {
             Action::Get => WireOp { op: "get", ..wire },
             Action::Delete => WireOp { op: "delete", ..wire },
+            Action::Increment { by, expiry } => {
+                WireOp { op: "incr", by: Some(*by), ttl: ttl_of(expiry), ..wire }
+            }
+            Action::Touch(expiry) => {
+                WireOp { op: "touch", ttl: ttl_of(expiry).or_else(|| Some("none".to_owned())), ..wire }
+            }
             Action::Put { value: bytes, content_type, expiry } => {
                 let value = match *content_type {
                     TEXT => Some(WireValue::Text(String::from_utf8_lossy(bytes))),
                     JSON => serde_json::from_slice(bytes).ok().map(WireValue::Json),
                     _ => None,
                 };
-                let ttl =
-                    if let Expiry::In(ttl) = expiry { Some(format!("{}ms", ttl.as_millis())) } else { None };
+                let ttl = ttl_of(expiry);
                 WireOp { op: "put", value64: value.is_none().then(|| encode64(bytes)), value, ttl, ..wire }
             }
         }
@@ -310,7 +355,14 @@ impl Fields {
                     .ok_or_else(|| incomplete(Kind::Read, "it has no value"))?;
                 Ok(Outcome::Found { value, version, ttl_ms: self.ttl_ms, media_type: self.content_type })
             }
-            Action::Put { .. } => {
+            Action::Increment { .. } => {
+                let value = self.value.and_then(|text| text.parse().ok());
+                Ok(Outcome::Counted {
+                    value: value.ok_or_else(|| incomplete(Kind::Write, "it has no value"))?,
+                    version,
+                })
+            }
+            Action::Put { .. } | Action::Touch(_) => {
                 Ok(Outcome::Stored { version, created: self.status == StatusCode::CREATED })
             }
             Action::Delete => Ok(Outcome::Deleted),

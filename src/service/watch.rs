@@ -64,7 +64,8 @@ impl Service {
             );
             Error::new(Code::Overloaded, what)
         })?;
-        let watched = Watched { prefix: wanted.prefix.clone(), database: 0, values: wanted.values };
+        let watched =
+            Watched { prefix: wanted.prefix.clone(), database: call.database, values: wanted.values };
         let feed = Feed {
             changes: self.node.changes(watched, wanted.since).await?,
             node: self.node.clone(),

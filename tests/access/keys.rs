@@ -222,3 +222,38 @@ fn too_many_requests_are_refused_with_the_time_to_wait() {
         refused.filter(|reply| matches!(reply, Value::Error(why) if why.contains("per second"))).count() > 0
     );
 }
+
+#[test]
+fn a_key_reaches_only_its_databases_and_its_prefix_over_http() {
+    let dir = tempfile::tempdir().unwrap();
+    let server = with_key(&dir);
+    let key = add(&server, &["--name", "shop", "--role", "write", "--prefix", "shop:", "--databases", "2"]);
+    server.request("PUT", "/v1/keys/other:a?db=2", Some(OPERATOR_KEY), b"1");
+    let ask = |method, target: &str| server.request(method, &format!("/v1/{target}"), Some(&key), b"");
+    for (method, target) in [
+        ("POST", "incr/shop:a?"),
+        ("PATCH", "keys/shop:a?ttl=1h&"),
+        ("GET", "keys/shop:a?"),
+        ("GET", "explain/shop:a?"),
+        ("GET", "keys?key=shop:a&"),
+        ("GET", "keys?match=shop:*&"),
+    ] {
+        let targets = [
+            format!("{target}db=2"),
+            format!("{target}db=1"),
+            target.to_owned(),
+            target.replace("shop", "other") + "db=2",
+        ];
+        assert!(
+            matches!(targets.map(|target| ask(method, &target).status), [200 | 204, 403, 403, 403]),
+            "{target}"
+        );
+    }
+    assert_eq!(
+        ["keys?db=2&match=*", "watch?db=1&prefix=shop:"].map(|target| ask("GET", target).status),
+        [403; 2]
+    );
+    let text = |target| String::from_utf8(ask("GET", target).body).unwrap();
+    assert!(!text("keys?db=2&prefix=shop:&match=*a&largest=true").contains("other"));
+    assert!(text("stats").contains(r#""databases":[{"db":2,"items":2}]"#));
+}

@@ -8,6 +8,7 @@
 mod addresses;
 mod copies;
 mod damage;
+mod databases;
 mod dev;
 mod failover;
 mod format;

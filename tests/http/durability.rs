@@ -106,7 +106,7 @@ fn a_snapshot_on_demand_is_what_the_next_start_begins_with() {
         server.put(&format!("/v1/keys/{key}"), b"value").is(201);
     }
     let seq = number(&server.get("/v1/durability").json()["applied_seq"]);
-    let taken = server.post("/v1/snapshots?wait=true", "").is(201).json();
+    let taken = server.post("/v1/snapshots", "").is(201).json();
     assert_eq!((number(&taken["begin"]), &taken["entries"]), (seq, &3.into()));
     assert!(taken["bytes"].as_u64().unwrap() > 0 && taken["took_ms"].is_u64(), "{taken}");
     assert_eq!(number(&server.get("/v1/durability").json()["last_snapshot_seq"]), seq);
@@ -118,7 +118,7 @@ fn a_snapshot_on_demand_is_what_the_next_start_begins_with() {
 #[test]
 fn a_snapshot_is_asked_for_with_its_end() {
     let server = Server::start();
-    for target in ["/v1/snapshots", "/v1/snapshots?wait=false", "/v1/snapshots?wait=true&x=1"] {
+    for target in ["/v1/snapshots?wait=false", "/v1/snapshots?wait=true&x=1"] {
         server.post(target, "").is_error(400, "invalid-argument");
     }
     server.get("/v1/snapshots").is_error(405, "method-not-allowed");

@@ -279,13 +279,13 @@ fn what_is_not_there_says_so() {
     let server = Server::start();
     server.get("/v1/nothing").is_error(404, "not-found");
     server.get("/nothing").is_error(404, "not-found");
-    let patch = server.request("PATCH", "/v1/keys/k", &[], b"");
-    patch.is_error(405, "method-not-allowed");
-    let allow = patch.header("allow").unwrap();
-    for method in ["GET", "HEAD", "PUT", "DELETE"] {
+    let post = server.post("/v1/keys/k", "");
+    post.is_error(405, "method-not-allowed");
+    let allow = post.header("allow").unwrap();
+    for method in ["GET", "HEAD", "PUT", "PATCH", "DELETE"] {
         assert!(allow.contains(method), "{allow}");
     }
-    assert!(patch.header("request-id").is_some());
+    assert!(post.header("request-id").is_some());
 }
 
 #[test]

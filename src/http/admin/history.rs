@@ -37,8 +37,11 @@ pub(crate) async fn slow(State(app): Shared, request: Request) -> Result<Respons
     Query::parse(request.uri().query(), &[])?;
     let log = &app.node.traffic().slow_log;
     let shown = |slow: Slow| {
-        let command: Vec<String> =
-            slow.args.iter().map(|arg| String::from_utf8_lossy(arg).into_owned()).collect();
+        let command: Vec<String> = slow
+            .args
+            .iter()
+            .map(|arg| str::from_utf8(arg).map_or_else(|_| arg.escape_ascii().to_string(), str::to_owned))
+            .collect();
         json!({ "at": slow.at_secs, "us": slow.micros, "command": command, "client": slow.client })
     };
     Ok(json_reply(json!({

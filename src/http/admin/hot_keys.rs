@@ -23,7 +23,7 @@ pub(crate) async fn list(State(app): Shared, request: Request) -> Result<Respons
     Query::parse(request.uri().query(), &[])?;
     let (keys, sample) = app.node.hot_keys();
     let may_see = |key: &&crate::node::traffic::HotKey| {
-        key.namespace == 0 && check_key(request.extensions(), &key.key).is_ok()
+        key.namespace == 0 && check_key(request.extensions(), 0, &key.key).is_ok()
     };
     let shown = keys.iter().filter(may_see).take(LISTED_MAX).map(|hot| {
         let mut fields = Map::new();

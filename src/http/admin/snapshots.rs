@@ -20,11 +20,10 @@ use crate::{
 /// 201 when the snapshot is durable and verified, and the log before it is pruned; 409 while another one is being taken.
 pub(crate) async fn create(State(app): Shared, request: Request) -> Result<Response> {
     let query = Query::parse(request.uri().query(), &["wait"])?;
-    if query.text("wait")? != Some("true") {
-        return Err(Error::invalid(
-            "the parameter wait=true is required: the reply comes when the snapshot is complete",
-        )
-        .into());
+    if query.text("wait")?.is_some_and(|wait| wait != "true") {
+        return Err(
+            Error::invalid("wait can only be true: the reply comes when the snapshot is complete").into()
+        );
     }
     let report = app.node.snapshot().await?;
     let mut response = json_reply(json!({

@@ -48,7 +48,13 @@ pub(crate) async fn stats(State(app): Shared, request: Request) -> Result<Respon
     Query::parse(request.uri().query(), &[])?;
     let Value::Object(flat) = stats_json(&app) else { unreachable!("it is an object") };
     let mut groups = grouped(flat);
-    let prefix = request.extensions().get::<Pass>().map(|pass| String::from_utf8_lossy(&pass.grant().prefix));
+    let grant = request.extensions().get::<Pass>().map(Pass::grant);
+    let databases =
+        (0..crate::node::DATABASES).filter(|db| grant.is_none_or(|grant| grant.check_database(*db).is_ok()));
+    groups["entries"]["databases"] =
+        databases.map(|db| json!({ "db": db, "items": app.node.count(db).ok() })).collect();
+    groups["server"]["redis"] = app.node.names().resp.clone().into();
+    let prefix = grant.map(|grant| String::from_utf8_lossy(&grant.prefix));
     groups["server"]["key_prefix"] = prefix.filter(|prefix| !prefix.is_empty()).into();
     groups.insert("memory".to_owned(), memory(&app));
     let prediction = match app.node.predicted_hit_ratios() {

@@ -56,6 +56,7 @@ struct Wanted<'a> {
     value64: Option<Cow<'a, str>>,
     #[serde(borrow, default)]
     ttl: Option<&'a RawValue>,
+    by: Option<i64>,
     /// The entry must have this version.
     #[serde(borrow, default)]
     if_version: Option<Cow<'a, str>>,
@@ -70,10 +71,12 @@ enum Kind {
     Get,
     Put,
     Delete,
+    Incr,
+    Touch,
 }
 
 pub(crate) async fn run(State(app): Shared, request: Request) -> Result<Response> {
-    Query::parse(request.uri().query(), &[])?;
+    let database = Query::parse(request.uri().query(), &["db"])?.database()?;
     let (mut parts, body) = request.into_parts();
     let durability = headers::durability(&parts.headers)?;
     let Received { bytes, share } =
@@ -82,8 +85,13 @@ pub(crate) async fn run(State(app): Shared, request: Request) -> Result<Response
     let (Batch { ops: (count, ops) }, _share) =
         run_for(bytes.len(), move || Ok((object(&bytes)?, share))).await?;
     check_len(count)?;
-    let mut call =
-        Call { pass: parts.extensions.remove(), headers: parts.headers, durability, ..Call::default() };
+    let mut call = Call {
+        pass: parts.extensions.remove(),
+        headers: parts.headers,
+        database,
+        durability,
+        ..Call::default()
+    };
     let pending = match parts.extensions.get::<Context>() {
         // The layer `dispatch` has found this node, and waits for the levels.
         None => app.service.batch_here(&call, &ops).await,
@@ -137,6 +145,15 @@ fn op_of(text: &str) -> NodeResult<Op> {
         (Some(_), true) => return Err(Error::invalid("only one of if_version and if_absent may be given")),
     };
     let action = match op.op {
+        _ if op.by.is_some() && op.op != Kind::Incr => return Err(Error::invalid("only incr takes by")),
+        Kind::Incr | Kind::Touch if op.value.is_some() || op.value64.is_some() => {
+            return Err(Error::invalid("incr and touch take no value"));
+        }
+        Kind::Touch if op.ttl.is_none() => {
+            return Err(Error::invalid("touch needs a ttl; \"none\" removes it"));
+        }
+        Kind::Incr => Action::Increment { by: op.by.unwrap_or(1), expiry: expiry_of(op.ttl)? },
+        Kind::Touch => Action::Touch(expiry_of(op.ttl)?),
         Kind::Get => Action::Get,
         Kind::Delete => Action::Delete,
         Kind::Put => {
@@ -159,6 +176,9 @@ fn shown(result: NodeResult<Outcome>) -> Value {
         }
         Ok(Outcome::Stored { version, created }) => {
             json!({ "status": if created { 201 } else { 200 }, "version": version.to_string() })
+        }
+        Ok(Outcome::Counted { value, version }) => {
+            json!({ "status": 200, "value": value.to_string(), "version": version.to_string() })
         }
         Ok(Outcome::Deleted) => json!({ "status": 200 }),
         Err(error) => {

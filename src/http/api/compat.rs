@@ -89,7 +89,7 @@ pub(crate) async fn set_by_query(State(app): Shared, request: Request) -> Result
         content_type,
         expiry: query.text("ttl")?.map_or(Ok(Expiry::Never), parse_ttl)?,
     };
-    check_key(request.extensions(), &entry.key)?;
+    check_key(request.extensions(), 0, &entry.key)?;
     let mut response = store(&app, request.headers(), entry).await?;
     // Names the method that clients should use for writes.
     response.headers_mut().insert(header::ALLOW, HeaderValue::from_static("POST"));
@@ -103,14 +103,14 @@ pub(crate) async fn set_by_body(State(app): Shared, request: Request) -> Result<
     let received = app.bodies.read(&parts, body, limit, app.settings.body_deadline).await?;
     // Holds its share of the budget until it is parsed, also if the client has gone.
     let set = run_for(received.bytes.len(), move || parse_set(received.as_ref())).await?;
-    check_key(&parts.extensions, &set.key)?;
+    check_key(&parts.extensions, 0, &set.key)?;
     store(&app, &parts.headers, set).await
 }
 
 pub(crate) async fn get(State(app): Shared, request: Request) -> Result<Response> {
     let query = Query::parse(request.uri().query(), &["key", "key64", "cursor", "limit"])?;
     let (key, paging) = (query_key(&query)?, pages::paging_of(&query)?);
-    check_key(request.extensions(), &key)?;
+    check_key(request.extensions(), 0, &key)?;
     let found = app.node.get(&key).await?;
     if !headers::accepts(request.headers(), JSON) {
         let read = Read { uri: request.uri(), headers: request.headers(), paging: &paging, is_head: false };
@@ -135,7 +135,7 @@ pub(crate) async fn delete(State(app): Shared, request: Request) -> Result<Respo
         let body: KeyBody<'_> = object(&received.bytes)?;
         body_key(body.key, body.key64)?
     };
-    check_key(&parts.extensions, &key)?;
+    check_key(&parts.extensions, 0, &key)?;
     let level = headers::durability(&parts.headers)?;
     let deleted = app.node.delete(&key, Condition::Always, level).await?;
     let mut response = json_reply(json!({ "status": "ok", "deleted": deleted.is_some() }));

@@ -6,7 +6,7 @@ use axum::{
 };
 use serde_json::{Map, Value};
 
-use super::values::reading_key;
+use super::values::Named;
 use crate::{
     http::{
         Shared,
@@ -19,8 +19,8 @@ use crate::{
 };
 
 pub(crate) async fn explain(State(app): Shared, request: Request) -> Result<Response> {
-    let key = reading_key(&request)?;
-    let Explained { state, text, last, since } = app.node.explain(&key).await?;
+    let (_, named) = Named::of(&request, &["db"])?;
+    let Explained { state, text, last, since } = app.node.explain_in(named.key()).await?;
     let (name, limit) = match state {
         Fate::Present => ("present", None),
         Fate::Expired => ("expired", None),
@@ -29,7 +29,7 @@ pub(crate) async fn explain(State(app): Shared, request: Request) -> Result<Resp
         Fate::NeverSeen => ("never_seen", None),
     };
     let mut fields = Map::new();
-    put_text(&mut fields, "key", &key);
+    put_text(&mut fields, "key", &named.bytes);
     let mut put = |name: &str, value: Value| drop(fields.insert(name.to_owned(), value));
     put("state", name.into());
     put("limit", limit.into());

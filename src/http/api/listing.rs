@@ -21,8 +21,10 @@ use crate::{
         },
     },
     node::{
-        AckBarrier, Cursor, Entry, Key,
+        Cursor, DataType, Entry,
         error::{Error, Result as NodeResult},
+        glob::{PATTERN_LEN_MAX, literal_prefix},
+        store::search::Search,
         text::decode64,
     },
 };
@@ -30,7 +32,8 @@ use crate::{
 /// Default number of keys in a page.
 const LIMIT: usize = 100;
 const LIMIT_MAX: usize = 1000;
-pub(crate) const PARAMETERS: [&str; 4] = ["prefix", "prefix64", "limit", "cursor"];
+pub(crate) const PARAMETERS: [&str; 9] =
+    ["db", "prefix", "prefix64", "key", "match", "type", "largest", "limit", "cursor"];
 
 /// Where the next page begins. As text: `SET-RUN-PLACE`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,12 +66,14 @@ impl<'a> Page<'a> {
 
 pub(crate) async fn list(State(app): Shared, request: Request) -> Result<Response> {
     let query = Query::parse(request.uri().query(), &PARAMETERS)?;
-    let prefix = prefix_of(&query)?;
-    check_key(request.extensions(), &prefix)?;
-    let limit = query.text("limit")?.map_or(Some(LIMIT), |limit| limit.parse().ok());
-    let limit = limit.filter(|limit| (1..=LIMIT_MAX).contains(limit));
-    let limit =
-        limit.ok_or_else(|| Error::invalid(format!("limit must be a number from 1 to {LIMIT_MAX}")))?;
+    let search = search_of(&query)?;
+    check_key(request.extensions(), search.database, &search.prefix)?;
+    if query.bytes("key").is_some() {
+        let found = app.node.peek_in(search.prefix()).await?.filter(|entry| search.matches(entry));
+        return Ok(json_reply(
+            json!({ "keys": Vec::from_iter(found.map(|entry| about(&app, &entry))), "cursor": null }),
+        ));
+    }
     let page = query.text("cursor")?.map(Page::parse).transpose()?;
     let run = app.edge.ids.run();
     let cursor = match page {
@@ -80,8 +85,7 @@ pub(crate) async fn list(State(app): Shared, request: Request) -> Result<Respons
         Some(page) => Cursor(page.place),
         None => Cursor::START,
     };
-    let mut barrier = AckBarrier::default();
-    let found = app.node.scan(cursor, Key { namespace: 0, bytes: &prefix }, limit, &mut barrier);
+    let (found, barrier) = app.node.search(search, cursor).await?;
     let own = app.node.placement().map_or(0, |placement| placement.own);
     let next = match found.next {
         Some(Cursor(place)) => Some(format!("{own}-{run}-{place}")),
@@ -94,17 +98,44 @@ pub(crate) async fn list(State(app): Shared, request: Request) -> Result<Respons
     Ok(response)
 }
 
-/// The key prefix in a request.
+fn search_of(query: &Query) -> NodeResult<Search> {
+    let limit = query.text("limit")?.map_or(Some(LIMIT), |limit| limit.parse().ok());
+    let limit = limit.filter(|limit| (1..=LIMIT_MAX).contains(limit));
+    if query.bytes("match").is_some_and(|pattern| pattern.len() > PATTERN_LEN_MAX) {
+        return Err(Error::invalid(format!("match has at most {PATTERN_LEN_MAX} bytes")));
+    }
+    let data_type = |name| match DataType::ALL.into_iter().find(|known| known.as_str() == name) {
+        None if name != "string" => {
+            Err(Error::invalid("type must be string, list, hash, set, zset or stream"))
+        }
+        known => Ok(known),
+    };
+    Ok(Search {
+        database: query.database()?,
+        prefix: prefix_of(query)?,
+        pattern: query.bytes("match").map(Vec::from),
+        data_type: query.text("type")?.map(data_type).transpose()?,
+        largest: query.flag("largest")?,
+        limit: limit
+            .ok_or_else(|| Error::invalid(format!("limit must be a number from 1 to {LIMIT_MAX}")))?,
+    })
+}
+
+/// What all keys in the reply to a request begin with.
 ///
 /// # Errors
 /// `InvalidArgument`.
 pub(crate) fn prefix_of(query: &Query) -> NodeResult<Vec<u8>> {
     match (query.bytes("prefix"), query.bytes("prefix64")) {
         (Some(_), Some(_)) => Err(Error::invalid("only one of prefix and prefix64 may be given")),
+        (None, None) => {
+            Ok(query.bytes("key").or(query.bytes("match").map(literal_prefix)).unwrap_or_default().to_vec())
+        }
+        _ if query.bytes("key").is_some() => Err(Error::invalid("only one of key and prefix may be given")),
         (None, Some(text)) => {
             decode64(text).ok_or_else(|| Error::invalid("prefix64 must be base64url without padding"))
         }
-        (plain, None) => Ok(plain.unwrap_or_default().to_vec()),
+        (Some(plain), None) => Ok(plain.to_vec()),
     }
 }
 

@@ -17,5 +17,6 @@ pub(super) mod explain;
 pub mod key;
 pub(super) mod listing;
 mod pages;
+pub(super) mod updates;
 pub(super) mod values;
 pub(super) mod watch;

@@ -22,7 +22,7 @@ use crate::{
     },
 };
 
-pub(super) const PARAMETERS: [&str; 2] = ["cursor", "limit"];
+pub(super) const PARAMETERS: [&str; 3] = ["db", "cursor", "limit"];
 
 /// A read of one key, by GET or HEAD.
 #[derive(Clone, Copy)]

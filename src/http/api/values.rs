@@ -31,12 +31,15 @@ use crate::{
         },
     },
     node::{
-        Entry, Expiry, Node, Put, Written,
+        Entry, Expiry, Key, Node, Put, Written,
         error::{Error, Result as NodeResult},
         expiry::{parse_expires_at, parse_ttl},
         store::page::Paging,
     },
 };
+
+/// Those of all routes with a key in their path.
+pub(crate) const PARAMETERS: [&str; 7] = ["db", "ttl", "expires_at", "keepttl", "by", "cursor", "limit"];
 
 #[expect(
     clippy::manual_async_fn,
@@ -44,8 +47,8 @@ use crate::{
 )]
 pub(crate) fn get(State(app): Shared, request: Request) -> impl Future<Output = Result<Response>> + Send {
     async move {
-        let (paging, key) = (paging_of(&request)?, key_of(&request)?);
-        let found = app.node.get(&key).await?;
+        let (paging, named) = paged(&request)?;
+        let found = app.node.get_in(named.key()).await?;
         let read = Read { uri: request.uri(), headers: request.headers(), paging: &paging, is_head: false };
         answer(&app, read, found).await
     }
@@ -53,8 +56,8 @@ pub(crate) fn get(State(app): Shared, request: Request) -> impl Future<Output = 
 
 /// Returns the headers of `get`. Does not count as an access and decompresses nothing.
 pub(crate) async fn head(State(app): Shared, request: Request) -> Result<Response> {
-    let (paging, key) = (paging_of(&request)?, key_of(&request)?);
-    let found = app.node.peek(&key).await?;
+    let (paging, named) = paged(&request)?;
+    let found = app.node.peek_in(named.key()).await?;
     let read = Read { uri: request.uri(), headers: request.headers(), paging: &paging, is_head: true };
     answer(&app, read, found).await
 }
@@ -62,23 +65,24 @@ pub(crate) async fn head(State(app): Shared, request: Request) -> Result<Respons
 #[expect(clippy::manual_async_fn, reason = "as for `get`")]
 pub(crate) fn put(State(app): Shared, request: Request) -> impl Future<Output = Result<Response>> + Send {
     async move {
-        let key = key_of(&request)?;
+        let (query, named) = Named::of(&request, &["db", "ttl", "expires_at", "keepttl"])?;
+        let expiry = expiry(&query, &app.node)?;
+        drop(query);
         let (parts, body) = request.into_parts();
-        let written = store(&app, key, &parts, body).await?;
+        let written = store(&app, &named, expiry, &parts, body).await?;
         let status = if written.created { StatusCode::CREATED } else { StatusCode::NO_CONTENT };
         Ok(put_reply(&app, reply_reusing(parts, status), &written))
     }
 }
 
-async fn store(app: &App, key: Vec<u8>, parts: &Parts, body: Body) -> Result<Written> {
-    let (query, request) =
-        (Query::parse(parts.uri.query(), &["ttl", "expires_at", "keepttl"])?, &parts.headers);
+async fn store(app: &App, named: &Named, expiry: Expiry, parts: &Parts, body: Body) -> Result<Written> {
+    let request = &parts.headers;
     let mut versions = Vec::new();
     let put = Put {
-        key: &key,
+        key: &named.bytes,
         value: Bytes::new(),
         content_type: headers::content_type(request)?,
-        expiry: expiry(&query, &app.node)?,
+        expiry,
         condition: conditional::of_write(request, &mut versions)?,
         level: headers::durability(request)?,
     };
@@ -86,14 +90,14 @@ async fn store(app: &App, key: Vec<u8>, parts: &Parts, body: Body) -> Result<Wri
     app.node.check(&put)?;
     let within = app.settings.body_deadline;
     let received = app.bodies.read(parts, body, app.node.value_len_max(), within).await?;
-    Ok(app.node.put(&Put { value: received.bytes.clone(), ..put }).await?)
+    Ok(app.node.put_in(named.database, &Put { value: received.bytes.clone(), ..put }).await?)
 }
 
 pub(crate) async fn delete(State(app): Shared, request: Request) -> Result<Response> {
-    let key = reading_key(&request)?;
+    let (_, named) = Named::of(&request, &["db"])?;
     let (map, mut versions) = (request.headers(), Vec::new());
     let (condition, level) = (conditional::of_write(map, &mut versions)?, headers::durability(map)?);
-    let Some(written) = app.node.delete(&key, condition, level).await? else {
+    let Some(written) = app.node.delete_in(named.key(), condition, level).await? else {
         return Err(Error::key_not_found().into());
     };
     let mut response = reply(StatusCode::NO_CONTENT, Body::empty());
@@ -159,24 +163,32 @@ pub(crate) fn put_reply(app: &App, mut response: Response, written: &Written) ->
     response
 }
 
-/// The key in the path of a request that allows no query parameters.
-pub(crate) fn reading_key(request: &Request) -> NodeResult<Vec<u8>> {
-    Query::parse(request.uri().query(), &[])?;
-    key_of(request)
+/// The key in the path of a request, and its database.
+pub(super) struct Named {
+    database: u16,
+    pub bytes: Vec<u8>,
 }
 
-fn paging_of(request: &Request) -> NodeResult<Paging> {
-    pages::paging_of(&Query::parse(request.uri().query(), &pages::PARAMETERS)?)
+impl Named {
+    /// Checks that the client may use it, and that the query has only these parameters.
+    pub(super) fn of(request: &Request, parameters: &[&'static str]) -> NodeResult<(Query, Named)> {
+        let query = Query::parse(request.uri().query(), parameters)?;
+        let (database, bytes) = (query.database()?, key::of_path(request.uri().path())?);
+        check_key(request.extensions(), database, &bytes).map(|()| (query, Named { database, bytes }))
+    }
+
+    pub(super) fn key(&self) -> Key<'_> {
+        Key { namespace: self.database, bytes: &self.bytes }
+    }
 }
 
-/// The key that the path names, if the client may use it.
-fn key_of(request: &Request) -> NodeResult<Vec<u8>> {
-    let key = key::of_path(request.uri().path())?;
-    check_key(request.extensions(), &key).map(|()| key)
+fn paged(request: &Request) -> NodeResult<(Paging, Named)> {
+    let (query, named) = Named::of(request, &pages::PARAMETERS)?;
+    Ok((pages::paging_of(&query)?, named))
 }
 
 /// At most one of `ttl`, `expires_at` and `keepttl`.
-fn expiry(query: &Query, node: &Node) -> NodeResult<Expiry> {
+pub(super) fn expiry(query: &Query, node: &Node) -> NodeResult<Expiry> {
     let keep = query.flag("keepttl")?;
     match (query.text("ttl")?, query.text("expires_at")?, keep) {
         (None, None, true) => Ok(Expiry::Keep),

@@ -25,7 +25,7 @@ use crate::{
 };
 
 pub(crate) const MEDIA_TYPE: &str = "text/event-stream";
-pub(crate) const PARAMETERS: [&str; 6] = ["prefix", "prefix64", "since", "events", "values", "set"];
+pub(crate) const PARAMETERS: [&str; 7] = ["db", "prefix", "prefix64", "since", "events", "values", "set"];
 const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
 /// The pause of a client before it reconnects.
 const RETRY: &str = "retry: 1000\n";
@@ -42,7 +42,8 @@ pub(crate) async fn watch(State(app): Shared, mut request: Request) -> Result<Re
         set: set_of(&query)?,
     };
     let is_event_source = headers::accepts(request.headers(), MEDIA_TYPE);
-    let call = Call { pass: request.extensions_mut().remove(), ..Call::default() };
+    let call =
+        Call { pass: request.extensions_mut().remove(), database: query.database()?, ..Call::default() };
     let mut first = RETRY;
     let pieces = app.service.watch_here(&call, &wanted).await?.map(move |events| {
         let mut piece = std::mem::take(&mut first).to_owned();

@@ -10,7 +10,7 @@ use super::{
         self, BatchRequest, BatchResponse, Operation,
         operation::{Condition, Kind},
     },
-    request::{read, with_levels},
+    request::{read, with_options},
     status,
     wire::{self, framed, reply},
 };
@@ -31,9 +31,9 @@ use crate::{
 pub(super) async fn batch(app: Arc<App>, request: Request) -> Result<Response> {
     let len_max = body_len_max(&app.node);
     let (call, message) = read(&app, request, len_max).await?;
-    let BatchRequest { operations, durability, consistency } =
+    let BatchRequest { operations, durability, consistency, database } =
         run_for(message.len(), move || decode(message)).await?;
-    let call = with_levels(call, durability, consistency)?;
+    let call = with_options(call, database, durability, consistency)?;
     if operations.iter().any(|operation| operation.kind() == Kind::Unspecified) {
         return Err(Error::invalid("each operation needs a kind: get, put or delete"));
     }
@@ -90,6 +90,7 @@ fn shown(result: Result<Outcome>) -> messages::Outcome {
             messages::Outcome { value, version, ttl_ms, content_type: media_type.unwrap_or_default(), ..done }
         }
         Ok(Outcome::Stored { version, created }) => messages::Outcome { version, created, ..done },
+        Ok(Outcome::Counted { .. }) => unreachable!("`op_of` makes no increment"),
         Ok(Outcome::Deleted) => done,
         Err(error) => {
             let (code, detail) = (error.code().as_str().to_owned(), error.detail().to_owned());

@@ -1,4 +1,4 @@
-//! `Get`, `Put` and `Delete`.
+//! The calls on one key.
 
 use std::{future::ready, sync::Arc};
 
@@ -13,10 +13,11 @@ use futures_util::{StreamExt, TryStreamExt, stream::once};
 use super::{
     deadline::Deadline,
     messages::{
-        DeleteRequest, DeleteResponse, Durability, GetRequest, GetResponse, PutRequest, PutResponse,
+        DeleteRequest, DeleteResponse, Durability, GetRequest, GetResponse, IncrementRequest,
+        IncrementResponse, PutRequest, PutResponse, TouchRequest,
         put_request::{self, Lifetime},
     },
-    request::{read, with_levels},
+    request::{read, with_options},
     wire::{SHORT_MAX, decode, framed, framed_before, reply, stream},
 };
 use crate::{
@@ -38,10 +39,10 @@ use crate::{
 
 pub(super) async fn get(app: Arc<App>, request: Request) -> Result<Response> {
     let (call, message) = read(&app, request, SHORT_MAX).await?;
-    let GetRequest { key, consistency, min_seq, cursor, limit } = decode(message)?;
+    let GetRequest { key, consistency, min_seq, cursor, limit, database } = decode(message)?;
     let limit = (limit != 0).then(|| limit.to_string());
     let paging = Paging::parse(Some(&*cursor).filter(|text| !text.is_empty()), limit.as_deref())?;
-    let mut call = with_levels(call, 0, consistency)?;
+    let mut call = with_options(call, database, 0, consistency)?;
     if !min_seq.is_empty() {
         let wrong = || Error::invalid(format!("min_seq must be the seq of a write, got={min_seq:?}"));
         call.min_seq = Some(Seq::parse(&min_seq).ok_or_else(wrong)?);
@@ -68,9 +69,9 @@ fn reply_with(Found { value, len, version, content_type, expires_at, staleness }
 
 pub(super) async fn put(app: Arc<App>, request: Request) -> Result<Response> {
     let (call, message) = read(&app, request, app.node.value_len_max() + SHORT_MAX).await?;
-    let PutRequest { key, value, content_type, lifetime, condition, durability, consistency } =
+    let PutRequest { key, value, content_type, lifetime, condition, durability, consistency, database } =
         decode(message)?;
-    let call = with_levels(call, durability, consistency)?;
+    let call = with_options(call, database, durability, consistency)?;
     let expiry = match lifetime {
         Some(Lifetime::TtlMs(ms)) => ttl_of(ms)?,
         Some(Lifetime::ExpiresAtMs(at)) => deadline_of(at, app.node.now())?,
@@ -87,16 +88,52 @@ pub(super) async fn put(app: Arc<App>, request: Request) -> Result<Response> {
     };
     let content_type = Some(if content_type.is_empty() { BYTES } else { &content_type });
     let put = Put { key: &key, value, content_type, expiry, condition, level: None };
-    let Receipt { seq, created, durability, expires_at, acks } = app.service.put(&call, put).await?;
+    app.service.put(&call, put).await.map(stored)
+}
+
+pub(super) async fn increment(app: Arc<App>, request: Request) -> Result<Response> {
+    let (call, message) = read(&app, request, SHORT_MAX).await?;
+    let IncrementRequest { key, by, ttl_ms, durability, consistency, database } = decode(message)?;
+    let (call, expiry) =
+        (with_options(call, database, durability, consistency)?, ttl_ms.map_or(Ok(Expiry::Never), ttl_of)?);
+    let (value, Receipt { seq, durability, acks, .. }) =
+        app.service.increment(&call, &key, by.unwrap_or(1), expiry).await?;
+    Ok(confirm(
+        framed(&IncrementResponse {
+            value,
+            version: seq.lsn,
+            seq: seq.to_string(),
+            durability: number_of(durability),
+        }),
+        acks,
+    ))
+}
+
+pub(super) async fn touch(app: Arc<App>, request: Request) -> Result<Response> {
+    let (call, message) = read(&app, request, SHORT_MAX).await?;
+    let TouchRequest { key, ttl_ms, if_version, durability, consistency, database } = decode(message)?;
+    let (call, guard) = (
+        with_options(call, database, durability, consistency)?,
+        if_version.map_or(Guard::Always, Guard::Version),
+    );
+    app.service
+        .touch(&call, &key, ttl_ms.map_or(Ok(Expiry::Never), ttl_of)?, guard.condition())
+        .await
+        .map(stored)
+}
+
+fn stored(Receipt { seq, created, durability, expires_at, acks }: Receipt) -> Response {
     let (version, seq, durability) = (seq.lsn, seq.to_string(), number_of(durability));
-    Ok(confirm(framed(&PutResponse { version, created, seq, durability, expires_at_ms: expires_at }), acks))
+    confirm(framed(&PutResponse { version, created, seq, durability, expires_at_ms: expires_at }), acks)
 }
 
 pub(super) async fn delete(app: Arc<App>, request: Request) -> Result<Response> {
     let (call, message) = read(&app, request, SHORT_MAX).await?;
-    let DeleteRequest { key, if_version, durability, consistency } = decode(message)?;
-    let (call, guard) =
-        (with_levels(call, durability, consistency)?, if_version.map_or(Guard::Always, Guard::Version));
+    let DeleteRequest { key, if_version, durability, consistency, database } = decode(message)?;
+    let (call, guard) = (
+        with_options(call, database, durability, consistency)?,
+        if_version.map_or(Guard::Always, Guard::Version),
+    );
     let Receipt { seq, durability, acks, .. } = app.service.delete(&call, &key, guard.condition()).await?;
     Ok(confirm(framed(&DeleteResponse { seq: seq.to_string(), durability: number_of(durability) }), acks))
 }

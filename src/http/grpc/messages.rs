@@ -14,6 +14,8 @@ pub struct GetRequest {
     /// Of a collection: elements per page, at most 1000. 0: 100.
     #[prost(uint32, tag = "5")]
     pub limit: u32,
+    #[prost(uint32, tag = "6")]
+    pub database: u32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GetResponse {
@@ -44,6 +46,8 @@ pub struct PutRequest {
     pub durability: i32,
     #[prost(enumeration = "Consistency", tag = "11")]
     pub consistency: i32,
+    #[prost(uint32, tag = "12")]
+    pub database: u32,
     /// Unset: for good.
     #[prost(oneof = "put_request::Lifetime", tags = "4, 5, 6")]
     pub lifetime: ::core::option::Option<put_request::Lifetime>,
@@ -104,6 +108,8 @@ pub struct DeleteRequest {
     pub durability: i32,
     #[prost(enumeration = "Consistency", tag = "4")]
     pub consistency: i32,
+    #[prost(uint32, tag = "5")]
+    pub database: u32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DeleteResponse {
@@ -113,6 +119,52 @@ pub struct DeleteResponse {
     #[prost(enumeration = "Durability", tag = "2")]
     pub durability: i32,
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct IncrementRequest {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub key: ::prost::bytes::Bytes,
+    /// Unset: 1.
+    #[prost(sint64, optional, tag = "2")]
+    pub by: ::core::option::Option<i64>,
+    /// Of a new counter, which begins at 0. An existing one keeps its own.
+    #[prost(uint64, optional, tag = "3")]
+    pub ttl_ms: ::core::option::Option<u64>,
+    #[prost(enumeration = "Durability", tag = "4")]
+    pub durability: i32,
+    #[prost(enumeration = "Consistency", tag = "5")]
+    pub consistency: i32,
+    #[prost(uint32, tag = "6")]
+    pub database: u32,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct IncrementResponse {
+    #[prost(sint64, tag = "1")]
+    pub value: i64,
+    /// The rest is as in PutResponse.
+    #[prost(uint64, tag = "2")]
+    pub version: u64,
+    #[prost(string, tag = "3")]
+    pub seq: ::prost::alloc::string::String,
+    #[prost(enumeration = "Durability", tag = "4")]
+    pub durability: i32,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TouchRequest {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub key: ::prost::bytes::Bytes,
+    /// Unset: for good.
+    #[prost(uint64, optional, tag = "2")]
+    pub ttl_ms: ::core::option::Option<u64>,
+    /// Changes this version only; else FAILED_PRECONDITION.
+    #[prost(uint64, optional, tag = "3")]
+    pub if_version: ::core::option::Option<u64>,
+    #[prost(enumeration = "Durability", tag = "4")]
+    pub durability: i32,
+    #[prost(enumeration = "Consistency", tag = "5")]
+    pub consistency: i32,
+    #[prost(uint32, tag = "6")]
+    pub database: u32,
+}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct BatchRequest {
     #[prost(message, repeated, tag = "1")]
@@ -121,6 +173,8 @@ pub struct BatchRequest {
     pub durability: i32,
     #[prost(enumeration = "Consistency", tag = "3")]
     pub consistency: i32,
+    #[prost(uint32, tag = "4")]
+    pub database: u32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Operation {
@@ -242,6 +296,8 @@ pub struct WatchRequest {
     /// The replica set to watch. Needed in a cluster of several: each has a stream of its own.
     #[prost(uint32, optional, tag = "5")]
     pub set: ::core::option::Option<u32>,
+    #[prost(uint32, tag = "6")]
+    pub database: u32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct WatchResponse {
@@ -314,7 +370,7 @@ impl Durability {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum Consistency {
-    /// Writes as QUORUM, reads as ONE.
+    /// Writes as QUORUM. Reads see every acknowledged write, unless the server has --default-read-level one.
     Unspecified = 0,
     /// A read may be answered by a replica, and miss the newest writes.
     One = 1,
@@ -533,6 +589,50 @@ pub mod cache_client {
             );
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("emberkeep.v1.Cache", "Delete"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Adds to a counter. FAILED_PRECONDITION if the value or the sum is not an integer of 64 bits.
+        pub async fn increment(
+            &mut self,
+            request: impl tonic::IntoRequest<super::IncrementRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::IncrementResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/emberkeep.v1.Cache/Increment",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("emberkeep.v1.Cache", "Increment"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Changes only the TTL of a key. NOT_FOUND if there is none.
+        pub async fn touch(
+            &mut self,
+            request: impl tonic::IntoRequest<super::TouchRequest>,
+        ) -> std::result::Result<tonic::Response<super::PutResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/emberkeep.v1.Cache/Touch");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("emberkeep.v1.Cache", "Touch"));
             self.inner.unary(req, path, codec).await
         }
         /// Reads and writes up to 10,000 keys. Each operation is done by itself: a batch is no transaction.

@@ -67,6 +67,8 @@ calls! {
     "/emberkeep.v1.Cache/Get" => keys::get, GET "/v1/keys64/{*key}";
     "/emberkeep.v1.Cache/Put" => keys::put, PUT "/v1/keys64/{*key}";
     "/emberkeep.v1.Cache/Delete" => keys::delete, DELETE "/v1/keys64/{*key}";
+    "/emberkeep.v1.Cache/Increment" => keys::increment, POST "/v1/incr64/{*key}";
+    "/emberkeep.v1.Cache/Touch" => keys::touch, PATCH "/v1/keys64/{*key}";
     "/emberkeep.v1.Cache/Batch" => batch::batch, POST "/v1/batch";
     "/emberkeep.v1.Cache/Watch" => watch::watch, GET "/v1/watch";
     "/grpc.health.v1.Health/Check" => health::check, GET "/readyz";

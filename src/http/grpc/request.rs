@@ -25,7 +25,7 @@ use crate::{
         Level,
         error::{Code, Error, Result},
     },
-    service::call::{Call, Consistency},
+    service::call::{self, Call, Consistency},
 };
 
 /// Metadata that goes with a call to another node.
@@ -52,8 +52,8 @@ pub(super) fn open_stream(app: &App) -> Result<OwnedSemaphorePermit> {
     permit.map_err(|_| Error::new(Code::Overloaded, "too many streams of health and reflection are open"))
 }
 
-/// Adds the levels in a message to its call.
-pub(super) fn with_levels(call: Call, durability: i32, consistency: i32) -> Result<Call> {
+/// Adds the database and the levels in a message to its call.
+pub(super) fn with_options(call: Call, database: u32, durability: i32, consistency: i32) -> Result<Call> {
     let durability = match messages::Durability::try_from(durability) {
         Ok(messages::Durability::Unspecified) => None,
         Ok(messages::Durability::Memory) => Some(Level::Memory),
@@ -73,5 +73,5 @@ pub(super) fn with_levels(call: Call, durability: i32, consistency: i32) -> Resu
             return Err(Error::new(Code::InvalidConsistencyLevel, what));
         }
     };
-    Ok(Call { durability, consistency, ..call })
+    Ok(Call { database: call::database(Some(database))?, durability, consistency, ..call })
 }

@@ -85,9 +85,11 @@ pub(super) fn number(code: Code) -> i32 {
         Code::KeyNotFound | Code::ExportNotFound => 5, // NOT_FOUND
         Code::CrossSiteWrite | Code::HostNotAllowed | Code::PermissionDenied => 7, // PERMISSION_DENIED
         Code::RateLimited | Code::StorageFull | Code::CacheFull | Code::CacheTooSmall => 8, // RESOURCE_EXHAUSTED
-        Code::PreconditionFailed | Code::LostWrite | Code::Misdirected | Code::NoMember => 9, // FAILED_PRECONDITION
-        Code::TooOld => 11,                                                                   // OUT_OF_RANGE
-        Code::RouteNotFound | Code::MethodNotAllowed | Code::UnsupportedEncoding => 12,       // UNIMPLEMENTED
+        Code::PreconditionFailed | Code::WrongType | Code::LostWrite | Code::Misdirected | Code::NoMember => {
+            9
+        } // FAILED_PRECONDITION
+        Code::TooOld => 11,                                                                 // OUT_OF_RANGE
+        Code::RouteNotFound | Code::MethodNotAllowed | Code::UnsupportedEncoding => 12,     // UNIMPLEMENTED
         Code::WalWriteFailed
         | Code::Overloaded
         | Code::Recovering
@@ -96,9 +98,9 @@ pub(super) fn number(code: Code) -> i32 {
         | Code::Behind
         | Code::Moving
         | Code::ShuttingDown => 14, // UNAVAILABLE
-        Code::CorruptRecord => 15,                                                            // DATA_LOSS
-        Code::NoPeer | Code::Unauthenticated => 16, // UNAUTHENTICATED
-        _ => 13,                                    // INTERNAL
+        Code::CorruptRecord => 15,                                                          // DATA_LOSS
+        Code::NoPeer | Code::Unauthenticated => 16,                                         // UNAUTHENTICATED
+        _ => 13,                                                                            // INTERNAL
     }
 }
 

@@ -8,7 +8,7 @@ use futures_util::TryStreamExt;
 use super::{
     deadline::Deadline,
     messages::{self, WatchRequest, WatchResponse},
-    request::read,
+    request::{read, with_options},
     wire::{SHORT_MAX, decode, framed, stream},
 };
 use crate::{
@@ -20,7 +20,8 @@ use crate::{
 pub(super) async fn watch(app: Arc<App>, request: Request) -> Result<Response> {
     let deadline = Deadline::of(request.headers())?;
     let (call, message) = read(&app, request, SHORT_MAX).await?;
-    let WatchRequest { prefix, since, events, values, set } = decode(message)?;
+    let WatchRequest { prefix, since, events, values, set, database } = decode(message)?;
+    let call = with_options(call, database, 0, 0)?;
     let kinds: Vec<_> = EventKind::ALL
         .into_iter()
         .filter(|kind| events.is_empty() || events.contains(&number_of(*kind)))

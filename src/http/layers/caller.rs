@@ -90,9 +90,9 @@ fn secret_of(request: &HeaderMap) -> Option<&[u8]> {
 ///
 /// # Errors
 /// `PermissionDenied`.
-pub(crate) fn check_key(request: &Extensions, key: &[u8]) -> Result<()> {
+pub(crate) fn check_key(request: &Extensions, namespace: u16, key: &[u8]) -> Result<()> {
     match request.get::<Pass>() {
-        Some(limited) => limited.grant().check_key(Key { namespace: 0, bytes: key }),
+        Some(limited) => limited.grant().check_key(Key { namespace, bytes: key }),
         None => Ok(()),
     }
 }

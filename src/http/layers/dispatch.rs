@@ -22,7 +22,7 @@ use crate::{
             compat::query_key,
             key,
             listing::{self, Page},
-            watch,
+            values, watch,
         },
         endpoint::{Subject, Timeout},
         message::{
@@ -223,9 +223,13 @@ async fn buffer(app: &App, request: &mut Request, limit: u64) -> Result<(Parts, 
 /// The replica set that must answer a request. Also checks that the client's API key covers its key or prefix.
 async fn target_of(app: &App, request: &mut Request, subject: Subject) -> Result<Target> {
     let (query, is_in_cluster) = (request.uri().query(), app.node.placement().is_some());
+    let mut database = 0;
     // The handler reports errors in keys and bodies.
     let key = match subject {
-        Subject::Path => key::of_path(request.uri().path()).ok(),
+        Subject::Path => {
+            database = Query::parse(query, &values::PARAMETERS)?.database()?;
+            key::of_path(request.uri().path()).ok()
+        }
         Subject::Field if query.is_none_or(str::is_empty) => key_in_body(app, request).await?,
         Subject::Field => {
             Query::parse(query, &["key", "key64", "value", "value64", "ttl", "cursor", "limit"])
@@ -234,13 +238,16 @@ async fn target_of(app: &App, request: &mut Request, subject: Subject) -> Result
         }
         Subject::Watch => {
             let query = Query::parse(query, &watch::PARAMETERS)?;
-            check_key(request.extensions(), &listing::prefix_of(&query)?)?;
+            check_key(request.extensions(), query.database()?, &listing::prefix_of(&query)?)?;
             return watch::set_of(&query).map(Target::Watched);
         }
         Subject::Listing => {
             app.node.refuse_fenced()?;
             let query = Query::parse(query, &listing::PARAMETERS)?;
-            check_key(request.extensions(), &listing::prefix_of(&query)?)?;
+            check_key(request.extensions(), query.database()?, &listing::prefix_of(&query)?)?;
+            if let Some(key) = query.bytes("key") {
+                return Ok(Target::Key(Bytes::copy_from_slice(key)));
+            }
             let page = query.text("cursor")?.map(Page::parse).transpose()?;
             return Ok(page.map_or(Target::First, |page| Target::Set(page.set)));
         }
@@ -256,7 +263,9 @@ async fn target_of(app: &App, request: &mut Request, subject: Subject) -> Result
         }
         Subject::Here | Subject::Batch | Subject::Cluster | Subject::File => None,
     };
-    key.map_or(Ok(Target::Any), |key| check_key(request.extensions(), &key).map(|()| Target::Key(key.into())))
+    key.map_or(Ok(Target::Any), |key| {
+        check_key(request.extensions(), database, &key).map(|()| Target::Key(key.into()))
+    })
 }
 
 #[derive(Deserialize)]

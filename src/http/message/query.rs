@@ -46,6 +46,11 @@ impl Query {
         text.map_err(|_| Error::invalid(format!("query parameter is not UTF-8, name={name}")))
     }
 
+    /// The database that `db` names; 0 without it.
+    pub(crate) fn database(&self) -> Result<u16> {
+        self.text("db")?.map_or(Ok(0), |text| crate::service::call::database(text.parse().ok()))
+    }
+
     /// Whether a parameter is `true`. Without it: false.
     ///
     /// # Errors

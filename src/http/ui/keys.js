@@ -4,17 +4,15 @@
 
 import { LONG_MS, now, read, send } from './api.js';
 import { at, fill, make, say, sayOrHide } from './page.js';
+import { Search, queryOf } from './search.js';
 import { bytes, count, moment, span } from './units.js';
 import { collectionType, elementLine, hexDump, key64, prettyJson, readable, textOf } from './value.js';
 
-const PAGE = 15;
-/** A page can be empty although more keys follow. The search then continues for this time. */
-const PATIENCE_MS = 3_000;
 /** Bytes of a value that are shown. */
 const SHOWN_MAX = 1 << 20;
 const HEX_MAX = 64 << 10;
 
-let listed = { prefix: null, keys: [], cursor: null };
+let listed = { search: null, keys: [] };
 let itemsBefore = null;
 /** The prefix that the API key is limited to. */
 let allowed = '';
@@ -22,51 +20,56 @@ let allowed = '';
 let entry = null;
 
 /**
- * Lists the keys when the page is opened, when the first key appears, and when the limit of the API key changes. `items`: number
- * of keys. `prefix`: that limit.
+ * Lists the keys when the page is opened, when the first key appears, and when the limits of the API key change. `items`: number
+ * of keys. `databases` and `prefix`: those limits.
  */
-export function showItems(items, isPart, prefix) {
+export function showItems({ items, databases }, isPart, prefix) {
   const limit = prefix ? `; your API key covers those that begin with ${prefix}` : '';
   say(at('keys-note'), `${count(items)}${isPart ? ' in this replica set' : ''}${limit}`);
-  if (prefix !== allowed) {
-    at('prefix').value = allowed = prefix;
-    find(prefix, null);
-  } else if (listed.prefix === null || (itemsBefore === 0 && items > 0)) {
-    find(listed.prefix ?? '', null);
+  const choice = at('database');
+  const isOther = [...choice.options].map(option => option.value).join() !== databases.map(({ db }) => db).join();
+  if (isOther) choice.replaceChildren(...databases.map(({ db }) => make('option', { value: db })));
+  databases.forEach(({ db, items }, number) => say(choice.options[number], `Database ${db}${items ? ` (${count(items)})` : ''}`));
+  if (isOther || prefix !== allowed || (itemsBefore === 0 && items > 0)) {
+    if (prefix !== allowed) at('prefix').value = allowed = prefix;
+    if (!databases[choice.selectedIndex].items) choice.value = databases.find(({ items }) => items)?.db ?? choice.value;
+    beginSearch();
   }
   itemsBefore = items;
 }
 
-at('find').addEventListener('submit', event => {
-  event.preventDefault();
+function beginSearch() {
   // A search that is wider than the API key would be refused.
   if (allowed.startsWith(at('prefix').value)) at('prefix').value = allowed;
-  find(at('prefix').value, null);
+  const [text, db, type, order] = ['prefix', 'database', 'type', 'order'].map(id => at(id).value);
+  const wanted = { text, db, type, largest: order === 'largest' };
+  find(new Search(wanted, allowed, read));
+}
+
+at('find').addEventListener('submit', event => {
+  event.preventDefault();
+  beginSearch();
 });
-at('first').addEventListener('click', () => find(listed.prefix, null));
-at('more').addEventListener('click', () => find(listed.prefix, listed.cursor));
+at('find').addEventListener('change', ({ target }) => target.matches('select') && beginSearch());
+at('first').addEventListener('click', beginSearch);
+at('more').addEventListener('click', () => find(listed.search));
 at('found').addEventListener('click', ({ target }) => {
   const button = target.closest('button');
   if (button) openKey(listed.keys[button.dataset.number]);
 });
 
-async function find(prefix, cursor) {
-  const begun = (listed = { ...listed, prefix });
-  const until = Date.now() + PATIENCE_MS;
-  let page = { keys: [], cursor };
-  try {
-    do {
-      const from = page.cursor ? `&cursor=${encodeURIComponent(page.cursor)}` : '';
-      page = await read(`v1/keys?limit=${PAGE}&prefix=${encodeURIComponent(prefix)}${from}`);
-    } while (!page.keys.length && page.cursor && Date.now() < until);
-  } catch (error) {
-    return sayOrHide(at('found-none'), `The keys cannot be listed: ${error.message}`);
-  }
+/** Shows the next page of a search. */
+async function find(search) {
+  const isFirst = search !== listed.search;
+  listed.search = search;
+  at('more').disabled = true;
+  const found = await search.next().then(keys => ({ keys }), error => ({ keys: [], error }));
   // Another search has begun in the meantime.
-  if (listed !== begun) return;
-  listed = { prefix, ...page };
+  if (listed.search !== search) return;
+  listed = { search, ...found };
   showList();
-  at('first').hidden = !cursor;
+  at('more').disabled = false;
+  at('first').hidden = isFirst;
   at('gone').hidden = true;
 }
 
@@ -74,39 +77,41 @@ at('why').addEventListener('click', async () => {
   const key = at('prefix').value;
   if (!key) return at('prefix').focus();
   sayOrHide(at('gone'), 'Searching the log …');
-  const { explanation } = await explain({ key });
+  const { explanation } = await explain({ key, db: at('database').value });
   say(at('gone'), explanation);
   at('gone').focus();
 });
 
 function showList() {
-  const { keys, cursor, prefix } = listed;
+  const { keys, error, search: { hasMore, wanted } } = listed;
   fill(at('found').tBodies[0], keys.map((key, number) => [
     {
       tag: 'button', type: 'button', className: 'key',
       text: readable(key), data: { number }, ariaCurrent: isOpen(key) ? 'true' : null,
     },
-    key.length == null ? bytes(key.bytes) : `${collectionType(key.content_type)} of ${count(key.length)}`,
+    key.length == null ? bytes(key.bytes) : `${collectionType(key.content_type)} of ${count(key.length)}, ${bytes(key.bytes)}`,
     expires(key.expires_at),
   ]));
   at('found').hidden = !keys.length;
-  at('more').hidden = !cursor;
-  const isEmpty = !keys.length && !cursor && !prefix;
-  const none = isEmpty ? 'There are no keys yet. Store one:' : 'No key begins with this.';
-  sayOrHide(at('found-none'), keys.length ? '' : cursor ? 'No match so far, but there are more keys to search.' : none);
+  at('more').hidden = !hasMore;
+  say(at('more'), wanted.largest || !keys.length ? 'Search further' : 'Next page');
+  const isEmpty = !keys.length && !hasMore && !wanted.text && !itemsBefore;
+  const none = isEmpty ? 'There are no keys yet. Store one:' : `No key in database ${wanted.db} matches.`;
+  const partly = keys.length ? wanted.largest && 'These are the largest so far.' : 'No match so far, but there are more keys to search.';
+  sayOrHide(at('found-none'), error ? `The keys cannot be listed: ${error.message}` : hasMore ? partly : !keys.length && none);
   sayOrHide(at('found-run'), isEmpty ? `curl -X PUT -d hello ${new URL('v1/keys/greeting', location)}` : '');
 }
 
-const isOpen = key => entry !== null && key64(key) === key64(entry);
+const isOpen = key => entry !== null && path(key) === path(entry);
 const expires = instant => (instant == null ? 'never' : `in ${span(Math.max(instant - now(), 0))}`);
-const path = key => `v1/keys64/${key64(key)}`;
+const path = (key, more = {}, route = 'keys64') => `v1/${route}/${key64(key)}?${queryOf({ db: key.db, ...more })}`;
 
 /** What happened to a key. If it is gone, the server searches its log, which can take a while. */
-const explain = key => read(`v1/explain64/${key64(key)}`, LONG_MS).catch(error => ({ explanation: error.message }));
+const explain = key => read(path(key, {}, 'explain64'), LONG_MS).catch(error => ({ explanation: error.message }));
 
 /** Opens a key, given as `key` or `key64`. `cursor`: at this page of its collection. */
-export async function openKey({ key, key64: encoded }, cursor = null) {
-  entry = { key, key64: encoded };
+export async function openKey({ key, key64: encoded, db }, cursor = null) {
+  entry = { key, key64: encoded, db };
   const opened = entry;
   showList();
   say(at('entry-title'), readable(entry));
@@ -119,7 +124,8 @@ export async function openKey({ key, key64: encoded }, cursor = null) {
     const { state, explanation } = await explain(entry);
     if (opened !== entry) return;
     if (state !== 'present') return showGone(explanation);
-    const reply = await send(path(entry) + (cursor ? `?cursor=${encodeURIComponent(cursor)}` : ''));
+    let reply = await send(path(opened, { cursor }));
+    if (!cursor && collectionType(reply.headers.get('content-type')) === 'stream') reply = await send(path(opened, { cursor: 'newest' }));
     const value = await begin(reply);
     if (opened !== entry) return;
     const expiresAt = [...reply.headers].find(([name]) => name.endsWith('-expires-at'))?.[1];
@@ -167,6 +173,10 @@ function showEntry(expiresAt) {
   say(at('entry-size'), page ? `${count(page.length)} element${page.length === 1 ? '' : 's'}` : size);
   say(at('entry-type'), collectionType(entry.type) ?? entry.type);
   at('entry-more').hidden = !entry.cursor;
+  say(at('entry-more'), page?.type === 'stream' ? 'Older entries' : 'Next elements');
+  const groups = page?.groups ?? [];
+  fill(at('groups').tBodies[0], groups.map(({ name, consumers, pending, lag }) => [name, ...[consumers, pending, lag].map(count)]));
+  at('groups').hidden = !groups.length;
   say(at('entry-expires'), expiresAt === null ? 'never' : `${expires(expiresAt)}, at ${moment(expiresAt)}`);
   showVersion(entry.version);
   at('entry-text').value = page?.elements.map(element => elementLine(element, moment)).join('\n') ?? text ?? '';
@@ -225,7 +235,7 @@ at('save').addEventListener('click', () => whileBusy(async () => {
   const condition = entry.version ? { 'If-Match': entry.version } : { 'If-None-Match': '*' };
   const headers = { 'Content-Type': entry.type, ...condition };
   try {
-    const reply = await send(`${path(entry)}?keepttl=true`, { method: 'PUT', body: text, headers, limit: LONG_MS });
+    const reply = await send(path(entry, { keepttl: true }), { method: 'PUT', body: text, headers, limit: LONG_MS });
     if (saved !== entry) return;
     entry.bytes = new TextEncoder().encode(text);
     say(at('entry-size'), bytes(entry.bytes.length));
@@ -243,7 +253,7 @@ at('save').addEventListener('click', () => whileBusy(async () => {
 }));
 
 at('delete').addEventListener('click', () => {
-  say(at('sure-title'), `Delete ${readable(entry)}?`);
+  say(at('sure-title'), `Delete ${readable(entry)}${Number(entry.db) ? ` in database ${entry.db}` : ''}?`);
   say(at('sure-text'), 'It cannot be brought back.');
   at('sure').showModal();
 });
@@ -253,7 +263,7 @@ at('sure-yes').addEventListener('click', () => whileBusy(async () => {
   const deleted = entry;
   try {
     await send(path(deleted), { method: 'DELETE', headers: { 'If-Match': deleted.version }, limit: LONG_MS });
-    listed.keys = listed.keys.filter(key => key64(key) !== key64(deleted));
+    listed.keys = listed.keys.filter(key => path(key) !== path(deleted));
     showList();
     if (deleted === entry) at('entry-body').hidden = true;
     report(deleted, 'Deleted.');

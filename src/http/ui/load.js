@@ -1,7 +1,7 @@
 // The hot keys, the slow requests, and the SSD tier.
 
 import { openKey } from './keys.js';
-import { readable } from './value.js';
+import { oneLine, readable } from './value.js';
 import { at, fill, sayOrHide, say } from './page.js';
 import { bytes, moment, percent, span } from './units.js';
 
@@ -26,7 +26,7 @@ at('hot').addEventListener('click', ({ target }) => {
 export function showSlow(slow) {
   const shown = slow?.requests.slice(0, SHOWN) ?? [];
   fill(at('slow').tBodies[0], shown.map(({ at: when, us, command, client }) => [
-    { tag: 'span', className: 'key', text: command.join(' '), title: `from ${client}` },
+    { tag: 'span', className: 'key line', text: oneLine(command.join(' ')), title: `${oneLine(command.join(' '))}\nfrom ${client}` },
     span(us / 1000),
     moment(when * 1000),
   ]));

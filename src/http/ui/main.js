@@ -64,7 +64,7 @@ async function lookOnce() {
   showHot(hot);
   showSlow(slow);
   showTier(stats.tier);
-  showItems(stats.entries.items, Boolean(set?.cluster), stats.server.key_prefix ?? '');
+  showItems(stats.entries, Boolean(set?.cluster), stats.server.key_prefix ?? '');
 }
 
 /** A node outside of a replica set lists itself, but has no members. It may still be part of a cluster. */

@@ -81,5 +81,8 @@ export function elementLine(element, moment) {
   const parts = names.map(name => readable({ key: element[name], key64: element[`${name}64`] }));
   const line = [...parts, ...('score' in element ? [element.score] : [])].join(': ');
   const expires = 'expires_at' in element ? ` (expires at ${moment(element.expires_at)})` : '';
-  return line.replace(/[\0-\x1f]/g, control => `\\x${hex(control.charCodeAt(0), 2)}`) + expires;
+  return oneLine(line) + expires;
 }
+
+/** Escapes control characters. */
+export const oneLine = text => text.replace(/[\0-\x1f]/g, control => `\\x${hex(control.charCodeAt(0), 2)}`);

@@ -50,7 +50,12 @@ impl Node {
     /// # Errors
     /// `InvalidKey`, `KeyTooLarge`; `InvalidArgument` if this node keeps no log and the key is absent; `Recovering`, `Io`.
     pub async fn explain(&self, key: &[u8]) -> Result<Explained> {
-        if let Some(entry) = self.peek(key).await? {
+        self.explain_in(key.into()).await
+    }
+
+    /// As [`Node::explain`], in any database.
+    pub(crate) async fn explain_in(&self, key: Key<'_>) -> Result<Explained> {
+        if let Some(entry) = self.peek_in(key).await? {
             let until =
                 entry.deadline().map_or("never expires".to_owned(), |at| format!("expires at {}", time(at)));
             let holds = match entry.data_type().zip(self.length_of(&entry)) {
@@ -75,8 +80,8 @@ impl Node {
         // Else a delete that was just confirmed could be missing in the log.
         self.wait_for(self.barrier_now()).await?;
         let turn = self.explaining.clone().lock_owned().await;
-        let (engine, searched) = (self.engine.clone(), key.to_vec());
-        let namespace = Key::from(key).namespace;
+        let (engine, searched) = (self.engine.clone(), key.bytes.to_vec());
+        let namespace = key.namespace;
         let found = run_blocking(move || {
             // Held until the search ends, even if the client has gone.
             let _turn = turn;
@@ -84,7 +89,7 @@ impl Node {
         })
         .await?;
         let explained = explained(&found, self.now());
-        if explained.state == State::Present && self.peek(key).await?.is_none() {
+        if explained.state == State::Present && self.peek_in(key).await?.is_none() {
             let text = REMOVED_ELSEWHERE.to_owned();
             return Ok(Explained { state: State::Deleted, text, last: None, ..explained });
         }

@@ -6,6 +6,8 @@
 //! The engine checks limits, levels and content types, in one place for all protocols.
 
 pub(crate) mod page;
+pub(crate) mod search;
+mod update;
 
 use bytes::Bytes;
 use emberkeep_storage::{
@@ -69,6 +71,11 @@ impl Node {
     /// # Errors
     /// `InvalidKey`, `KeyTooLarge`; `WalWriteFailed` if the result depends on a write that the stopped log may have lost.
     pub async fn get(&self, key: &[u8]) -> Result<Option<Entry>> {
+        self.get_in(key.into()).await
+    }
+
+    /// As [`Node::get`], in any database.
+    pub(crate) async fn get_in(&self, key: Key<'_>) -> Result<Option<Entry>> {
         self.engine.check_key(key).map_err(Error::from_engine)?;
         Ok(self.engine.get(key).await.map_err(Error::from_engine)?.map(|entry| self.shown(entry)))
     }
@@ -78,6 +85,11 @@ impl Node {
     /// # Errors
     /// As for [`Node::get`].
     pub async fn peek(&self, key: &[u8]) -> Result<Option<Entry>> {
+        self.peek_in(key.into()).await
+    }
+
+    /// As [`Node::peek`], in any database.
+    pub(crate) async fn peek_in(&self, key: Key<'_>) -> Result<Option<Entry>> {
         self.engine.check_key(key).map_err(Error::from_engine)?;
         Ok(self.engine.peek(key).await.map_err(Error::from_engine)?.map(|entry| self.shown(entry)))
     }
@@ -122,18 +134,24 @@ impl Node {
     /// As [`Node::check`]; `PreconditionFailed`, `Overloaded`, `StorageFull`, `CacheFull`, `CacheTooSmall`,
     /// `WalWriteFailed`, `ShuttingDown`.
     pub async fn put(&self, put: &Put<'_>) -> Result<Written> {
+        self.put_in(0, put).await
+    }
+
+    /// As [`Node::put`], in any database.
+    pub(crate) async fn put_in(&self, namespace: u16, put: &Put<'_>) -> Result<Written> {
+        let key = Key { namespace, bytes: put.key };
         page::check_media_type(put.content_type)?;
         if page::is_page(&put.value) {
-            Box::pin(self.refuse_written_back(put.key)).await?;
+            Box::pin(self.refuse_written_back(key)).await?;
         }
         let (moment, level) = (self.engine.moment(), self.engine_level(put.level)?);
         let expiry = expiry::resolved(put.expiry, moment.now())?;
         let bytes = put.key.len() + put.value.len();
         // Rare waits are boxed here and below: a future of more than 1 KiB needs an allocation that is not cached.
         let prepared = if put.value.len() <= INLINE_MAX {
-            self.engine.prepare(put.key, &Write { level, ..put.write() }).map_err(Error::from_engine)?
+            self.engine.prepare(key, &Write { level, ..put.write() }).map_err(Error::from_engine)?
         } else {
-            Box::pin(self.prepare_large(put)).await?
+            Box::pin(self.prepare_large(namespace, put)).await?
         };
         let (outcome, seq, barrier) = self
             .submit(bytes, || {
@@ -150,7 +168,7 @@ impl Node {
             }
         };
         let deadline = match expiry {
-            Expiry::Keep => Box::pin(self.deadline_of(put.key, seq)).await,
+            Expiry::Keep => Box::pin(self.deadline_of(key, seq)).await,
             Expiry::At(at) => Some(at),
             Expiry::Never | Expiry::In(_) => None,
         };
@@ -185,9 +203,19 @@ impl Node {
         condition: Condition<'_>,
         level: Option<Level>,
     ) -> Result<Option<Written>> {
+        self.delete_in(key.into(), condition, level).await
+    }
+
+    /// As [`Node::delete`], in any database.
+    pub(crate) async fn delete_in(
+        &self,
+        key: Key<'_>,
+        condition: Condition<'_>,
+        level: Option<Level>,
+    ) -> Result<Option<Written>> {
         let of_engine = self.engine_level(level)?;
         let (outcome, seq, barrier) =
-            self.submit(key.len(), || self.engine.delete(key, condition, of_engine)).await?;
+            self.submit(key.bytes.len(), || self.engine.delete(key, condition, of_engine)).await?;
         if outcome == DeleteOutcome::Deleted {
             let (level, barrier) = self.acknowledged_at(level, barrier).await?;
             return Ok(Some(Written { created: false, seq, level, deadline: None, barrier }));
@@ -202,12 +230,12 @@ impl Node {
     }
 
     /// Compresses a large value on a separate thread.
-    async fn prepare_large(&self, put: &Put<'_>) -> Result<Prepared> {
+    async fn prepare_large(&self, namespace: u16, put: &Put<'_>) -> Result<Prepared> {
         let (engine, key, value) = (self.engine.clone(), put.key.to_owned(), put.value.clone());
         let content_type = put.content_type.map(str::to_owned);
         run_blocking(move || {
             let write = Write { content_type: content_type.as_deref(), ..Write::new(&value) };
-            engine.prepare(&*key, &write).map_err(Error::from_engine)
+            engine.prepare(Key { namespace, bytes: &key }, &write).map_err(Error::from_engine)
         })
         .await
     }
@@ -247,8 +275,8 @@ impl Node {
     }
 
     /// The deadline that a write has kept, unless another write has replaced it meanwhile.
-    async fn deadline_of(&self, key: &[u8], version: u64) -> Option<UnixMillis> {
-        let entry = self.peek(key).await.ok()??;
+    async fn deadline_of(&self, key: Key<'_>, version: u64) -> Option<UnixMillis> {
+        let entry = self.peek_in(key).await.ok()??;
         if entry.version() == version { entry.deadline() } else { None }
     }
 

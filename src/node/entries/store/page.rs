@@ -2,15 +2,16 @@
 //!
 //! Lists and sorted sets are paged by rank, so their pages fit together only if they have the same version. Hashes and sets are
 //! paged by name or by its hash: an element that exists from the first page to the last is on at least one of them. The entries of a
-//! stream are paged by id; its groups are not shown.
+//! stream are paged by id; from the cursor `newest` they go backwards, and the first page also has the consumer groups.
 
 use std::{fmt, io};
 
 use emberkeep_storage::{
-    Collection, DataType, Element, Entry, Moment,
-    stream::{Stream, StreamId},
+    Collection, DataType, Element, Entry, Key, Moment,
+    stream::{Group, Stream, StreamId},
 };
 use serde::{Serialize, Serializer, ser::SerializeMap};
+use serde_json::{Value, json};
 
 use crate::node::{
     Node,
@@ -25,6 +26,10 @@ const LIMIT: usize = 100;
 const LIMIT_MAX: usize = 1000;
 /// Bytes of the elements in a page, unless it has only one. Escaped, they still fit into the 4 MiB that gRPC clients accept.
 const BYTES_MAX: usize = 512 << 10;
+/// The consumer groups in a page, and the bytes of each name.
+const GROUPS_MAX: usize = 100;
+const GROUP_NAME_MAX: usize = 256;
+const NEWEST: &str = "newest";
 
 /// The page that a client asks for. The default is the first one.
 #[derive(Clone, Debug, Default)]
@@ -62,15 +67,23 @@ enum PageStart {
     Name(Vec<u8>),
     /// In a large one: the cursor of a scan.
     Scan(u32),
+    /// In a stream, backwards: at the last entry whose id is not greater than this.
+    Back(StreamId),
 }
 
 impl PageCursor {
     fn parse(text: &str) -> Option<PageCursor> {
+        if text == NEWEST {
+            return Some(PageCursor(DataType::Stream, PageStart::Back(StreamId::MAX)));
+        }
         let (name, place) = text.split_once('.')?;
         let data_type = DataType::ALL.into_iter().find(|known| known.as_str() == name)?;
         let place = match (is_ranked(data_type), place.split_at_checked(1)?) {
             (true, ("r", rank)) => PageStart::Rank(rank.parse().ok()?),
             (false, ("n", name)) => PageStart::Name(decode64(name)?),
+            (false, ("b", id)) if data_type == DataType::Stream => {
+                PageStart::Back(StreamId::from_bytes(decode64(id)?.try_into().ok()?))
+            }
             (false, ("s", cursor)) => PageStart::Scan(cursor.parse().ok()?),
             _ => return None,
         };
@@ -84,6 +97,7 @@ impl fmt::Display for PageCursor {
         match &self.1 {
             PageStart::Rank(rank) => write!(f, "{data_type}.r{rank}"),
             PageStart::Name(name) => write!(f, "{data_type}.n{}", encode64(name)),
+            PageStart::Back(id) => write!(f, "{data_type}.b{}", encode64(&id.to_bytes())),
             PageStart::Scan(cursor) => write!(f, "{data_type}.s{cursor}"),
         }
     }
@@ -152,8 +166,8 @@ impl Node {
     }
 
     /// Refuses to replace a collection by a page: a client that writes back what it has read would destroy it.
-    pub(super) async fn refuse_written_back(&self, key: &[u8]) -> Result<()> {
-        let Some(data_type) = self.peek(key).await?.and_then(|entry| entry.data_type()) else {
+    pub(super) async fn refuse_written_back(&self, key: Key<'_>) -> Result<()> {
+        let Some(data_type) = self.peek_in(key).await?.and_then(|entry| entry.data_type()) else {
             return Ok(());
         };
         Err(Error::invalid(format!(
@@ -216,6 +230,8 @@ impl Source {
             version: String,
             complete: bool,
             cursor: Option<String>,
+            #[serde(skip_serializing_if = "Option::is_none")]
+            groups: Option<Vec<Value>>,
             elements: Vec<Shown<'a>>,
         }
         let (collection, moment) = (self.collection(), self.moment);
@@ -223,11 +239,13 @@ impl Source {
         let mut chosen = Chosen { elements: Vec::new(), bytes: 0, limit: self.paging.limit.unwrap_or(LIMIT) };
         let from = self.paging.cursor.as_ref().map(|cursor| &cursor.1);
         let next = chosen.fill(collection, from).map(|place| PageCursor(data_type, place));
+        let is_newest = from == Some(&PageStart::Back(StreamId::MAX));
         let json = Json {
             r#type: data_type.as_str(),
             length: length(collection),
             version: self.entry.version().to_string(),
-            complete: from.is_none() && next.is_none(),
+            groups: collection.stream().filter(|_| is_newest).map(|stream| groups(&stream)),
+            complete: (from.is_none() || is_newest) && next.is_none(),
             cursor: next.as_ref().map(PageCursor::to_string),
             elements: chosen
                 .elements
@@ -238,6 +256,19 @@ impl Source {
         serde_json::to_writer(out, &json).expect("it is written to memory");
         next
     }
+}
+
+/// The lag is the number of entries that the group has not been given.
+fn groups(stream: &Stream<'_>) -> Vec<Value> {
+    let about = |group: Group<'_>| {
+        json!({
+            "name": String::from_utf8_lossy(&group.name[..group.name.len().min(GROUP_NAME_MAX)]),
+            "consumers": stream.consumer_ranks(group.name).len(),
+            "pending": stream.pending_ranks(group.name).len(),
+            "lag": stream.len() - stream.ranks(StreamId::MIN, group.last_id).len(),
+        })
+    };
+    stream.groups().take(GROUPS_MAX).map(about).collect()
 }
 
 /// The elements of a page.
@@ -251,7 +282,13 @@ impl<'a> Chosen<'a> {
     /// Takes elements from a place on, and returns the next place. A hash or set that has changed its form begins again.
     fn fill(&mut self, collection: Collection<'a>, from: Option<&PageStart>) -> Option<PageStart> {
         if let Some(stream) = collection.stream() {
-            self.by_id(collection, &stream, if let Some(PageStart::Name(id)) = from { id } else { &[] })
+            // Short fields grow more in JSON than any escaped byte does.
+            self.bytes = BYTES_MAX / 2;
+            match from {
+                Some(PageStart::Back(id)) => self.backwards(collection, &stream, *id),
+                Some(PageStart::Name(id)) => self.by_id(collection, &stream, id),
+                _ => self.by_id(collection, &stream, &[]),
+            }
         } else if is_ranked(collection.data_type()) {
             let rank = if let Some(PageStart::Rank(rank)) = from { *rank } else { 0 };
             collection.range(rank..usize::MAX).find(|element| !self.take(&[*element]))?;
@@ -265,10 +302,19 @@ impl<'a> Chosen<'a> {
 
     fn by_id(&mut self, collection: Collection<'a>, stream: &Stream<'a>, from: &[u8]) -> Option<PageStart> {
         let rank = stream.rank_of(from.try_into().map_or(StreamId::MIN, StreamId::from_bytes));
-        // Short fields grow more in JSON than any escaped byte does.
-        self.bytes = BYTES_MAX / 2;
+
         collection.range(rank..stream.len()).find(|element| !self.take(&[*element]))?;
         Some(PageStart::Name(stream.id_at(rank + self.elements.len())?.to_bytes().into()))
+    }
+
+    fn backwards(
+        &mut self,
+        collection: Collection<'a>,
+        stream: &Stream<'a>,
+        from: StreamId,
+    ) -> Option<PageStart> {
+        let is_left = |rank: &usize| collection.range(*rank..rank + 1).any(|element| !self.take(&[element]));
+        stream.id_at(stream.ranks(StreamId::MIN, from).rfind(is_left)?).map(PageStart::Back)
     }
 
     fn by_name(&mut self, collection: Collection<'a>, from: &[u8]) -> Option<PageStart> {
