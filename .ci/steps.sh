@@ -89,6 +89,12 @@ step_scripts() {
   .ci/runner-test
 }
 
+step_workflow() {
+  command -v micromamba >/dev/null || skip "actionlint needs micromamba"
+  conda_tools actionlint
+  actionlint .github/workflows/*.yml
+}
+
 step_linters() { .ci/linters/run; }
 
 # Also checks that the benchmarks compile.

@@ -33,6 +33,7 @@ declare -A packages_of=(
 
 # The packages of conda-forge, by the directory that they are installed in.
 declare -A conda_packages_of=(
+  [actionlint]='actionlint=1.7.12'
   [deny]='cargo-deny=0.19.0'
   [grpcurl]='grpcurl=1.9.3'
   [macos]='rust=1.96.0 rust-std-aarch64-apple-darwin=1.96.0 zig=0.15.2'
