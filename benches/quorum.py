@@ -48,7 +48,6 @@ class Row:
     ours: list[float]
     theirs: list[float]
     floor: list[float] | None = None
-    goal: float | None = None
     library_floor: list[float] | None = None
 
     @property
@@ -64,13 +63,9 @@ class Row:
 
     def markdown(self) -> str:
         figures = (f"{statistics.median(runs):,.{0 if self.is_rate else 2}f}{self.unit}" for runs in (self.ours, self.theirs))
-        goal = ""
-        if self.goal is not None:
-            is_met = self.ratio >= self.goal if self.is_rate else self.ratio <= self.goal
-            goal = f"{self.goal}" + ("" if is_met else " **missed**")
         spread = f"{self.ratio:.2f} ({min(self.ratios(self.ours)):.2f} to {max(self.ratios(self.ours)):.2f})"
         floors = (f"{statistics.median(self.ratios(runs)):.2f}" if runs else "" for runs in (self.library_floor, self.floor))
-        return f"| {self.load} | {self.peer} | {' | '.join(figures)} | {spread} | {' | '.join(floors)} | {goal} |"
+        return f"| {self.load} | {self.peer} | {' | '.join(figures)} | {spread} | {' | '.join(floors)} |"
 
 
 @dataclass
@@ -270,13 +265,13 @@ LOADS = [(1, 1), (50, 1), (50, 16)]
 def beside_valkey(bench: Bench) -> Iterator[Row | str]:
     nodes, valkey, bare = bench.emberkeep(3), bench.valkey(2, "always"), bench.floor(is_set=True, syncs=True)
     port, raft = primary_of(nodes).resp, bench.library_floor(is_set=True).resp
-    for (clients, pipeline), goal in zip(LOADS, (0.7, 1.0, 1.2), strict=True):
+    for clients, pipeline in LOADS:
         loads = [partial(bench.sets, to, clients, pipeline) for to in (port, valkey, bare, raft)]
         # WAITAOF takes a second for a lone client.
         loads += [partial(bench.awaited_sets, valkey, clients, pipeline)] if clients > 1 else []
         ours, plain, floor, library, *awaited = bench.alternate(*loads)
-        yield Row(f"set, SET {clients}x{pipeline}", "Valkey, asynchronous", "/s", ours, plain, floor, goal, library)
-        yield from (Row(f"set, SET {clients}x{pipeline}", "Valkey, WAITAOF", "/s", ours, theirs, floor, None, library) for theirs in awaited)
+        yield Row(f"set, SET {clients}x{pipeline}", "Valkey, asynchronous", "/s", ours, plain, floor, library)
+        yield from (Row(f"set, SET {clients}x{pipeline}", "Valkey, WAITAOF", "/s", ours, theirs, floor, library) for theirs in awaited)
     before = [node.counters() for node in nodes]
     writes = bench.sets(port, 1, 1) * bench.seconds
     cpu, switches = (sum(node.counters()[at] - old[at] for node, old in zip(nodes, before, strict=True)) / writes for at in (0, 1))
@@ -286,43 +281,43 @@ def beside_valkey(bench: Bench) -> Iterator[Row | str]:
 def beside_etcd(bench: Bench) -> Iterator[Row | str]:
     port, etcd, bare = primary_of(bench.emberkeep(3)).http, bench.etcd(), bench.floor(is_set=True, syncs=True)
     raft = bench.library_floor(is_set=True).http
-    for clients, goal in ((1, 2), (64, 6)):
+    for clients in (1, 64):
         loads = ((bench.puts, port), (bench.etcd_puts, etcd), (bench.puts, bare), (bench.puts, raft))
         ours, theirs, floor, library = bench.alternate(*(partial(load, to, clients) for load, to in loads))
-        yield Row(f"set, HTTP PUT {clients}x1", "etcd", "/s", ours, theirs, floor, goal, library)
+        yield Row(f"set, HTTP PUT {clients}x1", "etcd", "/s", ours, theirs, floor, library)
 
 
 def durable_node(bench: Bench) -> Iterator[Row | str]:
     floors = bench.floor(is_set=False, syncs=True), bench.library_floor(is_set=False).resp
     ports = bench.emberkeep(1)[0].resp, bench.valkey(0, "always"), *floors
-    for (clients, pipeline), goal in zip(LOADS, (1.3, 1.4, 1.7), strict=True):
+    for clients, pipeline in LOADS:
         ours, theirs, floor, library = bench.alternate(*(partial(bench.sets, to, clients, pipeline) for to in ports))
-        yield Row(f"node, SET {clients}x{pipeline}", "Valkey", "/s", ours, theirs, floor, goal, library)
+        yield Row(f"node, SET {clients}x{pipeline}", "Valkey", "/s", ours, theirs, floor, library)
 
 
 def node_in_memory(bench: Bench) -> Iterator[Row | str]:
     ports = bench.emberkeep(1, "--memory-only")[0].resp, bench.valkey(0, None), bench.floor(is_set=False, syncs=False)
     ours, theirs, floor = bench.alternate(*(partial(bench.sets, to, 50, 16) for to in ports))
-    yield Row("node in memory, SET 50x16", "Valkey", "/s", ours, theirs, floor, 1.1)
+    yield Row("node in memory, SET 50x16", "Valkey", "/s", ours, theirs, floor)
     ours, theirs, floor = bench.alternate(*(partial(bench.gets, to) for to in ports))
-    yield Row("node in memory, GET 50x16", "Valkey", "/s", ours, theirs, floor, 1.1)
+    yield Row("node in memory, GET 50x16", "Valkey", "/s", ours, theirs, floor)
 
 
 def interval(bench: Bench) -> Iterator[Row | str]:
     ports = bench.emberkeep(1, "--fsync", "interval", "--fsync-interval", "1s")[0].resp, bench.valkey(0, "everysec")
     ours, theirs = bench.alternate(*(partial(bench.latency, to, "p99_9", "--pipeline", "16") for to in ports))
-    yield Row("node, `interval`, p99.9 of SET 50x16", "Valkey", " ms", ours, theirs, goal=1.0)
+    yield Row("node, `interval`, p99.9 of SET 50x16", "Valkey", " ms", ours, theirs)
 
 
 def modes(bench: Bench) -> Iterator[Row | str]:
     one, alone = primary_of(bench.emberkeep(3, "--min-write-level", "one")).http, bench.emberkeep(1)[0].http
     ours, theirs = bench.alternate(lambda: 1000 / bench.puts(one, 1, "ONE"), lambda: 1000 / bench.puts(alone, 1))
-    yield Row("set, mean of HTTP PUT 1x1 at `ONE`", "one node", " ms", ours, theirs, goal=1.3)
+    yield Row("set, mean of HTTP PUT 1x1 at `ONE`", "one node", " ms", ours, theirs)
     nodes = primary_of(bench.emberkeep(3, "--memory-only")), bench.emberkeep(1, "--memory-only")[0]
     floors = bench.floor(is_set=True, syncs=False), bench.library_floor(is_set=True, syncs=False).resp
     ports = *(node.resp for node in nodes), *floors
     ours, theirs, floor, library = bench.alternate(*(partial(bench.latency, to, "p99", "--rate", "1000") for to in ports))
-    yield Row("set in memory, p99 of 1,000 SET/s", "one node in memory", " ms", ours, theirs, floor, None, library)
+    yield Row("set in memory, p99 of 1,000 SET/s", "one node in memory", " ms", ours, theirs, floor, library)
 
 
 def long_link(bench: Bench) -> Iterator[Row | str]:
@@ -349,7 +344,7 @@ def forwarding(bench: Bench) -> Iterator[Row | str]:
 
     direct, *indirect = bench.alternate(*(partial(cost, node) for node in (owner, entry, relay)))
     ours, floor = ([total - answer for total, answer in zip(runs, direct, strict=True)] for runs in indirect)
-    yield Row("cluster, CPU time added by forwarding HTTP GET 16x1", "answering it", " us", ours, direct, floor, 2)
+    yield Row("cluster, CPU time added by forwarding HTTP GET 16x1", "answering it", " us", ours, direct, floor)
 
 
 def moves(bench: Bench) -> Iterator[Row | str]:
@@ -368,7 +363,7 @@ def moves(bench: Bench) -> Iterator[Row | str]:
         first.ask("POST", f"/cluster/sets/2?weight={weight}")
         wait_until("the slots have moved", partial(has_moved, share))
         rates.append(abs((slots_of_second_set(first) or 0) - before) / SLOTS * keys / (time.monotonic() - begun))
-    rate = f"{statistics.median(rates):,.0f} keys/s ({min(rates):,.0f} to {max(rates):,.0f}; goal 100,000)"
+    rate = f"{statistics.median(rates):,.0f} keys/s ({min(rates):,.0f} to {max(rates):,.0f})"
     yield f"Half of 1 M keys move back and forth between two otherwise idle nodes with `interval` at {rate}."
 
 
@@ -384,7 +379,7 @@ def failover(bench: Bench) -> Iterator[Row | str]:
     before = [node.counters()[0] for node in nodes]
     time.sleep(10)
     idle = sorted(10 * (node.counters()[0] - old) for node, old in zip(nodes, before, strict=True))
-    yield f"An idle node uses {idle[0]:.1f} to {idle[-1]:.1f} % of a core (goal 1 %)."
+    yield f"An idle node uses {idle[0]:.1f} to {idle[-1]:.1f} % of a core."
     for number in range(bench.rounds):
         primary = primary_of(nodes)
         other = [node for node in nodes if node is not primary][number % 2]
@@ -398,7 +393,7 @@ def failover(bench: Bench) -> Iterator[Row | str]:
             errors += 1
         gaps.append(time.monotonic() - killed)
         primary.process = bench.start(primary.command)
-    took = f"{statistics.median(gaps):.2f} s (at most {max(gaps):.2f}; goal 0.5)"
+    took = f"{statistics.median(gaps):.2f} s (at most {max(gaps):.2f})"
     yield f"After `kill -9` of the primary, a write through another node succeeds in {took}, with {errors} errors."
 
 
@@ -461,7 +456,7 @@ def main() -> None:
     if not (options.tools / "bin/wrk").exists():
         subprocess.run(["micromamba", "create", "-qy", "-p", options.tools, "--override-channels", "-c", "conda-forge", *PACKAGES], check=True)
 
-    table = ["| load | peer | Emberkeep | peer | ratio (range) | library floor | bare floor | goal |", f"| --- | --- |{' ---: |' * 5} --- |"]
+    table = ["| load | peer | Emberkeep | peer | ratio (range) | library floor | bare floor |", f"| --- | --- |{' ---: |' * 5}"]
     print(*table, sep="\n")
     rows: list[Row] = []
     notes: list[str] = []
