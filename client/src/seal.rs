@@ -11,7 +11,7 @@
 //!
 //! AES-256-GCM-SIV (RFC 8452): random nonces are safe for far more values than a cache ever writes, and a repeated nonce would
 //! only reveal whether two values are equal. The cache key and the first five bytes are authenticated too, so a server cannot
-//! return the value of another key.
+//! return the value of another key. The database is not, so that a value survives `MOVE` and `SWAPDB`.
 //!
 //! Not hidden: cache keys, lengths, lifetimes, content types, and which values change. A server can also return an older value of
 //! the same key.

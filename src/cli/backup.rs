@@ -122,7 +122,7 @@ fn parse_moment(text: &str) -> Result<PointInTime> {
 
 pub(super) fn backup(mut flags: BackupFlags) -> Result<ExitCode, Failed> {
     if let Some(only) = flags.first.take_if(|_| flags.place.is_none() && flags.file.is_none()) {
-        if only.parse::<Address>().is_ok() {
+        if !flags.url.is_given() && only.parse::<Address>().is_ok() {
             return Err(Error::invalid("a backup needs a directory <DIR>, or --file").into());
         }
         flags.place = Some(only.parse()?);

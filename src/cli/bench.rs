@@ -50,7 +50,7 @@ Exit codes:
 #[derive(Debug, ClapArgs)]
 pub(super) struct BenchFlags {
     /// Server to test: http://host:port or redis://host:port. In a cluster, each connection of the Redis protocol keeps to one
-    /// primary and its keys [default: EMBERKEEP_URL, else this machine]
+    /// primary and its keys, so --zipf loads no set more than another [default: EMBERKEEP_URL, else this machine]
     #[arg(long, value_name = "URL")]
     url: Option<Target>,
     /// Second server, for a comparison: both get the same load in turns. Refused if their durability differs

@@ -11,6 +11,8 @@ use super::{exit::Failed, url::UrlFlag};
 use crate::{node::error::Result, tool::health};
 
 pub(super) const EXIT_CODES: &str = "\
+With EMBERKEEP_BIND, EMBERKEEP_PORT or CACHE_PORT it ignores EMBERKEEP_URL, so that a container checks its own server.
+
 For a Dockerfile:
   HEALTHCHECK CMD [\"emberkeep\", \"health\"]
 
@@ -33,7 +35,7 @@ pub(super) struct HealthFlags {
 }
 
 pub(super) fn run(flags: HealthFlags) -> Result<ExitCode, Failed> {
-    let server = flags.url.address()?;
+    let server = flags.url.or_own_server()?;
     let answer = health::ask(&server, flags.ready).map_err(Failed::unreachable)?;
     let text = if flags.json { format!("{}\n", answer.json()) } else { answer.text() };
     // If stdout is closed, the exit code still reports the result.

@@ -175,7 +175,7 @@ pub(super) fn run(
     more.zone.iter().for_each(|zone| node.greeting().set_zone(zone));
     format::begin(&node, seat.as_ref(), (more.new_format, settings.peers.join.is_some()), key.as_ref())?;
     if let Some(mode) = &more.redis_server {
-        redis_files::load(&node, &mode.files, &more.resp, &runtime)?;
+        redis_files::load(&node, &mode.files, &more, &runtime)?;
     }
     more.resp.notifications.iter().for_each(|letters| node.start_notifications(letters));
     node.resume_inherited();

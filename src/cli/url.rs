@@ -5,7 +5,7 @@ use std::{net::IpAddr, str::FromStr};
 use clap::Args;
 use emberkeep_client::Address;
 
-use super::flag_values::parse_port;
+use super::{argv::without_logins, flag_values::parse_port};
 use crate::{
     config::ServerSettings,
     name,
@@ -28,6 +28,15 @@ impl UrlFlag {
         self.url.map_or_else(default, Ok)
     }
 
+    pub(super) fn is_given(&self) -> bool {
+        self.url.is_some()
+    }
+
+    /// The health check of a container is about its own server, whatever `EMBERKEEP_URL` names.
+    pub(super) fn or_own_server(self) -> Result<Address> {
+        self.url.map(Ok).or_else(own_server).unwrap_or_else(default)
+    }
+
     /// For a tool that also takes the address as an argument.
     pub(super) fn or_argument(self, argument: Option<Address>) -> Result<Address> {
         match argument {
@@ -43,11 +52,18 @@ impl UrlFlag {
 /// The server of a tool without `--url`.
 pub(super) fn default<T: FromStr<Err = String>>() -> Result<T> {
     let text = match variable(VARIABLE) {
-        Some(text) => text,
-        None => local(variable(name::ENV_BIND), variable(name::ENV_PORT).or_else(|| variable("CACHE_PORT")))?
-            .to_string(),
+        Some(text) if text.contains("://") => text,
+        Some(authority) => format!("http://{authority}"),
+        None => own_server().unwrap_or_else(|| local(None, None))?.to_string(),
     };
-    text.parse().map_err(|why| Error::invalid(format!("{VARIABLE}: {why}")))
+    text.parse().map_err(|why| Error::invalid(without_logins(format!("{VARIABLE}: {why}"), &[text.into()])))
+}
+
+/// The server whose settings are in this environment.
+fn own_server() -> Option<Result<Address>> {
+    let (bind, port) =
+        (variable(name::ENV_BIND), variable(name::ENV_PORT).or_else(|| variable("CACHE_PORT")));
+    (bind.is_some() || port.is_some()).then(|| local(bind, port))
 }
 
 /// Kubernetes sets `EMBERKEEP_PORT=tcp://…` for a service of that name.
@@ -76,13 +92,12 @@ impl FromStr for RedisPort {
 
 impl RedisPort {
     pub(super) fn find(given: Option<RedisPort>) -> Result<RedisAddress> {
-        let text = match given {
-            Some(RedisPort::At(address)) => return Ok(address),
-            Some(RedisPort::Of(http)) => node::redis_url(&http)?,
-            None if variable(VARIABLE).is_some() => return RedisPort::find(Some(default()?)),
-            None => REDIS_DEFAULT.to_owned(),
-        };
-        RedisAddress::parse(&text)
+        match given {
+            Some(RedisPort::At(address)) => Ok(address),
+            Some(RedisPort::Of(http)) => node::redis_port(&http),
+            None if variable(VARIABLE).is_some() => RedisPort::find(Some(default()?)),
+            None => RedisAddress::parse(REDIS_DEFAULT),
+        }
     }
 }
 

@@ -115,6 +115,7 @@ pub struct Node {
     pub(crate) exports: Arc<Exports>,
     clock: Arc<dyn Clock>,
     started: Duration,
+    run_id: OnceLock<String>,
     closing: AtomicBool,
     /// `SHUTDOWN` sends here, if the owner of the node listens.
     pub(crate) stop_requests: tokio::sync::watch::Sender<()>,
@@ -250,6 +251,7 @@ impl Node {
             exports,
             clock,
             started,
+            run_id: OnceLock::new(),
             closing,
             is_disk_hung: AtomicBool::new(false),
             watchdog: Default::default(),
@@ -375,6 +377,13 @@ impl Node {
     /// Time since it was opened.
     pub fn uptime(&self) -> Duration {
         self.clock.monotonic().saturating_sub(self.started)
+    }
+
+    /// Forty hexadecimal digits that name this process on all its ports.
+    pub(crate) fn run_id(&self) -> &str {
+        self.run_id.get_or_init(|| {
+            format!("{:016x}{:08x}{:016x}", self.now().0, std::process::id(), self.recovery().run.0)
+        })
     }
 
     /// Runs the loop of a thread that clients depend on. If it panics, the log stops. The server then reports the error and

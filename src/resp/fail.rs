@@ -63,6 +63,7 @@ pub struct Block {
 pub type Done = Result<(), Fail>;
 
 impl Fail {
+    pub(crate) const IMPORTING: Fail = Fail::text("READONLY the server is in import mode");
     pub const SYNTAX: Fail = Fail::text("ERR syntax error");
     pub const NOT_AN_INTEGER: Fail = Fail::text("ERR value is not an integer or out of range");
     pub const NOT_A_FLOAT: Fail = Fail::text("ERR value is not a valid float");

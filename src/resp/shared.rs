@@ -70,8 +70,6 @@ pub struct Shared {
     pub blocked: Arc<AtomicU64>,
     /// Notified when one of them has had its turn.
     pub turn_ended: Arc<tokio::sync::Notify>,
-    /// In milliseconds since 1970.
-    started: u64,
     clients: Mutex<BTreeMap<u64, Arc<Client>>>,
     next_id: AtomicU64,
 }
@@ -84,7 +82,7 @@ impl Shared {
         (address, is_sentinel): (SocketAddr, bool),
         counters: Arc<Counters>,
     ) -> Shared {
-        let (started, hub) = (node.now().0, Arc::new(Hub::new(node.is_member())));
+        let hub = Arc::new(Hub::new(node.is_member()));
         if !is_sentinel {
             node.messages.deliver_to(Arc::<Hub>::downgrade(&hub));
             let patterns = options.consumer_keys.clone();
@@ -102,7 +100,6 @@ impl Shared {
 
             node,
             requests,
-            started,
             settings,
             options,
             scripts: Scripts::default(),
@@ -212,8 +209,7 @@ impl Shared {
 
     /// Forty hexadecimal digits that stay the same while this process runs.
     pub fn run_id(&self) -> String {
-        let run = self.node.recovery().run;
-        format!("{:016x}{:08x}{:016x}", self.started, std::process::id(), run.0)
+        self.node.run_id().to_owned()
     }
 
     /// The longest request and the longest reply in bytes: as much as a transaction may write.

@@ -7,6 +7,7 @@ use http_body_util::{BodyExt, Limited};
 use hyper::{Method, Request, header};
 use serde_json::Value;
 
+use super::import::{address::Address as RedisAddress, connection::Connection};
 use crate::{
     config::units::{show_bytes, show_span},
     name,
@@ -37,15 +38,23 @@ pub fn promote(node: &Address) -> Result<String> {
     Ok(format!("{node} accepts writes now.\n{lost}\nLast position of the old primary here: {position}\n"))
 }
 
-/// The Redis port of a node, at the host by which its HTTP port is reached.
-pub(crate) fn redis_url(node: &Address) -> Result<String> {
-    let reply = ask(node, Method::GET, "/v1/stats", None)?;
-    let port = reply["server"]["redis"].as_str().and_then(|address| address.rsplit(':').next()?.parse().ok());
-    let port = port.ok_or_else(|| {
-        Error::invalid(format!("{node} reports no Redis port: name one as redis://host:port"))
-    })?;
+/// The Redis port of a node. Behind a port mapping another server may have that address, so it must show the same run id.
+pub(crate) fn redis_port(node: &Address) -> Result<RedisAddress> {
+    let refused = |why: String| Error::invalid(format!("{why}: name the Redis port as redis://host:port"));
+    let server = &ask(node, Method::GET, "/v1/stats", None)?["server"];
+    let name = server["redis"].as_str().ok_or_else(|| refused(format!("{node} reports no Redis port")))?;
+    let on_same_host = name
+        .strip_prefix(':')
+        .and_then(|port| Some(Address::new(node.host(), port.parse().ok()?).authority()));
     let scheme = if node.is_encrypted() { "rediss" } else { "redis" };
-    Ok(format!("{scheme}://{}", Address::new(node.host(), port).authority()))
+    let mut address =
+        RedisAddress::parse(&format!("{scheme}://{}", on_same_host.as_deref().unwrap_or(name)))?;
+    address.add_password(super::api_key());
+    match Connection::open("server", &address).and_then(|mut port| port.text("INFO", "server")) {
+        Ok(info) if server["run_id"].as_str().is_some_and(|id| info.contains(id)) => Ok(address),
+        Ok(_) => Err(refused(format!("{address} is not the same server as {node}"))),
+        Err(trouble) => Err(refused(trouble.to_string())),
+    }
 }
 
 /// The role of a node, its primary and its replicas, and how far behind they are, as a table or as JSON.

@@ -121,3 +121,21 @@ async fn with_the_client(urls: &str, key: &str) {
     assert_eq!(cache.touch_if_version(key, None, version).await.unwrap_err().kind(), ErrorKind::Conflict);
     assert!(cache.delete(key).await.unwrap().is_some() && cache.touch(key, None).await.unwrap().is_none());
 }
+
+#[test]
+fn a_tool_does_not_take_another_server_for_the_named_one() {
+    let (other, dir) = (crate::resp::fixture::Server::start(), tempfile::tempdir().unwrap());
+    let mapped = other.connect().stream().peer_addr().unwrap().to_string();
+    let mut named = crate::resp::fixture::Server::with(&["--advertise-resp", &mapped]);
+    let url = named.process.address().unwrap().to_string();
+    let run = |line: &str| {
+        Command::new(binary())
+            .args(line.split(' '))
+            .envs([("EMBERKEEP_URL", &*url), ("EMBERKEEP_PORT", "0")])
+            .current_dir(&dir)
+            .output()
+            .unwrap()
+    };
+    assert!(String::from_utf8_lossy(&run("export a.rdb").stderr).contains("is not the same server"));
+    assert!(String::from_utf8_lossy(&run("health").stderr).contains("EMBERKEEP_PORT"));
+}

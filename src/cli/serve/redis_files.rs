@@ -16,14 +16,16 @@ use emberkeep_client::input::read_text;
 use tokio::runtime::Runtime;
 
 use crate::{
-    cli::{notify, settings::RedisFiles},
+    cli::{
+        notify,
+        settings::{MoreSettings, RedisFiles},
+    },
     node::{
         Node, Role,
         error::{Code, Error, Result},
         import::ImportState,
-        upgrade::FORMAT_MAX,
     },
-    resp::{Loader, Options, request::OwnedArgs},
+    resp::{Loader, request::OwnedArgs},
     tool::import::writes::{Batch, Commands, Dump, Sink, Write, encode},
 };
 
@@ -34,7 +36,7 @@ const DONE: &str = "done\n";
 pub(super) fn load(
     node: &Arc<Node>,
     settings: &RedisFiles,
-    options: &Options,
+    more: &MoreSettings,
     runtime: &Runtime,
 ) -> Result<()> {
     let failed = |e| Error::new(Code::Io, format!("cannot use the file exports/{NOTE}: {e}"));
@@ -63,11 +65,11 @@ pub(super) fn load(
         ));
     }
     // The startup that created the directory may have ended before it set the version.
-    node.engine().upgrade_format_to(FORMAT_MAX).map_err(Error::from_engine)?;
+    node.engine().upgrade_format_to(more.new_format).map_err(Error::from_engine)?;
     note(LOADING)?;
     runtime.block_on(node.begin_import())?;
     let id = node.import().expect("it has begun").id;
-    let mut target = Target { loader: Loader::new(node.clone(), options.clone()), runtime, id };
+    let mut target = Target { loader: Loader::new(node.clone(), more.resp.clone()), runtime, id };
     let clear = [Write::of(0, 0, &[b"FLUSHALL"]), Write::of(0, 0, &[b"FUNCTION", b"FLUSH"])];
     target.store(&clear).map_err(|e| Error::new(Code::Io, e.to_string()))?;
     for file in &files {

@@ -53,6 +53,7 @@ pub(crate) async fn stats(State(app): Shared, request: Request) -> Result<Respon
         (0..crate::node::DATABASES).filter(|db| grant.is_none_or(|grant| grant.check_database(*db).is_ok()));
     groups["entries"]["databases"] =
         databases.map(|db| json!({ "db": db, "items": app.node.count(db).ok() })).collect();
+    groups["server"]["run_id"] = app.node.run_id().into();
     groups["server"]["redis"] = app.node.names().resp.clone().into();
     let prefix = grant.map(|grant| String::from_utf8_lossy(&grant.prefix));
     groups["server"]["key_prefix"] = prefix.filter(|prefix| !prefix.is_empty()).into();

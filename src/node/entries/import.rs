@@ -21,8 +21,8 @@ use crate::{
 
 /// The namespace of the positions. The one before it has the copies of `--redeliver`.
 const HIDDEN: u16 = DATABASES + 1;
-/// The field beside the positions with the time of the last batch. No shard has this name.
-const STORED_AT: &[u8] = b"";
+/// Before the name of a shard, it names the field with the time of its last batch.
+const STORED_AT: &str = "@";
 /// A source sends a ping every 10 seconds, which moves its position.
 const SILENCE_MAX_MS: u64 = 15_000;
 /// Begins the refusal of a batch whose position is not the stored one, or whose import has ended.
@@ -68,18 +68,17 @@ impl Node {
         self.is_importing().then(|| ("import", Status::Warn, what.to_owned()))
     }
 
-    /// Whether this set has stored a batch lately. A set without slots gets none.
+    /// Whether this set has stored a batch of each shard lately. A set without slots gets none.
     pub(in crate::node) fn import_advances(&self) -> bool {
         let Some(bytes) = &positions_key(&self.cached_document()) else { return true };
         let (entry, now) = (
             self.look_up(Key { namespace: HIDDEN, bytes }, false, &mut AckBarrier::default()),
             self.engine.now(),
         );
-        let field = entry
-            .as_ref()
-            .and_then(|entry| entry.collection(now)?.iter().find(|field| field.name == STORED_AT));
-        let at = field.and_then(|field| str::from_utf8(field.value).ok()?.parse::<u64>().ok());
-        at.is_some_and(|at| now.0 < at + SILENCE_MAX_MS)
+        let fields = entry.iter().flat_map(|entry| entry.collection(now)).flat_map(|hash| hash.iter());
+        let times = fields.filter(|field| field.name.starts_with(STORED_AT.as_bytes()));
+        let oldest = times.filter_map(|field| str::from_utf8(field.value).ok()?.parse::<u64>().ok()).min();
+        oldest.is_some_and(|at| now.0 < at + SILENCE_MAX_MS)
     }
 
     /// Begins import mode, unless it has begun.
@@ -204,13 +203,16 @@ impl Node {
             .collect();
         let is_primary = self.role() == Role::Primary
             && !placement.as_ref().is_some_and(|placement| placement.is_awaited());
+        let mut positions =
+            if is_primary { self.with_positions(read_positions).await? } else { BTreeMap::new() };
+        positions.retain(|name, _| !name.starts_with(STORED_AT));
         Ok(ImportStatus {
             nodes,
             is_primary,
             set: placement.as_ref().map_or(FIRST, |placement| placement.own),
             slots: document.served(),
             import: document.import.clone(),
-            positions: if is_primary { self.with_positions(read_positions).await? } else { BTreeMap::new() },
+            positions,
         })
     }
 
@@ -234,11 +236,13 @@ impl Node {
         if positions.insert(shard.to_owned(), to.to_owned()).unwrap_or_default() != from {
             return Err(Error::invalid(STALE));
         }
+        let now = if to.is_empty() { String::new() } else { tx.now().0.to_string() };
+        positions.insert([STORED_AT, shard].concat(), now);
         positions.retain(|_, position| !position.is_empty());
         tx.delete(key);
-        let now = tx.now().0.to_string();
+
         let mut hash = tx.edit(key, DataType::Hash).map_err(Error::from_engine)?;
-        hash.insert(Element::field(STORED_AT, now.as_bytes()));
+
         positions
             .iter()
             .for_each(|(shard, position)| hash.insert(Element::field(shard.as_bytes(), position.as_bytes())));
@@ -249,9 +253,5 @@ impl Node {
 fn read_positions(tx: &mut Transaction<'_>, key: Key<'_>) -> BTreeMap<String, String> {
     let (entry, text) = (tx.peek(key), |bytes| String::from_utf8_lossy(bytes).into_owned());
     let hash = entry.as_ref().and_then(|entry| entry.collection(tx.now()));
-    hash.iter()
-        .flat_map(|hash| hash.iter())
-        .filter(|field| field.name != STORED_AT)
-        .map(|field| (text(field.name), text(field.value)))
-        .collect()
+    hash.iter().flat_map(|hash| hash.iter()).map(|field| (text(field.name), text(field.value))).collect()
 }

@@ -13,11 +13,10 @@ use emberkeep_client::slot_of;
 
 use super::{keys::Keys, row::Run, scan::cursor, script::inside, table::find};
 use crate::{
-    node::{Cursor, DATABASES, DataType, Node, export::Elements, import::STALE},
+    node::{Cursor, DATABASES, DataType, export::Elements},
     placement::Slots,
     resp::{
         fail::{Done, Fail, quoted},
-        session::Session,
         wire::{
             reply::{Proto, Reply},
             request::{Args, OwnedArgs, Parser, is},
@@ -26,16 +25,6 @@ use crate::{
 };
 
 const DROP_PAGE: usize = 5000;
-pub const IMPORTING: Fail = Fail::text("READONLY the server is in import mode");
-
-/// For writes outside a batch: during an import only its connections make them, and afterwards only the others.
-pub fn check_writer(node: &Node, session: &Session) -> Done {
-    match (node.is_importing(), session.client.imports.load(Relaxed)) {
-        (true, false) => Err(IMPORTING),
-        (false, true) => Err(Fail::error(format_args!("{STALE}"))),
-        _ => Ok(()),
-    }
-}
 
 pub fn run(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let [id, shard, from, to] = [1, 2, 3, 4].map(|at| String::from_utf8_lossy(&args[at]));

@@ -145,9 +145,16 @@ fn write_command(command: &Command, subcommand: Option<&Subcommand>, reply: &mut
 #[derive(Clone, Copy)]
 enum Search {
     Index(i64),
-    Keyword(&'static str, usize),
-    Range { last: i32, step: i32, limit: i32 },
-    Counted { step: usize },
+    /// A negative start counts from the end, and searches backwards.
+    Keyword(&'static str, i64),
+    Range {
+        last: i32,
+        step: i32,
+        limit: i32,
+    },
+    Counted {
+        step: usize,
+    },
     Unknown,
 }
 
@@ -162,7 +169,7 @@ fn write_key_specs(keys: KeySpec, uses: &[KeyUse], reply: &mut Reply<'_>) {
         KeySpec::None => vec![],
         KeySpec::Migrate(_) => vec![
             (first_use, range(3, 3, 1)),
-            (first_use, [Keyword("KEYS", 6), Range { last: -1, step: 1, limit: 0 }]),
+            (first_use, [Keyword("KEYS", -2), Range { last: -1, step: 1, limit: 0 }]),
         ],
         KeySpec::Range(from, to, step) if uses.len() == 1 => vec![(first_use, range(from, to, step))],
         KeySpec::Range(from, to, step) => {
@@ -174,18 +181,20 @@ fn write_key_specs(keys: KeySpec, uses: &[KeyUse], reply: &mut Reply<'_>) {
         KeySpec::Sort => [first].into_iter().chain(uses.iter().map(|used| (*used, [Unknown; 2]))).collect(),
         KeySpec::GeoRadius { options_at } => [first]
             .into_iter()
-            .chain(["STORE", "STOREDIST"].map(|word| (other_use, [Keyword(word, options_at), one])))
+            .chain(["STORE", "STOREDIST"].map(|word| (other_use, [Keyword(word, options_at as i64), one])))
             .collect(),
         KeySpec::Streams { from, .. } => {
-            vec![(first_use, [Keyword("STREAMS", from), Range { last: -1, step: 1, limit: 2 }])]
+            vec![(first_use, [Keyword("STREAMS", from as i64), Range { last: -1, step: 1, limit: 2 }])]
         }
     };
     reply.set(specs.len());
     for (used, [begin, find]) in specs {
         reply.map(3);
         reply.bulk(b"flags");
-        reply.set(used.flags().len());
-        used.flags().iter().for_each(|flag| reply.simple(flag));
+        // A backward search stops at a key that is named like the keyword.
+        let incomplete = matches!(begin, Keyword(_, ..0)).then_some("incomplete");
+        reply.set(used.flags().len() + incomplete.iter().len());
+        used.flags().iter().chain(&incomplete).for_each(|flag| reply.simple(flag));
         write_search("begin_search", begin, reply);
         write_search("find_keys", find, reply);
     }
@@ -194,7 +203,7 @@ fn write_key_specs(keys: KeySpec, uses: &[KeyUse], reply: &mut Reply<'_>) {
 fn write_search(name: &str, search: Search, reply: &mut Reply<'_>) {
     let (kind, keyword, numbers): (_, _, &[(&str, i64)]) = match search {
         Search::Index(index) => ("index", None, &[("index", index)]),
-        Search::Keyword(word, from) => ("keyword", Some(word), &[("startfrom", from as i64)]),
+        Search::Keyword(word, from) => ("keyword", Some(word), &[("startfrom", from)]),
         Search::Range { last, step, limit } => {
             ("range", None, &[("lastkey", last.into()), ("keystep", step.into()), ("limit", limit.into())])
         }

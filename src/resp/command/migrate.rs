@@ -6,7 +6,7 @@ use std::{ops::Range, sync::Arc, time::Duration};
 
 use emberkeep_client::{Address, Connection, resp::Value};
 
-use super::{admin::waiting::Waiting, dump::payload_of, import_batch::IMPORTING, options::int};
+use super::{admin::waiting::Waiting, dump::payload_of, options::int};
 use crate::{
     node::{AckBarrier, Key, run_blocking, transaction::Transaction},
     resp::{
@@ -77,7 +77,7 @@ pub fn migrate<'a>(
             u64::try_from(int(&args[5])?).ok().filter(|millis| *millis > 0).unwrap_or(1000),
         );
         if !options.copies && shared.node.is_importing() {
-            return Err(IMPORTING);
+            return Err(Fail::IMPORTING);
         }
         // A second migration of a key would find it gone, and delete it on the target too.
         let turn = shared.migrating.clone().lock_owned().await;

@@ -126,6 +126,12 @@ fn phase(
     show: &dyn Fn(Progress),
 ) -> Result<Tally, Failure> {
     let target = &routes[0].target;
+    if routes.len() > load.connections as usize {
+        return Err(Failure::NotComparable(format!(
+            "this cluster needs --connections {} or more, one for each primary",
+            routes.len()
+        )));
+    }
     let failed = |e: io::Error| Failure::Unreachable(format!("the load on {target} cannot run: {e}"));
     let (wire, values, so_far) =
         (Wire::new(target, load), Values::new(load.value_len, Random::new(SEED)), SoFar::default());

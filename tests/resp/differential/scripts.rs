@@ -135,6 +135,13 @@ fn commands_and_subcommands_have_the_key_specifications_of_valkey() {
         .map(|row| row.items()[0].text())
         .filter(|name| !["pfcount", "sunsubscribe", "sentinel"].iter().any(|known| name.starts_with(known)))
     {
+        // These are from Redis 8, or our own.
+        if "delex digest increx xackdel xdelex xnack import importbatch"
+            .split(' ')
+            .any(|own| name.split('|').next() == Some(own))
+        {
+            continue;
+        }
         // The notes of Valkey come first.
         let specs = |row: &Value| {
             row.items()[8]

@@ -47,8 +47,13 @@ impl Node {
         run_blocking(move || {
             let (until, mut found) =
                 (node.monotonic() + TIME_MAX, ScanPage { entries: Vec::new(), next: Some(from), scanned: 0 });
+            // A match can take the length of the pattern times that of the key.
+            let step = search
+                .pattern
+                .as_ref()
+                .map_or(STEP, |pattern| (glob::PATTERN_LEN_MAX / pattern.len().max(1)).clamp(1, STEP));
             while let Some(cursor) = found.next {
-                let step = if search.largest { STEP } else { STEP.min(search.limit - found.entries.len()) };
+                let step = if search.largest { step } else { step.min(search.limit - found.entries.len()) };
                 let page = node.scan(cursor, search.prefix(), step, &mut barrier);
                 (found.next, found.scanned) = (page.next, found.scanned + page.scanned);
                 found.entries.extend(page.entries.into_iter().filter(|entry| search.matches(entry)));

@@ -36,7 +36,7 @@ pub fn function<'a>(
     Box::pin(async move {
         let node = &shared.node;
         if ["LOAD", "RESTORE", "DELETE", "FLUSH"].iter().any(|word| is(&args[1], word)) {
-            crate::resp::command::import_batch::check_writer(node, session)?;
+            check_writer(shared, session)?;
         }
         match (&args[1], args.len()) {
             (w, 3..) if is(w, "LOAD") => return load(shared, args, reply).await,
@@ -66,6 +66,15 @@ pub fn function<'a>(
         reply.ok();
         Ok(())
     })
+}
+
+/// During an import only its connections change functions, and afterwards only the others.
+fn check_writer(shared: &Shared, session: &Session) -> Done {
+    match (shared.node.is_importing(), session.client.imports.load(std::sync::atomic::Ordering::Relaxed)) {
+        (true, false) => Err(Fail::IMPORTING),
+        (false, true) => Err(Fail::error(format_args!("{}", crate::node::import::STALE))),
+        _ => Ok(()),
+    }
 }
 
 /// The functions, once no crash can take them back.
