@@ -86,7 +86,7 @@ fn the_first_refused_command_of_each_kind_names_its_client() {
     client.command(&["CLIENT", "SETNAME", "web\"7"]).unwrap();
     for _ in 0..3 {
         for words in [
-            &["MODULE", "LOAD", "secret"][..],
+            &["DEBUG", "OBJECT", "secret"][..],
             &["secretnonsense"],
             &["EVAL", "string.rep('secret', 1e9)", "0"],
         ] {
@@ -95,12 +95,12 @@ fn the_first_refused_command_of_each_kind_names_its_client() {
         client.command(&["othernonsense"]).unwrap();
     }
     // It is logged last, so the others are there by then.
-    client.command(&["MIGRATE", "secret"]).unwrap();
-    let refused = logged(&server, |line| line["refused"] == "migrate");
+    client.command(&["PSYNC", "secret"]).unwrap();
+    let refused = logged(&server, |line| line["refused"] == "psync");
     assert_eq!(refused["client_name"], "web\"7");
     assert!(refused["client"].as_str().unwrap().starts_with("127.0.0.1:"), "{refused}");
     let kinds: Vec<_> = log(&server).iter().filter_map(|line| Some(line.get("refused")?.clone())).collect();
-    assert_eq!(kinds, ["module", "unknown command", "aborted script", "migrate"]);
+    assert_eq!(kinds, ["debug", "unknown command", "aborted script", "psync"]);
     assert!(!server.output().contains("secret"), "{}", server.output());
 }
 
