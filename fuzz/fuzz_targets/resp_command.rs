@@ -40,7 +40,7 @@ const ODD: [&[u8]; 10] = [
     b"reset",
 ];
 /// Commands that close the connection, or connect to another host.
-const LEFT_OUT: [&[u8]; 3] = [b"quit", b"replicaof", b"slaveof"];
+const LEFT_OUT: [&[u8]; 5] = [b"quit", b"shutdown", b"migrate", b"replicaof", b"slaveof"];
 
 struct Server {
     address: SocketAddr,
