@@ -185,7 +185,7 @@ pub(super) async fn gossip(cluster: Arc<Cluster>, mut messages: mpsc::Receiver<B
                 epoch: cluster.node.placement().map_or(0, |placement| placement.map.epoch),
                 reads: (reads - before.min(reads)) / PUBLISH_EVERY.as_secs(),
                 bytes: stats.bytes,
-                spares: cluster.node.greeting().asked_by(),
+                spares: cluster.callers(),
             };
             // The set may have learnt the address of this node only now.
             if gossip.as_ref().is_none_or(|(known, _)| *known != own) {

@@ -111,6 +111,16 @@ impl Cluster {
         }
     }
 
+    /// The nodes that have asked this one. Working members are forgotten, or one that dies just after it has joined would count as a spare.
+    pub(super) fn callers(&self) -> Vec<Address> {
+        let (set, greeting) = (self.node.replica_set(), self.node.greeting());
+        set.members
+            .iter()
+            .filter(|(id, _)| !set.silent.contains(id))
+            .for_each(|(_, member)| greeting.forget(&member.http));
+        greeting.asked_by()
+    }
+
     /// Nodes that wait to be taken into a replica set.
     pub fn spares(&self) -> Vec<Address> {
         let told = self.hints.list().into_iter().flat_map(|hint| hint.spares);
@@ -123,7 +133,7 @@ impl Cluster {
             set.members.iter().filter(|(id, _)| is_working(id)).map(|(_, member)| member).collect();
         let listed: Vec<_> =
             listed.filter(|node| self.is_up(&node.http) == Some(true)).chain(members).collect();
-        let all = self.node.greeting().asked_by().into_iter().chain(told);
+        let all = self.callers().into_iter().chain(told);
         let all = all.filter(|spare| listed.iter().all(|node| node.http.to_name() != spare.to_name()));
         all.map(|spare| (spare.to_string(), spare)).collect::<BTreeMap<_, _>>().into_values().collect()
     }

@@ -69,6 +69,11 @@ impl Greeting {
         self.callers.recent()
     }
 
+    /// Forgets that this node has asked.
+    pub(crate) fn forget(&self, node: &Address) {
+        self.callers.lock().retain(|_, (caller, _)| caller.to_name() != node.to_name());
+    }
+
     /// The members that have asked in search of the others of their set. They are not spares.
     pub(crate) fn searchers(&self) -> &Callers {
         &self.searchers
