@@ -83,6 +83,8 @@ pub(crate) fn outcome<T>(code: &str, detail: String, answer: T) -> Outcome<T> {
         | "no-member" => refused(ErrorKind::Invalid),
         // A retry would count against the same limit.
         "rate-limited" => refused(ErrorKind::Unavailable),
+        // An import lasts longer than any retry.
+        "importing" => refused(ErrorKind::Unavailable),
         "moving" | "behind" | "fork" | "misdirected" | "read-only-replica" | "lost-write" | "recovering"
         | "shutting-down" | "overloaded" | "request-timeout" | "wal-write-failed" => {
             Outcome::NotDone(Error::new(ErrorKind::Unavailable, detail))
@@ -113,6 +115,7 @@ mod tests {
         let problem = |code: &str| format!(r#"{{"title":"T","status":1,"code":"{code}","detail":"why"}}"#);
         for (status, code, expected) in [
             (404, "key-not-found", "nothing"),
+            (409, "importing", "refused Unavailable why"),
             (412, "precondition-failed", "refused Conflict why"),
             (503, "moving", "not done why"),
             (503, "read-only-replica", "not done why"),

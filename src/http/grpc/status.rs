@@ -85,9 +85,12 @@ pub(super) fn number(code: Code) -> i32 {
         Code::KeyNotFound | Code::ExportNotFound => 5, // NOT_FOUND
         Code::CrossSiteWrite | Code::HostNotAllowed | Code::PermissionDenied => 7, // PERMISSION_DENIED
         Code::RateLimited | Code::StorageFull | Code::CacheFull | Code::CacheTooSmall => 8, // RESOURCE_EXHAUSTED
-        Code::PreconditionFailed | Code::WrongType | Code::LostWrite | Code::Misdirected | Code::NoMember => {
-            9
-        } // FAILED_PRECONDITION
+        Code::PreconditionFailed
+        | Code::WrongType
+        | Code::Importing
+        | Code::LostWrite
+        | Code::Misdirected
+        | Code::NoMember => 9, // FAILED_PRECONDITION
         Code::TooOld => 11,                                                                 // OUT_OF_RANGE
         Code::RouteNotFound | Code::MethodNotAllowed | Code::UnsupportedEncoding => 12,     // UNIMPLEMENTED
         Code::WalWriteFailed
