@@ -68,7 +68,7 @@ Exit codes:
 pub(super) struct BackupFlags {
     #[command(flatten)]
     url: UrlFlag,
-    /// The same as --url; it may be left out
+    /// Address of the node, unless --url or EMBERKEEP_URL names it
     #[arg(value_name = "URL", required_unless_present = "file")]
     first: Option<String>,
     /// Directory of the backup, which is created if it does not exist; or s3://BUCKET/PREFIX

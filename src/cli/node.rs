@@ -22,7 +22,7 @@ Exit codes:
 /// A running node.
 #[derive(Debug, Args)]
 pub(super) struct NodeFlags {
-    /// The same as --url
+    /// Address of the node, unless --url or EMBERKEEP_URL names it
     #[arg(value_name = "URL")]
     node: Option<Address>,
     #[command(flatten)]

@@ -150,7 +150,8 @@ impl Flags<'_> {
         if let Some(directive) = directives.last("dir").filter(|_| !directives.dir.is_dir()) {
             return Err(directive.refuse(format_args!("{} is not a directory", directives.dir.display())));
         }
-        self.put("data-dir", directives.dir.join(PRODUCT).display());
+        let own = directives.dir.join(PRODUCT);
+        self.put("data-dir", own.display());
         // The log has every write, so only the longest interval of snapshots matters.
         let (rules, mut seconds) = (directives.every(|name| name == "save"), None);
         for rule in &rules {
@@ -162,7 +163,6 @@ impl Flags<'_> {
             seconds = numbers.into_iter().step_by(2).max().map(|own| own.max(seconds.unwrap_or(1)));
         }
         if !directives.is_yes("appendonly", false)? && !rules.is_empty() && seconds.is_none() {
-            let own = directives.dir.join(PRODUCT);
             if holds_data(&OsVfs, &own).map_err(Error::from_engine)? {
                 return Err(rules[rules.len() - 1].refuse(format_args!("without persistence the data and the users in {} would be ignored: add `appendonly yes`, or move that directory away", own.display())));
             }

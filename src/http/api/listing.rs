@@ -121,7 +121,7 @@ fn search_of(query: &Query) -> NodeResult<Search> {
     })
 }
 
-/// What all keys in the reply to a request begin with.
+/// The key prefix of a request. Without `prefix`, that is its `key`, or its pattern up to the first wildcard.
 ///
 /// # Errors
 /// `InvalidArgument`.

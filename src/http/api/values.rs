@@ -38,7 +38,7 @@ use crate::{
     },
 };
 
-/// Those of all routes with a key in their path.
+/// The query parameters of all routes with a key in their path.
 pub(crate) const PARAMETERS: [&str; 7] = ["db", "ttl", "expires_at", "keepttl", "by", "cursor", "limit"];
 
 #[expect(

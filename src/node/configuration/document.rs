@@ -77,7 +77,7 @@ pub(crate) struct Import {
     /// Keeps the tools of an earlier import out.
     pub id: String,
     pub state: ImportState,
-    /// What one tool leaves for the next, such as the settings of the source before its fence.
+    /// Texts that the import tool stores for its later runs, such as the settings of the source before its fence.
     pub notes: BTreeMap<String, String>,
 }
 

@@ -1,4 +1,4 @@
-//! `--verify`: compares all keys and functions in both directions, while the source takes writes.
+//! `--verify`: compares all keys in both directions, and the functions of the source, while the source takes writes.
 //!
 //! A key that differs is compared again when the target has caught up. It counts as different only if `WATCH` shows that the source
 //! has not changed it meanwhile. Keys that never hold still are left to the cut-over.
