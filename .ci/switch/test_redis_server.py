@@ -84,7 +84,8 @@ def test_our_own_command_line_has_several_addresses_and_a_socket(site):
     ("valkey", "--appendonly yes"), ("valkey", "--appendonly no"),
 ])
 def test_the_first_start_loads_all_or_nothing_and_changes_no_file(site, product, flags):
-    old = site.redis(product, flags)
+    # By default Redis postpones a write to its AOF while a sync runs, so the copy could lack it.
+    old = site.redis(product, f"{flags} --appendfsync always")
     source, has_aof = old.client(), "only yes" in flags
     fill(source, product, "early")
     source("BGREWRITEAOF" if has_aof else "PING")
