@@ -106,7 +106,7 @@ enum Cluster {
     },
     /// Raise the format version of all replica sets, or of a single node. There is no way back.
     Upgrade {
-        /// Version 2 takes collections, and locks out release 84258ad; version 3 also locks out 23ada547 [default: 2]
+        /// Version 2 takes collections, and locks out preview 2; version 3 also locks out preview 3 [default: 2]
         #[arg(long, value_name = "VERSION")]
         to: Option<u16>,
     },

@@ -203,7 +203,7 @@ struct PeerFlags {
     /// it [default: 24h]
     #[arg(long, value_name = "SPAN", value_parser = parse_span_or_none)]
     heal_interval: Option<SpanOrNone>,
-    /// Format version of a new data set: release 23ada547 reads up to 2, and 84258ad only 1. Existing data and copies ignore it
+    /// Format version of a new data set: preview 3 reads up to 2, and preview 2 only 1. Existing data and copies ignore it
     /// [default: the newest that all founders read]
     #[arg(long, value_name = "VERSION", value_parser = clap::value_parser!(u16).range(1..=i64::from(FORMAT_MAX)))]
     format_version: Option<u16>,

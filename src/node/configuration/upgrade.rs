@@ -65,10 +65,8 @@ pub(crate) fn describe_format(version: u16) -> String {
 
 /// Why an earlier release is refused.
 pub(crate) fn too_new(version: u16) -> String {
-    let release = if version == FORMAT_COLLECTIONS { "84258ad" } else { "23ada547" };
-    format!(
-        "this data set has format version {version}, which release {release} cannot read: upgrade the program"
-    )
+    let release = if version == FORMAT_COLLECTIONS { "preview 2" } else { "preview 3" };
+    format!("this data set has format version {version}, which {release} cannot read: upgrade the program")
 }
 
 /// # Errors
