@@ -38,7 +38,7 @@ impl Service {
             };
             Ok(Pending { reply, effect: Effect::Read, barrier: None })
         };
-        self.execute((call, Kind::Read, Target::Key(key.clone())), local, |hop| {
+        self.execute((call, Kind::Read, Target::Key(call.database, key.clone())), local, |hop| {
             self.remote_get(call, hop, key, paging)
         })
         .await
@@ -49,7 +49,7 @@ impl Service {
         let put = &Put { level: call.durability, ..put };
         call.check(Right::Writer, put.key)?;
         let local = || async { Ok(self.receipt(call, self.node.put_in(call.database, put).await?)) };
-        let target = Target::Key(Bytes::copy_from_slice(put.key));
+        let target = Target::Key(call.database, Bytes::copy_from_slice(put.key));
         self.execute((call, Kind::Write, target), local, |hop| self.remote_put(call, hop, put)).await
     }
 
@@ -61,7 +61,7 @@ impl Service {
             Ok(self.receipt(call, deleted.ok_or_else(Error::key_not_found)?))
         };
         let remote = |hop| self.remote_delete(call, hop, key, condition);
-        self.execute((call, Kind::Write, Target::Key(key.clone())), local, remote).await
+        self.execute((call, Kind::Write, Target::Key(call.database, key.clone())), local, remote).await
     }
 
     /// Returns the new value.
@@ -79,7 +79,7 @@ impl Service {
             Ok(Pending { reply: (value, reply), effect, barrier })
         };
         let remote = |hop| self.remote_increment(call, hop, key, by, expiry);
-        self.execute((call, Kind::Write, Target::Key(key.clone())), local, remote).await
+        self.execute((call, Kind::Write, Target::Key(call.database, key.clone())), local, remote).await
     }
 
     pub(crate) async fn touch(
@@ -94,7 +94,7 @@ impl Service {
             Ok(self.receipt(call, self.node.touch(call.key(key), expiry, condition, call.durability).await?))
         };
         let remote = |hop| self.remote_touch(call, hop, key, expiry, condition);
-        self.execute((call, Kind::Write, Target::Key(key.clone())), local, remote).await
+        self.execute((call, Kind::Write, Target::Key(call.database, key.clone())), local, remote).await
     }
 
     /// The value of a string, or a page of a collection.

@@ -33,8 +33,8 @@ const REFUSED_PAUSE: Duration = Duration::from_millis(25);
 /// Which replica set of a cluster answers a request.
 #[derive(Clone, Debug)]
 pub(crate) enum Target {
-    /// The one that has this key.
-    Key(Bytes),
+    /// The one that has this key of a database.
+    Key(u16, Bytes),
     /// The one with this number.
     Set(u16),
     /// The one that keeps the map and the API keys.
@@ -117,7 +117,7 @@ impl Service {
         target: &Target,
         headers: &HeaderMap,
     ) -> Result<Option<Hop>> {
-        let key = || if let Target::Key(key) = target { Some(key.clone()) } else { None };
+        let key = || if let Target::Key(_, key) = target { Some(key.clone()) } else { None };
         if self.is_sharded(cx) {
             let found = timeout(cx.timeout, self.other_set(cx, target)).await;
             if let Some((nodes, hot)) = found.map_err(|_| cx.kind.timed_out(SET_IS_SILENT))?? {
@@ -204,14 +204,14 @@ impl Service {
     ) -> Result<Option<(Vec<Advertised>, Option<Source>)>> {
         let node = &self.node;
         let placement = match target {
-            Target::Key(key) => node.wait_for_owner(slot_of(key)).await?,
+            Target::Key(_, key) => node.wait_for_owner(slot_of(key)).await?,
             Target::Watched(_) => node.refuse_fenced().map(|()| node.placement())?,
             _ => node.placement(),
         };
         let Some(placement) = placement else { return Ok(None) };
         let (own, sets) = (placement.own, &placement.map.sets);
         let number = match target {
-            Target::Key(key) => match placement.owner(slot_of(key)) {
+            Target::Key(_, key) => match placement.owner(slot_of(key)) {
                 Owner::Other(number, _) => number,
                 Owner::Own | Owner::Undecided => own,
             },
@@ -242,12 +242,12 @@ impl Service {
         if is_remote && cx.kind == Kind::Write {
             node.put_nearest_first(number, &mut nodes);
         }
-        if let (Target::Key(key), Kind::Read) = (target, cx.kind) {
+        if let (Target::Key(database, key), Kind::Read) = (target, cx.kind) {
             let (hot_keys, now) = (&node.traffic().hot_keys, node.monotonic());
-            hot_keys.add(0, key, now);
+            hot_keys.add(*database, key, now);
             // Any node of the set can answer. Reads of a hot key are spread over the nearest ones.
             let near = if cx.allows_stale() { node.put_nearest_first(number, &mut nodes) } else { 0 };
-            let is_hot = near > 0 && hot_keys.is_hot(0, key, now);
+            let is_hot = near > 0 && hot_keys.is_hot(*database, key, now);
             hot = (is_hot && cx.consistency == Some(Consistency::One)).then(|| Source {
                 key: key.clone(),
                 set: number,

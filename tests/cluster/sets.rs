@@ -252,6 +252,23 @@ fn each_protocol_finds_the_set_of_a_key_and_a_set_without_weight_can_be_stopped(
         assert!(begun.elapsed() < Duration::from_secs(60));
         (0..200).for_each(|_| drop(ask(ports[0].0, "GET", "/v1/keys/k7", &[], b"").unwrap()));
     }
+    // The node that forwards the reads of a key reports its database too.
+    ask(ports[0].0, "PUT", "/v1/keys/private?db=3", &[], b"1").unwrap();
+    for (port, _) in &ports {
+        let db = crate::support::wait::wait_for("a hot key", || {
+            (0..200).for_each(|_| drop(ask(*port, "GET", "/v1/keys/private?db=3", &[], b"").unwrap()));
+            let hot: Value =
+                serde_json::from_slice(&ask(*port, "GET", "/v1/hotkeys", &[], b"").unwrap().body).unwrap();
+            hot["keys"]
+                .as_array()
+                .unwrap()
+                .iter()
+                .find(|key| key["key"] == "private")
+                .map(|key| key["db"].clone())
+                .ok_or(hot)
+        });
+        assert_eq!(db, 3);
+    }
     // The second set returns its keys and can be stopped.
     let weighed = ask(ports[1].0, "POST", "/cluster/sets/2?weight=0", &[], b"").unwrap();
     assert_eq!(weighed.status, 200, "{}", String::from_utf8_lossy(&weighed.body));

@@ -23,14 +23,15 @@ pub(crate) async fn list(State(app): Shared, request: Request) -> Result<Respons
     Query::parse(request.uri().query(), &[])?;
     let (keys, sample) = app.node.hot_keys();
     let may_see = |key: &&crate::node::traffic::HotKey| {
-        key.namespace == 0 && check_key(request.extensions(), 0, &key.key).is_ok()
+        check_key(request.extensions(), key.namespace, &key.key).is_ok()
     };
     let shown = keys.iter().filter(may_see).take(LISTED_MAX).map(|hot| {
         let mut fields = Map::new();
         put_text(&mut fields, "key", &hot.key);
+        fields.insert("db".into(), hot.namespace.into());
         fields.insert("share".into(), rounded(hot.share));
         fields.insert("error".into(), rounded(hot.error));
-        fields.insert("copied".into(), app.service.hot_copies.has(&hot.key).into());
+        fields.insert("copied".into(), (hot.namespace == 0 && app.service.hot_copies.has(&hot.key)).into());
         Value::Object(fields)
     });
     Ok(json_reply(json!({ "sample": sample, "keys": shown.collect::<Vec<_>>() })))

@@ -38,9 +38,6 @@ use crate::{
     },
 };
 
-/// The query parameters of all routes with a key in their path.
-pub(crate) const PARAMETERS: [&str; 7] = ["db", "ttl", "expires_at", "keepttl", "by", "cursor", "limit"];
-
 #[expect(
     clippy::manual_async_fn,
     reason = "an async fn has its arguments twice, and beyond 1 KiB its allocation is not cached"

@@ -22,7 +22,7 @@ use crate::{
             compat::query_key,
             key,
             listing::{self, Page},
-            values, watch,
+            watch,
         },
         endpoint::{Subject, Timeout},
         message::{
@@ -227,7 +227,7 @@ async fn target_of(app: &App, request: &mut Request, subject: Subject) -> Result
     // The handler reports errors in keys and bodies.
     let key = match subject {
         Subject::Path => {
-            database = Query::parse(query, &values::PARAMETERS)?.database()?;
+            database = Query::database_in(query)?;
             key::of_path(request.uri().path()).ok()
         }
         Subject::Field if query.is_none_or(str::is_empty) => key_in_body(app, request).await?,
@@ -246,7 +246,7 @@ async fn target_of(app: &App, request: &mut Request, subject: Subject) -> Result
             let query = Query::parse(query, &listing::PARAMETERS)?;
             check_key(request.extensions(), query.database()?, &listing::prefix_of(&query)?)?;
             if let Some(key) = query.bytes("key") {
-                return Ok(Target::Key(Bytes::copy_from_slice(key)));
+                return Ok(Target::Key(query.database()?, Bytes::copy_from_slice(key)));
             }
             let page = query.text("cursor")?.map(Page::parse).transpose()?;
             return Ok(page.map_or(Target::First, |page| Target::Set(page.set)));
@@ -264,7 +264,7 @@ async fn target_of(app: &App, request: &mut Request, subject: Subject) -> Result
         Subject::Here | Subject::Batch | Subject::Cluster | Subject::File => None,
     };
     key.map_or(Ok(Target::Any), |key| {
-        check_key(request.extensions(), database, &key).map(|()| Target::Key(key.into()))
+        check_key(request.extensions(), database, &key).map(|()| Target::Key(database, key.into()))
     })
 }
 

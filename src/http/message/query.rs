@@ -51,6 +51,14 @@ impl Query {
         self.text("db")?.map_or(Ok(0), |text| crate::service::call::database(text.parse().ok()))
     }
 
+    /// The database of a query whose other parameters its handler checks.
+    pub(crate) fn database_in(query: Option<&str>) -> Result<u16> {
+        let is_db = |pair: &&str| {
+            pair.split('=').next().is_some_and(|name| decoded(name).is_ok_and(|name| name == b"db"))
+        };
+        Query::parse(query.and_then(|query| query.split('&').find(is_db)), &["db"])?.database()
+    }
+
     /// Whether a parameter is `true`. Without it: false.
     ///
     /// # Errors

@@ -10,16 +10,16 @@ const SHOWN = 8;
 export function showHot({ keys }) {
   const shown = keys.slice(0, SHOWN);
   fill(at('hot').tBodies[0], shown.map(key => [
-    { tag: 'button', type: 'button', className: 'key', text: readable(key), data: { key: key.key64 ?? '', name: key.key ?? '' } },
-    percent(key.share) + (key.copied ? ', copied here' : ''),
+    { tag: 'button', type: 'button', className: 'key', text: readable(key), data: { key: key.key64 ?? '', name: key.key ?? '', db: key.db } },
+    percent(key.share) + (key.db ? `, in database ${key.db}` : '') + (key.copied ? ', copied here' : ''),
   ]));
   at('hot').hidden = !shown.length;
   sayOrHide(at('hot-none'), shown.length ? '' : 'There are no hot keys.');
 }
 
 at('hot').addEventListener('click', ({ target }) => {
-  const { key, name } = target.closest('button')?.dataset ?? {};
-  if (key || name) openKey(key ? { key64: key } : { key: name });
+  const { key, name, db } = target.closest('button')?.dataset ?? {};
+  if (key || name) openKey(key ? { key64: key, db } : { key: name, db });
 });
 
 /** `slow` is null without the right to read it. */
