@@ -18,7 +18,6 @@ use super::{
         sentinel::Followers, tracking::Tracking,
     },
     fail::Fail,
-    glob,
     options::Options,
     pause::Pause,
     redelivery::Redelivery,
@@ -29,7 +28,7 @@ use crate::{
     config::RespSettings,
     net::budget::Budget,
     node::{
-        Fsync, Node,
+        Fsync, Node, glob,
         traffic::{Counters, SlowLog},
     },
 };

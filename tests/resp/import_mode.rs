@@ -6,7 +6,7 @@ use super::{
     fixture::Server,
     wire::{Client, Value, request, words},
 };
-use crate::access::users::expect;
+use crate::{access::users::expect, grpc};
 
 fn begin(client: &mut Client) -> String {
     expect(client, "IMPORT BEGIN => OK");
@@ -32,6 +32,11 @@ fn a_batch_runs_once_and_whole_and_nothing_expires_until_the_end() {
         expect(client, &format!("{write} => READONLY an import"));
     }
     assert_eq!(server.process.request(Method::PUT, "/v1/keys/n", b"0").status, 409);
+    let put = async { grpc::client(server.process.address().unwrap()).await.put(grpc::put("n", "0")).await };
+    assert_eq!(
+        tokio::runtime::Runtime::new().unwrap().block_on(put).unwrap_err().code(),
+        tonic::Code::FailedPrecondition
+    );
     assert!(
         String::from_utf8_lossy(&server.process.request(Method::GET, "/health", b"").body)
             .contains("import mode")

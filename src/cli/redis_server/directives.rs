@@ -14,8 +14,11 @@ use std::{
 use emberkeep_client::input::read_bytes;
 
 use crate::{
-    node::error::{Error, Result},
-    resp::{glob, request::OwnedArgs},
+    node::{
+        error::{Error, Result},
+        glob,
+    },
+    resp::request::OwnedArgs,
 };
 
 /// Ends a file that includes itself.
@@ -100,7 +103,7 @@ impl Directives {
             let place = format!("{}:{number}", path.display());
             // With such line ends, a comment would hide all directives behind it.
             if line.contains(&b'\r') {
-                return Err(Error::invalid(format!("{place}: a line ends with LF or CRLF")));
+                return Err(Error::invalid(format!("{place}: a line must end with LF or CRLF")));
             }
             if !line.starts_with(b"#") {
                 self.add(

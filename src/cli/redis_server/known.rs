@@ -1,10 +1,7 @@
 //! The directives of Redis and Valkey that are not applied: those without an effect here, and those that are refused.
 
 use super::directives::Directive;
-use crate::{
-    node::{DATABASES, error::Result},
-    resp::glob,
-};
+use crate::node::{DATABASES, error::Result, glob};
 
 /// They tune what this server lacks or decides itself.  None of them affects access or durability.
 const WITHOUT_EFFECT: &str = "\

@@ -168,7 +168,7 @@ impl Node {
             }
         };
         let deadline = match expiry {
-            Expiry::Keep => Box::pin(self.deadline_of(key, seq)).await,
+            Expiry::Keep => self.deadline_of(key, seq),
             Expiry::At(at) => Some(at),
             Expiry::Never | Expiry::In(_) => None,
         };
@@ -275,9 +275,9 @@ impl Node {
     }
 
     /// The deadline that a write has kept, unless another write has replaced it meanwhile.
-    async fn deadline_of(&self, key: Key<'_>, version: u64) -> Option<UnixMillis> {
-        let entry = self.peek_in(key).await.ok()??;
-        if entry.version() == version { entry.deadline() } else { None }
+    fn deadline_of(&self, key: Key<'_>, version: u64) -> Option<UnixMillis> {
+        let entry = self.look_up(key, false, &mut AckBarrier::default())?;
+        if entry.version() == version { self.shown(entry).deadline() } else { None }
     }
 
     /// Adds a sample of the reads since the last call to the hot keys. Returns the sampled keys in the engine's format.

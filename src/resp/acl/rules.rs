@@ -7,13 +7,11 @@ use std::{
 };
 
 use super::category::Categories;
-use crate::{
-    node::{
-        Key,
-        access::{Grant, Pass, Right},
-        users::User,
-    },
-    resp::glob::{self, PATTERN_LEN_MAX},
+use crate::node::{
+    Key,
+    access::{Grant, Pass, Right},
+    glob::{self, PATTERN_LEN_MAX},
+    users::User,
 };
 
 pub const SYNTAX: &str = "Syntax error";

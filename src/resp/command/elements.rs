@@ -8,10 +8,9 @@ use super::{
     scan::{Options, cursor},
 };
 use crate::{
-    node::{Collection, DataType, Element},
+    node::{Collection, DataType, Element, glob},
     resp::{
         fail::{Done, Fail},
-        glob,
         wire::{
             number::format_double,
             reply::{Proto, Reply},

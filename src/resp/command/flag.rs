@@ -39,6 +39,8 @@ pub enum Flag {
     NoData,
     /// It is about all entries of the selected database.
     WholeDatabase,
+    /// It can write keys that it does not name, so only an unlimited user may run it.
+    AnyKey,
     /// It begins a subscription.
     Subscribes,
 }
@@ -68,6 +70,7 @@ impl Flag {
             | Flag::Describes
             | Flag::NoData
             | Flag::WholeDatabase
+            | Flag::AnyKey
             | Flag::Subscribes => return None,
         })
     }

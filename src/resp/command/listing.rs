@@ -10,15 +10,17 @@ use super::{
     subcommand::{HELP, Subcommand, find_subcommand, full_name, other_subcommand, subcommands_of},
     table::{TABLE, find},
 };
-use crate::resp::{
-    acl::category::Categories,
-    fail::{Done, Fail},
-    glob,
-    session::Session,
-    shared::Shared,
-    wire::{
-        reply::Reply,
-        request::{Args, is},
+use crate::{
+    node::glob,
+    resp::{
+        acl::category::Categories,
+        fail::{Done, Fail},
+        session::Session,
+        shared::Shared,
+        wire::{
+            reply::Reply,
+            request::{Args, is},
+        },
     },
 };
 

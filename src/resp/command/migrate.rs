@@ -101,12 +101,15 @@ struct Migration<'a> {
     target: Option<Connection>,
 }
 
+/// The one refusal after which the other keys still move.
+const BUSY: &str = "ERR Target instance replied with error: BUSYKEY";
+
 impl Migration<'_> {
     fn run(mut self, namespace: u16) -> Result<&'static str, Fail> {
         let mut outcome = Ok(());
         for bytes in self.args.range(self.options.keys.start, self.options.keys.end).iter() {
             match self.move_key(Key { namespace, bytes }) {
-                Err(Fail::Text(text)) if text.contains("error: BUSYKEY") => outcome = Err(Fail::Text(text)),
+                Err(Fail::Text(text)) if text.starts_with(BUSY) => outcome = Err(Fail::Text(text)),
                 moved => moved?,
             }
         }

@@ -12,7 +12,10 @@ use super::{
     subcommand::{Subcommand, find_subcommand, full_name},
 };
 use crate::{
-    node::access::{Grant, Right},
+    node::{
+        access::{Grant, Right},
+        glob,
+    },
     resp::{
         acl::{
             category::Categories,
@@ -26,7 +29,6 @@ use crate::{
             sentinel::is_of_sentinel,
         },
         fail::{Done, Fail},
-        glob,
         session::Session,
         shared::Shared,
         wire::{
@@ -157,8 +159,7 @@ impl<'a> Request<'a> {
     fn check(self, selector: &Selector, part: Option<&Grant>) -> Decision<'a> {
         let (Request { command, args, .. }, subcommand) = (self, self.subcommand());
         let categories = categories::of(command, subcommand);
-        // An import can write any key.
-        require(!command.name.starts_with("import"), Denial::Command(Right::Admin))?;
+        require(!command.has(Flag::AnyKey), Denial::Command(Right::Admin))?;
         self.check_databases(selector, categories)?;
         let needs = match subcommand.and_then(|row| row.right) {
             // Such a subcommand changes what all clients share.

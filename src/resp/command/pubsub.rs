@@ -4,6 +4,7 @@ use super::{control::Control, scan, subcommand::other_subcommand};
 use crate::{
     node::{
         AckBarrier,
+        glob::PATTERN_LEN_MAX,
         messages::{Audience, Message, Reception},
     },
     resp::{
@@ -13,7 +14,6 @@ use crate::{
             sentinel::is_of_sentinel,
         },
         fail::{Done, Fail},
-        glob::PATTERN_LEN_MAX,
         session::Session,
         shared::Shared,
         wire::{

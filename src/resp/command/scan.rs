@@ -6,10 +6,9 @@ use super::{
     options::{Words, int},
 };
 use crate::{
-    node::{Cursor, DataType},
+    node::{Cursor, DataType, glob},
     resp::{
         fail::{Done, Fail},
-        glob,
         wire::{
             reply::Reply,
             request::{Args, OwnedArgs, is},

@@ -88,8 +88,8 @@ const COMMANDS: &[Command] = commands! {
     "getrange" 4 ONE_KEY => Read, "string" "2.4.0" [ReadOnly] Run::Keys(strings::getrange), "Returns a part of a value.";
     "getset" 3 ONE_KEY => Change, "string" "1.0.0" [Write DenyOom Fast] Run::Keys(strings::getset), "Sets a value and returns the old one.";
     "hello" -1 NO_KEYS, "connection" "6.0.0" [NoScript Loading Stale Fast NoAuth AllowBusy] Run::Server(client::hello), "Selects the version of the protocol.";
-    "import" -2 NO_KEYS, "server" "0.2.0" [Admin NoScript] Run::Waits(import::import), "Begins and ends import mode, for `emberkeep import --follow`.";
-    "importbatch" -5 NO_KEYS, "server" "0.2.0" [Write Admin NoScript SkipSlowlog AdminKey] Run::ImportBatch, "Repeats writes of another server, for that tool.";
+    "import" -2 NO_KEYS, "server" "0.2.0" [Admin NoScript AnyKey] Run::Waits(import::import), "Begins and ends import mode, for `emberkeep import --follow`.";
+    "importbatch" -5 NO_KEYS, "server" "0.2.0" [Write Admin NoScript SkipSlowlog AdminKey AnyKey] Run::ImportBatch, "Repeats writes of another server, for that tool.";
     "incr" 2 ONE_KEY => Change, "string" "1.0.0" [Write DenyOom Fast] Run::Keys(strings::incr), "Adds one to a counter.";
     "incrby" 3 ONE_KEY => Change, "string" "1.0.0" [Write DenyOom Fast] Run::Keys(strings::incrby), "Adds to a counter.";
     "incrbyfloat" 3 ONE_KEY => Change, "string" "2.6.0" [Write DenyOom Fast] Run::Keys(strings::incrbyfloat), "Adds to a number.";

@@ -17,12 +17,12 @@ use crate::{
     node::{
         AckBarrier,
         access::Grant,
+        glob,
         messages::{Audience, Message, Subscribers as Deliver},
     },
     resp::{
         client::Client,
         events::{channels::may_hear, sentinel::is_of_sentinel},
-        glob,
     },
 };
 

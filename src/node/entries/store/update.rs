@@ -1,6 +1,6 @@
 //! Writes that keep a part of an entry: a new TTL for its value, or a new number with its TTL.
 
-use emberkeep_storage::{AckBarrier, Condition, Expiry, Incr, IncrOutcome, Key, Level, TouchOutcome};
+use emberkeep_storage::{Condition, Expiry, Incr, IncrOutcome, Key, Level, TouchOutcome};
 
 use super::{Written, for_engine};
 use crate::node::{
@@ -27,10 +27,7 @@ impl Node {
             self.submit(key.bytes.len(), || self.engine.incr(key, by, options)).await?;
         let why = match outcome {
             IncrOutcome::Value(value) => {
-                let entry = self
-                    .look_up(key, false, &mut AckBarrier::default())
-                    .filter(|entry| entry.version() == seq);
-                let deadline = entry.and_then(|entry| self.shown(entry).deadline());
+                let deadline = self.deadline_of(key, seq);
                 let (level, barrier) = self.acknowledged_at(level, barrier).await?;
                 return Ok((value, Written { created: false, seq, level, deadline, barrier }));
             }

@@ -6,7 +6,7 @@ use super::numbers::{NUMBERS, Number};
 use crate::{
     config::units::{parse_bytes, parse_redis_bytes, parse_span, show_span},
     node::{
-        DATABASES, Fsync, Node, Policy, Scope,
+        DATABASES, Fsync, Node, Policy, Scope, glob,
         live::Change,
         users::{DEFAULT_USER, User, Users},
     },
@@ -14,7 +14,6 @@ use crate::{
         command::subcommand::other_subcommand,
         events::notifications::are_letters,
         fail::{Done, Fail},
-        glob,
         shared::Shared,
         wire::{
             reply::Reply,

@@ -8,12 +8,12 @@ use crate::{
         AckBarrier,
         error::{Error, Result as NodeResult},
         functions::{Functions, Library, is_valid_name},
+        glob,
     },
     rdb::payload,
     resp::{
         command::{admin::waiting::Waiting, options::Words, scan, subcommand::other_subcommand},
         fail::{Done, Fail},
-        glob,
         lua::{self, Abort, Failure},
         session::Session,
         shared::Shared,
