@@ -33,13 +33,8 @@ impl Node {
 
     /// Does not wait: a member may need the others before it serves.
     pub fn start(&mut self, binary: &Path) {
-        let mut command = Command::new(binary);
+        let mut command = command(binary, &self.working_dir);
         command
-            .current_dir(&self.working_dir)
-            .env_clear()
-            .env("EMBERKEEP_ADMIN_KEY", ADMIN_KEY)
-            .env("EMBERKEEP_PEER_KEY", PEER_KEY)
-            .env("SSL_CERT_FILE", CERTIFICATE)
             .arg(format!("--data-dir={}", self.name))
             .arg(format!("--port={}", self.http.address.port()))
             .arg(format!("--resp-port={}", self.redis.address.port()))
@@ -75,7 +70,7 @@ impl Node {
         self.process.as_ref().map(Process::output).unwrap_or_default()
     }
 
-    fn process(&mut self) -> &mut Process {
+    pub fn process(&mut self) -> &mut Process {
         self.process.as_mut().expect("the node was started")
     }
 }
@@ -86,6 +81,18 @@ impl Drop for Node {
             eprintln!("--- {}\n{}", self.name, self.output());
         }
     }
+}
+
+/// A node or a tool, with the keys and the certificate of these tests.
+pub fn command(binary: &Path, working_dir: &Path) -> Command {
+    let mut command = Command::new(binary);
+    command
+        .current_dir(working_dir)
+        .env_clear()
+        .env("EMBERKEEP_ADMIN_KEY", ADMIN_KEY)
+        .env("EMBERKEEP_PEER_KEY", PEER_KEY)
+        .env("SSL_CERT_FILE", CERTIFICATE);
+    command
 }
 
 /// Turns any status but 2xx into an error.

@@ -8,6 +8,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use emberkeep::tool::crash_test::random::Random;
+
 /// The files of a data directory whose relative path begins with `prefix`, in order.
 pub fn files(data_dir: &Path, prefix: &str) -> Vec<PathBuf> {
     let (mut found, mut dirs) = (Vec::new(), vec![data_dir.to_owned()]);
@@ -33,4 +35,15 @@ pub fn flip(path: &Path, offset: u64) {
 
 pub fn truncate(path: &Path, len: u64) {
     fs::File::options().write(true).open(path).unwrap().set_len(len).unwrap();
+}
+
+/// Flips a bit in each of these [`files`], or truncates it.
+pub fn corrupt(data_dir: &Path, prefix: &str, random: &mut Random) {
+    // Behind the version numbers, whose damage looks like a newer format and needs an operator.
+    const OFFSET_MIN: u64 = 16;
+    for path in files(data_dir, prefix) {
+        let used = fs::read(&path).unwrap().iter().rposition(|byte| *byte != 0).unwrap_or(0) as u64;
+        let offset = random.within(OFFSET_MIN..used.max(OFFSET_MIN) + 1);
+        if random.within(0..3) == 0 { truncate(&path, offset) } else { flip(&path, offset) }
+    }
 }

@@ -2,6 +2,7 @@
 
 pub mod client;
 pub mod damage;
+pub mod faults;
 pub mod lan;
 pub mod place;
 pub mod ports;

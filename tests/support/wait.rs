@@ -20,11 +20,7 @@ impl Deadline {
     /// Fails the test if the deadline has passed.
     #[track_caller]
     pub fn check(&self) {
-        assert!(!self.has_passed(), "still waiting after {TIMEOUT:?}");
-    }
-
-    fn has_passed(&self) -> bool {
-        self.0.elapsed() >= TIMEOUT
+        assert!(self.0.elapsed() < TIMEOUT, "still waiting after {TIMEOUT:?}");
     }
 }
 
@@ -36,12 +32,22 @@ pub fn eventually(mut holds: impl FnMut() -> bool) {
 
 /// Retries until `attempt` succeeds. At the deadline it fails the test with the last error.
 #[track_caller]
-pub fn wait_for<T, E: Display>(what: &str, mut attempt: impl FnMut() -> Result<T, E>) -> T {
+pub fn wait_for<T, E: Display>(what: &str, attempt: impl FnMut() -> Result<T, E>) -> T {
+    wait_up_to(TIMEOUT, what, attempt)
+}
+
+/// As [`wait_for`], for work on much data.
+#[track_caller]
+pub fn wait_up_to<T, E: Display>(
+    timeout: Duration,
+    what: &str,
+    mut attempt: impl FnMut() -> Result<T, E>,
+) -> T {
     let deadline = Deadline::start();
     loop {
         match attempt() {
             Ok(found) => return found,
-            Err(error) => assert!(!deadline.has_passed(), "timed out waiting for {what}: {error}"),
+            Err(error) => assert!(deadline.0.elapsed() < timeout, "timed out waiting for {what}: {error}"),
         }
         thread::sleep(Duration::from_millis(20));
     }

@@ -3,6 +3,7 @@
 //! changes them.
 
 use std::{
+    path::{Path, PathBuf},
     sync::{
         Arc,
         mpsc::{self, Receiver, RecvTimeoutError},
@@ -14,11 +15,11 @@ use std::{
 use emberkeep::tool::crash_test::random::Random;
 use emberkeep_client::Connection;
 
-use super::{TELL_MAX, number, witness::Witness};
+use super::witness::Witness;
 use crate::{
     cluster::Set,
     support::{
-        damage::{flip, truncate},
+        faults::{FAULTS, Target, number},
         process::Process,
         wait::{eventually, wait_for},
     },
@@ -26,32 +27,6 @@ use crate::{
 
 const FLAGS: &[&str] =
     &["--segment-size=256KiB", "--compress=none", "--replica-log=0", "--heal-interval=1ms"];
-/// Behind the version numbers, whose damage looks like a newer format and needs an operator.
-const OFFSET_MIN: u64 = 16;
-
-#[derive(Clone, Copy, Debug)]
-enum Fault {
-    /// In the files that begin so, while the node is down.
-    Damage(&'static str),
-    /// In such files of a running node, where a backup finds it.
-    LiveDamage(&'static str),
-    Pause,
-    LostQuorum,
-}
-use Fault::*;
-
-const FAULTS: [Fault; 10] = [
-    Damage("wal/00"),
-    LiveDamage("wal/00"),
-    Damage("set/0"),
-    LostQuorum,
-    Damage("snap/"),
-    LiveDamage("snap/"),
-    Damage("MANIFEST"),
-    Pause,
-    Damage("set/STATE"),
-    Damage("ORIGIN"),
-];
 
 #[test]
 #[ignore = "needs an idle machine: .ci/run nemesis"]
@@ -83,7 +58,7 @@ fn suffer(mut sets: Vec<Set>) {
     {
         let (at, node) = (random.within(0..sets.len() as u64) as usize, random.within(0..3) as usize);
         println!("{round}: {fault:?} on node{node} of set {}", at + 1);
-        sets[at].suffer(fault, node, &mut random);
+        fault.inject(&mut sets[at], node, &mut random);
         let begun = Instant::now();
         sets.iter().for_each(Set::until_whole);
         println!("whole after {:.1?}", begun.elapsed());
@@ -119,51 +94,42 @@ fn write(ports: &[u16], stopped: &Receiver<()>) -> Vec<usize> {
         .collect()
 }
 
-impl Set {
-    fn suffer(&mut self, fault: Fault, node: usize, random: &mut Random) {
+impl Target for Set {
+    fn data_dir(&self, node: usize) -> PathBuf {
+        self.dir.path().join(node.to_string())
+    }
+
+    fn snapshot(&mut self, node: usize) {
         eventually(|| {
             self.ask(node, "POST", "/v1/snapshots?wait=true", &[], b"")
                 .is_some_and(|reply| reply.status == 201)
         });
-        thread::sleep(Duration::from_millis(random.within(500..1500)));
-        match fault {
-            Damage(kind) => {
-                self.kill(node);
-                // Damage to the last record looks like a torn write, which is safe once the others have a primary.
-                self.primary();
-                self.damage(node, kind, random);
-                self.begin(node);
-            }
-            LiveDamage(kind) => {
-                self.damage(node, kind, random);
-                let (to, from) =
-                    (tempfile::tempdir().unwrap(), format!("http://localhost:{}", self.ports[node].0));
-                let mut backup =
-                    Process::run(&["backup", &from, to.path().join("backup").to_str().unwrap(), "--one-set"]);
-                assert!(backup.wait().success(), "{}", backup.output());
-            }
-            Pause => {
-                self.nodes[node].as_ref().unwrap().signal("STOP");
-                thread::sleep(Duration::from_millis(random.within(500..6000)));
-                self.nodes[node].as_ref().unwrap().signal("CONT");
-            }
-            LostQuorum => {
-                super::others(node).into_iter().for_each(|other| self.kill(other));
-                thread::sleep(TELL_MAX + Duration::from_secs(3));
-                super::others(node).into_iter().for_each(|other| self.begin(other));
-            }
-        }
     }
 
-    /// Flips a bit in each file of a kind, or truncates it.
-    fn damage(&self, node: usize, kind: &str, random: &mut Random) {
-        for path in self.files(node, kind) {
-            let used = std::fs::read(&path).unwrap().iter().rposition(|byte| *byte != 0).unwrap_or(0) as u64;
-            let offset = random.within(OFFSET_MIN..used.max(OFFSET_MIN) + 1);
-            if random.within(0..3) == 0 { truncate(&path, offset) } else { flip(&path, offset) }
-        }
+    fn back_up(&mut self, node: usize, to: &Path) {
+        let from = format!("http://localhost:{}", self.ports[node].0);
+        let mut backup = Process::run(&["backup", &from, to.to_str().unwrap(), "--one-set"]);
+        assert!(backup.wait().success(), "{}", backup.output());
     }
 
+    fn signal(&mut self, node: usize, name: &str) {
+        self.nodes[node].as_ref().unwrap().signal(name);
+    }
+
+    fn crash(&mut self, node: usize) {
+        self.kill(node);
+    }
+
+    fn revive(&mut self, node: usize) {
+        self.begin(node);
+    }
+
+    fn wait_for_primary(&mut self, _: usize) {
+        self.primary();
+    }
+}
+
+impl Set {
     fn until_whole(&self) {
         for node in 0..3 {
             wait_for("a whole set", || {

@@ -19,20 +19,13 @@ use emberkeep::tool::crash_test::random::Random;
 
 pub use self::hosts::noise;
 use self::hosts::{Hosts, PATIENCE};
+use crate::support::faults::{number, others};
 
 const RESUME_MAX: Duration = Duration::from_secs(5);
 const TELL_MAX: Duration = Duration::from_secs(10);
 /// What the documentation plans beside the memory limit.
 const PLANNED_BYTES: u64 = 200 << 20;
 const ALL: [usize; 3] = [0, 1, 2];
-
-fn number(name: &str) -> Option<u64> {
-    std::env::var(name).ok().map(|text| text.parse().expect("a number"))
-}
-
-fn others(node: usize) -> [usize; 2] {
-    [(node + 1) % 3, (node + 2) % 3]
-}
 
 /// Each fault gets the set when it is healthy, and its primary.
 fn suffer(faults: &[fn(&mut Hosts, usize)]) {

@@ -16,10 +16,16 @@ use super::{
 };
 use crate::{
     releases::node::{CERTIFICATE, Node},
-    support::{place::Place, wait::wait_for},
+    support::{
+        faults::others,
+        place::Place,
+        wait::{wait_for, wait_up_to},
+    },
 };
 
-const SLOTS: u64 = 16_384;
+pub const SLOTS: u64 = 16_384;
+/// For a step that may copy all data.
+pub const PATIENCE: Duration = Duration::from_secs(300);
 /// With `BULK_LEN`, well above the 16 MiB of entries that a leader keeps for a follower.
 const BULK_WRITES_PER_SET: usize = 100;
 const BULK_LEN: usize = 256 << 10;
@@ -32,10 +38,11 @@ pub struct Deployment {
     collections: Load<Added>,
     /// Whether the first binary has format version 2, and so takes collections from the start.
     pub has_collections: bool,
-    nodes: Vec<Node>,
-    admin: Https,
-    /// The acknowledged writes besides those of the load.
+    pub nodes: Vec<Node>,
+    pub admin: Https,
+    /// The acknowledged writes, without those of a running load.
     written: Vec<Written>,
+    added: Vec<Added>,
     place: Place,
 }
 
@@ -58,6 +65,7 @@ impl Deployment {
             nodes,
             admin,
             written: vec![],
+            added: vec![],
             place,
         };
         for node in 0..3 * sets {
@@ -82,7 +90,20 @@ impl Deployment {
         new
     }
 
-    fn flags(&self, node: usize) -> Vec<String> {
+    pub fn dir(&self) -> &Path {
+        self.place.dir.path()
+    }
+
+    pub fn fill(&mut self, megabytes: u64) {
+        (0..(megabytes << 20) as usize / BULK_LEN).for_each(|_| self.write(0, "QUORUM", BULK_LEN));
+    }
+
+    pub fn pause_between_writes(&self, pause: Duration) {
+        self.strings.set_pause(pause);
+        self.collections.set_pause(pause);
+    }
+
+    pub fn flags(&self, node: usize) -> Vec<String> {
         let mut flags = vec![
             format!("--node-id=node{node}"),
             format!("--peers={}", members(node / 3).map(|peer| self.url(peer)).join(",")),
@@ -150,12 +171,15 @@ impl Deployment {
         self.make_leader(node);
         println!("node{node} is killed");
         self.nodes[node].kill();
-        let other = members(node / 3)[(node + 1) % 3];
-        self.wait_for_status(other, "an election", |status| {
-            status["primary"].as_str().is_some_and(|name| name != format!("node{node}"))
-        });
+        self.wait_for_successor(node);
         self.wait_for_load();
         self.rejoin(node, binary);
+    }
+
+    pub fn wait_for_successor(&mut self, dead: usize) {
+        self.wait_for_status(others(dead)[0], "an election", |status| {
+            status["primary"].as_str().is_some_and(|name| name != format!("node{dead}"))
+        });
     }
 
     /// Keeps a node down until neither the leader's ledger nor its log reaches back far enough.
@@ -191,13 +215,17 @@ impl Deployment {
         self.settle();
     }
 
-    /// Ends the load, and reads every acknowledged write from every node.
-    pub fn verify(mut self) {
+    pub fn end_load(&mut self) {
         self.written.extend(self.strings.finish());
-        let added = self.collections.finish();
+        self.added.extend(self.collections.finish());
+    }
+
+    /// Ends the load, and reads every acknowledged write from every node.
+    pub fn verify(&mut self) {
+        self.end_load();
         self.settle();
-        println!("verifying {} strings and {} elements", self.written.len(), added.len());
-        self.verify_elements(&added);
+        println!("verifying {} strings and {} elements", self.written.len(), self.added.len());
+        self.verify_elements(&self.added.clone());
         for node in &self.nodes {
             for Written { target, value, version } in &self.written {
                 let what = format!("{target} on {}", node.name);
@@ -209,7 +237,7 @@ impl Deployment {
         }
     }
 
-    /// All three members of one set have each element. The other set redirects.
+    /// All three members of one set have each element. Other sets redirect.
     fn verify_elements(&mut self, added: &[Added]) {
         let nodes = 0..self.nodes.len();
         nodes.clone().for_each(|node| drop(self.redis(node, "READONLY")));
@@ -254,11 +282,14 @@ impl Deployment {
 
     /// Waits until the second set has about the share of this weight, and no slot moves.
     fn wait_for_slots(&mut self, weight: u64) {
-        let share = SLOTS * weight / (weight + 1);
+        self.wait_for_share(1, SLOTS * weight / (weight + 1));
+    }
+
+    pub fn wait_for_share(&mut self, set: usize, share: u64) {
         for node in 0..self.nodes.len() {
             self.wait_for_status(node, "the slots", |status| {
                 let cluster = &status["cluster"];
-                cluster["sets"][1]["slots"].as_u64().is_some_and(|slots| slots.abs_diff(share) < share / 10)
+                cluster["sets"][set]["slots"].as_u64().is_some_and(|slots| slots.abs_diff(share) < share / 10)
                     && cluster["moves"].as_array().is_some_and(Vec::is_empty)
             });
         }
@@ -266,16 +297,16 @@ impl Deployment {
 
     #[track_caller]
     fn wait_for_status(&mut self, node: usize, what: &str, is_reached: impl Fn(&Value) -> bool) {
-        wait_for(what, || {
+        wait_up_to(PATIENCE, what, || {
             let status = self.ask(node, "GET", "/cluster/status", b"")?;
             is_reached(&status).then_some(()).ok_or_else(|| format!("node{node} reports {status}"))
         });
     }
 
     /// Retries with a new key each time: a failed attempt may still take effect.
-    fn write(&mut self, node: usize, level: &str, len: usize) {
+    pub fn write(&mut self, node: usize, level: &str, len: usize) {
         let (number, mut attempt) = (self.written.len(), 0);
-        let written = wait_for("a write", || {
+        let written = wait_up_to(PATIENCE, "a write", || {
             attempt += 1;
             let (target, value) = (format!("/v1/keys/step-{number}-{attempt}"), vec![number as u8; len]);
             let reply = self.admin.request(self.nodes[node].http.address, "PUT", &target, level, &value);
@@ -289,7 +320,7 @@ impl Deployment {
         Ok(serde_json::from_slice(&reply.body).unwrap())
     }
 
-    fn url(&self, node: usize) -> String {
+    pub fn url(&self, node: usize) -> String {
         format!("https://{}", self.nodes[node].http.address)
     }
 }

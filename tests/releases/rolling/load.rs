@@ -14,7 +14,7 @@ use super::https::Https;
 use crate::support::wait::wait_for;
 
 /// Keeps the number of keys small enough to read all of them from every node.
-const PAUSE: Duration = Duration::from_millis(20);
+pub const PAUSE: Duration = Duration::from_millis(20);
 
 /// An acknowledged write.
 pub struct Written {
@@ -24,6 +24,7 @@ pub struct Written {
 }
 
 /// An acknowledged element of a collection.
+#[derive(Clone)]
 pub struct Added {
     /// A command that finds it.
     pub read: String,
@@ -46,6 +47,7 @@ const COLLECTIONS_PER_WRITER: usize = 2 * ADDITIONS.len();
 pub struct Load<T> {
     written: Arc<Mutex<Vec<T>>>,
     stops: Arc<AtomicBool>,
+    pause: Arc<Mutex<Duration>>,
     writers: Vec<JoinHandle<()>>,
 }
 
@@ -75,19 +77,30 @@ impl Load<Added> {
 
 impl<T: Send + 'static> Load<T> {
     pub fn new() -> Self {
-        Load { written: Arc::default(), stops: Arc::default(), writers: Vec::new() }
+        Load {
+            written: Arc::default(),
+            stops: Arc::default(),
+            pause: Mutex::new(PAUSE).into(),
+            writers: Vec::new(),
+        }
     }
 
     /// Repeats `write` with the numbers of the writer and of the attempt.
     pub fn spawn(&mut self, mut write: impl FnMut(usize, usize) -> Option<T> + Send + 'static) {
         let (written, stops, writer) = (self.written.clone(), self.stops.clone(), self.writers.len());
+        let pause = self.pause.clone();
         self.writers.push(thread::spawn(move || {
             for number in (0..).take_while(|_| !stops.load(Relaxed)) {
                 let acknowledged = write(writer, number);
                 written.lock().unwrap().extend(acknowledged);
-                thread::sleep(PAUSE);
+                let pause = *pause.lock().unwrap();
+                thread::sleep(pause);
             }
         }));
+    }
+
+    pub fn set_pause(&self, pause: Duration) {
+        *self.pause.lock().unwrap() = pause;
     }
 
     /// Waits for many more acknowledgements than can be in flight.

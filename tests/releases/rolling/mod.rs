@@ -3,12 +3,14 @@
 //! If the release has collections, the load writes them too. Otherwise they must be refused until its last node is upgraded.
 //!
 //! ```sh
-//! EMBERKEEP_RELEASE_BINARY=path/to/emberkeep cargo test --test main releases::rolling -- --ignored
+//! EMBERKEEP_RELEASE_BINARY=path/to/emberkeep cargo test --test main releases::rolling -- --ignored --skip together
 //! ```
 
 mod deployment;
 pub mod https;
+mod jobs;
 pub mod load;
+mod together;
 
 use std::{
     env, fs,
