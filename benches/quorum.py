@@ -270,8 +270,9 @@ def beside_valkey(bench: Bench) -> Iterator[Row | str]:
         # WAITAOF takes a second for a lone client.
         loads += [partial(bench.awaited_sets, valkey, clients, pipeline)] if clients > 1 else []
         ours, plain, floor, library, *awaited = bench.alternate(*loads)
-        yield Row(f"set, SET {clients}x{pipeline}", "Valkey, asynchronous", "/s", ours, plain, floor, library)
-        yield from (Row(f"set, SET {clients}x{pipeline}", "Valkey, WAITAOF", "/s", ours, theirs, floor, library) for theirs in awaited)
+        name = f"replica set, SET {clients}x{pipeline}"
+        yield Row(name, "Valkey, asynchronous", "/s", ours, plain, floor, library)
+        yield from (Row(name, "Valkey, WAITAOF", "/s", ours, theirs, floor, library) for theirs in awaited)
     before = [node.counters() for node in nodes]
     writes = bench.sets(port, 1, 1) * bench.seconds
     cpu, switches = (sum(node.counters()[at] - old[at] for node, old in zip(nodes, before, strict=True)) / writes for at in (0, 1))
@@ -284,7 +285,7 @@ def beside_etcd(bench: Bench) -> Iterator[Row | str]:
     for clients in (1, 64):
         loads = ((bench.puts, port), (bench.etcd_puts, etcd), (bench.puts, bare), (bench.puts, raft))
         ours, theirs, floor, library = bench.alternate(*(partial(load, to, clients) for load, to in loads))
-        yield Row(f"set, HTTP PUT {clients}x1", "etcd", "/s", ours, theirs, floor, library)
+        yield Row(f"replica set, HTTP PUT {clients}x1", "etcd", "/s", ours, theirs, floor, library)
 
 
 def durable_node(bench: Bench) -> Iterator[Row | str]:
@@ -312,19 +313,19 @@ def interval(bench: Bench) -> Iterator[Row | str]:
 def modes(bench: Bench) -> Iterator[Row | str]:
     one, alone = primary_of(bench.emberkeep(3, "--min-write-level", "one")).http, bench.emberkeep(1)[0].http
     ours, theirs = bench.alternate(lambda: 1000 / bench.puts(one, 1, "ONE"), lambda: 1000 / bench.puts(alone, 1))
-    yield Row("set, mean of HTTP PUT 1x1 at `ONE`", "one node", " ms", ours, theirs)
+    yield Row("replica set, mean of HTTP PUT 1x1 at `ONE`", "one node", " ms", ours, theirs)
     nodes = primary_of(bench.emberkeep(3, "--memory-only")), bench.emberkeep(1, "--memory-only")[0]
     floors = bench.floor(is_set=True, syncs=False), bench.library_floor(is_set=True, syncs=False).resp
     ports = *(node.resp for node in nodes), *floors
     ours, theirs, floor, library = bench.alternate(*(partial(bench.latency, to, "p99", "--rate", "1000") for to in ports))
-    yield Row("set in memory, p99 of 1,000 SET/s", "one node in memory", " ms", ours, theirs, floor, library)
+    yield Row("replica set in memory, p99 of 1,000 SET/s", "one node in memory", " ms", ours, theirs, floor, library)
 
 
 def long_link(bench: Bench) -> Iterator[Row | str]:
     port = primary_of(bench.emberkeep(3, round_trip_ms=ROUND_TRIP_MS)).resp
     for name, flags in (("one client", ["-c", "1"]), ("500 SET/s", ["-c", "100", "--rate", "500"])):
         [ours] = bench.alternate(partial(bench.latency, port, "p50", *flags))
-        yield Row(f"set on a long link, p50 of {name}", "its round trip", " ms", ours, [ROUND_TRIP_MS] * len(ours))
+        yield Row(f"replica set on a long link, p50 of {name}", "its round trip", " ms", ours, [ROUND_TRIP_MS] * len(ours))
 
 
 def forwarding(bench: Bench) -> Iterator[Row | str]:
@@ -456,7 +457,7 @@ def main() -> None:
     if not (options.tools / "bin/wrk").exists():
         subprocess.run(["micromamba", "create", "-qy", "-p", options.tools, "--override-channels", "-c", "conda-forge", *PACKAGES], check=True)
 
-    table = ["| load | peer | Emberkeep | peer | ratio (range) | library floor | bare floor |", f"| --- | --- |{' ---: |' * 5}"]
+    table = ["| load | compared with | Emberkeep | other | ratio (range) | library floor | bare floor |", f"| --- | --- |{' ---: |' * 5}"]
     print(*table, sep="\n")
     rows: list[Row] = []
     notes: list[str] = []
