@@ -51,6 +51,12 @@ at('find').addEventListener('submit', event => {
   beginSearch();
 });
 at('find').addEventListener('change', ({ target }) => target.matches('select') && beginSearch());
+// An open key would pass for the one of the same name in the new database.
+at('database').addEventListener('change', () => {
+  entry = null;
+  at('entry').hidden = true;
+  at('no-entry').hidden = false;
+});
 at('first').addEventListener('click', beginSearch);
 at('more').addEventListener('click', () => find(listed.search));
 at('found').addEventListener('click', ({ target }) => {
@@ -63,7 +69,7 @@ async function find(search) {
   const isFirst = search !== listed.search;
   listed.search = search;
   at('more').disabled = true;
-  const found = await search.next().then(keys => ({ keys }), error => ({ keys: [], error }));
+  const found = await search.next();
   // Another search has begun in the meantime.
   if (listed.search !== search) return;
   listed = { search, ...found };
@@ -93,15 +99,16 @@ function showList() {
     expires(key.expires_at),
   ]));
   at('found').hidden = !keys.length;
-  at('more').hidden = !hasMore;
+  at('more').hidden = !hasMore || error?.status === 403;
   say(at('more'), wanted.largest || !keys.length ? 'Search further' : 'Next page');
   const isEmpty = !keys.length && !hasMore && !wanted.text && !itemsBefore;
   const none = isEmpty ? 'There are no keys yet. Store one:' : `No key in database ${wanted.db} matches.`;
   const partly = keys.length ? wanted.largest && 'These are the largest so far.' : 'No match so far, but there are more keys to search.';
-  sayOrHide(at('found-none'), error ? `The keys cannot be listed: ${error.message}` : hasMore ? partly : !keys.length && none);
+  sayOrHide(at('found-none'), error ? `${keys.length ? 'More' : 'The'} keys cannot be listed: ${error.message}` : hasMore ? partly : !keys.length && none);
   sayOrHide(at('found-run'), isEmpty ? `curl -X PUT -d hello ${new URL('v1/keys/greeting', location)}` : '');
 }
 
+const fullName = key => readable(key) + (Number(key.db) ? ` in database ${key.db}` : '');
 const isOpen = key => entry !== null && path(key) === path(entry);
 const expires = instant => (instant == null ? 'never' : `in ${span(Math.max(instant - now(), 0))}`);
 const path = (key, more = {}, route = 'keys64') => `v1/${route}/${key64(key)}?${queryOf({ db: key.db, ...more })}`;
@@ -114,7 +121,7 @@ export async function openKey({ key, key64: encoded, db }, cursor = null) {
   entry = { key, key64: encoded, db };
   const opened = entry;
   showList();
-  say(at('entry-title'), readable(entry));
+  say(at('entry-title'), fullName(entry));
   at('entry').hidden = false;
   at('no-entry').hidden = true;
   // The value of the previous key must not appear below the new name.
@@ -124,8 +131,9 @@ export async function openKey({ key, key64: encoded, db }, cursor = null) {
     const { state, explanation } = await explain(entry);
     if (opened !== entry) return;
     if (state !== 'present') return showGone(explanation);
-    let reply = await send(path(opened, { cursor }));
-    if (!cursor && collectionType(reply.headers.get('content-type')) === 'stream') reply = await send(path(opened, { cursor: 'newest' }));
+    const page = cursor => send(path(opened, { cursor }), { limit: LONG_MS });
+    let reply = await page(cursor);
+    if (!cursor && collectionType(reply.headers.get('content-type')) === 'stream') reply = await page('newest');
     const value = await begin(reply);
     if (opened !== entry) return;
     const expiresAt = [...reply.headers].find(([name]) => name.endsWith('-expires-at'))?.[1];
@@ -133,7 +141,7 @@ export async function openKey({ key, key64: encoded, db }, cursor = null) {
     entry.cursor = /cursor=([^&>]+)/.exec(reply.headers.get('link'))?.[1];
     showEntry(expiresAt ? Number(expiresAt) : null);
   } catch (error) {
-    if (opened === entry) showGone(error.message);
+    if (opened === entry) showGone(error instanceof DOMException ? `The value did not arrive within ${span(LONG_MS)}.` : error.message);
   }
 }
 
@@ -253,7 +261,7 @@ at('save').addEventListener('click', () => whileBusy(async () => {
 }));
 
 at('delete').addEventListener('click', () => {
-  say(at('sure-title'), `Delete ${readable(entry)}${Number(entry.db) ? ` in database ${entry.db}` : ''}?`);
+  say(at('sure-title'), `Delete ${fullName(entry)}?`);
   say(at('sure-text'), 'It cannot be brought back.');
   at('sure').showModal();
 });

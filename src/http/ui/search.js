@@ -32,7 +32,7 @@ export class Search {
   #largest = [];
 
   /**
-   * @param {Wanted} wanted A text with `*` or `?` is a pattern, and any other one a prefix.
+   * @param {Wanted} wanted A text with `*` is a pattern, and any other one a prefix: cached URLs have `?` and `[`.
    * @param {string} allowed The prefix that the API key is limited to.
    * @param {Read} read
    */
@@ -42,25 +42,29 @@ export class Search {
     this.read = read;
   }
 
-  /** The next page, or the largest keys so far. The first page begins with the key of exactly this name. */
+  /**
+   * The next page, or the largest keys so far. The first page begins with the key of exactly this name. A request that fails, as for a
+   * replica set that is down, leaves its `error` beside the keys found until then.
+   */
   async next() {
     const { text, largest } = this.wanted;
-    const scope = /[*?]/.test(text) ? { match: text, prefix: this.allowed } : { prefix: text };
+    const scope = text.includes('*') ? { match: text, prefix: this.allowed } : { prefix: text };
     const hasExact = text && text.startsWith(this.allowed) && !largest;
-    const exact = hasExact && !this.#cursor ? (await this.#list({ key: text })).keys : [];
+    /** @type {unknown} */
+    let error;
+    const list = (/** @type {Parameters} */ parameters) => this.#list(parameters).catch(cause => void (error = cause));
+    const exact = hasExact && !this.#cursor ? (await list({ key: text }))?.keys ?? [] : [];
     const until = Date.now() + PATIENCE_MS;
     const found = new Map(this.#largest.map(key => [idOf(key), key]));
-    let cursor = this.#cursor;
     do {
-      const page = await this.#list({ ...scope, largest, cursor, limit: largest ? PAGE : PAGE - found.size });
+      const page = await list({ ...scope, largest, cursor: this.#cursor, limit: largest ? PAGE : PAGE - found.size });
+      if (!page) break;
       page.keys.filter(key => !hasExact || key.key !== text).forEach(key => found.set(idOf(key), key));
-      cursor = page.cursor;
-    } while (cursor && (largest || found.size < PAGE) && Date.now() < until);
-    [this.#cursor, this.hasMore] = [cursor, Boolean(cursor)];
+      [this.#cursor, this.hasMore] = [page.cursor, Boolean(page.cursor)];
+    } while (this.hasMore && (largest || found.size < PAGE) && Date.now() < until);
     const keys = [...found.values()].sort((a, b) => NAMES.compare(idOf(a), idOf(b)));
-    if (!largest) return [...exact, ...keys];
-    this.#largest = keys.sort((a, b) => b.bytes - a.bytes).slice(0, PAGE);
-    return this.#largest;
+    if (largest) this.#largest = keys.sort((a, b) => b.bytes - a.bytes).slice(0, PAGE);
+    return { keys: largest ? this.#largest : [...exact, ...keys], error };
   }
 
   /** @param {Parameters} parameters */
