@@ -9,7 +9,7 @@ use super::Set;
 use crate::{
     grpc::{
         self,
-        messages::{GetRequest, IncrementRequest, TouchRequest},
+        messages::{BatchRequest, GetRequest, IncrementRequest, Operation, TouchRequest, operation::Kind},
     },
     support::process::binary,
 };
@@ -49,6 +49,13 @@ async fn every_protocol_and_tool_reaches_each_set_through_any_node() {
         run(line, &url);
         run(&format!("{line} --url {url}"), "unused");
     }
+    let by_port = Command::new(binary())
+        .args(["export", "b.rdb"])
+        .env("EMBERKEEP_RESP_PORT", first.ports[node].1.to_string())
+        .current_dir(&dir)
+        .output()
+        .unwrap();
+    assert!(by_port.status.success(), "{by_port:?}");
     run("bench --fill --keys 500 --requests 500", &format!("redis://localhost:{}", first.ports[node].1));
     assert!((0..500).all(|number| first.get(node, &format!("key:{number:012}")).is_some()));
 }
@@ -105,6 +112,30 @@ async fn over_grpc(port: u16, key: &str) {
     assert_eq!(
         (counted.value, &*read.value, read.version, read.expires_at_ms.is_some()),
         (11, &b"11"[..], touched.version, true)
+    );
+    let op = |kind: Kind, by, no_ttl| Operation {
+        kind: kind.into(),
+        key: key(),
+        by,
+        no_ttl,
+        ..Default::default()
+    };
+    let operations = vec![
+        op(Kind::Increment, None, false),
+        op(Kind::Touch, None, false),
+        op(Kind::Get, None, false),
+        op(Kind::Touch, None, true),
+        op(Kind::Increment, Some(-1), false),
+        op(Kind::Get, None, false),
+    ];
+    let batch = cache
+        .batch(BatchRequest { operations, database: 3, ..Default::default() })
+        .await
+        .unwrap()
+        .into_inner();
+    assert_eq!(
+        Vec::from_iter(batch.outcomes.iter().map(|one| (one.status, one.count, one.ttl_ms.is_some()))),
+        [(0, 12, false), (3, 0, false), (0, 0, true), (0, 0, false), (0, 11, false), (0, 0, false)]
     );
 }
 

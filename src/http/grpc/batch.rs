@@ -6,6 +6,7 @@ use axum::{extract::Request, response::Response};
 use bytes::Bytes;
 
 use super::{
+    keys::new_ttl,
     messages::{
         self, BatchRequest, BatchResponse, Operation,
         operation::{Condition, Kind},
@@ -35,7 +36,7 @@ pub(super) async fn batch(app: Arc<App>, request: Request) -> Result<Response> {
         run_for(message.len(), move || decode(message)).await?;
     let call = with_options(call, database, durability, consistency)?;
     if operations.iter().any(|operation| operation.kind() == Kind::Unspecified) {
-        return Err(Error::invalid("each operation needs a kind: get, put or delete"));
+        return Err(Error::invalid("each operation needs a kind: get, put, delete, increment or touch"));
     }
     // The limit of a forwarded batch applies on every node, so that all give the same answer.
     if operations.iter().map(forwarded_len).sum::<usize>() as u64 > len_max {
@@ -62,16 +63,16 @@ pub(super) fn decode(message: Bytes) -> Result<BatchRequest> {
 
 /// At least the length of an operation on its way to another node.
 fn forwarded_len(op: &Operation) -> usize {
-    let fields = 48 + op.ttl_ms.map_or(0, |_| 32) + op.condition.map_or(0, |_| 40);
+    let fields = 48 + op.ttl_ms.map_or(0, |_| 32) + op.condition.map_or(0, |_| 40) + op.by.map_or(0, |_| 32);
     fields + (op.key.len() + op.value.len()) * 4 / 3
 }
 
 fn op_of(operation: Operation) -> Result<Op> {
+    let expiry = operation.ttl_ms.map_or(Ok(Expiry::Never), ttl_of);
     let action = match operation.kind() {
-        Kind::Put => {
-            let expiry = operation.ttl_ms.map_or(Ok(Expiry::Never), ttl_of)?;
-            Action::Put { value: operation.value, content_type: BYTES, expiry }
-        }
+        Kind::Put => Action::Put { value: operation.value, content_type: BYTES, expiry: expiry? },
+        Kind::Increment => Action::Increment { by: operation.by.unwrap_or(1), expiry: expiry? },
+        Kind::Touch => Action::Touch(new_ttl(operation.ttl_ms, operation.no_ttl)?),
         Kind::Delete => Action::Delete,
         Kind::Get | Kind::Unspecified => Action::Get,
     };
@@ -90,7 +91,7 @@ fn shown(result: Result<Outcome>) -> messages::Outcome {
             messages::Outcome { value, version, ttl_ms, content_type: media_type.unwrap_or_default(), ..done }
         }
         Ok(Outcome::Stored { version, created }) => messages::Outcome { version, created, ..done },
-        Ok(Outcome::Counted { .. }) => unreachable!("`op_of` makes no increment"),
+        Ok(Outcome::Counted { value, version }) => messages::Outcome { count: value, version, ..done },
         Ok(Outcome::Deleted) => done,
         Err(error) => {
             let (code, detail) = (error.code().as_str().to_owned(), error.detail().to_owned());

@@ -111,15 +111,22 @@ pub(super) async fn increment(app: Arc<App>, request: Request) -> Result<Respons
 
 pub(super) async fn touch(app: Arc<App>, request: Request) -> Result<Response> {
     let (call, message) = read(&app, request, SHORT_MAX).await?;
-    let TouchRequest { key, ttl_ms, if_version, durability, consistency, database } = decode(message)?;
+    let TouchRequest { key, ttl_ms, no_ttl, if_version, durability, consistency, database } =
+        decode(message)?;
     let (call, guard) = (
         with_options(call, database, durability, consistency)?,
         if_version.map_or(Guard::Always, Guard::Version),
     );
-    app.service
-        .touch(&call, &key, ttl_ms.map_or(Ok(Expiry::Never), ttl_of)?, guard.condition())
-        .await
-        .map(stored)
+    app.service.touch(&call, &key, new_ttl(ttl_ms, no_ttl)?, guard.condition()).await.map(stored)
+}
+
+/// The expiry after a touch. A forgotten field must not make a lock or a session permanent.
+pub(super) fn new_ttl(ttl_ms: Option<u64>, no_ttl: bool) -> Result<Expiry> {
+    match (ttl_ms, no_ttl) {
+        (Some(ms), false) => ttl_of(ms),
+        (None, true) => Ok(Expiry::Never),
+        _ => Err(Error::invalid("a touch needs either ttl_ms or no_ttl")),
+    }
 }
 
 fn stored(Receipt { seq, created, durability, expires_at, acks }: Receipt) -> Response {

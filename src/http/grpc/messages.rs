@@ -152,9 +152,11 @@ pub struct IncrementResponse {
 pub struct TouchRequest {
     #[prost(bytes = "bytes", tag = "1")]
     pub key: ::prost::bytes::Bytes,
-    /// Unset: for good.
+    /// Give either the new TTL, or `no_ttl` to keep the key for good.
     #[prost(uint64, optional, tag = "2")]
     pub ttl_ms: ::core::option::Option<u64>,
+    #[prost(bool, tag = "7")]
+    pub no_ttl: bool,
     /// Changes this version only; else FAILED_PRECONDITION.
     #[prost(uint64, optional, tag = "3")]
     pub if_version: ::core::option::Option<u64>,
@@ -185,10 +187,15 @@ pub struct Operation {
     /// Of a put.
     #[prost(bytes = "bytes", tag = "3")]
     pub value: ::prost::bytes::Bytes,
-    /// Of a put. Unset: for good.
+    /// Of a put or a new counter; unset: for good. A touch needs either this or `no_ttl`.
     #[prost(uint64, optional, tag = "4")]
     pub ttl_ms: ::core::option::Option<u64>,
-    /// Of a put or a delete.
+    #[prost(bool, tag = "7")]
+    pub no_ttl: bool,
+    /// Of an increment. Unset: 1.
+    #[prost(sint64, optional, tag = "8")]
+    pub by: ::core::option::Option<i64>,
+    /// Of a put, a delete or a touch.
     #[prost(oneof = "operation::Condition", tags = "5, 6")]
     pub condition: ::core::option::Option<operation::Condition>,
 }
@@ -211,6 +218,8 @@ pub mod operation {
         Get = 1,
         Put = 2,
         Delete = 3,
+        Increment = 4,
+        Touch = 5,
     }
     impl Kind {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -223,6 +232,8 @@ pub mod operation {
                 Self::Get => "KIND_GET",
                 Self::Put => "KIND_PUT",
                 Self::Delete => "KIND_DELETE",
+                Self::Increment => "KIND_INCREMENT",
+                Self::Touch => "KIND_TOUCH",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -232,11 +243,13 @@ pub mod operation {
                 "KIND_GET" => Some(Self::Get),
                 "KIND_PUT" => Some(Self::Put),
                 "KIND_DELETE" => Some(Self::Delete),
+                "KIND_INCREMENT" => Some(Self::Increment),
+                "KIND_TOUCH" => Some(Self::Touch),
                 _ => None,
             }
         }
     }
-    /// Of a put or a delete.
+    /// Of a put, a delete or a touch.
     #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Oneof)]
     pub enum Condition {
         #[prost(uint64, tag = "5")]
@@ -265,7 +278,7 @@ pub struct Outcome {
     /// Of a get.
     #[prost(bytes = "bytes", tag = "4")]
     pub value: ::prost::bytes::Bytes,
-    /// Of a get or a put.
+    /// Of any operation but a delete.
     #[prost(uint64, tag = "5")]
     pub version: u64,
     /// Of a get: what is left of its lifetime. Unset: it has no end.
@@ -277,6 +290,9 @@ pub struct Outcome {
     /// Of a get: the media type of a collection, whose first page is in `value`. Empty for a string.
     #[prost(string, tag = "8")]
     pub content_type: ::prost::alloc::string::String,
+    /// Of an increment: the new value.
+    #[prost(sint64, tag = "9")]
+    pub count: i64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct WatchRequest {
