@@ -45,7 +45,7 @@ pub(super) struct ExportFlags {
     /// File to write, replaced if it exists; - writes to stdout
     file: PathBuf,
     /// The emberkeep to read: its HTTP address, or redis://[user:password@]host[:port][/db]. With /db only that database is
-    /// copied. A password can also come from REDISCLI_AUTH [default: EMBERKEEP_URL, else 127.0.0.1:6379]
+    /// copied. A password can also come from REDISCLI_AUTH [default: EMBERKEEP_URL, else 127.0.0.1 with EMBERKEEP_RESP_PORT or 6379]
     #[arg(long, visible_alias = "url", value_name = "ADDRESS")]
     from: Option<RedisPort>,
     /// Format of the file [default: by its extension, .rdb or .ndjson]

@@ -68,7 +68,7 @@ pub(super) struct ImportFlags {
     #[arg(value_parser = Origin::parse)]
     source: Origin,
     /// The emberkeep to write to: its HTTP address, or its Redis port as host:port or redis://user:password@host:port
-    /// [default: EMBERKEEP_URL, else 127.0.0.1:6379]
+    /// [default: EMBERKEEP_URL, else 127.0.0.1 with EMBERKEEP_RESP_PORT or 6379]
     #[arg(long, visible_alias = "url", value_name = "ADDRESS")]
     to: Option<RedisPort>,
     /// Copy only the database with this number, as /db in the source does [default: all databases]

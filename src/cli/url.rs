@@ -14,7 +14,7 @@ use crate::{
 };
 
 const VARIABLE: &str = "EMBERKEEP_URL";
-const REDIS_DEFAULT: &str = "127.0.0.1:6379";
+const RESP_PORT: &str = "EMBERKEEP_RESP_PORT";
 
 #[derive(Debug, Args)]
 pub(super) struct UrlFlag {
@@ -96,16 +96,22 @@ impl RedisPort {
             Some(RedisPort::At(address)) => Ok(address),
             Some(RedisPort::Of(http)) => node::redis_port(&http),
             None if variable(VARIABLE).is_some() => RedisPort::find(Some(default()?)),
-            None => RedisAddress::parse(REDIS_DEFAULT),
+            None => {
+                // `off` and 0 name no port.
+                let port =
+                    variable(RESP_PORT).and_then(|port| parse_port(&port).ok()).filter(|port| *port > 0);
+                RedisAddress::parse(&format!("127.0.0.1:{}", port.unwrap_or(6379)))
+            }
         }
     }
 }
 
+fn wrong(variable: &str, why: String) -> Error {
+    Error::invalid(format!("{variable}: {why}; correct it, or name the server with --url"))
+}
+
 /// The address at which its own machine reaches a server with this environment.
 fn local(bind: Option<String>, port: Option<String>) -> Result<Address> {
-    let wrong = |name: &str, why: String| {
-        Error::invalid(format!("{name}: {why}; correct it, or name the server with --url"))
-    };
     let port = match port {
         Some(port) => parse_port(&port).map_err(|e| wrong(name::ENV_PORT, e.detail().to_owned()))?,
         None => ServerSettings::default().listen.port(),

@@ -229,7 +229,7 @@ impl Service {
             self.node.avoid(&hop.to);
             let is_unknown = may_have_arrived && kind.changes_state();
             let code = if is_unknown { Code::OutcomeUnknown } else { Code::Behind };
-            Error::new(code, format!("the replica set that has this key did not answer: {error}"))
+            Error::new(code, format!("the replica set that has the data did not answer: {error}"))
         })
     }
 

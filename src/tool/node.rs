@@ -42,7 +42,9 @@ pub fn promote(node: &Address) -> Result<String> {
 pub(crate) fn redis_port(node: &Address) -> Result<RedisAddress> {
     let refused = |why: String| Error::invalid(format!("{why}: name the Redis port as redis://host:port"));
     let server = &ask(node, Method::GET, "/v1/stats", None)?["server"];
-    let name = server["redis"].as_str().ok_or_else(|| refused(format!("{node} reports no Redis port")))?;
+    let name = server["redis"]
+        .as_str()
+        .ok_or_else(|| refused(format!("{node} has --resp-port off, or is older than 0.2.0")))?;
     let on_same_host = name
         .strip_prefix(':')
         .and_then(|port| Some(Address::new(node.host(), port.parse().ok()?).authority()));
@@ -115,7 +117,7 @@ pub(super) fn ask(node: &Address, method: Method, target: &str, body: Option<&Va
             .map_err(|_| failed(format!("{node} is not emberkeep: it answered with status {status}")))?;
         if status == 401 {
             return Err(Error::invalid(format!(
-                "{node} requires a key with the role admin: set it in {}",
+                "{node} requires a valid API key: set it in {}",
                 name::ENV_KEY
             )));
         }
