@@ -1,5 +1,5 @@
 // BullMQ on a cluster with TLS, for tests/releases/rolling/jobs.rs. Appends the jobs that were acknowledged to NAME.added, and those
-// that ran to NAME.ran.
+// that ran to NAME.ran. The jobs in NAME.parked have no worker until the program runs with the name "restored".
 import { appendFileSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Queue, Worker } from "bullmq";
@@ -11,14 +11,17 @@ const report = (error) => console.error(new Date().toISOString(), error.message)
 const nodes = ports.map((port) => ({ host: "127.0.0.1", port: Number(port) }));
 const connection = new Cluster(nodes, { redisOptions: { username, password, tls: {} } }).setMaxListeners(0).on("error", report);
 
+const options = { connection, concurrency: 4, lockDuration: 10_000, stalledInterval: 5000, maxStalledCount: 1000 };
+const work = (queue) => new Worker(queue.name, async (job) => record("ran", job.data), options).on("error", report);
+
 async function serve(tag) {
-  const options = { connection, concurrency: 4, lockDuration: 10_000, stalledInterval: 5000, maxStalledCount: 1000 };
-  new Worker(`{${tag}}`, async (job) => record("ran", job.data), options).on("error", report);
-  const queue = new Queue(`{${tag}}`, { connection }).on("error", report);
+  const [live, parked] = [`{${tag}}`, `{${tag}}parked`].map((queue) => new Queue(queue, { connection }).on("error", report));
+  work(live);
+  if (name === "restored") work(parked);
   for (let number = 0; ; number++) {
     const id = `${tag}-${name}-${number}`;
-    // Delayed jobs are in the store during every fault and backup.
-    await queue.add("job", id, { delay: number % 5 ? 0 : 20_000, removeOnComplete: 50 }).then(() => record("added", id), report);
+    const [queue, kind] = number % 10 === 1 ? [parked, "parked"] : [live, "added"];
+    await queue.add("job", id, { delay: number % 5 ? 0 : 20_000, removeOnComplete: 50 }).then(() => record(kind, id), report);
     await sleep(400);
   }
 }

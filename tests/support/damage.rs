@@ -41,7 +41,9 @@ pub fn truncate(path: &Path, len: u64) {
 pub fn corrupt(data_dir: &Path, prefix: &str, random: &mut Random) {
     // Behind the version numbers, whose damage looks like a newer format and needs an operator.
     const OFFSET_MIN: u64 = 16;
-    for path in files(data_dir, prefix) {
+    let found = files(data_dir, prefix);
+    assert!(!found.is_empty(), "no file begins with {prefix}");
+    for path in found {
         let used = fs::read(&path).unwrap().iter().rposition(|byte| *byte != 0).unwrap_or(0) as u64;
         let offset = random.within(OFFSET_MIN..used.max(OFFSET_MIN) + 1);
         if random.within(0..3) == 0 { truncate(&path, offset) } else { flip(&path, offset) }

@@ -296,7 +296,7 @@ impl Deployment {
     }
 
     #[track_caller]
-    fn wait_for_status(&mut self, node: usize, what: &str, is_reached: impl Fn(&Value) -> bool) {
+    pub fn wait_for_status(&mut self, node: usize, what: &str, is_reached: impl Fn(&Value) -> bool) {
         wait_up_to(PATIENCE, what, || {
             let status = self.ask(node, "GET", "/cluster/status", b"")?;
             is_reached(&status).then_some(()).ok_or_else(|| format!("node{node} reports {status}"))

@@ -39,13 +39,9 @@ impl Jobs {
         jobs
     }
 
-    /// The jobs that the cluster has acknowledged.
-    pub fn added(&self) -> BTreeSet<String> {
-        self.recorded("added").into_iter().collect()
-    }
-
-    pub fn ran(&self) -> BTreeSet<String> {
-        self.recorded("ran").into_iter().collect()
+    /// The acknowledged jobs that wait for a restore.
+    pub fn parked(&self) -> BTreeSet<String> {
+        self.recorded("parked").into_iter().collect()
     }
 
     /// Waits until each of the eight queues has run another job. The name of a job begins with that of its queue.
@@ -59,12 +55,12 @@ impl Jobs {
         });
     }
 
-    /// Stops the program when all these jobs have run.
+    /// Stops the program when its acknowledged jobs have run, and those in `due`.
     #[track_caller]
-    pub fn finish(self, due: &BTreeSet<String>) {
-        assert!(!due.is_empty());
+    pub fn finish(self, mut due: BTreeSet<String>) {
+        due.extend(self.recorded("added"));
         wait_up_to(PATIENCE, "all jobs", || {
-            let lost = due - &self.ran();
+            let lost = &due - &BTreeSet::from_iter(self.recorded("ran"));
             lost.is_empty().then_some(()).ok_or(format!("{lost:?} did not run"))
         });
         let ran = self.recorded("ran");

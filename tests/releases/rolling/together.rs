@@ -43,8 +43,8 @@ fn a_cluster_upgrades_heals_grows_and_restores_with_every_feature() {
     cluster.turn_on_features();
     // Every write is read from every node in the end.
     cluster.pause_between_writes(20 * PAUSE);
-    let added = jobs.added();
-    jobs.finish(&added);
+    let mut parked = jobs.parked();
+    jobs.finish([].into());
 
     announce("the faults");
     let jobs = Jobs::start(&cluster, "faults", USER);
@@ -57,16 +57,16 @@ fn a_cluster_upgrades_heals_grows_and_restores_with_every_feature() {
     cluster.end_load();
 
     announce("the backup");
-    let added_before = jobs.added();
+    parked.extend(jobs.parked());
+    assert!(!parked.is_empty());
     cluster.tool(&format!("backup {} backup", cluster.url(0)));
-    let (waiting, added) = (&added_before - &jobs.ran(), jobs.added());
-    jobs.finish(&added);
+    jobs.finish([].into());
     cluster.check_features();
     cluster.verify();
 
     announce("the restore");
     cluster.restore();
-    Jobs::start(&cluster, "restored", USER).finish(&waiting);
+    Jobs::start(&cluster, "restored", USER).finish(parked);
     cluster.check_features();
     cluster.verify();
     announce("done");
@@ -91,13 +91,16 @@ impl Deployment {
         self.check_features();
     }
 
-    /// Every node has cold values, a zone, and the rules of the user.
+    /// Every node has cold values, a primary in the chosen zone, and the rules of the user.
     fn check_features(&mut self) {
         for node in 0..self.nodes.len() {
             self.admin.disconnect(self.nodes[node].redis.address);
-            let stats = self.ask(node, "GET", "/stats", b"").unwrap();
+            let stats = self.ask(node, "GET", "/v1/stats", b"").unwrap();
             assert!(stats["tier"]["cold_bytes"].as_u64() > Some(0), "{stats}");
-            assert!(self.redis(node, "HELLO 2").contains(&format!("zone{}", node % 3)));
+            self.wait_for_status(node, "the primary zone", |status| {
+                status["zones"]["primary"] == "zone1"
+                    && status["primary"] == format!("node{}", members(node / 3)[1])
+            });
             let [allowed, denied] =
                 ["bull:a", "other"].map(|key| self.redis(node, &format!("ACL DRYRUN {} GET {key}", USER[0])));
             assert!(allowed == "+OK" && denied.contains("no permissions"), "{allowed} {denied}");
