@@ -15,7 +15,7 @@ use crate::support::{
     wait::wait_for,
 };
 
-const RELEASES: &[&str] = &["84258ad", "23ada547"];
+const RELEASES: &[&str] = &["84258ad", "23ada547", "0.2.0"];
 /// The time of a node trails that of its primary by the delay of a message, which is far less than this.
 const SKEW_MS_MAX: u64 = 60_000;
 
@@ -51,6 +51,12 @@ fn the_members_of_a_set_open_and_elect_a_primary() {
 #[test]
 fn a_cluster_opens_with_each_key_in_its_set() {
     fixtures("cluster").for_each(check_upgrade);
+}
+
+#[test]
+fn the_survivor_of_a_zone_recovery_opens() {
+    // Zones came with format version 3.
+    RELEASES[2..].iter().for_each(|release| check_upgrade(Fixture::unpack(release, "recovered")));
 }
 
 #[test]

@@ -16,6 +16,7 @@ const LISTS: &[&str] = &[
     include_str!("36d5ad6/interface.txt"),
     include_str!("84258ad/interface.txt"),
     include_str!("23ada547/interface.txt"),
+    include_str!("0.2.0/interface.txt"),
 ];
 
 #[track_caller]

@@ -1,17 +1,18 @@
 #!/usr/bin/env python3
 """Writes the data fixtures of a release with its real binary.
 
-    tests/releases/record_data.py BINARY tests/releases/COMMIT
+    tests/releases/record_data.py BINARY tests/releases/VERSION
 
 Each fixture is NAME.tar.gz with the directories, and NAME.json with the flags of its nodes and
 the acknowledged contents. Collections and long strings are described inside the archive, in
-entries.json. Existing files are never replaced. Add COMMIT to `RELEASES` in data.rs.
+entries.json. Existing files are never replaced. Add VERSION to `RELEASES` in data.rs.
 """
 
 import base64
 import http.client
 import json
 import shlex
+import shutil
 import socket
 import subprocess
 import sys
@@ -189,7 +190,7 @@ class Fixture(ExitStack):
             self.node()
         peers = ",".join(node.url for node in self.nodes)
         for node in self.nodes:
-            self.start(node, f"--node-id={node.name}", f"--peers={peers}")
+            self.start(node, f"--node-id={node.name}", f"--peers={peers}", f"--zone=zone-of-{node.name}")
         for node in self.nodes:
             node.wait_ready()
         # A transfer succeeds only to a voter.
@@ -203,7 +204,7 @@ class Fixture(ExitStack):
         return node
 
     def run(self, *arguments: str) -> None:
-        subprocess.run([self.binary, *arguments], cwd=self.dir, env=ENVIRONMENT, check=True)
+        subprocess.run([self.binary, *arguments], cwd=self.dir, env=ENVIRONMENT | {"EMBERKEEP_KEY": ADMIN_KEY}, check=True)
 
     def expect(self, db: int, key: bytes, value: bytes, **more: object) -> None:
         self.entries[db, key] = {"db": db, "key": encoded(key), "value": encoded(value), **more}
@@ -268,6 +269,15 @@ class Fixture(ExitStack):
             self.redis(node, 0, command)
             self.typed[0, command.split()[1].encode()] = kind
         self.load_library(node, phase)
+        self.rename(node, f"{{{phase}}}")
+        node.redis(f"ACL SETUSER {phase} on >secret ~{phase}:* &news +@read -keys '(%W~out +set)'")
+        self.expect_reply(node, f"ACL GETUSER {phase}")
+
+    def rename(self, node: Node, tag: str) -> None:
+        """The log has renames of large values by reference."""
+        for command in [f"RPUSH {tag}:old" + f" {'x' * 500}" * 200, f"RENAME {tag}:old {tag}:new", f"MOVE {tag}:new 5"]:
+            self.redis(node, 0, command)
+        self.typed[5, f"{tag}:new".encode()] = "list"
 
     def load_library(self, node: Node, name: str) -> None:
         node.redis(f"FUNCTION LOAD '{LIBRARY.replace('NAME', name)}'")
@@ -358,6 +368,9 @@ class Fixture(ExitStack):
 
 def killed(fixture: Fixture) -> None:
     node = fixture.single()
+    status = json.loads(node.redis("IMPORT BEGIN", "IMPORT STATUS"))
+    node.redis(f"IMPORT COMPLETE {status['import']['id']}")
+    fixture.expect_reply(node, "IMPORT STATUS")
     fixture.fill_snapshot(node)
     fixture.fill_log(node)
 
@@ -390,6 +403,7 @@ def replica_set(fixture: Fixture) -> None:
     ]:
         primary.redis(f"CONFIG SET {setting} {value}")
         fixture.expect_reply(primary, f"CONFIG GET {setting}")
+    fixture.run("cluster", "zones", f"--primary=zone-of-{primary.name}", f"--url={primary.url}")
     fixture.fill_log(primary)
     founder.stop()
 
@@ -405,9 +419,8 @@ def cluster(fixture: Fixture) -> None:
     fixture.fill_snapshot(primary, databases=False)
     second = fixture.single("--node-id=node3", f"--join={primary.url}")
     wait_until(lambda: all(map(is_balanced, fixture.nodes)))
-    # Each set has its own functions.
-    for name in ["snapshot", "log"]:
-        fixture.load_library(second, name)
+    # A set inherits only the functions that exist when it joins.
+    fixture.load_library(second, "log")
     fixture.fill_log(primary, databases=False)
     fixture.run("backup", primary.url, "backup")
     fixture.run("backup", primary.url, "--file", "backup.ekb")
@@ -422,12 +435,24 @@ def backup(fixture: Fixture) -> None:
     fixture.run("backup", node.url, "--file", "backup.ekb")
 
 
+def recovered(fixture: Fixture) -> None:
+    survivor = fixture.form_set()
+    fixture.fill_snapshot(survivor)
+    fixture.fill_log(survivor)
+    for node in fixture.nodes[::2]:
+        node.kill()
+        shutil.rmtree(fixture.dir / node.name)
+    fixture.nodes = [survivor]
+    wait_until(lambda: not survivor.status()["writable"])
+    fixture.run("cluster", "recover", f"--zone=zone-of-{survivor.name}", "--accept-data-loss", f"--url={survivor.url}")
+
+
 def main() -> None:
     if len(sys.argv) != 3:
         sys.exit(__doc__)
     binary, out = Path(sys.argv[1]).resolve(), Path(sys.argv[2])
     out.mkdir(exist_ok=True)
-    for number, write in enumerate([stopped, killed, replica, replica_set, cluster, backup]):
+    for number, write in enumerate([stopped, killed, replica, replica_set, cluster, backup, recovered]):
         with Fixture(binary, FIRST_PORT + number * PORTS_PER_FIXTURE) as fixture:
             write(fixture)
             for node in fixture.nodes:

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Lists the names that users of a release rely on, from its binary and its source tree.
 
-    tests/releases/record_interface.py BINARY SOURCE tests/releases/COMMIT
+    tests/releases/record_interface.py BINARY SOURCE tests/releases/VERSION
 
 Writes interface.txt, and never replaces it. Add the file to `LISTS` in interface.rs.
 """
@@ -39,7 +39,7 @@ def read(source: Path, pattern: str) -> str:
 
 def environment(binary: Path, source: Path) -> Iterator[str]:
     code = "".join(read(source, f"src/{files}.rs") for files in ("name", "cli/*", "observe/*"))
-    for name in re.findall(r'(?:env::var(?:_os)?\(|(?:ENV_\w+|_VARIABLE): &str = )"(\w+)"', code):
+    for name in re.findall(r'(?:env::var(?:_os)?\(|(?:ENV_\w+|VARIABLE): &str = )"(\w+)"', code):
         # Only tests read this one.
         if name != "BLESS":
             yield f"variable {name}"
@@ -88,10 +88,10 @@ def redis_commands(binary: Path, source: Path) -> Iterator[str]:
                 names = re.findall(r"^\$\d+\n(.+)", connection.makefile().read(), re.MULTILINE)
         finally:
             server.kill()
-    yield from (f"redis {name.upper()}" for name in names)
+    yield from (f"redis {name.upper()}" for name in names if "|" not in name)
     table = read(source, "src/resp/**/*.rs").partition("static SUBCOMMANDS")[2].partition("];")[0]
-    for command, words in re.findall(r'"(\w+)",\s*&\[(.*?)\]', table, re.DOTALL):
-        yield from (f"redis {command} {word}" for word in re.findall(r'"(.*?)"', words))
+    for command, rows in re.findall(r'^    \("(\w+)", &\[(.*?)\]\),$', table, re.DOTALL | re.MULTILINE):
+        yield from (f"redis {command} {word}" for word in re.findall(r'row\("(.*?)"', rows))
 
 
 def main() -> None:

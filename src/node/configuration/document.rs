@@ -345,6 +345,18 @@ mod tests {
     use super::*;
     use crate::node::Key;
 
+    /// No recorded directory has a drained set or a running import.
+    #[test]
+    fn the_fields_of_format_3_keep_their_bytes() {
+        let stored = concat!(
+            r#"{"format":3,"is_protected":false,"keys":[],"#,
+            r#""zones":{"policy":{"revision":2,"primary":"east","voting":["east"]},"members":{"7":"west"}},"#,
+            r#""scaling":{"wanted":2,"drained":[{"number":3,"weight":1,"data_set":"ab","node":"http://cache7:8080"}]},"#,
+            r#""import":{"id":"cd","state":"running","notes":{"a":"b"}}}"#,
+        );
+        assert_eq!(serde_json::to_string(&Document::parse(stored.as_bytes()).unwrap()).unwrap(), stored);
+    }
+
     /// A script that held a key and called `INFO` deadlocked with a change, which waited for that key.
     #[test]
     fn the_served_slots_are_known_while_a_change_waits_for_a_transaction() {
