@@ -15,7 +15,7 @@ use hyper::{
     Request, Response, StatusCode,
     body::Incoming,
     client::conn::http1::{self, SendRequest},
-    header::{AUTHORIZATION, HOST, HeaderValue, WWW_AUTHENTICATE},
+    header::{AUTHORIZATION, HOST, HeaderValue, UPGRADE, WWW_AUTHENTICATE},
 };
 use hyper_util::rt::TokioIo;
 use rustix::net::sockopt;
@@ -196,7 +196,8 @@ impl Client {
             }
         }
         // Boxed: otherwise the future of every request has the size of a TLS handshake.
-        let connected = before(deadline, Box::pin(self.connect())).await;
+        let connected =
+            before(deadline, Box::pin(self.connect(request.headers().contains_key(UPGRADE)))).await;
         let mut connection = connected
             .unwrap_or_else(|| Err(Error::not_sent(format!("cannot connect to {} in time", self.address))))?;
         match before(deadline, connection.send_request(request)).await.ok_or_else(late)? {
@@ -214,7 +215,7 @@ impl Client {
         if idle().iter().any(|(since, connection)| connection.is_ready() && since.elapsed() < IDLE_FOR) {
             return Ok(());
         }
-        let mut connection = Box::pin(self.connect()).await?;
+        let mut connection = Box::pin(self.connect(false)).await?;
         connection
             .ready()
             .await
@@ -264,7 +265,8 @@ impl Client {
         Err(Error::sent(format!("{} does not have the same peer key", self.address)))
     }
 
-    async fn connect(&self) -> Result<SendRequest<Body>> {
+    /// `is_for_upgrade`: it becomes a link between nodes, whose last messages should still arrive after it is closed.
+    async fn connect(&self, is_for_upgrade: bool) -> Result<SendRequest<Body>> {
         let failed = |why: &dyn std::fmt::Display| {
             Error::not_sent(format!("cannot connect to {}: {why}", self.address))
         };
@@ -274,6 +276,10 @@ impl Client {
         stream.set_nodelay(true).map_err(|e| failed(&e))?;
         probe_when_silent(&stream).map_err(|e| failed(&e))?;
         close_when_unacknowledged(&stream, SILENCE_MAX).map_err(|e| failed(&e))?;
+        if !is_for_upgrade {
+            // After an ordinary close the system retransmits an abandoned write for seconds, so it could overwrite later ones.
+            sockopt::set_socket_linger(&stream, Some(Duration::ZERO)).map_err(|e| failed(&e))?;
+        }
         if !self.address.is_encrypted() {
             return speak(stream).await.map_err(|e| failed(&e));
         }
@@ -313,5 +319,33 @@ impl Client {
             return Error::sent(format!("{} {what} ({error})", self.address));
         }
         Error::sent(format!("the connection to {} was lost: {error}", self.address))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::net::TcpListener;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn the_connection_of_an_abandoned_request_is_reset() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let client = Client::new(Address::new("127.0.0.1", listener.local_addr().unwrap().port()), None);
+        let arrived = async {
+            let (stream, _) = listener.accept().await.unwrap();
+            stream.readable().await.unwrap();
+            stream
+        };
+        let stream = tokio::select! {
+            stream = arrived => stream,
+            reply = client.send(Request::put("/").body(full("value")).unwrap()) => panic!("{reply:?}"),
+        };
+        let reset = async {
+            while stream.take_error().unwrap().is_none() {
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
+        };
+        timeout(SILENCE_MAX, reset).await.expect("a reset");
     }
 }
