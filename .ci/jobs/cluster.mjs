@@ -9,7 +9,9 @@ const [name, username, password, ...ports] = process.argv.slice(2);
 const record = (kind, id) => appendFileSync(`${name}.${kind}`, `${id}\n`);
 const report = (error) => console.error(new Date().toISOString(), error.message);
 const nodes = ports.map((port) => ({ host: "127.0.0.1", port: Number(port) }));
-const connection = new Cluster(nodes, { redisOptions: { username, password, tls: {} } }).setMaxListeners(0).on("error", report);
+// After a failed ready check, `connect()` of ioredis 6.0 never returns, and a worker that waits for it stops.
+const connection = new Cluster(nodes, { enableReadyCheck: false, redisOptions: { username, password, tls: {} } });
+connection.setMaxListeners(0).on("error", report);
 
 const options = { connection, concurrency: 4, lockDuration: 10_000, stalledInterval: 5000, maxStalledCount: 1000 };
 const work = (queue) => new Worker(queue.name, async (job) => record("ran", job.data), options).on("error", report);
@@ -26,4 +28,7 @@ async function serve(tag) {
   }
 }
 
+// The test can kill only the launcher of Node.js.
+const launcher = process.ppid;
+setInterval(() => process.ppid !== launcher && process.exit(), 20);
 await Promise.all([..."abcdefgh"].map(serve));

@@ -8,6 +8,7 @@ use std::{
 };
 
 use emberkeep::tool::crash_test::random::Random;
+use serde_json::Value;
 
 use super::{
     deployment::{Deployment, PATIENCE, SLOTS, members},
@@ -121,14 +122,20 @@ impl Deployment {
         }
     }
 
-    /// A write at `ALL` comes first, because a verdict may be ten seconds old.
+    /// A write at `ALL` comes first, because a verdict may be ten seconds old. The lead returns to its zone only after a minute,
+    /// so that may happen during the next fault.
     fn wait_until_whole(&mut self) {
         for node in 0..self.nodes.len() {
             self.write(node, "ALL", 100);
             wait_up_to(PATIENCE, "a whole cluster", || {
                 let verdict = &self.ask(node, "GET", "/health", b"")?["verdict"];
+                let is_minor = |finding: &Value| {
+                    finding["level"] == "ok"
+                        || finding["level"] == "note"
+                        || finding.to_string().contains("its zone setting")
+                };
                 let is_whole = verdict["survives_failures"] == 1
-                    && (verdict["level"] == "ok" || verdict["level"] == "note");
+                    && verdict["findings"].as_array().unwrap().iter().all(is_minor);
                 is_whole.then_some(()).ok_or(format!("node{node} reports {verdict}"))
             });
         }
