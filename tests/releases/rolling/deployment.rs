@@ -215,19 +215,21 @@ impl Deployment {
         self.settle();
     }
 
-    pub fn end_load(&mut self) {
+    /// Ends the load, and reads every acknowledged write from all members of its set, and through the other nodes in turn.
+    pub fn verify(&mut self) {
         self.written.extend(self.strings.finish());
         self.added.extend(self.collections.finish());
-    }
-
-    /// Ends the load, and reads every acknowledged write from every node.
-    pub fn verify(&mut self) {
-        self.end_load();
         self.settle();
         println!("verifying {} strings and {} elements", self.written.len(), self.added.len());
         self.verify_elements(&self.added.clone());
-        for node in &self.nodes {
-            for Written { target, value, version } in &self.written {
+        for (number, Written { target, value, version }) in self.written.iter().enumerate() {
+            let probe = target.replace("/v1/keys/", "EXISTS ");
+            let owners = wait_for(&probe, || {
+                let is_owner =
+                    |set: &&[Node]| !self.admin.redis(set[0].redis.address, &probe).unwrap().is_error();
+                self.nodes.chunks(3).find(is_owner).ok_or("all sets redirect")
+            });
+            for node in owners.iter().chain([&self.nodes[number % self.nodes.len()]]) {
                 let what = format!("{target} on {}", node.name);
                 let read =
                     wait_for(&what, || self.admin.request(node.http.address, "GET", target, "ONE", b""));

@@ -26,6 +26,8 @@ use crate::{
 };
 
 const USER: [&str; 2] = ["worker", "s3cret"];
+/// Limits the writes of the long phases, because all are read back.
+const LONG_PAUSE: Duration = Duration::from_millis(800);
 
 #[test]
 #[ignore = "needs the last release and BullMQ: .ci/deep together"]
@@ -33,17 +35,18 @@ fn a_cluster_upgrades_heals_grows_and_restores_with_every_feature() {
     let begun = Instant::now();
     let announce = |phase| println!("== {phase}, after {:.0?}", begun.elapsed());
     let mut cluster = Deployment::start(2, &release());
+    cluster.pause_between_writes(LONG_PAUSE);
     cluster.fill(number("EMBERKEEP_TOGETHER_MEGABYTES").unwrap_or(160));
 
     announce("the upgrade");
+    cluster.pause_between_writes(PAUSE);
     let jobs = Jobs::start(&cluster, "upgrade", ["default", ADMIN_KEY]);
     (0..6).for_each(|node| cluster.restart(node, binary()));
     cluster.operate("upgrade --to 3");
 
     announce("users, the tier and zones");
     cluster.turn_on_features();
-    // Every write is read from every node in the end.
-    cluster.pause_between_writes(20 * PAUSE);
+    cluster.pause_between_writes(LONG_PAUSE);
     let mut parked = jobs.parked();
     jobs.finish([].into());
 
@@ -55,15 +58,14 @@ fn a_cluster_upgrades_heals_grows_and_restores_with_every_feature() {
     cluster.pause_between_writes(PAUSE);
     cluster.add_set();
     jobs.wait_for_progress();
-    cluster.end_load();
+    cluster.check_features();
+    cluster.verify();
 
     announce("the backup");
     parked.extend(jobs.parked());
     assert!(!parked.is_empty());
     cluster.tool(&format!("backup {} backup", cluster.url(0)));
     jobs.finish([].into());
-    cluster.check_features();
-    cluster.verify();
 
     announce("the restore");
     cluster.restore();
