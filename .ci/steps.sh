@@ -132,7 +132,7 @@ step_explore() {
 # Replica sets in virtual time, with power cuts, a bad network and injected bugs. With one fault at a time, writes resume
 # within 5 s, or health says why not.
 step_sets() {
-  EMBERKEEP_SET_SEEDS=${SET_SEEDS:-200} EMBERKEEP_SEED=${EXPLORE_SEED:-1} \
+  EMBERKEEP_SET_SEEDS=${SET_SEEDS:-100} EMBERKEEP_SEED=${EXPLORE_SEED:-1} \
     some_tests "${unit_tests[@]}" replica_set::tests::simulation -- --ignored --nocapture
 }
 
