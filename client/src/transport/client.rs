@@ -14,7 +14,10 @@ use http_body_util::{BodyExt, Empty, Full, combinators::UnsyncBoxBody};
 use hyper::{
     Request, Response, StatusCode,
     body::Incoming,
-    client::conn::http1::{self, SendRequest},
+    client::conn::{
+        TrySendError,
+        http1::{self, SendRequest},
+    },
     header::{AUTHORIZATION, HOST, HeaderValue, UPGRADE, WWW_AUTHENTICATE},
 };
 use hyper_util::rt::TokioIo;
@@ -22,6 +25,7 @@ use rustix::net::sockopt;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::TcpStream,
+    task::AbortHandle,
     time::{Instant, timeout, timeout_at},
 };
 use tokio_rustls::TlsConnector;
@@ -92,24 +96,49 @@ async fn before<T>(deadline: Option<Instant>, future: impl Future<Output = T>) -
     }
 }
 
+/// An HTTP connection, and the task that owns its socket.
+#[derive(Debug)]
+struct Connection {
+    sender: SendRequest<Body>,
+    task: AbortHandle,
+}
+
+impl Connection {
+    /// Closes the socket if the future is dropped before the reply begins. By itself hyper would first send the rest of its buffer.
+    async fn send(
+        &mut self,
+        request: Request<Body>,
+    ) -> std::result::Result<Response<Incoming>, TrySendError<Request<Body>>> {
+        let abandoned = AbortOnDrop(&self.task);
+        let reply = self.sender.try_send_request(request).await;
+        std::mem::forget(abandoned);
+        reply
+    }
+}
+
+struct AbortOnDrop<'a>(&'a AbortHandle);
+
+impl Drop for AbortOnDrop<'_> {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}
+
 /// Starts HTTP on a connection.
-async fn speak(
-    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
-) -> hyper::Result<SendRequest<Body>> {
+async fn speak(stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static) -> hyper::Result<Connection> {
     let (sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
     // The request that waits for a reply gets its errors.
-    tokio::spawn(connection.with_upgrades());
-    Ok(sender)
+    Ok(Connection { sender, task: tokio::spawn(connection.with_upgrades()).abort_handle() })
 }
 
 /// Drops the connections that are closed, idle for too long, or too many.
-fn close_unneeded(idle: &mut Vec<(Instant, SendRequest<Body>)>, now: Instant) {
-    let ready = idle.iter().filter(|(_, connection)| connection.is_ready()).count();
+fn close_unneeded(idle: &mut Vec<(Instant, Connection)>, now: Instant) {
+    let ready = idle.iter().filter(|(_, connection)| connection.sender.is_ready()).count();
     let mut excess = ready.saturating_sub(IDLE_MAX);
     idle.retain(|(since, connection)| {
-        if !connection.is_ready() {
+        if !connection.sender.is_ready() {
             // It still receives a reply, perhaps an endless stream. Such connections are not limited here.
-            return !connection.is_closed();
+            return !connection.sender.is_closed();
         }
         let is_excess = excess > 0;
         excess -= usize::from(is_excess);
@@ -128,7 +157,7 @@ pub struct Client {
     api_key: Option<HeaderValue>,
     connect_deadline: Duration,
     /// Connections after their last request, with the time at which its reply began. Some still receive that reply.
-    idle: Mutex<Vec<(Instant, SendRequest<Body>)>>,
+    idle: Mutex<Vec<(Instant, Connection)>>,
 }
 
 impl Client {
@@ -187,7 +216,7 @@ impl Client {
             request.headers_mut().entry(AUTHORIZATION).or_insert_with(|| key.clone());
         }
         while let Some(mut connection) = self.take_idle() {
-            match before(deadline, connection.try_send_request(request)).await.ok_or_else(late)? {
+            match before(deadline, connection.send(request)).await.ok_or_else(late)? {
                 Ok(response) => return Ok(self.keep(connection, response)),
                 Err(mut refused) => match refused.take_message() {
                     Some(unsent) => request = unsent,
@@ -200,9 +229,9 @@ impl Client {
             before(deadline, Box::pin(self.connect(request.headers().contains_key(UPGRADE)))).await;
         let mut connection = connected
             .unwrap_or_else(|| Err(Error::not_sent(format!("cannot connect to {} in time", self.address))))?;
-        match before(deadline, connection.send_request(request)).await.ok_or_else(late)? {
+        match before(deadline, connection.send(request)).await.ok_or_else(late)? {
             Ok(response) => Ok(self.keep(connection, response)),
-            Err(error) => Err(self.lost(&error)),
+            Err(error) => Err(self.lost(&error.into_error())),
         }
     }
 
@@ -212,11 +241,13 @@ impl Client {
     /// If the node does not accept a connection.
     pub async fn connect_ahead(&self) -> Result<()> {
         let idle = || self.idle.lock().unwrap_or_else(PoisonError::into_inner);
-        if idle().iter().any(|(since, connection)| connection.is_ready() && since.elapsed() < IDLE_FOR) {
+        if idle().iter().any(|(since, connection)| connection.sender.is_ready() && since.elapsed() < IDLE_FOR)
+        {
             return Ok(());
         }
         let mut connection = Box::pin(self.connect(false)).await?;
         connection
+            .sender
             .ready()
             .await
             .map_err(|e| Error::not_sent(format!("cannot connect to {}: {e}", self.address)))?;
@@ -266,7 +297,7 @@ impl Client {
     }
 
     /// `is_for_upgrade`: it becomes a link between nodes, whose last messages should still arrive after it is closed.
-    async fn connect(&self, is_for_upgrade: bool) -> Result<SendRequest<Body>> {
+    async fn connect(&self, is_for_upgrade: bool) -> Result<Connection> {
         let failed = |why: &dyn std::fmt::Display| {
             Error::not_sent(format!("cannot connect to {}: {why}", self.address))
         };
@@ -290,7 +321,7 @@ impl Client {
         speak(stream).await.map_err(|e| failed(&e))
     }
 
-    fn take_idle(&self) -> Option<SendRequest<Body>> {
+    fn take_idle(&self) -> Option<Connection> {
         let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
         let now = Instant::now();
         // The oldest one is the first.
@@ -298,11 +329,11 @@ impl Client {
             close_unneeded(&mut idle, now);
         }
         // The most recent one, so that surplus connections expire.
-        let at = idle.iter().rposition(|(_, connection)| connection.is_ready())?;
+        let at = idle.iter().rposition(|(_, connection)| connection.sender.is_ready())?;
         Some(idle.remove(at).1)
     }
 
-    fn keep(&self, connection: SendRequest<Body>, response: Response<Incoming>) -> Response<Incoming> {
+    fn keep(&self, connection: Connection, response: Response<Incoming>) -> Response<Incoming> {
         if response.status() != StatusCode::SWITCHING_PROTOCOLS {
             let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
             idle.push((Instant::now(), connection));
@@ -334,12 +365,12 @@ mod tests {
         let client = Client::new(Address::new("127.0.0.1", listener.local_addr().unwrap().port()), None);
         let arrived = async {
             let (stream, _) = listener.accept().await.unwrap();
-            stream.readable().await.unwrap();
+            stream.peek(&mut [0]).await.unwrap();
             stream
         };
         let stream = tokio::select! {
             stream = arrived => stream,
-            reply = client.send(Request::put("/").body(full("value")).unwrap()) => panic!("{reply:?}"),
+            reply = client.send(Request::put("/").body(full(vec![0; 16 << 20])).unwrap()) => panic!("{reply:?}"),
         };
         let reset = async {
             while stream.take_error().unwrap().is_none() {
