@@ -206,7 +206,15 @@ fn a_backup_that_meets_damage_has_it_repaired_and_succeeds() {
     assert_eq!(run(&["backup", &node.url(), path(&backups)]).0, 0);
     (0..20).for_each(|i| node.put(&format!("k{i}"), &[i; 1000]));
     damage::flip(&damage::files(&data, "wal/00")[0], 5000);
+    // With much data a repair takes longer than all retries. Here its snapshot has no place for as long.
+    let [snapshots, aside] = [data.join("snap"), dir.path().join("aside")];
+    std::fs::rename(&snapshots, &aside).and_then(|()| std::fs::write(&snapshots, "")).unwrap();
+    let obstacle = std::thread::spawn(move || {
+        std::thread::sleep(std::time::Duration::from_secs(9));
+        std::fs::remove_file(&snapshots).and_then(|()| std::fs::rename(aside, snapshots)).unwrap();
+    });
     let (code, said) = run(&["backup", &node.url(), path(&backups)]);
+    obstacle.join().unwrap();
     assert_eq!(code, 0, "{said}");
     assert!(node.said().contains("damaged data on the disk"));
     node.kill();

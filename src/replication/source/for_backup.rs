@@ -43,6 +43,8 @@ pub(crate) struct ForBackup {
     pub snapshot_written: u64,
     pub snapshot_failures: u64,
     pub snapshot_failure: Option<String>,
+    /// It has damaged files, which a new snapshot will replace.
+    pub is_damaged: bool,
     pub clock_lag: ClockLag,
     /// The time of the log.
     pub now_ms: u64,
@@ -78,6 +80,7 @@ impl Source {
             snapshot_written: engine.checkpoint_progress(),
             snapshot_failures: engine.checkpoint_failures(),
             snapshot_failure: engine.checkpoint_failure(),
+            is_damaged: node.stats().scrub.is_damaged(),
             clock_lag: node.clock_lag(),
             now_ms: engine.now().0,
             format_version: node.format_version(),

@@ -183,7 +183,7 @@ impl Job {
         forget_before: UnixMillis,
     ) -> Result<Outcome> {
         let progress = tries.progress;
-        while let Err(error) = to.catch_up(FIRST, &source, progress).await {
+        while let Err(error) = catch_up(to, FIRST, &source, progress).await {
             // A member that is some writes behind the backup.
             if error.code() == Code::Behind
                 && !source.status.is_primary()
@@ -241,7 +241,7 @@ impl Job {
             {
                 match self.primary_of(map, number).await {
                     Ok(source) => {
-                        to.catch_up(number, &source, progress).await?;
+                        catch_up(to, number, &source, progress).await?;
                         current.insert(number);
                     }
                     Err(error) => failure = Some(error),
@@ -313,6 +313,20 @@ impl Job {
         };
         join_all(nodes.into_iter().map(tell)).await;
     }
+}
+
+/// Copies what is new in a set. If the node is repairing damage, a failure is returned only after that, when a retry can succeed.
+async fn catch_up(
+    to: &mut impl Destination,
+    set: u16,
+    source: &Source,
+    progress: &Progress<'_>,
+) -> Result<()> {
+    let copied = to.catch_up(set, source, progress).await;
+    if copied.is_err() {
+        source.wait_for_repair().await;
+    }
+    copied
 }
 
 fn take_newer(map: &mut Map, other: Map) {

@@ -150,6 +150,19 @@ impl Source {
         }
     }
 
+    /// Waits while a repair makes progress. With much data it takes longer than all retries.
+    pub async fn wait_for_repair(&self) {
+        let (mut is_damaged, mut written, mut advanced_at) = (self.more.is_damaged, 0, Instant::now());
+        while is_damaged && advanced_at.elapsed() < SILENCE_MAX {
+            sleep(SNAPSHOT_POLL).await;
+            let Ok((_, more)) = self.peer.status_for_backup::<ForBackup>().await else { return };
+            if more.snapshot_written != written {
+                advanced_at = Instant::now();
+            }
+            (is_damaged, written) = (more.is_damaged, more.snapshot_written);
+        }
+    }
+
     pub fn failed(&self, no_reply: NoReply) -> Error {
         error(self.address(), no_reply)
     }
