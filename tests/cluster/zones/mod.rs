@@ -169,7 +169,12 @@ fn a_spare_replaces_a_member_of_its_own_zone_only() {
     for (spare, zone, third) in [(5, "west", "node2 true"), (6, "east", "node6 true")] {
         set.make_room();
         set.begin_in(spare, zone);
-        eventually(|| members(&set) == ["node0 true", "node1 true", third, "node3 false", "node5 false"]);
+        wait_for("the replacement", || {
+            let found = members(&set);
+            (found == ["node0 true", "node1 true", third, "node3 false", "node5 false"])
+                .then_some(())
+                .ok_or_else(|| format!("{found:?} {}", set.status(0)))
+        });
     }
 }
 
