@@ -1,4 +1,5 @@
-//! Asks each other set once a second whether it works, for the verdict of this node. A plain replica also asks its primary.
+//! Asks each other set once a second whether it works, for the verdict of this node. A plain replica also asks its primary, and a
+//! new member the source of its copy.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -35,9 +36,8 @@ pub(super) async fn survey(node: Arc<Node>, transport: Arc<dyn Transport>) {
         let mut sets: Vec<_> = others
             .map(|(number, set)| (Some(*number), set.nodes.iter().map(|node| node.http.clone()).collect()))
             .collect();
-        sets.extend(
-            node.upstream().filter(|_| !node.is_member()).map(|upstream| (None, vec![upstream.primary])),
-        );
+        let asks_upstream = !node.is_member() || node.set_view().relies_on_source;
+        sets.extend(node.upstream().filter(|_| asks_upstream).map(|upstream| (None, vec![upstream.primary])));
         node.survey.answers().retain(|known, _| sets.iter().any(|(number, _)| number == known));
         asking.retain(|_, task| !task.is_finished());
         for (number, nodes) in sets {

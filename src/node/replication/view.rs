@@ -40,6 +40,8 @@ pub(crate) struct SetView {
     pub state: SetState,
     /// No election can help, so requests do not wait for one.
     pub lacks_quorum: bool,
+    /// This member copies all data and knows no primary, so only the source of the copy can judge the set.
+    pub relies_on_source: bool,
     /// This member cannot apply writes, or has been behind for seconds.
     pub is_stalled: bool,
     /// Why clients should use another node. It has lasted longer than a failover.

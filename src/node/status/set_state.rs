@@ -119,7 +119,7 @@ impl SetState {
     }
 }
 
-/// The last answers of the other sets by their numbers, and under `None` that of the primary of a plain replica.
+/// The last answers of the other sets by their numbers, and under `None` that of the primary which this node copies.
 #[derive(Debug, Default)]
 pub(crate) struct Survey(Mutex<BTreeMap<Option<u16>, SetState>>);
 
@@ -160,7 +160,7 @@ impl Node {
     pub(crate) fn set_state(&self) -> SetState {
         let stats = self.stats();
         let mut state =
-            if self.is_member() { self.set_view().state.clone() } else { self.state_without_set(&stats) };
+            if self.is_member() { self.state_of_member() } else { self.state_without_set(&stats) };
         state.is_primary = self.role() == Role::Primary;
         state.format_version = self.format_version();
         state.sizing = self.sizing();
@@ -233,6 +233,17 @@ impl Node {
         state
     }
 
+    /// During a copy a member forwards requests to the source, so they work as well as they do there.
+    fn state_of_member(&self) -> SetState {
+        let view = self.set_view();
+        let told = view.relies_on_source.then(|| self.state_of_upstream()).flatten();
+        let Some(mut state) = told.filter(|told| told.is_primary) else { return view.state.clone() };
+        state
+            .findings
+            .insert(0, Finding::new(Warn, "Not ready: this node is copying the data of its replica set."));
+        state
+    }
+
     fn state_without_set(&self, stats: &Stats) -> SetState {
         if self.role() == Role::Replica {
             return self.state_of_replica();
@@ -263,14 +274,20 @@ impl Node {
         state
     }
 
-    /// A plain replica forwards writes, so they work as well as on its primary.
-    fn state_of_replica(&self) -> SetState {
-        let told = self.survey.answers().get(&None).filter(|told| !told.is_silent).cloned();
-        let mut state =
-            SetState { reads: true, ..told.unwrap_or(SetState { writes: true, ..SetState::default() }) };
+    /// The last answer of the primary that this node copies or follows.
+    fn state_of_upstream(&self) -> Option<SetState> {
+        let mut state = self.survey.answers().get(&None).filter(|told| !told.is_silent)?.clone();
         for finding in &mut state.findings {
             (finding.sentence, finding.run) = (format!("The primary reports: {}", finding.sentence), None);
         }
+        Some(state)
+    }
+
+    /// A plain replica forwards writes, so they work as well as on its primary.
+    fn state_of_replica(&self) -> SetState {
+        let told = self.state_of_upstream();
+        let mut state =
+            SetState { reads: true, ..told.unwrap_or(SetState { writes: true, ..SetState::default() }) };
         match self.upstream().map(|upstream| (upstream.link, upstream.primary)) {
             None => state
                 .refuse_writes(Finding::new(Warn, "Writes are refused: this server is a read-only copy.")),

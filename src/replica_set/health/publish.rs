@@ -126,6 +126,7 @@ impl PeerHandlers {
             timing,
             term: consensus.term(),
             is_removed: self.is_removed(),
+            is_copying: self.data.is_copying(),
             voters: consensus.voters(),
             primary: match self.data.leads() {
                 Some(_) => consensus.has_leader().then_some(own),
@@ -380,6 +381,7 @@ impl Publisher {
         SetView {
             name: facts.members.get(&facts.own).map_or(&self.hello.name, |own| &own.name).clone(),
             unready,
+            relies_on_source: facts.is_copying && facts.primary.is_none(),
             is_stalled: disk.is_blocked(facts.timing) || age.is_some_and(|age| age > long),
             state: facts.state(&verdict, is_lasting),
             lacks_quorum: is_lasting && facts.answering(&verdict) < facts.quorum()

@@ -42,6 +42,8 @@ pub(crate) struct Facts {
     pub term: u64,
     /// The others have removed this member.
     pub is_removed: bool,
+    /// This member copies all data. It learns the current members only afterwards.
+    pub is_copying: bool,
     pub members: BTreeMap<u64, Member>,
     pub voters: BTreeSet<u64>,
     /// The member that takes writes, if it has been heard within an election timeout.
@@ -166,6 +168,9 @@ impl Facts {
             return trouble(
                 Cause::Outage,
                 match size {
+                    _ if self.is_copying => {
+                        "this member is copying the data, and knows no primary yet".to_owned()
+                    }
                     0 => "this member waits until the primary of its replica set reaches it".to_owned(),
                     _ => format!(
                         "nothing can be written, because this replica set has no primary: {answering} of its {size} {}nodes \

@@ -83,7 +83,15 @@ fn writes_at_the_level_one_cost_quorum_writes_no_promise() {
 #[test]
 #[ignore = "needs namespaces and an idle machine: .ci/run nemesis"]
 fn a_set_without_disks_survives_restarts_and_partitions() {
-    suffer_with(&["--memory-only"], &[the_primary_restarts, the_primary_hears_nobody, the_primary_restarts]);
+    suffer_with(
+        &["--memory-only"],
+        &[
+            the_primary_restarts,
+            the_primary_hears_nobody,
+            the_primary_restarts,
+            an_empty_member_copies_slowly,
+        ],
+    );
 }
 
 impl Hosts {
@@ -197,6 +205,22 @@ fn the_primary_restarts(set: &mut Hosts, primary: usize) {
     set.kill(primary);
     set.writer(RESUME_MAX, "writes resume after a kill", &others(primary));
     set.start_again(primary);
+}
+
+fn an_empty_member_copies_slowly(set: &mut Hosts, primary: usize) {
+    let (member, value) = (others(primary)[0], noise(&mut Random::new(5), 8 << 20));
+    // More than the members keep for each other.
+    (0..5).for_each(|_| assert!(set.put(primary, &value, PATIENCE), "{}", set.said()));
+    set.kill(member);
+    set.hosts[primary].limit(Some(10));
+    set.start_again(member);
+    set.within(PATIENCE, "it copies", || set.health(member).contains("\"copies ").then_some(()));
+    set.within(TELL_MAX, "its verdict is that of the primary", || {
+        let verdict = &set.json(member, "/health")["verdict"];
+        let is_copying = verdict["findings"].to_string().contains("this node is copying");
+        (is_copying && verdict["reads"] == true && verdict["writes"] == true).then_some(())
+    });
+    set.hosts[primary].limit(None);
 }
 
 fn all_addresses_change(set: &mut Hosts, _: usize) {
