@@ -13,6 +13,8 @@ const KEPT_BYTES_MAX: u64 = 16 << 20;
 const KEPT_BYTES_AFTER: u64 = 8 << 20;
 /// The leader keeps up to this much for a follower that answers: two values of the default maximum, and some more.
 const LAG_BYTES_MAX: u64 = 40 << 20;
+/// Kept by a purge while a follower copies the data. The gap to the maximum makes purges rare, because each one syncs.
+const LAG_BYTES_AFTER: u64 = 32 << 20;
 /// A follower takes no entries while it holds this much, and could purge.
 const BACKLOG_BYTES_MAX: u64 = 48 << 20;
 
@@ -37,10 +39,18 @@ impl Consensus {
             return Ok(());
         }
         let Some(covered) = self.raft.metrics().borrow_watched().snapshot else { return Ok(()) };
-        let near = self.progress().into_values().filter(|member| {
-            member.answers && member.behind.is_some_and(|(_, lag)| lag.bytes <= LAG_BYTES_MAX)
-        });
-        let upto = near.filter_map(|member| member.index).fold(upto.min(covered.index), u64::min);
+        let mut upto = upto.min(covered.index);
+        for member in self.progress().into_values().filter(|member| member.answers) {
+            let needless = match member.behind {
+                Some((_, lag)) if lag.bytes > LAG_BYTES_MAX => continue,
+                Some(_) => member.index,
+                // A member that copies needs the entries written meanwhile, or it would have to copy again.
+                None if self.log.bytes() <= LAG_BYTES_MAX => None,
+                None => self.log.index_before(LAG_BYTES_AFTER),
+            };
+            let Some(needless) = needless else { return Ok(()) };
+            upto = upto.min(needless);
+        }
         self.log.give_up(upto);
         self.raft.trigger().purge_log(upto).await.map_err(io::Error::other)
     }

@@ -117,6 +117,17 @@ impl Cluster {
         }
     }
 
+    /// Cuts off a follower, and writes the groups 1 to 39, which is more than the leader keeps for it.
+    async fn leave_behind(&self, (leader, term): (&Node, u64)) -> &Node {
+        let away = self.nodes.iter().find(|node| node.id != leader.id).unwrap();
+        self.cut(away);
+        let behind = self.member(leader).last_index();
+        self.write((leader, term), 1..40, 1 << 20).await;
+        // The leader keeps its entries until it has been silent for a while.
+        until("a purge", || leader.ledger.open().1.purged.is_some_and(|purged| purged.index > behind)).await;
+        away
+    }
+
     /// Waits until all running members have the same data, up to this group.
     async fn same(&self, term: u64, number: u64) {
         let last = group(term, number, 0).last;
@@ -138,6 +149,15 @@ impl Cluster {
 
 fn group(term: u64, number: u64, bytes: usize) -> Group {
     Group { last: term << 44 | number, frames: vec![number as u8; bytes].into() }
+}
+
+async fn until(what: &str, holds: impl Fn() -> bool) {
+    let polling = async {
+        while !holds() {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    };
+    tokio::time::timeout(PATIENCE, polling).await.expect(what);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -172,19 +192,7 @@ async fn a_member_that_was_away_gets_the_log() {
 async fn a_member_that_was_away_too_long_copies_the_data() {
     let cluster = Cluster::of(3).await;
     let (leader, term) = cluster.leader(0).await;
-    let away = cluster.nodes.iter().find(|node| node.id != leader.id).unwrap();
-    cluster.cut(away);
-    let behind = cluster.member(leader).last_index();
-    cluster.write((leader, term), 1..40, 1 << 20).await;
-    tokio::time::timeout(PATIENCE, async {
-        // The leader keeps its entries until it has been silent for a while.
-        while leader.ledger.open().1.purged.is_none_or(|purged| purged.index <= behind) {
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-    })
-    .await
-    .expect("the ledger is never purged");
-
+    let away = cluster.leave_behind((leader, term)).await;
     cluster.heal();
     cluster.write((leader, term), 40..42, 100).await;
     cluster.same(term, 41).await;
@@ -195,6 +203,25 @@ async fn a_member_that_was_away_too_long_copies_the_data() {
     cluster.start(away).await;
     cluster.write((leader, term), 42..44, 100).await;
     cluster.same(term, 43).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_writes_during_a_copy_are_kept_up_to_a_limit() {
+    for (megabytes, copies) in [(18, 1), (45, 2)] {
+        let cluster = Cluster::of(3).await;
+        let (leader, term) = cluster.leader(0).await;
+        let (away, member) = (cluster.leave_behind((leader, term)).await, cluster.member(leader));
+        member.purge_if_large().await.unwrap();
+        let copying = away.data.copy_gate.lock().await;
+        cluster.heal();
+        until("a copy", || *away.data.copies.lock().unwrap() == 1 && member.progress()[&away.id].answers)
+            .await;
+        cluster.write((leader, term), 40..40 + megabytes, 1 << 20).await;
+        member.purge_if_large().await.unwrap();
+        drop(copying);
+        cluster.same(term, 39 + megabytes).await;
+        assert_eq!(*away.data.copies.lock().unwrap(), copies, "after {megabytes} MiB");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -74,6 +74,8 @@ struct Groups {
     others: Arc<Mutex<BTreeMap<String, Groups>>>,
     /// How often data were copied here.
     copies: Arc<Mutex<u64>>,
+    /// No copy ends while this is locked.
+    copy_gate: Arc<tokio::sync::Mutex<()>>,
     /// How often they were synced.
     syncs: Arc<Mutex<u64>>,
 }
@@ -114,6 +116,9 @@ impl Data for Groups {
             let copy = other.applied.lock().unwrap().clone();
             *self.applied.lock().unwrap() = copy;
             *self.copies.lock().unwrap() += 1;
+            while self.copy_gate.try_lock().is_err() {
+                std::thread::sleep(std::time::Duration::from_millis(10));
+            }
         }
         Ok(())
     }
