@@ -15,7 +15,11 @@ use super::finding::{
     Severity::{Bad, Note, Warn},
 };
 use crate::{
-    node::{Node, Status, replication::Link, sizing::Sizing},
+    node::{
+        Node, Status,
+        replication::{Link, Upstream},
+        sizing::Sizing,
+    },
     placement::zones::ZoneState,
 };
 
@@ -236,7 +240,9 @@ impl Node {
     /// During a copy a member forwards requests to the source, so they work as well as they do there.
     fn state_of_member(&self) -> SetState {
         let view = self.set_view();
-        let told = view.relies_on_source.then(|| self.state_of_upstream()).flatten();
+        let is_connected = |upstream: Upstream| matches!(upstream.link, Link::Copying(..) | Link::Following);
+        let is_copying = view.relies_on_source && self.upstream().is_some_and(is_connected);
+        let told = is_copying.then(|| self.state_of_upstream()).flatten();
         let Some(mut state) = told.filter(|told| told.is_primary) else { return view.state.clone() };
         state
             .findings

@@ -168,7 +168,7 @@ impl Facts {
             return trouble(
                 Cause::Outage,
                 match size {
-                    _ if self.is_copying => {
+                    0 if self.is_copying => {
                         "this member is copying the data, and knows no primary yet".to_owned()
                     }
                     0 => "this member waits until the primary of its replica set reaches it".to_owned(),
