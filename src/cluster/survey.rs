@@ -1,5 +1,5 @@
 //! Asks each other set once a second whether it works, for the verdict of this node. A plain replica also asks its primary, and a
-//! new member the source of its copy.
+//! new member asks the node whose data it copies.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 

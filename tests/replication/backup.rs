@@ -206,7 +206,7 @@ fn a_backup_that_meets_damage_has_it_repaired_and_succeeds() {
     assert_eq!(run(&["backup", &node.url(), path(&backups)]).0, 0);
     (0..20).for_each(|i| node.put(&format!("k{i}"), &[i; 1000]));
     damage::flip(&damage::files(&data, "wal/00")[0], 5000);
-    // With much data a repair takes longer than all retries. Here its snapshot has no place for as long.
+    // A file in place of the snapshot directory delays the repair beyond all retries of the backup, as much data would.
     let [snapshots, aside] = [data.join("snap"), dir.path().join("aside")];
     std::fs::rename(&snapshots, &aside).and_then(|()| std::fs::write(&snapshots, "")).unwrap();
     let obstacle = std::thread::spawn(move || {

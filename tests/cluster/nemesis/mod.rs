@@ -212,7 +212,7 @@ fn an_empty_member_copies_slowly(set: &mut Hosts, primary: usize) {
     // More than the members keep for each other.
     (0..5).for_each(|_| assert!(set.put(primary, &value, PATIENCE), "{}", set.said()));
     set.kill(member);
-    // The copy then lasts longer than the verdict may take.
+    // At this rate the copy outlasts `TELL_MAX`, so the verdict is checked during it.
     set.hosts[primary].limit(Some(5));
     set.start_again(member);
     set.within(PATIENCE, "it copies", || set.health(member).contains("\"copies ").then_some(()));
