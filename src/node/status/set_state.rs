@@ -332,6 +332,22 @@ fn of_damage(stats: &ScrubStats) -> Option<Finding> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::node::replication::{Order, view::SetView};
+
+    #[test]
+    fn a_copying_member_repeats_only_the_verdict_of_a_connected_primary() {
+        let (node, source) = (Node::simulated(), || "localhost:1".parse().unwrap());
+        node.replication.set_view(SetView { relies_on_source: true, ..SetView::default() });
+        node.replication.order(Order::Follow(source()));
+        let takes_writes = |link, is_primary| {
+            node.replication.report(&source(), |upstream| upstream.link = link);
+            node.survey.answers().insert(None, SetState { writes: true, is_primary, ..SetState::default() });
+            node.state_of_member().writes
+        };
+        assert!(takes_writes(Link::Copying(1, 2), true));
+        assert!(!takes_writes(Link::Copying(1, 2), false));
+        assert!(!takes_writes(Link::Connecting("timed out".to_owned()), true));
+    }
 
     #[test]
     fn a_full_disk_stops_writes_and_damage_is_urgent_until_it_is_repaired() {

@@ -381,10 +381,7 @@ impl Publisher {
         SetView {
             name: facts.members.get(&facts.own).map_or(&self.hello.name, |own| &own.name).clone(),
             unready,
-            relies_on_source: facts.is_copying
-                && facts.primary.is_none()
-                && !facts.is_removed
-                && facts.problem(facts.own).is_none(),
+            relies_on_source: facts.relies_on_source(),
             is_stalled: disk.is_blocked(facts.timing) || age.is_some_and(|age| age > long),
             state: facts.state(&verdict, is_lasting),
             lacks_quorum: is_lasting && facts.answering(&verdict) < facts.quorum()

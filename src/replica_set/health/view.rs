@@ -106,6 +106,11 @@ impl Facts {
             .or_else(|| Some(format!("its disk {}", report.disk.problem(self.timing)?)))
     }
 
+    /// As `SetView::relies_on_source`. The verdict of the source must not hide what is wrong with this member.
+    pub fn relies_on_source(&self) -> bool {
+        self.is_copying && self.primary.is_none() && !self.is_removed && self.problem(self.own).is_none()
+    }
+
     fn is_broken(&self, id: u64) -> bool {
         self.report(id).is_some_and(|report| {
             report.fault.is_some() || report.stuck.is_some() || report.disk.is_blocked(self.timing)
@@ -454,6 +459,21 @@ mod tests {
             [&well, &of([WELL, FULL, WELL]), &behind, &damaged].map(state),
             [(1, 0), (0, 1), (0, 1), (1, 1)]
         );
+    }
+
+    #[test]
+    fn a_copying_member_relies_on_its_source_only_if_it_knows_no_better() {
+        let copying = |disk| Facts { is_copying: true, primary: None, ..of([disk, WELL, WELL]) };
+        assert!(copying(WELL).relies_on_source());
+        for facts in [
+            copying(FULL),
+            copying(HUNG),
+            Facts { is_removed: true, ..copying(WELL) },
+            Facts { primary: Some(2), ..copying(WELL) },
+            Facts { is_copying: false, ..copying(WELL) },
+        ] {
+            assert!(!facts.relies_on_source(), "{facts:?}");
+        }
     }
 
     #[test]

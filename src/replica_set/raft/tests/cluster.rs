@@ -109,11 +109,7 @@ impl Cluster {
         for number in numbers {
             self.propose((leader, term), number, bytes).await;
             let last = group(term, number, 0).last;
-            let begun = tokio::time::Instant::now();
-            while !leader.data.applied.lock().unwrap().contains_key(&last) {
-                assert!(begun.elapsed() < PATIENCE, "group {number} is not committed");
-                tokio::time::sleep(Duration::from_millis(1)).await;
-            }
+            until("a commit", || leader.data.applied.lock().unwrap().contains_key(&last)).await;
         }
     }
 
@@ -131,19 +127,12 @@ impl Cluster {
     /// Waits until all running members have the same data, up to this group.
     async fn same(&self, term: u64, number: u64) {
         let last = group(term, number, 0).last;
-        let all = tokio::time::timeout(PATIENCE, async {
-            let running = |node: &&Node| self.calls.members.lock().unwrap().contains_key(&node.me.name);
-            for node in self.nodes.iter().filter(running) {
-                while node.data.last() != last {
-                    tokio::time::sleep(Duration::from_millis(10)).await;
-                }
-            }
-            let mut data =
-                self.nodes.iter().filter(running).map(|node| node.data.applied.lock().unwrap().clone());
-            let first = data.next().unwrap();
-            assert!(data.all(|other| other == first));
-        });
-        all.await.expect("a member does not catch up");
+        let is_running = |node: &&Node| self.calls.members.lock().unwrap().contains_key(&node.me.name);
+        let running = || self.nodes.iter().filter(is_running);
+        until("all members catch up", || running().all(|node| node.data.last() == last)).await;
+        let mut data = running().map(|node| node.data.applied.lock().unwrap().clone());
+        let first = data.next().unwrap();
+        assert!(data.all(|other| other == first));
     }
 }
 
@@ -154,7 +143,7 @@ fn group(term: u64, number: u64, bytes: usize) -> Group {
 async fn until(what: &str, holds: impl Fn() -> bool) {
     let polling = async {
         while !holds() {
-            tokio::time::sleep(Duration::from_millis(10)).await;
+            tokio::time::sleep(Duration::from_millis(2)).await;
         }
     };
     tokio::time::timeout(PATIENCE, polling).await.expect(what);
@@ -212,7 +201,8 @@ async fn the_writes_during_a_copy_are_kept_up_to_a_limit() {
         let (leader, term) = cluster.leader(0).await;
         let (away, member) = (cluster.leave_behind((leader, term)).await, cluster.member(leader));
         member.purge_if_large().await.unwrap();
-        let copying = away.data.copy_gate.lock().await;
+        let (copying, gate) = std::sync::mpsc::channel();
+        *away.data.copy_gate.lock().unwrap() = Some(gate);
         cluster.heal();
         until("a copy", || *away.data.copies.lock().unwrap() == 1 && member.progress()[&away.id].answers)
             .await;
@@ -363,11 +353,7 @@ async fn without_disks_an_interrupted_removal_keeps_only_the_address_of_a_lost_m
         if is_lost {
             cluster.stop(other).await;
         }
-        let begun = tokio::time::Instant::now();
-        while member.progress()[&other.id].answers == is_lost {
-            assert!(begun.elapsed() < PATIENCE, "the leader has not noticed, is_lost={is_lost}");
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
+        until("the leader notices", || member.progress()[&other.id].answers != is_lost).await;
         cluster.remove_halfway(leader, other.id).await;
 
         member.settle_voters().await.unwrap();

@@ -9,7 +9,7 @@ mod suite;
 use std::{
     collections::{BTreeMap, BTreeSet},
     io,
-    sync::{Arc, Mutex},
+    sync::{Arc, Mutex, mpsc},
     time::Duration,
 };
 
@@ -74,8 +74,8 @@ struct Groups {
     others: Arc<Mutex<BTreeMap<String, Groups>>>,
     /// How often data were copied here.
     copies: Arc<Mutex<u64>>,
-    /// No copy ends while this is locked.
-    copy_gate: Arc<tokio::sync::Mutex<()>>,
+    /// The next copy ends only when the sender is dropped.
+    copy_gate: Arc<Mutex<Option<mpsc::Receiver<()>>>>,
     /// How often they were synced.
     syncs: Arc<Mutex<u64>>,
 }
@@ -116,8 +116,8 @@ impl Data for Groups {
             let copy = other.applied.lock().unwrap().clone();
             *self.applied.lock().unwrap() = copy;
             *self.copies.lock().unwrap() += 1;
-            while self.copy_gate.try_lock().is_err() {
-                std::thread::sleep(std::time::Duration::from_millis(10));
+            if let Some(gate) = self.copy_gate.lock().unwrap().take() {
+                gate.recv().unwrap_err();
             }
         }
         Ok(())
