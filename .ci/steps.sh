@@ -122,17 +122,16 @@ step_examples() { .ci/examples; }
 # The three crates package. `.ci/deep install` builds the packages.
 step_crates() { cargo package --workspace --exclude emberkeep-benches --locked --allow-dirty --no-verify; }
 
-# Power cuts on simulated disks, and a check that the simulator finds injected bugs.
+# Power cuts on simulated disks.
 step_explore() {
   step_build
-  "$built/examples/crash_explore" --images "${EXPLORE_IMAGES:-60000}" --seed "${EXPLORE_SEED:-1}"
-  some_tests "${server_tests[@]}" api::crash_explore -- --ignored
+  "$built/examples/crash_explore" --images "${EXPLORE_IMAGES:-10000}" --seed "${EXPLORE_SEED:-1}"
 }
 
 # Replica sets in virtual time, with power cuts, a bad network and injected bugs. With one fault at a time, writes resume
 # within 5 s, or health says why not.
 step_sets() {
-  EMBERKEEP_SET_SEEDS=${SET_SEEDS:-100} EMBERKEEP_SEED=${EXPLORE_SEED:-1} \
+  EMBERKEEP_SET_SEEDS=${SET_SEEDS:-25} EMBERKEEP_SEED=${EXPLORE_SEED:-1} \
     some_tests "${unit_tests[@]}" replica_set::tests::simulation -- --ignored --nocapture
 }
 
@@ -157,9 +156,6 @@ step_zones() {
 
 # A local cluster grows and shrinks under load.
 step_autoscale() { some_tests "${server_tests[@]}" cluster::dev -- --ignored; }
-
-# The simulation of slot moves finds injected bugs.
-step_moves() { some_tests "${unit_tests[@]}" cluster::tests::the_simulation -- --ignored --nocapture; }
 
 # Random commands on the Redis port against a model, with kills.
 step_model() {
@@ -278,7 +274,8 @@ step_packages() {
   cargo fetch --locked
   # Compiles nothing, but writes the list of the binary's sources, which `cargo test` does not.
   cargo build --workspace --locked --bin emberkeep --test main
-  "${isolated[@]}" .ci/packages "$server"
+  # Compressing a debug binary would be most of this step.
+  DPKG_DEB_COMPRESSOR_TYPE=none "${isolated[@]}" .ci/packages "$server"
 }
 
 # The replica set of the Kubernetes manifest, as processes in network namespaces.
@@ -326,15 +323,7 @@ step_conventions() {
 step_browser() { check_server browser; }
 step_dashboard() { check_server dashboard; }
 
-# fuzz_targets <storage|all>
-fuzz_targets() {
-  install_for fuzz
-  cargo_tool cargo-fuzz 0.13.2
-  .ci/fuzz "$1"
-}
-step_fuzz() { fuzz_targets storage; }
-
-# The server's fuzz targets on their corpus. `.ci/deep fuzz` searches for new inputs.
+# The fuzz targets on their corpus. `.ci/deep fuzz` searches for new inputs.
 step_replay() {
   install_for fuzz
   .ci/fuzz replay

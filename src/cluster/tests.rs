@@ -474,7 +474,7 @@ fn no_write_is_lost_when_a_set_fails_at_any_message_of_a_move() {
 }
 
 #[test]
-#[ignore = "takes minutes: .ci/run moves"]
+#[ignore = "takes minutes: .ci/deep self_checks"]
 fn the_simulation_finds_planted_bugs() {
     for bug in [Bug::NotNumbered, Bug::NotFrozen, Bug::NotDropped] {
         let fault = |seed| match bug {

@@ -27,7 +27,7 @@ fn flags_that_exclude_each_other_are_usage_errors() {
 }
 
 #[test]
-#[ignore = "slow: run by the CI step `explore`"]
+#[ignore = "slow: .ci/deep self_checks"]
 fn a_run_reports_as_text_or_json() {
     let text = output(&["crash-explore", "--images", "1", "--minutes", "1"], 0);
     assert!(text.starts_with("every promise held\n") && text.contains("workloads of seed 1 in"), "{text}");
@@ -56,7 +56,7 @@ fn a_wrong_replay_is_a_usage_error() {
 }
 
 #[test]
-#[ignore = "slow: run by the CI step `explore`"]
+#[ignore = "slow: .ci/deep self_checks"]
 fn the_self_check_of_crash_test_finds_every_planted_bug() {
     let json: Value = serde_json::from_str(&output(&["crash-test", "--self-check", "--json"], 0)).unwrap();
     assert!(json["found"] == Planted::ALL.len() && json["missed"] == 0, "{json}");
