@@ -13,6 +13,15 @@ const nodes = ports.map((port) => ({ host: "127.0.0.1", port: Number(port) }));
 const connection = new Cluster(nodes, { enableReadyCheck: false, redisOptions: { username, password, tls: {} } });
 connection.setMaxListeners(0).on("error", report);
 
+// A worker reconnects its copy of the connection after a timeout. A MOVED reply at that moment opens a new node, for whose end
+// `disconnect()` of ioredis 6.0 then waits forever.
+const duplicate = connection.duplicate.bind(connection);
+connection.duplicate = (...overrides) => {
+  const copy = duplicate(...overrides);
+  setInterval(() => copy.status !== "ready" && report(new Error(`a worker's connection has the status ${copy.status}`)), 30_000);
+  return copy.on("+node", (node) => copy.status === "disconnecting" && node.disconnect());
+};
+
 const options = { connection, concurrency: 4, lockDuration: 10_000, stalledInterval: 5000, maxStalledCount: 1000 };
 const work = (queue) => new Worker(queue.name, async (job) => record("ran", job.data), options).on("error", report);
 
