@@ -275,7 +275,7 @@ impl Node {
         self.replication.set().is_removed
     }
 
-    /// Whether this node may have yet to receive API keys: from its primary, or from the cluster that its set joins.
+    /// Whether this node may have yet to receive API keys or users: from its primary, or from the cluster that its set joins.
     pub(super) fn may_lack_keys(&self) -> bool {
         const LAG_MAX: Duration = Duration::from_secs(1);
         let current_at = self.upstream().and_then(|upstream| upstream.current_at);

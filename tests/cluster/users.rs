@@ -38,5 +38,23 @@ fn any_node_changes_the_users_of_all_sets_and_they_survive_a_failover() {
     first.kill(first.primary());
     first.primary();
     eventually(|| ["u0", "u1", "u2"].iter().all(|user| logs_in(&first, user) && logs_in(&second, user)));
-    expect(&mut redis(&second, 0), "ACL DELUSER early => 1\nAUTH early pw => WRONGPASS");
+    // A follower that lags refuses the password with LOADING.
+    expect(&mut redis(&second, 0), "ACL DELUSER early => 1\nAUTH early pw => password");
+    expect(&mut redis(&second, second.primary()), "AUTH early pw => WRONGPASS");
+}
+
+/// Clients retry `LOADING`, but give up after `WRONGPASS`.
+#[test]
+fn a_member_that_may_have_missed_a_user_calls_no_password_wrong() {
+    let mut set = Set::start();
+    let primary = set.primary();
+    let [away, other] = [1, 2].map(|step| (primary + step) % 3);
+    set.kill(away);
+    expect(&mut redis(&set, primary), "ACL SETUSER late on >pw => OK");
+    [primary, other].into_iter().for_each(|node| set.kill(node));
+    set.begin(away);
+    set.says(away, "has no primary");
+    expect(&mut redis(&set, away), "AUTH late pw => LOADING this node does not know the password");
+    set.begin(other);
+    eventually(|| logs_in(&set, "late"));
 }

@@ -2,7 +2,7 @@
 
 use std::{net::IpAddr, sync::Arc};
 
-use super::{Grant, OPERATOR, Pass, Right, Table, hash, keys};
+use super::{Grant, OPERATOR, Pass, Right, Table, hash, keys, not_yet_known};
 use crate::node::{
     Node,
     error::{Code, Error, Result},
@@ -59,6 +59,8 @@ impl Node {
         let refused =
             || Error::new(Code::Unauthenticated, "invalid username-password pair or user is disabled.");
         let is_meant = |key: &str| name == DEFAULT_USER || name == key;
+        // Before the table, because the users may arrive meanwhile.
+        let (may_lack_users, is_incomplete) = (self.may_lack_keys(), self.is_incomplete());
         let table = self.keys();
         let user = self.user_in(&table.users, name).filter(|user| user.is_on);
         if password.starts_with(keys::BEGIN.as_bytes()) && self.requires_key() {
@@ -77,9 +79,11 @@ impl Node {
         }
         let hash = hex_hash(password);
         match user {
-            Some(user) if user.is_nopass && name == DEFAULT_USER => {
-                self.default_pass(from).ok_or_else(refused)
-            }
+            Some(user) if user.is_nopass && name == DEFAULT_USER => match is_incomplete {
+                // The copy may bring a password, which would end this login.
+                true => Err(not_yet_known("password")),
+                false => self.default_pass(from).ok_or_else(refused),
+            },
             Some(user) if user.is_nopass || user.hashes.contains(&hash) => {
                 Ok(Pass::of_user(name, user, &table))
             }
@@ -89,7 +93,7 @@ impl Node {
                 if user.is_some() || is_meant(OPERATOR) {
                     tracing::warn!(%from, user = name, "a client has sent a wrong password or operator's key");
                 }
-                Err(refused())
+                Err(if may_lack_users { not_yet_known("password") } else { refused() })
             }
         }
     }

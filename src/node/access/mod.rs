@@ -352,13 +352,10 @@ impl Node {
             }
             // Before a second look: the keys may have arrived meanwhile.
             let may_lack_keys = self.may_lack_keys();
-            return self.keys().find(secret).ok_or_else(|| match may_lack_keys {
-                true => Error::new(
-                    Code::Recovering,
-                    "this node does not know the key, but it is not up to date with its primary or cluster: try again",
-                ),
-                false => refused(),
-            });
+            return self
+                .keys()
+                .find(secret)
+                .ok_or_else(|| if may_lack_keys { not_yet_known("key") } else { refused() });
         }
         self.check_guesses(&(from, None))?;
         if let Some(pass) = self.operator_pass(secret, &table) {
@@ -492,6 +489,12 @@ fn hash(secret: &[u8]) -> [u8; 32] {
     Sha256::digest(secret).into()
 }
 
+/// The refusal of a key or password that may still arrive. Clients retry it, but give up on a wrong one.
+fn not_yet_known(secret: &str) -> Error {
+    let why = "but it is not up to date with its primary or cluster: try again";
+    Error::new(Code::Recovering, format!("this node does not know the {secret}, {why}"))
+}
+
 #[cfg(test)]
 mod tests {
     use emberkeep_client::Address;
@@ -544,12 +547,16 @@ mod tests {
 
     /// Clients retry a 503, but no 401.
     #[test]
-    fn a_replica_calls_a_key_wrong_only_while_it_is_up_to_date() {
+    fn a_replica_calls_a_key_or_password_wrong_only_while_it_is_up_to_date() {
         let clock = Arc::new(SimClock::new());
         let node = Node::simulated_with(&SimDisk::new(), clock.clone());
         node.protect(Some(OPERATOR_KEY), false);
         node.engine().demote().unwrap();
-        let refusal = || node.pass(Some(b"ek_00000000_x"), HERE).unwrap_err().code();
+        let refusal = || {
+            let code = node.pass(Some(b"ek_00000000_x"), HERE).unwrap_err().code();
+            assert_eq!(node.log_in("shop", b"pw", HERE).unwrap_err().code(), code);
+            code
+        };
         let (replication, primary) = (node.replication(), Address::new("primary", 8080));
         assert_eq!(refusal(), Code::Recovering, "it knows no primary");
         replication.elected(Some(Advertised { http: primary.clone(), resp: None }));
@@ -561,6 +568,18 @@ mod tests {
         assert_eq!(refusal(), Code::Unauthenticated);
         clock.advance(Duration::from_secs(2));
         assert_eq!(refusal(), Code::Recovering, "it lags");
+    }
+
+    #[test]
+    fn a_copying_member_accepts_no_unknown_password_and_limits_guesses() {
+        let node = Node::simulated();
+        node.engine().demote().unwrap();
+        node.log_in("default", b"pw", HERE).unwrap();
+        node.replication().set_complete(false);
+        let refusal = |user| node.log_in(user, b"pw", HERE).unwrap_err().code();
+        assert_eq!(refusal("default"), Code::Recovering);
+        (0..WRONG_MAX).for_each(|_| assert_eq!(refusal("shop"), Code::Recovering));
+        assert_eq!(refusal("shop"), Code::RateLimited);
     }
 
     #[test]
