@@ -36,6 +36,11 @@ impl Node {
         !self.user(DEFAULT_USER).is_some_and(|user| user.is_on && user.is_nopass)
     }
 
+    /// Whether this member still copies the data, and so cannot tell whether its set has a password.
+    pub(crate) fn awaits_users(&self) -> bool {
+        self.is_incomplete() && !self.was_removed()
+    }
+
     /// Whether protected mode turns this client of the Redis port away.
     pub(crate) fn is_protected_from(&self, from: IpAddr) -> bool {
         self.access.is_stranger(from) && !self.requires_password()
@@ -60,7 +65,8 @@ impl Node {
             || Error::new(Code::Unauthenticated, "invalid username-password pair or user is disabled.");
         let is_meant = |key: &str| name == DEFAULT_USER || name == key;
         // Before the table, because the users may arrive meanwhile.
-        let (may_lack_users, is_incomplete) = (self.may_lack_keys(), self.is_incomplete());
+        let (may_lack_users, awaits_users) = (self.may_lack_keys(), self.awaits_users());
+        let or_retry = |error| if may_lack_users { not_yet_known("password") } else { error };
         let table = self.keys();
         let user = self.user_in(&table.users, name).filter(|user| user.is_on);
         if password.starts_with(keys::BEGIN.as_bytes()) && self.requires_key() {
@@ -71,7 +77,7 @@ impl Node {
             }
         }
         let guesser = (from, Some(hash(name.as_bytes())));
-        self.check_guesses(&guesser)?;
+        self.check_guesses(&guesser).map_err(or_retry)?;
         if is_meant(OPERATOR)
             && let Some(pass) = self.operator_pass(password, &table)
         {
@@ -79,7 +85,7 @@ impl Node {
         }
         let hash = hex_hash(password);
         match user {
-            Some(user) if user.is_nopass && name == DEFAULT_USER => match is_incomplete {
+            Some(user) if user.is_nopass && name == DEFAULT_USER => match awaits_users {
                 // The copy may bring a password, which would end this login.
                 true => Err(not_yet_known("password")),
                 false => self.default_pass(from).ok_or_else(refused),
@@ -93,7 +99,7 @@ impl Node {
                 if user.is_some() || is_meant(OPERATOR) {
                     tracing::warn!(%from, user = name, "a client has sent a wrong password or operator's key");
                 }
-                Err(if may_lack_users { not_yet_known("password") } else { refused() })
+                Err(or_retry(refused()))
             }
         }
     }

@@ -578,8 +578,11 @@ mod tests {
         node.replication().set_complete(false);
         let refusal = |user| node.log_in(user, b"pw", HERE).unwrap_err().code();
         assert_eq!(refusal("default"), Code::Recovering);
-        (0..WRONG_MAX).for_each(|_| assert_eq!(refusal("shop"), Code::Recovering));
-        assert_eq!(refusal("shop"), Code::RateLimited);
+        node.protect(Some(OPERATOR_KEY), false);
+        let operator = || node.log_in(OPERATOR, OPERATOR_KEY.as_bytes(), HERE);
+        operator().unwrap();
+        (0..WRONG_MAX).for_each(|_| assert_eq!(refusal(OPERATOR), Code::Recovering));
+        assert_eq!(operator().unwrap_err().code(), Code::Recovering);
     }
 
     #[test]

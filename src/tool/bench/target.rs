@@ -42,7 +42,9 @@ impl Target {
         if let (Protocol::Resp, Some(key)) = (self.protocol, tool::api_key()) {
             match connection.command(&["AUTH", &key]).map_err(|e| failed(&e))? {
                 // A server that requires no key refuses AUTH too, which is fine.
-                Value::Error(why) if why.starts_with("WRONGPASS") => return Err(failed(&why)),
+                Value::Error(why) if why.starts_with("WRONGPASS") || why.starts_with("LOADING") => {
+                    return Err(failed(&why));
+                }
                 _ => {}
             }
         }

@@ -83,7 +83,7 @@ pub fn unwatch(control: &mut Control<'_>, _: Args<'_>, reply: &mut Reply<'_>) ->
 pub fn auth(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let node = &control.shared.node;
     match args.len() {
-        2 if !node.is_incomplete() && !node.requires_key() => return Err(Fail::text(NO_PASSWORD)),
+        2 if !node.awaits_users() && !node.requires_key() => return Err(Fail::text(NO_PASSWORD)),
         2 => log_in(control, b"", &args[1])?,
         3 => log_in(control, &args[1], &args[2])?,
         _ => return Err(Fail::SYNTAX),
