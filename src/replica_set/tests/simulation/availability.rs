@@ -249,7 +249,10 @@ impl Set {
 #[test]
 #[ignore = "many seeds: .ci/run sets"]
 fn writes_resume_while_a_majority_is_healthy_and_otherwise_health_says_so() {
-    seeds::check(seeds::many(4), |seed| {
+    // A short run also needs a seed for each fault.
+    let (all, share) = (seeds::many(1), seeds::many(4));
+    let end = (all.start + FAULTS.len() as u64).clamp(share.end, all.end);
+    seeds::check(all.start..end, |seed| {
         let fault = FAULTS[seed as usize % FAULTS.len()];
         run_with(seed, None, id, |set| set.suffer(fault).map_err(|why| format!("{fault:?}: {why}")))
     });
