@@ -242,7 +242,11 @@ impl Deployment {
     /// All three members of one set have each element. Other sets redirect.
     fn verify_elements(&mut self, added: &[Added]) {
         let nodes = 0..self.nodes.len();
-        nodes.clone().for_each(|node| drop(self.redis(node, "READONLY")));
+        for node in nodes.clone() {
+            // A primary closes its Redis connections when it steps down.
+            self.admin.disconnect(self.nodes[node].redis.address);
+            self.redis(node, "READONLY");
+        }
         for Added { read, proof } in added {
             wait_for(read, || {
                 let replies: Vec<_> = nodes.clone().map(|node| self.redis(node, read)).collect();
