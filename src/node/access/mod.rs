@@ -571,17 +571,23 @@ mod tests {
     }
 
     #[test]
-    fn a_copying_member_accepts_no_unknown_password_and_limits_guesses() {
+    fn a_copying_member_accepts_no_unknown_password() {
         let node = Node::simulated();
         node.engine().demote().unwrap();
         node.log_in("default", b"pw", HERE).unwrap();
         node.replication().set_complete(false);
-        let refusal = |user| node.log_in(user, b"pw", HERE).unwrap_err().code();
-        assert_eq!(refusal("default"), Code::Recovering);
+        assert_eq!(node.log_in("default", b"pw", HERE).unwrap_err().code(), Code::Recovering);
+    }
+
+    #[test]
+    fn a_replica_that_is_behind_limits_guesses_with_an_error_that_clients_retry() {
+        let node = Node::simulated();
         node.protect(Some(OPERATOR_KEY), false);
+        node.engine().demote().unwrap();
+        let guess = || node.log_in(OPERATOR, b"pw", HERE).unwrap_err().code();
         let operator = || node.log_in(OPERATOR, OPERATOR_KEY.as_bytes(), HERE);
         operator().unwrap();
-        (0..WRONG_MAX).for_each(|_| assert_eq!(refusal(OPERATOR), Code::Recovering));
+        (0..WRONG_MAX).for_each(|_| assert_eq!(guess(), Code::Recovering));
         assert_eq!(operator().unwrap_err().code(), Code::Recovering);
     }
 
