@@ -4,7 +4,10 @@ mod measure;
 mod runbook;
 mod sites;
 
-use std::collections::BTreeMap;
+use std::{
+    collections::BTreeMap,
+    sync::{Mutex, MutexGuard, PoisonError},
+};
 
 use self::sites::TWO_SITES;
 use super::Set;
@@ -15,6 +18,12 @@ use crate::{
         wait::{eventually, wait_for},
     },
 };
+
+/// Tests with two sites run one at a time. Together their thirty nodes starve a small machine, which causes elections.
+fn take_turn() -> MutexGuard<'static, ()> {
+    static TURN: Mutex<()> = Mutex::new(());
+    TURN.lock().unwrap_or_else(PoisonError::into_inner)
+}
 
 impl Set {
     fn in_zones(zones: &[&str], flags: &'static [&'static str]) -> Set {
@@ -86,6 +95,7 @@ fn a_setting_that_cannot_work_is_refused_and_health_names_a_zone_with_a_quorum()
 
 #[test]
 fn a_remote_member_reads_locally_and_the_voters_do_not_wait_for_it() {
+    let _turn = take_turn();
     let set = Set::in_two_sites(&TWO_SITES[..4], &["--compress", "none"]);
     set.until_finding(3, "on the disk of 2 of 3 nodes");
     for (value, level) in [(b"1", None), (b"2", Some(("x-consistency-level", "QUORUM")))] {
@@ -119,6 +129,7 @@ fn a_remote_member_reads_locally_and_the_voters_do_not_wait_for_it() {
 
 #[test]
 fn an_interrupted_recovery_is_repeated_and_the_old_site_takes_no_write_after_its_restart() {
+    let _turn = take_turn();
     let mut set = Set::in_two_sites(TWO_SITES, &[]);
     let mut written = set.write_some(0);
     // Its log is shorter than those of the other survivors.
@@ -155,6 +166,7 @@ fn an_interrupted_recovery_is_repeated_and_the_old_site_takes_no_write_after_its
 
 #[test]
 fn a_spare_replaces_a_member_of_its_own_zone_only() {
+    let _turn = take_turn();
     let mut set = Set::in_two_sites(&TWO_SITES[..5], &["--replace-after", "1s"]);
     let members = |set: &Set| {
         Vec::from_iter(
@@ -180,6 +192,7 @@ fn a_spare_replaces_a_member_of_its_own_zone_only() {
 
 #[test]
 fn redis_clients_learn_the_zone_wait_for_it_and_follow_a_switch() {
+    let _turn = take_turn();
     let set = Set::in_two_sites(TWO_SITES, &[]);
     let (mut east, mut west) = (set.redis(set.primary()), set.redis(3));
     assert!(west.say("INFO server").text().contains("availability_zone:west\r\n"));
@@ -203,6 +216,7 @@ fn redis_clients_learn_the_zone_wait_for_it_and_follow_a_switch() {
 
 #[test]
 fn a_set_gets_slots_only_with_a_remote_member_and_that_site_reads_its_own_writes() {
+    let _turn = take_turn();
     let first = Set::in_two_sites(&TWO_SITES[..4], &[]);
     let join = format!("--join=http://localhost:{}", first.ports[0].0).leak();
     let mut second = Set::in_zones(&TWO_SITES[..3], vec![&*join].leak());
