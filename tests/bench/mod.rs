@@ -28,7 +28,11 @@ impl Said {
 }
 
 fn bench(flags: &[&str]) -> Said {
-    let output = Command::new(binary()).arg("bench").args(flags).output().expect("the binary starts");
+    run(Command::new(binary()).arg("bench").args(flags))
+}
+
+fn run(command: &mut Command) -> Said {
+    let output = command.output().expect("the binary starts");
     let text = |bytes| String::from_utf8(bytes).unwrap();
     Said { code: output.status.code(), out: text(output.stdout), err: text(output.stderr) }
 }
@@ -148,6 +152,26 @@ fn with_a_rate_everything_that_was_due_while_the_server_stalled_was_slow() {
     // Request 200 was due after 200 ms, and nothing was answered before 600 ms.
     let p50 = json["latency_us"]["writes"]["p50"].as_f64().unwrap();
     assert!(p50 >= 390_000.0, "{json:#}");
+}
+
+#[test]
+fn a_refused_login_ends_the_run_unless_the_server_needs_none() {
+    for (refusal, ends) in
+        [("WRONGPASS no", true), ("LOADING later", true), ("ERR no password is set", false)]
+    {
+        let server = Scripted::serve("always", move |_, command| match command {
+            "AUTH" => format!("-{refusal}\r\n").into_bytes(),
+            _ => b"+OK\r\n".to_vec(),
+        });
+        let line = format!("bench --url {} --requests 10 -c 1 -read 0", server.url());
+        let said = run(Command::new(binary()).args(line.split(' ')).env("EMBERKEEP_KEY", "secret"));
+        assert_eq!(
+            (said.code != Some(0), said.err.contains(refusal)),
+            (ends, ends),
+            "{refusal}: {}",
+            said.err
+        );
+    }
 }
 
 #[test]

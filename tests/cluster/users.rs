@@ -1,5 +1,7 @@
 //! Users in a replica set and in a cluster.
 
+use emberkeep_client::resp::Value;
+
 use super::Set;
 use crate::{
     access::users::expect,
@@ -38,8 +40,13 @@ fn any_node_changes_the_users_of_all_sets_and_they_survive_a_failover() {
     first.kill(first.primary());
     first.primary();
     eventually(|| ["u0", "u1", "u2"].iter().all(|user| logs_in(&first, user) && logs_in(&second, user)));
+    let mut connection = redis(&second, 0);
+    expect(&mut connection, "ACL DELUSER early => 1");
+    let Value::Error(refusal) = connection.command(&["AUTH", "early", "pw"]).unwrap() else {
+        panic!("a deleted user has logged in")
+    };
     // A follower that lags refuses the password with LOADING.
-    expect(&mut redis(&second, 0), "ACL DELUSER early => 1\nAUTH early pw => password");
+    assert!(matches!(refusal.split(' ').next(), Some("WRONGPASS" | "LOADING")), "{refusal}");
     expect(&mut redis(&second, second.primary()), "AUTH early pw => WRONGPASS");
 }
 

@@ -134,3 +134,45 @@ impl Pass {
         self.user.as_deref()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::node::{
+        access::{
+            WRONG_MAX,
+            tests::{HERE, OPERATOR_KEY},
+        },
+        replication::ReplicaSet,
+    };
+
+    #[test]
+    fn a_copying_member_accepts_no_unknown_password() {
+        let node = Node::simulated();
+        node.engine().demote().unwrap();
+        node.log_in("default", b"pw", HERE).unwrap();
+        node.replication().set_complete(false);
+        assert_eq!(node.log_in("default", b"pw", HERE).unwrap_err().code(), Code::Recovering);
+    }
+
+    #[test]
+    fn a_replica_that_is_behind_limits_guesses_with_an_error_that_clients_retry() {
+        let node = Node::simulated();
+        node.protect(Some(OPERATOR_KEY), false);
+        node.engine().demote().unwrap();
+        let guess = || node.log_in(OPERATOR, b"pw", HERE).unwrap_err().code();
+        let operator = || node.log_in(OPERATOR, OPERATOR_KEY.as_bytes(), HERE);
+        operator().unwrap();
+        (0..WRONG_MAX).for_each(|_| assert_eq!(guess(), Code::Recovering));
+        assert_eq!(operator().unwrap_err().code(), Code::Recovering);
+    }
+
+    /// No copy will come, so a client that was told to retry would never stop.
+    #[test]
+    fn a_removed_member_waits_for_no_users() {
+        let node = Node::simulated();
+        node.engine().demote().unwrap();
+        node.replication().set_members(ReplicaSet { is_removed: true, ..ReplicaSet::default() });
+        assert_eq!(node.log_in("default", b"pw", HERE).unwrap().grant().name, "default");
+    }
+}

@@ -503,8 +503,8 @@ mod tests {
     use super::*;
     use crate::node::{Node, replication::Advertised};
 
-    const HERE: IpAddr = IpAddr::V4(std::net::Ipv4Addr::LOCALHOST);
-    const OPERATOR_KEY: &str = "0123456789abcdef";
+    pub(super) const HERE: IpAddr = IpAddr::V4(std::net::Ipv4Addr::LOCALHOST);
+    pub(super) const OPERATOR_KEY: &str = "0123456789abcdef";
 
     fn new_key(name: &str, right: Right) -> NewKey {
         NewKey { name: name.to_owned(), right, prefix: b"app:".to_vec(), databases: vec![0, 3] }
@@ -568,27 +568,6 @@ mod tests {
         assert_eq!(refusal(), Code::Unauthenticated);
         clock.advance(Duration::from_secs(2));
         assert_eq!(refusal(), Code::Recovering, "it lags");
-    }
-
-    #[test]
-    fn a_copying_member_accepts_no_unknown_password() {
-        let node = Node::simulated();
-        node.engine().demote().unwrap();
-        node.log_in("default", b"pw", HERE).unwrap();
-        node.replication().set_complete(false);
-        assert_eq!(node.log_in("default", b"pw", HERE).unwrap_err().code(), Code::Recovering);
-    }
-
-    #[test]
-    fn a_replica_that_is_behind_limits_guesses_with_an_error_that_clients_retry() {
-        let node = Node::simulated();
-        node.protect(Some(OPERATOR_KEY), false);
-        node.engine().demote().unwrap();
-        let guess = || node.log_in(OPERATOR, b"pw", HERE).unwrap_err().code();
-        let operator = || node.log_in(OPERATOR, OPERATOR_KEY.as_bytes(), HERE);
-        operator().unwrap();
-        (0..WRONG_MAX).for_each(|_| assert_eq!(guess(), Code::Recovering));
-        assert_eq!(operator().unwrap_err().code(), Code::Recovering);
     }
 
     #[test]

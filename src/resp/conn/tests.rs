@@ -1,4 +1,4 @@
-//! Runs the cases of the cost sweep, and counts allocated and logged bytes instead of time.
+//! Commands on a connection without a socket. The cases of the cost sweep count allocated and logged bytes instead of time.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -76,16 +76,20 @@ impl Direct {
         Direct { session: Session::new(shared.connect(address, address).unwrap()), shared, _dir: dir }
     }
 
-    fn run<'a>(&mut self, words: impl IntoIterator<Item = &'a str>) {
+    fn ask<'a>(&mut self, words: impl IntoIterator<Item = &'a str>) -> Outbox {
         let (mut args, mut outbox) = (OwnedArgs::default(), Outbox::default());
         words.into_iter().for_each(|word| args.push(word.as_bytes()));
         loop {
             match Runner::default().run(&self.shared, &mut self.session, args.args(), &mut outbox) {
-                Next::Go => break,
+                Next::Go => return outbox,
                 Next::Again(Fail::NoRoom(bytes)) => self.shared.node.engine().ready(bytes).wait().unwrap(),
                 other => panic!("{other:?}"),
             }
         }
+    }
+
+    fn run<'a>(&mut self, words: impl IntoIterator<Item = &'a str>) {
+        let outbox = self.ask(words);
         assert!(!outbox.replies.starts_with(b"-"), "{}", outbox.replies.escape_ascii());
     }
 
@@ -139,4 +143,15 @@ async fn small_commands_allocate_and_log_no_more_on_large_keys() {
     // A deeper tree has a longer path to copy, and a dense HyperLogLog has 12 KiB.
     costs.retain(|_, both| both[1][0] > both[0][0] + 64_000 || both[1][1] > both[0][1] + 200);
     assert!(costs.is_empty(), "allocated and logged bytes on small and large keys: {costs:?}");
+}
+
+#[tokio::test]
+async fn a_copying_member_does_not_claim_that_there_is_no_password() {
+    let mut direct = Direct::open().await;
+    direct.shared.node.engine().demote().unwrap();
+    for (is_complete, wanted) in [(false, "-LOADING "), (true, "-ERR AUTH <password> called without")] {
+        direct.shared.node.replication().set_complete(is_complete);
+        let reply = direct.ask(["AUTH", "pw"]).replies.escape_ascii().to_string();
+        assert!(reply.starts_with(wanted), "{reply}");
+    }
 }
