@@ -145,15 +145,6 @@ step_nemesis() {
     "${server_tests[@]}" nemesis:: -- --ignored --nocapture --test-threads "${NEMESIS_AT_ONCE:-3}"
 }
 
-# The runbook of docs/zones.md on a slow and lossy link.
-step_zones() {
-  need_namespaces "zones"
-  prepare nemesis
-  [ -c /dev/net/tun ] || skip "zones: delays need /dev/net/tun"
-  EMBERKEEP_NETWORK=private some_tests "${isolated[@]}" bash -euc 'mount -t tmpfs none /run; "$@"; exit' zones \
-    "${server_tests[@]}" "zones::${1:-runbook::a_cluster_in_two_sites}" -- --ignored --show-output --test-threads 1
-}
-
 # A local cluster grows and shrinks under load.
 step_autoscale() { some_tests "${server_tests[@]}" cluster::dev -- --ignored; }
 
@@ -260,10 +251,11 @@ step_shuttle() {
 
 need_traces() { [ -f "${EMBERKEEP_TRACES:-}/reference.csv" ] || skip "hit ratios: set EMBERKEEP_TRACES to the recorded traces"; }
 
+# step_trace [names]: the engine's hit ratios against the reference, with every policy and capacity.
 step_trace() {
   need_traces
-  prepare trace
-  .ci/trace "$built" "$EMBERKEEP_TRACES"
+  step_build
+  "$built/examples/trace" --from-reference "$EMBERKEEP_TRACES/reference.csv" --only "${1:-cache2k-web12}"
 }
 
 # The container image and the Debian package, and the servers in them.

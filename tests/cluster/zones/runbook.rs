@@ -21,7 +21,7 @@ fn a_set_in_two_sites() {
 }
 
 #[test]
-#[ignore = "needs namespaces: .ci/run zones"]
+#[ignore = "needs namespaces: .ci/deep all_zones"]
 fn a_cluster_in_two_sites() {
     two_sites(2);
 }
