@@ -33,6 +33,11 @@ impl Op {
         matches!(self, Op::Push(_, None) | Op::Pop(None))
     }
 
+    /// The element in the reply of a pop.
+    pub fn popped(&self) -> Option<u64> {
+        if let Op::Pop(reply) = self { reply.flatten() } else { None }
+    }
+
     /// The list afterwards, if the reply is possible on this one.
     fn after(&self, list: &List) -> Option<List> {
         let mut list = list.clone();
@@ -62,6 +67,7 @@ pub fn check(start: &List, calls: &[Call]) -> Result<(), usize> {
     let replies = calls.iter().enumerate().filter(|(_, call)| !call.op.is_unknown());
     let mut events: Vec<_> = requests.chain(replies.map(|(n, call)| (call.answered, true, n))).collect();
     events.sort_unstable();
+    let popped = calls.iter().filter_map(|call| call.op.popped()).collect();
     let mut open = Vec::new();
     let mut possible = HashSet::from([(start.clone(), Vec::new())]);
     for (_, is_reply, call) in events {
@@ -69,7 +75,7 @@ pub fn check(start: &List, calls: &[Call]) -> Result<(), usize> {
             open.push(call);
             continue;
         }
-        possible = with_call(possible, call, &open, calls);
+        possible = with_call(possible, call, &open, calls, &popped);
         if possible.is_empty() {
             return Err(call);
         }
@@ -96,7 +102,13 @@ fn without_unseen_names(calls: &[Call]) -> Vec<Call> {
 }
 
 /// All ways in which `call` has happened, after any of the others in flight.
-fn with_call(mut seen: HashSet<Possible>, call: usize, open: &[usize], calls: &[Call]) -> HashSet<Possible> {
+fn with_call(
+    mut seen: HashSet<Possible>,
+    call: usize,
+    open: &[usize],
+    calls: &[Call],
+    popped: &HashSet<u64>,
+) -> HashSet<Possible> {
     let mut todo: Vec<Possible> = seen.iter().cloned().collect();
     let mut found = HashSet::new();
     while let Some((list, mut done)) = todo.pop() {
@@ -115,6 +127,10 @@ fn with_call(mut seen: HashSet<Possible>, call: usize, open: &[usize], calls: &[
                 continue;
             }
             tried.push(op);
+            // A pop without a reply has not taken what another pop returns, and on an empty list it may as well not happen.
+            if *op == Op::Pop(None) && list.front().is_none_or(|first| popped.contains(first)) {
+                continue;
+            }
             let Some(list) = op.after(&list) else { continue };
             let mut done = done.clone();
             done.insert(place, *next);
@@ -148,7 +164,7 @@ fn only_replies_that_fit_one_order_pass() {
         (
             "an empty pop saw a pop that a failover takes back",
             vec![(0, 1, unknown_pop), (2, 3, empty_pop), (4, 5, popped(1))],
-            Err(2),
+            Err(1),
         ),
         (
             "a length saw a push that a failover takes back",
@@ -161,4 +177,15 @@ fn only_replies_that_fit_one_order_pass() {
             history.into_iter().map(|(asked, answered, op)| Call { op, asked, answered }).collect();
         assert_eq!(check(&[1].into(), &calls), verdict, "{what}");
     }
+}
+
+/// Each failover leaves such calls, and a push and a pop together change no length.
+#[test]
+fn calls_without_a_reply_do_not_multiply_the_orders() {
+    let unknown = (100..112).flat_map(|element| [Op::Push(element, None), Op::Pop(None)]);
+    let pushes = (1..=20).map(|len| Op::Push(len as u64, Some(len)));
+    let pops = (1..=20).map(|element| Op::Pop(Some(Some(element))));
+    let ops = unknown.chain(pushes).chain(pops).zip(0..);
+    let calls: Vec<Call> = ops.map(|(op, at)| Call { op, asked: at, answered: at }).collect();
+    assert_eq!(check(&List::new(), &calls), Ok(()));
 }

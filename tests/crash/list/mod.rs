@@ -5,6 +5,7 @@ mod linear;
 
 use std::{
     net::SocketAddr,
+    ops::Range,
     sync::{
         Mutex,
         atomic::{AtomicBool, AtomicU64, Ordering::SeqCst},
@@ -32,8 +33,12 @@ use crate::{
 };
 
 const CLIENTS: u64 = 5;
+/// Of the ten kinds of calls, these pop. Lower ones push, and the last one reads the length.
+const POPS: Range<u64> = 4..9;
 /// The number of replies that the test awaits on each side of a fault.
 const REPLIES: usize = 150;
+/// A client pops after a push beyond this length. Overlapping pushes multiply the possible orders for as long as they are in the list.
+const LONG: usize = 5;
 
 /// What the clients share in one round.
 struct Load<'a> {
@@ -95,21 +100,27 @@ impl Load<'_> {
             // and so is not waiting for a write of its own when the others' writes are in doubt.
             if let Some(mut connection) = connect_if_primary(*node) {
                 let kinds = if client == 0 { 9..10 } else { 0..10 };
-                let mut has_answered = true;
-                while has_answered && !self.is_over.load(SeqCst) {
-                    has_answered = self.call(&mut connection, random.within(kinds.clone()));
+                let mut next = kinds.clone();
+                while !self.is_over.load(SeqCst) {
+                    next = match self.call(&mut connection, random.within(next)) {
+                        Some(Op::Push(_, Some(len))) if len > LONG => POPS,
+                        Some(_) => kinds.clone(),
+                        None => break,
+                    };
                 }
             }
             thread::sleep(Duration::from_millis(10));
         }
     }
 
-    /// Returns whether the node has answered. Pops outnumber pushes, so the list is often empty.
-    fn call(&self, connection: &mut Client, kind: u64) -> bool {
+    /// Returns the operation if the node has answered. Pops outnumber pushes, so the list is often empty.
+    fn call(&self, connection: &mut Client, kind: u64) -> Option<Op> {
         let asked = self.tick();
         let (reply, unknown) = match kind {
-            0..4 => (connection.command(&["RPUSH", "jobs", &asked.to_string()]), Some(Op::Push(asked, None))),
-            4..9 => (connection.command(&["LPOP", "jobs"]), Some(Op::Pop(None))),
+            _ if kind < POPS.start => {
+                (connection.command(&["RPUSH", "jobs", &asked.to_string()]), Some(Op::Push(asked, None)))
+            }
+            _ if kind < POPS.end => (connection.command(&["LPOP", "jobs"]), Some(Op::Pop(None))),
             _ => {
                 thread::sleep(Duration::from_millis(2));
                 (connection.command(&["LLEN", "jobs"]), None)
@@ -126,9 +137,8 @@ impl Load<'_> {
             (Ok(element), Some(_)) => Some(Op::Pop(Some(Some(element.text().parse().unwrap())))),
             (Ok(len), None) => Some(Op::Length(len.int() as usize)),
         };
-        let has_answered = op.as_ref().is_some_and(|op| !op.is_unknown());
-        self.calls.lock().unwrap().extend(op.map(|op| Call { op, asked, answered }));
-        has_answered
+        self.calls.lock().unwrap().extend(op.clone().map(|op| Call { op, asked, answered }));
+        op.filter(|op| !op.is_unknown())
     }
 }
 
@@ -223,7 +233,7 @@ fn an_element_that_is_lost_or_comes_back_is_found() {
         let calls = Load::around(&[server.address], &AtomicU64::new(0), |load| match bug {
             "lost" => eventually(|| server.connect().say("LPOP jobs") != Value::Nil),
             "comes back" => {
-                let popped = |call: &Call| if let Op::Pop(reply) = call.op { reply.flatten() } else { None };
+                let popped = |call: &Call| call.op.popped();
                 let find = || load.calls.lock().unwrap().iter().find_map(popped).ok_or("none was popped");
                 let element = wait_for("an element", find);
                 assert!(server.connect().say(&format!("LPUSH jobs {element}")).int() > 0);
