@@ -33,6 +33,7 @@ impl Cluster {
 
     async fn forward_users(self: Arc<Self>, next: Users) -> Result<Users> {
         let reply = match self.reply(Request::Users(next.clone()), "localhost").await? {
+            Reply::Ask(nodes) if nodes.is_empty() => return Err(self.node.no_primary()),
             Reply::Ask(nodes) => {
                 let cluster = self.node.placement().map(|placement| placement.map.cluster.clone());
                 let asked = ask(&*self.transport, &nodes, cluster.as_deref(), &Request::Users(next)).await;

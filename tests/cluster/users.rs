@@ -65,3 +65,13 @@ fn a_member_that_may_have_missed_a_user_calls_no_password_wrong() {
     set.begin(other);
     eventually(|| logs_in(&set, "late"));
 }
+
+/// Regression: it reported an unknown outcome, and blamed another replica set.
+#[test]
+fn a_member_without_a_primary_refuses_a_change_of_users() {
+    let mut set = Set::start();
+    (0..3).for_each(|node| set.kill(node));
+    set.begin(0);
+    set.says(0, "has no primary");
+    expect(&mut redis(&set, 0), "ACL SETUSER new on >pw => READONLY");
+}
