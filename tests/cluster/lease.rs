@@ -2,13 +2,13 @@
 
 use std::{thread, time::Duration};
 
-use super::{JSON, Set};
+use super::{DEFAULT_ELECTION_TIMEOUT, JSON, Set};
 use crate::support::{client::connect, size::sized, wait::eventually};
 
 /// Regression: it answered `old`, `master` and 0, and the key stayed.
 #[test]
 fn a_deposed_primary_answers_nothing_as_the_primary_on_the_redis_port() {
-    let set = Set::start();
+    let set = Set::start_with(&[DEFAULT_ELECTION_TIMEOUT]);
     let old = set.primary();
     assert!(set.put(old, "key", b"old"));
     let requests = ["GET key", "ROLE", "DEL added", "SET key other NX", "EXISTS added"];

@@ -45,12 +45,14 @@ use tempfile::TempDir;
 use crate::support::{
     client::{Reply, connect},
     ports::free_ports,
-    process::Process,
+    process::{LONG_ELECTION_TIMEOUT, Process},
     size::sized,
     wait::{Deadline, eventually},
 };
 
 const JSON: (&str, &str) = ("content-type", "application/json");
+/// For tests that wait for the election timeout.
+const DEFAULT_ELECTION_TIMEOUT: &str = "--election-timeout=1500ms";
 
 pub struct Set {
     dir: TempDir,
@@ -152,7 +154,9 @@ impl Set {
             "--node-id",
             &format!("node{node}"),
         ];
-        self.nodes[node] = Some(Process::run(&[&own, flags].concat()));
+        let has_timeout = flags.iter().any(|flag| flag.starts_with("--election-timeout"));
+        let timeout = (!has_timeout).then_some(LONG_ELECTION_TIMEOUT);
+        self.nodes[node] = Some(Process::run(&[&own, flags, timeout.as_slice()].concat()));
     }
 
     /// Lists one more node, which does not run yet.
@@ -460,7 +464,7 @@ fn a_killed_primary_is_replaced_and_no_confirmed_write_is_lost() {
 /// When it continues, it believes that it is the primary until it hears of the other one.
 #[test]
 fn a_primary_that_stood_still_answers_no_old_value_at_quorum() {
-    let set = Set::start();
+    let set = Set::start_with(&[DEFAULT_ELECTION_TIMEOUT]);
     for round in 0..3 {
         let old = set.primary();
         let (before, after) = (format!("{round} before"), format!("{round} after"));

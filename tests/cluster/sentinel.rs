@@ -5,7 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::{Process, Set, free_ports};
+use super::{DEFAULT_ELECTION_TIMEOUT, Process, Set, free_ports};
 use crate::{
     resp::{
         fixture::Server,
@@ -111,12 +111,12 @@ fn a_client_of_another_set_cannot_announce_a_primary() {
 /// Otherwise clients that have not subscribed would send it writes for ever.
 #[test]
 fn a_primary_that_was_frozen_closes_its_connections_when_another_one_leads() {
-    let set = Set::start();
+    let set = Set::start_with(&[DEFAULT_ELECTION_TIMEOUT]);
     let old = set.primary();
     let mut client = set.redis(old);
     assert_eq!(client.say("SET key value").text(), "OK");
     set.nodes[old].as_ref().unwrap().signal("STOP");
-    thread::sleep(Duration::from_secs(3));
+    set.primary_of(&[(old + 1) % 3, (old + 2) % 3]);
     set.nodes[old].as_ref().unwrap().signal("CONT");
     assert!(client.is_closed());
     set.all_name(set.primary());

@@ -20,7 +20,10 @@ use crate::{
         self,
         messages::{BatchRequest, GetRequest, Operation, operation::Kind},
     },
-    support::{process::Process, size::sized},
+    support::{
+        process::{LONG_ELECTION_TIMEOUT, Process},
+        size::sized,
+    },
 };
 
 /// Mostly sets of one node each. That is enough for nearly everything that sets do with each other.
@@ -329,7 +332,7 @@ fn a_node_that_waits_takes_the_place_of_a_dead_one_in_any_set() {
     let first = cluster.url(0);
     let ports = [(); 3].map(|()| free_ports(2));
     let peers = ports.each_ref().map(|ports| format!("http://localhost:{}", ports[0])).join(",");
-    let flags = ["--join", &first, "--peers", &peers, "--replace-after", "2s"];
+    let flags = ["--join", &first, "--peers", &peers, "--replace-after", "2s", LONG_ELECTION_TIMEOUT];
     for ports in ports {
         let node = cluster.add(ports, &flags);
         cluster.start(node);
@@ -342,7 +345,7 @@ fn a_node_that_waits_takes_the_place_of_a_dead_one_in_any_set() {
     // It does not know the set that will need it.
     let ports = free_ports(2);
     let peers = format!("{first},http://localhost:{}", ports[0]);
-    let spare = cluster.add(ports, &["--peers", &peers]);
+    let spare = cluster.add(ports, &["--peers", &peers, LONG_ELECTION_TIMEOUT]);
     cluster.start(spare);
     cluster.nodes[2] = None;
     cluster.wait_for(spare);

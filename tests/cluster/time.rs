@@ -2,7 +2,7 @@
 
 use std::{thread, time::Duration};
 
-use super::Set;
+use super::{DEFAULT_ELECTION_TIMEOUT, Set};
 
 /// Frozen followers took the time from heartbeats that had waited in their sockets, and the next primary continued it. Entries
 /// lived longer by the length of the freeze. Those written afterwards expired that much too early once all nodes had restarted.
@@ -14,7 +14,7 @@ fn late_heartbeats_do_not_move_deadlines() {
         let ask = |_| set.ask(set.primary(), method, target, &[], b"")?.number("emberkeep-expires-at");
         Duration::from_millis((0..5).find_map(ask).expect("a reply with a deadline"))
     };
-    let mut set = Set::start();
+    let mut set = Set::start_with(&[DEFAULT_ELECTION_TIMEOUT]);
     let promised = deadline(&set, "PUT", "/v1/keys/lock?ttl=1h");
     set.expect(&[("lock".to_owned(), vec![])].into());
     let primary = set.primary();

@@ -12,6 +12,9 @@ use rustix::process::{Pid, WaitId, WaitIdOptions, waitid};
 
 use super::client::{Reply, connect};
 
+/// The election timeout of most sets in tests. With the default, a debug build on a busy machine holds unplanned elections.
+pub const LONG_ELECTION_TIMEOUT: &str = "--election-timeout=4s";
+
 pub struct Process(Server);
 
 impl Process {

@@ -18,7 +18,7 @@ use tempfile::TempDir;
 use crate::support::{
     client::{Connection, connect},
     ports::free_ports,
-    process::{Process, binary},
+    process::{LONG_ELECTION_TIMEOUT, Process, binary},
     wait::wait_for,
 };
 
@@ -142,7 +142,8 @@ impl Site {
             self.begin(
                 at,
                 &dir,
-                &[&["--peers", &peers, "--node-id", &format!("n{}", at.http)], flags].concat(),
+                &[&["--peers", &peers, "--node-id", &format!("n{}", at.http), LONG_ELECTION_TIMEOUT], flags]
+                    .concat(),
             )
         };
         let nodes: Vec<_> = places.into_iter().enumerate().map(begin).collect();
