@@ -1,6 +1,6 @@
 //! The examples of the client, as programs.
 
-use std::{path::PathBuf, process::Command};
+use std::{path::PathBuf, process::Command, time::Instant};
 
 use super::serve;
 use crate::support::process::binary;
@@ -12,11 +12,12 @@ fn example(name: &str) -> PathBuf {
 }
 
 #[test]
+#[expect(clippy::disallowed_methods, reason = "a TTL counts down in real time")]
 fn each_example_works_against_a_server() {
     let (_place, _server, url) = serve(&[]);
     for (name, says) in [
         ("first_steps", "2 of 3 keys are there"),
-        ("session_store", "3 lines, 1799 s left\nlogged out: true"),
+        ("session_store", "3 lines, TTL s left\nlogged out: true"),
         ("lock", "worker 2 gets None\nthe next token is higher: true\nworker 2 still has it: true"),
         ("read_through", "asking the database for lamp\nfirst:  14 EUR\nsecond: 14 EUR\nasking the database"),
         (
@@ -26,10 +27,13 @@ fn each_example_works_against_a_server() {
     ] {
         // Twice: the first run leaves keys behind.
         for _ in 0..2 {
+            let begun = Instant::now();
             let output = Command::new(example(name)).env("EMBERKEEP_URL", &url).output().unwrap();
             let said = String::from_utf8_lossy(&output.stdout);
             let complained = String::from_utf8_lossy(&output.stderr);
-            assert!(output.status.success() && said.contains(says), "{name}: {said}{complained}");
+            let mut ttls = 1799 - begun.elapsed().as_secs()..=1799;
+            let is_right = ttls.any(|ttl| said.contains(&says.replace("TTL", &ttl.to_string())));
+            assert!(output.status.success() && is_right, "{name}: {said}{complained}");
         }
     }
 }

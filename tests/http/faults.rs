@@ -20,9 +20,14 @@ use emberkeep_storage::{
 
 use super::fixture::Server;
 
+/// The faults of the log begin when it writes this value. Earlier they could hit the mark that an idle log appends.
+const DOOMED: &[u8] = b"doomed";
+
 /// Faults that can be switched on.
 #[derive(Debug, Default)]
 struct Switches {
+    /// The log has reached [`DOOMED`].
+    is_doomed: AtomicBool,
     /// Every sync fails with EIO.
     sync_fails: AtomicBool,
     /// Writes to exports find the disk full.
@@ -71,15 +76,18 @@ impl Around for Failing {
         if is_export && self.0.exports_full.load(Ordering::SeqCst) {
             return Err(io::ErrorKind::StorageFull.into());
         }
+        if bufs.iter().any(|buf| buf.windows(DOOMED.len()).any(|bytes| bytes == DOOMED)) {
+            self.0.is_doomed.store(true, Ordering::SeqCst);
+        }
         let commits = std::thread::current().name() == Some("committer");
-        if commits && self.0.log_panics.load(Ordering::SeqCst) {
+        if commits && self.0.is_doomed.load(Ordering::SeqCst) && self.0.log_panics.load(Ordering::SeqCst) {
             panic!("injected");
         }
         inner.write_at(offset, bufs)
     }
 
     fn sync_data(&self, _: &Path, inner: &dyn File) -> io::Result<()> {
-        if self.0.sync_fails.load(Ordering::SeqCst) {
+        if self.0.is_doomed.load(Ordering::SeqCst) && self.0.sync_fails.load(Ordering::SeqCst) {
             return Err(io::Error::other("the disk has failed"));
         }
         inner.sync_data()
@@ -105,7 +113,7 @@ fn a_failed_sync_acknowledges_nothing_and_stops_all_writes() {
     server.put("/v1/keys/old", b"durable").is(201);
     switches.sync_fails.store(true, Ordering::SeqCst);
     // In the log when the sync failed: it may come back with the next start.
-    server.put("/v1/keys/k", b"v").is_error(504, "outcome-unknown");
+    server.put("/v1/keys/k", DOOMED).is_error(504, "outcome-unknown");
     // After that no write is tried.
     server.put("/v1/keys/k", b"v").is_error(503, "wal-write-failed");
     server.request("DELETE", "/v1/keys/old", &[], b"").is_error(503, "wal-write-failed");
@@ -126,7 +134,7 @@ fn a_server_whose_log_has_stopped_ends_after_the_grace_time_and_says_why() {
     let (server, switches) = server(Some(Duration::ZERO));
     server.put("/v1/keys/old", b"durable").is(201);
     switches.sync_fails.store(true, Ordering::SeqCst);
-    server.put("/v1/keys/k", b"v").is_error(504, "outcome-unknown");
+    server.put("/v1/keys/k", DOOMED).is_error(504, "outcome-unknown");
     let error = server.ends_by_itself().unwrap_err();
     assert_eq!(error.code(), Code::WalWriteFailed);
     assert!(error.detail().contains("cannot sync the log file=00000000000000000001.wal"), "{error}");
@@ -136,10 +144,10 @@ fn a_server_whose_log_has_stopped_ends_after_the_grace_time_and_says_why() {
 #[test]
 fn a_panic_in_the_thread_that_writes_the_log_is_answered_and_ends_the_server() {
     // Long enough to ask for its health.
-    let (server, switches) = server(Some(Duration::from_secs(1)));
+    let (server, switches) = server(Some(Duration::from_secs(5)));
     server.put("/v1/keys/old", b"durable").is(201);
     switches.log_panics.store(true, Ordering::SeqCst);
-    server.put("/v1/keys/k", b"v").is_error(504, "outcome-unknown");
+    server.put("/v1/keys/k", DOOMED).is_error(504, "outcome-unknown");
     assert_eq!(server.get("/health").is(503).json()["status"], "fail");
     assert_eq!(server.get("/v1/keys/old").is(200).body, b"durable");
     let error = server.ends_by_itself().unwrap_err();

@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use super::fixture::{Client, Server, VALUE_MAX};
+use crate::support::wait::wait_for;
 
 /// A server with short deadlines.
 fn impatient() -> Server {
@@ -296,8 +297,8 @@ fn clients_that_do_not_read_large_replies_cannot_hold_up_others_for_ever() {
     let mut greedy = server.connect();
     let target = format!("GET /v1/keys/k HTTP/1.1\r\nHost: {}\r\n\r\n", server.address);
     greedy.send(target.repeat(200));
-    std::thread::sleep(Duration::from_millis(500));
-    server.get("/v1/keys/k").is_error(503, "overloaded");
+    let refusal = || Some(server.get("/v1/keys/k")).filter(|reply| reply.status != 200).ok_or("it is served");
+    wait_for("full buffers", refusal).is_error(503, "overloaded");
     drop(greedy);
     assert_eq!(server.get("/v1/keys/k").is(200).body, value);
 }

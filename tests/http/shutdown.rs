@@ -3,19 +3,28 @@
 use std::time::Duration;
 
 use super::fixture::{Client, Server};
+use crate::support::wait::eventually;
+
+/// A request that the server has begun to handle, and that lacks three bytes.
+fn half_sent_put(server: &Server) -> Client {
+    let mut client = server.connect();
+    client.send(
+        "PUT /v1/keys/k HTTP/1.1\r\nHost: localhost\r\nExpect: 100-continue\r\nContent-Length: 5\r\n\r\n",
+    );
+    client.reply("PUT").is(100);
+    client.send("ab");
+    client
+}
 
 #[test]
 fn a_running_request_is_finished_and_the_next_start_finds_it() {
     let mut server = Server::start();
     let mut idle = server.connect();
     idle.request("GET", "/health", &[], b"").is(200);
-    let mut running = server.connect();
-    running.send("PUT /v1/keys/k HTTP/1.1\r\nHost: localhost\r\nContent-Length: 5\r\n\r\nab");
-    std::thread::sleep(Duration::from_millis(100));
+    let mut running = half_sent_put(&server);
     server.ask_to_stop();
     assert!(idle.is_closed());
-    std::thread::sleep(Duration::from_millis(100));
-    assert!(std::net::TcpStream::connect(server.address).is_err(), "no new connections");
+    eventually(|| std::net::TcpStream::connect(server.address).is_err());
     running.send("cde");
     let put = running.reply("PUT");
     put.is(201);
@@ -28,9 +37,7 @@ fn a_running_request_is_finished_and_the_next_start_finds_it() {
 #[test]
 fn a_request_that_never_ends_is_cut_at_the_drain_deadline() {
     let mut server = Server::with(|settings| settings.http.drain_deadline = Duration::from_millis(300));
-    let mut stuck = Client::connect(server.address);
-    stuck.send("PUT /v1/keys/k HTTP/1.1\r\nHost: localhost\r\nContent-Length: 5\r\n\r\nab");
-    std::thread::sleep(Duration::from_millis(100));
+    let mut stuck = half_sent_put(&server);
     server.ask_to_stop();
     assert!(stuck.is_closed());
     let again = Server::over(server.stop(), |_| ());

@@ -59,8 +59,7 @@ pub fn contents(client: &mut Client) -> Contents {
 pub fn emberkeep(dir: &Path, arguments: &[&str]) -> Said {
     let mut command = Command::new(env!("CARGO_BIN_EXE_emberkeep"));
     let done = command.args(arguments).current_dir(dir).env_remove("EMBERKEEP_LOG").output().unwrap();
-    let text = String::from_utf8([done.stdout, done.stderr].concat()).expect("tools say text");
-    Said { code: done.status.code(), text }
+    Said::of(done)
 }
 
 /// Writes these keys into a file of each format, in this order.

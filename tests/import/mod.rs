@@ -13,7 +13,7 @@ use std::{
     io::{Read, Write},
     net::TcpListener,
     path::Path,
-    process::{Command, Stdio},
+    process::{Command, Output, Stdio},
     thread,
 };
 
@@ -29,11 +29,19 @@ struct Place {
 
 /// The exit code and the output of an import.
 pub struct Said {
+    /// Where stderr begins in `text`. A slow import reports its progress there.
+    stdout_len: usize,
     code: Option<i32>,
     text: String,
 }
 
 impl Said {
+    fn of(done: Output) -> Said {
+        let stdout_len = done.stdout.len();
+        let text = [done.stdout, done.stderr].concat();
+        Said { code: done.status.code(), stdout_len, text: String::from_utf8(text).expect("tools say text") }
+    }
+
     #[track_caller]
     pub fn is(&self, code: i32, words: &[&str]) -> &Said {
         assert_eq!(self.code, Some(code), "{}", self.text);
@@ -95,9 +103,7 @@ fn run_with(dir: &Path, arguments: &[&str], password: Option<&str>) -> Said {
         Some(password) => command.env("REDISCLI_AUTH", password),
         None => command.env_remove("REDISCLI_AUTH"),
     };
-    let done = command.output().expect("the binary starts");
-    let text = [done.stdout, done.stderr].concat();
-    Said { code: done.status.code(), text: String::from_utf8(text).expect("tools say text") }
+    Said::of(command.output().expect("the binary starts"))
 }
 
 #[test]
@@ -389,7 +395,7 @@ fn wrong_flags_end_with_2() {
 fn the_report_comes_as_data_too() {
     let place = Place::filled();
     let said = place.import(&["--json"]);
-    let json: serde_json::Value = serde_json::from_str(said.is(0, &[]).text.trim()).unwrap();
+    let json: serde_json::Value = serde_json::from_str(&said.is(0, &[]).text[..said.stdout_len]).unwrap();
     assert_eq!((json["copied"].as_u64(), json["whole"].as_bool()), (Some(1200), Some(true)));
 }
 

@@ -1,7 +1,7 @@
 //! Each family of commands, as a table of commands and the exact replies that redis-server 7 gives.
 
 use super::{
-    fixture::Server,
+    fixture::{Local, Server},
     wire::{Client, ValueExt},
 };
 
@@ -22,6 +22,11 @@ pub fn check(client: &mut Client, table: &[(&str, &str)]) {
 fn answers(table: &[(&str, &str)]) {
     let server = Server::with(&["--memory-only"]);
     check(&mut server.connect(), table);
+}
+
+#[track_caller]
+fn answers_with_frozen_clock(table: &[(&str, &str)]) {
+    check(&mut Local::with_frozen_clock().connect(), table);
 }
 
 const NOT_AN_INTEGER: &str = "-ERR value is not an integer or out of range";
@@ -67,7 +72,7 @@ fn values_are_written_and_read() {
 
 #[test]
 fn set_takes_its_options_in_any_order_and_refuses_two_that_contradict() {
-    answers(&[
+    answers_with_frozen_clock(&[
         ("SET k v NX", "+OK"),
         ("SET k w NX", "nil"),
         ("SET k w XX", "+OK"),
@@ -121,7 +126,7 @@ fn set_takes_its_options_in_any_order_and_refuses_two_that_contradict() {
 
 #[test]
 fn counters_count_and_refuse_what_is_no_number() {
-    answers(&[
+    answers_with_frozen_clock(&[
         ("INCR n", ":1"),
         ("INCRBY n 41", ":42"),
         ("DECR n", ":41"),
@@ -151,7 +156,7 @@ fn counters_count_and_refuse_what_is_no_number() {
 
 #[test]
 fn deadlines_are_given_changed_and_taken_away() {
-    answers(&[
+    answers_with_frozen_clock(&[
         ("TTL none", ":-2"),
         ("PTTL none", ":-2"),
         ("EXPIRETIME none", ":-2"),
@@ -190,7 +195,7 @@ fn deadlines_are_given_changed_and_taken_away() {
 
 #[test]
 fn keys_are_counted_renamed_copied_and_deleted() {
-    answers(&[
+    answers_with_frozen_clock(&[
         ("MSET a 1 b 2", "+OK"),
         ("EXISTS a a none b", ":3"),
         ("TOUCH a none", ":1"),
@@ -238,7 +243,7 @@ fn keys_are_counted_renamed_copied_and_deleted() {
 
 #[test]
 fn a_value_that_was_dumped_is_restored() {
-    let server = Server::with(&["--memory-only"]);
+    let server = Local::with_frozen_clock();
     let mut client = server.connect();
     client.run(&[&b"SET"[..], b"k", b"\0binary\r\n\xff"]);
     let dumped = client.say("DUMP k");
@@ -273,6 +278,9 @@ fn what_is_not_here_says_so_and_why_and_the_connection_goes_on() {
 #[test]
 fn the_server_tells_about_itself() {
     answers(&[
+        // On a busy machine, any command can exceed the default of 10 ms.
+        ("CONFIG SET slowlog-log-slower-than 60000000", "+OK"),
+        ("SLOWLOG RESET", "+OK"),
         ("PING", "+PONG"),
         ("PING hello", "\"hello\""),
         ("PING a b", "-ERR wrong number of arguments for 'ping' command"),

@@ -1,10 +1,13 @@
 //! Clients that wait for elements: who gets one, and that none is lost to a client that has gone.
 
+use std::time::{Duration, Instant};
+
 use super::{
     answers::check,
     fixture::{Server, in_time},
     wire::{Client, ValueExt, request},
 };
+use crate::support::wait::wait_for;
 
 /// A new client that is blocked in this command.
 #[track_caller]
@@ -141,25 +144,37 @@ fn a_blocked_client_does_not_delay_a_shutdown() {
     assert!(server.process.wait().success());
 }
 
+/// Runs a pipeline. Fails if it took so long that one of its writes may have stopped waiting for the blocked clients.
+#[expect(clippy::disallowed_methods, reason = "the server waits in real time")]
+fn prompt_pipeline(server: &Server, lines: &[&str]) -> Result<(), String> {
+    const WRITE_WAITS: Duration = Duration::from_millis(100);
+    let (mut client, begun) = (server.connect(), Instant::now());
+    client.send(lines.join("\r\n") + "\r\n");
+    lines.iter().for_each(|line| assert!(!client.next().is_error(), "{line}"));
+    let took = begun.elapsed();
+    if took < WRITE_WAITS { Ok(()) } else { Err(format!("it took {took:?}")) }
+}
+
 #[test]
 fn a_blocked_client_is_served_between_the_commands_of_a_pipeline() {
     for threads in ["1", "3"] {
-        let server = Server::with(&["--resp-threads", threads]);
-        let pipeline = |lines: &[&str]| {
-            let mut client = server.connect();
-            client.send(lines.join("\r\n") + "\r\n");
-            lines.iter().for_each(|line| assert!(!client.next().is_error(), "{line}"));
+        let served = |waiting: &[&str], lines: &[&str]| {
+            wait_for("a pipeline without a stall", || {
+                let server = Server::with(&["--resp-threads", threads]);
+                server.connect().say("XGROUP CREATE jobs g $ MKSTREAM");
+                let mut clients = Vec::from_iter(waiting.iter().map(|line| blocked(&server, line)));
+                prompt_pipeline(&server, lines)
+                    .map(|()| Vec::from_iter(clients.iter_mut().map(|client| client.next().to_string())))
+            })
         };
-        let mut readers = ["XREAD BLOCK 9000 STREAMS x $", "BLPOP list 9"].map(|line| blocked(&server, line));
-        pipeline(&["XADD x 1 end 1", "DEL x", "RPUSH list a", "FLUSHDB", "XGROUP CREATE x g $ MKSTREAM"]);
+        let readers = ["XREAD BLOCK 9000 STREAMS x $", "BLPOP list 9"];
         assert_eq!(
-            readers.each_mut().map(|reader| reader.next().to_string()),
+            served(&readers, &["XADD x 1 end 1", "DEL x", "RPUSH list a", "FLUSHDB"]),
             [r#"[["x", [["1-0", ["end", "1"]]]]]"#, r#"["list", "a"]"#]
         );
-        let consumers = [1, 2, 3, 4].map(|number| {
-            blocked(&server, &format!("XREADGROUP GROUP g c{number} COUNT 10 BLOCK 9000 STREAMS x >"))
-        });
-        pipeline(&["XADD x * job 1"; 4]);
-        assert_eq!(consumers.map(|mut consumer| consumer.next().to_string().matches("job").count()), [1; 4]);
+        let consumers =
+            [1, 2, 3, 4].map(|n| format!("XREADGROUP GROUP g c{n} COUNT 10 BLOCK 9000 STREAMS jobs >"));
+        let replies = served(&consumers.each_ref().map(String::as_str), &["XADD jobs * task 1"; 4]);
+        assert_eq!(Vec::from_iter(replies.iter().map(|reply| reply.matches("task").count())), [1; 4]);
     }
 }

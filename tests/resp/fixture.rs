@@ -13,7 +13,7 @@ use emberkeep::{
     node::{Node, Opening},
     resp,
 };
-use emberkeep_storage::{Components, Settings};
+use emberkeep_storage::{Components, Fsync, Settings, sim::clock::SimClock};
 use tempfile::TempDir;
 
 use super::wire::{Client, ValueExt};
@@ -158,6 +158,13 @@ impl Local {
         let mut local = Local::serve(settings, Components::os().unwrap(), request_bytes, resp);
         local._dir = Some(dir);
         local
+    }
+
+    /// In memory, and with a clock that stands still, so that a TTL is exact however slow the machine is.
+    pub fn with_frozen_clock() -> Local {
+        let mut settings = Settings::new("unused");
+        settings.fsync = Fsync::Off;
+        Local::on(settings, Components { clock: Arc::new(SimClock::new()), ..Components::os().unwrap() })
     }
 
     /// On another disk, or with another clock.

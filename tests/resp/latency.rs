@@ -37,6 +37,8 @@ fn what_took_long_is_kept_and_forgotten() {
         deadline.check();
         work(&mut client);
     }
+    // Otherwise one of the next commands could be another sample.
+    check(&mut client, &[("CONFIG SET latency-monitor-threshold 60000", "+OK")]);
     let history = client.say("LATENCY HISTORY command");
     let last = history.items().last().unwrap().items();
     let latest = client.say("LATENCY LATEST");
@@ -47,7 +49,6 @@ fn what_took_long_is_kept_and_forgotten() {
         &mut client,
         &[
             ("LATENCY DOCTOR", "\"command: spikes in…"),
-            // Otherwise a slow `LATENCY RESET` would be the next sample.
             ("CONFIG SET latency-monitor-threshold 0", "+OK"),
             ("LATENCY HISTORY none", "[]"),
             ("LATENCY RESET none", ":0"),

@@ -2,7 +2,7 @@
 
 use super::{
     answers::check,
-    fixture::Server,
+    fixture::{Local, Server},
     wire::{Client, Value},
 };
 
@@ -11,7 +11,7 @@ const RESET: &str = "local count = 0 for _, key in ipairs(redis.call('keys', KEY
 
 #[test]
 fn several_values_get_one_deadline_all_or_none() {
-    let server = Server::with(&["--memory-only"]);
+    let server = Local::with_frozen_clock();
     check(
         &mut server.connect(),
         &[
@@ -58,7 +58,7 @@ fn a_key_that_cannot_exist_is_absent() {
 
 #[test]
 fn two_databases_are_exchanged_with_their_deadlines_or_not_at_all() {
-    let server = Server::with(&["--memory-only"]);
+    let server = Local::with_frozen_clock();
     let mut client = server.connect();
     check(
         &mut client,

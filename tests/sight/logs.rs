@@ -43,15 +43,16 @@ fn a_request_is_a_line_without_its_key_and_value_if_the_operator_wants_it() {
 #[test]
 fn only_slow_requests_are_logged_otherwise() {
     let place = Place::new();
-    let mut server = Process::serve(&place.data_dir(), &["--log-slow", "20ms"]);
+    let mut server = Process::serve(&place.data_dir(), &["--log-slow", "2s"]);
     let mut client = connect(server.address().unwrap()).unwrap();
     client.request("GET", "/v1/keys/k", &[], b"").unwrap();
-    client.send(b"PUT /v1/keys/k HTTP/1.1\r\nHost: localhost\r\nContent-Length: 2\r\n\r\na").unwrap();
-    thread::sleep(Duration::from_millis(200));
+    client.send(b"PUT /v1/keys/k HTTP/1.1\r\nHost: localhost\r\nExpect: 100-continue\r\nContent-Length: 1\r\n\r\n").unwrap();
+    assert_eq!(client.reply(false).unwrap().status, 100);
+    thread::sleep(Duration::from_secs(2));
     client.send(b"b").unwrap();
     assert_eq!(client.reply(false).unwrap().status, 201);
     let slow = logged(&server, |line| line["message"] == "slow request");
-    assert!(slow["micros"].as_u64().unwrap() >= 20_000, "{slow}");
+    assert!(slow["micros"].as_u64().unwrap() >= 2_000_000, "{slow}");
     assert!(log(&server).iter().all(|line| line["method"] != "GET"), "{}", server.output());
 }
 
@@ -81,7 +82,7 @@ fn the_trace_of_a_forwarded_write_is_in_the_log_of_the_primary() {
 #[test]
 fn the_first_refused_command_of_each_kind_names_its_client() {
     let place = Place::new();
-    let mut server = Process::serve(&place.data_dir(), &["--script-memory", "16MiB"]);
+    let mut server = Process::serve(&place.data_dir(), &["--script-memory", "16MiB", "--script-time", "60s"]);
     let mut client = connect(redis(&mut server)).unwrap();
     client.command(&["CLIENT", "SETNAME", "web\"7"]).unwrap();
     for _ in 0..3 {

@@ -127,6 +127,7 @@ fn messages_of_a_script_leave_once_and_only_if_it_commits() {
     assert!(
         eval(&mut client, "redis.call('publish', 'news', 'aborted') while true do end").starts_with("-ERR")
     );
+    assert_eq!(client.say("CONFIG SET lua-time-limit 60000").text(), "OK");
     assert_eq!(eval(&mut client, "return redis.call('publish', 'news', 'first')"), ":1");
     client.say("PUBLISH news second");
     assert_eq!([listener.next(), listener.next()].map(|push| push.items()[2].text()), ["first", "second"]);

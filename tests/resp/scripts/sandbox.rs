@@ -68,7 +68,7 @@ fn the_scripts_of_a_transaction_share_its_time_limit() {
 
 #[test]
 fn a_lack_of_memory_in_a_coroutine_cannot_be_caught() {
-    let server = Server::with(&["--memory-only", "--script-memory", "16MiB"]);
+    let server = Server::with(&["--memory-only", "--script-memory", "16MiB", "--script-time", "60s"]);
     let mut client = server.connect();
     let script = "redis.call('set', 'k', 1) pcall(function() coroutine.wrap(function() return ('x'):rep(1e6):rep(100) end)() end)";
     assert!(eval(&mut client, script).contains("(--script-memory), and has written nothing"));
