@@ -45,14 +45,12 @@ use tempfile::TempDir;
 use crate::support::{
     client::{Reply, connect},
     ports::free_ports,
-    process::{LONG_ELECTION_TIMEOUT, Process},
+    process::{DEFAULT_ELECTION_TIMEOUT, Process, election_timeout},
     size::sized,
     wait::{Deadline, eventually},
 };
 
 const JSON: (&str, &str) = ("content-type", "application/json");
-/// For tests that wait for the election timeout.
-const DEFAULT_ELECTION_TIMEOUT: &str = "--election-timeout=1500ms";
 
 pub struct Set {
     dir: TempDir,
@@ -155,7 +153,7 @@ impl Set {
             &format!("node{node}"),
         ];
         let has_timeout = flags.iter().any(|flag| flag.starts_with("--election-timeout"));
-        let timeout = (!has_timeout).then_some(LONG_ELECTION_TIMEOUT);
+        let timeout = (!has_timeout).then(election_timeout);
         self.nodes[node] = Some(Process::run(&[&own, flags, timeout.as_slice()].concat()));
     }
 

@@ -21,7 +21,7 @@ use crate::{
         messages::{BatchRequest, GetRequest, Operation, operation::Kind},
     },
     support::{
-        process::{LONG_ELECTION_TIMEOUT, Process},
+        process::{Process, election_timeout},
         size::sized,
     },
 };
@@ -332,7 +332,7 @@ fn a_node_that_waits_takes_the_place_of_a_dead_one_in_any_set() {
     let first = cluster.url(0);
     let ports = [(); 3].map(|()| free_ports(2));
     let peers = ports.each_ref().map(|ports| format!("http://localhost:{}", ports[0])).join(",");
-    let flags = ["--join", &first, "--peers", &peers, "--replace-after", "2s", LONG_ELECTION_TIMEOUT];
+    let flags = ["--join", &first, "--peers", &peers, "--replace-after", "2s", election_timeout()];
     for ports in ports {
         let node = cluster.add(ports, &flags);
         cluster.start(node);
@@ -345,7 +345,7 @@ fn a_node_that_waits_takes_the_place_of_a_dead_one_in_any_set() {
     // It does not know the set that will need it.
     let ports = free_ports(2);
     let peers = format!("{first},http://localhost:{}", ports[0]);
-    let spare = cluster.add(ports, &["--peers", &peers, LONG_ELECTION_TIMEOUT]);
+    let spare = cluster.add(ports, &["--peers", &peers, election_timeout()]);
     cluster.start(spare);
     cluster.nodes[2] = None;
     cluster.wait_for(spare);

@@ -10,10 +10,18 @@ use emberkeep::tool::crash_test::server::Server;
 use hyper::Method;
 use rustix::process::{Pid, WaitId, WaitIdOptions, waitid};
 
-use super::client::{Reply, connect};
+use super::{
+    client::{Reply, connect},
+    size::sized,
+};
+
+/// For tests that depend on the election timeout.
+pub const DEFAULT_ELECTION_TIMEOUT: &str = "--election-timeout=1500ms";
 
 /// The election timeout of most sets in tests. With the default, a debug build on a busy machine holds unplanned elections.
-pub const LONG_ELECTION_TIMEOUT: &str = "--election-timeout=4s";
+pub fn election_timeout() -> &'static str {
+    sized("--election-timeout=4s", DEFAULT_ELECTION_TIMEOUT)
+}
 
 pub struct Process(Server);
 

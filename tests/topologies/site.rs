@@ -18,7 +18,7 @@ use tempfile::TempDir;
 use crate::support::{
     client::{Connection, connect},
     ports::free_ports,
-    process::{LONG_ELECTION_TIMEOUT, Process, binary},
+    process::{Process, binary, election_timeout},
     wait::wait_for,
 };
 
@@ -142,7 +142,7 @@ impl Site {
             self.begin(
                 at,
                 &dir,
-                &[&["--peers", &peers, "--node-id", &format!("n{}", at.http), LONG_ELECTION_TIMEOUT], flags]
+                &[&["--peers", &peers, "--node-id", &format!("n{}", at.http), election_timeout()], flags]
                     .concat(),
             )
         };

@@ -20,13 +20,18 @@ use crate::{
     cluster::Set,
     support::{
         faults::{FAULTS, Target, number},
-        process::Process,
+        process::{DEFAULT_ELECTION_TIMEOUT, Process},
         wait::{eventually, wait_for},
     },
 };
 
-const FLAGS: &[&str] =
-    &["--segment-size=256KiB", "--compress=none", "--replica-log=0", "--heal-interval=1ms"];
+const FLAGS: &[&str] = &[
+    "--segment-size=256KiB",
+    "--compress=none",
+    "--replica-log=0",
+    "--heal-interval=1ms",
+    DEFAULT_ELECTION_TIMEOUT,
+];
 
 #[test]
 #[ignore = "needs an idle machine: .ci/run nemesis"]
