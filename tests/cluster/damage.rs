@@ -57,8 +57,9 @@ fn a_follower_catches_up_although_the_log_and_the_snapshot_of_the_primary_are_da
             assert_eq!(set.ask(primary, "POST", "/v1/snapshots?wait=true", &[], b"").unwrap().status, 201);
         }
         let len = |path: &PathBuf| path.metadata().unwrap().len();
-        let longest = set.files(primary, kind).into_iter().rev().max_by_key(len).unwrap();
-        flip(&longest, len(&longest) / 4);
+        // The first file with a value, because the follower gets the last values from the ledger.
+        let first = set.files(primary, kind).into_iter().find(|path| len(path) > 1 << 20).unwrap();
+        flip(&first, len(&first) / 4);
         set.begin(away);
         set.says(primary, "the damage is repaired");
         set.says(away, "has caught up");
