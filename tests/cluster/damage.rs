@@ -57,9 +57,10 @@ fn a_follower_catches_up_although_the_log_and_the_snapshot_of_the_primary_are_da
             assert_eq!(set.ask(primary, "POST", "/v1/snapshots?wait=true", &[], b"").unwrap().status, 201);
         }
         let len = |path: &PathBuf| path.metadata().unwrap().len();
-        // The first file with a value, because the follower gets the last values from the ledger.
-        let first = set.files(primary, kind).into_iter().find(|path| len(path) > 1 << 20).unwrap();
-        flip(&first, len(&first) / 4);
+        // Of the segments with a value it takes the first, because the follower gets the last values from the ledger.
+        let files = set.files(primary, kind).into_iter();
+        let damaged = files.rev().max_by_key(|path| len(path).min(1 << 20)).unwrap();
+        flip(&damaged, len(&damaged) / 4);
         set.begin(away);
         set.says(primary, "the damage is repaired");
         set.says(away, "has caught up");
