@@ -9,6 +9,7 @@ use serde_json::Value;
 use self::scripted::Scripted;
 use crate::support::{
     place::Place,
+    ports::free_address,
     process::{Process, binary},
 };
 
@@ -210,7 +211,7 @@ fn two_servers_that_promise_the_same_get_one_table() {
 
 #[test]
 fn nobody_there_and_a_server_of_another_kind_end_with_3() {
-    let free = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let free = free_address();
     let said = bench(&["-url", &format!("http://{free}"), "--requests", "1"]);
     assert_eq!(said.code, Some(3), "{}", said.err);
     assert!(said.err.contains(&format!("cannot connect to http://{free}")), "{}", said.err);

@@ -12,6 +12,7 @@ use tempfile::TempDir;
 pub use crate::support::wait::eventually;
 use crate::support::{
     client::{Reply, connect, rest},
+    ports::free_ports,
     process::Process,
 };
 
@@ -29,6 +30,12 @@ impl Drop for Node {
             eprintln!("{:?} said:\n{}", self.http, self.process.output());
         }
     }
+}
+
+fn serve_at(ports: [u16; 2], data_dir: &Path, flags: &[&str]) -> Process {
+    let [http, resp] = ports.map(|port| port.to_string());
+    let own = ["--port", &http, "--resp-port", &resp, "--data-dir", data_dir.to_str().unwrap()];
+    Process::run(&[&own, flags].concat())
 }
 
 impl Node {
@@ -51,7 +58,8 @@ impl Node {
 
     fn unready(flags: &[&str]) -> Node {
         let dir = tempfile::tempdir().unwrap();
-        let process = Process::serve(&dir.path().join("data"), flags);
+        let ports = free_ports(2);
+        let process = serve_at([ports[0], ports[1]], &dir.path().join("data"), flags);
         Node { process, dir: Some(dir), http: None, resp: None }
     }
 
@@ -82,10 +90,7 @@ impl Node {
 
     /// Restarts the node at the same addresses, with the same data.
     pub fn restart(&mut self, flags: &[&str]) {
-        let (http, resp) = (self.http.unwrap().port().to_string(), self.resp.unwrap().to_string());
-        let data_dir = self.data_dir();
-        let own = ["--port", &http, "--resp-port", &resp, "--data-dir", data_dir.to_str().unwrap()];
-        self.process = Process::run(&[&own, flags].concat());
+        self.process = serve_at([self.http.unwrap().port(), self.resp.unwrap()], &self.data_dir(), flags);
         self.learn();
     }
 

@@ -14,7 +14,7 @@ use hyper::Method;
 use self::fixture::{Node, eventually};
 use crate::{
     resp::wire::Client,
-    support::{process::Process, wait::Deadline},
+    support::{ports::free_address, process::Process, wait::Deadline},
 };
 
 #[test]
@@ -361,7 +361,7 @@ fn redis_clients_see_roles_and_can_wait_for_replicas() {
 #[test]
 fn a_server_that_still_waits_for_its_primary_stops_in_order() {
     let dir = tempfile::tempdir().unwrap();
-    let unused = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let unused = free_address();
     let mut process = Process::serve(&dir.path().join("data"), &[&format!("--replica-of={unused}")]);
     eventually(|| process.output().contains("waiting for the primary"));
     process.signal("TERM");

@@ -1,9 +1,6 @@
 //! What both ports answer while the server loads its data, and that they serve it afterwards.
 
-use std::{
-    net::{SocketAddr, TcpListener},
-    process::Command,
-};
+use std::{net::SocketAddr, process::Command};
 
 use emberkeep_storage::vfs::{Vfs, os::OsVfs};
 
@@ -14,15 +11,13 @@ use super::{
 };
 use crate::support::{
     place::Place,
+    ports::free_address,
     process::{Process, binary},
     wait::Deadline,
 };
 
-/// Two ports that were free a moment ago.
 fn ports() -> (SocketAddr, SocketAddr) {
-    let listeners = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
-    let [http, redis] = listeners.map(|listener| listener.local_addr().unwrap());
-    (http, redis)
+    (free_address(), free_address())
 }
 
 fn start(place: &Place, (http, redis): (SocketAddr, SocketAddr)) -> Process {

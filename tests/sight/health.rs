@@ -1,12 +1,10 @@
 //! `/livez`, `/readyz` and the command `health`. Their replies while data is loaded are tested in `resp::loading`.
 
-use std::net::TcpListener;
-
 use hyper::Method;
 use serde_json::Value;
 
 use super::run;
-use crate::support::{place::Place, process::Process};
+use crate::support::{place::Place, ports::free_address, process::Process};
 
 #[test]
 fn a_server_that_serves_is_alive_and_ready() {
@@ -33,7 +31,7 @@ fn a_server_that_serves_is_alive_and_ready() {
 
 #[test]
 fn without_a_server_the_exit_code_is_three() {
-    let free = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let free = free_address();
     let (code, out, err) = run(&["health", "--url", &free.to_string()], &[]);
     assert!(code == 3 && out.is_empty() && err.contains("no answer from"), "{code} {out}{err}");
 }

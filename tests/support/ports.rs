@@ -41,6 +41,11 @@ pub fn free_ports(count: usize) -> Vec<u16> {
     numbers
 }
 
+/// As [`free_ports`], for one loopback address.
+pub fn free_address() -> SocketAddr {
+    ([127, 0, 0, 1], free_ports(1)[0]).into()
+}
+
 /// The first of `count` consecutive free ports. Other tests skip them while the listener lives.
 pub fn consecutive_ports(count: u16) -> (u16, TcpListener) {
     const BLOCK: u16 = 100;

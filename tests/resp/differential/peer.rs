@@ -1,12 +1,12 @@
 //! A redis-server or valkey-server of its own for a test: no files unless a test wants them, a port that the system chose.
 
 use std::{
-    net::{SocketAddr, TcpListener},
+    net::SocketAddr,
     process::{Child, Command, Stdio},
 };
 
 use crate::resp::wire::Client;
-use crate::support::wait::Deadline;
+use crate::support::{ports::free_address, wait::Deadline};
 
 /// Dropping it kills it.
 pub struct Redis {
@@ -30,8 +30,7 @@ impl Redis {
     }
 
     fn of(program: &str, flags: &[&str]) -> Redis {
-        // Free a moment ago. Meanwhile only other tests take ports, and they take others.
-        let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+        let address = free_address();
         let mut command = Command::new(program);
         // `SORT ALPHA` follows the locale.
         command.env("LC_ALL", "C");
