@@ -49,6 +49,7 @@ fn what_took_long_is_kept_and_forgotten() {
         &mut client,
         &[
             ("LATENCY DOCTOR", "\"command: spikes in…"),
+            ("CONFIG SET latency-monitor-threshold 1", "+OK"),
             ("CONFIG SET latency-monitor-threshold 0", "+OK"),
             ("LATENCY HISTORY none", "[]"),
             ("LATENCY RESET none", ":0"),
