@@ -57,7 +57,7 @@ fn a_follower_catches_up_although_the_log_and_the_snapshot_of_the_primary_are_da
             assert_eq!(set.ask(primary, "POST", "/v1/snapshots?wait=true", &[], b"").unwrap().status, 201);
         }
         let len = |path: &PathBuf| path.metadata().unwrap().len();
-        // Of the segments with a value it takes the first, because the follower gets the last values from the ledger.
+        // The damage must be in the oldest file with a value: the follower gets the newest values from the ledger.
         let files = set.files(primary, kind).into_iter();
         let damaged = files.rev().max_by_key(|path| len(path).min(1 << 20)).unwrap();
         flip(&damaged, len(&damaged) / 4);
