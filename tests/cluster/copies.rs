@@ -40,8 +40,7 @@ impl Server {
     }
 
     fn spawn(dir: &Path, (http, resp): (u16, u16), flags: &[&str]) -> Server {
-        let own = ["--port", &http.to_string(), "--resp-port", &resp.to_string(), "--data-dir", text(dir)];
-        Server { process: Process::run(&[&own, flags].concat()), dir: dir.to_owned(), http, resp }
+        Server { process: Process::serve_at((http, resp), dir, flags), dir: dir.to_owned(), http, resp }
     }
 
     fn serving(mut self) -> Server {

@@ -138,23 +138,12 @@ impl Set {
     /// Starts a node with other flags than those of the set.
     fn begin_with(&mut self, node: usize, flags: &[&str]) {
         let peers: Vec<String> = self.peers.iter().map(|port| format!("localhost:{port}")).collect();
-        let (http, resp) = self.ports[node];
         let data_dir = self.dir.path().join(node.to_string());
-        let own = [
-            "--port",
-            &http.to_string(),
-            "--resp-port",
-            &resp.to_string(),
-            "--data-dir",
-            data_dir.to_str().unwrap(),
-            "--peers",
-            &peers.join(","),
-            "--node-id",
-            &format!("node{node}"),
-        ];
+        let own = ["--peers", &peers.join(","), "--node-id", &format!("node{node}")];
         let has_timeout = flags.iter().any(|flag| flag.starts_with("--election-timeout"));
         let timeout = (!has_timeout).then(election_timeout);
-        self.nodes[node] = Some(Process::run(&[&own, flags, timeout.as_slice()].concat()));
+        let flags = [&own, flags, timeout.as_slice()].concat();
+        self.nodes[node] = Some(Process::serve_at(self.ports[node], &data_dir, &flags));
     }
 
     /// Lists one more node, which does not run yet.

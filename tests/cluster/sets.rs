@@ -72,21 +72,9 @@ impl Cluster {
     }
 
     fn start(&mut self, node: usize) {
-        let (http, resp) = self.ports[node];
         let data_dir = self.dir.path().join(node.to_string());
-        let mut flags: Vec<String> = [
-            "--port",
-            &http.to_string(),
-            "--resp-port",
-            &resp.to_string(),
-            "--data-dir",
-            data_dir.to_str().unwrap(),
-        ]
-        .map(str::to_owned)
-        .into();
-        flags.extend(self.flags[node].iter().cloned());
-        let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
-        self.nodes[node] = Some(Process::run(&flags));
+        let flags: Vec<&str> = self.flags[node].iter().map(String::as_str).collect();
+        self.nodes[node] = Some(Process::serve_at(self.ports[node], &data_dir, &flags));
     }
 
     fn wait_for(&self, node: usize) {

@@ -111,11 +111,9 @@ fn the_sentinel_port_is_a_sentinel_and_nothing_else_and_announces_each_new_prima
 
 #[test]
 fn a_single_node_has_a_status_its_name_and_its_advertised_redis_port() {
-    let (place, port) = (Place::new(), free_ports(1)[0].to_string());
-    let data_dir = place.data_dir();
-    let own = ["--port", "0", "--resp-port", &port, "--data-dir", data_dir.to_str().unwrap()];
+    let (place, port) = (Place::new(), free_ports(1)[0]);
     let flags = ["--node-id", "solo", "--redis-cluster", "--advertise-resp", "[::1]:7000"];
-    let mut server = Process::run(&[&own[..], &flags].concat());
+    let mut server = Process::serve_at((0, port), &place.data_dir(), &flags);
     let reply = connect(server.address().unwrap()).unwrap().request(
         "GET",
         "/cluster/status",
@@ -132,6 +130,6 @@ fn a_single_node_has_a_status_its_name_and_its_advertised_redis_port() {
         409,
         "the Rust client relies on it"
     );
-    let nodes = Client::connect(([127, 0, 0, 1], port.parse().unwrap()).into()).say("CLUSTER NODES").text();
+    let nodes = Client::connect(([127, 0, 0, 1], port).into()).say("CLUSTER NODES").text();
     assert!(nodes.contains(" ::1:7000@7000 myself,master"), "{nodes}");
 }

@@ -32,12 +32,6 @@ impl Drop for Node {
     }
 }
 
-fn serve_at(ports: [u16; 2], data_dir: &Path, flags: &[&str]) -> Process {
-    let [http, resp] = ports.map(|port| port.to_string());
-    let own = ["--port", &http, "--resp-port", &resp, "--data-dir", data_dir.to_str().unwrap()];
-    Process::run(&[&own, flags].concat())
-}
-
 impl Node {
     pub fn start(flags: &[&str]) -> Node {
         let mut node = Node::unready(flags);
@@ -59,7 +53,7 @@ impl Node {
     fn unready(flags: &[&str]) -> Node {
         let dir = tempfile::tempdir().unwrap();
         let ports = free_ports(2);
-        let process = serve_at([ports[0], ports[1]], &dir.path().join("data"), flags);
+        let process = Process::serve_at((ports[0], ports[1]), &dir.path().join("data"), flags);
         Node { process, dir: Some(dir), http: None, resp: None }
     }
 
@@ -90,7 +84,8 @@ impl Node {
 
     /// Restarts the node at the same addresses, with the same data.
     pub fn restart(&mut self, flags: &[&str]) {
-        self.process = serve_at([self.http.unwrap().port(), self.resp.unwrap()], &self.data_dir(), flags);
+        let ports = (self.http.unwrap().port(), self.resp.unwrap());
+        self.process = Process::serve_at(ports, &self.data_dir(), flags);
         self.learn();
     }
 

@@ -21,10 +21,7 @@ fn ports() -> (SocketAddr, SocketAddr) {
 }
 
 fn start(place: &Place, (http, redis): (SocketAddr, SocketAddr)) -> Process {
-    let data_dir = place.data_dir();
-    let (http, redis) = (http.port().to_string(), redis.port().to_string());
-    let data_dir = data_dir.to_str().unwrap();
-    Process::run(&["--port", &http, "--resp-port", &redis, "--data-dir", data_dir])
+    Process::serve_at((http.port(), redis.port()), &place.data_dir(), &[])
 }
 
 /// Connects as soon as the port listens.

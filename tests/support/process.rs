@@ -28,8 +28,14 @@ pub struct Process(Server);
 impl Process {
     /// Starts it over `data_dir` on a port that the system chooses, and does not wait.
     pub fn serve(data_dir: &Path, flags: &[&str]) -> Process {
+        Process::serve_at((0, 0), data_dir, flags)
+    }
+
+    /// Like [`serve`](Self::serve), on these ports of HTTP and of the Redis protocol.
+    pub fn serve_at((http, resp): (u16, u16), data_dir: &Path, flags: &[&str]) -> Process {
         let data_dir = data_dir.to_str().expect("temporary directories have plain names");
-        Process::run(&[&["--port", "0", "--resp-port", "0", "--data-dir", data_dir], flags].concat())
+        let own = ["--port", &http.to_string(), "--resp-port", &resp.to_string(), "--data-dir", data_dir];
+        Process::run(&[&own, flags].concat())
     }
 
     /// Starts it with these arguments and does not wait.
