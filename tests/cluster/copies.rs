@@ -17,11 +17,14 @@ use emberkeep_storage::{Components, Engine, Settings};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use super::{JSON, Set, ask, free_ports, sets::redis};
+use super::{JSON, Set, ask, sets::redis};
 use crate::{
     grpc::{self, messages::GetRequest},
     replication::fixture::eventually,
-    support::process::{Process, binary},
+    support::{
+        ports::free_ports,
+        process::{Process, binary},
+    },
 };
 
 const REFUSED: &str = "does not replace a replica set that still answers";

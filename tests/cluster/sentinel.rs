@@ -5,13 +5,13 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::{DEFAULT_ELECTION_TIMEOUT, Process, Set, free_ports};
+use super::{DEFAULT_ELECTION_TIMEOUT, Process, Set};
 use crate::{
     resp::{
         fixture::Server,
         wire::{Client, ValueExt},
     },
-    support::wait::eventually,
+    support::{ports::free_ports, wait::eventually},
 };
 
 const ADDRESS: &str = "SENTINEL GET-MASTER-ADDR-BY-NAME mymaster";

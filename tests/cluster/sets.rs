@@ -14,13 +14,14 @@ use axum::body::Bytes;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use super::{ask, free_ports};
+use super::ask;
 use crate::{
     grpc::{
         self,
         messages::{BatchRequest, GetRequest, Operation, operation::Kind},
     },
     support::{
+        ports::free_ports,
         process::{Process, election_timeout},
         size::sized,
     },
