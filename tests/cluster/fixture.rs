@@ -1,10 +1,6 @@
 //! A replica set of real processes, whose nodes keep their ports and directories across restarts.
 
-use std::{
-    collections::BTreeMap,
-    thread,
-    time::{Duration, Instant},
-};
+use std::collections::BTreeMap;
 
 use serde_json::Value;
 use tempfile::TempDir;
@@ -13,7 +9,7 @@ use crate::support::{
     client::{Reply, connect},
     ports::free_ports,
     process::{Process, election_timeout},
-    wait::eventually,
+    wait::{eventually, wait_for},
 };
 
 pub const JSON: (&str, &str) = ("content-type", "application/json");
@@ -129,16 +125,10 @@ impl Set {
 
     /// Waits until a node has printed this text.
     pub fn says(&self, node: usize, text: &str) {
-        let begun = Instant::now();
-        while !self.nodes[node].as_ref().unwrap().output().contains(text) {
-            let said = || self.nodes[node].as_ref().unwrap().output();
-            assert!(
-                begun.elapsed() < Duration::from_secs(60),
-                "node{node} does not say {text:?}:\n{}",
-                said()
-            );
-            thread::sleep(Duration::from_millis(20));
-        }
+        wait_for(&format!("node{node} to say {text:?}"), || {
+            let said = self.nodes[node].as_ref().unwrap().output();
+            said.contains(text).then_some(()).ok_or(said)
+        });
     }
 
     /// Adds this node to the set.
@@ -185,34 +175,26 @@ impl Set {
 
     /// Like [`primary`](Self::primary), for these nodes only.
     pub fn primary_of(&self, nodes: &[usize]) -> usize {
-        let begun = Instant::now();
-        loop {
+        let said = || self.nodes.iter().flatten().map(Process::output).collect::<Vec<_>>().join("\n---\n");
+        wait_for("a primary", || {
             let named: Vec<Value> = nodes.iter().map(|node| self.status(*node)["primary"].clone()).collect();
             let primary =
                 nodes.iter().copied().find(|node| named.iter().all(|name| *name == format!("node{node}")));
-            if let Some(primary) = primary
-                && self.put(primary, "probe", b"")
-            {
-                return primary;
-            }
-            let said =
-                || self.nodes.iter().flatten().map(Process::output).collect::<Vec<_>>().join("\n---\n");
-            assert!(begun.elapsed() < Duration::from_secs(60), "no primary, named={named:?}:\n{}", said());
-            thread::sleep(Duration::from_millis(20));
-        }
+            primary
+                .filter(|node| self.put(*node, "probe", b""))
+                .ok_or_else(|| format!("named={named:?}:\n{}", said()))
+        })
     }
 
     /// Whether the write was confirmed. Retries a write that was refused, as a client may.
     pub fn put(&self, node: usize, key: &str, value: &[u8]) -> bool {
-        let begun = Instant::now();
-        loop {
-            assert!(begun.elapsed() < Duration::from_secs(60), "node{node} takes no writes");
+        wait_for(&format!("node{node} to take writes"), || {
             let reply = self.ask(node, "PUT", &format!("/v1/keys/{key}"), &[], value);
             match reply.map(|reply| reply.status) {
-                Some(503) => thread::sleep(Duration::from_millis(20)),
-                status => return status.is_some_and(|status| status < 300),
+                Some(503) => Err("it answers 503"),
+                status => Ok(status.is_some_and(|status| status < 300)),
             }
-        }
+        })
     }
 
     /// The value that this node itself has.
@@ -226,11 +208,9 @@ impl Set {
     pub fn expect(&self, written: &BTreeMap<String, Vec<u8>>) {
         for node in self.running() {
             for (key, value) in written {
-                let begun = Instant::now();
-                while self.get(node, key).as_ref() != Some(value) {
-                    assert!(begun.elapsed() < Duration::from_secs(60), "node={node} key={key}");
-                    thread::sleep(Duration::from_millis(20));
-                }
+                wait_for(&format!("{key} on node{node}"), || {
+                    self.get(node, key).filter(|found| found == value).ok_or("it is missing or differs")
+                });
             }
         }
     }

@@ -46,7 +46,7 @@ use crate::support::{
     client::{Reply, connect},
     process::{DEFAULT_ELECTION_TIMEOUT, Process},
     size::sized,
-    wait::{Deadline, eventually},
+    wait::{Deadline, eventually, wait_up_to},
 };
 
 #[test]
@@ -344,11 +344,9 @@ fn a_removed_node_says_so_and_is_not_ready() {
     assert_eq!(remove(fourth), 200);
     set.says(fourth, "was removed from its replica set");
     let is_ready = || set.ask(fourth, "GET", "/readyz", &[], b"").unwrap().status == 200;
-    let begun = Instant::now();
-    while is_ready() {
-        assert!(begun.elapsed() < Duration::from_secs(30));
-        thread::sleep(Duration::from_millis(20));
-    }
+    wait_up_to(Duration::from_secs(30), "the removal", || {
+        (!is_ready()).then_some(()).ok_or("the node is ready")
+    });
     // The others need each other.
     assert_eq!(remove((primary + 1) % 3), 400);
 }

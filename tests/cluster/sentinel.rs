@@ -11,7 +11,10 @@ use crate::{
         fixture::Server,
         wire::{Client, ValueExt},
     },
-    support::{ports::free_ports, wait::eventually},
+    support::{
+        ports::free_ports,
+        wait::{eventually, wait_up_to},
+    },
 };
 
 const ADDRESS: &str = "SENTINEL GET-MASTER-ADDR-BY-NAME mymaster";
@@ -24,11 +27,10 @@ impl Set {
     /// Waits until all running nodes name this one.
     pub(super) fn all_name(&self, primary: usize) {
         let right = format!("[\"localhost\", \"{}\"]", self.ports[primary].1);
-        let begun = Instant::now();
-        while self.running().any(|node| self.redis(node).say(ADDRESS).to_string() != right) {
-            assert!(begun.elapsed() < Duration::from_secs(30), "not all name {right}");
-            thread::sleep(Duration::from_millis(20));
-        }
+        wait_up_to(Duration::from_secs(30), &format!("all nodes to name {right}"), || {
+            let mut answers = self.running().map(|node| self.redis(node).say(ADDRESS).to_string());
+            answers.find(|answer| *answer != right).map_or(Ok(()), Err)
+        });
     }
 }
 

@@ -24,6 +24,7 @@ use crate::{
         ports::free_ports,
         process::{Process, election_timeout},
         size::sized,
+        wait::wait_for,
     },
 };
 
@@ -79,11 +80,10 @@ impl Cluster {
     }
 
     fn wait_for(&self, node: usize) {
-        let begun = Instant::now();
-        while ask(self.ports[node].0, "GET", "/readyz", &[], b"").is_none_or(|reply| reply.status != 200) {
-            assert!(begun.elapsed() < Duration::from_secs(60), "{}", self.said());
-            thread::sleep(Duration::from_millis(20));
-        }
+        wait_for(&format!("node {node} to be ready"), || {
+            let reply = ask(self.ports[node].0, "GET", "/readyz", &[], b"");
+            reply.filter(|reply| reply.status == 200).ok_or_else(|| self.said())
+        });
     }
 
     fn said(&self) -> String {
