@@ -1,18 +1,17 @@
 //! `emberkeep crash-explore` and `crash-test --self-check`: output and exit codes.
 
-use std::process::Command;
-
 use emberkeep::tool::crash_explore;
 use emberkeep_storage::lab::planted::Planted;
 use serde_json::Value;
 
-use crate::support::process::binary;
+use crate::support::{Run, Site};
 
+/// Requires this exit code. Returns stdout after a success, and stderr otherwise.
 #[track_caller]
 fn output(arguments: &[&str], code: i32) -> String {
-    let output = Command::new(binary()).args(arguments).output().unwrap();
-    assert_eq!(output.status.code(), Some(code), "{output:?}");
-    String::from_utf8(if code == 0 { output.stdout } else { output.stderr }).unwrap()
+    let run = Run::of(&mut Site::new().command(arguments));
+    assert_eq!(run.code, Some(code), "{run:?}");
+    if code == 0 { run.out } else { run.err }
 }
 
 #[test]

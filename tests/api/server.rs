@@ -28,7 +28,7 @@ use emberkeep_storage::{
 use hyper::Method;
 
 use super::{components, settings};
-use crate::support::place::Place;
+use crate::support;
 
 fn open(components: Components) -> Node {
     Node::open(settings(Fsync::Always), components, Opening::Primary, &|_| ()).unwrap()
@@ -159,9 +159,8 @@ fn replies_are_read_one_by_one_through_any_buffer() {
 
 #[tokio::test]
 async fn the_http_client_works_until_the_server_is_killed() {
-    let place = Place::new();
-    let mut server = place.serve();
-    let mut client = Client::connect(server.address().unwrap()).await.unwrap();
+    let mut server = support::Node::start(&[]);
+    let mut client = Client::connect(server.http).await.unwrap();
     let headers = [("content-type", "text/csv")];
     let put = client.request(Method::PUT, "/v1/keys/k", &headers, b"a,b".to_vec()).await.unwrap();
     let got = client.request(Method::GET, "/v1/keys/k", &[], Vec::new()).await.unwrap();

@@ -11,7 +11,7 @@ use std::{
 
 use emberkeep_client::{Connection, resp::Value};
 
-use crate::resp::wire::ValueExt;
+use crate::support::wire::ValueExt;
 
 /// The reply to the n-th command of all connections, by the name of the command. An empty one closes the connection.
 type Answer = dyn Fn(u64, &str) -> Vec<u8> + Send + Sync;

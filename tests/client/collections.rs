@@ -5,7 +5,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use emberkeep_client::{Cache, DataType, Element, EncryptionKey, ErrorKind, Pages};
 
 use super::run;
-use crate::replication::fixture::Node;
+use crate::support::Node;
 
 async fn elements(mut pages: Pages) -> Vec<Element> {
     let mut all = Vec::new();
@@ -17,10 +17,12 @@ async fn elements(mut pages: Pages) -> Vec<Element> {
 
 #[test]
 fn elements_have_their_type_with_and_without_encryption() {
-    let mut node = Node::start(&[]);
-    node.redis(r#"RPUSH l b "\xff""#);
-    node.redis("SADD s m\r\nHSET h f v\r\nHPEXPIREAT h 9000000000000 FIELDS 1 f");
-    node.redis("ZADD z -inf low 0.30000000000000004 high");
+    let node = Node::start(&[]);
+    node.connect().run(&[&b"RPUSH"[..], b"l", b"b", b"\xff"]);
+    node.say("SADD s m");
+    node.say("HSET h f v");
+    node.say("HPEXPIREAT h 9000000000000 FIELDS 1 f");
+    node.say("ZADD z -inf low 0.30000000000000004 high");
     run(async {
         let key: EncryptionKey = "5a".repeat(32).parse().unwrap();
         let sealed = Cache::builder(&node.url()).encrypt_with([key]).build().unwrap();
@@ -49,14 +51,14 @@ fn elements_have_their_type_with_and_without_encryption() {
 
 #[test]
 fn a_change_between_pages_is_a_conflict_unless_it_is_allowed() {
-    let mut node = Node::start(&[]);
-    node.redis("RPUSH l a b c");
+    let node = Node::start(&[]);
+    node.say("RPUSH l a b c");
     run(async {
         let cache = Cache::new(&node.url()).unwrap();
         let mut pages = cache.collection("l").limit(2);
         let first = pages.next().await.unwrap().unwrap();
         assert_eq!((first.data_type, first.len, first.elements.len()), (DataType::List, 3, 2));
-        node.redis("RPUSH l d");
+        node.say("RPUSH l d");
         assert_eq!(pages.next().await.unwrap_err().kind(), ErrorKind::Conflict);
         let rest = elements(pages.clone().allow_changes()).await;
         assert_eq!(rest, ["c", "d"].map(|value| Element::Value(value.into())));

@@ -2,8 +2,7 @@
 
 use std::{path::PathBuf, process::Command, time::Instant};
 
-use super::serve;
-use crate::support::process::binary;
+use crate::support::{Node, Run, process::binary};
 
 fn example(name: &str) -> PathBuf {
     let path = binary().with_file_name("examples").join(name);
@@ -14,7 +13,7 @@ fn example(name: &str) -> PathBuf {
 #[test]
 #[expect(clippy::disallowed_methods, reason = "a TTL counts down in real time")]
 fn each_example_works_against_a_server() {
-    let (_place, _server, url) = serve(&[]);
+    let server = Node::start(&[]);
     for (name, says) in [
         ("first_steps", "2 of 3 keys are there"),
         ("session_store", "3 lines, TTL s left\nlogged out: true"),
@@ -28,12 +27,10 @@ fn each_example_works_against_a_server() {
         // Twice: the first run leaves keys behind.
         for _ in 0..2 {
             let begun = Instant::now();
-            let output = Command::new(example(name)).env("EMBERKEEP_URL", &url).output().unwrap();
-            let said = String::from_utf8_lossy(&output.stdout);
-            let complained = String::from_utf8_lossy(&output.stderr);
+            let run = Run::of(Command::new(example(name)).env("EMBERKEEP_URL", server.url()));
             let mut ttls = 1799 - begun.elapsed().as_secs()..=1799;
-            let is_right = ttls.any(|ttl| said.contains(&says.replace("TTL", &ttl.to_string())));
-            assert!(output.status.success() && is_right, "{name}: {said}{complained}");
+            let is_right = ttls.any(|ttl| run.out.contains(&says.replace("TTL", &ttl.to_string())));
+            assert!(run.code == Some(0) && is_right, "{name}: {run:?}");
         }
     }
 }

@@ -10,33 +10,23 @@ mod examples;
 mod failover;
 mod watch;
 
-use std::time::{Duration, Instant};
+use std::{collections::BTreeMap, time::Duration};
 
 use emberkeep_client::{Answer, Cache, Consistency, Durability, EncryptionKey, ErrorKind, Op};
+use tokio::runtime::Runtime;
 
-use crate::{
-    cluster::sets::Cluster,
-    replication::fixture::Node,
-    support::{place::Place, process::Process},
-};
+use crate::support::{Cluster, Load, Node, Site, budget, wait::eventually};
 
 /// Runs a client. The servers are other processes, so it may block.
 fn run<T>(client: impl Future<Output = T>) -> T {
-    tokio::runtime::Runtime::new().unwrap().block_on(client)
-}
-
-fn serve(flags: &[&str]) -> (Place, Process, String) {
-    let place = Place::new();
-    let mut server = Process::serve(&place.data_dir(), flags);
-    let url = format!("http://{}", server.address().unwrap());
-    (place, server, url)
+    Runtime::new().unwrap().block_on(client)
 }
 
 #[test]
 fn each_call_does_what_its_name_says() {
-    let (_place, _server, url) = serve(&[]);
+    let server = Node::start(&[]);
     run(async {
-        let cache = Cache::new(&url).unwrap();
+        let cache = Cache::new(&server.url()).unwrap();
         assert!(
             cache.get("a/b c").await.unwrap().is_none() && cache.delete("a/b c").await.unwrap().is_none()
         );
@@ -71,9 +61,9 @@ fn each_call_does_what_its_name_says() {
 
 #[test]
 fn a_confirmed_write_says_which_levels_it_has_reached() {
-    let (_place, _server, url) = serve(&["--fsync", "never"]);
+    let server = Node::start(&["--fsync", "never"]);
     run(async {
-        let cache = Cache::new(&url).unwrap();
+        let cache = Cache::new(&server.url()).unwrap();
         let written = cache.put("k", "1").await.unwrap();
         assert_eq!((written.durability, written.acks), (Durability::Os, None));
         let cache = cache.with_durability(Durability::Disk).with_consistency(Consistency::All);
@@ -88,16 +78,13 @@ fn a_confirmed_write_says_which_levels_it_has_reached() {
 
 #[test]
 fn a_client_needs_the_key_that_the_server_asks_for() {
-    let place = Place::new();
-    let admin = "an-admin-key-of-a-test-0123456789";
-    let file = place.dir.path().join("admin-key");
-    std::fs::write(&file, admin).unwrap();
-    let mut server = Process::serve(&place.data_dir(), &["--admin-key-file", file.to_str().unwrap()]);
-    let url = format!("http://{}", server.address().unwrap());
+    let (site, admin) = (Site::new(), "an-admin-key-of-a-test-0123456789");
+    std::fs::write(site.path("admin-key"), admin).unwrap();
+    let server = site.start("data", &["--admin-key-file", "admin-key"]);
     run(async {
-        let error = Cache::new(&url).unwrap().get("k").await.unwrap_err();
+        let error = Cache::new(&server.url()).unwrap().get("k").await.unwrap_err();
         assert_eq!(error.kind(), ErrorKind::Denied, "{error}");
-        let cache = Cache::builder(&url).api_key(admin).build().unwrap();
+        let cache = Cache::builder(&server.url()).api_key(admin).build().unwrap();
         cache.put("k", "1").await.unwrap();
     });
 }
@@ -105,11 +92,13 @@ fn a_client_needs_the_key_that_the_server_asks_for() {
 /// Otherwise a client that can write to the server could show one user the data of another.
 #[test]
 fn an_encrypted_value_cannot_be_swapped_between_keys() {
-    let (_place, _server, url) = serve(&[]);
+    let server = Node::start(&[]);
     run(async {
         let key: EncryptionKey = "5a".repeat(32).parse().unwrap();
-        let (plain, sealed) =
-            (Cache::new(&url).unwrap(), Cache::builder(&url).encrypt_with([key]).build().unwrap());
+        let (plain, sealed) = (
+            Cache::new(&server.url()).unwrap(),
+            Cache::builder(&server.url()).encrypt_with([key]).build().unwrap(),
+        );
         sealed.put("user/1", "Ada").await.unwrap();
         let batch = sealed.batch([Op::put("user/2", "Bob"), Op::get("user/1")]).await;
         assert!(matches!(&batch[1], Ok(Answer::Entry(Some(entry))) if entry.value == "Ada"), "{batch:?}");
@@ -125,17 +114,14 @@ fn an_encrypted_value_cannot_be_swapped_between_keys() {
 
 #[test]
 fn a_client_reads_its_own_writes_from_replicas() {
-    let mut primary = Node::start(&[]);
-    let replica = Node::replica_of(&mut primary, &[]);
+    let primary = Node::start(&[]);
+    let replica = primary.start_replica(&[]);
+    // It finds the primary through the replica.
+    run(async { Cache::new(&replica.url()).unwrap().put("k", "0").await.unwrap() });
+    // A new client prefers the node that it has not measured yet, and that is the replica once the primary knows it.
+    let new_client = || Cache::new(&primary.url()).unwrap().with_replicas();
+    eventually(|| run(new_client().get("k")).unwrap().is_some_and(|entry| entry.staleness.is_some()));
     run(async {
-        // It finds the primary through the replica.
-        Cache::new(&replica.url()).unwrap().put("k", "0").await.unwrap();
-        // A new client prefers the node that it has not measured yet, and that is the replica.
-        let new_client = || Cache::new(&primary.url()).unwrap().with_replicas();
-        let begun = Instant::now();
-        while new_client().get("k").await.unwrap().is_none_or(|entry| entry.staleness.is_none()) {
-            assert!(begun.elapsed() < Duration::from_secs(60), "the primary does not know its replica");
-        }
         for n in 0..100 {
             let (writer, remover) = (new_client(), new_client());
             writer.put("k", n.to_string()).await.unwrap();
@@ -149,55 +135,48 @@ fn a_client_reads_its_own_writes_from_replicas() {
 
 #[test]
 fn keys_that_move_to_a_new_set_are_served_all_the_time() {
-    let mut cluster = Cluster::of_one();
+    budget::reserve(4);
+    let mut cluster = Cluster::of(&[1], &[]);
     // The client learns of the second set by itself.
-    let cache = Cache::new(&cluster.url(0)).unwrap().with_timeout(Duration::from_secs(10));
-    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let cache = Cache::new(&cluster[0].url()).unwrap().with_timeout(Duration::from_secs(10));
+    let runtime = Runtime::new().unwrap();
     runtime.block_on(async {
         for answer in cache.batch((0..500).map(|n| Op::put(format!("key{n}"), "0"))).await {
             answer.unwrap();
         }
     });
-    let (stop, stopped) = tokio::sync::watch::channel(false);
-    let clients: Vec<_> = (0..4)
-        .map(|client| {
-            let (cache, stopped) = (cache.clone(), stopped.clone());
-            runtime.spawn(async move {
-                let mut rounds = 0;
-                while !*stopped.borrow() {
-                    rounds += 1;
-                    for n in (client..500).step_by(4) {
-                        let (key, value) = (format!("key{n}"), rounds.to_string());
-                        cache.put(&key, &value).await.unwrap();
-                        assert_eq!(cache.get(&key).await.unwrap().unwrap().text(), Ok(&*value), "{key}");
-                    }
+    let mut load = Load::new(Duration::ZERO);
+    for _ in 0..4 {
+        let (cache, runtime) = (cache.clone(), runtime.handle().clone());
+        load.spawn(move |client, round| {
+            runtime.block_on(async {
+                let value = (round + 1).to_string();
+                for key in (client..500).step_by(4).map(|n| format!("key{n}")) {
+                    cache.put(&key, &value).await.unwrap();
+                    assert_eq!(cache.get(&key).await.unwrap().unwrap().text(), Ok(&*value), "{key}");
                 }
-                rounds
+                Some((client, value))
             })
-        })
-        .collect();
-    cluster.join();
-    cluster.settle(&[8192, 8192]);
-    stop.send(true).unwrap();
+        });
+    }
+    cluster.join(1, &[]);
+    cluster.wait_for_slots(&[8192, 8192]);
+    let last = BTreeMap::from_iter(load.finish());
     runtime.block_on(async {
-        let mut expected = Vec::new();
-        for client in clients {
-            expected.push(client.await.unwrap());
-        }
         let found = cache.get_many((0..500).map(|n| format!("key{n}"))).await.unwrap();
         for (n, entry) in found.iter().enumerate() {
-            assert_eq!(entry.as_ref().unwrap().text(), Ok(&*expected[n % 4].to_string()), "key{n}");
+            assert_eq!(entry.as_ref().unwrap().text(), Ok(&*last[&(n % 4)]), "key{n}");
         }
     });
 }
 
 #[test]
-fn a_batch_of_any_size_is_answered_in_its_order() {
-    let mut cluster = Cluster::of_one();
-    cluster.join();
-    cluster.settle(&[8192, 8192]);
+fn a_large_batch_is_answered_in_its_order() {
+    budget::reserve(4);
+    let cluster = Cluster::of(&[1, 1], &[]);
+    cluster.wait_for_slots(&[8192, 8192]);
     run(async {
-        let cache = Cache::new(&cluster.url(1)).unwrap().with_timeout(Duration::from_secs(60));
+        let cache = Cache::new(&cluster[1].url()).unwrap().with_timeout(Duration::from_secs(60));
         let count = 12_000;
         let answers = cache.batch((0..count).map(|n| Op::put(format!("k{n}"), n.to_string()))).await;
         assert!(answers.iter().all(|answer| matches!(answer, Ok(Answer::Written(_)))));

@@ -2,13 +2,14 @@
 
 use std::{
     collections::BTreeMap,
-    time::{Duration, Instant, SystemTime},
+    time::{Duration, SystemTime},
 };
 
 use emberkeep_client::{Cache, Change, ErrorKind, Op, State, Watch};
+use tokio::runtime::Runtime;
 
-use super::{run, serve};
-use crate::cluster::sets::Cluster;
+use super::run;
+use crate::support::{Cluster, Node, wait::rounds};
 
 async fn next(changes: &mut Watch) -> Change {
     let next = tokio::time::timeout(Duration::from_secs(60), changes.next()).await;
@@ -16,10 +17,10 @@ async fn next(changes: &mut Watch) -> Change {
 }
 
 #[test]
-fn each_kind_of_change_is_reported_as_what_it_is() {
-    let (_place, _server, url) = serve(&[]);
+fn a_put_an_expiry_and_a_delete_are_reported_as_what_they_are() {
+    let server = Node::start(&[]);
     run(async {
-        let cache = Cache::new(&url).unwrap();
+        let cache = Cache::new(&server.url()).unwrap();
         cache.put("a/before", "1").await.unwrap();
         let (mut changes, mut values) =
             (cache.watch("a/").await.unwrap(), cache.watch_values("a/").await.unwrap());
@@ -41,9 +42,9 @@ fn each_kind_of_change_is_reported_as_what_it_is() {
 
 #[test]
 fn a_watch_has_no_gap_and_no_duplicate_when_servers_restart_and_sets_join() {
-    let mut cluster = Cluster::of_one();
-    let runtime = tokio::runtime::Runtime::new().unwrap();
-    let cache = Cache::new(&cluster.url(0)).unwrap().with_timeout(Duration::from_secs(20));
+    let mut cluster = Cluster::of(&[1], &[]);
+    let runtime = Runtime::new().unwrap();
+    let cache = Cache::new(&cluster[0].url()).unwrap().with_timeout(Duration::from_secs(20));
     let mut changes = runtime.block_on(cache.watch("n/")).unwrap();
     // Whether each write was confirmed.
     let mut written = BTreeMap::new();
@@ -56,16 +57,16 @@ fn a_watch_has_no_gap_and_no_duplicate_when_servers_restart_and_sets_join() {
         }
     };
     write(0);
-    cluster.nodes[0] = None;
-    cluster.begin(0);
+    cluster[0].restart();
+    cluster[0].wait_ready();
     write(200);
-    cluster.join();
+    cluster.join(1, &[]);
     write(400);
-    cluster.settle(&[8192, 8192]);
+    cluster.wait_for_slots(&[8192, 8192]);
     write(600);
     for node in 0..2 {
-        cluster.nodes[node] = None;
-        cluster.begin(node);
+        cluster[node].restart();
+        cluster[node].wait_ready();
     }
     write(800);
     runtime.block_on(async {
@@ -90,11 +91,10 @@ fn a_watch_has_no_gap_and_no_duplicate_when_servers_restart_and_sets_join() {
 
 #[test]
 fn all_keys_with_a_prefix_are_listed() {
-    let mut cluster = Cluster::of_one();
-    cluster.join();
-    cluster.settle(&[8192, 8192]);
+    let cluster = Cluster::of(&[1, 1], &[]);
+    cluster.wait_for_slots(&[8192, 8192]);
     run(async {
-        let cache = Cache::new(&cluster.url(0)).unwrap();
+        let cache = Cache::new(&cluster[0].url()).unwrap();
         let names: Vec<String> = (0..2500).map(|n| format!("list/{n:04}")).collect();
         for answer in
             cache.batch(names.iter().chain([&"other".to_owned()]).map(|key| Op::put(key, "123"))).await
@@ -113,19 +113,20 @@ fn all_keys_with_a_prefix_are_listed() {
 
 #[test]
 fn the_end_of_a_key_is_explained() {
-    let (_place, _server, url) = serve(&[]);
+    let server = Node::start(&[]);
     run(async {
-        let cache = Cache::new(&url).unwrap();
+        let cache = Cache::new(&server.url()).unwrap();
         assert_eq!(cache.explain("a b").await.unwrap().state, State::NeverSeen);
         cache.put("a b", "1").await.unwrap();
         assert_eq!(cache.explain("a b").await.unwrap().state, State::Present);
         cache.delete("a b").await.unwrap();
         let why = cache.explain("a b").await.unwrap();
         assert!(why.state == State::Deleted && why.at.is_some() && !why.to_string().is_empty(), "{why:?}");
-        let begun = Instant::now();
         cache.put("short", "1").ttl(Duration::from_millis(1)).await.unwrap();
-        while cache.explain("short").await.unwrap().state != State::Expired {
-            assert!(begun.elapsed() < Duration::from_secs(60));
+        for _ in rounds("the expiry") {
+            if cache.explain("short").await.unwrap().state == State::Expired {
+                break;
+            }
         }
     });
 }

@@ -1,6 +1,6 @@
 //! Rounds of load, kill and restart.
 //!
-//! `EMBERKEEP_KILL_SEED` and `EMBERKEEP_KILL_ROUNDS` repeat a run, or make it longer.
+//! `EMBERKEEP_SEED` and `EMBERKEEP_KILL_ROUNDS` repeat a run, or make it longer.
 
 use std::{path::Path, time::Duration};
 
@@ -9,13 +9,15 @@ use emberkeep::{
     tool::crash_test::{self, Options, ReplicaSet, Verdict},
 };
 
-use crate::support::{process::binary, size::sized};
-
-fn number(name: &str) -> Option<u64> {
-    std::env::var(name).ok().map(|text| text.parse().expect("a number"))
-}
+use crate::support::{
+    budget,
+    process::binary,
+    size::{number, seed, sized},
+};
 
 fn options(test: &str) -> Options {
+    // The clients never pause.
+    budget::reserve(4);
     Options {
         program: binary().to_owned(),
         server_flags: Vec::new(),
@@ -28,7 +30,7 @@ fn options(test: &str) -> Options {
         keys: 32,
         load_max: Duration::from_millis(250),
         heavy_every: 0,
-        seed: number("EMBERKEEP_KILL_SEED").unwrap_or_else(crash_test::fresh_seed),
+        seed: seed(),
         scratch: Path::new(env!("CARGO_TARGET_TMPDIR")).join(test),
     }
 }
@@ -43,7 +45,7 @@ fn run(test: &str, change: impl FnOnce(&mut Options)) -> Verdict {
     eprint!("{}", verdict.text());
     assert!(
         verdict.held,
-        "{}again: EMBERKEEP_KILL_SEED={} cargo test --test main {test} -- --nocapture",
+        "{}again: EMBERKEEP_SEED={} cargo test --test main {test} -- --nocapture",
         verdict.text(),
         verdict.seed
     );

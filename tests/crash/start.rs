@@ -5,182 +5,102 @@ use std::{
     io::{Read, Write},
     net::{TcpListener, TcpStream},
     os::unix::{fs::PermissionsExt, process::CommandExt},
-    path::{Path, PathBuf},
+    path::Path,
     process::Command,
 };
 
-use crate::support::{
-    place::Place,
-    process::{Process, binary},
-    wait::Deadline,
+use crate::{
+    support::{
+        Node, Run, Site,
+        damage::{files, flip},
+        process::binary,
+        wait::eventually,
+    },
+    tools::{contents, find, segments},
 };
 
-impl Place {
-    /// Starts a server that must end by itself. Returns its exit code and its output.
-    #[track_caller]
-    fn refused(&self) -> Refused {
-        Refused::by(Process::serve(&self.data_dir(), &[]))
-    }
-}
-
-/// The exit code and the output of a server that did not serve.
-struct Refused {
-    code: Option<i32>,
-    output: String,
-}
-
-impl Refused {
-    fn by(mut server: Process) -> Refused {
-        Refused { code: server.wait().code(), output: server.output() }
-    }
-
-    #[track_caller]
-    fn is(&self, code: i32, words: &[&str]) {
-        let Refused { code: got, output } = self;
-        assert_eq!(*got, Some(code), "{output}");
-        for word in words {
-            assert!(output.contains(word), "{word:?} is not in: {output}");
-        }
-        assert!(!output.contains("panicked") && !output.contains("listening on"), "{output}");
-    }
-}
-
-/// Sends one request on a connection of its own. Returns the status and the body.
+/// As [`Node::refused`], by another command.
 #[track_caller]
-fn request(server: &mut Process, method: &str, target: &str, body: &[u8]) -> (u16, Vec<u8>) {
-    let reply = server.request(method.parse().unwrap(), target, body);
-    (reply.status, reply.body.to_vec())
-}
-
-#[track_caller]
-fn stop(server: &mut Process, signal: &str) {
-    server.signal(signal);
-    let status = server.wait();
-    assert_eq!(status.code(), Some(0), "{}", server.output());
-}
-
-/// Names and bytes of everything in a directory.
-fn contents(dir: &Path) -> Vec<(PathBuf, Vec<u8>)> {
-    let mut files: Vec<_> = fs::read_dir(dir)
-        .unwrap()
-        .flat_map(|entry| {
-            let path = entry.unwrap().path();
-            if path.is_dir() { contents(&path) } else { vec![(path.clone(), fs::read(&path).unwrap())] }
-        })
-        .collect();
-    files.sort();
-    files
-}
-
-/// The offset of `text` in a file.
-#[track_caller]
-fn place_of(path: &Path, text: &[u8]) -> usize {
-    let bytes = fs::read(path).unwrap();
-    bytes.windows(text.len()).position(|window| window == text).expect("the text is in the file")
-}
-
-/// Flips one bit. A second call restores it.
-fn flip_a_bit(path: &Path, at: usize) {
-    let mut bytes = fs::read(path).unwrap();
-    bytes[at] ^= 1;
-    fs::write(path, bytes).unwrap();
-}
-
-/// The log files with frames in them, the oldest first.
-fn segments(data_dir: &Path) -> Vec<PathBuf> {
-    let files = fs::read_dir(data_dir.join("wal")).unwrap().map(|entry| entry.unwrap().path());
-    let mut segments: Vec<_> = files.filter(|path| path.extension().is_some_and(|e| e == "wal")).collect();
-    segments.sort();
-    segments
+fn refused_by(node: &mut Node, command: &mut Command) -> Run {
+    node.spawn_by(command);
+    assert!(!node.serves(), "{command:?} has started");
+    node.end()
 }
 
 #[test]
 fn sigterm_and_sigint_stop_cleanly_and_the_next_start_says_so() {
-    let place = Place::new();
+    let mut node = Node::new(&[]);
     for (n, signal) in ["TERM", "INT"].into_iter().enumerate() {
-        let mut server = place.serve();
-        assert_eq!(request(&mut server, "PUT", &format!("/v1/keys/{n}"), b"value").0, 201);
-        stop(&mut server, signal);
-        let mut again = place.serve();
-        assert!(
-            again.output().contains(&format!("{} items after a clean stop", n + 1)),
-            "{}",
-            again.output()
-        );
-        assert_eq!(request(&mut again, "GET", &format!("/v1/keys/{n}"), b""), (200, b"value".to_vec()));
-        stop(&mut again, signal);
+        node.serve();
+        assert_eq!(node.request("PUT", &format!("/v1/keys/{n}"), b"value").status, 201);
+        node.signal(signal);
+        node.end().is(0, &[]);
+        node.serve();
+        assert!(node.output().contains(&format!("{} items after a clean stop", n + 1)), "{}", node.output());
+        assert_eq!(node.get(&n.to_string()).unwrap(), b"value");
+        node.signal(signal);
+        node.end().is(0, &[]);
     }
 }
 
 /// Regression: they took 256 MiB.
 #[test]
 fn ten_keys_in_a_new_directory_take_less_than_20_mib() {
-    let place = Place::new();
-    let mut server = place.serve();
+    let mut node = Node::start(&[]);
     for n in 0..10 {
-        assert_eq!(request(&mut server, "PUT", &format!("/v1/keys/{n}"), b"value").0, 201);
+        assert_eq!(node.request("PUT", &format!("/v1/keys/{n}"), b"value").status, 201);
     }
-    let files = || fs::read_dir(place.data_dir().join("wal")).unwrap().map(|file| file.unwrap().path());
-    let deadline = Deadline::start();
-    while files().filter(|path| path.extension().is_some_and(|e| e == "spare")).count() < 3 {
-        deadline.check();
-        std::thread::sleep(std::time::Duration::from_millis(10));
-    }
-    stop(&mut server, "TERM");
-    let used: usize = contents(&place.data_dir()).iter().map(|(_, bytes)| bytes.len()).sum();
+    let is_spare = |path: &Path| path.extension().is_some_and(|e| e == "spare");
+    eventually(|| files(&node.data_dir, "wal/").iter().filter(|path| is_spare(path)).count() >= 3);
+    node.stop();
+    let used: usize = contents(&node.data_dir).iter().map(|(_, bytes)| bytes.len()).sum();
     assert!(used < 20 << 20, "used={used}");
 }
 
 /// `docker stop` kills after 10 s. Regression: with one client on each port that never finished, a stop took 20 s.
 #[test]
 fn clients_that_never_finish_do_not_delay_a_stop_past_what_docker_grants() {
-    let place = Place::new();
-    let mut server = place.serve();
-    assert_eq!(request(&mut server, "PUT", "/v1/keys/k", &vec![b'v'; 1 << 20]).0, 201);
-    let mut http = TcpStream::connect(server.address().unwrap()).unwrap();
+    let mut node = Node::start(&[]);
+    assert_eq!(node.request("PUT", "/v1/keys/k", &vec![b'v'; 1 << 20]).status, 201);
+    let mut http = TcpStream::connect(node.http).unwrap();
     http.write_all(b"PUT /v1/keys/k HTTP/1.1\r\nHost: localhost\r\nContent-Length: 9\r\n\r\nhalf").unwrap();
-    let said = server.output();
-    let redis = said.lines().find_map(|line| line.trim().strip_prefix("redis ")?.trim().strip_prefix("on "));
-    let mut redis = TcpStream::connect(redis.expect("it is served")).unwrap();
+    let mut redis = TcpStream::connect(node.resp).unwrap();
     // More replies than the system buffers, and the client reads none.
     redis.write_all(&b"GET k\r\n".repeat(64)).unwrap();
     redis.read_exact(&mut [0]).unwrap();
     let begun = std::time::Instant::now();
-    stop(&mut server, "TERM");
+    node.stop();
     assert!(begun.elapsed() < std::time::Duration::from_secs(10), "{:?}", begun.elapsed());
-    assert!(server.output().contains("everything is on the disk"), "{}", server.output());
-    assert_eq!(request(&mut place.serve(), "GET", "/v1/keys/k", b"").0, 200);
+    assert!(node.output().contains("everything is on the disk"), "{}", node.output());
+    node.serve();
+    assert_eq!(node.request("GET", "/v1/keys/k", b"").status, 200);
 }
 
 #[test]
 fn a_kill_is_told_as_an_unclean_stop() {
-    let place = Place::new();
-    let mut server = place.serve();
-    assert_eq!(request(&mut server, "PUT", "/v1/keys/k", b"value").0, 201);
-    server.kill();
-    let mut again = place.serve();
-    assert!(again.output().contains("1 items after an unclean stop"), "{}", again.output());
-    assert_eq!(request(&mut again, "GET", "/v1/keys/k", b""), (200, b"value".to_vec()));
+    let mut node = Node::start(&[]);
+    assert_eq!(node.request("PUT", "/v1/keys/k", b"value").status, 201);
+    node.restart();
+    assert!(node.output().contains("1 items after an unclean stop"), "{}", node.output());
+    assert_eq!(node.get("k").unwrap(), b"value");
 }
 
 #[test]
 fn a_directory_in_use_is_refused_and_the_first_server_goes_on() {
-    let place = Place::new();
-    let mut first = place.serve();
-    place.refused().is(5, &["another process", "--data-dir"]);
-    assert_eq!(request(&mut first, "PUT", "/v1/keys/k", b"value").0, 201);
-    first.kill();
+    let mut node = Node::start(&[]);
+    node.site.node(&node.data_dir, &[]).refused().is(5, &["another process", "--data-dir"]);
+    assert_eq!(node.request("PUT", "/v1/keys/k", b"value").status, 201);
+    node.kill();
     // The lock ends with the process, however that ends.
-    place.serve();
+    node.serve();
 }
 
 /// Regression: a LOCK file looks stale. Once an operator had removed it, a second server started on
 /// the live directory, and acknowledged writes were lost.
 #[test]
 fn a_directory_in_use_is_refused_also_without_its_lock_file_or_with_a_new_one() {
-    let place = Place::new();
-    let mut first = place.serve();
-    let lock = place.data_dir().join("LOCK");
+    let mut node = Node::start(&[]);
+    let lock = node.data_dir.join("LOCK");
     let meddlings: [fn(&Path); 3] = [
         |lock| fs::remove_file(lock).unwrap(),
         |lock| fs::rename(lock, lock.with_extension("old")).unwrap(),
@@ -191,51 +111,48 @@ fn a_directory_in_use_is_refused_also_without_its_lock_file_or_with_a_new_one() 
     ];
     for (n, meddle) in meddlings.into_iter().enumerate() {
         meddle(&lock);
-        place.refused().is(5, &["another process", "LOCK"]);
-        let target = format!("/v1/keys/{n}");
-        assert_eq!(request(&mut first, "PUT", &target, b"value").0, 201);
-        assert_eq!(request(&mut first, "GET", &target, b""), (200, b"value".to_vec()));
+        node.site.node(&node.data_dir, &[]).refused().is(5, &["another process", "LOCK"]);
+        assert_eq!(node.put(&n.to_string(), b"value").status, 201);
+        assert_eq!(node.get(&n.to_string()).unwrap(), b"value");
     }
-    first.kill();
-    place.serve();
+    node.restart();
 }
 
 #[test]
 fn a_directory_of_something_else_is_refused_and_not_touched() {
-    let place = Place::new();
-    fs::create_dir(place.data_dir()).unwrap();
-    fs::write(place.data_dir().join("thesis.tex"), b"do not touch").unwrap();
-    let before = contents(&place.data_dir());
-    place.refused().is(5, &["not empty", "thesis.tex"]);
-    assert_eq!(contents(&place.data_dir()), before);
-    assert_eq!(fs::read_dir(place.data_dir()).unwrap().count(), 1);
+    let mut node = Node::new(&[]);
+    fs::create_dir(&node.data_dir).unwrap();
+    fs::write(node.data_dir.join("thesis.tex"), b"do not touch").unwrap();
+    let before = contents(&node.data_dir);
+    node.refused().is(5, &["not empty", "thesis.tex"]);
+    assert_eq!(contents(&node.data_dir), before);
+    assert_eq!(fs::read_dir(&node.data_dir).unwrap().count(), 1);
 }
 
 #[test]
 fn a_file_in_the_place_of_the_directory_is_refused_and_not_touched() {
-    let place = Place::new();
-    fs::write(place.data_dir(), b"do not touch").unwrap();
-    place.refused().is(5, &["data directory", "data"]);
-    assert_eq!(fs::read(place.data_dir()).unwrap(), b"do not touch");
+    let mut node = Node::new(&[]);
+    fs::write(&node.data_dir, b"do not touch").unwrap();
+    node.refused().is(5, &["data directory", "data"]);
+    assert_eq!(fs::read(&node.data_dir).unwrap(), b"do not touch");
 }
 
 #[test]
 fn a_directory_without_a_parent_is_refused() {
-    let place = Place::new();
-    let data_dir = place.dir.path().join("no").join("data");
-    Refused::by(Process::serve(&data_dir, &[])).is(5, &["cannot create", "no/data"]);
+    Site::new().node("no/data", &[]).refused().is(5, &["cannot create", "no/data"]);
 }
 
 #[test]
 fn a_directory_that_cannot_be_written_is_refused() {
     // Not in the build directory, which another user may be unable to enter.
-    let place = Place { dir: tempfile::tempdir().unwrap() };
-    fs::set_permissions(place.dir.path(), fs::Permissions::from_mode(0o755)).unwrap();
-    fs::create_dir(place.data_dir()).unwrap();
-    fs::set_permissions(place.data_dir(), fs::Permissions::from_mode(0o555)).unwrap();
-    let mut server = unprivileged(place.dir.path());
-    server.args(["--port", "0", "--resp-port", "0", "--data-dir"]).arg(place.data_dir());
-    Refused::by(Process::start(&mut server)).is(5, &["data", "denied"]);
+    let dir = tempfile::tempdir().unwrap();
+    let mut node = Site::new().node(dir.path().join("data"), &[]);
+    fs::set_permissions(dir.path(), fs::Permissions::from_mode(0o755)).unwrap();
+    fs::create_dir(&node.data_dir).unwrap();
+    fs::set_permissions(&node.data_dir, fs::Permissions::from_mode(0o555)).unwrap();
+    let mut server = unprivileged(dir.path());
+    server.args(node.command().get_args());
+    refused_by(&mut node, &mut server).is(5, &["data", "denied"]);
 }
 
 /// The server as a user to whom permissions apply. For root that is another user, with a copy of the binary in `dir`.
@@ -254,52 +171,49 @@ fn unprivileged(dir: &Path) -> Command {
 
 #[test]
 fn damage_in_the_log_is_told_by_file_and_changes_nothing() {
-    let place = Place::new();
-    let mut server = place.serve();
-    assert_eq!(request(&mut server, "PUT", "/v1/keys/k", b"a value to be damaged").0, 201);
-    assert_eq!(request(&mut server, "PUT", "/v1/keys/l", b"a value behind it").0, 201);
-    stop(&mut server, "TERM");
-    let segment = segments(&place.data_dir()).pop().unwrap();
-    let at = place_of(&segment, b"a value to be damaged");
-    flip_a_bit(&segment, at);
-    let before = contents(&place.data_dir());
+    let mut node = Node::start(&[]);
+    assert_eq!(node.request("PUT", "/v1/keys/k", b"a value to be damaged").status, 201);
+    assert_eq!(node.request("PUT", "/v1/keys/l", b"a value behind it").status, 201);
+    node.stop();
+    let (segment, at) = find(&node, "a value to be damaged");
+    flip(&segment, at);
+    let before = contents(&node.data_dir);
     for _ in 0..2 {
         let name = segment.file_name().unwrap().to_str().unwrap();
-        place.refused().is(6, &[name, "no data was changed"]);
+        node.refused().is(6, &[name, "no data was changed"]);
     }
-    assert_eq!(contents(&place.data_dir()), before);
+    assert_eq!(contents(&node.data_dir), before);
     // Nothing was deleted: when the bit is restored, all data is there.
-    flip_a_bit(&segment, at);
-    let mut again = place.serve();
-    assert_eq!(request(&mut again, "GET", "/v1/keys/k", b""), (200, b"a value to be damaged".to_vec()));
-    assert_eq!(request(&mut again, "GET", "/v1/keys/l", b""), (200, b"a value behind it".to_vec()));
+    flip(&segment, at);
+    node.serve();
+    assert_eq!(node.get("k").unwrap(), b"a value to be damaged");
+    assert_eq!(node.get("l").unwrap(), b"a value behind it");
 }
 
 #[test]
 fn a_log_without_its_manifest_is_damage_and_not_an_empty_directory() {
-    let place = Place::new();
-    let mut server = place.serve();
-    assert_eq!(request(&mut server, "PUT", "/v1/keys/k", b"value").0, 201);
-    stop(&mut server, "TERM");
+    let mut node = Node::start(&[]);
+    assert_eq!(node.request("PUT", "/v1/keys/k", b"value").status, 201);
+    node.stop();
     for manifest in ["MANIFEST-0", "MANIFEST-1"] {
-        fs::remove_file(place.data_dir().join(manifest)).unwrap();
+        fs::remove_file(node.data_dir.join(manifest)).unwrap();
     }
-    place.refused().is(6, &["MANIFEST"]);
-    assert!(!segments(&place.data_dir()).is_empty());
-    assert!(!place.data_dir().join("MANIFEST-0").exists());
+    node.refused().is(6, &["MANIFEST"]);
+    assert!(!segments(&node).is_empty());
+    assert!(!node.data_dir.join("MANIFEST-0").exists());
 }
 
 #[test]
 fn a_missing_log_file_is_damage() {
-    let place = Place::new();
+    let mut node = Node::new(&[]);
     for n in 0..2 {
-        let mut server = place.serve();
-        assert_eq!(request(&mut server, "PUT", &format!("/v1/keys/{n}"), b"value").0, 201);
-        stop(&mut server, "TERM");
+        node.serve();
+        assert_eq!(node.request("PUT", &format!("/v1/keys/{n}"), b"value").status, 201);
+        node.stop();
     }
-    let first = segments(&place.data_dir()).remove(0);
+    let first = segments(&node).remove(0);
     fs::remove_file(&first).unwrap();
-    place.refused().is(6, &[first.file_name().unwrap().to_str().unwrap()]);
+    node.refused().is(6, &[first.file_name().unwrap().to_str().unwrap()]);
 }
 
 #[test]
@@ -318,34 +232,33 @@ fn wrong_flags_end_with_2_and_say_what_would_be_right() {
         (&["--bind", "0.0.0.0"], "--insecure-no-auth"),
         (&["--prot", "8080"], "--port"),
     ];
-    let place = Place::new();
-    let data_dir = place.data_dir();
+    let mut node = Node::new(&[]);
     for (flags, right) in table {
+        // The ports are variables, because a flag cannot be given twice.
+        let mut command = node.site.command(flags);
+        command
+            .envs([("EMBERKEEP_PORT", "0"), ("EMBERKEEP_RESP_PORT", "0")])
+            .arg("--data-dir")
+            .arg(&node.data_dir);
+        refused_by(&mut node, &mut command).is(2, &[right]);
         // Flags are checked before anything is opened.
-        let flags = [&["--data-dir", data_dir.to_str().unwrap()], flags].concat();
-        Refused::by(Process::run(&flags)).is(2, &[right]);
-        assert!(!data_dir.exists(), "{flags:?} has created the directory");
+        assert!(!node.data_dir.exists(), "{flags:?} has created the directory");
     }
 }
 
 #[test]
 fn a_taken_port_ends_with_3_before_any_data_is_opened() {
-    let place = Place::new();
-    let taken = TcpListener::bind("127.0.0.1:0").unwrap();
-    let port = taken.local_addr().unwrap().port().to_string();
-    let data_dir = place.data_dir();
-    let flags = ["--port", &port, "--data-dir", data_dir.to_str().unwrap()];
-    Refused::by(Process::run(&flags)).is(3, &["cannot listen", &port, "--port"]);
-    assert!(!data_dir.exists());
+    let mut node = Node::new(&[]);
+    let _taken = TcpListener::bind(node.http).unwrap();
+    node.refused().is(3, &["cannot listen", &node.http.port().to_string(), "--port"]);
+    assert!(!node.data_dir.exists());
 }
 
 #[test]
 fn help_names_every_exit_code() {
     for ask in ["--help", "help"] {
-        let mut help = Process::run(&[ask]);
-        assert_eq!(help.wait().code(), Some(0), "{ask}");
-        for word in ["--data-dir", "--fsync", "Exit codes", "0 ", "2 ", "3 ", "5 ", "6 ", "7 "] {
-            assert!(help.output().contains(word), "{ask}: {word:?} is not in: {}", help.output());
-        }
+        Site::new()
+            .run(ask)
+            .is(0, &["--data-dir", "--fsync", "Exit codes", "0 ", "2 ", "3 ", "5 ", "6 ", "7 "]);
     }
 }

@@ -10,38 +10,23 @@
 
 #![expect(clippy::disallowed_methods, reason = "these tests look at real files from outside, in real time")]
 
-mod book;
-mod disk;
-mod load;
+mod worker;
 
 use std::{
-    net::SocketAddr,
-    panic::{AssertUnwindSafe, catch_unwind, resume_unwind},
-    sync::atomic::{AtomicBool, Ordering},
     thread,
     time::{Duration, Instant},
 };
 
-use self::{
-    book::Book,
-    disk::Disk,
-    load::{Worker, delete, put, request},
-};
+use self::worker::Worker;
 use crate::support::{
-    client::{self, Connection},
-    process::Process,
+    Node, ReplyExt, Site, budget,
+    disk::Disk,
+    endpoint::Http,
+    wait::{eventually, rounds},
 };
-
-/// A running server and its address.
-struct Server {
-    process: Process,
-    address: SocketAddr,
-}
 
 /// Clients that write at the same time.
 const WORKERS: u64 = 4;
-/// Nothing here takes longer, unless it never happens.
-const PATIENCE: Duration = Duration::from_secs(60);
 
 #[test]
 #[ignore = "needs a small file system of its own: .ci/run full"]
@@ -65,30 +50,32 @@ fn a_full_disk_is_survived_with_never() {
 #[test]
 #[ignore = "needs a small file system of its own: .ci/run full"]
 fn a_small_disk_takes_a_burst_and_takes_writes_again_after_deletes() {
-    let disk = Disk::taken_and_emptied();
-    let server = serve(&disk, "never");
-    let (mut worker, mut client) = (Worker::new(1), connect(&server));
+    budget::reserve(WORKERS as usize);
+    let disk = Disk::small();
+    let mut server = serve(&disk, "never");
+    let (mut worker, mut client) = (Worker::new(1), server.client());
     // Writes several times what the disk holds, to keys with some 400 KB of values.
     for n in 0..12_000 {
-        let reply = put(&mut client, &mut worker.book, &format!("burst-{}", n % 60));
-        assert_ne!(reply.status, 507, "write {n}: {}", String::from_utf8_lossy(&reply.body));
+        let reply = worker.put(&mut client, &format!("burst-{}", n % 60)).unwrap();
+        assert_ne!(reply.status, 507, "write {n}: {}", reply.text());
     }
     worker.write_until_refused(&mut client);
     let present = worker.book.present();
     let deleted = &present[..present.len() * 6 / 10];
     for key in deleted {
-        assert_eq!(delete(&mut client, &mut worker.book, key), 204, "{key}");
+        assert_eq!(worker.delete(&mut client, key).unwrap().status, 204, "{key}");
     }
-    let waited = writes_come_back(&mut worker.book, &server);
+    let waited = writes_come_back(&mut worker, &server);
     println!("writes came back {} ms after {} deletes", waited.as_millis(), deleted.len());
-    worker.book.holds(&mut client, "after the deletes");
-    stop(server);
+    worker.book.verify(server.at, &[]);
+    server.stop();
 }
 
 fn survives_a_full_disk(fsync: &str) {
-    let disk = Disk::taken_and_emptied();
+    budget::reserve(WORKERS as usize);
+    let disk = Disk::small();
     let mut workers: Vec<Worker> = (0..WORKERS).map(Worker::new).collect();
-    disk.fill(Some(6 << 20));
+    disk.take(6 << 20);
     let mut server = serve(&disk, fsync);
 
     let refused = each(&mut workers, &server, Worker::write_until_refused);
@@ -103,143 +90,119 @@ fn survives_a_full_disk(fsync: &str) {
     assert_eq!(refused.into_iter().sum::<usize>(), 0, "deletes are refused");
     holds(&workers, &server, "full, some deleted");
 
-    refuses(&disk, &mut workers[0].book, &server);
-    disk.give_back();
-    let waited = writes_come_back(&mut workers[0].book, &server);
+    refuses(&disk, &mut workers[0], &server);
+    disk.free();
+    let waited = writes_come_back(&mut workers[0], &server);
     println!("{fsync}: writes came back {} ms after the space", waited.as_millis());
 
-    disk.fill(None);
+    disk.fill();
     each(&mut workers, &server, Worker::write_until_refused);
     killed_under_load(&mut workers, &mut server);
     for start in 1..=5 {
-        disk.fill(None);
-        server = serve_while_others_fill(&disk, fsync);
+        disk.fill();
+        serve_while_others_fill(&disk, &mut server);
         holds(&workers, &server, &format!("start {start} on a full disk"));
-        refuses(&disk, &mut workers[0].book, &server);
+        refuses(&disk, &mut workers[0], &server);
         // Some of the deletes find room, the others are refused.
         each(&mut workers, &server, Worker::delete_some);
         if start % 2 == 0 {
             killed_under_load(&mut workers, &mut server);
         } else {
-            server.process.kill();
+            server.kill();
         }
     }
 
     // A clean stop, and a kill after it.
     for _ in 0..2 {
-        disk.fill(None);
-        server = serve(&disk, fsync);
-        stop(server);
-        disk.fill(None);
-        server = serve(&disk, fsync);
+        disk.fill();
+        server.serve();
+        server.stop();
+        disk.fill();
+        server.serve();
         holds(&workers, &server, "after a clean stop");
-        server.process.kill();
+        server.kill();
     }
 
-    server = serve(&disk, fsync);
-    refuses(&disk, &mut workers[0].book, &server);
-    disk.give_back();
-    writes_come_back(&mut workers[0].book, &server);
-    stop(server);
-    server = serve(&disk, fsync);
-    assert!(server.process.output().contains("after a clean stop"), "{}", server.process.output());
+    server.serve();
+    refuses(&disk, &mut workers[0], &server);
+    disk.free();
+    writes_come_back(&mut workers[0], &server);
+    server.stop();
+    server.serve();
+    assert!(server.output().contains("after a clean stop"), "{}", server.output());
     holds(&workers, &server, "space is back");
-    server.process.kill();
+    server.kill();
 }
 
 /// Starts the server with segments so small that the disk holds many. Returns when it serves.
-fn serve(disk: &Disk, fsync: &str) -> Server {
-    let flags = ["--segment-size", "1MiB", "--fsync", fsync, "--max-memory", "256MiB"];
-    let mut process = Process::serve(&disk.data_dir(), &flags);
-    let address = process.address().unwrap();
-    Server { process, address }
+fn serve(disk: &Disk, fsync: &str) -> Node {
+    Site::new()
+        .start(disk.data_dir(), &["--segment-size", "1MiB", "--fsync", fsync, "--max-memory", "256MiB"])
 }
 
 /// Starts the server while another program takes each byte that the start frees at once.
-fn serve_while_others_fill(disk: &Disk, fsync: &str) -> Server {
-    let serving = AtomicBool::new(false);
+fn serve_while_others_fill(disk: &Disk, server: &mut Node) {
+    server.spawn();
     thread::scope(|scope| {
-        scope.spawn(|| {
-            while !serving.load(Ordering::SeqCst) {
-                disk.fill(None);
-            }
-        });
-        // Also if the start fails: otherwise the other thread would never end.
-        let outcome = catch_unwind(AssertUnwindSafe(|| serve(disk, fsync)));
-        serving.store(true, Ordering::SeqCst);
-        outcome.unwrap_or_else(|failed| resume_unwind(failed))
-    })
-}
-
-/// Sends SIGTERM and waits for the end, which must be clean.
-fn stop(mut server: Server) {
-    server.process.signal("TERM");
-    let status = server.process.wait();
-    assert!(status.success(), "{status}, it said:\n{}", server.process.output());
-}
-
-fn connect(server: &Server) -> Connection {
-    client::connect(server.address).expect("the server listens")
+        let start = scope.spawn(|| server.wait_serving());
+        while !start.is_finished() {
+            disk.fill();
+        }
+    });
 }
 
 /// Runs `act` for all workers at the same time, each over a connection of its own.
 fn each<T: Send>(
     workers: &mut [Worker],
-    server: &Server,
-    act: impl Fn(&mut Worker, &mut Connection) -> T + Sync,
+    server: &Node,
+    act: impl Fn(&mut Worker, &mut Http) -> T + Sync,
 ) -> Vec<T> {
-    let (act, address) = (&act, server.address);
+    let (act, at) = (&act, server.at);
     thread::scope(|scope| {
-        let running: Vec<_> = workers
-            .iter_mut()
-            .map(|worker| scope.spawn(move || act(worker, &mut client::connect(address).unwrap())))
-            .collect();
+        let running: Vec<_> =
+            workers.iter_mut().map(|worker| scope.spawn(move || act(worker, &mut at.client()))).collect();
         running.into_iter().map(|r| r.join().expect("the failure is told above")).collect()
     })
 }
 
 /// SIGKILL while all of them write and delete. Requests without an answer may have taken effect or not.
-fn killed_under_load(workers: &mut [Worker], server: &mut Server) {
-    let address = server.address;
+fn killed_under_load(workers: &mut [Worker], server: &mut Node) {
     thread::scope(|scope| {
         for worker in workers {
-            scope.spawn(move || worker.go_on_until_it_breaks(&mut client::connect(address).unwrap()));
+            let mut client = server.client();
+            client.ask("GET", "/livez", &[], b"").expect("it is connected before the kill");
+            scope.spawn(move || while worker.change(&mut client).is_ok() {});
         }
         thread::sleep(Duration::from_millis(150));
-        server.process.kill();
+        server.kill();
     });
 }
 
 /// Asserts that everything acknowledged is there, and nothing that was deleted.
-fn holds(workers: &[Worker], server: &Server, what: &str) {
-    let mut client = connect(server);
+fn holds(workers: &[Worker], server: &Node, what: &str) {
+    println!("checking: {what}");
     for worker in workers {
-        worker.book.holds(&mut client, what);
+        worker.book.verify(server.at, &[]);
     }
 }
 
 /// Takes the free space until a write is refused. An unfinished snapshot may free some again.
-fn refuses(disk: &Disk, book: &mut Book, server: &Server) {
-    let (mut client, begun) = (connect(server), Instant::now());
-    loop {
-        disk.fill(None);
-        let reply = put(&mut client, book, "probe");
-        if reply.status == 507 {
+fn refuses(disk: &Disk, worker: &mut Worker, server: &Node) {
+    let mut client = server.client();
+    for _ in rounds("a refused write") {
+        disk.fill();
+        if worker.put(&mut client, "probe").unwrap().status == 507 {
             return;
         }
-        assert!(begun.elapsed() < PATIENCE, "writes are never refused");
     }
 }
 
 /// Waits until a write is taken, without a restart. Returns how long that took.
-fn writes_come_back(book: &mut Book, server: &Server) -> Duration {
-    let (mut client, begun) = (connect(server), Instant::now());
-    while put(&mut client, book, "probe").status == 507 {
-        assert!(begun.elapsed() < PATIENCE, "writes never come back");
-        thread::sleep(Duration::from_millis(10));
-    }
+fn writes_come_back(worker: &mut Worker, server: &Node) -> Duration {
+    let (mut client, begun) = (server.client(), Instant::now());
+    eventually(|| worker.put(&mut client, "probe").unwrap().status != 507);
     let waited = begun.elapsed();
-    assert_eq!(request(&mut client, "GET", "probe", &[]).status, 200);
-    delete(&mut client, book, "probe");
+    assert!(server.get("probe").is_some());
+    worker.delete(&mut client, "probe").unwrap();
     waited
 }

@@ -8,18 +8,17 @@ use super::{
     messages::{BatchRequest, Consistency, GetRequest, Operation, PutRequest, operation::Kind},
     put, why,
 };
-use crate::replication::fixture::Node;
+use crate::support::Node;
 
 const LIST: &str = "application/vnd.emberkeep.list+json";
 
 #[tokio::test]
 async fn a_collection_is_read_in_pages_also_through_a_replica() {
-    let mut primary = Node::start(&[]);
-    assert_eq!(primary.redis("RPUSH l a b c\r\nSET text v"), ":3\r\n+OK");
-    let replica = Node::replica_of(&mut primary, &[]);
+    let primary = Node::start(&[]);
+    assert_eq!(["RPUSH l a b c", "SET text v"].map(|line| primary.say(line)), [":3", "+OK"]);
+    let replica = primary.start_replica(&[]);
     for node in [&primary, &replica] {
-        let port: u16 = node.url().rsplit(':').next().unwrap().parse().unwrap();
-        let mut cache = client(([127, 0, 0, 1], port).into()).await;
+        let mut cache = client(node.http).await;
         // A replica forwards a read with this level.
         let request = |key, cursor: &str, limit| GetRequest {
             cursor: cursor.into(),

@@ -6,10 +6,9 @@ mod collections;
 #[expect(clippy::enum_variant_names, reason = "generated, with the names of the fields")]
 pub mod messages;
 
-use std::{net::SocketAddr, process::Command, time::Duration};
+use std::{net::SocketAddr, time::Duration};
 
 use axum::body::Bytes;
-use hyper::Method;
 use tonic::{Code, Request, Status, Streaming, transport::Channel};
 
 use self::messages::{
@@ -22,10 +21,11 @@ use self::messages::{
 use crate::{
     http::fixture::{Server, VALUE_MAX},
     support::{
-        client::connect,
-        place::Place,
-        process::{Process, binary},
-        wait::{Deadline, eventually},
+        Node, ReplyExt, Security, Site,
+        book::noise,
+        endpoint::QUORUM,
+        security::ADMIN_KEY,
+        wait::{eventually, rounds},
     },
 };
 
@@ -61,9 +61,8 @@ fn why<T: std::fmt::Debug>(result: Result<T, Status>) -> (Code, String) {
 
 #[tokio::test]
 async fn each_call_means_the_same_as_its_request_over_http() {
-    let place = Place::new();
-    let mut server = place.serve();
-    let mut cache = client(server.address().unwrap()).await;
+    let server = Node::start(&[]);
+    let mut cache = client(server.http).await;
     let lifetime = Some(Lifetime::TtlMs(90_000));
     let request = PutRequest {
         content_type: "text/plain".into(),
@@ -74,7 +73,7 @@ async fn each_call_means_the_same_as_its_request_over_http() {
     };
     let written = cache.put(request).await.unwrap().into_inner();
     assert!(written.created && written.durability() == Durability::Disk);
-    let over_http = server.request(Method::GET, "/v1/keys/cart/17", b"");
+    let over_http = server.request("GET", "/v1/keys/cart/17", b"");
     assert_eq!((&over_http.body[..], over_http.header("content-type")), (&b"three"[..], Some("text/plain")));
     assert_eq!(over_http.header("etag").unwrap(), format!("\"{}\"", written.version));
     assert_eq!(over_http.header("emberkeep-expires-at").unwrap(), written.expires_at_ms.unwrap().to_string());
@@ -90,21 +89,19 @@ async fn each_call_means_the_same_as_its_request_over_http() {
     );
 
     // What HTTP has written. An empty value is a value.
-    server.request(Method::PUT, "/v1/keys/empty", b"");
+    server.request("PUT", "/v1/keys/empty", b"");
     let empty = cache.get(get("empty")).await.unwrap().into_inner();
     assert!(empty.value.is_empty() && empty.version > kept.version && empty.expires_at_ms.is_none());
     cache.delete(DeleteRequest { if_version: Some(empty.version), ..delete("empty") }).await.unwrap();
-    assert_eq!(server.request(Method::GET, "/v1/keys/empty", b"").status, 404);
+    assert_eq!(server.request("GET", "/v1/keys/empty", b"").status, 404);
 }
 
 #[tokio::test]
 async fn a_forwarded_call_means_the_same() {
-    let (place, other) = (Place::new(), Place::new());
-    let mut primary = place.serve();
-    let mut replica =
-        Process::serve(&other.data_dir(), &["--replica-of", &primary.address().unwrap().to_string()]);
-    let mut cache = client(replica.address().unwrap()).await;
-    eventually(|| replica.request(Method::PUT, "/v1/keys/ready", b"").status < 300);
+    let primary = Node::start(&[]);
+    let replica = primary.start_replica(&[]);
+    let mut cache = client(replica.http).await;
+    replica.insist("PUT", "/v1/keys/ready", b"");
     let (lifetime, condition) = (Some(Lifetime::TtlMs(90_000)), Some(Condition::IfAbsent(true)));
     let request = PutRequest { content_type: "text/plain".into(), lifetime, condition, ..put("a", "1") };
     let written = cache.put(request.clone()).await.unwrap().into_inner();
@@ -147,12 +144,11 @@ async fn a_forwarded_call_means_the_same() {
 
 #[tokio::test]
 async fn a_value_of_megabytes_arrives_whole() {
-    let place = Place::new();
-    let mut server = place.serve();
-    let mut cache = client(server.address().unwrap()).await.max_decoding_message_size(64 << 20);
-    // One that can be compressed, and one that cannot.
-    let noise = (0..16_000_000_u32).map(|n| (n.wrapping_mul(2_654_435_761) >> 24) as u8).collect::<Vec<_>>();
-    for value in [Bytes::from(vec![b'x'; 16_000_000]), noise.into()] {
+    // One that can be compressed, and one that cannot. They are made first: the server closes a connection that stays silent.
+    let values = [vec![b'x'; 16_000_000], noise(1, 16_000_000)].map(Bytes::from);
+    let server = Node::start(&[]);
+    let mut cache = client(server.http).await.max_decoding_message_size(64 << 20);
+    for value in values {
         cache.put(PutRequest { value: value.clone(), ..put("large", "") }).await.unwrap();
         assert!(cache.get(get("large")).await.unwrap().into_inner().value == value);
     }
@@ -160,9 +156,8 @@ async fn a_value_of_megabytes_arrives_whole() {
 
 #[tokio::test]
 async fn a_failed_call_has_a_status_and_the_name_of_what_went_wrong() {
-    let place = Place::new();
-    let mut server = place.serve();
-    let mut cache = client(server.address().unwrap()).await;
+    let server = Node::start(&[]);
+    let mut cache = client(server.http).await;
     let named = |code, name: &str| (code, name.to_owned());
     assert_eq!(why(cache.get(get("none")).await), named(Code::NotFound, "key-not-found"));
     assert_eq!(why(cache.delete(delete("none")).await), named(Code::NotFound, "key-not-found"));
@@ -184,25 +179,16 @@ async fn a_failed_call_has_a_status_and_the_name_of_what_went_wrong() {
     assert_eq!(why(cache.put(present).await), named(Code::FailedPrecondition, "precondition-failed"));
     let right = PutRequest { condition: Some(Condition::IfVersion(version)), ..put("a", "2") };
     assert!(!cache.put(right).await.unwrap().into_inner().created);
-    assert_eq!(server.request(Method::GET, "/v1/keys/a", b"").body, b"2");
+    assert_eq!(server.request("GET", "/v1/keys/a", b"").body, b"2");
 }
 
 #[tokio::test]
 async fn a_call_needs_the_key_that_http_needs() {
-    const KEY: &str = "0123456789abcdef0123";
-    let place = Place::new();
-    let mut command = Command::new(binary());
-    command.args(["--port", "0", "--resp-port", "0", "--data-dir"]).arg(place.data_dir());
-    let mut server = Process::start(command.env("EMBERKEEP_ADMIN_KEY", KEY));
-    let address = server.address().unwrap();
-    let made = connect(address).unwrap().request(
-        "POST",
-        "/v1/api-keys",
-        &[("authorization", &format!("Bearer {KEY}"))],
-        br#"{"name":"board","role":"read","prefix":"shop/"}"#,
-    );
-    let made: serde_json::Value = serde_json::from_slice(&made.unwrap().body).unwrap();
-    let mut cache = client(address).await;
+    let server = Site::with(Security::Keys).start("data", &[]);
+    let (mut http, bearer) = (server.client().with_key(None), format!("Bearer {ADMIN_KEY}"));
+    let board = br#"{"name":"board","role":"read","prefix":"shop/"}"#;
+    let made = http.ask("POST", "/v1/api-keys", &[("authorization", &bearer)], board).unwrap().json();
+    let mut cache = client(server.http).await;
     let with = |request: PutRequest, key: &str| {
         let mut request = Request::new(request);
         request.metadata_mut().insert("authorization", format!("Bearer {key}").parse().unwrap());
@@ -212,7 +198,7 @@ async fn a_call_needs_the_key_that_http_needs() {
     // Before its value is read.
     let large = PutRequest { value: vec![0; 10 << 20].into(), ..put("a", "") };
     assert_eq!(why(cache.put(with(large, "wrong")).await).0, Code::Unauthenticated);
-    cache.put(with(put("a", "1"), KEY)).await.unwrap();
+    cache.put(with(put("a", "1"), ADMIN_KEY)).await.unwrap();
     let reader = made["key"].as_str().unwrap_or_else(|| panic!("{made}"));
     let denied = (Code::PermissionDenied, "permission-denied".to_owned());
     assert_eq!(why(cache.put(with(put("shop/a", "1"), reader)).await), denied);
@@ -220,7 +206,7 @@ async fn a_call_needs_the_key_that_http_needs() {
     assert_eq!(why(cache.get(read).await), denied, "it is for a part of the data");
 
     // A batch is checked per operation, in both protocols.
-    cache.put(with(put("shop/a", "1"), KEY)).await.unwrap();
+    cache.put(with(put("shop/a", "1"), ADMIN_KEY)).await.unwrap();
     let operations =
         [(Kind::Get, "shop/a"), (Kind::Put, "shop/a"), (Kind::Delete, "shop/a"), (Kind::Get, "a")]
             .map(|(kind, key)| Operation { kind: kind.into(), key: key.into(), ..Operation::default() });
@@ -229,9 +215,8 @@ async fn a_call_needs_the_key_that_http_needs() {
     let outcomes = cache.batch(batch).await.unwrap().into_inner().outcomes;
     assert_eq!(Vec::from_iter(outcomes.iter().map(|outcome| outcome.status)), [0, 7, 7, 7]);
     let ops = br#"{"ops":[{"op":"put","key":"shop/a","value":"2"},{"op":"delete","key":"shop/a"},{"op":"get","key":"shop/a"}]}"#;
-    let reply =
-        connect(address).unwrap().request("POST", "/v1/batch", &[("x-api-key", reader)], ops).unwrap();
-    let results = serde_json::from_slice::<serde_json::Value>(&reply.body).unwrap()["results"].take();
+    let reply = http.ask("POST", "/v1/batch", &[("x-api-key", reader)], ops).unwrap();
+    let results = reply.json()["results"].take();
     assert!(
         results[0]["status"] == 403 && results[1]["status"] == 403 && results[2]["value"] == "1",
         "{results}"
@@ -240,9 +225,8 @@ async fn a_call_needs_the_key_that_http_needs() {
 
 #[tokio::test]
 async fn a_batch_answers_each_operation() {
-    let place = Place::new();
-    let mut server = place.serve();
-    let mut cache = client(server.address().unwrap()).await;
+    let server = Node::start(&[]);
+    let mut cache = client(server.http).await;
     let operation = |kind: Kind, key: &'static [u8], value: &'static [u8]| Operation {
         kind: kind.into(),
         key: Bytes::from_static(key),
@@ -312,9 +296,8 @@ async fn a_call_that_its_client_gives_up_leaves_nothing_behind() {
 
 #[tokio::test]
 async fn a_call_that_does_not_exist_is_not_implemented() {
-    let place = Place::new();
-    let mut server = place.serve();
-    let mut grpc = tonic::client::Grpc::new(channel(server.address().unwrap()).await);
+    let server = Node::start(&[]);
+    let mut grpc = tonic::client::Grpc::new(channel(server.http).await);
     grpc.ready().await.unwrap();
     let path = "/emberkeep.v1.Cache/Steal".parse().unwrap();
     let codec = tonic_prost::ProstCodec::<GetRequest, GetRequest>::default();
@@ -362,14 +345,13 @@ async fn changes_arrive_and_the_stream_resumes_where_it_was_left() {
 
 /// The next change. Messages in between only move the position.
 async fn next(changes: &mut Streaming<WatchResponse>) -> WatchResponse {
-    let deadline = Deadline::start();
-    loop {
-        deadline.check();
+    for _ in rounds("a change") {
         let message = changes.message().await.unwrap().unwrap();
         if message.event() != Event::Unspecified {
             return message;
         }
     }
+    unreachable!()
 }
 
 #[tokio::test]
@@ -379,34 +361,27 @@ async fn a_watch_ends_with_a_status_when_the_server_stops() {
     let mut changes = cache.watch(WatchRequest::default()).await.unwrap().into_inner();
     changes.message().await.unwrap();
     server.ask_to_stop();
-    let deadline = Deadline::start();
-    let end = loop {
-        deadline.check();
-        match changes.message().await {
-            Ok(message) => assert!(message.is_some(), "it ends with a status"),
-            Err(status) => break why::<()>(Err(status)),
+    for _ in rounds("the end of the stream") {
+        let message = changes.message().await;
+        if !matches!(message, Ok(Some(_))) {
+            assert_eq!(why(message), (Code::Unavailable, "shutting-down".into()));
+            break;
         }
-    };
-    assert_eq!(end, (Code::Unavailable, "shutting-down".into()));
+    }
 }
 
 #[tokio::test]
 async fn a_replica_checks_keys_before_it_forwards_to_a_primary_that_asks_for_none() {
-    let (place, other) = (Place::new(), Place::new());
-    let mut primary = Process::serve(&place.data_dir(), &["--insecure-no-auth"]);
-    let mut add = |body: &[u8]| {
-        let made = primary.request(Method::POST, "/v1/api-keys", body);
-        serde_json::from_slice::<serde_json::Value>(&made.body).unwrap()["key"].as_str().unwrap().to_owned()
+    let primary = Node::start(&["--insecure-no-auth"]);
+    let add = |body: &[u8]| {
+        primary.request("POST", "/v1/api-keys", body).json()["key"].as_str().unwrap().to_owned()
     };
     add(br#"{"name":"a","role":"admin"}"#);
     let (reader, shop) =
         (add(br#"{"name":"r","role":"read"}"#), add(br#"{"name":"s","role":"write","prefix":"shop/"}"#));
-    let mut replica =
-        Process::serve(&other.data_dir(), &["--replica-of", &primary.address().unwrap().to_string()]);
-    let address = replica.address().unwrap();
+    let replica = primary.start_replica(&[]);
     let ask = |key: &str, method, target, body: &[u8]| {
-        let headers = [("x-api-key", key), ("x-consistency-level", "QUORUM")];
-        connect(address).unwrap().request(method, target, &headers, body).unwrap()
+        replica.ask(method, target, &[("x-api-key", key), QUORUM], body).unwrap()
     };
     eventually(|| {
         ask("ek_none", "GET", "/stats", b"").status == 401
@@ -420,7 +395,7 @@ async fn a_replica_checks_keys_before_it_forwards_to_a_primary_that_asks_for_non
     ] {
         assert_eq!(ask(&shop, method, target, body.as_bytes()).status, 403, "{target}");
     }
-    let mut cache = client(address).await;
+    let mut cache = client(replica.http).await;
     for key in [&reader, &shop] {
         let reply = ask(
             key,
@@ -428,7 +403,7 @@ async fn a_replica_checks_keys_before_it_forwards_to_a_primary_that_asks_for_non
             "/v1/batch",
             br#"{"ops":[{"op":"put","key":"a","value":1},{"op":"get","key":"shop/a"}]}"#,
         );
-        let results = serde_json::from_slice::<serde_json::Value>(&reply.body).unwrap()["results"].take();
+        let results = reply.json()["results"].take();
         assert!(results[0]["status"] == 403 && results[1]["value"] == "1", "{results}");
         let operations = vec![Operation { kind: Kind::Put.into(), key: "a".into(), ..Operation::default() }];
         let (mut batch, mut put) = (
@@ -441,5 +416,5 @@ async fn a_replica_checks_keys_before_it_forwards_to_a_primary_that_asks_for_non
         assert_eq!(cache.batch(batch).await.unwrap().into_inner().outcomes[0].code, "permission-denied");
         assert_eq!(why(cache.put(put).await).0, Code::PermissionDenied);
     }
-    assert_eq!(primary.request(Method::GET, "/v1/keys/a", b"").status, 404);
+    assert_eq!(primary.request("GET", "/v1/keys/a", b"").status, 404);
 }

@@ -6,7 +6,7 @@ use emberkeep::{config::HttpSettings, http::serve_recovering};
 use serde_json::Value;
 
 use super::fixture::{Client, Server};
-use crate::support::{client::connect, place::Place, process::Process};
+use crate::support::{Node, client::connect};
 
 #[test]
 fn the_openapi_document_has_the_parameters_that_each_handler_takes() {
@@ -105,9 +105,8 @@ fn an_event_source_is_told_to_retry_while_the_data_is_loaded() {
 
 #[test]
 fn an_idle_connection_outlives_the_header_deadline_until_the_idle_timeout() {
-    let places = [Place::new(), Place::new()];
-    let mut servers = [places[0].serve(), Process::serve(&places[1].data_dir(), &["--idle-timeout", "1s"])];
-    let [mut usual, mut short] = servers.each_mut().map(|server| Client::connect(server.address().unwrap()));
+    let servers = [Node::start(&[]), Node::start(&["--idle-timeout", "1s"])];
+    let [mut usual, mut short] = servers.each_ref().map(|server| Client::connect(server.http));
     assert_eq!(
         usual.request("GET", "/livez", &[("connection", "keep-alive")], b"").header("keep-alive"),
         Some("timeout=75")

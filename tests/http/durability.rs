@@ -17,7 +17,7 @@ use emberkeep_storage::{
 };
 
 use super::fixture::Server;
-use crate::support::wait::Deadline;
+use crate::support::{book::noise, wait::eventually};
 
 /// The real disk, except that writes to snapshots fail or wait.
 #[derive(Debug)]
@@ -62,18 +62,6 @@ fn server(fail: Arc<AtomicBool>, meet: Option<(SyncSender<()>, Receiver<()>)>) -
     })
 }
 
-/// Bytes that do not compress, so that the log has all of them.
-fn noise(len: usize) -> Vec<u8> {
-    let mut state = 88_172_645_463_325_252u64;
-    let byte = |_| {
-        state ^= state << 13;
-        state ^= state >> 7;
-        state ^= state << 17;
-        state as u8
-    };
-    (0..len).map(byte).collect()
-}
-
 fn number(json: &serde_json::Value) -> u64 {
     json.as_str().unwrap_or_else(|| panic!("a number in a string: {json}")).parse().unwrap()
 }
@@ -92,7 +80,7 @@ fn durability_tells_how_far_the_log_is_and_what_a_restart_would_read() {
     let before = estimate(&json);
     assert!(json["replay_estimate"]["ms"].is_u64() && json["replay_estimate"]["measured"] == false, "{json}");
 
-    server.put("/v1/keys/b", &noise(100_000)).is(201);
+    server.put("/v1/keys/b", &noise(1, 100_000)).is(201);
     let after = estimate(&server.get("/v1/durability").json());
     assert!((100_000..110_000).contains(&(after - before)), "{before} {after}");
     server.get("/v1/durability?x=1").is_error(400, "invalid-argument");
@@ -148,7 +136,7 @@ fn health_warns_when_a_snapshot_is_long_overdue_and_no_longer_when_one_was_taken
     let server = server(fail.clone(), None);
     assert_eq!(server.get("/health").json()["checks"]["snapshot"]["status"], "ok");
     for i in 0..12 {
-        server.put(&format!("/v1/keys/{i}"), &noise(200_000)).is(201);
+        server.put(&format!("/v1/keys/{i}"), &noise(1, 200_000)).is(201);
     }
     server.post("/v1/snapshots?wait=true", "");
     let health = server.get("/health").is(200).json();
@@ -160,9 +148,6 @@ fn health_warns_when_a_snapshot_is_long_overdue_and_no_longer_when_one_was_taken
     assert!(said.contains("overdue") && said.contains("due_at=1048576"), "{said}");
     fail.store(false, Ordering::SeqCst);
     // The thread that retries by itself may be taking one.
-    let deadline = Deadline::start();
-    while server.post("/v1/snapshots?wait=true", "").status == 409 {
-        deadline.check();
-    }
+    eventually(|| server.post("/v1/snapshots?wait=true", "").status != 409);
     assert_eq!(server.get("/health").json()["status"], "ok");
 }

@@ -18,7 +18,10 @@ use emberkeep_storage::Components;
 use tempfile::TempDir;
 use tokio::sync::oneshot;
 
-use crate::support::client::{self, Connection, is_closed};
+use crate::support::{
+    budget,
+    client::{self, Connection, is_closed},
+};
 
 /// The longest value that is accepted.
 pub const VALUE_MAX: usize = 256 << 10;
@@ -56,6 +59,7 @@ impl Server {
         components: impl FnOnce() -> Components + Send + 'static,
         change: impl FnOnce(&mut ServerSettings),
     ) -> Server {
+        budget::reserve(1);
         let mut settings = ServerSettings::default();
         settings.engine.data_dir = dir.path().join("data");
         settings.engine.max_value_bytes = VALUE_MAX;

@@ -2,11 +2,12 @@
 
 #![expect(clippy::disallowed_methods, reason = "this test damages a real file from outside")]
 
-use std::{fs, sync::Arc, thread, time::Duration};
+use std::{fs, sync::Arc, time::Duration};
 
 use emberkeep_storage::{Components, sim::clock::SimClock};
 
 use super::fixture::Server;
+use crate::support::{damage::flip, wait::wait_up_to};
 
 #[test]
 fn a_damaged_snapshot_is_repaired_while_the_server_runs_and_health_warns() {
@@ -20,19 +21,15 @@ fn a_damaged_snapshot_is_repaired_while_the_server_runs_and_health_warns() {
     server.post("/v1/snapshots?wait=true", "");
     let snapshot = fs::read_dir(server.dir.path().join("data/snap")).unwrap().next().unwrap().unwrap().path();
     let file = snapshot.join("000.snap");
-    let mut bytes = fs::read(&file).unwrap();
-    let middle = bytes.len() / 2;
-    bytes[middle] ^= 1;
-    fs::write(&file, bytes).unwrap();
+    flip(&file, file.metadata().unwrap().len() / 2);
     assert_eq!(server.get("/health").json()["status"], "ok");
 
     let scrub = || server.get("/v1/stats").json()["scrub"].clone();
-    let repaired = (0..600).any(|_| {
+    wait_up_to(Duration::from_secs(30), "the repair", || {
         clock.advance(Duration::from_secs(60));
-        thread::sleep(Duration::from_millis(50));
-        scrub()["repaired"] == 1
+        let found = scrub();
+        if found["repaired"] == 1 { Ok(()) } else { Err(found) }
     });
-    assert!(repaired, "{}", scrub());
     assert!(!snapshot.exists(), "another snapshot has replaced it");
     assert!(scrub()["last_damage"].as_str().unwrap().contains("000.snap"), "{}", scrub());
     let health = server.get("/health").is(200).json();

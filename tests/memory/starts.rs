@@ -2,11 +2,11 @@
 //!
 //! The data is written by the engine in this process, and the real binary starts over it.
 
-use std::{fs, path::Path, thread};
+use std::{path::Path, thread};
 
 use emberkeep_storage::{Components, Engine, ErrorKind, Fsync, Settings, Write};
 
-use crate::support::{place::Place, process::Process, size::sized};
+use crate::support::{Node, book::noise, budget, size::sized};
 
 const MIB: u64 = 1 << 20;
 /// Limit of the server that wrote the data.
@@ -30,11 +30,7 @@ fn settings(data_dir: &Path) -> Settings {
 
 /// Writes `bytes` bytes of values under new keys. They are noise: a snapshot of them takes its time.
 fn write(engine: &Engine, from: u64, bytes: u64, value_len: usize) {
-    let mut value: Vec<u8> =
-        std::iter::successors(Some(1u32), |n| Some(n.wrapping_mul(1_664_525).wrapping_add(1_013_904_223)))
-            .map(|n| (n >> 24) as u8)
-            .take(value_len)
-            .collect();
+    let mut value = noise(1, value_len);
     for number in from..from + bytes / value_len as u64 {
         value[..8].copy_from_slice(&number.to_le_bytes());
         loop {
@@ -49,29 +45,27 @@ fn write(engine: &Engine, from: u64, bytes: u64, value_len: usize) {
 
 /// Returns the peak memory of the binary when it serves this data, in bytes.
 #[track_caller]
-fn peak_of_a_start(place: &Place, max_memory: &str) -> u64 {
-    let mut server = Process::serve(&place.data_dir(), &["--max-memory", max_memory]);
-    server.address().unwrap();
-    let status = fs::read_to_string(format!("/proc/{}/status", server.id())).unwrap();
-    let line = status.lines().find(|line| line.starts_with("VmHWM:")).unwrap();
-    let kib: u64 = line.split_whitespace().nth(1).unwrap().parse().unwrap();
-    server.kill();
-    eprintln!("max_memory={max_memory} peak={} MiB", kib / 1024);
-    kib * 1024
+fn peak_of_a_start(node: &mut Node, max_memory: &str) -> u64 {
+    node.set_flags(&["--max-memory", max_memory]).serve();
+    let peak = node.process().memory("VmHWM").unwrap();
+    node.kill();
+    eprintln!("max_memory={max_memory} peak={} MiB", peak / MIB);
+    peak
 }
 
 /// Regression: a start took memory for everything in the log, also for entries that had been evicted long ago.
 #[test]
 fn a_start_takes_no_more_than_the_limit_and_a_constant_whatever_the_size_of_the_values() {
-    let empty = peak_of_a_start(&Place::new(), "64MiB");
+    budget::reserve(4);
+    let empty = peak_of_a_start(&mut Node::new(&[]), "64MiB");
     for value_len in [sized(2000, 200), 40_000, 2_000_000] {
-        let place = Place::new();
-        let engine = Engine::open(settings(&place.data_dir()), Components::os().unwrap()).unwrap();
+        let mut node = Node::new(&[]);
+        let engine = Engine::open(settings(&node.data_dir), Components::os().unwrap()).unwrap();
         write(&engine, 0, sized(3, 5) * LIMIT, value_len);
         engine.close().unwrap();
-        let same = peak_of_a_start(&place, "64MiB");
+        let same = peak_of_a_start(&mut node, "64MiB");
         assert!(same <= LIMIT + empty + CONSTANT, "value_len={value_len} peak={same}");
-        let lower = peak_of_a_start(&place, "16MiB");
+        let lower = peak_of_a_start(&mut node, "16MiB");
         assert!(
             lower <= LIMIT / 4 + empty + CONSTANT,
             "value_len={value_len} peak={lower} with a lower limit"
@@ -83,8 +77,9 @@ fn a_start_takes_no_more_than_the_limit_and_a_constant_whatever_the_size_of_the_
 /// were loaded again for a while.
 #[test]
 fn what_was_evicted_while_a_snapshot_was_taken_takes_no_memory_at_a_start() {
-    let place = Place::new();
-    let engine = Engine::open(settings(&place.data_dir()), Components::os().unwrap()).unwrap();
+    budget::reserve(4);
+    let mut node = Node::new(&[]);
+    let engine = Engine::open(settings(&node.data_dir), Components::os().unwrap()).unwrap();
     write(&engine, 0, LIMIT, 40_000);
     thread::scope(|scope| {
         let snapshot = scope.spawn(|| engine.checkpoint().unwrap());
@@ -98,9 +93,9 @@ fn what_was_evicted_while_a_snapshot_was_taken_takes_no_memory_at_a_start() {
     });
     let items = engine.stats().items;
     engine.close().unwrap();
-    let (empty, peak) = (peak_of_a_start(&Place::new(), "64MiB"), peak_of_a_start(&place, "64MiB"));
+    let (empty, peak) = (peak_of_a_start(&mut Node::new(&[]), "64MiB"), peak_of_a_start(&mut node, "64MiB"));
     assert!(peak <= LIMIT + empty + CONSTANT, "peak={peak}");
-    let engine = Engine::open(settings(&place.data_dir()), Components::os().unwrap()).unwrap();
+    let engine = Engine::open(settings(&node.data_dir), Components::os().unwrap()).unwrap();
     assert!(engine.recovery().replayed_bytes > 2 * LIMIT, "too little was written meanwhile");
     assert_eq!((engine.recovery().evicted, engine.stats().items), (0, items), "and nothing was evicted");
 }

@@ -6,19 +6,37 @@ use emberkeep::{
     config::log::{LogFormat, LogSettings},
     observe,
 };
+use serde_json::Value;
 use tracing::{Level, enabled};
 
-use super::{log, logged, redis};
-use crate::support::{client::connect, place::Place, process::Process, wait::Deadline};
+use crate::support::{
+    Node,
+    client::connect,
+    wait::{eventually, wait_up_to},
+};
 
 const TRACE: &str = "4bf92f3577b34da6a3ce929d0e0e4736";
 const PARENT: &str = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
 
+/// Lines of the log that are JSON objects. The start-up block is not JSON.
+fn log(server: &Node) -> Vec<Value> {
+    let said = server.output();
+    let objects = said.lines().filter(|line| line.starts_with('{'));
+    objects.map(|line| serde_json::from_str(line).unwrap_or_else(|e| panic!("{e}: {line}"))).collect()
+}
+
+/// Waits for a line of the log.
+#[track_caller]
+fn logged(server: &Node, is_it: impl Fn(&Value) -> bool) -> Value {
+    wait_up_to(Duration::from_secs(30), "a line of the log", || {
+        log(server).into_iter().find(&is_it).ok_or("there is none")
+    })
+}
+
 #[test]
 fn a_request_is_a_line_without_its_key_and_value_if_the_operator_wants_it() {
-    let place = Place::new();
-    let mut server = Process::serve(&place.data_dir(), &["--log-requests"]);
-    let mut client = connect(server.address().unwrap()).unwrap();
+    let server = Node::start(&["--log-requests"]);
+    let mut client = connect(server.http).unwrap();
     let headers = [("traceparent", PARENT), ("request-id", "quote\"and\\slash")];
     let stored = client.request("PUT", "/v1/keys/secretkey", &headers, b"secretvalue").unwrap();
     assert_eq!(stored.status, 201);
@@ -42,9 +60,8 @@ fn a_request_is_a_line_without_its_key_and_value_if_the_operator_wants_it() {
 
 #[test]
 fn only_slow_requests_are_logged_otherwise() {
-    let place = Place::new();
-    let mut server = Process::serve(&place.data_dir(), &["--log-slow", "2s"]);
-    let mut client = connect(server.address().unwrap()).unwrap();
+    let server = Node::start(&["--log-slow", "2s"]);
+    let mut client = connect(server.http).unwrap();
     client.request("GET", "/v1/keys/k", &[], b"").unwrap();
     client.send(b"PUT /v1/keys/k HTTP/1.1\r\nHost: localhost\r\nExpect: 100-continue\r\nContent-Length: 1\r\n\r\n").unwrap();
     assert_eq!(client.reply(false).unwrap().status, 100);
@@ -58,9 +75,8 @@ fn only_slow_requests_are_logged_otherwise() {
 
 #[test]
 fn a_client_that_goes_away_before_the_reply_is_logged_too() {
-    let place = Place::new();
-    let mut server = Process::serve(&place.data_dir(), &["--log-requests"]);
-    let client = connect(server.address().unwrap()).unwrap();
+    let server = Node::start(&["--log-requests"]);
+    let client = connect(server.http).unwrap();
     client.send(b"PUT /v1/keys/k HTTP/1.1\r\nHost: localhost\r\nContent-Length: 2\r\n\r\na").unwrap();
     drop(client);
     let gone = logged(&server, |line| line["method"] == "PUT");
@@ -69,21 +85,17 @@ fn a_client_that_goes_away_before_the_reply_is_logged_too() {
 
 #[test]
 fn the_trace_of_a_forwarded_write_is_in_the_log_of_the_primary() {
-    let (one, other) = (Place::new(), Place::new());
-    let mut primary = Process::serve(&one.data_dir(), &["--log-requests"]);
-    let url = format!("http://{}", primary.address().unwrap());
-    let mut replica = Process::serve(&other.data_dir(), &["--replica-of", &url]);
-    let mut client = connect(replica.address().unwrap()).unwrap();
-    let stored = client.request("PUT", "/v1/keys/k", &[("traceparent", PARENT)], b"v").unwrap();
+    let primary = Node::start(&["--log-requests"]);
+    let replica = primary.start_replica(&[]);
+    let stored = replica.ask("PUT", "/v1/keys/k", &[("traceparent", PARENT)], b"v").unwrap();
     assert_eq!(stored.status, 201, "{}", replica.output());
     assert_eq!(logged(&primary, |line| line["method"] == "PUT")["trace_id"], TRACE);
 }
 
 #[test]
 fn the_first_refused_command_of_each_kind_names_its_client() {
-    let place = Place::new();
-    let mut server = Process::serve(&place.data_dir(), &["--script-memory", "16MiB", "--script-time", "60s"]);
-    let mut client = connect(redis(&mut server)).unwrap();
+    let server = Node::start(&["--script-memory", "16MiB", "--script-time", "60s"]);
+    let mut client = server.connect();
     client.command(&["CLIENT", "SETNAME", "web\"7"]).unwrap();
     for _ in 0..3 {
         for words in [
@@ -107,16 +119,14 @@ fn the_first_refused_command_of_each_kind_names_its_client() {
 
 #[test]
 fn a_slow_command_is_logged_by_its_name_alone() {
-    let place = Place::new();
-    let mut server = Process::serve(&place.data_dir(), &["--log-format", "text"]);
-    let mut client = connect(redis(&mut server)).unwrap();
+    let server = Node::start(&["--log-format", "text"]);
+    let mut client = server.connect();
     client.command(&["CONFIG", "SET", "slowlog-log-slower-than", "0"]).unwrap();
     client.command(&["SET", "secretkey", "secretvalue"]).unwrap();
-    let deadline = Deadline::start();
-    while !server.output().contains("slow command") {
-        deadline.check();
-        client.command(&["GET", "secretkey"]).unwrap();
-    }
+    eventually(|| {
+        client.say("GET secretkey");
+        server.output().contains("slow command")
+    });
     assert!(!server.output().contains("secret"), "{}", server.output());
     assert!(log(&server).is_empty(), "it is text: {}", server.output());
 }

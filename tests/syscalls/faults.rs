@@ -1,21 +1,15 @@
 //! The n-th call of one kind in one thread fails while the server serves.
 //!
-//! For each n until a run has no n-th call. Each run has a directory of its own: seeds, then the
-//! fault, a load, SIGTERM, and a start without the tracer that must find everything.
-
-use std::{
-    path::PathBuf,
-    time::{Duration, Instant},
-};
+//! The first six n are all tried and later ones are sampled, until a run has no n-th call. `EMBERKEEP_FULL_SIZE=1` tries every n.
+//! Each run begins with an empty directory: seeds, then the fault, a load, SIGTERM, and a start without the tracer that must find
+//! everything.
 
 use super::{
-    load::Load,
     tracer::{Attached, Fault, SMALL, injected},
+    workload::Workload,
 };
-use crate::support::{place::Place, process::Process};
+use crate::support::{Node, size::sized};
 
-/// Longer than any thread needs for the work of a load.
-const PATIENCE: Duration = Duration::from_secs(20);
 /// Enough writes for three rotations.
 const ROUNDS: usize = 18;
 
@@ -43,49 +37,50 @@ struct Kind {
 const COMMITTER: Kind = Kind { mode: "always", thread: Some("committer"), when: When::Load, flags: &[] };
 
 impl Kind {
-    /// Runs with every n until there is no n-th call. There must be more than `least`: a call that is never made would test
+    /// Runs with growing n until there is no n-th call. There must be more than `least`: a call that is never made would test
     /// nothing.
-    fn each(self, call: &'static str, errors: &[&'static str], least: usize) {
-        let mut n = 1;
+    fn sweep(self, call: &'static str, errors: &[&'static str], least: usize) {
+        let (mut server, mut n) = (Node::new(&[]), 1);
         loop {
             let faults = errors.iter().map(|error| Fault { call, error, n, and_later: false });
-            let met = faults.map(|fault| self.run(fault)).filter(|met| *met).count();
+            let met = faults.map(|fault| self.run(&mut server, fault)).filter(|met| *met).count();
             if met == 0 {
                 break;
             }
             // The first ones one by one, later ones in growing steps.
-            n += 1 + n / 6;
+            n += sized(1 + n / 6, 1);
         }
         assert!(n > least, "{call} was called fewer times than it must be: n={n}");
     }
 
     /// Runs once. Returns whether the fault was met.
-    fn run(self, fault: Fault) -> bool {
+    fn run(self, server: &mut Node, fault: Fault) -> bool {
         println!("{fault:?}");
-        let place = Place::new();
         let flags = [&["--fsync", self.mode, "--halt-grace", "none"], &SMALL[..], self.flags].concat();
-        let mut server = Process::serve(&place.data_dir(), &flags);
-        let mut load = Load::new(self.mode == "always");
-        load.connect(server.address().unwrap());
+        server.set_flags(&flags).serve();
+        let mut load = Workload::new(self.mode == "always");
+        load.connect(server);
         load.seed();
-        let attach = |server: &Process| Attached::to(server, self.thread, &place.trace(), fault);
-        let mut tracer = (self.when != When::Stop).then(|| attach(&server));
+        let attach = || Attached::to(server, self.thread, fault);
+        let mut tracer = (self.when != When::Stop).then(attach);
         load.run(ROUNDS);
         if let When::LoadThenWait(done) = self.when {
-            self.wait(&mut load, &place, done);
+            load.wait_for_stats(|stats| {
+                !injected(server).is_empty() || stats[done].as_u64().is_none_or(|n| n > 0)
+            });
         }
         load.check_seeds();
         if self.when == When::Stop {
-            tracer = Some(attach(&server));
+            tracer = Some(attach());
         }
         load.hang_up();
         server.signal("TERM");
-        let status = server.wait();
+        let run = server.end();
         drop(tracer);
-        let met = !injected(&place.trace()).is_empty();
-        let said = server.output();
+        let met = !injected(server).is_empty();
+        let said = &run.out;
         assert!(!said.contains("panicked"), "{said}");
-        match status.code() {
+        match run.code {
             Some(0) => {
                 assert!(!load.halted, "a stopped log must show in the exit code: {said}");
                 // A failure of the log itself is final: nothing is tried again.
@@ -94,28 +89,14 @@ impl Kind {
             }
             Some(7) => {
                 assert!(met, "{said}");
-                for words in [place_of_error(fault.error), "check the disk", "start again"] {
-                    assert!(said.contains(words), "{words:?} is not in: {said}");
-                }
+                run.is(7, &[place_of_error(fault.error), "check the disk", "start again"]);
             }
-            _ => panic!("an exit code that is not documented: {status}\n{said}"),
+            code => panic!("an exit code that is not documented: {code:?}\n{said}"),
         }
-        place.check(&mut load, &flags);
+        load.check_restart(server);
+        server.lose_disk();
+        server.site.remove("trace");
         met
-    }
-
-    /// Waits until the fault was met, or the counter `done` shows that the work is done.
-    fn wait(self, load: &mut Load, place: &Place, done: &str) {
-        let give_up = Instant::now() + PATIENCE;
-        while injected(&place.trace()).is_empty() {
-            let stats = load.request("GET", "/stats", "stats", b"").expect("it answers").body;
-            let stats: serde_json::Value = serde_json::from_slice(&stats).unwrap();
-            if stats[done].as_u64().is_none_or(|n| n > 0) {
-                break;
-            }
-            assert!(Instant::now() < give_up, "nothing happens: {stats}");
-            std::thread::sleep(Duration::from_millis(20));
-        }
     }
 }
 
@@ -127,44 +108,25 @@ fn place_of_error(error: &str) -> &'static str {
     }
 }
 
-impl Place {
-    pub(super) fn trace(&self) -> PathBuf {
-        self.dir.path().join("trace")
-    }
-
-    /// Starts the server on a disk that works: everything is there, it takes writes, and it stops cleanly.
-    pub(super) fn check(&self, load: &mut Load, flags: &[&str]) {
-        let mut server = Process::serve(&self.data_dir(), flags);
-        load.connect(server.address().unwrap());
-        load.check_all();
-        let before = load.acknowledged;
-        load.put("after".into());
-        assert_eq!(load.acknowledged, before + 1, "{}", server.output());
-        load.hang_up();
-        server.signal("TERM");
-        assert_eq!(server.wait().code(), Some(0), "{}", server.output());
-    }
+#[test]
+#[ignore = "needs strace: .ci/run syscalls"]
+fn sampled_syncs_of_the_log_may_fail() {
+    COMMITTER.sweep("fdatasync", &["EIO"], 20);
 }
 
 #[test]
 #[ignore = "needs strace: .ci/run syscalls"]
-fn any_sync_of_the_log_may_fail() {
-    COMMITTER.each("fdatasync", &["EIO"], 20);
+fn sampled_writes_of_the_log_may_fail() {
+    COMMITTER.sweep("pwritev", &["EIO", "ENOSPC"], 20);
 }
 
 #[test]
 #[ignore = "needs strace: .ci/run syscalls"]
-fn any_write_of_the_log_may_fail() {
-    COMMITTER.each("pwritev", &["EIO", "ENOSPC"], 20);
-}
-
-#[test]
-#[ignore = "needs strace: .ci/run syscalls"]
-fn any_step_of_a_rotation_may_fail() {
+fn sampled_steps_of_a_rotation_may_fail() {
     for call in ["ftruncate", "rename", "openat", "fsync"] {
-        COMMITTER.each(call, &["EIO"], 2);
+        COMMITTER.sweep(call, &["EIO"], 2);
     }
-    COMMITTER.each("rename", &["ENOSPC"], 2);
+    COMMITTER.sweep("rename", &["ENOSPC"], 2);
 }
 
 #[test]
@@ -173,43 +135,43 @@ fn a_disk_that_stays_broken_takes_nothing_more_and_loses_nothing() {
     for call in ["fdatasync", "pwritev"] {
         for n in [1, 7] {
             let fault = Fault { call, error: "EIO", n, and_later: true };
-            assert!(Kind { thread: None, ..COMMITTER }.run(fault));
+            assert!(Kind { thread: None, ..COMMITTER }.run(&mut Node::new(&[]), fault));
         }
     }
 }
 
 #[test]
 #[ignore = "needs strace: .ci/run syscalls"]
-fn any_step_of_preparing_a_log_file_may_fail() {
+fn sampled_steps_of_preparing_a_log_file_may_fail() {
     let kind = Kind { thread: Some("preparer"), ..COMMITTER };
-    kind.each("fallocate", &["ENOSPC", "EIO"], 1);
+    kind.sweep("fallocate", &["ENOSPC", "EIO"], 1);
     for call in ["openat", "pwrite64", "fdatasync"] {
-        kind.each(call, &["EIO"], 1);
+        kind.sweep(call, &["EIO"], 1);
     }
 }
 
 #[test]
 #[ignore = "needs strace: .ci/run syscalls"]
-fn any_step_of_a_snapshot_may_fail() {
+fn sampled_steps_of_a_snapshot_may_fail() {
     let kind = Kind {
         thread: Some("checkpointer"),
         when: When::LoadThenWait("checkpoints"),
         flags: &["--checkpoint-size", "64KiB"],
         ..COMMITTER
     };
-    kind.each("mkdir", &["ENOSPC"], 1);
-    kind.each("pwrite64", &["ENOSPC"], 3);
+    kind.sweep("mkdir", &["ENOSPC"], 1);
+    kind.sweep("pwrite64", &["ENOSPC"], 3);
     for call in ["openat", "fdatasync", "fsync", "rename", "unlink"] {
-        kind.each(call, &["EIO"], 1);
+        kind.sweep(call, &["EIO"], 1);
     }
 }
 
 #[test]
 #[ignore = "needs strace: .ci/run syscalls"]
-fn any_step_of_a_stop_may_fail() {
+fn sampled_steps_of_a_stop_may_fail() {
     let kind = Kind { thread: None, when: When::Stop, ..COMMITTER };
     for call in ["ftruncate", "fdatasync", "openat", "pwrite64"] {
-        kind.each(call, &["EIO"], 1);
+        kind.sweep(call, &["EIO"], 1);
     }
 }
 
@@ -218,8 +180,8 @@ fn any_step_of_a_stop_may_fail() {
 fn a_write_of_the_log_may_fail_in_the_modes_that_do_not_wait_for_a_sync() {
     for mode in ["interval", "never"] {
         let kind = Kind { mode, ..COMMITTER };
-        kind.each("pwritev", &["EIO"], 10);
-        kind.each("ftruncate", &["EIO"], 2);
+        kind.sweep("pwritev", &["EIO"], 10);
+        kind.sweep("ftruncate", &["EIO"], 2);
     }
 }
 
@@ -231,18 +193,15 @@ fn a_server_whose_disk_has_failed_ends_by_itself_and_says_what_is_known() {
         ("interval", "acknowledged since the last sync may be lost"),
     ];
     for (mode, known) in table {
-        let place = Place::new();
         let flags = [&["--fsync", mode, "--halt-grace", "0"], &SMALL[..]].concat();
-        let mut server = Process::serve(&place.data_dir(), &flags);
-        let mut load = Load::new(mode == "always");
-        load.connect(server.address().unwrap());
+        let mut server = Node::start(&flags);
+        let mut load = Workload::new(mode == "always");
+        load.connect(&server);
         load.seed();
         let fault = Fault { call: "pwritev", error: "EIO", n: 1, and_later: false };
-        let _tracer = Attached::to(&server, Some("committer"), &place.trace(), fault);
-        load.put("k".into());
+        let _tracer = Attached::to(&server, Some("committer"), fault);
+        load.put("k");
         assert!(load.halted);
-        // It ends without a signal.
-        assert_eq!(server.wait().code(), Some(7), "{}", server.output());
         let words = [
             "cannot write the log file=00000000000000000001.wal",
             "Input/output error",
@@ -250,9 +209,8 @@ fn a_server_whose_disk_has_failed_ends_by_itself_and_says_what_is_known() {
             "may have happened or not",
             "start again",
         ];
-        for words in words {
-            assert!(server.output().contains(words), "{words:?} is not in: {}", server.output());
-        }
-        place.check(&mut load, &flags);
+        // It ends without a signal.
+        server.end().is(7, &words);
+        load.check_restart(&mut server);
     }
 }

@@ -6,11 +6,10 @@
 use std::{fs, path::Path};
 
 use super::{
-    load::Load,
-    syncs::wait_until,
-    tracer::{Fault, SMALL, injected, serve_with_fault},
+    tracer::{Fault, SMALL, injected, spawn_traced},
+    workload::Workload,
 };
-use crate::support::{place::Place, process::Process};
+use crate::support::{Node, Run};
 
 /// More than the calls of one kind in a start. Otherwise this test would not end.
 const CALLS_MAX: usize = 200;
@@ -18,11 +17,11 @@ const CALLS_MAX: usize = 200;
 /// Runs with every n until there is no n-th call.
 #[track_caller]
 fn each(before: Option<&Before>, call: &'static str, errors: [&'static str; 2], least: usize) {
-    let mut met = 0;
+    let (mut node, mut met) = (Node::new(&SMALL), 0);
     for n in 1..CALLS_MAX {
         // The errors alternate. Which one it was only matters for the message.
         let fault = Fault { call, error: errors[n % 2], n, and_later: false };
-        match run(before, fault) {
+        match run(&mut node, before, fault) {
             Met::Ours => met += 1,
             // Loading the program and its libraries comes first.
             Met::Another => {}
@@ -42,64 +41,62 @@ enum Met {
 
 /// A directory that a killed server left behind, and what it must hold.
 struct Before {
-    place: Place,
-    load: Load,
+    node: Node,
+    load: Workload,
 }
 
 impl Before {
     fn new() -> Before {
-        let (place, mut load) = (Place::new(), Load::new(true));
-        let mut server =
-            Process::serve(&place.data_dir(), &[&SMALL[..], &["--checkpoint-size", "64KiB"]].concat());
-        load.connect(server.address().unwrap());
+        let mut node = Node::start(&[&SMALL[..], &["--checkpoint-size", "64KiB"]].concat());
+        let mut load = Workload::new(true);
+        load.connect(&node);
         load.run(12);
-        wait_until(&mut load, |stats| stats["checkpoints"].as_u64() > Some(0));
+        load.wait_for_stats(|stats| stats["checkpoints"].as_u64() > Some(0));
         load.run(12);
-        server.kill();
-        Before { place, load }
+        node.kill();
+        Before { node, load }
     }
 }
 
-fn run(before: Option<&Before>, fault: Fault) -> Met {
+fn run(node: &mut Node, before: Option<&Before>, fault: Fault) -> Met {
     println!("{fault:?}");
-    let place = Place::new();
     let mut load = match before {
-        None => Load::new(true),
+        None => Workload::new(true),
         Some(before) => {
-            copy(&before.place.data_dir(), &place.data_dir());
+            copy(&before.node.data_dir, &node.data_dir);
             before.load.copied()
         }
     };
-    let mut server = serve_with_fault(&place.data_dir(), &SMALL, &place.trace(), fault);
-    let up = server.address_or_end();
-    if let Some(address) = up {
-        load.connect(address);
+    spawn_traced(node, &[], &fault.options());
+    let serves = node.serves();
+    if serves {
+        load.connect(node);
         load.run(2);
         load.hang_up();
-        server.signal("TERM");
+        node.signal("TERM");
     }
-    let (main, status) = (server.id(), server.wait());
-    let said = server.output();
+    let (main, Run { code, out: said, .. }) = (node.process().id(), node.end());
     assert!(!said.contains("panicked"), "{said}");
-    let data_dir = place.data_dir();
-    let lines = injected(&place.trace());
+    let lines = injected(node);
     let ours = |line: &&String| {
-        line.starts_with(&main.to_string()) && line.contains(data_dir.to_str().expect("plain names"))
+        line.starts_with(&main.to_string()) && line.contains(node.data_dir.to_str().expect("plain names"))
     };
     let met = match (lines.iter().find(ours), lines.is_empty()) {
         (Some(_), _) => Met::Ours,
         (None, false) => Met::Another,
         (None, true) => Met::Nothing,
     };
-    match (up, status.code(), &met) {
-        (Some(_), Some(0), _) => {}
-        (Some(_), Some(7), Met::Ours | Met::Another) => {}
-        (None, Some(5), Met::Ours) => assert!(said.contains("os error"), "{said}"),
+    match (serves, code, &met) {
+        (true, Some(0), _) => {}
+        (true, Some(7), Met::Ours | Met::Another) => {}
+        (false, Some(5), Met::Ours) => assert!(said.contains("os error"), "{said}"),
         // The fault has hit the program loader or the runtime.
-        (None, Some(_), Met::Another) => {}
-        _ => panic!("{status}, {lines:?}\n{said}"),
+        (false, Some(_), Met::Another) => {}
+        _ => panic!("exit code {code:?}, {lines:?}\n{said}"),
     }
-    place.check(&mut load, &SMALL);
+    load.check_restart(node);
+    node.lose_disk();
+    node.site.remove("trace");
     met
 }
 

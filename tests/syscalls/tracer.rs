@@ -7,12 +7,12 @@ use std::{
     ffi::OsStr,
     fs,
     io::{BufRead, BufReader},
-    path::Path,
+    path::PathBuf,
     process::{Child, Command, Stdio},
     thread::JoinHandle,
 };
 
-use crate::support::process::{Process, binary};
+use crate::support::Node;
 
 /// Which call fails, and how.
 #[derive(Clone, Copy, Debug)]
@@ -28,7 +28,8 @@ pub struct Fault {
 }
 
 impl Fault {
-    fn options(self) -> [String; 4] {
+    /// The options of the tracer that inject it.
+    pub fn options(self) -> [String; 4] {
         let Fault { call, error, n, and_later } = self;
         let later = if and_later { "+" } else { "" };
         [
@@ -44,20 +45,21 @@ impl Fault {
 /// not compressed, because a trace is searched for their bytes.
 pub const SMALL: [&str; 6] = ["--segment-size", "64KiB", "--compress", "none", "--replica-log", "0"];
 
+/// The file that the tracer writes.
+pub fn trace_of(node: &Node) -> PathBuf {
+    node.site.path("trace")
+}
+
 /// Starts the server under the tracer, with all its threads. The process is the server itself;
 /// the tracer ends with it, and before its output does.
-pub fn serve(data_dir: &Path, flags: &[&str], trace: &Path, options: &[impl AsRef<OsStr>]) -> Process {
+pub fn spawn_traced(node: &mut Node, more_flags: &[&str], options: &[impl AsRef<OsStr>]) {
     let mut command = Command::new("strace");
     // With the path that cargo sets, the loader tries some fifty files. A fault in each would cost a run.
     command.env_remove("LD_LIBRARY_PATH");
-    command.args(["-D", "-f", "-y", "-o"]).arg(trace).args(options);
-    command.arg(binary()).args(["--port", "0", "--resp-port", "off", "--data-dir"]).arg(data_dir).args(flags);
-    Process::start(&mut command)
-}
-
-/// Starts the server with this fault in every thread.
-pub fn serve_with_fault(data_dir: &Path, flags: &[&str], trace: &Path, fault: Fault) -> Process {
-    serve(data_dir, flags, trace, &fault.options())
+    command.args(["-D", "-f", "-y", "-o"]).arg(trace_of(node)).args(options);
+    command.arg(&node.site.binary).args(["--port", &node.http.port().to_string(), "--resp-port", "off"]);
+    command.arg("--data-dir").arg(&node.data_dir).args(&node.flags).args(more_flags);
+    node.spawn_by(&mut command);
 }
 
 /// A tracer that was attached to a running process. It ends with that process.
@@ -68,12 +70,12 @@ pub struct Attached {
 
 impl Attached {
     /// Attaches to one thread; `None` for all of them. From here on its calls are counted.
-    pub fn to(server: &Process, thread: Option<&str>, trace: &Path, fault: Fault) -> Attached {
+    pub fn to(node: &Node, thread: Option<&str>, fault: Fault) -> Attached {
         let mut command = Command::new("strace");
-        command.args(["-y", "-o"]).arg(trace).args(fault.options());
+        command.args(["-y", "-o"]).arg(trace_of(node)).args(fault.options());
         match thread {
-            Some(name) => command.args(["-p", &thread_id(server.id(), name).to_string()]),
-            None => command.args(["-f", "-p", &server.id().to_string()]),
+            Some(name) => command.args(["-p", &thread_id(node.process().id(), name).to_string()]),
+            None => command.args(["-f", "-p", &node.process().id().to_string()]),
         };
         let spawned = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped()).spawn();
         let mut tracer = spawned.expect("strace runs");
@@ -101,8 +103,8 @@ impl Drop for Attached {
 }
 
 /// The lines of the calls with an injected error.
-pub fn injected(trace: &Path) -> Vec<String> {
-    let text = fs::read(trace).unwrap_or_default();
+pub fn injected(node: &Node) -> Vec<String> {
+    let text = fs::read(trace_of(node)).unwrap_or_default();
     let lines = String::from_utf8_lossy(&text).lines().map(str::to_owned).collect::<Vec<_>>();
     lines.into_iter().filter(|line| line.contains("(INJECTED)")).collect()
 }

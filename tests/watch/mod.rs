@@ -6,28 +6,20 @@
 )]
 
 use std::{
+    collections::BTreeSet,
     io,
     net::SocketAddr,
-    path::Path,
-    sync::{
-        Arc, Mutex,
-        atomic::{AtomicBool, AtomicUsize, Ordering},
-    },
-    thread,
     time::{Duration, Instant},
 };
 
-use emberkeep::tool::crash_test::fresh_seed;
-use hyper::Method;
+use emberkeep::tool::crash_test::random::Random;
 use serde_json::Value;
 
-use crate::{
-    replication::fixture::Node,
-    support::{
-        client::{Connection, connect},
-        process::Process,
-        wait::{Deadline, eventually},
-    },
+use crate::support::{
+    Node, ReplyExt, Writer, budget,
+    client::{Connection, connect},
+    size::seed,
+    wait::{eventually, rounds},
 };
 
 /// A client that follows the changes.
@@ -89,49 +81,37 @@ impl Watcher {
 
     /// The next change.
     fn change(&mut self) -> Event {
-        let deadline = Deadline::start();
-        loop {
-            deadline.check();
-            if let Some(event) = self.next().unwrap() {
-                return event;
-            }
-        }
+        rounds("a change").find_map(|_| self.next().unwrap()).unwrap()
     }
-}
-
-fn serve(dir: &Path) -> Process {
-    Process::serve(dir, &[])
 }
 
 #[test]
 fn a_change_of_a_collection_is_a_put_with_its_media_type_and_no_value() {
-    let mut node = Node::start(&[]);
-    let port: u16 = node.url().rsplit(':').next().unwrap().parse().unwrap();
-    let mut watcher = Watcher::open(([127, 0, 0, 1], port).into(), "values=true", "").unwrap();
+    let node = Node::start(&[]);
+    let mut watcher = Watcher::open(node.http, "values=true", "").unwrap();
     for command in ["RPUSH l a", "RPUSH l b", "LPOP l"] {
-        node.redis(command);
+        node.say(command);
         let (_, kind, data) = watcher.change();
-        let read = node.request(Method::HEAD, "/v1/keys/l", &[], b"");
+        let read = node.request("HEAD", "/v1/keys/l", b"");
         assert_eq!((&*kind, data["content_type"].as_str()), ("put", read.header("content-type")));
         assert_eq!(Some(&*data["version"].to_string()), read.header("etag"));
         assert_eq!((data.get("value"), data.get("value64")), (None, None));
     }
-    node.redis("LPOP l");
+    node.say("LPOP l");
     assert_eq!(watcher.change().1, "delete");
 }
 
 #[test]
 fn changes_come_in_order_with_what_a_client_asked_for() {
-    let dir = tempfile::tempdir().unwrap();
-    let mut server = serve(dir.path());
-    let address = server.address().unwrap();
+    let server = Node::start(&[]);
+    let address = server.http;
     let mut all = Watcher::open(address, "prefix=a&values=true", "").unwrap();
     assert_eq!(all.next().unwrap(), None, "first the place where it begins");
     let begin = all.place.clone();
-    server.request(Method::PUT, "/v1/keys/a1?ttl=1h", b"one");
-    server.request(Method::PUT, "/v1/keys/b1", b"not seen");
-    server.request(Method::DELETE, "/v1/keys/a1", b"");
-    server.request(Method::PUT, "/v1/keys/a2", &[0xff]);
+    server.request("PUT", "/v1/keys/a1?ttl=1h", b"one");
+    server.request("PUT", "/v1/keys/b1", b"not seen");
+    server.request("DELETE", "/v1/keys/a1", b"");
+    server.request("PUT", "/v1/keys/a2", &[0xff]);
     let seen = [all.change(), all.change(), all.change()];
     let kinds: Vec<(&str, &str)> =
         seen.iter().map(|(_, kind, data)| (&**kind, data["key"].as_str().unwrap())).collect();
@@ -151,12 +131,10 @@ fn changes_come_in_order_with_what_a_client_asked_for() {
 
 #[test]
 fn a_server_that_stops_ends_the_stream_and_does_not_wait_for_its_clients() {
-    let dir = tempfile::tempdir().unwrap();
-    let mut server = serve(dir.path());
-    let mut watcher = Watcher::open(server.address().unwrap(), "", "").unwrap();
+    let mut server = Node::start(&[]);
+    let mut watcher = Watcher::open(server.http, "", "").unwrap();
     watcher.next().unwrap();
-    server.signal("TERM");
-    assert!(server.wait().success());
+    server.stop();
     assert!(watcher.next().is_ok(), "it says why it ends");
     assert!(watcher.next().is_err());
 }
@@ -165,53 +143,20 @@ fn a_server_that_stops_ends_the_stream_and_does_not_wait_for_its_clients() {
 /// no write twice. `EMBERKEEP_SEED` repeats a run.
 #[test]
 fn a_client_misses_nothing_and_sees_nothing_twice_whoever_is_killed() {
-    let seed = std::env::var("EMBERKEEP_SEED").map_or_else(|_| fresh_seed(), |seed| seed.parse().unwrap());
-    eprintln!("again: EMBERKEEP_SEED={seed} cargo test --test main whoever_is_killed -- --nocapture");
-    let mut state = seed | 1;
-    let mut random = move |below: u64| {
-        // xorshift64: enough to spread the kills.
-        state ^= state << 13;
-        state ^= state >> 7;
-        state ^= state << 17;
-        state % below
-    };
-    let dir = tempfile::tempdir().unwrap();
-    let mut server = serve(dir.path());
-    let address = Arc::new(Mutex::new(server.address().unwrap()));
-    let is_over = Arc::new(AtomicBool::new(false));
-    let begin = Watcher::open(*address.lock().unwrap(), "", "").and_then(|mut watcher| {
-        watcher.next()?;
-        Ok(watcher.place)
-    });
+    budget::reserve(3);
+    let (mut random, mut server) = (Random::new(seed()), Node::start(&[]));
+    let address = server.http;
+    let mut first = Watcher::open(address, "", "").unwrap();
+    first.next().unwrap();
+    drop(first.connection);
 
-    let written = Arc::new(AtomicUsize::new(0));
-    let writer = thread::spawn({
-        let (address, is_over, written) = (address.clone(), is_over.clone(), written.clone());
-        move || {
-            let (mut acknowledged, mut number) = (Vec::new(), 0);
-            while !is_over.load(Ordering::SeqCst) {
-                let at = *address.lock().unwrap();
-                let Ok(mut connection) = connect(at) else { continue };
-                while let Ok(reply) = connection.request("PUT", &format!("/v1/keys/{number}"), &[], b"v") {
-                    if reply.status / 100 == 2 {
-                        acknowledged.push(number);
-                        written.fetch_add(1, Ordering::SeqCst);
-                    }
-                    number += 1;
-                    if is_over.load(Ordering::SeqCst) {
-                        break;
-                    }
-                }
-                // Its outcome is unknown.
-                number += 1;
-            }
-            acknowledged
-        }
-    });
-    let (mut seen, mut place) = (Vec::new(), begin.unwrap());
-    let mut follow = |address: SocketAddr, until: Instant, last: Option<&str>| {
+    // Two clients, so that a write is in flight while one of them pauses.
+    let writer = Writer::start("key", [server.client(), server.client()], &[], 1);
+    writer.load.set_pause(Duration::from_millis(1));
+    let (mut seen, mut place) = (Vec::new(), first.place);
+    let mut follow = |until: Instant, last: Option<&str>| {
         let Ok(mut watcher) = Watcher::open(address, "events=put", &place) else { return false };
-        while last.is_some() || Instant::now() < until {
+        for _ in rounds("the last key").take_while(|_| last.is_some() || Instant::now() < until) {
             let Ok(next) = watcher.next() else { break };
             place.clone_from(&watcher.place);
             if let Some((id, _, data)) = next {
@@ -225,55 +170,43 @@ fn a_client_misses_nothing_and_sees_nothing_twice_whoever_is_killed() {
         false
     };
     for round in 1..=12 {
-        eventually(|| written.load(Ordering::SeqCst) >= 5 * round);
-        for _ in 0..=random(3) {
-            // Not while the address is locked: the writer needs it.
-            let at = *address.lock().unwrap();
-            follow(at, Instant::now() + Duration::from_millis(random(60)), None);
+        eventually(|| writer.book().acknowledged.len() >= 5 * round);
+        for _ in 0..random.within(1..4) {
+            follow(Instant::now() + Duration::from_millis(random.within(0..60)), None);
         }
-        server.kill();
-        server = serve(dir.path());
-        *address.lock().unwrap() = server.address().unwrap();
+        server.restart();
     }
-    is_over.store(true, Ordering::SeqCst);
-    let acknowledged = writer.join().unwrap();
-    server.request(Method::PUT, "/v1/keys/last", b"v");
-    let at = *address.lock().unwrap();
-    assert!(follow(at, Instant::now(), Some("last")));
+    let acknowledged = writer.finish().acknowledged;
+    server.put("last", b"v");
+    assert!(follow(Instant::now(), Some("last")));
 
     assert!(acknowledged.len() > 50, "hardly anything was written: this has tested nothing");
     assert!(seen.is_sorted_by(|(a, _), (b, _)| a < b), "each place comes once");
-    let mut keys: Vec<u64> = seen.iter().map(|(_, key)| key.parse().unwrap()).collect();
-    keys.sort_unstable();
-    let count = keys.len();
-    keys.dedup();
-    assert_eq!(keys.len(), count, "a change came twice");
-    let missing: Vec<u64> = acknowledged.into_iter().filter(|key| keys.binary_search(key).is_err()).collect();
-    assert_eq!(missing, [0; 0], "these were acknowledged and never seen");
+    let keys = BTreeSet::from_iter(seen.iter().map(|(_, key)| key));
+    assert_eq!(keys.len(), seen.len(), "a change came twice");
+    let missing = Vec::from_iter(acknowledged.iter().filter(|ack| !keys.contains(&ack.key)));
+    assert!(missing.is_empty(), "these were acknowledged and never seen: {missing:?}");
 }
 
 #[test]
 fn a_key_that_is_gone_is_explained_also_after_a_crash() {
-    let dir = tempfile::tempdir().unwrap();
-    let mut server = Process::serve(dir.path(), &["--max-items", "2"]);
+    let mut server = Node::start(&["--max-items", "2"]);
     for key in ["a", "b"] {
-        server.request(Method::PUT, &format!("/v1/keys/{key}"), b"v");
+        server.request("PUT", &format!("/v1/keys/{key}"), b"v");
     }
-    server.request(Method::DELETE, "/v1/keys/a", b"");
+    server.request("DELETE", "/v1/keys/a", b"");
     for key in ["c", "d", "e"] {
-        server.request(Method::PUT, &format!("/v1/keys/{key}"), b"v");
+        server.request("PUT", &format!("/v1/keys/{key}"), b"v");
     }
-    server.kill();
-    let mut server = serve(dir.path());
-    let mut state = |key: &str| {
-        let reply = server.request(Method::GET, &format!("/v1/explain/{key}"), b"");
-        let json: Value = serde_json::from_slice(&reply.body).unwrap();
+    server.set_flags(&[]).restart();
+    let state = |key: &str| {
+        let json = server.request("GET", &format!("/v1/explain/{key}"), b"").json();
         assert!(json["explanation"].as_str().is_some_and(|text| text.ends_with('.')), "{json}");
         (json["state"].as_str().unwrap().to_owned(), json["limit"].as_str().map(str::to_owned))
     };
     assert_eq!(state("a").0, "deleted");
     assert_eq!(state("none").0, "never_seen");
-    let states = ["b", "c", "d", "e"].map(&mut state);
+    let states = ["b", "c", "d", "e"].map(state);
     let evicted = states.iter().filter(|state| **state == ("evicted".to_owned(), Some("items".to_owned())));
     let present = states.iter().filter(|state| state.0 == "present");
     assert_eq!((evicted.count(), present.count()), (2, 2), "{states:?}");
@@ -281,16 +214,14 @@ fn a_key_that_is_gone_is_explained_also_after_a_crash() {
 
 #[test]
 fn all_keys_are_listed_page_by_page() {
-    let dir = tempfile::tempdir().unwrap();
-    let mut server = serve(dir.path());
+    let mut server = Node::start(&[]);
     let expected: Vec<String> = (10..60).map(|n| format!("a/{n}")).collect();
     for key in expected.iter().map(|key| &**key).chain(["b"]) {
-        server.request(Method::PUT, &format!("/v1/keys/{key}"), b"value");
+        server.request("PUT", &format!("/v1/keys/{key}"), b"value");
     }
     let (mut found, mut cursor) = (Vec::new(), String::new());
     loop {
-        let reply = server.request(Method::GET, &format!("/v1/keys?prefix=a/&limit=7{cursor}"), b"");
-        let page: Value = serde_json::from_slice(&reply.body).unwrap();
+        let page = server.request("GET", &format!("/v1/keys?prefix=a/&limit=7{cursor}"), b"").json();
         for key in page["keys"].as_array().unwrap() {
             assert_eq!(key["bytes"], 5);
             found.push(key["key"].as_str().unwrap().to_owned());
@@ -302,8 +233,7 @@ fn all_keys_are_listed_page_by_page() {
     }
     found.sort();
     assert_eq!(found, expected);
-    server.kill();
-    let mut server = serve(dir.path());
-    let stale = server.request(Method::GET, "/v1/keys?cursor=0-0badcafe-7", b"");
+    server.restart();
+    let stale = server.request("GET", "/v1/keys?cursor=0-0badcafe-7", b"");
     assert_eq!(stale.status, 400, "a cursor of another process has no meaning here");
 }

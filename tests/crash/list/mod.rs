@@ -4,32 +4,23 @@
 mod linear;
 
 use std::{
-    net::SocketAddr,
     ops::Range,
     sync::{
-        Mutex,
-        atomic::{AtomicBool, AtomicU64, Ordering::SeqCst},
+        Arc, Mutex,
+        atomic::{AtomicU64, Ordering::SeqCst},
     },
     thread,
     time::Duration,
 };
 
 use emberkeep::tool::crash_test::random::Random;
-use tempfile::TempDir;
 
 use self::linear::{Call, List, Op, check};
-use crate::{
-    resp::{
-        fixture::Server,
-        wire::{Client, Value, ValueExt},
-    },
-    support::{
-        client::connect,
-        ports::free_ports,
-        process::Process,
-        size::sized,
-        wait::{eventually, wait_for},
-    },
+use crate::support::{
+    Cluster, Endpoint, Load, Node, ReplyExt, budget,
+    size::{number, seed, sized},
+    wait::{eventually, wait_for},
+    wire::{Client, Value, ValueExt},
 };
 
 const CLIENTS: u64 = 5;
@@ -40,45 +31,35 @@ const REPLIES: usize = 150;
 /// A client pops after a push beyond this length. Overlapping pushes multiply the possible orders for as long as they are in the list.
 const LONG: usize = 5;
 
-/// What the clients share in one round.
-struct Load<'a> {
-    nodes: &'a [SocketAddr],
+/// What the clients share.
+#[derive(Default)]
+struct History {
     /// Orders requests and replies, and numbers the elements.
-    clock: &'a AtomicU64,
+    clock: AtomicU64,
+    /// The calls of the current round.
     calls: Mutex<Vec<Call>>,
-    is_over: AtomicBool,
 }
 
-/// Ends the clients, also when the test fails.
-struct End<'a>(&'a AtomicBool);
-
-impl Drop for End<'_> {
-    fn drop(&mut self) {
-        self.0.store(true, SeqCst);
-    }
-}
-
-impl Load<'_> {
-    /// Runs the clients before, during and after `fault`. The last call of the history reads the whole list.
-    fn around(nodes: &[SocketAddr], clock: &AtomicU64, fault: impl FnOnce(&Load<'_>)) -> Vec<Call> {
-        let load = Load { nodes, clock, calls: Mutex::default(), is_over: AtomicBool::new(false) };
-        thread::scope(|scope| {
-            let (load, _end) = (&load, End(&load.is_over));
-            for client in 0..CLIENTS {
-                scope.spawn(move || load.work(client));
-            }
-            load.await_replies();
-            fault(load);
-            load.await_replies();
-        });
-        let asked = load.tick();
+impl History {
+    /// Runs the clients before, during and after `fault`. Returns their calls, and a last one that reads the whole list.
+    fn around(self: &Arc<Self>, nodes: &[Endpoint], fault: impl FnOnce()) -> Vec<Call> {
+        let mut load = Load::new(Duration::ZERO);
+        for client in 0..CLIENTS {
+            // The first client only reads, and so is not waiting for a write of its own when the others' writes are in doubt.
+            self.clone().add_client(&mut load, nodes.to_vec(), if client == 0 { 9..10 } else { 0..10 });
+        }
+        load.wait_for_more(REPLIES);
+        fault();
+        load.wait_for_more(REPLIES);
+        load.finish();
+        let asked = self.tick();
         let contents = wait_for("the list", || {
             let reply = primary(nodes).1.say("LRANGE jobs 0 -1");
             if reply.is_error() { Err(reply) } else { Ok(reply) }
         });
         let contents = contents.items().iter().map(|element| element.text().parse().unwrap()).collect();
-        let last = Call { op: Op::Contents(contents), asked, answered: load.tick() };
-        let mut calls = load.calls.into_inner().unwrap();
+        let last = Call { op: Op::Contents(contents), asked, answered: self.tick() };
+        let mut calls = std::mem::take(&mut *self.calls.lock().unwrap());
         calls.push(last);
         calls
     }
@@ -87,30 +68,22 @@ impl Load<'_> {
         self.clock.fetch_add(1, SeqCst)
     }
 
-    fn await_replies(&self) {
-        let count = || self.calls.lock().unwrap().iter().filter(|call| !call.op.is_unknown()).count();
-        let wanted = count() + REPLIES;
-        eventually(|| count() >= wanted);
-    }
-
-    fn work(&self, client: u64) {
-        let mut random = Random::new(self.tick());
-        for node in self.nodes.iter().cycle().take_while(|_| !self.is_over.load(SeqCst)) {
-            // A follower may answer reads with old data, so each client writes first. The first client only reads after that,
-            // and so is not waiting for a write of its own when the others' writes are in doubt.
-            if let Some(mut connection) = connect_if_primary(*node) {
-                let kinds = if client == 0 { 9..10 } else { 0..10 };
-                let mut next = kinds.clone();
-                while !self.is_over.load(SeqCst) {
-                    next = match self.call(&mut connection, random.within(next)) {
-                        Some(Op::Push(_, Some(len))) if len > LONG => POPS,
-                        Some(_) => kinds.clone(),
-                        None => break,
-                    };
-                }
+    /// Adds a client that makes calls of these kinds, and tries the next node after a failure.
+    fn add_client(self: Arc<Self>, load: &mut Load<Op>, nodes: Vec<Endpoint>, kinds: Range<u64>) {
+        let (mut random, mut connection, mut is_long) = (Random::new(seed()).part(self.tick()), None, false);
+        let mut nodes = nodes.into_iter().cycle();
+        load.spawn(move |_, _| {
+            // A follower may answer reads with old data, so each client writes first.
+            connection = connection.take().or_else(|| connect_if_primary(nodes.next()?));
+            let kind = random.within(if is_long { POPS } else { kinds.clone() });
+            let op = connection.as_mut().and_then(|connection| self.call(connection, kind));
+            is_long = matches!(op, Some(Op::Push(_, Some(len))) if len > LONG);
+            if op.is_none() {
+                connection = None;
+                thread::sleep(Duration::from_millis(10));
             }
-            thread::sleep(Duration::from_millis(10));
-        }
+            op
+        });
     }
 
     /// Returns the operation if the node has answered. Pops outnumber pushes, so the list is often empty.
@@ -142,75 +115,47 @@ impl Load<'_> {
     }
 }
 
-fn connect_if_primary(node: SocketAddr) -> Option<Client> {
-    let mut client = Client::try_connect(node).ok()?;
+fn connect_if_primary(node: Endpoint) -> Option<Client> {
+    let mut client = node.try_connect().ok()?;
     client.command(&["SET", "probe", "1"]).is_ok_and(|reply| !reply.is_error()).then_some(client)
 }
 
 /// Waits until a node takes writes.
-fn primary(nodes: &[SocketAddr]) -> (usize, Client) {
+fn primary(nodes: &[Endpoint]) -> (usize, Client) {
     let find = || (0..nodes.len()).find_map(|node| Some((node, connect_if_primary(nodes[node])?)));
     wait_for("a primary", || find().ok_or("no node takes writes"))
 }
 
-/// Three processes.
-struct Set {
-    processes: [Option<Process>; 3],
-    /// The HTTP ports, then the Redis ports.
-    ports: Vec<u16>,
-    dir: TempDir,
-}
-
-impl Set {
-    fn start(&mut self, node: usize) {
-        let peers: Vec<String> = self.ports[..3].iter().map(|port| format!("127.0.0.1:{port}")).collect();
-        let (peers, http, resp) = (peers.join(","), self.ports[node], self.ports[3 + node]);
-        let flags =
-            format!("--port {http} --resp-port {resp} --node-id node{node} --peers {peers} --data-dir");
-        let data_dir = self.dir.path().join(node.to_string());
-        let arguments: Vec<&str> = flags.split(' ').chain(data_dir.to_str()).collect();
-        self.processes[node] = Some(Process::run(&arguments));
-    }
-
-    /// A member writes its log only after a quorum has the frames.
-    fn has_unwritten_edits(&self, node: usize) -> bool {
-        let mut http = connect(([127, 0, 0, 1], self.ports[node]).into()).unwrap();
-        let reply = http.request("GET", "/v1/durability", &[], b"").unwrap();
-        let state: serde_json::Value = serde_json::from_slice(&reply.body).unwrap();
-        state["applied_seq"] != state["os_seq"]
-    }
-
-    fn kill(&mut self, node: usize) {
-        self.processes[node].take().expect("it runs").kill();
-    }
+/// A member writes its log only after a quorum has the frames.
+fn has_unwritten_edits(node: &Node) -> bool {
+    let state = node.request("GET", "/v1/durability", b"").json();
+    state["applied_seq"] != state["os_seq"]
 }
 
 #[test]
 fn the_replies_about_a_list_fit_one_order_through_kills_of_the_primary() {
-    let mut set =
-        Set { processes: [None, None, None], ports: free_ports(6), dir: tempfile::tempdir().unwrap() };
-    let nodes: Vec<SocketAddr> = set.ports[3..].iter().map(|port| ([127, 0, 0, 1], *port).into()).collect();
-    (0..3).for_each(|node| set.start(node));
-    let (clock, mut list, mut all) = (AtomicU64::new(0), List::new(), Vec::new());
-    let rounds =
-        std::env::var("EMBERKEEP_KILL_ROUNDS").map_or(sized(2, 4), |text| text.parse().expect("a number"));
+    budget::reserve(5);
+    let mut set = Cluster::set(&[]);
+    let nodes = Vec::from_iter(set.iter().map(|node| node.at));
+    let (history, mut list, mut all) = (Arc::new(History::default()), List::new(), Vec::new());
+    let rounds = number("EMBERKEEP_KILL_ROUNDS").unwrap_or(sized(2, 4));
     // The first collection needs all members.
     eventually(|| !primary(&nodes).1.say("RPUSH first 1").is_error());
     for round in 0..rounds {
-        let calls = Load::around(&nodes, &clock, |_| {
+        let calls = history.around(&nodes, || {
             let old = primary(&nodes).0;
             let followers = [(old + 1) % 3, (old + 2) % 3];
             if round % 2 == 0 {
-                set.kill(old);
+                set[old].kill();
             } else {
                 // The primary makes edits that nobody else gets, and the next one takes them back.
-                followers.iter().for_each(|node| set.kill(*node));
-                eventually(|| set.has_unwritten_edits(old));
-                set.kill(old);
-                followers.iter().for_each(|node| set.start(*node));
+                followers.iter().for_each(|node| set[*node].kill());
+                eventually(|| has_unwritten_edits(&set[old]));
+                set[old].kill();
+                followers.iter().for_each(|node| set[*node].spawn());
             }
             primary(&nodes);
-            set.start(old);
+            set[old].spawn();
         });
         if let Err(at) = check(&list, &calls) {
             let before = &calls[at.saturating_sub(30)..at];
@@ -229,12 +174,12 @@ fn the_replies_about_a_list_fit_one_order_through_kills_of_the_primary() {
 #[test]
 fn an_element_that_is_lost_or_comes_back_is_found() {
     for bug in ["none", "lost", "comes back"] {
-        let server = Server::with(&["--memory-only"]);
-        let calls = Load::around(&[server.address], &AtomicU64::new(0), |load| match bug {
+        let (server, history) = (Node::start(&["--memory-only"]), Arc::new(History::default()));
+        let calls = history.around(&[server.at], || match bug {
             "lost" => eventually(|| server.connect().say("LPOP jobs") != Value::Nil),
             "comes back" => {
                 let popped = |call: &Call| call.op.popped();
-                let find = || load.calls.lock().unwrap().iter().find_map(popped).ok_or("none was popped");
+                let find = || history.calls.lock().unwrap().iter().find_map(popped).ok_or("none was popped");
                 let element = wait_for("an element", find);
                 assert!(server.connect().say(&format!("LPUSH jobs {element}")).int() > 0);
             }
