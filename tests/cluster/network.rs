@@ -1,7 +1,7 @@
 //! Replica sets on a network that is cut and loses packets, while their nodes are killed and paused. The harness is that of
 //! `emberkeep crash-test --nodes`.
 //!
-//! `EMBERKEEP_NEMESIS_SECONDS`, `EMBERKEEP_NEMESIS_NODES` (of each set) and `EMBERKEEP_NEMESIS_SEED` make a run longer, or repeat it.
+//! `EMBERKEEP_NEMESIS_SECONDS`, `EMBERKEEP_NEMESIS_NODES` (of each set) and `EMBERKEEP_SEED` make a run longer, or repeat it.
 
 use std::time::Duration;
 
@@ -11,8 +11,12 @@ use emberkeep::{
 };
 
 use crate::support::{
+    Cluster, Security, Site, Writer, budget,
+    endpoint::QUORUM,
     lan::{Host, Lan},
+    node::DEFAULT_ELECTION_TIMEOUT,
     process::binary,
+    size::{number, seed},
 };
 
 #[derive(Debug)]
@@ -84,10 +88,28 @@ fn two_sets_on_a_bad_network_keep_every_confirmed_write_and_their_answers_fit_on
     disturb(2);
 }
 
+#[test]
+#[ignore = "needs namespaces: .ci/run network"]
+fn a_set_in_zones_with_tls_and_keys_keeps_its_writes_through_a_failover_over_a_slow_link() {
+    let site = Site::with(Security::TlsAndKeys).on_lan();
+    let set = Cluster::plan(&site, &[3], &[DEFAULT_ELECTION_TIMEOUT]).in_zones(&["east", "west", "north"]);
+    // Every quorum crosses one of them.
+    let _links = [1, 2].map(|node| set[node].host().delay(20));
+    let mut set = set.start();
+    assert_eq!(set[1].info("availability_zone"), "west");
+    assert_eq!(set[1].client().with_key(None).ask("GET", "/v1/keys", &[], b"").unwrap().status, 401);
+
+    let writer = Writer::start("key", set.iter().map(|node| node.client()), &[QUORUM], 100);
+    writer.load.wait_for_progress();
+    set.kill_primary();
+    writer.load.wait_for_progress();
+    writer.finish().verify(set[set.primary()].at, &[QUORUM]);
+}
+
 fn disturb(sets: u64) {
-    let number = |name| std::env::var(name).ok().map(|text| text.parse().expect("a number"));
-    let mut lan = Lan::new();
+    let lan = Lan::new();
     let nodes = sets * number("EMBERKEEP_NEMESIS_NODES").unwrap_or(3);
+    budget::reserve(nodes as usize);
     let hosts: Vec<_> = (0..nodes).map(|_| lan.host()).collect();
     let machine =
         |host: &Host| Machine { launcher: host.launcher().map(Into::into).to_vec(), address: host.address() };
@@ -108,11 +130,11 @@ fn disturb(sets: u64) {
         keys: 16,
         load_max: Duration::from_millis(500),
         heavy_every: 5,
-        seed: number("EMBERKEEP_NEMESIS_SEED").unwrap_or_else(crash_test::fresh_seed),
+        seed: seed(),
         scratch: std::env::temp_dir().join(format!("emberkeep-nemesis-{sets}")),
     };
     let verdict = crash_test::run(options, &mut |_| (), std::future::pending()).unwrap();
     eprint!("{}", verdict.text());
-    assert!(verdict.held, "{}again: EMBERKEEP_NEMESIS_SEED={} .ci/run network", verdict.text(), verdict.seed);
+    assert!(verdict.held, "{}again: EMBERKEEP_SEED={} .ci/run network", verdict.text(), verdict.seed);
     assert!(verdict.counts.acknowledged > 0, "no write was acknowledged: this has tested nothing");
 }

@@ -1,18 +1,16 @@
 //! Faults from which a set of three real processes must recover by itself.
 
-use std::{
-    path::{Path, PathBuf},
-    thread,
-    time::Duration,
-};
+use std::{thread, time::Duration};
 
 use emberkeep::tool::crash_test::random::Random;
 
 use self::Fault::*;
-use super::damage::corrupt;
+use super::{Cluster, Run, damage::corrupt, wait::wait_up_to};
 
 /// Longer than the 10 s within which every node must report a lost quorum.
 const OUTAGE: Duration = Duration::from_secs(13);
+/// Enough for a gigabyte.
+const SNAPSHOT_MAX: Duration = Duration::from_secs(300);
 
 #[derive(Clone, Copy, Debug)]
 pub enum Fault {
@@ -37,54 +35,42 @@ pub const FAULTS: [Fault; 10] = [
     Damage("ORIGIN"),
 ];
 
-/// Nodes of which each three in a row are a set.
-pub trait Target {
-    fn data_dir(&self, node: usize) -> PathBuf;
-    fn snapshot(&mut self, node: usize);
-    fn back_up(&mut self, node: usize, to: &Path);
-    fn signal(&mut self, node: usize, name: &str);
-    fn crash(&mut self, node: usize);
-    fn revive(&mut self, node: usize);
-    /// Waits until the set of a dead node has a live primary.
-    fn wait_for_primary(&mut self, dead: usize);
-}
-
-/// A number from the environment.
-pub fn number(name: &str) -> Option<u64> {
-    std::env::var(name).ok().map(|text| text.parse().expect("a number"))
-}
-
-/// The other members of a node's set.
+/// The other members of a node's set, where all sets have three.
 pub fn others(node: usize) -> [usize; 2] {
     [1, 2].map(|step| node / 3 * 3 + (node + step) % 3)
 }
 
 impl Fault {
     /// Returns when all nodes run again.
-    pub fn inject(self, target: &mut impl Target, node: usize, random: &mut Random) {
-        target.snapshot(node);
+    pub fn inject(self, cluster: &mut Cluster, node: usize, random: &mut Random) {
+        let mut client = cluster[node].client();
+        let snapshot =
+            wait_up_to(SNAPSHOT_MAX, "a snapshot", || client.ok("POST", "/v1/snapshots?wait=true", &[], b""));
+        assert_eq!(snapshot.status, 201);
         thread::sleep(Duration::from_millis(random.within(500..1500)));
         match self {
             Damage(prefix) => {
-                target.crash(node);
+                cluster[node].kill();
                 // Damage to the last record looks like a torn write, which is safe once the others have a primary.
-                target.wait_for_primary(node);
-                corrupt(&target.data_dir(node), prefix, random);
-                target.revive(node);
+                cluster.primary_of(&others(node));
+                corrupt(&cluster[node].data_dir, prefix, random);
+                cluster[node].spawn();
             }
             LiveDamage(prefix) => {
-                corrupt(&target.data_dir(node), prefix, random);
-                target.back_up(node, &tempfile::tempdir().unwrap().path().join("backup"));
+                corrupt(&cluster[node].data_dir, prefix, random);
+                let (dir, line) =
+                    (tempfile::tempdir().unwrap(), format!("backup --one-set {}", cluster[node].url()));
+                Run::of(cluster.site.tool(&line).arg(dir.path().join("backup"))).is(0, &[]);
             }
             Pause => {
-                target.signal(node, "STOP");
+                cluster[node].signal("STOP");
                 thread::sleep(Duration::from_millis(random.within(500..6000)));
-                target.signal(node, "CONT");
+                cluster[node].signal("CONT");
             }
             LostQuorum => {
-                others(node).into_iter().for_each(|other| target.crash(other));
+                others(node).into_iter().for_each(|other| cluster[other].kill());
                 thread::sleep(OUTAGE);
-                others(node).into_iter().for_each(|other| target.revive(other));
+                others(node).into_iter().for_each(|other| cluster[other].spawn());
             }
         }
     }

@@ -15,26 +15,22 @@ use std::{
 
 use tempfile::TempDir;
 
-use super::{
-    process::{Process, binary},
-    wait::eventually,
-};
+use super::wait::eventually;
 
 /// Tests run at the same time, each on a network of its own.
 static LANS: AtomicU8 = AtomicU8::new(1);
 
 pub struct Lan {
     number: u8,
-    hosts: u8,
+    hosts: AtomicU8,
 }
 
-/// A machine with a disk. Its server is always reached at the same address.
+/// A machine. Its server is always reached at the same address.
 #[derive(Debug)]
 pub struct Host {
     name: String,
     lan: u8,
     ip: String,
-    dir: TempDir,
 }
 
 /// Runs a command of the system, which must succeed.
@@ -45,6 +41,11 @@ pub fn run(command: &str) {
     assert!(output.status.success(), "{command}: {}", String::from_utf8_lossy(&output.stderr));
 }
 
+/// The addresses of the first hosts of the first networks, for a certificate.
+pub fn first_addresses() -> impl Iterator<Item = String> {
+    (1..=12).flat_map(|lan| (2..=25).map(move |host| format!("10.77.{lan}.{host}")))
+}
+
 impl Lan {
     pub fn new() -> Lan {
         // Without a namespace of their own the tests would change the network of this machine.
@@ -53,17 +54,16 @@ impl Lan {
         run(&format!("ip link add lan{number} type bridge"));
         run(&format!("ip address add 10.77.{number}.1/24 dev lan{number}"));
         run(&format!("ip link set lan{number} up"));
-        Lan { number, hosts: 1 }
+        Lan { number, hosts: AtomicU8::new(2) }
     }
 
-    pub fn host(&mut self) -> Host {
-        self.hosts += 1;
-        let (lan, number) = (self.number, self.hosts);
+    pub fn host(&self) -> Host {
+        let (lan, number) = (self.number, self.hosts.fetch_add(1, Ordering::Relaxed));
         let (name, ip) = (format!("host{lan}-{number}"), format!("10.77.{lan}.{number}"));
         run(&format!("ip netns add {name}"));
         run(&format!("ip link add {name} type veth peer name eth0 netns {name}"));
         run(&format!("ip link set {name} master lan{lan} up"));
-        let host = Host { name, lan, ip, dir: tempfile::tempdir().unwrap() };
+        let host = Host { name, lan, ip };
         host.run("ip link set lo up");
         host.run(&format!("ip address add {}/24 dev eth0", host.ip));
         host.run("ip link set eth0 up");
@@ -124,11 +124,6 @@ impl Host {
         self.ip = new;
     }
 
-    /// The directory above the data.
-    pub fn dir(&self) -> &Path {
-        self.dir.path()
-    }
-
     /// Ends all losses of this host.
     pub fn hears_all(&self) {
         self.run("nft flush chain ip faults input");
@@ -139,26 +134,8 @@ impl Host {
         ["ip", "netns", "exec", &self.name]
     }
 
-    /// Starts the server on this host, over its disk.
-    pub fn serve(&self, flags: &[&str]) -> Process {
-        let data_dir = self.dir.path().join("data");
-        let [ip, arguments @ ..] = self.launcher();
-        let mut command = Command::new(ip);
-        command.args(arguments).arg(binary());
-        command.args(["--bind", "0.0.0.0", "--insecure-no-auth", "--port", "8080", "--resp-port", "6379"]);
-        command.arg("--data-dir").arg(data_dir).args(flags);
-        Process::start(&mut command)
-    }
-
     pub fn address(&self) -> SocketAddr {
         format!("{}:8080", self.ip).parse().unwrap()
-    }
-
-    /// Whether the disk has a snapshot.
-    #[expect(clippy::disallowed_methods, reason = "it looks at the files of a server from outside")]
-    pub fn has_snapshot(&self) -> bool {
-        std::fs::read_dir(self.dir.path().join("data/snap"))
-            .is_ok_and(|mut snapshots| snapshots.next().is_some())
     }
 }
 

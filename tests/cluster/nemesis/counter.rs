@@ -5,99 +5,95 @@
 
 use std::{
     collections::HashSet,
-    net::SocketAddr,
     sync::{
-        Arc, Mutex,
-        atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::SeqCst},
+        Arc,
+        atomic::{AtomicI64, Ordering::SeqCst},
     },
-    thread::{self, JoinHandle},
+    thread,
     time::Duration,
 };
 
-use emberkeep_client::{Connection, resp::Value};
+use crate::support::{
+    Endpoint, Load,
+    client::Connection,
+    endpoint::{NO_FORWARD, ONE},
+    wire::Value,
+};
 
 /// Readers outwait every fault: the reply of a primary that was frozen is the one that matters.
 const READER_PATIENCE: Duration = Duration::from_secs(15);
 const WRITER_PATIENCE: Duration = Duration::from_secs(1);
 const PAUSE: Duration = Duration::from_millis(10);
 
-#[derive(Default)]
 pub struct Counter {
-    /// The Redis ports.
-    pub nodes: Mutex<Vec<SocketAddr>>,
-    /// The highest value in a reply.
-    highest: AtomicI64,
-    increments: Mutex<HashSet<i64>>,
-    reads: AtomicU64,
-    /// Writes that were acknowledged at the level ONE.
-    pub early: AtomicU64,
-    is_over: AtomicBool,
-    broken: Mutex<Option<String>>,
+    increments: Load<i64>,
+    reads: Load<i64>,
 }
 
 impl Counter {
-    /// Starts a writer and a reader for each node.
-    pub fn start(self: &Arc<Self>) -> Vec<JoinHandle<()>> {
-        let client = |number: usize| {
-            let counter = self.clone();
-            thread::spawn(move || {
-                while !counter.is_over.load(SeqCst) {
-                    counter.work(number / 2, number.is_multiple_of(2));
-                    thread::sleep(5 * PAUSE);
-                }
-            })
+    /// Starts a writer and a reader for each node. `nodes` return their current addresses.
+    pub fn start(nodes: &[impl Fn() -> Endpoint + Clone + Send + 'static]) -> Counter {
+        let highest = Arc::default();
+        let [increments, reads] = [true, false].map(|writes| {
+            let mut load = Load::new(PAUSE);
+            nodes.iter().for_each(|locate| load.spawn(client(locate.clone(), writes, Arc::clone(&highest))));
+            load
+        });
+        Counter { increments, reads }
+    }
+
+    /// Stops the clients, and fails if a reply was wrong.
+    pub fn finish(&mut self) {
+        let (increments, reads, mut seen) = (self.increments.finish(), self.reads.finish(), HashSet::new());
+        assert_eq!(increments.iter().find(|value| !seen.insert(**value)), None, "two increments returned it");
+        assert!(!increments.is_empty() && !reads.is_empty());
+        println!("{} increments and {} reads are linearizable", increments.len(), reads.len());
+    }
+}
+
+/// Works with a node as long as it answers as the primary. `highest` is the highest value in any reply.
+fn client(
+    locate: impl Fn() -> Endpoint,
+    writes: bool,
+    highest: Arc<AtomicI64>,
+) -> impl FnMut(usize, usize) -> Option<i64> {
+    let (command, patience) = if writes { ("INCR", WRITER_PATIENCE) } else { ("GET", READER_PATIENCE) };
+    let mut kept = None;
+    move |node, _| {
+        let mut connection = kept.take().or_else(|| connect_if_primary(locate(), patience))?;
+        let before = highest.load(SeqCst);
+        let value = match connection.command(&[command, "counter"]).ok()? {
+            Value::Int(value) => value,
+            Value::Bulk(digits) => String::from_utf8(digits).unwrap().parse().unwrap(),
+            Value::Nil => 0,
+            _ => return None,
         };
-        (0..2 * self.nodes.lock().unwrap().len()).map(client).collect()
+        assert!(
+            value >= before + i64::from(writes),
+            "node{node} answered {command} with {value} after {before}"
+        );
+        highest.fetch_max(value, SeqCst);
+        kept = Some(connection);
+        Some(value)
     }
+}
 
-    /// Starts a client that writes another key at the level ONE, so that the increments share their log with such writes.
-    pub fn disturb(self: &Arc<Self>, http: SocketAddr) -> JoinHandle<()> {
-        let (counter, headers) =
-            (self.clone(), [("x-consistency-level", "ONE"), ("emberkeep-no-forward", "1")]);
-        thread::spawn(move || {
-            while !counter.is_over.load(SeqCst) {
-                let put = |mut node: Connection| node.request("PUT", "/v1/keys/probe", &headers, b"");
-                let reply = Connection::open(http, WRITER_PATIENCE).and_then(put);
-                let is_early = reply.is_ok_and(|reply| reply.header("emberkeep-acks") == Some("1/3"));
-                counter.early.fetch_add(u64::from(is_early), SeqCst);
-                thread::sleep(PAUSE);
-            }
-        })
-    }
+fn connect_if_primary(at: Endpoint, patience: Duration) -> Option<Connection> {
+    // Most nodes are followers, which would otherwise get a new connection at every step.
+    thread::sleep(4 * PAUSE);
+    let mut connection = at.open(at.resp, patience).ok()?;
+    connection.command(&["ROLE"]).ok()?.to_string().starts_with("[\"master\"").then_some(connection)
+}
 
-    /// Works with a node as long as it answers as the primary.
-    fn work(&self, node: usize, writes: bool) -> Option<()> {
-        let address = self.nodes.lock().unwrap()[node];
-        let mut connection =
-            Connection::open(address, if writes { WRITER_PATIENCE } else { READER_PATIENCE }).ok()?;
-        connection.command(&["ROLE"]).ok()?.to_string().starts_with("[\"master\"").then_some(())?;
-        while !self.is_over.load(SeqCst) {
-            let before = self.highest.load(SeqCst);
-            let value = match connection.command(&[if writes { "INCR" } else { "GET" }, "counter"]).ok()? {
-                Value::Int(value) => value,
-                Value::Bulk(digits) => String::from_utf8(digits).unwrap().parse().unwrap(),
-                Value::Nil => 0,
-                _ => return None,
-            };
-            if value < before + i64::from(writes) || writes && !self.increments.lock().unwrap().insert(value)
-            {
-                *self.broken.lock().unwrap() =
-                    Some(format!("node{node} answered {value} after {before}, writes={writes}"));
-            }
-            self.highest.fetch_max(value, SeqCst);
-            self.reads.fetch_add(u64::from(!writes), SeqCst);
-            thread::sleep(PAUSE);
-        }
-        Some(())
+/// Writes another key at the level ONE, so that the increments share their log with such writes. Counts the early acknowledgements.
+pub fn disturb(nodes: impl Iterator<Item = Endpoint>) -> Load<()> {
+    let mut load = Load::new(PAUSE);
+    for at in nodes {
+        let mut client = at.client().with_timeout(WRITER_PATIENCE);
+        load.spawn(move |_, _| {
+            let reply = client.ask("PUT", "/v1/keys/probe", &[ONE, NO_FORWARD], b"").ok()?;
+            (reply.header("emberkeep-acks") == Some("1/3")).then_some(())
+        });
     }
-
-    pub fn stop(&self) {
-        self.is_over.store(true, SeqCst);
-    }
-
-    /// Fails if a reply was wrong. Returns the numbers of increments and of reads.
-    pub fn check(&self) -> (usize, u64) {
-        assert_eq!(*self.broken.lock().unwrap(), None);
-        (self.increments.lock().unwrap().len(), self.reads.load(SeqCst))
-    }
+    load
 }

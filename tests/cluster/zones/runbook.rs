@@ -4,8 +4,11 @@ use std::{fs, thread, time::Duration};
 
 use serde_json::Value;
 
-use super::sites::{Ack, Sites, TWO_SITES, printed};
+use super::sites::{Sites, TWO_SITES, printed};
 use crate::support::{
+    ReplyExt,
+    book::Ack,
+    endpoint::{ONE, key_target},
     size::sized,
     wait::{eventually, wait_for},
 };
@@ -32,21 +35,21 @@ fn a_cluster_in_three_sites_survives_the_loss_of_each() {
     let mut sites = Sites::start(2, &["east", "west", "north"], LINK);
     wait_for("the setting", || sites.run(EAST, &printed("--voting").replace("--voting east", "")));
     (3..6).for_each(|node| sites.begin(node));
-    until_moved(&mut sites, EAST, 8192);
+    until_moved(&sites, EAST, 8192);
     let mut acks = Vec::new();
     for (zone, other) in [("west", 0), ("north", 0), ("east", 1)] {
-        let mut load = sites.load(zone, &[0, 1, 2, 3 + other]);
+        let writer = sites.write(zone, &[0, 1, 2, 3 + other]);
         sites.cut_off(zone);
-        sites.until(other, "a failover", |status| {
+        sites.nodes[other].wait_status("a failover", |status| {
             status["verdict"]["writes"] == true && status["verdict"]["survives_failures"] == 0
         });
-        load.wait_for_progress();
-        sites.in_zone(zone).into_iter().for_each(|node| sites.nodes[node] = None);
-        acks.extend(load.finish());
+        writer.load.wait_for_progress();
+        sites.in_zone(zone).into_iter().for_each(|node| sites.nodes[node].kill());
+        acks.extend(writer.finish().acknowledged);
         sites.expect_all(other, &acks);
         sites.heal();
         sites.in_zone(zone).into_iter().for_each(|node| sites.begin(node));
-        sites.until(other, "its return", |status| status["verdict"]["survives_failures"] == 1);
+        sites.nodes[other].wait_status("its return", |status| status["verdict"]["survives_failures"] == 1);
     }
     // The rest of the minute fits into the next wait.
     thread::sleep(Duration::from_secs(30));
@@ -59,54 +62,54 @@ fn two_sites(sets: usize) {
     wait_for("the setting", || sites.run(EAST, printed("--voting")));
     let mut acks = outlast_a_cut(&mut sites);
 
-    let mut load = sites.load("switch", &[EAST, WEST]);
+    let writer = sites.write("switch", &[EAST, WEST]);
     for (command, leaders) in
         [(printed("cluster switch"), 3..6), ("emberkeep cluster switch east --url $EAST", 0..3)]
     {
         sites.run(WEST, command).unwrap();
-        load.wait_for_progress();
+        writer.load.wait_for_progress();
         let status = sites.until_well(EAST);
         assert!(leaders.into_iter().any(|node| status["primary"] == format!("node{node}")), "{status}");
     }
-    acks.extend(load.finish());
+    acks.extend(writer.finish().acknowledged);
     sites.expect_all(EAST, &acks);
 
-    let lost = recover(&mut sites, &mut acks);
+    let lost = recover(&sites, &mut acks);
     bring_back(&mut sites, &lost);
     sites.expect_all(EAST, &acks);
     assert_eq!(sites.lost(EAST, &lost).len(), lost.len());
 }
 
 fn is_cluster(sites: &Sites) -> bool {
-    sites.hosts.len() > TWO_SITES.len()
+    sites.nodes.len() > TWO_SITES.len()
 }
 
 fn slots_of_second(status: &Value) -> u64 {
     status["cluster"]["sets"][1]["slots"].as_u64().unwrap_or_default()
 }
 
-fn until_moved(sites: &mut Sites, node: usize, slots: u64) {
-    sites.until(node, "the moves", |status| {
+fn until_moved(sites: &Sites, node: usize, slots: u64) {
+    sites.nodes[node].wait_status("the moves", |status| {
         slots_of_second(status).abs_diff(slots) < slots / 10 && status["cluster"]["moves"][0].is_null()
     });
 }
 
 /// A second set joins just before the cut.
 fn outlast_a_cut(sites: &mut Sites) -> Vec<Ack> {
-    let mut load = sites.load("cut", &[EAST, EAST + 1]);
+    let writer = sites.write("cut", &[EAST, EAST + 1]);
     if is_cluster(sites) {
         (6..12).for_each(|node| sites.begin(node));
-        sites.until(EAST, "a move", |status| {
+        sites.nodes[EAST].wait_status("a move", |status| {
             slots_of_second(status) > 0 && status["zones"]["pending"][0].is_null()
         });
     }
     sites.cut_off("west");
     for _ in 0..sized(1, 12) {
         thread::sleep(Duration::from_secs(5));
-        load.wait_for_progress();
+        writer.load.wait_for_progress();
     }
-    let status =
-        sites.until(EAST, "the lag", |status| status["nodes"][WEST]["lag"]["ms"].as_u64() > Some(4000));
+    let status = sites.nodes[EAST]
+        .wait_status("the lag", |status| status["nodes"][WEST]["lag"]["ms"].as_u64() > Some(4000));
     assert!(
         status["verdict"]["writes"] == true
             && status["verdict"].to_string().contains("Zone west is not up to date"),
@@ -117,27 +120,27 @@ fn outlast_a_cut(sites: &mut Sites) -> Vec<Ack> {
         until_moved(sites, EAST, 8192);
     }
     sites.until_well(EAST);
-    load.finish()
+    writer.finish().acknowledged
 }
 
 /// The east continues behind a cut, in the middle of a move. Returns the writes that are lost, and adds the others to `acks`.
-fn recover(sites: &mut Sites, acks: &mut Vec<Ack>) -> Vec<Ack> {
+fn recover(sites: &Sites, acks: &mut Vec<Ack>) -> Vec<Ack> {
     assert!(sites.run(WEST, printed("--accept-data-loss")).unwrap_err().contains("is not lost"));
-    let mut load = sites.load("disaster", &[EAST, EAST + 1]);
+    let writer = sites.write("disaster", &[EAST, EAST + 1]);
     if is_cluster(sites) {
         sites.run(EAST, "emberkeep cluster weight 2 7 --url $EAST").unwrap();
-        sites.until(EAST, "a move", |status| slots_of_second(status) > 9000);
+        sites.nodes[EAST].wait_status("a move", |status| slots_of_second(status) > 9000);
     }
     sites.cut_off("west");
     let shown = wait_for("the report", || sites.run(WEST, printed("recover --zone west --url")));
     assert_eq!(
         shown.matches("3 of 3 members answer; last write at").count(),
-        sites.hosts.len() / 6,
+        sites.nodes.len() / 6,
         "{shown}"
     );
-    load.wait_for_progress();
+    writer.load.wait_for_progress();
     sites.run(WEST, printed("--accept-data-loss")).unwrap();
-    let (last, new) = (load.finish(), sites.load("recovered", &[WEST]).finish());
+    let (last, new) = (writer.finish().acknowledged, sites.write("recovered", &[WEST]).finish().acknowledged);
     if is_cluster(sites) {
         until_moved(sites, WEST, 14_336);
     }
@@ -145,7 +148,7 @@ fn recover(sites: &mut Sites, acks: &mut Vec<Ack>) -> Vec<Ack> {
     assert!((1..last.len()).contains(&lost.len()));
     for kept in last.iter().filter(|ack| lost.iter().all(|lost| lost.key != ack.key)) {
         assert!(
-            lost.iter().all(|lost| lost.set != kept.set || lost.version > kept.version),
+            lost.iter().all(|lost| lost.set != kept.set || lost.version.unwrap() > kept.version.unwrap()),
             "no prefix: {kept:?} {lost:?}"
         );
         acks.push(kept.clone());
@@ -160,19 +163,18 @@ fn bring_back(sites: &mut Sites, lost: &[Ack]) {
     sites.heal();
     let mut exported = String::new();
     for node in sites.in_zone("east") {
+        let mut client = sites.nodes[node].client();
         eventually(|| {
-            sites
-                .json(node, "/health", "ONE")
-                .is_ok_and(|health| health.to_string().contains("Export the writes"))
+            client
+                .ok("GET", "/health", &[], b"")
+                .is_ok_and(|health| health.text().contains("Export the writes"))
         });
-        sites
-            .admin
-            .request(sites.hosts[node].address(), "PUT", &format!("/v1/keys/{}", lost[0].key), "ONE", b"")
-            .unwrap_err();
+        client.ok("PUT", &key_target(&lost[0].key), &[ONE], b"").unwrap_err();
         let warning = sites.run(node, printed("emberkeep export")).unwrap_err();
         assert!(warning.contains("without contact to a primary"), "{warning}");
-        exported += &fs::read_to_string(sites.hosts[node].dir().join(format!("node{node}.ndjson"))).unwrap();
-        sites.nodes[node] = None;
+        exported +=
+            &fs::read_to_string(sites.nodes[node].data_dir.join(format!("node{node}.ndjson"))).unwrap();
+        sites.nodes[node].kill();
         sites.run(node, printed("mv data")).unwrap();
         sites.begin(node);
         assert!(
