@@ -1,21 +1,13 @@
 //! The subscriptions of Sentinel's clients work with a limited key, and show nothing beyond it.
 
-use super::{
-    OPERATOR_KEY,
-    keys::{add, with_key},
-};
-use crate::resp::wire::{Client, ValueExt};
+use super::{add, with_key};
+use crate::support::{security::ADMIN_KEY, wire::ValueExt};
 
 #[test]
 fn a_limited_key_that_subscribes_to_everything_hears_only_its_own_channels() {
-    let dir = tempfile::tempdir().unwrap();
-    let server = with_key(&dir);
-    let shop = add(&server, &["--name", "shop", "--role", "write", "--prefix", "shop:", "--databases", "0"]);
-    let [mut admin, mut shop] = [OPERATOR_KEY, &shop].map(|key| {
-        let mut client = Client::connect(server.redis);
-        assert_eq!(client.run(&["AUTH", key]).text(), "OK");
-        client
-    });
+    let server = with_key();
+    let shop = add(&server, "--name shop --role write --prefix shop: --databases 0");
+    let [mut admin, mut shop] = [ADMIN_KEY, &shop].map(|key| server.connect_with(Some(key)).unwrap());
     for line in ["SUBSCRIBE +reboot", "PSUBSCRIBE *"] {
         assert!(!shop.say(line).is_error(), "{line}");
     }

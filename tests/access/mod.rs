@@ -7,77 +7,37 @@ mod settings;
 mod tls;
 pub mod users;
 
-use std::{
-    net::SocketAddr,
-    path::Path,
-    process::{Command, Output, Stdio},
-};
-
 use emberkeep_client::{http1::Reply, resp::Value};
 
-use crate::support::{
-    client::{Connection, connect},
-    process::{Process, binary},
-};
+use crate::support::{Node, Run, client::Connection, security::ADMIN_KEY};
 
-const OPERATOR_KEY: &str = "0123456789abcdef0123";
-
-/// A server and its addresses.
-struct Server {
-    process: Process,
-    http: SocketAddr,
-    redis: SocketAddr,
+/// A node with an admin key, but no peer key. Its clients send no key unless a test gives one.
+fn with_key() -> Node {
+    let mut node = Node::new(&[]).with_variables(&[("EMBERKEEP_ADMIN_KEY", ADMIN_KEY)]);
+    node.serve();
+    node
 }
 
-impl Server {
-    fn start(data_dir: &Path, flags: &[&str], environment: &[(&str, &str)]) -> Server {
-        let mut command = Command::new(binary());
-        command.args(["--port", "0", "--resp-port", "0", "--log-format", "text", "--data-dir"]).arg(data_dir);
-        command.args(flags).envs(environment.iter().copied());
-        let mut process = Process::start(&mut command);
-        let http = process.address().unwrap_or_else(|e| panic!("{e}: {}", process.output()));
-        let said = process.output();
-        let redis =
-            said.lines().find_map(|line| line.trim().strip_prefix("redis ")?.trim().strip_prefix("on "));
-        let redis = redis.unwrap_or_else(|| panic!("it does not serve Redis: {said}")).parse().unwrap();
-        Server { process, http, redis }
-    }
-
-    fn request(&self, method: &str, target: &str, key: Option<&str>, body: &[u8]) -> Reply {
-        let bearer = key.map(|key| format!("Bearer {key}"));
-        let headers: Vec<(&str, &str)> = bearer.iter().map(|bearer| ("authorization", &**bearer)).collect();
-        self.request_with(method, target, &headers, body)
-    }
-
-    fn request_with(&self, method: &str, target: &str, headers: &[(&str, &str)], body: &[u8]) -> Reply {
-        connect(self.http).unwrap().request(method, target, headers, body).unwrap()
-    }
-
-    fn redis(&self) -> Connection {
-        connect(self.redis).unwrap()
-    }
-
-    /// Runs a tool with a key.
-    fn tool(&self, arguments: &[&str], key: &str) -> Output {
-        let url = format!("http://{}", self.http);
-        run(&[arguments, &["--url", &url]].concat(), &[("EMBERKEEP_KEY", key)])
-    }
-}
-
-fn run(arguments: &[&str], environment: &[(&str, &str)]) -> Output {
-    let mut command = Command::new(binary());
-    command.args(arguments).envs(environment.iter().copied()).stdin(Stdio::null());
-    command.output().expect("the binary starts")
-}
-
+/// Creates an API key, and returns its secret.
 #[track_caller]
-fn said(output: &Output) -> String {
-    let text =
-        String::from_utf8_lossy(&output.stdout).into_owned() + &String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{text}");
-    text
+fn add(node: &Node, flags: &str) -> String {
+    run_as(node, ADMIN_KEY, &format!("key add {flags}")).is(0, &[]).text().trim().to_owned()
 }
 
+/// Runs a tool with this key.
+fn run_as(node: &Node, key: &str, line: &str) -> Run {
+    Run::of(node.site.tool(line).args(["--url", &node.url()]).env("EMBERKEEP_KEY", key))
+}
+
+/// Sends a request with this bearer token.
+#[track_caller]
+fn request_as(node: &Node, key: Option<&str>, method: &str, target: &str, body: &[u8]) -> Reply {
+    let bearer = key.map(|key| format!("Bearer {key}"));
+    let header = bearer.as_deref().map(|bearer| ("authorization", bearer));
+    node.ask(method, target, header.as_slice(), body).unwrap()
+}
+
+/// The reply to a command, or the text of its error.
 fn ask(connection: &mut Connection, line: &str) -> String {
     let words: Vec<&str> = line.split(' ').collect();
     match connection.command(&words).unwrap() {

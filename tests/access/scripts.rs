@@ -1,25 +1,18 @@
 //! A script has the rights of its caller, and nothing else of other callers.
 
-use super::{
-    OPERATOR_KEY,
-    keys::{add, with_key},
-};
-use crate::resp::{
-    scripts::eval,
-    wire::{Client, ValueExt},
+use super::{add, with_key};
+use crate::{
+    resp::scripts::eval,
+    support::{security::ADMIN_KEY, wire::ValueExt},
 };
 
 #[test]
 fn a_script_and_a_function_reach_only_what_their_caller_may() {
-    let dir = tempfile::tempdir().unwrap();
-    let server = with_key(&dir);
-    let shop = add(&server, &["--name", "shop", "--role", "write", "--prefix", "shop:", "--databases", "0"]);
-    let board = add(&server, &["--name", "board", "--role", "read"]);
-    let [mut admin, mut shop, mut board] = [OPERATOR_KEY, &shop, &board].map(|key| {
-        let mut client = Client::connect(server.redis);
-        assert_eq!(client.run(&["AUTH", key]).text(), "OK");
-        client
-    });
+    let server = with_key();
+    let shop = add(&server, "--name shop --role write --prefix shop: --databases 0");
+    let board = add(&server, "--name board --role read");
+    let [mut admin, mut shop, mut board] =
+        [ADMIN_KEY, &shop, &board].map(|key| server.connect_with(Some(key)).unwrap());
     assert_eq!(eval(&mut shop, "return redis.call('incr', 'shop:' .. 1)"), ":1");
     for call in [
         "'get', 'secret'",

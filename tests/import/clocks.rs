@@ -7,10 +7,10 @@ use emberkeep_storage::{
     sim::{clock::SimClock, disk::SimDisk},
 };
 
-use super::{Item, Place, files::emberkeep, run};
-use crate::resp::{
-    fixture::{Local, Server},
-    wire::ValueExt,
+use super::{Item, Place};
+use crate::{
+    resp::fixture::Local,
+    support::{Node, Site, wire::ValueExt},
 };
 
 const DAY_MS: i64 = 86_400_000;
@@ -31,9 +31,8 @@ fn an_export_of_deadlines_by_a_wrong_clock_exits_with_1() {
         ("HEXPIRE h 3600 FIELDS 1 f", -DAY_MS, "behind"),
     ];
     for (expire, ahead_ms, word) in expiring {
-        let (dir, server) = (tempfile::tempdir().unwrap(), server_with_skew(ahead_ms));
-        let export =
-            || emberkeep(dir.path(), &["export", "all.ndjson", "--from", &server.address.to_string()]);
+        let (site, server) = (Site::new(), server_with_skew(ahead_ms));
+        let export = || site.run(&format!("export all.ndjson --from {}", server.address));
         let mut client = server.connect();
         client.say("SET s v");
         client.say("HSET h f v");
@@ -45,23 +44,21 @@ fn an_export_of_deadlines_by_a_wrong_clock_exits_with_1() {
 
 #[test]
 fn an_import_of_deadlines_from_a_file_by_a_wrong_clock_exits_with_1() {
-    let (dir, server) = (tempfile::tempdir().unwrap(), server_with_skew(DAY_MS));
-    let source = Server::start();
+    let (site, server) = (Site::new(), server_with_skew(DAY_MS));
+    let source = Node::start(&[]);
     source.connect().say("SET s v EX 3600");
-    emberkeep(dir.path(), &["export", "all.ndjson", "--from", &source.address.to_string()]).is(0, &[]);
-    run(dir.path(), &["all.ndjson", "--to", &server.address.to_string()]).is(1, &["the clock of", "ahead"]);
-    fs::write(dir.path().join("lasting.ndjson"), "{\"key\":\"k\",\"value\":\"v\"}\n").unwrap();
-    run(dir.path(), &["lasting.ndjson", "--to", &server.address.to_string()]).is(0, &[]);
+    site.run(&format!("export all.ndjson --from {}", source.resp)).is(0, &[]);
+    site.run(&format!("import all.ndjson --to {}", server.address)).is(1, &["the clock of", "ahead"]);
+    fs::write(site.path("lasting.ndjson"), "{\"key\":\"k\",\"value\":\"v\"}\n").unwrap();
+    site.run(&format!("import lasting.ndjson --to {}", server.address)).is(0, &[]);
 }
 
 #[test]
 fn a_field_keeps_its_ttl_between_servers_whose_clocks_differ() {
     for ahead_ms in [-DAY_MS, DAY_MS] {
-        let (dir, source, target) =
-            (tempfile::tempdir().unwrap(), server_with_skew(ahead_ms), Server::start());
+        let (site, source, target) = (Site::new(), server_with_skew(ahead_ms), Node::start(&[]));
         source.connect().say("HSETEX h EX 3600 FIELDS 1 f v");
-        run(dir.path(), &[&format!("redis://{}", source.address), "--to", &target.address.to_string()])
-            .is(0, &[]);
+        site.run(&format!("import redis://{} --to {}", source.address, target.resp)).is(0, &[]);
         let ttl = target.connect().say("HTTL h FIELDS 1 f").items()[0].int();
         assert!((3500..=3601).contains(&ttl), "ahead_ms={ahead_ms} ttl={ttl}");
     }
@@ -69,8 +66,8 @@ fn a_field_keeps_its_ttl_between_servers_whose_clocks_differ() {
 
 #[test]
 fn no_deadline_goes_to_a_primary_whose_clock_differs_from_that_of_the_named_node() {
-    let (place, primary) = (Place::new(), Server::start());
-    place.target.lock().primary = Some(primary.address.port());
+    let (place, primary) = (Place::new(), Node::start(&[]));
+    place.target.lock().primary = Some(primary.resp.port());
     place.source.put(0, "lasting", Item::text("v"));
     place.import(&[]).is(0, &["copied         1 key"]);
     place.source.put(0, "session", Item { left: 3_600_000, ..Item::text("v") });
@@ -108,5 +105,5 @@ fn a_server_that_refuses_time_is_asked_with_info() {
     let place = Place::new();
     place.target.lock().refuses_time = true;
     place.target.put(0, "session", Item { left: 60_000, ..Item::text("v") });
-    emberkeep(place.dir.path(), &["export", "all.ndjson", "--from", &place.target.url()]).is(1, &["ahead"]);
+    place.site.run(&format!("export all.ndjson --from {}", place.target.url())).is(1, &["ahead"]);
 }

@@ -4,7 +4,7 @@ use std::{
     fs,
     io::{self, Read, Write},
     net::{Shutdown, SocketAddr, TcpListener, TcpStream},
-    process::{Command, Stdio},
+    process::Stdio,
     sync::{
         Arc,
         atomic::{AtomicI64, Ordering::SeqCst},
@@ -12,49 +12,31 @@ use std::{
     thread,
 };
 
-use super::{Said, files::emberkeep};
-use crate::{
-    resp::{
-        fixture::Server,
-        wire::{Client, Value, ValueExt},
-    },
-    support::{process::binary, wait::eventually},
+use crate::support::{
+    Node, Site, budget,
+    wait::eventually,
+    wire::{Client, Value, ValueExt},
 };
 
 const END: i64 = 4_102_444_800_123;
 /// Elements of 1,000 bytes: three parts.
 const LEN: usize = 1200;
 
-/// A server with a large list, and its exports.
-struct Place {
-    dir: tempfile::TempDir,
-    source: Server,
+/// A server with a large list. Its exports are in its site.
+fn with_list() -> Node {
+    let source = Node::start(&["--memory-only"]);
+    let elements = (0..LEN).map(|n| format!("{n:01000}"));
+    source.connect().run(&Vec::from_iter(["RPUSH".into(), "jobs".into()].into_iter().chain(elements))).int();
+    for file in ["all.rdb", "all.ndjson"] {
+        source.site.run(&format!("export {file} --from {}", source.resp)).is(0, &["exported 1 keys"]);
+    }
+    source
 }
 
-impl Place {
-    fn new() -> Place {
-        let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
-        let place = Place { dir, source: Server::with(&["--memory-only"]) };
-        let words: Vec<_> = ["RPUSH".into(), "jobs".into()]
-            .into_iter()
-            .chain((0..LEN).map(|n| format!("{n:01000}")))
-            .collect();
-        place.source.connect().run(&words.iter().map(String::as_bytes).collect::<Vec<_>>()).int();
-        for file in ["all.rdb", "all.ndjson"] {
-            place.run(&format!("export {file} --from {}", place.source.address)).is(0, &["exported 1 keys"]);
-        }
-        place
-    }
-
-    fn run(&self, line: &str) -> Said {
-        emberkeep(self.dir.path(), &line.split(' ').collect::<Vec<_>>())
-    }
-
-    #[track_caller]
-    fn assert_copied(&self, target: &Server) {
-        let [ours, theirs] = [&self.source, target].map(|server| server.connect().say("LRANGE jobs 0 -1"));
-        assert!(ours == theirs, "the list has {} elements", target.connect().say("LLEN jobs"));
-    }
+#[track_caller]
+fn assert_copied(source: &Node, target: &Node) {
+    let [ours, theirs] = [source, target].map(|server| server.connect().say("LRANGE jobs 0 -1"));
+    assert!(ours == theirs, "the list has {} elements", target.say("LLEN jobs"));
 }
 
 /// Passes requests on to a server. Withholds the replies from some byte of the requests on, and ends that connection.
@@ -104,15 +86,15 @@ impl Relay {
 
 #[test]
 fn a_part_whose_reply_is_lost_is_not_added_twice() {
-    let place = Place::new();
+    let source = with_list();
     for flags in [&["--memory-only"][..], &["--memory-only", "--max-age=1h"]] {
-        let target = Server::with(flags);
-        for source in [&*format!("redis://{}", place.source.address), "all.rdb"] {
+        let target = Node::start(flags);
+        for from in [&*format!("redis://{}", source.resp), "all.rdb"] {
             // Within each of the three parts.
             for bytes in [100_000, 700_000, 1_100_000] {
-                let relay = Relay::start(target.address, bytes, true);
-                place.run(&format!("import {source} --to {}", relay.address)).is(0, &["trying again"]);
-                place.assert_copied(&target);
+                let relay = Relay::start(target.resp, bytes, true);
+                source.site.run(&format!("import {from} --to {}", relay.address)).is(0, &["trying again"]);
+                assert_copied(&source, &target);
                 assert!(target.connect().say("TTL jobs").int() <= 3600);
                 target.connect().say("FLUSHALL");
             }
@@ -122,18 +104,18 @@ fn a_part_whose_reply_is_lost_is_not_added_twice() {
 
 #[test]
 fn the_next_run_replaces_an_unfinished_list_even_without_its_state() {
-    let (place, target) = (Place::new(), Server::with(&["--memory-only"]));
-    for (source, keeps_state) in [("all.ndjson", true), ("all.rdb", false)] {
-        let relay = Relay::start(target.address, 700_000, false);
-        let import = format!("import {source} --retries=0 --to {}", relay.address);
-        place.run(&import).is(5, &["db0 \"jobs\" may be incomplete"]);
+    let (source, target) = (with_list(), Node::start(&["--memory-only"]));
+    for (from, keeps_state) in [("all.ndjson", true), ("all.rdb", false)] {
+        let relay = Relay::start(target.resp, 700_000, false);
+        let import = format!("import {from} --retries=0 --to {}", relay.address);
+        source.site.run(&import).is(5, &["db0 \"jobs\" may be incomplete"]);
         assert!((1..LEN as i64).contains(&target.connect().say("LLEN jobs").int()));
         if !keeps_state {
-            fs::remove_file(place.dir.path().join("emberkeep-import.state")).unwrap();
+            source.site.remove("emberkeep-import.state");
         }
         relay.bytes_left.store(i64::MAX, SeqCst);
-        place.run(&import).is(0, &["copied         1 keys"]);
-        place.assert_copied(&target);
+        source.site.run(&import).is(0, &["copied         1 keys"]);
+        assert_copied(&source, &target);
         assert_eq!(target.connect().say("TTL jobs").int(), -1);
         target.connect().say("FLUSHALL");
     }
@@ -141,10 +123,10 @@ fn the_next_run_replaces_an_unfinished_list_even_without_its_state() {
 
 #[test]
 fn a_list_that_a_client_changes_during_its_copy_is_reported_and_not_deleted() {
-    let (place, target) = (Place::new(), Server::with(&["--memory-only"]));
-    let relay = Relay::start(target.address, 700_000, false);
+    let (source, target) = (with_list(), Node::start(&["--memory-only"]));
+    let relay = Relay::start(target.resp, 700_000, false);
     let import = format!("import all.rdb --to {}", relay.address);
-    let (address, bytes_left) = (target.address, &relay.bytes_left);
+    let (address, bytes_left) = (target.resp, &relay.bytes_left);
     thread::scope(|scope| {
         scope.spawn(|| {
             let mut client = Client::connect(address);
@@ -152,52 +134,53 @@ fn a_list_that_a_client_changes_during_its_copy_is_reported_and_not_deleted() {
             client.say("RPUSH jobs theirs");
             bytes_left.store(i64::MAX, SeqCst);
         });
-        place.run(&import).is(1, &["changed in the target"]);
+        source.site.run(&import).is(1, &["changed in the target"]);
     });
     assert_eq!(target.connect().say("LINDEX jobs -1").text(), "theirs");
 }
 
 #[test]
 fn a_collection_that_is_there_stays_unless_it_is_to_be_overwritten() {
-    let (place, target) = (Place::new(), Server::with(&["--memory-only"]));
-    place.source.connect().say("SADD small new");
+    let (source, target) = (with_list(), Node::start(&["--memory-only"]));
+    source.connect().say("SADD small new");
     target.connect().say("SADD small old");
     target.connect().say("RPUSH jobs old");
     target.connect().say("EXPIRE jobs 1000");
-    let import = format!("import redis://{} --to {}", place.source.address, target.address);
-    place.run(&import).is(0, &["already there  2"]);
+    let import = format!("import redis://{} --to {}", source.resp, target.resp);
+    source.site.run(&import).is(0, &["already there  2"]);
     assert_eq!(["LLEN jobs", "SISMEMBER small old"].map(|line| target.connect().say(line).int()), [1, 1]);
-    place.run(&format!("{import} --overwrite")).is(0, &["copied         2 keys"]);
-    place.assert_copied(&target);
+    source.site.run(&format!("{import} --overwrite")).is(0, &["copied         2 keys"]);
+    assert_copied(&source, &target);
     assert_eq!(["TTL jobs", "SISMEMBER small old"].map(|line| target.connect().say(line).int()), [-1, 0]);
 }
 
 #[test]
 fn an_element_that_is_too_long_leaves_nothing_of_its_key() {
-    let (dir, target) = (tempfile::tempdir().unwrap(), Server::with(&["--memory-only"]));
+    let (site, target) = (Site::new(), Node::start(&["--memory-only"]));
     // A list of 1 byte, 1 MiB and 17 MiB, and a set. The checksum is left out.
     let mut file = b"REDIS0009\x01\x04jobs\x03".to_vec();
     for len in [1u32, 1 << 20, 17 << 20] {
         file.extend([&[0x80][..], &len.to_be_bytes(), &vec![b'x'; len as usize]].concat());
     }
     file.extend(b"\x02\x05small\x01\x01a\xff\0\0\0\0\0\0\0\0");
-    fs::write(dir.path().join("all.rdb"), file).unwrap();
-    let said = emberkeep(dir.path(), &["import", "all.rdb", "--to", &target.address.to_string()]);
+    fs::write(site.path("all.rdb"), file).unwrap();
+    let said = site.run(&format!("import all.rdb --to {}", target.resp));
     said.is(1, &["copied         1 keys", "refused        1", "len=17825792 max=16777216"]);
     assert_eq!(["EXISTS jobs", "EXISTS small"].map(|line| target.connect().say(line).int()), [0, 1]);
 }
 
 #[test]
 fn a_list_that_exceeds_a_reply_and_a_transaction_is_copied() {
+    budget::reserve(4);
     let flags = ["--memory-only"];
-    let (source, target, dir) = (Server::with(&flags), Server::with(&flags), tempfile::tempdir().unwrap());
+    let (source, target, site) = (Node::start(&flags), Node::start(&flags), Site::new());
     let element = |n: u8| vec![n; 14 << 20];
     for n in 0..6 {
         source.connect().run(&[&b"RPUSH"[..], b"jobs", &element(n)]).int();
     }
     source.connect().say(&format!("PEXPIREAT jobs {END}"));
-    emberkeep(dir.path(), &["export", "all.rdb", "--from", &source.address.to_string()]).is(0, &["84 MiB"]);
-    emberkeep(dir.path(), &["import", "all.rdb", "--to", &target.address.to_string()]).is(0, &["84 MiB"]);
+    site.run(&format!("export all.rdb --from {}", source.resp)).is(0, &["84 MiB"]);
+    site.run(&format!("import all.rdb --to {}", target.resp)).is(0, &["84 MiB"]);
     let mut client = target.connect();
     assert_eq!(["LLEN jobs", "PEXPIRETIME jobs"].map(|line| client.say(line).int()), [6, END]);
     assert!((0..6).all(|n| client.say(&format!("LINDEX jobs {n}")) == Value::Bulk(element(n))));
@@ -205,14 +188,14 @@ fn a_list_that_exceeds_a_reply_and_a_transaction_is_copied() {
 
 #[test]
 fn a_file_that_lacks_a_part_changes_nothing() {
-    let (place, target) = (Place::new(), Server::with(&["--memory-only"]));
-    let whole = fs::read_to_string(place.dir.path().join("all.ndjson")).unwrap();
+    let (source, target) = (with_list(), Node::start(&["--memory-only"]));
+    let whole = fs::read_to_string(source.site.path("all.ndjson")).unwrap();
     let lines: Vec<_> = whole.lines().collect();
     assert_eq!(lines.len(), 3);
     for order in [&[0, 1][..], &[1, 2], &[0, 2], &[0, 1, 1, 2]] {
         let text = order.iter().map(|at| lines[*at]).collect::<Vec<_>>().join("\n");
-        fs::write(place.dir.path().join("cut.ndjson"), text).unwrap();
-        let said = place.run(&format!("import cut.ndjson --to {}", target.address));
+        fs::write(source.site.path("cut.ndjson"), text).unwrap();
+        let said = source.site.run(&format!("import cut.ndjson --to {}", target.resp));
         said.is(6, &["missing or out of order", "nothing was copied"]);
     }
     assert_eq!(target.connect().say("DBSIZE").int(), 0);
@@ -220,12 +203,10 @@ fn a_file_that_lacks_a_part_changes_nothing() {
 
 #[test]
 fn a_signal_deletes_the_collection_that_is_half_written() {
-    let (place, target) = (Place::new(), Server::with(&["--memory-only"]));
-    let mut import = Command::new(binary());
-    import.args(["import", "-", "--rate", "4", "--to", &target.address.to_string()]);
+    let (source, target) = (with_list(), Node::start(&["--memory-only"]));
+    let mut import = target.site.tool(&format!("import - --rate 4 --to {}", target.resp));
     let mut import = import.stdin(Stdio::piped()).spawn().unwrap();
-    let (mut pipe, file) =
-        (import.stdin.take().unwrap(), fs::read(place.dir.path().join("all.ndjson")).unwrap());
+    let (mut pipe, file) = (import.stdin.take().unwrap(), fs::read(source.site.path("all.ndjson")).unwrap());
     pipe.write_all(&file[..file.len() - 100]).unwrap();
     eventually(|| target.connect().say("EXISTS jobs").int() == 1);
     rustix::process::kill_process(rustix::process::Pid::from_child(&import), rustix::process::Signal::TERM)
@@ -236,24 +217,24 @@ fn a_signal_deletes_the_collection_that_is_half_written() {
 
 #[test]
 fn function_libraries_are_named() {
-    let (place, target) = (Place::new(), Server::with(&["--memory-only"]));
+    let (source, target) = (with_list(), Node::start(&["--memory-only"]));
     let code = "#!lua name=shop\nredis.register_function('f', function() end)";
-    assert_eq!(place.source.connect().run(&["FUNCTION", "LOAD", code]).text(), "shop");
+    assert_eq!(source.connect().run(&["FUNCTION", "LOAD", code]).text(), "shop");
     let dump = [&b"REDIS0010\xf5"[..], &[code.len() as u8], code.as_bytes(), b"\xff", &[0; 8]].concat();
-    fs::write(place.dir.path().join("functions.rdb"), dump).unwrap();
-    let (from, to) = (place.source.address, target.address);
+    fs::write(source.site.path("functions.rdb"), dump).unwrap();
+    let (from, to) = (source.resp, target.resp);
     for line in [
         format!("export new.rdb --from {from}"),
         format!("import {from} --to {to}"),
         format!("import functions.rdb --to {to}"),
     ] {
-        place.run(&line).is(0, &["function libraries are not copied: shop;"]);
+        source.site.run(&line).is(0, &["function libraries are not copied: shop;"]);
     }
 }
 
 #[test]
 fn a_collection_that_contradicts_itself_is_named_and_not_written() {
-    let (place, target) = (Place::new(), Server::with(&["--memory-only"]));
+    let target = Node::start(&["--memory-only"]);
     let entry = |id| format!(r#"{{"id":"{id}","fields":[{{"field":"f","value":"v"}}]}}"#);
     let long = |id| entry(id).replace("\"v\"", &format!("{:?}", "v".repeat(1 << 20)));
     let header = |id| format!(r#"{{"last_id":"{id}","max_deleted_id":"0-0","removed":0}}"#);
@@ -266,9 +247,9 @@ fn a_collection_that_contradicts_itself_is_named_and_not_written() {
         ("set", vec![r#"{"member":"a"}"#.to_owned(); 2], "\"a\" is repeated, line=1"),
     ] {
         let line = format!(r#"{{"key":"k","type":"{kind}","elements":[{}]}}"#, elements.join(","));
-        fs::write(place.dir.path().join("bad.ndjson"), line).unwrap();
-        let said = place.run(&format!("import bad.ndjson --to {}", target.address));
-        assert!(said.code != Some(0) && said.text.contains(why), "{why}: {}", said.text);
+        fs::write(target.site.path("bad.ndjson"), line).unwrap();
+        let said = target.site.run(&format!("import bad.ndjson --to {}", target.resp));
+        assert!(said.code != Some(0) && said.text().contains(why), "{why}: {}", said.text());
         assert_eq!(target.connect().say("EXISTS k").int(), 0, "{why}");
     }
 }

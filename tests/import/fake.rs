@@ -264,10 +264,10 @@ fn scan(keys: &BTreeMap<Vec<u8>, Item>, text: &[String], repeats: bool) -> Vec<u
     array(&[bulk(next.to_string().as_bytes()), array(&found)])
 }
 
-fn bytes(word: Value) -> Vec<u8> {
+pub fn bytes(word: Value) -> Vec<u8> {
     match word {
         Value::Bulk(bytes) => bytes,
-        other => panic!("a command is made of strings, got {other:?}"),
+        other => panic!("not a string: {other:?}"),
     }
 }
 

@@ -5,15 +5,16 @@ use std::{
     fs::{self, File},
     io::BufReader,
     path::Path,
-    process::{Command, Stdio},
+    process::Stdio,
 };
 
 use emberkeep::rdb::{Reader, Writer};
 
-use super::{Item, Place, Said, run};
-use crate::resp::{
-    fixture::Server,
-    wire::{Client, Value, ValueExt},
+use super::{Place, fake::bytes};
+use crate::support::{
+    Node, Run,
+    size::sized,
+    wire::{Client, Value, ValueExt, request},
 };
 
 /// The entries of a server: value and expiry (-1: none) by database and key.
@@ -44,22 +45,18 @@ pub fn contents(client: &mut Client) -> Contents {
     let mut contents = Contents::new();
     for db in 0..16 {
         client.say(&format!("SELECT {db}"));
-        for key in client.say("KEYS *").items() {
-            let Value::Bulk(key) = key else { panic!("a key is bytes: {key}") };
-            if let Value::Bulk(value) = client.run(&[b"GET", &key[..]]) {
-                let expires = client.run(&[b"PEXPIRETIME", &key[..]]).int();
-                contents.insert((db, key.clone()), (value, expires));
+        let Value::Array(keys) = client.say("KEYS *") else { panic!("no keys") };
+        let keys = Vec::from_iter(keys.into_iter().map(bytes));
+        let reads =
+            keys.iter().flat_map(|key| ["GET", "PEXPIRETIME"].map(|read| request(&[read.as_bytes(), key])));
+        client.send(Vec::from_iter(reads).concat());
+        for key in keys {
+            if let (Value::Bulk(value), expires) = (client.next(), client.next().int()) {
+                contents.insert((db, key), (value, expires));
             }
         }
     }
     contents
-}
-
-/// Runs the binary in this directory.
-pub fn emberkeep(dir: &Path, arguments: &[&str]) -> Said {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_emberkeep"));
-    let done = command.args(arguments).current_dir(dir).env_remove("EMBERKEEP_LOG").output().unwrap();
-    Said::of(done)
 }
 
 /// Writes these keys into a file of each format, in this order.
@@ -80,40 +77,32 @@ fn write_both(dir: &Path, entries: &[(u32, &str)]) -> [&'static str; 2] {
 
 #[test]
 fn all_databases_come_back_from_either_format() {
-    let source = Server::with(&["--memory-only"]);
+    let source = Node::start(&["--memory-only"]);
     fill(&mut source.connect());
-    let (from, dir) =
-        (source.address.to_string(), tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap());
+    let site = &source.site;
     let expected = contents(&mut source.connect());
     assert_eq!(expected.len(), 1202 + 3 * 3);
     for file in ["all.rdb", "all.ndjson"] {
-        emberkeep(dir.path(), &["export", file, "--from", &from]).is(0, &["exported 1211 keys"]);
-        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1, "nothing is left behind");
-        let target = Server::with(&["--memory-only"]);
-        let to = target.address.to_string();
-        run(dir.path(), &[file, "--to", &to]).is(0, &["copied         1211 keys", "refused        0"]);
+        site.run(&format!("export {file} --from {}", source.resp)).is(0, &["exported 1211 keys"]);
+        assert_eq!(fs::read_dir(site.dir()).unwrap().count(), 1, "nothing is left behind");
+        let target = Node::start(&["--memory-only"]);
+        site.run(&format!("import {file} --to {}", target.resp))
+            .is(0, &["copied         1211 keys", "refused        0"]);
         assert!(contents(&mut target.connect()) == expected, "{file} holds something else");
-        fs::remove_file(dir.path().join(file)).unwrap();
+        fs::remove_file(site.path(file)).unwrap();
     }
 }
 
 #[test]
 fn a_pipe_carries_either_format() {
-    let (source, target) = (Server::with(&["--memory-only"]), Server::with(&["--memory-only"]));
+    let (source, target) = (Node::start(&["--memory-only"]), Node::start(&["--memory-only"]));
     fill(&mut source.connect());
     for format in ["rdb", "ndjson"] {
-        let binary = || Command::new(env!("CARGO_BIN_EXE_emberkeep"));
-        let mut export = binary()
-            .args(["export", "-", "--format", format, "--from", &source.address.to_string()])
-            .stdout(Stdio::piped())
-            .spawn()
-            .unwrap();
-        let import = binary()
-            .args(["import", "-", "--to", &target.address.to_string()])
-            .stdin(export.stdout.take().unwrap())
-            .output()
-            .unwrap();
-        assert!(export.wait().unwrap().success() && import.status.success(), "{import:?}");
+        let mut export = source.site.tool(&format!("export - --format {format} --from {}", source.resp));
+        let mut export = export.stdout(Stdio::piped()).spawn().unwrap();
+        let pipe = export.stdout.take().unwrap();
+        Run::of(target.site.tool(&format!("import - --to {}", target.resp)).stdin(pipe)).is(0, &[]);
+        assert!(export.wait().unwrap().success());
         assert!(contents(&mut target.connect()) == contents(&mut source.connect()), "{format}");
         target.connect().say("FLUSHALL");
     }
@@ -121,8 +110,8 @@ fn a_pipe_carries_either_format() {
 
 #[test]
 fn a_file_that_cannot_be_read_to_its_end_changes_nothing() {
-    let (place, target) = (Place::new(), Server::with(&["--memory-only"]));
-    let dir = place.dir.path();
+    let (place, target) = (Place::new(), Node::start(&["--memory-only"]));
+    let dir = place.site.dir();
     let [rdb, ndjson] = write_both(dir, &[(0, "a"), (0, "b"), (3, "c")]);
     let whole = fs::read(dir.join(rdb)).unwrap();
     let mut flipped = whole.clone();
@@ -139,25 +128,29 @@ fn a_file_that_cannot_be_read_to_its_end_changes_nothing() {
         (b"key,value\n", 5, "neither"),
     ] {
         fs::write(dir.join("damaged"), bytes).unwrap();
-        let said = run(dir, &["damaged", "--to", &target.address.to_string()]);
+        let said = place.site.run(&format!("import damaged --to {}", target.resp));
         said.is(code, &["damaged", words, "nothing was copied"]);
     }
-    run(dir, &["missing.rdb", "--to", &target.address.to_string()])
+    place
+        .site
+        .run(&format!("import missing.rdb --to {}", target.resp))
         .is(5, &["cannot open missing.rdb", "redis://"]);
     assert_eq!(contents(&mut target.connect()).len(), 0);
     assert!(!place.state().exists());
 }
 
-/// Wherever the connection to the target is lost for good, the next run of the same command continues.
+/// Wherever the connection to the target is lost for good, the next run of the same command continues. The full size cuts
+/// after every number of commands below that of the keys.
 #[test]
-fn an_import_of_a_file_continues_after_any_cut() {
+fn an_import_of_a_file_continues_after_sampled_cuts() {
     let names: Vec<String> = (0..1200).map(|n| format!("key:{n}")).collect();
     let entries: Vec<(u32, &str)> =
         names.iter().enumerate().map(|(n, name)| (n as u32 / 700, &**name)).collect();
-    for cut_after in (100..1200).step_by(150) {
-        let place = Place::new();
-        for file in write_both(place.dir.path(), &entries) {
-            let import = || run(place.dir.path(), &[file, "--retries=0", "--to", &place.target.url()]);
+    let place = Place::new();
+    for file in write_both(place.site.dir(), &entries) {
+        for cut_after in sized((100..1200).step_by(150), (0..1200).step_by(1)) {
+            place.reset();
+            let import = || Run::of(place.command(file).arg("--retries=0"));
             (place.target.lock().cut_after, place.target.lock().stays_down) = (Some(cut_after), true);
             import().is(5, &[]);
             let was_kept = place.state().exists();
@@ -167,11 +160,8 @@ fn an_import_of_a_file_continues_after_any_cut() {
             // A page has 500 keys, and only the one that was cut is sent again.
             let again = place.target.seen("SET").len() - 1200;
             assert!(again <= 500 && sent - again <= 1200, "cut_after={cut_after} again={again}");
-            let mut target = place.target.lock();
+            let target = place.target.lock();
             assert_eq!((target.dbs[&0].len(), target.dbs[&1].len()), (700, 500), "cut_after={cut_after}");
-            target.dbs.clear();
-            target.seen.clear();
-            drop(target);
             assert!(!place.state().exists());
         }
     }
@@ -179,12 +169,9 @@ fn an_import_of_a_file_continues_after_any_cut() {
 
 #[test]
 fn an_export_that_fails_leaves_the_old_file() {
-    let place = Place::new();
-    for n in 0..1200 {
-        place.source.put(0, format!("key:{n}"), Item::text("v"));
-    }
-    let (dir, from) = (place.dir.path(), place.source.url());
-    let export = || emberkeep(dir, &["export", "all.rdb", "--from", &from]);
+    let place = Place::filled();
+    let (dir, from) = (place.site.dir(), place.source.url());
+    let export = || place.site.run(&format!("export all.rdb --from {from}"));
     fs::write(dir.join("all.rdb"), "old").unwrap();
     export().is(5, &["is not emberkeep", "redis-cli --rdb"]);
     place.source.lock().server_name = Some("emberkeep");
@@ -195,19 +182,16 @@ fn an_export_that_fails_leaves_the_old_file() {
     place.source.lock().is_down = false;
     export().is(0, &["exported 1200 keys"]);
     fs::create_dir(dir.join("dir.rdb")).unwrap();
-    emberkeep(dir, &["export", "dir.rdb", "--from", &from]).is(5, &["not a regular file"]);
+    place.site.run(&format!("export dir.rdb --from {from}")).is(5, &["not a regular file"]);
 }
 
 /// Redis does not start with a file that has a key twice, and a scan returns one twice if it is written again.
 #[test]
 fn an_export_holds_a_key_once_that_comes_twice() {
-    let place = Place::new();
-    for n in 0..1200 {
-        place.source.put(0, format!("key:{n}"), Item::text("v"));
-    }
+    let place = Place::filled();
     (place.source.lock().server_name, place.source.lock().repeats) = (Some("emberkeep"), true);
-    let dir = place.dir.path();
-    emberkeep(dir, &["export", "all.rdb", "--from", &place.source.url()]).is(0, &["exported 1200 keys"]);
+    let dir = place.site.dir();
+    place.site.run(&format!("export all.rdb --from {}", place.source.url())).is(0, &["exported 1200 keys"]);
     let mut reader = Reader::new(BufReader::new(File::open(dir.join("all.rdb")).unwrap())).unwrap();
     let mut seen = HashSet::new();
     while let Some(entry) = reader.next_entry().unwrap() {

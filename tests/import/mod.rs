@@ -12,50 +12,24 @@ use std::{
     fs,
     io::{Read, Write},
     net::TcpListener,
-    path::Path,
-    process::{Command, Output, Stdio},
+    process::Command,
     thread,
 };
 
 use self::fake::{Fake, Item, TIME};
-use crate::{resp::fixture::Server, support::size::sized};
+use crate::support::{Node, Run, Site, ports::free_address, size::sized};
 
 /// Two servers, and a directory where the import runs.
 struct Place {
-    dir: tempfile::TempDir,
+    site: Site,
     source: Fake,
     target: Fake,
 }
 
-/// The exit code and the output of an import.
-pub struct Said {
-    /// Where stderr begins in `text`. A slow import reports its progress there.
-    stdout_len: usize,
-    code: Option<i32>,
-    text: String,
-}
-
-impl Said {
-    fn of(done: Output) -> Said {
-        let stdout_len = done.stdout.len();
-        let text = [done.stdout, done.stderr].concat();
-        Said { code: done.status.code(), stdout_len, text: String::from_utf8(text).expect("tools say text") }
-    }
-
-    #[track_caller]
-    pub fn is(&self, code: i32, words: &[&str]) -> &Said {
-        assert_eq!(self.code, Some(code), "{}", self.text);
-        for word in words {
-            assert!(self.text.contains(word), "{word:?} is not in: {}", self.text);
-        }
-        self
-    }
-}
-
 impl Place {
     fn new() -> Place {
-        let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
-        let place = Place { dir, source: Fake::start("source-1"), target: Fake::start("target-1") };
+        let place =
+            Place { site: Site::new(), source: Fake::start("source-1"), target: Fake::start("target-1") };
         place.target.lock().server_name = Some("emberkeep");
         place
     }
@@ -69,18 +43,31 @@ impl Place {
         place
     }
 
-    fn import(&self, flags: &[&str]) -> Said {
-        let (source, target) = (self.source.url(), self.target.url());
-        run(self.dir.path(), &[&[&source[..], "--to", &target], flags].concat())
+    fn import(&self, flags: &[&str]) -> Run {
+        Run::of(self.command(&self.source.url()).args(flags))
+    }
+
+    /// An import from this source into the target.
+    fn command(&self, source: &str) -> Command {
+        let mut command = self.site.command(["import", source, "--to", &self.target.url()]);
+        command.env_remove("REDISCLI_AUTH");
+        command
     }
 
     /// Imports into the real server.
-    fn import_into(&self, server: &Server) -> Said {
-        run(self.dir.path(), &[&self.source.url(), "--to", &server.address.to_string()])
+    fn import_into(&self, server: &Node) -> Run {
+        self.site.run(&format!("import {} --to {}", self.source.url(), server.resp))
+    }
+
+    /// Empties the target, and forgets all commands.
+    fn reset(&self) {
+        self.source.lock().seen.clear();
+        self.target.lock().seen.clear();
+        self.target.lock().dbs.clear();
     }
 
     fn state(&self) -> std::path::PathBuf {
-        self.dir.path().join("emberkeep-import.state")
+        self.site.path("emberkeep-import.state")
     }
 
     /// Asserts that the target contains exactly what the source does.
@@ -89,21 +76,6 @@ impl Place {
         let (source, target) = (self.source.lock(), self.target.lock());
         assert!(source.dbs == target.dbs, "source and target differ");
     }
-}
-
-fn run(dir: &Path, arguments: &[&str]) -> Said {
-    run_with(dir, arguments, None)
-}
-
-/// Runs an import with a password in the environment.
-fn run_with(dir: &Path, arguments: &[&str], password: Option<&str>) -> Said {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_emberkeep"));
-    command.arg("import").args(arguments).current_dir(dir).stdin(Stdio::null()).env_remove("EMBERKEEP_LOG");
-    match password {
-        Some(password) => command.env("REDISCLI_AUTH", password),
-        None => command.env_remove("REDISCLI_AUTH"),
-    };
-    Said::of(command.output().expect("the binary starts"))
 }
 
 #[test]
@@ -115,7 +87,7 @@ fn strings_are_copied_into_the_databases_they_were_in() {
         .import(&[])
         .is(0, &["copied         1202 keys", "already there  0", "expired        0", "refused        0"]);
     place.assert_copied();
-    assert_eq!(fs::read_dir(place.dir.path()).unwrap().count(), 0, "nothing is left behind");
+    assert_eq!(fs::read_dir(place.site.dir()).unwrap().count(), 0, "nothing is left behind");
 }
 
 #[test]
@@ -166,16 +138,15 @@ fn a_database_and_a_pattern_can_be_chosen() {
 }
 
 /// Wherever the connection to one of the two is lost for good, the next run of the same command completes the import.
+/// The full size cuts after every command.
 #[test]
-fn after_any_cut_the_same_command_goes_on() {
-    let all = Place::filled();
-    all.import(&[]).is(0, &[]);
-    for is_source in [true, false] {
-        let commands = if is_source { &all.source } else { &all.target }.lock().seen.len();
+fn after_sampled_cuts_the_same_command_goes_on() {
+    let place = Place::filled();
+    place.import(&[]).is(0, &[]);
+    for (cut, commands) in [&place.source, &place.target].map(|fake| (fake, fake.lock().seen.len())) {
         // Before the source has reported its databases, there is no progress to keep.
-        for cut_after in (4..commands).step_by(commands / sized(5, 12)) {
-            let place = Place::filled();
-            let cut = if is_source { &place.source } else { &place.target };
+        for cut_after in (4..commands).step_by(sized(commands / 5, 1)) {
+            place.reset();
             (cut.lock().cut_after, cut.lock().stays_down) = (Some(cut_after), true);
             place.import(&["--retries=0"]).is(5, &[]);
             let was_kept = place.state().exists();
@@ -234,7 +205,7 @@ fn a_key_that_the_target_refuses_is_named_and_makes_the_exit_code_1() {
 /// Regression: a target ends a connection with an argument that is too long, so every retry failed at the same key.
 #[test]
 fn a_key_or_value_over_the_limit_of_the_target_is_refused_and_the_rest_is_copied() {
-    let (place, server) = (Place::filled(), Server::start());
+    let (place, server) = (Place::filled(), Node::start(&[]));
     let too_long = 20 << 20;
     place.source.put(0, "big", Item::text(vec![b'v'; too_long]));
     place.source.put(0, vec![b'k'; too_long], Item::text("v"));
@@ -252,7 +223,7 @@ fn a_key_or_value_over_the_limit_of_the_target_is_refused_and_the_rest_is_copied
 /// Regression: for a target that was too small, success was reported although keys were evicted.
 #[test]
 fn keys_that_the_target_evicts_meanwhile_are_reported_and_make_the_exit_code_1() {
-    let (place, server) = (Place::new(), Server::with(&["--max-memory=4MiB", "--compress=none"]));
+    let (place, server) = (Place::new(), Node::start(&["--max-memory=4MiB", "--compress=none"]));
     for n in 0..1200 {
         place.source.put(0, format!("key:{n}"), Item::text(vec![b'v'; 8 << 10]));
     }
@@ -291,9 +262,8 @@ fn a_login_is_asked_for_and_given() {
     place.source.lock().password = Some("p@ss".into());
     place.import(&[]).is(5, &["NOAUTH", "redis://user:password@"]);
     let with = |login: &str| place.source.url().replace("redis://", &format!("redis://{login}@"));
-    let target = place.target.url();
-    run(place.dir.path(), &[&with(":wrong"), "--to", &target]).is(5, &["WRONGPASS"]);
-    run(place.dir.path(), &[&with(":p%40ss"), "--to", &target]).is(0, &["copied         1 keys"]);
+    Run::of(&mut place.command(&with(":wrong"))).is(5, &["WRONGPASS"]);
+    Run::of(&mut place.command(&with(":p%40ss"))).is(0, &["copied         1 keys"]);
     assert_eq!(place.source.seen("AUTH").last().unwrap(), "AUTH p@ss");
 }
 
@@ -302,8 +272,8 @@ fn a_login_is_asked_for_and_given() {
 fn a_password_can_come_from_the_environment() {
     let place = Place::new();
     place.source.lock().password = Some("p@ss".into());
-    let (plain, target) = (place.source.url(), place.target.url());
-    let run = |source: &str| run_with(place.dir.path(), &[source, "--to", &target], Some("p@ss"));
+    let plain = place.source.url();
+    let run = |source: &str| Run::of(place.command(source).env("REDISCLI_AUTH", "p@ss"));
     run(&plain).is(0, &[]);
     assert_eq!(place.source.seen("AUTH").last().unwrap(), "AUTH p@ss");
     run(&plain.replace("//", "//ada:@")).is(0, &[]);
@@ -313,19 +283,18 @@ fn a_password_can_come_from_the_environment() {
 
 #[test]
 fn no_error_quotes_a_password() {
-    let dir = tempfile::tempdir().unwrap();
+    let (site, one, two) = (Site::new(), free_address(), free_address());
     for arguments in [
-        &["redis://:secret@host:0"][..],
-        &["redis://:secret@one", "redis://:secret@two"],
-        &["redis://one", "--to=redis://a:secret@two:x"],
-        &["--from", "redis://:secret@one"],
-        &["redis://:sec/ret@one:x"],
-        &["redis://secret:@one/x"],
-        &[":secret@one:x"],
+        format!("redis://:secret@127.0.0.1:0 --to {two}"),
+        format!("redis://:secret@{one} redis://:secret@{two} --to {two}"),
+        format!("redis://{one} --to=redis://a:secret@127.0.0.1:x"),
+        format!("--from redis://:secret@{one} --to {two}"),
+        format!("redis://:sec/ret@127.0.0.1:x --to {two}"),
+        format!("redis://secret:@{one}/x --to {two}"),
+        format!(":secret@127.0.0.1:x --to {two}"),
     ] {
-        let said = run(dir.path(), arguments);
-        said.is(2, &[]);
-        assert!(!said.text.contains("secret") && !said.text.contains("ret@"), "{}", said.text);
+        let said = site.run(&format!("import {arguments}")).is(2, &[]).text();
+        assert!(!said.contains("secret") && !said.contains("ret@"), "{said}");
     }
 }
 
@@ -363,7 +332,7 @@ fn a_database_that_the_target_does_not_have_is_told() {
 
 #[test]
 fn what_is_no_redis_is_told_at_once() {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let listener = TcpListener::bind(free_address()).unwrap();
     let web = format!("redis://{}", listener.local_addr().unwrap());
     let server = thread::spawn(move || {
         let (mut stream, _) = listener.accept().unwrap();
@@ -371,31 +340,29 @@ fn what_is_no_redis_is_told_at_once() {
         stream.write_all(b"HTTP/1.1 400 Bad Request\r\n\r\n").unwrap();
     });
     let place = Place::new();
-    run(place.dir.path(), &[&web, "--to", &place.target.url()]).is(5, &["no reply", "HTTP/1.1 400"]);
+    Run::of(&mut place.command(&web)).is(5, &["no reply", "HTTP/1.1 400"]);
     server.join().unwrap();
-    // The port is free again: no server listens.
-    run(place.dir.path(), &[&web, "--to", &place.target.url()])
-        .is(5, &["cannot connect to the source", "refused"]);
+    // The port stays reserved, so no server listens there.
+    Run::of(&mut place.command(&web)).is(5, &["cannot connect to the source", "refused"]);
 }
 
 #[test]
 fn wrong_flags_end_with_2() {
-    let place = Place::new();
+    let (site, from, to) = (Site::new(), free_address(), free_address());
     for (arguments, right) in [
-        (&[][..], "SOURCE"),
-        (&["redis://h", "--rate=0"], "1.."),
-        (&["redis://h", "--to=h/1"], "--to must not name a database"),
-        (&["redis://h/1", "--db=2"], "give one"),
+        (format!("--to={to}"), "SOURCE"),
+        (format!("redis://{from} --to={to} --rate=0"), "1.."),
+        (format!("redis://{from} --to={to}/1"), "--to must not name a database"),
+        (format!("redis://{from}/1 --to={to} --db=2"), "give one"),
     ] {
-        run(place.dir.path(), arguments).is(2, &[right]);
+        site.run(&format!("import {arguments}")).is(2, &[right]);
     }
 }
 
 #[test]
 fn the_report_comes_as_data_too() {
     let place = Place::filled();
-    let said = place.import(&["--json"]);
-    let json: serde_json::Value = serde_json::from_str(&said.is(0, &[]).text[..said.stdout_len]).unwrap();
+    let json = place.import(&["--json"]).is(0, &[]).json();
     assert_eq!((json["copied"].as_u64(), json["whole"].as_bool()), (Some(1200), Some(true)));
 }
 

@@ -1,17 +1,15 @@
 //! Administrative commands have their effect.
 
-use hyper::Method;
-
-use super::{
-    answers::check,
-    fixture::Server,
+use super::{answers::check, fixture::Local};
+use crate::support::{
+    Node, ReplyExt,
+    wait::eventually,
     wire::{ValueExt, request},
 };
-use crate::support::wait::eventually;
 
 #[test]
 fn the_filters_of_list_and_kill_select_clients() {
-    let server = Server::with(&["--memory-only"]);
+    let server = Local::in_memory();
     let (mut client, mut listener, mut idle) = (server.connect(), server.connect(), server.connect());
     listener.say("SUBSCRIBE news");
     idle.say("PING");
@@ -32,7 +30,7 @@ fn the_filters_of_list_and_kill_select_clients() {
 
 #[test]
 fn reads_count_as_uses_unless_the_client_says_no_touch() {
-    let server = Server::with(&["--memory-only"]);
+    let server = Local::in_memory();
     let table = [
         ("CLIENT NO-TOUCH ON", "+OK"),
         ("SET k v", "+OK"),
@@ -50,7 +48,7 @@ fn reads_count_as_uses_unless_the_client_says_no_touch() {
 
 #[test]
 fn a_pause_holds_writes_until_it_ends_and_drops_those_of_clients_that_have_left() {
-    let server = Server::with(&["--memory-only", "--resp-threads", "1"]);
+    let server = Node::start(&["--memory-only", "--resp-threads", "1"]);
     let [mut admin, mut writer, mut leaver] = [(); 3].map(|()| server.connect());
     assert_eq!(admin.say("CLIENT PAUSE 3600000 WRITE").text(), "OK");
     // The reply to PING shows that the next command has been tried.
@@ -66,7 +64,7 @@ fn a_pause_holds_writes_until_it_ends_and_drops_those_of_clients_that_have_left(
 
 #[test]
 fn a_new_connection_can_end_a_pause() {
-    let server = Server::with(&["--memory-only"]);
+    let server = Node::start(&["--memory-only"]);
     let mut late = server.connect();
     server.connect().say("CLIENT PAUSE 3600000");
     for line in ["HELLO 3", "CLIENT SETINFO LIB-NAME x", "SELECT 2", "CLIENT UNPAUSE"] {
@@ -79,7 +77,7 @@ fn a_new_connection_can_end_a_pause() {
 
 #[test]
 fn statistics_show_what_happened_since_their_reset() {
-    let server = Server::with(&["--fsync", "never"]);
+    let server = Node::start(&["--fsync", "never"]);
     let mut client = server.connect();
     for line in ["GET missing", "CONFIG RESETSTAT", "SET k v", "SET k w", "SET k", "SET k v nope"] {
         client.say(line);
@@ -102,7 +100,7 @@ fn statistics_show_what_happened_since_their_reset() {
 #[test]
 fn the_requests_of_redis_cli_get_a_dump_file_and_those_of_a_replica_an_error() {
     use std::io::Read;
-    let server = Server::with(&["--memory-only"]);
+    let server = Node::start(&["--memory-only"]);
     let mut client = server.connect();
     for line in
         ["SET text v EX 1000", "SELECT 3", "RPUSH list a b", "XADD stream 1-1 f v", "REPLCONF capa eof"]
@@ -140,7 +138,7 @@ fn every_command_with_movable_keys_finds_them() {
         ("xread", "COUNT 1 STREAMS a b 0 0"),
         ("xreadgroup", "GROUP STREAMS c STREAMS a b > >"),
     ];
-    let server = Server::with(&["--memory-only"]);
+    let server = Local::in_memory();
     let (mut client, mut checked) = (server.connect(), 0);
     for (names, args) in examples {
         for name in names.split(' ') {
@@ -157,9 +155,8 @@ fn every_command_with_movable_keys_finds_them() {
 
 #[test]
 fn the_manual_on_the_http_port_names_every_command_and_those_that_are_refused() {
-    let mut server = Server::with(&["--memory-only"]);
-    let page = server.process.request(Method::GET, "/docs/redis", b"");
-    let page = String::from_utf8_lossy(&page.body);
+    let server = Node::start(&["--memory-only"]);
+    let page = server.request("GET", "/docs/redis", b"").text();
     assert_eq!(page.matches("` | ").count() as i64, server.connect().say("COMMAND COUNT").int());
     for part in
         ["| string | `GET` | Redis 1.0.0 |", "`DELIFEQ` | Valkey 9.0.0", "`MODULE`", "* SLOWLOG: `GET` `LEN`"]
@@ -173,7 +170,7 @@ const REFUSED: &str = "-ERR CONFIG SET failed…";
 /// `save` was always empty, and setting it to that left the hourly snapshots on.
 #[test]
 fn the_save_rule_shows_and_changes_the_timed_snapshots() {
-    let (timed, stopped) = (Server::start(), Server::with(&["--checkpoint-interval", "1s"]));
+    let (timed, stopped) = (Node::start(&[]), Node::start(&["--checkpoint-interval", "1s"]));
     let table = [("CONFIG SET save 60", REFUSED), ("CONFIG GET save", r#"["save", "3600 1"]"#)];
     let (mut client, mut other) = (timed.connect(), stopped.connect());
     for rule in ["0 1", "60 100", "900 1 300 10", "-1 1"] {
@@ -192,14 +189,14 @@ fn the_save_rule_shows_and_changes_the_timed_snapshots() {
     // Three snapshots take two intervals, in which the other server would have taken one.
     for _ in 0..3 {
         client.say("INCR n");
-        eventually(|| timed.info("rdb_changes_since_last_save") == "0");
+        eventually(|| client.info("rdb_changes_since_last_save") == "0");
     }
     assert_eq!(stopped.info("rdb_changes_since_last_save"), "1");
 }
 
 #[test]
 fn without_a_disk_the_save_rule_is_empty_and_stays_so() {
-    let server = Server::with(&["--memory-only"]);
+    let server = Local::in_memory();
     let mut client = server.connect();
     for (rule, is_refused) in [("", false), ("60 1", true)] {
         client.send(request(&["CONFIG", "SET", "save", rule]));
@@ -210,7 +207,7 @@ fn without_a_disk_the_save_rule_is_empty_and_stays_so() {
 
 #[test]
 fn everysec_is_promised_only_with_a_sync_each_second() {
-    let server = Server::with(&["--fsync", "interval", "--fsync-interval", "30s"]);
+    let server = Node::start(&["--fsync", "interval", "--fsync-interval", "30s"]);
     let table = [
         ("CONFIG SET appendfsync everysec", REFUSED),
         ("CONFIG GET appendfsync", r#"["appendfsync", "no"]"#),
@@ -222,8 +219,8 @@ fn everysec_is_promised_only_with_a_sync_each_second() {
 
 #[test]
 fn a_directory_in_another_letter_case_is_not_the_current_one() {
-    let server = Server::start();
-    let (mut client, dir) = (server.connect(), server.place.data_dir().display().to_string());
+    let server = Node::start(&[]);
+    let (mut client, dir) = (server.connect(), server.data_dir.display().to_string());
     for (dir, is_refused) in [(dir.to_uppercase(), true), (dir, false)] {
         client.send(request(&["CONFIG", "SET", "dir", &dir]));
         assert_eq!(client.next().is_error(), is_refused, "{dir}");
@@ -233,7 +230,7 @@ fn a_directory_in_another_letter_case_is_not_the_current_one() {
 #[test]
 fn the_encoding_of_a_string_is_its_compression() {
     for (codec, of_long) in [("zstd", "zstd"), ("gzip", "gzip"), ("none", "raw")] {
-        let server = Server::with(&["--memory-only", "--compress", codec]);
+        let server = Node::start(&["--memory-only", "--compress", codec]);
         let mut client = server.connect();
         for (value, encoding) in [("7", "raw"), ("short", "raw"), (&"long".repeat(1000), of_long)] {
             client.say(&format!("SET k {value}"));

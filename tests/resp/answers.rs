@@ -1,8 +1,9 @@
 //! Each family of commands, as a table of commands and the exact replies that redis-server 7 gives.
 
-use super::{
-    fixture::{Local, Server},
-    wire::{Client, ValueExt},
+use super::fixture::Local;
+use crate::support::{
+    Node,
+    wire::{Client, Value, ValueExt},
 };
 
 /// Commands in order, each with its reply. An expected reply that ends with `…` is a prefix.
@@ -20,7 +21,7 @@ pub fn check(client: &mut Client, table: &[(&str, &str)]) {
 
 #[track_caller]
 fn answers(table: &[(&str, &str)]) {
-    let server = Server::with(&["--memory-only"]);
+    let server = Local::in_memory();
     check(&mut server.connect(), table);
 }
 
@@ -247,7 +248,7 @@ fn a_value_that_was_dumped_is_restored() {
     let mut client = server.connect();
     client.run(&[&b"SET"[..], b"k", b"\0binary\r\n\xff"]);
     let dumped = client.say("DUMP k");
-    let super::wire::Value::Bulk(dumped) = dumped else { panic!("{dumped}") };
+    let Value::Bulk(dumped) = dumped else { panic!("{dumped}") };
     let restore = |key: &'static [u8], ttl: &'static [u8], more: &[&'static [u8]]| {
         [&[&b"RESTORE"[..], key, ttl, &dumped], more].concat()
     };
@@ -337,7 +338,7 @@ fn the_server_tells_about_itself() {
 
 #[test]
 fn info_has_the_fields_that_clients_look_at() {
-    let server = Server::start();
+    let server = Node::start(&[]);
     let mut client = server.connect();
     client.say("SET k v");
     let all = client.say("INFO").text();
@@ -367,7 +368,7 @@ fn without_a_log_there_are_no_snapshots_and_nothing_claims_otherwise() {
 
 #[test]
 fn a_key_whose_deadline_has_passed_when_it_is_set_is_never_counted() {
-    let server = Server::with(&["--memory-only"]);
+    let server = Local::in_memory();
     let mut client = server.connect();
     // Often, because the background expiry may remove such a key in time.
     for line in ["SET k v PXAT 1", "SET k v NX EXAT 1", "SET k v GET PXAT 1"].repeat(20) {
@@ -378,7 +379,7 @@ fn a_key_whose_deadline_has_passed_when_it_is_set_is_never_counted() {
 
 #[test]
 fn command_describes_keys_and_subcommands() {
-    let server = Server::with(&["--memory-only"]);
+    let server = Local::in_memory();
     let mut client = server.connect();
     check(
         &mut client,

@@ -1,29 +1,35 @@
 //! Clients that wait for elements: who gets one, and that none is lost to a client that has gone.
 
-use std::time::{Duration, Instant};
+use std::{
+    net::SocketAddr,
+    time::{Duration, Instant},
+};
 
 use super::{
     answers::check,
-    fixture::{Server, in_time},
-    wire::{Client, ValueExt, request},
+    fixture::{Local, wait_info},
 };
-use crate::support::wait::wait_for;
+use crate::support::{
+    Node, budget,
+    wait::wait_for,
+    wire::{Client, ValueExt, request, words},
+};
 
 /// A new client that is blocked in this command.
 #[track_caller]
-pub fn blocked(server: &Server, line: &str) -> Client {
-    let before: usize = server.info("blocked_clients").parse().unwrap();
-    let mut client = server.connect();
-    client.send(request(&Vec::from_iter(line.split(' '))));
-    in_time("it blocks", || server.info("blocked_clients") == (before + 1).to_string());
+pub fn blocked(address: SocketAddr, line: &str) -> Client {
+    let [mut observer, mut client] = [address; 2].map(Client::connect);
+    let before: usize = observer.info("blocked_clients").parse().unwrap();
+    client.send(request(&words(line)));
+    wait_info(&mut observer, "blocked_clients", &(before + 1).to_string());
     client
 }
 
 #[test]
 fn the_client_that_has_waited_longest_gets_the_next_element() {
-    let server = Server::start();
+    let server = Node::start(&[]);
     let mut clients = ["BLPOP other jobs 0", "BRPOP jobs 0", "BLMOVE jobs taken LEFT LEFT 0"]
-        .map(|line| blocked(&server, line));
+        .map(|line| blocked(server.resp, line));
     let mut pusher = server.connect();
     pusher.say("RPUSH jobs a");
     assert_eq!(clients[0].next().to_string(), r#"["jobs", "a"]"#);
@@ -37,8 +43,8 @@ fn the_client_that_has_waited_longest_gets_the_next_element() {
 
 #[test]
 fn a_new_client_does_not_overtake_one_that_waits() {
-    let server = Server::with(&["--memory-only"]);
-    let (mut first, mut second) = (blocked(&server, "BLPOP jobs 0"), server.connect());
+    let server = Local::in_memory();
+    let (mut first, mut second) = (blocked(server.address, "BLPOP jobs 0"), server.connect());
     second.send([request(&["RPUSH", "jobs", "a", "b"]), request(&["BLPOP", "jobs", "0"])].concat());
     assert_eq!(first.next().to_string(), r#"["jobs", "a"]"#);
     assert_eq!([(); 2].map(|()| second.next().to_string()), [":2", r#"["jobs", "b"]"#]);
@@ -46,8 +52,9 @@ fn a_new_client_does_not_overtake_one_that_waits() {
 
 #[test]
 fn a_client_waits_for_its_own_type_whichever_command_brings_it() {
-    let server = Server::with(&["--memory-only"]);
-    let (mut of_sorted_set, mut of_list) = (blocked(&server, "BZPOPMIN k 0"), blocked(&server, "BLPOP k 0"));
+    let server = Local::in_memory();
+    let (mut of_sorted_set, mut of_list) =
+        (blocked(server.address, "BZPOPMIN k 0"), blocked(server.address, "BLPOP k 0"));
     let mut other = server.connect();
     for line in
         ["SET k text", "FLUSHALL", "MULTI", "RPUSH k never", "DEL k", "EXEC", "RPUSH from a", "RENAME from k"]
@@ -61,12 +68,12 @@ fn a_client_waits_for_its_own_type_whichever_command_brings_it() {
 
 #[test]
 fn a_client_that_has_gone_takes_no_element() {
-    let server = Server::start();
-    let (mut gone, mut next) = (blocked(&server, "BLPOP jobs 0"), blocked(&server, "BLPOP jobs 0"));
+    let server = Node::start(&[]);
+    let (mut gone, mut next) = (blocked(server.resp, "BLPOP jobs 0"), blocked(server.resp, "BLPOP jobs 0"));
     // Its end is behind a long pipeline.
     gone.send(request(&["PING"]).repeat(50_000));
     drop(gone);
-    in_time("the server notices it", || server.info("blocked_clients") == "1");
+    wait_info(&mut server.connect(), "blocked_clients", "1");
     server.connect().say("RPUSH jobs a b");
     assert_eq!(next.next().to_string(), r#"["jobs", "a"]"#);
     check(&mut next, &[("LRANGE jobs 0 -1", r#"["b"]"#)]);
@@ -74,7 +81,7 @@ fn a_client_that_has_gone_takes_no_element() {
 
 #[test]
 fn a_timeout_ends_the_wait_and_the_pipeline_goes_on() {
-    let server = Server::with(&["--memory-only"]);
+    let server = Local::in_memory();
     let mut client = server.connect();
     client.send(
         [request(&["PING"]), request(&["BLPOP", "none", "0.01"]), request(&["ECHO", "after"])].concat(),
@@ -94,20 +101,20 @@ fn a_timeout_ends_the_wait_and_the_pipeline_goes_on() {
 
 #[test]
 fn a_key_of_another_type_does_not_turn_a_timeout_into_an_error() {
-    let server = Server::with(&["--memory-only"]);
-    let mut client = blocked(&server, "BLPOP k 1");
+    let server = Local::in_memory();
+    let mut client = blocked(server.address, "BLPOP k 1");
     server.connect().say("SET k text");
     assert_eq!(client.next().to_string(), "nil-array");
 }
 
 #[test]
 fn an_operator_ends_a_wait() {
-    let server = Server::with(&["--memory-only"]);
+    let server = Local::in_memory();
     let mut operator = server.connect();
     for (how, reply) in
         [("TIMEOUT", "nil-array"), ("ERROR", "-UNBLOCKED client unblocked via CLIENT UNBLOCK")]
     {
-        let mut client = blocked(&server, "BLPOP jobs 0");
+        let mut client = blocked(server.address, "BLPOP jobs 0");
         let list = operator.say("CLIENT LIST").text();
         let line = list.lines().find(|line| line.contains(" flags=b ")).unwrap();
         let unblock = format!("CLIENT UNBLOCK {} {how}", &line["id=".len()..line.find(' ').unwrap()]);
@@ -118,8 +125,8 @@ fn an_operator_ends_a_wait() {
 
 #[test]
 fn each_job_reaches_exactly_one_of_many_workers() {
-    let server = Server::with(&["--memory-only", "--resp-threads", "3"]);
-    let (address, workers, jobs) = (server.address, 6, 600);
+    let server = Node::start(&["--memory-only", "--resp-threads", "3"]);
+    let (address, workers, jobs) = (server.resp, 6, 600);
     let mut done: Vec<usize> = std::thread::scope(|scope| {
         let work = move || {
             let mut client = Client::connect(address);
@@ -138,15 +145,14 @@ fn each_job_reaches_exactly_one_of_many_workers() {
 
 #[test]
 fn a_blocked_client_does_not_delay_a_shutdown() {
-    let mut server = Server::start();
-    let _client = blocked(&server, "BLPOP jobs 0");
-    server.process.signal("TERM");
-    assert!(server.process.wait().success());
+    let mut server = Node::start(&[]);
+    let _client = blocked(server.resp, "BLPOP jobs 0");
+    server.stop();
 }
 
 /// Runs a pipeline. Fails if it took so long that one of its writes may have stopped waiting for the blocked clients.
 #[expect(clippy::disallowed_methods, reason = "the server waits in real time")]
-fn prompt_pipeline(server: &Server, lines: &[&str]) -> Result<(), String> {
+fn prompt_pipeline(server: &Node, lines: &[&str]) -> Result<(), String> {
     const WRITE_WAITS: Duration = Duration::from_millis(100);
     let (mut client, begun) = (server.connect(), Instant::now());
     client.send(lines.join("\r\n") + "\r\n");
@@ -157,12 +163,14 @@ fn prompt_pipeline(server: &Server, lines: &[&str]) -> Result<(), String> {
 
 #[test]
 fn a_blocked_client_is_served_between_the_commands_of_a_pipeline() {
+    // Before the first deadline begins.
+    budget::reserve(3);
     for threads in ["1", "3"] {
         let served = |waiting: &[&str], lines: &[&str]| {
             wait_for("a pipeline without a stall", || {
-                let server = Server::with(&["--resp-threads", threads]);
+                let server = Node::start(&["--resp-threads", threads]);
                 server.connect().say("XGROUP CREATE jobs g $ MKSTREAM");
-                let mut clients = Vec::from_iter(waiting.iter().map(|line| blocked(&server, line)));
+                let mut clients = Vec::from_iter(waiting.iter().map(|line| blocked(server.resp, line)));
                 prompt_pipeline(&server, lines)
                     .map(|()| Vec::from_iter(clients.iter_mut().map(|client| client.next().to_string())))
             })

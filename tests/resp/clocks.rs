@@ -8,22 +8,20 @@ use emberkeep_storage::{
     sim::{clock::SimClock, disk::SimDisk},
 };
 
-use super::{
-    fixture::Local,
-    wire::{Client, Value},
-};
+use super::fixture::Local;
+use crate::support::wire::{Client, Value};
 
 const YEAR_MS: i64 = 365 * 86_400_000;
 
-/// A server on simulated clocks.
-struct Server {
+/// A client of a server on simulated clocks.
+struct Session {
     clock: SimClock,
     client: Client,
     _local: Local,
 }
 
-impl Server {
-    fn start(disk: &SimDisk, clock: &SimClock) -> Server {
+impl Session {
+    fn start(disk: &SimDisk, clock: &SimClock) -> Session {
         let components = Components {
             vfs: Arc::new(disk.clone()),
             clock: Arc::new(clock.clone()),
@@ -32,7 +30,7 @@ impl Server {
             policy: None,
         };
         let local = Local::on(Settings::new("/data"), components);
-        Server { clock: clock.clone(), client: local.connect(), _local: local }
+        Session { clock: clock.clone(), client: local.connect(), _local: local }
     }
 
     fn now(&self) -> u64 {
@@ -89,11 +87,11 @@ impl Server {
 fn after_one_start_with_a_clock_that_was_a_year_ahead_absolute_deadlines_follow_the_clock() {
     let (disk, clock) = (SimDisk::new(), SimClock::new());
     clock.jump_wall(YEAR_MS);
-    let mut ahead = Server::start(&disk, &clock);
+    let mut ahead = Session::start(&disk, &clock);
     ahead.says("SET old v EX 3600", "+OK");
     drop(ahead);
     clock.jump_wall(-YEAR_MS);
-    let mut server = Server::start(&disk, &clock);
+    let mut server = Session::start(&disk, &clock);
     // A lifetime that began before is still exact.
     server.says("PTTL old", ":3600000");
     server.says("PEXPIRETIME old", &format!(":{}", clock.wall().0 + 3_600_000));
@@ -103,7 +101,7 @@ fn after_one_start_with_a_clock_that_was_a_year_ahead_absolute_deadlines_follow_
 #[test]
 fn after_the_clock_was_set_while_the_server_runs_absolute_deadlines_follow_it() {
     let clock = SimClock::new();
-    let mut server = Server::start(&SimDisk::new(), &clock);
+    let mut server = Session::start(&SimDisk::new(), &clock);
     server.follows_its_clock();
     for jump in [YEAR_MS, -YEAR_MS, -3_600_000, 1500] {
         server.says("SET old v EX 3600", "+OK");

@@ -1,14 +1,20 @@
 //! The state of a connection: its protocol version, name, replies and namespace, and pipelined commands.
 
+use std::time::Duration;
+
 use super::{
     answers::check,
-    fixture::{Server, in_time},
+    fixture::{Local, SOON},
+};
+use crate::support::{
+    Load, Node,
+    wait::wait_up_to,
     wire::{Client, Value, ValueExt, request},
 };
 
 #[test]
 fn hello_chooses_the_version_and_tells_about_the_server() {
-    let server = Server::with(&["--memory-only"]);
+    let server = Local::in_memory();
     let mut client = server.connect();
     check(
         &mut client,
@@ -29,7 +35,7 @@ fn hello_chooses_the_version_and_tells_about_the_server() {
 
 #[test]
 fn a_connection_has_a_name_a_number_and_a_library() {
-    let server = Server::with(&["--memory-only"]);
+    let server = Local::in_memory();
     let mut client = server.connect();
     check(
         &mut client,
@@ -64,7 +70,7 @@ fn a_connection_has_a_name_a_number_and_a_library() {
 
 #[test]
 fn a_connection_can_be_ended_by_its_number_and_by_its_address() {
-    let server = Server::with(&["--memory-only"]);
+    let server = Local::in_memory();
     let mut killer = server.connect();
     let mut victim = server.connect();
     let id = victim.say("CLIENT ID").int();
@@ -83,7 +89,7 @@ fn a_connection_can_be_ended_by_its_number_and_by_its_address() {
 
 #[test]
 fn replies_are_left_out_as_asked() {
-    let server = Server::with(&["--memory-only"]);
+    let server = Local::in_memory();
     let mut client = server.connect();
     // Only the next reply is skipped.
     client.send([request(&["CLIENT", "REPLY", "SKIP"]), request(&["SET", "a", "1"])].concat());
@@ -98,7 +104,7 @@ fn replies_are_left_out_as_asked() {
 
 #[test]
 fn reset_makes_a_connection_as_if_it_were_new() {
-    let server = Server::with(&["--memory-only"]);
+    let server = Local::in_memory();
     let mut client = Client::connect3(server.address);
     check(
         &mut client,
@@ -116,7 +122,7 @@ fn reset_makes_a_connection_as_if_it_were_new() {
 
 #[test]
 fn a_namespace_is_apart_from_the_others_and_can_be_emptied_alone() {
-    let server = Server::start();
+    let server = Node::start(&[]);
     check(
         &mut server.connect(),
         &[
@@ -144,9 +150,9 @@ fn a_namespace_is_apart_from_the_others_and_can_be_emptied_alone() {
 
 #[test]
 fn a_thousand_writes_in_one_go_are_answered_in_order_and_share_syncs() {
-    let server = Server::start();
+    let server = Node::start(&[]);
     let mut client = server.connect();
-    let syncs = |server: &Server| server.info("emberkeep_syncs").parse::<u64>().unwrap();
+    let syncs = |server: &Node| server.info("emberkeep_syncs").parse::<u64>().unwrap();
     let before = syncs(&server);
     let batch: Vec<u8> = (0..1000).flat_map(|n| request(&["INCRBY", "n", &n.to_string()])).collect();
     client.send(batch);
@@ -161,7 +167,7 @@ fn a_thousand_writes_in_one_go_are_answered_in_order_and_share_syncs() {
 
 #[test]
 fn inline_commands_and_requests_may_come_mixed_and_in_pieces() {
-    let server = Server::with(&["--memory-only"]);
+    let server = Local::in_memory();
     let mut client = server.connect();
     client.send("SET k \"a b\"\r\nGET k\n\r\n*0\r\n*1\r\n$4\r\nPI");
     assert_eq!(client.next().to_string(), "+OK");
@@ -174,40 +180,34 @@ fn inline_commands_and_requests_may_come_mixed_and_in_pieces() {
 /// A scan returns every key that exists all the time at least once, whatever others write.
 #[test]
 fn scan_misses_no_key_that_stays_while_others_come_and_go() {
-    let server = Server::with(&["--memory-only"]);
+    let server = Local::in_memory();
     let mut client = server.connect();
     for n in 0..2000 {
         client.send(request(&["SET", &format!("stays:{n}"), "v"]));
     }
     (0..2000).for_each(|_| assert!(!client.next().is_error()));
-    let (done, address) = (std::sync::atomic::AtomicBool::new(false), server.address);
-    std::thread::scope(|scope| {
-        scope.spawn(|| {
-            let mut writer = Client::connect(address);
-            let mut n = 0;
-            while !done.load(std::sync::atomic::Ordering::Relaxed) {
-                writer.say(&format!("SET comes:{n} v"));
-                writer.say(&format!("SET stays:{} again", n % 2000));
-                writer.say(&format!("DEL comes:{}", n / 2));
-                n += 1;
-            }
-        });
-        for pattern in ["*", "stays:*", "s?ays:[0-9]*"] {
-            let mut found = std::collections::BTreeSet::new();
-            let mut cursor = "0".to_owned();
-            loop {
-                let page = client.say(&format!("SCAN {cursor} MATCH {pattern} COUNT 50"));
-                cursor = page.items()[0].text();
-                found.extend(page.items()[1].items().iter().map(Value::text));
-                if cursor == "0" {
-                    break;
-                }
-            }
-            let missing = (0..2000).filter(|n| !found.contains(&format!("stays:{n}"))).count();
-            assert_eq!(missing, 0, "{pattern}");
-        }
-        done.store(true, std::sync::atomic::Ordering::Relaxed);
+    let (mut writes, mut writer) = (Load::new(Duration::ZERO), server.connect());
+    writes.spawn(move |_, n| {
+        writer.say(&format!("SET comes:{n} v"));
+        writer.say(&format!("SET stays:{} again", n % 2000));
+        Some(writer.say(&format!("DEL comes:{}", n / 2)))
     });
+    writes.wait_for_progress();
+    for pattern in ["*", "stays:*", "s?ays:[0-9]*"] {
+        let mut found = std::collections::BTreeSet::new();
+        let mut cursor = "0".to_owned();
+        loop {
+            let page = client.say(&format!("SCAN {cursor} MATCH {pattern} COUNT 50"));
+            cursor = page.items()[0].text();
+            found.extend(page.items()[1].items().iter().map(Value::text));
+            if cursor == "0" {
+                break;
+            }
+        }
+        let missing = (0..2000).filter(|n| !found.contains(&format!("stays:{n}"))).count();
+        assert_eq!(missing, 0, "{pattern}");
+    }
+    writes.finish();
     check(
         &mut client,
         &[
@@ -222,17 +222,17 @@ fn scan_misses_no_key_that_stays_while_others_come_and_go() {
 #[test]
 #[expect(clippy::disallowed_methods, reason = "what the system lists of a process, and no data")]
 fn the_number_of_threads_can_be_chosen() {
-    let server = Server::with(&["--memory-only", "--resp-threads", "3"]);
+    let server = Node::start(&["--memory-only", "--resp-threads", "3"]);
     // A thread sets its name itself, some time after it was started.
-    in_time("three threads serve", || {
-        let tasks = std::fs::read_dir(format!("/proc/{}/task", server.process.id())).unwrap();
+    wait_up_to(SOON, "three threads", || {
+        let tasks = std::fs::read_dir(format!("/proc/{}/task", server.process().id())).unwrap();
         let names = tasks.map(|task| std::fs::read_to_string(task.unwrap().path().join("comm")).unwrap());
         let mut serving: Vec<String> =
             names.filter(|name| name.starts_with("resp-") && !name.contains("accept")).collect();
         serving.sort();
-        serving == ["resp-0\n", "resp-1\n", "resp-2\n"]
+        (serving == ["resp-0\n", "resp-1\n", "resp-2\n"]).then_some(()).ok_or(serving.concat())
     });
     assert_eq!(server.connect().say("CONFIG GET io-threads").to_string(), "[\"io-threads\", \"3\"]");
     assert_eq!(server.info("io_threads_active"), "1");
-    assert!(server.process.output().contains("threads     3 for the Redis protocol"));
+    assert!(server.output().contains("threads     3 for the Redis protocol"));
 }

@@ -3,20 +3,18 @@
 use std::sync::Arc;
 
 use emberkeep_storage::{Components, Settings, sim::disk::SimDisk};
-use hyper::Method;
 
-use super::{
-    answers::check,
-    fixture::{Local, Server, redis_line},
-    wire::{Client, Value, ValueExt, request},
+use super::{answers::check, fixture::Local};
+use crate::support::{
+    Node,
+    wire::{Client, Value, ValueExt, field_of, request},
 };
-use crate::support::{place::Place, process::Process};
 
 /// The operating system keeps what a killed process has written, so this holds in every mode.
 #[test]
 fn what_was_acknowledged_survives_a_kill_in_every_mode() {
     for mode in ["always", "interval", "never"] {
-        let mut server = Server::with(&["--fsync", mode]);
+        let mut server = Node::start(&["--fsync", mode]);
         let mut client = server.connect();
         check(
             &mut client,
@@ -24,7 +22,7 @@ fn what_was_acknowledged_survives_a_kill_in_every_mode() {
         );
         client.send((0..200).flat_map(|n| request(&["SET", &format!("p{n}"), "v"])).collect::<Vec<u8>>());
         (0..200).for_each(|_| assert_eq!(client.next().to_string(), "+OK", "{mode}"));
-        server.kill_and_restart();
+        server.restart();
         let mut client = server.connect();
         assert_eq!(client.say("MGET a b c").to_string(), "[nil, \"2\", \"3\"]", "{mode}");
         assert_eq!(client.say("DBSIZE"), Value::Int(202), "{mode}");
@@ -38,7 +36,7 @@ fn a_batch_beside_other_connections_is_answered_in_every_mode() {
     for flags in
         [&["--fsync", "always"][..], &["--fsync", "interval"], &["--fsync", "never"], &["--memory-only"]]
     {
-        let server = Server::with(flags);
+        let server = Node::start(flags);
         let mut others: Vec<Client> = (0..8).map(|_| server.connect()).collect();
         let mut client = server.connect();
         for others_read in [false, true] {
@@ -59,7 +57,7 @@ fn a_batch_beside_other_connections_is_answered_in_every_mode() {
 
 #[test]
 fn in_memory_only_nothing_survives_and_the_server_says_so() {
-    let mut server = Server::with(&["--memory-only"]);
+    let mut server = Node::start(&["--memory-only"]);
     check(
         &mut server.connect(),
         &[
@@ -69,54 +67,61 @@ fn in_memory_only_nothing_survives_and_the_server_says_so() {
     );
     assert_eq!(server.info("aof_enabled"), "0");
     assert_eq!(server.info("emberkeep_syncs"), "0");
-    server.kill_and_restart();
+    server.restart();
     check(&mut server.connect(), &[("DBSIZE", ":0")]);
 }
 
 #[test]
 fn waitaof_answers_once_this_disk_has_everything() {
-    let server = Server::with(&["--fsync", "interval", "--fsync-interval", "60s"]);
+    let server = Node::start(&["--fsync", "interval", "--fsync-interval", "60s"]);
     let mut client = server.connect();
     client.say("SET a 1");
     assert_eq!(client.say("WAITAOF 1 0 0").to_string(), "[:1, :0]");
     let info = client.say("INFO persistence").text();
-    let field = |name| super::fixture::field_of(&info, name);
+    let field = |name| field_of(&info, name);
     assert_eq!(field("emberkeep_appended_seq"), field("emberkeep_durable_seq"));
     assert_eq!(client.say("SAVE").to_string(), "+OK");
 }
 
 #[test]
 fn http_and_the_redis_port_see_the_same_keys() {
-    let mut server = Server::start();
+    let server = Node::start(&[]);
     let mut client = server.connect();
     client.say("SETEX shared 100 from-redis");
-    let reply = server.process.request(Method::GET, "/v1/keys/shared", b"");
+    let reply = server.request("GET", "/v1/keys/shared", b"");
     assert_eq!((reply.status, &reply.body[..]), (200, &b"from-redis"[..]));
-    assert_eq!(server.process.request(Method::PUT, "/v1/keys/shared", b"from-http").status, 204);
+    assert_eq!(server.request("PUT", "/v1/keys/shared", b"from-http").status, 204);
     check(&mut client, &[("GET shared", "\"from-http\""), ("TTL shared", ":-1")]);
     check(&mut client, &[("WATCH shared", "+OK"), ("MULTI", "+OK"), ("GET shared", "+QUEUED")]);
-    server.process.request(Method::DELETE, "/v1/keys/shared", b"");
+    server.request("DELETE", "/v1/keys/shared", b"");
     check(&mut client, &[("EXEC", "nil-array")]);
     // Only this port reaches the other namespaces.
     check(&mut client, &[("SELECT 1", "+OK"), ("SET hidden 1", "+OK")]);
-    assert_eq!(server.process.request(Method::GET, "/v1/keys/hidden", b"").status, 404);
+    assert_eq!(server.request("GET", "/v1/keys/hidden", b"").status, 404);
+}
+
+/// Starts a node without its own `--resp-port`, and returns what it reports about that port.
+#[track_caller]
+fn redis_line(node: &mut Node, flags: &[&str]) -> String {
+    node.spawn_by(node.site.tool(&format!("--data-dir data --port {}", node.http.port())).args(flags));
+    node.wait_serving();
+    let output = node.output();
+    output
+        .lines()
+        .find_map(|line| line.trim().strip_prefix("redis "))
+        .expect("a line for it")
+        .trim()
+        .to_owned()
 }
 
 #[test]
 fn the_port_can_be_off_and_a_taken_one_that_was_asked_for_is_an_error() {
-    let place = Place::new();
-    let dir = place.data_dir();
-    let dir = dir.to_str().unwrap();
-    let mut off = Process::run(&["--port", "0", "--resp-port", "off", "--data-dir", dir]);
-    assert_eq!(redis_line(&mut off), "off");
-    off.kill();
-    let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    let port = taken.local_addr().unwrap().port().to_string();
-    let mut refused = Process::run(&["--port", "0", "--resp-port", &port, "--data-dir", dir]);
-    assert_eq!(refused.wait().code(), Some(3));
-    let said = refused.output();
-    assert!(said.contains("cannot listen") && said.contains(&port), "{said}");
-    assert!(said.contains("--resp-port") && !said.contains("--port"), "{said}");
+    let mut node = Node::new(&[]);
+    assert_eq!(redis_line(&mut node, &["--resp-port", "off"]), "off");
+    node.kill();
+    let _taken = std::net::TcpListener::bind(node.resp).unwrap();
+    let said = node.refused().is(3, &["cannot listen", &node.resp.port().to_string(), "--resp-port"]).text();
+    assert!(!said.contains("--port"), "{said}");
 }
 
 /// If the port was not set explicitly, HTTP is served all the same, and the message says what to do.
@@ -124,26 +129,25 @@ fn the_port_can_be_off_and_a_taken_one_that_was_asked_for_is_an_error() {
 fn a_taken_default_port_does_not_stop_http() {
     // Another program may have it already.
     let _taken = std::net::TcpListener::bind("127.0.0.1:6379");
-    let place = Place::new();
-    let mut process = Process::run(&["--port", "0", "--data-dir", place.data_dir().to_str().unwrap()]);
-    let line = redis_line(&mut process);
+    let mut node = Node::new(&[]);
+    let line = redis_line(&mut node, &[]);
     assert!(
         line.starts_with("NOT SERVED: cannot listen on 127.0.0.1:6379")
             && line.contains("with --resp-port")
             && line.contains("redis-cli on port 6379 talks to the other program"),
         "{line}"
     );
-    assert_eq!(process.request(Method::GET, "/health", b"").status, 200);
+    assert_eq!(node.request("GET", "/health", b"").status, 200);
 }
 
 #[test]
 fn a_stop_in_order_answers_what_runs_and_closes() {
-    let mut server = Server::start();
+    let mut server = Node::start(&[]);
     let mut client: Client = server.connect();
     client.say("SET k v");
-    server.process.signal("TERM");
+    server.signal("TERM");
     assert!(client.is_closed());
-    assert!(server.process.wait().success());
+    server.end().is(0, &[]);
 }
 
 #[test]

@@ -4,19 +4,16 @@
 
 use std::fs;
 
-use hyper::Method;
-
-use super::{
-    fixture::{Server, redis_address},
+use crate::support::{
+    Node, ReplyExt,
     wire::{Client, Value, ValueExt},
 };
-use crate::support::process::Process;
 
 /// The number of keys in the reply.
 #[track_caller]
-fn keys(process: &mut Process, target: &str) -> u64 {
-    let reply = process.request(Method::POST, target, b"");
-    let json: serde_json::Value = serde_json::from_slice(&reply.body).unwrap();
+fn keys(node: &Node, target: &str) -> u64 {
+    let reply = node.request("POST", target, b"");
+    let json = reply.json();
     assert_eq!(reply.status, 200, "{json}");
     json["keys"].as_u64().unwrap()
 }
@@ -37,21 +34,20 @@ fn an_export_holds_all_databases_also_without_a_log() {
         (&[], "all.json"),
         (&[], "all.hfs"),
     ] {
-        let mut server = Server::with(flags);
+        let mut server = Node::start(flags);
         let mut client = server.connect();
         client.say("SET k zero");
         client.say("SELECT 15");
         client.say("SET k fifteen");
-        assert_eq!(keys(&mut server.process, &format!("/save?file={file}")), 2, "{flags:?} {file}");
+        assert_eq!(keys(&server, &format!("/save?file={file}")), 2, "{flags:?} {file}");
         client.say("FLUSHALL");
-        assert_eq!(keys(&mut server.process, &format!("/load?file={file}")), 2, "{flags:?} {file}");
+        assert_eq!(keys(&server, &format!("/load?file={file}")), 2, "{flags:?} {file}");
         has_both_databases(&mut client);
         // The file outlives the process. A server with a log can load it too.
-        server.process.kill();
-        let mut next = Process::serve(&server.place.data_dir(), &[]);
-        let mut client = Client::connect(redis_address(&mut next));
+        server.set_flags(&[]).restart();
+        let mut client = server.connect();
         client.say("FLUSHALL");
-        assert_eq!(keys(&mut next, &format!("/load?file={file}")), 2, "{flags:?} {file}");
+        assert_eq!(keys(&server, &format!("/load?file={file}")), 2, "{flags:?} {file}");
         has_both_databases(&mut client);
     }
 }
@@ -75,36 +71,36 @@ fn read(client: &mut Client) -> Vec<Value> {
 
 #[test]
 fn collections_are_loaded_into_a_data_set_that_had_none_and_replace_its_keys() {
-    let mut server = Server::with(&["--memory-only"]);
+    let server = Node::start(&["--memory-only"]);
     let mut client = server.connect();
     fill(&mut client);
     for n in b'a'..=b't' {
         client.run(&[&b"RPUSH"[..], b"long", &[n; 30_000]]).int();
     }
     for file in ["all.json", "all.hfs"] {
-        assert_eq!(keys(&mut server.process, &format!("/save?file={file}")), 5);
-        let mut other = Server::start();
-        let exports = other.place.data_dir().join("exports");
+        assert_eq!(keys(&server, &format!("/save?file={file}")), 5);
+        let other = Node::start(&[]);
+        let exports = other.data_dir.join("exports");
         fs::create_dir_all(&exports).unwrap();
-        fs::copy(server.place.data_dir().join("exports").join(file), exports.join(file)).unwrap();
+        fs::copy(server.data_dir.join("exports").join(file), exports.join(file)).unwrap();
         other.connect().say("SET long a-string");
         for _ in 0..2 {
-            assert_eq!(keys(&mut other.process, &format!("/load?file={file}")), 5);
+            assert_eq!(keys(&other, &format!("/load?file={file}")), 5);
             assert!(read(&mut other.connect()) == read(&mut client), "{file}");
         }
     }
     // A file without collections has the first version again.
-    let version = |server: &Server| fs::read(server.place.data_dir().join("exports/all.hfs")).unwrap()[8];
+    let version = |server: &Node| fs::read(server.data_dir.join("exports/all.hfs")).unwrap()[8];
     assert_eq!(version(&server), 2);
     client.say("FLUSHALL");
-    keys(&mut server.process, "/save?file=all.hfs");
+    keys(&server, "/save?file=all.hfs");
     assert_eq!(version(&server), 1);
 }
 
 #[test]
 fn an_impossible_collection_loads_nothing() {
-    let mut server = Server::with(&["--memory-only"]);
-    let exports = server.place.data_dir().join("exports");
+    let server = Node::start(&["--memory-only"]);
+    let exports = server.data_dir.join("exports");
     fs::create_dir_all(&exports).unwrap();
     for (fields, words) in [
         (r#""type":"list","more":true,"elements":[{"value":"a"}]"#, "missing or out of order"),
@@ -125,8 +121,8 @@ fn an_impossible_collection_loads_nothing() {
             format!(r#"[{{"key":"a","value":"v"}},{{"key":"b",{fields}}}]"#),
         )
         .unwrap();
-        let reply = server.process.request(Method::POST, "/load", b"");
-        let text = String::from_utf8_lossy(&reply.body);
+        let reply = server.request("POST", "/load", b"");
+        let text = reply.text();
         assert!(text.contains("nothing was loaded") && text.contains(words), "{text}");
     }
     assert_eq!(server.connect().say("DBSIZE").int(), 0);
@@ -134,7 +130,7 @@ fn an_impossible_collection_loads_nothing() {
 
 #[test]
 fn a_dump_of_each_type_is_restored_over_any_other() {
-    let (source, target) = (Server::with(&["--memory-only"]), Server::start());
+    let (source, target) = (Node::start(&["--memory-only"]), Node::start(&[]));
     let (mut source, mut target) = (source.connect(), target.connect());
     fill(&mut source);
     for key in ["list", "set", "zset", "hash"] {

@@ -4,8 +4,12 @@ use std::{io::Write, net::TcpStream};
 
 use super::{
     answers::check,
-    fixture::{Server, in_time, resident},
+    fixture::{SOON, wait_info},
     scripts::eval,
+};
+use crate::support::{
+    Node, ReplyExt,
+    wait::wait_up_to,
     wire::{Client, ValueExt},
 };
 
@@ -22,7 +26,7 @@ fn fill(client: &mut Client) {
 #[test]
 fn consumers_have_a_reserve_that_producers_cannot_take_also_under_a_lowered_limit() {
     for limit in ["2mb", "1mb"] {
-        let mut server = Server::with(&["--memory-only", "--max-memory", "2MiB", "--eviction", "noeviction"]);
+        let server = Node::start(&["--memory-only", "--max-memory", "2MiB", "--eviction", "noeviction"]);
         let mut client = server.connect();
         client.say("XGROUP CREATE s g 0 MKSTREAM");
         fill(&mut client);
@@ -61,21 +65,21 @@ fn consumers_have_a_reserve_that_producers_cannot_take_also_under_a_lowered_limi
         assert!(eval(&mut client, failure).starts_with("-OOM"));
         client.say("SET bull:q:1:lock token");
         assert_eq!(eval(&mut client, failure), ":1");
-        let mut is_stuck = || server.get("/health").contains("Queues cannot drain");
+        let is_stuck = || server.request("GET", "/health", b"").text().contains("Queues cannot drain");
         assert!(!is_stuck());
         let allowed = "#!lua flags=allow-oom\nreturn redis.call('rpush', 'more', ('v'):rep(50000))";
         let taken = (0..100).take_while(|_| eval(&mut client, allowed).starts_with(':')).count();
         assert!((3..12).contains(&taken), "the reserve is bounded: {taken}");
         client.say(&format!("CONFIG SET maxmemory {limit}"));
         assert!(eval(&mut client, allowed).starts_with("-OOM"));
-        in_time("health says so", &mut is_stuck);
+        wait_up_to(SOON, "a warning", || is_stuck().then_some(()).ok_or_else(|| server.health()));
         // Whatever frees memory still works.
         assert_eq!(
             eval(&mut client, "redis.call('rpop', 'more') return redis.call('set', 'lock', 1)"),
             "+OK"
         );
         client.say("DEL more bull:q:1");
-        in_time("health recovers", || !is_stuck());
+        wait_up_to(SOON, "its end", || (!is_stuck()).then_some(()).ok_or_else(|| server.health()));
         // A read without a count leaves room for other consumers.
         assert!(client.say("XREADGROUP GROUP g c STREAMS s >").items()[0].items()[1].items().len() > 900);
         check(&mut client, &[("XAUTOCLAIM s g third 0 0", "[…")]);
@@ -85,9 +89,10 @@ fn consumers_have_a_reserve_that_producers_cannot_take_also_under_a_lowered_limi
 #[test]
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
 fn freed_memory_goes_back_to_the_system_although_other_values_lie_in_between() {
-    let server = Server::with(&["--memory-only", "--compress", "none"]);
+    let server = Node::start(&["--memory-only", "--compress", "none"]);
     let mut client = server.connect();
-    let before = resident(&server.process);
+    let resident = || server.process().memory("VmRSS").unwrap();
+    let before = resident();
     let each = |body: &str, part: usize| {
         format!("local v = ('v'):rep(1500) for n = {part}, 30000, 10 do {body} end")
     };
@@ -100,27 +105,28 @@ fn freed_memory_goes_back_to_the_system_although_other_values_lie_in_between() {
             ),
         );
     }
-    assert!(resident(&server.process) > before + (85 << 20));
+    assert!(resident() > before + (85 << 20));
     for part in 1..=10 {
         eval(&mut client, &each("redis.call('del', 'a' .. n, 'b' .. n)", part));
     }
-    in_time("the memory is returned", || resident(&server.process) < before + (45 << 20));
+    wait_up_to(SOON, "less memory", || (resident() < before + (45 << 20)).then_some(()).ok_or_else(resident));
     check(&mut client, &[("DBSIZE", ":30001"), ("STRLEN 777", ":101"), ("LINDEX list -1", r#""30000""#)]);
 }
 
 #[test]
 fn unread_replies_of_the_http_port_count_against_their_limit() {
-    let mut server = Server::with(&["--memory-only", "--compress", "none", "--max-unread", "32MiB"]);
-    let (mut client, address) = (server.connect(), server.process.address().unwrap());
+    let server = Node::start(&["--memory-only", "--compress", "none", "--max-unread", "32MiB"]);
+    let mut client = server.connect();
     let value = "v".repeat(15 << 20);
     let readers = [1, 2, 2, 2].map(|held| {
         client.run(&["SET", "k", &value]);
-        let mut reader = TcpStream::connect(address).unwrap();
+        let mut reader = TcpStream::connect(server.http).unwrap();
         reader.write_all(b"GET /v1/keys/k HTTP/1.1\r\nhost: localhost\r\n\r\n").unwrap();
-        in_time("it counts", || server.info("emberkeep_unread_bytes") == (held * value.len()).to_string());
+        wait_info(&mut client, "emberkeep_unread_bytes", &(held * value.len()).to_string());
         reader
     });
-    in_time("two are disconnected", || server.process.output().matches("exceed --max-unread").count() == 2);
+    let dropped = || server.output().matches("exceed --max-unread").count();
+    wait_up_to(SOON, "two disconnections", || (dropped() == 2).then_some(()).ok_or_else(dropped));
     drop(readers);
-    in_time("none is left", || server.info("emberkeep_unread_bytes") == "0");
+    wait_info(&mut client, "emberkeep_unread_bytes", "0");
 }

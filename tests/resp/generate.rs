@@ -100,8 +100,3 @@ fn number_until(end: char, rest: &mut &str) -> usize {
     *rest = after;
     digits.parse().expect("a number")
 }
-
-/// The seed of this run: `EMBERKEEP_SEED`, or 1.
-pub fn seed() -> u64 {
-    std::env::var("EMBERKEEP_SEED").map_or(1, |text| text.parse().expect("a number"))
-}

@@ -8,11 +8,12 @@ use std::{
     time::Duration,
 };
 
-use super::{
-    fixture::{Local, Server, field_of, reserved, resident},
+use super::fixture::Local;
+use crate::support::{
+    Node,
+    wait::{eventually, wait_up_to},
     wire::{Client, Value, ValueExt, request},
 };
-use crate::support::wait::Deadline;
 
 const MIB: u64 = 1 << 20;
 
@@ -32,7 +33,7 @@ fn push(client: &mut Client, bytes: &[u8]) -> usize {
 
 #[test]
 fn bytes_that_are_no_request_get_one_error_and_the_end() {
-    let server = Server::with(&["--memory-only"]);
+    let server = Node::start(&["--memory-only"]);
     for (bytes, error) in [
         (&b"*2\r\n+OK\r\n"[..], "-ERR Protocol error: expected '$', got '+'\r\n"),
         (b"*9999999999\r\n", "-ERR Protocol error: invalid multibulk length\r\n"),
@@ -58,7 +59,7 @@ fn bytes_that_are_no_request_get_one_error_and_the_end() {
 /// An attacker who makes a browser connect here with TLS also chooses the session ticket that it sends.
 #[test]
 fn a_tls_handshake_runs_no_commands() {
-    let server = Server::with(&["--memory-only"]);
+    let server = Node::start(&["--memory-only"]);
     let mut client = server.connect();
     let hello =
         [&b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03"[..], &[b'r'; 32], b"\r\nSET smuggled 1\r\n\0"];
@@ -73,7 +74,7 @@ fn a_tls_handshake_runs_no_commands() {
 /// The client is still sending when the server refuses. It must get the error all the same.
 #[test]
 fn what_is_far_too_long_is_answered_with_an_error() {
-    let server = Server::with(&["--memory-only"]);
+    let server = Node::start(&["--memory-only"]);
     let long = vec![b'a'; 64 << 20];
     let set = [&b"SET"[..], b"k", &long];
     let said = server.connect().run(&set).to_string();
@@ -85,7 +86,7 @@ fn what_is_far_too_long_is_answered_with_an_error() {
 
 #[test]
 fn a_browser_gets_one_line_that_helps_and_the_end() {
-    let server = Server::with(&["--memory-only"]);
+    let server = Node::start(&["--memory-only"]);
     for head in ["GET / HTTP/1.1\r\n", "POST /v1 HTTP/1.0\r\n", "Host: localhost\r\n", "post\r\n"] {
         let mut client = server.connect();
         client.send(head);
@@ -96,10 +97,10 @@ fn a_browser_gets_one_line_that_helps_and_the_end() {
 
 #[test]
 fn memory_does_not_grow_with_lengths_that_are_only_announced() {
-    let server = Server::with(&["--memory-only"]);
+    let server = Node::start(&["--memory-only"]);
     let announced = "*1048576\r\n$3\r\nSET\r\n$16777216\r\nx";
     let read = || server.info("total_net_input_bytes").parse::<usize>().unwrap();
-    let (before, read_before) = (reserved(&server.process), read());
+    let (before, read_before) = (server.process().memory("VmData").unwrap(), read());
     let clients: Vec<Client> = (0..200)
         .map(|_| {
             let mut client = server.connect();
@@ -107,30 +108,26 @@ fn memory_does_not_grow_with_lengths_that_are_only_announced() {
             client
         })
         .collect();
-    let deadline = Deadline::start();
-    while read() < read_before + clients.len() * announced.len() {
-        deadline.check();
-        std::thread::yield_now();
-    }
+    eventually(|| read() >= read_before + clients.len() * announced.len());
     // Memory that is asked for and not touched is not resident.
-    let grown = reserved(&server.process).saturating_sub(before);
+    let grown = server.process().memory("VmData").unwrap().saturating_sub(before);
     assert!(grown < 64 * MIB, "{grown} bytes for {} clients", clients.len());
 }
 
 #[test]
 fn a_listener_that_never_reads_is_disconnected_at_the_bound() {
-    let server = Server::with(&["--memory-only"]);
+    let server = Node::start(&["--memory-only"]);
     let mut listener = server.connect();
     assert!(!listener.say("SUBSCRIBE c").is_error());
     let mut sender = server.connect();
-    let before = resident(&server.process);
+    let before = server.process().memory("VmRSS").unwrap();
     let payload = vec![b'x'; 256 << 10];
     let mut sent = 0u64;
     while sender.run(&[&b"PUBLISH"[..], b"c", &payload]) == Value::Int(1) {
         sent += payload.len() as u64;
         assert!(sent < 256 * MIB, "it still gets messages");
     }
-    let grown = resident(&server.process).saturating_sub(before);
+    let grown = server.process().memory("VmRSS").unwrap().saturating_sub(before);
     assert!(grown < 96 * MIB, "{grown}");
     assert_eq!(server.info("client_output_buffer_limit_disconnections"), "1");
 }
@@ -164,11 +161,7 @@ fn a_client_that_takes_no_byte_of_a_reply_is_cut_off() {
     client.run(&[&b"SET"[..], b"big", &vec![b'x'; 8 << 20]]);
     client.send(request(&["GET", "big"]).repeat(4));
     let mut other = server.connect();
-    let deadline = Deadline::start();
-    while other.say("CLIENT LIST").text().lines().count() > 1 {
-        deadline.check();
-        std::thread::yield_now();
-    }
+    eventually(|| other.say("CLIENT LIST").text().lines().count() == 1);
 }
 
 #[test]
@@ -184,17 +177,17 @@ fn more_connections_than_may_be_are_told_so() {
 #[test]
 fn an_idle_connection_costs_less_than_twenty_kibibytes() {
     const COUNT: u64 = 400;
-    let server = Server::with(&["--memory-only"]);
+    let server = Node::start(&["--memory-only"]);
     // The first connections have costs that do not grow with their number.
     let warm: Vec<Client> = (0..20).map(|_| server.connect()).collect();
-    let before = resident(&server.process);
+    let before = server.process().memory("VmRSS").unwrap();
     let mut clients: Vec<Client> = (0..COUNT).map(|_| server.connect()).collect();
     let value = "x".repeat(10_000);
     for client in &mut clients {
         client.run(&["SET", "k", &value]);
         client.say("GET k");
     }
-    let each = resident(&server.process).saturating_sub(before) / COUNT;
+    let each = server.process().memory("VmRSS").unwrap().saturating_sub(before) / COUNT;
     assert!(each < 20 << 10, "{each} bytes for a connection");
     drop(warm);
 }
@@ -202,7 +195,7 @@ fn an_idle_connection_costs_less_than_twenty_kibibytes() {
 /// As much as the longest transaction, and no more: five of the longest values.
 #[test]
 fn a_request_and_a_reply_have_a_longest_length() {
-    let server = Server::with(&["--memory-only"]);
+    let server = Node::start(&["--memory-only"]);
     let max = 5 * 16 * MIB as usize;
     let mut client = server.connect();
     let value = vec![b'v'; MIB as usize];
@@ -218,24 +211,8 @@ fn a_request_and_a_reply_have_a_longest_length() {
         [format!("$1\r\nk\r\n${MIB}\r\n").into_bytes(), vec![b'v'; MIB as usize], b"\r\n".to_vec()].concat();
     client.send(b"*1001\r\n$4\r\nMSET\r\n");
     (0..200).for_each(|_| client.send(&pair));
-    assert!(resident(&server.process) < 3 * max as u64);
+    assert!(server.process().memory("VmRSS").unwrap() < 3 * max as u64);
     assert!(client.read_all().starts_with("-ERR Protocol error: too big a request, max="));
-}
-
-/// Waits until a field of `INFO` reaches a number.
-#[track_caller]
-fn wait_for(client: &mut Client, field: &str, least: u64) {
-    for _ in 0..1000 {
-        if number_of(client, field) >= least {
-            return;
-        }
-        std::thread::sleep(Duration::from_millis(20));
-    }
-    panic!("{field} stays below {least}: {}", number_of(client, field));
-}
-
-fn number_of(client: &mut Client, field: &str) -> u64 {
-    field_of(&client.say("INFO").text(), field).parse().unwrap()
 }
 
 /// Regression: 60 connections, each with half a request of 16 MiB or more, took 1.0 to 4.9 GB.
@@ -250,8 +227,11 @@ fn half_sent_requests_of_all_clients_share_one_memory_budget() {
     }
     // Small requests are served meanwhile.
     let mut small = server.connect();
-    wait_for(&mut small, "total_error_replies", 17);
-    let arrived = number_of(&mut small, "total_net_input_bytes");
+    wait_up_to(Duration::from_secs(20), "17 refusals", || {
+        let refused: u64 = small.info("total_error_replies").parse().unwrap();
+        (refused >= 17).then_some(()).ok_or(refused)
+    });
+    let arrived: u64 = small.info("total_net_input_bytes").parse().unwrap();
     assert!(arrived < 4 * MIB + 20 * (128 << 10), "{arrived}");
     drop(clients);
     let value = vec![b'x'; MIB as usize];

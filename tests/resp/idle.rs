@@ -3,19 +3,14 @@
 
 use std::{
     io::{Read, Write},
-    net::{SocketAddr, TcpStream},
-    process::Command,
+    net::TcpStream,
 };
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use super::{
-    fixture::{redis_address, resident},
-    wire::{Client, Value},
-};
 use crate::support::{
-    place::Place,
-    process::{Process, binary},
+    Node, budget,
+    wire::{Client, Value},
 };
 
 /// The server wants room for the connections of both its ports; this process needs fewer.
@@ -31,13 +26,11 @@ fn may_open(count: u64) -> bool {
 }
 
 /// Starts the server under limits that a shell sets first.
-fn limited(ulimit: &str, place: &Place, flags: &[&str]) -> (Process, SocketAddr) {
-    let mut command = Command::new("sh");
-    command.args(["-c", &format!("{ulimit} && exec \"$0\" \"$@\"")]).arg(binary());
-    command.args(["--port", "0", "--resp-port", "0", "--data-dir"]).arg(place.data_dir()).args(flags);
-    let mut process = Process::start(&mut command);
-    let address = redis_address(&mut process);
-    (process, address)
+fn limited(ulimit: &str, flags: &[&str]) -> Node {
+    let mut node = Node::new(flags);
+    node.launcher = vec!["sh".into(), "-c".into(), format!("{ulimit} && exec \"$0\" \"$@\"")];
+    node.serve();
+    node
 }
 
 /// The limit that the server starts with is far too low: it has to raise it.
@@ -50,12 +43,12 @@ fn ten_thousand_idle_clients_cost_less_than_200_mebibytes() {
         std::io::stdout().write_all(notice.as_bytes()).unwrap();
         return;
     }
-    let place = Place::new();
-    let (process, address) = limited("ulimit -Sn 1024", &place, &[]);
-    let before = resident(&process);
+    budget::reserve(4);
+    let server = limited("ulimit -Sn 1024", &[]);
+    let before = server.process().memory("VmRSS").unwrap();
     // Each client is one file here.
     let greeted = |_| {
-        let mut client = TcpStream::connect(address).unwrap();
+        let mut client = TcpStream::connect(server.resp).unwrap();
         let mut reply = [0; 7];
         client.write_all(b"PING\r\n").unwrap();
         client.read_exact(&mut reply).unwrap();
@@ -63,7 +56,7 @@ fn ten_thousand_idle_clients_cost_less_than_200_mebibytes() {
         client
     };
     let clients: Vec<TcpStream> = (0..COUNT).map(greeted).collect();
-    let grown = resident(&process).saturating_sub(before);
+    let grown = server.process().memory("VmRSS").unwrap().saturating_sub(before);
     println!("{} bytes for each of {} clients", grown / COUNT, clients.len());
     assert!(grown < 200 << 20, "{grown}");
 }
@@ -71,16 +64,15 @@ fn ten_thousand_idle_clients_cost_less_than_200_mebibytes() {
 /// Regression: the server ran out of files, could not open the next segment of the log, and stopped.
 #[test]
 fn more_clients_than_files_do_not_stop_the_log() {
-    let place = Place::new();
     let flags = ["--segment-size", "64KiB", "--checkpoint-size", "64KiB", "--compress", "none"];
-    let (process, address) = limited("ulimit -n 256", &place, &flags);
-    let mut client = Client::connect(address);
-    let _idle: Vec<Client> = (0..300).map(|_| Client::connect(address)).collect();
+    let server = limited("ulimit -n 256", &flags);
+    let mut client = server.connect();
+    let _idle: Vec<Client> = (0..300).map(|_| server.connect()).collect();
     let value = vec![b'x'; 8 << 10];
     for n in 0..100 {
         let key = format!("key-{}", n % 10);
         assert_eq!(client.run(&[b"SET", key.as_bytes(), &value]), Value::Simple("OK".into()), "{n}");
     }
-    let said = process.output();
+    let said = server.output();
     assert!(said.contains("this process may have only 256 open files"), "{said}");
 }

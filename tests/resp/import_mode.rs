@@ -1,12 +1,15 @@
 //! Import mode, by the commands that the tool sends. `.ci/run switch` follows real servers.
 
-use hyper::Method;
-
-use super::{
-    fixture::Server,
-    wire::{Client, Value, request, words},
+use super::fixture::SOON;
+use crate::{
+    access::users::expect,
+    grpc,
+    support::{
+        Node,
+        wait::wait_up_to,
+        wire::{Client, Value, ValueExt, request, words},
+    },
 };
-use crate::{access::users::expect, grpc};
 
 fn begin(client: &mut Client) -> String {
     expect(client, "IMPORT BEGIN => OK");
@@ -21,26 +24,23 @@ fn batch(client: &mut Client, id: &str, [from, to]: [&str; 2], commands: &str) -
 
 #[test]
 fn a_batch_runs_once_and_whole_and_nothing_expires_until_the_end() {
-    let mut server = Server::start();
+    let mut server = Node::start(&[]);
     let id = &begin(&mut server.connect());
     let expired = "SET n 1 PXAT 5; SET gone 1 PXAT 5; HSET h f 1; HPEXPIREAT h 5 FIELDS 1 f";
     batch(&mut server.connect(), id, ["", "1"], expired);
     expect(&mut server.connect(), "EXISTS n h => 0\nSAVE => OK");
-    server.kill_and_restart();
+    server.restart();
     let client = &mut server.connect();
     for write in ["SET n 0", "INCR n", "LPUSH l a", "FLUSHALL", "EVAL redis.call('set','a',1) 0"] {
         expect(client, &format!("{write} => READONLY an import"));
     }
-    assert_eq!(server.process.request(Method::PUT, "/v1/keys/n", b"0").status, 409);
-    let put = async { grpc::client(server.process.address().unwrap()).await.put(grpc::put("n", "0")).await };
+    assert_eq!(server.request("PUT", "/v1/keys/n", b"0").status, 409);
+    let put = async { grpc::client(server.http).await.put(grpc::put("n", "0")).await };
     assert_eq!(
         tokio::runtime::Runtime::new().unwrap().block_on(put).unwrap_err().code(),
         tonic::Code::FailedPrecondition
     );
-    assert!(
-        String::from_utf8_lossy(&server.process.request(Method::GET, "/health", b"").body)
-            .contains("import mode")
-    );
+    assert!(server.health().contains("import mode"));
     assert!(batch(client, id, ["1", "2"], "INCR n; LPUSH n a").contains("WRONGTYPE"));
     let renewal = "INCR n; PERSIST n; HINCRBY h f 1; HPERSIST h FIELDS 1 f";
     batch(client, id, ["1", "2"], renewal);
@@ -53,12 +53,12 @@ fn a_batch_runs_once_and_whole_and_nothing_expires_until_the_end() {
     );
     assert!(["2", ""].iter().all(|from| batch(client, id, [from, "3"], renewal).contains("has ended")));
     expect(client, "INCR n => 3\nHGET h f => 2");
-    super::fixture::in_time("expiry", || client.say("DBSIZE") == Value::Int(2));
+    wait_up_to(SOON, "expiry", || (client.say("DBSIZE").int() == 2).then_some(()).ok_or("it has other keys"));
 }
 
 #[test]
 fn a_full_target_refuses_a_batch_instead_of_evicting() {
-    let server = Server::with(&["--max-items", "3", "--eviction", "allkeys-lru"]);
+    let server = Node::start(&["--max-items", "3", "--eviction", "allkeys-lru"]);
     let client = &mut server.connect();
     let id = &begin(client);
     batch(client, id, ["", "1"], "MSET a 1 b 1");

@@ -1,9 +1,8 @@
 //! Commands on large keys, and large requests. The library's `resp::conn::tests` counts what small commands cost on them.
 
-use super::{
-    answers::check,
-    fixture::Server,
-    scripts::eval,
+use super::{answers::check, scripts::eval};
+use crate::support::{
+    Node, budget,
     wire::{Client, Value, ValueExt, request},
 };
 
@@ -17,7 +16,7 @@ fn exec(client: &mut Client, lines: impl Iterator<Item = String>) -> Value {
 #[test]
 fn many_small_changes_of_a_long_string_fit_into_a_transaction_in_every_format() {
     for format in ["1", "3"] {
-        let mut server = Server::with(&["--format-version", format]);
+        let mut server = Node::start(&["--format-version", format]);
         let mut client = server.connect();
         client.say("SETBIT b 15999999 1");
         assert_eq!(
@@ -36,15 +35,15 @@ fn many_small_changes_of_a_long_string_fit_into_a_transaction_in_every_format() 
             eval(&mut client, "local v = ('v'):rep(2 ^ 20) for _ = 1, 70 do redis.call('set', 'v', v) end"),
             "nil"
         );
-        assert_eq!(server.process.output().contains("rewrites all of it"), format == "1");
-        server.kill_and_restart();
+        assert_eq!(server.output().contains("rewrites all of it"), format == "1");
+        server.restart();
         check(&mut server.connect(), &[("BITCOUNT b", ":1682"), ("GETRANGE b -2 -1", r#""xx""#)]);
     }
 }
 
 #[test]
 fn a_partial_read_keeps_the_charge_of_its_key_and_sees_each_new_value() {
-    let server = Server::with(&["--memory-only"]);
+    let server = Node::start(&["--memory-only"]);
     let mut client = server.connect();
     for letter in ["a", "b", "c"] {
         client.run(&["SET", "t", &letter.repeat(2_000_000)]);
@@ -56,9 +55,10 @@ fn a_partial_read_keeps_the_charge_of_its_key_and_sees_each_new_value() {
 
 #[test]
 fn a_key_that_no_transaction_could_write_is_renamed_and_moved() {
+    budget::reserve(4);
     for format in ["2", "3"] {
         let mut server =
-            Server::with(&["--format-version", format, "--max-memory", "72MiB", "--eviction", "noeviction"]);
+            Node::start(&["--format-version", format, "--max-memory", "72MiB", "--eviction", "noeviction"]);
         let mut client = server.connect();
         let element = "e".repeat(1 << 20);
         let len = (0..).take_while(|_| !client.run(&["RPUSH", "q", &element]).is_error()).count();
@@ -76,7 +76,7 @@ fn a_key_that_no_transaction_could_write_is_renamed_and_moved() {
             &mut client,
             &[("BGSAVE", "+Background…"), ("RENAME q a-longer-name", "+OK"), ("MOVE a-longer-name 1", ":1")],
         );
-        server.kill_and_restart();
+        server.restart();
         check(
             &mut server.connect(),
             &[("DBSIZE", ":0"), ("SELECT 1", "+OK"), ("LLEN a-longer-name", &format!(":{len}"))],
@@ -86,7 +86,8 @@ fn a_key_that_no_transaction_could_write_is_renamed_and_moved() {
 
 #[test]
 fn a_consumer_that_is_far_behind_gets_the_entries_that_fit() {
-    let server = Server::with(&["--memory-only"]);
+    budget::reserve(4);
+    let server = Node::start(&["--memory-only"]);
     let mut client = server.connect();
     let value = "v".repeat(1 << 20);
     (0..90).for_each(|_| assert!(!client.run(&["XADD", "x", "*", "f", &value]).is_error()));
@@ -109,7 +110,7 @@ fn a_consumer_that_is_far_behind_gets_the_entries_that_fit() {
 
 #[test]
 fn approximate_trimming_takes_shorter_steps_for_longer_entries() {
-    let server = Server::with(&["--memory-only"]);
+    let server = Node::start(&["--memory-only"]);
     let mut client = server.connect();
     for (count, len, limit, left) in
         [(1999, 500, 50, 11), (99, 5000, 0, 10), (100, 100, 0, 28), (100, 1, 0, 100)]
@@ -124,7 +125,7 @@ fn approximate_trimming_takes_shorter_steps_for_longer_entries() {
 
 #[test]
 fn a_million_arguments_are_taken_and_each_refusal_names_its_limit() {
-    let server = Server::with(&["--memory-only"]);
+    let server = Node::start(&["--memory-only"]);
     let mut client = server.connect();
     client.send(request(&[vec!["RPUSH"], vec!["x"; 1_100_001]].concat()));
     assert_eq!(client.next().int(), 1_100_000);

@@ -1,11 +1,10 @@
 //! `LATENCY`: slow commands are kept by event until they are reset.
 
-use super::{
-    answers::check,
-    fixture::Server,
+use super::{answers::check, fixture::Local};
+use crate::support::{
+    wait::eventually,
     wire::{Client, Value, ValueExt},
 };
-use crate::support::wait::Deadline;
 
 /// Enough work for a command to take a millisecond: all keys against a pattern that matches none.
 fn work(client: &mut Client) {
@@ -17,7 +16,7 @@ fn work(client: &mut Client) {
 
 #[test]
 fn what_took_long_is_kept_and_forgotten() {
-    let server = Server::with(&["--memory-only"]);
+    let server = Local::in_memory();
     let mut client = server.connect();
     check(
         &mut client,
@@ -32,11 +31,10 @@ fn what_took_long_is_kept_and_forgotten() {
             ("CONFIG SET latency-monitor-threshold 1", "+OK"),
         ],
     );
-    let deadline = Deadline::start();
-    while client.say("LATENCY HISTORY command").items().is_empty() {
-        deadline.check();
+    eventually(|| {
         work(&mut client);
-    }
+        !client.say("LATENCY HISTORY command").items().is_empty()
+    });
     // Otherwise one of the next commands could be another sample.
     check(&mut client, &[("CONFIG SET latency-monitor-threshold 60000", "+OK")]);
     let history = client.say("LATENCY HISTORY command");

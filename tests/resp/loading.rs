@@ -4,59 +4,44 @@ use std::{net::SocketAddr, process::Command};
 
 use emberkeep_storage::vfs::{Vfs, os::OsVfs};
 
-use super::{
-    answers::check,
-    fixture::{field_of, said},
-    wire::{Client, ValueExt},
-};
+use super::answers::check;
 use crate::support::{
-    place::Place,
-    ports::free_address,
-    process::{Process, binary},
-    wait::Deadline,
+    Node,
+    wait::{rounds, wait_for},
+    wire::{Client, ValueExt, field_of},
 };
-
-fn ports() -> (SocketAddr, SocketAddr) {
-    (free_address(), free_address())
-}
-
-fn start(place: &Place, (http, redis): (SocketAddr, SocketAddr)) -> Process {
-    Process::serve_at((http.port(), redis.port()), &place.data_dir(), &[])
-}
 
 /// Connects as soon as the port listens.
-fn connect(address: SocketAddr) -> Client {
-    let deadline = Deadline::start();
-    loop {
-        deadline.check();
-        if let Ok(client) = Client::try_connect(address) {
-            return client;
-        }
-        std::thread::yield_now();
-    }
+fn connect(node: &Node) -> Client {
+    wait_for("the port", || node.try_connect())
 }
 
-/// A directory with a key. Its log is a pipe, so a start waits until something is written to it.
-fn stuck() -> Place {
-    let place = Place::new();
-    let mut process = Process::serve(&place.data_dir(), &[]);
-    assert_eq!(process.request(hyper::Method::PUT, "/v1/keys/k", b"v").status, 201);
-    process.kill();
-    let log = place.data_dir().join("wal");
+/// Sends a request, and returns all that the server says until it closes the connection.
+fn said(address: SocketAddr, request: &str) -> String {
+    let mut client = Client::connect(address);
+    client.send(request);
+    client.read_all()
+}
+
+/// A starting node with a key. Its log is a pipe, so it waits until something is written to that.
+fn stuck() -> Node {
+    let mut node = Node::start(&[]);
+    assert_eq!(node.put("k", b"v").status, 201);
+    node.kill();
+    let log = node.data_dir.join("wal");
     let files = OsVfs.list(&log).unwrap();
     // There are prepared files beside it, but a start does not wait for those.
     let segment = log.join(&files.iter().find(|file| file.name.ends_with(".wal")).unwrap().name);
     OsVfs.remove_file(&segment).unwrap();
     assert!(Command::new("mkfifo").arg(&segment).status().unwrap().success());
-    place
+    node.spawn();
+    node
 }
 
 #[test]
 fn while_the_data_is_read_both_ports_say_so() {
-    let place = stuck();
-    let (http, redis) = ports();
-    let mut process = start(&place, (http, redis));
-    let mut client = connect(redis);
+    let node = stuck();
+    let (http, redis, mut client) = (node.http, node.resp, connect(&node));
     let loading = "-LOADING Emberkeep is loading the dataset in memory";
     check(
         &mut client,
@@ -92,49 +77,40 @@ fn while_the_data_is_read_both_ports_say_so() {
     let unready = said(http, "GET /readyz?verbose HTTP/1.1\r\nHost: localhost\r\n\r\n");
     assert!(unready.starts_with("HTTP/1.1 503 ") && unready.contains("retry-after: 1\r\n"), "{unready}");
     assert!(unready.contains("\r\n\r\n[-]loading "), "{unready}");
-    let healthy = |flags: &[&str]| {
-        let url = http.to_string();
-        Command::new(binary()).args(["health", "--url", &url]).args(flags).output().unwrap().status.code()
-    };
-    assert_eq!([healthy(&[]), healthy(&["--ready"])], [Some(0), Some(1)]);
+    node.site.run(&format!("health --url {http}")).is(0, &[]);
+    node.site.run(&format!("health --url {http} --ready")).is(1, &[]);
     let write = said(http, "PUT /v1/keys/k HTTP/1.1\r\nHost: localhost\r\nContent-Length: 1\r\n\r\nw");
     assert!(write.starts_with("HTTP/1.1 503 "), "{write}");
     assert!(said(redis, "GET / HTTP/1.1\r\nHost: localhost\r\n\r\n").contains("HTTP has a port of its own"));
-    process.kill();
 }
 
-/// A directory with so much data that reading it takes a moment.
-fn filled() -> Place {
-    let place = Place::new();
-    let ports = ports();
-    let mut process = start(&place, ports);
-    process.address().unwrap();
-    let mut client = Client::connect(ports.1);
+/// A starting node with so much data that reading it takes a moment.
+fn filled() -> Node {
+    let mut node = Node::start(&[]);
+    let mut client = node.connect();
     for from in (0..100_000).step_by(1000) {
         let pairs = (from..from + 1000).flat_map(|n| [format!("key{n}"), n.to_string()]);
         let words: Vec<String> = std::iter::once("MSET".into()).chain(pairs).collect();
         assert_eq!(client.run(&words).to_string(), "+OK");
     }
-    process.kill();
-    place
+    node.kill();
+    node.spawn();
+    node
 }
 
 #[test]
 fn whoever_asks_all_the_while_gets_loading_and_then_the_value_and_nothing_else() {
-    let place = filled();
-    let ports = ports();
-    let mut process = start(&place, ports);
-    let mut client = connect(ports.1);
-    let deadline = Deadline::start();
-    loop {
-        deadline.check();
+    let mut node = filled();
+    let mut client = connect(&node);
+    for _ in rounds("the value") {
         match client.command(&["GET", "key99999"]).map(|value| value.to_string()) {
             Ok(text) if text == "\"99999\"" => break,
             Ok(text) => assert!(text.starts_with("-LOADING "), "{text}"),
             // The end of the loading ends its connections.
-            Err(_) => client = connect(ports.1),
+            Err(_) => client = connect(&node),
         }
     }
-    assert_eq!(process.address().unwrap(), ports.0);
+    node.wait_serving();
+    assert!(node.output().contains(&node.http.to_string()));
     assert_eq!(client.say("DBSIZE").to_string(), ":100000");
 }

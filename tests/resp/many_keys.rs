@@ -1,8 +1,8 @@
 //! Commands and scripts on many keys at once: `MSETEX`, and the reset of a rate limiter.
 
-use super::{
-    answers::check,
-    fixture::{Local, Server},
+use super::{answers::check, fixture::Local};
+use crate::support::{
+    Node,
     wire::{Client, Value},
 };
 
@@ -40,7 +40,7 @@ fn several_values_get_one_deadline_all_or_none() {
 /// Regression: one name that no key can have made the whole command fail.
 #[test]
 fn a_key_that_cannot_exist_is_absent() {
-    let server = Server::with(&["--memory-only"]);
+    let server = Local::in_memory();
     let long = "k".repeat(4097);
     check(
         &mut server.connect(),
@@ -98,7 +98,7 @@ fn two_databases_are_exchanged_with_their_deadlines_or_not_at_all() {
 
 #[test]
 fn a_wrong_request_for_several_values_says_what_is_wrong() {
-    let server = Server::with(&["--memory-only"]);
+    let server = Local::in_memory();
     check(
         &mut server.connect(),
         &[
@@ -129,19 +129,19 @@ fn fill(client: &mut Client, count: usize) {
 
 #[test]
 fn a_rate_limiter_is_reset_by_its_pattern_and_survives_that() {
-    let mut server = Server::start();
+    let mut server = Node::start(&[]);
     let mut client = server.connect();
     fill(&mut client, 12_000);
     client.say("MSET other 1 LIMIT 1");
     assert_eq!(client.run(&["EVAL", RESET, "1", "LIMITS/*"]), Value::Int(12_000));
     assert_eq!(client.run(&["EVAL", RESET, "1", "LIMITS/*"]), Value::Int(0));
-    server.kill_and_restart();
+    server.restart();
     assert_eq!(server.connect().say("DBSIZE").to_string(), ":2");
 }
 
 #[test]
 fn a_reset_sees_what_its_transaction_has_done() {
-    let server = Server::with(&["--memory-only"]);
+    let server = Local::in_memory();
     let mut client = server.connect();
     client.say("MSET LIMITS/a 1 LIMITS/b 1");
     client.say("MULTI");

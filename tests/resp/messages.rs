@@ -1,11 +1,10 @@
 //! Publishing and listening, events on keys, and `MONITOR`.
 
-use super::{
-    answers::check,
-    fixture::Server,
+use super::{answers::check, fixture::Local};
+use crate::support::{
+    wait::eventually,
     wire::{Client, Value, ValueExt},
 };
-use crate::support::wait::Deadline;
 
 #[track_caller]
 fn hears(client: &mut Client, expected: &[&str]) {
@@ -16,7 +15,7 @@ fn hears(client: &mut Client, expected: &[&str]) {
 
 #[test]
 fn a_message_reaches_those_who_listen_by_name_and_by_pattern() {
-    let server = Server::with(&["--memory-only"]);
+    let server = Local::in_memory();
     let (mut by_name, mut by_pattern, mut sender) =
         (server.connect(), Client::connect3(server.address), server.connect());
     assert_eq!(by_name.say("SUBSCRIBE news other").to_string(), "[\"subscribe\", \"news\", :1]");
@@ -56,22 +55,19 @@ fn a_message_reaches_those_who_listen_by_name_and_by_pattern() {
 
 #[test]
 fn a_connection_that_goes_listens_no_more() {
-    let server = Server::with(&["--memory-only"]);
+    let server = Local::in_memory();
     let mut listener = server.connect();
     listener.say("SUBSCRIBE c");
     let mut sender = server.connect();
     check(&mut sender, &[("PUBLISH c 1", ":1")]);
     listener.say("QUIT");
     drop(listener);
-    let deadline = Deadline::start();
-    while sender.say("PUBLISH c 1") != Value::Int(0) {
-        deadline.check();
-    }
+    eventually(|| sender.say("PUBLISH c 1") == Value::Int(0));
 }
 
 #[test]
 fn changes_of_keys_are_told_to_those_who_asked() {
-    let server = Server::with(&["--memory-only"]);
+    let server = Local::in_memory();
     let (mut listener, mut client) = (Client::connect3(server.address), server.connect());
     check(
         &mut client,
@@ -106,7 +102,7 @@ fn changes_of_keys_are_told_to_those_who_asked() {
 
 #[test]
 fn monitor_shows_what_others_send() {
-    let server = Server::with(&["--memory-only"]);
+    let server = Local::in_memory();
     let (mut monitor, mut client) = (server.connect(), server.connect());
     assert_eq!(monitor.say("MONITOR").to_string(), "+OK");
     client.run(&[&b"SET"[..], b"k", b"a\"b\xff"]);
@@ -121,7 +117,7 @@ fn monitor_shows_what_others_send() {
 
 #[test]
 fn passwords_are_shown_neither_to_monitors_nor_in_the_slow_log() {
-    let server = Server::with(&["--memory-only"]);
+    let server = Local::in_memory();
     let (mut monitor, mut client) = (server.connect(), server.connect());
     monitor.say("MONITOR");
     client.say("CONFIG SET slowlog-log-slower-than 0");
@@ -144,7 +140,7 @@ fn passwords_are_shown_neither_to_monitors_nor_in_the_slow_log() {
 
 #[test]
 fn the_slow_log_lists_reads_and_writes_of_strings() {
-    let server = Server::with(&["--memory-only"]);
+    let server = Local::in_memory();
     let mut client = server.connect();
     client.say("CONFIG SET slowlog-log-slower-than 0");
     client.say("SLOWLOG RESET");

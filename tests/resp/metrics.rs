@@ -1,24 +1,19 @@
 //! The metrics of the real binary after known requests to both of its ports, in every form that they have.
 
-use hyper::Method;
-
-use super::{
-    fixture::{Server, field_of, in_time},
-    wire::{ValueExt, request},
+use super::fixture::SOON;
+use crate::support::{
+    Node,
+    wait::wait_up_to,
+    wire::{ValueExt, field_of, request},
 };
 
 /// The text that Prometheus scrapes.
 #[track_caller]
-fn scraped(server: &mut Server) -> String {
-    let reply = server.process.request(Method::GET, "/metrics", b"");
+fn scraped(server: &Node) -> String {
+    let reply = server.request("GET", "/metrics", b"");
     assert_eq!(reply.status, 200);
     assert_eq!(reply.header("content-type"), Some("text/plain; version=0.0.4; charset=utf-8"));
     String::from_utf8(reply.body.to_vec()).unwrap()
-}
-
-#[track_caller]
-fn json(server: &mut Server, target: &str) -> serde_json::Value {
-    serde_json::from_slice(&server.process.request(Method::GET, target, b"").body).unwrap()
 }
 
 /// The value of a metric with its labels; 0 if it is not there.
@@ -36,16 +31,16 @@ fn check(text: &str, expected: &[(&str, u64)]) {
 
 #[test]
 fn known_requests_are_counted_and_every_form_says_the_same() {
-    let mut server = Server::start();
+    let server = Node::start(&[]);
     for (method, target, status) in [
-        (Method::PUT, "/v1/keys/secret-a", 201),
-        (Method::PUT, "/v1/keys/secret-b", 201),
-        (Method::GET, "/v1/keys/secret-a", 200),
-        (Method::GET, "/v1/keys/secret-c", 404),
-        (Method::GET, "/secret-d", 404),
-        (Method::POST, "/stats", 405),
+        ("PUT", "/v1/keys/secret-a", 201),
+        ("PUT", "/v1/keys/secret-b", 201),
+        ("GET", "/v1/keys/secret-a", 200),
+        ("GET", "/v1/keys/secret-c", 404),
+        ("GET", "/secret-d", 404),
+        ("POST", "/stats", 405),
     ] {
-        assert_eq!(server.process.request(method, target, b"v").status, status, "{target}");
+        assert_eq!(server.request(method, target, b"v").status, status, "{target}");
     }
     let mut client = server.connect();
     assert_eq!(client.say("SET k text").to_string(), "+OK");
@@ -66,7 +61,7 @@ fn known_requests_are_counted_and_every_form_says_the_same() {
     client.send(pipeline);
     (0..50).for_each(|_| drop(client.next()));
 
-    let text = scraped(&mut server);
+    let text = scraped(&server);
     check(
         &text,
         &[
@@ -103,7 +98,7 @@ fn known_requests_are_counted_and_every_form_says_the_same() {
         "{text}"
     );
 
-    let (stats, metrics) = (json(&mut server, "/stats"), json(&mut server, "/metrics/json"));
+    let (stats, metrics) = (server.json("/stats"), server.json("/metrics/json"));
     let (info, lines) = (client.say("INFO all").text(), client.say("INFO metrics").text());
     for (metric, of_stats, of_info) in [
         ("emberkeep_keyspace_hits_total", "hits", "keyspace_hits"),
@@ -126,13 +121,13 @@ fn known_requests_are_counted_and_every_form_says_the_same() {
     assert!(!client.say("INFO").text().contains("cmdstat_"), "as with redis-server, only with all");
 
     // The log also syncs by itself after a pause.
-    in_time("every sync is timed", || {
-        let (syncs, text) = (json(&mut server, "/stats")["syncs"].as_u64().unwrap(), scraped(&mut server));
-        value(&text, "emberkeep_wal_fsync_duration_seconds_count") == syncs
+    wait_up_to(SOON, "a time for every sync", || {
+        let (syncs, text) = (server.json("/stats")["syncs"].as_u64().unwrap(), scraped(&server));
+        (value(&text, "emberkeep_wal_fsync_duration_seconds_count") == syncs).then_some(()).ok_or(text)
     });
     client.say("CONFIG RESETSTAT");
     check(
-        &scraped(&mut server),
+        &scraped(&server),
         &[("emberkeep_commands_total{cmd=\"get\"}", 0), ("emberkeep_connections{proto=\"redis\"}", 1)],
     );
 }
@@ -140,16 +135,16 @@ fn known_requests_are_counted_and_every_form_says_the_same() {
 #[test]
 fn evictions_are_counted_by_policy_and_by_the_limit_that_was_reached() {
     for (flags, reason) in [(["--max-items", "10"], "items"), (["--max-memory", "1MiB"], "bytes")] {
-        let mut server = Server::with(
+        let server = Node::start(
             &[&flags[..], &["--eviction", "lru", "--memory-only", "--compress", "none"]].concat(),
         );
         let mut client = server.connect();
         let long = "v".repeat(50_000);
         (0..40)
             .for_each(|n| assert_eq!(client.run(&[&b"SET"[..], &[n], long.as_bytes()]).to_string(), "+OK"));
-        let evicted = json(&mut server, "/stats")["evictions"].as_u64().unwrap();
+        let evicted = server.json("/stats")["evictions"].as_u64().unwrap();
         assert!(evicted >= 15, "{evicted}");
         let metric = format!("emberkeep_evictions_total{{policy=\"lru\",reason=\"{reason}\"}}");
-        check(&scraped(&mut server), &[(&metric, evicted)]);
+        check(&scraped(&server), &[(&metric, evicted)]);
     }
 }

@@ -1,4 +1,4 @@
-//! The Redis-compatible port: the real binary over TCP, and a server in this process for settings without a flag.
+//! The Redis-compatible port, over TCP. [`fixture`] says which tests need the real binary.
 
 mod administration;
 mod answers;
@@ -33,4 +33,3 @@ mod tier;
 mod told;
 mod tracking;
 mod transactions;
-pub mod wire;

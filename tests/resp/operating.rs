@@ -1,14 +1,14 @@
 //! The commands that operators and their tools send.
 
-use super::{
-    fixture::{Server, in_time},
-    wire::Value,
+use super::fixture::SOON;
+use crate::{
+    access::users::expect,
+    support::{Node, wait::wait_up_to, wire::Value},
 };
-use crate::access::users::expect;
 
 #[test]
 fn tools_get_the_replies_that_they_read() {
-    let server = Server::with(&["--redis-cluster"]);
+    let server = Node::start(&["--redis-cluster"]);
     expect(
         &mut server.connect(),
         "é => unknown command 'é'
@@ -35,12 +35,12 @@ fn tools_get_the_replies_that_they_read() {
     let peak = server.info("used_memory");
     expect(&mut server.connect(), "FLUSHALL => OK");
     assert_eq!(server.info("used_memory_peak"), peak);
-    in_time("a rate", || server.info("instantaneous_ops_per_sec") != "0");
+    wait_up_to(SOON, "a rate", || (server.info("instantaneous_ops_per_sec") != "0").then_some(()).ok_or(0));
 }
 
 #[test]
 fn commands_that_wait_have_their_replies_in_a_transaction() {
-    let server = Server::start();
+    let server = Node::start(&[]);
     let (mut client, lines) = (
         server.connect(),
         ["SET a 1", "CONFIG GET databases", "FUNCTION LIST", "GET a", "CONFIG SET timeout x"],
@@ -53,7 +53,7 @@ fn commands_that_wait_have_their_replies_in_a_transaction() {
 
 #[test]
 fn the_memory_limit_can_be_removed_and_set_again() {
-    let server = Server::with(&["--max-memory", "none", "--eviction", "noeviction"]);
+    let server = Node::start(&["--max-memory", "none", "--eviction", "noeviction"]);
     let script = "CONFIG SET maxmemory 0 => OK\nCONFIG SET maxmemory 1mb => OK\nSETRANGE a 600000 x => 600001\nSETRANGE b 600000 x => OOM
                   CONFIG SET maxmemory 0 => OK\nSETRANGE b 600000 x => 600001";
     expect(&mut server.connect(), script);
@@ -62,17 +62,15 @@ fn the_memory_limit_can_be_removed_and_set_again() {
 
 #[test]
 fn idle_connections_are_closed_and_idle_keys_have_an_age() {
-    let server = Server::with(&["--eviction", "allkeys-lru"]);
+    let server = Node::start(&["--eviction", "allkeys-lru"]);
     let [mut blocked, mut idle] = [(); 2].map(|()| server.connect());
     blocked.send("BLPOP jobs 0\r\n");
     expect(&mut idle, "MSET old 1 used 1 => OK\nCONFIG SET timeout 1 => OK");
     assert!(idle.is_closed());
-    in_time("ages", || {
+    wait_up_to(SOON, "ages", || {
         let mut client = server.connect();
-        matches!(
-            ["GET used", "OBJECT IDLETIME used", "OBJECT IDLETIME old"].map(|line| client.say(line)),
-            [_, Value::Int(0), Value::Int(2..)]
-        )
+        let ages = ["GET used", "OBJECT IDLETIME used", "OBJECT IDLETIME old"].map(|line| client.say(line));
+        matches!(ages, [_, Value::Int(0), Value::Int(2..)]).then_some(()).ok_or(format!("{ages:?}"))
     });
     server.connect().say("LPUSH jobs mail");
     assert!(blocked.next().to_string().contains("mail"));
@@ -80,7 +78,7 @@ fn idle_connections_are_closed_and_idle_keys_have_an_age() {
 
 #[test]
 fn a_monitor_sees_the_calls_of_a_script() {
-    let server = Server::start();
+    let server = Node::start(&[]);
     let mut monitor = server.connect();
     monitor.say("MONITOR");
     server.connect().run(&["EVAL", "return redis.call('get','a')", "0"]);
@@ -91,8 +89,8 @@ fn a_monitor_sees_the_calls_of_a_script() {
 
 #[test]
 fn migrate_deletes_only_what_the_target_has_and_shutdown_stops_cleanly() {
-    let (mut from, to) = (Server::start(), Server::with(&["--requirepass", "pw"]));
-    let migrate = format!("MIGRATE 127.0.0.1 {}", to.connect().stream().peer_addr().unwrap().port());
+    let (mut from, to) = (Node::start(&[]), Node::start(&["--requirepass", "pw"]));
+    let migrate = format!("MIGRATE 127.0.0.1 {}", to.resp.port());
     let script = format!(
         "SET a 1 EX 1000 => OK\nRPUSH l x y => 2
          {migrate} none 0 50000 => NOKEY\n{migrate} a 0 50000 => NOAUTH
@@ -103,5 +101,6 @@ fn migrate_deletes_only_what_the_target_has_and_shutdown_stops_cleanly() {
     expect(&mut client, &script);
     expect(&mut to.connect(), "AUTH pw => OK\nSELECT 3 => OK\nPERSIST a => 1\nLLEN l => 2");
     client.send("SHUTDOWN NOSAVE\r\n");
-    assert!(client.is_closed() && from.process.wait().success());
+    assert!(client.is_closed());
+    from.end().is(0, &[]);
 }

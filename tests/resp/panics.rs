@@ -10,10 +10,7 @@ use std::{
 
 use emberkeep_storage::{Components, Settings, SystemClock, UnixMillis, clock::Clock};
 
-use super::{
-    fixture::{Local, field_of, in_time},
-    wire::ValueExt,
-};
+use super::fixture::{Local, wait_info};
 
 /// The system's clocks. Once armed, the next command that asks for the time panics.
 #[derive(Clone, Debug, Default)]
@@ -51,8 +48,6 @@ fn a_panic_in_one_command_ends_its_connection_and_nothing_else() {
     // The message, and then the end.
     assert!(one.read_all().contains("news"));
     assert_eq!(other.say("GET k").to_string(), "\"v\"");
-    in_time("it counts as connected", || {
-        field_of(&other.say("INFO clients").text(), "connected_clients") == "1"
-    });
+    wait_info(&mut other, "connected_clients", "1");
     assert_eq!(other.say("PUBLISH news x").to_string(), ":0");
 }

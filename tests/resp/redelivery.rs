@@ -4,16 +4,16 @@
 
 use std::time::Instant;
 
-use super::{
-    answers::check,
-    fixture::Server,
+use super::answers::check;
+use crate::support::{
+    Node,
+    wait::eventually,
     wire::{ValueExt, request},
 };
-use crate::support::wait::eventually;
 
 #[test]
 fn a_kill_after_a_pop_brings_back_only_what_no_request_has_followed() {
-    let mut server = Server::with(&["--redeliver", "q,jobs"]);
+    let mut server = Node::start(&["--redeliver", "q,jobs"]);
     let [mut done, mut left, mut right, mut other] = [(); 4].map(|()| server.connect());
     check(
         &mut done,
@@ -23,10 +23,10 @@ fn a_kill_after_a_pop_brings_back_only_what_no_request_has_followed() {
     check(&mut left, &[("LPOP q 2", "[\"b\", \"c\"]")]);
     check(&mut right, &[("BRPOP q 0", "[\"q\", \"e\"]")]);
     check(&mut other, &[("LPOP other", "\"x\"")]);
-    server.process.kill();
+    server.kill();
     // After a second an element counts as delivered.
     let wanted = if begun.elapsed().as_secs() == 0 { r#"["b", "c", "d", "e"]"# } else { r#""d""# };
-    server.kill_and_restart();
+    server.restart();
     let mut client = server.connect();
     eventually(|| client.say("LRANGE q 0 -1").to_string().contains(wanted));
     check(&mut client, &[("LRANGE other 0 -1", "[\"y\"]"), ("LPOS q a", "nil")]);
@@ -34,7 +34,7 @@ fn a_kill_after_a_pop_brings_back_only_what_no_request_has_followed() {
 
 #[test]
 fn a_connection_that_ends_without_another_request_gives_its_element_back() {
-    let server = Server::with(&["--memory-only", "--redeliver", "q"]);
+    let server = Node::start(&["--memory-only", "--redeliver", "q"]);
     let (mut client, mut reader, mut leaver) = (server.connect(), server.connect(), server.connect());
     client.say("RPUSH q read unread");
     check(&mut reader, &[("BLPOP q 0", "[\"q\", \"read\"]"), ("QUIT", "+OK")]);
@@ -50,7 +50,7 @@ fn a_connection_that_ends_without_another_request_gives_its_element_back() {
 #[test]
 fn a_full_cache_still_pops() {
     let server =
-        Server::with(&["--memory-only", "--redeliver", "q", "--eviction", "noeviction", "--max-items", "2"]);
+        Node::start(&["--memory-only", "--redeliver", "q", "--eviction", "noeviction", "--max-items", "2"]);
     check(
         &mut server.connect(),
         &[("RPUSH q a b", ":2"), ("SET k v", "+OK"), ("LPOP q", "\"a\""), ("LLEN q", ":1")],

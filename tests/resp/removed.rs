@@ -1,14 +1,16 @@
 //! Events on keys that the server removes by itself.
 
-use super::{
-    answers::check,
-    fixture::Server,
+use std::net::SocketAddr;
+
+use super::{answers::check, fixture::Local};
+use crate::support::{
+    Node,
+    wait::rounds,
     wire::{Client, ValueExt},
 };
-use crate::support::wait::Deadline;
 
-fn listening(server: &Server, classes: &str, channel: &str) -> (Client, Client) {
-    let (mut listener, mut client) = (Client::connect3(server.address), server.connect());
+fn listening(address: SocketAddr, classes: &str, channel: &str) -> (Client, Client) {
+    let (mut listener, mut client) = (Client::connect3(address), Client::connect(address));
     listener.say(&format!("SUBSCRIBE {channel}"));
     check(&mut client, &[(&format!("CONFIG SET notify-keyspace-events {classes}"), "+OK")]);
     (listener, client)
@@ -16,26 +18,21 @@ fn listening(server: &Server, classes: &str, channel: &str) -> (Client, Client) 
 
 #[test]
 fn an_expired_key_is_told_also_if_nobody_looks_at_it() {
-    let server = Server::with(&["--memory-only"]);
-    let (mut listener, mut client) = listening(&server, "Ex", "__keyevent@2__:expired");
+    let server = Local::in_memory();
+    let (mut listener, mut client) = listening(server.address, "Ex", "__keyevent@2__:expired");
     check(&mut client, &[("SELECT 2", "+OK"), ("SET k v PX 1", "+OK"), ("SET j v", "+OK")]);
     assert_eq!(listener.next().to_string(), ">[\"message\", \"__keyevent@2__:expired\", \"k\"]");
 }
 
 #[test]
 fn an_expired_key_is_told_once_if_a_write_meets_it() {
-    let server = Server::with(&["--memory-only"]);
-    let (mut listener, mut client) = listening(&server, "Kx", "__keyspace@0__:k");
+    let server = Local::in_memory();
+    let (mut listener, mut client) = listening(server.address, "Kx", "__keyspace@0__:k");
     for _ in 0..20 {
         client.say("SET k v PX 1");
         // Either this SET removes the expired key or the expirer does, not both.
-        let deadline = Deadline::start();
-        while client.say("SET k v NX PX 1").to_string() == "nil" {
-            deadline.check();
-        }
-        while client.say("EXISTS k").to_string() != ":0" {
-            deadline.check();
-        }
+        rounds("the deadline").find(|_| client.say("SET k v NX PX 1").to_string() != "nil");
+        rounds("the next deadline").find(|_| client.say("EXISTS k").int() == 0);
         client.say("DEL k");
         for _ in 0..2 {
             assert_eq!(listener.next().to_string(), ">[\"message\", \"__keyspace@0__:k\", \"expired\"]");
@@ -47,8 +44,8 @@ fn an_expired_key_is_told_once_if_a_write_meets_it() {
 
 #[test]
 fn an_evicted_key_is_told_and_is_gone() {
-    let server = Server::with(&["--memory-only", "--max-items", "100"]);
-    let (mut listener, mut client) = listening(&server, "Ee", "__keyevent@0__:evicted");
+    let server = Node::start(&["--memory-only", "--max-items", "100"]);
+    let (mut listener, mut client) = listening(server.resp, "Ee", "__keyevent@0__:evicted");
     for n in 0..120 {
         client.say(&format!("SET key{n} v"));
     }
@@ -63,8 +60,8 @@ fn an_evicted_key_is_told_and_is_gone() {
 
 #[test]
 fn only_the_classes_that_were_asked_for_are_told() {
-    let server = Server::with(&["--memory-only", "--max-items", "10"]);
-    let (mut listener, mut client) = (Client::connect3(server.address), server.connect());
+    let server = Node::start(&["--memory-only", "--max-items", "10"]);
+    let (mut listener, mut client) = (Client::connect3(server.resp), server.connect());
     listener.say("PSUBSCRIBE __key*");
     check(
         &mut client,
@@ -85,7 +82,7 @@ fn only_the_classes_that_were_asked_for_are_told() {
 
 #[test]
 fn every_key_of_a_burst_is_told_from_the_start() {
-    let server = Server::with(&["--memory-only", "--notify-keyspace-events", "Ex"]);
+    let server = Node::start(&["--memory-only", "--notify-keyspace-events", "Ex"]);
     let (mut listener, mut client) = (server.connect(), server.connect());
     listener.say("SUBSCRIBE __keyevent@0__:expired");
     for first in (1..20_000).step_by(2000) {
@@ -103,11 +100,10 @@ fn every_key_of_a_burst_is_told_from_the_start() {
 
 #[test]
 fn writes_over_http_and_expired_fields_are_told_too() {
-    let mut server = Server::start();
-    let (mut listener, mut client) = listening(&server, "KAnm", "__keyspace@0__:k");
-    let mut http = crate::support::client::connect(server.process.address().unwrap()).unwrap();
+    let server = Node::start(&[]);
+    let (mut listener, mut client) = listening(server.resp, "KAnm", "__keyspace@0__:k");
     for (method, target) in [("PUT", "/v1/keys/k?ttl=1h"), ("DELETE", "/v1/keys/k")] {
-        assert!(http.request(method, target, &[], b"").unwrap().status < 300);
+        assert!(server.request(method, target, b"").status < 300);
     }
     for line in ["GET k", "HSET k a 1 b 2", "HPEXPIRE k 50 FIELDS 1 a"] {
         client.say(line);

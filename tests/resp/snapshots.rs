@@ -7,7 +7,6 @@ use std::{
         Arc,
         atomic::{AtomicBool, Ordering},
     },
-    time::Duration,
 };
 
 use emberkeep_storage::{
@@ -16,9 +15,10 @@ use emberkeep_storage::{
     vfs::File,
 };
 
-use super::{
-    fixture::{Local, field_of, in_time},
-    wire::{Client, ValueExt},
+use super::fixture::{Local, SOON};
+use crate::support::{
+    wait::{eventually, wait_up_to},
+    wire::{Client, ValueExt, field_of},
 };
 
 /// A disk on which snapshots wait while this is set.
@@ -33,9 +33,7 @@ impl Around for Gate {
         offset: u64,
         bufs: &[IoSlice<'_>],
     ) -> io::Result<usize> {
-        while path.extension().is_some_and(|ext| ext == "snap") && self.0.load(Ordering::SeqCst) {
-            std::thread::sleep(Duration::from_millis(1));
-        }
+        eventually(|| path.extension().is_none_or(|ext| ext != "snap") || !self.0.load(Ordering::SeqCst));
         inner.write_at(offset, bufs)
     }
 }
@@ -47,7 +45,7 @@ fn progress(client: &mut Client) -> String {
 
 #[track_caller]
 fn comes_to(client: &mut Client, wanted: &str) {
-    in_time(&format!("it never says {wanted}"), || progress(client) == wanted);
+    wait_up_to(SOON, wanted, || (progress(client) == wanted).then_some(()).ok_or("INFO differs"));
 }
 
 #[test]

@@ -1,15 +1,12 @@
 //! Streams: waiting for entries, what survives, and the ways in and out. `differential` compares the commands with Valkey.
 
-use hyper::Method;
 use serde_json::json;
 
-use super::{
-    answers::check,
-    blocking::blocked,
-    fixture::Server,
+use super::{answers::check, blocking::blocked, fixture::Local};
+use crate::support::{
+    Node,
     wire::{Client, Value, ValueExt},
 };
-use crate::import::files::emberkeep;
 
 #[track_caller]
 fn tell(client: &mut Client, lines: &str) {
@@ -55,12 +52,12 @@ fn read(client: &mut Client, times: bool) -> Vec<Value> {
 
 #[test]
 fn every_reader_gets_what_was_added_since_it_began_to_wait() {
-    let server = Server::start();
+    let server = Node::start(&[]);
     let mut writer = server.connect();
     tell(&mut writer, "XADD s 1-0 f old");
-    let mut readers = [(); 3].map(|()| blocked(&server, "XREAD BLOCK 0 STREAMS other s $ $"));
-    let mut later = blocked(&server, "XREAD BLOCK 0 STREAMS s 2-0");
-    let mut last = blocked(&server, "XREAD BLOCK 0 STREAMS s $");
+    let mut readers = [(); 3].map(|()| blocked(server.resp, "XREAD BLOCK 0 STREAMS other s $ $"));
+    let mut later = blocked(server.resp, "XREAD BLOCK 0 STREAMS s 2-0");
+    let mut last = blocked(server.resp, "XREAD BLOCK 0 STREAMS s $");
     tell(&mut writer, "XADD s 2-0 f new");
     for reader in readers.iter_mut().chain([&mut last]) {
         assert_eq!(reader.next().to_string(), r#"[["s", [["2-0", ["f", "new"]]]]]"#);
@@ -71,11 +68,11 @@ fn every_reader_gets_what_was_added_since_it_began_to_wait() {
 
 #[test]
 fn each_group_gives_an_entry_to_one_waiting_consumer() {
-    let server = Server::start();
+    let server = Node::start(&[]);
     let mut writer = server.connect();
     tell(&mut writer, "XGROUP CREATE s g $ MKSTREAM | XGROUP CREATE s h $");
     let mut clients = ["g a", "g b", "h a"]
-        .map(|who| blocked(&server, &format!("XREADGROUP GROUP {who} BLOCK 0 STREAMS s >")));
+        .map(|who| blocked(server.resp, &format!("XREADGROUP GROUP {who} BLOCK 0 STREAMS s >")));
     for (id, served) in [("1-0", &[0, 2][..]), ("2-0", &[1])] {
         tell(&mut writer, &format!("XADD s {id} f v"));
         for n in served {
@@ -87,7 +84,7 @@ fn each_group_gives_an_entry_to_one_waiting_consumer() {
 
 #[test]
 fn a_waiting_consumer_learns_that_its_group_is_gone() {
-    let server = Server::with(&["--memory-only"]);
+    let server = Local::in_memory();
     let mut writer = server.connect();
     for (line, error) in [
         ("DEL s", "-NOGROUP"),
@@ -96,7 +93,7 @@ fn a_waiting_consumer_learns_that_its_group_is_gone() {
         ("SET s v", "-WRONGTYPE"),
     ] {
         tell(&mut writer, "XGROUP CREATE s g $ MKSTREAM");
-        let clients = [(); 2].map(|()| blocked(&server, "XREADGROUP GROUP g c BLOCK 0 STREAMS s >"));
+        let clients = [(); 2].map(|()| blocked(server.address, "XREADGROUP GROUP g c BLOCK 0 STREAMS s >"));
         tell(&mut writer, line);
         for mut client in clients {
             let reply = client.next().to_string();
@@ -107,7 +104,7 @@ fn a_waiting_consumer_learns_that_its_group_is_gone() {
 
 #[test]
 fn approximate_trimming_takes_steps_and_the_lag_counts_what_is_left() {
-    let server = Server::with(&["--memory-only"]);
+    let server = Local::in_memory();
     let mut client = server.connect();
     (1..=350).for_each(|n| tell(&mut client, &format!("XADD s {n} f v")));
     tell(&mut client, "XGROUP CREATE s g 0 | XREADGROUP GROUP g c COUNT 1 STREAMS s >");
@@ -128,14 +125,14 @@ fn approximate_trimming_takes_steps_and_the_lag_counts_what_is_left() {
 
 #[test]
 fn groups_survive_a_kill_in_the_log_and_in_a_snapshot() {
-    let mut server = Server::with(&["--fsync", "never"]);
+    let mut server = Node::start(&["--fsync", "never"]);
     fill(&mut server.connect());
     for lines in
         ["PING", "SAVE | XREADGROUP GROUP g c COUNT 9 STREAMS small large > > | XTRIM large MAXLEN 390"]
     {
         tell(&mut server.connect(), lines);
         let before = read(&mut server.connect(), true);
-        server.kill_and_restart();
+        server.restart();
         assert!(read(&mut server.connect(), true) == before, "{lines}");
     }
     check(&mut server.connect(), &[("XADD empty 5-* f v", r#""5-6""#)]);
@@ -143,25 +140,22 @@ fn groups_survive_a_kill_in_the_log_and_in_a_snapshot() {
 
 #[test]
 fn every_kind_of_file_holds_them() {
-    let (mut server, dir) = (Server::with(&["--memory-only"]), tempfile::tempdir().unwrap());
-    let (mut client, address) = (server.connect(), server.address.to_string());
+    let server = Node::start(&["--memory-only"]);
+    let mut client = server.connect();
     fill(&mut client);
     let exact = read(&mut client, true);
     for file in ["all.json", "all.hfs"] {
         for verb in ["save", "load"] {
-            assert_eq!(
-                server.process.request(Method::POST, &format!("/{verb}?file={file}"), b"").status,
-                200
-            );
+            assert_eq!(server.request("POST", &format!("/{verb}?file={file}"), b"").status, 200);
             tell(&mut client, if verb == "save" { "DEL small empty | XADD large * f v" } else { "PING" });
         }
         assert!(read(&mut client, true) == exact, "{file}");
     }
     let before = read(&mut client, false);
     for file in ["all.rdb", "all.ndjson"] {
-        emberkeep(dir.path(), &["export", file, "--from", &address]).is(0, &["exported 3 keys"]);
-        let other = Server::with(&["--memory-only"]);
-        emberkeep(dir.path(), &["import", file, "--to", &other.address.to_string()]).is(0, &["3 keys"]);
+        server.site.run(&format!("export {file} --from {}", server.resp)).is(0, &["exported 3 keys"]);
+        let other = Node::start(&["--memory-only"]);
+        server.site.run(&format!("import {file} --to {}", other.resp)).is(0, &["3 keys"]);
         for (after, before) in read(&mut other.connect(), false).iter().zip(&before) {
             assert_eq!(after.items().last(), before.items().last(), "the groups in {file}");
             assert!(after == before, "{file}");
@@ -171,13 +165,10 @@ fn every_kind_of_file_holds_them() {
 
 #[test]
 fn http_shows_the_entries_in_pages_that_trimming_does_not_shift() {
-    let mut server = Server::with(&["--memory-only"]);
+    let server = Node::start(&["--memory-only"]);
     let mut client = server.connect();
     fill(&mut client);
-    let mut page = |target: &str| -> serde_json::Value {
-        serde_json::from_slice(&server.process.request(Method::GET, &format!("/v1/keys/{target}"), b"").body)
-            .unwrap()
-    };
+    let page = |target: &str| server.json(&format!("/v1/keys/{target}"));
     let entry = |id| json!({"id": id, "fields": [{"field64": "_w", "value": "v"}]});
     let first = page("small?limit=3");
     assert_eq!((&first["type"], &first["length"]), (&json!("stream"), &json!(5)));

@@ -1,10 +1,10 @@
 //! What the server reports about snapshots and about keys with a deadline.
 
-use super::{
-    fixture::{Server, field_of},
-    wire::ValueExt,
+use crate::support::{
+    Node,
+    wait::eventually,
+    wire::{ValueExt, field_of},
 };
-use crate::support::wait::Deadline;
 
 fn seconds(text: &str) -> u64 {
     text.parse().unwrap()
@@ -12,41 +12,35 @@ fn seconds(text: &str) -> u64 {
 
 #[test]
 fn the_last_save_is_the_last_snapshot_whoever_asked_for_it() {
-    let mut server = Server::start();
+    let mut server = Node::start(&[]);
     let mut client = server.connect();
     let started = client.say("LASTSAVE").int();
     client.say("SET k v");
     // Time passes until the clock of seconds moves on.
-    let deadline = Deadline::start();
-    while client.say("TIME").items()[0].text() == started.to_string() {
-        deadline.check();
-    }
+    eventually(|| client.say("TIME").items()[0].text() != started.to_string());
     let before = client.say("TIME").items()[0].text();
     // It was requested over the other port.
-    let reply = server.process.request(hyper::Method::POST, "/v1/snapshots?wait=true", b"");
+    let reply = server.request("POST", "/v1/snapshots?wait=true", b"");
     assert!((200..300).contains(&reply.status), "{}", reply.status);
     let saved = client.say("LASTSAVE").int() as u64;
     assert!(saved >= seconds(&before), "saved={saved} before={before}");
     assert_eq!(seconds(&server.info("rdb_last_save_time")), saved);
 
-    server.kill_and_restart();
+    server.restart();
     let mut client = server.connect();
     let loaded = client.say("LASTSAVE").int() as u64;
     // After a restart the time comes from the log, whose last write before the snapshot was the SET.
     assert!((started as u64..=saved).contains(&loaded), "started={started} loaded={loaded} saved={saved}");
     let info = client.say("INFO server").text();
     let now = seconds(&field_of(&info, "server_time_usec")) / 1_000_000;
-    let deadline = Deadline::start();
-    while seconds(&client.say("TIME").items()[0].text()) <= now {
-        deadline.check();
-    }
+    eventually(|| seconds(&client.say("TIME").items()[0].text()) > now);
     assert_eq!(client.say("LASTSAVE").int() as u64, loaded, "it does not move with the time");
 }
 
 #[test]
 fn keys_with_a_deadline_are_counted_whatever_happens_to_them() {
-    let mut server = Server::start();
-    let keyspace = |server: &Server| server.connect().say("INFO keyspace").text();
+    let mut server = Node::start(&[]);
+    let keyspace = |server: &Node| server.connect().say("INFO keyspace").text();
     let mut client = server.connect();
     for line in [
         "MSET a 1 b 2 c 3",
@@ -68,7 +62,7 @@ fn keys_with_a_deadline_are_counted_whatever_happens_to_them() {
     for _ in 0..2 {
         let told = keyspace(&server);
         assert!(expected.iter().all(|line| told.contains(line)), "{told}");
-        server.kill_and_restart();
+        server.restart();
     }
     server.connect().say("FLUSHALL");
     server.connect().say("SET a 1");

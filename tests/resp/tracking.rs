@@ -1,11 +1,12 @@
 //! Client-side caching.
 
-use super::{
-    answers::check,
-    fixture::Server,
+use std::net::SocketAddr;
+
+use super::{answers::check, fixture::Local};
+use crate::support::{
+    Node,
     wire::{Client, ValueExt},
 };
-use crate::support::client;
 
 /// The invalidations that have arrived.
 fn invalidated(reader: &mut Client) -> Vec<String> {
@@ -21,16 +22,16 @@ fn invalidated(reader: &mut Client) -> Vec<String> {
     all
 }
 
-fn tracking(server: &Server, options: &str) -> Client {
-    let mut reader = Client::connect3(server.address);
+fn tracking(address: SocketAddr, options: &str) -> Client {
+    let mut reader = Client::connect3(address);
     check(&mut reader, &[(&format!("CLIENT TRACKING ON {options}"), "+OK")]);
     reader
 }
 
 #[test]
 fn a_key_that_was_read_is_invalidated_once_whatever_changes_it() {
-    let mut server = Server::with(&["--memory-only"]);
-    let (mut reader, mut writer) = (tracking(&server, ""), server.connect());
+    let server = Node::start(&["--memory-only"]);
+    let (mut reader, mut writer) = (tracking(server.resp, ""), server.connect());
     for line in
         ["MGET a http", "HGET h f", "EVAL_RO return(redis.call('get','s')) 0", "MULTI", "EXISTS m", "EXEC"]
     {
@@ -39,8 +40,7 @@ fn a_key_that_was_read_is_invalidated_once_whatever_changes_it() {
     for line in ["SET a 1", "SET a 2", "SET unread 1", "HSET h f v", "SET s 1", "SET m 1"] {
         writer.say(line);
     }
-    let mut http = client::connect(server.process.address().unwrap()).unwrap();
-    assert_eq!(http.request("PUT", "/v1/keys/http", &[], b"v").unwrap().status, 201);
+    assert_eq!(server.put("http", b"v").status, 201);
     assert_eq!(invalidated(&mut reader), ["a", "h", "s", "m", "http"]);
 
     reader.say("GET a");
@@ -56,9 +56,9 @@ fn a_key_that_was_read_is_invalidated_once_whatever_changes_it() {
 
 #[test]
 fn each_mode_chooses_its_keys() {
-    let server = Server::with(&["--memory-only"]);
+    let server = Local::in_memory();
     let [mut opt_in, mut opt_out, mut broadcast] =
-        ["OPTIN", "OPTOUT", "BCAST PREFIX a PREFIX own NOLOOP"].map(|mode| tracking(&server, mode));
+        ["OPTIN", "OPTOUT", "BCAST PREFIX a PREFIX own NOLOOP"].map(|mode| tracking(server.address, mode));
     for (reader, word) in [(&mut opt_in, "YES"), (&mut opt_out, "NO")] {
         for line in [&format!("CLIENT CACHING {word}"), "MULTI", "TTL a", "GET b", "EXEC", "GET c"] {
             assert!(!reader.say(line).is_error(), "{line}");
@@ -78,11 +78,11 @@ fn each_mode_chooses_its_keys() {
 
 #[test]
 fn invalidations_are_redirected_to_a_subscriber_until_that_is_gone() {
-    let server = Server::with(&["--memory-only"]);
+    let server = Local::in_memory();
     let (mut listener, mut writer) = (server.connect(), server.connect());
     let id = listener.say("CLIENT ID").int();
     listener.say("SUBSCRIBE __redis__:invalidate");
-    let mut reader = tracking(&server, &format!("REDIRECT {id}"));
+    let mut reader = tracking(server.address, &format!("REDIRECT {id}"));
     reader.say("MGET a b");
     writer.say("SET a 1");
     assert_eq!(listener.next().to_string(), r#"["message", "__redis__:invalidate", ["a"]]"#);
@@ -94,9 +94,9 @@ fn invalidations_are_redirected_to_a_subscriber_until_that_is_gone() {
 
 #[test]
 fn the_reads_of_a_transaction_are_tracked_whatever_else_it_does() {
-    let server = Server::with(&["--memory-only"]);
+    let server = Local::in_memory();
     let [mut no_loop, mut opt_in, mut broadcast] =
-        ["NOLOOP", "OPTIN", "BCAST PREFIX other"].map(|mode| tracking(&server, mode));
+        ["NOLOOP", "OPTIN", "BCAST PREFIX other"].map(|mode| tracking(server.address, mode));
     for (reader, first) in [(&mut no_loop, "SET k 1"), (&mut opt_in, "CLIENT CACHING YES")] {
         ["MULTI", first, "GET k", "EXEC"]
             .into_iter()

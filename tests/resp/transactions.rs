@@ -2,22 +2,18 @@
 
 #![expect(clippy::disallowed_methods, reason = "a test cuts the files of a server")]
 
-use std::{
-    fs,
-    path::Path,
-    sync::atomic::{AtomicBool, Ordering},
-};
+use std::{fs, path::Path, time::Duration};
 
-use super::{
-    answers::check,
-    fixture::Server,
+use super::{answers::check, fixture::Local};
+use crate::support::{
+    Load, Node, damage,
+    size::sized,
     wire::{Client, ValueExt, request},
 };
-use crate::support::process::Process;
 
 #[test]
 fn queued_commands_happen_at_exec_and_are_answered_there() {
-    let server = Server::with(&["--memory-only"]);
+    let server = Local::in_memory();
     check(
         &mut server.connect(),
         &[
@@ -43,7 +39,7 @@ fn queued_commands_happen_at_exec_and_are_answered_there() {
 /// selected stayed selected.
 #[test]
 fn each_flush_empties_its_own_database() {
-    let server = Server::with(&["--memory-only"]);
+    let server = Local::in_memory();
     check(
         &mut server.connect(),
         &[
@@ -72,7 +68,7 @@ fn each_flush_empties_its_own_database() {
 
 #[test]
 fn a_command_that_fails_at_exec_does_not_undo_the_others() {
-    let server = Server::with(&["--memory-only"]);
+    let server = Local::in_memory();
     check(
         &mut server.connect(),
         &[
@@ -89,7 +85,7 @@ fn a_command_that_fails_at_exec_does_not_undo_the_others() {
 
 #[test]
 fn a_command_that_cannot_be_queued_aborts_all() {
-    let server = Server::with(&["--memory-only"]);
+    let server = Local::in_memory();
     for (wrong, error) in [
         ("GET", "-ERR wrong number of arguments for 'get' command"),
         ("NOPE", "-ERR unknown command 'NOPE', with args beginning with: "),
@@ -111,7 +107,7 @@ fn a_command_that_cannot_be_queued_aborts_all() {
 
 #[test]
 fn a_wrong_exec_ends_the_transaction() {
-    let server = Server::with(&["--memory-only"]);
+    let server = Local::in_memory();
     check(
         &mut server.connect(),
         &[
@@ -129,7 +125,7 @@ fn a_wrong_exec_ends_the_transaction() {
 
 #[test]
 fn a_watched_key_that_changes_leaves_exec_without_effect() {
-    let server = Server::with(&["--memory-only"]);
+    let server = Local::in_memory();
     let (mut one, mut other) = (server.connect(), server.connect());
     check(&mut one, &[("SET k 1", "+OK"), ("WATCH k none", "+OK"), ("MULTI", "+OK"), ("SET k 2", "+QUEUED")]);
     check(&mut one, &[("WATCH k", "-ERR WATCH inside MULTI is not allowed")]);
@@ -155,7 +151,7 @@ fn a_watched_key_that_changes_leaves_exec_without_effect() {
 /// Regression: versions were compared, and an absent key has none.
 #[test]
 fn a_watch_notices_a_key_that_came_and_went() {
-    let server = Server::with(&["--memory-only"]);
+    let server = Local::in_memory();
     let (mut one, mut other) = (server.connect(), server.connect());
     for removal in ["DEL k", "FLUSHALL", "FLUSHDB"] {
         check(&mut one, &[("WATCH k", "+OK"), ("MULTI", "+OK"), ("SET done 1", "+QUEUED")]);
@@ -172,7 +168,7 @@ fn a_watch_notices_a_key_that_came_and_went() {
 /// Regression: a transaction had at most 10,000 keys.
 #[test]
 fn a_command_takes_over_a_hundred_thousand_keys() {
-    let mut server = Server::start();
+    let mut server = Node::start(&[]);
     let names: Vec<String> = (0..110_000).map(|n| format!("key:{n}")).collect();
     let with = |command, each: usize| {
         let words = names.iter().flat_map(|name| std::iter::repeat_n(name.as_str(), each));
@@ -181,7 +177,7 @@ fn a_command_takes_over_a_hundred_thousand_keys() {
     let mut client = server.connect();
     client.send(with("MSET", 2));
     assert_eq!(client.next().to_string(), "+OK");
-    server.kill_and_restart();
+    server.restart();
     let mut client = server.connect();
     client.send([request(&["MULTI"]), with("EXISTS", 1), with("DEL", 1), request(&["EXEC"])].concat());
     assert_eq!([(); 4].map(|()| client.next().to_string())[3], "[:110000, :110000]");
@@ -190,25 +186,20 @@ fn a_command_takes_over_a_hundred_thousand_keys() {
 /// Regression: a long transaction lost against each short write of its key, and failed after a second.
 #[test]
 fn a_long_transaction_is_not_starved_by_a_hot_key() {
-    let server = Server::with(&["--memory-only", "--resp-threads", "2"]);
-    let (mut long, mut short, is_done) = (server.connect(), server.connect(), AtomicBool::new(false));
-    let counted = std::thread::scope(|scope| {
-        let hot = scope.spawn(|| {
-            (0..).take_while(|_| !is_done.load(Ordering::Relaxed)).map(|_| short.say("INCR hot")).count()
-        });
-        long.send([request(&["MULTI"]), request(&["INCR", "hot"]).repeat(5000)].concat());
-        (0..=5000).for_each(|_| assert!(!long.next().is_error()));
-        let replies = long.say("EXEC");
-        is_done.store(true, Ordering::Relaxed);
-        assert_eq!(replies.items()[4999].int() - replies.items()[0].int(), 4999);
-        hot.join().unwrap()
-    });
+    let server = Node::start(&["--memory-only", "--resp-threads", "2"]);
+    let (mut long, mut short, mut hot) = (server.connect(), server.connect(), Load::new(Duration::ZERO));
+    hot.spawn(move |_, _| Some(short.say("INCR hot")));
+    long.send([request(&["MULTI"]), request(&["INCR", "hot"]).repeat(5000)].concat());
+    (0..=5000).for_each(|_| assert!(!long.next().is_error()));
+    let replies = long.say("EXEC");
+    let counted = hot.finish().len();
+    assert_eq!(replies.items()[4999].int() - replies.items()[0].int(), 4999);
     assert_eq!(long.say("GET hot").text(), (counted + 5000).to_string());
 }
 
 #[test]
 fn the_growth_of_strings_counts_against_the_limit_of_a_transaction() {
-    let server = Server::with(&["--memory-only"]);
+    let server = Local::in_memory();
     let mut client = server.connect();
     client.say("MULTI");
     for n in 0..5 {
@@ -221,7 +212,7 @@ fn the_growth_of_strings_counts_against_the_limit_of_a_transaction() {
 
 #[test]
 fn flushes_and_a_value_longer_than_a_segment_are_one_transaction() {
-    let mut server = Server::with(&["--segment-size", "1MiB", "--compress", "none"]);
+    let mut server = Node::start(&["--segment-size", "1MiB", "--compress", "none"]);
     let mut client = server.connect();
     client.say("MULTI");
     for database in 0..5 {
@@ -230,13 +221,13 @@ fn flushes_and_a_value_longer_than_a_segment_are_one_transaction() {
     }
     client.run(&["SET", "k", &"x".repeat(2 << 20)]);
     assert_eq!(client.say("EXEC").items().len(), 11);
-    server.kill_and_restart();
+    server.restart();
     check(&mut server.connect(), &[("SELECT 4", "+OK"), ("STRLEN k", ":2097152")]);
 }
 
 #[test]
 fn a_write_that_cannot_fit_beside_a_queue_evicts_nothing() {
-    let server = Server::with(&["--memory-only", "--max-memory", "1MiB", "--compress", "none"]);
+    let server = Node::start(&["--memory-only", "--max-memory", "1MiB", "--compress", "none"]);
     let mut client = server.connect();
     client.run(&["RPUSH", "jobs", &"x".repeat(800 << 10)]);
     client.say("SET small 1");
@@ -249,7 +240,7 @@ fn a_write_that_cannot_fit_beside_a_queue_evicts_nothing() {
 
 #[test]
 fn a_refused_first_write_refuses_the_command() {
-    let server = Server::with(&["--memory-only"]);
+    let server = Local::in_memory();
     let mut client = server.connect();
     assert!(client.run(&["MSET", "", "x", "a", "1"]).to_string().starts_with("-ERR the key is empty"));
     check(&mut client, &[("EXISTS a", ":0")]);
@@ -257,7 +248,7 @@ fn a_refused_first_write_refuses_the_command() {
 
 #[test]
 fn a_write_beyond_a_limit_names_it_and_changes_nothing() {
-    let server = Server::with(&["--memory-only"]);
+    let server = Node::start(&["--memory-only"]);
     let mut client = server.connect();
     let too_long = "x".repeat((16 << 20) + 1);
     client.send(
@@ -278,7 +269,7 @@ fn a_write_beyond_a_limit_names_it_and_changes_nothing() {
 
 #[test]
 fn what_is_watched_is_forgotten_by_exec_discard_and_unwatch() {
-    let server = Server::with(&["--memory-only"]);
+    let server = Local::in_memory();
     let (mut one, mut other) = (server.connect(), server.connect());
     for forget in [&["UNWATCH"][..], &["MULTI", "DISCARD"], &["MULTI", "EXEC"]] {
         one.say("WATCH k");
@@ -294,7 +285,7 @@ fn what_is_watched_is_forgotten_by_exec_discard_and_unwatch() {
 
 #[test]
 fn in_the_third_protocol_an_aborted_exec_is_null() {
-    let server = Server::with(&["--memory-only"]);
+    let server = Local::in_memory();
     let (mut one, mut other) = (Client::connect3(server.address), server.connect());
     one.say("WATCH k");
     other.say("SET k 1");
@@ -314,7 +305,7 @@ fn in_the_third_protocol_an_aborted_exec_is_null() {
 
 #[test]
 fn select_within_a_transaction_selects_for_what_follows() {
-    let server = Server::with(&["--memory-only"]);
+    let server = Local::in_memory();
     check(
         &mut server.connect(),
         &[
@@ -332,7 +323,7 @@ fn select_within_a_transaction_selects_for_what_follows() {
 
 #[test]
 fn counters_that_many_change_in_transactions_lose_nothing() {
-    let server = Server::with(&["--memory-only"]);
+    let server = Local::in_memory();
     let (address, rounds) = (server.address, 100);
     std::thread::scope(|scope| {
         for _ in 0..4 {
@@ -352,32 +343,31 @@ fn counters_that_many_change_in_transactions_lose_nothing() {
     assert_eq!(server.connect().say("MGET a b").to_string(), "[\"400\", \"400\"]");
 }
 
-/// A log that is cut at any byte, as by a power cut, has all of a transaction or nothing of it.
+/// A log that is cut at any byte, as by a power cut, has all of a transaction or nothing of it. The full size tries
+/// every byte.
 #[test]
-fn wherever_the_log_is_cut_a_transaction_is_there_whole_or_not_at_all() {
-    let mut server = Server::with(&["--compress", "none"]);
+fn at_sampled_cuts_of_the_log_a_transaction_is_there_whole_or_not_at_all() {
+    let mut server = Node::start(&["--compress", "none"]);
     let mut client = server.connect();
     client.say("SET before 1");
-    let begin = written(&server.place.data_dir());
+    let begin = written(&server.data_dir);
     client.say("MULTI");
     for n in 0..5 {
         client.say(&format!("SET key-{n} value-{n}"));
     }
     client.say("DEL before");
     assert_eq!(client.say("EXEC").items().len(), 6);
-    server.process.kill();
-    let dir = server.place.data_dir();
-    let end = written(&dir);
+    server.kill();
+    let dir = &server.data_dir;
+    let end = written(dir);
     assert!(begin < end, "{begin} {end}");
     let (mut whole, mut none) = (0, 0);
-    let cuts = (begin..end).step_by((end - begin).div_ceil(16)).chain([end]);
-    for (n, cut) in cuts.enumerate() {
-        let copy = server.place.dir.path().join(format!("cut-{n}"));
-        copy_tree(&dir, &copy);
-        truncate_log(&copy, cut);
-        let mut process = Process::serve(&copy, &[]);
-        let line = super::fixture::redis_line(&mut process);
-        let mut client = Client::connect(line.strip_prefix("on ").unwrap().parse().unwrap());
+    let mut copy = server.site.node("copy", &[]);
+    for cut in (begin..end).step_by(sized((end - begin).div_ceil(16), 1)).chain([end]) {
+        copy_tree(dir, &copy.data_dir);
+        truncate_log(&copy.data_dir, cut);
+        copy.serve();
+        let mut client = copy.connect();
         let there = client.say("EXISTS key-0 key-1 key-2 key-3 key-4").int();
         let before = client.say("EXISTS before").int();
         match (there, before) {
@@ -385,7 +375,8 @@ fn wherever_the_log_is_cut_a_transaction_is_there_whole_or_not_at_all() {
             (0, 1) => none += 1,
             other => panic!("cut at {cut} of {begin}..{end}: {other:?}"),
         }
-        process.kill();
+        copy.kill();
+        copy.lose_disk();
     }
     assert!(whole >= 1 && none >= 1, "{whole} {none}");
 }
@@ -406,10 +397,10 @@ fn written(dir: &Path) -> usize {
 
 fn truncate_log(dir: &Path, len: usize) {
     let path = log_of(dir);
-    let mut bytes = fs::read(&path).unwrap();
+    let whole = fs::metadata(&path).unwrap().len();
     // A lost write leaves the zeros that were there before.
-    bytes[len..].fill(0);
-    fs::write(path, bytes).unwrap();
+    damage::truncate(&path, len as u64);
+    damage::truncate(&path, whole);
 }
 
 fn copy_tree(from: &Path, to: &Path) {

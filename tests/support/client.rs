@@ -3,16 +3,14 @@
 use std::{
     io::{self, ErrorKind},
     net::SocketAddr,
-    time::Duration,
 };
 
 pub use emberkeep_client::{Connection, http1::Reply};
 
-/// No reply takes longer, unless the server hangs.
-const SILENCE_MAX: Duration = Duration::from_secs(60);
+use super::wait::TIMEOUT;
 
 pub fn connect(address: SocketAddr) -> io::Result<Connection> {
-    Connection::open(address, SILENCE_MAX)
+    Connection::open(address, TIMEOUT)
 }
 
 /// Everything that the server sends until it closes the connection.

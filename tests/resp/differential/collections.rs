@@ -11,10 +11,13 @@ use super::{
     known::difference_from_valkey,
     peer::Redis,
 };
-use crate::resp::{
-    fixture::Server,
-    generate::{Generator, Words, seed},
-    wire::{Client, Value, ValueExt, shown},
+use crate::{
+    resp::generate::{Generator, Words},
+    support::{
+        Node,
+        size::seed,
+        wire::{Client, Value, ValueExt, shown},
+    },
 };
 
 /// Commands or transactions in a round. The contents are compared after each round.
@@ -25,7 +28,7 @@ const SMALL_BYTES_MAX: i64 = 4096;
 
 /// Both servers, in the same state.
 struct Pair {
-    server: Server,
+    server: Node,
     _valkey: Redis,
     ours: Client,
     theirs: Client,
@@ -42,7 +45,7 @@ struct Pair {
 impl Pair {
     fn start(protocol: u8) -> Pair {
         // A kill loses nothing in any mode.
-        let (server, valkey) = (Server::with(&["--fsync", "never"]), Redis::valkey());
+        let (server, valkey) = (Node::start(&["--fsync", "never"]), Redis::valkey());
         let mut pair = Pair {
             ours: server.connect(),
             theirs: Client::connect(valkey.address),
@@ -66,7 +69,7 @@ impl Pair {
     }
 
     fn kill_ours(&mut self) {
-        self.server.kill_and_restart();
+        self.server.restart();
         self.ours = self.server.connect();
         self.tell_both(&self.hello.clone());
         self.history.push(command(&[b"(kill)"]));

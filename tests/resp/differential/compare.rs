@@ -2,9 +2,9 @@
 
 use std::{mem::discriminant, time::UNIX_EPOCH};
 
-use crate::resp::{
-    generate::Words,
-    wire::{Value, ValueExt},
+use crate::{
+    resp::generate::Words,
+    support::wire::{Value, ValueExt},
 };
 
 /// How far two lifetimes may be apart: the servers do not get a command at the same time.

@@ -4,10 +4,10 @@ use std::fs;
 
 use super::{compare::is_same, peer::Redis};
 use crate::{
-    import::files::{contents, emberkeep, fill},
-    resp::{
-        fixture::Server,
-        generate::Words,
+    import::files::{contents, fill},
+    resp::generate::Words,
+    support::{
+        Node,
         wire::{Client, ValueExt, words},
     },
 };
@@ -15,12 +15,10 @@ use crate::{
 #[test]
 #[ignore = "needs redis-server: .ci/run differential"]
 fn redis_loads_an_export() {
-    let server = Server::with(&["--memory-only"]);
+    let server = Node::start(&["--memory-only"]);
     fill(&mut server.connect());
-    let dir = tempfile::tempdir().unwrap();
-    let from = server.address.to_string();
-    emberkeep(dir.path(), &["export", "dump.rdb", "--from", &from]).is(0, &["exported 1211 keys"]);
-    let redis = Redis::with(&["--dir", dir.path().to_str().unwrap()]);
+    server.site.run(&format!("export dump.rdb --from {}", server.resp)).is(0, &["exported 1211 keys"]);
+    let redis = Redis::with(&["--dir", server.site.dir().to_str().unwrap()]);
     let loaded = contents(&mut Client::connect(redis.address));
     assert!(loaded == contents(&mut server.connect()), "redis-server has {} other keys", loaded.len());
 }
@@ -42,8 +40,9 @@ const READS: &str = "
 #[ignore = "needs redis-server: .ci/run differential"]
 fn an_import_reads_what_redis_has_saved() {
     for policy in ["noeviction", "allkeys-lru", "allkeys-lfu"] {
-        let dir = tempfile::tempdir().unwrap();
-        let redis = Redis::with(&["--dir", dir.path().to_str().unwrap(), "--maxmemory-policy", policy]);
+        let server = Node::start(&["--memory-only"]);
+        let redis =
+            Redis::with(&["--dir", server.site.dir().to_str().unwrap(), "--maxmemory-policy", policy]);
         let mut client = Client::connect(redis.address);
         fill(&mut client);
         for line in OTHERS.lines().flat_map(|line| line.split('|')).filter(|line| !line.trim().is_empty()) {
@@ -54,10 +53,11 @@ fn an_import_reads_what_redis_has_saved() {
         assert_eq!(client.run(&["FUNCTION", "LOAD", library]).text(), "l");
         assert_eq!(client.say("SAVE").to_string(), "+OK");
         // The long values are compressed.
-        assert!(fs::metadata(dir.path().join("dump.rdb")).unwrap().len() < 50_000);
-        let server = Server::with(&["--memory-only"]);
-        let to = server.address.to_string();
-        emberkeep(dir.path(), &["import", "dump.rdb", "--to", &to]).is(0, &["copied         1223 keys"]);
+        assert!(fs::metadata(server.site.path("dump.rdb")).unwrap().len() < 50_000);
+        server
+            .site
+            .run(&format!("import dump.rdb --to {}", server.resp))
+            .is(0, &["copied         1223 keys"]);
         let mut ours = server.connect();
         // `fill` has left the other client there.
         ours.say("SELECT 15");

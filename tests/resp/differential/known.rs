@@ -1,6 +1,6 @@
 //! Known differences between the replies of this server and those of redis-server and Valkey.
 
-use crate::resp::wire::{Value, ValueExt};
+use crate::support::wire::{Value, ValueExt};
 
 type Rule = fn(&[Vec<u8>], &Value, &Value) -> bool;
 

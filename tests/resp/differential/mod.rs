@@ -14,9 +14,10 @@ use self::{
     known::{difference, not_compared_in_transactions},
     peer::Redis,
 };
-use super::{
-    fixture::Server,
-    generate::{Generator, seed},
+use super::generate::Generator;
+use crate::support::{
+    Node,
+    size::seed,
     wire::{Client, Value, ValueExt, shown, words},
 };
 
@@ -87,8 +88,8 @@ fn forms(name: &str) -> String {
     std::fs::read_to_string(format!("tests/resp/differential/forms/{name}.txt")).unwrap()
 }
 
-fn pairs(protocol: &str) -> (Server, Redis, Pair) {
-    let (server, redis) = (Server::with(&["--memory-only"]), Redis::start());
+fn pairs(protocol: &str) -> (Node, Redis, Pair) {
+    let (server, redis) = (Node::start(&["--memory-only"]), Redis::start());
     let (mut ours, mut theirs) = (server.connect(), Client::connect(redis.address));
     for client in [&mut ours, &mut theirs] {
         assert!(!client.say(&format!("HELLO {protocol}")).is_error());

@@ -1,14 +1,17 @@
 //! Scripts and functions, against a real Valkey 9.
 
 use super::{forms, peer::Redis};
-use crate::resp::{
-    fixture::Server,
-    generate::{Generator, seed},
-    wire::{Client, Value, ValueExt, shown},
+use crate::{
+    resp::generate::Generator,
+    support::{
+        Node,
+        size::seed,
+        wire::{Client, Value, ValueExt, shown},
+    },
 };
 
 struct Pair {
-    _servers: (Server, Redis),
+    _servers: (Node, Redis),
     clients: [Client; 2],
     differences: Vec<String>,
 }
@@ -28,7 +31,7 @@ fn without_digest(reply: &Value) -> Value {
 
 impl Pair {
     fn start(protocol: &str) -> Pair {
-        let servers = (Server::with(&["--memory-only"]), Redis::valkey());
+        let servers = (Node::start(&["--memory-only"]), Redis::valkey());
         let mut clients = [servers.0.connect(), Client::connect(servers.1.address)];
         assert!(clients.iter_mut().all(|client| !client.run(&["HELLO", protocol]).is_error()));
         Pair { _servers: servers, clients, differences: Vec::new() }

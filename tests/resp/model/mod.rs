@@ -10,17 +10,10 @@
 mod plain;
 
 use std::{
-    net::{SocketAddr, TcpListener},
     sync::Arc,
     time::{Duration, Instant},
 };
 
-use emberkeep::{
-    config::RespSettings,
-    net::{budget::Budget, port::Port},
-    node::{Node, Opening},
-    resp,
-};
 use emberkeep_storage::{
     Background, Components, Settings, UnixMillis,
     clock::Clock,
@@ -29,10 +22,15 @@ use emberkeep_storage::{
 
 use self::plain::{Data, FORMS, Model, array, maybe, ranked};
 use super::{
-    generate::{Generator, Words, seed},
+    fixture::Local,
+    generate::{Generator, Words},
+};
+use crate::support::{
+    budget,
+    size::{number, seed},
+    wait::eventually,
     wire::{Client, Value, ValueExt, shown, words},
 };
-use crate::support::wait::eventually;
 
 const CONNECTIONS: usize = 4;
 
@@ -44,9 +42,8 @@ struct World {
     clock: SimClock,
     disk: SimDisk,
     starts: u64,
-    node: Option<Arc<Node>>,
-    port: Option<Port>,
     clients: Vec<Client>,
+    server: Option<Local>,
     model: Model,
     /// Time that has passed on the simulated clock.
     passed: Duration,
@@ -59,8 +56,7 @@ impl World {
             clock: SimClock::new(),
             disk: SimDisk::new(),
             starts: 0,
-            node: None,
-            port: None,
+            server: None,
             clients: Vec::new(),
             model: Model::default(),
             passed: Duration::ZERO,
@@ -84,14 +80,8 @@ impl World {
         let mut settings = Settings::new("/data");
         settings.segment_bytes = 256 << 10;
         settings.checkpoint_bytes = 1 << 20;
-        let node = Arc::new(Node::open(settings, components, Opening::Primary, &|_| ()).unwrap());
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let address: SocketAddr = listener.local_addr().unwrap();
-        let requests = Arc::new(Budget::new(512 << 20));
-        self.port =
-            Some(resp::serve(listener, node.clone(), requests, RespSettings::default(), None).unwrap());
-        self.node = Some(node);
-        self.clients = (0..CONNECTIONS).map(|_| Client::connect(address)).collect();
+        let server = self.server.insert(Local::on(settings, components));
+        self.clients = (0..CONNECTIONS).map(|_| server.connect()).collect();
     }
 
     /// Kills the server, and starts it over what the operating system has kept.
@@ -101,8 +91,7 @@ impl World {
 
     fn restart_on(&mut self, disk: SimDisk) {
         self.clients.clear();
-        self.port.take().expect("it runs").stop();
-        drop(self.node.take());
+        self.server = None;
         self.disk = disk;
         self.start();
     }
@@ -213,22 +202,12 @@ impl World {
     }
 }
 
-impl Drop for World {
-    fn drop(&mut self) {
-        self.clients.clear();
-        if let Some(port) = self.port.take() {
-            port.stop();
-        }
-    }
-}
-
 fn same(what: &str, reply: &Value, expected: &Value) -> Verdict {
     if reply == expected { Ok(()) } else { Err(format!("{what}\n  model {expected}\n  ours  {reply}")) }
 }
 
 /// Runs until `done` returns true. It gets the number of rounds and the time that has passed.
 fn run(seed: u64, done: impl Fn(u64, Duration) -> bool) {
-    println!("EMBERKEEP_SEED={seed}");
     let mut world = World::new(seed);
     let mut rounds = 0;
     while !done(rounds, world.passed) {
@@ -240,6 +219,7 @@ fn run(seed: u64, done: impl Fn(u64, Duration) -> bool) {
 
 #[test]
 fn every_reply_is_that_of_the_model_through_kills_and_a_day_of_the_clock() {
+    budget::reserve(4);
     run(seed(), |rounds, passed| rounds >= 100 && passed >= Duration::from_secs(24 * 3600));
 }
 
@@ -247,7 +227,7 @@ fn every_reply_is_that_of_the_model_through_kills_and_a_day_of_the_clock() {
 #[ignore = "takes minutes: .ci/run model, or by hand with EMBERKEEP_MODEL_SECONDS and EMBERKEEP_SEED"]
 #[expect(clippy::disallowed_methods, reason = "it goes on as long as it was given time")]
 fn every_reply_is_that_of_the_model_for_as_long_as_it_is_given() {
-    let seconds = std::env::var("EMBERKEEP_MODEL_SECONDS").map_or(60, |text| text.parse().expect("seconds"));
+    let seconds = number("EMBERKEEP_MODEL_SECONDS").unwrap_or(60);
     let until = Instant::now() + Duration::from_secs(seconds);
     run(seed(), |_, _| Instant::now() > until);
 }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use crate::resp::wire::Value;
+use crate::support::wire::Value;
 
 /// The commands that [`Model::apply`] knows. Each type has its own keys, until a rename mixes them.
 pub const FORMS: &str = "

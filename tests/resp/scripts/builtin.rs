@@ -1,6 +1,6 @@
 //! The digests for which release 84258ad answers `EVALSHA` without `SCRIPT LOAD`.
 
-use crate::resp::{answers::check, fixture::Server};
+use crate::resp::{answers::check, fixture::Local};
 
 /// Each line is a digest with its arguments, and the reply of that release.
 const CALLS: &str = "
@@ -34,7 +34,7 @@ const CALLS: &str = "
 
 #[test]
 fn they_answer_as_before_even_after_a_flush() {
-    let server = Server::with(&["--memory-only"]);
+    let server = Local::in_memory();
     let mut client = server.connect();
     client.say("SCRIPT FLUSH");
     for (call, reply) in CALLS.lines().filter_map(|line| line.trim().split_once(" | ")) {

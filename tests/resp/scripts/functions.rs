@@ -2,8 +2,8 @@
 
 use emberkeep::tool::crash_test::random::Random;
 
-use crate::resp::{
-    fixture::Server,
+use crate::support::{
+    Node,
     wire::{Value, ValueExt},
 };
 
@@ -13,7 +13,7 @@ pub const COUNTER: &str = "#!lua name=counter
 
 #[test]
 fn a_library_survives_a_flush_a_snapshot_and_a_kill() {
-    let mut server = Server::start();
+    let mut server = Node::start(&[]);
     let mut client = server.connect();
     assert_eq!(client.run(&["FUNCTION", "LOAD", COUNTER]).text(), "counter");
     client.say("FLUSHALL");
@@ -21,18 +21,18 @@ fn a_library_survives_a_flush_a_snapshot_and_a_kill() {
         if takes_snapshot {
             assert_eq!(client.say("SAVE").text(), "OK");
         }
-        server.kill_and_restart();
+        server.restart();
         client = server.connect();
         assert_eq!(client.say("FCALL count 1 n 5").int(), if takes_snapshot { 10 } else { 5 });
     }
     client.say("FUNCTION DELETE counter");
-    server.kill_and_restart();
+    server.restart();
     assert_eq!(server.connect().say("FCALL_RO peek 1 n").text(), "ERR Function not found");
 }
 
 #[test]
 fn a_change_that_is_refused_leaves_all_libraries() {
-    let server = Server::with(&["--memory-only"]);
+    let server = Node::start(&["--memory-only"]);
     let mut client = server.connect();
     client.run(&["FUNCTION", "LOAD", COUNTER]);
     let (before, Value::Bulk(dump)) = (client.say("FUNCTION LIST WITHCODE"), client.say("FUNCTION DUMP"))

@@ -6,8 +6,9 @@ mod sandbox;
 
 use std::thread;
 
-use super::{
-    fixture::Server,
+use super::fixture::Local;
+use crate::support::{
+    Node,
     wire::{Client, Value, ValueExt, request},
 };
 
@@ -18,7 +19,7 @@ pub fn eval(client: &mut Client, script: &str) -> String {
 
 #[test]
 fn a_script_runs_by_its_digest_until_a_flush_or_a_restart() {
-    let mut server = Server::start();
+    let mut server = Node::start(&[]);
     let mut client = server.connect();
     let digest = client.run(&["SCRIPT", "LOAD", "return redis.call('incr', KEYS[1])"]).text();
     assert_eq!(client.say(&format!("EVALSHA {} 1 n", digest.to_uppercase())).int(), 1);
@@ -26,13 +27,13 @@ fn a_script_runs_by_its_digest_until_a_flush_or_a_restart() {
     client.say("SCRIPT FLUSH");
     assert!(client.say(&format!("EVALSHA {digest} 1 n")).text().starts_with("NOSCRIPT"));
     assert_eq!(server.info("emberkeep_unknown_scripts"), "1");
-    server.kill_and_restart();
+    server.restart();
     assert_eq!(server.connect().say("GET n").text(), "1");
 }
 
 #[test]
 fn the_writes_of_a_script_are_one_frame_also_before_an_error() {
-    let mut server = Server::start();
+    let mut server = Node::start(&[]);
     let mut client = server.connect();
     client.say("RPUSH jobs first");
     let before: u64 = server.info("emberkeep_appended_seq").parse().unwrap();
@@ -46,14 +47,14 @@ fn the_writes_of_a_script_are_one_frame_also_before_an_error() {
     };
     let written = state(&mut client);
     assert_eq!(written[1..], ["[\"first\"]", ":2", "+OK", "\"1\""]);
-    server.kill_and_restart();
+    server.restart();
     assert_eq!(state(&mut server.connect()), written);
 }
 
 #[test]
 fn scripts_on_undeclared_keys_are_atomic_between_threads() {
     const ACCOUNTS: i64 = 40;
-    let server = Server::with(&["--memory-only", "--resp-threads", "4"]);
+    let server = Node::start(&["--memory-only", "--resp-threads", "4"]);
     let transfer = "redis.call('decr', 'account' .. ARGV[1]) redis.call('incr', 'account' .. ARGV[2])
         local sum = 0 for n = 0, 39 do sum = sum + (redis.call('get', 'account' .. n) or 0) end
         return {sum, redis.call('incr', 'runs')}";
@@ -74,7 +75,7 @@ fn scripts_on_undeclared_keys_are_atomic_between_threads() {
 /// A command that reads the node beside its transaction would wait for the transaction's own locks.
 #[test]
 fn every_command_returns_while_its_script_holds_all_locks() {
-    let server = Server::with(&["--memory-only"]);
+    let server = Node::start(&["--memory-only"]);
     let mut client = server.connect();
     let script = "redis.call('set', 'k', 1) redis.call('dbsize') redis.pcall(unpack(ARGV)) return 'returned'";
     let forms = [
@@ -103,7 +104,7 @@ fn every_command_returns_while_its_script_holds_all_locks() {
 
 #[test]
 fn commands_on_all_keys_see_the_writes_before_them() {
-    let server = Server::with(&["--memory-only"]);
+    let server = Local::in_memory();
     let mut client = server.connect();
     eval(&mut client, "for n = 1, 3000 do redis.call('set', 'old' .. n, 1) end");
     let script = "redis.call('del', 'old1', 'old2') redis.call('sadd', 'new', 1) redis.call('set', 'old3', 2)
@@ -121,7 +122,7 @@ fn commands_on_all_keys_see_the_writes_before_them() {
 
 #[test]
 fn messages_of_a_script_leave_once_and_only_if_it_commits() {
-    let server = Server::with(&["--memory-only", "--script-time", "100ms"]);
+    let server = Node::start(&["--memory-only", "--script-time", "100ms"]);
     let (mut listener, mut client) = (server.connect(), server.connect());
     listener.say("SUBSCRIBE news");
     assert!(
@@ -135,7 +136,7 @@ fn messages_of_a_script_leave_once_and_only_if_it_commits() {
 
 #[test]
 fn scripts_can_be_turned_off() {
-    let server = Server::with(&["--memory-only", "--scripts", "off"]);
+    let server = Node::start(&["--memory-only", "--scripts", "off"]);
     for line in ["EVAL return 0", "SCRIPT LOAD return", "FCALL f 0", "FUNCTION LOAD x"] {
         assert!(server.connect().say(line).text().contains("--scripts off"), "{line}");
     }
@@ -143,7 +144,7 @@ fn scripts_can_be_turned_off() {
 
 #[test]
 fn minus_zero_is_an_integer_and_a_transaction_runs_the_script_that_it_loads() {
-    let server = Server::with(&["--memory-only"]);
+    let server = Local::in_memory();
     let mut client = server.connect();
     assert_eq!(eval(&mut client, "return redis.call('incrby', 'n', -tonumber('0'))"), ":0");
     let digest = client.say("SCRIPT LOAD return(77)").text();
@@ -155,7 +156,7 @@ fn minus_zero_is_an_integer_and_a_transaction_runs_the_script_that_it_loads() {
 
 #[test]
 fn scripts_find_what_libraries_probe_for() {
-    let server = Server::with(&["--memory-only"]);
+    let server = Local::in_memory();
     let mut client = server.connect();
     for (script, reply) in [
         ("local t = {} for n = 1, 7997 do t[n] = n end return redis.call('sadd', 's', unpack(t))", ":7997"),
@@ -176,7 +177,7 @@ fn scripts_find_what_libraries_probe_for() {
 /// Keys that collide lie in a table in the order of their insertion.
 #[test]
 fn every_byte_of_a_string_changes_its_hash() {
-    let server = Server::with(&["--memory-only"]);
+    let server = Local::in_memory();
     let script = "local orders, count = {}, 0
         for byte = 1, 200 do
             local t, order = {}, ''

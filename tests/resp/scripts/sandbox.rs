@@ -3,17 +3,11 @@
 use std::thread;
 
 use super::eval;
-use crate::{
-    resp::{
-        fixture::{Server, resident},
-        wire::ValueExt,
-    },
-    support::wait::eventually,
-};
+use crate::support::{Node, budget, wait::eventually, wire::ValueExt};
 
 #[test]
 fn a_script_ends_at_its_time_limit_whatever_it_catches_and_writes_nothing() {
-    let server = Server::with(&["--memory-only", "--script-time", "50ms"]);
+    let server = Node::start(&["--memory-only", "--script-time", "50ms"]);
     let mut client = server.connect();
     for endless in [
         "spin()",
@@ -56,7 +50,7 @@ fn a_script_ends_at_its_time_limit_whatever_it_catches_and_writes_nothing() {
 
 #[test]
 fn the_scripts_of_a_transaction_share_its_time_limit() {
-    let server = Server::with(&["--memory-only", "--script-time", "300ms"]);
+    let server = Node::start(&["--memory-only", "--script-time", "300ms"]);
     let mut client = server.connect();
     client.say("MULTI");
     for _ in 0..8 {
@@ -68,7 +62,7 @@ fn the_scripts_of_a_transaction_share_its_time_limit() {
 
 #[test]
 fn a_lack_of_memory_in_a_coroutine_cannot_be_caught() {
-    let server = Server::with(&["--memory-only", "--script-memory", "16MiB", "--script-time", "60s"]);
+    let server = Node::start(&["--memory-only", "--script-memory", "16MiB", "--script-time", "60s"]);
     let mut client = server.connect();
     let script = "redis.call('set', 'k', 1) pcall(function() coroutine.wrap(function() return ('x'):rep(1e6):rep(100) end)() end)";
     assert!(eval(&mut client, script).contains("(--script-memory), and has written nothing"));
@@ -77,9 +71,9 @@ fn a_lack_of_memory_in_a_coroutine_cannot_be_caught() {
 
 #[test]
 fn a_script_ends_at_its_memory_limit_and_the_server_stays_small() {
-    let server = Server::with(&["--memory-only", "--script-memory", "4MiB", "--script-time", "60s"]);
+    let server = Node::start(&["--memory-only", "--script-memory", "4MiB", "--script-time", "60s"]);
     let mut client = server.connect();
-    let before = resident(&server.process);
+    let before = server.process().memory("VmRSS").unwrap();
     for greedy in [
         "local s = big while true do s = s .. s end",
         "pcall(string.rep, 'x', 1e9)",
@@ -96,13 +90,13 @@ fn a_script_ends_at_its_memory_limit_and_the_server_stays_small() {
         assert!(eval(&mut client, &script).contains("(--script-memory)"), "{greedy}");
         assert_eq!(client.say("DBSIZE").int(), 0, "{greedy}");
     }
-    let grown = resident(&server.process).saturating_sub(before);
+    let grown = server.process().memory("VmRSS").unwrap().saturating_sub(before);
     assert!(grown < 64 << 20, "{grown}");
 }
 
 #[test]
 fn deep_recursion_and_wild_ranges_are_errors() {
-    let server = Server::with(&["--memory-only"]);
+    let server = Node::start(&["--memory-only"]);
     let mut client = server.connect();
     for (script, error) in [
         ("local function f() return 1 + f() end f()", "stack overflow"),
@@ -126,7 +120,7 @@ fn deep_recursion_and_wild_ranges_are_errors() {
 
 #[test]
 fn nothing_that_a_script_does_reaches_the_next_one() {
-    let server = Server::with(&["--memory-only", "--resp-threads", "1"]);
+    let server = Node::start(&["--memory-only", "--resp-threads", "1"]);
     let mut client = server.connect();
     for change in [
         "x = 1",
@@ -174,7 +168,7 @@ fn nothing_that_a_script_does_reaches_the_next_one() {
 
 #[test]
 fn another_thread_can_kill_a_script() {
-    let server = Server::with(&["--memory-only", "--resp-threads", "2", "--script-time", "1h"]);
+    let server = Node::start(&["--memory-only", "--resp-threads", "2", "--script-time", "1h"]);
     // Connections are dealt to the threads in turns.
     let (mut spinning, mut other) = (server.connect(), server.connect());
     assert!(other.say("SCRIPT KILL").text().starts_with("NOTBUSY"));
@@ -188,7 +182,7 @@ fn another_thread_can_kill_a_script() {
 
 #[test]
 fn a_text_that_takes_long_to_compile_ends_at_the_time_limit() {
-    let server = Server::with(&["--memory-only", "--script-time", "50ms"]);
+    let server = Node::start(&["--memory-only", "--script-time", "50ms"]);
     let reply = eval(&mut server.connect(), &format!("local a if a {} then end", "and a ".repeat(60_000)));
     assert!(reply.contains("--script-time"), "{reply}");
 }
@@ -196,7 +190,8 @@ fn a_text_that_takes_long_to_compile_ends_at_the_time_limit() {
 /// Lua leaves our functions by a jump when an allocation fails.
 #[test]
 fn memory_may_run_out_anywhere_in_a_call() {
-    let server = Server::with(&["--memory-only", "--script-memory", "1MiB", "--script-time", "1h"]);
+    budget::reserve(4);
+    let server = Node::start(&["--memory-only", "--script-memory", "1MiB", "--script-time", "1h"]);
     let mut client = server.connect();
     client.say("HSET h a 1 b 2");
     client.say("XADD x 1 f v");

@@ -10,7 +10,7 @@ use std::{
 pub use emberkeep_client::resp::Value;
 use emberkeep_client::{Connection, resp::write_command};
 
-use crate::support::client;
+use super::client;
 
 /// Reads the content of a reply. Panics if the reply has another type.
 pub trait ValueExt {
@@ -57,6 +57,12 @@ impl ValueExt for Value {
 /// One connection.
 pub struct Client(Connection);
 
+impl From<Connection> for Client {
+    fn from(connection: Connection) -> Client {
+        Client(connection)
+    }
+}
+
 impl Deref for Client {
     type Target = Connection;
 
@@ -99,6 +105,12 @@ impl Client {
         self.command(args).unwrap_or_else(|e| panic!("no reply to {:?}: {e}", shown(args)))
     }
 
+    /// A field of `INFO`.
+    #[track_caller]
+    pub fn info(&mut self, field: &str) -> String {
+        field_of(&self.say("INFO").text(), field)
+    }
+
     /// Sends bytes as they are.
     #[track_caller]
     pub fn send(&mut self, bytes: impl AsRef<[u8]>) {
@@ -120,6 +132,13 @@ impl Client {
         let rest = client::rest(self).expect("the connection is closed in order");
         String::from_utf8_lossy(&rest).into_owned()
     }
+}
+
+/// A field of a text of `INFO`.
+#[track_caller]
+pub fn field_of(text: &str, field: &str) -> String {
+    let line = text.lines().find_map(|line| line.strip_prefix(field)?.strip_prefix(':'));
+    line.unwrap_or_else(|| panic!("no field {field} in:\n{text}")).to_owned()
 }
 
 /// A request as it goes to the wire.
