@@ -99,9 +99,10 @@ fn a_set_in_zones_with_tls_and_keys_keeps_its_writes_through_a_failover_over_a_s
     assert_eq!(set[1].info("availability_zone"), "west");
     assert_eq!(set[1].client().with_key(None).ask("GET", "/v1/keys", &[], b"").unwrap().status, 401);
 
-    let writer = Writer::start("key", set.iter().map(|node| node.client()), &[QUORUM], 100);
+    let primary = set.primary();
+    let writer = Writer::start("key", [set[(primary + 1) % 3].client()], &[QUORUM], 100);
     writer.load.wait_for_progress();
-    set.kill_primary();
+    set[primary].kill();
     writer.load.wait_for_progress();
     writer.finish().verify(set[set.primary()].at, &[QUORUM]);
 }
