@@ -4,67 +4,64 @@
 #![expect(clippy::disallowed_methods, reason = "these tests look at real files from outside, in real time")]
 
 mod backup;
-pub mod fixture;
 mod format;
 mod network;
 mod scopes;
 
-use hyper::Method;
+use std::fs;
 
-use self::fixture::{Node, eventually};
-use crate::{
-    resp::wire::Client,
-    support::{ports::free_address, process::Process, wait::Deadline},
+use crate::support::{
+    Node, ReplyExt, Site,
+    endpoint::{NO_FORWARD, QUORUM},
+    ports::free_address,
+    wait::{eventually, rounds},
+    wire::{Value, ValueExt},
 };
 
 #[test]
 fn a_replica_serves_what_its_primary_has_and_forwards_writes() {
     let mut primary = Node::start(&[]);
     primary.put("greeting", b"hello");
-    let mut replica = Node::replica_of(&mut primary, &[]);
+    let replica = primary.start_replica(&[]);
     eventually(|| replica.get("greeting") == Some(b"hello".to_vec()));
 
-    let reply = replica.request(Method::PUT, "/v1/keys/other", &[], b"by the replica");
+    let reply = replica.request("PUT", "/v1/keys/other", b"by the replica");
     assert_eq!(reply.status, 201);
     let seq = reply.header("emberkeep-seq").unwrap().to_owned();
     // Read your own write, wherever it went.
-    let own = replica.request(Method::GET, "/v1/keys/other", &[("emberkeep-min-seq", &seq)], b"");
+    let own = replica.ask("GET", "/v1/keys/other", &[("emberkeep-min-seq", &seq)], b"").unwrap();
     assert_eq!((own.status, &own.body[..]), (200, &b"by the replica"[..]));
     assert!(own.header("emberkeep-staleness-ms").unwrap().parse::<u64>().unwrap() < 60_000);
     assert_eq!(primary.get("other"), Some(b"by the replica".to_vec()));
 
-    let refused = replica.request(Method::DELETE, "/v1/keys/other", &[("emberkeep-no-forward", "1")], b"");
+    let refused = replica.ask("DELETE", "/v1/keys/other", &[NO_FORWARD], b"").unwrap();
     let there = format!("{}/v1/keys/other", primary.url());
     assert_eq!((refused.status, refused.header("location")), (421, Some(&*there)));
-    let quorum = replica.request(Method::PUT, "/v1/keys/q", &[("x-consistency-level", "QUORUM")], b"1");
+    let quorum = replica.ask("PUT", "/v1/keys/q", &[QUORUM], b"1").unwrap();
     assert_eq!((quorum.status, quorum.header("emberkeep-acks")), (201, Some("1/1")));
 
     primary.kill();
     assert_eq!(replica.get("greeting"), Some(b"hello".to_vec()));
-    assert_eq!(replica.request(Method::PUT, "/v1/keys/x", &[], b"1").status, 503, "nothing was written");
+    assert_eq!(replica.request("PUT", "/v1/keys/x", b"1").status, 503, "nothing was written");
 }
 
 #[test]
 fn a_replica_that_shows_a_write_of_its_primary_reports_its_link_as_up() {
-    let mut primary = Node::start(&[]);
-    let mut replica = Node::replica_of(&mut primary, &[]);
+    let primary = Node::start(&[]);
+    let mut replica = primary.start_replica(&[]);
     replica.kill();
     // Applying these takes a while, after the first is visible.
-    primary.redis(&(0..5000).map(|i| format!("SET k{i} v\r\n")).collect::<String>());
+    let mut writer = primary.connect();
+    writer.send((0..5000).map(|i| format!("SET k{i} v\r\n")).collect::<String>());
+    (0..5000).for_each(|_| assert!(!writer.next().is_error()));
     primary.signal("STOP");
-    replica.restart(&[]);
-    let mut client = Client::connect(([127, 0, 0, 1], replica.redis_port()).into());
-    let (absent, deadline) = (client.say("GET k0"), Deadline::start());
-    std::thread::scope(|scope| {
-        scope.spawn(move || {
-            while client.say("GET k0") == absent {
-                deadline.check();
-            }
-            let info = client.say("INFO replication").to_string();
-            assert!(info.contains("master_link_status:up"), "{info}");
-        });
-        primary.signal("CONT");
-    });
+    replica.set_flags(&[]).serve();
+    let mut client = replica.connect();
+    let absent = client.say("GET k0");
+    primary.signal("CONT");
+    rounds("the first write").find(|_| client.say("GET k0") != absent);
+    let info = client.say("INFO replication").to_string();
+    assert!(info.contains("master_link_status:up"), "{info}");
 }
 
 #[test]
@@ -74,9 +71,9 @@ fn a_new_replica_of_an_old_primary_copies_its_snapshot() {
     for i in 0..40 {
         primary.put(&format!("k{i}"), &vec![i; 300_000]);
     }
-    assert_eq!(primary.request(Method::POST, "/v1/snapshots?wait=true", &[], b"").status, 201);
+    assert_eq!(primary.request("POST", "/v1/snapshots?wait=true", b"").status, 201);
     primary.put("last", b"x");
-    let mut replica = Node::replica_of(&mut primary, &[]);
+    let mut replica = primary.start_replica(&[]);
     eventually(|| replica.get("last") == Some(b"x".to_vec()));
     primary.kill();
     for i in 0..40 {
@@ -84,7 +81,7 @@ fn a_new_replica_of_an_old_primary_copies_its_snapshot() {
     }
     // It is durable on the replica.
     replica.kill();
-    replica.restart(&[]);
+    replica.set_flags(&[]).serve();
     assert_eq!(replica.get("k39"), Some(vec![39; 300_000]));
 }
 
@@ -92,20 +89,20 @@ fn a_new_replica_of_an_old_primary_copies_its_snapshot() {
 fn when_the_disk_of_the_primary_is_lost_the_replica_survives_and_says_so() {
     let mut primary = Node::start(&[]);
     primary.put("session", b"precious");
-    let mut replica = Node::replica_of(&mut primary, &[]);
+    let mut replica = primary.start_replica(&[]);
     eventually(|| replica.get("session").is_some());
     primary.kill();
     primary.lose_disk();
-    primary.restart(&[]);
+    primary.serve();
     assert_eq!(primary.get("session"), None);
     eventually(|| replica.health().contains("the disk of the primary was lost or replaced"));
     assert_eq!(replica.get("session"), Some(b"precious".to_vec()));
     replica.kill();
-    replica.restart(&[]);
+    replica.set_flags(&[]).serve();
     assert_eq!(replica.get("session"), Some(b"precious".to_vec()));
     // The replica takes over.
     primary.kill();
-    assert_eq!(replica.request(Method::POST, "/v1/promote", &[], b"").status, 200);
+    assert_eq!(replica.request("POST", "/v1/promote", b"").status, 200);
     replica.put("session", b"again");
     assert_eq!(replica.get("session"), Some(b"again".to_vec()));
 }
@@ -113,12 +110,12 @@ fn when_the_disk_of_the_primary_is_lost_the_replica_survives_and_says_so() {
 #[test]
 fn a_promotion_while_the_primary_answers_loses_nothing_and_turns_the_two_around() {
     let mut old = Node::start(&[]);
-    let mut new = Node::replica_of(&mut old, &[]);
+    let mut new = old.start_replica(&[]);
     for i in 0..50 {
         old.put(&format!("k{i}"), b"v");
     }
-    let reply = new.request(Method::POST, "/v1/promote", &[], b"");
-    let text = String::from_utf8(reply.body.to_vec()).unwrap();
+    let reply = new.request("POST", "/v1/promote", b"");
+    let text = reply.text();
     assert!(reply.status == 200 && text.contains("\"handed_over\":true"), "{text}");
     assert_eq!(new.get("k49"), Some(b"v".to_vec()));
     new.put("next", b"1");
@@ -128,10 +125,10 @@ fn a_promotion_while_the_primary_answers_loses_nothing_and_turns_the_two_around(
     assert_eq!(new.get("through"), Some(b"2".to_vec()));
     // Without a flag, and with the flag that it was started with, both keep their roles.
     old.kill();
-    old.restart(&[]);
+    old.serve();
     new.kill();
     let flag = format!("--replica-of={}", old.url());
-    new.restart(&[&flag]);
+    new.set_flags(&[&flag]).serve();
     new.put("after", b"3");
     eventually(|| old.get("after") == Some(b"3".to_vec()));
     new.kill();
@@ -141,13 +138,13 @@ fn a_promotion_while_the_primary_answers_loses_nothing_and_turns_the_two_around(
 /// Found by an attack: both promotions reported that nothing is lost, and both nodes took writes.
 #[test]
 fn of_two_replicas_that_are_promoted_one_after_the_other_only_one_takes_writes() {
-    let mut primary = Node::start(&[]);
+    let primary = Node::start(&[]);
     primary.put("k", b"1");
-    let (mut first, mut second) = (Node::replica_of(&mut primary, &[]), Node::replica_of(&mut primary, &[]));
+    let (mut first, second) = (primary.start_replica(&[]), primary.start_replica(&[]));
     eventually(|| first.get("k").is_some() && second.get("k").is_some());
-    assert_eq!(first.request(Method::POST, "/v1/promote", &[], b"").status, 200);
-    let refused = second.request(Method::POST, "/v1/promote", &[], b"");
-    let text = String::from_utf8(refused.body.to_vec()).unwrap();
+    assert_eq!(first.request("POST", "/v1/promote", b"").status, 200);
+    let refused = second.request("POST", "/v1/promote", b"");
+    let text = refused.text();
     assert!(refused.status == 400 && text.contains(&first.url()), "{text}");
     second.put("k", b"2");
     assert_eq!(first.get("k"), Some(b"2".to_vec()), "writes still go to the one primary");
@@ -160,19 +157,20 @@ fn of_two_replicas_that_are_promoted_one_after_the_other_only_one_takes_writes()
 #[test]
 fn a_successor_that_crashed_before_its_promotion_is_promoted_after_it_has_come_back() {
     let mut old = Node::start(&[]);
-    let mut new = Node::replica_of(&mut old, &[]);
+    let mut new = old.start_replica(&[]);
     old.put("before", b"1");
     eventually(|| new.get("before").is_some());
     new.kill();
     old.put("last", b"2");
     old.kill();
-    old.has_handed_over_to(&new);
-    old.restart(&[]);
+    // What a primary remembers after it has handed over. It knows its successor by address, not by name.
+    fs::write(old.data_dir.join("ROLE"), format!(r#"{{"follows":"http://{}"}}"#, new.http)).unwrap();
+    old.serve();
     let flag = format!("--replica-of={}", old.url());
-    new.restart(&[&flag]);
+    new.set_flags(&[&flag]).serve();
     eventually(|| {
-        let reply = new.request(Method::POST, "/v1/promote", &[], b"");
-        String::from_utf8(reply.body.to_vec()).unwrap().contains("\"handed_over\":true")
+        let reply = new.request("POST", "/v1/promote", b"");
+        reply.text().contains("\"handed_over\":true")
     });
     assert_eq!(new.get("last"), Some(b"2".to_vec()), "it has received the missing writes first");
     new.put("next", b"3");
@@ -184,13 +182,13 @@ fn a_successor_that_crashed_before_its_promotion_is_promoted_after_it_has_come_b
 fn a_new_cache_at_the_address_of_an_old_primary_stays_a_primary() {
     let mut old = Node::start(&[]);
     old.put("k", b"1");
-    let mut new = Node::replica_of(&mut old, &[]);
+    let new = old.start_replica(&[]);
     eventually(|| new.get("k").is_some());
     old.kill();
-    assert_eq!(new.request(Method::POST, "/v1/promote", &[], b"").status, 200);
+    assert_eq!(new.request("POST", "/v1/promote", b"").status, 200);
     old.lose_disk();
-    old.restart(&[]);
-    eventually(|| new.said().contains("has other data than the one that calls itself its successor"));
+    old.serve();
+    new.says("has other data than the one that calls itself its successor");
     old.put("own", b"2");
     assert_eq!((old.get("own"), new.get("own")), (Some(b"2".to_vec()), None));
 }
@@ -198,42 +196,40 @@ fn a_new_cache_at_the_address_of_an_old_primary_stays_a_primary() {
 /// Found by an attack: a server without the key took the place of the primary.
 #[test]
 fn a_node_with_a_peer_key_follows_none_that_does_not_have_it() {
-    let dir = tempfile::tempdir().unwrap();
-    let path = dir.path().join("key");
-    std::fs::write(&path, "0123456789abcdef").unwrap();
-    let mut stranger = Node::start(&[]);
-    let mut node = Node::unready_replica_of(&mut stranger, &[&format!("--peer-key-file={}", path.display())]);
-    eventually(|| node.said().contains("does not ask for the peer key"));
-    node.kill();
+    let stranger = Node::start(&[]);
+    let mut node = Node::new(&["--replica-of", &stranger.url(), "--peer-key-file=key"]);
+    fs::write(node.site.path("key"), "0123456789abcdef").unwrap();
+    node.spawn();
+    node.says("does not ask for the peer key");
 }
 
 #[test]
 fn an_old_primary_that_comes_back_after_a_promotion_takes_no_writes_and_keeps_what_it_has() {
     let mut old = Node::start(&[]);
     old.put("shared", b"1");
-    let mut new = Node::replica_of(&mut old, &[]);
+    let mut new = old.start_replica(&[]);
     eventually(|| new.get("shared").is_some());
     new.kill();
     old.put("only here", b"2");
     old.kill();
-    new.restart(&[]);
-    let reply = new.request(Method::POST, "/v1/promote", &[], b"");
-    assert!(String::from_utf8(reply.body.to_vec()).unwrap().contains("\"handed_over\":false"));
+    new.set_flags(&[]).serve();
+    let reply = new.request("POST", "/v1/promote", b"");
+    assert!(reply.text().contains("\"handed_over\":false"));
     new.put("new", b"3");
     // It still remembers that it has to notify the old primary.
     new.kill();
-    new.restart(&[]);
-    old.restart(&[]);
+    new.set_flags(&[]).serve();
+    old.serve();
     eventually(|| old.health().contains("frames that are not in the history"));
     assert_eq!(old.get("only here"), Some(b"2".to_vec()), "nothing is given up");
-    assert_eq!(old.request(Method::PUT, "/v1/keys/x", &[], b"4").status, 201, "forwarded to its successor");
+    assert_eq!(old.request("PUT", "/v1/keys/x", b"4").status, 201, "forwarded to its successor");
     assert_eq!(new.get("x"), Some(b"4".to_vec()));
 
     // Its successor takes writes: promoting this one too would make two primaries.
-    let refused = old.request(Method::POST, "/v1/promote", &[], b"");
-    let text = String::from_utf8(refused.body.to_vec()).unwrap();
+    let refused = old.request("POST", "/v1/promote", b"");
+    let text = refused.text();
     assert!(refused.status == 400 && text.contains("stop that server first"), "{text}");
-    assert_eq!(old.request(Method::PUT, "/v1/keys/x", &[], b"5").status, 204, "still forwarded");
+    assert_eq!(old.request("PUT", "/v1/keys/x", b"5").status, 204, "still forwarded");
 
     // The operator discards the write that only this node has. A copy of it is set aside.
     let health = old.health();
@@ -245,13 +241,15 @@ fn an_old_primary_that_comes_back_after_a_promotion_takes_no_writes_and_keeps_wh
     old.kill();
     let flags = [format!("--replica-of={}", new.url()), format!("--discard-after={seq}")];
     for _ in 0..2 {
-        old.restart(&[&flags[0], &flags[1]]);
+        old.set_flags(&[&flags[0], &flags[1]]).serve();
         eventually(|| old.get("new") == Some(b"3".to_vec()));
         assert_eq!(old.get("only here"), None);
         old.kill();
     }
-    let aside = old.set_aside();
-    assert_eq!(Node::on(&aside, &[]).get("only here"), Some(b"2".to_vec()));
+    let lost = fs::read_dir(old.data_dir.join("lost")).unwrap().map(|entry| entry.unwrap().path());
+    let aside = Vec::from_iter(lost.filter(|path| path.is_dir()));
+    assert_eq!(aside.len(), 1, "{aside:?}");
+    assert_eq!(old.site.start(&aside[0], &[]).get("only here"), Some(b"2".to_vec()));
     assert_eq!(new.get("shared"), Some(b"1".to_vec()));
 }
 
@@ -260,22 +258,25 @@ fn an_old_primary_that_comes_back_after_a_promotion_takes_no_writes_and_keeps_wh
 fn an_old_primary_asks_its_replicas_before_it_takes_a_write() {
     let mut old = Node::start(&[]);
     old.put("k", b"1");
-    let (mut new, mut other) = (Node::replica_of(&mut old, &[]), Node::replica_of(&mut old, &[]));
+    let (new, mut other) = (old.start_replica(&[]), old.start_replica(&[]));
     eventually(|| new.get("k").is_some() && other.get("k").is_some());
     old.kill();
-    assert_eq!(new.request(Method::POST, "/v1/promote", &[], b"").status, 200);
+    assert_eq!(new.request("POST", "/v1/promote", b"").status, 200);
     new.put("k", b"2");
     other.kill();
-    other.restart(&[&format!("--replica-of={}", new.url())]);
+    other.set_flags(&[&format!("--replica-of={}", new.url())]).serve();
     eventually(|| other.get("k") == Some(b"2".to_vec()));
 
     // So the old primary can learn of its successor only from the other replica.
     new.signal("STOP");
-    old.restart(&[]);
-    let role = old.request(Method::GET, "/v1/replication", &[], b"");
+    old.serve();
+    let role = old.request("GET", "/v1/replication", b"");
     new.signal("CONT");
-    let role = String::from_utf8(role.body.to_vec()).unwrap();
-    assert!(role.contains("\"role\":\"replica\"") && role.contains(&new.url()), "{role}");
+    let role = role.text();
+    assert!(
+        role.contains("\"role\":\"replica\"") && role.contains(&format!("http://{}", new.http)),
+        "{role}"
+    );
     old.put("k", b"3");
     assert_eq!(new.get("k"), Some(b"3".to_vec()), "the write was forwarded");
     eventually(|| old.get("k") == Some(b"3".to_vec()));
@@ -286,14 +287,14 @@ fn an_old_primary_asks_its_replicas_before_it_takes_a_write() {
 fn a_promoted_node_stays_the_primary_although_the_old_one_has_started_before_it() {
     let mut old = Node::start(&[]);
     old.put("k", b"1");
-    let mut new = Node::replica_of(&mut old, &[]);
+    let mut new = old.start_replica(&[]);
     eventually(|| new.get("k").is_some());
     old.kill();
-    assert_eq!(new.request(Method::POST, "/v1/promote", &[], b"").status, 200);
+    assert_eq!(new.request("POST", "/v1/promote", b"").status, 200);
     new.put("k", b"2");
     new.kill();
-    old.restart(&[]);
-    new.restart(&[&format!("--replica-of={}", old.url())]);
+    old.serve();
+    new.set_flags(&[&format!("--replica-of={}", old.url())]).serve();
     assert_eq!(new.get("k"), Some(b"2".to_vec()));
     eventually(|| old.health().contains("follows") || old.health().contains("not in the history"));
     new.put("k", b"3");
@@ -302,20 +303,16 @@ fn a_promoted_node_stays_the_primary_although_the_old_one_has_started_before_it(
 
 #[test]
 fn nodes_with_a_peer_key_follow_each_other_and_nobody_else_reads_the_log() {
-    let dir = tempfile::tempdir().unwrap();
-    let key = |name: &str, text: &str| {
-        let path = dir.path().join(name);
-        std::fs::write(&path, text).unwrap();
-        format!("--peer-key-file={}", path.display())
-    };
-    let (right, wrong) = (key("a", "0123456789abcdef\n"), key("b", "fedcba9876543210"));
-    let mut primary = Node::start(&[&right]);
+    let site = Site::new();
+    fs::write(site.path("right"), "0123456789abcdef\n").unwrap();
+    fs::write(site.path("wrong"), "fedcba9876543210").unwrap();
+    let mut primary = site.start("primary", &["--peer-key-file=right"]);
     primary.put("k", b"v");
-    assert_eq!(primary.request(Method::GET, "/v1/log/status", &[], b"").status, 401);
-    let mut replica = Node::replica_of(&mut primary, &[&right]);
+    assert_eq!(primary.request("GET", "/v1/log/status", b"").status, 401);
+    let replica = primary.start_replica(&["--peer-key-file=right"]);
     eventually(|| replica.get("k") == Some(b"v".to_vec()));
-    let mut stranger = Node::unready_replica_of(&mut primary, &[&wrong]);
-    let said = stranger.end();
+    let said =
+        site.node("stranger", &["--replica-of", &primary.url(), "--peer-key-file=wrong"]).refused().text();
     assert!(said.contains("peer-key-file"), "{said}");
     primary.kill();
     assert_eq!(replica.get("k"), Some(b"v".to_vec()));
@@ -324,46 +321,46 @@ fn nodes_with_a_peer_key_follow_each_other_and_nobody_else_reads_the_log() {
 #[test]
 fn redis_clients_see_roles_and_can_wait_for_replicas() {
     let mut primary = Node::start(&[]);
-    let mut replica = Node::replica_of(&mut primary, &[]);
-    assert_eq!(primary.redis("SET k v"), "+OK");
-    assert_eq!(primary.redis("WAIT 1 5000"), ":1");
-    assert_eq!(primary.redis("WAIT 2 10"), ":1", "there is only one");
-    assert_eq!(replica.redis("GET k"), "$1\r\nv");
-    assert_eq!(replica.redis("SET k w"), "-READONLY You can't write against a read only replica.");
-    assert!(replica.redis("DEL absent").starts_with("-READONLY"));
-    let mut listener = crate::resp::wire::Client::connect(([127, 0, 0, 1], replica.redis_port()).into());
+    let replica = primary.start_replica(&[]);
+    assert_eq!(primary.say("SET k v"), "+OK");
+    assert_eq!(primary.say("WAIT 1 5000"), ":1");
+    assert_eq!(primary.say("WAIT 2 10"), ":1", "there is only one");
+    assert_eq!(replica.say("GET k"), "\"v\"");
+    assert_eq!(replica.say("SET k w"), "-READONLY You can't write against a read only replica.");
+    assert!(replica.say("DEL absent").starts_with("-READONLY"));
+    let mut listener = replica.connect();
     listener.say("SUBSCRIBE news");
-    assert_eq!(primary.redis("PUBLISH news hello"), ":0");
+    assert_eq!(primary.say("PUBLISH news hello"), ":0");
     assert_eq!(listener.next().to_string(), r#"["message", "news", "hello"]"#);
-    assert!(replica.redis("ROLE").starts_with("*5\r\n$5\r\nslave\r\n"));
-    assert!(primary.redis("ROLE").starts_with("*3\r\n$6\r\nmaster\r\n"));
-    let info = replica.redis("INFO replication");
+    for (node, len, name) in [(&replica, 5, "slave"), (&primary, 3, "master")] {
+        let role = node.connect().say("ROLE");
+        assert_eq!((role.items().len(), &role.items()[0]), (len, &Value::Bulk(name.into())));
+    }
+    let info = replica.say("INFO replication");
     assert!(info.contains("role:slave") && info.contains("master_link_status:up"), "{info}");
-    let info = primary.redis("INFO replication");
+    let info = primary.say("INFO replication");
     assert!(
-        info.contains("connected_slaves:1") && info.contains(&format!("port={}", replica.redis_port())),
+        info.contains("connected_slaves:1") && info.contains(&format!("port={}", replica.resp.port())),
         "{info}"
     );
 
     // To another node and back, by its Redis port.
-    let mut second = Node::replica_of(&mut primary, &[]);
-    let host_and_port = format!("127.0.0.1 {}", replica.redis_port());
-    assert_eq!(second.redis(&format!("REPLICAOF {host_and_port}")), "+OK");
-    primary.redis("SET through chain");
-    eventually(|| second.redis("GET through") == "$5\r\nchain");
+    let second = primary.start_replica(&[]);
+    let host_and_port = format!("127.0.0.1 {}", replica.resp.port());
+    assert_eq!(second.say(&format!("REPLICAOF {host_and_port}")), "+OK");
+    primary.say("SET through chain");
+    eventually(|| second.say("GET through") == "\"chain\"");
     primary.kill();
-    assert_eq!(replica.redis("REPLICAOF NO ONE"), "+OK");
-    assert_eq!(replica.redis("SET k new"), "+OK");
-    eventually(|| second.redis("GET k") == "$3\r\nnew");
+    assert_eq!(replica.say("REPLICAOF NO ONE"), "+OK");
+    assert_eq!(replica.say("SET k new"), "+OK");
+    eventually(|| second.say("GET k") == "\"new\"");
 }
 
 /// Regression: as the first process of a container it ignored SIGTERM. The system passes the signal on only to a handler there.
 #[test]
 fn a_server_that_still_waits_for_its_primary_stops_in_order() {
-    let dir = tempfile::tempdir().unwrap();
-    let unused = free_address();
-    let mut process = Process::serve(&dir.path().join("data"), &[&format!("--replica-of={unused}")]);
-    eventually(|| process.output().contains("waiting for the primary"));
-    process.signal("TERM");
-    assert_eq!(process.wait().code(), Some(0));
+    let mut node = Node::new(&[&format!("--replica-of={}", free_address())]);
+    node.spawn();
+    node.says("waiting for the primary");
+    node.stop();
 }

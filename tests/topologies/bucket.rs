@@ -3,10 +3,10 @@
 use std::{env, process::Command};
 
 use super::{
-    Deployment, Security, Site, Tool, Topology, Trial,
+    Deployment, Tool, Topology, Trial,
     contents::{self, compare},
 };
-use crate::support::{process::Process, wait::eventually};
+use crate::support::{Run, Security, Site, process::Process, wait::eventually};
 
 /// Without these, the tool would turn to AWS.
 fn site(security: Security) -> Site {
@@ -14,7 +14,7 @@ fn site(security: Security) -> Site {
         env::var("AWS_ENDPOINT_URL").unwrap().starts_with("http://127.0.0.1:")
             && env::var("AWS_ACCESS_KEY_ID").is_ok()
     );
-    Site::new(security)
+    Site::with(security)
 }
 
 /// Sends a signed request to the store.
@@ -31,12 +31,8 @@ fn ask(method: &str, target: &str) -> String {
         "-X",
         method,
     ]);
-    let done = curl
-        .args(["--user", &format!("{id}:{secret}"), &format!("{endpoint}/backups{target}")])
-        .output()
-        .unwrap();
-    assert!(done.status.success(), "{done:?}");
-    String::from_utf8(done.stdout).unwrap()
+    curl.args(["--user", &format!("{id}:{secret}"), &format!("{endpoint}/backups{target}")]);
+    Run::of(&mut curl).is(0, &[]).out.clone()
 }
 
 fn objects(prefix: &str) -> Vec<String> {
@@ -57,11 +53,12 @@ fn every_topology_comes_back_from_a_bucket() {
         };
     }
     for (topology, tool) in [
+        (Topology::Node, at!("node")),
         (Topology::Replica, at!("replica")),
         (Topology::Set, at!("a/b/")),
         (Topology::TwoSets, at!("cluster")),
     ] {
-        let mut trial = Trial::begin(site(Security::TlsAndKeys), topology, 50);
+        let mut trial = Trial::begin(site(Security::MutualTls), topology, 50);
         (0..2).for_each(|_| trial.check(&tool));
         assert!(!trial.site.path("s3:").exists());
     }
@@ -69,19 +66,19 @@ fn every_topology_comes_back_from_a_bucket() {
 
 #[test]
 #[ignore = "needs an S3 server: .ci/run s3"]
-fn a_bucket_takes_only_what_is_new_and_restores_any_moment() {
+fn a_bucket_takes_only_what_is_new_and_restores_an_earlier_moment() {
     let site = site(Security::Plain);
     let node = site.start("a", &[]);
-    let filled = contents::fill(&mut node.at.redis(), 4000);
-    let line = format!("backup {} s3://backups/moments", node.at.url());
+    let filled = contents::fill(&mut node.connect(), 4000);
+    let line = format!("backup {} s3://backups/moments", node.url());
     let mut killed = Process::start(&mut site.tool(&line));
     eventually(|| !objects("moments").is_empty());
     killed.kill();
     site.run(&line).is(0, &["any moment"]);
     let first = objects("moments");
     let put = |value: &str| {
-        node.at.http()("PUT", "/v1/keys/key:0", value.as_bytes()).unwrap();
-        serde_json::from_str::<serde_json::Value>(&node.at.get("/v1/log/status").unwrap()).unwrap()["position"].clone()
+        node.put("key:0", value.as_bytes());
+        node.json("/v1/log/status")["position"].take()
     };
     let position: emberkeep_storage::Position = put("earlier").as_str().unwrap().parse().unwrap();
     put("later");
@@ -93,17 +90,16 @@ fn a_bucket_takes_only_what_is_new_and_restores_any_moment() {
     let (mut found, mut filled, changed) = (restored.contents(), filled, (0, b"key:0".to_vec()));
     assert_eq!(found.remove(&changed), Some((crc32fast::hash(b"earlier"), -1)));
     filled.remove(&changed);
-    compare("restore", found, &filled, 0);
+    compare("restore", found, &filled);
 
     let other = site.start("other", &[]);
-    site.run(&format!("backup {} s3://backups/moments", other.at.url()))
-        .is(5, &["another cluster or data set"]);
+    site.run(&format!("backup {} s3://backups/moments", other.url())).is(5, &["another cluster or data set"]);
     ask("DELETE", &format!("/{}", added[0]));
     site.run("restore s3://backups/moments --to damaged").is(6, &["it is missing"]);
     assert!(!site.path("damaged").exists());
     site.run(&line).is(0, &["are missing"]);
     site.run("restore s3://backups/moments --to mended").is(0, &[]);
-    assert_eq!(site.start("mended", &[]).at.get("/v1/keys/key:0").as_deref(), Ok("later"));
+    assert_eq!(site.start("mended", &[]).get("key:0"), Some("later".into()));
 }
 
 #[test]
@@ -111,21 +107,23 @@ fn a_bucket_takes_only_what_is_new_and_restores_any_moment() {
 fn snapshots_that_no_restore_needs_are_deleted() {
     let site = site(Security::Plain);
     let node = site.start("a", &[]);
-    let line = format!("backup {} s3://backups/pruned --keep 1ms", node.at.url());
+    let line = format!("backup {} s3://backups/pruned --keep 1ms", node.url());
     let snapshots =
         || objects("pruned").into_iter().filter(|name| name.ends_with("description")).collect::<Vec<_>>();
     site.run(&line).is(0, &[]);
     let first = snapshots();
     // More log than a restore should replay.
-    let filled = contents::fill(&mut node.at.redis(), 9000);
-    (0..2).for_each(|_| drop(site.run(&line).is(0, &[])));
+    let filled = contents::fill(&mut node.connect(), 9000);
+    for _ in 0..2 {
+        site.run(&line).is(0, &[]);
+    }
     assert!(
         first.len() == 1 && snapshots().len() == 1 && snapshots() != first,
         "{first:?} {:?}",
         snapshots()
     );
     site.run("restore s3://backups/pruned --to copy").is(0, &[]);
-    compare("restore", Deployment::restored(&site, "copy").contents(), &filled, 0);
+    compare("restore", Deployment::restored(&site, "copy").contents(), &filled);
 }
 
 #[test]
@@ -133,13 +131,8 @@ fn snapshots_that_no_restore_needs_are_deleted() {
 fn a_wrong_secret_or_prefix_is_named() {
     let site = site(Security::Plain);
     let node = site.start("a", &[]);
-    let mut tool = site.tool(&format!("backup {} s3://backups/x", node.at.url()));
-    let mut tool = Process::start(tool.env("AWS_SECRET_ACCESS_KEY", "a-wrong-secret"));
-    assert!(
-        tool.wait().code() == Some(2) && tool.output().contains("refuses these credentials"),
-        "{}",
-        tool.output()
-    );
-    assert!(!tool.output().contains("a-wrong-secret"));
+    let mut tool = site.tool(&format!("backup {} s3://backups/x", node.url()));
+    let run = Run::of(tool.env("AWS_SECRET_ACCESS_KEY", "a-wrong-secret"));
+    assert!(!run.is(2, &["refuses these credentials"]).text().contains("a-wrong-secret"));
     site.run("restore s3://backups/nothing --to copy").is(2, &["there is no backup"]);
 }

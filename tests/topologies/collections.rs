@@ -7,8 +7,8 @@ use std::{
 
 use emberkeep_client::resp::Value;
 
-use super::{Security, Site, contents};
-use crate::support::{client::Connection, size::sized, wait::eventually};
+use super::{contents, deployment::is_primary};
+use crate::support::{Cluster, client::Connection, size::sized, wait::wait_for};
 
 /// Deadlines of fields are multiples of this, so that a small shift of a clock can be rounded away.
 const STEP_MS: i64 = 100_000;
@@ -154,22 +154,20 @@ fn round_trip_to_all(primary: &mut Connection) -> Duration {
 
 #[test]
 fn the_next_primary_has_them_and_a_group_goes_on_where_it_was() {
-    let site = Site::new(Security::Plain);
-    let mut nodes = site.start_set("a", &[]);
-    let first = nodes.remove(nodes.iter().position(|node| node.at.is_primary()).unwrap());
-    let filled = contents::add_collections(&mut first.at.redis(), true);
-    let delay = round_trip_to_all(&mut first.at.redis());
-    drop(first);
-    let primary = || nodes.iter().find(|node| node.at.is_primary());
-    eventually(|| primary().is_some());
-    let next = primary().unwrap();
+    let mut nodes = Cluster::set(&[]);
+    let first = nodes.iter_mut().find(|node| is_primary(node)).unwrap();
+    let filled = contents::add_collections(&mut first.connect(), true);
+    let delay = round_trip_to_all(&mut first.connect());
+    first.kill();
+    let next = wait_for("a primary", || {
+        nodes.iter().find(|node| node.is_running() && is_primary(node)).ok_or("none")
+    });
     next.wait_ready();
     // The new primary continues the time of the old one, which it has heard with the delay of a message.
-    let found = contents::without_drift(contents::read([next.at.redis()]), &filled, delay);
-    contents::compare("after a failover", found, &filled, 0);
-    let mut connection = next.at.redis();
-    ask(&mut connection, &["SELECT", "7"]);
-    let read =
-        ask(&mut connection, &Vec::from_iter("XREADGROUP GROUP g a COUNT 1 STREAMS small:XADD >".split(' ')));
+    let found = contents::without_drift(contents::read([next.connect()]), &filled, delay);
+    contents::compare("after a failover", found, &filled);
+    let mut connection = next.connect();
+    connection.say("SELECT 7");
+    let read = connection.say("XREADGROUP GROUP g a COUNT 1 STREAMS small:XADD >");
     assert!(read.to_string().contains(r#""7-1""#), "{read}");
 }

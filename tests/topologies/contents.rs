@@ -3,10 +3,9 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use emberkeep_client::resp::{Value, write_command};
-use emberkeep_storage::inner::random::Random;
 
 use super::collections;
-use crate::support::client::Connection;
+use crate::support::{book::noise, client::Connection, wire::Client, writer::value_of};
 
 /// The checksum of the value and the expiry (-1: none), by database and key.
 pub type Contents = BTreeMap<(u32, Vec<u8>), (u32, i64)>;
@@ -20,6 +19,8 @@ const ROUNDING_MS: u64 = 10;
 const PIPELINE: usize = 200;
 /// The length of the values that make up most of the bytes.
 pub const BULK_LEN: usize = 8000;
+/// The length of the values that a client writes while the tools run. Their keys begin with `live:`.
+pub const LIVE_LEN: usize = 10;
 
 pub fn pipeline(connection: &mut Connection, commands: impl IntoIterator<Item = Vec<Vec<u8>>>) -> Vec<Value> {
     let (mut request, mut count) = (Vec::new(), 0);
@@ -33,10 +34,8 @@ pub fn pipeline(connection: &mut Connection, commands: impl IntoIterator<Item = 
 
 /// Writes small strings of every kind, and so many incompressible values of [`BULK_LEN`].
 pub fn fill(connection: &mut Connection, bulk: usize) -> Contents {
-    let mut random = Random::from_seed([7; 32]);
     // Larger than the window of a compressor.
-    let noise =
-        Vec::from_iter((0..(bulk + 1).min(4000) * BULK_LEN / 16).map(|_| random.next_id())).into_flattened();
+    let noise = noise(7, bulk.min(4000) * BULK_LEN);
     let mut contents = Contents::new();
     for db in DATABASES {
         connection.command(&["SELECT", &db.to_string()]).unwrap();
@@ -77,7 +76,7 @@ pub fn add_collections(connection: &mut Connection, timed: bool) -> Contents {
 }
 
 /// All keys of these primaries. No key may be on two of them.
-pub fn read(primaries: impl IntoIterator<Item = Connection>) -> Contents {
+pub fn read(primaries: impl IntoIterator<Item = Client>) -> Contents {
     let mut contents = Contents::new();
     for mut connection in primaries {
         for db in 0..16 {
@@ -122,17 +121,15 @@ fn keys(connection: &mut Connection) -> Vec<Vec<u8>> {
     }
 }
 
-/// The key of a write that is made while the tools run. Its value is its name.
-pub fn live_key(number: usize) -> String {
-    format!("live:{number}")
+/// The checksum and the expiry of a live key.
+pub fn of_live(key: &[u8]) -> (u32, i64) {
+    (crc32fast::hash(&value_of(key, LIVE_LEN)), -1)
 }
 
-/// Checks that `found` has the filled keys, the first `live` live keys, and beside them only later live keys.
+/// Checks that `found` has the expected keys, and beside them only live keys.
 #[track_caller]
-pub fn compare(what: &str, mut found: Contents, filled: &Contents, live: usize) {
-    let of_live = |key: &[u8]| (crc32fast::hash(key), -1);
-    let live = (0..live).map(|n| live_key(n).into_bytes()).map(|key| ((0, key.clone()), of_live(&key)));
-    let expected = filled.iter().map(|(key, value)| (key.clone(), *value)).chain(live);
+pub fn compare(what: &str, mut found: Contents, expected: &Contents) {
+    let expected = expected.iter().map(|(key, value)| (key.clone(), *value));
     let mut wrong: Vec<_> = expected.filter(|(key, value)| found.remove(key) != Some(*value)).collect();
     wrong.extend(
         found.into_iter().filter(|((_, key), value)| !key.starts_with(b"live:") || *value != of_live(key)),

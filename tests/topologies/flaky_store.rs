@@ -8,8 +8,7 @@ use std::{
     thread,
 };
 
-use super::{Security, Site};
-use crate::support::process::Process;
+use crate::support::{Run, Site};
 
 #[derive(Default)]
 struct Store {
@@ -83,17 +82,18 @@ fn a_backup_is_written_pruned_and_restored_in_a_flaky_store() {
     thread::spawn(move || {
         listener.incoming().for_each(|socket| served.lock().unwrap().serve(&socket.unwrap()))
     });
-    let site = Site::new(Security::Plain);
+    let site = Site::new();
     let run = |line: &str, variables: &[(&str, &str)]| {
         let mut tool = site.tool(line);
         tool.env_remove("AWS_ACCESS_KEY_ID").env("AWS_ENDPOINT_URL_S3", &endpoint);
-        let mut tool = Process::start(tool.envs(variables.iter().copied()));
-        if tool.wait().success() { Ok(()) } else { Err(tool.output()) }
+        // A search for credentials must end at the mock too.
+        tool.env("AWS_METADATA_ENDPOINT", &endpoint);
+        Run::of(tool.envs(variables.iter().copied())).ok()
     };
     let keys = [("AWS_ACCESS_KEY_ID", "id"), ("AWS_SECRET_ACCESS_KEY", "secret")];
     let node = site.start("a", &[]);
-    node.at.http()("PUT", "/v1/keys/key", b"value").unwrap();
-    let backup = format!("backup {} s3://backups/a", node.at.url());
+    node.put("key", b"value");
+    let backup = format!("backup {} s3://backups/a", node.url());
     run(&backup, &keys).unwrap();
 
     // The remains of an interrupted backup, beside the folder of this one.
@@ -106,7 +106,7 @@ fn a_backup_is_written_pruned_and_restored_in_a_flaky_store() {
 
     store.lock().unwrap().refusals = 5;
     run("restore s3://backups/a --to copy", &keys).unwrap();
-    assert_eq!(site.start("copy", &[]).at.get("/v1/keys/key").as_deref(), Ok("value"));
+    assert_eq!(site.start("copy", &[]).get("key"), Some("value".into()));
     let profile = [("AWS_PROFILE", "work"), ("AWS_ENDPOINT_URL", &endpoint)];
     assert!(run(&backup, &profile).unwrap_err().contains("AWS_PROFILE"));
 }

@@ -5,14 +5,17 @@ use std::{fs, process::Command};
 use emberkeep_client::resp::Value;
 
 use super::{
-    Deployment, Security, Site, Topology,
+    Deployment, Topology,
     contents::{self, compare},
+    measure,
 };
 use crate::support::{
+    Site, budget,
     client::{Connection, connect},
     ports::free_ports,
     process::Process,
     wait::{eventually, wait_for},
+    wire::Client,
 };
 
 const PRODUCTS: [&str; 2] = ["redis", "valkey"];
@@ -31,6 +34,7 @@ struct Foreign {
 
 impl Foreign {
     fn start(site: &Site, product: &str, flags: &str) -> Foreign {
+        budget::reserve(3);
         let ports = free_ports(2);
         let mut command = Command::new(format!("{product}-server"));
         command.args(
@@ -40,19 +44,19 @@ impl Foreign {
             )
             .split_whitespace(),
         );
-        let server = Foreign { port: ports[0], _process: Process::start(command.current_dir(site.path(""))) };
+        let server = Foreign { port: ports[0], _process: Process::start(command.current_dir(site.dir())) };
         wait_for(product, || connect(([127, 0, 0, 1], server.port).into())?.command(&["PING"]));
         server
     }
 
-    fn connect(&self) -> Connection {
-        connect(([127, 0, 0, 1], self.port).into()).unwrap()
+    fn connect(&self) -> Client {
+        Client::connect(([127, 0, 0, 1], self.port).into())
     }
 
     fn run(&self, script: &str) -> String {
         let (mut connection, mut last) = (self.connect(), String::new());
         for line in script.split(['|', '\n']) {
-            let reply = connection.command(&line.split_whitespace().collect::<Vec<_>>()).unwrap();
+            let reply = connection.say(line);
             assert!(!matches!(reply, Value::Error(_)), "{line}: {reply}");
             last = reply.to_string();
         }
@@ -64,7 +68,7 @@ impl Foreign {
 #[ignore = "needs Redis 8 and Valkey 9: .ci/run foreign"]
 fn their_dumps_are_imported_from_a_file_and_from_a_pipe_and_they_load_ours() {
     for product in PRODUCTS {
-        let site = Site::new(Security::Plain);
+        let site = Site::new();
         let server = Foreign::start(&site, product, "--repl-diskless-sync-delay 0");
         let mut untimed = contents::fill(&mut server.connect(), 5);
         untimed.extend(contents::add_collections(&mut server.connect(), false));
@@ -91,19 +95,20 @@ fn their_dumps_are_imported_from_a_file_and_from_a_pipe_and_they_load_ours() {
             [(&*address, &timed, ""), ("dump.rdb", &timed, &*own_format), ("piped.rdb", &untimed, "rdb")]
         {
             let node = site.start("a", &["--memory-only"]);
-            let run = site
-                .run(&format!("import {source} --to {}", node.at.redis_url()))
+            let import = measure(&site, &format!("import {source} --to {}", node.redis_url()));
+            import
+                .run
                 .is(0, if source == "piped.rdb" || product != "redis" { &[] } else { &["1 of type array"] });
-            let found = contents::read([node.at.redis()]);
+            let found = contents::read([node.connect()]);
             if format.is_empty() {
-                compare(source, contents::without_drift(found, filled, run.took), filled, 0);
+                compare(source, contents::without_drift(found, filled, import.took), filled);
                 continue;
             }
-            compare(source, found, filled, 0);
-            site.run(&format!("export ours.rdb --format {format} --from {}", node.at.redis_url())).is(0, &[]);
+            compare(source, found, filled);
+            site.run(&format!("export ours.rdb --format {format} --from {}", node.redis_url())).is(0, &[]);
             let loaded = Foreign::start(&site, product, "--dbfilename ours.rdb");
             eventually(|| matches!(loaded.connect().command(&["DBSIZE"]), Ok(Value::Int(_))));
-            compare("our export", contents::read([loaded.connect()]), filled, 0);
+            compare("our export", contents::read([loaded.connect()]), filled);
         }
     }
 }
@@ -112,22 +117,18 @@ fn their_dumps_are_imported_from_a_file_and_from_a_pipe_and_they_load_ours() {
 #[ignore = "needs Redis 8 and Valkey 9: .ci/run foreign"]
 fn without_dump_their_collections_are_read_in_pages() {
     for product in PRODUCTS {
-        let site = Site::new(Security::Plain);
+        let site = Site::new();
         let (server, node) = (Foreign::start(&site, product, ""), site.start("a", &["--memory-only"]));
         let filled = contents::add_collections(&mut server.connect(), true);
         server.run("ACL SETUSER reader on >secret ~* +@read +@connection +@transaction +info -dump -memory");
-        let run = site
-            .run(&format!(
-                "import redis://reader:secret@127.0.0.1:{} --to {}",
-                server.port,
-                node.at.redis_url()
-            ))
-            .is(0, &["10 keys"]);
+        let line =
+            format!("import redis://reader:secret@127.0.0.1:{} --to {}", server.port, node.redis_url());
+        let import = measure(&site, &line);
+        import.run.is(0, &["10 keys"]);
         compare(
             product,
-            contents::without_drift(contents::read([node.at.redis()]), &filled, run.took),
+            contents::without_drift(contents::read([node.connect()]), &filled, import.took),
             &filled,
-            0,
         );
     }
 }
@@ -136,9 +137,9 @@ fn without_dump_their_collections_are_read_in_pages() {
 #[ignore = "needs Redis 8 and Valkey 9: .ci/run foreign"]
 fn their_payloads_are_restored_and_they_restore_ours() {
     for product in PRODUCTS {
-        let site = Site::new(Security::Plain);
+        let site = Site::new();
         let (server, node) = (Foreign::start(&site, product, ""), site.start("a", &["--memory-only"]));
-        let (mut theirs, mut ours) = (server.connect(), node.at.redis());
+        let (mut theirs, mut ours) = (server.connect(), node.connect());
         ours.command(&["SELECT", "7"]).unwrap();
         // Redis does not read Valkey's encoding of deadlines, which `DUMP` has.
         for timed in [true, false] {
@@ -154,10 +155,10 @@ fn their_payloads_are_restored_and_they_restore_ours() {
                 }
             };
             copy(&mut theirs, &mut ours);
-            compare("their payloads", contents::read([node.at.redis()]), &filled, 0);
+            compare("their payloads", contents::read([node.connect()]), &filled);
             if product == "valkey" || !timed {
                 copy(&mut ours, &mut theirs);
-                compare("our payloads", contents::read([server.connect()]), &filled, 0);
+                compare("our payloads", contents::read([server.connect()]), &filled);
             }
         }
     }
@@ -167,7 +168,7 @@ fn their_payloads_are_restored_and_they_restore_ours() {
 #[ignore = "needs Redis 8 and Valkey 9: .ci/run foreign"]
 fn no_part_of_an_append_only_file_is_imported() {
     for product in PRODUCTS {
-        let site = Site::new(Security::Plain);
+        let site = Site::new();
         let (server, node) =
             (Foreign::start(&site, product, "--appendonly yes --appendfsync always"), site.start("a", &[]));
         server.run("SET a old | BGREWRITEAOF");
@@ -175,18 +176,18 @@ fn no_part_of_an_append_only_file_is_imported() {
         server.run("SET a new");
         let files = fs::read_dir(site.path("appendonlydir")).unwrap().map(|file| file.unwrap().path());
         for path in files.chain([site.path("appendonlydir")]) {
-            site.run(&format!("import {} --to {}", path.display(), node.at.redis_url()))
-                .is(5, &["append-only"]);
+            site.run(&format!("import {} --to {}", path.display(), node.redis_url())).is(5, &["append-only"]);
         }
-        assert!(contents::read([node.at.redis()]).is_empty());
+        assert!(contents::read([node.connect()]).is_empty());
     }
 }
 
 #[test]
 #[ignore = "needs Redis 8 and Valkey 9: .ci/run foreign"]
 fn their_clusters_are_imported_into_ours() {
+    budget::reserve(8);
     for product in PRODUCTS {
-        let site = Site::new(Security::Plain);
+        let site = Site::new();
         let servers = [(); 3].map(|()| Foreign::start(&site, product, "--cluster-enabled yes"));
         let addresses = servers.each_ref().map(|server| format!("127.0.0.1:{}", server.port));
         let created = Command::new(format!("{product}-cli"))
@@ -206,6 +207,6 @@ fn their_clusters_are_imported_into_ours() {
         let ours = Deployment::start(&site, Topology::TwoSets);
         site.run(&format!("import redis://{} --to {}", addresses[1], ours.entry().redis_url()))
             .is(0, &["1500 keys"]);
-        compare(product, ours.contents(), &filled, 0);
+        compare(product, ours.contents(), &filled);
     }
 }

@@ -1,18 +1,18 @@
 //! Snapshots by time, and what a failed one shows.
 
-use std::{fs, process::Command, thread, time::Duration};
+use std::{fs, thread, time::Duration};
 
-use super::{Deployment, Security, Site, Topology};
-use crate::support::wait::eventually;
+use super::{Deployment, Topology};
+use crate::support::{ReplyExt, Site, wait::eventually};
 
 #[test]
 fn every_node_takes_a_snapshot_after_the_interval_if_something_has_changed() {
     for topology in [Topology::Node, Topology::Set] {
-        let mut site = Site::new(Security::Plain);
-        site.flags = vec!["--checkpoint-interval", "200ms"];
+        let mut site = Site::new();
+        site.flags = vec!["--checkpoint-interval=200ms".into()];
         let live = Deployment::start(&site, topology);
         let counts =
-            || live.nodes.iter().map(|node| node.at.metric("snapshots_total").unwrap()).collect::<Vec<_>>();
+            || live.nodes.iter().map(|node| node.metric("snapshots_total").unwrap()).collect::<Vec<_>>();
         // Ends when none is taken for five intervals.
         let rest = || {
             eventually(|| {
@@ -23,7 +23,7 @@ fn every_node_takes_a_snapshot_after_the_interval_if_something_has_changed() {
         };
         rest();
         let before = counts();
-        live.entry().http()("PUT", "/v1/keys/a", b"1").unwrap();
+        live.entry().put("a", b"1");
         eventually(|| counts().iter().zip(&before).all(|(now, before)| now > before));
         rest();
     }
@@ -31,36 +31,36 @@ fn every_node_takes_a_snapshot_after_the_interval_if_something_has_changed() {
 
 #[test]
 fn the_interval_is_read_again_on_sighup() {
-    let site = Site::new(Security::Plain);
+    let site = Site::new();
     fs::write(site.path("e.toml"), "checkpoint-interval = 'none'").unwrap();
     let node = site.start("a", &["--config", "e.toml"]);
-    node.at.http()("PUT", "/v1/keys/a", b"1").unwrap();
-    assert_eq!(node.at.metric("snapshots_total"), Some(0.0));
+    node.put("a", b"1");
+    assert_eq!(node.metric("snapshots_total"), Some(0.0));
     fs::write(site.path("e.toml"), "checkpoint-interval = '1ms'").unwrap();
-    assert!(Command::new("kill").args(["-HUP", &node.process.id().to_string()]).status().unwrap().success());
-    eventually(|| node.at.metric("snapshots_total") == Some(1.0));
+    node.signal("HUP");
+    eventually(|| node.metric("snapshots_total") == Some(1.0));
 }
 
 #[test]
 fn a_failed_snapshot_shows_and_is_retried_although_none_is_due() {
-    let site = Site::new(Security::Plain);
+    let site = Site::new();
     let node = site.start("a", &["--checkpoint-interval", "none"]);
     let shown = || {
-        let info = node.at.redis().command(&["INFO", "persistence"]).unwrap().to_string();
+        let info = node.say("INFO persistence");
         [
-            node.at.get("/health").unwrap().contains("the last one failed"),
+            node.request("GET", "/health", b"").ok().unwrap().text().contains("the last one failed"),
             info.contains("rdb_last_bgsave_status:err"),
-            node.at.metric("snapshot_last_failed") == Some(1.0),
+            node.metric("snapshot_last_failed") == Some(1.0),
         ]
     };
     assert_eq!(shown(), [false; 3]);
     fs::rename(site.path("a/snap"), site.path("snap")).unwrap();
     fs::write(site.path("a/snap"), "not a directory").unwrap();
-    node.at.http()("PUT", "/v1/keys/a", b"1").unwrap();
-    node.at.http()("POST", "/v1/snapshots?wait=true", b"").unwrap_err();
+    node.put("a", b"1");
+    node.request("POST", "/v1/snapshots?wait=true", b"").ok().unwrap_err();
     assert_eq!(shown(), [true; 3]);
     site.remove("a/snap");
     fs::rename(site.path("snap"), site.path("a/snap")).unwrap();
     eventually(|| shown() == [false; 3]);
-    assert!(node.at.metric("snapshot_failures_total") >= Some(1.0));
+    assert!(node.metric("snapshot_failures_total") >= Some(1.0));
 }
