@@ -11,21 +11,31 @@ use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use flate2::read::GzDecoder;
 use serde::{Deserialize, Deserializer, de::Error};
 
-use super::{collection::Collection, node::Node};
-use crate::support::{place::Place, ports};
+use super::collection::Collection;
+use crate::support::{
+    Node, Security, Site, budget,
+    ports::{self, Port},
+};
 
 pub struct Fixture {
-    /// Dropped before the directory and the lock.
+    /// Dropped before the ports and the lock.
     pub nodes: Vec<Node>,
     /// Everything that the release acknowledged and did not delete.
     pub entries: Vec<Entry>,
     /// Secrets by name.
     pub api_keys: BTreeMap<String, String>,
+    /// By the name of the user. Recorded since 3ec12258, like `zones` and `cold_bytes`.
+    pub passwords: BTreeMap<String, String>,
+    /// The fields of the zone setting in `/cluster/status`.
+    pub zones: BTreeMap<String, serde_json::Value>,
+    /// What the tier held when the release was killed.
+    pub cold_bytes: Option<u64>,
     /// The release's replies to commands that show functions, settings, and the meaning of encoded values.
     pub replies: BTreeMap<String, serde_json::Value>,
     /// How far this machine's clock is behind the time at which the fixture was written. Usually 0.
     pub clock_behind_ms: u64,
-    pub place: Place,
+    pub site: Site,
+    _ports: Vec<[Port; 2]>,
     _lock: Option<TcpListener>,
 }
 
@@ -52,6 +62,11 @@ struct Description {
     nodes: Vec<NodeDescription>,
     api_keys: BTreeMap<String, String>,
     #[serde(default)]
+    passwords: BTreeMap<String, String>,
+    #[serde(default)]
+    zones: BTreeMap<String, serde_json::Value>,
+    cold_bytes: Option<u64>,
+    #[serde(default)]
     replies: BTreeMap<String, serde_json::Value>,
     entries: Vec<Entry>,
 }
@@ -66,9 +81,16 @@ struct NodeDescription {
 impl Fixture {
     pub fn unpack(release: &str, name: &str) -> Fixture {
         let (fixture, lock_port, nodes) = Fixture::read(release, name);
-        let (lock, dir) = (ports::lock(lock_port), fixture.place.dir.path());
-        let nodes = nodes.into_iter().map(|node| Node::new(dir, node.name, node.ports, node.flags)).collect();
-        Fixture { nodes, _lock: Some(lock), ..fixture }
+        budget::reserve(nodes.len() + 1);
+        let lock = ports::lock(lock_port);
+        let plan = |described: NodeDescription| {
+            let (mut node, ports) =
+                (fixture.site.node(described.name, &[]), described.ports.map(Port::reserve));
+            (node.at.http, node.at.resp, node.flags) = (ports[0].address, ports[1].address, described.flags);
+            (node, ports)
+        };
+        let (nodes, ports) = nodes.into_iter().map(plan).unzip();
+        Fixture { nodes, _ports: ports, _lock: Some(lock), ..fixture }
     }
 
     /// Unpacks only the files, for nodes on other ports.
@@ -79,10 +101,19 @@ impl Fixture {
     fn read(release: &str, name: &str) -> (Fixture, u16, Vec<NodeDescription>) {
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/releases").join(release).join(name);
         let read = |extension| fs::read(path.with_extension(extension)).unwrap();
-        let Description { written_at, lock_port, nodes, api_keys, replies, mut entries } =
-            serde_json::from_slice(&read("json")).unwrap();
-        let place = Place::new();
-        let dir = place.dir.path();
+        let Description {
+            written_at,
+            lock_port,
+            nodes,
+            api_keys,
+            passwords,
+            zones,
+            cold_bytes,
+            replies,
+            mut entries,
+        } = serde_json::from_slice(&read("json")).unwrap();
+        let site = Site::with(Security::Keys);
+        let dir = site.dir();
         let packed = read("tar.gz");
         let mut archive = tar::Archive::new(GzDecoder::new(&*packed));
         // An upgraded node has its original files. Files that were modified before their creation would look like a clone.
@@ -94,8 +125,19 @@ impl Fixture {
             entries.extend(serde_json::from_slice::<Vec<Entry>>(&long).unwrap());
         }
         let clock_behind_ms = written_at.saturating_sub(UNIX_EPOCH.elapsed().unwrap().as_millis() as u64);
-        let fixture =
-            Fixture { nodes: vec![], entries, api_keys, replies, clock_behind_ms, place, _lock: None };
+        let fixture = Fixture {
+            nodes: vec![],
+            entries,
+            api_keys,
+            passwords,
+            zones,
+            cold_bytes,
+            replies,
+            clock_behind_ms,
+            site,
+            _ports: vec![],
+            _lock: None,
+        };
         (fixture, lock_port, nodes)
     }
 }

@@ -9,14 +9,14 @@ use emberkeep_client::resp::Value;
 use tonic::{Code, Request, client::Grpc, transport::Channel};
 use tonic_prost::ProstCodec;
 
-use super::node::{ADMIN_KEY, Node};
-use crate::support::{client::connect, place::Place, process::binary};
+use crate::support::{Cluster, Node, Run, Security, Site, budget, process::binary};
 
 const LISTS: &[&str] = &[
     include_str!("36d5ad6/interface.txt"),
     include_str!("84258ad/interface.txt"),
     include_str!("23ada547/interface.txt"),
     include_str!("0.2.0/interface.txt"),
+    include_str!("3ec12258/interface.txt"),
 ];
 
 #[track_caller]
@@ -32,22 +32,17 @@ fn check(kind: &str, unknown: &[&str], mut exists: impl FnMut(&[&str]) -> bool) 
     assert!(removed.is_empty(), "removed since a release: {removed:#?}");
 }
 
-/// Whether the binary succeeds, and its output on both streams.
-fn run(arguments: &[&str], environment: &[(&str, &str)]) -> (bool, String) {
-    let done = Command::new(binary())
-        .args(arguments)
-        .env_clear()
-        .envs(environment.iter().copied())
-        .output()
-        .unwrap();
-    (done.status.success(), String::from_utf8([done.stdout, done.stderr].concat()).unwrap())
+/// Runs the binary with only this environment.
+fn run(arguments: &[&str], environment: &[(&str, &str)]) -> Run {
+    budget::reserve(1);
+    Run::of(Command::new(binary()).args(arguments).env_clear().envs(environment.iter().copied()))
 }
 
 #[test]
 fn subcommands_and_flags_remain() {
     check("command", &["nonesuch", "wal nonesuch", "serve --nonesuch"], |words| {
         let (command, flags) = words.split_at(words.partition_point(|word| !word.starts_with('-')));
-        let (exists, help) = run(&[command, &["--help"]].concat(), &[]);
+        let Ok(help) = run(&[command, &["--help"]].concat(), &[]).ok() else { return false };
         let listed: BTreeSet<_> = help
             .lines()
             .flat_map(|line| line.split_whitespace().take_while(|word| word.starts_with('-')))
@@ -55,20 +50,19 @@ fn subcommands_and_flags_remain() {
             .collect();
         // An alias or a hidden flag. Help is requested twice, in case the flag takes the first as its value.
         let is_accepted = |flag: &str| {
-            let (succeeds, output) = run(&[command, &[flag, "--help", "--help"]].concat(), &[]);
-            succeeds || output.contains("a value is required") || output.contains("invalid value")
+            let refusal = run(&[command, &[flag, "--help", "--help"]].concat(), &[]).ok().err();
+            refusal.is_none_or(|text| text.contains("a value is required") || text.contains("invalid value"))
         };
-        exists && flags.iter().all(|flag| listed.contains(flag) || is_accepted(flag))
+        flags.iter().all(|flag| listed.contains(flag) || is_accepted(flag))
     });
 }
 
 #[test]
 fn settings_are_still_read_from_the_environment() {
     check("setting", &["EMBERKEEP_NONESUCH"], |words| {
-        let show = |environment: &[(&str, &str)]| run(&["config", "show", "--origin"], environment);
         // A variable that is read is either named as an origin, or its value is refused.
-        let (succeeds, output) = show(&[(words[0], "1")]);
-        !succeeds || output.contains(&format!("environment {}", words[0]))
+        let shown = run(&["config", "show", "--origin"], &[(words[0], "1")]);
+        shown.code != Some(0) || shown.text().contains(&format!("environment {}", words[0]))
     });
 }
 
@@ -82,17 +76,17 @@ fn other_environment_variables_remain() {
             Err(_) => String::new(),
         }
     }
-    let source = source(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src"));
+    let source =
+        ["src", "client/src"].map(|dir| source(&Path::new(env!("CARGO_MANIFEST_DIR")).join(dir))).concat();
     check("variable", &["EMBERKEEP_NONESUCH"], |words| source.contains(&format!("\"{}\"", words[0])));
 }
 
 #[test]
 fn http_routes_and_their_methods_remain() {
-    let place = Place::new();
-    let mut server = place.serve();
+    let server = Node::start(&[]);
     check("http", &["GET /nonesuch", "PUT /health"], |words| {
         // No route has this method, so no handler runs, and the refusal lists the methods.
-        let reply = server.request(hyper::Method::TRACE, &words[1].replace(['{', '*', '}'], ""), b"");
+        let reply = server.request("TRACE", &words[1].replace(['{', '*', '}'], ""), b"");
         reply
             .header("allow")
             .is_some_and(|methods| methods.split(',').any(|method| method.trim() == words[0]))
@@ -101,10 +95,9 @@ fn http_routes_and_their_methods_remain() {
 
 #[test]
 fn grpc_calls_remain() {
-    let place = Place::new();
-    let mut server = place.serve();
+    let server = Node::start(&[]);
     let runtime = tokio::runtime::Runtime::new().unwrap();
-    let endpoint = Channel::from_shared(format!("http://{}", server.address().unwrap())).unwrap();
+    let endpoint = Channel::from_shared(server.url()).unwrap();
     let mut client = Grpc::new(runtime.block_on(endpoint.connect()).unwrap());
     check("grpc", &["/emberkeep.v1.Cache/Nonesuch"], |words| {
         runtime.block_on(async {
@@ -119,23 +112,14 @@ fn grpc_calls_remain() {
 
 #[test]
 fn redis_commands_and_subcommands_remain() {
-    let place = Place::new();
+    budget::reserve(4);
+    let site = Site::with(Security::Keys);
     // Only a member of a set answers SENTINEL. The rest goes to a single node, which is ready at once.
-    let mut nodes = ["a", "b", "c"].map(|name| Node::new(place.dir.path(), name.into(), [0, 0], vec![]));
-    let peers = nodes.each_ref().map(|node| format!("http://{}", node.http.address)).join(",");
-    for node in &mut nodes {
-        node.flags = vec![format!("--peers={peers}")];
-        node.start(binary());
-    }
-    nodes.iter_mut().for_each(Node::wait_listening);
-    let mut single = Node::new(place.dir.path(), "single".into(), [0, 0], vec!["--redis-cluster".into()]);
-    single.start(binary());
-    single.wait_listening();
-    let [mut to_single, mut to_member] = [&single, &nodes[0]].map(|node| {
-        let mut connection = connect(node.redis.address).unwrap();
-        assert!(!connection.command(&["AUTH", ADMIN_KEY]).unwrap().is_error());
-        connection
-    });
+    let mut set = Cluster::plan(&site, &[3], &[]);
+    set.iter_mut().for_each(Node::spawn);
+    set.iter_mut().for_each(Node::wait_serving);
+    let single = site.start("single", &["--redis-cluster"]);
+    let (mut to_single, mut to_member) = (single.connect(), set[0].connect());
     check("redis", &["NONESUCH", "CLIENT NONESUCH"], |words| {
         let (question, name) = match words {
             [command, subcommand] => ([*command, "HELP"], subcommand.to_string()),

@@ -9,5 +9,4 @@ mod collection;
 mod data;
 mod fixture;
 mod interface;
-pub mod node;
-pub mod rolling;
+mod rolling;

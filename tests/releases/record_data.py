@@ -24,7 +24,7 @@ from contextlib import ExitStack, closing, suppress
 from pathlib import Path
 from typing import IO, Any
 
-# As in node.rs.
+# As in support/security.rs.
 ADMIN_KEY = "admin-key-of-the-release-tests"
 ENVIRONMENT = {"EMBERKEEP_ADMIN_KEY": ADMIN_KEY, "EMBERKEEP_PEER_KEY": "peer-key-of-the-release-tests"}
 # Below the ports that systems assign by themselves.
@@ -33,6 +33,9 @@ PORTS_PER_FIXTURE = 10
 # 2100-01-01, in milliseconds.
 DEADLINE = 4_102_444_800_000
 TIMEOUT = 60
+# The tier fixture has this many bytes of long strings in addition to the usual contents.
+MAX_RESIDENT = 3 << 20
+COLD_VALUE_KIB = 64
 # By type: how element number {n} is added, and how all elements are read.
 TYPES = {
     "list": ("RPUSH {key} {element}", "LRANGE {key} 0 -1"),
@@ -136,6 +139,9 @@ class Node:
     def status(self) -> dict[str, Any]:
         return dict(json.loads(self.request("GET", "/cluster/status")[1]))
 
+    def cold_bytes(self) -> int:
+        return int(json.loads(self.request("GET", "/v1/stats")[1])["tier"]["cold_bytes"])
+
     def wait_ready(self) -> None:
         wait_until(lambda: self.request("GET", "/readyz"))
 
@@ -166,6 +172,9 @@ class Fixture(ExitStack):
         # The keys that are described in entries.json, and their types.
         self.typed: dict[tuple[int, bytes], str] = {}
         self.replies: dict[str, Any] = {}
+        self.passwords: dict[str, str] = {}
+        self.zones: dict[str, Any] = {}
+        self.cold_bytes: int | None = None
 
     def node(self) -> Node:
         number = len(self.nodes)
@@ -270,8 +279,26 @@ class Fixture(ExitStack):
             self.typed[0, command.split()[1].encode()] = kind
         self.load_library(node, phase)
         self.rename(node, f"{{{phase}}}")
-        node.redis(f"ACL SETUSER {phase} on >secret ~{phase}:* &news +@read -keys '(%W~out +set)'")
+        self.add_user(node, phase)
         self.expect_reply(node, f"ACL GETUSER {phase}")
+
+    def add_user(self, node: Node, name: str) -> None:
+        password = self.passwords[name] = f"password-of-{name}"
+        node.redis(f"ACL SETUSER {name} on >{password} ~{name}:* &news +@read -keys '(%W~out +set)'")
+        node.redis(f"AUTH {name} {password}")
+
+    def write_cold(self, node: Node, phase: str) -> None:
+        """Writes half of MAX_RESIDENT. Each KiB of a value is unique, yet the archive stays small."""
+        for n in range(MAX_RESIDENT // 2 // (COLD_VALUE_KIB << 10)):
+            key = f"{phase}:cold{n}"
+            value = "".join(f"{key}/{block}".ljust(1024) for block in range(COLD_VALUE_KIB))
+            self.put(node, key.encode(), value.encode())
+            self.typed[0, key.encode()] = "string"
+
+    def expect_zones(self, node: Node) -> None:
+        self.zones = node.status()["zones"]
+        # The only field that is not stored.
+        del self.zones["pending"]
 
     def rename(self, node: Node, tag: str) -> None:
         """The log has renames of large values by reference."""
@@ -319,12 +346,17 @@ class Fixture(ExitStack):
         node.request("PUT", "/v1/keys/deleted", b"1")
         self.add_key(node, "reader", role="read")
         self.add_key(node, "revoked", role="admin")
+        self.add_user(node, "disabled")
+        self.add_user(node, "deleted")
         node.request("POST", "/v1/snapshots?wait=true")
 
     def fill_log(self, node: Node, *, databases: bool = True) -> None:
         node.request("DELETE", "/v1/keys/deleted")
         self.add_key(node, "shop", role="write", prefix="shop:", databases=[0])
         node.request("DELETE", "/v1/api-keys/revoked")
+        node.redis("ACL SETUSER disabled off", "ACL DELUSER deleted")
+        self.expect_reply(node, "ACL GETUSER disabled")
+        self.expect_reply(node, "ACL GETUSER deleted")
         if databases:
             self.write_other_databases(node, "log")
         self.write_typed(node, "log", databases=databases)
@@ -359,6 +391,9 @@ class Fixture(ExitStack):
             "lock_port": self.lock_port,
             "nodes": [{"name": n.name, "ports": [n.port, n.port + 1], "flags": n.flags} for n in self.nodes],
             "api_keys": self.api_keys,
+            "passwords": self.passwords,
+            "zones": self.zones,
+            "cold_bytes": self.cold_bytes,
             "replies": self.replies,
             "entries": list(self.entries.values()),
         }
@@ -405,6 +440,7 @@ def replica_set(fixture: Fixture) -> None:
         fixture.expect_reply(primary, f"CONFIG GET {setting}")
     fixture.run("cluster", "zones", f"--primary=zone-of-{primary.name}", f"--url={primary.url}")
     fixture.fill_log(primary)
+    fixture.expect_zones(primary)
     founder.stop()
 
 
@@ -445,6 +481,20 @@ def recovered(fixture: Fixture) -> None:
     fixture.nodes = [survivor]
     wait_until(lambda: not survivor.status()["writable"])
     fixture.run("cluster", "recover", f"--zone=zone-of-{survivor.name}", "--accept-data-loss", f"--url={survivor.url}")
+    fixture.expect_zones(survivor)
+
+
+def tier(fixture: Fixture) -> None:
+    node = fixture.single(f"--max-resident={MAX_RESIDENT}", "--compress=none")
+    # The later writes displace these values, so the snapshot reads some of them from the tier.
+    fixture.write_cold(node, "snapshot")
+    fixture.fill_snapshot(node)
+    wait_until(node.cold_bytes)
+    fixture.write_cold(node, "log")
+    fixture.fill_log(node)
+    # Over half of the long strings, and so some of each phase.
+    wait_until(lambda: node.cold_bytes() > MAX_RESIDENT * 0.6)
+    fixture.cold_bytes = node.cold_bytes()
 
 
 def main() -> None:
@@ -452,7 +502,7 @@ def main() -> None:
         sys.exit(__doc__)
     binary, out = Path(sys.argv[1]).resolve(), Path(sys.argv[2])
     out.mkdir(exist_ok=True)
-    for number, write in enumerate([stopped, killed, replica, replica_set, cluster, backup, recovered]):
+    for number, write in enumerate([stopped, killed, replica, replica_set, cluster, backup, recovered, tier]):
         with Fixture(binary, FIRST_PORT + number * PORTS_PER_FIXTURE) as fixture:
             write(fixture)
             for node in fixture.nodes:

@@ -20,7 +20,8 @@ def help_of(binary: Path, command: list[str]) -> str:
 
 
 def flags_in(text: str) -> list[str]:
-    defined = re.findall(r"^(?:  (-\w), |      )(--[\w-]+)", text, re.MULTILINE)
+    # The help of `redis-server` indents by two, and has the placeholder --emberkeep-NAME.
+    defined = re.findall(r"^(?:  (-\w), | {6}| {2})(--[a-z\d-]+)(?![\w-])", text, re.MULTILINE)
     return [flag for pair in defined for flag in pair if flag] + re.findall(r"\[alias\w*: (--[\w-]+)", text)
 
 
@@ -43,6 +44,8 @@ def environment(binary: Path, source: Path) -> Iterator[str]:
         # Only tests read this one.
         if name != "BLESS":
             yield f"variable {name}"
+    everywhere = read(source, "src/**/*.rs") + read(source, "client/src/**/*.rs")
+    yield from (f"variable {name}" for name in re.findall(r'input::variable\("(\w+)"', everywhere))
     if other_names := re.search(r"const OTHER_NAMES.*", code):
         yield from (f"setting {name}" for name in re.findall(r'"([A-Z_]+)"', other_names[0]))
         for flag in re.findall(r"^      --([\w-]+)", help_of(binary, ["serve"]), re.MULTILINE):

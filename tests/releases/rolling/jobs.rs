@@ -8,11 +8,8 @@ use std::{
     thread,
 };
 
-use super::deployment::{Deployment, PATIENCE};
-use crate::{
-    releases::node::CERTIFICATE,
-    support::{process::Process, wait::wait_up_to},
-};
+use super::deployment::PATIENCE;
+use crate::support::{Cluster, process::Process, security::PEM, wait::wait_up_to};
 
 pub struct Jobs {
     process: Process,
@@ -21,20 +18,20 @@ pub struct Jobs {
 }
 
 impl Jobs {
-    pub fn start(cluster: &Deployment, name: &str, [user, password]: [&str; 2]) -> Jobs {
+    pub fn start(cluster: &Cluster, name: &str, [user, password]: [&str; 2]) -> Jobs {
         let clients = PathBuf::from(env::var_os("EMBERKEEP_CLIENTS").expect("set EMBERKEEP_CLIENTS"));
         // Node.js looks for packages beside the script.
         let script = clients.join("node/jobs_cluster.mjs");
         fs::copy(Path::new(env!("CARGO_MANIFEST_DIR")).join(".ci/jobs/cluster.mjs"), &script).unwrap();
         let process = Process::start(
             Command::new(clients.join("venv/bin/node"))
-                .current_dir(cluster.dir())
-                .env("NODE_EXTRA_CA_CERTS", CERTIFICATE)
+                .current_dir(cluster.site.dir())
+                .env("NODE_EXTRA_CA_CERTS", &PEM[0])
                 .arg(script)
                 .args([name, user, password])
-                .args(cluster.nodes.iter().map(|node| node.redis.address.port().to_string())),
+                .args(cluster.iter().map(|node| node.resp.port().to_string())),
         );
-        let jobs = Jobs { process, records: cluster.dir().join(name) };
+        let jobs = Jobs { process, records: cluster.site.path(name) };
         jobs.wait_for_progress();
         jobs
     }

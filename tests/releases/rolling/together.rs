@@ -1,9 +1,10 @@
 //! All features on one cluster, with TLS and keys, under writes and BullMQ. Nothing that was acknowledged is lost.
 //!
 //! `EMBERKEEP_TOGETHER_MEGABYTES` is the data of the cluster, and `EMBERKEEP_TOGETHER_SECONDS` the duration of the faults.
+//! `EMBERKEEP_SEED` chooses the faults.
 
 use std::{
-    path::{Path, PathBuf},
+    path::Path,
     time::{Duration, Instant},
 };
 
@@ -11,18 +12,19 @@ use emberkeep::tool::crash_test::random::Random;
 use serde_json::Value;
 
 use super::{
-    deployment::{Deployment, PATIENCE, SLOTS, members},
+    deployment::{Deployment, PATIENCE, SLOTS, keep_default_election_timeout, members},
     jobs::Jobs,
-    load::PAUSE,
     release,
 };
-use crate::{
-    releases::node::{ADMIN_KEY, Node, command},
-    support::{
-        faults::{FAULTS, Target, number},
-        process::binary,
-        wait::{wait_for, wait_up_to},
-    },
+use crate::support::{
+    Cluster, Node, budget,
+    endpoint::ALL,
+    faults::FAULTS,
+    process::binary,
+    security::ADMIN_KEY,
+    size::{number, seed},
+    wait::wait_for,
+    writer::PAUSE,
 };
 
 const USER: [&str; 2] = ["worker", "s3cret"];
@@ -32,26 +34,31 @@ const LONG_PAUSE: Duration = Duration::from_millis(800);
 #[test]
 #[ignore = "needs the last release and BullMQ: .ci/deep together"]
 fn a_cluster_upgrades_heals_grows_and_restores_with_every_feature() {
+    budget::reserve(9);
     let begun = Instant::now();
     let announce = |phase| println!("== {phase}, after {:.0?}", begun.elapsed());
     let mut cluster = Deployment::start(2, &release());
     cluster.pause_between_writes(LONG_PAUSE);
     cluster.fill(number("EMBERKEEP_TOGETHER_MEGABYTES").unwrap_or(160));
 
-    announce("the upgrade");
+    announce("the upgrade, users, the tier and zones");
     cluster.pause_between_writes(PAUSE);
-    let jobs = Jobs::start(&cluster, "upgrade", ["default", ADMIN_KEY]);
-    (0..6).for_each(|node| cluster.restart(node, binary()));
-    cluster.operate("upgrade --to 3");
-
-    announce("users, the tier and zones");
-    cluster.turn_on_features();
+    let jobs = Jobs::start(&cluster.nodes, "upgrade", ["default", ADMIN_KEY]);
+    if cluster.first_format < 3 {
+        cluster.upgrade();
+        cluster.turn_on_features(binary());
+    } else {
+        // The release has these features, so they must survive the upgrade.
+        cluster.turn_on_features(&release());
+        cluster.upgrade();
+        cluster.check_features();
+    }
     cluster.pause_between_writes(LONG_PAUSE);
     let mut parked = jobs.parked();
     jobs.finish([].into());
 
     announce("the faults");
-    let jobs = Jobs::start(&cluster, "faults", USER);
+    let jobs = Jobs::start(&cluster.nodes, "faults", USER);
     cluster.suffer(&jobs);
 
     announce("a third set");
@@ -64,12 +71,12 @@ fn a_cluster_upgrades_heals_grows_and_restores_with_every_feature() {
     announce("the backup");
     parked.extend(jobs.parked());
     assert!(!parked.is_empty());
-    cluster.tool(&format!("backup {} backup", cluster.url(0)));
+    cluster.tool(&format!("backup {} backup", cluster.nodes[0].url()));
     jobs.finish([].into());
 
     announce("the restore");
     cluster.restore();
-    Jobs::start(&cluster, "restored", USER).finish(parked);
+    Jobs::start(&cluster.nodes, "restored", USER).finish(parked);
     cluster.check_features();
     cluster.verify();
     announce("done");
@@ -80,43 +87,47 @@ fn feature_flags(node: usize) -> [String; 3] {
 }
 
 impl Deployment {
-    fn turn_on_features(&mut self) {
+    fn upgrade(&mut self) {
+        (0..6).for_each(|node| self.restart(node, binary()));
+        self.operate("upgrade --to 3");
+    }
+
+    fn turn_on_features(&mut self, binary: &Path) {
         let rules = format!("ACL SETUSER {} on >{} ~bull:* +@all -@admin", USER[0], USER[1]);
         wait_for("a user", || {
-            let reply = self.redis(5, &rules);
+            let reply = self.nodes[5].say(&rules);
             (reply == "+OK").then_some(()).ok_or(reply)
         });
         for node in 0..6 {
             self.nodes[node].flags.extend(feature_flags(node));
-            self.restart(node, binary());
+            self.restart(node, binary);
         }
         self.operate("zones --primary zone1");
         self.check_features();
     }
 
     /// Every node has cold values, a primary in the chosen zone, and the rules of the user.
-    fn check_features(&mut self) {
+    fn check_features(&self) {
         for node in 0..self.nodes.len() {
-            self.admin.disconnect(self.nodes[node].redis.address);
-            let stats = self.ask(node, "GET", "/v1/stats", b"").unwrap();
+            let stats = self.nodes[node].json("/v1/stats");
             assert!(stats["tier"]["cold_bytes"].as_u64() > Some(0), "{stats}");
             self.wait_for_status(node, "the primary zone", |status| {
                 status["zones"]["primary"] == "zone1"
                     && status["primary"] == format!("node{}", members(node / 3)[1])
             });
-            let [allowed, denied] =
-                ["bull:a", "other"].map(|key| self.redis(node, &format!("ACL DRYRUN {} GET {key}", USER[0])));
+            let [allowed, denied] = ["bull:a", "other"]
+                .map(|key| self.nodes[node].say(&format!("ACL DRYRUN {} GET {key}", USER[0])));
             assert!(allowed == "+OK" && denied.contains("no permissions"), "{allowed} {denied}");
         }
     }
 
     fn suffer(&mut self, jobs: &Jobs) {
-        let mut random = Random::new(number("EMBERKEEP_NEMESIS_SEED").unwrap_or(1));
+        let mut random = Random::new(seed());
         let end = Instant::now() + Duration::from_secs(number("EMBERKEEP_TOGETHER_SECONDS").unwrap_or(0));
         for round in (0..).take_while(|round| *round < FAULTS.len() || Instant::now() < end) {
             let (fault, node) = (FAULTS[round % FAULTS.len()], random.within(0..6) as usize);
             println!("{round}: {fault:?} on node{node}");
-            fault.inject(self, node, &mut random);
+            fault.inject(&mut self.nodes, node, &mut random);
             let begun = Instant::now();
             self.wait_until_whole();
             println!("whole after {:.1?}", begun.elapsed());
@@ -128,24 +139,22 @@ impl Deployment {
     /// so that may happen during the next fault.
     fn wait_until_whole(&mut self) {
         for node in 0..self.nodes.len() {
-            self.write(node, "ALL", 100);
-            wait_up_to(PATIENCE, "a whole cluster", || {
-                let verdict = &self.ask(node, "GET", "/health", b"")?["verdict"];
+            self.write(node, ALL, 1, 100);
+            self.nodes[node].wait_json(PATIENCE, "/health", "a whole cluster", |health| {
+                let verdict = &health["verdict"];
                 let is_minor = |finding: &Value| {
                     finding["level"] == "ok"
                         || finding["level"] == "note"
                         || finding.to_string().contains("its zone setting")
                 };
-                let is_whole = verdict["survives_failures"] == 1
-                    && verdict["findings"].as_array().unwrap().iter().all(is_minor);
-                is_whole.then_some(()).ok_or(format!("node{node} reports {verdict}"))
+                verdict["survives_failures"] == 1
+                    && verdict["findings"].as_array().unwrap().iter().all(is_minor)
             });
         }
     }
 
     fn add_set(&mut self) {
-        let new = members(2).map(|node| Node::new(self.dir(), format!("node{node}"), [0, 0], vec![]));
-        self.nodes.extend(new);
+        self.nodes.plan_set(3, &[]);
         self.start_with_features(members(2));
         self.wait_for_share(2, SLOTS / 3);
         self.wait_until_whole();
@@ -154,66 +163,31 @@ impl Deployment {
     /// Replaces all nodes. The first member of each new set has the restored data.
     fn restore(&mut self) {
         self.nodes.iter_mut().for_each(Node::kill);
-        self.nodes.iter().for_each(|node| std::fs::remove_dir_all(self.dir().join(&node.name)).unwrap());
+        self.nodes.iter().for_each(Node::lose_disk);
         self.tool("restore backup --to restored");
-        let name = |node| {
-            if node % 3 == 0 { format!("restored/set-{}", node / 3 + 1) } else { format!("empty{node}") }
-        };
-        self.nodes = (0..9).map(|node| Node::new(self.dir(), name(node), [0, 0], vec![])).collect();
-        (0..3).for_each(|set| self.start_with_features(members(set)));
+        self.nodes = Cluster::plan(&self.nodes.site, &[3; 3], &[]);
+        for set in 0..3 {
+            self.nodes[3 * set].data_dir = self.nodes.site.path(&format!("restored/set-{}", set + 1));
+            self.start_with_features(members(set));
+        }
         self.wait_until_whole();
     }
 
     fn start_with_features(&mut self, set: [usize; 3]) {
         for node in set {
-            self.nodes[node].flags = self.flags(node);
+            keep_default_election_timeout(&mut self.nodes[node]);
             self.nodes[node].flags.extend(feature_flags(node));
-            self.nodes[node].start(binary());
+            self.nodes[node].spawn();
         }
     }
 
     #[track_caller]
     fn operate(&self, subcommand: &str) {
-        self.tool(&format!("cluster {subcommand} --url {}", self.url(0)));
+        self.tool(&format!("cluster {subcommand} --url {}", self.nodes[0].url()));
     }
 
     #[track_caller]
     fn tool(&self, line: &str) {
-        let done = command(binary(), self.dir())
-            .env("EMBERKEEP_KEY", ADMIN_KEY)
-            .args(line.split(' '))
-            .output()
-            .unwrap();
-        assert!(done.status.success(), "{line}: {done:?}");
-    }
-}
-
-impl Target for Deployment {
-    fn data_dir(&self, node: usize) -> PathBuf {
-        self.dir().join(&self.nodes[node].name)
-    }
-
-    fn snapshot(&mut self, node: usize) {
-        wait_up_to(PATIENCE, "a snapshot", || self.ask(node, "POST", "/v1/snapshots?wait=true", b""));
-    }
-
-    fn back_up(&mut self, node: usize, to: &Path) {
-        self.tool(&format!("backup {} {} --one-set", self.url(node), to.display()));
-    }
-
-    fn signal(&mut self, node: usize, name: &str) {
-        self.nodes[node].process().signal(name);
-    }
-
-    fn crash(&mut self, node: usize) {
-        self.nodes[node].kill();
-    }
-
-    fn revive(&mut self, node: usize) {
-        self.nodes[node].start(binary());
-    }
-
-    fn wait_for_primary(&mut self, dead: usize) {
-        self.wait_for_successor(dead);
+        self.nodes.site.run(line).is(0, &[]);
     }
 }
