@@ -1,40 +1,29 @@
 //! Databases, counters and TTLs through a follower of one set, for the keys of both sets, and the tools' one address.
 
-use std::{process::Command, time::Duration};
+use std::{net::SocketAddr, time::Duration};
 
 use emberkeep_client::{Cache, ErrorKind};
-use serde_json::{Value, json};
+use serde_json::json;
 
-use super::Set;
 use crate::{
-    grpc::{
-        self,
-        messages::{BatchRequest, GetRequest, IncrementRequest, Operation, TouchRequest, operation::Kind},
-    },
-    support::process::binary,
+    grpc,
+    grpc::messages::{BatchRequest, GetRequest, IncrementRequest, Operation, TouchRequest, operation::Kind},
+    support::{Cluster, Node, ReplyExt, Run, endpoint::ONE},
 };
 
 #[tokio::test]
 async fn every_protocol_and_tool_reaches_each_set_through_any_node() {
-    let first = Set::start();
-    let _second = first.join(&[]);
-    let node = (first.primary() + 1) % 3;
-    for (name, key) in [("one", first.key_of_set(1)), ("two", first.key_of_set(2))] {
-        over_http(&first, node, &key);
-        over_grpc(first.ports[node].0, &key).await;
-        with_the_client(&first.urls(), &key).await;
-        assert_eq!(first.get(node, &key), Some(vec![]), "database 0 of set {name}");
+    let cluster = Cluster::of(&[3, 3], &[]);
+    let node = (cluster.primary() + 1) % 3;
+    for (name, key) in [("one", cluster.key_of_set(1)), ("two", cluster.key_of_set(2))] {
+        over_http(&cluster[node], &key);
+        over_grpc(cluster[node].http, &key).await;
+        with_the_client(&cluster[node].peers.join(","), &key).await;
+        assert_eq!(cluster[node].get(&key), Some(vec![]), "database 0 of set {name}");
     }
-    let dir = tempfile::tempdir().unwrap();
-    let url = format!("http://localhost:{}", first.ports[node].0);
+    let url = cluster[node].url();
     let run = |line: &str, variable: &str| {
-        let ran = Command::new(binary())
-            .args(line.split(' '))
-            .env("EMBERKEEP_URL", variable)
-            .current_dir(&dir)
-            .output()
-            .unwrap();
-        assert!(ran.status.success(), "{line}: {ran:?}");
+        Run::of(cluster.site.tool(line).env("EMBERKEEP_URL", variable)).ok().expect(line);
     };
     for line in [
         "health",
@@ -49,20 +38,20 @@ async fn every_protocol_and_tool_reaches_each_set_through_any_node() {
         run(line, &url);
         run(&format!("{line} --url {url}"), "unused");
     }
-    let by_port = Command::new(binary())
-        .args(["export", "b.rdb"])
-        .env("EMBERKEEP_RESP_PORT", first.ports[node].1.to_string())
-        .current_dir(&dir)
-        .output()
-        .unwrap();
-    assert!(by_port.status.success(), "{by_port:?}");
-    run("bench --fill --keys 500 --requests 500", &format!("redis://localhost:{}", first.ports[node].1));
-    assert!((0..500).all(|number| first.get(node, &format!("key:{number:012}")).is_some()));
+    Run::of(
+        cluster.site.tool("export b.rdb").env("EMBERKEEP_RESP_PORT", cluster[node].resp.port().to_string()),
+    )
+    .is(0, &[]);
+    run("bench --fill --keys 500 --requests 500", &cluster[node].redis_url());
+    let mut client = cluster[node].client();
+    for number in 0..500 {
+        client.ok("GET", &format!("/v1/keys/key:{number:012}"), &[ONE], b"").unwrap();
+    }
 }
 
-fn over_http(set: &Set, node: usize, key: &str) {
+fn over_http(node: &Node, key: &str) {
     let ask = |method, route, query, body: &str| {
-        set.ask(node, method, &format!("/v1/{route}/{key}?db=3{query}"), &[], body.as_bytes()).unwrap()
+        node.request(method, &format!("/v1/{route}/{key}?db=3{query}"), body.as_bytes())
     };
     let ttl = || {
         ask("GET", "keys", "", "")
@@ -81,19 +70,16 @@ fn over_http(set: &Set, node: usize, key: &str) {
     ];
     assert_eq!(refused.map(|reply| reply.status), [400, 400, 400, 409]);
     let ops = json!({"ops": [{"op": "incr", "key": key, "by": 14}, {"op": "touch", "key": key, "ttl": "none"}, {"op": "incr", "key": key, "if_absent": true}]});
-    let reply: Value = serde_json::from_slice(
-        &set.ask(node, "POST", "/v1/batch?db=3", &[], ops.to_string().as_bytes()).unwrap().body,
-    )
-    .unwrap();
+    let reply = node.request("POST", "/v1/batch?db=3", ops.to_string().as_bytes()).json();
     assert_eq!(
         (&reply["results"][0]["value"], &reply["results"][2]["status"], ttl()),
         (&json!("10"), &json!(400), None)
     );
-    assert_eq!(set.json(node, &format!("/v1/keys?db=3&key={key}"))["keys"][0]["bytes"], 2);
+    assert_eq!(node.json(&format!("/v1/keys?db=3&key={key}"))["keys"][0]["bytes"], 2);
 }
 
-async fn over_grpc(port: u16, key: &str) {
-    let (mut cache, key) = (grpc::client(([127, 0, 0, 1], port).into()).await, || key.to_owned().into());
+async fn over_grpc(address: SocketAddr, key: &str) {
+    let (mut cache, key) = (grpc::client(address).await, || key.to_owned().into());
     let add = |by| IncrementRequest { key: key(), by, database: 3, ..Default::default() };
     let counted = cache.increment(add(None)).await.unwrap().into_inner();
     let touch = TouchRequest {
@@ -155,18 +141,10 @@ async fn with_the_client(urls: &str, key: &str) {
 
 #[test]
 fn a_tool_does_not_take_another_server_for_the_named_one() {
-    let (other, dir) = (crate::resp::fixture::Server::start(), tempfile::tempdir().unwrap());
-    let mapped = other.connect().stream().peer_addr().unwrap().to_string();
-    let mut named = crate::resp::fixture::Server::with(&["--advertise-resp", &mapped]);
-    let url = named.process.address().unwrap().to_string();
-    let run = |line: &str| {
-        Command::new(binary())
-            .args(line.split(' '))
-            .envs([("EMBERKEEP_URL", &*url), ("EMBERKEEP_PORT", "0")])
-            .current_dir(&dir)
-            .output()
-            .unwrap()
-    };
-    assert!(String::from_utf8_lossy(&run("export a.rdb").stderr).contains("is not the same server"));
-    assert!(String::from_utf8_lossy(&run("health").stderr).contains("EMBERKEEP_PORT"));
+    let other = Node::start(&[]);
+    let named = Node::start(&["--advertise-resp", &other.resp.to_string()]);
+    let url = named.http.to_string();
+    let run = |line| Run::of(named.site.tool(line).envs([("EMBERKEEP_URL", &*url), ("EMBERKEEP_PORT", "0")]));
+    assert!(run("export a.rdb").err.contains("is not the same server"));
+    assert!(run("health").err.contains("EMBERKEEP_PORT"));
 }

@@ -11,19 +11,20 @@ use std::{
 };
 
 use super::{
-    Process, Set,
+    members::{add, start_spare},
     version::{NOW, UNKNOWN, read_head, read_message, write_message},
 };
-use crate::{
-    resp::wire::ValueExt,
-    support::wait::{eventually, wait_for},
+use crate::support::{
+    Cluster, Node, ReplyExt, Site, budget,
+    wait::{eventually, wait_for},
+    wire::ValueExt,
 };
 
 /// The last kind of request between members that release 84258ad knows.
 const KIND_MAX: u8 = 5;
 
 /// Relays connections to a node, which looks like one of release 84258ad while `is_old` is set. Returns where it listens.
-fn disguise(port: u16, is_old: &Arc<AtomicBool>) -> u16 {
+fn start_relay(port: u16, is_old: &Arc<AtomicBool>) -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let (own, is_old) = (listener.local_addr().unwrap().port(), is_old.clone());
     thread::spawn(move || {
@@ -67,122 +68,112 @@ fn relay(mut client: TcpStream, port: u16, is_old: &Arc<AtomicBool>) -> io::Resu
     }
 }
 
-impl Set {
-    /// Lets the others reach this node as one of release 84258ad, until the result is cleared.
-    fn disguise(&mut self, node: usize) -> Arc<AtomicBool> {
-        let is_old = Arc::new(AtomicBool::new(true));
-        self.peers[node] = disguise(self.ports[node].0, &is_old);
-        is_old
-    }
+/// Lets the others reach this node as one of release 84258ad, until the result is cleared.
+fn disguise(set: &mut Cluster, node: usize) -> Arc<AtomicBool> {
+    let is_old = Arc::new(AtomicBool::new(true));
+    let url = format!("http://localhost:{}", start_relay(set[node].http.port(), &is_old));
+    set.iter_mut().for_each(|member| member.peers[node] = url.clone());
+    is_old
+}
 
-    fn formats(&self) -> Vec<u64> {
-        self.running().map(|node| self.status(node)["format_version"].as_u64().unwrap_or(0)).collect()
-    }
-
-    /// Runs `cluster upgrade`. Returns its output.
-    fn upgrade(&self, through: usize, flags: &[&str]) -> Result<String, String> {
-        let url = format!("http://localhost:{}", self.ports[through].0);
-        let mut command = Process::run(&[&["cluster", "upgrade", "--url", &url], flags].concat());
-        if command.wait().success() { Ok(command.output()) } else { Err(command.output()) }
-    }
+pub(super) fn formats(set: &Cluster) -> Vec<u64> {
+    set.running().map(|node| set[node].status()["format_version"].as_u64().unwrap_or(0)).collect()
 }
 
 #[test]
 fn collections_wait_for_old_and_silent_members_and_then_no_old_node_joins() {
-    let mut set = Set::of_three(&[]);
-    let is_old = set.disguise(2);
-    (0..3).for_each(|node| set.begin(node));
+    let mut set = Cluster::plan(&Site::new(), &[3], &[]);
+    let is_old = disguise(&mut set, 2);
+    set.iter_mut().for_each(Node::spawn);
     set.settle();
     set.transfer(0);
-    let refusal = |set: &Set, named: &str| {
+    let refusal = |set: &Cluster, named: &str| {
         wait_for("the refusal", || {
-            let reply = set.redis(0).say("HSET hash field value");
+            let reply = set[0].connect().say("HSET hash field value");
             assert!(reply.is_error(), "{reply}");
             reply.text().contains(named).then_some(()).ok_or(reply)
         });
     };
     refusal(&set, "node2 runs an earlier release");
     wait_for("the refusal of the command", || {
-        let said = set.upgrade(1, &[]).unwrap_err();
+        let said = set[1].run("cluster upgrade").ok().unwrap_err();
         said.contains("node2 runs an earlier release").then_some(()).ok_or(said)
     });
-    assert_eq!(set.redis(0).say("SETBIT bits 1000000 1").int(), 0);
-    assert_eq!(set.redis(0).say("SETBIT bits 7 1").int(), 0);
+    assert_eq!(set[0].connect().say("SETBIT bits 1000000 1").int(), 0);
+    assert_eq!(set[0].connect().say("SETBIT bits 7 1").int(), 0);
 
-    set.kill(2);
+    set[2].kill();
     is_old.store(false, SeqCst);
     refusal(&set, "node2 does not answer");
-    assert_eq!((set.formats(), set.redis(0).say("EXISTS hash").int()), (vec![1, 1], 0));
+    assert_eq!((formats(&set,), set[0].connect().say("EXISTS hash").int()), (vec![1, 1], 0));
 
-    set.begin(2);
-    eventually(|| !set.redis(set.primary()).say("HSET hash field value").is_error());
-    assert_eq!(set.formats(), [2, 2, 2]);
+    set[2].spawn();
+    eventually(|| !set[set.primary()].connect().say("HSET hash field value").is_error());
+    assert_eq!(formats(&set,), [2, 2, 2]);
 
-    let new = set.begin_another();
-    let is_old = set.disguise(new);
-    set.says(new, "does not know this node");
-    let add = format!("/cluster/nodes?url=http://localhost:{}", set.peers[new]);
-    let refused = set.ask(0, "POST", &add, &[], b"").unwrap();
-    let why = String::from_utf8_lossy(&refused.body);
+    let new = start_spare(&mut set);
+    let is_old = disguise(&mut set, new);
+    let add = format!("/cluster/nodes?url={}", set[0].peers[new]);
+    let refused = set[0].request("POST", &add, b"");
+    let why = refused.text();
     assert!(refused.status == 400 && why.contains("runs an earlier release"), "{why}");
     is_old.store(false, SeqCst);
-    assert_eq!(set.ask(0, "POST", &add, &[], b"").unwrap().status, 200);
+    assert_eq!(set[0].request("POST", &add, b"").status, 200);
     set.transfer(new);
-    assert_eq!(set.redis(new).say("HGET hash field").text(), "value");
+    assert_eq!(set[new].connect().say("HGET hash field").text(), "value");
 }
 
 #[test]
 fn a_new_set_takes_its_first_collection_while_a_member_is_dead() {
-    let mut set = Set::start();
-    eventually(|| set.formats() == [3, 3, 3]);
-    set.kill(set.primary());
-    assert_eq!(set.redis(set.primary()).say("LPUSH queue job").int(), 1);
+    let mut set = Cluster::set(&[]);
+    eventually(|| formats(&set) == [3, 3, 3]);
+    set.kill_primary();
+    assert_eq!(set[set.primary()].connect().say("LPUSH queue job").int(), 1);
 }
 
 #[test]
 fn a_set_that_began_with_data_keeps_its_format_until_the_command() {
-    let mut set = Set::of_three(&[]);
-    let mut alone = Process::serve(&set.dir.path().join("0"), &["--format-version", "1"]);
-    assert_eq!(alone.request(hyper::Method::PUT, "/v1/keys/old", b"1").status, 201);
-    alone.kill();
-    (0..3).for_each(|node| set.begin(node));
+    let mut set = Cluster::plan(&Site::new(), &[3], &[]);
+    assert_eq!(set.site.start(&set[0].data_dir, &["--format-version", "1"]).put("old", b"1").status, 201);
+    set.iter_mut().for_each(Node::spawn);
     let primary = set.settle();
-    assert_eq!(set.formats(), [1, 1, 1]);
-    let said = wait_for("the upgrade", || set.upgrade((primary + 1) % 3, &[]));
+    assert_eq!(formats(&set,), [1, 1, 1]);
+    let said = wait_for("the upgrade", || set[(primary + 1) % 3].run("cluster upgrade").ok());
     assert!(said.contains("format version 2"), "{said}");
-    assert_eq!(set.formats(), [2, 2, 2]);
+    assert_eq!(formats(&set,), [2, 2, 2]);
 }
 
 #[test]
 fn a_set_grown_from_a_new_node_takes_its_first_collection_while_a_member_is_dead() {
-    let mut set = Set::of_three(&[]);
-    let mut alone = Process::serve(&set.dir.path().join("0"), &[]);
-    assert_eq!(alone.request(hyper::Method::PUT, "/v1/keys/first", b"1").status, 201);
-    alone.kill();
-    (0..3).for_each(|node| set.begin(node));
+    let mut set = Cluster::plan(&Site::new(), &[3], &[]);
+    assert_eq!(set.site.start(&set[0].data_dir, &[]).put("first", b"1").status, 201);
+    set.iter_mut().for_each(Node::spawn);
     let primary = set.settle();
-    eventually(|| set.json(primary, "/stats")["acks"] == "2/3");
-    set.kill((primary + 1) % 3);
-    assert_eq!(set.redis(primary).say("LPUSH queue job").int(), 1);
+    eventually(|| set[primary].json("/stats")["acks"] == "2/3");
+    set[(primary + 1) % 3].kill();
+    assert_eq!(set[primary].connect().say("LPUSH queue job").int(), 1);
 }
 
 #[test]
 fn only_the_command_raises_a_cluster_to_version_3_and_it_needs_every_member() {
-    let mut first = Set::start_with(&["--format-version", "2"]);
-    first.flags = &[];
-    let new = first.begin_another();
-    assert_eq!(first.add(new, 0).status, 200);
-    let mut second = first.join(&[]);
-    first.upgrade(0, &[]).unwrap();
-    assert_eq!((first.formats(), second.formats()), (vec![2; 4], vec![2; 3]));
-    assert!(first.upgrade(0, &["--to", "4"]).unwrap_err().contains("from 2 to 3"));
+    budget::reserve(7);
+    let mut cluster = Cluster::set(&["--format-version", "2"]);
+    cluster[0].flags.clear();
+    let new = start_spare(&mut cluster);
+    assert_eq!(add(&cluster, new, 0).status, 200);
+    let mut second = cluster.join(3, &[]);
+    cluster.wait_for_slots(&[8192, 8192]);
+    cluster[0].run("cluster upgrade").is(0, &[]);
+    assert_eq!(formats(&cluster), [2; 7]);
+    assert!(cluster[0].run("cluster upgrade --to 4").ok().unwrap_err().contains("from 2 to 3"));
 
-    let follower = (second.primary() + 1) % 3;
-    second.kill(follower);
-    assert!(first.upgrade(0, &["--to", "3"]).unwrap_err().contains("set 2 was not upgraded"));
-    assert_eq!(second.formats(), [2, 2]);
-    second.begin(follower);
-    second.says(follower, "cluster upgrade --to 3");
-    wait_for("the upgrade", || first.upgrade(0, &["--to", "3"]));
-    assert_eq!((first.formats(), second.formats()), (vec![3; 4], vec![3; 3]));
+    let primary = cluster.primary_of(cluster.members(1));
+    let follower = second.find(|node| *node != primary).unwrap();
+    cluster[follower].kill();
+    assert!(cluster[0].run("cluster upgrade --to 3").ok().unwrap_err().contains("set 2 was not upgraded"));
+    assert_eq!(formats(&cluster)[4..], [2, 2]);
+    cluster[follower].spawn();
+    cluster[follower].says("cluster upgrade --to 3");
+    wait_for("the upgrade", || cluster[0].run("cluster upgrade --to 3").ok());
+    assert_eq!(formats(&cluster), [3; 7]);
 }

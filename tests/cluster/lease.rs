@@ -2,29 +2,28 @@
 
 use std::{thread, time::Duration};
 
-use super::{DEFAULT_ELECTION_TIMEOUT, JSON, Set};
-use crate::support::{client::connect, size::sized, wait::eventually};
+use crate::support::{
+    Cluster, ReplyExt, client::connect, endpoint::JSON, node::DEFAULT_ELECTION_TIMEOUT, size::sized,
+    wait::eventually,
+};
 
 /// Regression: it answered `old`, `master` and 0, and the key stayed.
 #[test]
 fn a_deposed_primary_answers_nothing_as_the_primary_on_the_redis_port() {
-    let set = Set::start_with(&[DEFAULT_ELECTION_TIMEOUT]);
+    let set = Cluster::set(&[DEFAULT_ELECTION_TIMEOUT]);
     let old = set.primary();
-    assert!(set.put(old, "key", b"old"));
+    assert!(set[old].try_put("key", b"old"));
     let requests = ["GET key", "ROLE", "DEL added", "SET key other NX", "EXISTS added"];
-    let mut clients = requests.map(|_| connect(([127, 0, 0, 1], set.ports[old].1).into()).unwrap());
+    let mut clients = requests.map(|_| set[old].connect());
     clients
         .iter_mut()
         .for_each(|client| assert_eq!(client.command(&["GET", "key"]).unwrap().to_string(), "\"old\""));
-    set.nodes[old].as_ref().unwrap().signal("STOP");
+    set[old].signal("STOP");
     let next = (old + 1) % 3;
-    eventually(|| set.put(next, "key", b"new") && set.put(next, "added", b"1"));
-    clients
-        .iter()
-        .zip(requests)
-        .for_each(|(client, request)| client.send(format!("{request}\r\n").as_bytes()).unwrap());
+    eventually(|| set[next].try_put("key", b"new") && set[next].try_put("added", b"1"));
+    clients.iter_mut().zip(requests).for_each(|(client, request)| client.send(format!("{request}\r\n")));
     thread::sleep(Duration::from_millis(100));
-    set.nodes[old].as_ref().unwrap().signal("CONT");
+    set[old].signal("CONT");
     for (client, request) in clients.iter_mut().zip(requests) {
         // It may also close the connection.
         let Ok(reply) = client.value().map(|reply| reply.to_string()) else { continue };
@@ -35,16 +34,16 @@ fn a_deposed_primary_answers_nothing_as_the_primary_on_the_redis_port() {
 /// Regression: a fifth of these reads missed the write.
 #[test]
 fn a_client_that_writes_through_a_follower_reads_its_write_there() {
-    let set = Set::start();
+    let set = Cluster::set(&[]);
     let follower = (set.primary() + 1) % 3;
-    let mut client = connect(([127, 0, 0, 1], set.ports[follower].0).into()).unwrap();
+    let mut client = connect(set[follower].http).unwrap();
     for round in 0..sized(10, 60) {
         let target = format!("/v1/keys/{round}");
         let batch = format!(r#"{{"ops":[{{"op":"put","key":"{round}","value":"batch"}}]}}"#);
         let mut ask = |method, target: &str, body: &str| {
             let reply = client.request(method, target, &[JSON], body.as_bytes()).unwrap();
             assert_eq!(reply.header("emberkeep-covered-by"), None);
-            (reply.status, String::from_utf8(reply.body).unwrap())
+            (reply.status, reply.text())
         };
         assert_eq!(ask("PUT", &target, "single").0, 201);
         assert_eq!(ask("GET", &target, ""), (200, "single".to_owned()));

@@ -1,9 +1,9 @@
 //! The commands that Redisson sends for a lock in its Sentinel and cluster modes.
 
-use super::Set;
-use crate::{
-    resp::wire::{Client, ValueExt, request},
-    support::wait::eventually,
+use crate::support::{
+    Cluster,
+    wait::eventually,
+    wire::{Client, ValueExt, request},
 };
 
 const LOCK: &str = "redis.call('hincrby', KEYS[1], ARGV[1], 1) return redis.call('pexpire', KEYS[1], 30000)";
@@ -35,12 +35,12 @@ fn lock_and_unlock(client: &mut Client) {
 #[test]
 fn a_lock_waits_for_the_members_that_answer() {
     for flags in [&["--memory-only"][..], &[]] {
-        let mut set = Set::start_with(flags);
+        let mut set = Cluster::set(flags);
         let primary = set.primary();
-        let mut client = set.redis(primary);
+        let mut client = set[primary].connect();
         eventually(|| replicas(&mut client) == 2);
         (0..20).for_each(|_| lock_and_unlock(&mut client));
-        set.kill((primary + 1) % 3);
+        set[(primary + 1) % 3].kill();
         eventually(|| replicas(&mut client) == 1);
         assert_eq!(client.say("ROLE").items()[2].items().len(), 1);
         lock_and_unlock(&mut client);

@@ -1,9 +1,9 @@
 //! Messages, notifications, invalidations and popped elements in a replica set.
 
-use super::Set;
-use crate::{
-    resp::wire::{Client, ValueExt},
-    support::wait::eventually,
+use crate::support::{
+    Cluster,
+    wait::eventually,
+    wire::{Client, ValueExt},
 };
 
 /// The payload of the next message. Looking for the primary writes a key too.
@@ -15,27 +15,27 @@ fn payload(listener: &mut Client) -> String {
 
 #[test]
 fn a_message_on_any_node_reaches_all_nodes_once_also_after_a_failover() {
-    let mut set = Set::start_with(&["--notify-keyspace-events", "E$"]);
+    let mut set = Cluster::set(&["--notify-keyspace-events", "E$"]);
     let old = set.primary();
-    let mut listeners = [0, 1, 2].map(|node| set.redis(node));
+    let mut listeners = [0, 1, 2].map(|node| set[node].connect());
     for listener in &mut listeners {
         for line in ["SUBSCRIBE news", "SSUBSCRIBE shard", "SUBSCRIBE __keyevent@0__:set"] {
             assert!(!listener.say(line).is_error());
         }
     }
     for (node, command) in [(0, "PUBLISH news"), (1, "PUBLISH news"), (2, "SPUBLISH shard")] {
-        assert_eq!(set.redis(node).say(&format!("{command} {node}")).int(), 1);
+        assert_eq!(set[node].connect().say(&format!("{command} {node}")).int(), 1);
         listeners.iter_mut().for_each(|listener| assert_eq!(payload(listener), node.to_string()));
     }
-    assert_eq!(set.ask(old, "PUT", "/v1/keys/k", &[], b"v").unwrap().status, 201);
+    assert_eq!(set[old].request("PUT", "/v1/keys/k", b"v").status, 201);
     listeners.iter_mut().for_each(|listener| assert_eq!(payload(listener), "k"));
 
-    set.kill(old);
-    eventually(|| !set.redis(set.primary()).say("SET after v").is_error());
+    set[old].kill();
+    eventually(|| !set[set.primary()].connect().say("SET after v").is_error());
     // The node that returns publishes before the others have connected again.
-    set.begin(old);
-    eventually(|| set.is_ready(old));
-    set.redis(old).say("PUBLISH news back");
+    set[old].spawn();
+    set[old].wait_ready();
+    set[old].connect().say("PUBLISH news back");
     for node in (0..3).filter(|node| *node != old) {
         let mut heard = [payload(&mut listeners[node]), payload(&mut listeners[node])];
         heard.sort();
@@ -45,21 +45,23 @@ fn a_message_on_any_node_reaches_all_nodes_once_also_after_a_failover() {
 
 #[test]
 fn a_subscriber_is_disconnected_when_its_node_is_cut_off() {
-    let mut set = Set::start();
-    let (primary, mut listener) = (set.primary(), set.redis((set.primary() + 1) % 3));
+    let mut set = Cluster::set(&[]);
+    let (primary, mut listener) = (set.primary(), set[(set.primary() + 1) % 3].connect());
     listener.say("SUBSCRIBE news");
-    [primary, (primary + 2) % 3].into_iter().for_each(|node| set.kill(node));
+    [primary, (primary + 2) % 3].into_iter().for_each(|node| set[node].kill());
     assert!(listener.is_closed());
-    assert!(set.redis((primary + 1) % 3).say("SUBSCRIBE news").text().contains("do not reach this replica"));
+    assert!(
+        set[(primary + 1) % 3].connect().say("SUBSCRIBE news").text().contains("do not reach this replica")
+    );
 }
 
 #[test]
 fn no_cached_value_and_no_popped_element_is_lost_in_a_failover() {
-    let mut set = Set::start_with(&["--redeliver", "queue:"]);
+    let mut set = Cluster::set(&["--redeliver", "queue:"]);
     let old = set.primary();
-    let mut worker = set.redis(old);
+    let mut worker = set[old].connect();
     eventually(|| !worker.say("RPUSH other 1").is_error());
-    let mut readers = [1, 2].map(|step| set.redis((old + step) % 3));
+    let mut readers = [1, 2].map(|step| set[(old + step) % 3].connect());
     for line in ["HELLO 3", "CLIENT TRACKING ON", "GET k"] {
         readers.iter_mut().for_each(|reader| assert!(!reader.say(line).is_error()));
     }
@@ -67,27 +69,25 @@ fn no_cached_value_and_no_popped_element_is_lost_in_a_failover() {
     // After a second the element would count as delivered.
     let popped = std::time::Instant::now();
     assert_eq!(worker.say("BRPOP queue:mail 0").items()[1].text(), "b");
-    set.kill(old);
+    set[old].kill();
     let is_held = popped.elapsed().as_secs() == 0;
 
-    eventually(|| !set.redis(set.primary()).say("SET k new").is_error());
+    eventually(|| !set[set.primary()].connect().say("SET k new").is_error());
     readers.iter_mut().for_each(|reader| assert_eq!(reader.next().to_string(), r#">["invalidate", ["k"]]"#));
-    eventually(|| {
-        !is_held || set.redis(set.primary()).say("LRANGE queue:mail 0 -1").to_string() == r#"["a", "b"]"#
-    });
+    eventually(|| !is_held || set[set.primary()].say("LRANGE queue:mail 0 -1") == r#"["a", "b"]"#);
 }
 
 #[test]
 fn a_message_to_a_follower_that_has_just_restarted_reaches_the_others() {
-    let mut set = Set::start();
-    let (mut listener, follower) = (set.redis(set.primary()), (set.primary() + 1) % 3);
+    let mut set = Cluster::set(&[]);
+    let (mut listener, follower) = (set[set.primary()].connect(), (set.primary() + 1) % 3);
     listener.say("SUBSCRIBE news");
     for round in ["1", "2", "3"] {
-        set.kill(follower);
-        set.begin(follower);
+        set[follower].kill();
+        set[follower].spawn();
         eventually(|| {
-            let client = Client::try_connect(([127, 0, 0, 1], set.ports[follower].1).into());
-            client
+            set[follower]
+                .try_connect()
                 .and_then(|mut client| client.command(&["PUBLISH", "news", round]))
                 .is_ok_and(|reply| !reply.is_error())
         });

@@ -11,7 +11,6 @@ mod damage;
 mod databases;
 mod dev;
 mod failover;
-mod fixture;
 mod format;
 mod lease;
 mod locks;
@@ -24,7 +23,7 @@ mod reads;
 mod redis_cluster;
 mod scripts;
 mod sentinel;
-pub mod sets;
+mod sets;
 mod settings;
 mod status;
 mod time;
@@ -34,157 +33,125 @@ mod version;
 mod warmth;
 mod zones;
 
-use std::{
-    collections::BTreeMap,
-    thread,
-    time::{Duration, Instant},
-};
+use std::{thread, time::Duration};
 
-pub use self::fixture::Set;
-use self::fixture::{JSON, ask};
 use crate::support::{
-    client::{Reply, connect},
-    process::{DEFAULT_ELECTION_TIMEOUT, Process},
+    Book, Cluster, Node, ReplyExt,
+    endpoint::{ALL, JSON, QUORUM},
+    node::DEFAULT_ELECTION_TIMEOUT,
     size::sized,
-    wait::{Deadline, eventually, wait_up_to},
+    wait::{eventually, wait_up_to},
 };
 
 #[test]
 fn any_node_takes_any_request_and_a_write_is_on_most_disks() {
-    let set = Set::start();
+    let set = Cluster::set(&[]);
     let primary = set.primary();
     for node in 0..3 {
         let body = format!("{{\"key\":\"user:{node}\",\"value\":\"John Doe\"}}");
-        let reply =
-            set.ask(node, "POST", "/set", &[JSON, ("x-consistency-level", "QUORUM")], body.as_bytes());
+        let reply = set[node].ask("POST", "/set", &[JSON, QUORUM], body.as_bytes());
         let reply = reply.unwrap();
         assert_eq!((reply.status, reply.header("emberkeep-acks")), (200, Some("2/3")));
         for reader in 0..3 {
-            let quorum = ("x-consistency-level", "QUORUM");
-            let read = set.ask(reader, "GET", &format!("/get?key=user:{node}"), &[quorum], b"").unwrap();
+            let read = set[reader].ask("GET", &format!("/get?key=user:{node}"), &[QUORUM], b"").unwrap();
             assert_eq!((read.status, &*read.body), (200, &b"John Doe"[..]));
         }
     }
-    let status = set.status((primary + 1) % 3);
+    let status = set[(primary + 1) % 3].status();
     assert_eq!(status["nodes"].as_array().unwrap().len(), 3);
     assert_eq!(status["primary"], format!("node{primary}"));
 }
 
 #[test]
 fn the_level_all_reaches_every_node_and_is_refused_while_one_is_missing() {
-    let mut set = Set::start();
+    let mut set = Cluster::set(&[]);
     let primary = set.primary();
-    let all = ("x-consistency-level", "ALL");
     for round in 0..sized(6, 20) {
         let value = round.to_string();
-        let written = set.ask(round % 3, "PUT", "/v1/keys/all", &[all], value.as_bytes()).unwrap();
+        let written = set[round % 3].ask("PUT", "/v1/keys/all", &[ALL], value.as_bytes()).unwrap();
         assert_eq!((written.status / 100, written.header("emberkeep-acks")), (2, Some("3/3")));
         // All nodes have it at once.
-        (0..3).for_each(|node| assert_eq!(set.get(node, "all"), Some(value.clone().into())));
+        (0..3).for_each(|node| assert_eq!(set[node].get("all"), Some(value.clone().into())));
     }
-    set.kill((primary + 1) % 3);
-    let said = |reply: Reply| (reply.status, String::from_utf8_lossy(&reply.body).into_owned());
+    set[(primary + 1) % 3].kill();
     let batch = br#"{"ops":[{"op":"put","key":"batch","value":"1"}]}"#;
-    let status = set.ask(primary, "POST", "/v1/batch", &[all], batch).unwrap().status;
+    let status = set[primary].ask("POST", "/v1/batch", &[ALL], batch).unwrap().status;
     assert_eq!(
         status,
-        if set.get(primary, "batch").is_some() { 504 } else { 503 },
+        if set[primary].get("batch").is_some() { 504 } else { 503 },
         "503 promises that nothing was written"
     );
-    let begun = Instant::now();
     // In the first second the primary does not know that the node is gone. Then the outcome is unknown.
-    let refused = loop {
-        match said(set.ask(primary, "PUT", "/v1/keys/all", &[all], b"late").unwrap()) {
-            (504, _) if begun.elapsed() < Duration::from_secs(30) => {}
-            refused => break refused,
-        }
-    };
-    assert!(refused.0 == 503 && refused.1.contains(&format!("node{}", (primary + 1) % 3)), "{refused:?}");
-    assert_eq!(set.ask(primary, "GET", "/v1/keys/all", &[all], b"").unwrap().status, 503);
-    assert!(set.put(primary, "all", b"most"));
+    let refused = wait_up_to(Duration::from_secs(30), "a known outcome", || {
+        let reply = set[primary].ask("PUT", "/v1/keys/all", &[ALL], b"late").unwrap();
+        if reply.status == 504 { Err(reply.text()) } else { Ok(reply) }
+    });
+    assert!(
+        refused.status == 503 && refused.text().contains(&set[(primary + 1) % 3].name),
+        "{}",
+        refused.text()
+    );
+    assert_eq!(set[primary].ask("GET", "/v1/keys/all", &[ALL], b"").unwrap().status, 503);
+    assert!(set[primary].try_put("all", b"most"));
 }
 
 #[test]
 fn the_primary_hands_over_to_the_node_that_an_operator_names() {
-    let set = Set::start();
+    let set = Cluster::set(&[]);
     let primary = set.primary();
     let next = (primary + 1) % 3;
     let target = format!("/cluster/primary?name=node{next}");
     // Any node accepts the request.
-    let asked = set.ask((primary + 2) % 3, "POST", &target, &[], b"").unwrap();
-    assert_eq!(asked.status, 200, "{}", String::from_utf8_lossy(&asked.body));
+    let asked = set[(primary + 2) % 3].request("POST", &target, b"");
+    assert_eq!(asked.status, 200, "{}", asked.text());
     assert_eq!(set.primary(), next);
-    assert!(set.put(primary, "after", b"1"));
+    assert!(set[primary].try_put("after", b"1"));
     // The primary knows the state of the others, and any node asks it.
-    let begun = Instant::now();
-    while let status = set.status(primary)
-        && status["nodes"].as_array().unwrap().iter().any(|node| node["lag"]["frames"] != 0)
-    {
-        assert!(begun.elapsed() < Duration::from_secs(30), "{status}");
-    }
-    let unknown = set.ask(next, "POST", "/cluster/primary?name=nobody", &[], b"").unwrap();
+    set[primary].wait_json(Duration::from_secs(30), "/cluster/status", "no lag", |status| {
+        status["nodes"].as_array().unwrap().iter().all(|node| node["lag"]["frames"] == 0)
+    });
+    let unknown = set[next].request("POST", "/cluster/primary?name=nobody", b"");
     assert_eq!(unknown.status, 400);
 }
 
 #[test]
 fn a_follower_that_has_just_restarted_takes_the_lead_when_it_is_named() {
-    let mut set = Set::start();
+    let mut set = Cluster::set(&[]);
     for _ in 0..sized(2, 8) {
         let (primary, next) = (set.primary(), (set.primary() + 1) % 3);
-        set.kill(next);
-        set.begin(next);
-        eventually(|| set.is_ready(next) && set.status(primary)["nodes"][next]["state"] == "following");
-        let reply = set.ask(primary, "POST", &format!("/cluster/primary?name=node{next}"), &[], b"").unwrap();
-        assert_eq!(reply.status, 200, "{}", String::from_utf8_lossy(&reply.body));
+        set[next].kill();
+        set[next].spawn();
+        eventually(|| set[next].is_ready() && set[primary].status()["nodes"][next]["state"] == "following");
+        let reply = set[primary].request("POST", &format!("/cluster/primary?name=node{next}"), b"");
+        assert_eq!(reply.status, 200, "{}", reply.text());
     }
 }
 
 #[test]
 fn the_last_node_of_a_set_goes_on_alone_with_everything_that_it_had() {
-    let mut set = Set::start();
+    let mut set = Cluster::set(&[]);
     let last = set.primary();
-    let mut written = BTreeMap::new();
-    for n in 0..20 {
-        assert!(set.put(last, &format!("key{n}"), b"value"));
-        written.insert(format!("key{n}"), b"value".to_vec());
-    }
-    (0..3).filter(|node| *node != last).for_each(|node| set.kill(node));
-    let status = |flags: &[&str]| {
-        let url = format!("http://localhost:{}", set.ports[last].0);
-        let mut command = Process::run(&[&["cluster", "--url", &url, "status"], flags].concat());
-        (command.wait().code(), command.output())
-    };
-    let begun = Instant::now();
-    while status(&[]).0 == Some(0) {
-        assert!(begun.elapsed() < Duration::from_secs(30));
-    }
-    let (code, said) = status(&[]);
-    assert!(code == Some(1) && said.contains("NOTHING CAN BE WRITTEN: 1 of 3 nodes answer"), "{said}");
-    set.says(last, "nothing can be written");
-    set.kill(last);
-    let data_dir = set.dir.path().join(last.to_string());
-    let recover = |flags: &[&str]| {
-        let mut command = Process::run(
-            &[&["cluster", "recover", "--data-dir", data_dir.to_str().unwrap()], flags].concat(),
-        );
-        command.wait();
-        command.output()
-    };
-    assert!(recover(&[]).contains("--accept-data-loss"));
-    assert!(recover(&["--accept-data-loss"]).contains("does not belong to a replica set any more"));
-    let mut alone = Process::serve(&data_dir, &[]);
-    let mut connection = connect(alone.address().unwrap()).unwrap();
-    for (key, value) in &written {
-        let read = connection.request("GET", &format!("/v1/keys/{key}"), &[], b"").unwrap();
-        assert_eq!((read.status, &read.body), (200, value));
-    }
-    assert_eq!(connection.request("PUT", "/v1/keys/new", &[], b"1").unwrap().status / 100, 2);
+    let written = Book::filled(set[last].at, (0..20).map(|n| (format!("key{n}"), "value")));
+    (0..3).filter(|node| *node != last).for_each(|node| set[node].kill());
+    wait_up_to(Duration::from_secs(30), "the lost quorum", || {
+        set[last].run("cluster status").ok().err().ok_or("all is well")
+    });
+    set[last].run("cluster status").is(1, &["NOTHING CAN BE WRITTEN: 1 of 3 nodes answer"]);
+    set[last].says("nothing can be written");
+    set[last].kill();
+    assert!(set[last].run_offline("cluster recover").text().contains("--accept-data-loss"));
+    set[last]
+        .run_offline("cluster recover --accept-data-loss")
+        .is(0, &["does not belong to a replica set any more"]);
+    let alone = set.site.start(&set[last].data_dir, &[]);
+    written.verify(alone.at, &[]);
+    alone.put("new", b"1");
     drop(alone);
     // Together with nodes with empty directories, it forms a new set.
     for node in (0..3).filter(|node| *node != last) {
-        std::fs::remove_dir_all(set.dir.path().join(node.to_string())).unwrap();
+        set[node].lose_disk();
     }
-    (0..3).for_each(|node| set.begin(node));
+    set.iter_mut().for_each(Node::spawn);
     set.primary();
     set.expect(&written);
 }
@@ -193,36 +160,34 @@ fn the_last_node_of_a_set_goes_on_alone_with_everything_that_it_had() {
 #[test]
 fn nodes_that_share_a_peer_key_form_a_set() {
     // Any file that all of them can read.
-    Set::start_with(&["--peer-key-file", concat!(env!("CARGO_MANIFEST_DIR"), "/Cargo.toml")]);
+    Cluster::set(&["--peer-key-file", concat!(env!("CARGO_MANIFEST_DIR"), "/Cargo.toml")]);
 }
 
 #[test]
 fn a_killed_primary_is_replaced_and_no_confirmed_write_is_lost() {
-    let mut set = Set::start();
-    let mut written = BTreeMap::new();
+    let mut set = Cluster::set(&[]);
+    let mut written = Book::default();
     let writes = sized(10, 40);
     for round in 0..sized(2, 3) {
         let primary = set.primary();
         let others: Vec<usize> = (0..3).filter(|node| *node != primary).collect();
         for n in 0..writes {
             if n == writes / 2 {
-                set.kill(primary);
+                set[primary].kill();
             }
             // The other nodes wait for the next primary.
             let (key, value) = (format!("{round}-{n}"), format!("{round} {n}").into_bytes());
-            if set.put(others[n % 2], &key, &value) {
-                written.insert(key, value);
-            }
+            eventually(|| written.put(&mut set[others[n % 2]].client(), &key, &value).unwrap().status != 503);
         }
         // At most the write that was under way is of unknown outcome.
-        assert!(written.len() >= (writes - 1) * (round + 1), "{}", written.len());
-        set.begin(primary);
+        assert!(written.acknowledged.len() >= (writes - 1) * (round + 1), "{}", written.acknowledged.len());
+        set[primary].spawn();
         set.primary();
         set.expect(&written);
     }
     // All nodes are killed.
-    (0..3).for_each(|node| set.kill(node));
-    (0..3).for_each(|node| set.begin(node));
+    set.iter_mut().for_each(Node::kill);
+    set.iter_mut().for_each(Node::spawn);
     set.primary();
     set.expect(&written);
 }
@@ -230,26 +195,23 @@ fn a_killed_primary_is_replaced_and_no_confirmed_write_is_lost() {
 /// When it continues, it believes that it is the primary until it hears of the other one.
 #[test]
 fn a_primary_that_stood_still_answers_no_old_value_at_quorum() {
-    let set = Set::start_with(&[DEFAULT_ELECTION_TIMEOUT]);
+    let set = Cluster::set(&[DEFAULT_ELECTION_TIMEOUT]);
     for round in 0..3 {
         let old = set.primary();
         let (before, after) = (format!("{round} before"), format!("{round} after"));
-        assert!(set.put(old, "key", before.as_bytes()));
-        set.nodes[old].as_ref().unwrap().signal("STOP");
+        assert!(set[old].try_put("key", before.as_bytes()));
+        set[old].signal("STOP");
         let next = (old + 1) % 3;
-        let deadline = Deadline::start();
-        while !set.put(next, "key", after.as_bytes()) {
-            deadline.check();
-        }
+        set[next].insist("PUT", "/v1/keys/key", after.as_bytes());
         thread::scope(|scope| {
-            let port = set.ports[old].0;
-            let read = move || ask(port, "GET", "/v1/keys/key", &[("x-consistency-level", "QUORUM")], b"");
+            let at = set[old].at;
+            let read = move || at.ask("GET", "/v1/keys/key", &[QUORUM], b"");
             let asked: Vec<_> = (0..16).map(|_| scope.spawn(read)).collect();
             // The requests wait in the sockets.
             thread::sleep(Duration::from_millis(200));
-            set.nodes[old].as_ref().unwrap().signal("CONT");
-            for reply in asked.into_iter().filter_map(|asked| asked.join().unwrap()) {
-                let value = String::from_utf8_lossy(&reply.body);
+            set[old].signal("CONT");
+            for reply in asked.into_iter().filter_map(|asked| asked.join().unwrap().ok()) {
+                let value = reply.text();
                 assert!(reply.status != 200 || value == after, "it read {value:?}");
             }
         });
@@ -258,147 +220,50 @@ fn a_primary_that_stood_still_answers_no_old_value_at_quorum() {
 
 #[test]
 fn a_node_that_was_away_for_long_copies_what_the_others_have() {
-    let mut set = Set::start();
+    let mut set = Cluster::set(&[]);
     let primary = set.primary();
     let away = (primary + 1) % 3;
-    set.kill(away);
-    let mut written = BTreeMap::new();
+    set[away].kill();
     // More than the members keep beside their logs.
-    for n in 0..40 {
-        let value = vec![n; 1 << 20];
-        assert!(set.put(primary, &format!("large{n}"), &value));
-        written.insert(format!("large{n}"), value);
-    }
-    set.begin(away);
+    let written = Book::filled(set[primary].at, (0..40).map(|n| (format!("large{n}"), vec![n; 1 << 20])));
+    set[away].spawn();
     set.expect(&written);
     // From then on its vote counts.
-    set.kill((0..3).find(|node| ![primary, away].contains(node)).unwrap());
-    assert!(set.put(away, "after", b"1"));
-}
-
-#[test]
-fn a_node_that_has_lost_its_disk_takes_its_old_place_again() {
-    let mut set = Set::start();
-    let primary = set.primary();
-    let lost = (primary + 1) % 3;
-    assert!(set.put(primary, "before", b"1"));
-    set.kill(lost);
-    std::fs::remove_dir_all(set.dir.path().join(lost.to_string())).unwrap();
-    set.begin(lost);
-    // It must not vote as the old member. Any node accepts the request.
-    let other = (primary + 2) % 3;
-    let added = set.add(lost, other);
-    assert_eq!(added.status, 200, "{}", String::from_utf8_lossy(&added.body));
-    assert_eq!(set.status(primary)["nodes"].as_array().unwrap().len(), 3);
-    set.expect(&BTreeMap::from([("before".to_owned(), b"1".to_vec())]));
-    // From then on its vote counts.
-    set.kill(other);
-    assert!(set.put(lost, "after", b"1"));
-}
-
-#[test]
-fn a_new_node_takes_the_place_of_one_that_works() {
-    let mut set = Set::start();
-    let primary = set.primary();
-    let (old, new) = ((primary + 1) % 3, set.begin_another());
-    set.says(new, "does not know this node");
-    let replace = |name: usize| {
-        let target = format!("/cluster/nodes?url=http://localhost:{}&replaces=node{name}", set.ports[new].0);
-        set.ask((primary + 2) % 3, "POST", &target, &[], b"").unwrap().status
-    };
-    assert_eq!(replace(primary), 400, "it has to hand over first");
-    assert_eq!(replace(old), 200);
-    set.kill(old);
-    let nodes = set.status(primary)["nodes"].clone();
-    let names: Vec<_> = nodes.as_array().unwrap().iter().map(|node| node["id"].as_str().unwrap()).collect();
-    assert!(names.len() == 3 && !names.contains(&&*format!("node{old}")), "{names:?}");
-    // Its vote counts.
-    set.kill((primary + 2) % 3);
-    assert!(set.put(primary, "after", b"1"));
-}
-
-#[test]
-fn one_node_does_not_replace_two_members_of_five() {
-    let mut set = Set::start();
-    let primary = set.primary();
-    for _ in 0..2 {
-        let node = set.begin_another();
-        assert_eq!(set.add(node, primary).status, 200);
-    }
-    let target = format!("/cluster/nodes?url=http://localhost:{}&replaces=node3", set.ports[4].0);
-    assert_eq!(set.ask(primary, "POST", &target, &[], b"").unwrap().status, 400);
-    assert_eq!(set.status(primary)["nodes"].as_array().unwrap().len(), 5);
-}
-
-#[test]
-fn a_removed_node_says_so_and_is_not_ready() {
-    let mut set = Set::start();
-    let fourth = set.begin_another();
-    let primary = set.primary_of(&[0, 1, 2]);
-    assert_eq!(set.add(fourth, primary).status, 200);
-    set.expect(&BTreeMap::from([("probe".to_owned(), vec![])]));
-    let remove = |node: usize| {
-        set.ask(primary, "DELETE", &format!("/cluster/nodes/node{node}"), &[], b"").unwrap().status
-    };
-    assert_eq!(remove(primary), 400, "it has to hand over first");
-    assert_eq!(remove(fourth), 200);
-    set.says(fourth, "was removed from its replica set");
-    let is_ready = || set.ask(fourth, "GET", "/readyz", &[], b"").unwrap().status == 200;
-    wait_up_to(Duration::from_secs(30), "the removal", || {
-        (!is_ready()).then_some(()).ok_or("the node is ready")
-    });
-    // The others need each other.
-    assert_eq!(remove((primary + 1) % 3), 400);
+    set[(0..3).find(|node| ![primary, away].contains(node)).unwrap()].kill();
+    assert!(set[away].try_put("after", b"1"));
 }
 
 /// Without its votes it could become the primary without the latest writes.
 #[test]
 fn a_member_without_its_ledger_does_not_start() {
-    let mut set = Set::start();
+    let mut set = Cluster::set(&[]);
     let node = (set.primary() + 1) % 3;
-    set.kill(node);
-    std::fs::remove_dir_all(set.dir.path().join(node.to_string()).join("set")).unwrap();
-    set.begin(node);
-    set.says(node, "the folder `set` is missing");
-    let status = set.nodes[node].as_mut().unwrap().wait();
-    assert!(!status.success());
-    set.nodes[node] = None;
-    assert!(set.put(set.primary(), "after", b"1"));
+    set[node].kill();
+    std::fs::remove_dir_all(set[node].data_dir.join("set")).unwrap();
+    set[node].spawn();
+    set[node].says("the folder `set` is missing");
+    set[node].end().ok().unwrap_err();
+    assert!(set[set.primary()].try_put("after", b"1"));
 }
 
 #[test]
 fn a_replica_outside_of_the_set_follows_it_whichever_node_dies() {
-    let mut set = Set::start();
+    let mut set = Cluster::set(&[]);
     let primary = set.primary();
     let followed = (primary + 1) % 3;
-    let dir = tempfile::tempdir().unwrap();
-    let url = format!("http://localhost:{}", set.ports[followed].0);
-    let mut replica = Process::serve(&dir.path().join("data"), &["--replica-of", &url]);
-    let port = replica.address().unwrap().port();
+    let replica = set[followed].start_replica(&[]);
     let write = |key: &str| {
-        let begun = Instant::now();
-        while ask(port, "PUT", &format!("/v1/keys/{key}"), &[], b"1").is_none_or(|reply| reply.status >= 300)
-        {
-            assert!(begun.elapsed() < Duration::from_secs(60), "{}", replica.output());
-            thread::sleep(Duration::from_millis(20));
-        }
-        while ask(port, "GET", &format!("/v1/keys/{key}"), &[], b"").unwrap().status != 200 {
-            assert!(begun.elapsed() < Duration::from_secs(60), "{}", replica.output());
-            thread::sleep(Duration::from_millis(20));
-        }
+        replica.insist("PUT", &format!("/v1/keys/{key}"), b"1");
+        replica.insist("GET", &format!("/v1/keys/{key}"), b"");
     };
     write("before");
     // There would be two primaries.
-    assert_eq!(ask(port, "POST", "/v1/promote", &[], b"").unwrap().status, 400);
-    set.kill(followed);
+    assert_eq!(replica.request("POST", "/v1/promote", b"").status, 400);
+    set[followed].kill();
     write("after");
 }
 
 #[test]
 fn two_nodes_are_refused() {
-    let dir = tempfile::tempdir().unwrap();
-    let data_dir = dir.path().join("data");
-    let mut node = Process::serve(&data_dir, &["--peers", "localhost:1"]);
-    node.wait();
-    assert!(node.output().contains("--replica-of"), "{}", node.output());
+    assert!(Node::new(&["--peers", "localhost:1"]).refused().text().contains("--replica-of"));
 }

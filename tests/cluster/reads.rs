@@ -1,18 +1,17 @@
 //! A read without a level sees every acknowledged write, or says that it may not.
 
-use super::Set;
 use crate::{
     grpc,
-    support::{client::connect, wait::eventually},
+    support::{Cluster, client::connect, endpoint::ONE, wait::eventually},
 };
 
 const STALE: &str = "emberkeep-possibly-stale";
 
 #[tokio::test]
 async fn a_follower_shows_each_write_and_delete_at_once_and_its_own_copy_without_a_primary() {
-    let mut set = Set::start();
+    let mut set = Cluster::set(&[]);
     let primary = set.primary();
-    let addresses = [primary, (primary + 1) % 3].map(|node| ([127, 0, 0, 1], set.ports[node].0).into());
+    let addresses = [primary, (primary + 1) % 3].map(|node| set[node].http);
     let ([mut writer, mut reader], mut cache) =
         (addresses.map(|at| connect(at).unwrap()), grpc::client(addresses[1]).await);
     // Whether the key is there, and whether the reply is marked.
@@ -40,7 +39,7 @@ async fn a_follower_shows_each_write_and_delete_at_once_and_its_own_copy_without
     }
     assert!(confirmed > 50, "{confirmed}");
 
-    [primary, (primary + 2) % 3].into_iter().for_each(|node| set.kill(node));
+    [primary, (primary + 2) % 3].into_iter().for_each(|node| set[node].kill());
     for over_grpc in [false, true] {
         assert_eq!(
             [read("probe", over_grpc).await, read("absent", over_grpc).await],
@@ -51,15 +50,15 @@ async fn a_follower_shows_each_write_and_delete_at_once_and_its_own_copy_without
 
 #[test]
 fn the_level_one_stays_local_and_a_flag_makes_it_the_default() {
-    let mut set = Set::start();
+    let mut set = Cluster::set(&[]);
     let (primary, follower) = (set.primary(), (set.primary() + 1) % 3);
-    let is_marked = |set: &Set, node, level: &[_]| {
-        set.ask(node, "GET", "/v1/keys/probe", level, b"").unwrap().header(STALE).is_some()
+    let is_marked = |set: &Cluster, node: usize, level: &[_]| {
+        set[node].ask("GET", "/v1/keys/probe", level, b"").unwrap().header(STALE).is_some()
     };
-    assert!(is_marked(&set, follower, &[("x-consistency-level", "ONE")]));
+    assert!(is_marked(&set, follower, &[ONE]));
     eventually(|| !is_marked(&set, follower, &[]) && !is_marked(&set, primary, &[]));
-    set.kill(follower);
-    set.begin_with(follower, &["--default-read-level", "one"]);
+    set[follower].kill();
+    set[follower].spawn_with(&["--default-read-level", "one"]);
     set.settle();
     assert!(is_marked(&set, follower, &[]));
 }

@@ -1,77 +1,68 @@
 //! Users in a replica set and in a cluster.
 
-use emberkeep_client::resp::Value;
-
-use super::Set;
 use crate::{
     access::users::expect,
-    support::{
-        client::{Connection, connect},
-        wait::eventually,
-    },
+    support::{Cluster, Node, budget, wait::eventually, wire::Value},
 };
 
-fn redis(set: &Set, node: usize) -> Connection {
-    connect(([127, 0, 0, 1], set.ports[node].1).into()).unwrap()
-}
-
-fn logs_in(set: &Set, user: &str) -> bool {
-    set.running()
-        .all(|node| redis(set, node).command(&["AUTH", user, "pw"]).unwrap().to_string().contains("OK"))
+fn logs_in(nodes: &[Node], user: &str) -> bool {
+    nodes.iter().filter(|node| node.is_running()).all(|node| node.say(&format!("AUTH {user} pw")) == "+OK")
 }
 
 #[test]
 fn any_node_changes_the_users_of_all_sets_and_they_survive_a_failover() {
-    let mut first = Set::start();
-    let follower = (first.primary() + 1) % 3;
+    budget::reserve(6);
+    let mut cluster = Cluster::set(&[]);
+    let follower = (cluster.primary() + 1) % 3;
     expect(
-        &mut redis(&first, follower),
+        &mut cluster[follower].connect(),
         "CONFIG SET requirepass pw => --peer-key-file\nACL SETUSER early on >pw => OK\nAUTH early pw => OK",
     );
-    let second = first.join(&[]);
-    assert!(logs_in(&second, "early"));
+    cluster.join(3, &[]);
+    cluster.wait_for_slots(&[8192, 8192]);
+    assert!(logs_in(&cluster[3..], "early"));
     std::thread::scope(|scope| {
-        for (node, mut connection) in (0..3).map(|node| (node, redis(&second, node))) {
+        for (node, mut connection) in (0..3).map(|node| (node, cluster[3 + node].connect())) {
             scope.spawn(move || {
                 expect(&mut connection, &format!("ACL SETUSER u{node} on >pw => OK\nAUTH u{node} pw => OK"))
             });
         }
     });
-    first.kill(first.primary());
-    first.primary();
-    eventually(|| ["u0", "u1", "u2"].iter().all(|user| logs_in(&first, user) && logs_in(&second, user)));
-    let mut connection = redis(&second, 0);
+    cluster.kill_primary();
+    cluster.primary();
+    eventually(|| ["u0", "u1", "u2"].iter().all(|user| logs_in(&cluster, user)));
+    let mut connection = cluster[3].connect();
     expect(&mut connection, "ACL DELUSER early => 1");
     let Value::Error(refusal) = connection.command(&["AUTH", "early", "pw"]).unwrap() else {
         panic!("a deleted user has logged in")
     };
     // A follower that lags refuses the password with LOADING.
     assert!(matches!(refusal.split(' ').next(), Some("WRONGPASS" | "LOADING")), "{refusal}");
-    expect(&mut redis(&second, second.primary()), "AUTH early pw => WRONGPASS");
+    expect(&mut cluster[cluster.primary_of(&[3, 4, 5])].connect(), "AUTH early pw => WRONGPASS");
 }
 
 /// Clients retry `LOADING`, but give up after `WRONGPASS`.
 #[test]
 fn a_member_that_may_have_missed_a_user_calls_no_password_wrong() {
-    let mut set = Set::start();
+    let mut set = Cluster::set(&[]);
     let primary = set.primary();
     let [away, other] = [1, 2].map(|step| (primary + step) % 3);
-    set.kill(away);
-    expect(&mut redis(&set, primary), "ACL SETUSER late on >pw => OK");
-    [primary, other].into_iter().for_each(|node| set.kill(node));
-    set.begin(away);
-    set.says(away, "has no primary");
-    expect(&mut redis(&set, away), "AUTH late pw => LOADING this node does not know the password");
-    set.begin(other);
+    set[away].kill();
+    expect(&mut set[primary].connect(), "ACL SETUSER late on >pw => OK");
+    [primary, other].into_iter().for_each(|node| set[node].kill());
+    set[away].spawn();
+    set[away].says("has no primary");
+    expect(&mut set[away].connect(), "AUTH late pw => LOADING this node does not know the password");
+    set[other].serve();
     eventually(|| logs_in(&set, "late"));
 }
 
 /// Regression: it reported an unknown outcome, and blamed another replica set.
 #[test]
 fn a_member_without_a_primary_refuses_a_change_of_users() {
-    let mut set = Set::start();
-    (0..3).for_each(|node| set.kill(node));
-    set.begin(0);
-    set.says(0, "has no primary");
-    expect(&mut redis(&set, 0), "ACL SETUSER new on >pw => READONLY");
+    let mut set = Cluster::set(&[]);
+    set.iter_mut().for_each(Node::kill);
+    set[0].spawn();
+    set[0].says("has no primary");
+    expect(&mut set[0].connect(), "ACL SETUSER new on >pw => READONLY");
 }

@@ -2,125 +2,89 @@
 
 use serde_json::{Value, json};
 
-use super::Set;
 use crate::support::{
-    process::Process,
-    wait::{eventually, wait_for},
+    Cluster, Node, ReplyExt,
+    wait::{TIMEOUT, eventually},
+    wire::request,
 };
 
-impl Set {
-    /// Waits until the verdict of a node has these fields.
-    fn until_verdict(&self, node: usize, fields: &Value) {
-        wait_for("a verdict", || {
-            let verdict = self.json(node, "/health")["verdict"].take();
-            fields
-                .as_object()
-                .unwrap()
-                .iter()
-                .all(|(name, value)| verdict[name] == *value)
-                .then_some(())
-                .ok_or(verdict)
-        });
-    }
-
-    fn tool(&self, node: usize, command: &[&str]) -> (Option<i32>, String) {
-        let mut tool = Process::run(
-            &[command, &["--url", &format!("http://localhost:{}", self.ports[node].0)]].concat(),
-        );
-        (tool.wait().code(), tool.output())
-    }
-
-    fn metrics(&self, node: usize) -> String {
-        String::from_utf8(self.ask(node, "GET", "/metrics", &[], b"").unwrap().body).unwrap()
-    }
+/// Waits until the verdict of a node has these fields.
+#[track_caller]
+fn until_verdict(node: &Node, fields: &Value) {
+    node.wait_json(TIMEOUT, "/health", &format!("the verdict {fields}"), |health| {
+        fields.as_object().unwrap().iter().all(|(name, value)| health["verdict"][name] == *value)
+    });
 }
 
 #[test]
 fn another_set_without_a_quorum_shows_everywhere_and_fails_no_probe() {
-    let first = Set::start();
-    let mut second = first.join(&[]);
-    let (key, frozen) = (first.key_of_set(2), second.primary());
-    first.until_verdict(
-        0,
+    let mut cluster = Cluster::of(&[3, 3], &[]);
+    let (key, frozen) = (cluster.key_of_set(2), cluster.primary_of(&[3, 4, 5]));
+    until_verdict(
+        &cluster[0],
         &json!({ "level": "ok", "writes": true, "guarantee": "quorum", "survives_failures": 1 }),
     );
 
-    second.nodes[frozen].as_ref().unwrap().signal("STOP");
-    let put = || {
-        String::from_utf8(first.ask(0, "PUT", &format!("/v1/keys/{key}"), &[], b"").unwrap().body).unwrap()
-    };
+    cluster[frozen].signal("STOP");
+    let at = cluster[0].at;
+    let put = || at.request("PUT", &format!("/v1/keys/{key}"), b"").text();
     let cut = put();
     assert!(cut.contains("is no longer the primary"), "{cut}");
-    second.kill(frozen);
-    first.until_verdict(0, &json!({ "level": "warn", "writes": true, "survives_failures": 0 }));
-    let primary = second.primary();
-    second.says(primary, &format!("node{frozen} does not answer"));
-    assert_eq!(second.json(primary, "/health")["checks"]["members"]["status"], "warn");
-    assert_eq!(first.tool(0, &["cluster", "status"]).0, Some(0));
+    cluster[frozen].kill();
+    until_verdict(&cluster[0], &json!({ "level": "warn", "writes": true, "survives_failures": 0 }));
+    let primary = cluster.primary_of(&[3, 4, 5]);
+    cluster[primary].says(&format!("node{frozen} does not answer"));
+    assert_eq!(cluster[primary].json("/health")["checks"]["members"]["status"], "warn");
+    cluster[0].run("cluster status").is(0, &[]);
 
-    second.kill(3 - frozen - primary);
-    first.until_verdict(0, &json!({ "level": "bad", "reads": true, "writes": false }));
+    cluster[3 + 4 + 5 - frozen - primary].kill();
+    until_verdict(&cluster[0], &json!({ "level": "bad", "reads": true, "writes": false }));
     let sentence = "replica set 2 takes no writes";
-    first.says(0, sentence);
-    for (command, code) in [(&["cluster", "status"][..], 1), (&["health"], 0)] {
-        let (exit, said) = first.tool(0, command);
-        assert!(exit == Some(code) && said.contains(sentence), "{exit:?} {said}");
-    }
-    assert!(first.metrics(0).contains("emberkeep_verdict_available{operation=\"write\"} 0"));
+    cluster[0].says(sentence);
+    cluster[0].run("cluster status").is(1, &[sentence]);
+    cluster[0].run("health").is(0, &[sentence]);
+    assert_eq!(cluster[0].metric("verdict_available{operation=\"write\"}"), Some(0.0));
     for probe in ["/health", "/livez", "/readyz"] {
-        assert_eq!(first.ask(0, "GET", probe, &[], b"").unwrap().status, 200);
+        assert_eq!(cluster[0].request("GET", probe, b"").status, 200);
     }
     eventually(|| put().contains("in replica set 2: nothing can be written"));
 }
 
 #[test]
 fn the_verdict_states_the_weakest_guarantee_and_flags_that_differ() {
-    let mut set = Set::start_with(&["--min-write-level", "one"]);
-    set.until_verdict(0, &json!({ "level": "note", "guarantee": "disk" }));
-    set.kill(2);
-    set.begin_with(2, &["--min-write-level", "one", "--redeliver", "jobs"]);
-    set.says(0, "--redeliver differs here and on node2");
+    let mut set = Cluster::set(&["--min-write-level", "one"]);
+    until_verdict(&set[0], &json!({ "level": "note", "guarantee": "disk" }));
+    set[2].kill();
+    set[2].spawn_with(&["--min-write-level", "one", "--redeliver", "jobs"]);
+    set[0].says("--redeliver differs here and on node2");
 }
 
 #[test]
 fn a_stuck_thread_fails_health_and_another_member_takes_over() {
-    let set = Set::start();
+    let set = Cluster::set(&[]);
     let old = set.primary();
-    let mut client = set.redis(old);
+    let mut client = set[old].connect();
     // The pattern almost matches at each of ten million positions.
     client.run(&["SADD", "set", &"a".repeat(10_000_000)]);
-    client.send(crate::resp::wire::request(&[
-        "SSCAN",
-        "set",
-        "0",
-        "MATCH",
-        &format!("*{}b*", "?".repeat(1000)),
-    ]));
-    set.says(old, "this primary hands over");
+    client.send(request(&["SSCAN", "set", "0", "MATCH", &format!("*{}b*", "?".repeat(1000))]));
+    set[old].says("this primary hands over");
     assert_ne!(set.primary(), old);
-    assert_eq!(set.ask(old, "GET", "/health", &[], b"").unwrap().status, 503);
-    set.until_verdict((old + 1) % 3, &json!({ "level": "warn", "writes": true, "survives_failures": 0 }));
+    assert_eq!(set[old].request("GET", "/health", b"").status, 503);
+    until_verdict(&set[(old + 1) % 3], &json!({ "level": "warn", "writes": true, "survives_failures": 0 }));
 }
 
 #[test]
 fn the_sync_metric_of_a_member_counts_the_syncs_that_writes_wait_for() {
-    let set = Set::start();
+    let set = Cluster::set(&[]);
     let primary = set.primary();
-    (0..50).for_each(|_| assert!(set.put(primary, "key", b"1")));
-    let count = |node| -> u64 {
-        set.metrics(node)
-            .lines()
-            .find_map(|line| line.strip_prefix("emberkeep_wal_fsync_duration_seconds_count "))
-            .unwrap()
-            .parse()
-            .unwrap()
-    };
-    assert!((0..3).map(count).sum::<u64>() >= 2 * 50);
+    (0..50).for_each(|_| assert!(set[primary].try_put("key", b"1")));
+    let syncs = set.iter().map(|node| node.metric("wal_fsync_duration_seconds_count").unwrap());
+    assert!(syncs.sum::<f64>() >= 2.0 * 50.0);
 }
 
 #[test]
 fn a_store_with_all_its_items_takes_no_writes() {
-    let set = Set::start_with(&["--eviction", "noeviction", "--max-items", "2"]);
-    assert!(set.put(0, "second", b"") && !set.put(0, "third", b""));
-    set.until_verdict(0, &json!({ "level": "bad", "writes": false }));
+    let set = Cluster::set(&["--eviction", "noeviction", "--max-items", "2"]);
+    assert!(set[0].try_put("second", b"") && !set[0].try_put("third", b""));
+    until_verdict(&set[0], &json!({ "level": "bad", "writes": false }));
 }

@@ -16,7 +16,7 @@ use std::{
 
 use serde_json::{Value, json};
 
-use super::*;
+use crate::support::{Book, Cluster, Node, Site};
 
 pub(super) const NOW: &str = "upgrade: emberkeep-set/1";
 const NEXT: &str = "upgrade: emberkeep-set/2, emberkeep-set/1";
@@ -56,6 +56,7 @@ fn relay(port: u16, next: &Arc<Next>) -> u16 {
 }
 
 fn relay_one(mut client: TcpStream, mut node: TcpStream, next: &Arc<Next>) -> io::Result<()> {
+    [&client, &node].into_iter().try_for_each(|stream| stream.set_nodelay(true))?;
     let mut head = read_head(&mut client)?;
     let speaks = next.speaks.load(SeqCst) && head.contains(NOW);
     if speaks {
@@ -148,21 +149,19 @@ fn with_field(body: &[u8], at: usize, next: &Next) -> Vec<u8> {
 fn nodes_work_with_those_of_the_next_release_and_after_the_way_back() {
     let next = Arc::new(Next::default());
     next.speaks.store(true, SeqCst);
-    let mut set = Set::of_three(&[]);
-    set.peers = set.ports.iter().map(|(http, _)| relay(*http, &next)).collect();
-    (0..3).for_each(|node| set.begin(node));
-    let mut written = BTreeMap::new();
+    let mut set = Cluster::plan(&Site::new(), &[3], &[]);
+    let relays =
+        Vec::from_iter(set.iter().map(|node| format!("localhost:{}", relay(node.http.port(), &next))));
+    set.iter_mut().for_each(|node| node.peers = relays.clone());
+    set.iter_mut().for_each(Node::spawn);
+    let mut written = Book::default();
     for round in 0..3 {
         // Upgraded, back, and upgraded again: one node after the other, the primary last.
         let primary = set.primary();
         for node in [primary + 1, primary + 2, primary] {
-            let value = vec![round; 100];
-            assert!(set.put(set.primary(), &format!("{round}{node}"), &value));
-            written.insert(format!("{round}{node}"), value);
-            set.nodes[node % 3].as_mut().unwrap().signal("TERM");
-            assert!(set.nodes[node % 3].as_mut().unwrap().wait().success());
-            set.nodes[node % 3] = None;
-            set.begin(node % 3);
+            written.fill(set[set.primary()].at, [(format!("{round}{node}"), [round; 100])]);
+            set[node % 3].stop();
+            set[node % 3].spawn();
             set.primary();
         }
         set.expect(&written);

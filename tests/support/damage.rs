@@ -1,7 +1,5 @@
 //! Damages the files of a server, as a bad disk does.
 
-#![expect(clippy::disallowed_methods, reason = "changes real files from outside")]
-
 use std::{
     fs,
     os::unix::fs::FileExt,

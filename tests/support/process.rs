@@ -1,4 +1,4 @@
-//! The binary under test as a process. An error of the operating system fails the test.
+//! A server or a tool as a process, and how it has ended. An error of the operating system fails the test.
 
 use std::{
     net::SocketAddr,
@@ -7,43 +7,14 @@ use std::{
 };
 
 use emberkeep::tool::crash_test::server::Server;
-use hyper::Method;
-use rustix::process::{Pid, WaitId, WaitIdOptions, waitid};
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
+use serde_json::Value;
 
-use super::{
-    client::{Reply, connect},
-    size::sized,
-};
-
-/// For tests that depend on the election timeout.
-pub const DEFAULT_ELECTION_TIMEOUT: &str = "--election-timeout=1500ms";
-
-/// The election timeout of most sets in tests. With the default, a debug build on a busy machine holds unplanned elections.
-pub fn election_timeout() -> &'static str {
-    sized("--election-timeout=4s", DEFAULT_ELECTION_TIMEOUT)
-}
-
+/// Dropping it kills the process.
 pub struct Process(Server);
 
 impl Process {
-    /// Starts it over `data_dir` on a port that the system chooses, and does not wait.
-    pub fn serve(data_dir: &Path, flags: &[&str]) -> Process {
-        Process::serve_at((0, 0), data_dir, flags)
-    }
-
-    /// Like [`serve`](Self::serve), on these ports of HTTP and of the Redis protocol.
-    pub fn serve_at((http, resp): (u16, u16), data_dir: &Path, flags: &[&str]) -> Process {
-        let data_dir = data_dir.to_str().expect("temporary directories have plain names");
-        let own = ["--port", &http.to_string(), "--resp-port", &resp.to_string(), "--data-dir", data_dir];
-        Process::run(&[&own, flags].concat())
-    }
-
-    /// Starts it with these arguments and does not wait.
-    pub fn run(arguments: &[&str]) -> Process {
-        Process(Server::start(binary(), arguments).expect("the binary starts"))
-    }
-
-    /// Starts the server by this command, such as a tracer that runs it, and does not wait.
+    /// Does not wait. Servers are started by [`Node`](super::Node).
     pub fn start(command: &mut Command) -> Process {
         Process(Server::spawn(command).expect("the command starts"))
     }
@@ -53,22 +24,9 @@ impl Process {
         self.0.id()
     }
 
-    /// Waits until it serves, and returns its address.
+    /// Waits until it serves, and returns its address. If it ends first, the error has its output.
     pub fn address(&mut self) -> Result<SocketAddr, String> {
         self.0.address()
-    }
-
-    /// Waits until it serves or has ended. Returns its address if it serves.
-    pub fn address_or_end(&mut self) -> Option<SocketAddr> {
-        // The wait ends when the process closes its output.
-        self.0.address().ok()
-    }
-
-    /// Sends one request on a connection of its own.
-    #[track_caller]
-    pub fn request(&mut self, method: Method, target: &str, body: &[u8]) -> Reply {
-        let mut connection = connect(self.address().unwrap()).unwrap();
-        connection.request(method.as_str(), target, &[], body).unwrap()
     }
 
     /// Sends SIGKILL, and waits until it is gone.
@@ -76,19 +34,19 @@ impl Process {
         self.0.kill().expect("it can be killed")
     }
 
-    /// Sends SIGTERM, SIGINT, SIGSTOP or SIGCONT. Waits only for SIGSTOP to take effect: on a busy machine some threads run
-    /// on for milliseconds.
+    /// Sends a signal. Waits only for SIGSTOP to take effect: on a busy machine some threads run on for milliseconds.
     pub fn signal(&self, name: &str) {
-        let sent = match name {
-            "TERM" => self.0.terminate(),
-            "INT" => self.0.interrupt(),
-            "STOP" => self.0.pause(),
-            "CONT" => self.0.resume(),
+        let signal = match name {
+            "TERM" => Signal::TERM,
+            "INT" => Signal::INT,
+            "HUP" => Signal::HUP,
+            "STOP" => Signal::STOP,
+            "CONT" => Signal::CONT,
             _ => panic!("no such signal here: {name}"),
         };
-        sent.expect("the signal can be sent");
+        let process = Pid::from_raw(self.id().try_into().unwrap()).unwrap();
+        kill_process(process, signal).expect("the signal can be sent");
         if name == "STOP" {
-            let process = Pid::from_raw(self.id().try_into().unwrap()).unwrap();
             let events = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
             assert!(waitid(WaitId::Pid(process), events).unwrap().unwrap().stopped());
         }
@@ -99,9 +57,65 @@ impl Process {
         self.0.wait().expect("it ends")
     }
 
+    /// As [`wait`](Self::wait). Both streams are in [`Run::out`].
+    pub fn end(&mut self) -> Run {
+        Run { code: self.wait().code(), out: self.output(), err: String::new() }
+    }
+
     /// Its output so far, on both streams.
     pub fn output(&self) -> String {
         self.0.output()
+    }
+
+    /// The bytes of a field of `/proc/PID/status`, such as `VmRSS`. `None` once it has ended.
+    pub fn memory(&self, field: &str) -> Option<u64> {
+        let status = std::fs::read_to_string(format!("/proc/{}/status", self.id())).ok()?;
+        let line = status.lines().find_map(|line| line.strip_prefix(field)?.strip_prefix(':'))?;
+        Some(line.trim().trim_end_matches(" kB").parse::<u64>().unwrap() << 10)
+    }
+}
+
+/// A process that has ended.
+#[derive(Debug)]
+pub struct Run {
+    pub code: Option<i32>,
+    pub out: String,
+    pub err: String,
+}
+
+impl Run {
+    /// Runs a command to its end.
+    pub fn of(command: &mut Command) -> Run {
+        let done = command.output().expect("the command starts");
+        let text = |bytes| String::from_utf8(bytes).expect("tools print text");
+        Run { code: done.status.code(), out: text(done.stdout), err: text(done.stderr) }
+    }
+
+    /// Both streams.
+    pub fn text(&self) -> String {
+        format!("{}{}", self.out, self.err)
+    }
+
+    /// Requires this exit code, these words on either stream, and no panic.
+    #[track_caller]
+    pub fn is(&self, code: i32, words: &[&str]) -> &Run {
+        let text = self.text();
+        assert_eq!(self.code, Some(code), "{text}");
+        for word in words {
+            assert!(text.contains(word), "{word:?} is not in: {text}");
+        }
+        assert!(!text.contains("panicked"), "{text}");
+        self
+    }
+
+    /// Its [text](Self::text), as an error unless it has succeeded.
+    pub fn ok(&self) -> Result<String, String> {
+        if self.code == Some(0) { Ok(self.text()) } else { Err(self.text()) }
+    }
+
+    #[track_caller]
+    pub fn json(&self) -> Value {
+        serde_json::from_str(&self.out).unwrap_or_else(|e| panic!("{e}: {self:?}"))
     }
 }
 
