@@ -245,19 +245,29 @@ mod tests {
     }
 
     #[test]
-    fn who_is_asked_for_again_and_again_is_let_in_though_it_was_evicted() {
+    fn a_key_is_admitted_once_it_is_more_frequent_than_the_victim() {
+        const KEY: u32 = 7000;
         let (mut slab, mut policy) = (Slab::new(), WTinyLfu::new(false));
         for hash in 0..100 {
             insert(&mut slab, &mut policy, hash);
         }
-        for hash in 1000..1100 {
+        let mut scan = 1000..;
+        // Inserts the key, and pushes it out of the window with a scan. Returns the key that is evicted at that moment.
+        let mut offer = || {
             evict(&mut slab, &mut policy);
-            let slot = insert(&mut slab, &mut policy, if hash % 2 == 0 { 7000 } else { hash });
-            if slab.queue(slot) != WINDOW || policy.sketch.estimate(7000) > 5 {
-                return;
-            }
-        }
-        panic!("it was never let in");
+            let slot = insert(&mut slab, &mut policy, KEY);
+            let evicted = scan.by_ref().take(100).find_map(|hash| {
+                let is_candidate = policy.window.tail() == Some(slot);
+                let evicted = evict(&mut slab, &mut policy);
+                insert(&mut slab, &mut policy, hash);
+                is_candidate.then_some(evicted)
+            });
+            (evicted, slab.hash(slot) == KEY && slab.queue(slot) == PROBATION)
+        };
+        assert_eq!(offer(), (Some(KEY), false), "one request is no more than the oldest resident has");
+        // The request before its eviction counts too.
+        let second = offer();
+        assert!(matches!(second, (Some(0..100), true)), "it must replace a resident: {second:?}");
     }
 
     #[test]
