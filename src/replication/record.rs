@@ -179,7 +179,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_bytes_are_a_record_a_part_of_one_or_refused(bytes: Vec<u8>) {
+        fn random_bytes_are_a_record_a_part_of_one_or_refused(bytes: Vec<u8>) {
             if let Ok(Some((record, len))) = decode(&bytes) {
                 let mut again = Vec::new();
                 record.encode(&mut again);

@@ -49,6 +49,8 @@ pub mod settings;
 pub mod sim;
 pub mod snapshot;
 mod sync;
+#[cfg(test)]
+mod tests;
 mod tier;
 pub mod vfs;
 pub mod wal;

@@ -10,7 +10,7 @@ use emberkeep_storage::{
 
 use crate::{
     follow::change,
-    lab::{DIR, Lab, Values, small, values},
+    lab::{DIR, Lab, Values, is_full_size, small, values},
 };
 
 /// Copies the new frames, as the backup tool does it.
@@ -109,7 +109,7 @@ impl Past {
 }
 
 #[test]
-fn any_moment_of_an_archive_is_restored_exactly() {
+fn sampled_moments_of_an_archive_are_restored_exactly() {
     for (seed, has_gaps) in [(1, false), (2, true)] {
         let past = past(seed, has_gaps);
         let archive = past.archive();
@@ -118,8 +118,13 @@ fn any_moment_of_an_archive_is_restored_exactly() {
         let mut random = Random::from_seed([seed; 32]);
         let moments: Vec<_> = past.states.iter().collect();
         let mut restored = 0;
-        while restored < 20 {
-            let (lsn, (at, expected)) = moments[(random.next_u64() % moments.len() as u64) as usize];
+        // At full size each moment comes twice in a row: by its frame and by its time.
+        let mut all = moments.iter().flat_map(|moment| [moment; 2]);
+        let mut next = |restored| match is_full_size() {
+            true => all.next(),
+            false => (restored < 20).then(|| &moments[(random.next_u64() % moments.len() as u64) as usize]),
+        };
+        while let Some(&(lsn, (at, expected))) = next(restored) {
             if !spans.iter().any(|span| (span.first..=span.last).contains(lsn)) {
                 let disk = past.lab_on(&SimDisk::new());
                 let gap =

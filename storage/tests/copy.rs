@@ -20,7 +20,7 @@ use emberkeep_storage::{
 
 use crate::{
     follow::{change, copy, each_power_cut, lab_on, log, put, settings, ship},
-    lab::{Lab, values},
+    lab::{Lab, seed_bytes, seeds, values},
 };
 
 /// Copies the next bytes. False if there are none.
@@ -108,8 +108,8 @@ fn new_replica(lab: &Lab, primary: &Engine) -> (Lab, Engine) {
 
 #[test]
 fn a_new_replica_copies_the_snapshot_and_answers_when_it_has_followed_the_log_to_its_end() {
-    for seed in 0..20 {
-        let mut random = Random::from_seed([seed; 32]);
+    for seed in seeds(20) {
+        let mut random = Random::from_seed(seed_bytes(seed));
         let lab = Lab::new(settings(Fsync::Always));
         let primary = busy_primary(&lab);
         (0..200).for_each(|step| change(&primary, &mut random, step));
@@ -136,7 +136,7 @@ fn a_new_replica_copies_the_snapshot_and_answers_when_it_has_followed_the_log_to
             assert!(values(&image.open_replica_seeded(5).unwrap()) == values(&primary), "after a power cut");
             if seed % 2 == 0 {
                 replica.close().unwrap();
-                replica = replica_lab.open_replica_seeded(seed.into()).unwrap();
+                replica = replica_lab.open_replica_seeded(seed).unwrap();
             }
         }
         replica.promote().unwrap();

@@ -19,7 +19,7 @@ use emberkeep_storage::{
     sim::{choice::Choice, clock::SimClock, disk::SimDisk},
 };
 
-use crate::lab::{DIR, Lab, small, values};
+use crate::lab::{DIR, Lab, seed_bytes, seeds, small, values};
 
 pub fn lab_on(disk: SimDisk, clock: &SimClock, settings: &Settings) -> Lab {
     Lab { disk, clock: clock.clone(), settings: settings.clone() }
@@ -108,8 +108,8 @@ pub fn log(engine: &Engine, after: Position) -> Vec<u8> {
 
 #[test]
 fn a_replica_has_the_entries_and_the_log_of_its_primary_through_restarts_and_snapshots_of_both() {
-    for seed in 0..20 {
-        let mut random = Random::from_seed([seed; 32]);
+    for seed in seeds(20) {
+        let mut random = Random::from_seed(seed_bytes(seed));
         let fsync = [Fsync::Always, Fsync::Interval][seed as usize % 2];
         let mut lab = Lab::new(settings(fsync));
         let mut primary = lab.open().unwrap();

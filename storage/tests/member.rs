@@ -14,7 +14,7 @@ use emberkeep_storage::{
 
 use crate::{
     follow::{lab_on, settings},
-    lab::{Lab, values},
+    lab::{Lab, seed_bytes, seeds, values},
 };
 
 /// Takes the place of the votes. The member with this term leads, and its groups are agreed.
@@ -217,11 +217,11 @@ fn a_member_that_leads_twice_in_a_term_uses_no_number_twice() {
 
 /// Leaders change, groups are lost, the power fails at members, snapshots are taken.
 #[test]
-fn what_was_acknowledged_is_on_every_member_whoever_leads_and_whatever_fails() {
-    for seed in 0..40 {
-        let mut random = Random::from_seed([seed; 32]);
+fn what_was_acknowledged_is_on_every_member_after_random_elections_and_faults() {
+    for seed in seeds(40) {
+        let mut random = Random::from_seed(seed_bytes(seed));
         let mut below = |n: usize| (random.next_u64() % n as u64) as usize;
-        let mut set = Set::new(3, seed.into());
+        let mut set = Set::new(3, seed);
         // The possible values of a key: the last acknowledged one first, then those of unknown outcome.
         let mut may_hold: HashMap<String, Vec<Option<Vec<u8>>>> = HashMap::new();
         let mut leader = below(3);

@@ -13,7 +13,7 @@ use emberkeep_storage::{
     sim::disk::SimDisk,
 };
 
-use crate::lab::{DIR, Lab, small};
+use crate::lab::{DIR, Lab, seed_bytes, seeds, small};
 
 /// Reads everything that is available now, in pieces of about `bytes_max`.
 fn rest(reader: &mut LogReader, bytes_max: usize) -> Vec<u8> {
@@ -66,8 +66,8 @@ fn put(engine: &Engine, key: u64, len: usize) {
 
 #[test]
 fn every_frame_comes_once_and_in_order_through_rotations_snapshots_kills_and_new_readers() {
-    for seed in 0..30 {
-        let mut random = Random::from_seed([seed; 32]);
+    for seed in seeds(30) {
+        let mut random = Random::from_seed(seed_bytes(seed));
         let mut below = |n: u64| random.next_u64() % n;
         let settings = small([Fsync::Always, Fsync::Interval, Fsync::Never][seed as usize % 3]);
         let mut lab = Lab::new(settings);

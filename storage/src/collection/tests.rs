@@ -15,6 +15,7 @@ use crate::{
     },
     lab::plain::{Owned, Plain},
     random::Random,
+    tests::{seed_bytes, seeds},
 };
 
 const KEY: Key<'static> = Key { namespace: 0, bytes: b"key" };
@@ -45,8 +46,8 @@ fn packed(items: &[Vec<u8>]) -> Vec<u8> {
 
 #[test]
 fn a_tree_is_a_vector_and_its_clones_do_not_change() {
-    for seed in 0..10 {
-        let random = &mut Random::from_seed([seed; 32]);
+    for seed in seeds(10) {
+        let random = &mut Random::from_seed(seed_bytes(seed));
         let (mut tree, mut model, mut clones) = (Tree::default(), Vec::new(), Vec::new());
         for round in 0..300 {
             let at = [0, model.len(), below(random, model.len() + 1)][below(random, 3)];

@@ -2,6 +2,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::random::Random;
+use crate::tests::is_full_size;
 
 fn settings(codec: Option<Codec>, level: Option<u32>) -> Settings {
     Settings { compress: codec, compress_level: level, compress_threshold: 64, ..Settings::new("unused") }
@@ -63,9 +64,10 @@ proptest! {
 }
 
 #[test]
-fn every_level_of_every_codec_gives_back_values_of_every_size() {
+fn every_codec_round_trips_at_sampled_levels_and_sizes() {
     for codec in CODECS {
-        for level in [*codec.levels().start(), codec.level_default(), *codec.levels().end()] {
+        let sample = [*codec.levels().start(), codec.level_default(), *codec.levels().end()];
+        for level in codec.levels().filter(|level| is_full_size() || sample.contains(level)) {
             for len in [200, 1000, 4096, 70_000, 300_000] {
                 let value = text(len);
                 let Packed { stored, encoding } = pack(&settings(Some(codec), Some(level)), &value);

@@ -48,10 +48,10 @@ mod tests {
     }
 
     #[test]
-    fn the_library_computes_crc32_at_every_length_and_alignment() {
+    fn the_library_computes_crc32_at_sampled_lengths_and_every_alignment() {
         let bytes: Vec<u8> = (0..1200u32).map(|i| (i.wrapping_mul(2_654_435_761) >> 24) as u8).collect();
         for start in 0..16 {
-            for end in (start..bytes.len()).step_by(7) {
+            for end in crate::tests::sampled(start..bytes.len(), 7) {
                 let part = &bytes[start..end];
                 assert_eq!(crc32(&[part]), oracle(0, part), "start={start} end={end}");
             }

@@ -301,7 +301,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn every_put_survives_the_round_trip(
+        fn random_puts_survive_the_round_trip(
             namespace: u16,
             key in proptest::collection::vec(any::<u8>(), 1..300),
             deadline: Option<u64>,

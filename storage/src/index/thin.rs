@@ -342,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn a_tagged_string_may_have_any_length() {
+    fn a_tagged_string_round_trips_at_sampled_lengths() {
         for &len in lens() {
             for tag in [0, 1, OWNER - 1] {
                 let thin = Thin::tagged(tag, &[&bytes(len)]);

@@ -18,7 +18,7 @@ fn scenarios() -> impl Iterator<Item = Scenario> {
 }
 
 #[test]
-fn every_image_of_small_runs_with_collections_is_a_state_of_the_log() {
+fn sampled_images_of_small_runs_with_collections_are_states_of_the_log() {
     let mut sum = Tally::default();
     for scenario in scenarios().take(2) {
         sum.add(explore(&scenario, None).unwrap_or_else(|failure| panic!("{failure}")));
@@ -27,7 +27,7 @@ fn every_image_of_small_runs_with_collections_is_a_state_of_the_log() {
 }
 
 #[test]
-fn every_image_of_runs_with_a_tier_is_a_state_of_the_log() {
+fn sampled_images_of_runs_with_a_tier_are_states_of_the_log() {
     let mut sum = Tally::default();
     for scenario in scenarios().filter(Scenario::has_tier).take(2) {
         sum.add(explore(&scenario, None).unwrap_or_else(|failure| panic!("{failure}")));

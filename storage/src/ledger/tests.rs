@@ -6,6 +6,7 @@ use crate::sim::{
     disk::SimDisk,
     faults::{Call, Effect, Errno, Fault},
 };
+use crate::tests::{is_full_size, seeds};
 
 const DIR: &str = "/data";
 /// Room for a few small records.
@@ -172,14 +173,14 @@ fn explore(disk: &SimDisk, expected: &[&Found], seed: u64, steps: usize, depth: 
 
 #[test]
 fn what_was_promised_is_there_after_a_power_cut_at_any_operation() {
-    for seed in 0..12 {
+    for seed in seeds(12) {
         explore(&empty_disk(), &[&Found::default()], seed, 25, 1, &format!("seed={seed}"));
     }
 }
 
 #[test]
 fn a_power_cut_soon_after_another_one_does_no_harm_either() {
-    for seed in 100..102 {
+    for seed in seeds(2).map(|seed| seed + 100) {
         explore(&empty_disk(), &[&Found::default()], seed, 5, 2, &format!("seed={seed}"));
     }
 }
@@ -303,20 +304,21 @@ fn full_disk() -> (SimDisk, Found) {
 }
 
 #[test]
-fn each_single_bit_flip_is_found_or_harmless() {
+fn sampled_bit_flips_are_found_or_harmless() {
     let (disk, expected) = full_disk();
     let mut refused = 0;
     for (path, len) in disk.tree() {
-        for offset in 0..len.min(SMALL) {
+        let bits = (0..len.min(SMALL)).flat_map(|offset| (0..8).map(move |bit| (offset, bit)));
+        for (offset, bit) in bits.filter(|(offset, bit)| is_full_size() || *bit == offset * 5 % 8) {
             let damaged = disk.after_kill();
-            damaged.flip_bit(&path, offset, (offset * 5 % 8) as u8);
+            damaged.flip_bit(&path, offset, bit as u8);
             match open(&damaged) {
-                Ok((_, found)) => assert_eq!(found, expected, "{} offset={offset}", path.display()),
+                Ok((_, found)) => assert_eq!(found, expected, "{} offset={offset} bit={bit}", path.display()),
                 Err(e) => {
                     refused += 1;
                     let at = e.place().map(|place| place.file.clone());
                     let is_named = e.kind() == ErrorKind::Unsupported || at.as_ref() == Some(&path);
-                    assert!(is_named, "{} offset={offset}: {e}", path.display());
+                    assert!(is_named, "{} offset={offset} bit={bit}: {e}", path.display());
                 }
             }
         }

@@ -8,6 +8,7 @@ use emberkeep_storage::{
 };
 
 use super::{expiry::settle, *};
+use crate::lab::{seed_bytes, seeds};
 
 /// Serves no key. The configuration says whether keys move.
 #[derive(Debug)]
@@ -102,12 +103,12 @@ fn a_busy_large_list_and_hash_move_once_with_a_short_renewed_deadline_and_repeat
 }
 
 #[test]
-fn generated_transactions_arrive_whatever_the_length_of_the_pieces() {
-    for seed in 0..6 {
+fn generated_transactions_arrive_in_pieces_of_sampled_lengths() {
+    for seed in seeds(6) {
         let lab = Lab::new(settings());
         let (old, (new_lab, new), random) =
-            (upgraded(&lab), receiver(&lab), &mut Random::from_seed([seed; 32]));
-        old.upgrade_format_to(2 + u16::from(seed % 2)).unwrap();
+            (upgraded(&lab), receiver(&lab), &mut Random::from_seed(seed_bytes(seed)));
+        old.upgrade_format_to(2 + (seed % 2) as u16).unwrap();
         let keys = ["a", "b", "c", "d", "e"];
         (0..50).for_each(|_| change(&old, &keys, random));
         let mut outgoing = old.read_out(everything()).unwrap();

@@ -14,7 +14,12 @@ use emberkeep_storage::{
 };
 
 use super::*;
-use crate::{copy::copy_whole, follow::ship, golden::pinned_in};
+use crate::{
+    copy::copy_whole,
+    follow::ship,
+    golden::pinned_in,
+    lab::{seed_bytes, seeds},
+};
 
 const NAMES: u64 = 24;
 
@@ -81,14 +86,14 @@ impl Around for Busy {
 
 #[test]
 fn renames_during_a_snapshot_of_a_primary_or_a_replica_lose_no_value() {
-    for seed in 0..12 {
+    for seed in seeds(12) {
         let settings = || Settings { stripes: Some(4), replica_log_bytes: 1 << 30, ..settings() };
         let (labs, busy) = ([Lab::new(settings()), Lab::new(settings())], Busy::default());
         let primary = latest(Engine::open(settings(), busy.components(&labs[0], 7)).unwrap());
         labs[1].open_copy(primary.data_set().unwrap(), 100).unwrap().close().unwrap();
         let engines =
             [primary, Engine::open_replica(settings(), busy.components(&labs[1], 8), None, &|_| {}).unwrap()];
-        *busy.0.lock().unwrap() = Some((engines.clone(), Random::from_seed([seed; 32])));
+        *busy.0.lock().unwrap() = Some((engines.clone(), Random::from_seed(seed_bytes(seed))));
         for (engine, lab) in engines.iter().zip(&labs) {
             busy.work(40);
             engine.checkpoint().unwrap();

@@ -18,7 +18,11 @@ use emberkeep_storage::{
 };
 
 use super::*;
-use crate::{follow::ship, lab::DIR};
+use crate::{
+    follow::ship,
+    lab::DIR,
+    lab::{seed_bytes, seeds},
+};
 
 /// Keys all over the slots of one stripe, so that they are in different chunks of a snapshot.
 fn busy_keys() -> Vec<String> {
@@ -48,19 +52,19 @@ impl Around for Busy {
 
 #[test]
 fn pushes_pops_renames_and_recreations_between_the_chunks_of_a_snapshot_are_applied_once() {
-    for seed in 0..4 {
+    for seed in seeds(4) {
         let (lab, busy) = (Lab::new(Settings { stripes: Some(1), ..settings() }), Busy::default());
         let components = lab.components(7);
         let vfs = wrap(components.vfs.clone(), busy.clone());
         let engine = Engine::open(lab.settings.clone(), Components { vfs, ..components }).unwrap();
-        engine.upgrade_format_to(2 + u16::from(seed % 2)).unwrap();
+        engine.upgrade_format_to(2 + (seed % 2) as u16).unwrap();
         for key in busy_keys() {
             push(&engine, &key, b"job", 200);
             (0..130).for_each(|number| {
                 drop(engine.put(format!("{key}-{number}").as_str(), Write::new(&[7; 1100])).unwrap())
             });
         }
-        *busy.0.lock().unwrap() = Some((engine.clone(), Random::from_seed([seed; 32])));
+        *busy.0.lock().unwrap() = Some((engine.clone(), Random::from_seed(seed_bytes(seed))));
         let report = engine.checkpoint().unwrap();
         busy.0.lock().unwrap().take();
         assert!(report.end.0 > report.begin.0 + 30, "{report:?}");

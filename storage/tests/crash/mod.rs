@@ -1,9 +1,9 @@
 //! A part of what the crash laboratory does with more time (`examples/crash_explore`): the same scenarios in every run, for
-//! each mode; small runs with every legal image, large ones with a random choice. It must also find the bugs that are planted
-//! for it.
+//! each mode; small runs with every legal image of a cut that has at most 256, and otherwise with a random choice. It must also
+//! find the bugs that are planted for it.
 //!
 //! A failure prints a scenario, an operation and an image; `EMBERKEEP_CRASH="<that line>"` with
-//! `cargo test -p emberkeep-storage --test main crash::replay_one` repeats it.
+//! `cargo test -p emberkeep-storage --test main crash::replay_one -- --ignored` repeats it.
 
 use std::{env, panic};
 
@@ -56,22 +56,22 @@ fn small(fsync: Fsync, seeds: std::ops::Range<u64>) -> impl Iterator<Item = Scen
 }
 
 #[test]
-fn every_image_of_small_runs_in_always_mode_keeps_what_was_acknowledged_or_observed() {
+fn sampled_images_of_small_runs_in_always_mode_keep_what_was_acknowledged_or_observed() {
     explored(small(Fsync::Always, 17..24), 5_000);
 }
 
 #[test]
-fn every_image_of_small_runs_in_interval_mode_is_a_prefix_within_the_window() {
+fn sampled_images_of_small_runs_in_interval_mode_are_prefixes_within_the_window() {
     explored(small(Fsync::Interval, 1..16), 5_000);
 }
 
 #[test]
-fn every_image_of_small_runs_in_never_mode_is_a_prefix() {
+fn sampled_images_of_small_runs_in_never_mode_are_prefixes() {
     explored(small(Fsync::Never, 1..8), 5_000);
 }
 
 #[test]
-fn images_of_a_large_run_keep_every_promise() {
+fn sampled_images_of_a_large_run_keep_every_promise() {
     let mut scenario = Scenario::new(Fsync::Always, Size::Large, 4);
     if !is_full_size() {
         let snapshot = scenario.steps().iter().position(|step| matches!(step, Step::Checkpoint)).unwrap();
@@ -82,7 +82,7 @@ fn images_of_a_large_run_keep_every_promise() {
 
 #[test]
 #[ignore = "slow: .ci/deep collections"]
-fn images_of_large_runs_with_collections_keep_every_promise() {
+fn sampled_images_of_large_runs_with_collections_keep_every_promise() {
     let scenarios = [(Fsync::Always, 5), (Fsync::Interval, 10)]
         .map(|(fsync, seed)| Scenario::new(fsync, Size::Large, seed));
     assert!(scenarios.iter().all(Scenario::has_collections));
@@ -158,16 +158,23 @@ fn reports_what_is_spoiled(run: &Run, history: &History, point: &CrashPoint, cho
     true
 }
 
-/// Replays one image: `EMBERKEEP_CRASH="<mode> <size> <seed> @ <operation> <image>"`.
+/// Replays what a failure prints after `replay:`, which is `<mode> <size> <seed>`, and `@ <operation> <image>` if it has a cut.
 #[test]
+#[ignore = "replays the failure in EMBERKEEP_CRASH"]
 fn replay_one() {
-    let Ok(text) = env::var("EMBERKEEP_CRASH") else { return };
-    let (scenario, cut) = text.split_once(" @ ").expect("a scenario and a cut with @ in between");
-    let (k, choice) = cut.split_once(' ').expect("an operation and an image");
-    let scenario = scenario.parse().unwrap();
+    let text =
+        env::var("EMBERKEEP_CRASH").expect("set EMBERKEEP_CRASH to what a failure prints after `replay:`");
+    let (scenario, cut) = text.split_once(" @ ").unzip();
+    let scenario = scenario.unwrap_or(&text).parse().unwrap();
     eprintln!("{}", describe(&scenario));
-    let replayed = panic::catch_unwind(|| replay(&scenario, k.parse().unwrap(), &choice.parse().unwrap()));
-    if let Err(failure) = replayed.expect("the cut is one of this scenario") {
+    let replayed = match cut.map(|cut| cut.split_once(' ').expect("an operation and an image")) {
+        Some((k, choice)) => {
+            panic::catch_unwind(|| replay(&scenario, k.parse().unwrap(), &choice.parse().unwrap()))
+                .expect("the cut is one of this scenario")
+        }
+        None => explore(&scenario, None),
+    };
+    if let Err(failure) = replayed {
         panic!("{failure}");
     }
 }

@@ -2,6 +2,7 @@
 //! directory is opened with everything in it, or it is refused and stays as it is.
 
 use super::*;
+use crate::lab::sampled;
 
 /// Opens the directory and returns whether it is served. If it is, everything must be there, and `may_serve` must be true.
 fn judge(rest: &Rest, lab: &Lab, may_serve: bool, what: &dyn Fn() -> String) -> bool {
@@ -37,7 +38,7 @@ fn any_file_may_be_missing() {
 }
 
 #[test]
-fn any_file_may_be_cut_or_zeroed_from_any_place_on() {
+fn any_file_may_be_cut_or_zeroed_from_sampled_offsets_on() {
     for (rest, clean) in rests().into_iter().zip([true, false]) {
         let last = rest.last_segment();
         for (path, content) in rest.files() {
@@ -46,14 +47,8 @@ fn any_file_may_be_cut_or_zeroed_from_any_place_on() {
                 continue;
             }
             let (len, end) = (content.len(), content.iter().rposition(|b| *b != 0).map_or(0, |at| at + 1));
-            let places = (0..len).step_by(509).chain([
-                1,
-                64,
-                4095,
-                4096,
-                end.saturating_sub(1),
-                len.saturating_sub(1),
-            ]);
+            let places =
+                sampled(0..len, 509).chain([1, 64, 4095, 4096, end.saturating_sub(1), len.saturating_sub(1)]);
             for at in places.filter(|at| *at < len) {
                 for zeros in [false, true] {
                     let mut damaged = content.clone();
@@ -87,7 +82,7 @@ fn the_end_of_the_last_segment_gone_after_a_kill_leaves_a_prefix_or_is_refused()
     let last = rest.last_segment();
     let content = rest.lab.disk.read_file(&last).unwrap();
     let (mut shorter, mut refused) = (0, 0);
-    for at in (4097..content.len()).step_by(37) {
+    for at in sampled(4097..content.len(), 37) {
         for zeros in [false, true] {
             let mut damaged = content[..at].to_vec();
             damaged.resize(if zeros { content.len() } else { at }, 0);

@@ -92,7 +92,7 @@ type Tally = BTreeMap<(&'static str, String), u32>;
 
 /// I12, after a clean stop: every flipped bit is refused, or harmless because no data is at risk.
 #[test]
-fn no_bit_that_turns_over_after_a_clean_stop_is_served_or_passed_over() {
+fn no_sampled_bit_flip_after_a_clean_stop_is_served_or_ignored() {
     let rest = closed(16, 130);
     let flips = flips(&rest);
     assert!(flips.len() > 100_000, "{}", flips.len());
@@ -114,7 +114,7 @@ fn stays_out(rest: &Rest, flip: &Flip, start: Start) -> &'static str {
 
 /// A larger directory, by sampling: several blocks, several sealed segments.
 #[test]
-fn no_bit_of_a_larger_directory_is_served_or_passed_over() {
+fn no_sampled_bit_flip_in_a_larger_directory_is_served_or_ignored() {
     let rest = closed(60, 700);
     let all: Vec<_> = rest.files().into_iter().filter(|(path, _)| !rest.is_spared(path)).collect();
     let mut random = Random::from_seed([5; 32]);
@@ -131,7 +131,7 @@ fn no_bit_of_a_larger_directory_is_served_or_passed_over() {
 
 /// Killed in a pause: no Mark vouches for the last Mark, but that contains no data.
 #[test]
-fn no_bit_that_turns_over_after_a_kill_in_a_pause_is_served_or_passed_over() {
+fn no_sampled_bit_flip_after_a_kill_in_a_pause_is_served_or_ignored() {
     let rest = paused(6, 60);
     let last = last_segment(&rest);
     let end = end_of(&last);

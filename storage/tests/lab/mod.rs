@@ -1,5 +1,8 @@
 //! A fixture: an engine on a simulated disk, driven by hand.
 
+#[path = "../../src/tests.rs"]
+mod environment;
+
 use std::{
     collections::BTreeMap,
     path::{Path, PathBuf},
@@ -14,13 +17,10 @@ use emberkeep_storage::{
     vfs::Vfs,
 };
 
+pub use self::environment::{is_full_size, sampled, seed_bytes, seeds};
+
 /// Where the data lives on the simulated disk.
 pub const DIR: &str = "/data";
-
-/// Slow tests run at a small size, unless `EMBERKEEP_FULL_SIZE=1` is set.
-pub fn is_full_size() -> bool {
-    std::env::var("EMBERKEEP_FULL_SIZE").as_deref() == Ok("1")
-}
 
 /// Settings with everything small, so that rotation, eviction and snapshots happen soon.
 pub fn small(fsync: Fsync) -> Settings {

@@ -15,6 +15,7 @@ use emberkeep_storage::{
 };
 
 use super::{DIR, Rest, bad_place};
+use crate::lab::{is_full_size, sampled};
 
 #[test]
 fn the_segments_are_listed_in_order_with_their_lsns() {
@@ -156,7 +157,7 @@ fn what_is_no_data_directory_is_refused_and_stays_empty() {
 }
 
 #[test]
-fn a_snapshot_is_listed_and_every_bit_of_it_counts() {
+fn a_snapshot_is_listed_and_sampled_bit_flips_in_it_are_found() {
     let rest = Rest::killed_behind_a_snapshot();
     let found = snapshots(&rest.directory().unwrap()).unwrap();
     assert_eq!(found.len(), 1, "{found:?}");
@@ -165,14 +166,15 @@ fn a_snapshot_is_listed_and_every_bit_of_it_counts() {
     assert_eq!(found[0].entries, Some(entries));
     let file = Path::new(DIR).join("snap").join(&found[0].name).join("001.snap");
     let len = rest.disk.read_file(&file).unwrap().len();
-    for at in (0..len).step_by(37) {
-        rest.edit(&file, |bytes| bytes[at] ^= 4);
+    let bits = if is_full_size() { 0..8 } else { 2..3 };
+    for (at, bit) in sampled(0..len, 37).flat_map(|at| bits.clone().map(move |bit| (at, bit))) {
+        rest.edit(&file, |bytes| bytes[at] ^= 1 << bit);
         let outcome = verify_snapshot(rest.directory().unwrap(), &|_, _| {});
-        assert!(outcome.is_err(), "at={at}");
+        assert!(outcome.is_err(), "at={at} bit={bit}");
         let inspected = inspect(&rest.vfs(), &file, None);
         let whole = inspected.is_ok_and(|i| i.soundness == Soundness::Whole);
-        assert!(!whole, "at={at}");
-        rest.edit(&file, |bytes| bytes[at] ^= 4);
+        assert!(!whole, "at={at} bit={bit}");
+        rest.edit(&file, |bytes| bytes[at] ^= 1 << bit);
     }
     assert!(rest.disk.remove(&file));
     assert_eq!(

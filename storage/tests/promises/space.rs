@@ -299,7 +299,7 @@ fn refuses_writes(engine: &Engine) {
 }
 
 #[test]
-fn room_that_was_promised_is_there_for_frames_of_every_size() {
+fn room_that_was_promised_is_there_for_frames_of_random_sizes() {
     let settings = Settings { staging_bytes: 256 << 10, ..small(Fsync::Never) };
     let mut random = Random::from_seed([3; 32]);
     for round in 0..40 {

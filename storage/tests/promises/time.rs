@@ -85,7 +85,7 @@ fn after_a_restart_under_a_clock_that_was_set_back_nothing_that_had_expired_is_t
 
 /// Killed at any write: a key that was observed as expired stays gone, whatever the clock says then.
 #[test]
-fn a_key_that_was_seen_to_have_expired_is_not_served_after_a_kill_under_any_clock() {
+fn a_key_that_was_seen_to_have_expired_is_not_served_after_a_kill_and_a_clock_jump() {
     for jump_ms in [-HOUR_MS, -20_000, 0, HOUR_MS] {
         let lab = Lab::new(small(Fsync::Always));
         let engine = lab.open().unwrap();

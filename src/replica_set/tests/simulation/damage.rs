@@ -159,7 +159,7 @@ impl Set {
 
 #[test]
 #[ignore = "many seeds: .ci/run sets"]
-fn a_set_heals_damage_in_any_file_of_one_member() {
+fn a_set_heals_random_damage_in_each_kind_of_file_of_one_member() {
     seeds::check(seeds::many(10), |seed| {
         run_with(seed, None, id, |set| KINDS.iter().try_for_each(|kind| set.suffer_damage(kind)))
     });

@@ -57,7 +57,7 @@ impl Set {
 
 #[test]
 #[ignore = "many seeds: .ci/run sets"]
-fn a_switch_ends_by_itself_wherever_its_primary_dies_or_its_link_fails() {
+fn a_switch_ends_by_itself_if_its_primary_dies_or_its_link_fails_at_a_random_moment() {
     seeds::check(seeds::many(16), |seed| {
         run_in(TWO_SITES, seed, None, id, |set| {
             for zone in ["east", "west", "east"] {
@@ -79,7 +79,7 @@ fn a_switch_ends_by_itself_wherever_its_primary_dies_or_its_link_fails() {
 
 #[test]
 #[ignore = "many seeds: .ci/run sets"]
-fn switches_keep_every_promise_whatever_fails() {
+fn switches_keep_every_promise_whatever_fails_in_sampled_runs() {
     seeds::check(seeds::many(25), |seed| {
         run_in(TWO_SITES, seed, None, id, |set| {
             for zone in ["east", "west"].repeat(3) {

@@ -136,7 +136,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_point_inside_is_in_exactly_one_range() {
+    fn sampled_points_inside_are_in_exactly_one_range() {
         let longitudes = [-180.0, -179.999, -91.0, -0.001, 0.0, 13.4, 44.9, 135.1, 179.999, 180.0];
         let latitudes = [-LATITUDE.max, -81.0, -42.6, -0.001, 0.0, 38.1, 65.9, 79.0, 85.0, LATITUDE.max];
         let points: Vec<_> =

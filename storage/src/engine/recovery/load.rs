@@ -184,7 +184,7 @@ mod tests {
     };
 
     #[test]
-    fn every_number_is_worked_on_once_in_any_number_of_threads() {
+    fn every_number_is_worked_on_once_in_one_or_several_threads() {
         for threads in [1, 2, 7] {
             let seen = Mutex::new(vec![0; 100]);
             let work = |n: usize| {

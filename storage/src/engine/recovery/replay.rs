@@ -486,7 +486,7 @@ mod tests {
     }
 
     #[test]
-    fn every_key_sees_its_frames_in_their_order_in_any_number_of_threads_and_with_little_room() {
+    fn every_key_sees_its_frames_in_their_order_in_one_or_several_threads_and_with_little_room() {
         for threads in [1, 2, 5] {
             for in_flight in [0, 10_000, usize::MAX] {
                 let (index, mut model) = (index(), Model::new());

@@ -14,6 +14,7 @@ use crate::{
     random::Random,
     settings::Settings,
     sim::{clock::SimClock, disk::SimDisk},
+    tests::{seed_bytes, seeds},
 };
 
 /// Serves the keys that begin with one of these bytes.
@@ -83,8 +84,8 @@ fn change(engine: &Engine, random: &mut Random) {
 
 #[test]
 fn entries_arrive_as_they_are_while_others_write_and_after_a_repetition() {
-    for seed in 0..20 {
-        let mut random = Random::from_seed([seed; 32]);
+    for seed in seeds(20) {
+        let mut random = Random::from_seed(seed_bytes(seed));
         let (old, new) = (open(&SimDisk::new(), 1), open(&SimDisk::new(), 2));
         (0..1000).for_each(|_| change(&old, &mut random));
         let mut outgoing = old.read_out(chosen()).unwrap();
