@@ -10,9 +10,10 @@ mod zones;
 
 use std::{
     collections::BTreeMap,
+    panic::catch_unwind,
     sync::{
         Arc, Mutex, MutexGuard,
-        atomic::{AtomicBool, AtomicU64, Ordering},
+        atomic::{AtomicBool, Ordering},
     },
     time::Duration,
 };
@@ -44,7 +45,7 @@ use crate::{
     tool::crash_test::{
         clock::Clock,
         history::{Ask, Call, Condition as Asked, KeyId, Lifetime, Outcome},
-        linear::{self, Ending, Possible},
+        linear::{self, Ending, Possible, Violation},
         model::{Model, State},
     },
 };
@@ -57,6 +58,8 @@ const REPAIR_AFTER: [Duration; 2] = [Duration::from_millis(1500), Duration::from
 /// The cluster recovers within this time.
 const SETTLE_MAX: Duration = Duration::from_secs(120);
 const PATIENCE: Duration = Duration::from_millis(500);
+/// Three parties and three kinds, before the message and after it.
+const FAULTS_PER_MESSAGE: u64 = 18;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
@@ -86,6 +89,21 @@ enum Bug {
     /// LSNs of the new set may be lower than those of the old one.
     NotNumbered,
 }
+
+/// How a run fails.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Symptom {
+    /// One version names two writes, or one write has two versions.
+    AmbiguousVersion,
+    /// A client finds a key that must be absent.
+    RevivedKey,
+    /// A client misses the last write of a key.
+    LostWrite,
+    /// A timeout, or a history that is too hard to check.
+    Unfinished,
+}
+
+type Failure = (Symptom, String);
 
 struct World {
     seed: u64,
@@ -181,14 +199,18 @@ impl World {
             .map(|running| (running.cluster.clone(), running.is_alive.clone()))
     }
 
-    /// Counts a message, and causes the fault if it is due.
-    fn pass(self: &Arc<Self>, is_before: bool) {
+    /// Returns the number of a new message, or 0 before the third set starts.
+    fn count_message(&self) -> u64 {
         let mut state = self.state();
-        if is_before && state.machines.len() == 3 {
-            state.messages += 1;
-        }
-        let now = state.messages;
-        let Some(fault) = state.fault.take_if(|fault| fault.message == now && fault.is_before == is_before)
+        state.messages += u64::from(state.machines.len() == 3);
+        state.messages
+    }
+
+    /// Causes the fault if it is due at this message.
+    fn pass(self: &Arc<Self>, message: u64, is_before: bool) {
+        let mut state = self.state();
+        let Some(fault) =
+            state.fault.take_if(|fault| fault.message == message && fault.is_before == is_before)
         else {
             return;
         };
@@ -254,13 +276,15 @@ impl Transport for Wire {
         };
         Box::pin(async move {
             sleep(Duration::from_micros(200)).await;
-            world.pass(true);
+            let message = world.count_message();
+            world.pass(message, true);
             let is_cut = || world.state().cut.is_some_and(|cut| [from, to].contains(&cut));
             let Some((cluster, receiver)) = world.running(to) else { return Err("refused".to_owned()) };
             if is_cut() || !is_alive.load(Ordering::SeqCst) {
                 return lost.await;
             }
             if of.is_some() && cluster.node.placement().map(|placement| placement.map.cluster.clone()) != of {
+                world.pass(message, false);
                 return Err("another cluster".to_owned());
             }
             // The second set: the first one completes no move of its own slots that it has not frozen.
@@ -273,9 +297,15 @@ impl Transport for Wire {
             }
             let visitor = Visitor::new(cluster, "localhost".to_owned());
             // It is handled to the end, even if the caller has gone.
-            let answer = tokio::spawn(async move { visitor.answer(kind, request.into()).await });
+            let answer = tokio::spawn({
+                let world = world.clone();
+                async move {
+                    let answer = visitor.answer(kind, request.into()).await;
+                    world.pass(message, false);
+                    answer
+                }
+            });
             let answer = timeout(within, answer).await.map_err(|_| "too late".to_owned())?.unwrap();
-            world.pass(false);
             let is_there = receiver.load(Ordering::SeqCst) && is_alive.load(Ordering::SeqCst);
             if is_cut() || !is_there { lost.await } else { answer.map(Into::into) }
         })
@@ -333,17 +363,26 @@ impl Clients {
         false
     }
 
-    fn check(&self) -> Result<usize, String> {
+    fn check(&self) -> Result<(), Failure> {
         let calls = self.calls.lock().unwrap();
         for (key, calls) in &*calls {
             let mut model = Model::new(false, true);
-            model.learn(calls).map_err(|why| format!("key={key} {why}"))?;
+            model.learn(calls).map_err(|why| (Symptom::AmbiguousVersion, format!("key={key} {why}")))?;
             let start = [Possible::known(State::Absent)];
             linear::check(&model, true, &start, calls, Ending::Running).map_err(|violation| {
-                format!("no order explains the answers, key={key}: {violation:?} {calls:#?}")
+                let symptom = match &violation {
+                    Violation::At { possible, .. }
+                        if possible.iter().all(|state| *state == State::Absent) =>
+                    {
+                        Symptom::RevivedKey
+                    }
+                    Violation::At { .. } => Symptom::LostWrite,
+                    Violation::Undecided => Symptom::Unfinished,
+                };
+                (symptom, format!("no order explains the answers, key={key}: {violation:?} {calls:#?}"))
             })?;
         }
-        Ok(calls.values().map(Vec::len).sum())
+        Ok(())
     }
 }
 
@@ -372,8 +411,8 @@ async fn perform(node: &Node, key: &[u8], ask: Ask) -> Result<Outcome, ()> {
     }
 }
 
-/// Two sets, and then a third one joins. Returns the messages that were sent since, and the operations.
-fn run(seed: u64, fault: Option<Fault>, bug: Option<Bug>) -> Result<(u64, usize), String> {
+/// Two sets, and then a third one joins. Returns the number of messages since. A run whose fault never happens fails.
+fn run(seed: u64, fault: Option<Fault>, bug: Option<Bug>) -> Result<u64, Failure> {
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build().unwrap();
     runtime.block_on(async {
@@ -395,23 +434,38 @@ fn run(seed: u64, fault: Option<Fault>, bug: Option<Bug>) -> Result<(u64, usize)
         sleep(Duration::from_millis(500)).await;
         world.state().machines.push(machine());
         world.start(2);
+        // The sets keep reporting to each other, so the message of the fault comes even if the moves of this run need fewer.
+        let happened = async {
+            while world.state().fault.is_some() {
+                sleep(Duration::from_millis(10)).await;
+            }
+        };
+        timeout(SETTLE_MAX, happened)
+            .await
+            .map_err(|_| (Symptom::Unfinished, "the fault does not happen".to_owned()))?;
         settle(&world, 3).await?;
         clients.are_done.store(true, Ordering::Relaxed);
         for client in working {
             client.await.unwrap();
         }
         for key in 0..KEYS as KeyId {
-            let read = async { while !clients.ask(key, Ask::Get, 0).await {} };
-            timeout(SETTLE_MAX, read).await.map_err(|_| format!("key {key} cannot be read"))?;
+            let read = async {
+                while !clients.ask(key, Ask::Get, 0).await {
+                    sleep(Duration::from_millis(10)).await;
+                }
+            };
+            timeout(SETTLE_MAX, read)
+                .await
+                .map_err(|_| (Symptom::Unfinished, format!("key {key} cannot be read")))?;
         }
         let messages = world.state().messages;
         (0..3).for_each(|at| drop(world.state().machines[at].running.take()));
-        clients.check().map(|operations| (messages, operations))
+        clients.check().map(|()| messages)
     })
 }
 
 /// Waits until the slots are spread over this number of sets, and all of them know it.
-async fn settle(world: &World, sets: usize) -> Result<(), String> {
+async fn settle(world: &World, sets: usize) -> Result<(), Failure> {
     let fair = usize::from(SLOTS) / sets;
     let epoch = |at: usize| {
         let placement = world.running(at)?.0.node.placement()?;
@@ -435,7 +489,9 @@ async fn settle(world: &World, sets: usize) -> Result<(), String> {
         };
         (0..sets).map(seen).collect::<Vec<_>>()
     };
-    timeout(SETTLE_MAX, settled).await.map_err(|_| format!("the slots are not spread: {:?}", seen()))
+    timeout(SETTLE_MAX, settled)
+        .await
+        .map_err(|_| (Symptom::Unfinished, format!("the slots are not spread: {:?}", seen())))
 }
 
 /// The fault with this number: each party, each kind, and each message, before and after it.
@@ -445,50 +501,91 @@ fn fault(number: u64) -> Fault {
         party: (number % 3) as usize,
         kind,
         is_before: (number / 9).is_multiple_of(2),
-        message: 1 + number / 18,
+        message: 1 + number / FAULTS_PER_MESSAGE,
     }
 }
 
-/// All of them: `EMBERKEEP_SEED=0 EMBERKEEP_FAULTS=3000 cargo test --lib cluster::tests`.
-#[test]
-fn no_write_is_lost_when_a_set_fails_at_any_message_of_a_move() {
-    let (messages, _) = run(0, None, None).unwrap();
+/// The number of faults that fit into an undisturbed run.
+fn fault_count(seed: u64) -> u64 {
+    let messages = run(seed, None, None)
+        .unwrap_or_else(|(_, why)| panic!("EMBERKEEP_SEED={seed}, without a fault: {why}"));
     assert!(messages > 30, "{messages}");
-    // A few in each run, spread over all messages.
-    let all = messages * 18;
-    let usual = sized(3, 8);
-    let (first, count) = (number("EMBERKEEP_SEED").unwrap_or(1), number("EMBERKEEP_FAULTS").unwrap_or(usual));
-    let next = AtomicU64::new(0);
+    messages * FAULTS_PER_MESSAGE
+}
+
+/// Runs pairs of a seed and a fault number on all cores, until one fails.
+fn check_cases(cases: impl IntoIterator<Item = (u64, u64)>) {
+    let left = Mutex::new(Vec::from_iter(cases));
     let work = || {
-        while let at = next.fetch_add(1, Ordering::Relaxed)
-            && at < count
-        {
-            // A prime, so that it reaches each of them.
-            let (seed, fault) = (first + at, fault((first + at) * 7919 % all));
-            if let Err(broken) = run(seed, Some(fault), None) {
-                panic!("EMBERKEEP_SEED={seed} EMBERKEEP_FAULTS=1 {fault:?}: {broken}");
-            }
+        for (seed, case) in std::iter::from_fn(|| left.lock().unwrap().pop()) {
+            let why = match catch_unwind(|| run(seed, Some(fault(case)), None)) {
+                Ok(Ok(_)) => continue,
+                Ok(Err((_, why))) => why,
+                Err(_) => "the run panicked".to_owned(),
+            };
+            left.lock().unwrap().clear();
+            panic!(
+                "{:?}: {why}\nreplay: EMBERKEEP_SEED={seed} EMBERKEEP_CASE={case} \
+                 cargo test --workspace --lib at_any_message_of_a_move -- --ignored",
+                fault(case)
+            );
         }
     };
-    std::thread::scope(|scope| (0..2).for_each(|_| drop(scope.spawn(work))));
+    let threads = std::thread::available_parallelism().map_or(1, usize::from);
+    std::thread::scope(|scope| (0..threads).for_each(|_| drop(scope.spawn(work))));
+}
+
+#[test]
+fn no_write_is_lost_when_a_set_fails_at_sampled_messages_of_a_move() {
+    let (first, all) = (number("EMBERKEEP_SEED").unwrap_or(1), fault_count(0));
+    // A prime spreads the samples over all messages.
+    check_cases((first..first + sized(3, 8)).map(|seed| (seed, seed * 7919 % all)));
+}
+
+/// Each fault has a workload of its own. `EMBERKEEP_PART=2/3` runs the second of three equal parts, and `EMBERKEEP_CASE` one fault.
+///
+/// Blocking jobs run on real threads, so a replay may need several attempts.
+#[test]
+#[ignore = "takes minutes: .ci/deep"]
+fn no_write_is_lost_when_a_set_fails_at_any_message_of_a_move() {
+    let seed = number("EMBERKEEP_SEED").unwrap_or(1);
+    if let Some(case) = number("EMBERKEEP_CASE") {
+        return check_cases([(seed, case)]);
+    }
+    let text = std::env::var("EMBERKEEP_PART").unwrap_or_else(|_| "1/1".to_owned());
+    let (part, parts): (u64, u64) = text
+        .split_once('/')
+        .and_then(|(part, parts)| part.parse().ok().zip(parts.parse().ok()))
+        .filter(|(part, parts)| (1..=*parts).contains(part))
+        .expect("EMBERKEEP_PART is i/n, with i from 1 to n");
+    let all = fault_count(seed);
+    let cases = (0..all).filter(|case| case % parts == part - 1);
+    println!("EMBERKEEP_SEED={seed}: {} of {all} faults", cases.clone().count());
+    check_cases(cases.map(|case| (seed + case, case)));
 }
 
 #[test]
 #[ignore = "takes minutes: .ci/deep self_checks"]
 fn the_simulation_finds_planted_bugs() {
-    for bug in [Bug::NotNumbered, Bug::NotFrozen, Bug::NotDropped] {
+    for (bug, expected) in [
+        (Bug::NotNumbered, Symptom::AmbiguousVersion),
+        (Bug::NotFrozen, Symptom::LostWrite),
+        (Bug::NotDropped, Symptom::RevivedKey),
+    ] {
         let fault = |seed| match bug {
             // Any will do.
             Bug::NotNumbered => fault(seed * 7919 % 3000),
             // The new set is killed while it copies.
             _ => Fault { party: 2, kind: Kind::Kill, is_before: true, message: 4 + seed },
         };
-        let found = (0..60).find_map(|seed| run(seed, Some(fault(seed)), Some(bug)).err());
-        let broken = found.unwrap_or_else(|| panic!("{bug:?} is not found"));
-        println!(
-            "{bug:?}: {}",
-            broken.lines().next().unwrap_or_default().chars().take(200).collect::<String>()
-        );
+        let found = (0..60).find(|&seed| {
+            run(seed, Some(fault(seed)), Some(bug)).is_err_and(|(symptom, why)| {
+                println!("{bug:?} seed={seed} {symptom:?}: {:.200}", why.lines().next().unwrap_or_default());
+                symptom == expected
+            })
+        });
+        let seed = found.unwrap_or_else(|| panic!("{bug:?} never causes {expected:?}"));
+        run(seed, Some(fault(seed)), None).expect("the same run passes without the bug");
     }
 }
 
