@@ -1,6 +1,6 @@
 use std::collections::BTreeMap;
 
-use emberkeep_client::SLOTS;
+use emberkeep_client::{Address, SLOTS};
 use proptest::prelude::*;
 
 use super::*;
@@ -149,4 +149,173 @@ fn a_slot_has_one_owner_at_every_step_of_a_move_and_whatever_a_set_has_heard() {
     other.learn(first.map.clone());
     assert_eq!(owners(&first, &other), (16_384 - 2048, 2048));
     assert!(!other.learn(ended.map), "an older map changes nothing");
+}
+
+fn slots(text: &str) -> Slots {
+    text.parse().unwrap()
+}
+
+fn nodes(count: u16) -> Vec<Advertised> {
+    (0..count).map(|at| Advertised { http: Address::new("localhost", 8000 + at), resp: None }).collect()
+}
+
+const MOVE: u64 = 5;
+
+/// Four sets. Slots 10 to 14 are on their way from the second to the third.
+fn moving() -> Map {
+    let mut map = cluster_of_two();
+    assert_eq!(["c", "d"].map(|name| map.join(name, 1, vec![])), [Ok(3), Ok(4)]);
+    for (set, text) in map.sets.values_mut().zip(["30-16383", "10-19", "20-29", "0-9"]) {
+        set.slots = slots(text);
+    }
+    Map { epoch: MOVE, moves: [(MOVE, Move { from: 2, to: 3, slots: slots("10-14") })].into(), ..map }
+}
+
+fn view_of(own: u16) -> Placement {
+    Placement { own, map: moving(), frozen: BTreeSet::new() }
+}
+
+type Change = fn(&mut Map);
+
+#[test]
+fn a_set_adopts_no_map_that_is_inconsistent_or_foreign() {
+    let faults: [(&str, Change); 8] = [
+        ("another cluster", |map| map.cluster = "other".to_owned()),
+        ("a huge epoch", |map| map.epoch = 1 << 60),
+        ("two owners", |map| map.sets.get_mut(&4).unwrap().slots = slots("0-10")),
+        ("no first set", |map| drop(map.sets.remove(&FIRST))),
+        ("no old set", |map| drop(map.sets.remove(&2))),
+        ("no new set", |map| drop(map.sets.remove(&3))),
+        ("a future move", |map| drop(map.moves.insert(map.epoch + 1, map.moves[&MOVE].clone()))),
+        ("too many sets", |map| {
+            let empty = Set { slots: Slots::default(), ..map.sets[&4].clone() };
+            map.sets.extend((5..=101).map(|number| (number, empty.clone())));
+        }),
+    ];
+    let newer = Map { epoch: MOVE + 1, ..moving() };
+    for (name, fault) in faults {
+        let (mut placement, mut map) = (view_of(2), newer.clone());
+        fault(&mut map);
+        assert!(!placement.learn(map) && placement == view_of(2), "{name}");
+    }
+    assert!(view_of(2).learn(newer));
+}
+
+/// Other sets ignore a changed map that has the old epoch.
+#[test]
+fn the_epoch_rises_exactly_when_the_map_changes() {
+    let changes: [(bool, Change); 15] = [
+        (true, |map| drop(map.join("e", 1, vec![]))),
+        (true, |map| drop(map.weigh(2, 100))),
+        (true, |map| drop(map.forget(4))),
+        (true, |map| map.report(2, nodes(20))),
+        (true, |map| map.plan(|_| true)),
+        (true, |map| assert!(map.complete(MOVE))),
+        (true, |map| assert!(map.end(MOVE))),
+        (true, |map| map.restart(MOVE)),
+        (false, |map| map.weigh(2, 1).unwrap()),
+        (false, |map| assert!(map.forget(FIRST).is_err() && map.forget(9).unwrap_err().contains("number=9"))),
+        (false, |map| map.report(2, vec![])),
+        (false, |map| map.report(2, nodes(21))),
+        (false, |map| map.plan(|set| set != 4)),
+        (false, |map| assert!(!map.end(1) && !map.complete(1))),
+        (false, |map| map.restart(1)),
+    ];
+    for (row, (is_change, change)) in changes.into_iter().enumerate() {
+        let mut map = moving();
+        change(&mut map);
+        assert_eq!(map.epoch, MOVE + u64::from(is_change), "row={row}");
+        assert_eq!(Map { epoch: MOVE, ..map } != moving(), is_change, "row={row}");
+    }
+}
+
+#[test]
+fn a_set_joins_only_within_the_limits() {
+    let mut map = cluster_of_two();
+    assert!(map.join(&"x".repeat(65), 1, vec![]).is_err() && map.join("x", 1, nodes(21)).is_err());
+    assert_eq!(map.join(&"x".repeat(64), 1, nodes(20)), Ok(3));
+    assert!(map.nodes(3) == nodes(20) && map.nodes(4).is_empty());
+    (4..=100).for_each(|set| assert_eq!(map.join(&set.to_string(), 1, vec![]), Ok(set)));
+    assert!(map.join("x", 1, vec![]).is_err() && map.is_sound());
+}
+
+#[test]
+fn a_forgotten_set_loses_its_moves_and_the_first_set_gets_its_slots() {
+    for (set, slot, moves) in [(2, 10, 0), (3, 20, 0), (4, 0, 1)] {
+        let mut map = moving();
+        map.forget(set).unwrap();
+        assert_eq!((map.owner(slot).unwrap().0, map.moves.len()), (FIRST, moves), "set={set}");
+    }
+}
+
+#[test]
+fn a_drained_set_stays_while_slots_are_on_their_way_to_it() {
+    let mut map = moving();
+    for set in map.sets.values_mut().skip(2) {
+        (set.weight, set.slots) = (0, Slots::default());
+    }
+    map.plan(|_| false);
+    assert_eq!((map.epoch, Vec::from_iter(map.sets.into_keys())), (MOVE + 1, vec![1, 2, 3]));
+}
+
+#[test]
+fn only_the_old_set_freezes_a_move_and_only_the_new_one_expects_it() {
+    let roles =
+        [2, 3, 4].map(view_of).map(|mut set| (set.is_changing(), set.freeze(MOVE), set.is_coming(14)));
+    assert_eq!(roles, [(true, true, false), (true, false, true), (false, false, false)]);
+    assert!(!view_of(3).is_coming(15));
+    assert!(Placement::awaited().is_awaited() && !view_of(FIRST).is_awaited());
+}
+
+#[test]
+fn a_restarted_move_is_not_frozen_and_its_earlier_attempt_cannot_complete_it() {
+    let (mut old, mut map) = (view_of(2), moving());
+    map.report(4, nodes(1));
+    assert!(old.freeze(MOVE) && old.learn(map.clone()));
+    assert_eq!(old.served(), slots("15-19"));
+    map.restart(MOVE);
+    assert!(!map.complete(MOVE) && old.learn(map));
+    assert_eq!(old.served(), slots("10-19"));
+}
+
+#[test]
+fn a_detached_copy_knows_only_its_own_address_and_the_slots_that_it_served() {
+    let mut placement = view_of(2);
+    placement.freeze(MOVE);
+    let copy = placement.detached(nodes(1).pop());
+    assert_eq!((copy.served(), copy.map.nodes(2)), (slots("15-19"), &nodes(1)[..]));
+    assert!(copy.owner(0) == Owner::Undecided && !copy.is_changing());
+}
+
+#[test]
+fn overlapping_slots_are_added_and_removed_once() {
+    let mut own = slots("60-70");
+    assert!(own.is_disjoint(&slots("71")) && !own.is_disjoint(&slots("70-71")));
+    own.add(&slots("65-130"));
+    own.remove(&slots("0-61"));
+    assert!((0..SLOTS).filter(|slot| own.has(*slot)).eq(62..=130));
+    assert_eq!(serde_json::to_string(&own).unwrap(), r#""62-130""#);
+    assert_eq!(serde_json::from_str::<Slots>(r#""62-130,100""#).unwrap(), own);
+    assert_eq!(ServedSince::from(own.clone()).all(), own);
+}
+
+#[test]
+fn slots_move_only_if_a_share_is_more_than_five_percent_off() {
+    let weights = (1..=4).map(|set| (set, 1)).collect();
+    for (counts, stays) in [
+        ([4300, 3892, 4096, 4096], true),
+        ([4301, 3991, 3996, 4096], false),
+        ([3891, 4201, 4196, 4096], false),
+    ] {
+        let now = Vec::from_iter((1..).zip(counts).flat_map(|(set, count)| vec![set; count]));
+        assert_eq!(target(&weights, &now) == now, stays, "{counts:?}");
+    }
+}
+
+/// Nodes of different releases plan for one cluster during an upgrade.
+#[test]
+fn the_ring_is_the_same_in_each_release() {
+    let owners = target(&[(1, 1), (2, 1), (3, 2)].into(), &vec![FIRST; SLOTS.into()]);
+    let sum: u64 = (0..).zip(owners).map(|(slot, set)| slot * u64::from(set)).sum();
+    assert_eq!(sum, 315_596_683);
 }

@@ -252,4 +252,65 @@ mod tests {
         assert_eq!(["E W N", "E E W W N", "E E E w"].map(critical), [None, None, None]);
         assert_eq!(["E W W", "E E E W W W"].map(|set| critical(set).unwrap()), ["w", "e"]);
     }
+
+    #[test]
+    fn a_zone_has_a_short_plain_name() {
+        for name in ["a", "eu-West_1.b", &"a".repeat(63)] {
+            assert_eq!(parse_zone(name).as_deref(), Ok(name));
+        }
+        assert!(["", "a b", "a,b", "é", &"a".repeat(64)].iter().all(|name| parse_zone(name).is_err()));
+    }
+
+    #[test]
+    fn a_switch_replaces_the_voting_zones_only_if_the_new_zone_has_no_vote() {
+        for (before, after) in [("e", "w"), ("ew", "ew"), ("", "")] {
+            assert_eq!(policy("e", before).switched_to(&"w".to_owned()), policy("w", after));
+        }
+    }
+
+    #[test]
+    fn a_new_policy_needs_more_than_half_of_its_voters() {
+        let is_refused = |set| policy("e", "e").refusal(&members(set)).is_some();
+        assert_eq!(["E E E! E!", "E E E E! E!"].map(is_refused), [true, false]);
+    }
+
+    #[test]
+    fn a_switch_gives_votes_then_moves_the_primary_then_takes_votes() {
+        for (set, primary, pending) in [
+            ("E W W W", None, Some("there is no primary")),
+            ("E W W w", Some(0), Some("n3 does not vote yet")),
+            ("E W W W", Some(0), Some("the primary n0 is in another zone")),
+            ("E W W W", Some(1), Some("n0 still votes")),
+            ("e W W W", Some(1), None),
+        ] {
+            let mut members = members(set);
+            members[0].is_remote = true;
+            primary.into_iter().for_each(|at: usize| members[at].is_primary = true);
+            assert_eq!(policy("w", "w").pending(&members).as_deref(), pending);
+        }
+    }
+
+    #[test]
+    fn a_set_needs_a_second_zone_and_with_remote_zones_all_of_them() {
+        for (set, voting, lacking) in
+            [("E E E", "", Some("n")), ("E E W", "", None), ("E E E w", "e", Some("n")), ("E w n", "e", None)]
+        {
+            let state = ZoneState { policy: policy("e", voting), members: members(set) };
+            assert_eq!(state.lacking(&["e", "n", "w"].into()), lacking, "{set}");
+        }
+    }
+
+    #[test]
+    fn the_lag_of_a_zone_is_that_of_its_best_member() {
+        let mut state = ZoneState { members: members("E w w w"), ..ZoneState::default() };
+        (state.members[1].lag, state.members[2].lag) = (Some((9, 90)), Some((5, 50)));
+        assert_eq!(Vec::from_iter(state.lags()), [("w", (5, 50))]);
+    }
+
+    #[test]
+    fn a_member_is_found_by_its_url() {
+        let mut state = ZoneState { members: members("E w"), ..ZoneState::default() };
+        state.members[1].url = "http://w".to_owned();
+        assert_eq!([state.at("http://w"), state.at("http://n")], [Some(&state.members[1]), None]);
+    }
 }

@@ -234,3 +234,81 @@ fn a_hundred_sets_are_reached_step_by_step_and_their_map_fits() {
     world.run(HOUR, |_| kept(50.0));
     assert_eq!(world.map.sets.len(), SETS_MAX - 1);
 }
+
+/// A set whose memory is full to this percentage, with entries that cannot be evicted.
+fn filled(number: u16, percent: u64) -> Observed {
+    let fill = Fill { max: 100, used: percent, unevictable: percent, largest: 0 };
+    let load = Load { fills: [Some(fill), None, None], ..Load::default() };
+    Observed { number, weight: 1, load, ..Observed::default() }
+}
+
+/// A full cache with these hit ratios, now and with twice the memory.
+fn hitting(number: u16, percent: u32, doubled: u32) -> Observed {
+    let fill = Fill { max: 100, used: 100, ..Fill::default() };
+    let hits_per_million = [0, percent, doubled, 100].map(|percent| percent * 10_000);
+    let curve = Some(Curve { reads_per_minute: 1000, hits_per_million });
+    Observed {
+        load: Load { fills: [Some(fill), None, None], curve, settled_slots: None },
+        ..filled(number, 0)
+    }
+}
+
+/// The first step under a constant load, with its delay in seconds and the advised number of sets.
+fn first_step(range: RangeInclusive<usize>, sets: &[Observed]) -> Option<(Step, u64, usize)> {
+    let settings = Autoscale { sets: Some(range), ..Autoscale::default() };
+    let (scaling, mut autoscaler) = (Scaling { wanted: sets.len(), drained: vec![] }, Autoscaler::default());
+    (0..HOUR).step_by(10).find_map(|second| {
+        let (advice, step) = autoscaler.decide(&settings, &scaling, sets, Duration::from_secs(HOUR + second));
+        Some((step?, second, advice.sets))
+    })
+}
+
+#[test]
+fn a_step_follows_a_passed_threshold_after_its_delay() {
+    for (sets, step) in [
+        ([filled(1, 75), filled(2, 75)], None),
+        ([filled(1, 75), filled(2, 76)], Some((Step::Want(3), 30, 3))),
+        ([filled(1, 30), filled(2, 30)], None),
+        ([filled(1, 30), filled(2, 29)], Some((Step::Drain(2), 1800, 1))),
+        ([filled(2, 30), filled(1, 29)], None),
+        ([hitting(1, 80, 83), hitting(2, 80, 83)], None),
+        ([hitting(1, 80, 85), hitting(2, 80, 85)], Some((Step::Want(3), 300, 3))),
+        ([hitting(1, 95, 100), hitting(2, 95, 100)], None),
+    ] {
+        assert_eq!(first_step(1..=5, &sets), step, "{sets:?}");
+        assert_eq!(first_step(2..=2, &sets), None, "{sets:?}");
+    }
+}
+
+#[test]
+fn a_leaving_set_is_divided_by_weight_but_its_largest_key_is_not() {
+    let mut sets = [Observed { weight: 3, ..filled(1, 10) }, filled(2, 10), filled(3, 50)];
+    sets[2].load.fills[0].as_mut().unwrap().largest = 10;
+    assert_eq!(fill_without_last(&sets), Some(0.5));
+}
+
+#[test]
+fn a_drain_is_cancelled_only_by_a_full_receiver_or_an_operator() {
+    let (mut map, mut scaling) = (Map::of_one("0".to_owned(), pods(0)), Scaling::default());
+    map.join("1", 3, pods(1)).unwrap();
+    assert!(scaling.is_empty());
+    scaling.apply(Step::Drain(2), Some(&mut map)).unwrap();
+    assert!(!scaling.is_empty());
+    let leaving = || Observed { weight: 0, ..filled(2, 99) };
+    for (sets, step) in [
+        ([filled(1, 85), leaving()], None),
+        ([filled(1, 86), leaving()], Some(Step::Keep(2, 3))),
+        ([Observed { lacks_room: true, ..filled(1, 0) }, leaving()], Some(Step::Keep(2, 3))),
+        ([filled(1, 86), Observed { obstacle: Some(SILENT), ..leaving() }], None),
+        ([filled(1, 0), filled(2, 0)], Some(Step::Keep(2, 1))),
+    ] {
+        let (advice, found) = continue_step(&Autoscale::default(), &scaling, &sets).unwrap();
+        assert_eq!((found, advice.sets), (step, if step.is_some() { 2 } else { 1 }), "{sets:?}");
+    }
+}
+
+#[test]
+fn a_range_of_sets_ascends_from_one_to_a_hundred() {
+    assert_eq!(["1..100", "2 .. 2"].map(parse_sets), [Ok(1..=100), Ok(2..=2)]);
+    assert!(["0..3", "3..2", "1..101", "3", "a..b"].iter().all(|text| parse_sets(text).is_err()));
+}
