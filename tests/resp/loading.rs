@@ -72,6 +72,9 @@ fn while_the_data_is_read_both_ports_say_so() {
         assert!(lower.contains("retry-after: 1\r\n") && lower.contains("connection: close\r\n"), "{reply}");
         assert!(reply.contains("\"code\":\"recovering\""), "{reply}");
     }
+    // Regression: a member told its peers that it was not started with --peers.
+    let hello = said(http, "GET /v1/set/hello HTTP/1.1\r\nHost: localhost\r\n\r\n");
+    assert!(hello.contains("this node is still starting"), "{hello}");
     let alive = said(http, "GET /livez HTTP/1.1\r\nHost: localhost\r\n\r\n");
     assert!(alive.starts_with("HTTP/1.1 200 "), "{alive}");
     let unready = said(http, "GET /readyz?verbose HTTP/1.1\r\nHost: localhost\r\n\r\n");

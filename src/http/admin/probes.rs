@@ -92,7 +92,9 @@ impl Loading {
     pub(crate) fn answer<B>(&self, request: &http::Request<B>) -> Option<Response> {
         let mut response = match (request.uri().path(), request.uri().query()) {
             ("/livez", None) => text("ok\n"),
-            ("/v1/set/hello", _) => links::greet(&self.greeting).into_response(),
+            ("/v1/set/hello", _) => {
+                links::greet(&self.greeting, "this node is still starting").into_response()
+            }
             ("/readyz", Some(query)) if Query::parse(Some(query), &["verbose"]).is_ok() => {
                 let mut response = lines([("loading", false, &*self.progress())].into_iter());
                 *response.status_mut() = StatusCode::SERVICE_UNAVAILABLE;

@@ -45,7 +45,7 @@ pub(crate) async fn set_link(State(app): Shared, mut request: Request) -> Result
 
 pub(crate) async fn hello(State(app): Shared, request: Request) -> Result<Response> {
     note_caller(app.node.greeting(), request.uri(), &remote_host(&request))?;
-    greet(app.node.greeting())
+    greet(app.node.greeting(), "this node was not started with --peers")
 }
 
 /// Records the address of the node that sends a greeting. `host`: the source address of its connection.
@@ -61,11 +61,11 @@ pub(crate) fn note_caller(greeting: &Greeting, uri: &Uri, host: &str) -> Result<
     Ok(())
 }
 
-/// Describes this node to nodes that want to form a replica set with it.
-pub(crate) fn greet(greeting: &Greeting) -> Result<Response> {
+/// Describes this node to nodes that want to form a replica set with it. `why_not` explains an empty greeting.
+pub(crate) fn greet(greeting: &Greeting, why_not: &'static str) -> Result<Response> {
     let text = greeting.text();
     if text.is_empty() {
-        return Err(Error::new(Code::NoMember, "this node was not started with --peers").into());
+        return Err(Error::new(Code::NoMember, why_not).into());
     }
     Ok(json_text(text))
 }
