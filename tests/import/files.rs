@@ -101,7 +101,7 @@ fn a_pipe_carries_either_format() {
         let mut export = source.site.tool(&format!("export - --format {format} --from {}", source.resp));
         let mut export = export.stdout(Stdio::piped()).spawn().unwrap();
         let pipe = export.stdout.take().unwrap();
-        Run::of(target.site.tool(&format!("import - --to {}", target.resp)).stdin(pipe)).is(0, &[]);
+        Run::with_input(&mut target.site.tool(&format!("import - --to {}", target.resp)), pipe).is(0, &[]);
         assert!(export.wait().unwrap().success());
         assert!(contents(&mut target.connect()) == contents(&mut source.connect()), "{format}");
         target.connect().say("FLUSHALL");

@@ -118,8 +118,11 @@ impl Book {
 
     /// The keys that certainly exist.
     pub fn present(&self) -> Vec<String> {
-        let exists = |key: &&String| self.possible[*key].iter().all(|state| state.value.is_some());
-        self.possible.keys().filter(exists).cloned().collect()
+        self.possible.keys().filter(|key| self.is_present(key)).cloned().collect()
+    }
+
+    fn is_present(&self, key: &str) -> bool {
+        self.possible[key].iter().all(|state| state.value.is_some())
     }
 
     /// Whether the reply to a read is a possible value of the key.
@@ -160,7 +163,9 @@ impl Book {
     #[track_caller]
     pub fn wait_on(&self, at: Endpoint) {
         let (mut client, what) = (at.client(), format!("replication to {}", at.url()));
-        for key in self.possible.keys() {
+        // A key that may be absent comes last, because a node that lags would pass that check.
+        let (present, others): (Vec<_>, Vec<_>) = self.possible.keys().partition(|key| self.is_present(key));
+        for key in present.into_iter().chain(others) {
             wait_for(&what, || {
                 self.judge(key, &client.ask("GET", &key_target(key), &[ONE], b"").map_err(|e| e.to_string())?)
             });

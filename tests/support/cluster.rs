@@ -41,10 +41,12 @@ impl DerefMut for Cluster {
 }
 
 impl Cluster {
-    /// Starts one replica set of three.
+    /// Starts one replica set of three, and waits for its [primary](Self::primary).
     #[track_caller]
     pub fn set(flags: &[&str]) -> Cluster {
-        Cluster::of(&[3], flags)
+        let set = Cluster::of(&[3], flags);
+        set.primary();
+        set
     }
 
     /// Starts sets of these sizes on a plain site.

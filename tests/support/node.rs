@@ -11,8 +11,14 @@ use std::{
 };
 
 use super::{
-    Endpoint, Run, Security, Site, budget, disk::Disk, lan::Host, ports::free_address, process::Process,
-    security::PEER_KEY, size::sized, wait::wait_for,
+    Endpoint, Run, Security, Site, budget,
+    disk::Disk,
+    lan::Host,
+    ports::free_address,
+    process::{Process, isolated},
+    security::PEER_KEY,
+    size::sized,
+    wait::wait_for,
 };
 
 /// For tests that depend on the election timeout.
@@ -117,7 +123,7 @@ impl Node {
     /// The command that starts it.
     pub fn command(&self) -> Command {
         let mut words = self.launcher.iter().map(Path::new).chain([&*self.site.binary]);
-        let mut command = Command::new(words.next().unwrap());
+        let mut command = isolated(words.next().unwrap());
         command.args(words).current_dir(self.site.dir()).envs(self.site.security.node_variables());
         command.args([format!("--port={}", self.http.port()), format!("--resp-port={}", self.resp.port())]);
         command.arg("--data-dir").arg(&self.data_dir).args(&self.site.flags).args(&self.flags);

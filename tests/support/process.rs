@@ -1,14 +1,20 @@
 //! A server or a tool as a process, and how it has ended. An error of the operating system fails the test.
 
 use std::{
+    env,
     net::SocketAddr,
     path::Path,
-    process::{Command, ExitStatus},
+    process::{Command, ExitStatus, Stdio},
+    sync::mpsc,
+    thread,
+    time::Duration,
 };
 
 use emberkeep::tool::crash_test::server::Server;
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 use serde_json::Value;
+
+use super::{size::number, wait::TIMEOUT};
 
 /// Dropping it kills the process.
 pub struct Process(Server);
@@ -84,9 +90,20 @@ pub struct Run {
 }
 
 impl Run {
-    /// Runs a command to its end.
+    /// Runs a command to its end. It is killed after two minutes, or `EMBERKEEP_TOOL_SECONDS`, and the test fails.
     pub fn of(command: &mut Command) -> Run {
-        let done = command.output().expect("the command starts");
+        Run::with_input(command, Stdio::null())
+    }
+
+    pub fn with_input(command: &mut Command, input: impl Into<Stdio>) -> Run {
+        let child =
+            command.stdin(input).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("it starts");
+        let (process, (ended, end)) = (Pid::from_child(&child), mpsc::channel());
+        thread::spawn(move || ended.send(child.wait_with_output().unwrap()));
+        let done = end.recv_timeout(tool_timeout()).unwrap_or_else(|_| {
+            kill_process(process, Signal::KILL).unwrap();
+            panic!("{command:?} did not end: {:?}", end.recv_timeout(TIMEOUT))
+        });
         let text = |bytes| String::from_utf8(bytes).expect("tools print text");
         Run { code: done.status.code(), out: text(done.stdout), err: text(done.stderr) }
     }
@@ -117,6 +134,21 @@ impl Run {
     pub fn json(&self) -> Value {
         serde_json::from_str(&self.out).unwrap_or_else(|e| panic!("{e}: {self:?}"))
     }
+}
+
+pub fn tool_timeout() -> Duration {
+    Duration::from_secs(number("EMBERKEEP_TOOL_SECONDS").unwrap_or(120))
+}
+
+/// A command without the developer's own settings, which could point it at a real server.
+pub fn isolated(program: &Path) -> Command {
+    let mut command = Command::new(program);
+    for name in env::vars_os().filter_map(|(name, _)| name.into_string().ok()) {
+        if name.starts_with("EMBERKEEP_") && !name.starts_with("EMBERKEEP_TEST_") || name == "REDISCLI_AUTH" {
+            command.env_remove(name);
+        }
+    }
+    command
 }
 
 pub fn binary() -> &'static Path {

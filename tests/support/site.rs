@@ -10,7 +10,11 @@ use std::{
 
 use tempfile::TempDir;
 
-use super::{Node, Run, Security, budget, lan::Lan, process::binary};
+use super::{
+    Node, Run, Security, budget,
+    lan::Lan,
+    process::{binary, isolated},
+};
 
 /// Clones share the directory. It is deleted with the last clone or node.
 #[derive(Clone)]
@@ -75,12 +79,8 @@ impl Site {
     /// A tool with the admin key.
     pub fn command(&self, arguments: impl IntoIterator<Item: AsRef<OsStr>>) -> Command {
         budget::reserve(1);
-        let mut command = Command::new(&self.binary);
-        command
-            .current_dir(self.dir())
-            .env_remove("EMBERKEEP_LOG")
-            .envs(self.security.tool_variables())
-            .args(arguments);
+        let mut command = isolated(&self.binary);
+        command.current_dir(self.dir()).envs(self.security.tool_variables()).args(arguments);
         command
     }
 

@@ -25,7 +25,10 @@ use self::{
     deployment::{Deployment, Topology},
 };
 use crate::support::{
-    Endpoint, Run, Security, Site, Writer, book::Ack, endpoint::key_target, process::Process,
+    Endpoint, Run, Security, Site, Writer,
+    book::Ack,
+    endpoint::key_target,
+    process::{Process, tool_timeout},
 };
 
 /// A way to copy all data out of a topology, and back into servers.
@@ -69,6 +72,7 @@ fn measure(site: &Site, line: &str) -> Measured {
     const SAMPLE_INTERVAL: Duration = Duration::from_millis(10);
     let (begun, mut tool, mut peak_bytes) = (Instant::now(), Process::start(&mut site.tool(line)), 0);
     while let Some(bytes) = tool.memory("VmHWM") {
+        assert!(begun.elapsed() < tool_timeout(), "{line} did not end: {}", tool.output());
         peak_bytes = bytes;
         thread::sleep(SAMPLE_INTERVAL);
     }

@@ -113,7 +113,7 @@ impl Deployment {
         self.settle();
     }
 
-    /// Requires a true handover, not an election after a failed one. It retries, because a leader of 23ada547
+    /// Requires a true handover, not an election after a failed one. It retries only beside a release before 0.2.0, whose leader
     /// sometimes campaigns against its successor.
     pub fn hand_over(&mut self, from: usize, to: usize) {
         wait_for("a handover", || {
@@ -133,9 +133,11 @@ impl Deployment {
             let is_direct = before["primary"] == format!("node{from}")
                 && after["primary"] == format!("node{to}")
                 && after["term"] == before["term"].as_u64().unwrap() + 1;
-            (is_direct && took < ELECTION_TIMEOUT / 2)
+            let outcome = (is_direct && took < ELECTION_TIMEOUT / 2)
                 .then_some(())
-                .ok_or(format!("{took:?} from {before} to {after}"))
+                .ok_or(format!("{took:?} from {before} to {after}"));
+            assert!(outcome.is_ok() || self.first_format < 3, "{outcome:?}");
+            outcome
         });
         self.settle();
     }
@@ -209,6 +211,8 @@ impl Deployment {
                 book.judge(&ack.key, &read).expect(&what);
             }
         }
+        // Also the refused writes, which must be absent.
+        book.wait_on(self.nodes[0].at);
     }
 
     fn wait_for_load(&self) {
