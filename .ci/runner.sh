@@ -1,13 +1,16 @@
 # shellcheck shell=bash
 # Runs the steps of .ci/run and .ci/deep. A step is a function `step_NAME`, and runs in a process of its own.
 #
-# A step that cannot run prints "skipped: WHY". That fails it if CI is set. The summary repeats such lines, and those
-# that begin with "notice: ".
+# A step that cannot run prints "skipped: WHY". That fails it if CI is set, unless MAY_SKIP lists it. The summary repeats
+# such lines, and those that begin with "notice: ".
 
 # The directory of recorded passes. Empty unless the script has called `resume_from`.
 passes=
 
 in_ci() { [[ -n ${CI:-} && $CI != false && $CI != 0 ]]; }
+
+# has <words> <word>
+has() { [[ " $1 " == *" $2 "* ]]; }
 
 skip() {
   echo "skipped: $1"
@@ -15,7 +18,7 @@ skip() {
 }
 
 # resume_from <directory> <command that prints the settings>: the run continues after a failure, and leaves out the steps
-# that have passed with the same source and settings.
+# that have passed with the same source and settings. Each step draws a seed, unless EMBERKEEP_SEED is set.
 resume_from() { passes=$1 print_settings=$2; }
 
 # Prints a digest of the last commit's tree, the uncommitted changes and the settings.
@@ -26,6 +29,13 @@ current_state() {
       git ls-files -z --others --exclude-standard | xargs -0r sha256sum -- &&
       "$print_settings"
   } | sha256sum | cut -c 1-32
+}
+
+# seed_in <file>: prints a random seed. The file keeps it until the step passes, so that a fix meets the seed that failed.
+seed_in() {
+  mkdir -p "$(dirname "$1")"
+  [ -s "$1" ] || shuf -i 1-1000000000 -n 1 >"$1"
+  cat "$1"
 }
 
 # report <step> <seconds> <result>. Output is held back until now, so that concurrent steps do not interleave.
@@ -41,7 +51,7 @@ report() {
 # run_step <[nice:]step>. With the prefix, the step gets little more than the CPU time that the others leave.
 run_step() {
   local name=${1#nice:} begun=$SECONDS result=passed code=0 niceness=0 state
-  local log=$logs/$name.log
+  local log=$logs/$name.log seed=${EMBERKEEP_SEED:-}
   if [ "$name" != "$1" ]; then niceness=15; fi
   if [ -n "$passes" ]; then
     state=$(current_state)
@@ -50,15 +60,19 @@ run_step() {
       report "$name" 0 "passed earlier, $(date -r "$passes/$name/$state" '+%F %R')"
       return
     fi
+    seed=${seed:-$(seed_in "$passes/$name/seed")}
+    echo "notice: to repeat it: EMBERKEEP_SEED=$seed $script $name" | tee "$log"
   fi
-  timeout --kill-after 10 "$step_seconds_max" nice -n "$niceness" bash "$script" --step "$name" >"$log" 2>&1 </dev/null &
+  EMBERKEEP_SEED=${seed:-1} \
+    timeout --kill-after 10 "$step_seconds_max" nice -n "$niceness" bash "$script" --step "$name" >>"$log" 2>&1 </dev/null &
   wait $! || code=$?
   if [ "$code" = 124 ]; then echo "no end after $step_seconds_max s" >>"$log"; fi
   if [ "$code" != 0 ]; then
     result=FAILED
   elif grep -aq '^skipped: ' "$log"; then
-    if in_ci; then result=FAILED; else result=skipped; fi
+    if in_ci && ! has "${MAY_SKIP:-}" "$name"; then result=FAILED; else result=skipped; fi
   elif [ -n "$passes" ]; then
+    if [ -z "${EMBERKEEP_SEED:-}" ]; then rm -f "$passes/$name/seed"; fi
     if [ "$(current_state)" = "$state" ]; then
       install -Dm644 "$log" "$passes/$name/$state"
     else
@@ -105,7 +119,16 @@ summarise() {
   echo "steps: $(count passed) passed, $(count FAILED) failed, $(count skipped) skipped"
 }
 
-# main <script> <seconds that a step may take> <directory for logs> <stages, one per line> [--fresh] [step…]
+# steps_of <plan>
+steps_of() { sed -E 's/[|]|nice://g' <<<"$1" | xargs; }
+
+# without <plan> <steps>: prints the plan without these steps.
+without() { sed -E "s/(nice:)?\\b(${2// /|})\\b//g" <<<"$1"; }
+
+# only <plan> <steps>: prints the plan with only these steps, in their stages and lanes.
+only() { without "$1" "$(steps_of "$(without "$1" "$2")")"; }
+
+# main <script> <seconds that a step may take> <directory for logs> <stages, one per line> [--list | --fresh] [step…]
 main() {
   script=$1 step_seconds_max=$2 logs=$3
   local plan=$4 stages stage name known fresh=
@@ -120,9 +143,13 @@ main() {
     fresh=1
     shift
   fi
-  known=$(sed -E 's/[|]|nice://g' <<<"$plan" | xargs)
+  known=$(steps_of "$plan")
+  if [ "${1:-}" = --list ]; then
+    echo "$known"
+    return
+  fi
   for name in "$@"; do
-    if [[ " $known " != *" $name "* ]]; then
+    if ! has "$known" "$name"; then
       echo "no such step: $name; there are: $known" >&2
       exit 2
     fi

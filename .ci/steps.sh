@@ -4,6 +4,8 @@
 CARGO_TARGET_DIR=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 export CARGO_TARGET_DIR CARGO_TERM_COLOR=${CARGO_TERM_COLOR:-never}
 source .ci/tools.sh
+# The runner gives each step its seed.
+export PROPTEST_RNG_SEED=${EMBERKEEP_SEED:-1}
 
 # use_profile <cargo profile>: selects the build of the tests and of the server.
 use_profile() {
@@ -36,6 +38,21 @@ some_tests() {
     done
     [ -n "$ran" ] || { echo "no test passed" && exit 1; }
   }
+}
+
+# on_private_network <arguments of the tests…>: runs ignored tests that create hosts. Their thread count is their only limit.
+on_private_network() {
+  # `ip netns` keeps its names in /run. The tests write the certificate of their hosts to the file that they trust.
+  EMBERKEEP_NETWORK=private EMBERKEEP_TEST_NODES=100 SSL_CERT_FILE=/run/emberkeep-tests.pem some_tests "${isolated[@]}" \
+    bash -euc 'mount -t tmpfs none /run; touch /run/emberkeep-tests.pem; ip link set lo up; "$@"; exit' hosts \
+    "${server_tests[@]}" -- --ignored "$@"
+}
+
+# need_hosts <what>: network namespaces, and slow links between them.
+need_hosts() {
+  need_namespaces "$1"
+  prepare hosts
+  [ -c /dev/net/tun ] || skip "$1: delays need /dev/net/tun"
 }
 
 # prepare <step>: its packages, and the build of the tests.
@@ -125,24 +142,21 @@ step_crates() { cargo package --workspace --exclude emberkeep-benches --locked -
 # Power cuts on simulated disks.
 step_explore() {
   step_build
-  "$built/examples/crash_explore" --images "${EXPLORE_IMAGES:-10000}" --seed "${EXPLORE_SEED:-1}"
+  "$built/examples/crash_explore" --images "${EXPLORE_IMAGES:-10000}" --seed "$EMBERKEEP_SEED"
 }
 
 # Replica sets in virtual time, with power cuts, a bad network and injected bugs. With one fault at a time, writes resume
 # within 5 s, or health says why not.
 step_sets() {
-  EMBERKEEP_SET_SEEDS=${SET_SEEDS:-25} EMBERKEEP_SEED=${EXPLORE_SEED:-1} \
+  EMBERKEEP_SET_SEEDS=${SET_SEEDS:-25} \
     some_tests "${unit_tests[@]}" replica_set::tests::simulation -- --ignored --nocapture
 }
 
 # Replica sets of real processes: damaged files, frozen and full disks, slow links, new addresses and limits.
 step_nemesis() {
-  need_namespaces "the nemesis"
-  prepare nemesis
-  [ -c /dev/net/tun ] || skip "the nemesis: delays need /dev/net/tun"
+  need_hosts "the nemesis"
   unshare --mount .ci/small-disk ext4 true || skip "the nemesis: ext4 cannot be mounted"
-  EMBERKEEP_NETWORK=private some_tests "${isolated[@]}" bash -euc 'mount -t tmpfs none /run; ip link set lo up; "$@"; exit' nemesis \
-    "${server_tests[@]}" nemesis:: -- --ignored --nocapture --test-threads "${NEMESIS_AT_ONCE:-3}"
+  on_private_network nemesis:: --nocapture --test-threads "${NEMESIS_AT_ONCE:-3}"
 }
 
 # A local cluster grows and shrinks under load.
@@ -150,7 +164,7 @@ step_autoscale() { some_tests "${server_tests[@]}" cluster::dev -- --ignored; }
 
 # Random commands on the Redis port against a model, with kills.
 step_model() {
-  EMBERKEEP_MODEL_SECONDS=${MODEL_SECONDS:-30} EMBERKEEP_SEED=${EXPLORE_SEED:-1} \
+  EMBERKEEP_MODEL_SECONDS=${MODEL_SECONDS:-30} \
     some_tests "${server_tests[@]}" model -- --ignored --nocapture
 }
 
@@ -168,11 +182,9 @@ step_full() {
 
 # Replicas, sets and clusters on networks that lose packets and are partitioned.
 step_network() {
-  need_namespaces "network faults"
-  prepare network
-  # `ip netns` keeps its names in /run. The tests mostly wait, so they all run at once.
-  EMBERKEEP_NETWORK=private some_tests "${isolated[@]}" bash -euc 'mount -t tmpfs none /run; "$@"; exit' network \
-    "${server_tests[@]}" network:: -- --ignored --show-output --test-threads 8
+  need_hosts "network faults"
+  # The tests mostly wait, so they all run at once.
+  on_private_network network:: --show-output --test-threads 9
 }
 
 # Any system call may fail, and every sync is counted.
@@ -191,7 +203,7 @@ step_differential() {
   command -v micromamba >/dev/null || skip "Valkey 9 needs micromamba"
   # Only now, because Valkey's package also has the names of Redis.
   conda_tools valkey9
-  EMBERKEEP_DIFFERENTIAL_ROUNDS=${DIFFERENTIAL_ROUNDS:-10} EMBERKEEP_SEED=${EXPLORE_SEED:-1} \
+  EMBERKEEP_DIFFERENTIAL_ROUNDS=${DIFFERENTIAL_ROUNDS:-10} \
     some_tests "${server_tests[@]}" -- --ignored differential::collections differential::scripts
 }
 
@@ -245,7 +257,7 @@ step_manual() {
 # Races of the engine's threads, under a scheduler that explores interleavings.
 step_shuttle() {
   # A directory of its own, or this build would lock out the steps beside it.
-  SHUTTLE_ITERATIONS=${SHUTTLE_ITERATIONS:-0.2} some_tests \
+  SHUTTLE_RANDOM_SEED=${SHUTTLE_RANDOM_SEED:-$EMBERKEEP_SEED} SHUTTLE_ITERATIONS=${SHUTTLE_ITERATIONS:-0.2} some_tests \
     cargo test -p emberkeep-storage --features shuttle --test shuttle --locked --target-dir "$CARGO_TARGET_DIR/shuttle"
 }
 

@@ -3,7 +3,7 @@
 import os
 import random
 
-SEED = int(os.environ.get("EXPLORE_SEED", "1"))
+SEED = int(os.environ.get("EMBERKEEP_SEED", "1"))
 # K is a key or a channel, and D a database. Other commands get as many K as they need.
 FORMS = """set K v;set K v get;bitfield K get u8 0;bitfield K set u8 0 1;sort K;sort K store K;select D;swapdb D D;move K D;copy K K;copy K K db D
 eval x 2 K K;eval x 0;evalsha x 1 K;eval_ro x 1 K;evalsha_ro x 1 K;fcall x 1 K;fcall_ro x 1 K;msetex 2 K v K v;mset K v K v;msetnx K v K v

@@ -10,42 +10,72 @@ permissions:
   contents: read
 
 jobs:
-  check:
+  lint:
     runs-on: ubuntu-24.04
-    timeout-minutes: 120
-    # The checks need Debian 12, and root with namespaces, mounts and loop devices.
+    timeout-minutes: 45
     container:
       image: rust:1.95-bookworm
+      options: --init
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - uses: ./.github/actions/setup
+      - run: .ci/run --group lint
+
+  test:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    container:
+      image: rust:1.95-bookworm
+      options: --init
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - uses: ./.github/actions/setup
+      - run: .ci/run --group test
+        env:
+          # The recorded traces are not in the repository. Any other step that cannot run fails.
+          MAY_SKIP: trace
+
+  system:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    container:
+      image: rust:1.95-bookworm
+      # For namespaces, mounts and loop devices.
       options: --privileged --init
     steps:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
-      - uses: actions/setup-node@v4
+      - uses: ./.github/actions/setup
+      - run: .ci/run --group system
+
+  build:
+    if: github.ref_type == 'tag'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    container:
+      image: rust:1.95-bookworm
+      options: --init
+    steps:
+      - uses: actions/checkout@v4
         with:
-          node-version: 20
-      - uses: mamba-org/setup-micromamba@v2
-        with:
-          init-shell: none
+          persist-credentials: false
+      - uses: ./.github/actions/setup
       - run: |
-          git config --global --add safe.directory "$PWD"
-          rustup component add clippy rustfmt
-      # The recorded traces are not in the repository. With CI set, their step would fail instead of being listed as skipped.
-      - run: env -u CI .ci/run
-      - name: Build the release
-        if: github.ref_type == 'tag'
-        run: |
           deploy/release dist
           test "$(target/release/emberkeep --version)" = "emberkeep ${GITHUB_REF_NAME#v}"
       - uses: actions/upload-artifact@v4
-        if: github.ref_type == 'tag'
         with:
           name: dist
           path: dist
 
   draft:
     if: github.ref_type == 'tag'
-    needs: check
+    needs: [lint, test, system, build]
     runs-on: ubuntu-24.04
     permissions:
       contents: write
