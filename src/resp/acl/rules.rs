@@ -306,3 +306,60 @@ fn shown(sign: &str, pattern: &[u8]) -> String {
         }),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rules_are_merged_and_read_back_as_they_are_shown() {
+        for (rules, shown) in [
+            ("allkeys allchannels allcommands", "~* &* +@all"),
+            ("~a &a ~* &* ~* &*", "~* &* -@all"),
+            ("~a &a +get db=1 resetkeys resetchannels nocommands alldbs", "resetchannels -@all"),
+            ("%R~a %W~b %W~a %W~b %RW~C", "~a %W~b ~C resetchannels -@all"),
+            ("~a %R~* %W~*", "~* resetchannels -@all"),
+            ("&a &B &a db=3,1", "resetchannels &a &B db=1,3 -@all"),
+            ("resetdbs", "resetchannels resetdbs -@all"),
+            ("+GET +config|get +@hash -config -get", "resetchannels -@all +@hash -config -get"),
+            ("+config|get -config|get", "resetchannels -@all -config|get"),
+        ] {
+            let mut selector = Selector::default();
+            rules.split(' ').for_each(|rule| selector.apply(rule).expect(rule));
+            assert_eq!(selector.to_string(), shown);
+            assert_eq!(Selector::stored(shown), selector);
+        }
+    }
+
+    #[test]
+    fn a_wrong_rule_is_refused() {
+        for (rule, error) in [
+            ("get", SYNTAX),
+            ("%X~a", SYNTAX),
+            ("~a +@all", SYNTAX),
+            ("db=-1", SYNTAX),
+            ("+@unknown", UNKNOWN_NAME),
+            ("~a", AFTER_ALL_KEYS),
+            ("&a", AFTER_ALL_CHANNELS),
+        ] {
+            assert_eq!(Selector::stored("~* &*").apply(rule), Err(error), "{rule}");
+        }
+        let fits = |len| Selector::default().apply(&"~".repeat(len)).is_ok();
+        assert!(fits(PATTERN_LEN_MAX) && !fits(PATTERN_LEN_MAX + 1));
+    }
+
+    #[test]
+    fn a_client_tracks_only_keys_that_one_selector_covers_with_their_database() {
+        let selectors = ["%W~a db=0", "~b db=1"].map(Selector::stored).into();
+        let permissions = Permissions { selectors, ..Permissions::default() };
+        let tracked = [(0, b"a"), (1, b"b"), (1, b"a"), (0, b"b")]
+            .map(|(namespace, bytes)| permissions.may_track(Key { namespace, bytes }));
+        assert_eq!(tracked, [true, true, false, false]);
+    }
+
+    #[test]
+    fn a_pattern_is_escaped_only_if_it_is_no_word() {
+        let patterns = ["é".as_bytes(), b"a b", b"\xff"];
+        assert_eq!(patterns.map(|pattern| shown("~", pattern)), ["~é", r"~a\x20b", r"~\xff"]);
+    }
+}

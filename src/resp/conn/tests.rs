@@ -1,5 +1,7 @@
 //! Commands on a connection without a socket. The cases of the cost sweep count allocated and logged bytes instead of time.
 
+mod permission;
+
 use std::{collections::BTreeMap, sync::Arc};
 
 use emberkeep_storage::{Components, Fsync, Settings};
