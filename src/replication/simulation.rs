@@ -13,7 +13,10 @@ use std::{
     io::{self, IoSlice},
     panic::{AssertUnwindSafe, catch_unwind},
     path::Path,
-    sync::{Arc, Mutex},
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 
@@ -46,8 +49,9 @@ type Busy = Arc<Mutex<Option<Engine>>>;
 #[derive(Debug)]
 struct Disk {
     busy: Busy,
-    /// A planted bug: it reports syncs that it has not done.
+    /// A planted bug: it skips the sync that follows a write of frames. Other syncs work, so that the node can start again.
     skips_syncs: bool,
+    has_written_frames: AtomicBool,
 }
 
 impl Around for Disk {
@@ -64,11 +68,16 @@ impl Around for Disk {
             drop(engine.put(key.as_str(), Write::new(b"meanwhile")).unwrap());
             drop(engine.delete(format!("k{}", offset % 7).as_str(), Condition::Always, None).unwrap());
         }
+        self.has_written_frames.store(offset > 0 && path.starts_with("/data/wal"), Ordering::Relaxed);
         inner.write_at(offset, bufs)
     }
 
     fn sync_data(&self, _: &Path, inner: &dyn File) -> io::Result<()> {
-        if self.skips_syncs { Ok(()) } else { inner.sync_data() }
+        if self.skips_syncs && self.has_written_frames.swap(false, Ordering::Relaxed) {
+            Ok(())
+        } else {
+            inner.sync_data()
+        }
     }
 }
 
@@ -173,7 +182,14 @@ impl World {
         let seed = std::array::from_fn(|_| self.random.next_u64() as u8);
         let disk = Arc::new(disk.clone());
         Components {
-            vfs: wrap(disk, Disk { busy: self.busy.clone(), skips_syncs: self.planted == Some(role) }),
+            vfs: wrap(
+                disk,
+                Disk {
+                    busy: self.busy.clone(),
+                    skips_syncs: self.planted == Some(role),
+                    has_written_frames: false.into(),
+                },
+            ),
             clock: Arc::new(self.clock.clone()),
             seed,
             background: Background::Manual,
@@ -483,7 +499,11 @@ fn replicas_follow_through_a_bad_network_power_cuts_and_promotions() {
 #[test]
 fn the_simulation_finds_frames_that_are_sent_or_confirmed_before_they_are_on_the_disk() {
     for role in [Role::Primary, Role::Replica] {
-        let finds = |seed| catch_unwind(AssertUnwindSafe(|| World::new(seed, Some(role)).run(1500))).is_err();
+        let finds = |seed| {
+            catch_unwind(AssertUnwindSafe(|| World::new(seed, Some(role)).run(1500))).is_err_and(|panic| {
+                panic.downcast_ref::<String>().is_some_and(|why| why.contains("a confirmed frame is gone"))
+            })
+        };
         assert!((0..20).any(finds), "{role:?}");
     }
 }
