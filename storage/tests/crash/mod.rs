@@ -26,7 +26,7 @@ use emberkeep_storage::{
     },
 };
 
-use crate::lab::is_full_size;
+use crate::lab::{is_full_size, seeds};
 
 /// Explores the scenarios: small ones only until it has seen enough, except at full size. A failure is reported with a short list of steps.
 fn explored(scenarios: impl Iterator<Item = Scenario>, at_least: u64) {
@@ -83,17 +83,19 @@ fn sampled_images_of_a_large_run_keep_every_promise() {
 #[test]
 #[ignore = "slow: .ci/deep collections"]
 fn sampled_images_of_large_runs_with_collections_keep_every_promise() {
+    // The remainders by 5, 7 and 8 choose the kind of a scenario, so a new seed keeps them.
+    let base = seeds(1).next().unwrap() * 5 * 7 * 8;
     let scenarios = [(Fsync::Always, 5), (Fsync::Interval, 10)]
-        .map(|(fsync, seed)| Scenario::new(fsync, Size::Large, seed));
+        .map(|(fsync, seed)| Scenario::new(fsync, Size::Large, base + seed));
     assert!(scenarios.iter().all(Scenario::has_collections));
     explored(scenarios.into_iter(), 10_000);
 }
 
-/// Searches for a bug. Except at full size, it first tries the scenario at which that search is known to end.
+/// Searches for a bug. Except at full size, it first tries a quick scenario that is known to show it.
 fn failure_of(planted: Planted) -> Box<Failure> {
     let known = match planted {
         _ if is_full_size() => None,
-        Planted::PublishUnsyncedSnapshot | Planted::PruneBeforePublish => Some("never small 97"),
+        Planted::PublishUnsyncedSnapshot | Planted::PruneBeforePublish => Some("always small 67"),
         Planted::IgnoreSyncError => Some("always small 561"),
         Planted::IgnoreShortWrite => Some("interval small 473"),
         _ => None,
