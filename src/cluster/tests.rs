@@ -542,26 +542,19 @@ fn no_write_is_lost_when_a_set_fails_at_sampled_messages_of_a_move() {
     check_cases((first..first + sized(3, 8)).map(|seed| (seed, seed * 7919 % all)));
 }
 
-/// Each fault has a workload of its own. `EMBERKEEP_PART=2/3` runs the second of three equal parts, and `EMBERKEEP_CASE` one fault.
+/// Each fault has a workload of its own. `EMBERKEEP_CASE` runs one fault.
 ///
 /// Blocking jobs run on real threads, so a replay may need several attempts.
 #[test]
-#[ignore = "takes minutes: .ci/deep"]
+#[ignore = "takes minutes: .ci/deep all_moves"]
 fn no_write_is_lost_when_a_set_fails_at_any_message_of_a_move() {
     let seed = number("EMBERKEEP_SEED").unwrap_or(1);
     if let Some(case) = number("EMBERKEEP_CASE") {
         return check_cases([(seed, case)]);
     }
-    let text = std::env::var("EMBERKEEP_PART").unwrap_or_else(|_| "1/1".to_owned());
-    let (part, parts): (u64, u64) = text
-        .split_once('/')
-        .and_then(|(part, parts)| part.parse().ok().zip(parts.parse().ok()))
-        .filter(|(part, parts)| (1..=*parts).contains(part))
-        .expect("EMBERKEEP_PART is i/n, with i from 1 to n");
     let all = fault_count(seed);
-    let cases = (0..all).filter(|case| case % parts == part - 1);
-    println!("EMBERKEEP_SEED={seed}: {} of {all} faults", cases.clone().count());
-    check_cases(cases.map(|case| (seed + case, case)));
+    println!("EMBERKEEP_SEED={seed}: {all} faults");
+    check_cases((0..all).map(|case| (seed + case, case)));
 }
 
 #[test]
