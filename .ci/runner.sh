@@ -128,7 +128,7 @@ without() { sed -E "s/(nice:)?\\b(${2// /|})\\b//g" <<<"$1"; }
 # only <plan> <steps>: prints the plan with only these steps, in their stages and lanes.
 only() { without "$1" "$(steps_of "$(without "$1" "$2")")"; }
 
-# main <script> <seconds that a step may take> <directory for logs> <stages, one per line> [--list | --fresh] [step…]
+# main <script> <seconds that a step may take> <directory for logs> <stages, one per line> [--help | --list | --fresh] [step…]
 main() {
   script=$1 step_seconds_max=$2 logs=$3
   local plan=$4 stages stage name known fresh=
@@ -146,6 +146,10 @@ main() {
   known=$(steps_of "$plan")
   if [ "${1:-}" = --list ]; then
     echo "$known"
+    return
+  fi
+  if [ "${1:-}" = --help ]; then
+    sed -nE '1d; /^#/!q; s/^# ?//p' "$script"
     return
   fi
   for name in "$@"; do

@@ -2,7 +2,7 @@
 //!
 //! An acknowledged write leaves one possible value, a refused one changes nothing, and one with an unknown outcome adds a value.
 
-use std::{collections::BTreeMap, io};
+use std::{collections::BTreeMap, fmt, io};
 
 use emberkeep::tool::crash_test::random::Random;
 
@@ -45,6 +45,14 @@ impl State {
         read.status == 200
             && read.body == *value
             && self.version.is_none_or(|own| read.version() == Some(own))
+    }
+}
+
+impl fmt::Display for State {
+    fn fmt(&self, out: &mut fmt::Formatter) -> fmt::Result {
+        let Some(value) = &self.value else { return write!(out, "absent") };
+        write!(out, "'{}' of {} bytes", value[..value.len().min(12)].escape_ascii(), value.len())?;
+        self.version.map_or(Ok(()), |version| write!(out, " at version {version}"))
     }
 }
 
@@ -131,16 +139,13 @@ impl Book {
         if possible.iter().any(|state| state.fits(read)) {
             return Ok(());
         }
-        let shown =
-            |value: &[u8]| format!("{:.200} ({} bytes)", value.escape_ascii().to_string(), value.len());
-        let wanted =
-            Vec::from_iter(possible.iter().map(|state| (state.value.as_deref().map(shown), state.version)));
-        Err(format!(
-            "{key} reads {} {} at {:?}, but may be {wanted:?}",
-            read.status,
-            shown(&read.body),
-            read.version()
-        ))
+        let found = match read.status {
+            200 => State { value: Some(read.body.clone()), version: read.version() }.to_string(),
+            404 => State::default().to_string(),
+            status => format!("not readable ({status} {})", read.text()),
+        };
+        let wanted = Vec::from_iter(possible.iter().map(State::to_string)).join(" or ");
+        Err(format!("{key} is {found}, but must be {wanted}"))
     }
 
     /// Requires that a read is right, and makes its value the only possible one. No write may be in flight.
@@ -153,15 +158,24 @@ impl Book {
     /// Reads every key once. Each answer must be right.
     #[track_caller]
     pub fn verify(&self, at: Endpoint, headers: &[Header]) {
-        let mut client = at.client();
-        for key in self.possible.keys() {
-            self.judge(key, &client.ask("GET", &key_target(key), headers, b"").unwrap()).unwrap();
-        }
+        assert!(!self.possible.is_empty(), "nothing was written");
+        let (mut client, url) = (at.client(), at.url());
+        let wrong = Vec::from_iter(self.possible.keys().filter_map(|key| {
+            self.judge(key, &client.ask("GET", &key_target(key), headers, b"").expect(&url)).err()
+        }));
+        assert!(
+            wrong.is_empty(),
+            "{} of {} keys are wrong at {url}: {}",
+            wrong.len(),
+            self.possible.len(),
+            wrong[0]
+        );
     }
 
     /// Waits until this very node, which may lag or still be starting, has every write.
     #[track_caller]
     pub fn wait_on(&self, at: Endpoint) {
+        assert!(!self.possible.is_empty(), "nothing was written");
         let (mut client, what) = (at.client(), format!("replication to {}", at.url()));
         // A key that may be absent comes last, because a node that lags would pass that check.
         let (present, others): (Vec<_>, Vec<_>) = self.possible.keys().partition(|key| self.is_present(key));

@@ -150,10 +150,10 @@ impl Cluster {
         self.primary_of(self.members(0))
     }
 
-    /// Waits until those of these members that run name the same primary among them, and it has written the key `probe`.
+    /// Waits until those of these members that are awake name the same primary among them, and it has written the key `probe`.
     #[track_caller]
     pub fn primary_of(&self, nodes: &[usize]) -> usize {
-        let running = || nodes.iter().copied().filter(|node| self[*node].is_running());
+        let running = || nodes.iter().copied().filter(|node| self[*node].is_awake());
         wait_for("a primary", || {
             let named = Vec::from_iter(running().map(|node| self[node].status()["primary"].take()));
             let primary = running().find(|node| named.iter().all(|name| *name == self[*node].name));

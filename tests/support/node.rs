@@ -6,7 +6,10 @@ use std::{
     os::unix::process::ExitStatusExt,
     path::{Path, PathBuf},
     process::{Command, ExitStatus},
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     thread,
 };
 
@@ -29,11 +32,15 @@ thread_local! {
     static RUNNING: Arc<()> = Arc::default();
 }
 
-/// Changes of the public fields apply at the next start. Dropping a node kills it, and prints its output if the test has failed.
+/// Changes of the public fields apply at the next start. Dropping a node kills it. That fails the test if the node has ended
+/// unnoticed, and prints its output if the test has failed.
 pub struct Node {
     /// The current process, or the last one. It is dropped before the disk and the site.
     process: Option<Process>,
     running: Option<Arc<()>>,
+    is_frozen: AtomicBool,
+    /// The output of its earlier processes.
+    earlier_output: String,
     disk: Option<Disk>,
     host: Option<Host>,
     pub site: Site,
@@ -76,6 +83,8 @@ impl Node {
         Node {
             process: None,
             running: None,
+            is_frozen: AtomicBool::new(false),
+            earlier_output: String::new(),
             at: new_endpoint(host.as_ref(), site.security),
             name: name.file_name().unwrap().to_str().unwrap().to_owned(),
             data_dir: if disk.is_some() { dir.join("data") } else { dir },
@@ -160,6 +169,8 @@ impl Node {
         assert!(!self.is_running(), "{} runs already", self.name);
         self.running = Some(RUNNING.with(Arc::clone));
         budget::reserve(RUNNING.with(Arc::strong_count) - 1);
+        self.earlier_output += &self.output();
+        self.is_frozen.store(false, Relaxed);
         self.process = Some(Process::start(command));
     }
 
@@ -214,16 +225,24 @@ impl Node {
         self.running.is_some()
     }
 
+    /// Whether it runs, and is not stopped by SIGSTOP.
+    pub fn is_awake(&self) -> bool {
+        self.is_running() && !self.is_frozen.load(Relaxed)
+    }
+
     /// See [`Process::signal`].
     pub fn signal(&self, name: &str) {
         self.process().signal(name);
+        if matches!(name, "STOP" | "CONT") {
+            self.is_frozen.store(name == "STOP", Relaxed);
+        }
     }
 
     /// Sends SIGKILL, and requires that the node was alive until then.
     #[track_caller]
     pub fn kill(&mut self) {
         let status = self.kill_if_alive();
-        assert_eq!(status.signal(), Some(9), "{} had ended already: {status}", self.name);
+        assert_eq!(status.signal(), Some(9), "{} had ended already: {status}\n{}", self.name, self.output());
     }
 
     pub fn kill_if_alive(&mut self) -> ExitStatus {
@@ -271,7 +290,9 @@ impl Node {
 impl Drop for Node {
     fn drop(&mut self) {
         if thread::panicking() {
-            eprintln!("--- {} at {}\n{}", self.name, self.url(), self.output());
+            eprintln!("--- {} at {}\n{}{}", self.name, self.url(), self.earlier_output, self.output());
+        } else if self.is_running() {
+            self.kill();
         }
     }
 }

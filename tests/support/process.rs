@@ -48,7 +48,7 @@ impl Process {
             "HUP" => Signal::HUP,
             "STOP" => Signal::STOP,
             "CONT" => Signal::CONT,
-            _ => panic!("no such signal here: {name}"),
+            _ => panic!("no such signal here: {name}; for SIGKILL call kill()"),
         };
         let process = Pid::from_raw(self.id().try_into().unwrap()).unwrap();
         kill_process(process, signal).expect("the signal can be sent");
