@@ -122,9 +122,9 @@ impl Workload {
     /// Starts the node on a disk that works: everything is there, it takes writes, and it stops cleanly.
     pub fn check_restart(mut self, node: &mut Node) {
         node.serve();
-        self.book.verify(node.at, &[]);
         self.connect(node);
         assert!(self.put("after"));
+        self.book.verify(node.at, &[]);
         self.hang_up();
         node.stop();
     }
