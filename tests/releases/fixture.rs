@@ -28,7 +28,7 @@ pub struct Fixture {
     pub passwords: BTreeMap<String, String>,
     /// The fields of the zone setting in `/cluster/status`.
     pub zones: BTreeMap<String, serde_json::Value>,
-    /// What the tier held when the release was killed.
+    /// The bytes in the tier when the release was killed.
     pub cold_bytes: Option<u64>,
     /// The release's replies to commands that show functions, settings, and the meaning of encoded values.
     pub replies: BTreeMap<String, serde_json::Value>,

@@ -163,7 +163,7 @@ fn a_successor_that_crashed_before_its_promotion_is_promoted_after_it_has_come_b
     new.kill();
     old.put("last", b"2");
     old.kill();
-    // What a primary remembers after it has handed over. It knows its successor by address, not by name.
+    // After a handover, a primary stores the IP address of its successor in this file.
     fs::write(old.data_dir.join("ROLE"), format!(r#"{{"follows":"http://{}"}}"#, new.http)).unwrap();
     old.serve();
     let flag = format!("--replica-of={}", old.url());

@@ -11,7 +11,7 @@ use std::{
 
 use super::wait::wait_for;
 
-/// Each successful step leaves a `T`.
+/// Each successful step returns a `T`.
 pub struct Load<T> {
     shared: Arc<Shared<T>>,
     threads: Vec<JoinHandle<()>>,
@@ -63,13 +63,13 @@ impl<T: Send + 'static> Load<T> {
         });
     }
 
-    /// Stops the threads, and returns what their steps have left.
+    /// Stops the threads, and returns the results of their steps.
     pub fn finish(&mut self) -> Vec<T> {
         self.stop();
         self.take()
     }
 
-    /// What the steps have left since the last call.
+    /// Returns the results of the steps since the last call.
     pub fn take(&self) -> Vec<T> {
         std::mem::take(&mut self.shared.done.lock().unwrap())
     }

@@ -5,7 +5,7 @@ use std::{
     ops::Deref,
     os::unix::process::ExitStatusExt,
     path::{Path, PathBuf},
-    process::{Command, ExitStatus},
+    process::Command,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering::Relaxed},
@@ -87,7 +87,7 @@ impl Node {
             earlier_output: String::new(),
             at: new_endpoint(host.as_ref(), site.security),
             name: name.file_name().unwrap().to_str().unwrap().to_owned(),
-            data_dir: if disk.is_some() { dir.join("data") } else { dir },
+            data_dir: disk.as_ref().map_or(dir, Disk::data_dir),
             peers: vec![],
             flags: owned(flags),
             variables: vec![],
@@ -241,13 +241,9 @@ impl Node {
     /// Sends SIGKILL, and requires that the node was alive until then.
     #[track_caller]
     pub fn kill(&mut self) {
-        let status = self.kill_if_alive();
-        assert_eq!(status.signal(), Some(9), "{} had ended already: {status}\n{}", self.name, self.output());
-    }
-
-    pub fn kill_if_alive(&mut self) -> ExitStatus {
         self.running = None;
-        self.process_mut().kill()
+        let status = self.process_mut().kill();
+        assert_eq!(status.signal(), Some(9), "{} had ended already: {status}\n{}", self.name, self.output());
     }
 
     /// Sends SIGTERM, and requires a clean stop.

@@ -15,7 +15,7 @@ use super::{
 pub const PAUSE: Duration = Duration::from_millis(20);
 
 pub struct Writer {
-    /// Leaves the latency of each acknowledged write.
+    /// Records the latency of each acknowledged write.
     pub load: Load<Duration>,
     book: Arc<Mutex<Book>>,
 }

@@ -31,7 +31,7 @@ const REPLIES: usize = 150;
 /// A client pops after a push beyond this length. Overlapping pushes multiply the possible orders for as long as they are in the list.
 const LONG: usize = 5;
 
-/// What the clients share.
+/// The calls of all clients, and their common clock.
 #[derive(Default)]
 struct History {
     /// Orders requests and replies, and numbers the elements.
