@@ -5,7 +5,7 @@ import { showHistory } from './charts.js';
 import { showItems } from './keys.js';
 import { showHot, showSlow, showTier } from './load.js';
 import { byName, showNodes, showScope } from './nodes.js';
-import { at, say } from './page.js';
+import { at, keepingPlace, say } from './page.js';
 import { hideFacts, showFacts, showVerdict } from './safety.js';
 import { showSizing } from './sizing.js';
 import { clock, span } from './units.js';
@@ -14,6 +14,8 @@ import { judge } from './verdict.js';
 const EVERY_MS = 2_000;
 
 let timer = null;
+/** Counts polls and pauses. A late reply to an earlier poll is dropped. */
+let generation = 0;
 let isPaused = false;
 /** The server requires a key. Polling stops, because the server counts each wrong key as a guess. */
 let isLocked = false;
@@ -24,19 +26,27 @@ const replicas = new Set();
 /** The key does not permit reading the slow requests. */
 let isLimited = false;
 
-async function look() {
+function cancelPoll() {
   clearTimeout(timer);
+  generation += 1;
+}
+
+async function look() {
+  cancelPoll();
+  const own = generation;
   try {
-    await lookOnce();
+    const replies = await poll();
+    if (own !== generation) return;
+    keepingPlace(() => show(replies));
     heardAt = Date.now();
   } catch (error) {
-    showFailure(error);
+    if (own !== generation) return;
+    keepingPlace(() => showFailure(error));
   }
-  clearTimeout(timer);
   if (!isPaused && !isLocked && !document.hidden) timer = setTimeout(look, EVERY_MS);
 }
 
-async function lookOnce() {
+async function poll() {
   // A failing server replies with 503 and its checks.
   const health = await read('health').catch(error => {
     if (error.body?.checks) return error.body;
@@ -49,6 +59,10 @@ async function lookOnce() {
   ]);
   const isMember = stats.server.acks !== null || health.checks.cluster;
   const set = isMember ? asSet(await read('cluster/status')) : null;
+  return { health, stats, durability, history, hot, slow, isMember, set };
+}
+
+function show({ health, stats, durability, history, hot, slow, isMember, set }) {
   const facts = { health, stats, durability, set, lost: isMember ? [] : lost(stats.replication), here: location.origin };
   showVerdict(judge(facts));
   at('unlock').hidden = true;
@@ -131,7 +145,7 @@ at('forget').addEventListener('click', () => {
 at('pause').addEventListener('click', () => {
   isPaused = !isPaused;
   say(at('pause'), isPaused ? 'Continue' : 'Pause');
-  if (isPaused) clearTimeout(timer);
+  if (isPaused) cancelPoll();
   else look();
 });
 

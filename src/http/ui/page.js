@@ -13,6 +13,25 @@ export function sayOrHide(element, text) {
   element.hidden = !text;
 }
 
+/**
+ * Runs `update`, and scrolls so that the section under the pointer, or else the one with the focus, stays in its place. Otherwise a
+ * new row above it would make a click miss. Browsers anchor only what is at the top of the window.
+ */
+export function keepingPlace(update) {
+  const sections = [':hover', ':focus-within'].flatMap(state => [...document.querySelectorAll(`section${state}`)]);
+  // At the top of the page, the verdict must stay in view.
+  const anchor = scrollY > 0 ? sections.find(isInView) : null;
+  const before = anchor?.getBoundingClientRect().top;
+  update();
+  const shift = anchor?.offsetParent ? anchor.getBoundingClientRect().top - before : 0;
+  if (shift) scrollBy(0, shift);
+}
+
+function isInView(element) {
+  const { top, bottom } = element.getBoundingClientRect();
+  return bottom > 0 && top < innerHeight;
+}
+
 /** Makes an element. `text` is its text, `data` its data attributes; the rest are properties. */
 export function make(tag, properties = {}, ...children) {
   const made = document.createElement(tag);
