@@ -1,7 +1,7 @@
 //! The build script: compiles a patched copy of the Lua 5.1 in the crate `lua-src`.
+//!
+//! The files in `patches` are unified diffs. They apply in the order of their names, also by `patch -p1` or quilt.
 #![expect(clippy::disallowed_methods, reason = "a build script has no Vfs")]
-
-mod patches;
 
 use std::{
     env,
@@ -11,6 +11,8 @@ use std::{
     path::{Path, PathBuf},
     process::Command,
 };
+
+use diffy::patch_set::{ParseOptions, PatchSet};
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
@@ -28,12 +30,8 @@ fn main() -> Result<()> {
     for file in files(&source_dir(&listed)?, &["c", "h"])? {
         fs::write(patched.join(file.file_name().ok_or("it is a file")?), fs::read(&file)?)?;
     }
-    for (file, old, new) in patches::ALL.concat() {
-        let text = fs::read_to_string(patched.join(file))?;
-        if text.matches(old).count() != 1 {
-            return Err(format!("a patch does not fit {file}: {old:?}").into());
-        }
-        fs::write(patched.join(file), text.replace(old, &new.replace('@', old)))?;
+    for patch in files(Path::new("src/resp/lua/build/patches"), &["patch"])? {
+        apply(&patch, &patched).map_err(|error| format!("{}: {error}", patch.display()))?;
     }
     let mut build = cc::Build::new();
     if env::var_os("CARGO_CFG_DEBUG_ASSERTIONS").is_some() {
@@ -48,6 +46,18 @@ fn main() -> Result<()> {
         .warnings(false)
         .link_lib_modifier("+whole-archive");
     Ok(build.try_compile("lua")?)
+}
+
+/// Applies a unified diff to the files of `dir`. Every line of its context must match.
+fn apply(patch: &Path, dir: &Path) -> Result<()> {
+    for part in PatchSet::parse(&fs::read_to_string(patch)?, ParseOptions::unidiff()) {
+        let part = part?;
+        let diff = part.patch().as_text().ok_or("the diff is binary")?;
+        let name = diff.modified().and_then(|path| path.strip_prefix("b/")).ok_or("a path lacks b/")?;
+        let text = diffy::apply(&fs::read_to_string(dir.join(name))?, diff);
+        fs::write(dir.join(name), text.map_err(|error| format!("{name}: {error}"))?)?;
+    }
+    Ok(())
 }
 
 /// `lua-src` can only build its sources, and does not say where they are. With `-MM`, each of its object files names its source.
