@@ -3,6 +3,7 @@
 //! Only this file and those in `system/` read `/proc` and `/sys`. Functions of the text interpret the files, so that tests
 //! need no such system.
 
+pub(crate) mod arguments;
 pub mod host;
 
 use std::path::{Path, PathBuf};

@@ -26,20 +26,6 @@ fn is_long_with_one_dash(text: &str) -> bool {
         && name.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-')
 }
 
-/// An error that quotes arguments, without the `user:password` of addresses in them.
-pub(super) fn without_logins(text: String, argv: &[OsString]) -> String {
-    argv.iter().fold(text, |text, arg| {
-        let arg = arg.to_string_lossy();
-        let value =
-            if arg.starts_with("--") { arg.split_once('=').map_or("", |(_, value)| value) } else { &arg };
-        let address = value.split_once("://").map_or(value, |(_, address)| address);
-        match address.rsplit_once('@') {
-            Some((login, _)) if !login.is_empty() => text.replace(&format!("{login}@"), "(redacted)@"),
-            _ => text,
-        }
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

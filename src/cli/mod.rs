@@ -1,5 +1,6 @@
 //! The command line: translates arguments into settings and calls, and errors into exit codes.
 
+mod aof;
 mod args;
 mod argv;
 mod autoscale_flags;
@@ -29,6 +30,7 @@ mod redis_flags;
 mod redis_server;
 mod reload;
 mod replica_set;
+mod secrets;
 mod sections;
 mod serve;
 mod serve_flags;
@@ -47,6 +49,7 @@ use std::{
 use clap::{CommandFactory, Parser};
 use emberkeep_storage::allocator;
 
+pub use self::aof::read_append_only;
 use self::{
     args::{Args, Command},
     serve_flags::ServeFlags,
@@ -56,35 +59,43 @@ use crate::{
     config::{ServerSettings, log::LogSettings},
     name,
     node::error::Error,
-    observe,
+    observe, system,
 };
 
-/// Runs the program with these arguments, the first being its own name.
+/// Runs the program with these arguments, the first being its own name. If they are those of the process, the passwords in
+/// them vanish from the process list.
 pub fn run(argv: impl IntoIterator<Item = OsString>) -> ExitCode {
     let argv = Vec::from_iter(argv);
+    if argv == Vec::from_iter(std::env::args_os())
+        && let Err(why) = system::arguments::show_as(&argv, &secrets::masked(&argv))
+    {
+        let what = "a password stays in the process list, so pass it in the environment or in a file";
+        writeln!(io::stderr(), "{}: {what}: {why}", name::PRODUCT).ok();
+    }
     if let Some(arguments) = redis_server::arguments(&argv) {
-        return redis_server::run(arguments, settings_of).unwrap_or_else(|failed| ended(&failed));
+        return redis_server::run(arguments, settings_of).unwrap_or_else(|failed| ended(&failed, &argv));
     }
     if argv.get(1).is_some_and(|word| word == "stop" || word == "shutdown") {
         let what = "a server stops cleanly at SIGTERM (`kill PID`), at Ctrl-C, or with `redis-cli SHUTDOWN`";
-        return ended(&usage(Error::invalid(format!("there is no such command: {what}"))));
+        return ended(&usage(Error::invalid(format!("there is no such command: {what}"))), &argv);
     }
     let argv = argv::normalised(argv);
     let as_given = argv.clone();
     let (argv, given) = match with_sources(argv) {
         Ok(found) => found,
-        Err(error) => return ended(&usage(error)),
+        Err(error) => return ended(&usage(error), &as_given),
     };
     let args = match Args::try_parse_from(&argv) {
         Ok(args) => args,
         Err(error) => {
             // Help and version are "errors" that go to stdout and exit with 0. A closed terminal does not change the
             // exit code.
+            let code = error.exit_code() as u8;
             match error.use_stderr() {
-                true => write!(io::stderr(), "{}", argv::without_logins(error.to_string(), &argv)).ok(),
+                true => write!(io::stderr(), "{}", secrets::usage_message(error, &argv)).ok(),
                 false => error.print().ok(),
             };
-            return ExitCode::from(error.exit_code() as u8);
+            return ExitCode::from(code);
         }
     };
     // `serve` starts its log later, by its own flags.
@@ -119,13 +130,21 @@ pub fn run(argv: impl IntoIterator<Item = OsString>) -> ExitCode {
     });
     match result {
         Ok(code) => code,
-        Err(failed) => ended(&failed),
+        Err(failed) => ended(&failed, &argv),
     }
 }
 
-fn ended(failed: &exit::Failed) -> ExitCode {
+/// For fuzzing: reads the arguments of `redis-server`, and starts nothing. Returns the error, or the directives without an effect.
+pub fn read_redis_conf(arguments: &[OsString]) -> String {
+    match redis_server::translated(arguments, settings_of) {
+        Ok(translated) => Vec::from_iter(translated.without_effect).join(" "),
+        Err(error) => error.to_string(),
+    }
+}
+
+fn ended(failed: &exit::Failed, argv: &[OsString]) -> ExitCode {
     // If stderr is closed, the exit code still reports the failure.
-    writeln!(io::stderr(), "{}: {}", name::PRODUCT, failed.text()).ok();
+    writeln!(io::stderr(), "{}: {}", name::PRODUCT, secrets::without_logins(failed.text(), argv)).ok();
     ExitCode::from(failed.code())
 }
 
@@ -152,9 +171,11 @@ fn with_sources(mut argv: Vec<OsString>) -> Result<(Vec<OsString>, Vec<sources::
 /// The settings that the arguments, the environment and the file have now.
 fn settings_of(argv: Vec<OsString>) -> Result<(ServerSettings, MoreSettings), Error> {
     let (argv, _) = with_sources(argv)?;
-    let args = Args::try_parse_from(argv).map_err(|e| Error::invalid(e.to_string()))?;
+    let args = Args::try_parse_from(&argv).map_err(|e| Error::invalid(secrets::usage_message(e, &argv)))?;
     let flags = if let Some(Command::Serve(flags)) = args.command { flags } else { args.serve };
-    flags.into_all_settings()
+    flags
+        .into_all_settings()
+        .map_err(|e| Error::new(e.code(), secrets::without_logins(usage(e).text(), &argv)))
 }
 
 fn serve(

@@ -500,6 +500,13 @@ impl AccessFlags {
 
 impl TlsFlags {
     fn into_settings(self) -> Result<Option<TlsFiles>> {
+        // Messages show a path, so it must not be the key.
+        let paths = [&self.tls_cert, &self.tls_key, &self.tls_client_ca];
+        if paths.into_iter().flatten().any(|path| path.to_string_lossy().contains("-----BEGIN ")) {
+            return Err(Error::invalid(
+                "--tls-cert, --tls-key and --tls-client-ca take the path of a file, not its content",
+            ));
+        }
         match (self.tls_cert, self.tls_key) {
             (Some(cert), Some(key)) => Ok(Some(TlsFiles { cert, key, client_ca: self.tls_client_ca })),
             (None, None) if self.tls_client_ca.is_some() => {

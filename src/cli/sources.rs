@@ -3,7 +3,7 @@
 //! There is one list of settings, the flags of `serve`. `--max-memory 4GiB` is the same as
 //! `EMBERKEEP_MAX_MEMORY=4GiB` in the environment and `max-memory = "4GiB"` in the file. Settings of the environment
 //! and the file are added to the command line as flags, so the same code checks every value. An error names the place
-//! where the value was given.
+//! where the value was given. It never quotes a line of the file, which may have a password under any name.
 
 use std::{collections::BTreeMap, ffi::OsString, fmt, path::Path};
 
@@ -11,7 +11,7 @@ use clap::{Arg, ArgAction, ArgMatches, Args as _, Command, error::ErrorKind, par
 use emberkeep_client::input;
 use toml::de::{DeTable, DeValue};
 
-use super::serve_flags::ServeFlags;
+use super::{secrets, serve_flags::ServeFlags};
 use crate::{
     name,
     node::error::{Error, Result},
@@ -21,7 +21,7 @@ use crate::{
 const OTHER_NAMES: [(&str, &str); 2] = [("CACHE_PORT", "port"), ("CACHE_PEERS", "peers")];
 /// Other names in a file, and their flags.
 const ALIASES: [(&str, &str); 2] = [("max-size-bytes", "max-memory"), ("capacity", "max-items")];
-/// The most characters of a line, or of a value, that an error repeats.
+/// The most characters of a name, or of a value, that an error repeats.
 const SHOWN_MAX: usize = 200;
 /// The setting whose value is never shown.
 pub(super) const SECRET: &str = "requirepass";
@@ -53,7 +53,7 @@ pub(super) struct Given {
 impl Given {
     /// Without a password.
     pub(super) fn shown_value(&self) -> &str {
-        if self.name == SECRET { "(redacted)" } else { &self.value }
+        if self.name == SECRET { secrets::REDACTED } else { &self.value }
     }
 }
 
@@ -66,15 +66,12 @@ pub(super) enum Source {
     File(FileSpan),
 }
 
-/// A line of a file, for messages.
+/// A place in a file, for messages.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct FileSpan {
     file: String,
     line: usize,
-    text: String,
-    /// Characters before the value, and of it.
-    before: usize,
-    len: usize,
+    column: usize,
 }
 
 impl fmt::Display for Source {
@@ -127,7 +124,8 @@ pub(super) fn given(
 pub(super) fn repeated(given: &[Given]) -> impl Iterator<Item = String> {
     let repeated = given.iter().filter(|given| given.is_repeated);
     repeated.map(|given| {
-        format!("{}: {} is set more than once, and {:?} counts", given.from, given.name, given.shown_value())
+        let value = secrets::without_logins(given.shown_value().to_owned(), &[&given.value]);
+        format!("{}: {} is set more than once, and {value:?} counts", given.from, given.name)
     })
 }
 
@@ -210,7 +208,7 @@ fn in_file(path: &Path, all: &[Arg]) -> Result<Vec<Given>> {
     entries.sort_by_key(|entry| entry.name_at);
     let mut found = Vec::new();
     for Entry { name, name_at, value, value_at } in entries {
-        let place = |(from, to)| FileSpan::of(&shown, &text, from, to);
+        let place = |at| FileSpan::of(&shown, &text, at);
         let flag = name.replace('_', "-");
         let flag =
             ALIASES.iter().find(|(alias, _)| *alias == flag).map_or(flag, |(_, flag)| (*flag).to_owned());
@@ -218,7 +216,7 @@ fn in_file(path: &Path, all: &[Arg]) -> Result<Vec<Given>> {
             if value == Err(NO_SECTIONS) {
                 return Err(place(name_at).error(NO_SECTIONS));
             }
-            let (name, flag) = (shortened(&name), shortened(&flag));
+            let (name, flag) = (shortened(&secrets::name_only(&name)), shortened(&flag).to_lowercase());
             let nearest = all
                 .iter()
                 .map(name_of)
@@ -263,7 +261,7 @@ fn check(arg: &Arg, value: &str) -> Result<(), String> {
         Err(error)
             if !matches!(error.kind(), ErrorKind::MissingRequiredArgument | ErrorKind::ArgumentConflict) =>
         {
-            let text = error.to_string();
+            let text = secrets::without_logins(error.to_string(), &[value]);
             // What follows the first paragraph is about the command line.
             let why = text.split("\n\n").next().unwrap_or_default();
             let words: Vec<&str> = why.split_whitespace().collect();
@@ -274,12 +272,12 @@ fn check(arg: &Arg, value: &str) -> Result<(), String> {
     }
 }
 
-/// A line of the file: a name and a value, each with its byte range. The value is an error if no flag takes its type.
+/// A line of the file: a name and a value, each with its byte offset. The value is an error if no flag takes its type.
 struct Entry {
     name: String,
-    name_at: (usize, usize),
+    name_at: usize,
     value: Result<String, &'static str>,
-    value_at: (usize, usize),
+    value_at: usize,
 }
 
 /// A syntax error of the file, and its byte offset.
@@ -297,7 +295,7 @@ impl Unreadable {
             true => "this looks like a redis.conf, not TOML: `emberkeep redis-server FILE` reads it",
             false => &self.why,
         };
-        FileSpan::of(file, text, self.at, self.at + 1).error(why)
+        FileSpan::of(file, text, self.at).error(why)
     }
 }
 
@@ -308,9 +306,9 @@ fn of_toml(text: &str) -> Result<Vec<Entry>, Unreadable> {
         .map_err(|e| Unreadable { why: e.message().to_owned(), at: e.span().map_or(0, |span| span.start) })?;
     let entry = |name: &toml::Spanned<std::borrow::Cow<'_, str>>, value: &toml::Spanned<DeValue<'_>>| Entry {
         name: name.get_ref().to_string(),
-        name_at: (name.span().start, name.span().end),
+        name_at: name.span().start,
         value: text_of(value.get_ref()),
-        value_at: (value.span().start, value.span().end),
+        value_at: value.span().start,
     };
     Ok(table.get_ref().iter().map(|(name, value)| entry(name, value)).collect())
 }
@@ -375,36 +373,26 @@ fn of_json(text: &str) -> Result<Vec<Entry>, Unreadable> {
         // The parser reports no positions. The name is searched in the text: no known name needs an escape.
         let quoted = format!("\"{name}\"");
         let at = text.find(&quoted).unwrap_or_default();
-        let place = (at, at + quoted.len());
-        Entry { name: name.clone(), name_at: place, value: text_of(value), value_at: place }
+        Entry { name: name.clone(), name_at: at, value: text_of(value), value_at: at }
     };
     Ok(table.iter().map(entry).collect())
 }
 
 impl FileSpan {
-    fn of(file: &str, text: &str, from: usize, to: usize) -> FileSpan {
+    fn of(file: &str, text: &str, at: usize) -> FileSpan {
         // An offset in bytes can be inside a character.
-        let (from, to) = (text.floor_char_boundary(from), text.ceil_char_boundary(to));
-        let begin = text[..from].rfind('\n').map_or(0, |at| at + 1);
-        let end = text[from..].find('\n').map_or(text.len(), |at| from + at);
+        let before = &text[..text.floor_char_boundary(at)];
         FileSpan {
             file: file.to_owned(),
-            line: text[..from].matches('\n').count() + 1,
-            text: shortened(text[begin..end].trim_end_matches('\r')),
-            before: text[begin..from].chars().take(SHOWN_MAX).count(),
-            len: text[from..to.clamp(from, end)].chars().take(SHOWN_MAX).count().max(1),
+            line: before.matches('\n').count() + 1,
+            column: before.chars().rev().take_while(|c| *c != '\n').count() + 1,
         }
     }
 
     fn error(&self, why: &str) -> Error {
-        let FileSpan { file, line, text, before, len } = self;
-        let (number, gap) = (line.to_string(), " ".repeat(line.to_string().len()));
-        if text.contains(SECRET) {
-            return Error::invalid(format!("{file}, line {line}: {}", shortened(why)));
-        }
-        let caret = " ".repeat(*before) + &"^".repeat(*len);
+        let FileSpan { file, line, column } = self;
         let why = if why.len() > 3 * SHOWN_MAX { &shortened(why) } else { why };
-        Error::invalid(format!("{file}, line {line}: {why}\n{gap} |\n{number} | {text}\n{gap} | {caret}"))
+        Error::invalid(format!("{file}, line {line}, column {column}: {why}"))
     }
 }
 
@@ -461,9 +449,9 @@ mod tests {
         for (text, told) in [
             (
                 "port = 1\nmax_memroy = 1\n",
-                &["line 2", "max_memroy", "did you mean max-memory?", "2 | max_memroy = 1", "^^^^^^^^^^"][..],
+                &["line 2, column 1:", "max_memroy", "did you mean max-memory?"][..],
             ),
-            ("max-memory = \"lots\"", &["line 1", "such as 60%", "^^^^^^"]),
+            ("max-memory = \"lots\"", &["line 1, column 14:", "lots", "such as 60%"]),
             ("[server]\nport = 1", &["without sections"]),
             ("memory-only = 'maybe'", &["true or false"]),
             ("port = ", &["line 1"]),

@@ -5,7 +5,7 @@ use std::{net::IpAddr, str::FromStr};
 use clap::Args;
 use emberkeep_client::Address;
 
-use super::{argv::without_logins, flag_values::parse_port};
+use super::{flag_values::parse_port, secrets::without_logins};
 use crate::{
     config::ServerSettings,
     name,
@@ -56,7 +56,7 @@ pub(super) fn default<T: FromStr<Err = String>>() -> Result<T> {
         Some(authority) => format!("http://{authority}"),
         None => own_server().unwrap_or_else(|| local(None, None))?.to_string(),
     };
-    text.parse().map_err(|why| Error::invalid(without_logins(format!("{VARIABLE}: {why}"), &[text.into()])))
+    text.parse().map_err(|why| Error::invalid(without_logins(format!("{VARIABLE}: {why}"), &[&text])))
 }
 
 /// The server whose settings are in this environment.
