@@ -45,6 +45,8 @@ pub struct Reader<R> {
     libraries: Vec<Vec<u8>>,
     /// Set if commands may follow the file: the code of the libraries that were not taken yet.
     codes: Option<Vec<Vec<u8>>>,
+    /// The memory of `codes`.
+    codes_bytes: u64,
 }
 
 /// A key with its value.
@@ -93,6 +95,7 @@ impl<R: Read> Reader<R> {
             collection: None,
             libraries: Vec::new(),
             codes: None,
+            codes_bytes: 0,
         })
     }
 
@@ -108,6 +111,7 @@ impl<R: Read> Reader<R> {
 
     /// The code of the function libraries of a base, since the last call.
     pub(crate) fn take_codes(&mut self) -> Vec<Vec<u8>> {
+        self.codes_bytes = 0;
         self.codes.as_mut().map(std::mem::take).unwrap_or_default()
     }
 
@@ -188,11 +192,13 @@ impl<R: Read> Reader<R> {
             }
             [KEY_META] => skip::key_metadata(input)?,
             [FUNCTION] if let Some(codes) = &mut self.codes => {
-                let kept: u64 = codes.iter().map(|code| code.len() as u64 + 64).sum();
-                codes.push(string::read(
-                    input,
-                    self.value_len_max.checked_sub(kept).ok_or_else(|| wrong("it has too many functions"))?,
-                )?);
+                let max = self.value_len_max;
+                let room = max
+                    .checked_sub(self.codes_bytes)
+                    .ok_or_else(|| wrong(format!("it has too many functions, bytes_max={max}")))?;
+                let code = string::read(input, room)?;
+                self.codes_bytes += code.len() as u64 + 64;
+                codes.push(code);
             }
             [FUNCTION] => {
                 let code = string::read_or_skip(input, LIBRARY_LEN_MAX, u64::MAX)?.unwrap_or_default();
@@ -386,7 +392,7 @@ mod tests {
             ([&whole[..], b"*1\r\n"].concat(), "append-only file"),
             (file(&[STRING, 1, b'a', 1, b'1', 99, 1, b'b']), "type=99, offset=14"),
             (file(&[SELECT_DB, 0x81, 1, 0, 0, 0, 0, 0, 0, 0]), "db=72057594037927936, offset=9"),
-            (file(&[STRING, 1, b'a', 0x80, 0x20, 0, 0, 1]), "len=536870913, offset=9"),
+            (file(&[STRING, 1, b'a', 0x80, 0x20, 0, 0, 1]), "len=536870913 max=536870912, offset=9"),
         ] {
             let error = read(&bytes).unwrap_err().to_string();
             assert!(error.contains(words), "{words:?} is not in: {error}");

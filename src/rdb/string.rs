@@ -34,8 +34,13 @@ pub(crate) fn read_or_skip(
     wanted_max: u64,
     len_max: u64,
 ) -> io::Result<Result<Vec<u8>, u64>> {
-    let within =
-        |len| if len <= len_max { Ok(len) } else { Err(wrong(format!("a string is too long, len={len}"))) };
+    let within = |len| {
+        if len <= len_max {
+            Ok(len)
+        } else {
+            Err(wrong(format!("a string is too long, len={len} max={len_max}")))
+        }
+    };
     let read = match read_any_length(input)? {
         Length::Plain(len) if within(len)? > wanted_max => return skip_bytes(input, len).map(|()| Err(len)),
         Length::Plain(len) => bytes(input, len),

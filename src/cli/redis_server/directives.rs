@@ -1,45 +1,70 @@
-//! Reads the directives of a configuration file of Redis, of the files that it includes, and of the command line.
-
-#![expect(clippy::disallowed_methods, reason = "settings, and no data")]
+//! The directives that are in effect. One that is overridden takes no memory.
+//!
+//! Errors show no value except a path, and no name that is unknown: after a wrong line break or separator, either may be a password.
 
 use std::{
-    cell::Cell,
-    ffi::{OsStr, OsString},
-    fmt::Display,
-    os::unix::ffi::OsStrExt,
+    cell::RefCell,
+    collections::{BTreeMap, BTreeSet},
+    fmt::{self, Display},
     path::{Path, PathBuf},
+    rc::Rc,
     str::FromStr,
 };
 
-use emberkeep_client::input::read_bytes;
-
 use crate::{
-    node::{
-        error::{Error, Result},
-        glob,
-    },
-    resp::request::OwnedArgs,
+    node::error::{Error, Result},
+    resp::Number,
 };
 
-/// Ends a file that includes itself.
-const INCLUDE_DEPTH_MAX: usize = 16;
-/// These take several words, which a shell may pass as one argument.
-const LISTS: [&str; 3] = ["bind", "save", "user"];
+/// The memory of the directives that are in effect.
+const CHARGE_MAX: usize = 128 << 20;
+/// `PATH_MAX` of Linux. Each relative `dir` makes the path longer.
+const PATH_LEN_MAX: usize = 4096;
 
 #[derive(Debug)]
 pub(super) struct Directive {
     /// In lower case.
     pub name: String,
     pub words: Vec<Vec<u8>>,
-    /// Its file and line.
-    place: String,
-    is_used: Cell<bool>,
+    pub place: Place,
+}
+
+/// Where a directive was given. Both numbers begin at 1.
+#[derive(Debug)]
+pub(super) enum Place {
+    Line(Rc<Path>, usize),
+    Argument(usize),
+}
+
+impl Place {
+    pub fn refuse(&self, why: impl Display) -> Error {
+        Error::invalid(format!("{self}: {why}"))
+    }
+}
+
+impl Display for Place {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Place::Line(file, number) => write!(f, "{}:{number}", file.display()),
+            Place::Argument(number) => write!(f, "command line, argument {number}"),
+        }
+    }
 }
 
 impl Directive {
-    /// Never shows the words, which may be passwords.
+    /// Shows the name, so it must be a known one.
     pub fn refuse(&self, why: impl Display) -> Error {
-        Error::invalid(format!("{}: {:.60}: {why}", self.place, self.name.escape_debug().to_string()))
+        self.place.refuse(format_args!("{}: {why}", self.name))
+    }
+
+    /// Refuses an unknown name, and suggests a similar one of `known`.
+    pub fn unknown(&self, known: impl Iterator<Item = String>) -> Error {
+        let start = format!("{:.60}", self.name);
+        let scored = known.map(|name| (strsim::jaro_winkler(&name, &start), name));
+        self.place.refuse(match scored.max_by(|a, b| a.0.total_cmp(&b.0)) {
+            Some((0.85.., name)) => format!("there is no such directive, did you mean {name}?"),
+            _ => "there is no such directive".to_owned(),
+        })
     }
 
     pub fn word(&self) -> Result<&[u8]> {
@@ -63,112 +88,96 @@ impl Directive {
             .find(|choice| choice.eq_ignore_ascii_case(text))
             .ok_or_else(|| self.refuse(format!("its value is one of {}", choices.join(", "))))
     }
+
+    /// Its value as a path, which may be relative to `dir`.
+    pub fn path(&self, dir: &Path) -> Result<PathBuf> {
+        Some(dir.join(self.text()?))
+            .filter(|path| path.as_os_str().len() <= PATH_LEN_MAX)
+            .ok_or_else(|| self.refuse(format_args!("the path is too long, max={PATH_LEN_MAX}")))
+    }
+
+    /// Its value, if it is one of the numbers of `CONFIG SET`.
+    pub fn config_number(&self) -> Result<Option<i64>> {
+        Number::named(self.name.as_bytes())
+            .map(|number| number.parse(self.word()?).map_err(|why| self.refuse(why)))
+            .transpose()
+    }
+
+    /// The longest period of a `save`. `None` for `save ""`.
+    fn save_seconds(&self) -> Result<Option<u32>> {
+        let numbers: Option<Vec<u32>> =
+            self.words.iter().map(|word| str::from_utf8(word).ok()?.parse().ok()).collect();
+        let numbers = numbers
+            .filter(|numbers| numbers.len() % 2 == 0)
+            .ok_or_else(|| self.refuse("it takes pairs of seconds and changes, or \"\""))?;
+        Ok(numbers.into_iter().step_by(2).max())
+    }
+
+    /// An estimate of its memory, with the overhead of each allocation.
+    fn charge(&self) -> usize {
+        let file_len = if let Place::Line(file, _) = &self.place { file.as_os_str().len() } else { 0 };
+        256 + file_len + 2 * self.name.len() + self.words.iter().map(|word| 56 + word.len()).sum::<usize>()
+    }
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Directives {
-    all: Vec<Directive>,
+    /// The last one of each name except `user`, behind its position among all that were added.
+    last: BTreeMap<String, (usize, Directive)>,
+    added: usize,
+    charge: usize,
+    /// The names that were looked up, whether they were given or not.
+    used: RefCell<BTreeSet<String>>,
+    pub users: Vec<Directive>,
     /// Where Redis would be after its `dir` directives.
     pub dir: PathBuf,
+    /// The longest period of `save` since the last `save ""`.
+    pub save_seconds: Option<u32>,
 }
 
 impl Directives {
-    pub fn read(arguments: &[OsString]) -> Result<Directives> {
-        let (mut directives, mut rest) =
-            (Directives::default(), arguments.iter().map(|argument| argument.as_bytes()).peekable());
-        if let Some(file) = rest.next_if(|first| !first.starts_with(b"-")) {
-            directives.read_file(Path::new(OsStr::from_bytes(file)), 0)?;
-        }
-        while let Some(argument) = rest.next() {
-            let mut words = argument.strip_prefix(b"--").and_then(split).filter(|words| !words.is_empty()).ok_or_else(|| {
-                Error::invalid("the arguments are a configuration file, and then directives such as --port 6379; standard input is not read")
-            })?;
-            // A password may begin with dashes.
-            words.extend(
-                rest.next_if(|_| words.len() == 1 && words[0].eq_ignore_ascii_case(b"requirepass"))
-                    .map(<[u8]>::to_vec),
-            );
-            words.extend(
-                std::iter::from_fn(|| rest.next_if(|word| !word.starts_with(b"--"))).map(<[u8]>::to_vec),
-            );
-            directives.add(words, "command line".to_owned(), 0)?;
-        }
-        Ok(directives)
-    }
-
-    fn read_file(&mut self, path: &Path, depth: usize) -> Result<()> {
-        let bytes = read_bytes(path)
-            .map_err(|why| Error::invalid(format!("cannot read {}: {why}", path.display())))?;
-        for (line, number) in bytes.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii).zip(1..) {
-            let place = format!("{}:{number}", path.display());
-            // With such line ends, a comment would hide all directives behind it.
-            if line.contains(&b'\r') {
-                return Err(Error::invalid(format!("{place}: a line must end with LF or CRLF")));
-            }
-            if !line.starts_with(b"#") {
-                self.add(
-                    split(line)
-                        .ok_or_else(|| Error::invalid(format!("{place}: the quotes are unbalanced")))?,
-                    place,
-                    depth,
-                )?;
-            }
-        }
-        Ok(())
-    }
-
-    fn add(&mut self, words: Vec<Vec<u8>>, place: String, depth: usize) -> Result<()> {
-        let Some((name, words)) = words.split_first() else { return Ok(()) };
-        let name = String::from_utf8_lossy(name).to_ascii_lowercase();
-        if let Some((name, _)) = name.split_once('=') {
-            return Err(Error::invalid(format!(
-                "{place}: a space, and not =, separates {name:?} from its value"
-            )));
-        }
-        let words = match words {
-            [list]
-                if LISTS.contains(&&*name)
-                    && let Some(words) = split(list) =>
-            {
-                words
-            }
-            _ => words.to_vec(),
-        };
-        let directive = Directive { name, words, place, is_used: Cell::new(false) };
+    pub fn add(&mut self, directive: Directive) -> Result<()> {
         match &*directive.name {
-            "include" if depth == INCLUDE_DEPTH_MAX => {
-                return Err(directive.refuse("the files include each other"));
+            "dir" => self.dir = directive.path(&self.dir)?,
+            "save" => {
+                self.save_seconds =
+                    directive.save_seconds()?.map(|own| own.max(self.save_seconds.unwrap_or(1)));
             }
-            "include" => {
-                for file in
-                    matching(&self.dir.join(directive.text()?)).map_err(|why| directive.refuse(why))?
-                {
-                    if !file.exists() {
-                        return Err(directive.refuse(format_args!("{} does not exist", file.display())));
-                    }
-                    self.read_file(&file, depth + 1)?;
-                }
-            }
-            "dir" => {
-                self.dir.push(directive.text()?);
-                self.all.push(directive);
-            }
-            _ => self.all.push(directive),
+            // A wrong number is refused even if a later one overrides it.
+            _ => _ = directive.config_number()?,
+        }
+        let earlier = self.last.get_mut(&directive.name);
+        self.added += 1;
+        self.charge += directive.charge();
+        self.charge -= earlier.as_ref().map_or(0, |(_, earlier)| earlier.charge());
+        if self.charge > CHARGE_MAX {
+            let why = format!("the directives need too much memory, max={}MiB", CHARGE_MAX >> 20);
+            return Err(directive.place.refuse(why));
+        }
+        match earlier {
+            Some(earlier) => *earlier = (self.added, directive),
+            None if directive.name == "user" => self.users.push(directive),
+            None => _ = self.last.insert(directive.name.clone(), (self.added, directive)),
         }
         Ok(())
     }
 
-    /// In order. They count as used.
-    pub fn every(&self, is_wanted: impl Fn(&str) -> bool) -> Vec<&Directive> {
-        self.all
-            .iter()
-            .filter(|directive| is_wanted(&directive.name))
-            .inspect(|directive| directive.is_used.set(true))
-            .collect()
+    /// It counts as used.
+    pub fn last(&self, name: &str) -> Option<&Directive> {
+        self.used.borrow_mut().insert(name.to_owned());
+        self.last.get(name).map(|(_, directive)| directive)
     }
 
-    pub fn last(&self, name: &str) -> Option<&Directive> {
-        self.every(|other| other == name).pop()
+    /// The [`last`](Self::last) directive of each wanted name, in the order in which they were given.
+    pub fn each(&self, is_wanted: impl Fn(&str) -> bool) -> impl Iterator<Item = &Directive> {
+        self.in_order(is_wanted).filter_map(|directive| self.last(&directive.name))
+    }
+
+    fn in_order(&self, is_wanted: impl Fn(&str) -> bool) -> impl Iterator<Item = &Directive> {
+        let mut found =
+            Vec::from_iter(self.last.values().filter(|(_, directive)| is_wanted(&directive.name)));
+        found.sort_by_key(|(position, _)| *position);
+        found.into_iter().map(|(_, directive)| directive)
     }
 
     pub fn is_yes(&self, name: &str, default: bool) -> Result<bool> {
@@ -185,36 +194,15 @@ impl Directives {
     }
 
     pub fn path(&self, name: &str) -> Result<Option<PathBuf>> {
-        Ok(self.text(name)?.map(|path| self.dir.join(path)))
+        self.text(name)?.and(self.last(name)).map(|directive| directive.path(&self.dir)).transpose()
     }
 
     /// The last directive of each name that nothing has asked for.
     pub fn unused(&self) -> impl Iterator<Item = &Directive> {
-        self.all
-            .iter()
-            .filter(|directive| !directive.is_used.get())
-            .filter_map(|directive| self.last(&directive.name))
+        self.in_order(|name| !self.used.borrow().contains(name))
     }
-}
 
-fn split(line: &[u8]) -> Option<Vec<Vec<u8>>> {
-    Some(OwnedArgs::of_line(line)?.args().iter().map(<[u8]>::to_vec).collect())
-}
-
-/// The files that the last part of a path matches, in alphabetical order.
-fn matching(path: &Path) -> std::result::Result<Vec<PathBuf>, String> {
-    let pattern = path.file_name().unwrap_or_default().as_bytes();
-    if glob::literal_prefix(pattern) == pattern {
-        return Ok(vec![path.to_owned()]);
+    pub fn used_names(&self) -> BTreeSet<String> {
+        self.used.borrow().clone()
     }
-    let dir = Path::new(".").join(path.parent().unwrap_or(path));
-    let names = std::fs::read_dir(&dir)
-        .and_then(|files| files.map(|file| Ok(file?.file_name())).collect::<std::io::Result<Vec<_>>>());
-    let mut names = names.map_err(|error| format!("cannot list {}: {error}", dir.display()))?;
-    names.retain(|name| {
-        glob::matches(pattern, name.as_bytes())
-            && name.as_bytes().starts_with(b".") == pattern.starts_with(b".")
-    });
-    names.sort();
-    Ok(names.iter().map(|name| dir.join(name)).collect())
 }

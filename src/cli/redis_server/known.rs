@@ -1,6 +1,6 @@
 //! The directives of Redis and Valkey that are not applied: those without an effect here, and those that are refused.
 
-use super::directives::Directive;
+use super::directives::{Directive, Directives};
 use crate::node::{DATABASES, error::Result, glob};
 
 /// They tune what this server lacks or decides itself.  None of them affects access or durability.
@@ -54,8 +54,15 @@ const REFUSED: [(&str, &str, &str); 11] = [
     ("rdma-port socket-mark-id", "0", "this server lacks it"),
 ];
 
+/// How the log names a directive without an effect. A wildcard also accepts a name that has a password stuck to it.
+pub(super) fn label(Directive { name, words, place }: &Directive) -> String {
+    let is_plain =
+        name.len() <= 60 && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
+    if is_plain && !words.is_empty() { name.clone() } else { format!("({place})") }
+}
+
 /// Succeeds if the directive may stay without an effect.
-pub(super) fn check(directive: &Directive, has_tls: bool) -> Result<()> {
+pub(super) fn check(directive: &Directive, all: &Directives, has_tls: bool) -> Result<()> {
     let is_among = |patterns: &str| {
         patterns.split(' ').any(|pattern| glob::matches(pattern.as_bytes(), directive.name.as_bytes()))
     };
@@ -81,6 +88,11 @@ pub(super) fn check(directive: &Directive, has_tls: bool) -> Result<()> {
             Err(directive.refuse(format_args!("this server has {DATABASES} databases")))
         }
         None if is_among(WITHOUT_EFFECT) || is_among("databases tls-ca-cert-file appendfsync") => Ok(()),
-        None => Err(directive.refuse("there is no such directive")),
+        None => {
+            let lists =
+                REFUSED.iter().map(|(names, ..)| *names).chain([WITHOUT_EFFECT, "databases include user"]);
+            let names = lists.flat_map(|names| names.split(' ')).filter(|name| !name.contains('*'));
+            Err(directive.unknown(names.map(str::to_owned).chain(all.used_names())))
+        }
     }
 }

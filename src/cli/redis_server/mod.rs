@@ -2,6 +2,7 @@
 
 mod directives;
 mod known;
+mod reader;
 mod translate;
 
 use std::{
@@ -13,10 +14,7 @@ use std::{
     process::{Command, ExitCode, Stdio},
 };
 
-use self::{
-    directives::Directives,
-    translate::{SettingsOf, Translated},
-};
+use self::translate::{SettingsOf, Translated};
 use super::{exit::Failed, serve};
 use crate::{
     name::{PRODUCT, REDIS_VERSION, VERSION},
@@ -61,12 +59,14 @@ pub(super) fn run(arguments: &[OsString], settings_of: SettingsOf) -> Result<Exi
     Ok(ExitCode::SUCCESS)
 }
 
+pub(super) fn translated(arguments: &[OsString], settings_of: SettingsOf) -> Result<Translated, Error> {
+    translate::translate(&reader::read(arguments)?, settings_of)
+}
+
 fn start(arguments: &[OsString], settings_of: SettingsOf) -> Result<(), Failed> {
     emberkeep_storage::allocator::tune();
-    let translated =
-        Directives::read(arguments).and_then(|directives| translate::translate(&directives, settings_of));
     let Translated { settings, more, without_effect, logfile, detaches } =
-        translated.map_err(Failed::usage)?;
+        translated(arguments, settings_of).map_err(Failed::usage)?;
     if logfile.is_some() || detaches {
         let failed = |e| {
             Error::new(

@@ -8,6 +8,7 @@ use std::{
     path::PathBuf,
 };
 
+use clap::Arg;
 use emberkeep_storage::{holds_data, vfs::os::OsVfs};
 
 use super::{
@@ -34,7 +35,7 @@ const OWN: &str = "emberkeep-";
 /// The settings for a command line of `serve`, with those of the environment.
 pub(in crate::cli) type SettingsOf = fn(Vec<OsString>) -> Result<(ServerSettings, MoreSettings)>;
 
-pub(super) struct Translated {
+pub(in crate::cli) struct Translated {
     pub settings: ServerSettings,
     pub more: MoreSettings,
     pub without_effect: BTreeSet<String>,
@@ -74,9 +75,8 @@ pub(super) fn translate(directives: &Directives, settings_of: SettingsOf) -> Res
     if let (Some(resp), Some(max)) = (&mut settings.resp, directives.number::<NonZeroU32>("maxclients")?) {
         resp.connections_max = max.get() as usize;
     }
-    for directive in directives.every(|name| Number::named(name.as_bytes()).is_some()) {
-        let value = Number::named(directive.name.as_bytes()).expect("it was found").parse(directive.word()?);
-        more.resp.numbers.push((directive.name.clone(), value.map_err(|why| directive.refuse(why))?));
+    for directive in directives.each(|name| Number::named(name.as_bytes()).is_some()) {
+        more.resp.numbers.extend(directive.config_number()?.map(|value| (directive.name.clone(), value)));
     }
     add_users(directives, &mut more.resp.users)?;
     (more.binds, more.is_protected) = (binds(directives)?, directives.is_yes("protected-mode", true)?);
@@ -93,9 +93,9 @@ pub(super) fn translate(directives: &Directives, settings_of: SettingsOf) -> Res
     let is_supervised = supervisor != "no" && std::env::var_os("NOTIFY_SOCKET").is_some();
     let (logfile, detaches) =
         (directives.path("logfile")?, directives.is_yes("daemonize", false)? && !is_supervised);
-    let unused = directives
-        .unused()
-        .map(|directive| known::check(directive, tls_port.is_some()).map(|()| directive.name.clone()));
+    let unused = directives.unused().map(|directive| {
+        known::check(directive, directives, tls_port.is_some()).map(|()| known::label(directive))
+    });
     Ok(Translated { settings, more, without_effect: unused.collect::<Result<_>>()?, logfile, detaches })
 }
 
@@ -114,8 +114,9 @@ impl Flags<'_> {
     /// Sets a flag if there is such a directive.
     fn map(&mut self, name: &str, flag: &str, value: impl Fn(&Directive) -> Result<String>) -> Result<()> {
         if let Some(directive) = self.directives.last(name).filter(|directive| directive.words != [b""]) {
-            let argument =
-                sources::check_named(flag, &value(directive)?).map_err(|why| directive.refuse(why))?;
+            let value = value(directive)?;
+            let argument = sources::check_named(flag, &value)
+                .map_err(|why| directive.refuse(without_value(&why, flag, &value)))?;
             self.arguments.extend(argument.map(|argument| (flag.to_owned(), argument)));
         }
         Ok(())
@@ -153,23 +154,15 @@ impl Flags<'_> {
         let own = directives.dir.join(PRODUCT);
         self.put("data-dir", own.display());
         // The log has every write, so only the longest interval of snapshots matters.
-        let (rules, mut seconds) = (directives.every(|name| name == "save"), None);
-        for rule in &rules {
-            let numbers: Option<Vec<u32>> =
-                rule.words.iter().map(|word| str::from_utf8(word).ok()?.parse().ok()).collect();
-            let numbers = numbers
-                .filter(|numbers| numbers.len() % 2 == 0)
-                .ok_or_else(|| rule.refuse("it takes pairs of seconds and changes, or \"\""))?;
-            seconds = numbers.into_iter().step_by(2).max().map(|own| own.max(seconds.unwrap_or(1)));
-        }
-        if !directives.is_yes("appendonly", false)? && !rules.is_empty() && seconds.is_none() {
+        let (save, seconds) = (directives.last("save"), directives.save_seconds);
+        if let (false, Some(save), None) = (directives.is_yes("appendonly", false)?, save, seconds) {
             if holds_data(&OsVfs, &own).map_err(Error::from_engine)? {
-                return Err(rules[rules.len() - 1].refuse(format_args!("without persistence the data and the users in {} would be ignored: add `appendonly yes`, or move that directory away", own.display())));
+                return Err(save.refuse(format_args!("without persistence the data and the users in {} would be ignored: add `appendonly yes`, or move that directory away", own.display())));
             }
             self.arguments.insert("memory-only".to_owned(), "--memory-only".to_owned());
             return Ok(());
         }
-        if !rules.is_empty() {
+        if save.is_some() {
             self.put(
                 "checkpoint-interval",
                 seconds.map_or("none".to_owned(), |seconds| format!("{seconds}s")),
@@ -204,14 +197,39 @@ impl Flags<'_> {
         self.copy("io-threads", "resp-threads")?;
         self.copy("notify-keyspace-events", "notify-keyspace-events")?;
         self.copy("availability-zone", "zone")?;
-        for directive in self.directives.every(|name| name.starts_with(OWN)) {
+        let settings = sources::all();
+        let flags = || settings.iter().filter_map(Arg::get_long);
+        for directive in self.directives.each(|name| name.starts_with(OWN)) {
             match &directive.name[OWN.len()..] {
                 "bind" | "port" | "resp-port" => return Err(directive.refuse("use bind, port and http-port")),
-                flag => self.copy(&directive.name, flag)?,
+                flag if flags().any(|known| known == flag) => self.copy(&directive.name, flag)?,
+                _ if directive.words == [b""] => {}
+                _ => return Err(directive.unknown(flags().map(|flag| format!("{OWN}{flag}")))),
             }
         }
         Ok(())
     }
+}
+
+/// The reason why a flag has refused a value. If that repeats a part of the value, the help of the flag replaces it.
+fn without_value(why: &str, flag: &str, value: &str) -> String {
+    // clap writes "invalid value 'VALUE' for '--FLAG <NAME>': REASON".
+    let reason = why.rsplit_once(">'").map_or(why, |(_, reason)| reason);
+    let reason = reason.replace(&format!(" got={value:?}"), "").replace(&format!(" got={value}"), "");
+    let reason = reason.trim_matches([':', ',', ' ']);
+    let words = |text: &str| {
+        BTreeSet::from_iter(
+            text.split(|c: char| !c.is_alphanumeric()).filter(|word| !word.is_empty()).map(str::to_lowercase),
+        )
+    };
+    // An escape, or a cut within a word, would hide a repetition.
+    let is_quoted = reason.contains("got=") || reason.contains(['"', '\\', '`']);
+    if !is_quoted && !reason.contains(value) && words(reason).is_disjoint(&words(value)) {
+        return format!("its value is invalid: {reason}");
+    }
+    let settings = sources::all();
+    let help = settings.iter().find(|setting| setting.get_long() == Some(flag)).and_then(Arg::get_help);
+    format!("its value is invalid for --{flag}: {}", help.cloned().unwrap_or_default())
 }
 
 fn add_users(directives: &Directives, users: &mut UserSettings) -> Result<()> {
@@ -226,7 +244,7 @@ fn add_users(directives: &Directives, users: &mut UserSettings) -> Result<()> {
         .filter(|password| !password.is_empty());
     users.password_hash = password.map(hex_hash).or(users.password_hash.take());
     users.file = directives.path("aclfile")?.or(users.file.take());
-    for directive in directives.every(|name| name == "user") {
+    for directive in &directives.users {
         let words = Vec::from_iter(directive.words.iter().map(Vec::as_slice));
         define_user(&mut users.inline, &words, users.has_channels).map_err(|why| directive.refuse(why))?;
     }
@@ -241,15 +259,17 @@ fn binds(directives: &Directives) -> Result<Vec<Bind>> {
             Bind { address: any_v6, is_optional: true },
         ]);
     };
-    let mut binds = Vec::new();
-    for word in directive.words.iter().map(|word| String::from_utf8_lossy(word)) {
+    let (mut binds, mut resolved) = (Vec::new(), BTreeSet::new());
+    for (word, number) in directive.words.iter().zip(1..).filter(|(word, _)| resolved.insert(*word)) {
+        let word = String::from_utf8_lossy(word);
         let address = match word.strip_prefix('-').unwrap_or(&word) {
             "*" => Some(any_v4),
             "::*" => Some(any_v6),
             // IPv4 comes first.
             host => (host, 0).to_socket_addrs().ok().and_then(|all| all.map(|address| address.ip()).min()),
         };
-        let address = address.ok_or_else(|| directive.refuse(format_args!("{word:?} is no address")))?;
+        let address = address
+            .ok_or_else(|| directive.refuse(format_args!("its value number {number} is no address")))?;
         binds.push(Bind { address, is_optional: word.starts_with('-') });
     }
     if binds.is_empty() {

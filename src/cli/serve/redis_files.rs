@@ -7,7 +7,7 @@
 
 use std::{
     fs::File,
-    io::{self, BufRead, BufReader, Seek},
+    io::{self, BufReader},
     path::{Path, PathBuf},
     sync::Arc,
 };
@@ -17,7 +17,7 @@ use tokio::runtime::Runtime;
 
 use crate::{
     cli::{
-        notify,
+        aof, notify,
         settings::{MoreSettings, RedisFiles},
     },
     node::{
@@ -25,8 +25,8 @@ use crate::{
         error::{Code, Error, Result},
         import::ImportState,
     },
-    resp::{Loader, request::OwnedArgs},
-    tool::import::writes::{Batch, Commands, Dump, Sink, Write, encode},
+    resp::Loader,
+    tool::import::writes::{Dump, Sink, Write, encode},
 };
 
 const NOTE: &str = ".redis-files";
@@ -64,6 +64,8 @@ pub(super) fn load(
             "only a single node loads the files of Redis: move them away, and copy the data with `emberkeep import`",
         ));
     }
+    // Otherwise a missing increment would show only after the whole base was loaded.
+    files.iter().try_for_each(|file| file.metadata().map(drop).map_err(|error| unreadable(file, &error)))?;
     // The startup that created the directory may have ended before it set the version.
     node.engine().upgrade_format_to(more.new_format).map_err(Error::from_engine)?;
     note(LOADING)?;
@@ -89,7 +91,7 @@ pub(super) fn load(
 
 fn unreadable(file: &Path, error: &io::Error) -> Error {
     let code = if error.kind() == io::ErrorKind::InvalidData { Code::CorruptExport } else { Code::Io };
-    Error::new(code, format!("nothing was loaded, because of {}: {error}", file.display()))
+    Error::new(code, format!("nothing was loaded, because of {:.4096}: {error}", file.to_string_lossy()))
 }
 
 fn damaged(why: impl Into<String>) -> io::Error {
@@ -110,7 +112,7 @@ impl RedisFiles {
             }
         } else if exists(&self.manifest) {
             let names = read_text(&self.manifest)
-                .and_then(|text| listed(&text))
+                .and_then(|text| aof::listed(&text))
                 .map_err(|why| unreadable(&self.manifest, &damaged(why)))?;
             return Ok(names.iter().map(|name| parts.join(name)).collect());
         } else if exists(&self.old_aof) {
@@ -123,32 +125,6 @@ impl RedisFiles {
         }
         Ok(Vec::from_iter(exists(&self.dump).then(|| self.dump.clone())))
     }
-}
-
-/// The base and the increments that a manifest names.
-fn listed(manifest: &str) -> std::result::Result<Vec<String>, String> {
-    let mut names = Vec::new();
-    for (line, number) in
-        manifest.lines().zip(1..).filter(|(line, _)| !line.starts_with('#') && !line.trim().is_empty())
-    {
-        let words = OwnedArgs::of_line(line.as_bytes()).unwrap_or_default();
-        let words = Vec::from_iter(words.args().iter().map(String::from_utf8_lossy));
-        let value = |name| {
-            let mut values =
-                words.as_chunks().0.iter().filter(|[word, _]| word == name).map(|[_, value]| &**value);
-            values.next().filter(|_| values.next().is_none())
-        };
-        match (
-            value("file").filter(|name| !name.contains('/') && !names.iter().any(|known| known == name)),
-            value("type"),
-        ) {
-            (Some(name), Some("b")) => names.insert(0, name.to_owned()),
-            (Some(name), Some("i")) => names.push(name.to_owned()),
-            (Some(_), Some("h")) => {}
-            _ => return Err(format!("line {number} does not name one more file and its type")),
-        }
-    }
-    if names.is_empty() { Err("it names no file".to_owned()) } else { Ok(names) }
 }
 
 struct Target<'a> {
@@ -178,32 +154,11 @@ impl Sink for Target<'_> {
 impl Target<'_> {
     /// A dump, commands, or both. `allows_cut`: the last command or transaction may be incomplete, as after a crash.
     fn read(&mut self, path: &Path, is_dump: bool, allows_cut: bool) -> io::Result<()> {
-        let (mut input, mut batch, mut commands) =
-            (BufReader::with_capacity(256 << 10, File::open(path)?), Batch::default(), Commands::default());
-        if is_dump
-            || path.extension().is_some_and(|of| of == "rdb")
-            || matches!(input.fill_buf()?.first(), Some(b'R' | b'V'))
-        {
-            Dump::new(&mut input)?.store(self, |error| error, |_| {})?;
+        let mut input = BufReader::with_capacity(256 << 10, File::open(path)?);
+        if is_dump {
+            return Dump::new(input)?.store(self, |error| error, |_| {});
         }
-        let is_cut = loop {
-            match input.fill_buf()?.first().filter(|_| !is_dump) {
-                None => break commands.in_transaction,
-                Some(b'#') => drop(input.skip_until(b'\n')?),
-                Some(_) => match commands.next(&mut input).map(|write| batch.push(write)) {
-                    // Only whole transactions, because the end of the file may take one back.
-                    Ok(true) if !commands.in_transaction => self.store(&batch.take())?,
-                    Ok(_) => {}
-                    Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => break true,
-                    Err(error) => {
-                        return Err(io::Error::new(
-                            error.kind(),
-                            format!("{error}, offset={}", input.stream_position()?),
-                        ));
-                    }
-                },
-            }
-        };
+        let is_cut = aof::store(&mut input, self, path.extension().is_some_and(|of| of == "rdb"))?;
         match (is_cut, allows_cut) {
             (true, false) => return Err(damaged("it ends in the middle of a command or transaction")),
             (true, true) => tracing::warn!(
@@ -212,6 +167,6 @@ impl Target<'_> {
             ),
             _ => {}
         }
-        self.store(&batch.take_complete())
+        Ok(())
     }
 }

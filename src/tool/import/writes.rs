@@ -18,11 +18,13 @@ use crate::{
 const VALUE_LEN_MAX: u64 = 16 << 20;
 /// The longest command. No transaction writes more.
 const COMMAND_LEN_MAX: usize = 64 << 20;
+/// The most words of a request to a server.
+const WORDS_MAX: usize = 1 << 23;
 /// A batch holds all locks of its set, so it ends at this many writes or bytes …
 const BATCH_WRITES: usize = 5000;
 const BATCH_BYTES: usize = 1 << 20;
 /// … and at this many bytes even within a transaction of the source.
-const TRANSACTION_BYTES: usize = 16 << 20;
+pub(crate) const TRANSACTION_BYTES: usize = 16 << 20;
 
 /// A command in RESP.
 #[derive(Debug)]
@@ -82,6 +84,9 @@ impl Write {
             let (len, start) = (read_header(input, b'$', &mut write.bytes)?, write.bytes.len());
             if start.saturating_add(len) > COMMAND_LEN_MAX {
                 return Err(wrong(format!("the command {write} is too long, max={COMMAND_LEN_MAX}")));
+            }
+            if at == WORDS_MAX {
+                return Err(wrong(format!("the command {write} has too many arguments, max={WORDS_MAX}")));
             }
             write.bytes.resize(start + len + 2, 0);
             input.read_exact(&mut write.bytes[start..])?;

@@ -1,0 +1,58 @@
+//! Large transactions, commands and manifests in the append-only file.
+
+use std::{fs, process::Command};
+
+use super::{assert_peak_grew_less_than, refused, site, start};
+use crate::support::{Run, process::Process};
+
+const AOF: &str = "appendonly.aof";
+const MANIFEST: &str = "appendonlydir/appendonly.aof.manifest";
+const LOAD: &str = "--appendonly yes";
+const MULTI: &str = "*1\r\n$5\r\nMULTI\r\n";
+const INCR: &str = "*2\r\n$4\r\nINCR\r\n$1\r\na\r\n";
+const EXEC: &str = "*1\r\n$4\r\nEXEC\r\n";
+
+#[test]
+fn a_large_transaction_without_its_end_is_left_out_in_bounded_memory() {
+    let site = site(&[(AOF, &[INCR, MULTI, &INCR.repeat(500_000)].concat())]);
+    refused(&site, "--appendonly yes --aof-load-truncated no").is(6, &["ends in the middle"]);
+    let node = start(&site, LOAD);
+    assert_eq!(node.get("a").unwrap(), b"1");
+    assert_peak_grew_less_than(&node, 70);
+}
+
+#[test]
+fn a_large_transaction_loads_in_bounded_memory() {
+    let node =
+        start(&site(&[(AOF, &[MULTI, &INCR.repeat(500_000), "#TS:1\r\n", EXEC, INCR].concat())]), LOAD);
+    assert_eq!(node.get("a").unwrap(), b"500001");
+    assert_peak_grew_less_than(&node, 70);
+}
+
+#[test]
+fn a_large_transaction_from_a_pipe_is_refused_with_the_maximum() {
+    let site = site(&[("source", &[MULTI, &INCR.repeat(100_001)].concat())]);
+    Run::of(Command::new("mkfifo").arg(site.path(AOF))).is(0, &[]);
+    let _writer = Process::start(Command::new("cp").current_dir(site.dir()).args(["source", AOF]));
+    refused(&site, LOAD).is(5, &["too long for a pipe", "commands_max=100000"]);
+}
+
+#[test]
+fn a_command_with_too_many_arguments_is_refused_with_the_maximum() {
+    let command = "*8388609\r\n$3\r\nDEL\r\n".to_owned() + &"$0\r\n\r\n".repeat(1 << 23);
+    refused(&site(&[(AOF, &command)]), LOAD).is(6, &["too many arguments", "max=8388608"]);
+}
+
+#[test]
+fn a_base_with_too_many_functions_is_refused_with_the_maximum() {
+    let site = site(&[]);
+    fs::write(site.path(AOF), [&b"REDIS0011"[..], &b"\xf5\0".repeat(300_000)].concat()).unwrap();
+    refused(&site, LOAD).is(6, &["too many functions", "max=16777216"]);
+}
+
+#[test]
+fn a_manifest_with_50_000_missing_files_is_refused_before_its_base_is_loaded() {
+    let missing = String::from_iter((0..50_000).map(|n| format!("file missing{n} seq {n} type i\n")));
+    let site = site(&[(MANIFEST, &(missing + "file base seq 1 type b\n")), ("appendonlydir/base", INCR)]);
+    assert!(!refused(&site, LOAD).is(5, &["missing0"]).text().contains("base was loaded"));
+}
