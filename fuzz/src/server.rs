@@ -13,20 +13,41 @@ use emberkeep::{
     resp,
 };
 use emberkeep_client::Connection;
-use emberkeep_storage::{Components, Fsync, Settings, sim::disk::SimDisk};
+use emberkeep_storage::{
+    Components, Engine, Fsync, Settings, format::FORMAT_VERSION_LATEST, sim::disk::SimDisk,
+};
 
 /// No reply takes longer.
 const PATIENCE: Duration = Duration::from_secs(20);
 
 /// Starts a server on a free loopback port, and returns its address.
 pub fn serve() -> SocketAddr {
+    listen(settings(Fsync::Off), components())
+}
+
+/// As [`serve`], with the format version that stored users need.
+pub fn serve_with_users() -> SocketAddr {
+    let (settings, components) = (settings(Fsync::Never), components());
+    let engine = Engine::open(settings.clone(), components.clone()).expect("an empty directory opens");
+    engine.upgrade_format_to(FORMAT_VERSION_LATEST).expect("the disk works");
+    engine.close().expect("the disk works");
+    drop(engine);
+    listen(settings, components)
+}
+
+fn settings(fsync: Fsync) -> Settings {
+    Settings { fsync, max_bytes: Some(64 << 20), ..Settings::new("/memory") }
+}
+
+fn components() -> Components {
     let disk = SimDisk::new();
     disk.stop_recording();
-    let components = Components { vfs: Arc::new(disk), ..Components::os().expect("a seed") };
-    let settings = Settings { fsync: Fsync::Off, max_bytes: Some(64 << 20), ..Settings::new("/memory") };
-    let node = Arc::new(
-        Node::open(settings, components, Opening::Primary, &|_| ()).expect("an empty directory opens"),
-    );
+    Components { vfs: Arc::new(disk), ..Components::os().expect("a seed") }
+}
+
+fn listen(settings: Settings, components: Components) -> SocketAddr {
+    let node =
+        Arc::new(Node::open(settings, components, Opening::Primary, &|_| ()).expect("the directory opens"));
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let address = listener.local_addr().expect("it is bound");
     // It serves until the process ends.
