@@ -16,6 +16,7 @@ mod redis_server;
 mod releases;
 mod replication;
 mod resp;
+mod revocation;
 mod secrets;
 mod sight;
 mod support;

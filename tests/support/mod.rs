@@ -21,6 +21,7 @@ pub mod load;
 pub mod node;
 pub mod ports;
 pub mod process;
+pub mod relays;
 pub mod security;
 pub mod site;
 pub mod size;

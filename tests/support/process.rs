@@ -1,9 +1,9 @@
 //! A server or a tool as a process, and how it has ended. An error of the operating system fails the test.
 
 use std::{
-    env,
+    env, fs,
     net::SocketAddr,
-    path::Path,
+    path::{Path, PathBuf},
     process::{Command, ExitStatus, Stdio},
     sync::mpsc,
     thread,
@@ -75,7 +75,7 @@ impl Process {
 
     /// The bytes of a field of `/proc/PID/status`, such as `VmRSS`. `None` once it has ended.
     pub fn memory(&self, field: &str) -> Option<u64> {
-        let status = std::fs::read_to_string(format!("/proc/{}/status", self.id())).ok()?;
+        let status = fs::read_to_string(format!("/proc/{}/status", self.id())).ok()?;
         let line = status.lines().find_map(|line| line.strip_prefix(field)?.strip_prefix(':'))?;
         Some(line.trim().trim_end_matches(" kB").parse::<u64>().unwrap() << 10)
     }
@@ -153,4 +153,13 @@ pub fn isolated(program: &Path) -> Command {
 
 pub fn binary() -> &'static Path {
     Path::new(env!("CARGO_BIN_EXE_emberkeep"))
+}
+
+/// The binary of an earlier release.
+pub fn release() -> PathBuf {
+    let path = env::var_os("EMBERKEEP_RELEASE_BINARY")
+        .expect("set EMBERKEEP_RELEASE_BINARY to the binary of a release");
+    let path = fs::canonicalize(path).expect("EMBERKEEP_RELEASE_BINARY must name a file");
+    assert_ne!(path, fs::canonicalize(binary()).unwrap(), "that is the binary under test");
+    path
 }

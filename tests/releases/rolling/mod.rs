@@ -12,13 +12,14 @@ mod elements;
 mod jobs;
 mod together;
 
-use std::{
-    env, fs,
-    path::{Path, PathBuf},
-};
+use std::path::Path;
 
 use self::deployment::{Deployment, members};
-use crate::support::{ReplyExt, process::binary, wait::wait_for};
+use crate::support::{
+    ReplyExt,
+    process::{binary, release},
+    wait::wait_for,
+};
 
 #[test]
 #[ignore = "needs EMBERKEEP_RELEASE_BINARY"]
@@ -115,12 +116,4 @@ fn open_gate(live: &mut Deployment, old: &Path) {
     live.expect_refusal(c, old, binary());
     live.transfer_to(c);
     assert_eq!(live.nodes[c].say("HLEN hash"), ":1");
-}
-
-fn release() -> PathBuf {
-    let path = env::var_os("EMBERKEEP_RELEASE_BINARY")
-        .expect("set EMBERKEEP_RELEASE_BINARY to the binary of a release");
-    let path = fs::canonicalize(path).expect("EMBERKEEP_RELEASE_BINARY must name a file");
-    assert_ne!(path, fs::canonicalize(binary()).unwrap(), "that is the binary under test");
-    path
 }
