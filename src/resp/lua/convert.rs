@@ -157,8 +157,11 @@ impl Stack {
 
     /// Pops the result of a script, and writes it. No metamethod runs. `proto` is that of the script, not that of its client.
     pub fn pop_reply(&mut self, reply: &mut Reply<'_>, proto: Proto, depth: usize) {
-        // SAFETY: it only reads the state.
-        let top = unsafe { ffi::lua_gettop(self.0) };
+        // SAFETY: see `new`.
+        let top = unsafe {
+            lua_checktime(self.0);
+            ffi::lua_gettop(self.0)
+        };
         assert!(top > 0, "there is a result");
         match self.item(top) {
             // The caller replaces the whole reply.

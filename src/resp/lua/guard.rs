@@ -119,6 +119,11 @@ impl Guard {
         why.map_or(Ok(()), |why| Err(self.abort(why)))
     }
 
+    /// The number of leading bytes that match. It stops early if the script must end, whose result is then dropped.
+    pub fn span(&self, bytes: &[u8], matches: impl Fn(&u8) -> bool) -> usize {
+        bytes.iter().take_while(|byte| matches(byte) && self.check().is_ok()).count()
+    }
+
     /// Also fails if a buffer of this length could not become a Lua string. Lua does not count our buffers.
     pub fn check_len(&self, len: usize) -> Result<()> {
         let is_too_long =

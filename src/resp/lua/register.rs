@@ -2,7 +2,7 @@
 
 use mlua::{Error, Function, Lua, MultiValue, Result, Table, Value};
 
-use super::source::Flags;
+use super::{guard::Guard, source::Flags};
 use crate::node::functions::{FunctionInfo, is_valid_name};
 
 /// Functions of one library.
@@ -21,9 +21,9 @@ fn wrong<T>(what: &str) -> Result<T> {
     Err(Error::runtime(what))
 }
 
-pub(super) fn register_function(lua: &Lua, values: MultiValue) -> Result<()> {
+pub(super) fn register_function(lua: &Lua, guard: &Guard, values: MultiValue) -> Result<()> {
     let (info, callback) = match &values.into_vec()[..] {
-        [Value::Table(named)] => from_table(named)?,
+        [Value::Table(named)] => from_table(guard, named)?,
         [_] => {
             return wrong(
                 "calling server.register_function with a single argument is only applicable to Lua table (representing named arguments).",
@@ -58,7 +58,7 @@ pub(super) fn register_function(lua: &Lua, values: MultiValue) -> Result<()> {
     Ok(())
 }
 
-fn from_table(named: &Table) -> Result<(FunctionInfo, Function)> {
+fn from_table(guard: &Guard, named: &Table) -> Result<(FunctionInfo, Function)> {
     let (mut name, mut callback, mut info) = (None, None, FunctionInfo::default());
     named.for_each(|key: Value, value: Value| {
         let key = key.as_string().map(|key| key.to_string_lossy()).unwrap_or_default();
@@ -71,6 +71,7 @@ fn from_table(named: &Table) -> Result<(FunctionInfo, Function)> {
             ("callback", Value::Function(function)) => callback = Some(function),
             ("flags", Value::Table(flags)) => {
                 for flag in flags.sequence_values::<String>() {
+                    guard.check()?;
                     match flag.ok().filter(|flag| Flags::parse([&**flag]).is_ok()) {
                         Some(flag) if info.flags.contains(&flag) => {}
                         Some(flag) => info.flags.push(flag),

@@ -9,11 +9,11 @@ use std::{
 
 use mlua::{Error, Lua, MultiValue, Result, Table};
 use scoped_tls_hkt::scoped_thread_local;
+use sha1_smol::Sha1;
 
 use super::{
     convert::{Item, Stack},
     guard::{Abort, Guard},
-    source::digest,
 };
 use crate::{
     name::REDIS_VERSION,
@@ -211,13 +211,19 @@ pub(super) fn table(lua: &Lua, guard: &Rc<Guard>) -> Result<Table> {
     redis.set("log", lua.create_function(log)?)?;
     let own = guard.clone();
     let sha1hex = move |lua: &Lua, mut values: MultiValue| {
-        own.check()?;
         let value = values
             .pop_front()
             .filter(|_| values.is_empty())
             .ok_or_else(|| refusal("ERR wrong number of arguments"))?;
+        let mut hash = Sha1::new();
         // The reply for an absent key counts as an empty string.
-        Ok(lua.coerce_string(value)?.map_or_else(|| digest(b""), |text| digest(&text.as_bytes())))
+        if let Some(text) = lua.coerce_string(value)? {
+            for piece in text.as_bytes().chunks(1 << 16) {
+                own.check()?;
+                hash.update(piece);
+            }
+        }
+        Ok(hash.digest().to_string())
     };
     redis.set("sha1hex", lua.create_function(sha1hex)?)?;
     let parts = REDIS_VERSION.split('.').filter_map(|part| part.parse::<u32>().ok());

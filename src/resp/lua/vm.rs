@@ -27,6 +27,8 @@ const KEPT_MAX: usize = 32 << 20;
 const INSTANCES_MAX: usize = 200;
 /// The longest text of an error.
 const ERROR_LEN_MAX: usize = 64 << 10;
+/// Caught errors of fewer bytes than this cause no garbage collection.
+const ERROR_GARBAGE_MIN: usize = 1 << 20;
 /// Lua's message for an allocation that has failed.
 const NO_MEMORY: &[u8] = b"not enough memory";
 
@@ -111,6 +113,13 @@ fn cause(error: &Error) -> &Error {
     }
 }
 
+fn tracebacks_len(error: &Error) -> usize {
+    match error {
+        Error::CallbackError { traceback, cause } => traceback.len() + tracebacks_len(cause),
+        _ => 0,
+    }
+}
+
 fn message(cause: &Error) -> String {
     match cause {
         Error::RuntimeError(text) | Error::SyntaxError { message: text, .. } => text.clone(),
@@ -119,13 +128,22 @@ fn message(cause: &Error) -> String {
 }
 
 /// The value of an error, as a script that has caught it sees it: errors of commands and libraries are strings.
-fn caught(lua: &Lua, guard: &Guard, problem: Value) -> mlua::Result<Value> {
+/// `garbage` counts the bytes of such errors: Lua owns them, but does not know their size.
+fn caught(lua: &Lua, guard: &Guard, garbage: &Cell<usize>, problem: Value) -> mlua::Result<Value> {
     guard.check()?;
     match problem {
         Value::String(text) if *text.as_bytes() == *NO_MEMORY => Err(guard.abort(Abort::Memory)),
         Value::Error(error) => match cause(&error) {
             Error::MemoryError(_) => Err(guard.abort(Abort::Memory)),
-            cause => lua.create_string(message(cause)).map(Value::String),
+            cause => {
+                let text = message(cause);
+                garbage.update(|bytes| bytes + text.len() + tracebacks_len(&error));
+                if garbage.get() > ERROR_GARBAGE_MIN.max(lua.used_memory() / 4) {
+                    garbage.set(0);
+                    lua.gc_collect()?;
+                }
+                lua.create_string(text).map(Value::String)
+            }
         },
         Value::Table(table) => {
             Ok(Some(table.raw_get("err")?).filter(Value::is_string).unwrap_or(Value::Table(table)))
@@ -190,9 +208,11 @@ impl Vm {
         let (guard, settings, line) = (Guard::install(&lua)?, Rc::default(), Rc::<Cell<_>>::default());
         let host = library::table(&lua, &guard, &settings)?;
         host.set("redis", calls::with_commands(&lua, server::table(&lua, &guard)?)?)?;
-        host.set("register_function", lua.create_function(register_function)?)?;
         let own = guard.clone();
-        host.set("caught", lua.create_function(move |lua, problem| caught(lua, &own, problem))?)?;
+        let register = move |lua: &Lua, values| register_function(lua, &own, values);
+        host.set("register_function", lua.create_function(register)?)?;
+        let (own, garbage) = (guard.clone(), Cell::new(0));
+        host.set("caught", lua.create_function(move |lua, problem| caught(lua, &own, &garbage, problem))?)?;
         let own = guard.clone();
         host.set("is_aborted", lua.create_function(move |_, ()| Ok(own.check().is_err()))?)?;
         host.set("read_only", lua.create_function(read_only)?)?;

@@ -1,9 +1,13 @@
 //! What a script cannot do.
 
-use std::thread;
+use std::{io::ErrorKind, thread};
 
 use super::eval;
-use crate::support::{Node, budget, wait::eventually, wire::ValueExt};
+use crate::support::{
+    Node, budget,
+    wait::{TIMEOUT, eventually, wait_up_to},
+    wire::{ValueExt, request},
+};
 
 #[test]
 fn a_script_ends_at_its_time_limit_whatever_it_catches_and_writes_nothing() {
@@ -92,6 +96,32 @@ fn a_script_ends_at_its_memory_limit_and_the_server_stays_small() {
     }
     let grown = server.process().memory("VmRSS").unwrap().saturating_sub(before);
     assert!(grown < 64 << 20, "{grown}");
+}
+
+#[test]
+fn a_script_catches_long_errors_and_the_server_stays_small() {
+    let server = Node::start(&["--memory-only", "--script-memory", "4MiB", "--script-time", "60s"]);
+    let before = server.process().memory("VmHWM").unwrap();
+    let script = "local big = ('x'):rep(2e5) collectgarbage('stop')
+        for _ = 1, 250 do pcall(string.gsub, 'a', '.', function() error(big, 0) end) end return 1";
+    assert_eq!(eval(&mut server.connect(), script), ":1");
+    let grown = server.process().memory("VmHWM").unwrap().saturating_sub(before);
+    assert!(grown < 32 << 20, "{grown}");
+}
+
+/// A traceback counts the lost frames in 32 bits.
+#[test]
+#[ignore = "takes half a minute: .ci/deep all_lua_calls"]
+fn an_error_after_a_billion_tail_calls_is_reported() {
+    let server = Node::start(&["--memory-only", "--script-time", "1h"]);
+    let mut client = server.connect();
+    let script = "local function f(n) if n == 0 then bit.bnot() end return f(n - 1) end f(2^30)";
+    client.send(request(&["EVAL", script, "0"]));
+    let reply = wait_up_to(10 * TIMEOUT, "the reply", || match client.value() {
+        Err(e) if matches!(e.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => Err(e),
+        reply => Ok(reply.unwrap().text()),
+    });
+    assert!(reply.starts_with("ERR bad argument"), "{reply}");
 }
 
 #[test]

@@ -57,7 +57,7 @@ impl<'a> Matcher<'a> {
                 }
                 [b'%', b'b', ..] => return wrong("unbalanced pattern"),
                 [b'%', b'f', rest @ ..] if rest.starts_with(b"[") => {
-                    let (set, rest) = split_item(rest)?;
+                    let (set, rest) = split_item(self.guard, rest)?;
                     self.guard.check()?;
                     let has = |at: Option<usize>| {
                         matches(set, at.and_then(|at| self.text.get(at)).map_or(0, |byte| *byte))
@@ -66,7 +66,7 @@ impl<'a> Matcher<'a> {
                 }
                 [b'%', b'f', ..] => return wrong("missing '[' after '%f' in pattern"),
                 [b'%', digit @ b'0'..=b'9', rest @ ..] => self.repeated(at, *digit)?.map(|end| (end, rest)),
-                _ => match split_item(pattern)? {
+                _ => match split_item(self.guard, pattern)? {
                     (item, [b'*', rest @ ..]) => return self.longest(at, item, 0..usize::MAX, rest, depth),
                     (item, [b'+', rest @ ..]) => return self.longest(at, item, 1..usize::MAX, rest, depth),
                     (item, [b'?', rest @ ..]) => return self.longest(at, item, 0..2, rest, depth),
@@ -178,7 +178,7 @@ impl<'a> Matcher<'a> {
 }
 
 /// Splits off what matches one byte: a literal, `.`, a class or a set.
-fn split_item(pattern: &[u8]) -> Result<(&[u8], &[u8])> {
+fn split_item<'a>(guard: &Guard, pattern: &'a [u8]) -> Result<(&'a [u8], &'a [u8])> {
     let len = match pattern {
         [b'%'] => return wrong("malformed pattern (ends with '%')"),
         [b'%', ..] => 2,
@@ -186,6 +186,7 @@ fn split_item(pattern: &[u8]) -> Result<(&[u8], &[u8])> {
             // The first member may be `]`.
             let mut at = 1 + usize::from(pattern.get(1) == Some(&b'^'));
             loop {
+                guard.check()?;
                 let Some(byte) = pattern.get(at) else { return wrong("malformed pattern (missing ']')") };
                 at += 1 + usize::from(*byte == b'%');
                 if pattern.get(at) == Some(&b']') {

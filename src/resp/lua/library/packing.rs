@@ -51,8 +51,7 @@ impl<'a> Format<'a> {
     }
 
     fn count(&mut self, default: usize) -> Result<usize> {
-        let (digits, rest) =
-            self.rest.split_at(self.rest.iter().take_while(|byte| byte.is_ascii_digit()).count());
+        let (digits, rest) = self.rest.split_at(self.guard.span(self.rest, u8::is_ascii_digit));
         self.rest = rest;
         match String::from_utf8_lossy(digits).parse::<i32>() {
             _ if digits.is_empty() => Ok(default),

@@ -16,6 +16,7 @@ const SPECIAL: &[u8] = b"^$*+?.([%-";
 /// A text and a pattern.
 struct Search<'a> {
     lua: &'a Lua,
+    guard: &'a Guard,
     text: &'a [u8],
     matcher: Matcher<'a>,
     is_anchored: bool,
@@ -27,6 +28,7 @@ impl<'a> Search<'a> {
         let is_anchored = anchors && pattern.starts_with(b"^");
         Search {
             lua,
+            guard,
             text,
             matcher: Matcher::new(text, &pattern[usize::from(is_anchored)..], guard),
             is_anchored,
@@ -45,6 +47,8 @@ impl<'a> Search<'a> {
 
     /// A capture of the last match. If the pattern has none, the first one is the whole match.
     fn capture(&self, number: usize, whole: &Range<usize>) -> Result<Value> {
+        // Each of 32 captures may be the whole text.
+        self.guard.check()?;
         let range = match self.matcher.captures.get(number) {
             Some(Capture::Position(at)) => return Ok(position(at + 1)),
             Some(Capture::Text(range)) => range,
@@ -61,9 +65,9 @@ impl<'a> Search<'a> {
     }
 
     /// Appends the replacement of a match.
-    fn replace(&mut self, guard: &Guard, whole: &Range<usize>, by: &Value, out: &mut Vec<u8>) -> Result<()> {
+    fn replace(&mut self, whole: &Range<usize>, by: &Value, out: &mut Vec<u8>) -> Result<()> {
         let value = match by {
-            Value::String(template) => return self.expand(guard, whole, &template.as_bytes(), out),
+            Value::String(template) => return self.expand(whole, &template.as_bytes(), out),
             Value::Table(table) => table.get(self.capture(0, whole)?)?,
             Value::Function(function) => function.call(self.captures(whole, 1)?)?,
             _ => return wrong("bad argument #3 to 'gsub' (string/function/table expected)"),
@@ -75,13 +79,7 @@ impl<'a> Search<'a> {
         Ok(())
     }
 
-    fn expand(
-        &mut self,
-        guard: &Guard,
-        whole: &Range<usize>,
-        template: &[u8],
-        out: &mut Vec<u8>,
-    ) -> Result<()> {
+    fn expand(&mut self, whole: &Range<usize>, template: &[u8], out: &mut Vec<u8>) -> Result<()> {
         let mut bytes = template.iter().copied();
         while let Some(byte) = bytes.next() {
             match (byte == b'%').then(|| bytes.next().unwrap_or(0)) {
@@ -92,7 +90,7 @@ impl<'a> Search<'a> {
                 }
                 Some(escaped) => out.push(escaped),
             }
-            guard.check_len(out.len())?;
+            self.guard.check_len(out.len())?;
         }
         Ok(())
     }
@@ -128,7 +126,7 @@ fn find(
 ) -> Result<MultiValue> {
     let (text, pattern) = (text.as_bytes(), pattern.as_bytes());
     let (mut search, from) = (Search::new(lua, guard, &text, &pattern, true), offset(from, text.len()));
-    let found = match is_plain || !pattern.iter().any(|byte| SPECIAL.contains(byte)) {
+    let found = match is_plain || guard.span(&pattern, |byte| !SPECIAL.contains(byte)) == pattern.len() {
         true => memchr::memmem::find(&text[from..], &pattern).map(|at| from + at..from + at + pattern.len()),
         false => search.find(from)?,
     };
@@ -179,7 +177,7 @@ fn gsub(
         out.extend_from_slice(&text[copied..whole.start]);
         // A callback may call `gsub` again, and each call holds its own buffer.
         let _held = guard.hold(out.len())?;
-        search.replace(guard, &whole, &by, &mut out)?;
+        search.replace(&whole, &by, &mut out)?;
         (copied, from, count) = (whole.end, whole.end + usize::from(whole.is_empty()), count + 1);
     }
     out.extend_from_slice(&text[copied..]);

@@ -25,7 +25,7 @@ struct Decoder<'a> {
 impl Decoder<'_> {
     /// Skips white space, and returns the next byte.
     fn peek(&mut self) -> Option<u8> {
-        self.at += self.text[self.at..].iter().take_while(|byte| b" \t\r\n".contains(byte)).count();
+        self.at += self.guard.span(&self.text[self.at..], |byte| b" \t\r\n".contains(byte));
         self.text.get(self.at).copied()
     }
 
@@ -96,8 +96,8 @@ impl Decoder<'_> {
     /// A number, `true`, `false` or `null`.
     fn word(&mut self) -> Result<Value> {
         let rest = &self.text[self.at..];
-        let word = &rest
-            [..rest.iter().take_while(|byte| byte.is_ascii_alphanumeric() || b"+-.".contains(byte)).count()];
+        let word =
+            &rest[..self.guard.span(rest, |byte| byte.is_ascii_alphanumeric() || b"+-.".contains(byte))];
         let digits = word.strip_prefix(b"-").unwrap_or(word);
         let is_valid = !matches!(digits, [b'0', b'0'..=b'9' | b'x' | b'X', ..])
             && digits.first().is_some_and(u8::is_ascii_digit);
