@@ -1,6 +1,6 @@
 //! Nodes that have not learned of a revocation yet, and what happens to their clients when they do.
 
-use std::{slice, thread};
+use std::{slice, thread, time::Duration};
 
 use super::{ALL_RIGHTS, add_key, ask, insist, plan_set, site, try_login, wait_login, wait_refusal};
 use crate::support::{
@@ -70,13 +70,15 @@ fn a_new_password_ends_a_later_login_on_a_follower_but_not_an_established_one() 
     let (mut set, relays, primary, follower) = start_set(Security::Keys);
     let mut established = wait_login(&set[follower], "app one");
     // No reply shows that the primary has confirmed a login. These round trips to it leave time for that.
-    (0..10).for_each(|n| assert!(!established.say(&format!("ACL SETUSER other{n}")).is_error()));
-    thread::sleep(std::time::Duration::from_secs(1));
+    for n in 0..10 {
+        wait_for("a new user", || ask(&mut established, &format!("ACL SETUSER other{n}")));
+    }
+    thread::sleep(Duration::from_secs(1));
     relays.cut(&mut set[follower], Cut::Incoming);
     assert_eq!(set[primary].say("ACL SETUSER app resetpass >two"), "+OK");
     expect_old_login_to_end(&set[follower], &relays, "app one", "app two");
     for line in ["GET a", "ACL SETUSER new on"] {
-        ask(&mut established, line).expect(line);
+        wait_for(line, || ask(&mut established, line));
     }
 }
 
@@ -172,7 +174,7 @@ fn a_deletion_closes_idle_subscribed_and_blocked_connections_on_all_members() {
         clients.push((blocked, format!("BLPOP of {login}")));
     }
     eventually(|| set[primary].info("blocked_clients") == "2");
-    assert_eq!(set[follower].say("ACL DELUSER app"), ":1");
+    insist(&set[follower..=follower], ADMIN_KEY, "ACL DELUSER app");
     revoke_key(&set[follower]);
     assert_eq!(set[primary].say("RPUSH jobs job"), ":1");
     for (mut client, what) in clients {

@@ -6,7 +6,8 @@
 //! * A second set is bound by that from the moment at which it is known to be in contact.
 //! * Whenever the faults have ended, every node accepts every valid credential, and refuses every revoked one.
 //!
-//! Not drawn, because they may restore access: commands that grant it again, restores, and the promotion of a lagging replica.
+//! Not drawn, because they may restore access: commands and edits that grant it again, restores, and the promotion of a
+//! lagging replica.
 
 mod clients;
 mod deployment;
@@ -76,7 +77,7 @@ struct Model {
     step: u64,
     /// The node that took the last stamp of the first set.
     primary: usize,
-    /// Edits that other nodes can repeat.
+    /// The latest edit of each user, which other nodes can repeat. An older one would count as a new edit there.
     edits: Vec<Edit>,
 }
 

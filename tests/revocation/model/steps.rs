@@ -176,6 +176,7 @@ impl Model {
         passwords.extend(kept.map(|user| (user.name.clone(), user.secret.clone())));
         self.begin(&format!("node{node}: ACL LOAD of {:?}", self.live.settings[node]));
         self.live.write_settings(node);
+        self.edits.retain(|edit| edit.user == DEFAULT);
         let outcome = self.live.ask(node, "ACL LOAD").map(|_| Change::Delete);
         for Credential { name, .. } in &users {
             if outcome.is_err() || !self.live.settings[node].passwords.contains_key(name) {
@@ -207,6 +208,7 @@ impl Model {
                 }
             }
         }
+        self.edits.retain(|earlier| earlier.user != edit.user);
         self.edits.push(edit);
         self.check();
         Some(())
