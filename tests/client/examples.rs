@@ -1,8 +1,11 @@
 //! The examples of the client, as programs.
 
-use std::{path::PathBuf, process::Command, time::Instant};
+use std::{path::PathBuf, time::Instant};
 
-use crate::support::{Node, Run, process::binary};
+use crate::support::{
+    Node, Run,
+    process::{binary, isolated},
+};
 
 fn example(name: &str) -> PathBuf {
     let path = binary().with_file_name("examples").join(name);
@@ -27,7 +30,7 @@ fn each_example_works_against_a_server() {
         // Twice: the first run leaves keys behind.
         for _ in 0..2 {
             let begun = Instant::now();
-            let run = Run::of(Command::new(example(name)).env("EMBERKEEP_URL", server.url()));
+            let run = Run::of(isolated(&example(name)).env("EMBERKEEP_URL", server.url()));
             let mut ttls = 1799 - begun.elapsed().as_secs()..=1799;
             let is_right = ttls.any(|ttl| run.out.contains(&says.replace("TTL", &ttl.to_string())));
             assert!(run.code == Some(0) && is_right, "{name}: {run:?}");

@@ -13,7 +13,7 @@ use crate::{
     support::{
         Node, Run, Site,
         damage::{files, flip},
-        process::binary,
+        process::{binary, isolated},
         wait::eventually,
     },
     tools::{contents, find, segments},
@@ -159,12 +159,12 @@ fn a_directory_that_cannot_be_written_is_refused() {
 fn unprivileged(dir: &Path) -> Command {
     const OTHER_USER: u32 = 65534;
     if !rustix::process::geteuid().is_root() {
-        return Command::new(binary());
+        return isolated(binary());
     }
     let copy = dir.join("emberkeep");
     // Not `fs::copy`: a child of another test could inherit the open file, and the start would fail with ETXTBSY.
     assert!(Command::new("install").arg(binary()).arg(&copy).status().unwrap().success());
-    let mut command = Command::new(copy);
+    let mut command = isolated(&copy);
     command.uid(OTHER_USER).gid(OTHER_USER);
     command
 }
