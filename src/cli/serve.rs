@@ -50,6 +50,7 @@ use crate::{
         error::{Code, Error, Result},
         replication::Names,
         traffic::History,
+        upgrade::FORMAT_ZONES,
         users::DEFAULT_USER,
     },
     observe::{self, startup},
@@ -67,6 +68,8 @@ const PROGRESS_EVERY: Duration = Duration::from_secs(1);
 const LONG_START: Duration = Duration::from_secs(1);
 /// Programs that start a redis-server expect its first reply to work, so a short startup gives none before its end.
 const LOADING_AFTER: Duration = Duration::from_secs(3);
+/// How long a single node waits at startup until the users of its settings are stored.
+const USERS_DEADLINE: Duration = Duration::from_secs(2);
 /// How often a stop reports that it waits for the disk.
 const CLOSING_EVERY: Duration = Duration::from_secs(2);
 /// How long a stop waits for jobs that no client waits for any more, such as an export. The log is closed by then.
@@ -94,10 +97,7 @@ pub(super) fn run(
     let operator_key = settings.access.operator_key()?;
     let users = more.resp.users.read()?;
     let has_peers = !settings.peers.members.is_empty() || settings.peers.join.is_some();
-    if has_peers
-        && key.is_none()
-        && users.as_ref().and_then(|users| users.get(DEFAULT_USER)).is_some_and(|user| !user.is_open())
-    {
+    if has_peers && key.is_none() && users.users.get(DEFAULT_USER).is_some_and(|user| !user.is_open()) {
         return Err(Error::invalid(NEEDS_PEER_KEY).into());
     }
     let tls = settings.tls.as_ref().map(load_tls).transpose()?;
@@ -236,7 +236,13 @@ pub(super) fn run(
     let others = http::Others { members, cluster: cluster.transpose().map_err(no_threads)? };
     others.cluster.iter().for_each(|cluster| cluster.start_autoscaler(more.autoscale.clone()));
     node.configure_users(users, key.is_some())?;
-    runtime.spawn(node.clone().store_configured_users().boxed());
+    let storing = runtime.spawn(node.clone().store_configured_users().boxed());
+    if member.is_none() && node.stores_users() && node.format_version() >= FORMAT_ZONES {
+        // Otherwise a crash right after the startup could undo what clients have seen.
+        runtime.block_on(async { tokio::time::timeout(USERS_DEADLINE, storing).await.ok() });
+    }
+    runtime.spawn(node.clone().confirm_logins().boxed());
+    node.hold_until_first_contact();
     drop(stop(recovering));
     let fsync = settings.engine.fsync;
     let signals = runtime.block_on(async { Signals::new() }).map_err(no_threads)?;

@@ -277,9 +277,9 @@ impl Cluster {
                 Request::SyncRemote => {
                     Ok(Reply::Synced(self.sync_own_remote().await.map_err(|error| error.detail().to_owned())))
                 }
-                Request::Users(next) => {
-                    Ok(Reply::Users(self.store_users(next).await.map_err(|error| error.detail().to_owned())))
-                }
+                Request::Users(next) => Ok(self.answer_users(next, None).await),
+                Request::UsersBy(next, by) => Ok(self.answer_users(next, Some(&by)).await),
+                Request::UsersRevision => self.users_revision().await,
                 Request::Inherit => self.node.inheritance().map(Reply::Inheritance),
                 Request::Spare => Ok(Reply::Spare(self.give_spare(None).await)),
                 Request::SpareIn(zone) => Ok(Reply::Spare(self.give_spare(Some(&zone)).await)),

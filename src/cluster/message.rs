@@ -9,7 +9,7 @@ use emberkeep_client::Address;
 use emberkeep_storage::UnixMillis;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-use crate::node::{Inheritance, cluster::Common, replication::Advertised, users::Users};
+use crate::node::{Inheritance, access::Caller, cluster::Common, replication::Advertised, users::Users};
 
 /// The protocol is the same as within a replica set.
 pub use crate::replica_set::message::PROTOCOL;
@@ -94,6 +94,10 @@ pub(super) enum Request {
     SyncRemote,
     /// Asks the first set to store these users.
     Users(Users),
+    /// Asks it to store them for this client. Release 0.2.0 cannot decode this.
+    UsersBy(Users, Caller),
+    /// Asks the first set for the revision of its users. Release 0.2.0 cannot decode this either.
+    UsersRevision,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -115,6 +119,7 @@ pub(super) enum Reply {
     Inheritance(Inheritance),
     /// The users that are stored now, or why the change has failed.
     Users(Result<Users, String>),
+    UsersRevision(u64),
     /// Its zones without votes, or why they are not up to date.
     Synced(Result<BTreeSet<String>, String>),
     /// This node cannot answer. Ask these instead.

@@ -6,11 +6,11 @@ use futures_util::future::BoxFuture;
 
 use super::{
     handlers::Cluster,
-    message::{Reply, Request},
+    message::{MALFORMED, Reply, Request, decode, encode},
     sets::ask,
 };
 use crate::node::{
-    access::ForwardUsers,
+    access::{Caller, ForwardUsers},
     error::{Code, Error, Result},
     upgrade::FORMAT_ZONES,
     users::Users,
@@ -20,45 +20,79 @@ use crate::node::{
 const TELL_MAX: Duration = Duration::from_millis(1500);
 
 impl Cluster {
-    pub(super) async fn store_users(&self, next: Users) -> Result<Users> {
+    pub(super) async fn answer_users(&self, next: Users, by: Option<&Caller>) -> Reply {
+        Reply::Users(self.store_users(next, by).await.map_err(|error| error.detail().to_owned()))
+    }
+
+    async fn store_users(&self, next: Users, by: Option<&Caller>) -> Result<Users> {
         if !next.is_empty() && !self.node.has_stored_users() {
+            by.into_iter().try_for_each(|caller| self.node.check_caller(caller))?;
             // A set of an earlier release would ignore the users, and stay open.
             self.node.require_latest_format("stored users")?;
             self.upgrade_format(FORMAT_ZONES).await?;
         }
-        let stored = self.node.store_users(next).await?;
+        let stored = self.node.store_users(next, by).await?;
         tokio::time::timeout(TELL_MAX, self.tell_all()).await.ok();
         Ok(stored)
     }
 
-    async fn forward_users(self: Arc<Self>, next: Users) -> Result<Users> {
-        let reply = match self.reply(Request::Users(next.clone()), "localhost").await? {
-            Reply::Ask(nodes) if nodes.is_empty() => return Err(self.node.no_primary()),
-            Reply::Ask(nodes) => {
-                let cluster = self.node.placement().map(|placement| placement.map.cluster.clone());
-                let asked = ask(&*self.transport, &nodes, cluster.as_deref(), &Request::Users(next)).await;
-                asked
-                    .map_err(|e| {
-                        Error::new(
-                            Code::OutcomeUnknown,
-                            format!("the primary that stores the users was not reached ({})", e.detail()),
-                        )
-                    })?
-                    .0
-            }
-            reply => reply,
-        };
-        match reply {
-            Reply::Users(stored) => stored.map_err(Error::invalid),
-            _ => Err(Error::new(Code::Io, "the primary sent an unexpected answer")),
+    pub(super) async fn users_revision(&self) -> Result<Reply> {
+        self.node.wait_for_lease().await;
+        match self.node.stores_users() {
+            true => Ok(Reply::UsersRevision(self.node.users_revision())),
+            false => Err(Error::new(Code::Behind, "this node may lack the current users")),
         }
+    }
+
+    /// Asks the primary that stores the users, which may be this node. `None`: its release cannot decode the request.
+    async fn ask_about_users(&self, request: &Request) -> Result<Option<Reply>> {
+        let nodes = match self.reply(decode(&encode(request)).map_err(Error::invalid)?, "localhost").await? {
+            Reply::Ask(nodes) if nodes.is_empty() => return Err(self.node.no_primary()),
+            Reply::Ask(nodes) => nodes,
+            reply => return Ok(Some(reply)),
+        };
+        let cluster = self.node.placement().map(|placement| placement.map.cluster.clone());
+        match ask(&*self.transport, &nodes, cluster.as_deref(), request).await {
+            Ok((reply, _)) => Ok(Some(reply)),
+            Err(error) if error.detail().contains(MALFORMED) => Ok(None),
+            Err(error) => {
+                let what = format!("the primary that stores the users was not reached ({})", error.detail());
+                Err(Error::new(Code::OutcomeUnknown, what))
+            }
+        }
+    }
+
+    async fn forward_users(self: Arc<Self>, next: Users, by: Option<Caller>) -> Result<Users> {
+        let checked = by.map(|by| Request::UsersBy(next.clone(), by));
+        for request in checked.into_iter().chain([Request::Users(next)]) {
+            if let Some(Reply::Users(stored)) = self.ask_about_users(&request).await? {
+                return stored.map_err(Error::invalid);
+            }
+        }
+        Err(Error::new(Code::Unsupported, "the primary runs a release that stores no users"))
+    }
+
+    /// The links to other nodes belong to this runtime.
+    fn in_runtime<T: Send + 'static>(
+        &self,
+        work: impl Future<Output = Result<T>> + Send + 'static,
+    ) -> BoxFuture<'static, Result<T>> {
+        let task = self.runtime.spawn(work);
+        Box::pin(async { task.await.map_err(|error| Error::new(Code::Io, error.to_string()))? })
     }
 }
 
 impl ForwardUsers for Cluster {
-    fn forward(self: Arc<Self>, next: Users) -> BoxFuture<'static, Result<Users>> {
-        // The links to other nodes belong to this runtime.
-        let forwarded = self.runtime.spawn(self.clone().forward_users(next));
-        Box::pin(async { forwarded.await.map_err(|error| Error::new(Code::Io, error.to_string()))? })
+    fn forward(self: Arc<Self>, next: Users, by: Option<Caller>) -> BoxFuture<'static, Result<Users>> {
+        self.in_runtime(self.clone().forward_users(next, by))
+    }
+
+    fn revision(self: Arc<Self>) -> BoxFuture<'static, Result<Option<u64>>> {
+        self.clone().in_runtime(async move {
+            Ok(match self.ask_about_users(&Request::UsersRevision).await? {
+                Some(Reply::UsersRevision(revision)) => Some(revision),
+                _ => None,
+            })
+        })
     }
 }

@@ -27,7 +27,10 @@ pub use self::{
     replicas::Replica,
     upstream::{AGE_UNKNOWN, HandOver, Link, Order, Upstream},
 };
-use super::Node;
+use super::{
+    Node,
+    error::{Code, Error, Result},
+};
 pub use crate::placement::Advertised;
 
 /// The replicas of this node, and its primary if it is a replica.
@@ -273,6 +276,12 @@ impl Node {
     /// Whether this node was removed from its replica set. Its data is then stale.
     pub fn was_removed(&self) -> bool {
         self.replication.set().is_removed
+    }
+
+    /// # Errors
+    /// `Behind` on a removed member, which learns of no revocation and so serves no data.
+    pub(crate) fn refuse_if_removed(&self) -> Result<()> {
+        if self.was_removed() { Err(Error::new(Code::Behind, REMOVED)) } else { Ok(()) }
     }
 
     /// Whether this node may have yet to receive API keys or users: from its primary, or from the cluster that its set joins.

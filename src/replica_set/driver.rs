@@ -24,6 +24,7 @@ use super::{
     health::{
         polling,
         publish::{self, Publisher},
+        removal,
     },
     membership::{addresses, bootstrap::Hello, healing, rejoin},
     proposer::Proposer,
@@ -166,7 +167,7 @@ impl Driver {
         runtime.spawn(data.watch_room().boxed());
         runtime.spawn(polling::collect(handlers.clone()).boxed());
         runtime.spawn(publish::publish(handlers.clone(), hello).boxed());
-        runtime.spawn(publish::notice_removal(handlers.clone()).boxed());
+        runtime.spawn(removal::notice_removal(handlers.clone()).boxed());
         runtime.spawn(elections::give_way(handlers.clone()).boxed());
         runtime.spawn(addresses::search(handlers.clone(), peers).boxed());
         runtime.spawn(addresses::adopt(handlers.clone()).boxed());

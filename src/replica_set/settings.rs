@@ -14,6 +14,7 @@ use super::{
 };
 use crate::node::{
     Policy, Status,
+    access::Caller,
     error::{Code, Error, Result},
     run_blocking,
     set_settings::{ChangeSet, Changed, Chosen, Stored, Values, is_nearly},
@@ -28,6 +29,15 @@ pub(super) enum Outcome {
     NotYet,
 }
 
+/// A change on its way to the primary.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Requested {
+    #[serde(flatten)]
+    change: Values,
+    /// Releases up to 0.2.0 omit and ignore it.
+    by: Option<Caller>,
+}
+
 /// Applies the settings of the set whenever they change. On the primary it also follows the flags of the members.
 pub(super) async fn keep(handlers: Arc<PeerHandlers>) {
     let (node, mut applied, mut decided) = (&handlers.node, None, None);
@@ -37,7 +47,7 @@ pub(super) async fn keep(handlers: Arc<PeerHandlers>) {
         let is_primary = handlers.is_primary();
         let held = node.held_settings().clone();
         if held != Values::default() && handlers.all_can_read().unwrap_or(false) {
-            handlers.change(held).await.ok();
+            handlers.change(held, None).await.ok();
         }
         // The flags of the others come with their reports.
         let inputs =
@@ -185,13 +195,13 @@ impl PeerHandlers {
     }
 
     /// Stores the change of a follower, which may have heard the others sooner than this primary.
-    pub(super) async fn store_forwarded(&self, change: Values) -> Result<Outcome> {
+    pub(super) async fn store_forwarded(&self, change: Requested) -> Result<Outcome> {
         self.wait_for_reports().await;
         self.store_change(change).await
     }
 
     /// Stores a change on the primary, and applies it.
-    async fn store_change(&self, change: Values) -> Result<Outcome> {
+    async fn store_change(&self, Requested { change, by }: Requested) -> Result<Outcome> {
         if !self.all_can_read()? {
             return Ok(Outcome::NotYet);
         }
@@ -200,6 +210,7 @@ impl PeerHandlers {
         if !self.is_primary() {
             return Err(Error::new(Code::Behind, "the primary has changed, and nothing was done: try again"));
         }
+        by.iter().try_for_each(|caller| node.check_caller(caller))?;
         node.wait_for(node.store_settings(|stored| stored.change(change, flags))?).await?;
         let lsn = node.engine().config_lsn().0;
         match run_blocking(move || node.apply_set_settings()).await {
@@ -211,7 +222,7 @@ impl PeerHandlers {
         }
     }
 
-    async fn ask_to_change(&self, change: Values) -> Result<Outcome> {
+    async fn ask_to_change(&self, change: Requested) -> Result<Outcome> {
         let (Role::Follower { leader: Some((id, leader)) }, Some(_)) =
             (self.consensus.roles().now(), self.node.upstream())
         else {
@@ -288,13 +299,14 @@ impl PeerHandlers {
 }
 
 impl ChangeSet for PeerHandlers {
-    fn change(&self, change: Values) -> Changed<'_> {
+    fn change(&self, change: Values, by: Option<Caller>) -> Changed<'_> {
+        let requested = Requested { change: change.clone(), by };
         Box::pin(async move {
             self.wait_for_reports().await;
             self.node.wait_for_election().await;
             let outcome = match self.is_primary() {
-                true => self.store_change(change.clone()).await?,
-                false => self.ask_to_change(change.clone()).await?,
+                true => self.store_change(requested).await?,
+                false => self.ask_to_change(requested).await?,
             };
             let node = self.node.clone();
             let excess = match outcome {

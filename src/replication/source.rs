@@ -252,9 +252,9 @@ impl Source {
         // Where this node's log ends, if it hands over its role.
         let end = watch::Sender::new(None);
         let why = tokio::select! {
-            why = self.send(to, log, (id, format_max), end.subscribe()) => why,
+            why = self.send(to, log, (id, format_max), end.subscribe(), pass.as_ref()) => why,
             why = self.listen(from, id, address.as_ref(), &end) => why,
-            why = self.revoked(pass) => why,
+            why = self.revoked(pass.as_ref()) => why,
         };
         if let Some(id) = id {
             self.node.replication().leave(id);
@@ -268,6 +268,7 @@ impl Source {
         mut log: LogReader,
         (id, format_max): (Option<u64>, u16),
         end: watch::Receiver<Option<Lsn>>,
+        pass: Option<&Pass>,
     ) -> String {
         let mut positions = interval(POSITION_EVERY);
         positions.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -314,6 +315,10 @@ impl Source {
                     }
                 }
             }
+            // After the read, because these frames may be newer than a revocation.
+            if let Some(Err(revoked)) = pass.map(|pass| self.node.check_pass(pass)) {
+                return revoked.detail().to_owned();
+            }
             // After the read: the mark precedes the first frame that needs it.
             if self.node.format_version() > format_max {
                 small.clear();
@@ -345,9 +350,9 @@ impl Source {
     }
 
     /// Waits until the key of a reader is not valid any more.
-    async fn revoked(&self, pass: Option<Pass>) -> String {
+    async fn revoked(&self, pass: Option<&Pass>) -> String {
         let Some(pass) = pass else { return std::future::pending().await };
-        while self.node.renewed(&pass).is_some() {
+        while self.node.check_pass(pass).is_ok() {
             tokio::time::sleep(POSITION_EVERY).await;
         }
         "its key was revoked".to_owned()

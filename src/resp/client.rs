@@ -12,6 +12,7 @@ use std::{
 use tokio::sync::Notify;
 
 use super::acl::rules::Permissions;
+use crate::node::access::Pass;
 
 /// A connection, as others see it.
 #[derive(Debug)]
@@ -58,6 +59,7 @@ pub struct About {
     pub reads_replica: bool,
     /// `None`: it has to log in.
     pub permissions: Option<Arc<Permissions>>,
+    pub pass: Option<Pass>,
     /// `CLIENT NO-EVICT`: if unread replies take too much memory, other clients are disconnected first.
     pub no_evict: bool,
 }

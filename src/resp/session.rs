@@ -210,15 +210,28 @@ impl Session {
         self.pass.is_some()
     }
 
+    /// Whether data that was just read may be sent to the client. A replica may have applied it together with a revocation.
+    pub fn may_receive(&mut self, shared: &Shared) -> bool {
+        self.has_pass(shared)
+            && (shared.is_sentinel || !self.awaits_users(shared) && !shared.node.was_removed())
+    }
+
+    #[inline]
+    pub fn awaits_users(&self, shared: &Shared) -> bool {
+        self.pass.as_ref().is_some_and(|pass| shared.node.lacks_users_for(pass))
+    }
+
     fn renew_pass(&mut self, shared: &Shared) {
         let (node, before) = (&shared.node, self.permissions.clone());
         let renewed = self.pass.as_ref().and_then(|pass| node.renewed(pass));
-        let is_deleted = renewed.is_none()
-            && self.pass.as_ref().is_some_and(|pass| pass.has_key() && pass.user().is_some());
-        let may_be_default = renewed.is_none() && !is_deleted && !self.client.is_killed();
-        self.set_pass(if may_be_default { node.default_pass(self.client.peer.ip()) } else { renewed });
-        if is_deleted || self.permissions != before && !self.may_keep_listening() {
-            self.set_pass(None);
+        let is_revoked = renewed.is_none() && self.pass.as_ref().is_some_and(Pass::has_key);
+        let may_be_default = renewed.is_none() && !is_revoked && !self.client.is_killed();
+        self.set_pass(
+            shared,
+            if may_be_default { node.default_pass(self.client.peer.ip()) } else { renewed },
+        );
+        if is_revoked || self.permissions != before && !self.may_keep_listening() {
+            self.set_pass(shared, None);
             self.client.kill();
         }
     }
@@ -234,9 +247,10 @@ impl Session {
             && self.patterns.iter().all(|name| has(name, true))
     }
 
-    pub fn set_pass(&mut self, pass: Option<Pass>) {
-        let permissions = pass.as_ref().map(|pass| Arc::new(Permissions::of(pass)));
-        self.client.about().permissions.clone_from(&permissions);
+    pub fn set_pass(&mut self, shared: &Shared, pass: Option<Pass>) {
+        let permissions = pass.as_ref().map(|pass| shared.permissions.of(pass));
+        let mut about = self.client.about();
+        (about.pass, about.permissions) = (pass.clone(), permissions.clone());
         (self.pass, self.permissions) = (pass, permissions.unwrap_or_default());
     }
 

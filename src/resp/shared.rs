@@ -11,7 +11,7 @@ use std::{
 };
 
 use super::{
-    acl::log::AclLog,
+    acl::{cache::PermissionCache, log::AclLog},
     client::Client,
     events::{
         activity::Activity, changes::Changes, hub::Hub, latency::Latency, refusals::Refusals,
@@ -32,6 +32,8 @@ use crate::{
         traffic::{Counters, SlowLog},
     },
 };
+
+const REVOCATIONS_POLL: Duration = Duration::from_millis(250);
 
 /// The shared state of all connections.
 #[derive(Debug)]
@@ -58,6 +60,7 @@ pub struct Shared {
     pub redelivery: Arc<Redelivery>,
     pub latency: Latency,
     pub acl_log: AclLog,
+    pub permissions: PermissionCache,
     /// `COMMANDLOG`: large requests, and large replies.
     pub large_logs: [SlowLog; 2],
     activity: Mutex<Activity>,
@@ -112,6 +115,7 @@ impl Shared {
             refusals: Refusals::default(),
             latency: Latency::default(),
             acl_log: AclLog::default(),
+            permissions: PermissionCache::default(),
             large_logs: [SlowLog::of_large(), SlowLog::of_large()],
             activity: Mutex::default(),
             idle_seconds: AtomicU64::new(0),
@@ -236,13 +240,24 @@ impl Shared {
         self.counters.connected.fetch_sub(1, Ordering::Relaxed);
     }
 
-    /// Closes the connections of users that no longer exist. Those on other nodes, and this `own` one, close at their next event.
-    pub fn disconnect_deleted_users(&self, own: u64) {
-        let users = self.node.users();
-        for client in self.clients().iter().filter(|client| client.id != own) {
-            let permissions = client.about().permissions.clone();
-            if permissions.is_some_and(|of| of.api_key.is_none() && !users.contains_key(&of.name)) {
+    /// Closes the connections whose login has ended.
+    pub fn disconnect_revoked(&self) {
+        for client in self.clients() {
+            let pass = client.about().pass.clone();
+            if pass.is_some_and(|pass| self.node.check_pass(&pass).is_err() && pass.has_key()) {
                 client.kill();
+            }
+        }
+        self.permissions.prune();
+    }
+
+    /// Closes them whenever the users or keys may have changed. An active connection notices that by itself.
+    pub async fn follow_revocations(&self) {
+        let mut seen = self.node.access_version();
+        loop {
+            tokio::time::sleep(REVOCATIONS_POLL).await;
+            if std::mem::replace(&mut seen, self.node.access_version()) != seen {
+                self.disconnect_revoked();
             }
         }
     }

@@ -1,6 +1,6 @@
 //! The types of requests and replies.
 
-use std::{fmt, time::Duration};
+use std::{fmt, sync::Arc, time::Duration};
 
 use axum::{
     body::Body,
@@ -122,11 +122,29 @@ pub(crate) fn database(number: Option<u32>) -> Result<u16> {
     known.ok_or_else(|| Error::invalid(format!("the database must be a number from 0 to {}", DATABASES - 1)))
 }
 
+/// The pass that has admitted a request. It is checked again after each wait, during which it may have been revoked.
+#[derive(Debug)]
+pub(crate) struct Admission {
+    pub node: Arc<Node>,
+    pub pass: Pass,
+}
+
+impl Admission {
+    /// `None` is a request that needs no pass.
+    ///
+    /// # Errors
+    /// As [`Node::check_pass`].
+    pub(crate) fn check(admission: Option<&Arc<Admission>>) -> Result<()> {
+        admission.map_or(Ok(()), |admission| admission.node.check_pass(&admission.pass))
+    }
+}
+
 /// The client of an operation, and the levels that it asks for.
 #[derive(Debug, Default)]
 pub(crate) struct Call {
     /// `None`: it may read and write every key.
     pub pass: Option<Pass>,
+    pub admission: Option<Arc<Admission>>,
     /// For another node: the client's API key, the ids of the request, and who has forwarded it.
     pub headers: HeaderMap,
     pub database: u16,

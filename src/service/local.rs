@@ -4,6 +4,7 @@ use std::{
     future::poll_fn,
     panic::{AssertUnwindSafe, catch_unwind},
     pin::{Pin, pin},
+    sync::Arc,
     task::Poll,
     time::Duration,
 };
@@ -14,7 +15,7 @@ use tokio::time::timeout;
 pub(crate) use super::consistency::Effect;
 use super::{
     Service,
-    call::{Consistency, Context},
+    call::{Admission, Consistency, Context, Kind},
     consistency::ConsistencyBarrier,
 };
 use crate::node::{
@@ -55,10 +56,11 @@ impl Service {
     /// `work` is pinned by the caller, so that this future does not hold a second copy of it.
     ///
     /// # Errors
-    /// The errors of `work`; `Behind`, `Overloaded`; `OutcomeUnknown` if a write may have happened.
+    /// The errors of `work`; `Behind`, `Overloaded`, `Unauthenticated`; `OutcomeUnknown` if a write may have happened.
     pub(crate) async fn run_local<T>(
         &self,
         cx: Context,
+        admission: Option<&Arc<Admission>>,
         mut work: Pin<&mut impl Future<Output = Result<Pending<T>>>>,
     ) -> Result<T> {
         let node = &self.node;
@@ -68,6 +70,11 @@ impl Service {
         {
             Box::pin(node.wait_for_seq(seq.lsn, SEQ_WAIT)).await?;
         }
+        if cx.kind == Kind::Read && node.awaits_first_contact() {
+            Box::pin(node.await_first_contact()).await;
+            node.refuse_if_removed()?;
+        }
+        Admission::check(admission)?;
         let consistency = ConsistencyBarrier::begin(self.members.as_deref(), cx)?;
         let committed = pin!(async {
             let pending = poll_fn(|task| {
@@ -86,6 +93,10 @@ impl Service {
             Ok(pending)
         });
         let done = within(cx, committed).await;
+        if cx.kind == Kind::Read {
+            // A replica may have applied a revocation together with the data that was read.
+            Admission::check(admission)?;
+        }
         if let Some(consistency) = consistency {
             let effect = done.as_ref().map_or_else(Effect::of_error, |pending| pending.effect);
             if !consistency.is_met_by(effect) {

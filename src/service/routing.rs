@@ -151,6 +151,7 @@ impl Service {
     async fn hop_to_primary(&self, cx: Context, headers: &HeaderMap) -> Result<Option<Hop>> {
         let (node, begun) = (&self.node, Instant::now());
         loop {
+            node.refuse_if_removed().map_err(|_| node.no_primary())?;
             node.wait_for_election().await;
             if !self.needs_primary(cx) {
                 return Ok(None);
@@ -188,7 +189,7 @@ impl Service {
                     return reply.map_err(|_| kind.timed_out("another node does not answer"))?;
                 }
             }
-            match self.run_local(cx, pin!(local())).await {
+            match self.run_local(cx, call.admission.as_ref(), pin!(local())).await {
                 Err(error) if may_retry && error.code() == Code::Moving => {}
                 done => return done,
             }

@@ -81,6 +81,8 @@ impl Service {
         };
         let next = |mut feed: Feed| async {
             let events = feed.next().await?;
+            // After the read, because these events may be newer than a revocation.
+            feed.check_pass()?;
             feed.sent_at = Some(Instant::now());
             Ok(Some((events, feed)))
         };
@@ -178,10 +180,11 @@ impl Feed {
             let what = "another replica set has joined, and reports its changes itself: watch each set with &set=NUMBER";
             return Err(Error::new(Code::Misdirected, what));
         }
-        if self.pass.as_ref().is_some_and(|pass| node.renewed(pass).is_none()) {
-            return Err(Error::new(Code::Unauthenticated, "the API key of this client was revoked"));
-        }
-        Ok(())
+        self.check_pass()
+    }
+
+    fn check_pass(&self) -> Result<()> {
+        self.pass.iter().try_for_each(|pass| self.node.check_pass(pass))
     }
 }
 

@@ -4,7 +4,11 @@ use emberkeep::replication::record::PROTOCOL;
 use emberkeep_client::resp::Value;
 
 use super::{add, ask, request_as, run_as, with_key};
-use crate::support::{Node, Run, client::connect, security::ADMIN_KEY};
+use crate::support::{
+    Node, Run,
+    client::{connect, is_closed, rest},
+    security::ADMIN_KEY,
+};
 
 #[test]
 fn without_a_key_or_with_a_wrong_one_nothing_but_the_state_of_the_server_is_told() {
@@ -59,7 +63,9 @@ fn a_key_allows_its_role_after_a_crash_too_and_nothing_once_it_is_revoked() {
     let list = run_as(&server, ADMIN_KEY, "key list").is(0, &[]).text();
     assert!(list.contains("shop") && list.contains("board") && !list.contains(&writer), "{list}");
     run_as(&server, ADMIN_KEY, "key revoke shop").is(0, &[]);
-    assert!(ask(&mut redis, "SET a 4").starts_with("NOAUTH "), "an open connection");
+    if let Ok(reply) = redis.command(&["SET", "a", "4"]) {
+        assert!(matches!(reply, Value::Error(why) if why.starts_with("NOAUTH ")) && is_closed(&mut redis));
+    }
     server.connect_with(Some(ADMIN_KEY)).unwrap().say("PUBLISH news secret");
     assert!(listener.value().is_err(), "it receives nothing any more");
     assert_eq!(request_as(&server, Some(&writer), "GET", "/v1/keys/a", b"").status, 401);
@@ -134,6 +140,31 @@ fn a_revoked_key_gets_nothing_more_of_the_log() {
     run_as(&server, ADMIN_KEY, "key revoke ada").is(0, &[]);
     // The server sends its position again and again while the connection lasts.
     assert!((0..100).any(|_| log.receive().is_err()));
+}
+
+#[test]
+fn a_key_that_is_revoked_while_its_body_arrives_changes_nothing() {
+    let server = with_key();
+    let (admin, body) = (add(&server, "--name ada --role admin"), r#"{"name":"heir","role":"admin"}"#);
+    let requests = ["POST /v1/api-keys", "PUT /v1/keys/a"].map(|line| {
+        let mut slow = connect(server.http).unwrap();
+        let headers = format!(
+            "host: localhost\r\nx-api-key: {admin}\r\nexpect: 100-continue\r\ncontent-length: {}",
+            body.len()
+        );
+        slow.send(format!("{line} HTTP/1.1\r\n{headers}\r\nconnection: close\r\n\r\n").as_bytes()).unwrap();
+        slow.receive().unwrap();
+        assert!(slow.received().starts_with(b"HTTP/1.1 100 "));
+        slow
+    });
+    run_as(&server, ADMIN_KEY, "key revoke ada").is(0, &[]);
+    for mut slow in requests {
+        slow.send(body.as_bytes()).unwrap();
+        let replies = String::from_utf8(rest(&mut slow).unwrap()).unwrap();
+        assert!(replies.contains("HTTP/1.1 401 "), "{replies}");
+    }
+    assert!(!run_as(&server, ADMIN_KEY, "key list").is(0, &[]).text().contains("heir"));
+    assert_eq!(request_as(&server, Some(ADMIN_KEY), "GET", "/v1/keys/a", b"").status, 404);
 }
 
 /// Clients without a key could occupy the memory for large requests.

@@ -5,6 +5,7 @@ mod keys;
 mod scripts;
 mod settings;
 mod tls;
+mod user_settings;
 pub mod users;
 
 use emberkeep_client::{http1::Reply, resp::Value};

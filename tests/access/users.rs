@@ -1,15 +1,10 @@
 //! Users and passwords on one node. `.ci/run switch` compares their rules with those of Valkey.
 
-#![expect(clippy::disallowed_methods, reason = "it writes settings for a real process")]
-
-use std::fs;
-
 use super::{Connection, ask, request_as, run_as};
 use crate::support::{
-    Node, Site,
+    Node, Security, Site,
     client::is_closed,
     ports::free_address,
-    security::ADMIN_KEY,
     wait::{eventually, rounds},
 };
 
@@ -117,43 +112,52 @@ fn the_first_api_key_turns_default_off_and_only_an_admin_key_manages_users() {
 }
 
 #[test]
-fn a_restart_takes_what_has_changed_in_the_settings_and_keeps_other_changes() {
-    let site = Site::new();
-    let file = site.path("users.acl");
-    let start = |users: &str, password: &str| {
-        fs::write(&file, users).unwrap();
-        let variables = [("EMBERKEEP_REQUIREPASS", password), ("EMBERKEEP_ADMIN_KEY", ADMIN_KEY)];
-        let mut node = site.node("data", &["--aclfile", "users.acl"]).with_variables(&variables);
-        node.serve();
-        node
-    };
-    let first = "AUTH one => OK\nACL SETUSER a <a >rotated => OK\nACL SETUSER later on >l => OK";
-    expect(&mut start("user a on >a\r\nuser b on >b >old\nuser c on >c\n", "one").connect(), first);
-    let second = "PING => NOAUTH\nAUTH one => WRONGPASS\nAUTH a a => WRONGPASS\nAUTH b old => WRONGPASS\nAUTH c c => WRONGPASS
-                  AUTH a rotated => OK\nAUTH b b => OK\nAUTH later l => OK";
-    expect(&mut start("user a on >a\nuser b on >b\n", "").connect(), second);
-    expect(&mut site.start("data", &[]).connect(), "AUTH b b => WRONGPASS\nAUTH later l => OK");
-
-    fs::write(&file, "\nuser a on >s3cret <s3cret2\n").unwrap();
-    let refusal = site.run("config check --aclfile users.acl").err;
-    assert!(refusal.contains("users.acl:2") && !refusal.contains("s3cret"), "{refusal}");
-    assert!(!site.run("config show --requirepass s3cret").is(0, &[]).text().contains("s3cret"));
-}
-
-#[test]
-fn on_an_older_format_the_password_of_the_settings_holds_and_health_says_that_it_is_not_stored() {
-    let server = Node::start(&["--format-version", "2", "--requirepass", "pw"]);
-    expect(
-        &mut server.connect(),
-        "PING => NOAUTH\nAUTH pw => OK\nACL SETUSER shop => cluster upgrade --to 3",
-    );
-    eventually(|| server.health().contains("apply only here"));
-}
-
-#[test]
 fn guesses_of_one_password_do_not_lock_out_another_user() {
     let server = Node::start(&["--requirepass", "pw"]);
     let mut client = server.connect();
-    rounds("the lockout").find(|_| ask(&mut client, "AUTH shop stale").contains("too many wrong"));
+    rounds("the lockout")
+        .find(|guess| ask(&mut client, &format!("AUTH shop {guess}")).contains("too many wrong"));
     expect(&mut client, "AUTH pw => OK");
+}
+
+#[test]
+fn a_client_that_repeats_an_outdated_secret_locks_out_no_other() {
+    let server = Site::with(Security::Keys).start("data", &["--requirepass", "pw"]);
+    let mut client = server.connect_with(None).unwrap();
+    let mut outdated = server.client().with_key(Some("old"));
+    for _ in 0..100 {
+        expect(&mut client, "AUTH old => WRONGPASS\nAUTH pw => OK");
+        assert_eq!(outdated.ask("GET", "/stats", &[], b"").unwrap().status, 401);
+    }
+    assert_eq!(server.request("GET", "/stats", b"").status, 200);
+}
+
+#[test]
+fn the_audit_log_names_the_caller_and_the_affected_users() {
+    let server = Node::start(&["--log-level", "error"]);
+    expect(
+        &mut server.connect(),
+        "ACL SETUSER ada on >pw +@all => OK\nACL SETUSER first => OK\nACL SETUSER other => OK\nAUTH ada pw => OK
+         CONFIG SET requirepass x => OK\nACL DELUSER first absent other => 2\nCONFIG SET protected-mode no => OK",
+    );
+    for line in [
+        r#"users=["default"] deleted=[]"#,
+        r#"deleted=["first", "other"]"#,
+        r#"parameters=["protected-mode"]"#,
+    ] {
+        server.says(&format!(r#"{line} by="ada""#));
+    }
+}
+
+#[test]
+fn a_deleted_user_neither_keeps_waiting_for_replicas_nor_finishes_its_transaction() {
+    let server = Node::start(&[]);
+    let [mut waiting, mut shop] = [(); 2].map(|()| server.connect());
+    expect(&mut shop, "ACL SETUSER shop on >pw +@all => OK\nAUTH shop pw => OK");
+    expect(&mut waiting, "AUTH shop pw => OK");
+    waiting.send("WAIT 1 0\r\n");
+    eventually(|| server.say("CLIENT LIST").contains("cmd=wait"));
+    expect(&mut shop, "MULTI => OK\nACL DELUSER shop => QUEUED\nACL SETUSER heir => QUEUED\nEXEC => NOPERM");
+    assert!(is_closed(&mut waiting) && is_closed(&mut shop));
+    assert!(!server.say("ACL USERS").contains("heir"));
 }

@@ -43,7 +43,7 @@ pub(crate) async fn patch(State(app): Shared, by: Extension<Pass>, request: Requ
     let (parts, body) = request.into_parts();
     let received = app.bodies.read(&parts, body, BODY_MAX, app.settings.body_deadline).await?;
     let (change, scope) = parse(&received.bytes)?;
-    app.node.change_with(change, scope, None, &by.grant().name).await?;
+    app.node.change_with(change, scope, None, (&by.grant().name, Some(by.caller()))).await?;
     Ok(json_reply(config(&app)))
 }
 

@@ -87,6 +87,7 @@ pub(crate) async fn run(State(app): Shared, request: Request) -> Result<Response
     check_len(count)?;
     let mut call = Call {
         pass: parts.extensions.remove(),
+        admission: parts.extensions.remove(),
         headers: parts.headers,
         database,
         durability,

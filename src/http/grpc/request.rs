@@ -43,7 +43,15 @@ pub(super) async fn read(app: &App, request: Request, len_max: u64) -> Result<(C
     let message = app.bodies.read(&parts, Body::new(body), len_max, left).await?.again(&mut parts.extensions);
     let headers =
         FORWARDED.into_iter().filter_map(|name| Some((name.clone(), parts.headers.remove(name)?))).collect();
-    Ok((Call { pass: parts.extensions.remove(), headers, ..Call::default() }, only_message(message)?))
+    Ok((
+        Call {
+            pass: parts.extensions.remove(),
+            admission: parts.extensions.remove(),
+            headers,
+            ..Call::default()
+        },
+        only_message(message)?,
+    ))
 }
 
 /// A place for a stream that needs no key.

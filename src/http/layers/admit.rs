@@ -14,11 +14,14 @@ use crate::{
     },
     net::peers::Verdict,
     node::{
-        access::{Pass, Right},
+        access::Right,
         error::{Code, Error, Result},
     },
-    service::call::Kind,
+    service::call::{Admission, Kind},
 };
+
+const PEER_NEEDS_KEY: &str = "this server requires API keys, so replicas need the same --peer-key-file on both sides; for a backup an \
+                              admin's key in EMBERKEEP_KEY is enough";
 
 pub(crate) fn admit<S: Next>(
     scope: &Arc<Scope<App>>,
@@ -36,9 +39,18 @@ pub(crate) fn admit<S: Next>(
                 .map_err(|error| Failure(error).into_response()),
         };
     let reply = match admitted {
-        Ok(pass) => {
-            if let Some(pass) = pass {
-                request.extensions_mut().insert(pass);
+        Ok(admission) => {
+            if let Some(admission) = admission {
+                let (grant, policy) = (admission.pass.grant(), scope.endpoint.policy);
+                // Handlers get the pass if they must check keys against it, log its name, or end a stream when it is revoked.
+                if grant.is_limited()
+                    || grant.right < Right::Writer
+                    || policy.needs == Right::Admin
+                    || policy.timeout == Timeout::Stream
+                {
+                    request.extensions_mut().insert(admission.pass.clone());
+                }
+                request.extensions_mut().insert(admission);
             }
             Either::Left(next.call(request))
         }
@@ -52,13 +64,13 @@ pub(crate) fn admit<S: Next>(
     })
 }
 
-/// Returns the client's pass if the handler needs it. `is_allowed_page`: the operator has allowed the origin of the request.
+/// Returns `None` if the request needs no pass. `is_allowed_page`: the operator has allowed the origin of the request.
 fn check(
     scope: &Scope<App>,
     request: &Request,
     peer: Option<&Verdict>,
     is_allowed_page: bool,
-) -> Result<Option<Pass>> {
+) -> Result<Option<Arc<Admission>>> {
     let (app, policy, caller, map) =
         (&scope.state, scope.endpoint.policy, Caller::of(request), request.headers());
     let node = &app.node;
@@ -69,11 +81,12 @@ fn check(
         Some(Verdict::Proven(_)) => return Ok(None),
         // An admin's key is accepted too, for backups.
         Some(Verdict::Challenged(_)) => {
-            let Ok((true, pass)) = caller.admit(node, map, Right::Admin, false) else {
+            let Some(admission) = caller.admit(node, map, Right::Admin).ok().filter(|it| it.pass.has_key())
+            else {
                 let what = "this route needs the same --peer-key-file on both nodes, or an admin's key";
                 return Err(Error::new(Code::NoPeer, what));
             };
-            return Ok(pass);
+            return Ok(Some(admission));
         }
         Some(Verdict::Foreign) => {
             let what = "without --peer-key-file, only nodes on the same machine can use this route";
@@ -82,23 +95,18 @@ fn check(
         Some(Verdict::Local) => origin::refuse_foreign_write(map)?,
         None => {}
     }
-    let (has_key, pass) = match policy.needs {
-            Right::Anyone => (false, None),
-            needs => caller.admit(node, map, needs, policy.timeout == Timeout::Stream).map_err(|e| match (peer, e.code()) {
-                (Some(_), Code::Unauthenticated) => {
-                    let what = "this server requires API keys, so replicas need the same --peer-key-file on both sides; for a backup an \
-                                admin's key in EMBERKEEP_KEY is enough";
-                    Error::new(Code::Unauthenticated, what)
-                }
-                _ => e,
-            })?,
-        };
-    if !has_key {
+    let explained = |error: Error| match (peer, error.code()) {
+        (Some(_), Code::Unauthenticated) => Error::new(Code::Unauthenticated, PEER_NEEDS_KEY),
+        _ => error,
+    };
+    let admission = (policy.needs != Right::Anyone).then(|| caller.admit(node, map, policy.needs));
+    let admission = admission.transpose().map_err(explained)?;
+    if !admission.as_ref().is_some_and(|admission| admission.pass.has_key()) {
         // A page that reaches this server by DNS rebinding has no key.
         app.hosts.check(map, request.uri())?;
     }
     if changes_state && !is_allowed_page {
         origin::refuse_foreign_write(map)?;
     }
-    Ok(pass)
+    Ok(admission)
 }

@@ -13,10 +13,13 @@ use axum::{
     http::{Extensions, HeaderMap, HeaderName, HeaderValue, header},
 };
 
-use crate::node::{
-    Key, Node,
-    access::{Pass, Right},
-    error::Result,
+use crate::{
+    node::{
+        Key, Node,
+        access::{Pass, Right},
+        error::Result,
+    },
+    service::call::Admission,
 };
 
 pub(crate) const API_KEY: HeaderName = HeaderName::from_static("x-api-key");
@@ -33,7 +36,7 @@ pub(crate) struct Caller {
 struct Known {
     /// The key itself, because either of two headers can carry it.
     key: Option<Box<[u8]>>,
-    pass: Pass,
+    admission: Arc<Admission>,
 }
 
 impl Caller {
@@ -46,32 +49,28 @@ impl Caller {
         request.extensions().get::<Arc<Caller>>().expect("the connection adds it")
     }
 
-    /// Admits a request that needs this right, and counts it. Returns whether the client sent a key, and its pass if the
-    /// handler needs it. A stream always does: it must end when the key is revoked.
+    /// Admits a request that needs this right, and counts it.
     ///
     /// # Errors
     /// As [`Node::pass`] and [`Node::count_request`]; `PermissionDenied`.
     pub(crate) fn admit(
         &self,
-        node: &Node,
+        node: &Arc<Node>,
         request: &HeaderMap,
         needs: Right,
-        is_stream: bool,
-    ) -> Result<(bool, Option<Pass>)> {
+    ) -> Result<Arc<Admission>> {
         let shown = secret_of(request);
         let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
-        let holds = |known: &&Known| known.key.as_deref() == shown && node.is_current(&known.pass);
+        let holds = |known: &&Known| known.key.as_deref() == shown && node.is_current(&known.admission.pass);
         if known.as_ref().filter(holds).is_none() {
             *known = None;
-            *known = Some(Known { key: shown.map(Box::from), pass: node.pass(shown, self.address)? });
+            let admission = Arc::new(Admission { node: node.clone(), pass: node.pass(shown, self.address)? });
+            *known = Some(Known { key: shown.map(Box::from), admission });
         }
-        let Known { pass, .. } = known.as_ref().expect("it was just set");
-        let grant = pass.grant();
-        grant.check(needs)?;
-        node.count_request(pass, self.address)?;
-        let is_asked_for =
-            grant.is_limited() || grant.right < Right::Writer || needs == Right::Admin || is_stream;
-        Ok((pass.has_key(), is_asked_for.then(|| pass.clone())))
+        let Known { admission, .. } = known.as_ref().expect("it was just set");
+        admission.pass.grant().check(needs)?;
+        node.count_request(&admission.pass, self.address)?;
+        Ok(admission.clone())
     }
 }
 

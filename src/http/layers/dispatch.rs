@@ -38,7 +38,7 @@ use crate::{
         error::{Code, Error, Result},
     },
     service::{
-        call::{Context, Kind},
+        call::{Admission, Context, Kind},
         forward::{self, Hop},
         local::{Effect, Pending},
         routing::{Route, Target},
@@ -53,7 +53,7 @@ pub(crate) fn dispatch<S: Next>(
     request: Request,
     next: &mut S,
 ) -> impl Future<Output = Reply> + use<S> {
-    let scope = scope.clone();
+    let (scope, admission) = (scope.clone(), request.extensions().get::<Arc<Admission>>().cloned());
     let step = context(&scope, &request).map(|cx| {
         let service = &scope.state.service;
         if service.is_sharded(cx) || service.needs_primary(cx) || service.must_catch_up(cx) {
@@ -67,7 +67,7 @@ pub(crate) fn dispatch<S: Next>(
         let (cx, replied) = match step {
             Ok((cx, Dispatch::Here { is_from_member, handler })) => {
                 let is_stale = scope.state.service.may_be_stale(cx);
-                (cx, here(&scope.state, cx, (is_from_member, is_stale), handler).await)
+                (cx, here(&scope.state, cx, admission, (is_from_member, is_stale), handler).await)
             }
             Ok((cx, Dispatch::Route(anywhere))) => (cx, anywhere.await),
             Err(error) => return Ok(Failure(error).into_response()),
@@ -108,6 +108,7 @@ fn context(Scope { state: app, endpoint }: &Scope<App>, request: &Request) -> Re
 async fn here(
     app: &App,
     cx: Context,
+    admission: Option<Arc<Admission>>,
     (is_from_member, is_stale): (bool, bool),
     handler: impl Future<Output = Reply>,
 ) -> Result<Response> {
@@ -116,7 +117,7 @@ async fn here(
         let Ok(reply) = handler.await;
         Ok(pending(reply, writes))
     });
-    let mut response = app.service.run_local(cx, work).await?;
+    let mut response = app.service.run_local(cx, admission.as_ref(), work).await?;
     let (status, map) = (response.status(), response.headers_mut());
     if writes && is_from_member && !status.is_server_error() {
         app.service.cover(cx, map);
@@ -183,8 +184,15 @@ async fn anywhere(
             let uri = request.uri().clone();
             return service.forward(cx, &hop, request).await.or_else(|error| redirect(error, &hop, &uri));
         }
-        let reply =
-            here(app, cx, (forward::is_from_member(request.headers()), is_stale), next.call(request)).await?;
+        let admission = request.extensions().get().cloned();
+        let reply = here(
+            app,
+            cx,
+            admission,
+            (forward::is_from_member(request.headers()), is_stale),
+            next.call(request),
+        )
+        .await?;
         let has_left = reply.extensions().get().is_some_and(|Failure(error)| error.code() == Code::Moving);
         let Some((parts, body)) = copy.filter(|_| has_left) else { return Ok(reply) };
         request = Request::from_parts(parts, Body::from(body));

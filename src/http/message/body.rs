@@ -26,6 +26,7 @@ use super::headers;
 use crate::{
     net::budget::{Budget, Share},
     node::error::{Code, Error, Result},
+    service::call::Admission,
 };
 
 /// Reads bodies within the budget for requests.
@@ -114,8 +115,19 @@ impl Bodies {
     ///
     /// # Errors
     /// `ValueTooLarge`, `UnsupportedEncoding`, `RequestTimeout`, `Overloaded`; `InvalidArgument`
-    /// if it ends early.
+    /// if it ends early; `Unauthenticated` if the client's key was revoked while it arrived.
     pub(crate) async fn read(
+        &self,
+        request: &Parts,
+        body: Body,
+        limit: u64,
+        within: Duration,
+    ) -> Result<Received> {
+        let received = self.receive(request, body, limit, within).await?;
+        Admission::check(request.extensions.get()).map(|()| received)
+    }
+
+    async fn receive(
         &self,
         request: &Parts,
         mut body: Body,

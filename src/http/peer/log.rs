@@ -35,7 +35,7 @@ use crate::{
         Lsn, Node,
         access::Pass,
         error::{Code, Error},
-        replication::{Advertised, REMOVED},
+        replication::Advertised,
         run_blocking,
         upgrade::{FORMAT_HEADER, SourceFormat, too_new},
     },
@@ -49,9 +49,7 @@ use crate::{
 const PIECE_LEN: usize = 1 << 20;
 
 pub(crate) async fn status(State(app): Shared, request: Request) -> Result<Response> {
-    if app.node.was_removed() {
-        return Err(Error::new(Code::Behind, REMOVED).into());
-    }
+    app.node.refuse_if_removed()?;
     let distrusts_map = app.node.distrusts_map();
     let (status, more) = match request.uri().query() {
         Some("backup=true") => {
@@ -92,6 +90,7 @@ pub(crate) async fn backup(State(app): Shared, request: Request) -> Result<Respo
 }
 
 pub(crate) async fn snapshot(State(app): Shared, request: Request) -> Result<Response> {
+    app.node.refuse_if_removed()?;
     let query = Query::parse(request.uri().query(), &["after"])?;
     let after = query.text("after")?.map_or(Some(0), |after| after.parse().ok());
     let after = Lsn(after.ok_or_else(|| Error::invalid("after must be a log sequence number"))?);
@@ -118,6 +117,7 @@ pub(crate) async fn snapshot(State(app): Shared, request: Request) -> Result<Res
 }
 
 pub(crate) async fn file(State(app): Shared, request: Request) -> Result<Response> {
+    app.node.refuse_if_removed()?;
     let named = request.uri().path().strip_prefix("/v1/log/snapshot/").and_then(|rest| rest.split_once('/'));
     let named = named.and_then(|(begin, file)| Some((begin.parse().ok()?, file.parse().ok()?)));
     let (begin, file) = named.ok_or_else(|| Error::invalid("a file is named by two numbers"))?;
@@ -156,6 +156,7 @@ pub(crate) async fn file(State(app): Shared, request: Request) -> Result<Respons
 }
 
 pub(crate) async fn log(State(app): Shared, mut request: Request) -> Result<Response> {
+    app.node.refuse_if_removed()?;
     let query = Query::parse(request.uri().query(), &["after", "http", "resp"])?;
     let after = query.text("after")?.unwrap_or("0,0,0").parse().map_err(Error::from_engine)?;
     let host = remote_host(&request);

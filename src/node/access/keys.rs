@@ -162,7 +162,11 @@ impl Node {
     fn change_keys(&self, change: impl FnOnce(&mut Vec<StoredKey>) -> Result<()>) -> Result<AckBarrier> {
         let ((), barrier) = self.change_document(|document| {
             refuse_if_fenced(document.is_fenced || self.distrusts_map())?;
+            let count = document.keys.len();
             change(&mut document.keys)?;
+            if document.keys.len() > count {
+                document.check_room()?;
+            }
             let has_admin = document.keys.iter().any(|key| key.role == Right::Admin.name());
             if !has_admin && self.access.rules().operator.is_none() {
                 let what = "no admin key would be left: first create a key with the role admin, or start the server with \

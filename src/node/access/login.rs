@@ -1,39 +1,92 @@
 //! Logins on the Redis port: as a user, or with an API key as the password.
 
-use std::{net::IpAddr, sync::Arc};
+use std::{
+    net::IpAddr,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+};
 
-use super::{Grant, OPERATOR, Pass, Right, Table, hash, keys, not_yet_known};
+use serde::{Deserialize, Serialize};
+
+use super::{Grant, OPERATOR, Pass, Right, Table, confirm::Answer, hash, keys, not_yet_known};
 use crate::node::{
     Node,
     error::{Code, Error, Result},
-    users::{DEFAULT_USER, User, UserMap, Users, hex_hash},
+    users::{DEFAULT_USER, User, Users, hex_hash},
 };
 
-impl Node {
-    /// A user as it is in effect. While API keys are required, `default` is off until it gets a password or an admin turns it on.
-    pub(crate) fn user_in(&self, users: &Users, name: &str) -> Option<User> {
-        let user = users.all.get(name).cloned();
-        if name != DEFAULT_USER {
-            return user;
+/// The login of a connection as a user.
+#[derive(Clone, Debug)]
+pub(super) struct Login {
+    /// The user as of the last check.
+    pub user: Arc<User>,
+    proof: Arc<Proof>,
+}
+
+#[derive(Debug)]
+struct Proof {
+    /// The hash of the client's password.
+    hash: Option<String>,
+    /// The last revision of the users that has accepted it.
+    accepted_at: AtomicU64,
+    /// The revision that confirms the login. `None`: it needs no confirmation.
+    answer: Option<Answer>,
+}
+
+/// The facts that decide whether a login lasts.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Claim {
+    since: u64,
+    hash: Option<String>,
+    is_confirmed: bool,
+    /// False if the client is `default` because that needed no password.
+    has_logged_in: bool,
+}
+
+impl Login {
+    pub fn claim(&self, has_logged_in: bool) -> Claim {
+        let Proof { hash, accepted_at, answer } = &*self.proof;
+        let confirms = |answer: &Answer| {
+            answer.get().is_some_and(|revision| *revision <= accepted_at.load(Ordering::Relaxed))
+        };
+        Claim {
+            since: self.user.since,
+            hash: hash.clone(),
+            is_confirmed: answer.as_ref().is_none_or(confirms),
+            has_logged_in,
         }
-        let mut user = user.unwrap_or_else(User::open);
-        user.is_on &= !user.is_nopass || user.overrides_keys || !self.has_closing_key();
-        Some(user)
+    }
+}
+
+impl Node {
+    /// A user as it is in effect beside the API keys.
+    pub(crate) fn user_in(&self, users: &Users, name: &str) -> Option<User> {
+        let user = if name == DEFAULT_USER { users.default_user() } else { users.all.get(name)?.clone() };
+        Some(User { is_on: self.is_on(name, &user), ..user })
     }
 
     pub(crate) fn user(&self, name: &str) -> Option<User> {
-        self.user_in(&self.keys().users, name)
+        self.keys().users.get(name).map(|user| User { is_on: self.is_on(name, user), ..User::clone(user) })
     }
 
-    pub(crate) fn users(&self) -> UserMap {
-        let mut all = self.keys().users.all.clone();
-        all.extend(self.user(DEFAULT_USER).map(|user| (DEFAULT_USER.to_owned(), user)));
-        all
+    pub(crate) fn user_names(&self) -> Vec<String> {
+        self.keys().users.keys().cloned().collect()
+    }
+
+    fn is_on(&self, name: &str, user: &User) -> bool {
+        user.is_on_beside(name == DEFAULT_USER && self.has_closing_key())
+    }
+
+    /// Whether a new login with this password succeeds.
+    fn accepts(&self, name: &str, user: &User, hash: Option<&String>) -> bool {
+        self.is_on(name, user) && (user.is_nopass || hash.is_some_and(|hash| user.hashes.contains(hash)))
     }
 
     /// Whether a client of the Redis port must log in.
     pub(crate) fn requires_password(&self) -> bool {
-        !self.user(DEFAULT_USER).is_some_and(|user| user.is_on && user.is_nopass)
+        !self.accepts(DEFAULT_USER, &self.keys().users[DEFAULT_USER], None)
     }
 
     /// Whether this member still copies the data, and so cannot tell whether its set has a password.
@@ -48,14 +101,22 @@ impl Node {
 
     /// The pass of a client of the Redis port that has not logged in.
     pub(crate) fn default_pass(&self, from: IpAddr) -> Option<Pass> {
-        // First, because the users may arrive meanwhile.
-        let (is_provisional, table) = (self.may_lack_keys(), self.keys());
-        let user = self.user_in(&table.users, DEFAULT_USER)?;
-        (user.is_on && user.is_nopass && !self.access.is_stranger(from)).then(|| Pass {
-            id: None,
-            is_provisional,
-            ..Pass::of_user(DEFAULT_USER, user, &table)
-        })
+        if self.requires_password() { None } else { self.user_pass(DEFAULT_USER, None, from) }
+    }
+
+    /// The pass of a user that accepts this password. Its grant has no right, because passwords open only the Redis port.
+    fn user_pass(&self, name: &str, hash: Option<String>, from: IpAddr) -> Option<Pass> {
+        let (answer, table) = (self.ask_for_revision(), self.keys());
+        let user = table.users.get(name).filter(|user| self.accepts(name, user, hash.as_ref()))?.clone();
+        let is_anybody = name == DEFAULT_USER && user.is_nopass;
+        if is_anybody && self.access.is_stranger(from) {
+            return None;
+        }
+        let grant =
+            Grant { name: name.to_owned(), right: Right::Anyone, prefix: Vec::new(), databases: Vec::new() };
+        let pass = Pass::new(Arc::new(grant), (!is_anybody).then(|| format!("user {name}").into()), table.at);
+        let proof = Arc::new(Proof { hash, accepted_at: table.stored.revision.into(), answer });
+        Some(Pass { is_unlimited: user.is_unlimited(), login: Some(Login { user, proof }), ..pass })
     }
 
     /// # Errors
@@ -68,7 +129,7 @@ impl Node {
         let (may_lack_users, awaits_users) = (self.may_lack_keys(), self.awaits_users());
         let or_retry = |error| if may_lack_users { not_yet_known("password") } else { error };
         let table = self.keys();
-        let user = self.user_in(&table.users, name).filter(|user| user.is_on);
+        let user = table.users.get(name).filter(|user| self.is_on(name, user));
         if password.starts_with(keys::BEGIN.as_bytes()) && self.requires_key() {
             match self.pass(Some(password), from) {
                 Ok(pass) if is_meant(&pass.grant.name) => return Ok(pass),
@@ -77,61 +138,77 @@ impl Node {
             }
         }
         let guesser = (from, Some(hash(name.as_bytes())));
-        self.check_guesses(&guesser).map_err(or_retry)?;
+        self.access.guesses.check(&guesser, self.monotonic()).map_err(or_retry)?;
         if is_meant(OPERATOR)
             && let Some(pass) = self.operator_pass(password, &table)
         {
             return Ok(pass);
         }
-        let hash = hex_hash(password);
-        match user {
-            Some(user) if user.is_nopass && name == DEFAULT_USER => match awaits_users {
-                // The copy may bring a password, which would end this login.
-                true => Err(not_yet_known("password")),
-                false => self.default_pass(from).ok_or_else(refused),
-            },
-            Some(user) if user.is_nopass || user.hashes.contains(&hash) => {
-                Ok(Pass::of_user(name, user, &table))
+        if awaits_users && name == DEFAULT_USER && user.is_some_and(|user| user.is_nopass) {
+            // The copy may bring another password, which would end this login.
+            return Err(not_yet_known("password"));
+        }
+        self.user_pass(name, Some(hex_hash(password)), from).ok_or_else(|| {
+            // Other names are not limited in number, and would flood the log.
+            if self.access.guesses.count(guesser, password, self.monotonic())
+                && (user.is_some() || is_meant(OPERATOR))
+            {
+                tracing::warn!(%from, user = name, "a client has sent a wrong password or operator's key");
             }
-            _ => {
-                self.access.wrong.take(guesser, self.monotonic());
-                // Other names are not limited in number, and would flood the log.
-                if user.is_some() || is_meant(OPERATOR) {
-                    tracing::warn!(%from, user = name, "a client has sent a wrong password or operator's key");
-                }
-                Err(or_retry(refused()))
-            }
+            or_retry(refused())
+        })
+    }
+
+    /// As in Redis, a confirmed login outlives its password and `off`. But the first API key ends the access of clients that never
+    /// logged in.
+    pub(super) fn keeps_login(&self, name: &str, user: &User, claim: &Claim) -> bool {
+        let is_same_user = claim.since == user.since;
+        match self.accepts(name, user, claim.hash.as_ref()) {
+            // A user of the settings gets its number when it is stored.
+            true => is_same_user || claim.since == 0,
+            false => is_same_user && claim.is_confirmed && (claim.has_logged_in || !self.has_closing_key()),
         }
     }
 
-    /// As in Redis, a connection keeps its user when that gets a new password or is turned off. But the first API key ends the
-    /// access of clients that never logged in.
-    pub(super) fn renewed_user(&self, pass: &Pass, old: &User, table: &Table) -> Option<Pass> {
-        let user = self.user_in(&table.users, &pass.grant.name).filter(|user| user.since == old.since)?;
-        let may_stay = pass.id.is_some()
-            || user.is_on && user.is_nopass
-            || !pass.is_provisional && !self.has_closing_key();
-        may_stay.then(|| Pass {
+    /// Whether the primary had newer users at this login than this node has now, and they are not about to arrive.
+    #[inline]
+    pub(crate) fn lacks_users_for(&self, pass: &Pass) -> bool {
+        let Some(Proof { accepted_at, answer: Some(answer), .. }) =
+            pass.login.as_ref().map(|login| &*login.proof)
+        else {
+            return false;
+        };
+        answer.get().is_some_and(|revision| *revision > accepted_at.load(Ordering::Relaxed))
+            && self.may_lack_keys()
+    }
+
+    pub(super) fn renewed_user(&self, pass: &Pass, login: &Login, table: &Table) -> Option<Pass> {
+        let (name, proof) = (&pass.grant.name, login.proof.clone());
+        let user = table
+            .users
+            .get(name)
+            .filter(|user| self.keeps_login(name, user, &login.claim(pass.has_key())))?
+            .clone();
+        if self.accepts(name, &user, proof.hash.as_ref()) {
+            proof.accepted_at.fetch_max(table.stored.revision, Ordering::Relaxed);
+        }
+        Some(Pass {
             at: table.at,
             is_unlimited: user.is_unlimited(),
-            user: Some(Arc::new(user)),
+            login: Some(Login { user, proof }),
             ..pass.clone()
         })
     }
 }
 
 impl Pass {
-    /// Its grant has no right, because passwords open only the Redis port.
-    fn of_user(name: &str, user: User, table: &Table) -> Pass {
-        let grant =
-            Grant { name: name.to_owned(), right: Right::Anyone, prefix: Vec::new(), databases: Vec::new() };
-        let pass = Pass::new(Arc::new(grant), Some(format!("user {name}").into()), table.at);
-        Pass { is_unlimited: user.is_unlimited(), user: Some(Arc::new(user)), ..pass }
+    /// `None` for an API key.
+    pub(crate) fn user(&self) -> Option<&Arc<User>> {
+        self.login.as_ref().map(|login| &login.user)
     }
 
-    /// `None` for an API key.
-    pub(crate) fn user(&self) -> Option<&User> {
-        self.user.as_deref()
+    pub(super) fn awaits_answer(&self) -> bool {
+        self.login.iter().flat_map(|login| &login.proof.answer).any(|answer| answer.get().is_none())
     }
 }
 
@@ -140,7 +217,7 @@ mod tests {
     use super::*;
     use crate::node::{
         access::{
-            WRONG_MAX,
+            guesses::WRONG_MAX,
             tests::{HERE, OPERATOR_KEY},
         },
         replication::ReplicaSet,
@@ -160,10 +237,10 @@ mod tests {
         let node = Node::simulated();
         node.protect(Some(OPERATOR_KEY), false);
         node.engine().demote().unwrap();
-        let guess = || node.log_in(OPERATOR, b"pw", HERE).unwrap_err().code();
+        let guess = |n: u32| node.log_in(OPERATOR, &n.to_le_bytes(), HERE).unwrap_err().code();
         let operator = || node.log_in(OPERATOR, OPERATOR_KEY.as_bytes(), HERE);
         operator().unwrap();
-        (0..WRONG_MAX).for_each(|_| assert_eq!(guess(), Code::Recovering));
+        (0..WRONG_MAX).for_each(|n| assert_eq!(guess(n), Code::Recovering));
         assert_eq!(operator().unwrap_err().code(), Code::Recovering);
     }
 

@@ -9,20 +9,25 @@
 //!
 //! The Redis port also has *users* with passwords (`login`). Once its user `default` is restricted, the other ports need a key.
 //!
-//! A connection caches its [`Pass`]. One atomic load checks that it is still valid, so a revoked key is refused from the next
+//! A connection caches its [`Pass`]. Two atomic loads check that it is still valid, so a revoked key is refused from the next
 //! request on.
 
+mod caller;
+mod confirm;
+mod guesses;
 mod keys;
 mod login;
+mod own_users;
+mod table;
 mod throttle;
 mod user_changes;
+mod user_settings;
 
 use std::{
-    collections::HashMap,
     net::IpAddr,
     sync::{
-        Arc, Mutex, OnceLock, PoisonError, Weak,
-        atomic::{AtomicBool, Ordering},
+        Arc, Mutex, OnceLock, Weak,
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -30,17 +35,23 @@ use std::{
 use sha2::{Digest as _, Sha256};
 
 pub use self::keys::{KeyInfo, NewKey};
-pub(crate) use self::user_changes::{ForwardUsers, NEEDS_PEER_KEY};
-use self::{throttle::Throttle, user_changes::Configured};
+pub(crate) use self::{
+    caller::Caller,
+    user_changes::{ForwardUsers, NEEDS_PEER_KEY},
+};
+use self::{
+    confirm::Questions,
+    guesses::Guesses,
+    login::Login,
+    table::{AccessVersion, Table},
+    throttle::Throttle,
+};
 use super::{
-    Key, Lsn, Node,
-    configuration::document::Document,
+    Key, Node,
     error::{Code, Error, Result},
-    users::{DEFAULT_USER, User, Users},
+    users::DEFAULT_USER,
 };
 
-/// How many wrong operator's keys, or passwords of one user, an address may send in a burst. After that, one per second.
-const WRONG_MAX: u32 = 20;
 /// Minimum length of the operator's key. A shorter one could be guessed.
 const OPERATOR_KEY_MIN: usize = 16;
 /// The name of the operator's key in logs and lists.
@@ -160,19 +171,18 @@ pub struct Pass {
     grant: Arc<Grant>,
     /// The id of the key; `None` if the client needed none.
     id: Option<Arc<str>>,
-    /// The LSN of the configuration that it was checked against.
-    at: Lsn,
+    /// The keys and users that it was checked against.
+    at: AccessVersion,
     /// It belongs to an admin, so it permits everything.
     is_unlimited: bool,
-    user: Option<Arc<User>>,
-    /// The client needed no password, but this node may not have had the users yet.
-    is_provisional: bool,
+    /// `None` for an API key, and outside the Redis port.
+    login: Option<Login>,
 }
 
 impl Pass {
-    fn new(grant: Arc<Grant>, id: Option<Arc<str>>, at: Lsn) -> Pass {
+    fn new(grant: Arc<Grant>, id: Option<Arc<str>>, at: AccessVersion) -> Pass {
         let is_unlimited = grant.right == Right::Admin && !grant.is_limited();
-        Pass { grant, id, at, is_unlimited, user: None, is_provisional: false }
+        Pass { grant, id, at, is_unlimited, login: None }
     }
 
     /// What the client may do.
@@ -192,10 +202,12 @@ pub(super) struct Access {
     rules: OnceLock<Rules>,
     /// The keys of the data set, as parsed at the last lookup.
     table: Mutex<Arc<Table>>,
-    /// Wrong keys and passwords.
-    wrong: Throttle<Guesser>,
-    configured: Mutex<Option<Configured>>,
-    /// Why they are not stored.
+    own_changes: AtomicU64,
+    guesses: Guesses,
+    questions: Questions,
+    /// Held while this node changes users.
+    changing: tokio::sync::Mutex<()>,
+    /// Why the users of the settings are not stored.
     unstored: Mutex<String>,
     forward: OnceLock<Weak<dyn ForwardUsers>>,
     has_peer_key: AtomicBool,
@@ -207,9 +219,6 @@ pub(super) struct Access {
     everybody: Arc<Grant>,
     operator: Arc<Grant>,
 }
-
-/// An address, and on the Redis port the hash of a user's name.
-type Guesser = (IpAddr, Option<[u8; 32]>);
 
 /// The client whose requests are counted together.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -224,13 +233,11 @@ struct Rules {
     is_open: bool,
 }
 
-#[derive(Default)]
-struct Table {
-    at: Lsn,
-    keys: HashMap<Arc<str>, ([u8; 32], Arc<Grant>)>,
-    /// Keys are needed although there is none: they cannot be read, or the primary has an operator's key.
-    is_closed: bool,
-    users: Users,
+impl Rules {
+    /// Whether a key closes all ports. `needs_keys`: the data asks for that.
+    fn closes(&self, needs_keys: bool) -> bool {
+        !self.is_open && (self.operator.is_some() || needs_keys)
+    }
 }
 
 impl Default for Access {
@@ -242,8 +249,10 @@ impl Default for Access {
         Access {
             rules: OnceLock::new(),
             table: Mutex::default(),
-            wrong: Throttle::new(1, WRONG_MAX),
-            configured: Mutex::default(),
+            own_changes: AtomicU64::new(0),
+            guesses: Guesses::default(),
+            questions: Questions::default(),
+            changing: tokio::sync::Mutex::default(),
             unstored: Mutex::default(),
             forward: OnceLock::new(),
             has_peer_key: AtomicBool::new(false),
@@ -304,13 +313,12 @@ impl Node {
 
     /// Whether clients need a key. On the Redis port a user's password may do instead.
     pub fn requires_key(&self) -> bool {
-        self.has_closing_key() || self.keys().users.restricts_default()
+        self.has_closing_key() || !self.keys().users[DEFAULT_USER].is_open()
     }
 
     /// Whether a key closes all ports.
     pub(crate) fn has_closing_key(&self) -> bool {
-        let rules = self.access.rules();
-        !rules.is_open && (rules.operator.is_some() || self.keys().needs_keys())
+        self.access.rules().closes(self.keys().needs_keys)
     }
 
     /// What each key allows, that of the operator first.
@@ -335,7 +343,7 @@ impl Node {
     pub fn pass(&self, secret: Option<&[u8]>, from: IpAddr) -> Result<Pass> {
         let access = &self.access;
         // First, so that a change in between is noticed at the next request.
-        let at = self.engine.config_lsn();
+        let at = self.access_version();
         if !self.requires_key() && !access.is_stranger(from) {
             return Ok(Pass::new(access.everybody.clone(), None, at));
         }
@@ -357,20 +365,14 @@ impl Node {
                 .find(secret)
                 .ok_or_else(|| if may_lack_keys { not_yet_known("key") } else { refused() });
         }
-        self.check_guesses(&(from, None))?;
+        access.guesses.check(&(from, None), self.monotonic())?;
         if let Some(pass) = self.operator_pass(secret, &table) {
             return Ok(pass);
         }
-        access.wrong.take((from, None), self.monotonic());
-        tracing::warn!(%from, "a client has sent a wrong operator's key");
+        if access.guesses.count((from, None), secret, self.monotonic()) {
+            tracing::warn!(%from, "a client has sent a wrong operator's key");
+        }
         Err(refused())
-    }
-
-    fn check_guesses(&self, guesser: &Guesser) -> Result<()> {
-        self.access.wrong.check(guesser, self.monotonic()).map_err(|wait| {
-            let what = "too many wrong keys or passwords from this address";
-            Error::new(Code::RateLimited, format!("{what}, try again in {} ms", wait.as_millis() + 1))
-        })
     }
 
     fn operator_pass(&self, secret: &[u8], table: &Table) -> Option<Pass> {
@@ -388,14 +390,14 @@ impl Node {
     /// Whether the configuration is unchanged since this pass was checked.
     #[inline]
     pub fn is_current(&self, pass: &Pass) -> bool {
-        pass.at == self.engine.config_lsn()
+        pass.at == self.access_version()
     }
 
     /// Checks a pass again after a change of the configuration. `None` if it is no longer valid.
     pub fn renewed(&self, pass: &Pass) -> Option<Pass> {
         let table = self.keys();
-        if let Some(user) = &pass.user {
-            return self.renewed_user(pass, user, &table);
+        if let Some(login) = &pass.login {
+            return self.renewed_user(pass, login, &table);
         }
         let grant = match &pass.id {
             None if self.requires_key() => return None,
@@ -406,13 +408,17 @@ impl Node {
         Some(Pass::new(grant.clone(), pass.id.clone(), table.at))
     }
 
-    /// The current keys of the data set.
-    fn keys(&self) -> Arc<Table> {
-        let mut current = self.access.table.lock().unwrap_or_else(PoisonError::into_inner);
-        if current.at != self.engine.config_lsn() {
-            *current = Arc::new(Table::of(self));
+    /// Checks a pass again, after its request has waited or has read.
+    ///
+    /// # Errors
+    /// `Unauthenticated` if it was revoked meanwhile.
+    #[inline]
+    pub(crate) fn check_pass(&self, pass: &Pass) -> Result<()> {
+        match pass.has_key() {
+            _ if self.is_current(pass) || self.renewed(pass).is_some() => Ok(()),
+            true => Err(Error::new(Code::Unauthenticated, "the API key of this client was revoked")),
+            false => Err(Error::new(Code::Unauthenticated, "this server now requires an API key")),
         }
-        current.clone()
     }
 
     /// Limits the requests per second of each key, and of each address without a key. `None`: no limit.
@@ -447,41 +453,6 @@ impl Node {
         rate.check(&who, now).map_err(refused)?;
         rate.take(who, now);
         Ok(())
-    }
-}
-
-impl Table {
-    /// The pass for a client's key.
-    fn find(&self, secret: &[u8]) -> Option<Pass> {
-        let (id, (stored, grant)) = self.keys.get_key_value(keys::id_of(secret)?)?;
-        (*stored == hash(secret)).then(|| Pass::new(grant.clone(), Some(id.clone()), self.at))
-    }
-
-    fn of(node: &Node) -> Table {
-        let config = node.engine.config();
-        let at = config.lsn;
-        match Document::parse(&config.bytes) {
-            Ok(document) => {
-                let keys =
-                    document.keys.iter().filter_map(|key| Some((key.id.as_str().into(), keys::grant(key)?)));
-                Table {
-                    at,
-                    keys: keys.collect(),
-                    is_closed: document.is_protected,
-                    users: node.with_configured(document.users),
-                }
-            }
-            Err(error) => {
-                tracing::error!("no key of the data set is accepted: {}", error.detail());
-                // Not even `--insecure-no-auth` opens data whose passwords cannot be read.
-                let all = [(DEFAULT_USER.to_owned(), User::default())].into();
-                Table { at, keys: HashMap::new(), is_closed: true, users: Users { all, ..Users::default() } }
-            }
-        }
-    }
-
-    fn needs_keys(&self) -> bool {
-        !self.keys.is_empty() || self.is_closed
     }
 }
 
@@ -582,8 +553,11 @@ mod tests {
     fn wrong_keys_are_counted_by_address() {
         let node = Node::simulated();
         node.protect(Some(OPERATOR_KEY), false);
-        for _ in 0..WRONG_MAX {
-            assert_eq!(node.pass(Some(b"wrong"), HERE).unwrap_err().code(), Code::Unauthenticated);
+        for guess in 0..guesses::WRONG_MAX {
+            assert_eq!(
+                node.pass(Some(&guess.to_le_bytes()), HERE).unwrap_err().code(),
+                Code::Unauthenticated
+            );
         }
         assert_eq!(node.pass(Some(OPERATOR_KEY.as_bytes()), HERE).unwrap_err().code(), Code::RateLimited);
         node.pass(Some(OPERATOR_KEY.as_bytes()), "10.0.0.7".parse().unwrap()).unwrap();

@@ -1,55 +1,43 @@
-//! Changes users, by commands and by the settings of a node.
+//! Changes users.
 //!
-//! Any member takes a change, and the primary of the first set stores it if no other came between. The users of a node's settings
-//! are in effect there from its startup, and are stored as soon as that is possible. `exports/.users` lists their names, so that the
-//! next startup can tell a removed setting from a node that never had it.
+//! Any member takes a change, and the primary of the first set stores it if no other came between and its own users admit the
+//! caller. Each change also carries the edits of this node's settings that are not stored yet.
 
 use std::{
-    collections::BTreeSet,
-    io,
-    sync::{Arc, MutexGuard, PoisonError, Weak, atomic::Ordering},
+    sync::{Arc, Weak, atomic::Ordering},
     time::Duration,
 };
 
 use futures_util::future::BoxFuture;
 use tokio::time::sleep;
 
-use super::Table;
+use super::{Caller, Pass, own_users::OwnUsers};
 use crate::{
     node::{
-        Node, Role, Status,
+        Node, Role,
         configuration::document::refuse_if_fenced,
         error::{Code, Error, Result},
-        run_blocking,
-        users::{DEFAULT_USER, UserMap, Users},
+        users::{DEFAULT_USER, Definitions, USERS_LEN_MAX, Users, json_len},
     },
     placement::FIRST,
 };
 
-const NAMES_FILE: &str = ".users";
-/// The part of the data set's configuration that users may take.
-const STORED_LEN_MAX: usize = 96 << 10;
 /// How often a change is made again because another one came first.
 const ATTEMPTS: usize = 100;
-/// A node waits for a change that it has forwarded in this many steps of this length.
+/// A node waits for a change from its primary in this many steps of this length.
 const ARRIVAL_POLLS: usize = 1000;
 const ARRIVAL_POLL: Duration = Duration::from_millis(5);
-const RETRY_EVERY: Duration = Duration::from_millis(250);
+const ON_REPLICA: &str = "a replica does not change the users of its primary";
 pub(crate) const NEEDS_PEER_KEY: &str = "a password or a rule for the user default also closes the log to the other nodes: first start \
                                          all nodes with the same --peer-key-file";
 
 /// The way to the node that stores users.
 pub(crate) trait ForwardUsers: Send + Sync {
-    /// [`Node::store_users`] there.
-    fn forward(self: Arc<Self>, next: Users) -> BoxFuture<'static, Result<Users>>;
-}
+    /// Runs [`Node::store_users`] there.
+    fn forward(self: Arc<Self>, next: Users, by: Option<Caller>) -> BoxFuture<'static, Result<Users>>;
 
-/// The users of this node's settings, until they are stored.
-#[derive(Clone, Debug)]
-pub(super) struct Configured {
-    defined: UserMap,
-    /// The settings of the last startup had `default`. Only then may its absence remove the password.
-    had_default: bool,
+    /// Asks for the revision of its users. `None`: it runs a release that does not answer this.
+    fn revision(self: Arc<Self>) -> BoxFuture<'static, Result<Option<u64>>>;
 }
 
 impl Node {
@@ -57,153 +45,144 @@ impl Node {
         self.access.forward.get_or_init(|| way);
     }
 
-    /// Takes the users of the settings, before the first request. `None`: there is no such setting.
-    pub(crate) fn configure_users(&self, defined: Option<UserMap>, has_peer_key: bool) -> Result<()> {
-        self.access.has_peer_key.store(has_peer_key, Ordering::Relaxed);
-        let before = self.add_configured_names(defined.iter().flat_map(UserMap::keys))?;
-        if defined.is_some() || !before.is_empty() {
-            *self.configured() = Some(Configured {
-                defined: defined.unwrap_or_default(),
-                had_default: before.contains(DEFAULT_USER),
-            });
-            *self.access.table.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(Table::of(self));
-        }
-        Ok(())
+    pub(super) fn way_to_users(&self) -> Option<Arc<dyn ForwardUsers>> {
+        self.access.forward.get().and_then(Weak::upgrade)
     }
 
-    /// Returns the names that the file had before.
-    fn add_configured_names<'n>(&self, names: impl Iterator<Item = &'n String>) -> Result<BTreeSet<String>> {
-        let text =
-            if self.is_memory_only() { None } else { self.read_note(NAMES_FILE).map_err(names_failed)? };
-        let before: BTreeSet<_> = text.unwrap_or_default().lines().map(str::to_owned).collect();
-        let all: BTreeSet<_> = names.cloned().chain(before.clone()).collect();
-        if all != before {
-            self.write_configured_names(all.iter())?;
-        }
-        Ok(before)
-    }
-
-    fn write_configured_names<'n>(&self, names: impl Iterator<Item = &'n String>) -> Result<()> {
-        if self.is_memory_only() {
-            return Ok(());
-        }
-        self.write_note(NAMES_FILE, &names.map(|name| format!("{name}\n")).collect::<String>())
-            .map_err(names_failed)
-    }
-
-    fn configured(&self) -> MutexGuard<'_, Option<Configured>> {
-        self.access.configured.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn is_plain_replica(&self) -> bool {
+    pub(super) fn is_plain_replica(&self) -> bool {
         self.role() == Role::Replica && !self.is_member()
     }
 
-    /// The stored users, with those of this node's settings.
-    pub(super) fn with_configured(&self, mut users: Users) -> Users {
-        if let Some(Configured { defined, had_default }) = &*self.configured() {
-            users.configure(defined, |name| {
-                !self.is_plain_replica() && (name != DEFAULT_USER || *had_default)
-            });
-        }
-        users
-    }
-
-    /// Retries until the users of the settings are stored. A plain replica keeps them to itself until it is promoted.
-    pub(crate) async fn store_configured_users(self: Arc<Self>) {
-        while self.configured().is_some() {
-            if let Err(error) = self.change_users(|_| Ok::<_, Error>(())).await {
-                *self.access.unstored.lock().unwrap_or_else(PoisonError::into_inner) =
-                    error.detail().to_owned();
-                sleep(RETRY_EVERY).await;
-            }
-        }
-    }
-
-    pub(in crate::node) fn users_check(&self) -> Option<(&'static str, Status, String)> {
-        let differs = self.keys().users != self.cached_document().users && self.configured().is_some();
-        let why = self.access.unstored.lock().unwrap_or_else(PoisonError::into_inner);
-        (differs && !why.is_empty())
-            .then(|| ("users", Status::Warn, format!("the users of this node's settings apply only here, not on other nodes or in backups: {why}")))
-    }
-
-    /// Replaces all users with those of a file.
-    pub(crate) async fn load_users(self: &Arc<Self>, defined: UserMap) -> Result<()> {
-        let (node, names) = (self.clone(), defined.clone());
-        run_blocking(move || node.add_configured_names(names.keys())).await?;
-        self.change_users(|users| {
-            users.all.retain(|name, _| defined.contains_key(name));
-            users.configured.clear();
-            users.configure(&defined, |_| true);
-            Ok(())
-        })
-        .await
+    fn has_peers(&self) -> bool {
+        self.is_member() || self.placement().is_some() || !self.answering_replicas().is_empty()
     }
 
     /// Returns when the change is durable, and in effect on this node. `change` may run several times.
     pub(crate) async fn change_users<T, E: From<Error>>(
         self: &Arc<Self>,
+        by: &Pass,
+        change: impl Fn(&mut Users) -> std::result::Result<T, E>,
+    ) -> std::result::Result<T, E> {
+        let _turn = self.access.changing.lock().await;
+        self.commit_users(Some(by), &self.keys().own, change).await
+    }
+
+    /// Replaces all users with those of a file. A plain replica applies the edits of its file, and succeeds if that has the same effect.
+    pub(crate) async fn load_users(self: &Arc<Self>, by: &Pass, defined: Definitions) -> Result<()> {
+        let _turn = self.access.changing.lock().await;
+        let before = self.keys();
+        if before.own.defined.fits && !defined.fits {
+            return Err(too_long(json_len(&defined.users)));
+        }
+        let own = OwnUsers::new(defined, before.own.applied.clone(), before.own.is_shared);
+        if !self.is_plain_replica() {
+            let load = |users: &mut Users| {
+                users.load(&own.defined);
+                Ok(())
+            };
+            return self.commit_users(Some(by), &own, load).await;
+        }
+        self.set_own_users(own);
+        let merged = |table: &super::Table| table.own.merge(&table.stored, self.has_closing_key()).users;
+        audit(&merged(&before), &merged(&self.keys()), Some(&by.caller()));
+        // The same file may have been loaded on the primary a moment ago.
+        if let Some(way) = self.way_to_users()
+            && let Ok(Some(revision)) = way.revision().await
+        {
+            self.await_users(revision).await.ok();
+        }
+        let table = self.keys();
+        let (current, mut loaded) = (merged(&table), merged(&table));
+        loaded.load(&table.own.defined);
+        if current.changed_names(&loaded).is_empty() {
+            return Ok(());
+        }
+        let what =
+            "the edits of the file apply here, but other users differ from it: run ACL LOAD on the primary";
+        Err(Error::new(Code::ReadOnly, format!("{ON_REPLICA}; {what}")))
+    }
+
+    /// Stores the merge of `own`, with a change on top. The caller holds `changing`. `by` is `None` for the settings alone.
+    pub(super) async fn commit_users<T, E: From<Error>>(
+        self: &Arc<Self>,
+        by: Option<&Pass>,
+        own: &OwnUsers,
         change: impl Fn(&mut Users) -> std::result::Result<T, E>,
     ) -> std::result::Result<T, E> {
         if self.is_plain_replica() {
-            return Err(
-                Error::new(Code::ReadOnly, "a replica does not change the users of its primary").into()
-            );
+            return Err(Error::new(Code::ReadOnly, ON_REPLICA).into());
         }
-        let mut current = self.document()?.users;
+        let document = self.document()?;
+        let (room, mut stored) = (document.room_for_users(), document.users);
+        let mut has_paused = !self.has_peers();
         for _ in 0..ATTEMPTS {
-            let mut next = self.with_configured(current.clone());
+            let (table, has_keys) = (self.keys(), self.has_closing_key());
+            let (before, merged) = (table.own.merge(&stored, has_keys).users, own.merge(&stored, has_keys));
+            let mut next = merged.users.clone();
             let outcome = change(&mut next)?;
-            next.revision += u64::from(next != current);
-            current = match self.access.forward.get().and_then(Weak::upgrade) {
-                Some(way) => way.forward(next.clone()).await?,
-                None => self.store_users(next.clone()).await?,
+            let wanted = next.clone();
+            let after = own.fit(&stored, &merged.users, &mut next, room);
+            if json_len(&next) > room && !self.has_peers() {
+                // The record of a single node does the work of the digests.
+                next.configured.retain(|name, _| name == DEFAULT_USER);
+            }
+            next.revision +=
+                u64::from(next != stored || by.is_some() && stored.revision == 0 && wanted != merged.users);
+            if !has_paused && stored.loses_a_password_in(&next) {
+                self.let_logins_be_confirmed(by).await;
+                has_paused = true;
+            }
+            let caller = by.map(Pass::caller);
+            // A primary of release 0.2.0 checks only that these are its users.
+            caller.iter().try_for_each(|caller| self.check_user(caller, &before))?;
+            let current = match self.way_to_users() {
+                Some(way) => way.forward(next.clone(), caller.clone()).await?,
+                None => self.store_users(next.clone(), caller.as_ref()).await?,
             };
             if current == next {
+                merged.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
+                // The node that stores users logs what it has stored.
+                if by.is_some() && (!self.stores_users() || !after.pending.is_empty()) {
+                    audit(&before, &wanted, caller.as_ref());
+                }
                 self.await_users(next.revision).await?;
+                self.record_own_users(after).await;
                 return Ok(outcome);
             }
+            stored = current;
         }
         Err(Error::new(Code::Overloaded, "other clients keep changing the users: try again").into())
     }
 
-    /// Waits for a stored revision, which includes the users of the settings.
-    async fn await_users(self: &Arc<Self>, revision: u64) -> Result<()> {
+    async fn await_users(&self, revision: u64) -> Result<()> {
         let mut polls = 0..ARRIVAL_POLLS;
-        while self.cached_document().users.revision < revision {
+        while self.users_revision() < revision {
             polls.next().ok_or_else(|| {
                 Error::new(Code::Behind, "the change is stored, but has not reached this node yet")
             })?;
             sleep(ARRIVAL_POLL).await;
         }
-        let (Some(Configured { defined, .. }), node) = (self.configured().take(), self.clone()) else {
-            return Ok(());
-        };
-        run_blocking(move || node.write_configured_names(defined.keys())).await
+        Ok(())
     }
 
     /// On the primary of the first set: stores these users if theirs is the next revision. Returns the committed ones.
-    pub(crate) async fn store_users(&self, next: Users) -> Result<Users> {
-        let has_peers =
-            self.is_member() || self.placement().is_some() || !self.answering_replicas().is_empty();
+    pub(crate) async fn store_users(&self, next: Users, by: Option<&Caller>) -> Result<Users> {
+        // A deposed primary must not confirm that there is nothing to revoke.
+        self.wait_for_lease().await;
+        if self.role() != Role::Primary {
+            return Err(Error::new(Code::Behind, "the primary has changed, and nothing was done: try again"));
+        }
+        let needs_peer_key =
+            self.has_peers() && !self.is_detached() && !self.access.has_peer_key.load(Ordering::Relaxed);
         let (users, barrier) = self.change_document(|document| {
+            by.into_iter().try_for_each(|caller| self.check_caller(caller))?;
             if next.revision != document.users.revision + 1 {
-                return Ok(document.users.clone());
+                return Ok((document.users.clone(), None));
             }
             refuse_if_fenced(document.is_fenced || self.distrusts_map())?;
             self.require_latest_format("stored users")?;
-            if next.restricts_default()
-                && has_peers
-                && !self.is_detached()
-                && !self.access.has_peer_key.load(Ordering::Relaxed)
-            {
+            if next.restricts_default() && needs_peer_key {
                 return Err(Error::invalid(NEEDS_PEER_KEY));
-            }
-            let len = serde_json::to_vec(&next).expect("texts are valid JSON").len();
-            if len > STORED_LEN_MAX {
-                return Err(Error::invalid(format!(
-                    "the users are too long together, len={len} max={STORED_LEN_MAX}"
-                )));
             }
             if let Some(placement) = &mut document.placement {
                 self.refuse_detached("the users belong to its cluster")?;
@@ -213,11 +192,39 @@ impl Node {
                 // The other sets copy the users together with the map.
                 placement.map.epoch += 1;
             }
-            document.users = next.clone();
-            Ok(next)
+            let before = std::mem::replace(&mut document.users, next.clone());
+            if self.grants_more(&before, &next) {
+                if json_len(&next) > USERS_LEN_MAX {
+                    return Err(too_long(json_len(&next)));
+                }
+                document.check_room()?;
+            }
+            Ok((next, Some(before)))
         })?;
+        let (users, before) = users;
+        before.iter().for_each(|before| audit(before, &users, by));
         self.wait_for(barrier).await?;
         Ok(users)
+    }
+
+    /// Whether a change needs room for anything but a revocation.
+    fn grants_more(&self, stored: &Users, next: &Users) -> bool {
+        let table = self.keys();
+        let known = |name| stored.all.get(name).or_else(|| table.users.get(name).map(|user| &**user));
+        json_len(next) > json_len(stored)
+            && next.all.iter().any(|(name, user)| known(name).is_none_or(|old| !user.adds_nothing_to(old)))
+    }
+
+    /// Whether this node is the primary that stores the users, and so always has the current ones.
+    pub(crate) fn stores_users(&self) -> bool {
+        let is_first =
+            self.placement().is_none_or(|placement| placement.own == FIRST && !placement.is_awaited());
+        self.is_detached()
+            || self.role() == Role::Primary && self.has_lease() && is_first && !self.is_fenced()
+    }
+
+    pub(crate) fn users_revision(&self) -> u64 {
+        self.keys().stored.revision
     }
 
     pub(crate) fn has_stored_users(&self) -> bool {
@@ -225,6 +232,17 @@ impl Node {
     }
 }
 
-fn names_failed(error: io::Error) -> Error {
-    Error::new(Code::Io, format!("cannot use the file exports/{NAMES_FILE}: {error}"))
+fn audit(before: &Users, after: &Users, by: Option<&Caller>) {
+    let users = before.changed_names(after);
+    let deleted =
+        Vec::from_iter(users.iter().filter(|name| **name != DEFAULT_USER && !after.all.contains_key(**name)));
+    if !users.is_empty() {
+        // A user's name has no spaces.
+        let by = by.map_or("a node's settings, or a member of release 0.2.0", |caller| &caller.name);
+        tracing::info!(target: "audit", ?users, ?deleted, by, "users were changed");
+    }
+}
+
+fn too_long(len: usize) -> Error {
+    Error::invalid(format!("the users are too long together, len={len} max={USERS_LEN_MAX}"))
 }

@@ -9,14 +9,14 @@ use std::{
 };
 
 use emberkeep_client::slot_of;
-use emberkeep_storage::{Config, Level, Scope, Settings, Share};
+use emberkeep_storage::{Config, Level, Scope, Settings, Share, limits::CONFIG_LEN_MAX};
 use serde::{Deserialize, Serialize};
 
 use super::{
     policy::Policy,
     set_settings::{Chosen, Stored, is_nearly},
     upgrade::{FORMAT_COLLECTIONS, FORMAT_ZONES},
-    users::Users,
+    users::{Users, json_len},
 };
 use crate::{
     node::{
@@ -26,6 +26,9 @@ use crate::{
     },
     placement::{Placement, ServedSince, Slots, autoscale::Scaling, zones::ZonePolicy},
 };
+
+/// Users, keys and functions may grow until the document has this length. The rest is kept for revocations.
+const GROWN_LEN_MAX: usize = CONFIG_LEN_MAX - (8 << 10);
 
 /// The content of the configuration. An unknown field is an error: it comes from a newer release.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -167,6 +170,22 @@ impl Document {
         } else {
             0
         }
+    }
+
+    /// # Errors
+    /// `InvalidArgument` if an addition has taken the room for revocations.
+    pub fn check_room(&self) -> Result<()> {
+        match json_len(self) {
+            ..=GROWN_LEN_MAX => Ok(()),
+            len => Err(Error::invalid(format!(
+                "the users, API keys and functions are too long together, len={len} max={GROWN_LEN_MAX}"
+            ))),
+        }
+    }
+
+    /// The length that the other fields leave to the users.
+    pub fn room_for_users(&self) -> usize {
+        (GROWN_LEN_MAX + json_len(&self.users)).saturating_sub(json_len(self))
     }
 
     pub fn is_importing(&self) -> bool {

@@ -136,12 +136,13 @@ impl Node {
     ) -> Result<()> {
         let ((), barrier) = self.change_document(|document| {
             let mut libraries = decode(document.functions.as_deref())?;
+            let count = libraries.len();
             change(&mut libraries)?;
             if !libraries.is_empty() && !self.is_upgraded() {
                 return Err(Error::new(Code::NeedsUpgrade, "functions need format version 2"));
             }
             document.functions = encode(&libraries)?;
-            Ok(())
+            if libraries.len() < count.max(1) { Ok(()) } else { document.check_room() }
         })?;
         self.wait_for(barrier).await
     }

@@ -67,7 +67,7 @@ impl Node {
             eviction: Some(eviction).filter(|name| *name != own.eviction || name != Policy::DEFAULT),
             notifications: Some(notifications).filter(|letters| *letters != own.notifications),
         };
-        if change != Values::default() && !self.change_set(change.clone()).await? {
+        if change != Values::default() && !self.change_set(change.clone(), None).await? {
             self.wait_for(self.store_settings(|stored| stored.change(change, self.flags()))?).await?;
             self.apply_set_settings()?;
         }

@@ -11,6 +11,7 @@ use tracing::level_filters::LevelFilter;
 use super::{policy::Policy, set_settings::Values};
 use crate::node::{
     Node, Settings,
+    access::Caller,
     error::{Code, Error, Result},
     run_blocking,
 };
@@ -58,23 +59,27 @@ impl Node {
     /// # Errors
     /// `InvalidArgument`: nothing has changed.
     pub async fn change(&self, change: Change, by: &str) -> Result<()> {
-        self.change_with(change, Scope::Standard, None, by).await
+        self.change_with(change, Scope::Standard, None, (by, None)).await
     }
 
-    /// Changes settings like [`Node::change`], with the scope of a new policy, and new letters of `notify-keyspace-events`.
+    /// Changes settings like [`Node::change`], with the scope of a new policy, and new letters of `notify-keyspace-events`. The
+    /// primary of a set checks the `caller`.
     pub(crate) async fn change_with(
         &self,
         change: Change,
         scope: Scope,
         notifications: Option<String>,
-        by: &str,
+        (by, caller): (&str, Option<Caller>),
     ) -> Result<()> {
         self.check_change(&change)?;
         let mut rest = change.clone();
         let shared = Values { notifications: notifications.clone(), ..rest.take_shared(scope) };
         // A member syncs every write, so this change is refused below.
-        let stored =
-            if change.fsync_interval.is_some() { Ok(false) } else { self.change_set(shared.clone()).await };
+        let stored = if change.fsync_interval.is_some() {
+            Ok(false)
+        } else {
+            self.change_set(shared.clone(), caller).await
+        };
         match stored {
             Ok(false) => {
                 self.change_here(change, scope, by).await?;

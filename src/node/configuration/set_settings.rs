@@ -20,6 +20,7 @@ use tokio::sync::watch;
 use super::policy::Policy;
 use crate::node::{
     Node,
+    access::Caller,
     error::{Error, Result},
 };
 
@@ -57,7 +58,7 @@ pub(crate) type Changed<'a> = Pin<Box<dyn Future<Output = Result<()>> + Send + '
 /// Reaches the primary of the replica set.
 pub(crate) trait ChangeSet: Send + Sync {
     /// Stores a change, and returns when this node has it. While a member runs a release that could not read it, this node holds it.
-    fn change(&self, change: Values) -> Changed<'_>;
+    fn change(&self, change: Values, by: Option<Caller>) -> Changed<'_>;
 
     /// The values that the members' flags have in common.
     fn common_flags(&self) -> Values;
@@ -162,9 +163,9 @@ impl Node {
     }
 
     /// Changes settings of the whole set. False: this node is in none.
-    pub(in crate::node) async fn change_set(&self, change: Values) -> Result<bool> {
+    pub(in crate::node) async fn change_set(&self, change: Values, by: Option<Caller>) -> Result<bool> {
         match self.set_settings.set.get().and_then(Weak::upgrade) {
-            Some(set) if change != Values::default() => set.change(change).await.map(|()| true),
+            Some(set) if change != Values::default() => set.change(change, by).await.map(|()| true),
             _ => Ok(false),
         }
     }

@@ -1,6 +1,6 @@
 //! The users of the Redis port, as the configuration of the data set stores them. That port gives their rules a meaning.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
@@ -9,6 +9,10 @@ use sha2::{Digest, Sha256};
 pub(crate) const DEFAULT_USER: &str = "default";
 /// The selector that permits everything.
 pub(crate) const ALL_RULES: &str = "~* &* +@all";
+/// Grants may fill this part of the configuration. A primary of release 0.2.0 refuses every change at 2 KiB more.
+pub(crate) const USERS_LEN_MAX: usize = 94 << 10;
+/// The length of each half of a [`User::digest`].
+const HALF_LEN: usize = 32;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -20,7 +24,7 @@ pub(crate) struct User {
     pub hashes: Vec<String>,
     /// The rules of each selector, separated by spaces. The first is the root selector.
     pub selectors: Vec<String>,
-    /// The revision that created it. Connections of a deleted user must not pass to a new one of that name.
+    /// The revision that created it; 0 until it is stored. Connections of a deleted user must not pass to a new one of that name.
     pub since: u64,
     /// Only for `default`: an admin has changed it while API keys were required, so `nopass` is deliberate.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -42,16 +46,88 @@ impl User {
         self.is_on && self.is_nopass && self.is_unlimited()
     }
 
-    /// As `requirepass`: replaces all passwords. An empty one means none.
-    pub fn require(&mut self, password: &[u8]) {
-        (self.is_nopass, self.overrides_keys) = (password.is_empty(), false);
-        self.hashes = Vec::from_iter((!self.is_nopass).then(|| hex_hash(password)));
+    /// For `default`: whether API keys leave it on. They turn it off until it gets a password or an admin turns it on.
+    pub fn is_on_beside(&self, has_keys: bool) -> bool {
+        self.is_on && (!self.is_nopass || self.overrides_keys || !has_keys)
+    }
+
+    /// For `default`: whether clients need no login.
+    pub fn admits_anybody(&self, has_keys: bool) -> bool {
+        self.is_nopass && self.is_on_beside(has_keys)
+    }
+
+    /// Whether both have the same definition.
+    pub fn is_like(&self, other: &User) -> bool {
+        (self.is_on, self.is_nopass, &self.hashes, &self.selectors)
+            == (other.is_on, other.is_nopass, &other.hashes, &other.selectors)
+    }
+
+    /// Replaces all passwords. Without any, none is needed.
+    pub fn set_passwords(&mut self, hashes: Vec<String>) {
+        (self.is_nopass, self.overrides_keys, self.hashes) = (hashes.is_empty(), false, hashes);
+    }
+
+    /// Removes the passwords that `other` has too, which includes `nopass`. Returns whether there were any.
+    pub fn remove_passwords_of(&mut self, other: &User) -> bool {
+        let (before, theirs) = ((self.is_nopass, self.hashes.len()), HashSet::<_>::from_iter(&other.hashes));
+        self.is_nopass &= !other.is_nopass;
+        self.hashes.retain(|hash| !theirs.contains(hash));
+        before != (self.is_nopass, self.hashes.len())
+    }
+
+    /// Whether a change from `old` needs room only to revoke: it adds no password, selector or permitting rule.
+    pub fn adds_nothing_to(&self, old: &User) -> bool {
+        let known = HashSet::<_>::from_iter(old.selectors.iter().flat_map(|rules| rules.split(' ')));
+        let permits_more = |rule: &str| match rule.chars().next() {
+            _ if known.contains(rule) => false,
+            Some('+') => !known.contains("+@all"),
+            Some('&') => !known.contains("&*"),
+            Some('~' | '%') => {
+                !known.contains("~*") && !known.contains(rule.trim_start_matches(['%', 'R', 'W']))
+            }
+            _ => false,
+        };
+        self.hashes.len() <= old.hashes.len().max(1)
+            && self.selectors.len() <= old.selectors.len()
+            && !self.selectors.iter().flat_map(|rules| rules.split(' ')).any(permits_more)
+    }
+
+    /// The entry of this definition in [`Users::configured`].
+    pub fn digest(&self) -> String {
+        format!("{} {}", self.rules_digest(), self.login_digest(self.is_on))
+    }
+
+    pub fn rules_digest(&self) -> String {
+        hex_hash(self.selectors.join("\n").as_bytes())[..HALF_LEN].to_owned()
+    }
+
+    fn login_digest(&self, is_on: bool) -> String {
+        hex_hash(format!("{is_on} {} {}", self.is_nopass, self.hashes.join(" ")).as_bytes())[..HALF_LEN]
+            .to_owned()
     }
 }
 
 /// SHA-256, as `ACL LIST` shows it.
 pub(crate) fn hex_hash(bytes: &[u8]) -> String {
-    Sha256::digest(bytes).iter().map(|byte| format!("{byte:02x}")).collect()
+    let hash: [u8; 32] = Sha256::digest(bytes).into();
+    hash.as_chunks().0.iter().map(|half| format!("{:032x}", u128::from_be_bytes(*half))).collect()
+}
+
+/// The bytes that a value takes in the configuration.
+pub(crate) fn json_len(value: &impl Serialize) -> usize {
+    serde_json::to_vec(value).expect("texts and numbers are valid JSON").len()
+}
+
+/// The users of a node's flags and files.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct Definitions {
+    pub users: UserMap,
+    /// There is an ACL file or a `user` line, so a missing name was deleted, not forgotten with its flag.
+    pub has_list: bool,
+    /// That list defines `default`.
+    pub lists_default: bool,
+    /// They are within [`USERS_LEN_MAX`].
+    pub fits: bool,
 }
 
 /// Users by their names.
@@ -63,7 +139,7 @@ pub(crate) struct Users {
     /// Counts the changes.
     pub revision: u64,
     pub all: UserMap,
-    /// A digest of each definition that was taken from a node's settings. While it stays the same, a restart keeps later changes.
+    /// A digest of the definition that was last taken from any node's settings. No node applies that definition again.
     pub configured: BTreeMap<String, String>,
 }
 
@@ -77,32 +153,75 @@ impl Users {
         self.all.get(DEFAULT_USER).is_some_and(|user| !user.is_open())
     }
 
-    /// Creates or replaces a user.
-    pub fn put(&mut self, name: &str, user: User) {
-        let new = if name == DEFAULT_USER { 0 } else { self.revision + 1 };
-        let since = self.all.get(name).map_or(new, |old| old.since);
-        self.all.insert(name.to_owned(), User { since, ..user });
+    pub fn default_user(&self) -> User {
+        self.all.get(DEFAULT_USER).cloned().unwrap_or_else(User::open)
     }
 
-    /// Takes the definitions that are new or have changed. Of the users that are no longer defined, deletes the chosen ones.
-    pub fn configure(&mut self, defined: &UserMap, deletes: impl Fn(&str) -> bool) {
-        for (name, _) in
-            self.configured.extract_if(.., |name, _| !defined.contains_key(name) && deletes(name))
+    /// Creates or replaces a user. An unchanged `default` is not stored.
+    pub fn put(&mut self, name: &str, user: User) {
+        let user = User { since: self.all.get(name).map_or(0, |old| old.since), ..user };
+        if name == DEFAULT_USER && user == User::open() {
+            self.all.remove(name);
+        } else {
+            self.all.insert(name.to_owned(), user);
+        }
+    }
+
+    /// Replaces all users, as `ACL LOAD` does. `default` stays unless the list defines it.
+    pub fn load(&mut self, defined: &Definitions) {
+        let stays = |name: &str| name == DEFAULT_USER || defined.users.contains_key(name);
+        self.all.retain(|name, _| stays(name));
+        // Without its digest, a deleted user would return on the other nodes whose file does not fit.
+        self.configured.retain(|name, _| stays(name) || !defined.fits);
+        for (name, user) in
+            defined.users.iter().filter(|(name, _)| *name != DEFAULT_USER || defined.lists_default)
         {
-            self.all.remove(&name);
+            self.put(name, user.clone());
+            self.configured.insert(name.clone(), user.digest());
         }
-        for (name, user) in defined {
-            let rules = hex_hash(user.selectors.join("\n").as_bytes());
-            let login = format!("{} {} {}", user.is_on, user.is_nopass, user.hashes.join(" "));
-            let digest = format!("{} {}", &rules[..32], &hex_hash(login.as_bytes())[..32]);
-            match (self.configured.insert(name.clone(), digest.clone()), self.all.get(name)) {
-                (Some(old), _) if old == digest => {}
-                // A new password does not undo rules that were added by command.
-                (Some(old), Some(stored)) if old.starts_with(&rules[..32]) => {
-                    self.put(name, User { selectors: stored.selectors.clone(), ..user.clone() })
-                }
-                _ => self.put(name, user.clone()),
-            }
-        }
+    }
+
+    /// The users that are created, changed or deleted in `next`.
+    pub fn changed_names<'u>(&'u self, next: &'u Users) -> Vec<&'u str> {
+        let names = BTreeSet::from_iter(self.all.keys().chain(next.all.keys()).map(String::as_str));
+        let differs = |name: &&str| match *name {
+            DEFAULT_USER => self.default_user() != next.default_user(),
+            name => self.all.get(name) != next.all.get(name),
+        };
+        names.into_iter().filter(differs).collect()
+    }
+
+    /// Whether a user that remains in `next` refuses a login there that it accepts here.
+    pub fn loses_a_password_in(&self, next: &Users) -> bool {
+        let loses = |old: &User, new: &User| {
+            let drops_one = || old.is_nopass || !new.hashes.starts_with(&old.hashes);
+            old.is_on && (!new.is_on || !new.is_nopass && drops_one())
+        };
+        loses(&self.default_user(), &next.default_user())
+            || self.all.iter().any(|(name, old)| next.all.get(name).is_some_and(|new| loses(old, new)))
+    }
+
+    fn digests(&self, name: &str) -> Option<(&str, &str)> {
+        self.configured.get(name)?.split_once(' ')
+    }
+
+    /// Whether the rules of this definition are the last that were taken from any settings.
+    pub fn has_applied_rules(&self, name: &str, user: &User) -> bool {
+        self.digests(name).is_some_and(|(rules, _)| rules == user.rules_digest())
+    }
+
+    /// If the passwords of this definition are the last that were taken from any settings: whether the user was on there.
+    pub fn applied_switch(&self, name: &str, user: &User) -> Option<bool> {
+        let (_, login) = self.digests(name)?;
+        [true, false].into_iter().find(|is_on| login == user.login_digest(*is_on))
+    }
+
+    /// Notes that the rules or the login of this definition were taken.
+    pub fn note_applied(&mut self, name: &str, user: &User, (has_rules, has_login): (bool, bool)) {
+        let old = self.digests(name);
+        let rules = old.filter(|_| !has_rules).map_or_else(|| user.rules_digest(), |old| old.0.to_owned());
+        let login =
+            old.filter(|_| !has_login).map_or_else(|| user.login_digest(user.is_on), |old| old.1.to_owned());
+        self.configured.insert(name.to_owned(), format!("{rules} {login}"));
     }
 }

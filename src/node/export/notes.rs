@@ -10,7 +10,8 @@ use emberkeep_storage::vfs::{OpenMode, read_exact_at};
 use super::NewFile;
 use crate::node::Node;
 
-const LEN_MAX: u64 = 1 << 20;
+/// Enough for the users of the longest ACL file.
+const LEN_MAX: u64 = 128 << 20;
 
 impl Node {
     /// `None` if it was never written. Blocks.

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `disk`, `report`, `polling` | what members measure, and tell each other about themselves |
 //! | `view`, `state`, `publish` | the one view of the set that follows from that, its part of the verdict, and its way to the node |
+//! | `removal` | whether this member was removed |
 //! | `zones` | the part of that view that concerns zones |
 //! | `standing` | keeps an old copy or a clone from voting |
 
@@ -11,6 +12,7 @@ pub(super) mod disk;
 pub(super) mod polling;
 mod positions;
 pub(super) mod publish;
+pub(super) mod removal;
 pub(super) mod report;
 pub(super) mod standing;
 mod state;

@@ -17,7 +17,7 @@ use crate::{
     node,
     node::{
         replication::{
-            Advertised, REMOVED, ReplicaSet,
+            Advertised, ReplicaSet,
             view::{Cause, SetView},
         },
         role::{Formed, Member},
@@ -26,8 +26,8 @@ use crate::{
     replica_set::{
         handlers::PeerHandlers,
         membership::{bootstrap::Hello, identity::is_memory_only},
-        raft::{Ballot, Role, uid},
-        timing::{HEARTBEAT, IDLE_AFTER, REPORT_EVERY, UNREADY_AFTER, tick, ticks},
+        raft::{Ballot, Role},
+        timing::{HEARTBEAT, IDLE_AFTER, REPORT_EVERY, UNREADY_AFTER, tick},
     },
 };
 
@@ -406,29 +406,6 @@ impl Publisher {
             disk_delay: disk.delay(),
             quorum_skews: facts.quorum_skews(),
             trouble: verdict.trouble,
-        }
-    }
-}
-
-/// Finds out whether this member was removed: it is not notified of that.
-pub(crate) async fn notice_removal(handlers: Arc<PeerHandlers>) {
-    let (own, mut had_leader_at) = (uid(handlers.consensus.id()), Instant::now());
-    let has_other_members = |status: &serde_json::Value| {
-        let nodes = status["nodes"].as_array();
-        !status["primary"].is_null() && nodes.is_some_and(|nodes| nodes.iter().all(|node| node["uid"] != own))
-    };
-    loop {
-        ticks(REPORT_EVERY).await;
-        if handlers.consensus.has_leader() {
-            had_leader_at = Instant::now();
-            handlers.set_removed(false);
-        } else if had_leader_at.elapsed() > UNREADY_AFTER {
-            had_leader_at = Instant::now();
-            let is_removed = handlers.ask_all().await.values().any(has_other_members);
-            if is_removed {
-                tracing::warn!("{REMOVED}");
-            }
-            handlers.set_removed(is_removed);
         }
     }
 }

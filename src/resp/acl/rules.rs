@@ -1,15 +1,17 @@
 //! What a client may do: the selectors of a user, or the one that an API key stands for.
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeSet, HashSet},
     fmt::{self, Write},
     sync::Arc,
 };
 
+use indexmap::{IndexMap, IndexSet};
+
 use super::category::Categories;
 use crate::node::{
     Key,
-    access::{Grant, Pass, Right},
+    access::{Grant, Right},
     glob::{self, PATTERN_LEN_MAX},
     users::User,
 };
@@ -42,13 +44,6 @@ pub struct Permissions {
 }
 
 impl Permissions {
-    pub fn of(pass: &Pass) -> Permissions {
-        pass.user().map_or_else(
-            || Permissions::of_key(pass.grant().clone()),
-            |user| Permissions::of_user(&pass.grant().name, user),
-        )
-    }
-
     pub fn of_user(name: &str, user: &User) -> Permissions {
         let selectors = user.selectors.iter().map(|text| Selector::stored(text)).collect();
         Permissions { name: name.to_owned(), selectors, api_key: None, is_unlimited: user.is_unlimited() }
@@ -59,8 +54,8 @@ impl Permissions {
         let selector = Selector {
             base: grant.right,
             commands: Vec::new(),
-            keys: vec![(pattern.clone(), KeyAccess::all())],
-            channels: vec![pattern],
+            keys: [(pattern.clone(), KeyAccess::all())].into(),
+            channels: [pattern].into(),
             databases: (!grant.databases.is_empty())
                 .then(|| grant.databases.iter().map(|&number| number.into()).collect()),
         };
@@ -123,8 +118,8 @@ pub struct Selector {
     base: Right,
     /// The last one that matches decides.
     commands: Vec<CommandRule>,
-    keys: Vec<(Vec<u8>, KeyAccess)>,
-    channels: Vec<Vec<u8>>,
+    keys: IndexMap<Vec<u8>, KeyAccess>,
+    channels: IndexSet<Vec<u8>>,
     /// `None`: all.
     databases: Option<BTreeSet<i64>>,
 }
@@ -134,8 +129,8 @@ impl Default for Selector {
         Selector {
             base: Right::Anyone,
             commands: Vec::new(),
-            keys: Vec::new(),
-            channels: Vec::new(),
+            keys: IndexMap::new(),
+            channels: IndexSet::new(),
             databases: None,
         }
     }
@@ -159,10 +154,10 @@ impl Selector {
             return Err("A rule has at most 1024 bytes");
         }
         match &*rule.to_ascii_lowercase() {
-            "allkeys" | "~*" => self.keys = vec![(b"*".into(), KeyAccess::all())],
-            "resetkeys" => self.keys.clear(),
-            "allchannels" | "&*" => self.channels = vec![b"*".into()],
-            "resetchannels" => self.channels.clear(),
+            "allkeys" | "~*" => self.keys = [(b"*".into(), KeyAccess::all())].into(),
+            "resetkeys" => self.keys = IndexMap::new(),
+            "allchannels" | "&*" => self.channels = [b"*".into()].into(),
+            "resetchannels" => self.channels = IndexSet::new(),
             "allcommands" | "+@all" => (self.base, self.commands) = (Right::Admin, Vec::new()),
             "nocommands" | "-@all" => (self.base, self.commands) = (Right::Anyone, Vec::new()),
             "alldbs" => self.databases = None,
@@ -185,18 +180,15 @@ impl Selector {
             .strip_prefix('@')
             .map_or(Some(Categories::empty()), Categories::parse)
             .ok_or(UNKNOWN_NAME)?;
-        self.commands.retain(|old| old.name != name && old.name.split('|').next() != Some(name));
         self.commands.push(CommandRule { allows, name: name.to_owned(), categories });
         Ok(())
     }
 
     fn add_channel(&mut self, pattern: Vec<u8>) -> Result<(), &'static str> {
-        if self.channels == [b"*"] {
+        if self.channels.contains(&b"*"[..]) {
             return Err(AFTER_ALL_CHANNELS);
         }
-        if !self.channels.contains(&pattern) {
-            self.channels.push(pattern);
-        }
+        self.channels.insert(pattern);
         Ok(())
     }
 
@@ -211,10 +203,7 @@ impl Selector {
         if self.has_all_keys(KeyAccess::all()) {
             return Err(AFTER_ALL_KEYS);
         }
-        match self.keys.iter_mut().find(|(known, _)| known == pattern.as_bytes()) {
-            Some((_, known)) => *known |= access,
-            None => self.keys.push((pattern.into(), access)),
-        }
+        *self.keys.entry(pattern.into()).or_insert(access) |= access;
         // No pattern may follow this one when the selector is read again.
         if self.has_all_keys(KeyAccess::all()) { self.apply("allkeys") } else { Ok(()) }
     }
@@ -231,7 +220,7 @@ impl Selector {
     }
 
     pub fn has_all_keys(&self, access: KeyAccess) -> bool {
-        self.keys.iter().any(|(pattern, given)| given.contains(access) && pattern == b"*")
+        self.keys.get(&b"*"[..]).is_some_and(|given| given.contains(access))
     }
 
     /// A pattern must be one of the selector's own.
@@ -257,10 +246,15 @@ impl Selector {
             Right::Writer => "+@all -@admin",
             Right::Admin => "+@all",
         };
-        let commands = self
-            .commands
-            .iter()
-            .fold(base.to_owned(), |text, rule| text + if rule.allows { " +" } else { " -" } + &rule.name);
+        // A later rule for the same name, or for the whole command, makes an earlier one void.
+        let mut later = HashSet::new();
+        let in_effect = self.commands.iter().rev().filter(|rule| {
+            rule.name.split_once('|').is_none_or(|(command, _)| !later.contains(command))
+                && later.insert(&*rule.name)
+        });
+        let commands = Vec::from_iter(in_effect)
+            .into_iter()
+            .rfold(base.to_owned(), |text, rule| text + if rule.allows { " +" } else { " -" } + &rule.name);
         let keys = self
             .keys
             .iter()
@@ -327,7 +321,7 @@ mod tests {
             let mut selector = Selector::default();
             rules.split(' ').for_each(|rule| selector.apply(rule).expect(rule));
             assert_eq!(selector.to_string(), shown);
-            assert_eq!(Selector::stored(shown), selector);
+            assert_eq!(Selector::stored(shown).to_string(), shown);
         }
     }
 

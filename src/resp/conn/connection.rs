@@ -178,10 +178,8 @@ impl Connection {
                     self.flush(Until::Sent).await?;
                     return Err(End::StillSending);
                 }
-                // Subscriptions end when the key of the client is revoked.
-                Event::Push(_) if !self.session.has_pass(&self.shared) => return Err(End::Done),
                 Event::Push(push) => {
-                    self.take_pushes(push);
+                    self.take_pushes(push)?;
                     self.flush(Until::Sent).await?;
                 }
                 Event::Delivered => self.settle(),
@@ -207,7 +205,7 @@ impl Connection {
                 Pause::NeedsMore => {
                     // A client must not find the old value of its own write in its cache.
                     if self.session.tracked.is_some() {
-                        self.take_pushes(None);
+                        self.take_pushes(None)?;
                     }
                     self.flush(Until::SentOrAhead).await?;
                     if self.pending.capacity() > KEPT_LEN_MAX {
@@ -252,7 +250,7 @@ impl Connection {
                 }
                 Pause::Wait(waits, args) => {
                     self.flush(Until::Sent).await?;
-                    self.wait_for(waits, args).await;
+                    self.wait_for(waits, args).await?;
                 }
                 Pause::Close => {
                     self.flush(Until::Sent).await?;

@@ -9,7 +9,7 @@ use std::{sync::atomic::Ordering, time::Duration};
 use super::{outbox::Outbox, transaction};
 use crate::{
     name::REDIS_MANUAL_PATH,
-    node::{Key, Role, access::Right},
+    node::{Key, Role, access::Right, replication::REMOVED},
     resp::{
         client::{Blocking, Client},
         command::{
@@ -40,6 +40,9 @@ use crate::{
 const TIMED_FROM: usize = 16 << 10;
 /// A command with the flag `fast` and up to this many words is short.
 const SHORT_WORDS_MAX: usize = 4;
+
+/// These commands return data or send it elsewhere, and lack the flag `readonly`.
+const SERVE_DATA: [&str; 5] = ["exec", "function", "migrate", "monitor", "sync"];
 
 /// What the connection does next.
 #[derive(Debug)]
@@ -87,7 +90,17 @@ impl Runner {
         let mut control = Control { shared, session, barrier: &mut outbox.barrier };
         let found = self.find(args).and_then(|command| check(&mut control, command, args).map(|()| command));
         let next = match found {
-            Ok(command) => run(&mut control, command, args, &mut reply),
+            Ok(command) => {
+                let next = run(&mut control, command, args, &mut reply);
+                // A replica may have applied a revocation and later writes since the check.
+                if command.needs != Right::Anyone
+                    && matches!(next, Next::Go)
+                    && !control.session.has_pass(shared)
+                {
+                    (control.session.is_silent, control.session.closing) = (true, true);
+                }
+                next
+            }
             Err(fail @ (Fail::Moving | Fail::Paused | Fail::Connecting)) => Next::Again(fail),
             Err(fail) => {
                 if let Some(command) = find(&args[0]) {
@@ -264,6 +277,15 @@ fn may_listen(command: &Command) -> bool {
 /// Refuses commands that only a primary runs, even if they would change nothing.
 fn check_on_replica(control: &Control<'_>, command: &Command, args: Args<'_>) -> Done {
     let (shared, session) = (control.shared, &*control.session);
+    let serves_data =
+        || command.reads_keys() || SERVE_DATA.contains(&command.name) || command.group == "pubsub";
+    if shared.node.was_removed() && serves_data() {
+        return Err(routing::redirect(shared, command, args)
+            .unwrap_or_else(|| Fail::Text(format!("LOADING {REMOVED}").into())));
+    }
+    if session.awaits_users(shared) && (serves_data() || command.needs == Right::Admin) {
+        return Err(Fail::text("LOADING this node has yet to receive the current users"));
+    }
     // Its client would take old values for those of the primary.
     let is_deposed = || !session.reads_replica && session.client.expects_primary.load(Ordering::Relaxed);
     if command.writes() || (command.reads_keys() || command.name == "exec") && is_deposed() {

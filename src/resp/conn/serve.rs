@@ -154,6 +154,9 @@ impl Protocol for Redis {
     }
 
     async fn serve(thread: Rc<Thread>, stream: Stream, client: SocketAddr, stop: Stop) {
+        if !thread.redis.shared.is_sentinel {
+            thread.redis.shared.node.await_first_contact().await;
+        }
         if thread.redis.shared.node.is_protected_from(client.ip()) {
             return connection::turn_away(stream, PROTECTED).await;
         }
@@ -172,7 +175,7 @@ impl Protocol for Redis {
             (&thread.redis.shared, !thread.redis.has_first.swap(true, Ordering::Relaxed));
         let publish = async {
             if is_first && shared.is_sentinel {
-                publish_primaries(shared).await;
+                tokio::join!(publish_primaries(shared), shared.follow_revocations());
             } else if is_first {
                 let redeliver = shared.redelivery.push_back_leftovers(&shared.node);
                 tokio::join!(
@@ -180,6 +183,7 @@ impl Protocol for Redis {
                     shared.follow_notifications(),
                     follow_slots(shared),
                     shared.housekeeping(),
+                    shared.follow_revocations(),
                     redeliver
                 );
             }

@@ -267,8 +267,8 @@ pub fn resume_exec(control: &mut Control<'_>, reply: &mut Reply<'_>) -> Option<(
             Executed::Failed(fail) => Err(fail),
             Executed::Due(args) => match (queued(&args).run, queued(&args).name) {
                 (_, "migrate" | "save" | "shutdown" | "sync") => Err(NOT_IN_TRANSACTION),
-                // It lists the keys of the database that is selected now.
-                (_, "cluster") if let Err(fail) = check_again(control, &args) => Err(fail),
+                // The database or the rules may have changed since `EXEC` began.
+                _ if let Err(fail) = check_again(control, &args) => Err(fail),
                 (_, "wait" | "waitaof") => waiting::without_waiting(control.shared, args.args(), reply),
                 (Run::Server(on_server), _) => on_server(control, args.args(), reply),
                 (Run::Waits(waits), _) => return Some((waits, args)),
@@ -285,7 +285,8 @@ pub fn resume_exec(control: &mut Control<'_>, reply: &mut Reply<'_>) -> Option<(
 }
 
 /// Checks a queued command in the database that is selected now. The rate limit has counted it already.
-fn check_again(control: &Control<'_>, args: &OwnedArgs) -> Done {
+fn check_again(control: &mut Control<'_>, args: &OwnedArgs) -> Done {
+    control.session.has_pass(control.shared);
     let request = Request { database: control.session.namespace, command: queued(args), args: args.args() };
     permission::check_in(Context::Multi, control.shared, control.session, request)
 }

@@ -1,6 +1,6 @@
 //! `ACL`. API keys are shown as users, but `emberkeep key` changes them.
 
-use std::sync::Arc;
+use std::{collections::HashSet, sync::Arc};
 
 use emberkeep_client::peer::nonce;
 
@@ -11,6 +11,7 @@ use super::{
 use crate::{
     node::{
         Node,
+        access::Pass,
         users::{DEFAULT_USER, User},
     },
     resp::{
@@ -36,7 +37,7 @@ use crate::{
     },
 };
 
-/// The rules of one `ACL SETUSER`, whose cost grows with their square.
+/// The longest rules of one `ACL SETUSER`.
 const RULES_LEN_MAX: usize = 64 << 10;
 
 pub fn acl<'a>(
@@ -46,27 +47,27 @@ pub fn acl<'a>(
     reply: &'a mut Reply<'_>,
 ) -> Waiting<'a> {
     Box::pin(async move {
+        let by = session.pass.as_ref().ok_or(Fail::NO_AUTH)?;
         match (&args[1], args.len()) {
-            (w, 3..) if is(w, "SETUSER") => set_user(shared, args).await.map(|()| reply.ok())?,
-            (w, 3..) if is(w, "DELUSER") => reply.int(delete_users(&shared.node, args.from(2)).await?),
+            (w, 3..) if is(w, "SETUSER") => set_user(shared, by, args).await.map(|()| reply.ok())?,
+            (w, 3..) if is(w, "DELUSER") => reply.int(delete_users(&shared.node, by, args.from(2)).await?),
             (w, 2) if is(w, "LOAD") => {
                 let settings = Some(&shared.options.users).filter(|settings| settings.file.is_some());
                 let settings =
                     settings.ok_or(Fail::text("ERR This instance is not configured to use an ACL file."))?;
-                shared.node.load_users(settings.read()?.unwrap_or_default()).await?;
+                shared.node.load_users(by, settings.read()?).await?;
                 reply.ok();
             }
             _ => return describe(shared, session, args, reply),
         }
-        let (subcommand, user) = (quoted(&args[1]).to_uppercase(), args.get(2).map(quoted));
-        tracing::info!(target: "audit", user, by = session.permissions.name, "users were changed with ACL {subcommand}");
-        shared.disconnect_deleted_users(session.client.id);
+        shared.disconnect_revoked();
         Ok(())
     })
 }
 
-fn refuse_api_key(node: &Node, name: &str) -> Done {
-    if node.user(name).is_none() && node.grants()?.iter().any(|grant| grant.name == name) {
+fn refuse_api_keys<'n>(node: &Node, mut names: impl Iterator<Item = &'n str>) -> Done {
+    let keys = HashSet::<_>::from_iter(node.grants()?.into_iter().map(|grant| grant.name));
+    if let Some(name) = names.find(|name| keys.contains(*name) && node.user(name).is_none()) {
         return Err(Fail::error(format_args!(
             "'{name}' is an API key: see `emberkeep key add` and `key revoke`"
         )));
@@ -74,13 +75,13 @@ fn refuse_api_key(node: &Node, name: &str) -> Done {
     Ok(())
 }
 
-async fn set_user(shared: &Shared, args: Args<'_>) -> Done {
+async fn set_user(shared: &Shared, by: &Pass, args: Args<'_>) -> Done {
     let (node, name) = (&shared.node, user_rules::check_name(&args[2]).map_err(Fail::error)?);
-    refuse_api_key(node, name)?;
+    refuse_api_keys(node, [name].into_iter())?;
     if args.bytes() > RULES_LEN_MAX {
         return Err(Fail::error(format_args!("the rules are too long, max={RULES_LEN_MAX}")));
     }
-    node.change_users(|users| {
+    node.change_users(by, |users| {
         let user = user_rules::apply(
             node.user_in(users, name).unwrap_or_default(),
             args.from(3).iter(),
@@ -96,31 +97,35 @@ async fn set_user(shared: &Shared, args: Args<'_>) -> Done {
     .await
 }
 
-async fn delete_users(node: &Arc<Node>, names: Args<'_>) -> Result<i64, Fail> {
+async fn delete_users(node: &Arc<Node>, by: &Pass, names: Args<'_>) -> Result<i64, Fail> {
     let names = || names.iter().filter_map(|name| str::from_utf8(name).ok());
     if names().any(|name| name == DEFAULT_USER) {
         return Err(Fail::text("ERR The 'default' user cannot be removed"));
     }
-    names().try_for_each(|name| refuse_api_key(node, name))?;
-    node.change_users(|users| Ok(names().filter_map(|name| users.all.remove(name)).count() as i64)).await
+    refuse_api_keys(node, names())?;
+    node.change_users(by, |users| Ok(names().filter_map(|name| users.all.remove(name)).count() as i64)).await
 }
 
-/// The API keys and the users that a client may see. A key other than an admin's sees only itself, and no hash of a key is shown.
-fn visible(node: &Node, own: &Permissions) -> Result<Vec<(User, Permissions)>, Fail> {
+/// The API keys and those of `users` that a client may see. A key other than an admin's sees only itself, and no hash of a key is shown.
+fn visible(node: &Node, own: &Permissions, users: Vec<String>) -> Result<Vec<(User, Permissions)>, Fail> {
     let of_key = |grant| (User { is_on: true, ..User::default() }, Permissions::of_key(grant));
     if let Some(grant) = own.api_key.clone().filter(|_| !own.is_unlimited) {
         return Ok(vec![of_key(grant)]);
     }
-    let users =
-        node.users().into_iter().map(|(name, user)| (user.clone(), Permissions::of_user(&name, &user)));
+    let users = users
+        .iter()
+        .filter_map(|name| node.user(name).map(|user| (user.clone(), Permissions::of_user(name, &user))));
     Ok(node.grants()?.into_iter().map(Arc::new).map(of_key).chain(users).collect())
 }
 
 /// The subcommands that change no user.
 fn describe(shared: &Shared, session: &Session, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
-    let all = || visible(&shared.node, &session.permissions);
-    let named =
-        || all().map(|all| all.into_iter().rfind(|(_, permissions)| *permissions.name.as_bytes() == args[2]));
+    let all = || visible(&shared.node, &session.permissions, shared.node.user_names());
+    let named = || {
+        let found =
+            visible(&shared.node, &session.permissions, vec![String::from_utf8_lossy(&args[2]).into_owned()]);
+        found.map(|found| found.into_iter().rfind(|(_, permissions)| *permissions.name.as_bytes() == args[2]))
+    };
     match (&args[1], args.len()) {
         (w, 2) if is(w, "WHOAMI") => reply.bulk(session.permissions.name.as_bytes()),
         (w, 2) if is(w, "USERS") => {

@@ -113,7 +113,7 @@ fn log_in(control: &mut Control<'_>, user: &[u8], password: &[u8]) -> Done {
         // The subscriptions depend on the rights of the old key.
         control.session.leave(control.shared);
     }
-    control.session.set_pass(Some(pass));
+    control.session.set_pass(control.shared, Some(pass));
     Ok(())
 }
 

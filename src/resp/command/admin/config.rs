@@ -6,14 +6,16 @@ use super::numbers::{NUMBERS, Number};
 use crate::{
     config::units::{parse_bytes, parse_redis_bytes, parse_span, show_span},
     node::{
-        DATABASES, Fsync, Node, Policy, Scope, glob,
+        DATABASES, Fsync, Node, Policy, Scope,
+        access::Pass,
+        glob,
         live::Change,
-        users::{DEFAULT_USER, User, Users},
+        users::{DEFAULT_USER, Users, hex_hash},
     },
     resp::{
         command::subcommand::other_subcommand,
         events::notifications::are_letters,
-        fail::{Done, Fail},
+        fail::{Done, Fail, quoted},
         shared::Shared,
         wire::{
             reply::Reply,
@@ -23,7 +25,7 @@ use crate::{
 };
 
 /// `CONFIG` and its subcommands.
-pub async fn config(shared: &Shared, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub async fn config(shared: &Shared, pass: &Pass, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     match (&args[1], args.len()) {
         (w, 3..) if is(w, "GET") => get(shared, args, reply),
         (w, 4..) if is(w, "SET") && args.len().is_multiple_of(2) => {
@@ -34,7 +36,7 @@ pub async fn config(shared: &Shared, args: Args<'_>, reply: &mut Reply<'_>) -> D
                 }
             }
             // All or none: each value is checked first, then the node may refuse its part.
-            let mut change = Change::default();
+            let (mut change, by) = (Change::default(), &format!("{:?}", pass.grant().name));
             let pairs = (2..args.len()).step_by(2);
             let parse = |n| parse(shared, &args[n], &args[n + 1], &mut change).transpose();
             let own = pairs.filter_map(parse).collect::<Result<Vec<_>, _>>()?;
@@ -52,16 +54,22 @@ pub async fn config(shared: &Shared, args: Args<'_>, reply: &mut Reply<'_>) -> D
                 if args.len() > 4 {
                     return Err(failed(b"max-resident", "it may be refused, so it must be set alone"));
                 }
-                shared.node.set_max_resident(*max, "CONFIG SET")?;
+                shared.node.set_max_resident(*max, by)?;
             }
             shared.node.check_change(&change)?;
             if let Some(Parameter::Password(password)) =
                 own.iter().find(|parameter| matches!(parameter, Parameter::Password(_)))
             {
-                require_password(shared, password).await?;
+                require_password(shared, pass, password).await?;
             }
-            shared.node.change_with(change, scope.unwrap_or_default(), letters, "CONFIG SET").await?;
-            own.into_iter().for_each(|parameter| set(shared, parameter));
+            shared
+                .node
+                .change_with(change, scope.unwrap_or_default(), letters, (by, Some(pass.caller())))
+                .await?;
+            own.into_iter().for_each(|parameter| set(shared, parameter, by));
+            let parameters =
+                Vec::from_iter((2..args.len()).step_by(2).map(|n| quoted(&args[n]).to_lowercase()));
+            tracing::info!(target: "audit", ?parameters, by = pass.grant().name, "CONFIG SET was run");
             reply.ok();
         }
         (w, 2) if is(w, "RESETSTAT") => {
@@ -80,20 +88,15 @@ pub async fn config(shared: &Shared, args: Args<'_>, reply: &mut Reply<'_>) -> D
     Ok(())
 }
 
-async fn require_password(shared: &Shared, password: &[u8]) -> Done {
+/// Replaces all passwords of `default`. An empty one means none.
+async fn require_password(shared: &Shared, by: &Pass, password: &[u8]) -> Done {
     let change = |users: &mut Users| {
-        let mut user = users.all.get(DEFAULT_USER).cloned().unwrap_or_else(User::open);
-        user.require(password);
-        if user == User::open() {
-            users.all.remove(DEFAULT_USER);
-        } else {
-            users.put(DEFAULT_USER, user);
-        }
-        Done::Ok(())
+        let mut user = users.default_user();
+        user.set_passwords(Vec::from_iter((!password.is_empty()).then(|| hex_hash(password))));
+        users.put(DEFAULT_USER, user);
+        Ok(())
     };
-    shared.node.change_users(change).await?;
-    tracing::info!(target: "audit", "the password of the user default was changed by=CONFIG SET");
-    Ok(())
+    shared.node.change_users(by, change).await
 }
 
 fn get(shared: &Shared, args: Args<'_>, reply: &mut Reply<'_>) {
@@ -172,11 +175,9 @@ enum Parameter {
     ProtectedMode(bool),
 }
 
-fn set(shared: &Shared, parameter: Parameter) {
+fn set(shared: &Shared, parameter: Parameter, by: &str) {
     match parameter {
-        Parameter::CheckpointInterval(interval) => {
-            shared.node.set_checkpoint_interval(interval, "CONFIG SET")
-        }
+        Parameter::CheckpointInterval(interval) => shared.node.set_checkpoint_interval(interval, by),
         Parameter::Number(number, value) => (number.set)(shared, value),
         Parameter::Notifications(_) => shared.take_notifications(),
         Parameter::MaxResident(_) | Parameter::Password(_) | Parameter::Scope(_) => {}

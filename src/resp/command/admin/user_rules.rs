@@ -1,11 +1,13 @@
 //! Turns rules into users: those of `ACL SETUSER`, of an ACL file, and of a server's settings.
 
+use std::collections::HashMap;
+
 use emberkeep_client::input::read_text;
 
 use crate::{
     node::{
         error::Error,
-        users::{DEFAULT_USER, User, UserMap, hex_hash},
+        users::{DEFAULT_USER, Definitions, USERS_LEN_MAX, User, UserMap, hex_hash, json_len},
     },
     resp::{
         acl::rules::{SYNTAX, Selector, UNKNOWN_NAME, is_separator},
@@ -42,6 +44,8 @@ pub fn apply<'r>(
     let blank = Selector::stored(if has_channels { "allchannels" } else { "resetchannels" });
     let mut selectors: Vec<_> = user.selectors.iter().map(|text| Selector::stored(text)).collect();
     selectors.resize(selectors.len().max(1), blank.clone());
+    let mut hashes = Hashes::default();
+    user.hashes.drain(..).for_each(|hash| hashes.add(hash));
     while let Some(first) = rules.next() {
         let refused =
             |rule: &[u8], why| Refused(String::from_utf8_lossy(rule).chars().take(128).collect(), why);
@@ -50,13 +54,39 @@ pub fn apply<'r>(
             rule.push(b' ');
             rule.extend(rules.next().ok_or_else(|| refused(first, UNMATCHED))?);
         }
-        apply_one(&mut user, &mut selectors, &blank, &rule).map_err(|why| refused(&rule, why))?;
+        apply_one(&mut user, &mut hashes, &mut selectors, &blank, &rule)
+            .map_err(|why| refused(&rule, why))?;
     }
-    Ok(User { selectors: selectors.iter().map(Selector::to_string).collect(), ..user })
+    Ok(User {
+        selectors: selectors.iter().map(Selector::to_string).collect(),
+        hashes: hashes.in_order(),
+        ..user
+    })
+}
+
+/// The passwords of a user, with their positions. A list would make thousands of rules take quadratic time.
+#[derive(Default)]
+struct Hashes {
+    positions: HashMap<String, usize>,
+    added: usize,
+}
+
+impl Hashes {
+    fn add(&mut self, hash: String) {
+        self.positions.entry(hash).or_insert(self.added);
+        self.added += 1;
+    }
+
+    fn in_order(self) -> Vec<String> {
+        let mut all = Vec::from_iter(self.positions);
+        all.sort_by_key(|(_, position)| *position);
+        all.into_iter().map(|(hash, _)| hash).collect()
+    }
 }
 
 fn apply_one(
     user: &mut User,
+    hashes: &mut Hashes,
     selectors: &mut Vec<Selector>,
     blank: &Selector,
     rule: &[u8],
@@ -66,12 +96,14 @@ fn apply_one(
         (b"" | b"sanitize-payload" | b"skip-sanitize-payload", _) => {}
         (word @ (b"on" | b"off"), _) => user.is_on = word == b"on",
         (word @ (b"nopass" | b"resetpass"), _) => {
-            (user.is_nopass, user.hashes) = (word == b"nopass", Vec::new())
+            (user.is_nopass, *hashes) = (word == b"nopass", Hashes::default())
         }
-        (b"reset", _) => (*user, *selectors) = (User::default(), vec![blank.clone()]),
+        (b"reset", _) => {
+            (*user, *hashes, *selectors) = (User::default(), Hashes::default(), vec![blank.clone()])
+        }
         (b"clearselectors", _) => selectors.truncate(1),
         (_, [sign @ (b'>' | b'<'), password @ ..]) => {
-            change_password(user, hex_hash(password), *sign == b'>')?
+            change_password(user, hashes, hex_hash(password), *sign == b'>')?
         }
         (_, [sign @ (b'#' | b'!'), hash @ ..]) => {
             if hash.len() != 64 || !hash.iter().all(|digit| matches!(digit, b'0'..=b'9' | b'a'..=b'f')) {
@@ -79,7 +111,7 @@ fn apply_one(
                     "The password hash must be exactly 64 characters and contain only lowercase hexadecimal characters",
                 );
             }
-            change_password(user, hash.escape_ascii().to_string(), *sign == b'#')?;
+            change_password(user, hashes, hash.escape_ascii().to_string(), *sign == b'#')?;
         }
         (_, [b'(', inside @ .., b')']) => {
             let mut selector = blank.clone();
@@ -94,12 +126,19 @@ fn apply_one(
     Ok(())
 }
 
-fn change_password(user: &mut User, hash: String, adds: bool) -> Result<(), &'static str> {
-    match (adds, user.hashes.contains(&hash)) {
-        (true, true) => {}
-        (true, false) => user.hashes.push(hash),
-        (false, true) => user.hashes.retain(|known| *known != hash),
-        (false, false) => return Err("The password you are trying to remove from the user does not exist"),
+fn change_password(
+    user: &mut User,
+    hashes: &mut Hashes,
+    hash: String,
+    adds: bool,
+) -> Result<(), &'static str> {
+    if adds {
+        hashes.add(hash);
+    } else {
+        hashes
+            .positions
+            .remove(&hash)
+            .ok_or("The password you are trying to remove from the user does not exist")?;
     }
     user.is_nopass = false;
     Ok(())
@@ -144,8 +183,8 @@ pub(crate) fn define_user(users: &mut UserMap, words: &[&[u8]], has_channels: bo
 }
 
 impl UserSettings {
-    /// All users of these settings; `None` if there is no such setting.
-    pub fn read(&self) -> Result<Option<UserMap>, Error> {
+    /// All users of these settings.
+    pub fn read(&self) -> Result<Definitions, Error> {
         let mut users = self.inline.clone();
         if let Some(path) = &self.file {
             let text = read_text(path).map_err(|why| {
@@ -163,6 +202,8 @@ impl UserSettings {
                 defined.map_err(|why| Error::invalid(format!("{}:{number}: {why}", path.display())))?;
             }
         }
+        let (has_list, lists_default) =
+            (self.file.is_some() || !users.is_empty(), users.contains_key(DEFAULT_USER));
         if let Some(hash) = &self.password_hash {
             // Redis would ignore the password, even if that leaves the server open.
             let user = users.entry(DEFAULT_USER.to_owned()).or_insert_with(User::open);
@@ -171,8 +212,10 @@ impl UserSettings {
                     "requirepass is not a password of the user default, which is also defined: remove one of them",
                 ));
             }
-            change_password(user, hash.clone(), true).map_err(Error::invalid)?;
+            if !user.hashes.contains(hash) {
+                user.set_passwords([&user.hashes[..], std::slice::from_ref(hash)].concat());
+            }
         }
-        Ok(Some(users).filter(|users| self.file.is_some() || !users.is_empty()))
+        Ok(Definitions { fits: json_len(&users) <= USERS_LEN_MAX, users, has_list, lists_default })
     }
 }

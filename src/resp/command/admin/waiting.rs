@@ -229,9 +229,11 @@ fn begin_snapshot(shared: &Shared, started: &str, reply: &mut Reply<'_>) -> Done
 
 pub fn config<'a>(
     shared: &'a Arc<Shared>,
-    _: &'a mut Session,
+    session: &'a mut Session,
     args: Args<'a>,
     reply: &'a mut Reply<'_>,
 ) -> Waiting<'a> {
-    Box::pin(config::config(shared, args, reply))
+    Box::pin(
+        async move { config::config(shared, session.pass.as_ref().ok_or(Fail::NO_AUTH)?, args, reply).await },
+    )
 }

@@ -31,20 +31,26 @@ impl Connection {
     }
 
     /// Moves `first`, and the messages that have arrived, to the outbox.
-    pub(super) fn take_pushes(&mut self, mut first: Option<Push>) {
-        let Connection { session, outbox, .. } = self;
+    pub(super) fn take_pushes(&mut self, mut first: Option<Push>) -> Result<(), End> {
+        let Connection { shared, session, outbox, .. } = self;
         while let Some(push) = first
             .take()
             .or_else(|| session.inbox.as_mut().filter(|_| outbox.replies.len() < SEND_FROM)?.try_next())
         {
+            if !session.may_receive(shared) {
+                return Err(End::Done);
+            }
             outbox.barrier.and(push.barrier());
             write_push(&push, session, &mut outbox.replies);
         }
+        Ok(())
     }
 
     pub(super) async fn send_dump(&mut self) -> Result<(), End> {
         let mut pieces = dump::pieces(self.shared.node.clone());
-        while let Some(piece) = pieces.recv().await {
+        while let Some(piece) = pieces.recv().await
+            && self.session.may_receive(&self.shared)
+        {
             self.outbox.replies = piece;
             self.send(Until::Sent).await?;
         }

@@ -14,7 +14,7 @@ use crate::{
         fail::{Block, Fail},
         wire::{
             reply::Reply,
-            request::{OwnedArgs, Parser},
+            request::{OwnedArgs, Parser, is},
         },
     },
 };
@@ -52,16 +52,25 @@ impl Connection {
     }
 
     /// Runs a command that waits for its result, such as `SAVE`.
-    pub(super) async fn wait_for(&mut self, waits: Waits, args: OwnedArgs) {
+    pub(super) async fn wait_for(&mut self, waits: Waits, args: OwnedArgs) -> Result<(), End> {
         let begin = self.outbox.replies.len();
         let mut reply = Reply::new(&mut self.outbox.replies, self.session.proto);
-        if let Err(fail) = waits(&self.shared, &mut self.session, args.args(), &mut reply).await {
+        // The other commands end by themselves, and must not stop halfway.
+        let (may_block, client) =
+            (["WAIT", "WAITAOF"].iter().any(|name| is(&args.args()[0], name)), self.session.client.clone());
+        let done = tokio::select! {
+            biased;
+            done = waits(&self.shared, &mut self.session, args.args(), &mut reply) => done,
+            () = client.killed.notified(), if may_block => return Err(End::Done),
+        };
+        if let Err(fail) = done {
             self.runner.count_error(&self.shared);
             self.shared.refuse(&fail, &self.session.client, begin, &mut reply);
         }
         if self.session.is_silent {
             self.outbox.replies.truncate(begin);
         }
+        Ok(())
     }
 
     /// Waits until the cause of a failure may have ended, or refuses the command.

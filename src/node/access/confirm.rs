@@ -1,0 +1,113 @@
+//! Confirms that a node had the current users when a client logged in.
+//!
+//! A connection outlives its password. But a node that lags accepts a password that is already replaced, and that login must not
+//! last. The node cannot tell the two apart by itself: even a fresh heartbeat may have waited in a buffer. So after a login it asks
+//! the primary that stores the users for their revision. The login is confirmed once its password was valid at that revision or a
+//! later one. Logins share a question, and none waits for the answer.
+
+use std::{
+    sync::{Arc, Mutex, OnceLock, PoisonError, Weak},
+    time::Duration,
+};
+
+use tokio::{sync::Notify, time::sleep};
+
+use super::Pass;
+use crate::node::{Node, Role};
+
+/// The shortest time between two questions, and the pause after a failure.
+const ASK_EVERY: Duration = Duration::from_millis(50);
+const RETRY_AFTER: Duration = Duration::from_millis(500);
+/// The removal of a password waits this long, so that the logins just before it are confirmed and stay.
+const GRACE: Duration = Duration::from_millis(200);
+/// After its startup, a replica holds requests this long at most while it catches up.
+const FIRST_CONTACT_MAX: Duration = Duration::from_secs(2);
+const POLL: Duration = Duration::from_millis(10);
+
+/// Receives a revision that includes every change which was acknowledged before a login.
+pub(super) type Answer = Arc<OnceLock<u64>>;
+
+#[derive(Default)]
+pub(super) struct Questions {
+    /// The question that has not been asked yet.
+    next: Mutex<Answer>,
+    is_due: Notify,
+    /// Set when requests are no longer held.
+    has_begun: OnceLock<()>,
+    hold_until: OnceLock<Duration>,
+}
+
+impl Node {
+    /// `None` if this node needs no confirmation. Call it before reading the users.
+    pub(super) fn ask_for_revision(&self) -> Option<Answer> {
+        (!self.stores_users()).then(|| {
+            let questions = &self.access.questions;
+            let answer = questions.next.lock().unwrap_or_else(PoisonError::into_inner).clone();
+            questions.is_due.notify_one();
+            answer
+        })
+    }
+
+    /// Asks the questions of logins, and repeats them while their connections last. Never returns.
+    pub(crate) async fn confirm_logins(self: Arc<Self>) {
+        let (questions, mut open) = (&self.access.questions, Vec::<Weak<OnceLock<u64>>>::new());
+        loop {
+            if open.is_empty() {
+                questions.is_due.notified().await;
+            }
+            open.push(Arc::downgrade(&std::mem::take(
+                &mut *questions.next.lock().unwrap_or_else(PoisonError::into_inner),
+            )));
+            open.retain(|answer| answer.strong_count() > 0);
+            if open.is_empty() {
+                continue;
+            }
+            let Some(revision) = self.current_revision().await else {
+                sleep(RETRY_AFTER).await;
+                continue;
+            };
+            for answer in open.drain(..).filter_map(|answer| answer.upgrade()) {
+                answer.get_or_init(|| revision);
+            }
+            sleep(ASK_EVERY).await;
+        }
+    }
+
+    async fn current_revision(&self) -> Option<u64> {
+        let told = self.way_to_users()?.revision().await.ok()?;
+        told.or_else(|| (!self.may_lack_keys()).then(|| self.users_revision()))
+    }
+
+    /// Pauses before a password is removed. The caller's own login gets longer, because it may be the first on a new link.
+    pub(super) async fn let_logins_be_confirmed(&self, by: Option<&Pass>) {
+        for _ in 0..10 {
+            sleep(GRACE).await;
+            if !by.is_some_and(Pass::awaits_answer) {
+                return;
+            }
+        }
+    }
+
+    /// Begins the wait for the first contact, just before clients are served.
+    pub(crate) fn hold_until_first_contact(&self) {
+        self.access.questions.hold_until.get_or_init(|| self.monotonic() + FIRST_CONTACT_MAX);
+    }
+
+    /// Whether this replica has just started, and may have missed a revocation while it was down.
+    #[inline]
+    pub(crate) fn awaits_first_contact(&self) -> bool {
+        let Questions { has_begun, hold_until, .. } = &self.access.questions;
+        let Some(until) = hold_until.get().filter(|_| has_begun.get().is_none()) else { return false };
+        let waits = self.role() == Role::Replica && self.may_lack_keys() && self.monotonic() < *until;
+        if !waits {
+            has_begun.get_or_init(|| ());
+        }
+        waits
+    }
+
+    pub(crate) async fn await_first_contact(&self) {
+        while self.awaits_first_contact() {
+            sleep(POLL).await;
+        }
+    }
+}

@@ -1,0 +1,122 @@
+//! Histories of nodes that share one set of stored users.
+
+use super::*;
+
+/// Parses users like `ann off a b +get, default one`: a name, then passwords, rules, `off` and `nopass`.
+fn users(text: &str) -> UserMap {
+    let user = |line: &str| {
+        let (mut words, mut user) = (line.split(' '), User { is_nopass: false, ..User::open() });
+        let name = words.next().unwrap().to_owned();
+        for word in words {
+            match word {
+                "off" => user.is_on = false,
+                "nopass" => user.is_nopass = true,
+                _ if word.starts_with(['+', '-']) => user.selectors = vec![word.to_owned()],
+                _ => user.hashes.push(word.to_owned()),
+            }
+        }
+        (name, user)
+    };
+    text.split(", ").filter(|line| !line.is_empty()).map(user).collect()
+}
+
+/// Runs steps like `A file: USERS` and `A flag: USERS` (a startup of node A), `set: USERS`, `delete: NAME` and `is: USERS`.
+#[track_caller]
+fn run(is_shared: bool, history: &str) {
+    let (mut stored, mut records) = (Users::default(), BTreeMap::new());
+    for step in history.split("; ") {
+        let (verb, text) = step.split_once(':').unwrap();
+        let (given, mut next) = (users(text.trim()), stored.clone());
+        match verb.split_once(' ') {
+            Some((node, kind)) => {
+                let defined = Definitions {
+                    users: given,
+                    has_list: kind == "file",
+                    fits: true,
+                    ..Definitions::default()
+                };
+                let applied = records.remove(node).unwrap_or_else(|| OwnUsers::adopted(&defined, &stored));
+                let own = OwnUsers::new(defined, applied, is_shared);
+                next = own.merge(&stored, false).users;
+                records.insert(node, own.fit(&stored, &next.clone(), &mut next, usize::MAX).applied);
+            }
+            None if verb == "set" => given.into_iter().for_each(|(name, user)| next.put(&name, user)),
+            None if verb == "delete" => drop(next.all.remove(text.trim())),
+            None => {
+                let found =
+                    stored.all.clone().into_iter().map(|(name, user)| (name, User { since: 0, ..user }));
+                assert_eq!(UserMap::from_iter(found), given, "at {step:?} of {history:?}");
+            }
+        }
+        next.revision += u64::from(next != stored);
+        stored = next;
+    }
+}
+
+#[test]
+fn an_edit_changes_only_what_was_edited() {
+    for history in [
+        "A file: u one; set: u two; A file: u one; is: u two",
+        "A file: u one; set: u two; A file: u one -keys; is: u two -keys",
+        "A file: u one; set: u one off -get; A file: u two; is: u two off -get",
+        "A file: u one; set: u two; A file: u one three; is: u two three",
+        "A file: u one two; set: u one two three; A file: u two; is: u two three",
+        "A file: u one; set: u two; A file: u three; is: u three",
+        "A file: u one; set: u two; A file: u one off; is: u two off; A file: u one; is: u two",
+        "A file: u one; delete: u; A file: u two -keys; is:; A file:; A file: u two; is: u two",
+        "A file: u one; set: u two, v one; A file:; is: v one",
+        "A file:; set: u one off; A file: u two; is: u two off",
+        "A flag:; set: default nopass -flushall; A flag: default one; is: default one -flushall",
+    ] {
+        [false, true].into_iter().for_each(|is_shared| run(is_shared, history));
+    }
+}
+
+#[test]
+fn unchanged_settings_and_new_nodes_restore_nothing() {
+    run(true, "A file: u one; B file: u one; A file:; B file: u one; C file: u one; C file: u one; is:");
+    run(
+        true,
+        "A flag: default one; A flag: default two; B flag: default one; B flag: default one; is: default two",
+    );
+}
+
+#[test]
+fn an_edit_that_reaches_several_nodes_is_applied_once() {
+    for edit in [
+        "A file: u two; set: u three; B file: u two; is: u three",
+        "A file: u two; set: u three; B file: u one -get; B file: u two -get; is: u three -get",
+        "A file: u one, v one; delete: v; B file: u one, v one; is: u one",
+        "A file:; set: u two; B file:; is: u two",
+    ] {
+        run(true, &format!("A file: u one; B file: u one; {edit}"));
+    }
+}
+
+#[test]
+fn a_removed_setting_takes_only_its_passwords_and_opens_no_set() {
+    for (history, alone, in_set) in [
+        ("A flag: default one; A flag:", "", "default one"),
+        ("A file: default one; A file: default nopass", "", "default one"),
+        ("A file: default off nopass; A file: default nopass", "", "default off nopass"),
+        ("A file: default off; A file: default nopass", "", "default off"),
+        ("A file: default off; A file:", "", "default off"),
+        ("A flag: default one; set: default one -get; A flag:", "default nopass -get", "default one -get"),
+        ("A flag: default one; set: default two; A flag:", "default two", "default two"),
+        ("A file: default one; set: default two; A file: default nopass", "default two", "default two"),
+        ("A flag: default one; set: default one two; A flag:", "default two", "default two"),
+        ("A flag: default one; set: default two; A flag:; A flag: default one", "default one", "default two"),
+        ("A file: u one, v one; set: v two; A flag:", "v two", "v two"),
+        ("A file: u one, v one; delete: v; A flag:; A file: u one, v one", "u one, v one", "u one"),
+    ] {
+        run(false, &format!("{history}; is: {alone}"));
+        run(true, &format!("{history}; is: {in_set}"));
+    }
+}
+
+#[test]
+fn a_node_that_is_given_a_password_closes_open_data() {
+    run(true, "A flag: default one; set: default nopass; is:; A flag: default one; is: default one");
+    run(true, "set: u one; A file: default one, v one; is: default one, u one");
+    run(true, "set: u two; A file: default off, u one, v one; is: default off, u two, v one");
+}

@@ -1,0 +1,51 @@
+//! Finds out whether this member was removed from its set, which does not notify it.
+//!
+//! A removed member learns of no revocation, so it serves no data. It remembers its removal, also across restarts, until a leader
+//! sends it something again: the members that it could ask may be replaced too.
+
+use std::sync::Arc;
+
+use tokio::time::Instant;
+
+use crate::{
+    node::{replication::REMOVED, run_blocking},
+    replica_set::{
+        handlers::PeerHandlers,
+        raft::uid,
+        timing::{REPORT_EVERY, ticks},
+    },
+};
+
+/// Has the id of the removed member. One that heals gets another id.
+const NOTE: &str = ".removed";
+
+pub(crate) async fn notice_removal(handlers: Arc<PeerHandlers>) {
+    let (node, own) = (&handlers.node, uid(handlers.consensus.id()));
+    let has_other_members = |status: &serde_json::Value| {
+        let nodes = status["nodes"].as_array();
+        !status["primary"].is_null() && nodes.is_some_and(|nodes| nodes.iter().all(|node| node["uid"] != own))
+    };
+    let mut is_noted =
+        !node.is_memory_only() && node.read_note(NOTE).is_ok_and(|note| note.as_ref() == Some(&own));
+    let (mut is_removed, mut ask_at) = (is_noted, Instant::now());
+    loop {
+        if is_removed && !handlers.is_removed() {
+            tracing::warn!("{REMOVED}");
+        }
+        handlers.set_removed(is_removed);
+        if is_noted != is_removed && !node.is_memory_only() {
+            let (node, text) = (node.clone(), if is_removed { own.clone() } else { String::new() });
+            if let Ok(Ok(())) = run_blocking(move || Ok(node.write_note(NOTE, &text))).await {
+                is_noted = is_removed;
+            }
+        }
+        ticks(REPORT_EVERY).await;
+        if handlers.consensus.has_leader() {
+            is_removed = false;
+        } else if !is_removed && Instant::now() >= ask_at {
+            is_removed =
+                handlers.ask_all().await.values().any(has_other_members) && !handlers.consensus.has_leader();
+            ask_at = Instant::now() + handlers.consensus.timing().election;
+        }
+    }
+}
