@@ -137,9 +137,11 @@ fn a_restart_takes_what_has_changed_in_the_settings_and_keeps_other_changes() {
     expect(&mut start("user a on >a\nuser b on >b\n", "").connect(), second);
     expect(&mut site.start("data", &[]).connect(), "AUTH b b => WRONGPASS\nAUTH later l => OK");
 
-    fs::write(&file, "\nuser a on >s3cret <s3cret2\n").unwrap();
-    let refusal = site.run("config check --aclfile users.acl").err;
-    assert!(refusal.contains("users.acl:2") && !refusal.contains("s3cret"), "{refusal}");
+    for line in ["a on >s3cret <s3cret2", ">s3cret wrong", "a +get>s3cret"] {
+        fs::write(&file, format!("\nuser {line}\n")).unwrap();
+        let refusal = site.run("config check --aclfile users.acl").err;
+        assert!(refusal.contains("users.acl:2") && !refusal.contains("s3cret"), "{refusal}");
+    }
     assert!(!site.run("config show --requirepass s3cret").is(0, &[]).text().contains("s3cret"));
 }
 

@@ -141,11 +141,11 @@ fn the_audit_log_names_the_caller_and_the_affected_users() {
          CONFIG SET requirepass x => OK\nACL DELUSER first absent other => 2\nCONFIG SET protected-mode no => OK",
     );
     for line in [
-        r#"users=["default"] deleted=[]"#,
-        r#"deleted=["first", "other"]"#,
-        r#"parameters=["protected-mode"]"#,
+        r#""users":"default","deleted":"""#,
+        r#""deleted":"first other""#,
+        r#""parameters":"protected-mode""#,
     ] {
-        server.says(&format!(r#"{line} by="ada""#));
+        server.says(&format!(r#"{line},"by":"ada""#));
     }
 }
 

@@ -233,13 +233,13 @@ impl Node {
 }
 
 fn audit(before: &Users, after: &Users, by: Option<&Caller>) {
-    let users = before.changed_names(after);
-    let deleted =
-        Vec::from_iter(users.iter().filter(|name| **name != DEFAULT_USER && !after.all.contains_key(**name)));
+    let mut names = before.changed_names(after);
+    // The name of a user has no spaces.
+    let users = names.join(" ");
+    names.retain(|name| *name != DEFAULT_USER && !after.all.contains_key(*name));
     if !users.is_empty() {
-        // A user's name has no spaces.
         let by = by.map_or("a node's settings, or a member of release 0.2.0", |caller| &caller.name);
-        tracing::info!(target: "audit", ?users, ?deleted, by, "users were changed");
+        tracing::info!(target: "audit", users, deleted = names.join(" "), by, "users were changed");
     }
 }
 

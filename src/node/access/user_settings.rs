@@ -115,7 +115,7 @@ impl Node {
         if !users.is_empty() && users != *warned {
             let what = "the stored users differ from this node's settings, and stay in effect";
             tracing::warn!(
-                ?users,
+                users = users.join(" "),
                 "{what}: update the settings, or apply them with ACL LOAD or CONFIG SET requirepass"
             );
         }

@@ -36,7 +36,7 @@ pub async fn config(shared: &Shared, pass: &Pass, args: Args<'_>, reply: &mut Re
                 }
             }
             // All or none: each value is checked first, then the node may refuse its part.
-            let (mut change, by) = (Change::default(), &format!("{:?}", pass.grant().name));
+            let (mut change, by) = (Change::default(), &pass.grant().name.escape_debug().to_string());
             let pairs = (2..args.len()).step_by(2);
             let parse = |n| parse(shared, &args[n], &args[n + 1], &mut change).transpose();
             let own = pairs.filter_map(parse).collect::<Result<Vec<_>, _>>()?;
@@ -69,7 +69,7 @@ pub async fn config(shared: &Shared, pass: &Pass, args: Args<'_>, reply: &mut Re
             own.into_iter().for_each(|parameter| set(shared, parameter, by));
             let parameters =
                 Vec::from_iter((2..args.len()).step_by(2).map(|n| quoted(&args[n]).to_lowercase()));
-            tracing::info!(target: "audit", ?parameters, by = pass.grant().name, "CONFIG SET was run");
+            tracing::info!(target: "audit", parameters = parameters.join(" "), by = pass.grant().name, "CONFIG SET was run");
             reply.ok();
         }
         (w, 2) if is(w, "RESETSTAT") => {

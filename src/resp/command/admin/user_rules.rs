@@ -173,13 +173,17 @@ fn add(selector: &mut Selector, rule: &[u8]) -> Result<(), &'static str> {
 pub(crate) fn define_user(users: &mut UserMap, words: &[&[u8]], has_channels: bool) -> Result<(), String> {
     let (name, rules) = words.split_first().ok_or("a user needs a name")?;
     let name = check_name(name)?;
+    // A forgotten name or space puts a password into another word.
+    let shown = |word: &str| format!("{:?}", word.split_inclusive(['>', '<']).next().unwrap_or_default());
     let user = apply(User::default(), rules.iter().copied(), has_channels).map_err(
         |Refused(rule, why)| match rule.starts_with(['+', '-', '~', '%', '&']) {
-            true => format!("the rule {rule:?} of the user {name:?} is refused: {why}"),
-            false => format!("a rule of the user {name:?} is refused: {why}"),
+            true => format!("the rule {} of the user {} is refused: {why}", shown(&rule), shown(name)),
+            false => format!("a rule of the user {} is refused: {why}", shown(name)),
         },
     )?;
-    users.insert(name.to_owned(), user).map_or(Ok(()), |_| Err(format!("the user {name:?} is defined twice")))
+    users
+        .insert(name.to_owned(), user)
+        .map_or(Ok(()), |_| Err(format!("the user {} is defined twice", shown(name))))
 }
 
 impl UserSettings {
