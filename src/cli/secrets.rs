@@ -80,8 +80,23 @@ fn is_of_name(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || b"-_./".contains(&byte) || !byte.is_ascii()
 }
 
+const ITEMS_MAX: usize = 1000;
+
 /// A message that quotes arguments, without the logins and the queries of the addresses in them.
 pub(super) fn without_logins(mut text: String, argv: &[impl AsRef<OsStr>]) -> String {
+    // Each item of a list costs a pass over the text.
+    let has_long_list = |argument: &OsStr| {
+        argument.as_encoded_bytes().iter().filter(|byte| **byte == b',').count() > ITEMS_MAX
+    };
+    if argv
+        .iter()
+        .map(AsRef::as_ref)
+        .any(|argument| has_long_list(argument) && login(argument.as_encoded_bytes()).is_some())
+    {
+        return format!(
+            "a setting is refused, and a list with a login has too many items to be shown, max={ITEMS_MAX}"
+        );
+    }
     let mut hide = |before: &str, secret: &str, after: &str| {
         let escaped = format!("{secret:?}");
         for form in [&escaped[1..escaped.len() - 1], secret] {

@@ -50,7 +50,6 @@ use crate::{
         error::{Code, Error, Result},
         replication::Names,
         traffic::History,
-        upgrade::FORMAT_ZONES,
         users::DEFAULT_USER,
     },
     observe::{self, startup},
@@ -236,13 +235,13 @@ pub(super) fn run(
     let others = http::Others { members, cluster: cluster.transpose().map_err(no_threads)? };
     others.cluster.iter().for_each(|cluster| cluster.start_autoscaler(more.autoscale.clone()));
     node.configure_users(users, key.is_some())?;
-    let storing = runtime.spawn(node.clone().store_configured_users().boxed());
-    if member.is_none() && node.stores_users() && node.format_version() >= FORMAT_ZONES {
+    if member.is_none() && node.stores_users() {
         // Otherwise a crash right after the startup could undo what clients have seen.
-        runtime.block_on(async { tokio::time::timeout(USERS_DEADLINE, storing).await.ok() });
+        runtime.block_on(async { tokio::time::timeout(USERS_DEADLINE, node.store_own_users()).await.ok() });
     }
+    runtime.spawn(node.clone().follow_users().boxed());
     runtime.spawn(node.clone().confirm_logins().boxed());
-    node.hold_until_first_contact();
+    runtime.spawn(node.hold_until_first_contact().boxed());
     drop(stop(recovering));
     let fsync = settings.engine.fsync;
     let signals = runtime.block_on(async { Signals::new() }).map_err(no_threads)?;

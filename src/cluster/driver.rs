@@ -299,6 +299,7 @@ impl Cluster {
                 }
                 reported => reported,
             };
+            self.node.note_first_set_asked();
             self.fence_if_refused(reported).await?;
             self.confirm_map().await?;
         }

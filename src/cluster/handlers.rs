@@ -172,7 +172,7 @@ impl Cluster {
     /// Asks the set that keeps the map.
     pub(super) async fn ask_first(&self, placement: &Placement, request: &Request) -> Result<Reply> {
         if placement.own == FIRST {
-            return self.reply(decode(&encode(request)).map_err(Error::invalid)?, "localhost").await;
+            return self.reply(request.clone(), "localhost").await;
         }
         let nodes = placement.map.nodes(FIRST);
         let (reply, _) = ask(&*self.transport, nodes, Some(&placement.map.cluster), request).await?;

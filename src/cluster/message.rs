@@ -47,7 +47,7 @@ impl Named {
     }
 }
 
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) enum Request {
     /// Asks the first set to let this one join. `asked` is the address at which the caller reaches the cluster.
     Join {

@@ -6,7 +6,7 @@ use futures_util::future::BoxFuture;
 
 use super::{
     handlers::Cluster,
-    message::{MALFORMED, Reply, Request, decode, encode},
+    message::{MALFORMED, Reply, Request},
     sets::ask,
 };
 use crate::node::{
@@ -46,7 +46,7 @@ impl Cluster {
 
     /// Asks the primary that stores the users, which may be this node. `None`: its release cannot decode the request.
     async fn ask_about_users(&self, request: &Request) -> Result<Option<Reply>> {
-        let nodes = match self.reply(decode(&encode(request)).map_err(Error::invalid)?, "localhost").await? {
+        let nodes = match self.reply(request.clone(), "localhost").await? {
             Reply::Ask(nodes) if nodes.is_empty() => return Err(self.node.no_primary()),
             Reply::Ask(nodes) => nodes,
             reply => return Ok(Some(reply)),

@@ -213,11 +213,11 @@ impl Session {
     /// Whether data that was just read may be sent to the client. A replica may have applied it together with a revocation.
     pub fn may_receive(&mut self, shared: &Shared) -> bool {
         self.has_pass(shared)
-            && (shared.is_sentinel || !self.awaits_users(shared) && !shared.node.was_removed())
+            && (shared.is_sentinel || !self.has_outdated_users(shared) && !shared.node.was_removed())
     }
 
     #[inline]
-    pub fn awaits_users(&self, shared: &Shared) -> bool {
+    pub fn has_outdated_users(&self, shared: &Shared) -> bool {
         self.pass.as_ref().is_some_and(|pass| shared.node.lacks_users_for(pass))
     }
 

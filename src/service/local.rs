@@ -70,7 +70,7 @@ impl Service {
         {
             Box::pin(node.wait_for_seq(seq.lsn, SEQ_WAIT)).await?;
         }
-        if cx.kind == Kind::Read && node.awaits_first_contact() {
+        if matches!(cx.kind, Kind::Read | Kind::Write | Kind::Arrange) && node.awaits_first_contact() {
             Box::pin(node.await_first_contact()).await;
             node.refuse_if_removed()?;
         }

@@ -22,7 +22,7 @@ fn a_removed_flag_opens_a_node_only_if_its_password_was_current() {
     let mut node = Node::start(&["--requirepass", "one"]);
     node.set_flags(&[]).restart();
     expect(&mut node.connect(), "PING => PONG");
-    node.says("clients need none now");
+    node.says("need no password now");
     node.set_flags(&["--requirepass", "one"]).restart();
     expect(&mut node.connect(), "AUTH one => OK\nCONFIG SET requirepass two => OK");
     node.set_flags(&[]).restart();
@@ -63,6 +63,10 @@ fn acl_load_keeps_a_password_that_the_file_does_not_define() {
         "AUTH one => OK\nCONFIG SET requirepass two => OK\nACL DELUSER shop => 1\nACL LOAD => OK
          AUTH one => WRONGPASS\nAUTH two => OK\nAUTH shop one => OK",
     );
+    expect(
+        &mut node.connect(),
+        "AUTH two => OK\nCONFIG SET requirepass  => OK\nACL LOAD => OK\nRESET => RESET\nPING => PONG",
+    );
 }
 
 #[test]
@@ -74,7 +78,7 @@ fn a_node_with_a_damaged_record_adopts_the_stored_users() {
     node.says("adopts the stored users");
 }
 
-const REVOKE: &str = "ACL SETUSER u2 off => OK\nACL SETUSER u3 resetpass >new -get => OK\nCONFIG SET requirepass pw => OK\nACL DELUSER u1 => 1";
+const REVOKE: &str = "ACL SETUSER u2 off => OK\nACL SETUSER u3 resetpass >new -get => OK\nACL SETUSER u5 off resetkeys ~t5:a ~t5:b => OK\nCONFIG SET requirepass pw => OK\nACL DELUSER u1 => 1";
 const REVOKED: &str = "PING => NOAUTH\nAUTH u1 p => WRONGPASS\nAUTH u2 p => WRONGPASS\nAUTH u3 p => WRONGPASS\nAUTH u3 new => OK\nAUTH u499 p => OK";
 
 #[test]
@@ -108,7 +112,7 @@ fn the_users_of_a_file_that_does_not_fit_log_in_and_can_be_revoked() {
     expect(&mut admin, REVOKE);
     assert!(is_closed(&mut gone));
     expect(&mut kept, "SET t5:a 1 => OK");
-    // Not even the names of these users fit.
+    // The full digests of these users do not fit.
     expect(
         &mut admin,
         &format!("ACL DELUSER{} => 3800", String::from_iter((701..=4500).map(|n| format!(" u{n}")))),
@@ -137,7 +141,7 @@ fn a_restart_takes_what_has_changed_in_the_settings_and_keeps_other_changes() {
     expect(&mut start("user a on >a\nuser b on >b\n", "").connect(), second);
     expect(&mut site.start("data", &[]).connect(), "AUTH b b => WRONGPASS\nAUTH later l => OK");
 
-    for line in ["a on >s3cret <s3cret2", ">s3cret wrong", "a +get>s3cret"] {
+    for line in ["a on >s3cret <s3cret2", ">s3cret wrong", "a +get>s3cret", "a > -s3cret"] {
         fs::write(&file, format!("\nuser {line}\n")).unwrap();
         let refusal = site.run("config check --aclfile users.acl").err;
         assert!(refusal.contains("users.acl:2") && !refusal.contains("s3cret"), "{refusal}");

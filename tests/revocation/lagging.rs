@@ -224,3 +224,22 @@ fn a_replaced_member_serves_no_data_even_after_a_restart_alone_until_it_is_recov
     set[old].serve();
     set[old].run("export - --format ndjson").is(0, &["confidential"]);
 }
+
+#[test]
+fn a_set_that_was_down_asks_the_first_set_before_it_takes_a_write() {
+    let mut cluster = Cluster::plan(&site(Security::Keys), &[1, 1], &[]).start();
+    let (key, target) = (add_key(&cluster[0], "old"), format!("/v1/keys/{}", cluster.key_of_set(2)));
+    let mut client = cluster[1].client().with_key(Some(&key));
+    wait_for("the key", || client.ok("PUT", &target, &[], b""));
+    cluster[1].kill();
+    cluster[0].insist("DELETE", "/v1/api-keys/old", b"");
+    cluster[0].signal("STOP");
+    cluster[1].serve();
+    let mut early = crate::support::client::connect(cluster[1].http).unwrap();
+    early
+        .send(format!("DELETE {target} HTTP/1.1\r\nhost: localhost\r\nx-api-key: {key}\r\n\r\n").as_bytes())
+        .unwrap();
+    cluster[0].signal("CONT");
+    early.receive().unwrap();
+    assert!(early.received().starts_with(b"HTTP/1.1 401 "), "{}", early.received().escape_ascii());
+}

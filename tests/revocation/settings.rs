@@ -23,15 +23,20 @@ fn a_set_keeps_its_password_without_the_flag_and_a_member_with_the_flag_closes_i
 }
 
 #[test]
-fn a_member_with_an_unchanged_file_restores_no_user() {
+fn a_member_with_an_unchanged_or_forgotten_file_changes_no_user() {
     let mut set = Cluster::plan(&site(Security::Keys), &[3], &[]);
     set.iter_mut().for_each(|node| write_users(node, &["kept >pw", "gone >pw"]));
     let mut set = set.start();
     expect_logins(&set, &["kept pw", "gone pw"], &[]);
     write_users(&mut set[0], &["kept >pw"]);
     insist(&set[..1], ADMIN_KEY, "ACL LOAD");
-    set[1].restart();
-    expect_logins(&set, &["kept pw"], &["gone pw"]);
+    let flags = set[1].flags.clone();
+    for flags in [flags.clone(), vec![], flags] {
+        set[1].flags = flags;
+        set[1].restart();
+        set[1].says("differ from this node's settings");
+        expect_logins(&set, &["kept pw"], &["gone pw"]);
+    }
 }
 
 #[test]
@@ -43,11 +48,13 @@ fn a_replica_drops_a_user_of_its_file_with_its_primary_and_a_promotion_does_not_
     let replica = primary.start_replica(&["--aclfile=primary.acl"]);
     replica.wait_ready();
     wait_login(&replica, "gone pw");
+    write_users(&mut primary, &["kept >other", "gone >pw", "late >pw"]);
+    assert_eq!([primary.say("ACL LOAD"), replica.say("ACL LOAD")], ["+OK"; 2]);
     write_users(&mut primary, &["kept >pw"]);
     assert_eq!(primary.say("ACL LOAD"), "+OK");
     wait_refusal(&replica, "gone pw");
 
     wait_for("the promotion", || replica.site.run(&format!("promote {}", replica.url())).ok());
-    expect_logins(&[replica], &["kept pw"], &["gone pw"]);
+    expect_logins(&[replica], &["kept pw"], &["gone pw", "late pw", "kept other"]);
     assert!(try_login(&primary, "gone pw").is_err());
 }

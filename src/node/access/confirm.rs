@@ -13,16 +13,13 @@ use std::{
 use tokio::{sync::Notify, time::sleep};
 
 use super::Pass;
-use crate::node::{Node, Role};
+use crate::node::Node;
 
 /// The shortest time between two questions, and the pause after a failure.
 const ASK_EVERY: Duration = Duration::from_millis(50);
 const RETRY_AFTER: Duration = Duration::from_millis(500);
 /// The removal of a password waits this long, so that the logins just before it are confirmed and stay.
 const GRACE: Duration = Duration::from_millis(200);
-/// After its startup, a replica holds requests this long at most while it catches up.
-const FIRST_CONTACT_MAX: Duration = Duration::from_secs(2);
-const POLL: Duration = Duration::from_millis(10);
 
 /// Receives a revision that includes every change which was acknowledged before a login.
 pub(super) type Answer = Arc<OnceLock<u64>>;
@@ -32,9 +29,6 @@ pub(super) struct Questions {
     /// The question that has not been asked yet.
     next: Mutex<Answer>,
     is_due: Notify,
-    /// Set when requests are no longer held.
-    has_begun: OnceLock<()>,
-    hold_until: OnceLock<Duration>,
 }
 
 impl Node {
@@ -85,29 +79,6 @@ impl Node {
             if !by.is_some_and(Pass::awaits_answer) {
                 return;
             }
-        }
-    }
-
-    /// Begins the wait for the first contact, just before clients are served.
-    pub(crate) fn hold_until_first_contact(&self) {
-        self.access.questions.hold_until.get_or_init(|| self.monotonic() + FIRST_CONTACT_MAX);
-    }
-
-    /// Whether this replica has just started, and may have missed a revocation while it was down.
-    #[inline]
-    pub(crate) fn awaits_first_contact(&self) -> bool {
-        let Questions { has_begun, hold_until, .. } = &self.access.questions;
-        let Some(until) = hold_until.get().filter(|_| has_begun.get().is_none()) else { return false };
-        let waits = self.role() == Role::Replica && self.may_lack_keys() && self.monotonic() < *until;
-        if !waits {
-            has_begun.get_or_init(|| ());
-        }
-        waits
-    }
-
-    pub(crate) async fn await_first_contact(&self) {
-        while self.awaits_first_contact() {
-            sleep(POLL).await;
         }
     }
 }

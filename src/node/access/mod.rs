@@ -14,6 +14,7 @@
 
 mod caller;
 mod confirm;
+mod first_contact;
 mod guesses;
 mod keys;
 mod login;
@@ -41,6 +42,7 @@ pub(crate) use self::{
 };
 use self::{
     confirm::Questions,
+    first_contact::FirstContact,
     guesses::Guesses,
     login::Login,
     table::{AccessVersion, Table},
@@ -205,6 +207,7 @@ pub(super) struct Access {
     own_changes: AtomicU64,
     guesses: Guesses,
     questions: Questions,
+    first_contact: FirstContact,
     /// Held while this node changes users.
     changing: tokio::sync::Mutex<()>,
     /// Why the users of the settings are not stored.
@@ -252,6 +255,7 @@ impl Default for Access {
             own_changes: AtomicU64::new(0),
             guesses: Guesses::default(),
             questions: Questions::default(),
+            first_contact: FirstContact::default(),
             changing: tokio::sync::Mutex::default(),
             unstored: Mutex::default(),
             forward: OnceLock::new(),

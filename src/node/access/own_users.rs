@@ -1,7 +1,9 @@
 //! Merges the users of a node's flags and files into the stored ones. docs/security.md states the rules.
 //!
 //! The merge has three sides: the settings, the settings that this node applied last, and the stored users. Only a difference
-//! between the first two changes the third. The stored digests add that an edit which reaches several nodes is applied once.
+//! between the first two changes the third. An edit may reach this node long after the others, and must not undo what has happened
+//! since. So the merge skips the definition that any node applied last, by its stored digest, and each password that this node has
+//! seen come and go.
 //!
 //! Everything here is pure. `user_changes` stores the results.
 
@@ -10,9 +12,18 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
-use crate::node::users::{DEFAULT_USER, Definitions, USERS_LEN_MAX, User, UserMap, Users, json_len};
+use serde::{Deserialize, Serialize};
 
-const OPENED: &str = "the password of the user default was removed with its setting: clients need none now";
+use crate::node::users::{
+    DEFAULT_USER, Definitions, USERS_LEN_MAX, User, UserMap, Users, hex_hash, json_len,
+};
+
+/// The most passwords that a node remembers.
+const SEEN_MAX: usize = 10_000;
+/// Release 0.2.0 stored no longer users.
+const RELEASED_LEN_MAX: usize = 96 << 10;
+
+const OPENED: &str = "the settings no longer protect the user default: unless there are API keys, clients need no password now";
 const KEPT: &str = "the settings of this node no longer protect the user default, but its stored login stays in effect: to open \
                     the server, run CONFIG SET requirepass \"\"";
 const CLOSED: &str =
@@ -22,12 +33,46 @@ const CLOSED: &str =
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct OwnUsers {
     pub defined: Definitions,
-    /// The definitions that this node applied last.
-    pub applied: UserMap,
+    pub record: Record,
     /// The names whose merge is not stored yet. Until then it is in effect on this node only.
     pub pending: BTreeSet<String>,
     /// The users belong to a set, a cluster or a primary, so this node's settings never open them.
     pub is_shared: bool,
+}
+
+/// What a node keeps across restarts.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct Record {
+    /// The definitions that it applied last.
+    pub applied: UserMap,
+    /// The [`fingerprints`] of the other passwords that the stored users have had, the oldest first.
+    seen: Vec<String>,
+}
+
+impl Record {
+    /// The record of a node that has none. Its settings count as applied, unless they were too long to be stored.
+    /// `was_released`: release 0.2.0 has run here with settings for users.
+    pub fn adopted(defined: &Definitions, stored: &Users, was_released: bool) -> Record {
+        let is_installed = |name: &String| stored.configured.contains_key(name);
+        let mut together = stored.clone();
+        for (name, user) in &defined.users {
+            together.put(name, user.clone());
+            together.configured.insert(name.clone(), user.digest());
+        }
+        // That release kept such settings in effect without storing them. Only a later one stores users without their digests.
+        let was_local = was_released
+            && json_len(&together) > RELEASED_LEN_MAX
+            && defined.users.keys().all(|name| is_installed(name) || !stored.all.contains_key(name));
+        let mut applied = defined.users.clone();
+        if was_local || !defined.fits {
+            applied = stored.all.clone();
+            applied.retain(|name, _| is_installed(name));
+            if !was_local || !defined.users.contains_key(DEFAULT_USER) {
+                copy_entry(DEFAULT_USER, &defined.users, &mut applied);
+            }
+        }
+        Record { applied, seen: Vec::new() }
+    }
 }
 
 /// The result of a merge.
@@ -37,22 +82,21 @@ pub(super) struct Merged {
 }
 
 impl OwnUsers {
-    pub fn new(defined: Definitions, applied: UserMap, is_shared: bool) -> OwnUsers {
-        let pending = defined.users.keys().chain(applied.keys()).cloned().collect();
-        OwnUsers { defined, applied, pending, is_shared }
+    pub fn new(defined: Definitions, record: Record, is_shared: bool) -> OwnUsers {
+        let pending = defined.users.keys().chain(record.applied.keys()).cloned().collect();
+        OwnUsers { defined, record, pending, is_shared }
     }
 
-    /// The record of a node that has none. Its settings count as applied, unless they are too long to have been stored.
-    pub fn adopted(defined: &Definitions, stored: &Users) -> UserMap {
-        if defined.fits {
-            return defined.users.clone();
-        }
-        let installed = stored
-            .all
-            .iter()
-            .filter(|(name, _)| *name != DEFAULT_USER && stored.configured.contains_key(*name));
-        let default = defined.users.get_key_value(DEFAULT_USER);
-        installed.chain(default).map(|(name, user)| (name.clone(), user.clone())).collect()
+    /// Whether the list of users is missing on a node whose peers may still have it. That deletes no user.
+    fn has_forgotten_list(&self) -> bool {
+        self.is_shared && !self.defined.has_list
+    }
+
+    /// The applied definitions once all edits are stored.
+    fn all_applied(&self) -> UserMap {
+        let forgotten =
+            self.record.applied.iter().filter(|(name, _)| self.has_forgotten_list() && *name != DEFAULT_USER);
+        forgotten.chain(&self.defined.users).map(|(name, user)| (name.clone(), user.clone())).collect()
     }
 
     /// `has_keys`: API keys close the server, so a `default` without a password is off.
@@ -64,16 +108,36 @@ impl OwnUsers {
         let switches_off = is_open(stored)
             && default
                 .is_some_and(|user| !user.is_on && stored.applied_switch(DEFAULT_USER, user) != Some(false));
+        let seen = HashSet::<_>::from_iter(&self.record.seen);
         for name in &self.pending {
             let is_new = stored.revision == 0
                 || switches_off && (name == DEFAULT_USER || !stored.all.contains_key(name));
-            match (self.applied.get(name).filter(|_| !is_new), self.defined.users.get(name)) {
-                (old, new) if old == new => {}
-                (old, new) if name == DEFAULT_USER => {
+            let (old, new) =
+                (self.record.applied.get(name).filter(|_| !is_new), self.defined.users.get(name));
+            let adds_revoked = || {
+                let known = HashSet::<_>::from_iter(
+                    fingerprints(name, old).chain(fingerprints(name, stored.all.get(name))),
+                );
+                fingerprints(name, new).any(|password| seen.contains(&password) && !known.contains(&password))
+            };
+            let is_deleted = || {
+                !stored.all.contains_key(name)
+                    && stored
+                        .configured
+                        .get(name)
+                        .is_some_and(|digest| digest.is_empty() || !self.defined.fits)
+            };
+            match (old, new) {
+                _ if old == new => {}
+                _ if !is_new && !seen.is_empty() && adds_revoked() => merged.warnings.push(format!(
+                    "the edit of the user {name:?} is ignored, because it adds a revoked password"
+                )),
+                _ if name == DEFAULT_USER => {
                     self.edit_default(&mut merged, old.unwrap_or(&User::open()), new)
                 }
-                (old, Some(new)) => merged.edit(name, old, new),
-                (old, None) => old.into_iter().for_each(|old| self.remove(&mut merged, name, old)),
+                (_, Some(new)) if !is_deleted() => merged.edit(name, old, new),
+                (Some(old), None) if !self.has_forgotten_list() => self.remove(&mut merged, name, old),
+                _ => {}
             }
         }
         if let Some(given) = default.filter(|user| !user.hashes.is_empty() && is_open(&merged.users)) {
@@ -97,12 +161,14 @@ impl OwnUsers {
                 &User { is_nopass: false, hashes: old.hashes.clone(), ..new.clone() },
             ),
             Some(new) => merged.edit(DEFAULT_USER, Some(old), new),
-            None if !self.is_shared && before.is_like(old) => merged.users.put(DEFAULT_USER, User::open()),
+            None if !self.is_shared && self.defined.has_list && before.is_like(old) => {
+                merged.users.put(DEFAULT_USER, User::open())
+            }
             None => {}
         }
         let mut user = merged.users.default_user();
         if drops_passwords
-            && (user.remove_passwords_of(old) || old.hashes.is_empty())
+            && (user.remove_passwords_of(old) || old.hashes.is_empty() && new.is_some())
             && user.hashes.is_empty()
         {
             user.is_nopass = true;
@@ -117,7 +183,7 @@ impl OwnUsers {
             merged.warnings.push(KEPT.to_owned());
         }
         // While the digest stays, a forgotten flag that returns restores no outdated password.
-        if (drops_passwords || new.is_none()) && (!self.is_shared || user.hashes != before.hashes) {
+        if (drops_passwords || new.is_none()) && !user.is_like(&before) {
             merged.users.configured.remove(DEFAULT_USER);
         }
         merged.users.put(DEFAULT_USER, user);
@@ -128,7 +194,7 @@ impl OwnUsers {
         let is_installed = users.configured.contains_key(name);
         let Some(user) = users.all.get_mut(name) else {
             // The digest keeps the user deleted on nodes that still have its line, or get their file back.
-            if !self.is_shared || self.defined.has_list && self.defined.fits {
+            if self.defined.has_list && (!self.is_shared || self.defined.fits) {
                 users.configured.remove(name);
             }
             return;
@@ -137,7 +203,7 @@ impl OwnUsers {
         if is_unchanged || self.defined.has_list && (is_installed || had_password) {
             users.all.remove(name);
         }
-        if had_password || !self.is_shared || !users.all.contains_key(name) {
+        if had_password || !users.all.contains_key(name) {
             users.configured.remove(name);
         }
         if users.all.contains_key(name) {
@@ -156,7 +222,12 @@ impl OwnUsers {
             }
         }
         for (name, user) in wanted.all.iter_mut().filter(|(name, _)| *name != DEFAULT_USER) {
-            user.since = stored.all.get(name).map_or(stored.revision + 1, |old| old.since);
+            // A user of a file that does not fit has existed before, and keeps its connections.
+            let is_created = self.defined.fits || !merged.all.contains_key(name);
+            user.since = stored
+                .all
+                .get(name)
+                .map_or(if is_created { stored.revision + 1 } else { 0 }, |old| old.since);
         }
         let is_too_long = |users: &Users| json_len(users) > room.min(USERS_LEN_MAX);
         if is_too_long(wanted) {
@@ -166,21 +237,19 @@ impl OwnUsers {
                 name == DEFAULT_USER || all.get(name).is_none_or(|user| user.digest() != *digest)
             });
         }
-        let mut after = OwnUsers {
-            applied: self.defined.users.clone(),
-            pending: BTreeSet::new(),
-            defined: self.defined.clone(),
-            ..*self
-        };
+        let mut after = self.clone();
+        (after.record.applied, after.pending) = (self.all_applied(), BTreeSet::new());
         if !is_too_long(wanted) {
             return after;
         }
         for name in self.pending.iter().filter(|name| *name != DEFAULT_USER) {
             let is_like = |users: &UserMap, new| users.get(name).is_some_and(|user| user.is_like(new));
             match (stored.all.get(name), wanted.all.get(name)) {
-                (None, Some(new)) if is_like(&self.defined.users, new) => drop(after.applied.remove(name)),
+                (None, Some(new)) if is_like(&self.defined.users, new) => {
+                    drop(after.record.applied.remove(name))
+                }
                 (Some(old), Some(new)) if is_like(&merged.all, new) && !new.adds_nothing_to(old) => {
-                    copy_entry(name, &self.applied, &mut after.applied);
+                    copy_entry(name, &self.record.applied, &mut after.record.applied);
                     copy_entry(name, &stored.configured, &mut wanted.configured);
                 }
                 _ => continue,
@@ -188,17 +257,49 @@ impl OwnUsers {
             copy_entry(name, &stored.all, &mut wanted.all);
             after.pending.insert(name.clone());
         }
-        after
-    }
-
-    /// For a plain replica, which stores nothing: counts as applied what its primary's users have already.
-    pub fn caught_up(&self, stored: &Users, has_keys: bool) -> OwnUsers {
-        let (merged, mut after) = (self.merge(stored, has_keys).users, self.clone());
-        for name in self.pending.iter().filter(|name| merged.all.get(*name) == stored.all.get(*name)) {
-            copy_entry(name, &self.defined.users, &mut after.applied);
+        if is_too_long(wanted) {
+            // An empty digest is enough to keep a user deleted.
+            let deleted = wanted
+                .configured
+                .iter_mut()
+                .filter(|(name, _)| *name != DEFAULT_USER && !wanted.all.contains_key(*name));
+            deleted.for_each(|(_, digest)| digest.clear());
         }
         after
     }
+
+    /// Ends the pending edits that the stored users have already, or have overtaken with other passwords since `before`.
+    pub fn catch_up(&mut self, before: &Users, stored: &Users, has_keys: bool) {
+        let (merged, all_applied) = (self.merge(stored, has_keys).users, self.all_applied());
+        if stored.revision == 0 {
+            // There was nothing to adopt.
+            self.record.applied.clear();
+        }
+        for name in &self.pending {
+            let [old, new] = [before, stored].map(|users| users.all.get(name).map(|user| &user.hashes));
+            if merged.all.get(name) == stored.all.get(name) || old != new && all_applied.contains_key(name) {
+                copy_entry(name, &all_applied, &mut self.record.applied);
+            }
+        }
+    }
+
+    /// Remembers the stored passwords. Those of its own settings are left out, so that an operator can go back to them.
+    pub fn observe(&mut self, stored: &Users) {
+        let of = |users: &UserMap| {
+            Vec::from_iter(users.iter().flat_map(|(name, user)| fingerprints(name, Some(user))))
+        };
+        let (mut known, seen) = (HashSet::<_>::from_iter(of(&self.record.applied)), &mut self.record.seen);
+        seen.extend(of(&stored.all));
+        seen.retain(|password| known.insert(password.clone()));
+        seen.drain(..seen.len().saturating_sub(SEEN_MAX));
+    }
+}
+
+/// Identifies each password of a user.
+fn fingerprints(name: &str, user: Option<&User>) -> impl Iterator<Item = String> {
+    user.into_iter()
+        .flat_map(|user| &user.hashes)
+        .map(move |hash| hex_hash(format!("{name} {hash}").as_bytes())[..16].to_owned())
 }
 
 impl Merged {
@@ -234,7 +335,7 @@ impl Merged {
         if sets_switch {
             user.is_on = new.is_on;
         }
-        users.note_applied(name, new, (sets_rules, sets_passwords || sets_switch));
+        users.note_applied(name, new, sets_rules, sets_passwords || sets_switch);
         users.put(name, user);
     }
 }

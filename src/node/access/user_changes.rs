@@ -74,7 +74,10 @@ impl Node {
         if before.own.defined.fits && !defined.fits {
             return Err(too_long(json_len(&defined.users)));
         }
-        let own = OwnUsers::new(defined, before.own.applied.clone(), before.own.is_shared);
+        let mut own = OwnUsers::new(defined, before.own.record.clone(), before.own.is_shared);
+        if !own.defined.lists_default && !before.own.pending.contains(DEFAULT_USER) {
+            own.pending.remove(DEFAULT_USER);
+        }
         if !self.is_plain_replica() {
             let load = |users: &mut Users| {
                 users.load(&own.defined);
@@ -88,8 +91,9 @@ impl Node {
         // The same file may have been loaded on the primary a moment ago.
         if let Some(way) = self.way_to_users()
             && let Ok(Some(revision)) = way.revision().await
+            && self.await_users(revision).await.is_ok()
         {
-            self.await_users(revision).await.ok();
+            self.observe_users(Some(&mut None)).await;
         }
         let table = self.keys();
         let (current, mut loaded) = (merged(&table), merged(&table));
@@ -122,12 +126,7 @@ impl Node {
             let outcome = change(&mut next)?;
             let wanted = next.clone();
             let after = own.fit(&stored, &merged.users, &mut next, room);
-            if json_len(&next) > room && !self.has_peers() {
-                // The record of a single node does the work of the digests.
-                next.configured.retain(|name, _| name == DEFAULT_USER);
-            }
-            next.revision +=
-                u64::from(next != stored || by.is_some() && stored.revision == 0 && wanted != merged.users);
+            next.revision += u64::from(next != stored);
             if !has_paused && stored.loses_a_password_in(&next) {
                 self.let_logins_be_confirmed(by).await;
                 has_paused = true;

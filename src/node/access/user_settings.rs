@@ -4,21 +4,26 @@
 //! crash between the two, the stored digests keep the edit from being applied again.
 
 use std::{
+    collections::BTreeSet,
     sync::{Arc, MutexGuard, PoisonError, atomic::Ordering},
     time::Duration,
 };
 
 use tokio::time::{Instant, sleep};
 
-use super::own_users::OwnUsers;
+use super::own_users::{OwnUsers, Record};
 use crate::node::{
     Node, Status,
     error::{Code, Error, Result},
     run_blocking,
-    users::{Definitions, USERS_LEN_MAX, UserMap},
+    users::{Definitions, USERS_LEN_MAX, Users},
 };
 
 const RECORD: &str = ".applied-users";
+/// Release 0.2.0 writes this file if it has settings for users.
+const RELEASED_RECORD: &str = ".users";
+/// The interval between two looks at the stored users. The removal of a password takes longer, so none is missed.
+const OBSERVE_EVERY: Duration = Duration::from_millis(100);
 /// The pause after a failure doubles between these, because a merge of thousands of users is costly.
 const RETRY_MIN: Duration = Duration::from_millis(250);
 const RETRY_MAX: Duration = Duration::from_secs(30);
@@ -27,17 +32,18 @@ impl Node {
     /// Takes the users of the settings, before the first request.
     pub(crate) fn configure_users(&self, defined: Definitions, has_peer_key: bool) -> Result<()> {
         self.access.has_peer_key.store(has_peer_key, Ordering::Relaxed);
-        let applied = self.read_record()?.unwrap_or_else(|| {
-            let adopted = OwnUsers::adopted(&defined, &self.cached_document().users);
+        let record = self.read_record()?.unwrap_or_else(|| {
+            let was_released = matches!(self.read_note(RELEASED_RECORD), Ok(Some(_)));
+            let adopted = Record::adopted(&defined, &self.cached_document().users, was_released);
             self.write_record(&adopted);
             adopted
         });
         let is_shared = self.is_member() || self.placement().is_some() || self.is_plain_replica();
-        self.set_own_users(OwnUsers::new(defined, applied, is_shared));
+        self.set_own_users(OwnUsers::new(defined, record, is_shared));
         Ok(())
     }
 
-    fn read_record(&self) -> Result<Option<UserMap>> {
+    fn read_record(&self) -> Result<Option<Record>> {
         if self.is_memory_only() {
             return Ok(None);
         }
@@ -50,8 +56,8 @@ impl Node {
     }
 
     /// A full disk must stop neither a startup nor a revocation, so a failure is only logged.
-    fn write_record(&self, applied: &UserMap) {
-        let text = serde_json::to_string(applied).expect("texts are valid JSON");
+    fn write_record(&self, record: &Record) {
+        let text = serde_json::to_string(record).expect("texts are valid JSON");
         if !self.is_memory_only()
             && let Err(error) = self.write_note(RECORD, &text)
         {
@@ -64,8 +70,8 @@ impl Node {
     pub(super) async fn record_own_users(self: &Arc<Self>, own: OwnUsers) {
         let (node, before) = (self.clone(), self.keys().own.clone());
         let record = move || {
-            if own.applied != before.applied {
-                node.write_record(&own.applied);
+            if own.record != before.record {
+                node.write_record(&own.record);
             }
             if own != *before {
                 node.set_own_users(own);
@@ -75,43 +81,76 @@ impl Node {
         run_blocking(record).await.ok();
     }
 
-    /// Retries until the merge of the settings is stored. A plain replica continues until it is promoted.
-    pub(crate) async fn store_configured_users(self: Arc<Self>) {
-        let state = || (self.users_revision(), self.role(), self.format_version(), self.may_lack_keys());
-        let (mut pause, mut warned) = (RETRY_MIN, Vec::new());
-        while !self.keys().own.pending.is_empty() {
-            let seen = state();
-            let outcome = self.store_settings_once().await;
-            if outcome.is_ok() || self.is_plain_replica() && !self.may_lack_keys() {
-                self.warn_of_differences(&mut warned);
+    /// Retries until the merge of the settings is stored, which on a plain replica takes a promotion. Follows the changes that other
+    /// nodes make.
+    pub(crate) async fn follow_users(self: Arc<Self>) {
+        let own = self.keys().own.clone();
+        let observes = own.is_shared && (own.defined.has_list || !own.pending.is_empty());
+        let (mut pause, mut retry_at) = (RETRY_MIN, Some(Instant::now()));
+        let (mut seen, mut current_users, mut warned) = (None, None, Vec::new());
+        while observes || retry_at.is_some() {
+            let (is_current, is_replica) = (!self.may_lack_keys(), self.is_plain_replica());
+            let state = Some((self.users_revision(), self.role(), self.format_version(), is_current));
+            if std::mem::replace(&mut seen, state) != state {
+                if observes {
+                    let _turn = self.access.changing.lock().await;
+                    let catches_up =
+                        is_current && (is_replica || retry_at.is_none() || current_users.is_some());
+                    self.observe_users(catches_up.then_some(&mut current_users)).await;
+                }
+                (pause, retry_at) = (RETRY_MIN, (is_replica || retry_at.is_some()).then(Instant::now));
             }
-            let Err(error) = outcome else { break };
-            *self.unstored() = error.detail().to_owned();
-            let retry_at = Instant::now() + pause;
-            while state() == seen && (self.is_plain_replica() || Instant::now() < retry_at) {
-                sleep(RETRY_MIN).await;
+            if retry_at.is_some_and(|at| at <= Instant::now()) {
+                let is_stored = self.store_own_users().await;
+                if is_stored || is_replica && is_current {
+                    self.warn_of_differences(&mut warned);
+                }
+                (pause, retry_at) = (RETRY_MAX.min(2 * pause), (!is_stored).then(|| Instant::now() + pause));
             }
-            pause = if state() == seen { RETRY_MAX.min(2 * pause) } else { RETRY_MIN };
+            sleep(OBSERVE_EVERY).await;
         }
-        // From now on, only a lack of room keeps users local.
-        *self.unstored() = format!("the users are too long together, max={USERS_LEN_MAX}");
     }
 
-    async fn store_settings_once(self: &Arc<Self>) -> Result<()> {
-        let _turn = self.access.changing.lock().await;
-        let (is_current, table) = (!self.may_lack_keys(), self.keys());
-        if self.is_plain_replica() && is_current {
-            self.record_own_users(table.own.caught_up(&table.stored, self.has_closing_key())).await;
+    /// Updates the record from the stored users. If they are current, `last` has and gets those of the last such call.
+    pub(super) async fn observe_users(self: &Arc<Self>, last: Option<&mut Option<Users>>) {
+        let table = self.keys();
+        let mut own = OwnUsers::clone(&table.own);
+        if let Some(before) = last.map(|last| last.replace(table.stored.clone())) {
+            own.catch_up(before.as_ref().unwrap_or(&table.stored), &table.stored, self.has_closing_key());
         }
-        self.commit_users(None, &table.own, |_| Ok(())).await
+        own.observe(&table.stored);
+        self.record_own_users(own).await;
+    }
+
+    /// Tries once to store the merge of the settings. Health has the reason of a failure.
+    pub(crate) async fn store_own_users(self: &Arc<Self>) -> bool {
+        let _turn = self.access.changing.lock().await;
+        let own = self.keys().own.clone();
+        let outcome: Result<()> =
+            match own.pending.is_empty() && !(own.defined.has_list && self.is_plain_replica()) {
+                true => Ok(()),
+                false => self.commit_users(None, &own, |_| Ok(())).await,
+            };
+        *self.unstored() = match &outcome {
+            // From now on, only a lack of room keeps users local.
+            Ok(()) => format!("the users are too long together, max={USERS_LEN_MAX}"),
+            Err(error) => error.detail().to_owned(),
+        };
+        outcome.is_ok()
     }
 
     fn warn_of_differences(&self, warned: &mut Vec<String>) {
         let table = self.keys();
-        let defined = table.own.defined.users.iter();
-        let differing =
-            defined.filter(|(name, own)| table.users.get(*name).is_none_or(|user| !user.is_like(own)));
-        let users = Vec::from_iter(differing.map(|(name, _)| name.clone()));
+        let OwnUsers { defined, record, .. } = &*table.own;
+        let installed = table.stored.configured.keys().filter(|_| defined.has_list);
+        let names = BTreeSet::from_iter(defined.users.keys().chain(record.applied.keys()).chain(installed));
+        let differs = |name: &&String| match (defined.users.get(*name), table.users.get(*name)) {
+            (Some(own), Some(user)) => !user.is_like(own),
+            (own, _) => {
+                own.is_some() || table.stored.all.contains_key(*name) && table.users.contains_key(*name)
+            }
+        };
+        let users = Vec::from_iter(names.into_iter().filter(differs).cloned());
         if !users.is_empty() && users != *warned {
             let what = "the stored users differ from this node's settings, and stay in effect";
             tracing::warn!(

@@ -11,6 +11,8 @@ pub(crate) const DEFAULT_USER: &str = "default";
 pub(crate) const ALL_RULES: &str = "~* &* +@all";
 /// Grants may fill this part of the configuration. A primary of release 0.2.0 refuses every change at 2 KiB more.
 pub(crate) const USERS_LEN_MAX: usize = 94 << 10;
+/// Narrower rules may be this much longer than those that they replace.
+const NARROWED_GROWTH_MAX: usize = 1 << 10;
 /// The length of each half of a [`User::digest`].
 const HALF_LEN: usize = 32;
 
@@ -75,21 +77,15 @@ impl User {
         before != (self.is_nopass, self.hashes.len())
     }
 
-    /// Whether a change from `old` needs room only to revoke: it adds no password, selector or permitting rule.
+    /// Whether a change from `old` may be a revocation: it adds no password, and permitting rules only in place of others.
     pub fn adds_nothing_to(&self, old: &User) -> bool {
-        let known = HashSet::<_>::from_iter(old.selectors.iter().flat_map(|rules| rules.split(' ')));
-        let permits_more = |rule: &str| match rule.chars().next() {
-            _ if known.contains(rule) => false,
-            Some('+') => !known.contains("+@all"),
-            Some('&') => !known.contains("&*"),
-            Some('~' | '%') => {
-                !known.contains("~*") && !known.contains(rule.trim_start_matches(['%', 'R', 'W']))
-            }
-            _ => false,
-        };
+        let [has, had] = [self, old].map(|user| {
+            let rules = user.selectors.iter().flat_map(|rules| rules.split(' '));
+            HashSet::<_>::from_iter(rules.filter(|rule| rule.starts_with(['+', '~', '%', '&'])))
+        });
         self.hashes.len() <= old.hashes.len().max(1)
-            && self.selectors.len() <= old.selectors.len()
-            && !self.selectors.iter().flat_map(|rules| rules.split(' ')).any(permits_more)
+            && (has.is_subset(&had) && self.selectors.len() <= old.selectors.len()
+                || !had.is_subset(&has) && json_len(self) <= json_len(old) + NARROWED_GROWTH_MAX)
     }
 
     /// The entry of this definition in [`Users::configured`].
@@ -217,7 +213,7 @@ impl Users {
     }
 
     /// Notes that the rules or the login of this definition were taken.
-    pub fn note_applied(&mut self, name: &str, user: &User, (has_rules, has_login): (bool, bool)) {
+    pub fn note_applied(&mut self, name: &str, user: &User, has_rules: bool, has_login: bool) {
         let old = self.digests(name);
         let rules = old.filter(|_| !has_rules).map_or_else(|| user.rules_digest(), |old| old.0.to_owned());
         let login =

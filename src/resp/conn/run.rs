@@ -283,7 +283,7 @@ fn check_on_replica(control: &Control<'_>, command: &Command, args: Args<'_>) ->
         return Err(routing::redirect(shared, command, args)
             .unwrap_or_else(|| Fail::Text(format!("LOADING {REMOVED}").into())));
     }
-    if session.awaits_users(shared) && (serves_data() || command.needs == Right::Admin) {
+    if session.has_outdated_users(shared) && (serves_data() || command.needs == Right::Admin) {
         return Err(Fail::text("LOADING this node has yet to receive the current users"));
     }
     // Its client would take old values for those of the primary.

@@ -154,9 +154,6 @@ impl Protocol for Redis {
     }
 
     async fn serve(thread: Rc<Thread>, stream: Stream, client: SocketAddr, stop: Stop) {
-        if !thread.redis.shared.is_sentinel {
-            thread.redis.shared.node.await_first_contact().await;
-        }
         if thread.redis.shared.node.is_protected_from(client.ip()) {
             return connection::turn_away(stream, PROTECTED).await;
         }

@@ -23,7 +23,7 @@ fn users(text: &str) -> UserMap {
 /// Runs steps like `A file: USERS` and `A flag: USERS` (a startup of node A), `set: USERS`, `delete: NAME` and `is: USERS`.
 #[track_caller]
 fn run(is_shared: bool, history: &str) {
-    let (mut stored, mut records) = (Users::default(), BTreeMap::new());
+    let (mut stored, mut nodes) = (Users::default(), BTreeMap::<_, OwnUsers>::new());
     for step in history.split("; ") {
         let (verb, text) = step.split_once(':').unwrap();
         let (given, mut next) = (users(text.trim()), stored.clone());
@@ -35,10 +35,12 @@ fn run(is_shared: bool, history: &str) {
                     fits: true,
                     ..Definitions::default()
                 };
-                let applied = records.remove(node).unwrap_or_else(|| OwnUsers::adopted(&defined, &stored));
-                let own = OwnUsers::new(defined, applied, is_shared);
+                let record = nodes
+                    .remove(node)
+                    .map_or_else(|| Record::adopted(&defined, &stored, false), |own| own.record);
+                let own = OwnUsers::new(defined, record, is_shared);
                 next = own.merge(&stored, false).users;
-                records.insert(node, own.fit(&stored, &next.clone(), &mut next, usize::MAX).applied);
+                nodes.insert(node, own.fit(&stored, &next.clone(), &mut next, usize::MAX));
             }
             None if verb == "set" => given.into_iter().for_each(|(name, user)| next.put(&name, user)),
             None if verb == "delete" => drop(next.all.remove(text.trim())),
@@ -50,6 +52,7 @@ fn run(is_shared: bool, history: &str) {
         }
         next.revision += u64::from(next != stored);
         stored = next;
+        nodes.values_mut().filter(|_| is_shared).for_each(|own| own.observe(&stored));
     }
 }
 
@@ -88,6 +91,9 @@ fn an_edit_that_reaches_several_nodes_is_applied_once() {
         "A file: u two; set: u three; B file: u one -get; B file: u two -get; is: u three -get",
         "A file: u one, v one; delete: v; B file: u one, v one; is: u one",
         "A file:; set: u two; B file:; is: u two",
+        "A file: u two; A file: u three; B file: u two; is: u three",
+        "A file: u one, v one; A file: u one; B file: u one, v one; is: u one",
+        "A file: u two; B file: u two; B file: u one; A file: u one; A file: u two; is: u two",
     ] {
         run(true, &format!("A file: u one; B file: u one; {edit}"));
     }
@@ -105,9 +111,10 @@ fn a_removed_setting_takes_only_its_passwords_and_opens_no_set() {
         ("A flag: default one; set: default two; A flag:", "default two", "default two"),
         ("A file: default one; set: default two; A file: default nopass", "default two", "default two"),
         ("A flag: default one; set: default one two; A flag:", "default two", "default two"),
-        ("A flag: default one; set: default two; A flag:; A flag: default one", "default one", "default two"),
-        ("A file: u one, v one; set: v two; A flag:", "v two", "v two"),
-        ("A file: u one, v one; delete: v; A flag:; A file: u one, v one", "u one, v one", "u one"),
+        ("A flag: default one; set: default two; A flag:; A flag: default one", "default two", "default two"),
+        ("A file: u one, v one; set: v two; A flag:", "v two", "u one, v two"),
+        ("A file: default off; A flag:", "default off", "default off"),
+        ("A file: u one, v one; delete: v; A flag:; A file: u one, v one", "u one", "u one"),
     ] {
         run(false, &format!("{history}; is: {alone}"));
         run(true, &format!("{history}; is: {in_set}"));
@@ -119,4 +126,40 @@ fn a_node_that_is_given_a_password_closes_open_data() {
     run(true, "A flag: default one; set: default nopass; is:; A flag: default one; is: default one");
     run(true, "set: u one; A file: default one, v one; is: default one, u one");
     run(true, "set: u two; A file: default off, u one, v one; is: default off, u two, v one");
+}
+
+#[test]
+fn settings_that_release_0_2_0_could_not_store_stay_in_effect() {
+    let file = |first, last, password| {
+        let lines = String::from_iter((first..=last).map(|n| format!(", u{n} {n:064}")));
+        Definitions {
+            users: users(&format!("default {password}{lines}")),
+            has_list: true,
+            lists_default: true,
+            fits: true,
+        }
+    };
+    let (mut stored, defined) = (Users { revision: 1, ..Users::default() }, file(2, 450, "two"));
+    stored.load(&file(1, 100, "one"));
+    let merged = |was_released| {
+        OwnUsers::new(defined.clone(), Record::adopted(&defined, &stored, was_released), false)
+            .merge(&stored, false)
+    };
+    assert!(merged(true).users.all == defined.users && merged(false).users == stored);
+}
+
+#[test]
+fn a_replica_keeps_its_edits_until_its_primary_has_other_passwords() {
+    let defined =
+        Definitions { users: users("u one, v one"), has_list: true, fits: true, ..Definitions::default() };
+    let mut before = Users::default();
+    let mut own = OwnUsers::new(defined.clone(), Record::adopted(&defined, &before, false), true);
+    let steps =
+        [("", "u one, v one"), ("w one", "u one, v one, w one"), ("u two, v one", "u two, v one"), ("", "")];
+    for (revision, (on_primary, in_effect)) in (0..).zip(steps) {
+        let stored = Users { revision, all: users(on_primary), ..Users::default() };
+        own.catch_up(&before, &stored, false);
+        assert_eq!(own.merge(&stored, false).users.all, users(in_effect));
+        before = stored;
+    }
 }

@@ -91,6 +91,13 @@ async fn set_user(shared: &Shared, by: &Pass, args: Args<'_>) -> Done {
             UNMATCHED => Fail::error(format_args!("{why} starting at '{rule}'.")),
             _ => Fail::error(format_args!("Error in ACL SETUSER modifier '{rule}': {why}")),
         })?;
+        // `ACL LIST` could not show where such a selector ends. One from a file must not block a revocation.
+        let is_known = |rules| users.all.get(name).is_some_and(|old| old.selectors.contains(rules));
+        if user.selectors.iter().skip(1).any(|rules| rules.contains(") ") && !is_known(rules)) {
+            return Err(Fail::error(
+                "a rule inside a selector cannot end with a parenthesis: write [)] in a pattern",
+            ));
+        }
         users.put(name, User { overrides_keys: name == DEFAULT_USER && node.has_closing_key(), ..user });
         Ok(())
     })

@@ -175,12 +175,13 @@ pub(crate) fn define_user(users: &mut UserMap, words: &[&[u8]], has_channels: bo
     let name = check_name(name)?;
     // A forgotten name or space puts a password into another word.
     let shown = |word: &str| format!("{:?}", word.split_inclusive(['>', '<']).next().unwrap_or_default());
-    let user = apply(User::default(), rules.iter().copied(), has_channels).map_err(
-        |Refused(rule, why)| match rule.starts_with(['+', '-', '~', '%', '&']) {
-            true => format!("the rule {} of the user {} is refused: {why}", shown(&rule), shown(name)),
-            false => format!("a rule of the user {} is refused: {why}", shown(name)),
-        },
-    )?;
+    let user =
+        apply(User::default(), rules.iter().copied(), has_channels).map_err(|Refused(rule, why)| {
+            match rule.starts_with(['+', '-', '~', '%', '&']) && !rules.contains(&&b">"[..]) {
+                true => format!("the rule {} of the user {} is refused: {why}", shown(&rule), shown(name)),
+                false => format!("a rule of the user {} is refused: {why}", shown(name)),
+            }
+        })?;
     users
         .insert(name.to_owned(), user)
         .map_or(Ok(()), |_| Err(format!("the user {} is defined twice", shown(name))))

@@ -25,9 +25,13 @@ const OWNER_POLL: Duration = Duration::from_millis(1);
 const BEHIND_MAX: Duration = Duration::from_millis(100);
 
 impl Connection {
-    /// Holds back the requests that have arrived, while this node may have been replaced as the primary without knowing it.
+    /// Holds back the requests that have arrived, while this node may have been replaced as the primary without knowing it,
+    /// or has just started.
     pub(super) async fn check_lease(&mut self) -> Result<(), End> {
         let node = &self.shared.node;
+        if node.awaits_first_contact() && !self.shared.is_sentinel {
+            Box::pin(node.await_first_contact()).await;
+        }
         if !self.shared.is_sentinel && node.replication().leader_lease().is_running() {
             self.session.client.expects_primary.store(true, Ordering::Relaxed);
             if !node.has_lease() {
