@@ -253,24 +253,24 @@ fn scans_of_64_mib_end_in_time() {
     }
 }
 
-/// The keys are spread over 8 chains while the table is large, and share one when it shrinks.
+/// The keys are spread over 4 chains while the table is large, and share one when it shrinks.
 #[test]
 #[ignore = "takes seconds: .ci/deep all_lua_calls"]
 fn a_table_of_colliding_strings_is_resized_in_time() {
     let mix = |hash: u32, byte: u8| hash ^ (hash << 5).wrapping_add(hash >> 2).wrapping_add(byte.into());
-    // Lua hashes a string from its end, so the first byte can often cancel the low 15 bits.
+    // Lua hashes a string from its end, so the first byte can often cancel the low 16 bits.
     let colliding = (0u32..).filter_map(|n| {
         let [a, b, c, d] = n.wrapping_mul(0x9e37_79b1).to_le_bytes();
         let hash = mix(mix(mix(mix(5, d), c), b), a);
-        let first = u8::try_from(hash.wrapping_sub(hash << 5).wrapping_sub(hash >> 2) & 0x7fff).ok()?;
+        let first = u8::try_from(hash.wrapping_sub(hash << 5).wrapping_sub(hash >> 2) & 0xffff).ok()?;
         Some([first, a, b, c, d])
     });
-    let keys: Vec<_> = colliding.take(32_000).collect();
+    let keys: Vec<_> = colliding.take(48_000).collect();
     let mut sandbox = Sandbox::start();
     // A library keeps the full table between calls, so the time limit need not cover its making.
     let code = "#!lua name=l
         local t = {}
-        redis.register_function('pad', function(_, args) for n = 1, 2^18 - 32000 do t['f' .. n] = args[1] end return 1 end)
+        redis.register_function('pad', function(_, args) for n = 1, 2^18 - 48000 do t['f' .. n] = args[1] end return 1 end)
         redis.register_function('put', function(_, keys) for _, key in ipairs(keys) do t[key] = 1 end return 1 end)
         redis.register_function('add', function() assert(next(t)) while true do t[{}] = 1 end end)";
     sandbox.load(code);
