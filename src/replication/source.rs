@@ -316,7 +316,7 @@ impl Source {
                 }
             }
             // After the read, because these frames may be newer than a revocation.
-            if let Some(Err(revoked)) = pass.map(|pass| self.node.check_pass(pass)) {
+            if let Err(revoked) = self.node.check_log_reader(pass).await {
                 return revoked.detail().to_owned();
             }
             // After the read: the mark precedes the first frame that needs it.

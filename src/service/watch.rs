@@ -82,7 +82,7 @@ impl Service {
         let next = |mut feed: Feed| async {
             let events = feed.next().await?;
             // After the read, because these events may be newer than a revocation.
-            feed.check_pass()?;
+            feed.node.check_log_reader(feed.pass.as_ref()).await?;
             feed.sent_at = Some(Instant::now());
             Ok(Some((events, feed)))
         };
@@ -180,11 +180,7 @@ impl Feed {
             let what = "another replica set has joined, and reports its changes itself: watch each set with &set=NUMBER";
             return Err(Error::new(Code::Misdirected, what));
         }
-        self.check_pass()
-    }
-
-    fn check_pass(&self) -> Result<()> {
-        self.pass.iter().try_for_each(|pass| self.node.check_pass(pass))
+        self.pass.iter().try_for_each(|pass| node.check_pass(pass))
     }
 }
 

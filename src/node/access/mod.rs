@@ -214,6 +214,8 @@ pub(super) struct Access {
     unstored: Mutex<String>,
     forward: OnceLock<Weak<dyn ForwardUsers>>,
     has_peer_key: AtomicBool,
+    /// The record of the settings is not written until the data has users.
+    lacks_record: AtomicBool,
     /// Protected mode: clients on other machines need a password or a key.
     is_local_only: AtomicBool,
     limits_rate: AtomicBool,
@@ -260,6 +262,7 @@ impl Default for Access {
             unstored: Mutex::default(),
             forward: OnceLock::new(),
             has_peer_key: AtomicBool::new(false),
+            lacks_record: AtomicBool::new(false),
             is_local_only: AtomicBool::new(false),
             limits_rate: AtomicBool::new(false),
             rate: Throttle::new(1, 1),
@@ -423,6 +426,15 @@ impl Node {
             true => Err(Error::new(Code::Unauthenticated, "the API key of this client was revoked")),
             false => Err(Error::new(Code::Unauthenticated, "this server now requires an API key")),
         }
+    }
+
+    /// As [`check_pass`](Self::check_pass), after a read of the log. A replica has a revocation in its log before it applies it.
+    pub(crate) async fn check_log_reader(&self, pass: Option<&Pass>) -> Result<()> {
+        let Some(pass) = pass else { return Ok(()) };
+        while self.engine.is_config_arriving() {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+        self.check_pass(pass)
     }
 
     /// Limits the requests per second of each key, and of each address without a key. `None`: no limit.

@@ -32,13 +32,16 @@ impl Node {
     /// Takes the users of the settings, before the first request.
     pub(crate) fn configure_users(&self, defined: Definitions, has_peer_key: bool) -> Result<()> {
         self.access.has_peer_key.store(has_peer_key, Ordering::Relaxed);
+        let is_shared = self.is_member() || self.placement().is_some() || self.is_plain_replica();
         let record = self.read_record()?.unwrap_or_else(|| {
             let was_released = matches!(self.read_note(RELEASED_RECORD), Ok(Some(_)));
             let adopted = Record::adopted(&defined, &self.cached_document().users, was_released);
-            self.write_record(&adopted);
+            match is_shared || self.has_stored_users() {
+                true => self.write_record(&adopted),
+                false => self.access.lacks_record.store(true, Ordering::Relaxed),
+            }
             adopted
         });
-        let is_shared = self.is_member() || self.placement().is_some() || self.is_plain_replica();
         self.set_own_users(OwnUsers::new(defined, record, is_shared));
         Ok(())
     }
@@ -70,7 +73,7 @@ impl Node {
     pub(super) async fn record_own_users(self: &Arc<Self>, own: OwnUsers) {
         let (node, before) = (self.clone(), self.keys().own.clone());
         let record = move || {
-            if own.record != before.record {
+            if node.access.lacks_record.swap(false, Ordering::Relaxed) || own.record != before.record {
                 node.write_record(&own.record);
             }
             if own != *before {
@@ -108,6 +111,14 @@ impl Node {
                 (pause, retry_at) = (RETRY_MAX.min(2 * pause), (!is_stored).then(|| Instant::now() + pause));
             }
             sleep(OBSERVE_EVERY).await;
+        }
+        // A single node may get its first users from another node, once it is a replica or in a cluster.
+        while self.access.lacks_record.load(Ordering::Relaxed) {
+            sleep(10 * OBSERVE_EVERY).await;
+            if self.has_stored_users() {
+                let _turn = self.access.changing.lock().await;
+                self.record_own_users(OwnUsers::clone(&self.keys().own)).await;
+            }
         }
     }
 

@@ -31,6 +31,8 @@ pub(crate) struct ConfigCell {
     current: Mutex<Config>,
     /// Its LSN, readable without a lock.
     lsn: AtomicU64,
+    /// Not zero while a replica has a newer one in its log, and has yet to apply it.
+    arriving: AtomicU64,
     /// Reads from it which keys this data set serves.
     share_of: OnceLock<ShareOf>,
 }
@@ -40,6 +42,7 @@ impl ConfigCell {
         ConfigCell {
             lsn: AtomicU64::new(config.lsn.0),
             current: Mutex::new(config),
+            arriving: AtomicU64::new(0),
             share_of: OnceLock::new(),
         }
     }
@@ -47,6 +50,14 @@ impl ConfigCell {
     /// The LSN of the last one.
     pub fn lsn(&self) -> Lsn {
         Lsn(self.lsn.load(Ordering::Acquire))
+    }
+
+    pub fn is_arriving(&self) -> bool {
+        self.arriving.load(Ordering::Acquire) != 0
+    }
+
+    pub fn set_arriving(&self, is_arriving: bool) {
+        self.arriving.store(is_arriving.into(), Ordering::Release);
     }
 
     pub fn get(&self) -> Config {

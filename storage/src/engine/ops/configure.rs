@@ -26,6 +26,12 @@ impl Engine {
         self.core.config.lsn()
     }
 
+    /// Whether readers of this replica's log may already see frames after a configuration that [`config`](Self::config) does not
+    /// return yet. That lasts for one sync.
+    pub fn is_config_arriving(&self) -> bool {
+        self.core.config.is_arriving()
+    }
+
     /// The configuration, once it is committed.
     pub fn committed_config(&self) -> Gate<Config> {
         let config = self.config();

@@ -97,6 +97,9 @@ impl Core {
                 outcome = Ok(Some((payload.format_version(), &frames[len..])));
                 break;
             }
+            if matches!(&next, Ok((_, Payload::Config(_)))) {
+                self.config.set_arriving(true);
+            }
             match next.map_err(refusal).and_then(|(frame, payload)| {
                 if !frame.header.kind.is_replicated() {
                     return Err(refusal(Bad::Chain));
@@ -117,17 +120,20 @@ impl Core {
             let in_parallel = is_bulk && self.background == Background::Threads && !self.is_archive;
             let (synced, prepared) =
                 if in_parallel { apart(sync, || self.first_changes(&taken)) } else { (sync(), Vec::new()) };
-            synced?;
+            synced.inspect_err(|_| self.config.set_arriving(false))?;
             for (lsn, payload) in &taken {
                 if let Payload::Config(bytes) = payload {
                     self.take_config(Config { lsn: *lsn, bytes: (*bytes).into() });
                 }
             }
+            self.config.set_arriving(false);
             if !self.is_archive {
                 let rest = &taken[prepared.len()..];
                 prepared.into_iter().try_for_each(|changes| self.apply_followed(changes))?;
                 self.apply_all(rest)?;
             }
+        } else {
+            self.config.set_arriving(false);
         }
         if taken.capacity() <= SPARE_FRAMES_MAX {
             following.spare = emptied(taken);
