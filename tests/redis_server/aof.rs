@@ -56,3 +56,11 @@ fn a_manifest_with_50_000_missing_files_is_refused_before_its_base_is_loaded() {
     let site = site(&[(MANIFEST, &(missing + "file base seq 1 type b\n")), ("appendonlydir/base", INCR)]);
     assert!(!refused(&site, LOAD).is(5, &["missing0"]).text().contains("base was loaded"));
 }
+
+#[test]
+fn a_read_with_a_huge_reply_is_refused_with_the_maximum() {
+    let add = format!("*3\r\n$4\r\nSADD\r\n$1\r\na\r\n$100000\r\n{}\r\n", "x".repeat(100_000));
+    let site = site(&[(AOF, &(add + "*3\r\n$11\r\nSRANDMEMBER\r\n$1\r\na\r\n$5\r\n-2000\r\n"))]);
+    let refusal = refused(&site, LOAD).err;
+    assert!(refusal.contains("max="), "{refusal}");
+}

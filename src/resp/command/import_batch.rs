@@ -16,7 +16,7 @@ use crate::{
     node::{Cursor, DATABASES, DataType, export::Elements},
     placement::Slots,
     resp::{
-        fail::{Done, Fail, quoted},
+        fail::{Done, Fail, quoted, too_long},
         wire::{
             reply::{Proto, Reply},
             request::{Args, OwnedArgs, Parser, is},
@@ -65,11 +65,13 @@ fn repeat(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Don
                 if let Run::Keys(on_keys) = command.run { Some(on_keys) } else { inside::find(command.name) };
             let on_keys =
                 on_keys.ok_or_else(|| Fail::error(format_args!("'{}' cannot be imported", command.name)))?;
-            return if command.takes(words) {
-                on_keys(keys, args, reply)
-            } else {
-                Err(Fail::arity(command.name))
-            };
+            if !command.takes(words) {
+                return Err(Fail::arity(command.name));
+            }
+            // A write must not stop at a full reply, but a read can ask for a reply of any length.
+            reply.limit((!command.writes()).then(|| keys.reply_len_max()));
+            on_keys(keys, args, reply)?;
+            return if reply.is_full() { Err(too_long(keys.reply_len_max())) } else { Ok(()) };
         }
     }
     reply.ok();
