@@ -167,6 +167,10 @@ impl Replication {
         self.confirmed.send_replace(());
     }
 
+    pub(crate) fn set_removed(&self, is_removed: bool) {
+        self.set.write().unwrap_or_else(PoisonError::into_inner).is_removed = is_removed;
+    }
+
     fn set(&self) -> RwLockReadGuard<'_, ReplicaSet> {
         self.set.read().unwrap_or_else(PoisonError::into_inner)
     }

@@ -103,6 +103,7 @@ impl PeerHandlers {
     }
 
     pub(super) fn set_removed(&self, is_removed: bool) {
+        self.node.replication().set_removed(is_removed);
         self.is_removed.store(is_removed, Ordering::Relaxed);
     }
 

@@ -29,16 +29,17 @@ pub(crate) async fn notice_removal(handlers: Arc<PeerHandlers>) {
         !node.is_memory_only() && node.read_note(NOTE).is_ok_and(|note| note.as_ref() == Some(&own));
     let (mut is_removed, mut ask_at) = (is_noted, Instant::now());
     loop {
-        if is_removed && !handlers.is_removed() {
-            tracing::warn!("{REMOVED}");
-        }
-        handlers.set_removed(is_removed);
+        // The note comes first, so that a removal which the status has shown survives a crash.
         if is_noted != is_removed && !node.is_memory_only() {
             let (node, text) = (node.clone(), if is_removed { own.clone() } else { String::new() });
             if let Ok(Ok(())) = run_blocking(move || Ok(node.write_note(NOTE, &text))).await {
                 is_noted = is_removed;
             }
         }
+        if is_removed && !handlers.is_removed() {
+            tracing::warn!("{REMOVED}");
+        }
+        handlers.set_removed(is_removed);
         ticks(REPORT_EVERY).await;
         if handlers.consensus.has_leader() {
             is_removed = false;

@@ -77,7 +77,7 @@ struct Model {
     step: u64,
     /// The node that took the last stamp of the first set.
     primary: usize,
-    /// The latest edit of each user, which other nodes can repeat. An older one would count as a new edit there.
+    /// The latest edit of each user, which other nodes can repeat. A node that was down would take an older one for new.
     edits: Vec<Edit>,
 }
 
