@@ -61,6 +61,6 @@ fn a_manifest_with_50_000_missing_files_is_refused_before_its_base_is_loaded() {
 fn a_read_with_a_huge_reply_is_refused_with_the_maximum() {
     let add = format!("*3\r\n$4\r\nSADD\r\n$1\r\na\r\n$100000\r\n{}\r\n", "x".repeat(100_000));
     let site = site(&[(AOF, &(add + "*3\r\n$11\r\nSRANDMEMBER\r\n$1\r\na\r\n$5\r\n-2000\r\n"))]);
-    let refusal = refused(&site, LOAD).err;
-    assert!(refusal.contains("max="), "{refusal}");
+    let refusal = refused(&site, LOAD).text();
+    assert!(refusal.contains("fewer values at a time, max="), "{refusal}");
 }
