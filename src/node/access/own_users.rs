@@ -40,7 +40,7 @@ pub(super) struct OwnUsers {
     pub is_shared: bool,
 }
 
-/// What a node keeps across restarts.
+/// The state of the merge that a node keeps across restarts.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Record {
     /// The definitions that it applied last.

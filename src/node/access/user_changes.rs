@@ -88,7 +88,7 @@ impl Node {
         self.set_own_users(own);
         let merged = |table: &super::Table| table.own.merge(&table.stored, self.has_closing_key()).users;
         audit(&merged(&before), &merged(&self.keys()), Some(&by.caller()));
-        // The same file may have been loaded on the primary a moment ago.
+        // The operator may have just loaded this file on the primary too.
         if let Some(way) = self.way_to_users()
             && let Ok(Some(revision)) = way.revision().await
             && self.await_users(revision).await.is_ok()

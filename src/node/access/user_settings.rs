@@ -22,7 +22,7 @@ use crate::node::{
 const RECORD: &str = ".applied-users";
 /// Release 0.2.0 writes this file if it has settings for users.
 const RELEASED_RECORD: &str = ".users";
-/// The interval between two looks at the stored users. The removal of a password takes longer, so none is missed.
+/// The interval between two looks at the stored users. It is shorter than the pause before a password is replaced.
 const OBSERVE_EVERY: Duration = Duration::from_millis(100);
 /// The pause after a failure doubles between these, because a merge of thousands of users is costly.
 const RETRY_MIN: Duration = Duration::from_millis(250);

@@ -1,4 +1,4 @@
-//! What the diffs in `build/patches` add to the C API of Lua, and the thread that makes running scripts check their limits.
+//! The functions that `build/patches` adds to the C API of Lua, and the thread that makes running scripts check their limits.
 #![expect(unsafe_code, reason = "mlua does not know these functions")]
 
 use std::{

@@ -1,4 +1,4 @@
-//! What the acknowledged changes promise about each credential.
+//! The expected state of each credential, derived from the acknowledged changes.
 //!
 //! Time is the number of the step. Names and secrets are never reused, so a revocation is final.
 
