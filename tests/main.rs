@@ -11,6 +11,7 @@ mod grpc;
 mod http;
 mod import;
 mod memory;
+mod operations;
 mod packages;
 mod redis_server;
 mod releases;

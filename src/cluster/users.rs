@@ -28,7 +28,7 @@ impl Cluster {
         if !next.is_empty() && !self.node.has_stored_users() {
             by.into_iter().try_for_each(|caller| self.node.check_caller(caller))?;
             // A set of an earlier release would ignore the users, and stay open.
-            self.node.require_latest_format("stored users")?;
+            self.node.require_format(FORMAT_ZONES, "stored users")?;
             self.upgrade_format(FORMAT_ZONES).await?;
         }
         let stored = self.node.store_users(next, by).await?;

@@ -94,7 +94,7 @@ pub(crate) use self::{
     configuration::{functions, inheritance::Inheritance, policy::Policy, set_settings, upgrade, users},
     entries::{import, store, transaction},
     events::messages,
-    status::{finding, set_state, verdict},
+    status::{finding, operations, set_state, verdict},
     time::{clock_lag, skew},
     topology::{recovery, sizing, zones},
 };
@@ -122,6 +122,7 @@ pub struct Node {
     is_disk_hung: AtomicBool,
     watchdog: status::watchdog::Watchdog,
     pub(crate) survey: set_state::Survey,
+    pub(crate) operations: operations::Operations,
     /// The syncs of the Raft log, which the writes of a member wait for.
     pub(crate) ledger_sync_times: Arc<Histogram>,
     /// Each requested snapshot holds a clone until it ends.
@@ -257,6 +258,7 @@ impl Node {
             watchdog: Default::default(),
             stop_requests: Default::default(),
             survey: Default::default(),
+            operations: Default::default(),
             ledger_sync_times: Arc::new(Histogram::of_times(Duration::from_micros(50))),
             snapshots,
             export_turn,

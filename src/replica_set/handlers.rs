@@ -3,10 +3,7 @@
 use std::{
     collections::BTreeMap,
     pin::Pin,
-    sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
 use bytes::{Buf, Bytes};
@@ -62,7 +59,6 @@ pub(crate) struct PeerHandlers {
     /// The attempt of a recovery for which this member has stopped. Locked while one changes the directory.
     pub(super) recovery: tokio::sync::Mutex<Option<u64>>,
     standing: Mutex<Standing>,
-    is_removed: AtomicBool,
 }
 
 impl PeerHandlers {
@@ -77,7 +73,7 @@ impl PeerHandlers {
     ) -> PeerHandlers {
         let standing = Standing::new(consensus.id(), run, consensus.timing(), consensus.has_history());
         consensus.set_ballot(standing.ballot());
-        let (news, gate, last_lags, recovery, is_removed) = Default::default();
+        let (news, gate, last_lags, recovery) = Default::default();
         PeerHandlers {
             node,
             consensus,
@@ -90,21 +86,11 @@ impl PeerHandlers {
             last_lags,
             recovery,
             standing: Mutex::new(standing),
-            is_removed,
         }
     }
 
     pub(super) fn standing(&self) -> MutexGuard<'_, Standing> {
         self.standing.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    pub(super) fn is_removed(&self) -> bool {
-        self.is_removed.load(Ordering::Relaxed)
-    }
-
-    pub(super) fn set_removed(&self, is_removed: bool) {
-        self.node.replication().set_removed(is_removed);
-        self.is_removed.store(is_removed, Ordering::Relaxed);
     }
 
     /// The disk of this member, under the ledger and under the engine.

@@ -254,7 +254,6 @@ impl Source {
         let why = tokio::select! {
             why = self.send(to, log, (id, format_max), end.subscribe(), pass.as_ref()) => why,
             why = self.listen(from, id, address.as_ref(), &end) => why,
-            why = self.revoked(pass.as_ref()) => why,
         };
         if let Some(id) = id {
             self.node.replication().leave(id);
@@ -347,15 +346,6 @@ impl Source {
             // Releases the memory of a very long frame.
             frames.shrink_to(2 * FRAMES_LEN);
         }
-    }
-
-    /// Waits until the key of a reader is not valid any more.
-    async fn revoked(&self, pass: Option<&Pass>) -> String {
-        let Some(pass) = pass else { return std::future::pending().await };
-        while self.node.check_pass(pass).is_ok() {
-            tokio::time::sleep(POSITION_EVERY).await;
-        }
-        "its key was revoked".to_owned()
     }
 
     /// Handles the records of the replica.

@@ -7,7 +7,11 @@ use hyper::Method;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::{node::ask, zones};
+use super::{
+    node::ask,
+    waiting::{operations, with_progress},
+    zones,
+};
 use crate::node::upgrade::{FORMAT_COLLECTIONS, describe_format};
 use crate::{
     config::units::show_bytes,
@@ -83,7 +87,12 @@ pub fn status(node: &Address, as_json: bool) -> Result<(String, bool)> {
 /// The verdict, and the format version of the set that has answered. Earlier releases may report neither.
 fn summary(status: &Value) -> String {
     let verdict = Verdict::deserialize(&status["verdict"])
-        .map(|verdict| format!("verdict: {verdict}\n"))
+        .map(|verdict| {
+            let commands = verdict.findings.iter().filter_map(|finding| {
+                Some(format!("next: {} {}\n", finding.next.as_ref()?, finding.run.as_ref()?))
+            });
+            format!("verdict: {verdict}\n{}", commands.collect::<String>())
+        })
         .unwrap_or_default();
     let version = status["format_version"].as_u64().unwrap_or(1);
     let autoscale = &status["autoscale"];
@@ -92,7 +101,12 @@ fn summary(status: &Value) -> String {
         .as_str()
         .map(|reason| format!("wanted nodes: {}{mode}. {reason}\n", autoscale["wanted_nodes"]))
         .unwrap_or_default();
-    format!("{size}{verdict}format {}\n", describe_format(version.try_into().unwrap_or(u16::MAX)))
+    let running = operations(status)
+        .iter()
+        .map(|running| format!("operation: {running}\n"))
+        .collect::<Vec<_>>()
+        .concat();
+    format!("{running}{size}{verdict}format {}\n", describe_format(version.try_into().unwrap_or(u16::MAX)))
 }
 
 /// The replica sets of a cluster, and the slots that are moving.
@@ -163,7 +177,7 @@ pub fn forget(node: &Address, set: u16) -> Result<String> {
 /// Upgrades the format of all replica sets, or of a single node.
 pub(crate) fn upgrade(node: &Address, to: Option<u16>) -> Result<String> {
     let query = to.map(|version| format!("?to={version}")).unwrap_or_default();
-    ask(node, Method::POST, &format!("/cluster/upgrade{query}"), None)?;
+    with_progress(node, || ask(node, Method::POST, &format!("/cluster/upgrade{query}"), None))?;
     Ok(format!("all data has format version {} or later\n", to.unwrap_or(FORMAT_COLLECTIONS)))
 }
 

@@ -16,6 +16,7 @@ pub mod offline;
 mod output;
 pub(crate) mod progress;
 pub mod svg;
+mod waiting;
 pub(crate) mod zones;
 
 use tokio::runtime::{Builder, Runtime};

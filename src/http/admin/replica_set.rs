@@ -39,6 +39,7 @@ pub(crate) async fn status(State(app): Shared, request: Request) -> Result<Respo
     };
     (status["self"], status["replica_set"]) = (app.node.name().into(), app.members.is_some().into());
     status["verdict"] = json!(app.node.verdict());
+    status["operations"] = json!(app.node.all_operations());
     status["format_version"] = app.node.format_version().into();
     if let Some(placement) = app.node.placement() {
         let placement = as_reached(&app, &request, Arc::unwrap_or_clone(placement));

@@ -17,6 +17,7 @@ use crate::{
         Node, Role,
         configuration::document::refuse_if_fenced,
         error::{Code, Error, Result},
+        upgrade::FORMAT_ZONES,
         users::{DEFAULT_USER, Definitions, USERS_LEN_MAX, Users, json_len},
     },
     placement::FIRST,
@@ -179,7 +180,7 @@ impl Node {
                 return Ok((document.users.clone(), None));
             }
             refuse_if_fenced(document.is_fenced || self.distrusts_map())?;
-            self.require_latest_format("stored users")?;
+            self.require_format(FORMAT_ZONES, "stored users")?;
             if next.restricts_default() && needs_peer_key {
                 return Err(Error::invalid(NEEDS_PEER_KEY));
             }

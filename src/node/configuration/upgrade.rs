@@ -1,4 +1,4 @@
-//! The gate of the format version. Release 84258ad reads version 1, and 23ada547 also version 2.
+//! The gate of the format version. Release 84258ad reads version 1, 23ada547 also version 2, and 3ec12258 version 3.
 //!
 //! The mark in the MANIFEST is the only state, and each replica set has its own gate. The primary raises it when every member and
 //! every connected replica runs a release that reads the format. From then on, earlier releases get no log and cannot join.
@@ -23,6 +23,8 @@ pub(crate) const FORMAT_MAX: u16 = emberkeep_storage::format::FORMAT_VERSION_LAT
 pub(crate) const FORMAT_COLLECTIONS: u16 = 2;
 /// The version that stores zones, users, imports, and the steps of the autoscaler.
 pub(crate) const FORMAT_ZONES: u16 = 3;
+/// The version that stores the intent of long operations.
+pub(crate) const FORMAT_OPERATIONS: u16 = 4;
 /// The header in which a node or a tool sends [`FORMAT_MAX`]. A parameter would not do: earlier releases refuse unknown ones.
 pub(crate) const FORMAT_HEADER: &str = "emberkeep-format";
 /// The field of a greeting that has it.
@@ -55,9 +57,13 @@ pub(in crate::node) struct Gate {
 
 /// A version for operators, with the command that raises it.
 pub(crate) fn describe_format(version: u16) -> String {
-    match version < FORMAT_MAX {
+    describe_upgrade(version, FORMAT_MAX)
+}
+
+fn describe_upgrade(version: u16, to: u16) -> String {
+    match version < to {
         true => format!(
-            "version {version}; `emberkeep cluster upgrade --to {FORMAT_MAX}` raises it, and earlier releases cannot read the data afterwards"
+            "version {version}; `emberkeep cluster upgrade --to {to}` raises it, and earlier releases cannot read the data afterwards"
         ),
         false => format!("version {version}"),
     }
@@ -65,7 +71,11 @@ pub(crate) fn describe_format(version: u16) -> String {
 
 /// Why an earlier release is refused.
 pub(crate) fn too_new(version: u16) -> String {
-    let release = if version == FORMAT_COLLECTIONS { "preview 2" } else { "preview 3" };
+    let release = match version {
+        ..=FORMAT_COLLECTIONS => "preview 2",
+        FORMAT_ZONES => "preview 3",
+        FORMAT_OPERATIONS.. => "release 0.2.0",
+    };
     format!("this data set has format version {version}, which {release} cannot read: upgrade the program")
 }
 
@@ -93,17 +103,16 @@ impl Node {
     }
 
     /// Refuses to store `what` in data that an earlier release can still take back.
-    pub(crate) fn require_latest_format(&self, what: &str) -> Result<()> {
-        match self.format_version() {
-            FORMAT_ZONES.. => Ok(()),
-            version => Err(Error::new(
-                Code::NeedsUpgrade,
-                format!(
-                    "{what} need format version {FORMAT_ZONES}, and this data has {}",
-                    describe_format(version)
-                ),
-            )),
+    pub(crate) fn require_format(&self, needed: u16, what: &str) -> Result<()> {
+        let version = self.format_version();
+        if version >= needed {
+            return Ok(());
         }
+        let has = describe_upgrade(version, needed);
+        Err(Error::new(
+            Code::NeedsUpgrade,
+            format!("{what} need format version {needed}, and this data has {has}"),
+        ))
     }
 
     /// Connects this member with its set, once.

@@ -15,6 +15,7 @@ use crate::{
         configuration::document::{Document, refuse_if_fenced},
         error::{Code, Error, Result},
         transaction::{Aborted, Transaction},
+        upgrade::FORMAT_ZONES,
     },
     placement::{FIRST, Slots},
 };
@@ -83,7 +84,7 @@ impl Node {
 
     /// Begins import mode, unless it has begun.
     pub(crate) async fn begin_import(&self) -> Result<()> {
-        self.require_latest_format("imports that follow a server")?;
+        self.require_format(FORMAT_ZONES, "imports that follow a server")?;
         if self.settings().default_ttl.or(self.settings().max_age).is_some() {
             return Err(Error::invalid(
                 "an import keeps the TTLs of its source: start the server without --default-ttl and --max-age",

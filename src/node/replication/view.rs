@@ -9,7 +9,7 @@ use std::{
 use serde::{Deserialize, Serialize};
 
 use super::Replication;
-use crate::node::{Node, Status, status::set_state::SetState, time::skew::Skew};
+use crate::node::{Node, Status, operations::Operation, status::set_state::SetState, time::skew::Skew};
 
 /// Why writes cannot commit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,6 +38,8 @@ pub(crate) struct SetView {
     pub name: String,
     pub trouble: Option<Trouble>,
     pub state: SetState,
+    /// The operations that the other members drive.
+    pub operations: Vec<Operation>,
     /// No election can help, so requests do not wait for one.
     pub lacks_quorum: bool,
     /// This member copies all data and knows no primary, so only the source of the copy can judge the set.

@@ -17,6 +17,7 @@ use super::finding::{
 use crate::{
     node::{
         Node, Status,
+        operations::Operation,
         replication::{Link, Upstream},
         sizing::Sizing,
     },
@@ -96,6 +97,7 @@ pub(crate) struct SetState {
     pub format_version: u16,
     pub zones: ZoneState,
     pub sizing: Option<Sizing>,
+    pub operations: Vec<Operation>,
     /// No node of the set has answered.
     #[serde(skip)]
     pub is_silent: bool,
@@ -114,6 +116,8 @@ pub(crate) struct Memory {
     pub never_evicts: bool,
     /// With a tier: the bytes that can neither spill nor be evicted, and their limit.
     pub kept_resident: Option<(u64, u64)>,
+    /// By how much `bytes` can grow before the set refuses producers for lack of disk space. `None`: no limit is known.
+    pub disk_room: Option<u64>,
 }
 
 impl SetState {
@@ -168,12 +172,14 @@ impl Node {
         state.is_primary = self.role() == Role::Primary;
         state.format_version = self.format_version();
         state.sizing = self.sizing();
+        state.operations = self.set_operations();
         state.memory = Memory {
             max_bytes: stats.max_bytes,
             bytes: stats.bytes,
             unevictable_bytes: self.unevictable_bytes(&stats),
             never_evicts: self.eviction() == Eviction::NoEviction,
             kept_resident: None,
+            disk_room: None,
         };
         // An incomplete member forwards its reads.
         state.reads = state.writes || !self.is_incomplete();

@@ -14,6 +14,7 @@ use super::{
         Severity::{self, Bad, Note, Warn},
     },
     health::{Health, Status},
+    operations::Operation,
     set_state::{Guarantee, SetState},
 };
 use crate::node::{Node, Role};
@@ -73,6 +74,7 @@ impl Node {
                 (guarantee, weakest) = (state.guarantee, Some(*number));
             }
         }
+        findings.extend(self.all_operations().iter().filter_map(Operation::finding));
         let is_cluster_explained =
             others.iter().any(|(_, state)| state.as_ref().is_some_and(|state| !state.writes));
         let is_explained = |name: &str| match name {

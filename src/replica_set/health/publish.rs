@@ -102,6 +102,7 @@ impl PeerHandlers {
             fault,
             sees: self.links.reports.seen(),
             sizing: self.data.leads().and_then(|_| self.node.sizing()),
+            operations: self.node.own_operations(),
             primary: None,
         }
     }
@@ -125,7 +126,7 @@ impl PeerHandlers {
             own,
             timing,
             term: consensus.term(),
-            is_removed: self.is_removed(),
+            is_removed: self.node.was_removed(),
             is_copying: self.data.is_copying(),
             voters: consensus.voters(),
             primary: match self.data.leads() {
@@ -329,7 +330,7 @@ impl Publisher {
             replicas: self.handlers.positions(&known),
             own: facts.own,
             silent: silent.map(|(id, _)| *id).collect(),
-            is_removed: self.handlers.is_removed(),
+            is_removed: self.handlers.node.was_removed(),
             members: known,
             ..ReplicaSet::default()
         });
@@ -378,7 +379,9 @@ impl Publisher {
         let disk = facts.disk(facts.own);
         let reports = self.handlers.links.reports.all().into_iter();
         let sentinels = reports.filter_map(|(id, answered)| Some((id, answered.report?.sentinel?)));
+        let others = facts.reports.iter().filter(|(id, _)| **id != facts.own).flat_map(|(_, report)| report);
         SetView {
+            operations: others.flat_map(|report| report.operations.clone()).collect(),
             name: facts.members.get(&facts.own).map_or(&self.hello.name, |own| &own.name).clone(),
             unready,
             relies_on_source: facts.relies_on_source(),

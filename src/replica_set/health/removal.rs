@@ -3,9 +3,9 @@
 //! A removed member learns of no revocation, so it serves no data. It remembers its removal, also across restarts, until a leader
 //! sends it something again: the members that it could ask may be replaced too.
 
-use std::sync::Arc;
+use std::{pin::pin, sync::Arc};
 
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use crate::{
     node::{replication::REMOVED, run_blocking},
@@ -25,21 +25,33 @@ pub(crate) async fn notice_removal(handlers: Arc<PeerHandlers>) {
         let nodes = status["nodes"].as_array();
         !status["primary"].is_null() && nodes.is_some_and(|nodes| nodes.iter().all(|node| node["uid"] != own))
     };
+    let publish = |is_removed: bool| {
+        if is_removed && !node.was_removed() {
+            tracing::warn!("{REMOVED}");
+        }
+        node.replication().set_removed(is_removed);
+    };
     let mut is_noted =
         !node.is_memory_only() && node.read_note(NOTE).is_ok_and(|note| note.as_ref() == Some(&own));
     let (mut is_removed, mut ask_at) = (is_noted, Instant::now());
     loop {
         // The note comes first, so that a removal which the status has shown survives a crash.
         if is_noted != is_removed && !node.is_memory_only() {
-            let (node, text) = (node.clone(), if is_removed { own.clone() } else { String::new() });
-            if let Ok(Ok(())) = run_blocking(move || Ok(node.write_note(NOTE, &text))).await {
+            let (writer, text) = (node.clone(), if is_removed { own.clone() } else { String::new() });
+            let mut write = pin!(run_blocking(move || Ok(writer.write_note(NOTE, &text))));
+            let written = match timeout(handlers.consensus.timing().election, &mut write).await {
+                Ok(written) => written,
+                // A hung disk must not keep this member serving.
+                Err(_) => {
+                    publish(is_removed);
+                    write.await
+                }
+            };
+            if let Ok(Ok(())) = written {
                 is_noted = is_removed;
             }
         }
-        if is_removed && !handlers.is_removed() {
-            tracing::warn!("{REMOVED}");
-        }
-        handlers.set_removed(is_removed);
+        publish(is_removed);
         ticks(REPORT_EVERY).await;
         if handlers.consensus.has_leader() {
             is_removed = false;

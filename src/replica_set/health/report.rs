@@ -14,7 +14,9 @@ use tokio::time::Instant;
 
 use super::disk::Disk;
 use crate::{
-    node::{replication::view::Trouble, set_settings::Values, sizing::Sizing, skew::Skew},
+    node::{
+        operations::Operation, replication::view::Trouble, set_settings::Values, sizing::Sizing, skew::Skew,
+    },
     replica_set::{
         raft::{Lag, ledger::Place},
         timing::{HEARTBEAT, REPORT_EVERY, Timing},
@@ -73,6 +75,8 @@ pub(crate) struct Report {
     pub redeliver: Option<Vec<String>>,
     /// On the primary.
     pub sizing: Option<Sizing>,
+    /// The long operations that it drives.
+    pub operations: Vec<Operation>,
     /// What it knows of the other members.
     pub sees: BTreeMap<u64, Seen>,
     /// On the primary: its term, and how it judges the set.

@@ -233,7 +233,7 @@ impl Payload<'_> {
 /// The format version that a configuration needs. The server begins it with any version above 1.
 pub(crate) fn version_of_config(bytes: &[u8]) -> u16 {
     match bytes.strip_prefix(br#"{"format":"#) {
-        Some([digit @ (b'2' | b'3'), b',', ..]) => (digit - b'0').into(),
+        Some([digit @ b'2'..=b'4', b',', ..]) => (digit - b'0').into(),
         _ => FORMAT_VERSION,
     }
 }

@@ -1,0 +1,43 @@
+//! Shows the running operations of a cluster while a tool waits for one.
+
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    thread,
+    time::Duration,
+};
+
+use emberkeep_client::Address;
+use hyper::Method;
+use serde::Deserialize;
+use serde_json::Value;
+
+use super::{node::ask, progress::say};
+use crate::node::operations::Operation;
+
+const SHOW_EVERY: Duration = Duration::from_secs(2);
+
+/// The operations in a reply of `/cluster/status`. Earlier releases list none.
+pub(super) fn operations(status: &Value) -> Vec<Operation> {
+    Vec::deserialize(&status["operations"]).unwrap_or_default()
+}
+
+/// Runs `wait`, and meanwhile prints the operations that `node` knows on stderr.
+pub(super) fn with_progress<T>(node: &Address, wait: impl FnOnce() -> T) -> T {
+    let has_ended = Arc::new(AtomicBool::new(false));
+    let (node, stops) = (node.clone(), has_ended.clone());
+    // The thread is not joined, because its request may hang.
+    thread::spawn(move || {
+        thread::sleep(SHOW_EVERY);
+        while !stops.load(Ordering::Relaxed) {
+            let status = ask(&node, Method::GET, "/cluster/status", None).unwrap_or_default();
+            operations(&status).iter().filter(|_| !stops.load(Ordering::Relaxed)).for_each(say);
+            thread::sleep(SHOW_EVERY);
+        }
+    });
+    let outcome = wait();
+    has_ended.store(true, Ordering::Relaxed);
+    outcome
+}

@@ -1,0 +1,1 @@
+//! Zone switches and recoveries.
