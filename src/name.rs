@@ -36,6 +36,8 @@ pub const ENV_BIND: &str = "EMBERKEEP_BIND";
 
 /// The environment variable with the key that nodes share.
 pub const ENV_PEER_KEY: &str = "EMBERKEEP_PEER_KEY";
+/// The environment variable with the other key of a rotation.
+pub(crate) const ENV_SECOND_PEER_KEY: &str = "EMBERKEEP_SECOND_PEER_KEY";
 
 /// Header names of our own, in the lower case that HTTP libraries want.
 pub mod header {

@@ -122,6 +122,10 @@ spec:
             - name: EMBERKEEP_PEER_KEY
               valueFrom:
                 secretKeyRef: { name: emberkeep-set, key: peer-key }
+            # The secret has this key only during a rotation.
+            - name: EMBERKEEP_SECOND_PEER_KEY
+              valueFrom:
+                secretKeyRef: { name: emberkeep-set, key: second-peer-key, optional: true }
             # For the tools in `kubectl exec`: the image has no shell that could set it.
             - { name: EMBERKEEP_KEY, value: $(EMBERKEEP_ADMIN_KEY) }
             # A share of the limit below. The rest is for connections and snapshots.

@@ -38,15 +38,29 @@ const ANSWER_DEADLINE: Duration = Duration::from_secs(3);
 /// # Errors
 /// `InvalidArgument` if it cannot be read or is too short.
 pub(super) fn key(settings: &PeerSettings) -> Result<Option<PeerKey>> {
-    let key = match &settings.key_file {
+    read_key(settings.key_file.as_deref(), "--peer-key-file", name::ENV_PEER_KEY)
+}
+
+/// The [`key`] of a server, with its second one.
+pub(super) fn keys(settings: &PeerSettings, second_file: Option<&Path>) -> Result<Option<PeerKey>> {
+    match (key(settings)?, read_key(second_file, "--second-peer-key-file", name::ENV_SECOND_PEER_KEY)?) {
+        (Some(first), Some(second)) => Ok(Some(first.with_second(second))),
+        (None, Some(_)) => Err(Error::invalid("a second peer key needs a first one: set --peer-key-file")),
+        (first, None) => Ok(first),
+    }
+}
+
+fn read_key(file: Option<&Path>, flag: &str, variable: &str) -> Result<Option<PeerKey>> {
+    let key = match file {
         Some(path) => input::read_bytes(path)
-            .map_err(|e| Error::invalid(format!("cannot read --peer-key-file {}: {e}", path.display())))?,
-        None => match std::env::var_os(name::ENV_PEER_KEY) {
+            .map_err(|e| Error::invalid(format!("cannot read {flag} {}: {e}", path.display())))?,
+        None => match std::env::var_os(variable) {
             Some(key) => input::without_bom(key.as_encoded_bytes()).to_vec(),
             None => return Ok(None),
         },
     };
-    PeerKey::new(&key).map(Some).map_err(Error::invalid)
+    let source = if file.is_some() { flag } else { variable };
+    PeerKey::new(&key).map(Some).map_err(|why| Error::invalid(format!("{source}: {why}")))
 }
 
 /// The addresses that this node advertises.

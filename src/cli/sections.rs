@@ -14,7 +14,7 @@ const SECTIONS: [(&str, &str); 9] = [
     ),
     (
         "Security",
-        "admin-key-file requirepass aclfile insecure-no-auth rate-limit tls-cert tls-key tls-client-ca peer-key-file",
+        "admin-key-file requirepass aclfile insecure-no-auth rate-limit tls-cert tls-key tls-client-ca peer-key-file second-peer-key-file",
     ),
     (
         "Durability",

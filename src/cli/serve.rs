@@ -92,7 +92,7 @@ pub(super) fn run(
         sockets.named().map_err(|e| Error::new(Code::CannotListen, format!("cannot listen: {e}")))?;
     more.redis_server.iter().flat_map(|mode| &mode.pidfile).for_each(|path| transient.write_pid(path));
     peers::refuse_itself(&settings.peers, &listener)?;
-    let key = peers::key(&settings.peers)?;
+    let key = peers::keys(&settings.peers, more.second_peer_key_file.as_deref())?;
     let operator_key = settings.access.operator_key()?;
     let users = more.resp.users.read()?;
     let has_peers = !settings.peers.members.is_empty() || settings.peers.join.is_some();

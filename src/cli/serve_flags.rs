@@ -203,8 +203,8 @@ struct PeerFlags {
     /// it [default: 24h]
     #[arg(long, value_name = "SPAN", value_parser = parse_span_or_none)]
     heal_interval: Option<SpanOrNone>,
-    /// Format version of a new data set: preview 3 reads up to 2, and preview 2 only 1. Existing data and copies ignore it
-    /// [default: the newest that all founders read]
+    /// Format version of a new data set: release 0.2.0 reads up to 3, preview 3 up to 2, and preview 2 only 1. Existing data and
+    /// copies ignore it [default: the newest that all founders read]
     #[arg(long, value_name = "VERSION", value_parser = clap::value_parser!(u16).range(1..=i64::from(FORMAT_MAX)))]
     format_version: Option<u16>,
     /// Name of this node in its replica set [default: its host and port]
@@ -245,6 +245,9 @@ struct PeerFlags {
     /// peer key only nodes on the same machine can follow each other
     #[arg(long, value_name = "FILE")]
     peer_key_file: Option<PathBuf>,
+    /// File with another peer key that this node accepts and uses during a rotation; or set EMBERKEEP_SECOND_PEER_KEY
+    #[arg(long, value_name = "FILE")]
+    second_peer_key_file: Option<PathBuf>,
     /// Address at which clients and other nodes reach HTTP of this node, such as cache1.internal:8080 [default: the
     /// address by which other nodes reach it]
     #[arg(long, value_name = "ADDRESS")]
@@ -374,6 +377,7 @@ impl ServeFlags {
             timing,
             heal_interval: self.peers.heal_interval.map_or(Some(HEAL_INTERVAL), |SpanOrNone(span)| span),
             zone: self.peers.zone.clone().filter(|zone| !zone.is_empty()),
+            second_peer_key_file: self.peers.second_peer_key_file.clone(),
             new_format: self.peers.format_version.unwrap_or(FORMAT_MAX),
             allows_one: self.peers.min_write_level == Some(WriteLevelFlag::One),
             reads_locally: self.peers.default_read_level == Some(ReadLevelFlag::One),

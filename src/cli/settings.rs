@@ -15,6 +15,7 @@ pub(super) struct MoreSettings {
     pub timing: Timing,
     pub heal_interval: Option<Duration>,
     pub zone: Option<String>,
+    pub second_peer_key_file: Option<PathBuf>,
     /// The newest format with which a new data set begins.
     pub new_format: u16,
     /// `--min-write-level one`.

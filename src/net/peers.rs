@@ -87,7 +87,7 @@ impl Peers {
         {
             let claim = Claim { method, target, nonce: nonce.trim(), own_nonce };
             if self.is_fresh(claim.nonce)
-                && key.verify(Side::Client, claim, proof)
+                && let Some(key) = key.alternatives().find(|key| key.verify(Side::Client, claim, proof))
                 && self.use_up(claim.nonce)
             {
                 return Verdict::Proven(value(&key.prove(Side::Server, claim)));

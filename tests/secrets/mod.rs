@@ -122,7 +122,7 @@ fn wrong_flags_and_keys_are_reported_without_their_secrets() {
     ] {
         outputs.push(node.set_flags(flags).refused().is(2, &[]).text());
     }
-    for name in ["EMBERKEEP_ADMIN_KEY", "EMBERKEEP_PEER_KEY"] {
+    for name in ["EMBERKEEP_ADMIN_KEY", "EMBERKEEP_PEER_KEY", "EMBERKEEP_SECOND_PEER_KEY"] {
         outputs.push(Node::new(&[]).with_variables(&[(name, MARK)]).refused().is(2, &[]).text());
     }
     let mut show = node.site.tool("config show --tls-cert=short");

@@ -268,7 +268,7 @@ impl Client {
             }
             copy
         };
-        let response = self.send(with(None)).await?;
+        let mut response = self.send(with(None)).await?;
         let Some(key) = &self.peer_key else { return Ok(response) };
         if response.status().is_success() || response.status() == StatusCode::SWITCHING_PROTOCOLS {
             // Otherwise any server could pretend to be a node.
@@ -278,22 +278,25 @@ impl Client {
         if response.status() != StatusCode::UNAUTHORIZED {
             return Ok(response);
         }
-        let challenge = response.headers().get(WWW_AUTHENTICATE).and_then(|value| value.to_str().ok());
-        let nonce = challenge.and_then(|text| text.strip_prefix(SCHEME)).map(|nonce| nonce.trim().to_owned());
-        let Some(nonce) = nonce else { return Ok(response) };
-        let own_nonce = peer::nonce();
         let target = request.uri().path_and_query().map_or("/", |target| target.as_str());
-        let claim = Claim { method: request.method().as_str(), target, nonce: &nonce, own_nonce: &own_nonce };
-        let proof = key.prove(Side::Client, claim);
-        let response = self.send(with(Some(format!("{SCHEME} {nonce},{own_nonce},{proof}")))).await?;
-        if response.status() == StatusCode::UNAUTHORIZED {
-            return Ok(response);
+        for key in key.alternatives() {
+            let challenge = response.headers().get(WWW_AUTHENTICATE).and_then(|value| value.to_str().ok());
+            let Some(nonce) = challenge.and_then(|text| text.strip_prefix(SCHEME)) else { break };
+            let (nonce, own_nonce) = (nonce.trim().to_owned(), peer::nonce());
+            let claim =
+                Claim { method: request.method().as_str(), target, nonce: &nonce, own_nonce: &own_nonce };
+            let proof = key.prove(Side::Client, claim);
+            response = self.send(with(Some(format!("{SCHEME} {nonce},{own_nonce},{proof}")))).await?;
+            if response.status() == StatusCode::UNAUTHORIZED {
+                continue;
+            }
+            let proof = response.headers().get(PROOF_HEADER).and_then(|value| value.to_str().ok());
+            if proof.is_some_and(|proof| key.verify(Side::Server, claim, proof)) {
+                break;
+            }
+            return Err(Error::sent(format!("{} does not have the same peer key", self.address)));
         }
-        let proof = response.headers().get(PROOF_HEADER).and_then(|value| value.to_str().ok());
-        if proof.is_some_and(|proof| key.verify(Side::Server, claim, proof)) {
-            return Ok(response);
-        }
-        Err(Error::sent(format!("{} does not have the same peer key", self.address)))
+        Ok(response)
     }
 
     /// `is_for_upgrade`: it becomes a link between nodes, whose last messages should still arrive after it is closed.

@@ -10,7 +10,8 @@
 //! ```
 //!
 //! Both sides prove that they have the key, without sending it. A proof is valid for one request, because it covers the method,
-//! the target and both nonces. Nonces and proofs are hexadecimal.
+//! the target and both nonces. Nonces and proofs are hexadecimal. A refusal carries a new challenge, which a node answers with
+//! its second key.
 //!
 //! Not protected: the data that follows on the connection. Use TLS for that.
 
@@ -29,7 +30,10 @@ const KEY_LEN_MIN: usize = 16;
 
 /// The key that the nodes of a data set share.
 #[derive(Clone, PartialEq, Eq)]
-pub struct PeerKey(Vec<u8>);
+pub struct PeerKey {
+    secret: Vec<u8>,
+    second: Option<Box<PeerKey>>,
+}
 
 /// Does not print the secret.
 impl fmt::Debug for PeerKey {
@@ -70,7 +74,18 @@ impl PeerKey {
         if key.len() < KEY_LEN_MIN {
             return Err(format!("a peer key needs at least {KEY_LEN_MIN} characters, got={}", key.len()));
         }
-        Ok(PeerKey(key.to_owned()))
+        Ok(PeerKey { secret: key.to_owned(), second: None })
+    }
+
+    /// Adds a second key for a rotation. Two nodes accept each other if they have any key in common.
+    #[must_use]
+    pub fn with_second(self, second: PeerKey) -> PeerKey {
+        PeerKey { second: Some(second.into()), ..self }
+    }
+
+    /// This key, and then the second one. Each proves and verifies only its own secret.
+    pub fn alternatives(&self) -> impl Iterator<Item = &PeerKey> {
+        std::iter::successors(Some(self), |key| key.second.as_deref())
     }
 
     /// The proof, in hexadecimal.
@@ -88,7 +103,7 @@ impl PeerKey {
             Side::Client => "client",
             Side::Server => "server",
         };
-        let mut mac = Hmac::<Sha256>::new_from_slice(&self.0).expect("HMAC takes keys of any length");
+        let mut mac = Hmac::<Sha256>::new_from_slice(&self.secret).expect("HMAC takes keys of any length");
         for part in [side, claim.method, claim.target, claim.nonce, claim.own_nonce] {
             mac.update(&(part.len() as u64).to_le_bytes());
             mac.update(part.as_bytes());
