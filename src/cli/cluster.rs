@@ -32,7 +32,7 @@ Examples:
   emberkeep cluster replace cache2 http://cache5:8080
   emberkeep cluster transfer cache3
   emberkeep cluster weight 2 0
-  emberkeep cluster upgrade --to 3
+  emberkeep cluster upgrade --to 4
   emberkeep cluster zones --primary east --voting east
   emberkeep cluster switch west
   emberkeep cluster recover --zone west --url http://west1:8080
@@ -106,7 +106,8 @@ enum Cluster {
     },
     /// Raise the format version of all replica sets, or of a single node. There is no way back.
     Upgrade {
-        /// Version 2 takes collections, and locks out preview 2; version 3 also locks out preview 3 [default: 2]
+        /// Version 2 takes collections, and locks out preview 2; version 3 also locks out preview 3, and version 4 release 0.2.0
+        /// [default: 2]
         #[arg(long, value_name = "VERSION")]
         to: Option<u16>,
     },

@@ -10,6 +10,7 @@ use tokio::{task::JoinHandle, time::sleep};
 use super::{
     message::{STATE, UNSUPPORTED, decode},
     sets::Transport,
+    upgrade::report_unfinished,
 };
 use crate::node::{
     Node,
@@ -28,7 +29,9 @@ const ANSWER_MAX: Duration = Duration::from_secs(3);
 /// Asks until the process ends. `transport` carries no other requests, which could hold these up.
 pub(super) async fn survey(node: Arc<Node>, transport: Arc<dyn Transport>) {
     let mut asking = BTreeMap::<Option<u16>, JoinHandle<()>>::new();
+    let mut upgrade = None;
     loop {
+        report_unfinished(&node, &mut upgrade);
         let placement = node.placement().filter(|placement| !placement.is_awaited());
         let others = placement
             .iter()

@@ -8,9 +8,31 @@ use super::{
     sets::ask,
 };
 use crate::node::{
+    Node, Role,
     error::{Code, Error, Result},
+    operations::{Kind, Progress},
     upgrade::FORMAT_COLLECTIONS,
 };
+
+/// Lists an upgrade that has reached another set, but not that of this primary. Only an operator may continue it.
+pub(super) fn report_unfinished(node: &Node, listed: &mut Option<Progress>) {
+    let newest = node.other_sets().into_iter().filter_map(|(_, state)| Some(state?.format_version)).max();
+    let own = node.format_version();
+    // Each set takes version 2 by itself, when it needs that.
+    let newest =
+        newest.filter(|newest| *newest > own.max(FORMAT_COLLECTIONS) && node.role() == Role::Primary);
+    let Some((newest, placement)) = newest.zip(node.placement()) else {
+        *listed = None;
+        return;
+    };
+    let begin = || {
+        node.operations.begin(Kind::FormatUpgrade, format!("upgrading the format of set {}", placement.own))
+    };
+    listed.get_or_insert_with(begin).block(
+        format!("it has version {own}, and another set has version {newest}"),
+        Some(format!("cluster upgrade --to {newest} --url THIS-NODE")),
+    );
+}
 
 impl Cluster {
     /// Upgrades every set that can be upgraded.

@@ -225,7 +225,10 @@ impl Peer {
     }
 
     /// Sends a request. An error status becomes a [`NoReply`].
-    async fn send(&self, request: hyper::http::request::Builder) -> Result<Response<Incoming>, NoReply> {
+    pub(super) async fn send(
+        &self,
+        request: hyper::http::request::Builder,
+    ) -> Result<Response<Incoming>, NoReply> {
         let request = request.header(FORMAT_HEADER, FORMAT_MAX).body(()).map_err(|e| Lost(e.to_string()))?;
         let response = timeout(REPLY_DEADLINE, self.0.send_as_peer(request)).await;
         let response = response.map_err(|_| Lost(format!("{} does not answer", self.0.address())))?;
@@ -260,7 +263,7 @@ impl Peer {
         })
     }
 
-    async fn whole(&self, response: Response<Incoming>) -> Result<Vec<u8>, NoReply> {
+    pub(super) async fn whole(&self, response: Response<Incoming>) -> Result<Vec<u8>, NoReply> {
         let body = timeout(REPLY_DEADLINE, Limited::new(response.into_body(), REPLY_LEN_MAX).collect()).await;
         let body = body.map_err(|_| Lost("the reply does not end".to_owned()))?;
         body.map(|body| body.to_bytes().to_vec()).map_err(|e| Lost(format!("the reply is not whole: {e}")))

@@ -132,7 +132,7 @@ fn a_revoked_key_gets_nothing_more_of_the_log() {
     let admin = add(&server, "--name ada --role admin");
     let mut log = connect(server.http).unwrap();
     let headers = format!(
-        "host: localhost\r\nauthorization: Bearer {admin}\r\nconnection: upgrade\r\nupgrade: {PROTOCOL}\r\nemberkeep-format: 3"
+        "host: localhost\r\nauthorization: Bearer {admin}\r\nconnection: upgrade\r\nupgrade: {PROTOCOL}\r\nemberkeep-format: 4"
     );
     log.send(format!("GET /v1/log HTTP/1.1\r\n{headers}\r\n\r\n").as_bytes()).unwrap();
     log.receive().unwrap();

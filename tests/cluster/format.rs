@@ -126,7 +126,7 @@ fn collections_wait_for_old_and_silent_members_and_then_no_old_node_joins() {
 #[test]
 fn a_new_set_takes_its_first_collection_while_a_member_is_dead() {
     let mut set = Cluster::set(&[]);
-    eventually(|| formats(&set) == [3, 3, 3]);
+    eventually(|| formats(&set) == [4, 4, 4]);
     set.kill_primary();
     assert_eq!(set[set.primary()].connect().say("LPUSH queue job").int(), 1);
 }
@@ -155,7 +155,7 @@ fn a_set_grown_from_a_new_node_takes_its_first_collection_while_a_member_is_dead
 }
 
 #[test]
-fn only_the_command_raises_a_cluster_to_version_3_and_it_needs_every_member() {
+fn only_the_command_raises_a_cluster_to_version_3_or_4_and_it_needs_every_member() {
     budget::reserve(7);
     let mut cluster = Cluster::set(&["--format-version", "2"]);
     cluster[0].flags.clear();
@@ -165,7 +165,7 @@ fn only_the_command_raises_a_cluster_to_version_3_and_it_needs_every_member() {
     cluster.wait_for_slots(&[8192, 8192]);
     cluster[0].run("cluster upgrade").is(0, &[]);
     assert_eq!(formats(&cluster), [2; 7]);
-    assert!(cluster[0].run("cluster upgrade --to 4").ok().unwrap_err().contains("from 2 to 3"));
+    assert!(cluster[0].run("cluster upgrade --to 5").ok().unwrap_err().contains("from 2 to 4"));
 
     let primary = cluster.primary_of(cluster.members(1));
     let follower = second.find(|node| *node != primary).unwrap();
@@ -173,7 +173,13 @@ fn only_the_command_raises_a_cluster_to_version_3_and_it_needs_every_member() {
     assert!(cluster[0].run("cluster upgrade --to 3").ok().unwrap_err().contains("set 2 was not upgraded"));
     assert_eq!(formats(&cluster)[4..], [2, 2]);
     cluster[follower].spawn();
-    cluster[follower].says("cluster upgrade --to 3");
+    cluster[follower].says("cluster upgrade --to 4");
+    cluster[follower].wait_status("the remedy", |status| {
+        status["verdict"]["findings"][0]["run"] == "emberkeep cluster upgrade --to 3 --url THIS-NODE"
+    });
     wait_for("the upgrade", || cluster[0].run("cluster upgrade --to 3").ok());
     assert_eq!(formats(&cluster), [3; 7]);
+    wait_for("the next upgrade", || cluster[0].run("cluster upgrade --to 4").ok());
+    assert_eq!(formats(&cluster), [4; 7]);
+    cluster[follower].wait_status("good health", |status| status["verdict"]["level"] == "ok");
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use super::set_settings::Values;
+use super::{set_settings::Values, upgrade::FORMAT_OPERATIONS};
 use crate::{
     node::{Node, Policy, Role, Status, error::Result},
     placement::{FIRST, Placement},
@@ -46,9 +46,9 @@ impl Node {
         needs_format: bool,
     ) -> Result<()> {
         let own = self.inheritance()?;
-        // An earlier release among the members keeps the version, and the set still works.
+        // Up to version 3, an earlier release among the members keeps the version, and the set still works.
         if let Err(error) = self.upgrade_format_to(format).await {
-            if needs_format {
+            if needs_format || format >= FORMAT_OPERATIONS {
                 return Err(error);
             }
             tracing::warn!("this set keeps an older format than its cluster: {error}");

@@ -75,7 +75,7 @@ impl Operation {
         let sentence = self.stalled.then(|| format!("An operation has stalled: {}.", self.description))?;
         let finding = Finding { reason: self.problem.clone(), ..Finding::new(Severity::Warn, sentence) };
         Some(match &self.remedy {
-            Some(arguments) => finding.next("Remove the cause, or end the operation:").run(arguments),
+            Some(arguments) => finding.next("This command ends it:").run(arguments),
             None => finding,
         })
     }

@@ -29,6 +29,8 @@ fn a_set_upgrades_node_by_node() {
     upgrade_set(&mut live, 0, &old);
     if live.first_format == 1 {
         open_gate(&mut live, &old);
+    } else {
+        raise_format(&mut live, &old);
     }
     live.verify();
 }
@@ -84,6 +86,20 @@ fn upgrade_set(live: &mut Deployment, set: usize, old: &Path) {
     // The primary goes last, and hands over when it stops.
     live.transfer_to(a);
     live.restart(a, new);
+}
+
+/// The command waits for the last node of the release, and locks that release out.
+fn raise_format(live: &mut Deployment, old: &Path) {
+    let [a, _, c] = members(0);
+    live.restart(c, old);
+    live.transfer_to(a);
+    wait_for("the refusal", || {
+        let said = live.nodes[a].run("cluster upgrade --to 4").ok().unwrap_err();
+        said.contains("node2 runs an earlier release").then_some(()).ok_or(said)
+    });
+    live.restart(c, binary());
+    wait_for("the upgrade", || live.nodes[a].run("cluster upgrade --to 4").ok());
+    live.expect_refusal(c, old, binary());
 }
 
 /// Begins with a set whose nodes all run this version, and have taken no collection.
