@@ -109,6 +109,10 @@ metrics! {
     Gauge "verdict_level" [] "The verdict of `/health`: 0 is `ok`, 1 `note`, 2 `warn` and 3 `bad`.", |from, out| out.put(from.verdict.level as u64);
     Gauge "verdict_guarantee" ["guarantee"] "1 for the weakest guarantee that an acknowledged write has in any set.", |from, out| out.with([&from.verdict.guarantee.name()], 1_u64);
     Gauge "verdict_survives_failures" [] "How many more nodes may fail before some key cannot be written.", |from, out| out.put(from.verdict.survives_failures as u64);
+    Gauge "operation_done_bytes" ["kind" "description"] "For each long operation that this node drives: the bytes that its current attempt has transferred.", |from, out| out.of_operations(from, |running| Some(running.bytes_done));
+    Gauge "operation_left_bytes" ["kind" "description"] "An estimate of the bytes that the operation has left, if there is one.", |from, out| out.of_operations(from, |running| running.bytes_left);
+    Gauge "operation_idle_seconds" ["kind" "description"] "The time since the last progress of the operation.", |from, out| out.of_operations(from, |running| Some(running.idle_ms as f64 / 1e3));
+    Gauge "operation_stalled" ["kind" "description"] "1 if the operation has made no progress, or has had an obstacle, for ten seconds.", |from, out| out.of_operations(from, |running| Some(running.stalled));
     Gauge "replica_set_nodes" ["state"] "In a replica set: the nodes that answer its primary, those that do not, and those that answer but cannot do their part.", |from, out| {
         let set = from.node.replica_set();
         if from.node.is_member() {

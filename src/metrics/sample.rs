@@ -2,6 +2,7 @@
 
 use crate::node::{
     Node, Stats, TierStats,
+    operations::Operation,
     traffic::{Command, Distribution, EndpointReport},
 };
 
@@ -47,6 +48,8 @@ pub(super) struct Reading<'a> {
     pub stats: Stats,
     pub tier: Option<TierStats>,
     pub verdict: crate::node::verdict::Verdict,
+    /// Those that this node drives, with one for each description.
+    pub operations: Vec<Operation>,
     /// Empty before HTTP is served.
     pub requests: Vec<EndpointReport>,
     /// Empty without a Redis port.
@@ -56,11 +59,16 @@ pub(super) struct Reading<'a> {
 impl<'a> Reading<'a> {
     pub(super) fn of(node: &'a Node) -> Reading<'a> {
         let traffic = node.traffic();
+        let mut operations = node.own_operations();
+        // Prometheus refuses equal labels. The operation that has waited longest stays.
+        operations.sort_by(|a, b| a.description.cmp(&b.description).then(b.idle_ms.cmp(&a.idle_ms)));
+        operations.dedup_by(|a, b| a.description == b.description);
         Reading {
             node,
             stats: node.reported_stats(),
             tier: node.tier_stats(),
             verdict: node.verdict(),
+            operations,
             requests: traffic.http().map(|requests| requests.report()).unwrap_or_default(),
             commands: traffic.redis().map(|redis| redis.by_command.report()).unwrap_or_default(),
         }
@@ -80,6 +88,19 @@ impl Samples {
     /// Adds a value with these labels, in the order in which the metric names them.
     pub(super) fn with<const N: usize>(&mut self, labels: [&str; N], value: impl Into<Value>) {
         self.0.push((labels.map(str::to_owned).into(), value.into()));
+    }
+
+    /// Adds a value for each operation that has one, labelled with its kind and its description.
+    pub(super) fn of_operations<V: Into<Value>>(
+        &mut self,
+        from: &Reading<'_>,
+        value: fn(&Operation) -> Option<V>,
+    ) {
+        for operation in &from.operations {
+            if let Some(value) = value(operation) {
+                self.with([&operation.kind.name(), &operation.description], value);
+            }
+        }
     }
 }
 
