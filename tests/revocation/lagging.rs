@@ -1,6 +1,6 @@
 //! Nodes that have not learned of a revocation yet, and what happens to their clients when they do.
 
-use std::{slice, thread, time::Duration};
+use std::{slice, thread};
 
 use super::{ALL_RIGHTS, add_key, ask, insist, plan_set, site, try_login, wait_login, wait_refusal};
 use crate::support::{
@@ -69,11 +69,10 @@ fn a_login_with_a_replaced_password_ends_on_a_joining_set() {
 fn a_new_password_ends_a_later_login_on_a_follower_but_not_an_established_one() {
     let (mut set, relays, primary, follower) = start_set(Security::Keys);
     let mut established = wait_login(&set[follower], "app one");
-    // No reply shows that the primary has confirmed a login. These round trips to it leave time for that.
-    for n in 0..10 {
-        wait_for("a new user", || ask(&mut established, &format!("ACL SETUSER other{n}")));
+    // The removal of a password waits until the primary has confirmed the login of its caller.
+    for line in ["ACL SETUSER other >old", "ACL SETUSER other resetpass"] {
+        wait_for(line, || ask(&mut established, line));
     }
-    thread::sleep(Duration::from_secs(1));
     relays.cut(&mut set[follower], Cut::Incoming);
     assert_eq!(set[primary].say("ACL SETUSER app resetpass >two"), "+OK");
     expect_old_login_to_end(&set[follower], &relays, "app one", "app two");

@@ -112,7 +112,11 @@ impl Node {
             }
             sleep(OBSERVE_EVERY).await;
         }
-        // A single node may get its first users from another node, once it is a replica or in a cluster.
+        self.record_first_users().await;
+    }
+
+    /// Writes the first record of a single node. It may get its users from another node, once it is a replica or in a cluster.
+    async fn record_first_users(self: &Arc<Self>) {
         while self.access.lacks_record.load(Ordering::Relaxed) {
             sleep(10 * OBSERVE_EVERY).await;
             if self.has_stored_users() {
