@@ -2,6 +2,8 @@
 
 mod copies;
 mod disks;
+mod matrix;
+mod measure;
 mod members;
 mod moves;
 mod peer_keys;

@@ -129,6 +129,11 @@ impl Book {
         self.possible.keys().filter(|key| self.is_present(key)).cloned().collect()
     }
 
+    /// Forgets the keys that a disaster may have taken.
+    pub fn retain(&mut self, mut keeps: impl FnMut(&str) -> bool) {
+        self.possible.retain(|key, _| keeps(key));
+    }
+
     fn is_present(&self, key: &str) -> bool {
         self.possible[key].iter().all(|state| state.value.is_some())
     }

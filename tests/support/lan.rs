@@ -43,7 +43,9 @@ pub fn run(command: &str) {
 
 /// The addresses of the first hosts of the first networks, for a certificate.
 pub fn first_addresses() -> impl Iterator<Item = String> {
-    (1..=12).flat_map(|lan| (2..=25).map(move |host| format!("10.77.{lan}.{host}")))
+    // Only the matrix of operations uses the later networks.
+    let last_host = |lan| if lan <= 12 { 25 } else { 9 };
+    (1..=60).flat_map(move |lan| (2..=last_host(lan)).map(move |host| format!("10.77.{lan}.{host}")))
 }
 
 impl Lan {

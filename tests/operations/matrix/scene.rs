@@ -1,0 +1,230 @@
+//! The nodes, the load and the checks of one cell.
+
+use std::{
+    fmt::Display,
+    ops::Range,
+    path::Path,
+    process::Command,
+    thread,
+    time::{Duration, Instant},
+};
+
+use emberkeep::tool::crash_test::random::Random;
+use serde_json::Value;
+
+use super::{faults::Fault, rows::Row};
+use crate::support::{
+    Book, Cluster, Endpoint, Node, Run, Security, Site, Writer,
+    book::noise,
+    endpoint::{ONE, QUORUM, key_target},
+    process::{Process, isolated},
+    size::seed,
+    wait::{wait_for, wait_up_to},
+};
+
+/// Together they are more than a Raft log keeps, so a new member needs a copy.
+const VALUES: u64 = 400;
+const VALUE_LEN: usize = 30_000;
+/// At this speed a transfer takes some seconds.
+const KILOBYTES_PER_SECOND: u32 = 1500;
+/// An operation may be undone, wait for its backoff, and run again.
+const END_MAX: Duration = Duration::from_secs(150);
+const REPLY_MAX: Duration = Duration::from_secs(5);
+
+pub struct Scene {
+    pub row: Row,
+    writer: Option<Writer>,
+    pub tool: Option<Process>,
+    command: Option<String>,
+    pub cluster: Cluster,
+    /// It never runs. Tools use its host and its disk.
+    pub operator: Node,
+    pub source: usize,
+    /// The primary comes first. The operator receives a backup.
+    pub receivers: Vec<usize>,
+    pub lost: Option<usize>,
+    /// The first book has the data from before the operation.
+    books: Vec<Book>,
+    random: Random,
+    begun: Instant,
+}
+
+impl Scene {
+    pub fn new(row: Row, fault: Fault) -> Scene {
+        let mut site = Site::with(Security::TlsAndKeys).on_lan();
+        site.flags = vec!["--segment-size=1MiB".to_owned(), "--compress=none".to_owned()];
+        if fault == Fault::FullDisk {
+            site = site.with_disks(400);
+        }
+        let (begun, cluster) = (Instant::now(), row.start(&site));
+        let data = Book::filled(cluster[0].at, (0..VALUES).map(|n| (format!("old{n}"), noise(n, VALUE_LEN))));
+        Scene {
+            row,
+            writer: Some(start_writer("load", cluster[row.witness()].at)),
+            tool: None,
+            command: None,
+            cluster,
+            operator: site.node("operator", &[]),
+            source: 0,
+            receivers: vec![],
+            lost: None,
+            books: vec![data],
+            random: Random::new(seed() ^ u64::from(crc32fast::hash(&[row as u8, fault as u8]))),
+            begun,
+        }
+    }
+
+    pub fn witness(&self) -> Endpoint {
+        self.cluster[self.row.witness()].at
+    }
+
+    pub fn note(&self, event: impl Display) {
+        println!("{:.1?}: {event}", self.begun.elapsed());
+    }
+
+    pub fn pause(&mut self, millis: Range<u64>) {
+        thread::sleep(Duration::from_millis(self.random.within(millis)));
+    }
+
+    /// Assigns the roles, and slows the transfer, so that the fault hits it.
+    pub fn cast(&mut self, source: usize, receivers: &[usize]) {
+        (self.source, self.receivers) = (source, receivers.to_vec());
+        for receiver in self.receiving() {
+            self.sending()
+                .for_each(|sender| receiver.host().hears_slowly(sender.host(), KILOBYTES_PER_SECOND));
+        }
+    }
+
+    pub fn receiving(&self) -> Vec<&Node> {
+        let nodes = self.receivers.iter().map(|node| &self.cluster[*node]);
+        nodes.chain(self.receivers.is_empty().then_some(&self.operator)).collect()
+    }
+
+    pub fn sending(&self) -> impl Iterator<Item = &Node> {
+        (0..self.cluster.len()).filter(|node| !self.receivers.contains(node)).map(|node| &self.cluster[node])
+    }
+
+    pub fn on_operator(&self, line: &str) -> Command {
+        let ([program, launcher @ ..], site) = (self.operator.host().launcher(), &self.operator.site);
+        let mut command = isolated(Path::new(program));
+        command.args(launcher).arg(&site.binary).args(line.split_whitespace());
+        command.current_dir(site.dir()).envs(site.security.tool_variables());
+        command
+    }
+
+    pub fn start_tool(&mut self, line: String) {
+        self.note(format_args!("$ {line}"));
+        self.tool = Some(Process::start(&mut self.on_operator(&line)));
+        self.command = Some(line);
+    }
+
+    /// Kills the voters under load. Every write that a survivor serves must outlast the recovery.
+    pub fn lose_site(&mut self, nodes: &[usize]) {
+        self.books[0].wait_on(self.witness());
+        nodes.iter().for_each(|node| self.cluster[*node].kill());
+        let mut book = self.writer.replace(start_writer("later", self.witness())).unwrap().finish();
+        let mut survivors = Vec::from_iter(self.cluster.running().map(|node| self.cluster[node].client()));
+        book.retain(|key| {
+            survivors.iter_mut().any(|node| node.ok("GET", &key_target(key), &[ONE], b"").is_ok())
+        });
+        self.books.push(book);
+    }
+
+    /// Waits until the status lists the transfer, if there is one, and then for a seeded time.
+    pub fn wait_for_moment(&mut self) {
+        if let Some(kind) = self.row.transfer() {
+            self.witness()
+                .wait_status(kind, |status| operations(status).iter().any(|listed| listed["kind"] == kind));
+        }
+        self.pause(match self.row {
+            Row::Remove | Row::Upgrade => 0..150,
+            Row::Switch | Row::Recovery => 0..1500,
+            _ => 0..3000,
+        });
+        self.note("the fault begins");
+    }
+
+    /// Waits until the verdict says that all keys can be written exactly if a client can write them.
+    pub fn check_verdict(&self) {
+        let mut client = self.witness().client().with_timeout(REPLY_MAX);
+        let status = wait_for("a true verdict", || {
+            let refusal =
+                (0..16).find_map(|n| client.ok("PUT", &format!("/v1/keys/probe{n}"), &[], b"1").err());
+            let status = client.json("/cluster/status");
+            // A node that restarts for a recovery has no verdict.
+            let claims_writes = status["verdict"]["writes"] == true;
+            if claims_writes == refusal.is_none() { Ok(status) } else { Err(format!("{refusal:?} {status}")) }
+        });
+        self.note(format_args!("{} {}", status["verdict"], status["operations"]));
+    }
+
+    /// Requires that the operation ends, and that one which was undone can be repeated. Then checks the health and all writes.
+    pub fn conclude(mut self) {
+        let outcome = self.tool.take().map(|mut tool| tool.end().ok());
+        self.note(format_args!("the tool has ended: {outcome:?}"));
+        let has_succeeded = matches!(outcome, Some(Ok(_)));
+        let is_done = self.wait_for_end(has_succeeded) || has_succeeded;
+        if !is_done && self.lost.is_none_or(|lost| !self.receivers.contains(&lost)) {
+            self.note("the command is repeated");
+            wait_for("a repetition", || Run::of(&mut self.on_operator(self.command.as_ref().unwrap())).ok());
+            self.wait_for_end(true);
+        }
+        self.witness().wait_status("the final verdict", |status| {
+            let lists = |node: usize| status.to_string().contains(&self.cluster[node].url());
+            status["verdict"]["writes"] == true
+                && (status["verdict"]["level"] == "ok" || self.lost.is_some_and(lists))
+        });
+        self.check_verdict();
+        let writer = self.writer.take().unwrap();
+        writer.load.wait_for_progress();
+        self.books.push(writer.finish());
+        self.books.iter().for_each(|book| book.verify(self.witness(), &[QUORUM]));
+        if self.row == Row::Backup {
+            self.check_backup();
+        }
+    }
+
+    /// Waits until no operation is listed, and returns whether the goal is reached. Runs a remedy that the status insists on.
+    fn wait_for_end(&self, must_be_done: bool) -> bool {
+        let (mut client, mut named_at) = (self.witness().client(), None);
+        wait_up_to(END_MAX, "the end of the operation", || {
+            let status = client.json("/cluster/status");
+            let remedy = operations(&status).iter().find_map(|listed| listed["remedy"].as_str());
+            named_at = remedy.and(named_at.or_else(|| Some(Instant::now())));
+            // Only these need an operator once the fault has ended.
+            if let (Some(remedy), Row::Recovery | Row::Upgrade) = (remedy, self.row)
+                && named_at.take_if(|at| at.elapsed() > 2 * REPLY_MAX).is_some()
+            {
+                self.note(format_args!("$ {remedy}"));
+                Run::of(&mut self.on_operator(&remedy.replace("THIS-NODE", &self.witness().url())))
+                    .is(0, &[]);
+            }
+            let is_done = self.is_done(&status);
+            let is_undone = self.is_undone(&status) && (!must_be_done || self.row == Row::Backup);
+            (operations(&status).is_empty() && (is_done || is_undone)).then_some(is_done).ok_or(status)
+        })
+    }
+
+    /// Restores the backup, and requires that it has the data from before the operation.
+    pub fn check_backup(&self) {
+        let site = Site::with(Security::Keys);
+        site.run(&format!("restore {} --to restored", self.operator.data_dir.display())).is(0, &[]);
+        let sets: &[&str] =
+            if self.row == Row::Switch { &["restored"] } else { &["restored/set-1", "restored/set-2"] };
+        let copies = Vec::from_iter(sets.iter().map(|dir| site.start(dir, &[])));
+        let mut clients = Vec::from_iter(copies.iter().map(|copy| copy.client()));
+        for key in self.books[0].present() {
+            let read =
+                clients.iter_mut().find_map(|copy| copy.ok("GET", &key_target(&key), &[ONE], b"").ok());
+            self.books[0].judge(&key, &read.expect(&key)).unwrap();
+        }
+    }
+}
+
+fn start_writer(prefix: &str, at: Endpoint) -> Writer {
+    Writer::start(prefix, [at.client().with_timeout(REPLY_MAX)], &[QUORUM], 100)
+}
+
+fn operations(status: &Value) -> &[Value] {
+    status["operations"].as_array().map_or(&[], Vec::as_slice)
+}
