@@ -159,6 +159,14 @@ step_nemesis() {
   on_private_network nemesis:: --nocapture --test-threads "${NEMESIS_AT_ONCE:-3}"
 }
 
+# with_hosts_and_disks <filters of tests…>: long operations on hosts whose links can be cut, and whose disks can be filled.
+with_hosts_and_disks() {
+  need_hosts "interrupted operations"
+  unshare --mount .ci/small-disk ext4 true || skip "interrupted operations: ext4 cannot be mounted"
+  on_private_network "$@" --test-threads 3
+}
+step_operations() { with_hosts_and_disks operations::matrix::sample; }
+
 # A local cluster grows and shrinks under load.
 step_autoscale() { some_tests "${server_tests[@]}" cluster::dev -- --ignored; }
 
