@@ -30,7 +30,7 @@ use tokio::{
 use super::{
     codec::{decode_entry, log_id, place},
     ledger::{Found, Ledger},
-    types::{Appended, Covered, Entry, LogId, State, Types, Vote, invalid, memory_of},
+    types::{Appended, Covered, Entry, Group, LogId, State, Types, Vote, invalid, memory_of},
     writer,
     writer::{Activity, Command, Done, newer},
 };
@@ -149,6 +149,15 @@ impl Log {
         let end = kept.entries.partition_point(|entry| entry.log_id.leader_id.term < term);
         let distances = std::iter::successors(Some(1usize), |distance| distance.checked_mul(2));
         distances.map_while(|distance| end.checked_sub(distance)).map(|at| kept.entries[at].log_id).collect()
+    }
+
+    /// The groups that end after this frame.
+    pub(super) fn groups_after(&self, lsn: Lsn) -> Vec<Group> {
+        let later = |entry: &Entry| match &entry.payload {
+            EntryPayload::Normal(group) if group.last > lsn.0 => Some(group.clone()),
+            _ => None,
+        };
+        self.kept().entries.iter().filter_map(later).collect()
     }
 
     /// Bytes of the entries that are kept in memory.
