@@ -10,6 +10,7 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 pub struct Error {
     kind: ErrorKind,
     what: String,
+    is_rejection: bool,
 }
 
 /// What went wrong. Each kind needs another reaction of the caller.
@@ -39,7 +40,7 @@ pub enum ErrorKind {
 
 impl Error {
     pub(crate) fn new(kind: ErrorKind, what: impl Into<String>) -> Error {
-        Error { kind, what: what.into() }
+        Error { kind, what: what.into(), is_rejection: false }
     }
 
     /// Nothing of the request was sent.
@@ -55,6 +56,15 @@ impl Error {
     /// Returns this error with another kind.
     pub(crate) fn with_kind(self, kind: ErrorKind) -> Error {
         Error { kind, ..self }
+    }
+
+    pub(crate) fn rejection_if(self, is_rejection: bool) -> Error {
+        Error { is_rejection, ..self }
+    }
+
+    /// Whether a server has answered, and TLS or the proof of the peer key has failed.
+    pub fn is_rejection(&self) -> bool {
+        self.is_rejection
     }
 
     /// The kind, which says what a caller can do next.

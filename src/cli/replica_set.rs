@@ -18,7 +18,7 @@ use crate::{
     node::{
         Node, Opening,
         error::{Code, Error, Result},
-        recovery::RecoveryPlan,
+        recovery::Proposal,
         replication::Names,
         role::{Decision, Formed, Membership},
     },
@@ -56,7 +56,7 @@ pub(super) fn take_seat(
     let is_memory_only = settings.engine.fsync == Fsync::Off && !peers.members.is_empty();
     let memory = MemoryVfs::new(data_dir);
     let vfs: &dyn Vfs = if is_memory_only { &memory } else { &*components.vfs };
-    RecoveryPlan::take_new_seat(vfs, data_dir)?;
+    Proposal::repair_role(vfs, data_dir)?;
     let decision = Decision::load(vfs, data_dir)?;
     if decision.membership.is_none() && Ledger::exists(vfs, data_dir).map_err(Error::from_engine)? {
         let what = "this directory belongs to a member of a replica set, but its file ROLE is missing: restore the \

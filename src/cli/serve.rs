@@ -13,7 +13,9 @@
 
 mod copies;
 mod format;
+mod recovery;
 mod redis_files;
+mod restored;
 mod sockets;
 
 use std::{
@@ -26,7 +28,7 @@ use std::{
 };
 
 use emberkeep_client::PeerKey;
-use emberkeep_storage::{Components, Fsync, Role, allocator, vfs::os::OsVfs};
+use emberkeep_storage::{Components, Fsync, OpenOptions, Role, allocator, vfs::os::OsVfs};
 use futures_util::FutureExt;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
@@ -165,6 +167,8 @@ pub(super) fn run(
     }
     node.engine().set_checkpoint_interval(more.checkpoint_interval);
     let node = Arc::new(node);
+    let seat =
+        seat.map(|seat| recovery::settle(&node, seat, key.as_ref(), &loading, &runtime)).transpose()?;
     runtime.spawn(pressure::watch(node.clone()).boxed());
     reclaim::start(&node).map_err(no_threads)?;
     node.traffic().unread.set_max(more.resp.unread_max);
@@ -264,7 +268,7 @@ pub(super) fn run(
     });
     jobs.into_iter().for_each(|jobs| jobs.wait(JOBS_DEADLINE));
     if restarts {
-        tracing::error!("this member cannot restart itself, so start it again: {}", restart());
+        tracing::error!("this member cannot restart itself, so start it again: {}", restart(&node));
     }
     closed?;
     match fsync {
@@ -275,12 +279,13 @@ pub(super) fn run(
 }
 
 /// Runs this program again in the same process, which a supervisor keeps watching. Returns only if that fails.
-fn restart() -> io::Error {
+fn restart(node: &Node) -> io::Error {
     let mut arguments = std::env::args_os();
     match std::env::current_exe() {
-        Ok(program) => {
-            Command::new(program).arg0(arguments.next().unwrap_or_default()).args(arguments).exec()
-        }
+        Ok(program) => recovery::pass_mandate(node, &mut Command::new(program))
+            .arg0(arguments.next().unwrap_or_default())
+            .args(arguments)
+            .exec(),
         Err(error) => error,
     }
 }
@@ -479,14 +484,17 @@ fn open(
         }
         loading.set(shown);
     };
+    let must_fit = !more.has_eviction && seat.is_none() && restored::may_be_restored(settings, &*vfs)?;
+    let options = OpenOptions::default().tier(more.tier.clone()).copy_must_fit(must_fit);
     let open = || {
-        Node::open_scoped(
+        Node::open_with_options(
             settings.engine.clone(),
-            (more.scope, more.tier.clone()),
+            (more.scope, options),
             components,
             opening,
             &progress,
         )
+        .map_err(restored::explain_excess)
     };
     let has_ledger = seat.is_some() && settings.engine.fsync != Fsync::Off;
     Ok((if has_ledger { open_checked(&vfs, &settings.engine.data_dir, open) } else { open() }?, seat))

@@ -48,6 +48,11 @@ pub(super) trait Transport: Send + Sync {
     /// Asks a node for its status.
     fn status(&self, of: &Address) -> Probed;
 
+    /// As [`Peer::refusal`].
+    fn refusal(&self, _by: &Address) -> BoxFuture<'static, Option<String>> {
+        Box::pin(async { None })
+    }
+
     /// Asks a spare for its zone. `own` is the address of the caller.
     fn zone(&self, _of: &Address, _own: &str) -> BoxFuture<'static, Option<String>> {
         Box::pin(async { None })
@@ -81,6 +86,11 @@ impl Transport for Links {
             }
             answer.map_err(|why| why.to_string())
         })
+    }
+
+    fn refusal(&self, by: &Address) -> BoxFuture<'static, Option<String>> {
+        let peer = Peer::new(by.clone(), self.key.clone());
+        Box::pin(async move { tokio::time::timeout(ANSWER_MAX, peer.refusal()).await.ok()? })
     }
 
     fn zone(&self, of: &Address, own: &str) -> BoxFuture<'static, Option<String>> {

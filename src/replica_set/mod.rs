@@ -46,7 +46,7 @@ pub use self::{
 pub(crate) use self::{
     membership::{healing, identity},
     transport::links::Sockets,
-    zones::survivor::FormerMember,
+    zones::{progress::recover_again, seat::take_new_seat, survivor::FormerMember},
 };
 
 // The names of earlier releases.

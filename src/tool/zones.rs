@@ -8,19 +8,27 @@ use hyper::Method;
 use serde_json::Value;
 use tokio::time::Instant;
 
-use super::node::ask;
+use super::{
+    node::ask,
+    progress::say,
+    waiting::{operations, with_progress},
+};
 use crate::{
     config::units::show_bytes,
     node::{
         date,
         error::{Code, Error, Result},
+        operations::Kind,
     },
     placement::zones::ZonePolicy,
 };
 
 const POLL: Duration = Duration::from_millis(200);
+const SAY_EVERY: Duration = Duration::from_secs(2);
 /// The wait ends when the reason for it has not changed for this time. That of a startup changes with its progress.
 const STALLED_AFTER: Duration = Duration::from_secs(90);
+/// A member that reports no recovery for this time has stayed in its old set.
+const UNDONE_AFTER: Duration = Duration::from_secs(5);
 
 pub(crate) fn show(node: &Address) -> Result<String> {
     let zones = describe(&ask(node, Method::GET, "/cluster/status", None)?);
@@ -46,16 +54,18 @@ pub(crate) fn recover(
     let target = format!(
         "/cluster/recover?zone={zone}&accept_data_loss={accepts_loss}&allow_missing={allows_missing}"
     );
-    let reply = ask(node, Method::POST, &target, None)?;
+    let mut reply = with_progress(node, || ask(node, Method::POST, &target, None))?;
     let kept: String = all(&reply["sets"]).map(describe_remains).collect();
     if !accepts_loss {
         return Ok(
             kept + "Nothing was changed. To continue from these writes, and lose later ones, add --accept-data-loss\n"
         );
     }
+    reply["primary"] = zone.into();
     let warning = "Keep clients away from the other nodes: they take writes until they reach this zone.";
     match until_followed(node, &reply) {
         Ok(zones) => Ok(format!("{kept}{zones}Zone {zone} takes writes now. {warning}\n")),
+        Err(error) if error.code() != Code::OutcomeUnknown => Err(error),
         Err(error) => Err(Error::new(error.code(), format!("{}\n{kept}{warning}", error.detail()))),
     }
 }
@@ -83,27 +93,54 @@ fn describe_remains(set: &Value) -> String {
     )
 }
 
-/// Waits for the revision in the reply to a command.
+/// Waits for the policy in the reply to a command.
 fn until_followed(node: &Address, reply: &Value) -> Result<String> {
+    with_progress(node, || poll(node, reply))
+}
+
+fn poll(node: &Address, reply: &Value) -> Result<String> {
     let lost: Vec<_> = all(&reply["sets"])
         .filter(|set| set["source"].is_null())
         .map(|set| format!("set {}:", set["set"]))
         .collect();
-    let (mut reason, mut since) = (String::new(), Instant::now());
+    let (mut reason, mut since, mut recovering_at) = (String::new(), Instant::now(), Instant::now());
+    let mut said_at = Instant::now();
     while since.elapsed() < STALLED_AFTER {
-        let now = match ask(node, Method::GET, "/cluster/status", None) {
+        let status = ask(node, Method::GET, "/cluster/status", None);
+        let running = status.as_ref().map(operations).unwrap_or_default();
+        if running.iter().any(|operation| operation.kind == Kind::Copy && !operation.stalled) {
+            since = Instant::now();
+        }
+        // Release 0.2.0 lists no operations.
+        if !status.as_ref().is_ok_and(|status| status["operations"].is_array())
+            || running.iter().any(|operation| matches!(operation.kind, Kind::Recovery | Kind::Copy))
+        {
+            recovering_at = Instant::now();
+        }
+        let now = match &status {
             Ok(status) if status["zones"]["revision"].as_u64() >= reply["revision"].as_u64() => {
+                check_not_replaced(reply, &status["zones"])?;
                 let mut pending = texts(&status["zones"]["pending"])
                     .filter(|why| !lost.iter().any(|set| why.starts_with(set)));
-                let Some(why) = pending.next().or_else(|| uninvited(reply, &status)) else {
-                    return Ok(describe(&status));
+                let Some(why) = pending.next().or_else(|| uninvited(reply, status)) else {
+                    return Ok(describe(status));
                 };
                 why
+            }
+            Ok(_) if reply["recovered"] == true && recovering_at.elapsed() > UNDONE_AFTER => {
+                let what = "has stayed in its old set, because the recovery was interrupted or the other site is back: \
+                            see `cluster status`";
+                return Err(Error::new(Code::Behind, format!("{node} {what}")));
             }
             Ok(_) => format!("{node} does not have it yet"),
             Err(error) => error.detail().to_owned(),
         };
         if now != reason {
+            // A node that loads its data lists no operations.
+            if status.is_err() && said_at.elapsed() > SAY_EVERY {
+                say(&now);
+                said_at = Instant::now();
+            }
             (reason, since) = (now, Instant::now());
         }
         thread::sleep(POLL);
@@ -112,6 +149,23 @@ fn until_followed(node: &Address, reply: &Value) -> Result<String> {
         Code::OutcomeUnknown,
         format!("the change is stored, and the nodes continue with it, but it is not complete: {reason}"),
     ))
+}
+
+/// A later command with the same setting does no harm.
+fn check_not_replaced(wanted: &Value, zones: &Value) -> Result<()> {
+    let (asked, stored) = (policy(wanted), policy(zones));
+    if asked.primary == stored.primary && (asked.voting == stored.voting || wanted["recovered"] == true) {
+        return Ok(());
+    }
+    Err(Error::new(Code::Behind, format!("a later command has replaced the setting with this one: {stored}")))
+}
+
+fn policy(zones: &Value) -> ZonePolicy {
+    ZonePolicy {
+        revision: zones["revision"].as_u64().unwrap_or_default(),
+        primary: zones["primary"].as_str().map(str::to_owned),
+        voting: texts(&zones["voting"]).collect(),
+    }
 }
 
 /// The founder of a recovered set is its only member at first.
@@ -133,13 +187,9 @@ fn sets(status: &Value) -> impl Iterator<Item = (u64, &Value)> {
 /// The zones in a reply of `/cluster/status`. Empty if there are none.
 pub(super) fn describe(status: &Value) -> String {
     let zones = &status["zones"];
-    let Some(revision) = zones["revision"].as_u64() else { return String::new() };
-    let policy = ZonePolicy {
-        revision,
-        primary: zones["primary"].as_str().map(str::to_owned),
-        voting: texts(&zones["voting"]).collect(),
-    };
-
+    if zones["revision"].is_null() {
+        return String::new();
+    }
     let mut rows = BTreeMap::<(&str, u64), Vec<&Value>>::new();
     for (number, set) in sets(status) {
         for node in all(&set["nodes"]) {
@@ -166,7 +216,7 @@ pub(super) fn describe(status: &Value) -> String {
     [head]
         .into_iter()
         .chain(rows.into_iter().map(row))
-        .chain([format!("{policy}\n")])
+        .chain([format!("{}\n", policy(zones))])
         .chain(pending)
         .collect()
 }

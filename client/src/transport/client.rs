@@ -273,7 +273,7 @@ impl Client {
         if response.status().is_success() || response.status() == StatusCode::SWITCHING_PROTOCOLS {
             // Otherwise any server could pretend to be a node.
             let what = "does not ask for the peer key, so it may not have it: start it with the same --peer-key-file";
-            return Err(Error::sent(format!("{} {what}", self.address)));
+            return Err(Error::sent(format!("{} {what}", self.address)).rejection_if(true));
         }
         if response.status() != StatusCode::UNAUTHORIZED {
             return Ok(response);
@@ -294,7 +294,9 @@ impl Client {
             if proof.is_some_and(|proof| key.verify(Side::Server, claim, proof)) {
                 break;
             }
-            return Err(Error::sent(format!("{} does not have the same peer key", self.address)));
+            return Err(
+                Error::sent(format!("{} does not have the same peer key", self.address)).rejection_if(true)
+            );
         }
         Ok(response)
     }
@@ -320,7 +322,11 @@ impl Client {
         let name = tls::name_of(self.address.host()).map_err(|e| failed(&e))?;
         let connector = TlsConnector::from(tls::config().map_err(|e| failed(&e))?);
         let stream = timeout(CONNECT_DEADLINE, connector.connect(name, stream)).await;
-        let stream = stream.map_err(|_| failed(&"no answer"))?.map_err(|e| failed(&tls::explained(e)))?;
+        let stream = stream.map_err(|_| failed(&"no answer"))?.map_err(|e| {
+            // rustls reports its errors with this kind.
+            let is_rejection = e.kind() == io::ErrorKind::InvalidData;
+            failed(&tls::explained(e)).rejection_if(is_rejection)
+        })?;
         speak(stream).await.map_err(|e| failed(&e))
     }
 
@@ -346,7 +352,7 @@ impl Client {
 
     fn lost(&self, error: &hyper::Error) -> Error {
         if let Some(why) = tls::explain(error) {
-            return Error::sent(format!("cannot connect to {}: {why}", self.address));
+            return Error::sent(format!("cannot connect to {}: {why}", self.address)).rejection_if(true);
         }
         if error.is_parse() {
             let what = "does not answer in HTTP: is this its port for Redis clients?";

@@ -24,7 +24,11 @@ use crate::{
         Node, Opening,
         error::{Error, Result},
         replication::{Advertised, show_id},
-        role::{Decision, origin::Origin, restored},
+        role::{
+            Decision,
+            origin::{Origin, SUPERSEDED},
+            restored,
+        },
     },
     replica_set::{self, driver::Start, healing::Healing},
     replication::peer::Peer,
@@ -170,6 +174,9 @@ impl Startup<'_> {
 
     fn detach(&self, node: Node, why: &str) -> Result<Opened> {
         Origin::Detached(why.to_owned()).save(&*self.vfs, node.data_dir(), None)?;
+        if why == SUPERSEDED {
+            node.note_superseded();
+        }
         // Not `--advertise`: it may have been copied too.
         let address = |listener: &TcpListener| {
             listener.local_addr().ok().map(|at| Address::new(at.ip().to_string(), at.port()))

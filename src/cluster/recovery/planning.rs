@@ -1,8 +1,9 @@
 //! Decides a recovery from the answers of the members. Pure functions.
 //!
-//! Each set keeps the longest log of its survivors, and the cluster keeps the newest map that any of them has. If that map has
-//! completed a move, the survivors of its new set have the keys (`slot_import`). If not, those of its old set have not deleted them.
+//! Each set keeps the longest log of its survivors, and the cluster keeps the newest map that any of them has. A slot goes back to
+//! an earlier set if only that one has its keys.
 
+mod slots;
 #[cfg(test)]
 mod tests;
 
@@ -12,20 +13,27 @@ use emberkeep_client::Address;
 use emberkeep_storage::Lsn;
 use serde::Serialize;
 
+use self::slots::{Log, recency};
+use super::inquiry::{Answer, Answers};
 use crate::{
     node::{
         cluster::Common,
         recovery::{RecoveryPlan, Survivor},
         role::{Formed, Member},
     },
-    placement::{Advertised, FIRST, zones::ZonePolicy},
+    placement::{Advertised, FIRST, Slots, zones::ZonePolicy},
 };
 
 /// The lost site may still hold elections. Its terms stay below the new ones, so that no version names two values.
 const TERMS_SKIPPED: u64 = 1024;
 
-type Answer = (Address, Survivor);
-pub(super) type Answers = Vec<Answer>;
+/// What a recovery keeps.
+#[derive(Debug)]
+pub(crate) struct Report {
+    /// That of the newest policy, which the recovery raises by one.
+    pub revision: u64,
+    pub sets: Vec<SetReport>,
+}
 
 /// What a recovery keeps of one set.
 #[derive(Debug, Serialize)]
@@ -40,6 +48,8 @@ pub(crate) struct SetReport {
     last_write_ms: Option<u64>,
     /// The time since any of them heard a primary.
     last_contact_age_ms: Option<u64>,
+    /// Its slots whose keys no survivor is known to have.
+    missing_slots: Option<Slots>,
     /// Why it needs `--allow-missing`.
     problem: Option<String>,
 }
@@ -49,12 +59,18 @@ pub(super) struct Situation<'a> {
     /// The survivor with the newest map and policy.
     newest: &'a Survivor,
     sets: BTreeMap<u16, Remains<'a>>,
+    /// The newest cluster, with each slot in the set that has its keys.
+    common: Option<Common>,
+    missing: BTreeMap<u16, Slots>,
 }
 
 /// The members of one set that answer.
 struct Remains<'a> {
-    all: Vec<&'a Answer>,
-    /// Those in the zone.
+    /// As [`sign_of_life`].
+    life: Option<(String, bool)>,
+    /// One in the zone has stopped for a recovery.
+    is_interrupted: bool,
+    /// Those in the zone that can follow the founder.
     survivors: Vec<&'a Answer>,
     /// The one of them with the longest usable log.
     founder: Option<&'a Answer>,
@@ -64,43 +80,40 @@ struct Remains<'a> {
 
 impl<'a> Remains<'a> {
     fn of(zone: &str, data_set: &str, answers: &'a Answers) -> Remains<'a> {
-        let all: Vec<_> = answers.iter().filter(|(_, member)| member.data_set == data_set).collect();
-        let survivors: Vec<_> = all.iter().copied().filter(|(_, member)| is_in(zone, member)).collect();
+        let is_survivor = |(_, member): &&Answer| member.data_set == data_set && is_in(zone, member);
+        let survivors: Vec<_> = answers.iter().filter(is_survivor).collect();
         let usable =
-            survivors.iter().copied().filter(|(_, member)| member.defect.is_none() && member.lsn > 0);
-        let founder = usable.max_by_key(|(_, member)| (member.lsn, member.id));
+            || survivors.iter().copied().filter(|(_, member)| member.defect.is_none() && member.lsn > 0);
+        let candidates = usable().filter(|(_, member)| !usable().any(|(_, other)| overrules(other, member)));
+        let founder = candidates.max_by_key(|(_, member)| (member.end(), member.id));
         let size =
             founder.map_or(0, |(_, founder)| founder.zones.values().filter(|its| *its == zone).count());
-        // An incomplete copy may be ahead of the founder, and could not follow it.
-        let fits = |(_, member): &&Answer| founder.is_none_or(|(_, founder)| member.lsn <= founder.lsn);
+        let fits = |(_, member): &&Answer| founder.is_none_or(|(_, founder)| can_follow(member, founder));
         Remains {
+            life: sign_of_life(zone, data_set, answers),
+            is_interrupted: survivors.iter().any(|(_, member)| member.is_stopped),
             size: size.max(survivors.len()),
             survivors: survivors.into_iter().filter(fits).collect(),
-            all,
             founder,
         }
     }
 
-    /// Why the set still works, and whether it does so in this zone.
-    fn sign_of_life(&self, zone: &str) -> Option<(String, bool)> {
-        let running: Vec<&Survivor> =
-            self.all.iter().map(|(_, member)| member).filter(|member| !member.is_stopped).collect();
-        let sign = |member: &&Survivor| {
-            let is_here = |id: &u64| member.zones.get(id).is_some_and(|its| its == zone);
-            let voters: Vec<u64> =
-                running.iter().map(|voter| voter.id).filter(|id| member.voters.contains(id)).collect();
-            match member.primary.and_then(|id| member.members.get_key_value(&id)) {
-                Some((id, primary)) => Some((format!("its primary {} answers", primary.name), is_here(id))),
-                None => (2 * voters.len() > member.voters.len())
-                    .then(|| ("most of its voters answer".to_owned(), voters.iter().all(is_here))),
-            }
-        };
-        running.iter().filter_map(sign).min_by_key(|(why, is_here)| (*is_here, why.clone()))
+    fn usable(&self) -> usize {
+        self.survivors.iter().filter(|(_, member)| member.defect.is_none()).count()
+    }
+
+    /// A move waits for most members of each zone without votes. `policy` is the newest one.
+    fn log(&self, set: u16, policy: &ZonePolicy) -> Option<Log<'a>> {
+        let (_, founder) = self.founder?;
+        let is_remote = !founder.policy.lets_vote(founder.zone.as_ref())
+            && !founder.voters.contains(&founder.id)
+            && !policy.voting.is_empty();
+        Some(Log { set, founder, is_awaited: is_remote && 2 * self.usable() > self.size })
     }
 
     /// Why keys may be missing that were written long before the loss.
     fn problem(&self, zone: &str, is_sharded: bool) -> Option<String> {
-        let usable = self.survivors.iter().filter(|(_, member)| member.defect.is_none()).count();
+        let usable = self.usable();
         match (self.founder, self.survivors.iter().find_map(|(at, member)| Some((at, member.defect.as_ref()?)))) {
             (None, Some((at, defect))) => Some(format!("{at} cannot continue it: {defect}")),
             (None, None) => Some(format!("no member with data answers in zone {zone}")),
@@ -109,6 +122,34 @@ impl<'a> Remains<'a> {
             }),
         }
     }
+}
+
+/// Why the set with this data still works, and whether it does so in this zone.
+pub(super) fn sign_of_life(zone: &str, data_set: &str, answers: &Answers) -> Option<(String, bool)> {
+    let all = answers.iter().map(|(_, member)| member);
+    let running: Vec<_> = all.filter(|member| member.data_set == data_set && !member.is_stopped).collect();
+    let sign = |member: &&Survivor| {
+        let is_here = |id: &u64| member.zones.get(id).is_some_and(|its| its == zone);
+        let voters: Vec<u64> =
+            running.iter().map(|voter| voter.id).filter(|id| member.voters.contains(id)).collect();
+        match member.primary.and_then(|id| member.members.get_key_value(&id)) {
+            Some((id, primary)) => Some((format!("its primary {} answers", primary.name), is_here(id))),
+            None => (2 * voters.len() > member.voters.len())
+                .then(|| ("most of its voters answer".to_owned(), voters.iter().all(is_here))),
+        }
+    };
+    running.iter().filter_map(sign).min_by_key(|(why, is_here)| (*is_here, why.clone()))
+}
+
+/// A ledger with an entry of a later term has all that was committed before, so the tail of the other member adds nothing.
+fn overrules(one: &Survivor, other: &Survivor) -> bool {
+    other.tail_lsn.is_some() && one.base() == other.base() && one.last_term > other.last_term
+}
+
+/// An incomplete copy may be ahead of the founder. So may a member that has followed the old site after an earlier recovery.
+fn can_follow(member: &Survivor, founder: &Survivor) -> bool {
+    let forked_at = founder.founded_at.filter(|_| member.base() < founder.base());
+    member.lsn <= forked_at.unwrap_or(founder.end())
 }
 
 fn is_in(zone: &str, member: &Survivor) -> bool {
@@ -132,11 +173,9 @@ impl<'a> Situation<'a> {
         let related = answers.iter().map(|(_, member)| member).filter(|member| {
             is_in(zone, member) && (member.data_set == own.data_set || first_of(member) == first_of(own))
         });
-        let newest = related.max_by_key(|member| {
-            (member.policy.revision, member.common.as_ref().map(|common| common.map.epoch))
-        });
+        let newest = related.max_by_key(|member| recency(member));
         let newest = newest.ok_or("this node does not answer at its own address")?;
-        let sets = match &newest.common {
+        let sets: BTreeMap<_, _> = match &newest.common {
             Some(common) => common
                 .map
                 .sets
@@ -145,18 +184,20 @@ impl<'a> Situation<'a> {
                 .collect(),
             None => [(FIRST, Remains::of(zone, &own.data_set, answers))].into(),
         };
-        Ok(Situation { zone, newest, sets })
+        let logs = sets.iter().filter_map(|(number, set)| set.log(*number, &newest.policy)).collect();
+        let mut common = newest.common.clone();
+        let missing = common.as_mut().map(|common| slots::assign(&mut common.map, logs)).unwrap_or_default();
+        Ok(Situation { zone, newest, sets, common, missing })
     }
 
     /// Refuses while a set works elsewhere, or all work. Some may work in this zone, after half of a switch or of a recovery.
     pub fn check_lost(&self) -> Result<(), String> {
-        let signs: Vec<_> = self
-            .sets
-            .iter()
-            .filter_map(|(number, set)| Some((number, set.sign_of_life(self.zone)?)))
-            .collect();
-        let is_interrupted =
-            self.sets.values().flat_map(|set| &set.survivors).any(|(_, member)| member.is_stopped);
+        let signs: Vec<_> =
+            self.sets.iter().filter_map(|(number, set)| Some((number, set.life.clone()?))).collect();
+        let name = |member: &'a Survivor| member.common.as_ref().map(|common| &common.map.cluster);
+        let is_interrupted = self.sets.values().any(|set| {
+            set.is_interrupted || set.founder.is_some_and(|(_, founder)| name(founder) != name(self.newest))
+        });
         let all_work = signs.len() == self.sets.len() && !is_interrupted;
         match signs.iter().find(|(_, (_, is_here))| !is_here).or(signs.first().filter(|_| all_work)) {
             Some((number, (why, false))) => Err(format!(
@@ -172,7 +213,7 @@ impl<'a> Situation<'a> {
     }
 
     pub fn check_survivors(&self, allows_missing: bool) -> Result<(), String> {
-        for SetReport { set, source, problem, .. } in self.report() {
+        for SetReport { set, source, problem, .. } in self.report().sets {
             match problem {
                 // It keeps the map.
                 Some(problem) if set == FIRST && source.is_none() => {
@@ -196,21 +237,30 @@ impl<'a> Situation<'a> {
             .map(|(at, _)| at)
     }
 
-    pub fn report(&self) -> Vec<SetReport> {
+    pub fn report(&self) -> Report {
         let report = |(number, set): (&u16, &Remains<'_>)| {
             let founder = set.founder.map(|(_, founder)| founder);
+            let missing = self.missing.get(number);
+            let lacking = missing.map(|slots| {
+                format!(
+                    "no survivor has all keys of {} slots, so old keys are lost too, slots={slots}",
+                    slots.len()
+                )
+            });
+            let problems = set.problem(self.zone, self.common.is_some()).into_iter().chain(lacking);
             SetReport {
                 set: *number,
                 members: set.size,
                 answering: set.survivors.len(),
                 source: founder.map(|founder| founder.members[&founder.id].name.clone()),
-                last_seq: founder.map(|founder| founder.lsn.to_string()),
+                last_seq: founder.map(|founder| founder.end().to_string()),
                 last_write_ms: founder.map(|founder| founder.last_write_ms),
                 last_contact_age_ms: set.survivors.iter().filter_map(|(_, member)| member.silence_ms).min(),
-                problem: set.problem(self.zone, self.newest.common.is_some()),
+                missing_slots: missing.cloned(),
+                problem: problems.reduce(|one, other| format!("{one}; {other}")),
             }
         };
-        self.sets.iter().map(report).collect()
+        Report { revision: self.newest.policy.revision, sets: self.sets.iter().map(report).collect() }
     }
 
     /// The plan of each survivor. `name` is that of the new cluster, so that neither site adopts the other's map.
@@ -218,11 +268,13 @@ impl<'a> Situation<'a> {
         let policy = &self.newest.policy;
         let policy =
             ZonePolicy { revision: policy.revision + 1, ..policy.switched_to(&self.zone.to_owned()) };
-        let common = self.newest.common.clone().map(|common| self.new_cluster(common, name, &policy));
+        let common = self.common.clone().map(|common| self.new_cluster(common, name, &policy));
         // Of all sets, because a move gives its new set the terms of the old one.
-        let terms = self.sets.values().flat_map(|set| &set.survivors).flat_map(|(_, member)| {
-            [Lsn(member.lsn).term(), member.members[&member.id].base, member.planned_base]
-        });
+        let terms = self
+            .sets
+            .values()
+            .flat_map(|set| &set.survivors)
+            .flat_map(|(_, member)| [Lsn(member.end()).term(), member.base(), member.planned_base]);
         let (base, mut plans) = (terms.max().unwrap_or_default() + TERMS_SKIPPED, Vec::new());
         for (number, remains) in &self.sets {
             let Some((_, founder)) = remains.founder else { continue };

@@ -10,7 +10,7 @@ use serde_json::json;
 
 use super::replica_set::to_the_end;
 use crate::{
-    cluster::Cluster,
+    cluster::{Cluster, recovery::Consent},
     http::{
         App, Shared,
         message::{error::Result, json::json_reply, query::Query},
@@ -36,9 +36,10 @@ pub(crate) async fn recover(State(app): Shared, request: Request) -> Result<Resp
     let query = Query::parse(request.uri().query(), &["zone", "accept_data_loss", "allow_missing"])?;
     let (zone, cluster) = (zone_of(&query)?, cluster_of(&app)?);
     let (accepts_loss, allows_missing) = (query.flag("accept_data_loss")?, query.flag("allow_missing")?);
-    let revision = app.node.stored_zones().policy.revision + u64::from(accepts_loss);
-    let sets = to_the_end(async move { cluster.recover(&zone, accepts_loss, allows_missing).await }).await?;
-    Ok(json_reply(json!({ "recovered": accepts_loss, "revision": revision, "sets": sets })))
+    let consent = Consent { accepts_loss, allows_missing };
+    let report = to_the_end(async move { cluster.recover(&zone, consent).await }).await?;
+    let revision = report.revision + u64::from(accepts_loss);
+    Ok(json_reply(json!({ "recovered": accepts_loss, "revision": revision, "sets": report.sets })))
 }
 
 async fn store(app: &App, policy: ZonePolicy) -> Result<Response> {

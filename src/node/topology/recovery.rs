@@ -1,43 +1,33 @@
 //! The plan by which the members of one zone found their replica set again, after the loss of its quorum.
 //!
-//! `cluster::recovery` makes the plans. Each survivor stores its own in the file `RECOVERY` (JSON), and restarts. Then:
+//! `cluster::recovery` makes the plans. Each survivor stores its own as a [`Proposal`], and restarts. If the recovery takes place:
 //!
-//! 1. Its startup discards the ledger, and writes a new id and the new members to `ROLE`. A crash repeats this step.
+//! 1. Its startup applies the [`Tail`] of the ledger, and writes the plan to `RECOVERY` (JSON) and a new id to `ROLE`.
 //! 2. The survivor with the longest log founds the set. The other logs are prefixes of that one, so they fetch only the rest.
 //! 3. The first primary stores the new map and policy, before it has a lease and so before it serves a client.
 //!
-//! The file stays, because the node answers calls for its former ids: that is how a lost member learns of the recovery.
+//! `RECOVERY` stays, because the node answers calls for its former ids: that is how a lost member learns of the recovery.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    io,
-    path::Path,
-};
+mod plan;
+mod proposal;
+mod tail;
+
+use std::collections::{BTreeMap, BTreeSet};
 
 use emberkeep_client::Address;
-use emberkeep_storage::{
-    format::file_name::RECOVERY_FILE,
-    ledger::Ledger,
-    quarantine::lock_directory,
-    vfs::{OpenMode, Vfs, read_exact_at},
-};
 use serde::{Deserialize, Serialize};
 
-use super::{
-    cluster::Common,
-    role::{Decision, Formed, Member, Membership},
-};
+pub(super) use self::proposal::Proposed;
+pub(crate) use self::{plan::RecoveryPlan, proposal::Proposal, tail::Tail};
+use super::{cluster::Common, role::Member};
 use crate::{
     node::{
         Node,
-        configuration::document::StoredZones,
-        error::{Code, Error, Result},
-        export::NewFile,
+        configuration::document::{Document, StoredZones},
+        error::Result,
     },
-    placement::{Placement, zones::ZonePolicy},
+    placement::{Placement, Slots, zones::ZonePolicy},
 };
-
-const FILE_LEN_MAX: u64 = 4 << 20;
 
 /// What the node that coordinates a recovery asks of a member.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -48,11 +38,13 @@ pub(crate) enum RecoveryStep {
     Stop(u64),
     /// Stores a plan, if it is still stopped for this attempt.
     Store(u64, Box<RecoveryPlan>),
+    /// Restarts, because all survivors have stored their plans.
     Restart(u64),
 }
 
-/// A member that answers during a recovery.
+/// A member that answers during a recovery. Fields that its release lacks have their default.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
 pub(crate) struct Survivor {
     pub id: u64,
     pub zone: Option<String>,
@@ -67,96 +59,47 @@ pub(crate) struct Survivor {
     pub planned_base: u64,
     /// Why its data cannot found a set.
     pub defect: Option<String>,
-    /// The end of its log, which has only committed frames, and the time of that frame in milliseconds since 1970.
+    /// That defect ends by itself.
+    pub is_loading: bool,
+    /// The end of its log, which has only committed frames.
     pub lsn: u64,
+    /// The end of its [`Tail`], if it has one, and the Raft term of the last entry in its ledger.
+    pub tail_lsn: Option<u64>,
+    pub last_term: u64,
+    /// The time of its last frame, in milliseconds since 1970.
     pub last_write_ms: u64,
+    /// If a recovery has founded its set: the last frame that it kept.
+    pub founded_at: Option<u64>,
     /// The time since it last heard a primary. `None`: not since it started.
     pub silence_ms: Option<u64>,
+    /// The policy and the cluster after its tail.
     pub policy: ZonePolicy,
     pub common: Option<Common>,
+    /// The epoch of the map before its tail.
+    pub committed_epoch: Option<u64>,
+    /// The slots that its last recovery gave its set, and that it has not copied yet.
+    pub lacking: Slots,
     /// The survivors of its last recovery, which the map may not list yet.
     pub nodes: Vec<Address>,
 }
 
-/// The part of one survivor in a recovery.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct RecoveryPlan {
-    pub id: u64,
-    pub former_ids: BTreeSet<u64>,
-    /// The end of its log when it stopped.
-    pub lsn: u64,
-    pub set: Formed,
-    /// The ids that the members of the new set had in the old one.
-    pub survivors: BTreeSet<u64>,
-    /// Its revision is above all earlier ones.
-    pub policy: ZonePolicy,
-    /// The number of the set, and the new cluster.
-    pub cluster: Option<(u16, Common)>,
-    /// The survivors of all sets.
-    pub nodes: Vec<Address>,
-}
-
-impl RecoveryPlan {
-    /// # Errors
-    /// `Io`, also if the file is malformed.
-    pub fn load(vfs: &dyn Vfs, dir: &Path) -> Result<Option<RecoveryPlan>> {
-        let path = dir.join(RECOVERY_FILE);
-        let read = || {
-            let file = vfs.open(&path, OpenMode::Read)?;
-            let mut bytes = vec![0; file.len()?.min(FILE_LEN_MAX) as usize];
-            read_exact_at(&*file, 0, &mut bytes)?;
-            let plan: RecoveryPlan = serde_json::from_slice(&bytes)?;
-            if plan.is_sound() { Ok(plan) } else { Err(io::Error::other("it contradicts itself")) }
-        };
-        match read() {
-            Err(e) if matches!(e.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => Ok(None),
-            read => read.map(Some).map_err(|e| {
-                let what = "cannot read the plan of a recovery: if that is complete, delete the file";
-                Error::new(Code::Io, format!("{what}, file={}: {e}", path.display()))
-            }),
-        }
+impl Survivor {
+    /// The last frame that it would found a set with.
+    pub fn end(&self) -> u64 {
+        self.tail_lsn.unwrap_or(self.lsn)
     }
 
-    fn is_sound(&self) -> bool {
-        [self.id, self.set.founder].iter().all(|id| self.set.members.contains_key(id))
-            && !self.former_ids.contains(&self.id)
-            && self
-                .cluster
-                .iter()
-                .all(|(own, common)| common.map.is_sound() && common.map.sets.contains_key(own))
+    /// The base of the terms of its set, which each recovery raises.
+    pub fn base(&self) -> u64 {
+        self.members.values().map(|member| member.base).max().unwrap_or_default()
     }
 
-    /// # Errors
-    /// `Io`.
-    pub fn save(&self, vfs: &dyn Vfs, dir: &Path) -> Result<()> {
-        let save = || {
-            let mut file = NewFile::create(vfs, dir, RECOVERY_FILE, "RECOVERY.tmp")?;
-            serde_json::to_writer(&mut file, self)?;
-            file.publish()
-        };
-        save().map(drop).map_err(|e| {
-            Error::new(Code::Io, format!("cannot write file={}: {e}", dir.join(RECOVERY_FILE).display()))
-        })
-    }
-
-    /// Step 1, if it is due in this directory.
-    ///
-    /// # Errors
-    /// `Locked`, `Io`.
-    pub fn take_new_seat(vfs: &dyn Vfs, dir: &Path) -> Result<()> {
-        let Some(old) = Decision::load(vfs, dir)?.membership.filter(|old| !old.is_given_up) else {
-            return Ok(());
-        };
-        let Some(plan) = RecoveryPlan::load(vfs, dir)?.filter(|plan| plan.former_ids.contains(&old.id))
-        else {
-            return Ok(());
-        };
-        let _lock = lock_directory(vfs, dir).map_err(Error::from_engine)?;
-        // Its uncommitted entries could contradict the map that another set has committed.
-        Ledger::discard(vfs, dir).map_err(Error::from_engine)?;
-        let membership = Membership { id: plan.id, set: Some(plan.set), ..Membership::default() };
-        Decision { membership: Some(membership), ..Decision::default() }.save(vfs, dir)
+    /// The addresses of all nodes that it knows.
+    pub fn named(&self) -> Vec<Address> {
+        let listed =
+            self.common.iter().flat_map(|common| common.map.sets.values()).flat_map(|set| &set.nodes);
+        let members = self.members.values().filter_map(|member| member.http.parse().ok());
+        members.chain(listed.map(|node| node.http.clone())).chain(self.nodes.iter().cloned()).collect()
     }
 }
 
@@ -182,12 +125,23 @@ impl Node {
             .filter(|plan| plan.id == id && self.stored_zones().policy.revision < plan.policy.revision)
     }
 
-    /// The policy and the cluster of the member with this id, as they are after step 3.
-    pub(crate) fn recovered_state(&self, id: u64) -> Result<(ZonePolicy, Option<Common>)> {
-        match self.pending_recovery(id) {
-            Some(plan) => Ok((plan.policy.clone(), plan.cluster.clone().map(|(_, common)| common))),
-            None => self.document().map(|document| (document.zones.policy.clone(), Common::of(document))),
+    /// Describes the configuration of the member with this id, as it is after its tail, or after step 3 if that is due.
+    pub(crate) fn surviving_config(&self, id: u64, tail: &Tail) -> Result<Survivor> {
+        let committed = self.document()?;
+        if let Some(plan) = self.pending_recovery(id) {
+            let mut lacking = Slots::default();
+            if let Some((own, common)) = &plan.cluster {
+                lacking.add(&common.map.sets[own].slots);
+                let logged = committed.placement.iter().filter_map(|placement| placement.map.sets.get(own));
+                logged.for_each(|set| lacking.remove(&set.slots));
+            }
+            let common = plan.cluster.clone().map(|(_, common)| common);
+            return Ok(Survivor { policy: plan.policy.clone(), common, lacking, ..Survivor::default() });
         }
+        let committed_epoch = committed.placement.as_ref().map(|placement| placement.map.epoch);
+        let document = tail.config.as_deref().map_or(Ok(committed), Document::parse)?;
+        let policy = document.zones.policy.clone();
+        Ok(Survivor { policy, common: Common::of(document), committed_epoch, ..Survivor::default() })
     }
 
     /// Step 3, if it is due on the member with this id. Later writes follow it in the log, so it need not wait.

@@ -7,10 +7,10 @@ use std::{
 };
 
 use futures_util::future::BoxFuture;
-use tokio::sync::Notify;
+use tokio::sync::watch;
 
 pub(crate) use super::greeting::ZONE_FIELD;
-use super::recovery::{RecoveryPlan, RecoveryStep, Survivor};
+use super::recovery::{Proposed, RecoveryPlan, RecoveryStep, Survivor};
 use crate::{
     node::{
         AckBarrier, Node, Role,
@@ -40,7 +40,9 @@ pub(crate) trait ZonedSet: Send + Sync {
 pub(in crate::node) struct Known {
     set: OnceLock<Weak<dyn ZonedSet>>,
     pub(super) recovery: OnceLock<RecoveryPlan>,
-    restart: Notify,
+    pub(super) proposed: Proposed,
+    superseded: OnceLock<()>,
+    restart: watch::Sender<bool>,
 }
 
 /// # Errors
@@ -180,12 +182,25 @@ impl Node {
         self.zones.set.get()?.upgrade()
     }
 
+    pub(crate) fn note_superseded(&self) {
+        self.zones.superseded.get_or_init(|| ());
+    }
+
+    /// Whether its replica set was recovered without it.
+    pub(crate) fn is_superseded(&self) -> bool {
+        self.zones.superseded.get().is_some()
+    }
+
     /// Asks the server to start again, because a recovery has changed the role of its directory.
     pub(crate) fn request_restart(&self) {
-        self.zones.restart.notify_one();
+        self.zones.restart.send_replace(true);
+    }
+
+    pub(crate) fn is_restart_requested(&self) -> bool {
+        *self.zones.restart.borrow()
     }
 
     pub(crate) async fn until_restart_is_requested(&self) {
-        self.zones.restart.notified().await;
+        self.zones.restart.subscribe().wait_for(|is_requested| *is_requested).await.ok();
     }
 }

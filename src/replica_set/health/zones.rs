@@ -12,7 +12,10 @@ use crate::{
         finding::{Finding, Severity::Warn},
     },
     placement::zones::{ZoneMember, ZoneState},
-    replica_set::raft::{Lag, uid},
+    replica_set::{
+        membership::identity::is_memory_only,
+        raft::{Lag, uid},
+    },
 };
 
 impl Facts {
@@ -36,6 +39,14 @@ impl Facts {
         ZoneState { members: members.collect(), policy }
     }
 
+    /// The zone of this member, if it depends on the voters of other zones.
+    pub fn zone_without_quorum(&self) -> Option<&String> {
+        let own = self.layout.zones.get(&self.own)?;
+        let is_elsewhere = |id: &&u64| self.layout.zones.get(id).is_some_and(|zone| zone != own);
+        let here = self.voters.len() - self.voters.iter().filter(is_elsewhere).count();
+        (here < self.quorum() && !is_memory_only(self.own)).then_some(own)
+    }
+
     /// The lag of each member by the ledger of this leader, or as the primary reports it.
     pub fn measured_lags(&self) -> BTreeMap<u64, Option<Lag>> {
         let measured = |id: u64, told: Condition| match self.progress.get(&id) {
@@ -47,6 +58,14 @@ impl Facts {
             None => told.lag,
         };
         self.verdict().members.into_iter().map(|(id, told)| (id, measured(id, told))).collect()
+    }
+
+    /// The members without a known lag that copy the data, or have failed to answer.
+    pub fn unmeasured(&self) -> impl Iterator<Item = u64> {
+        let unknown = self.verdict().members.into_iter().filter(|(_, told)| told.lag.is_none());
+        unknown
+            .filter(|(id, told)| told.state == State::Copying || self.errors.contains_key(id))
+            .map(|(id, _)| id)
     }
 
     /// Without a primary there are none, because no member is known to be current.

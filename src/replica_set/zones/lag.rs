@@ -5,6 +5,7 @@
 use std::{
     collections::BTreeMap,
     sync::{Mutex, PoisonError},
+    time::Duration,
 };
 
 use emberkeep_storage::{Lsn, Stats};
@@ -33,6 +34,17 @@ impl LastLags {
         last.extend(
             lags.iter().filter_map(|(id, lag)| Some((*id, Measured { lag: (*lag)?, at, lsn, log_bytes }))),
         );
+    }
+
+    /// Counts all data as the lag of members whose position this process has never known. Its alerts would otherwise end with a
+    /// restart.
+    pub fn assume_worst(&self, ids: impl Iterator<Item = u64>, uptime: Duration, stats: &Stats) {
+        let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let (at, lsn, log_bytes) = (Instant::now(), stats.appended, stats.log_bytes);
+        let lag = Lag { frames: 1, bytes: stats.bytes, ms: uptime.as_millis() as u64 };
+        for id in ids {
+            last.entry(id).or_insert(Measured { lag, at, lsn, log_bytes });
+        }
     }
 
     pub fn extrapolated(&self, stats: &Stats) -> BTreeMap<u64, Lag> {

@@ -4,6 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use tokio::time::Instant;
 
+use super::progress::Reporter;
 use crate::{
     node::run_blocking,
     placement::zones::VOTERS_MIN,
@@ -18,7 +19,9 @@ use crate::{
 pub(crate) async fn steer(handlers: Arc<PeerHandlers>) {
     let mut steering =
         Steering { followed: handlers.node.stored_zones().policy.revision, ..Steering::default() };
+    let mut reporter = Reporter::new(steering.followed);
     loop {
+        reporter.follow_recovery(&handlers);
         ticks(REPORT_EVERY).await;
         let (zones, stored) = (handlers.layout().zones, handlers.node.stored_zones());
         if zones.is_empty() && stored.is_empty() {
@@ -34,7 +37,15 @@ pub(crate) async fn steer(handlers: Arc<PeerHandlers>) {
         }
         let facts = handlers.facts();
         handlers.last_lags.note(&facts.measured_lags(), &handlers.node.stats());
+        if handlers.is_primary() && handlers.consensus.has_history() {
+            handlers.last_lags.assume_worst(
+                facts.unmeasured(),
+                handlers.node.uptime(),
+                &handlers.node.stats(),
+            );
+        }
         steering.observe(&facts);
+        reporter.follow_switch(&handlers, &facts);
         if handlers.is_primary()
             && let Some(successor) = steering.successor(&facts)
         {

@@ -23,7 +23,7 @@ use crate::{
     node::{
         Node,
         error::{Error, Result},
-        recovery::{RecoveryPlan, RecoveryStep, Survivor},
+        recovery::{Proposal, RecoveryPlan, RecoveryStep, Survivor, Tail},
         replication::show_id,
         role::origin::{Origin, SUPERSEDED},
         run_blocking,
@@ -41,7 +41,7 @@ use crate::{
     },
 };
 
-const STOPPED: &str = "it has stopped for a recovery: if that was interrupted, run `cluster recover` again, or abandon it as docs/zones.md says";
+const STOPPED: &str = "it has stopped for a recovery: if that was interrupted, run `cluster recover` again";
 
 impl ZonedSet for PeerHandlers {
     fn sync_remote(&self, within: Duration) -> BoxFuture<'_, Result<BTreeSet<String>>> {
@@ -61,15 +61,18 @@ impl ZonedSet for PeerHandlers {
 
     fn recover(&self, step: RecoveryStep) -> BoxFuture<'_, Result<Survivor>> {
         Box::pin(async move {
+            if self.node.is_restart_requested() {
+                return Err(unable("it is restarting"));
+            }
             match step {
                 RecoveryStep::Inspect => {}
                 RecoveryStep::Stop(attempt) => self.stop_for_recovery(attempt).await?,
                 RecoveryStep::Store(attempt, plan) => self.store_plan(attempt, *plan).await?,
                 RecoveryStep::Restart(attempt) => {
-                    self.in_attempt(attempt).await.map(|_turn| self.node.request_restart())?
+                    self.in_attempt(attempt).await.map(|_turn| self.node.restart_with_mandate())?
                 }
             }
-            self.as_survivor()
+            self.as_survivor().await
         })
     }
 }
@@ -97,10 +100,13 @@ impl PeerHandlers {
         Ok(())
     }
 
-    fn as_survivor(&self) -> Result<Survivor> {
+    pub(super) fn is_stopped_for_recovery(&self) -> bool {
+        self.standing().withdrawn == Some(STOPPED)
+    }
+
+    async fn as_survivor(&self) -> Result<Survivor> {
         let (node, facts) = (&self.node, self.facts());
         let (engine, plan) = (node.engine(), node.recovery_plan());
-        let (policy, common) = node.recovered_state(facts.own)?;
         let (mut members, mut zones) = (facts.members, facts.layout.zones);
         // Raft learns them only when the founder invites the others.
         if let Some(plan) = plan.filter(|plan| plan.id == facts.own && members.len() < 2) {
@@ -113,20 +119,30 @@ impl PeerHandlers {
             (_, Err(error)) => Some(error.detail().to_owned()),
             _ => node.stats().halted,
         };
-        let planned_base = self.standing().planned_base;
+        let groups = self.consensus.groups_after(node.stats().appended);
+        // The log of a primary may wait for a quorum.
+        let tail = match groups.is_empty() || defect.is_some() || self.is_primary() {
+            true => Tail::default(),
+            false => Tail::of(node, groups.into_iter().map(|group| group.frames).collect()).await?,
+        };
+        let last_write = tail.last.map_or_else(|| engine.last_frame_at(), |(_, at)| at);
         Ok(Survivor {
             id: facts.own,
-            planned_base,
+            planned_base: node.proposal().map_or(0, |proposal| proposal.plan.base()),
             zone: zones.get(&facts.own).cloned(),
             data_set: show_id(engine.data_set().map_err(Error::from_engine)?.id),
             members,
             zones,
             voters: facts.voters,
             primary: facts.primary,
-            is_stopped: self.standing().withdrawn == Some(STOPPED),
+            is_stopped: self.is_stopped_for_recovery(),
+            is_loading: defect.is_some() && (self.data.is_copying() || self.data.is_resigning()),
             defect,
             lsn: node.stats().appended.0,
-            last_write_ms: engine.moment().to_system(engine.last_frame_at()).0,
+            tail_lsn: tail.last.map(|(lsn, _)| lsn.0),
+            last_term: self.consensus.last_entry().term,
+            last_write_ms: engine.moment().to_system(last_write).0,
+            founded_at: plan.filter(|plan| plan.id == facts.own).map(|plan| plan.lsn),
             silence_ms: self
                 .consensus
                 .since_leader()
@@ -134,9 +150,8 @@ impl PeerHandlers {
                 .chain(self.data.since_leading())
                 .min()
                 .map(|span| span.as_millis() as u64),
-            policy,
-            common,
             nodes: plan.map(|plan| plan.nodes.clone()).unwrap_or_default(),
+            ..node.surviving_config(facts.own, &tail)?
         })
     }
 
@@ -152,6 +167,7 @@ impl PeerHandlers {
 
     async fn stop_for_recovery(&self, attempt: u64) -> Result<()> {
         *self.recovery.lock().await = Some(attempt);
+        self.node.note_recovery_step();
         self.withdraw(STOPPED);
         let data = self.data.clone();
         let stopped = async {
@@ -170,6 +186,7 @@ impl PeerHandlers {
     async fn in_attempt(&self, attempt: u64) -> Result<MutexGuard<'_, Option<u64>>> {
         let turn = self.recovery.lock().await;
         if *turn == Some(attempt) {
+            self.node.note_recovery_step();
             Ok(turn)
         } else {
             Err(unable("it has restarted, or another recovery is running"))
@@ -181,23 +198,26 @@ impl PeerHandlers {
         if node.stats().appended.0 != plan.lsn {
             return Err(unable("its log has grown since it stopped"));
         }
-        self.standing().planned_base = plan.set.members.get(&plan.id).map_or(0, |own| own.base);
-        run_blocking(move || {
-            // The founder of an interrupted attempt may return, and call this node by the id that it planned.
-            if let Some(earlier) = RecoveryPlan::load(&*node.vfs(), node.data_dir())? {
-                plan.former_ids.extend(earlier.former_ids.into_iter().chain([earlier.id]));
-            }
-            plan.save(&*node.vfs(), node.data_dir())
-        })
-        .await
+        // The founder of an interrupted attempt may return, and call this node by the id that it planned.
+        let proposal = node.proposal();
+        for earlier in node.recovery_plan().into_iter().chain(proposal.iter().map(|earlier| &earlier.plan)) {
+            plan.former_ids.extend(earlier.former_ids.iter().chain([&earlier.id]));
+        }
+        if !plan.is_sound() {
+            return Err(Error::invalid("the plan contradicts itself"));
+        }
+        let known = self.as_survivor().await?.named();
+        run_blocking(move || node.store_proposal(Proposal { plan, known, is_accepted: false })).await
     }
 
-    /// These members have founded the set again. If this one is not among them, it restarts as a detached copy.
+    /// These members have founded the set again. If this one cannot follow them, it restarts as a detached copy.
     pub(crate) async fn yield_to(&self, survivors: &BTreeSet<u64>) {
-        if survivors.contains(&self.consensus.id()) {
+        let has_diverged = self.node.proposal().is_some_and(|proposal| self.node.has_outgrown(&proposal));
+        if survivors.contains(&self.consensus.id()) && !has_diverged {
             return self.withdraw(STOPPED);
         }
         self.withdraw(SUPERSEDED);
+        self.node.note_superseded();
         // All survivors answer at once, and the file has one writer.
         let _turn = self.recovery.lock().await;
         let node = self.node.clone();
@@ -216,10 +236,11 @@ impl PeerHandlers {
 pub(crate) struct FormerMember(Report);
 
 impl FormerMember {
-    /// `None` if this node had no such id, or still waits for its founder: an abandoned recovery must not stop the old site.
+    /// `None` if this node had no such id, or the new set has not begun: a recovery that is undone must not stop the old site.
     pub fn of(node: &Node, id: u64) -> Option<Arc<FormerMember>> {
         let plan = node.recovery_plan().filter(|plan| plan.former_ids.contains(&id))?;
-        let is_founded = plan.id == plan.set.founder || node.pending_recovery(plan.id).is_none();
+        let is_founded = plan.has_begun_by(node.stats().durable)
+            || !plan.is_decider() && node.proposal().is_some_and(|proposal| proposal.is_accepted);
         is_founded.then(|| {
             Arc::new(FormerMember(Report { recovered_by: plan.survivors.clone(), ..Report::default() }))
         })

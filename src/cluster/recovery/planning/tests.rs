@@ -1,7 +1,7 @@
 use serde_json::json;
 
 use super::*;
-use crate::placement::Map;
+use crate::placement::{Map, Move};
 
 /// A member of set 1 or 2. Members 1 to 3 of each vote in the east, and 4 to 6 follow in the west.
 fn member(set: u64, number: u64, lsn: u64, map: &Map) -> Answer {
@@ -111,4 +111,81 @@ fn a_repeated_recovery_skips_the_terms_that_the_interrupted_one_planned() {
     answers[0].1.planned_base = TERMS_SKIPPED;
     let (_, plan) = situation(&answers).plans("new".to_owned(), || 1).remove(0);
     assert_eq!(plan.set.members[&plan.id].base, 2 * TERMS_SKIPPED);
+}
+
+/// The only survivor of each set, in a zone that votes.
+fn last_voters(maps: [&Map; 2]) -> Answers {
+    let mut answers = vec![member(1, 4, 9, maps[0]), member(2, 4, 9, maps[1])];
+    for (_, Survivor { id, zones, voters, .. }) in &mut answers {
+        zones.retain(|other, _| other <= id);
+        voters.insert(*id);
+    }
+    answers
+}
+
+fn completed() -> Map {
+    let mut map = moving();
+    map.complete(map.epoch);
+    map
+}
+
+fn slots_of_second(answers: &Answers) -> Slots {
+    situation(answers).common.unwrap().map.sets[&2].slots.clone()
+}
+
+#[test]
+fn moved_slots_that_no_log_has_are_named_unless_the_move_waited_for_the_zone() {
+    let (mut answers, moved) = (last_voters([&completed(), &moving()]), completed().sets[&2].slots.clone());
+    assert!(situation(&answers).check_survivors(false).unwrap_err().contains(&format!("slots={moved};")));
+    assert_eq!(situation(&answers).check_survivors(true), Ok(()));
+    for (_, member) in &mut answers {
+        member.voters.remove(&member.id);
+        member.policy.voting.insert("east".to_owned());
+    }
+    assert_eq!((situation(&answers).check_survivors(false), slots_of_second(&answers)), (Ok(()), moved));
+}
+
+#[test]
+fn a_slot_stays_with_the_only_log_that_has_its_keys() {
+    let mut before = completed();
+    before.join("3", 1, vec![]).unwrap();
+    let (mut after, slots) = (before.clone(), before.sets[&2].slots.clone());
+    after.moves.insert(1, Move { from: 2, to: 3, slots: slots.clone() });
+    after.complete(1);
+    let answers = [last_voters([&after, &before]), vec![member(3, 4, 9, &before)]].concat();
+    assert_eq!((situation(&answers).missing.len(), slots_of_second(&answers)), (0, slots));
+}
+
+#[test]
+fn a_map_in_the_tail_of_the_first_set_counts_unless_another_set_has_a_later_committed_one() {
+    let (mut returning, slots) = (completed(), completed().sets[&2].slots.clone());
+    returning.moves.insert(1, Move { from: 2, to: 1, slots: slots.clone() });
+    let (mut in_tail, mut cancelled) = (returning.clone(), returning.clone());
+    in_tail.complete(1);
+    in_tail.weigh(2, 5).unwrap();
+    cancelled.end(1);
+    for (of_second, kept) in [(&returning, Slots::default()), (&cancelled, slots)] {
+        let mut answers = last_voters([&in_tail, of_second]);
+        answers[0].1.committed_epoch = Some(returning.epoch);
+        assert_eq!(slots_of_second(&answers), kept);
+    }
+}
+
+#[test]
+fn a_tail_makes_the_founder_unless_another_ledger_has_a_later_term() {
+    for (other_term, founder) in [(0, "n14"), (1, "n15")] {
+        let mut answers = west();
+        (answers[0].1.tail_lsn, answers[1].1.last_term) = (Some(6), other_term);
+        assert_eq!(situation(&answers).report().sets[0].source.as_deref(), Some(founder));
+    }
+}
+
+#[test]
+fn a_member_that_has_followed_the_old_site_beyond_a_recovery_is_left_out() {
+    for (founded_at, survivors) in [(4, 4), (3, 3)] {
+        let mut answers = west();
+        answers[1].1.founded_at = Some(founded_at);
+        answers[1].1.members.values_mut().for_each(|member| member.base = TERMS_SKIPPED);
+        assert_eq!(situation(&answers).survivors().count(), survivors);
+    }
 }

@@ -27,6 +27,7 @@ use emberkeep_storage::{
 use super::{
     Bug,
     network::{Network, Wire},
+    zones::recovery,
 };
 use crate::{
     node::{Node, Opening, error::Error, replication::Names, upgrade::FORMAT_ZONES},
@@ -54,6 +55,8 @@ pub struct Member {
     pub sync_micros: Arc<AtomicU64>,
     /// No sync ends.
     pub is_stalled: Arc<AtomicBool>,
+    /// As [`Node::mandate`], for its next start.
+    pub mandate: Option<u64>,
     /// The state of the ledger at the last start, for [`Bug::VoteForgotten`].
     old_votes: Vec<(String, Vec<u8>)>,
 }
@@ -89,7 +92,7 @@ pub enum Death {
 impl Member {
     pub fn new(at: usize, start: Start) -> Member {
         let (disk, clock, sync_micros, is_stalled, old_votes) = Default::default();
-        Member { at, start, disk, clock, sync_micros, is_stalled, old_votes }
+        Member { at, start, mandate: None, disk, clock, sync_micros, is_stalled, old_votes }
     }
 
     /// Starts the process. `of`: the data set of the founder, for the others. `peers`: as `--peers`.
@@ -111,11 +114,13 @@ impl Member {
             }
             thread::sleep(Duration::from_micros(sync_micros.load(Ordering::Relaxed)));
         }));
+        recovery::read_role(self)?;
         let node = Arc::new(self.open(of, seed, network).map_err(|e| e.to_string())?);
         node.set_names(Names { http: self.start.me.http.clone(), resp: None });
         if let Some(zone) = network.zones.get(self.at) {
             node.greeting().set_zone(zone);
             node.engine().upgrade_format_to(FORMAT_ZONES).map_err(|e| e.to_string())?;
+            recovery::settle(self, &node, network)?;
         }
         if network.allows_one {
             node.replication().leader_lease().allow_one();

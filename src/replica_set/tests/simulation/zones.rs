@@ -1,5 +1,7 @@
 //! Switches between sites and the loss of one, while the usual checks hold: no confirmed write is lost.
 
+pub(super) mod recovery;
+
 use std::{thread, time::Duration};
 
 use emberkeep_lockstep::elapsed;

@@ -23,6 +23,10 @@ use crate::{
 
 /// The cluster as clients see it; `None` if there is none.
 pub fn seen(shared: &Shared) -> Option<Arc<Placement>> {
+    // Its address is still among the seeds of clients, which would take its map.
+    if shared.node.is_superseded() {
+        return None;
+    }
     shared.node.placement().or_else(|| shared.settings.redis_cluster.then(|| Arc::new(of_one_set(shared))))
 }
 

@@ -1,0 +1,209 @@
+//! Decides whether a survivor acts on its stored plan, after its startup has loaded the data.
+//!
+//! The founder of the first set is the *decider*. It founds that set only in the restart that the coordinator has ordered, and only if
+//! the other site is still lost. Its first frame is the irreversible step of the whole recovery. The other founders wait for that
+//! frame, and each other survivor waits for that of its own founder.
+//!
+//! A survivor that does not act is a member of its old set, with its ledger. It keeps asking, and restarts if it was only late.
+
+use std::{sync::Arc, time::Duration};
+
+use emberkeep_client::Address;
+use emberkeep_storage::Lsn;
+use futures_util::future::join_all;
+use tokio::time::{Instant, sleep};
+
+use super::{
+    inquiry::{Absence, Inquiry, Nodes},
+    planning::sign_of_life,
+};
+use crate::{
+    node::{
+        Node,
+        error::{Error, Result},
+        operations::{Kind, UNDO_AFTER},
+        recovery::{Proposal, RecoveryPlan, Survivor},
+        replication::show_id,
+        run_blocking,
+    },
+    replica_set::{driver::Start, recover_again, take_new_seat},
+};
+
+const STARTUP_POLL: Duration = Duration::from_millis(200);
+const WATCH_POLL: Duration = Duration::from_secs(1);
+/// A startup waits this long for a founder that is not starting. Meanwhile it holds up the next recovery.
+const SILENCE_MAX: Duration = Duration::from_secs(5);
+
+/// What has become of a plan.
+#[derive(Debug, PartialEq, Eq)]
+enum Outcome {
+    /// This survivor may act. Unless it is a founder, its set keeps the log up to this frame.
+    Founded(Option<u64>),
+    /// The founder that it waits for is starting, with this progress.
+    Coming(String),
+    Unknown,
+    Undone,
+}
+
+/// Changes `start` if this member takes its seat in a recovered set. `mandate`: as [`Node::mandate`] before the restart. Blocks the
+/// thread.
+///
+/// # Errors
+/// Those of the disk; `InvalidArgument` if it has left a set that works again.
+pub(crate) async fn settle(
+    node: &Node,
+    nodes: &dyn Nodes,
+    start: &mut Start,
+    mandate: Option<u64>,
+    waiting: impl Fn(String),
+) -> Result<()> {
+    node.load_proposal()?;
+    let Some(proposal) = node.proposal() else { return Ok(()) };
+    let plan = &proposal.plan;
+    let is_due = plan.former_ids.contains(&start.hello.id) && !node.has_outgrown(&proposal);
+    let is_own = proposal.is_accepted && (is_due || plan.id == start.hello.id);
+    if is_own && plan.is_decider() && !plan.has_begun_by(node.stats().appended) {
+        check_authority(node, nodes, &proposal).await.map_err(|why| {
+            let what = "this member has left its set for a recovery that must not continue: start it with an empty \
+                        directory, and add it with `cluster add`";
+            Error::invalid(format!("{what}: {why}"))
+        })?;
+    }
+    if !is_due {
+        return Ok(());
+    }
+    let founded_at = if proposal.is_accepted {
+        Ok(Some(plan.lsn))
+    } else if !plan.is_decider() {
+        await_founder(nodes, plan, waiting).await
+    } else if mandate == Some(plan.id) {
+        waiting("checks that the other site is still lost".to_owned());
+        check_authority(node, nodes, &proposal).await.map(|()| None)
+    } else {
+        Err("it was interrupted".to_owned())
+    };
+    match founded_at {
+        Ok(founded_at) => {
+            take_new_seat(node, &proposal, founded_at).await?;
+            (start.hello.id, start.hello.set) = (plan.id, Some(plan.set.clone()));
+            start.me = plan.set.members[&plan.id].clone();
+            start.founds = plan.is_founder().then(|| plan.set.members.clone());
+        }
+        Err(why) => tracing::warn!("this member stays in its set, and does not continue a recovery: {why}"),
+    }
+    Ok(())
+}
+
+/// Refuses if any set works without the survivors.
+async fn check_authority(node: &Node, nodes: &dyn Nodes, proposal: &Proposal) -> Result<(), String> {
+    let (plan, zone) = (&proposal.plan, proposal.plan.zone());
+    let mut inquiry = Inquiry::of(nodes, [&proposal.known[..], &plan.nodes].concat()).await;
+    inquiry.check_refusals()?;
+    inquiry.answers.retain(|(_, member)| !has_accepted(member, plan));
+    for (_, Survivor { id, primary, zones, .. }) in &mut inquiry.answers {
+        // A primary in this zone may have stopped for this recovery. If not, it answers for itself.
+        primary.take_if(|primary| primary != id && zones.get(primary).is_some_and(|its| its == zone));
+    }
+    let own = show_id(node.engine().data_set().map_err(|error| error.to_string())?.id);
+    let listed = plan.cluster.iter().flat_map(|(_, common)| common.map.sets.values());
+    let mut data_sets = listed.map(|set| &set.data_set).chain([&own]);
+    let sign = data_sets.find_map(|data_set| sign_of_life(zone, data_set, &inquiry.answers));
+    sign.map_or(Ok(()), |(why, _)| Err(format!("a set is not lost any more, because {why}")))
+}
+
+/// Returns the content of [`Outcome::Founded`].
+async fn await_founder(
+    nodes: &dyn Nodes,
+    plan: &RecoveryPlan,
+    waiting: impl Fn(String),
+) -> Result<Option<u64>, String> {
+    let (mut last, mut since) = (String::new(), Instant::now());
+    loop {
+        // The other survivors are asked only if the founder is silent, because they may be hundreds.
+        let is_silent = since.elapsed() > SILENCE_MAX;
+        let outcome = match outcome(nodes, plan, &[]).await {
+            Outcome::Unknown if is_silent => outcome(nodes, plan, &plan.nodes).await,
+            outcome => outcome,
+        };
+        match outcome {
+            Outcome::Founded(at) => return Ok(at),
+            Outcome::Undone => return Err("it was undone".to_owned()),
+            Outcome::Coming(progress) if progress != last => {
+                waiting(format!("waits for the founder of a recovery: {progress}"));
+                (last, since) = (progress, Instant::now());
+            }
+            Outcome::Coming(_) if since.elapsed() < UNDO_AFTER => {}
+            Outcome::Unknown if !is_silent => {}
+            _ => return Err("its founder has not begun".to_owned()),
+        }
+        sleep(STARTUP_POLL).await;
+    }
+}
+
+/// Asks the founder that this survivor waits for, the decider, and these witnesses.
+async fn outcome(nodes: &dyn Nodes, plan: &RecoveryPlan, witnesses: &[Address]) -> Outcome {
+    let (Some(founder), Some(decider)) = (plan.founder(), plan.decider()) else { return Outcome::Undone };
+    let mut asked = if plan.is_founder() { vec![decider] } else { vec![founder, decider] };
+    asked.dedup();
+    let answers = join_all(asked.iter().chain(witnesses).map(|at| nodes.inspect(at))).await;
+    let is_proof = |member: &&Survivor| {
+        (plan.set.members.contains_key(&member.id) || plan.is_founder() && has_accepted(member, plan))
+            && plan.has_begun_by(Lsn(member.lsn))
+    };
+    match (answers.iter().flatten().find(is_proof), &answers[0], &answers[asked.len() - 1]) {
+        (Some(_), ..) if plan.is_founder() => Outcome::Founded(None),
+        (Some(member), ..) => Outcome::Founded(member.founded_at.or(Some(plan.lsn))),
+        (.., Ok(decider)) if !decider.is_stopped && !has_accepted(decider, plan) => Outcome::Undone,
+        (_, Err(Absence::Starting(progress)), _) => Outcome::Coming(progress.clone()),
+        (_, Ok(awaited), _) if has_accepted(awaited, plan) => {
+            Outcome::Coming("it is being elected".to_owned())
+        }
+        _ => Outcome::Unknown,
+    }
+}
+
+fn has_accepted(member: &Survivor, plan: &RecoveryPlan) -> bool {
+    let clusters = member.common.as_ref().zip(plan.cluster.as_ref());
+    plan.set.members.contains_key(&member.id)
+        || clusters.is_some_and(|(its, (_, planned))| its.map.cluster == planned.map.cluster)
+}
+
+/// Follows the recovery that the startup of the member with this id has found, until it is complete or undone.
+pub(crate) async fn watch(node: Arc<Node>, nodes: impl Nodes, id: u64) {
+    let Some(proposal) = node.proposal() else { return };
+    let plan = &proposal.plan;
+    if proposal.is_accepted && plan.id == id {
+        return await_completion(node, plan).await;
+    }
+    let is_open =
+        || node.proposal().is_some_and(|stored| stored.plan.id == plan.id) && !node.has_outgrown(&proposal);
+    while !plan.is_decider() && plan.former_ids.contains(&id) && is_open() {
+        match outcome(&nodes, plan, &plan.nodes).await {
+            Outcome::Founded(_) if is_open() => return node.request_restart(),
+            Outcome::Undone => return,
+            _ => sleep(WATCH_POLL).await,
+        }
+    }
+}
+
+/// Names a set that has not followed the decider. The map has no address of a set that the recovery has given up.
+async fn await_completion(node: Arc<Node>, plan: &RecoveryPlan) {
+    let description = format!("recovering zone {}", plan.zone());
+    let progress = plan.is_decider().then(|| node.operations.begin(Kind::Recovery, description));
+    let late = || {
+        let is_listed =
+            |set: u16| node.placement().is_none_or(|placement| !placement.map.nodes(set).is_empty());
+        let mut sets = node.zones_of_sets().into_iter();
+        sets.find(|(set, zones)| zones.policy.revision < plan.policy.revision && is_listed(*set))
+    };
+    while let Some((set, _)) = late() {
+        if let Some(progress) = &progress {
+            progress.block(format!("set {set} has not begun"), Some(recover_again(plan.zone())));
+        }
+        sleep(STARTUP_POLL).await;
+    }
+    drop(progress);
+    if let Err(error) = run_blocking(move || node.remove_accepted_proposal()).await {
+        tracing::debug!("the proposal of a complete recovery stays: {error}");
+    }
+}

@@ -1,0 +1,120 @@
+//! Finds out which nodes are left. Only a node that gives no sign of life is lost.
+
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+use emberkeep_client::{Address, PeerKey};
+use futures_util::{StreamExt, future::BoxFuture, stream::FuturesUnordered};
+
+use crate::{
+    cluster::{
+        message::{RECOVER, decode, encode},
+        sets::{Links, Transport},
+    },
+    node::recovery::{RecoveryStep, Survivor},
+    replication::peer::NoReply,
+};
+
+/// A node that takes longer to describe itself is lost. With TLS and a peer key that takes five round trips.
+const INSPECT_MAX: Duration = Duration::from_secs(4);
+
+pub(super) type Answer = (Address, Survivor);
+pub(super) type Answers = Vec<Answer>;
+
+/// Why a node has not described itself.
+#[derive(Debug)]
+pub(crate) enum Absence {
+    Lost,
+    Starting(String),
+    /// It may take writes.
+    Refuses(String),
+}
+
+/// The other nodes: over sockets, or in a simulation.
+pub(crate) trait Nodes: Send + Sync {
+    fn take_step<'a>(
+        &'a self,
+        at: &'a Address,
+        step: RecoveryStep,
+        within: Duration,
+    ) -> BoxFuture<'a, Result<Survivor, String>>;
+
+    fn inspect<'a>(&'a self, at: &'a Address) -> BoxFuture<'a, Result<Survivor, Absence>>;
+}
+
+/// The nodes of the real network.
+pub(crate) struct Remote(pub(super) Arc<dyn Transport>);
+
+impl Remote {
+    pub fn new(key: Option<PeerKey>) -> Remote {
+        Remote(Arc::new(Links::new(key)))
+    }
+}
+
+impl Nodes for Remote {
+    fn take_step<'a>(
+        &'a self,
+        at: &'a Address,
+        step: RecoveryStep,
+        within: Duration,
+    ) -> BoxFuture<'a, Result<Survivor, String>> {
+        // In any cluster, because an interrupted recovery leaves two names.
+        Box::pin(async move { decode(&self.0.call(at, None, RECOVER, encode(&step), within).await?) })
+    }
+
+    fn inspect<'a>(&'a self, at: &'a Address) -> BoxFuture<'a, Result<Survivor, Absence>> {
+        Box::pin(async move {
+            let member = self.take_step(at, RecoveryStep::Inspect, INSPECT_MAX);
+            let (member, status, refusal) = tokio::join!(member, self.0.status(at), self.0.refusal(at));
+            member.map_err(|why| format!("{at}: {why}")).map_err(|why| match status {
+                Ok(status) if status.members.is_empty() => Absence::Lost,
+                Ok(status) if status.is_primary() => Absence::Refuses(why),
+                Ok(_) => Absence::Starting(why),
+                Err(NoReply::NotReady(why)) => Absence::Starting(why),
+                Err(_) => refusal.map_or(Absence::Lost, Absence::Refuses),
+            })
+        })
+    }
+}
+
+/// The answers of all nodes.
+#[derive(Default)]
+pub(super) struct Inquiry {
+    pub answers: Answers,
+    /// The reply of a node that cannot say yet what it has.
+    pub starting: Option<String>,
+    refusal: Option<String>,
+}
+
+impl Inquiry {
+    /// Asks these nodes, and all that they name.
+    pub async fn of(nodes: &dyn Nodes, mut named: Vec<Address>) -> Inquiry {
+        let ask = |at: Address| async move { nodes.inspect(&at).await.map(|member| (at.clone(), member)) };
+        let (mut asked, mut asking, mut found) =
+            (BTreeSet::new(), FuturesUnordered::new(), Inquiry::default());
+        loop {
+            for at in named.drain(..).filter(|at| asked.insert(at.to_string())) {
+                asking.push(ask(at));
+            }
+            match asking.next().await {
+                // A member may be known by two names.
+                Some(Ok((at, member))) if found.answers.iter().all(|(_, known)| known.id != member.id) => {
+                    if member.is_loading {
+                        found.starting = Some(format!("{at} is loading its data"));
+                    }
+                    named = member.named();
+                    found.answers.push((at, member));
+                }
+                Some(Err(Absence::Starting(why))) => found.starting = Some(why),
+                Some(Err(Absence::Refuses(why))) => found.refusal = Some(why),
+                Some(_) => {}
+                None => return found,
+            }
+        }
+    }
+
+    /// A node that refuses this one would never learn of a recovery.
+    pub fn check_refusals(&self) -> Result<(), String> {
+        let what = "a node is not lost, but refuses this one: correct the peer keys and the certificates, or stop it";
+        self.refusal.as_ref().map_or(Ok(()), |why| Err(format!("{what}: {why}")))
+    }
+}

@@ -1,0 +1,89 @@
+//! Reports a switch and a recovery as operations, and ends the wait for a recovery that does not continue.
+
+use crate::{
+    node::operations::{Kind, Progress, UNDO_AFTER},
+    replica_set::{handlers::PeerHandlers, health::view::Facts},
+};
+
+/// The command that finishes an interrupted recovery.
+pub(crate) fn recover_again(zone: &str) -> String {
+    format!("cluster recover --zone {zone} --accept-data-loss --url THIS-NODE")
+}
+
+#[derive(Debug)]
+pub(super) struct Reporter {
+    /// The last revision of the policy under which the lead was in its zone. A later failover is no switch.
+    reached: u64,
+    recovery: Option<Progress>,
+    switch: Option<Switch>,
+}
+
+#[derive(Debug)]
+struct Switch {
+    progress: Progress,
+    revision: u64,
+    /// The number of voters, which each step changes.
+    voters: usize,
+}
+
+impl Reporter {
+    pub fn new(revision: u64) -> Reporter {
+        Reporter { reached: revision, recovery: None, switch: None }
+    }
+
+    pub fn follow_recovery(&mut self, handlers: &PeerHandlers) {
+        let node = &handlers.node;
+        let problem = if handlers.is_stopped_for_recovery() {
+            "it has stopped, and waits for the next step"
+        } else if node.pending_recovery(handlers.consensus.id()).is_some() && !handlers.data.is_copying() {
+            "it waits for the first primary of its new set"
+        } else {
+            self.recovery = None;
+            return;
+        };
+        let zone = handlers.layout().zones.remove(&handlers.consensus.id());
+        let zone = zone.or_else(|| node.zone().cloned()).unwrap_or_default();
+        let begin =
+            || node.operations.begin(Kind::Recovery, format!("recovering {} in zone {zone}", node.name()));
+        self.recovery.get_or_insert_with(begin).block(problem, Some(recover_again(&zone)));
+        // The startup finds out whether the recovery has taken place.
+        if node.since_recovery_step().is_some_and(|idle| idle > UNDO_AFTER) && !node.is_restart_requested() {
+            tracing::warn!("the recovery does not continue, so this member restarts");
+            node.request_restart();
+        }
+    }
+
+    pub fn follow_switch(&mut self, handlers: &PeerHandlers, facts: &Facts) {
+        let (layout, voters) = (&facts.layout, facts.voters.len());
+        let (policy, revision) = (&layout.policy, layout.policy.revision);
+        if facts.primary.is_some_and(|primary| layout.lets_lead(primary)) {
+            self.reached = revision;
+        }
+        let is_commanded = self.reached != revision;
+        let leaving = layout.remote.intersection(&facts.voters).next().or(is_commanded.then_some(&facts.own));
+        let Some(leaving) = leaving.filter(|_| facts.primary == Some(facts.own)) else {
+            self.switch = None;
+            return;
+        };
+        self.switch.take_if(|switch| switch.revision != revision);
+        let switch = self.switch.get_or_insert_with(|| {
+            let description = format!("switching the zones ({policy})");
+            Switch {
+                progress: handlers.node.operations.begin(Kind::ZoneSwitch, description),
+                revision,
+                voters,
+            }
+        });
+        if std::mem::replace(&mut switch.voters, voters) != voters {
+            switch.progress.advance();
+            switch.progress.unblock();
+        }
+        let members = facts.zone_state(&facts.verdict()).members;
+        let coming = members.iter().filter(|member| policy.lets_lead(member.zone.as_ref()));
+        switch.progress.set_bytes(0, coming.filter_map(|member| Some(member.lag?.1)).max());
+        let back = layout.zones.get(leaving).map(|zone| format!("cluster switch {zone} --url THIS-NODE"));
+        if let Some(problem) = policy.refusal(&members).or_else(|| policy.pending(&members)) {
+            switch.progress.block(problem, back);
+        }
+    }
+}

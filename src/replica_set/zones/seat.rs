@@ -1,0 +1,44 @@
+//! Makes a survivor a member of its new set, between the loading of its data and the start of Raft.
+//!
+//! The acceptance is stored first, because the old set may lack the tail. The ledger goes only when the log has that tail. After a
+//! crash, the next startup repeats what is left.
+
+use emberkeep_storage::{Lsn, ledger::Ledger};
+
+use crate::{
+    node::{
+        Node,
+        error::{Code, Error, Result},
+        recovery::{Proposal, RecoveryPlan, Tail},
+    },
+    replica_set::raft,
+};
+
+/// Accepts a proposal. `founded_at`: the last frame that the new set keeps, or `None` on its founder. Blocks the thread.
+///
+/// # Errors
+/// Those of the disk.
+pub(crate) async fn take_new_seat(node: &Node, proposal: &Proposal, founded_at: Option<u64>) -> Result<()> {
+    let (engine, tail) = (node.engine(), read_tail(node).await?);
+    let end = tail.last.map_or(node.stats().appended, |(lsn, _)| lsn);
+    let kept = founded_at.map_or(end, Lsn);
+    let plan = RecoveryPlan { lsn: kept.0, ..proposal.plan.clone() };
+    node.store_proposal(Proposal { plan: plan.clone(), known: proposal.known.clone(), is_accepted: true })?;
+    // A term has one primary, so this tail is a prefix of the founder's log. One of an earlier term may not be.
+    if tail.last.is_some() && end.term() == kept.term() && end <= kept {
+        engine.follow(&tail.frames).map_err(Error::from_engine)?;
+    }
+    engine.sync_log().map_err(Error::from_engine)?;
+    Proposal::change_role(&plan, &*node.vfs(), node.data_dir())
+}
+
+async fn read_tail(node: &Node) -> Result<Tail> {
+    // An incomplete copy has yet to fetch the log before those frames.
+    if node.engine().count(0).is_err() {
+        return Ok(Tail::default());
+    }
+    let (_, found) = Ledger::open(node.vfs(), node.data_dir()).map_err(Error::from_engine)?;
+    let groups = raft::groups(&found.entries)
+        .map_err(|e| Error::new(Code::CorruptRecord, format!("the ledger cannot be read: {e}")))?;
+    Tail::of(node, groups.into_iter().map(|group| group.frames).collect()).await
+}
