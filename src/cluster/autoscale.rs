@@ -25,7 +25,7 @@ use crate::{
 const EVERY: Duration = Duration::from_secs(1);
 /// A prediction covers one part in this many of `grow_after`, so that a short burst does not outlast that time.
 const WINDOW_PART: u32 = 5;
-/// From this part of a limit on, full memory explains refused writes.
+/// From this part of a limit on, a lack of room explains refused writes.
 const FULL: f64 = 0.99;
 /// Health warns if a wanted set has not joined within this time.
 const PLATFORM_MAX: Duration = Duration::from_mins(10);
@@ -131,6 +131,13 @@ impl Cluster {
                 .collect(),
             None => vec![(FIRST, 1, SLOTS.into(), self.own_names().len())],
         };
+        let lacks_room =
+            |set| node.has_shortage((set != FIRST).then_some(set)) && self.setbacks().has_failed_to(set);
+        // Moves that are only retried in vain must not keep the cluster from growing.
+        let waits_for_room = placement.is_some_and(|Placement { map, .. }| {
+            map.sets.keys().copied().any(lacks_room) && map.moves.values().all(|listed| lacks_room(listed.to))
+        });
+        let is_stuck = self.setbacks().is_stuck();
         let observe = |(number, weight, slots, nodes)| {
             let other = (number != FIRST).then_some(number);
             let state = if other.is_some() {
@@ -143,11 +150,10 @@ impl Cluster {
             let is_moving = placement
                 .is_some_and(|placement| placement.map.moves.values().any(|listed| listed.to == number));
             let is_healthy = state.writes && (state.survives_failures > 0 || nodes == 1);
+            let is_settled = |load: Load| !is_moving && slots > 0 && load.settled_slots == Some(slots);
             let obstacle = match load.filter(|_| state.is_primary) {
                 None => Some(SILENT),
-                Some(load) if is_moving || weight == 0 || slots == 0 || load.settled_slots != Some(slots) => {
-                    Some("is moving keys")
-                }
+                Some(load) if weight == 0 || !is_settled(load) && !waits_for_room => Some("is moving keys"),
                 // A set that is full refuses writes, and another set is the remedy.
                 Some(load) if !state.writes && load.fullest(|fill| fill.unevictable) > FULL => None,
                 Some(_) => (!is_healthy).then_some("is not healthy"),
@@ -158,7 +164,8 @@ impl Cluster {
                     weight,
                     load: load.unwrap_or_default(),
                     obstacle,
-                    lacks_room: node.has_shortage(other),
+                    lacks_room: lacks_room(number),
+                    is_stuck,
                 },
                 state,
             )

@@ -3,10 +3,11 @@
 //! | who | does |
 //! |---|---|
 //! | a set that was started with `--join` | asks until it is in the cluster |
-//! | the first set | plans moves, and cancels those whose sets are silent |
+//! | the first set | plans moves (`rebalance`) |
 //! | every other set | reports to the first one each second, and adopts its decisions |
-//! | the new set of a move | takes the slots over (`taking`) |
-//! | the old set of a move | asks for a decision if the slots stay frozen |
+//! | the new set of a move | takes the slots over (`slot_import`) |
+//! | the old set of a move | asks for a decision if the new one is silent |
+//! | both | cancel the move if a client wants to flush |
 //! | a set with a dead member | replaces it with a spare (`spares`) |
 //! | a set that the autoscaler has drained | joins again when it is wanted |
 //! | all | remove the entries of slots that they do not have any more |
@@ -30,6 +31,7 @@ use super::{
     handlers::{Cluster, SILENCE_MAX},
     hints::Hints,
     message::{MALFORMED, Reply, Request},
+    rebalance::{PAUSE, Rebalance, Setbacks},
     rivals,
     sets::{Links, ask},
     spares::Losses,
@@ -40,6 +42,7 @@ use crate::{
         Node,
         cluster::LEFT,
         error::{Code, Error, Result},
+        operations::{Kind, Progress},
         replication::Advertised,
         upgrade::FORMAT_MAX,
     },
@@ -56,10 +59,6 @@ const REPORT_EVERY: Duration = Duration::from_secs(1);
 const SAMPLE_EVERY: Duration = Duration::from_secs(1);
 /// If slots are frozen for this time, the new set has probably failed. The last steps of a move take some ten round trips.
 pub(super) const FROZEN_MAX: Duration = Duration::from_secs(4);
-/// Pause between a failed move and the next one.
-const PAUSE: Duration = Duration::from_secs(2);
-/// Pause after a move that failed for lack of memory.
-const SHORTAGE_PAUSE: Duration = Duration::from_secs(20);
 
 /// Starts the thread. `join`: any node of the cluster that this set is to join. `replace_after`: how long a member of this set
 /// may be silent before a spare replaces it; `None`: for ever.
@@ -92,8 +91,7 @@ pub fn start(
 #[derive(Default)]
 pub(super) struct Memory {
     leads_since: Option<Instant>,
-    /// The epoch, the sets that answered, and the own nodes, when moves were planned last.
-    planned_for: Option<(u64, Vec<u16>, Option<Vec<Advertised>>)>,
+    rebalance: Rebalance,
     /// When this set last reported, or the first one last looked for a rival.
     round_at: Option<Instant>,
     /// No other node serves the first set.
@@ -103,6 +101,12 @@ pub(super) struct Memory {
     taking: Option<JoinHandle<()>>,
     /// Since when moves from this set are frozen.
     frozen: BTreeMap<u64, Instant>,
+    /// Reports slots that stay frozen.
+    thawing: Option<Progress>,
+    /// The last move whose entries this set has stopped sending.
+    released: Option<u64>,
+    /// The memory limit and the weights, which decide whether a move fits.
+    size: (Option<u64>, BTreeMap<u16, u32>),
     /// The slots kept by the last sweep. The entries of all other slots were deleted.
     kept: Option<Slots>,
     sweeping: Option<JoinHandle<bool>>,
@@ -141,12 +145,13 @@ pub(super) async fn drive(cluster: Arc<Cluster>, join: Option<Address>) {
         {
             tracing::debug!("this copy still distrusts its map: {error}");
         }
+        memory.released = cluster.release_export().or(memory.released);
         match cluster.leads() && !cluster.node.distrusts_map() {
             true => cluster.clone().look_after(&mut memory, join.as_ref()).await,
             // Another primary continues the work.
             false => {
                 memory = Memory::default();
-                cluster.forget_all_outgoing();
+                *cluster.setbacks() = Setbacks::default();
             }
         }
         let settled = cluster
@@ -222,8 +227,7 @@ impl Cluster {
         if !is_listed && !scaling.has_drained(placement.own) {
             return Err(Error::invalid(LEFT));
         }
-        self.forget_outgoing(placement);
-        self.sweep(memory, placement).await;
+        self.sweep(memory).await;
         if memory.sweeping.is_none() && (is_listed || scaling.recalls(placement.own, map)) {
             // Finds the primary of this very cluster.
             let (_, first) =
@@ -289,6 +293,9 @@ impl Cluster {
         placement: &Placement,
         join: Option<&Address>,
     ) -> Result<()> {
+        // Before the report, which fails while the first set is down.
+        let must_yield = self.node.take_wish_to_flush();
+        self.watch_frozen(memory, placement);
         if placement.own == FIRST {
             self.plan(memory, placement).await?;
         } else if memory.begins_round() {
@@ -307,14 +314,18 @@ impl Cluster {
         if !placement.map.sets.contains_key(&placement.own) {
             return self.stand_by(memory, &placement).await;
         }
-        self.forget_outgoing(&placement);
-        self.thaw(memory, &placement).await?;
-        self.begin_to_take(memory, &placement);
-        self.sweep(memory, &placement).await;
+        self.cancel_moves(memory, &placement, must_yield).await?;
+        let size = (self.node.stats().max_bytes, placement.map.weights());
+        if memory.size != size {
+            memory.size = size;
+            self.withdraw_failure(placement.own);
+        }
+        self.begin_to_take(memory);
+        self.sweep(memory).await;
         Ok(())
     }
 
-    /// The work of the first set: begins moves, and cancels those whose sets are silent.
+    /// The work of the first set: makes sure that its map is the current one, and then plans moves.
     async fn plan(self: &Arc<Self>, memory: &mut Memory, placement: &Placement) -> Result<()> {
         let is_heard = |set| self.is_heard(set);
         // A new primary waits until all sets have reported. One of them may know a newer map.
@@ -336,42 +347,7 @@ impl Cluster {
         if !has_waited && !sets().all(is_heard) {
             return Ok(());
         }
-        let able: Vec<u16> = placement.map.sets.keys().copied().filter(|set| is_heard(*set)).collect();
-        let own_nodes = self.own_nodes();
-        let planned_for = Some((placement.map.epoch, able, own_nodes.clone()));
-        if memory.planned_for == planned_for {
-            return Ok(());
-        }
-        let mut map = placement.map.clone();
-        let dead: Vec<u64> = map
-            .moves
-            .iter()
-            .filter(|(_, listed)| !is_heard(listed.from) || !is_heard(listed.to))
-            .map(|(id, _)| *id)
-            .collect();
-        for id in dead {
-            map.end(id);
-        }
-        if let Some(nodes) = own_nodes {
-            map.report(FIRST, nodes);
-        }
-        if !self.node.is_importing() {
-            map.plan(is_heard);
-        }
-        // Replaces the map only if it has not changed meanwhile. If it has, the next round plans again.
-        if map.epoch > placement.map.epoch {
-            let epoch = placement.map.epoch;
-            self.decide(|now| {
-                if now.map.epoch == epoch {
-                    now.map = map;
-                }
-            })
-            .await?;
-            let cluster = self.clone();
-            tokio::spawn(async move { cluster.tell_all().await });
-        }
-        memory.planned_for = planned_for;
-        Ok(())
+        self.rebalance(&mut memory.rebalance).await
     }
 
     /// No other set checks the addresses of the first one, so a promoted replica checks them itself. A member needs no check:
@@ -410,7 +386,7 @@ impl Cluster {
     }
 
     /// The addresses of this set's nodes, if all of them know their host.
-    fn own_nodes(&self) -> Option<Vec<Advertised>> {
+    pub(super) fn own_nodes(&self) -> Option<Vec<Advertised>> {
         // A name that is only a port does not parse. A Redis port without a host is on the host of HTTP.
         self.own_names()
             .iter()
@@ -418,88 +394,89 @@ impl Cluster {
             .collect()
     }
 
-    /// Asks the first set to cancel moves whose slots stay frozen: the new set has failed, or its answer was lost.
-    async fn thaw(&self, memory: &mut Memory, placement: &Placement) -> Result<()> {
-        memory.frozen.retain(|id, _| placement.frozen.contains(id));
-        for id in &placement.frozen {
-            let since = memory.frozen.entry(*id).or_insert_with(Instant::now);
-            if since.elapsed() > FROZEN_MAX {
-                tracing::warn!(
-                    "another replica set does not take over the slots that this one has frozen, move={id}"
-                );
-                self.consult(placement, &Request::End(*id)).await?;
-            }
+    /// Notes since when slots are frozen, and reports those that stay so.
+    fn watch_frozen(&self, memory: &mut Memory, placement: &Placement) {
+        let since = |id: &u64| (*id, memory.frozen.get(id).copied().unwrap_or_else(Instant::now));
+        memory.frozen = placement.frozen.iter().map(since).collect();
+        if memory.frozen.values().all(|since| since.elapsed() <= FROZEN_MAX) {
+            memory.thawing = None;
+        } else if memory.thawing.is_none() {
+            let progress = self
+                .node
+                .operations
+                .begin(Kind::SlotMove, format!("ending a move from set {}", placement.own));
+            progress.block("its slots are unavailable until the first set answers", None);
+            memory.thawing = Some(progress);
+        }
+    }
+
+    /// Asks the first set to cancel a move of this one that is in the way of a flush, or that its new set does not continue.
+    async fn cancel_moves(&self, memory: &Memory, placement: &Placement, must_yield: bool) -> Result<()> {
+        for (id, listed) in &placement.map.moves {
+            let why = if memory.frozen.get(id).is_some_and(|since| since.elapsed() > FROZEN_MAX) {
+                "another replica set does not take over the slots that this one has frozen"
+            } else if memory.released == Some(*id) {
+                "another replica set does not fetch its entries"
+            } else if must_yield && [listed.from, listed.to].contains(&placement.own) {
+                "a client flushes this replica set"
+            } else {
+                continue;
+            };
+            tracing::warn!("a move is cancelled, because {why}, move={id}");
+            self.consult(placement, &Request::End(*id)).await?;
         }
         Ok(())
     }
 
-    fn begin_to_take(self: &Arc<Self>, memory: &mut Memory, placement: &Placement) {
-        if memory.taking.as_ref().is_some_and(|taking| !taking.is_finished()) {
-            return;
+    fn begin_to_take(self: &Arc<Self>, memory: &mut Memory) {
+        // If the move has failed, its entries must be swept.
+        if memory.taking.take_if(|taking| taking.is_finished()).is_some() {
+            memory.kept = None;
         }
-        let Some((id, listed)) = placement.coming() else { return };
+        let Some(placement) = self.node.placement().filter(|_| memory.taking.is_none()) else { return };
+        let Some((mut id, listed)) = placement.coming() else { return };
         let (cluster, placement, listed) = (self.clone(), placement.clone(), listed.clone());
-        // From now on entries of these slots are here. If the move fails, they must be swept.
+        // From now on entries of these slots are here.
         memory.kept = None;
         memory.taking = Some(tokio::spawn(async move {
-            let (begun, slots) = (Instant::now(), listed.slots.len());
-            match cluster.take(&placement, id).await {
-                Ok(taken) => tracing::info!(
-                    "this replica set has {slots} more slots, from={} bytes={} took={:?} frozen={:?}",
-                    listed.from,
-                    taken.bytes,
-                    begun.elapsed(),
-                    taken.frozen
-                ),
-                Err(error) => {
-                    tracing::warn!(
-                        "slots were not taken over, and will be tried again, from={}: {error}",
-                        listed.from
-                    );
-                    cluster.end_coming().await;
-                    cluster.tell_old_set(&placement, &listed).await;
-                    tokio::time::sleep(PAUSE).await;
-                    if error.code() == Code::CacheFull {
-                        timeout(SHORTAGE_PAUSE, cluster.until_resized(&placement)).await.ok();
-                    }
+            if let Err(error) = cluster.take(&placement, &mut id).await {
+                tracing::warn!(
+                    "slots were not taken over, and will be tried again, from={}: {error}",
+                    listed.from
+                );
+                cluster.setbacks().set_reason(placement.own, Some(error.detail().to_owned()));
+                // If this fails, the old set asks for it.
+                if let Err(error) = cluster.consult(&placement, &Request::End(id)).await {
+                    tracing::warn!("the first replica set has not cancelled the move yet: {error}");
                 }
+                // The first set may be down, or run a release without a backoff.
+                tokio::join!(cluster.tell_old_set(&placement, &listed), tokio::time::sleep(PAUSE));
+            } else {
+                cluster.withdraw_failure(placement.own);
             }
             cluster.news.notify_one();
         }));
     }
 
-    /// Waits for another memory limit, or other weights.
-    async fn until_resized(&self, placement: &Placement) {
-        let weights =
-            |placement: &Placement| placement.map.sets.values().map(|set| set.weight).collect::<Vec<_>>();
-        let (max, before) = (self.node.stats().max_bytes, Some(weights(placement)));
-        while self.node.stats().max_bytes == max && self.node.placement().as_deref().map(weights) == before {
-            tokio::time::sleep(TICK).await;
-        }
-        self.node.note_shortage(None);
-    }
-
-    /// Cancels the move to this set, so that the old one serves its slots again. If this fails, the old set asks for it.
-    async fn end_coming(&self) {
-        let Some(placement) = self.node.placement() else { return };
-        if let Some((id, _)) = placement.coming()
-            && let Err(error) = self.consult(&placement, &Request::End(id)).await
-        {
-            tracing::warn!("the first replica set has not cancelled the move yet: {error}");
+    /// Forgets why the last move to this set has failed.
+    fn withdraw_failure(&self, own: u16) {
+        if self.setbacks().set_reason(own, None) {
+            self.node.note_shortage(None);
         }
     }
 
-    /// Removes the entries of slots that this set does not have, once no slots move.
-    async fn sweep(self: &Arc<Self>, memory: &mut Memory, placement: &Placement) {
+    /// Removes the entries of slots that this set does not have. While slots come, their move does that.
+    async fn sweep(self: &Arc<Self>, memory: &mut Memory) {
         if let Some(sweeping) = memory.sweeping.take_if(|sweeping| sweeping.is_finished())
             && !matches!(sweeping.await, Ok(true))
         {
             memory.kept = None;
         }
-        if placement.is_changing() {
+        // A move that begins after this check begins a new attempt, which ends the sweep.
+        let Some(placement) = self.node.placement().filter(|placement| placement.coming().is_none()) else {
             return;
-        }
-        let kept = placement.served();
+        };
+        let kept = placement.owned();
         let is_clean = memory.kept.as_ref() == Some(&kept);
         if is_clean || memory.sweeping.is_some() {
             return;
@@ -507,7 +484,7 @@ impl Cluster {
         memory.kept = Some(kept.clone());
         let (cluster, attempt) = (self.clone(), self.attempt());
         memory.sweeping = Some(tokio::spawn(async move {
-            let swept = cluster.drop_keys(attempt, Arc::new(move |key| !kept.has(slot_of(key)))).await;
+            let swept = cluster.drop_keys(attempt, Arc::new(move |key| !kept.has(slot_of(key))), None).await;
             swept
                 .inspect_err(|error| tracing::info!("entries of other replica sets are still here: {error}"))
                 .is_ok()

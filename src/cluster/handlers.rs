@@ -11,7 +11,7 @@ use std::{
 
 use bytes::Bytes;
 use emberkeep_client::{Address, slot_of};
-use emberkeep_storage::{Outgoing, Role};
+use emberkeep_storage::Role;
 use futures_util::future::join_all;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
@@ -23,11 +23,13 @@ use tokio::{
 use super::{
     hints::{Hint, Hints},
     message::{
-        ASK, GOSSIP, NEXT_PIECE, Named, NextPiece, Piece, RECOVER, Reply, Request, STATE, UNSUPPORTED,
-        decode, encode,
+        ASK, GOSSIP, NEXT_PIECE, Named, NextPiece, RECOVER, Reply, Request, STATE, UNSUPPORTED, decode,
+        encode,
     },
+    rebalance::Setbacks,
     rivals,
     sets::{Transport, ask, check_reachable},
+    slot_export::Export,
 };
 use crate::{
     node::{
@@ -35,8 +37,7 @@ use crate::{
         cluster::Common,
         error::{Code, Error, Result},
         replication::{Advertised, show_id},
-        run_blocking,
-        upgrade::{FORMAT_ZONES, too_new},
+        upgrade::{FORMAT_OPERATIONS, FORMAT_ZONES, too_new},
     },
     placement::{FIRST, Map, Placement, Set},
     replica_set::{
@@ -45,8 +46,6 @@ use crate::{
     },
 };
 
-/// Bytes of entries that are sent at once.
-const PIECE_LEN: usize = 256 << 10;
 /// How long a move waits for the zones without votes. Its slots may be frozen meanwhile.
 const REMOTE_SYNC_MAX: Duration = Duration::from_millis(1200);
 /// A set that has been silent for this time takes part in no new move.
@@ -61,8 +60,8 @@ pub struct Cluster {
     pub(super) runtime: Handle,
     /// Wakes the driver.
     pub(super) news: Notify,
-    /// Moves from this set, whose entries are being read.
-    outgoing: Mutex<BTreeMap<u64, Arc<Mutex<Outgoing>>>>,
+    pub(super) export: Mutex<Option<Export>>,
+    pub(super) setbacks: Mutex<Setbacks>,
     /// On the first set: when each other set last reported.
     pub(super) heard: Mutex<BTreeMap<u16, Instant>>,
     /// On a fenced first set: the sets that an operator has given up, and that it does not wait for.
@@ -98,14 +97,15 @@ impl Cluster {
         members: Option<Arc<Members>>,
         runtime: Handle,
     ) -> Cluster {
-        let (news, outgoing, heard, attempts) = Default::default();
+        let (news, export, setbacks, heard, attempts) = Default::default();
         Cluster {
             node,
             members,
             transport,
             runtime,
             news,
-            outgoing,
+            export,
+            setbacks,
             heard,
             lost: Mutex::default(),
             memory: message::memory(),
@@ -243,6 +243,10 @@ impl Cluster {
             }
             match request {
                 Request::Join { data_set, nodes, asked, max_key, max_value, format_max } => {
+                    let format = self.node.format_version();
+                    if format >= FORMAT_OPERATIONS && format_max < format {
+                        return Err(Error::invalid(too_new(format)));
+                    }
                     if self.node.has_stored_users() && format_max < FORMAT_ZONES {
                         return Err(Error::invalid(too_new(FORMAT_ZONES)));
                     }
@@ -250,7 +254,8 @@ impl Cluster {
                     self.check_limits(max_key, max_value)?;
                     self.join(&data_set, nodes, &asked).await
                 }
-                Request::Report { number, data_set, nodes, epoch, shortage } => {
+                Request::Report { number, data_set, nodes, epoch, shortage, failure } => {
+                    self.setbacks().set_reason(number, failure);
                     self.node.hear_shortage(number, shortage);
                     let nodes = nodes.iter().filter_map(|node| node.seen_from(host)).collect();
                     self.note(number, &data_set, nodes, epoch).await
@@ -262,16 +267,13 @@ impl Cluster {
                         // The first set must not give its own slots away before it has frozen them.
                         if listed.is_some_and(|listed| listed.from != FIRST) || placement.frozen.contains(&id)
                         {
-                            placement.map.complete(id);
+                            self.setbacks().complete(&mut placement.map, id);
                         }
                     })
                     .await
                 }
                 Request::End(id) => {
-                    self.decide(|placement| {
-                        placement.map.end(id);
-                    })
-                    .await
+                    self.decide(|placement| self.setbacks().cancel(&mut placement.map, id)).await
                 }
                 Request::Freeze(id) => self.freeze(id).await,
                 Request::SyncRemote => {
@@ -386,7 +388,7 @@ impl Cluster {
         // Entries may be left here from the time before these slots moved away.
         if let Some(lost) = placement.map.sets.get(&number) {
             let slots = lost.slots.clone();
-            self.drop_keys(self.attempt(), Arc::new(move |key| slots.has(slot_of(key)))).await?;
+            self.drop_keys(self.attempt(), Arc::new(move |key| slots.has(slot_of(key))), None).await?;
         }
         self.change(|placement| placement.map.forget(number).map_err(Error::invalid)).await
     }
@@ -489,82 +491,21 @@ impl Cluster {
         set.sync_remote(REMOTE_SYNC_MAX).await
     }
 
-    /// Stops serving the slots of a move.
-    async fn freeze(&self, id: u64) -> Result<Reply> {
-        self.hear_of(id).await?;
-        let (is_frozen, barrier) = self
-            .node
-            .change_placement(|placement| Ok(placement.as_mut().ok_or_else(no_cluster)?.freeze(id)))?;
-        if !is_frozen {
-            return Err(Error::invalid("that move is not under way, or not from this replica set"));
-        }
-        // After a crash before this commit the slots are served again, and the new set gets no answer.
-        self.node.wait_for(barrier).await?;
-        Ok(Reply::Frozen(self.node.placement_lsn().0))
-    }
-
-    /// Makes sure that this set knows a move: the new set may know it earlier.
-    async fn hear_of(&self, id: u64) -> Result<()> {
-        let placement = self.placement()?;
-        // The first set knows all.
-        if placement.own == FIRST || placement.map.moves.contains_key(&id) {
-            return Ok(());
-        }
-        let request = self.report(&placement)?;
-        self.consult(&placement, &request).await
-    }
-
     pub(super) fn report(&self, placement: &Placement) -> Result<Request> {
         let (data_set, nodes, shortage) = (self.data_set()?, self.own_names(), self.node.shortage());
-        Ok(Request::Report { number: placement.own, data_set, nodes, epoch: placement.map.epoch, shortage })
-    }
-
-    /// The next entries of a move from this set.
-    async fn next_piece(&self, NextPiece { id, begins, wants_time }: NextPiece) -> Result<Vec<u8>> {
-        if !self.leads() {
-            return Err(Error::new(Code::Behind, "this node does not lead its replica set"));
-        }
-        if begins {
-            self.hear_of(id).await?;
-            let placement = self.placement()?;
-            let listed = placement.map.moves.get(&id).filter(|listed| listed.from == placement.own);
-            let slots =
-                listed.ok_or_else(|| Error::invalid("that move is not from this replica set"))?.slots.clone();
-            let engine = self.node.engine().clone();
-            let read_out = move || engine.read_out(Arc::new(move |key| slots.has(slot_of(key))));
-            let outgoing = run_blocking(move || read_out().map_err(Error::from_engine)).await?;
-            let mut all = self.outgoing.lock().unwrap_or_else(PoisonError::into_inner);
-            // Readers of finished moves would keep old log files on the disk.
-            all.retain(|id, _| placement.map.moves.contains_key(id));
-            all.insert(id, Arc::new(Mutex::new(outgoing)));
-        }
-        let outgoing = self.outgoing.lock().unwrap_or_else(PoisonError::into_inner).get(&id).cloned();
-        let outgoing = outgoing.ok_or_else(|| {
-            Error::new(Code::Behind, "this primary has not begun to send these entries: begin again")
-        })?;
-        run_blocking(move || {
-            let mut outgoing = outgoing.lock().unwrap_or_else(PoisonError::into_inner);
-            // Before the entries: a later reading would hide more of a slow clock, which shortens TTLs.
-            let now = wants_time.then(|| outgoing.now());
-            let entries = outgoing.next(PIECE_LEN).map_err(Error::from_engine)?;
-            Ok(Piece::encode(now, outgoing.reached().map(|lsn| lsn.0), &entries))
+        let (number, epoch) = (placement.own, placement.map.epoch);
+        Ok(Request::Report {
+            number,
+            data_set,
+            nodes,
+            epoch,
+            shortage,
+            failure: self.setbacks().reason(number),
         })
-        .await
-    }
-
-    /// Drops the readers of all moves, because this node no longer leads.
-    pub(super) fn forget_all_outgoing(&self) {
-        self.outgoing.lock().unwrap_or_else(PoisonError::into_inner).clear();
-    }
-
-    /// Drops the readers of finished moves.
-    pub(super) fn forget_outgoing(&self, placement: &Placement) {
-        let mut outgoing = self.outgoing.lock().unwrap_or_else(PoisonError::into_inner);
-        outgoing.retain(|id, _| placement.map.moves.contains_key(id));
     }
 }
 
-fn no_cluster() -> Error {
+pub(super) fn no_cluster() -> Error {
     Error::new(Code::NoMember, "this node is in no cluster")
 }
 

@@ -69,6 +69,9 @@ pub(super) enum Request {
         /// Why the set is too small for its share.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         shortage: Option<String>,
+        /// Why the last move to the set has failed. Release 0.2.0 omits it.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        failure: Option<String>,
     },
     /// Asks the first set for a new number of a move. Attempts with the old number can't complete it any more.
     Restart(u64),
@@ -142,17 +145,23 @@ pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
     serde_json::from_slice(bytes).map_err(|e| format!("{MALFORMED}: {e}"))
 }
 
-/// Asks the old set of a move for the next entries: the number of the move, u64, little-endian, whether to begin, u8, and whether
-/// to send the time, u8. Release 84258ad omits and ignores the last.
+/// Bytes of entries that are sent at once.
+pub(super) const PIECE_LEN: usize = 256 << 10;
+/// After a piece that is shorter than this, the slots can be frozen on any link.
+pub(super) const NEARLY: usize = 64 << 10;
+
+/// Asks the old set of a move for the next entries: the number of the move, u64, little-endian; then whether to begin, to send the
+/// time, and to send the bytes left, each u8. Release 0.2.0 omits and ignores the last, and 84258ad the last two.
 pub(super) struct NextPiece {
     pub id: u64,
     pub begins: bool,
     pub wants_time: bool,
+    pub wants_left: bool,
 }
 
 impl NextPiece {
     pub fn first(id: u64) -> NextPiece {
-        NextPiece { id, begins: true, wants_time: true }
+        NextPiece { id, begins: true, wants_time: true, wants_left: true }
     }
 
     pub fn further(id: u64) -> NextPiece {
@@ -160,10 +169,11 @@ impl NextPiece {
     }
 
     pub fn encode(&self) -> Vec<u8> {
-        let mut bytes = Vec::with_capacity(10);
+        let mut bytes = Vec::with_capacity(11);
         bytes.put_u64_le(self.id);
         bytes.put_u8(self.begins.into());
         bytes.put_u8(self.wants_time.into());
+        bytes.put_u8(self.wants_left.into());
         bytes
     }
 
@@ -173,41 +183,47 @@ impl NextPiece {
             id: bytes.try_get_u64_le().map_err(cut)?,
             begins: bytes.try_get_u8().map_err(cut)? != 0,
             wants_time: bytes.try_get_u8().is_ok_and(|flag| flag != 0),
+            wants_left: bytes.try_get_u8().is_ok_and(|flag| flag != 0),
         })
     }
 }
 
 /// Entries of a move: the LSN up to which everything was sent, u64, little-endian, 0 while whole entries remain to be sent; then
-/// `Outgoing::next`. If the time was requested, [`HAS_TIME`] and `Outgoing::now`, both u64, come first.
+/// `Outgoing::next`. If the time was requested, [`HAS_TIME`] and `Outgoing::now`, both u64, come first; likewise
+/// [`HAS_LEFT`] and the bytes left.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Piece {
     pub now: Option<UnixMillis>,
+    /// An estimate of the bytes that remain to be sent.
+    pub left: Option<u64>,
     pub reached: u64,
     pub entries: Bytes,
 }
 
-/// No frame has this LSN.
+/// No frame has these LSNs.
 const HAS_TIME: u64 = u64::MAX;
+const HAS_LEFT: u64 = u64::MAX - 1;
 
 impl Piece {
-    pub fn encode(now: Option<UnixMillis>, reached: Option<u64>, entries: &[u8]) -> Vec<u8> {
-        let mut bytes = Vec::with_capacity(24 + entries.len());
-        if let Some(now) = now {
-            bytes.put_u64_le(HAS_TIME);
-            bytes.put_u64_le(now.0);
-        }
-        bytes.put_u64_le(reached.unwrap_or(0));
-        bytes.extend_from_slice(entries);
+    pub fn encode(&self) -> Vec<u8> {
+        let mut bytes = Vec::with_capacity(40 + self.entries.len());
+        let fields = [self.now.map(|now| [HAS_TIME, now.0]), self.left.map(|left| [HAS_LEFT, left])];
+        fields.into_iter().flatten().flatten().for_each(|number| bytes.put_u64_le(number));
+        bytes.put_u64_le(self.reached);
+        bytes.extend_from_slice(&self.entries);
         bytes
     }
 
     pub fn decode(mut bytes: Bytes) -> Result<Piece, String> {
-        let mut number = || bytes.try_get_u64_le().map_err(|_| "the message is cut off".to_owned());
-        let (now, reached) = match number()? {
-            HAS_TIME => (Some(UnixMillis(number()?)), number()?),
-            reached => (None, reached),
-        };
-        Ok(Piece { now, reached, entries: bytes })
+        let (mut now, mut left) = (None, None);
+        loop {
+            let mut number = || bytes.try_get_u64_le().map_err(|_| "the message is cut off".to_owned());
+            match number()? {
+                HAS_TIME => now = Some(UnixMillis(number()?)),
+                HAS_LEFT => left = Some(number()?),
+                reached => return Ok(Piece { now, left, reached, entries: bytes }),
+            }
+        }
     }
 }
 
@@ -218,11 +234,11 @@ mod tests {
     #[test]
     fn pieces_without_the_time_are_those_of_release_84258ad() {
         let next = NextPiece::decode(Bytes::from_static(b"\x07\0\0\0\0\0\0\0\x01")).unwrap();
-        assert_eq!((next.id, next.begins, next.wants_time), (7, true, false));
-        assert_eq!(Piece::encode(None, Some(9), b"ops"), b"\x09\0\0\0\0\0\0\0ops");
-        for now in [None, Some(UnixMillis(5))] {
-            let piece = Piece::decode(Piece::encode(now, Some(9), b"ops").into());
-            assert_eq!(piece, Ok(Piece { now, reached: 9, entries: "ops".into() }));
+        assert_eq!((next.id, next.begins, next.wants_time, next.wants_left), (7, true, false, false));
+        let piece = |now, left| Piece { now, left, reached: 9, entries: "ops".into() };
+        assert_eq!(piece(None, None).encode(), b"\x09\0\0\0\0\0\0\0ops");
+        for (now, left) in [(None, None), (Some(UnixMillis(5)), None), (Some(UnixMillis(5)), Some(3))] {
+            assert_eq!(Piece::decode(piece(now, left).encode().into()), Ok(piece(now, left)));
         }
     }
 }

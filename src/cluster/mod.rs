@@ -10,7 +10,9 @@
 //! | `rivals` | refuses to replace a set that still answers |
 //! | `copies` | decides when a node that began from a copy may trust its map |
 //! | `driver` | the background work of a primary: joins, reports, takes slots over, cleans up |
-//! | `slot_import` | takes over the slots of a move |
+//! | `rebalance` | plans moves, retries them, and reports what keeps them from ending |
+//! | `slot_import`, `room` | takes over the slots of a move, if they fit |
+//! | `slot_export`, `pace` | sends them, and slows their writers if it must |
 //! | `hints`, `gossip` | which nodes answer, and their load |
 //! | `survey` | whether the other sets work |
 //! | `users` | forwards changes of users |
@@ -27,10 +29,13 @@ mod gossip;
 mod handlers;
 mod hints;
 mod message;
-mod recovery;
+pub(crate) mod pace;
+mod rebalance;
+pub(crate) mod recovery;
 mod rivals;
 mod room;
 mod sets;
+mod slot_export;
 mod slot_import;
 mod spares;
 mod survey;

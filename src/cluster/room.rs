@@ -1,8 +1,9 @@
-//! Whether this set has the memory for the slots that it is to take.
+//! Whether this set has the memory and the disk space for the slots that it is to take.
 //!
 //! A move must not be what makes a set evict: its users would lose keys that the cluster has kept so far. So a set that has never
 //! evicted takes no slots that do not fit. One that evicts anyway, or takes the keys of a set that leaves, only warns,
-//! unless its policy is `noeviction`, or the autoscaler drains that set.
+//! unless its policy is `noeviction`, or the autoscaler drains that set. A full disk refuses writes under every policy, so no
+//! set takes slots that would nearly fill it.
 
 use emberkeep_client::SLOTS;
 use futures_util::future::join_all;
@@ -12,6 +13,7 @@ use crate::{
     node::{
         Eviction,
         error::{Code, Error, Result},
+        set_state::Memory,
     },
     placement::{Move, Placement, autoscale::CANCEL_FILL},
 };
@@ -24,6 +26,14 @@ type Demand = (&'static str, u64, u64);
 
 fn exceeded<const N: usize>(limits: [Option<Demand>; N]) -> Option<Demand> {
     limits.into_iter().flatten().find(|(_, max, needed)| needed > max)
+}
+
+/// What the disks must hold if the entries of a set grow by `more`. They cannot grow beyond its memory limit.
+fn disk_demand(memory: &Memory, more: u64) -> Option<Demand> {
+    let capacity = memory.bytes.saturating_add(memory.disk_room?);
+    let is_limiting = more > 0 && memory.max_bytes.is_none_or(|max| capacity < max);
+    is_limiting
+        .then(|| ("disk space", (capacity as f64 * CANCEL_FILL) as u64, memory.bytes.saturating_add(more)))
 }
 
 impl Cluster {
@@ -53,7 +63,9 @@ impl Cluster {
                 .sum();
             let needed = memory.unevictable_bytes + kept / weights * weight;
             let resident: u64 = givers.iter().filter_map(|(.., giver)| Some(giver.kept_resident?.0)).sum();
+            let all: u64 = givers.iter().map(|(.., giver)| giver.bytes).sum();
             let limits = [
+                disk_demand(&memory, all / weights * weight),
                 memory.max_bytes.map(|max| ("memory limit", max, needed)),
                 memory
                     .kept_resident
@@ -101,15 +113,35 @@ impl Cluster {
     ///
     /// # Errors
     /// `CacheFull`.
-    pub(super) fn check_piece(&self, placement: &Placement, len: usize) -> Result<()> {
-        placement.coming().map_or(Ok(()), |(_, listed)| {
-            self.check_room(placement, listed, CHARGE * len as u64, CHARGE * len as u64)
-        })
+    pub(super) fn check_piece(&self, placement: &Placement, listed: &Move, len: usize) -> Result<()> {
+        self.check_room(placement, listed, CHARGE * len as u64, CHARGE * len as u64)
+    }
+
+    /// Reports a lack of room that the checks have not foreseen.
+    pub(super) fn note_if_full(&self, listed: &Move, error: &Error) {
+        if matches!(error.code(), Code::CacheFull | Code::StorageFull) {
+            self.node.note_shortage(Some(&format!(
+                "set {} takes no more slots: {}",
+                listed.to,
+                error.detail()
+            )));
+        }
     }
 
     /// `unspillable`: the part of `more` that may have to stay in memory in spite of a tier.
     fn check_room(&self, placement: &Placement, listed: &Move, more: u64, unspillable: u64) -> Result<()> {
-        let stats = self.node.stats();
+        let (stats, disk_room) = (self.node.stats(), self.node.disk_room());
+        let memory =
+            Memory { max_bytes: stats.max_bytes, bytes: stats.bytes, disk_room, ..Memory::default() };
+        if let Some((_, max, needed)) = exceeded([disk_demand(&memory, more)]) {
+            let why = format!(
+                "set {} has too little disk space for its share of the keys, so it takes no more slots: add space, or lower its \
+                 weight with `cluster weight`, limit_bytes={max} needed_bytes={needed}",
+                placement.own
+            );
+            self.node.note_shortage(Some(&why));
+            return Err(Error::new(Code::CacheFull, why));
+        }
         let is_leaving = placement.map.sets.get(&listed.from).is_none_or(|from| from.weight == 0);
         let is_drained = is_leaving && self.node.scaling().has_drained(listed.from);
         // Clients write meanwhile, and must not evict either.

@@ -2,8 +2,8 @@
 //!
 //! ```text
 //! 0  get a new number for the move              an earlier attempt cannot complete it any more
-//! 1  delete the entries of these slots here     leftovers of such an attempt
-//! 2  copy the entries, then follow the changes  the old set still serves the slots
+//! 1  delete the entries of other sets here      leftovers of such an attempt
+//! 2  copy the entries, then follow the changes  the old set serves the slots, and slows writers that outrun the copy
 //! 3  let the old set freeze the slots           for some milliseconds no set serves them
 //! 4  copy the last changes, and sync
 //! 5  let the first set complete the move        this set serves the slots
@@ -13,6 +13,7 @@
 //! neither set, or keep writes of the old set and lose earlier ones.
 //!
 //! If a step fails, or this primary dies, the move is cancelled unless it was completed, and the old set serves the slots again.
+//! So it is after 20 s without progress: this set watches the steps before the copy, and the old set the others.
 //! Every attempt begins at step 0, also if this set has evicted the copy of a collection whose edits arrive.
 
 use std::{
@@ -21,50 +22,65 @@ use std::{
     time::Duration,
 };
 
-use bytes::Bytes;
 use emberkeep_client::{Address, slot_of};
 use emberkeep_storage::{Chosen, Commit, Cursor, Engine, ErrorKind, Lsn, Moment};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use super::{
     driver::FROZEN_MAX,
     handlers::Cluster,
-    message::{NEXT_PIECE, NextPiece, Piece, Reply, Request},
+    message::{NEARLY, NEXT_PIECE, NextPiece, PIECE_LEN, Piece, Reply, Request},
     sets::ask,
 };
 use crate::{
     node::{
         error::{Code, Error, Result},
-        replication::Advertised,
+        operations::{Kind, Progress, UNDO_AFTER},
         run_blocking,
         skew::Skew,
     },
     placement::{Move, Placement},
 };
 
-/// How long the old set may take for a piece.
-const PIECE_MAX: Duration = Duration::from_secs(10);
-/// When a piece is shorter than this, the slots are frozen.
-const NEARLY: usize = 64 << 10;
-
+/// If the changes of one round trip fit into a piece that takes less than this, the freeze is short enough.
+const QUICK: Duration = Duration::from_millis(50);
+/// How often a move checks whether it was cancelled.
+const CANCEL_POLL: Duration = Duration::from_millis(100);
 /// How often a move asks again whether the zones without votes are up to date.
 const REMOTE_RETRY_PAUSE: Duration = Duration::from_millis(500);
-/// A move waits this long for them, and then begins again: the old set keeps its log meanwhile.
-const REMOTE_OUTAGE_MAX: Duration = Duration::from_secs(600);
 
-/// The result of a move.
-#[derive(Debug, Default)]
-pub(super) struct Taken {
+/// One attempt of a move.
+struct Import<'p> {
+    placement: &'p Placement,
+    id: u64,
+    listed: &'p Move,
     attempt: u64,
-    pub bytes: usize,
-    /// How long no set has served the slots.
-    pub frozen: Duration,
+    bytes: u64,
+    progress: Progress,
+}
+
+/// Watches a lag that has to shrink.
+struct Lag {
+    least: u64,
+    shrunk_at: Instant,
+}
+
+impl Lag {
+    fn new() -> Lag {
+        Lag { least: u64::MAX, shrunk_at: Instant::now() }
+    }
+
+    fn is_overdue(&mut self, bytes: u64) -> bool {
+        if bytes < self.least {
+            (self.least, self.shrunk_at) = (bytes, Instant::now());
+        }
+        self.shrunk_at.elapsed() >= UNDO_AFTER
+    }
 }
 
 /// A [`Piece`], and what converts its deadlines.
 struct Fetched {
-    reached: u64,
-    entries: Bytes,
+    piece: Piece,
     /// Of the old set, against the system clock of `moment`.
     skew: Skew,
     moment: Moment,
@@ -72,34 +88,41 @@ struct Fetched {
 
 impl Cluster {
     /// Carries out a move to this set. When this returns without an error, this set serves the slots, also after a crash.
-    pub(super) async fn take(&self, placement: &Placement, id: u64) -> Result<Taken> {
-        self.until_remote_is_current(id).await?;
+    /// `id` gets the new number of the move.
+    pub(super) async fn take(&self, placement: &Placement, id: &mut u64) -> Result<()> {
         // An earlier attempt may have asked to complete the move, without getting the answer.
-        self.consult(placement, &Request::Restart(id)).await?;
-        let placement = &*self.placement()?;
-        let Some((id, listed)) = placement.coming() else {
-            return Err(Error::new(Code::Behind, "the move is complete, or was ended"));
+        self.consult(placement, &Request::Restart(*id)).await?;
+        let (placement, begun) = (&*self.placement()?, Instant::now());
+        let Some((restarted, listed)) = placement.coming() else { return Ok(()) };
+        *id = restarted;
+        let Move { from, to, slots } = listed;
+        let progress =
+            self.node.operations.begin(Kind::SlotMove, format!("moving slots from set {from} to set {to}"));
+        let import =
+            &mut Import { placement, id: *id, listed, attempt: self.begin_attempt(), bytes: 0, progress };
+        let copied = tokio::select! {
+            biased;
+            copied = self.copy(import) => copied,
+            () = self.until_cancelled(restarted) => Err(cancelled()),
         };
-        let slots = listed.slots.clone();
-        let chosen: Chosen = Arc::new(move |key| slots.has(slot_of(key)));
-        let attempt = self.begin_attempt();
-        self.drop_keys(attempt, chosen.clone()).await?;
-        self.check_share(placement, listed)?;
-        let old = placement.map.nodes(listed.from);
-        let mut taken = Taken { attempt, ..Taken::default() };
-        let source = match self.copy(placement, id, old, &mut taken).await {
-            Err(error) if error.code() == Code::CacheFull => {
-                // The entries would take the room of those that this set serves.
-                self.drop_keys(attempt, chosen).await?;
-                return Err(error);
-            }
-            copied => copied?,
-        };
-        let begun = Instant::now();
-        self.receive(placement, id, listed, &source, &mut taken).await?;
-        taken.frozen = begun.elapsed();
+        if copied.is_err() && import.bytes > 0 {
+            // The entries would take the room of those that this set serves, and the first set may be down.
+            self.drop_keys(self.begin_attempt(), foreign_keys(placement), Some(&import.progress)).await.ok();
+        }
+        let frozen_at = Instant::now();
+        self.receive(import, &copied?).await?;
+        let (slots, bytes, took, frozen) = (slots.len(), import.bytes, begun.elapsed(), frozen_at.elapsed());
         self.tell_old_set(placement, listed).await;
-        Ok(taken)
+        tracing::info!(
+            "this replica set has {slots} more slots, from={from} bytes={bytes} took={took:?} frozen={frozen:?}"
+        );
+        Ok(())
+    }
+
+    async fn until_cancelled(&self, id: u64) {
+        while self.node.placement().is_some_and(|now| now.map.moves.contains_key(&id)) {
+            sleep(CANCEL_POLL).await;
+        }
     }
 
     /// Otherwise the old set learns the end of a move only with its next report, and its clients wait until then.
@@ -137,35 +160,33 @@ impl Cluster {
         }
     }
 
-    /// Pauses a move while a zone without votes is cut off or behind, which health reports. Returns whether it has paused.
-    async fn until_remote_is_current(&self, id: u64) -> Result<bool> {
-        let (begun, mut has_paused) = (Instant::now(), false);
-        while let Err(error) = self.sync_remote(&*self.placement()?, id).await {
-            if !self.placement()?.map.moves.contains_key(&id) || begun.elapsed() > REMOTE_OUTAGE_MAX {
-                return Err(error);
-            }
-            has_paused = true;
-            tokio::time::sleep(REMOTE_RETRY_PAUSE).await;
+    /// Whether the zones without votes are up to date. Pauses if they are not, and fails if they do not catch up.
+    async fn is_remote_current(&self, import: &Import<'_>, lag: &mut Option<Lag>) -> Result<bool> {
+        let Err(error) = self.sync_remote(import.placement, import.id).await else {
+            import.progress.unblock();
+            return Ok(true);
+        };
+        import.progress.block(error.detail(), None);
+        let zones = self.node.zones_of_sets();
+        let sets = [import.listed.from, import.listed.to].into_iter().filter_map(|set| zones.get(&set));
+        let bytes = sets.flat_map(|set| &set.members).filter_map(|member| Some(member.lag?.1)).sum();
+        if lag.get_or_insert_with(Lag::new).is_overdue(bytes) {
+            return Err(error);
         }
-        Ok(has_paused)
+        sleep(REMOTE_RETRY_PAUSE).await;
+        Ok(false)
     }
 
     /// Steps 3 to 5: lets the old set freeze the slots, copies the last changes, and completes the move.
-    async fn receive(
-        &self,
-        placement: &Placement,
-        id: u64,
-        listed: &Move,
-        source: &Address,
-        taken: &mut Taken,
-    ) -> Result<()> {
+    async fn receive(&self, import: &mut Import<'_>, source: &Address) -> Result<()> {
+        let Import { placement, id, listed, .. } = *import;
         let (_receiving, frozen_at) = (self.node.receives(), Instant::now());
         let _awaited = self.node.replication().leader_lease().await_quorum();
         let old = placement.map.nodes(listed.from);
         let (reply, _) =
             ask(&*self.transport, old, Some(&placement.map.cluster), &Request::Freeze(id)).await?;
         let Reply::Frozen(last) = reply else { return Err(unexpected()) };
-        while self.copy_piece(placement, source, id, taken).await?.0 < last {
+        while self.store(import, self.fetch(placement, source, NextPiece::further(id)).await?).await? < last {
             if frozen_at.elapsed() > FROZEN_MAX {
                 return Err(Error::new(Code::Behind, "the old set does not send its last changes"));
             }
@@ -182,96 +203,113 @@ impl Cluster {
         });
         match is_ours {
             true => Ok(()),
-            false => Err(Error::new(Code::Behind, "the move was ended before it was complete")),
+            false => Err(cancelled()),
         }
     }
 
-    /// Step 2: copies entries and changes until little is missing. Returns the node that sends them.
-    async fn copy(
-        &self,
-        placement: &Placement,
-        id: u64,
-        nodes: &[Advertised],
-        taken: &mut Taken,
-    ) -> Result<Address> {
-        let mut last = Error::new(Code::Behind, "the old set has no nodes");
-        for node in nodes {
-            let mut piece = match self.fetch(placement, &node.http, NextPiece::first(id)).await {
-                Ok(first) => first,
-                Err(error) => {
-                    last = error;
-                    continue;
-                }
-            };
-            // No other node may continue from here: it would not delete the keys that have gone since they were copied.
-            while piece.reached == 0 || piece.entries.len() >= NEARLY {
-                // The old set reads the next piece while this one is stored.
-                let next = self.fetch(placement, &node.http, NextPiece::further(id));
-                let (next, stored) = tokio::join!(next, self.store(placement, piece, taken));
-                piece = stored.and(next)?;
-            }
-            self.store(placement, piece, taken).await?;
-            self.catch_up(placement, &node.http, id, taken).await?;
-            return Ok(node.http.clone());
-        }
-        Err(last)
-    }
-
-    /// A slow store, or a slow zone, makes the last piece stale. Copies the changes since then now, not while the slots are frozen.
-    async fn catch_up(
-        &self,
-        placement: &Placement,
-        from: &Address,
-        id: u64,
-        taken: &mut Taken,
-    ) -> Result<()> {
+    /// Steps 1 and 2: copies entries and changes until little is missing. Returns the node that sends them.
+    async fn copy(&self, import: &mut Import<'_>) -> Result<Address> {
+        self.prepare(import).await?;
+        // No other node may continue from here: it would not delete the keys that have gone since they were copied.
+        let (source, mut remote_lag) = (self.find_source(import).await?, None);
         loop {
-            if let (reached @ 1.., ..NEARLY) = self.copy_piece(placement, from, id, taken).await? {
-                // Begins a new term if necessary, while the old set still serves the slots.
-                self.number_above(Lsn(reached)).await?;
-                if !self.until_remote_is_current(id).await? {
-                    return Ok(());
-                }
+            let reached = self.catch_up(import, &source).await?;
+            // Begins a new term if necessary, while the old set still serves the slots.
+            self.number_above(Lsn(reached)).await?;
+            if self.is_remote_current(import, &mut remote_lag).await? {
+                // Copies the changes during these waits now, not while the slots are frozen.
+                self.catch_up(import, &source).await?;
+                return Ok(source);
             }
         }
     }
 
-    /// Copies the next piece. Returns the LSN as in [`Piece`], and the length of the entries.
-    async fn copy_piece(
-        &self,
-        placement: &Placement,
-        from: &Address,
-        id: u64,
-        taken: &mut Taken,
-    ) -> Result<(u64, usize)> {
-        let piece = self.fetch(placement, from, NextPiece::further(id)).await?;
-        self.store(placement, piece, taken).await
+    async fn prepare(&self, import: &Import<'_>) -> Result<()> {
+        let Import { placement, listed, attempt, progress, .. } = import;
+        tokio::select! {
+            biased;
+            dropped = self.drop_keys(*attempt, foreign_keys(placement), Some(progress)) => dropped?,
+            () = progress.until_overdue() => {
+                return Err(Error::new(Code::Behind, format!("the writes of set {} hang", listed.to)));
+            }
+        }
+        self.check_share(placement, listed)?;
+        let mut remote_lag = None;
+        while !self.is_remote_current(import, &mut remote_lag).await? {}
+        Ok(())
+    }
+
+    /// Copies the first piece from the node that sends it.
+    async fn find_source(&self, import: &mut Import<'_>) -> Result<Address> {
+        let (Import { placement, id, listed, .. }, begun) = (&*import, Instant::now());
+        let (placement, id, mut failure) = (*placement, *id, None);
+        for node in placement.map.nodes(listed.from) {
+            match self.fetch(placement, &node.http, NextPiece::first(id)).await {
+                Ok(first) => return self.store(import, first).await.map(|_| node.http.clone()),
+                Err(error) if begun.elapsed() >= UNDO_AFTER => return Err(error),
+                // The first node is the primary, whose reason says most.
+                Err(error) => failure = failure.or(Some(error)),
+            }
+        }
+        Err(failure.unwrap_or_else(|| Error::new(Code::Behind, "the old set has no nodes")))
+    }
+
+    /// Copies pieces until one is short. Returns the LSN that it has reached.
+    async fn catch_up(&self, import: &mut Import<'_>, source: &Address) -> Result<u64> {
+        let Import { placement, id, .. } = *import;
+        let fetch = || self.fetch(placement, source, NextPiece::further(id));
+        let (mut fetched, mut short, mut lag) = (fetch().await?, NEARLY, None);
+        while fetched.piece.reached == 0 || fetched.piece.entries.len() >= short {
+            // An earlier release neither slows its writers nor says what is left.
+            if fetched.piece.reached > 0 {
+                match lag.get_or_insert_with(Lag::new).is_overdue(fetched.piece.left.unwrap_or(0)) {
+                    true => {
+                        import.progress.block("clients write to these slots as fast as they are copied", None)
+                    }
+                    false => import.progress.unblock(),
+                }
+            }
+            // The old set reads the next piece while this one is stored.
+            let begun = Instant::now();
+            let (next, stored) = tokio::join!(fetch(), self.store(import, fetched));
+            fetched = stored.and(next)?;
+            short = if begun.elapsed() < QUICK { PIECE_LEN } else { NEARLY };
+        }
+        self.store(import, fetched).await
     }
 
     async fn fetch(&self, placement: &Placement, from: &Address, next: NextPiece) -> Result<Fetched> {
         let (of, moment) = (Some(&*placement.map.cluster), self.node.engine().moment());
-        let piece = self.transport.call(from, of, NEXT_PIECE, next.encode(), PIECE_MAX).await;
-        let Piece { now, reached, entries } = piece
+        let piece = self.transport.call(from, of, NEXT_PIECE, next.encode(), UNDO_AFTER).await;
+        let piece = piece
             .and_then(Piece::decode)
             .map_err(|why| Error::new(Code::Behind, format!("{from} does not send the entries: {why}")))?;
         let answered = moment.to_system(self.node.engine().now());
-        let skew = now.map(|now| Skew::measure(moment.now(), now, answered)).unwrap_or_default();
-        Ok(Fetched { reached, entries, skew, moment })
+        let skew = piece.now.map(|now| Skew::measure(moment.now(), now, answered)).unwrap_or_default();
+        Ok(Fetched { piece, skew, moment })
     }
 
-    async fn store(&self, placement: &Placement, piece: Fetched, taken: &mut Taken) -> Result<(u64, usize)> {
-        let Fetched { reached, entries, skew, moment } = piece;
+    /// Returns the LSN as in [`Piece`].
+    async fn store(&self, import: &mut Import<'_>, fetched: Fetched) -> Result<u64> {
+        let Fetched { piece: Piece { reached, entries, left, .. }, skew, moment } = fetched;
         let len = entries.len();
-        taken.bytes += len;
-        self.check_piece(placement, len)?;
+        self.check_piece(import.placement, import.listed, len)?;
+        import.bytes += len as u64;
         let to_engine = move |deadline| moment.to_engine(skew.to_local(deadline));
-        self.change_entries(taken.attempt, len, move |engine| engine.take_in_with(&entries, to_engine))
-            .await?;
-        Ok((reached, len))
+        self.change_entries(import.attempt, len, move |engine| engine.take_in_with(&entries, to_engine))
+            .await
+            .inspect_err(|error| self.note_if_full(import.listed, error))?;
+        import.progress.set_bytes(import.bytes, left);
+        Ok(reached)
     }
 
     /// Removes these keys. This set must not serve them.
-    pub(super) async fn drop_keys(&self, attempt: u64, chosen: Chosen) -> Result<()> {
+    pub(super) async fn drop_keys(
+        &self,
+        attempt: u64,
+        chosen: Chosen,
+        progress: Option<&Progress>,
+    ) -> Result<()> {
         #[cfg(test)]
         if self.drops_nothing {
             return Ok(());
@@ -280,6 +318,7 @@ impl Cluster {
         while let Some(from) = cursor {
             let chosen = chosen.clone();
             cursor = self.change_entries(attempt, 0, move |engine| engine.drop_keys(from, &chosen)).await?;
+            progress.into_iter().for_each(Progress::advance);
         }
         Ok(())
     }
@@ -336,6 +375,15 @@ impl Cluster {
         let above = move || engine.number_above(lsn, lsn.term() + 1).map_err(Error::from_engine);
         run_blocking(above).await?.await.map(drop).map_err(Error::from_commit)
     }
+}
+
+fn foreign_keys(placement: &Placement) -> Chosen {
+    let owned = placement.owned();
+    Arc::new(move |key| !owned.has(slot_of(key)))
+}
+
+fn cancelled() -> Error {
+    Error::new(Code::Behind, "the move was ended before it was complete")
 }
 
 fn unexpected() -> Error {

@@ -2,10 +2,11 @@
 //! and read, and one fault happens at a chosen message.
 //!
 //! What must hold, whatever fails: for each key there is one order of all operations that explains every answer, and no version
-//! names two writes. In the end every slot has an owner, and the slots are spread evenly.
+//! names two writes. In the end every slot has an owner, the slots are spread evenly, and nothing is left of the moves.
 //!
 //! The sets have one node each: how several nodes of a set agree is tested in `replica_set::tests::simulation`.
 
+mod stalls;
 mod zones;
 
 use std::{
@@ -20,7 +21,7 @@ use std::{
 
 use emberkeep_client::{Address, SLOTS, slot_of};
 use emberkeep_storage::{
-    Background, Components, Condition, Expiry, Settings, Write,
+    Background, Components, Condition, Cursor, Expiry, Key, Settings, Write,
     inner::random::Random,
     sim::{choice::Choice, clock::SimClock, disk::SimDisk},
 };
@@ -34,7 +35,7 @@ use super::{
     driver::drive,
     handlers::{Cluster, Visitor},
     hints::Hints,
-    message::{ASK, Reply, Request, decode, encode},
+    message::{ASK, NEXT_PIECE, Reply, Request, decode, encode},
     sets::{Answered, Probed, Transport},
 };
 use crate::{
@@ -58,8 +59,17 @@ const REPAIR_AFTER: [Duration; 2] = [Duration::from_millis(1500), Duration::from
 /// The cluster recovers within this time.
 const SETTLE_MAX: Duration = Duration::from_secs(120);
 const PATIENCE: Duration = Duration::from_millis(500);
-/// Three parties and three kinds, before the message and after it.
-const FAULTS_PER_MESSAGE: u64 = 18;
+/// Three parties and four kinds, before the message and after it.
+const FAULTS_PER_MESSAGE: u64 = 24;
+
+/// What moves the slots.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Change {
+    /// A third set joins.
+    Growth,
+    /// The third set leaves.
+    Shrink,
+}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
@@ -67,9 +77,11 @@ enum Kind {
     PowerCut,
     /// Nothing arrives there, and nothing leaves.
     CutOff,
+    /// Only its link to the next machine is cut.
+    CutLink,
 }
 
-/// Happens at the message with this number since the start of the third set: before it arrives, or before its answer does.
+/// Happens at the message with this number since the start of the change: before it arrives, or before its answer does.
 #[derive(Clone, Copy, Debug)]
 struct Fault {
     message: u64,
@@ -111,13 +123,18 @@ struct World {
     state: Mutex<Shape>,
 }
 
+#[derive(Default)]
 struct Shape {
     machines: Vec<Machine>,
     fault: Option<Fault>,
-    /// Messages since the third set was started.
-    messages: u64,
-    /// The machine that is cut off.
-    cut: Option<usize>,
+    /// The fault is never repaired.
+    is_final: bool,
+    /// Messages since the change has begun.
+    messages: Option<u64>,
+    /// The links that are cut.
+    cut: Vec<[usize; 2]>,
+    /// How long the request for a piece takes.
+    piece_delay: Duration,
 }
 
 struct Machine {
@@ -150,6 +167,34 @@ fn number_of(address: &Address) -> usize {
 }
 
 impl World {
+    /// Machines with these clock skews, which do not run yet.
+    fn new(seed: u64, bug: Option<Bug>, skews_ms: &[i64]) -> Arc<World> {
+        let machine = |skew_ms: &i64| Machine { disk: SimDisk::new(), skew_ms: *skew_ms, running: None };
+        let state = Shape { machines: skews_ms.iter().map(machine).collect(), ..Shape::default() };
+        Arc::new(World { seed, bug, state: Mutex::new(state) })
+    }
+
+    fn clusters(&self) -> impl Iterator<Item = Arc<Cluster>> {
+        (0..3).filter_map(|at| Some(self.running(at)?.0))
+    }
+
+    /// Whether no move holds a log, slows or freezes slots, or has left keys behind.
+    fn is_clean(&self) -> bool {
+        self.clusters().all(|cluster| {
+            let node = &cluster.node;
+            let served =
+                || node.engine().scan(Cursor::START, Key::from(b""), 1 << 16).wait().unwrap().entries.len();
+            cluster.export.lock().unwrap().is_none()
+                && !node.throttle().is_on()
+                && node.placement().is_none_or(|placement| placement.frozen.is_empty())
+                && served() as u64 == node.stats().items
+        })
+    }
+
+    fn is_at_rest(&self) -> bool {
+        self.clusters().all(|cluster| cluster.node.own_operations().is_empty()) && self.is_clean()
+    }
+
     fn state(&self) -> MutexGuard<'_, Shape> {
         self.state.lock().unwrap()
     }
@@ -199,11 +244,11 @@ impl World {
             .map(|running| (running.cluster.clone(), running.is_alive.clone()))
     }
 
-    /// Returns the number of a new message, or 0 before the third set starts.
+    /// Returns the number of a new message, or 0 before the change begins.
     fn count_message(&self) -> u64 {
         let mut state = self.state();
-        state.messages += u64::from(state.machines.len() == 3);
-        state.messages
+        state.messages = state.messages.map(|count| count + 1);
+        state.messages.unwrap_or(0)
     }
 
     /// Causes the fault if it is due at this message.
@@ -215,21 +260,25 @@ impl World {
             return;
         };
         let machine = &mut state.machines[fault.party];
-        let died = machine.running.take_if(|_| fault.kind != Kind::CutOff);
+        let died = machine.running.take_if(|_| matches!(fault.kind, Kind::Kill | Kind::PowerCut));
         match fault.kind {
             Kind::Kill => machine.disk = machine.disk.after_kill(),
             Kind::PowerCut => {
                 machine.disk = machine.disk.image(machine.disk.op_count(), &Choice::Seeded(self.seed))
             }
-            Kind::CutOff => state.cut = Some(fault.party),
+            Kind::CutOff => state.cut = (0..3).map(|other| [fault.party, other]).collect(),
+            Kind::CutLink => state.cut = vec![[fault.party, (fault.party + 1) % 3]],
         }
         drop(state);
         drop(died);
+        if self.state().is_final {
+            return;
+        }
         let world = self.clone();
         tokio::spawn(async move {
             sleep(REPAIR_AFTER[(fault.message % 2) as usize]).await;
             match fault.kind {
-                Kind::CutOff => world.state().cut = None,
+                Kind::CutOff | Kind::CutLink => world.state().cut.clear(),
                 _ => world.start(fault.party),
             }
         });
@@ -275,10 +324,11 @@ impl Transport for Wire {
             Err("no answer".to_owned())
         };
         Box::pin(async move {
-            sleep(Duration::from_micros(200)).await;
+            let delay = world.state().piece_delay * (kind == NEXT_PIECE).into();
+            sleep(Duration::from_micros(200) + delay).await;
             let message = world.count_message();
             world.pass(message, true);
-            let is_cut = || world.state().cut.is_some_and(|cut| [from, to].contains(&cut));
+            let is_cut = || world.state().cut.iter().any(|cut| [[from, to], [to, from]].contains(cut));
             let Some((cluster, receiver)) = world.running(to) else { return Err("refused".to_owned()) };
             if is_cut() || !is_alive.load(Ordering::SeqCst) {
                 return lost.await;
@@ -411,19 +461,18 @@ async fn perform(node: &Node, key: &[u8], ask: Ask) -> Result<Outcome, ()> {
     }
 }
 
-/// Two sets, and then a third one joins. Returns the number of messages since. A run whose fault never happens fails.
-fn run(seed: u64, fault: Option<Fault>, bug: Option<Bug>) -> Result<u64, Failure> {
+/// Returns the number of messages since the change has begun. A run whose fault never happens fails.
+fn run(change: Change, seed: u64, fault: Option<Fault>, bug: Option<Bug>) -> Result<u64, Failure> {
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build().unwrap();
     runtime.block_on(async {
-        let machine = || Machine { disk: SimDisk::new(), skew_ms: 0, running: None };
-        let state = Shape { machines: vec![machine(), machine()], fault, messages: 0, cut: None };
-        let world = Arc::new(World { seed, bug, state: Mutex::new(state) });
+        let world = World::new(seed, bug, &[0; 3]);
+        world.state().fault = fault;
+        let (before, after) = if change == Change::Growth { (2, 3) } else { (3, 2) };
         let clock = Clock::start();
         let (calls, writes, are_done) = Default::default();
         let clients = Arc::new(Clients { world: world.clone(), clock, calls, writes, are_done });
-        (0..2).for_each(|at| world.start(at));
-        settle(&world, 2).await?;
+        start_in_order(&world, before).await?;
         let mut random = Random::from_seed(std::array::from_fn(|at| (seed >> (at % 8 * 8)) as u8));
         let working: Vec<_> = (0..4)
             .map(|_| {
@@ -432,18 +481,14 @@ fn run(seed: u64, fault: Option<Fault>, bug: Option<Bug>) -> Result<u64, Failure
             })
             .collect();
         sleep(Duration::from_millis(500)).await;
-        world.state().machines.push(machine());
-        world.start(2);
+        match change {
+            Change::Growth => world.start(2),
+            Change::Shrink => world.running(0).unwrap().0.weigh(3, 0).await.unwrap(),
+        }
+        world.state().messages = Some(0);
         // The sets keep reporting to each other, so the message of the fault comes even if the moves of this run need fewer.
-        let happened = async {
-            while world.state().fault.is_some() {
-                sleep(Duration::from_millis(10)).await;
-            }
-        };
-        timeout(SETTLE_MAX, happened)
-            .await
-            .map_err(|_| (Symptom::Unfinished, "the fault does not happen".to_owned()))?;
-        settle(&world, 3).await?;
+        until(SETTLE_MAX, "the fault", || world.state().fault.is_none()).await?;
+        settle(&world, after).await?;
         clients.are_done.store(true, Ordering::Relaxed);
         for client in working {
             client.await.unwrap();
@@ -458,10 +503,32 @@ fn run(seed: u64, fault: Option<Fault>, bug: Option<Bug>) -> Result<u64, Failure
                 .await
                 .map_err(|_| (Symptom::Unfinished, format!("key {key} cannot be read")))?;
         }
-        let messages = world.state().messages;
+        let messages = world.state().messages.unwrap();
+        clients.check()?;
+        until(SETTLE_MAX, "the end of the moves", || world.clusters().count() == 3 && world.is_at_rest())
+            .await?;
         (0..3).for_each(|at| drop(world.state().machines[at].running.take()));
-        clients.check().map(|()| messages)
+        Ok(messages)
     })
+}
+
+async fn until(within: Duration, what: &str, mut holds: impl FnMut() -> bool) -> Result<(), Failure> {
+    let held = async {
+        while !holds() {
+            sleep(Duration::from_millis(10)).await;
+        }
+    };
+    timeout(within, held).await.map_err(|_| (Symptom::Unfinished, format!("timed out waiting for {what}")))
+}
+
+/// Starts this many sets, so that each has the number of its machine plus one, and waits until they have their shares.
+async fn start_in_order(world: &Arc<World>, sets: usize) -> Result<(), Failure> {
+    for at in 0..sets {
+        world.start(at);
+        let has_joined = || world.running(at).unwrap().0.node.placement().is_none_or(|it| !it.is_awaited());
+        until(SETTLE_MAX, "a join", has_joined).await?;
+    }
+    settle(world, sets).await
 }
 
 /// Waits until the slots are spread over this number of sets, and all of them know it.
@@ -496,37 +563,37 @@ async fn settle(world: &World, sets: usize) -> Result<(), Failure> {
 
 /// The fault with this number: each party, each kind, and each message, before and after it.
 fn fault(number: u64) -> Fault {
-    let kind = [Kind::Kill, Kind::PowerCut, Kind::CutOff][(number / 3 % 3) as usize];
+    let kind = [Kind::Kill, Kind::PowerCut, Kind::CutOff, Kind::CutLink][(number / 3 % 4) as usize];
     Fault {
         party: (number % 3) as usize,
         kind,
-        is_before: (number / 9).is_multiple_of(2),
+        is_before: (number / 12).is_multiple_of(2),
         message: 1 + number / FAULTS_PER_MESSAGE,
     }
 }
 
 /// The number of faults that fit into an undisturbed run.
-fn fault_count(seed: u64) -> u64 {
-    let messages = run(seed, None, None)
+fn fault_count(change: Change, seed: u64) -> u64 {
+    let messages = run(change, seed, None, None)
         .unwrap_or_else(|(_, why)| panic!("EMBERKEEP_SEED={seed}, without a fault: {why}"));
     assert!(messages > 30, "{messages}");
     messages * FAULTS_PER_MESSAGE
 }
 
 /// Runs pairs of a seed and a fault number on all cores, until one fails.
-fn check_cases(cases: impl IntoIterator<Item = (u64, u64)>) {
+fn check_cases(change: Change, cases: impl IntoIterator<Item = (u64, u64)>) {
     let left = Mutex::new(Vec::from_iter(cases));
     let work = || {
         for (seed, case) in std::iter::from_fn(|| left.lock().unwrap().pop()) {
-            let why = match catch_unwind(|| run(seed, Some(fault(case)), None)) {
+            let why = match catch_unwind(|| run(change, seed, Some(fault(case)), None)) {
                 Ok(Ok(_)) => continue,
                 Ok(Err((_, why))) => why,
                 Err(_) => "the run panicked".to_owned(),
             };
             left.lock().unwrap().clear();
             panic!(
-                "{:?}: {why}\nreplay: EMBERKEEP_SEED={seed} EMBERKEEP_CASE={case} \
-                 cargo test --workspace --lib at_any_message_of_a_move -- --ignored",
+                "{change:?} {:?}: {why}\nreplay: EMBERKEEP_SEED={seed} EMBERKEEP_CASE={case} \
+                 cargo test --workspace --lib at_any_message_of_a_ -- --ignored",
                 fault(case)
             );
         }
@@ -537,24 +604,37 @@ fn check_cases(cases: impl IntoIterator<Item = (u64, u64)>) {
 
 #[test]
 fn no_write_is_lost_when_a_set_fails_at_sampled_messages_of_a_move() {
-    let (first, all) = (number("EMBERKEEP_SEED").unwrap_or(1), fault_count(0));
-    // A prime spreads the samples over all messages.
-    check_cases((first..first + sized(3, 8)).map(|seed| (seed, seed * 7919 % all)));
+    let first = number("EMBERKEEP_SEED").unwrap_or(1);
+    for change in [Change::Growth, Change::Shrink] {
+        let all = fault_count(change, 0);
+        // A prime spreads the samples over all messages.
+        check_cases(change, (first..first + sized(3, 8)).map(|seed| (seed, seed * 7927 % all)));
+    }
+}
+
+#[test]
+#[ignore = "takes minutes: .ci/deep all_moves"]
+fn no_write_is_lost_when_a_set_fails_at_any_message_of_a_move() {
+    check_all(Change::Growth);
+}
+
+#[test]
+#[ignore = "takes minutes: .ci/deep all_drains"]
+fn no_write_is_lost_when_a_set_fails_at_any_message_of_a_drain() {
+    check_all(Change::Shrink);
 }
 
 /// Each fault has a workload of its own. `EMBERKEEP_CASE` runs one fault.
 ///
 /// Blocking jobs run on real threads, so a replay may need several attempts.
-#[test]
-#[ignore = "takes minutes: .ci/deep all_moves"]
-fn no_write_is_lost_when_a_set_fails_at_any_message_of_a_move() {
+fn check_all(change: Change) {
     let seed = number("EMBERKEEP_SEED").unwrap_or(1);
     if let Some(case) = number("EMBERKEEP_CASE") {
-        return check_cases([(seed, case)]);
+        return check_cases(change, [(seed, case)]);
     }
-    let all = fault_count(seed);
+    let all = fault_count(change, seed);
     println!("EMBERKEEP_SEED={seed}: {all} faults");
-    check_cases((0..all).map(|case| (seed + case, case)));
+    check_cases(change, (0..all).map(|case| (seed + case, case)));
 }
 
 #[test]
@@ -572,13 +652,13 @@ fn the_simulation_finds_planted_bugs() {
             _ => Fault { party: 2, kind: Kind::Kill, is_before: true, message: 4 + seed },
         };
         let found = (0..60).find(|&seed| {
-            run(seed, Some(fault(seed)), Some(bug)).is_err_and(|(symptom, why)| {
+            run(Change::Growth, seed, Some(fault(seed)), Some(bug)).is_err_and(|(symptom, why)| {
                 println!("{bug:?} seed={seed} {symptom:?}: {:.200}", why.lines().next().unwrap_or_default());
                 symptom == expected
             })
         });
         let seed = found.unwrap_or_else(|| panic!("{bug:?} never causes {expected:?}"));
-        run(seed, Some(fault(seed)), None).expect("the same run passes without the bug");
+        run(Change::Growth, seed, Some(fault(seed)), None).expect("the same run passes without the bug");
     }
 }
 
@@ -586,9 +666,7 @@ fn the_simulation_finds_planted_bugs() {
 async fn a_moved_key_keeps_its_ttl_whatever_the_clocks_say() {
     const TTL: Duration = Duration::from_secs(3600);
     for skew_ms in [0, 86_400_000, -86_400_000] {
-        let machines = [0, skew_ms].map(|skew_ms| Machine { disk: SimDisk::new(), skew_ms, running: None });
-        let state = Shape { machines: machines.into(), fault: None, messages: 0, cut: None };
-        let world = Arc::new(World { seed: 0, bug: None, state: Mutex::new(state) });
+        let world = World::new(0, None, &[0, skew_ms]);
         (0..2).for_each(|at| world.start(at));
         let [old, new] = [0, 1].map(|at| world.running(at).unwrap().0.node.engine().clone());
         let (keys, deadline) = ((0..KEYS).map(|key| key.to_string()), old.now().after(TTL));

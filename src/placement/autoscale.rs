@@ -1,7 +1,8 @@
 //! Decides how many replica sets a cluster needs. The platform starts and stops their processes.
 //!
-//! It grows by one set if the entries that cannot be evicted fill the memory, or if more memory would raise the hit ratio. It shrinks by
-//! one only if all entries fit easily into the rest, so a full cache never does. Only a step is stored: a new primary restarts the timers.
+//! It grows by one set if the entries that cannot be evicted fill the memory or the disks of a set, if a set has no room for its share,
+//! or if more memory would raise the hit ratio. It shrinks by one only if all entries fit easily into the rest, so a full cache never
+//! does. Only a step is stored: a new primary restarts the timers.
 
 #[cfg(test)]
 mod tests;
@@ -13,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{FIRST, Map, Set, map::SETS_MAX};
 
-/// It grows if unevictable entries take this part of a limit, and without the largest key of each set still that part.
+/// It grows if unevictable entries take this part of a limit of one set, and without its largest slot still that part.
 const PRESSURE: f64 = 0.75;
 const DIVISIBLE_PRESSURE: f64 = 0.25;
 /// Memory pressure ends in refused writes, so it waits this many times less than a low hit ratio.
@@ -23,6 +24,9 @@ const GAIN_MIN: f64 = 0.02;
 /// It shrinks if each remaining set would stay below this part of its limits, and gives up if one passes that part.
 const SHRINK_FILL: f64 = 0.6;
 pub(crate) const CANCEL_FILL: f64 = 0.85;
+
+/// Each drain that is undone doubles the wait for the next, up to this many times.
+const DOUBLINGS_MAX: u32 = 4;
 
 /// The obstacle of a set without a primary.
 pub(crate) const SILENT: &str = "does not report its load";
@@ -167,8 +171,22 @@ pub(crate) struct Fill {
     pub max: u64,
     pub used: u64,
     pub unevictable: u64,
-    /// The part of the largest key, which no slot move divides.
+    /// The part of the largest key or slot, which no slot move divides.
     pub largest: u64,
+}
+
+impl Fill {
+    fn share(&self, part: u64) -> f64 {
+        part as f64 / self.max.max(1) as f64
+    }
+
+    pub fn is_under_pressure(&self) -> bool {
+        self.share(self.unevictable) > PRESSURE
+    }
+
+    fn is_divisible(&self) -> bool {
+        self.share(self.unevictable.saturating_sub(self.largest)) > DIVISIBLE_PRESSURE
+    }
 }
 
 /// The reads of a minute, and their hits per million at half, once, twice and four times the memory.
@@ -190,6 +208,8 @@ impl Curve {
 pub(crate) struct Load {
     /// Of its memory, its resident memory and its entries, where it has such a limit.
     pub fills: [Option<Fill>; 3],
+    /// Of the entries that its disks can hold. Release 0.2.0 omits it.
+    pub disk: Option<Fill>,
     pub curve: Option<Curve>,
     /// The number of its slots, once it has removed the keys of all others.
     pub settled_slots: Option<usize>,
@@ -198,7 +218,11 @@ pub(crate) struct Load {
 impl Load {
     /// The largest share that this part has of a limit.
     pub fn fullest(&self, part: impl Fn(&Fill) -> u64) -> f64 {
-        self.fills.iter().flatten().map(|fill| part(fill) as f64 / fill.max as f64).fold(0.0, f64::max)
+        self.limits().map(|fill| fill.share(part(fill))).fold(0.0, f64::max)
+    }
+
+    fn limits(&self) -> impl Iterator<Item = &Fill> {
+        self.fills.iter().flatten().chain(&self.disk)
     }
 }
 
@@ -210,8 +234,10 @@ pub(crate) struct Observed {
     pub load: Load,
     /// Why nothing may change now.
     pub obstacle: Option<&'static str>,
-    /// It has refused slots for lack of memory.
+    /// It has refused slots for lack of memory or disk space.
     pub lacks_room: bool,
+    /// Its drain does not advance.
+    pub is_stuck: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -241,6 +267,8 @@ enum Need {
 pub(crate) struct Autoscaler {
     /// Since when the cluster has had a need without a break.
     since: Option<(Need, Duration)>,
+    /// The drains that were undone at this number of sets.
+    undone: (usize, u32),
 }
 
 impl Autoscaler {
@@ -253,7 +281,11 @@ impl Autoscaler {
         now: Duration,
     ) -> (Advice, Option<Step>) {
         let (count, since) = (sets.len(), self.since.take());
+        if self.undone.0 != count {
+            self.undone = (count, 0);
+        }
         if let Some(decided) = continue_step(settings, scaling, sets) {
+            self.undone.1 += u32::from(matches!(decided.1, Some(Step::Keep(..))));
             return decided;
         }
         let stay =
@@ -262,7 +294,7 @@ impl Autoscaler {
             return stay(&format!("set {number} {obstacle}"));
         }
         let range = settings.sets.clone().unwrap_or(1..=SETS_MAX);
-        let (need, why) = match need_of(settings, sets, count > *range.start()) {
+        let (need, why) = match need_of(settings, sets, &range) {
             (Some(Need::Memory | Need::Hits), why) if count >= *range.end() => {
                 return stay(&format!("the maximum is reached, although {why}"));
             }
@@ -277,7 +309,8 @@ impl Autoscaler {
             }
             Need::Hits => (settings.grow_after, count + 1, Step::Want(count + 1), "One more set is needed"),
             Need::Less => {
-                (settings.shrink_after, count - 1, Step::Drain(sets[count - 1].number), "One set can go")
+                let after = settings.shrink_after.saturating_mul(1 << self.undone.1.min(DOUBLINGS_MAX));
+                (after, count - 1, Step::Drain(sets[count - 1].number), "One set can go")
             }
         };
         match after.saturating_sub(now - begun).as_millis().div_ceil(1000) {
@@ -311,6 +344,7 @@ fn continue_step(
             set.number != number && (set.lacks_room || set.load.fullest(|fill| fill.used) > CANCEL_FILL)
         };
         return Some(match leaving.weight {
+            0 if leaving.is_stuck => keep(weight, "its keys do not move"),
             0 if leaving.obstacle == Some(SILENT) => {
                 (advise(count - 1, format!("The drain waits, because set {number} {SILENT}.")), None)
             }
@@ -347,19 +381,29 @@ fn continue_step(
     })
 }
 
-fn need_of(settings: &Autoscale, sets: &[Observed], may_shrink: bool) -> (Option<Need>, String) {
+fn need_of(settings: &Autoscale, sets: &[Observed], range: &RangeInclusive<usize>) -> (Option<Need>, String) {
+    let pressed = || {
+        sets.iter().flat_map(|set| {
+            set.load.limits().filter(|fill| fill.is_under_pressure()).map(|fill| (set.number, fill))
+        })
+    };
+    if let Some((number, fill)) = pressed().find(|(_, fill)| fill.is_divisible()) {
+        let pressure = percent(fill.share(fill.unevictable));
+        return (
+            Some(Need::Memory),
+            format!("entries that cannot be evicted take {pressure} of a limit of set {number}"),
+        );
+    }
+    if let Some(set) = sets.iter().find(|set| set.lacks_room) {
+        return match fits_among(*range.end(), set, sets) {
+            true => (Some(Need::Memory), format!("set {} has no room for its share", set.number)),
+            false => (None, format!("set {} has no room for its share at any allowed size", set.number)),
+        };
+    }
     if sets.iter().any(|set| set.load.fills.iter().all(Option::is_none)) {
         return (None, "a set has no limit".to_owned());
     }
-    let pressure = share_of(sets, |fill| fill.unevictable);
-    if pressure > PRESSURE
-        && share_of(sets, |fill| fill.unevictable.saturating_sub(fill.largest)) > DIVISIBLE_PRESSURE
-    {
-        return (
-            Some(Need::Memory),
-            format!("entries that cannot be evicted take {} of the limit", percent(pressure)),
-        );
-    }
+    let may_shrink = sets.len() > *range.start();
     if let Some(fill) = fill_without_last(sets).filter(|fill| may_shrink && *fill < SHRINK_FILL) {
         return (Some(Need::Less), format!("the other sets would be at most {} full", percent(fill)));
     }
@@ -370,8 +414,8 @@ fn need_of(settings: &Autoscale, sets: &[Observed], may_shrink: bool) -> (Option
             Some(Need::Hits),
             format!("another set would raise the hit ratio from {} to {}", percent(now), percent(then)),
         ),
-        _ if pressure > PRESSURE => {
-            (None, "a single key fills the memory, and more sets cannot divide it".to_owned())
+        _ if pressed().next().is_some() => {
+            (None, "a single key or hash tag fills a set, and more sets cannot divide it".to_owned())
         }
         Some((now, _)) if is_low(now) => {
             (None, format!("another set would add little to the hit ratio of {}", percent(now)))
@@ -381,6 +425,16 @@ fn need_of(settings: &Autoscale, sets: &[Observed], may_shrink: bool) -> (Option
         }
         None => (None, format!("the cache is {full} full")),
     }
+}
+
+/// Whether a set could hold an equal share among this many, and the largest slot.
+fn fits_among(count: usize, set: &Observed, sets: &[Observed]) -> bool {
+    let fits = |limit: &dyn Fn(&Load) -> Option<Fill>| {
+        let all = || sets.iter().filter_map(|set| limit(&set.load));
+        let share = all().map(|fill| fill.used).sum::<u64>() / count as u64;
+        limit(&set.load).is_none_or(|own| all().all(|fill| share.max(fill.largest) < own.max))
+    };
+    fits(&|load| load.disk) && (0..set.load.fills.len()).all(|limit| fits(&|load| load.fills[limit]))
 }
 
 /// The largest share that this part has of a limit of the whole cluster.
@@ -398,9 +452,10 @@ fn fill_without_last(sets: &[Observed]) -> Option<f64> {
     let (last, others) = sets.split_last().filter(|(last, _)| last.number != FIRST)?;
     let (weights, mut fullest) = (f64::from(others.iter().map(|set| set.weight).sum::<u32>()), 0.0);
     for set in others {
-        for (own, given) in
-            set.load.fills.iter().zip(last.load.fills).filter_map(|(own, given)| Some(((*own)?, given)))
-        {
+        let disks = set.load.disk.zip(last.load.disk).map(|(own, given)| (own, Some(given)));
+        let fills =
+            set.load.fills.iter().zip(last.load.fills).filter_map(|(own, given)| Some(((*own)?, given)));
+        for (own, given) in fills.chain(disks) {
             let Fill { used, largest, .. } = given?;
             let share = used.saturating_sub(largest) as f64 * f64::from(set.weight) / weights;
             fullest =

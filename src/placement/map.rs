@@ -20,7 +20,7 @@ const EPOCH_MAX: u64 = 1 << 60;
 const NODES_MAX: usize = 20;
 /// The most slots of one move, so that little is repeated after an interruption. Not fewer: each move scans both indexes.
 const MOVE_SLOTS_MAX: usize = 2048;
-const WEIGHT_MAX: u32 = 100;
+pub(crate) const WEIGHT_MAX: u32 = 100;
 
 /// Which set has which slots.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -178,31 +178,41 @@ impl Map {
     /// Begins moves towards the [`target`], at most one for each set. Only sets that are `able` take part. Also removes sets
     /// that were to leave and have no slots any more.
     pub fn plan(&mut self, able: impl Fn(u16) -> bool) {
+        self.plan_between(|from, to| able(from) && able(to));
+    }
+
+    /// As [`plan`](Self::plan). `able` judges the old and the new set of a move together.
+    pub(crate) fn plan_between(&mut self, able: impl Fn(u16, u16) -> bool) {
         let before = self.sets.len();
         let moves = &self.moves;
         let is_busy = |number: u16| moves.values().any(|listed| listed.from == number || listed.to == number);
         self.sets.retain(|number, set| set.weight > 0 || !set.slots.is_empty() || is_busy(*number));
         self.epoch += u64::from(self.sets.len() < before);
-        let weights: BTreeMap<u16, u32> =
-            self.sets.iter().map(|(number, set)| (*number, set.weight)).collect();
-        let owner = |slot| self.owner(slot).map_or(FIRST, |(number, _)| number);
-        let now: Vec<u16> = (0..SLOTS).map(owner).collect();
-        let mut wanted: BTreeMap<(u16, u16), Vec<u16>> = BTreeMap::new();
-        for (slot, (from, to)) in (0..SLOTS).zip(now.iter().zip(target(&weights, &now))) {
-            if *from != to {
-                wanted.entry((*from, to)).or_default().push(slot);
-            }
-        }
-        for ((from, to), slots) in wanted {
-            let is_free = |set: u16| {
-                able(set) && self.moves.values().all(|listed| listed.from != set && listed.to != set)
-            };
-            if is_free(from) && is_free(to) {
+        for ((from, to), slots) in self.due() {
+            let is_free = |set: u16| self.moves.values().all(|listed| listed.from != set && listed.to != set);
+            if able(from, to) && is_free(from) && is_free(to) {
                 self.epoch += 1;
                 let slots = slots.into_iter().take(MOVE_SLOTS_MAX).collect();
                 self.moves.insert(self.epoch, Move { from, to, slots });
             }
         }
+    }
+
+    pub(crate) fn weights(&self) -> BTreeMap<u16, u32> {
+        self.sets.iter().map(|(number, set)| (*number, set.weight)).collect()
+    }
+
+    /// The slots that are not at their [`target`], by their old and their new set.
+    pub(crate) fn due(&self) -> BTreeMap<(u16, u16), Vec<u16>> {
+        let owner = |slot| self.owner(slot).map_or(FIRST, |(number, _)| number);
+        let now: Vec<u16> = (0..SLOTS).map(owner).collect();
+        let mut due: BTreeMap<(u16, u16), Vec<u16>> = BTreeMap::new();
+        for (slot, (from, to)) in (0..SLOTS).zip(now.iter().zip(target(&self.weights(), &now))) {
+            if *from != to {
+                due.entry((*from, to)).or_default().push(slot);
+            }
+        }
+        due
     }
 
     /// Completes a move: from now on the new set has the slots. False if the move is not under way.

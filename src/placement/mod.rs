@@ -26,7 +26,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::served::ServedSince;
+pub(crate) use self::{map::WEIGHT_MAX, served::ServedSince};
 pub use self::{
     map::{Advertised, FIRST, Map, Move, Set},
     ring::target,
@@ -60,9 +60,14 @@ pub enum Owner<'a> {
 impl Placement {
     /// The slots that this set serves.
     pub fn served(&self) -> Slots {
-        let mut served = self.map.sets.get(&self.own).map(|set| set.slots.clone()).unwrap_or_default();
+        let mut served = self.owned();
         self.frozen_moves().for_each(|frozen| served.remove(&frozen.slots));
         served
+    }
+
+    /// The slots of this set, also the frozen ones.
+    pub(crate) fn owned(&self) -> Slots {
+        self.map.sets.get(&self.own).map(|set| set.slots.clone()).unwrap_or_default()
     }
 
     fn frozen_moves(&self) -> impl Iterator<Item = &Move> {

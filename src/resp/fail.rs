@@ -37,6 +37,8 @@ pub enum Fail {
     Cold(Vec<Entry>),
     /// The key is moving to another replica set: the command is retried when it has arrived.
     Moving,
+    /// The move of its slot cannot keep up: this write of that many bytes is retried when it is its turn.
+    Throttled(usize),
     /// The first subscription of this node waits for the connections to the other nodes.
     Connecting,
     /// `CLIENT PAUSE` holds the command back.
@@ -95,6 +97,7 @@ impl Fail {
             Fail::Cold(_)
                 | Fail::NoRoom(_)
                 | Fail::Moving
+                | Fail::Throttled(_)
                 | Fail::Paused
                 | Fail::Connecting
                 | Fail::NeedsUpgrade
@@ -158,7 +161,9 @@ impl fmt::Display for Fail {
             Fail::Cold(_) => f.write_str("TRYAGAIN a value is being loaded from the tier"),
             Fail::Connecting => f.write_str("TRYAGAIN this node is connecting to the other nodes"),
             Fail::Paused => f.write_str("TRYAGAIN the clients of this server are paused"),
-            Fail::Moving => f.write_str("TRYAGAIN the key is moving to another replica set"),
+            Fail::Moving | Fail::Throttled(_) => {
+                f.write_str("TRYAGAIN the key is moving to another replica set")
+            }
         }
     }
 }

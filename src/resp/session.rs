@@ -46,6 +46,8 @@ pub struct Session {
     pub waits_after: Vec<StreamId>,
     /// The current command has let other clients go first for long enough.
     pub overtakes: bool,
+    /// The current command has waited for the throttle of a move.
+    pub has_turn: bool,
     /// The current command has run before, and has waited for values of the tier.
     pub rerun: Option<Rerun>,
     pub channels: BTreeSet<Vec<u8>>,
@@ -179,6 +181,7 @@ impl Session {
             blocking: Blocking::No,
             waits_after: Vec::new(),
             overtakes: false,
+            has_turn: false,
             rerun: None,
             channels: BTreeSet::new(),
             patterns: BTreeSet::new(),

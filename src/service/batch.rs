@@ -93,6 +93,9 @@ impl Service {
             left.extend(op.as_ref().map(|op| Part { at, op, slot: slot_of(&op.key) }));
             results.push(op.and_then(|_| Err(moving())));
         }
+        if node.throttle().is_on() {
+            Box::pin(self.wait_for_turn_of(&left)).await;
+        }
         // Only the node that the client has asked retries. Otherwise every node on the way would.
         let attempts = if call.headers.contains_key(FORWARDED_BY) { 1 } else { ATTEMPTS };
         for attempt in 1..=attempts {
@@ -141,6 +144,24 @@ impl Service {
         };
         let effect = if results.iter().any(may_have_written) { Effect::Mixed } else { Effect::Read };
         Pending { reply: room.with(results), effect, barrier: Some(barrier) }
+    }
+
+    /// The writes of a batch to moving slots take one turn together.
+    async fn wait_for_turn_of(&self, parts: &[Part<'_>]) {
+        let (throttle, mut moving, mut bytes) = (self.node.throttle(), None, 0);
+        for Part { op, slot, .. } in parts.iter().filter(|part| throttle.covers(part.slot)) {
+            bytes += match &op.action {
+                Action::Get => continue,
+                Action::Put { value, .. } => op.key.len() + value.len(),
+                _ => op.key.len(),
+            };
+            moving = Some(*slot);
+        }
+        if let Some(slot) = moving {
+            throttle.pass(bytes).await;
+            // The freeze may have ended the wait.
+            self.node.wait_for_owner(slot).await.ok();
+        }
     }
 
     /// The other replica set that serves a slot. `None` if it is this one, or not decided yet.

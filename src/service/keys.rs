@@ -48,6 +48,7 @@ impl Service {
     pub(crate) async fn put(&self, call: &Call, put: Put<'_>) -> Result<Receipt> {
         let put = &Put { level: call.durability, ..put };
         call.check(Right::Writer, put.key)?;
+        self.wait_for_turn(put.key, put.value.len()).await?;
         let local = || async { Ok(self.receipt(call, self.node.put_in(call.database, put).await?)) };
         let target = Target::Key(call.database, Bytes::copy_from_slice(put.key));
         self.execute((call, Kind::Write, target), local, |hop| self.remote_put(call, hop, put)).await
@@ -56,6 +57,7 @@ impl Service {
     /// An absent key is `KeyNotFound`.
     pub(crate) async fn delete(&self, call: &Call, key: &Bytes, condition: Condition<'_>) -> Result<Receipt> {
         call.check(Right::Writer, key)?;
+        self.wait_for_turn(key, 0).await?;
         let local = || async {
             let deleted = self.node.delete_in(call.key(key), condition, call.durability).await?;
             Ok(self.receipt(call, deleted.ok_or_else(Error::key_not_found)?))
@@ -73,6 +75,7 @@ impl Service {
         expiry: Expiry,
     ) -> Result<(i64, Receipt)> {
         call.check(Right::Writer, key)?;
+        self.wait_for_turn(key, 0).await?;
         let local = || async {
             let (value, written) = self.node.increment(call.key(key), by, expiry, call.durability).await?;
             let Pending { reply, effect, barrier } = self.receipt(call, written);
@@ -90,6 +93,7 @@ impl Service {
         condition: Condition<'_>,
     ) -> Result<Receipt> {
         call.check(Right::Writer, key)?;
+        self.wait_for_turn(key, 0).await?;
         let local = || async {
             Ok(self.receipt(call, self.node.touch(call.key(key), expiry, condition, call.durability).await?))
         };

@@ -76,6 +76,22 @@ impl Service {
         self.node.placement().is_some_and(|placement| placement.is_changing()) && !self.node.is_fenced()
     }
 
+    /// Delays a write with a value of this length while the move of its slot cannot keep up. It is routed afterwards, because the
+    /// slot may have left by then.
+    ///
+    /// # Errors
+    /// `Overloaded`.
+    pub(crate) async fn wait_for_turn(&self, key: &[u8], value_len: usize) -> Result<()> {
+        let throttle = self.node.throttle();
+        if !throttle.is_on() || !throttle.covers(slot_of(key)) {
+            return Ok(());
+        }
+        let passed = Box::pin(timeout(self.timeout, throttle.pass(key.len() + value_len))).await;
+        let what =
+            "the key is moving to another replica set, which cannot keep up, and nothing was done: try again";
+        passed.map_err(|_| Error::new(Code::Overloaded, what))
+    }
+
     /// Whether this member must catch up with its primary before it answers.
     pub(crate) fn must_catch_up(&self, cx: Context) -> bool {
         cx.kind == Kind::Read && cx.consistency.is_none() && self.node.must_catch_up()

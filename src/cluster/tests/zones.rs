@@ -54,9 +54,7 @@ async fn a_move_that_loses_the_link_after_its_freeze_is_cancelled_within_two_sec
 }
 
 async fn lose_the_link_of(set: usize) {
-    let machines = [0; 2].map(|skew_ms| Machine { disk: SimDisk::new(), skew_ms, running: None });
-    let state = Shape { machines: machines.into(), fault: None, messages: 0, cut: None };
-    let world = Arc::new(World { seed: 0, bug: None, state: Mutex::new(state) });
+    let world = World::new(0, None, &[0; 2]);
     (0..2).for_each(|at| world.start(at));
     settle(&world, 2).await.unwrap();
     // The old set is not the first, so it has to be told.

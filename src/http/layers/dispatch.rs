@@ -171,6 +171,13 @@ async fn anywhere(
         if service.is_sharded(cx) || is_restricted {
             target = target_of(app, &mut request, subject).await?;
         }
+        if let Target::Key(_, key) = &target
+            && cx.kind.changes_state()
+        {
+            // The length is only the client's claim.
+            let len = request.body().size_hint().lower().min(app.node.settings().max_value_bytes as u64);
+            service.wait_for_turn(key, len as usize).await?;
+        }
         let route = service.route_current(cx, &target, request.headers()).await?;
         let is_stale = matches!(route, Route::Here { is_stale: true });
         if let Route::Forward(hop) = route {

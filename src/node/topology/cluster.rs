@@ -28,7 +28,7 @@ use crate::{
         error::{Code, Error, Result},
         replication::Advertised,
         status::health::Status,
-        topology::role::origin::SUPERSEDED,
+        topology::{role::origin::SUPERSEDED, throttle::Throttle},
     },
     placement::{FIRST, Map, Owner, Placement, Set, autoscale::Scaling, zones::ZonePolicy},
 };
@@ -63,6 +63,9 @@ pub struct Known {
     is_awaited: AtomicBool,
     /// The old set of a move has frozen its slots, and this set will have them in a moment.
     is_receiving: AtomicBool,
+    throttle: Throttle,
+    /// A flush waits for the end of a move.
+    wishes_to_flush: AtomicBool,
     /// Nodes of other sets that could not be reached, and when.
     unreachable: RwLock<HashMap<Address, Duration>>,
     /// As in the configuration that `placement` was read from.
@@ -311,6 +314,20 @@ impl Node {
     pub(crate) fn receives(&self) -> Receiving<'_> {
         self.cluster.is_receiving.store(true, Ordering::Relaxed);
         Receiving(self)
+    }
+
+    /// Every write of a client passes it first.
+    pub(crate) fn throttle(&self) -> &Throttle {
+        &self.cluster.throttle
+    }
+
+    /// Asks for the moves of this set to be cancelled, because moving keys would survive a flush.
+    pub(crate) fn wish_to_flush(&self) {
+        self.cluster.wishes_to_flush.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn take_wish_to_flush(&self) -> bool {
+        self.cluster.wishes_to_flush.swap(false, Ordering::Relaxed)
     }
 
     /// Waits while no set serves a slot. Returns the placement that names its set.

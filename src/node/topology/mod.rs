@@ -6,4 +6,5 @@ pub(super) mod memory_only;
 pub(crate) mod recovery;
 pub mod role;
 pub(crate) mod sizing;
+mod throttle;
 pub(crate) mod zones;

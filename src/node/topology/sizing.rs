@@ -1,12 +1,13 @@
 //! The load of this set, and the size that its cluster should have. `cluster::autoscale` measures and decides on the primary.
 
 use std::{
-    collections::VecDeque,
+    collections::{HashMap, VecDeque},
     sync::{Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
-use emberkeep_storage::{MEMORY_FACTORS, Prediction};
+use emberkeep_client::slot_of;
+use emberkeep_storage::{Cursor, Key, MEMORY_FACTORS, Prediction};
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -28,6 +29,8 @@ const FRESH_FOR: Duration = Duration::from_secs(10);
 const SAMPLES_MIN: u64 = 2000;
 /// A prediction looks back at most this far for them.
 const HISTORY_MAX: Duration = Duration::from_hours(1);
+/// The size of the largest slot is estimated from this many keys.
+const SLOT_SAMPLE: usize = 4096;
 
 /// The load and the advice that a primary reports to its followers and to the other sets.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -111,7 +114,7 @@ impl Node {
         history.predictions.drain(..history.predictions.partition_point(|(at, _)| now - *at > HISTORY_MAX));
         let (largest, memory) = (self.engine.largest_entry_bytes(), self.set_state().memory);
         let resident = self.tier_stats().zip(memory.kept_resident);
-        let fills = [
+        let mut fills = [
             stats.max_bytes.map(|max| Fill {
                 max,
                 used: stats.bytes,
@@ -131,7 +134,37 @@ impl Node {
                 largest: 1,
             }),
         ];
-        Load { fills, curve: history.curve(window, now), settled_slots }
+        let mut disk = memory.disk_room.map(|room| {
+            let max = stats.bytes.saturating_add(room);
+            // A full disk evicts nothing, but the memory limit may come first.
+            let is_limiting = stats.max_bytes.is_none_or(|limit| max < limit);
+            Fill { max, used: stats.bytes, unevictable: if is_limiting { stats.bytes } else { 0 }, largest }
+        });
+        let mut sample = None;
+        for fill in fills.iter_mut().flatten().chain(&mut disk).filter(|fill| fill.is_under_pressure()) {
+            if let Some((share, has_largest)) = *sample.get_or_insert_with(|| self.sample_largest_slot()) {
+                let slot = (fill.unevictable.saturating_sub(fill.largest) as f64 * share) as u64;
+                fill.largest = if has_largest { fill.largest + slot } else { fill.largest.max(slot) };
+            }
+        }
+        Load { fills, disk, curve: history.curve(window, now), settled_slots }
+    }
+
+    /// Estimates the share that the largest slot has of all keys but the largest, which would dominate the sample. Also returns
+    /// whether that key is in this slot.
+    fn sample_largest_slot(&self) -> Option<(f64, bool)> {
+        let page = self.engine.scan(Cursor::START, Key::from(b""), SLOT_SAMPLE).wait().ok()?;
+        let sizes =
+            page.entries.iter().map(|it| (it.key().bytes.len() + it.value_len(), slot_of(it.key().bytes)));
+        let (mut sizes, mut slots) = (Vec::from_iter(sizes), HashMap::<u16, usize>::new());
+        sizes.sort_unstable();
+        let (_, of_largest_key) = sizes.pop()?;
+        sizes.into_iter().for_each(|(bytes, slot)| *slots.entry(slot).or_default() += bytes);
+        // The sample has only the first database.
+        let expected = SLOT_SAMPLE.min(self.stats().items as usize);
+        let (slot, bytes) = slots.iter().max_by_key(|(_, bytes)| **bytes)?;
+        let share = *bytes as f64 / slots.values().sum::<usize>() as f64;
+        (2 * page.entries.len() >= expected).then_some((share, *slot == of_largest_key))
     }
 
     pub(crate) fn set_sizing(&self, sizing: Sizing) {

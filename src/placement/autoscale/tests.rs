@@ -67,14 +67,14 @@ impl World {
                     None,
                 ],
                 curve: Some(Curve { reads_per_minute: 10_000, hits_per_million: hits }),
-                settled_slots: None,
+                ..Load::default()
             };
             Observed {
                 number,
                 weight: set.weight,
                 load,
                 obstacle: (!self.map.moves.is_empty()).then_some("is moving keys"),
-                lacks_room: false,
+                ..Observed::default()
             }
         };
         self.map.by_address().into_iter().map(observe).collect()
@@ -242,15 +242,18 @@ fn filled(number: u16, percent: u64) -> Observed {
     Observed { number, weight: 1, load, ..Observed::default() }
 }
 
+/// Gives a set disks that hold this percentage of its memory limit.
+fn on_disk(mut set: Observed, max: u64) -> Observed {
+    set.load.disk = set.load.fills[0].map(|fill| Fill { max, ..fill });
+    set
+}
+
 /// A full cache with these hit ratios, now and with twice the memory.
 fn hitting(number: u16, percent: u32, doubled: u32) -> Observed {
     let fill = Fill { max: 100, used: 100, ..Fill::default() };
     let hits_per_million = [0, percent, doubled, 100].map(|percent| percent * 10_000);
     let curve = Some(Curve { reads_per_minute: 1000, hits_per_million });
-    Observed {
-        load: Load { fills: [Some(fill), None, None], curve, settled_slots: None },
-        ..filled(number, 0)
-    }
+    Observed { load: Load { fills: [Some(fill), None, None], curve, ..Load::default() }, ..filled(number, 0) }
 }
 
 /// The first step under a constant load, with its delay in seconds and the advised number of sets.
@@ -268,6 +271,15 @@ fn a_step_follows_a_passed_threshold_after_its_delay() {
     for (sets, step) in [
         ([filled(1, 75), filled(2, 75)], None),
         ([filled(1, 75), filled(2, 76)], Some((Step::Want(3), 30, 3))),
+        ([filled(1, 100), filled(2, 34)], Some((Step::Want(3), 30, 3))),
+        ([on_disk(filled(1, 40), 50), filled(2, 40)], Some((Step::Want(3), 30, 3))),
+        (
+            [on_disk(filled(1, 70), 200), Observed { lacks_room: true, ..on_disk(filled(2, 0), 30) }],
+            Some((Step::Want(3), 30, 3)),
+        ),
+        ([on_disk(filled(1, 70), 200), Observed { lacks_room: true, ..on_disk(filled(2, 0), 10) }], None),
+        ([on_disk(filled(1, 20), 50), on_disk(filled(2, 20), 90)], None),
+        ([on_disk(filled(1, 20), 90), on_disk(filled(2, 20), 50)], Some((Step::Drain(2), 1800, 1))),
         ([filled(1, 30), filled(2, 30)], None),
         ([filled(1, 30), filled(2, 29)], Some((Step::Drain(2), 1800, 1))),
         ([filled(2, 30), filled(1, 29)], None),
@@ -288,7 +300,7 @@ fn a_leaving_set_is_divided_by_weight_but_its_largest_key_is_not() {
 }
 
 #[test]
-fn a_drain_is_cancelled_only_by_a_full_receiver_or_an_operator() {
+fn a_drain_is_cancelled_only_by_a_full_receiver_a_lack_of_progress_or_an_operator() {
     let (mut map, mut scaling) = (Map::of_one("0".to_owned(), pods(0)), Scaling::default());
     map.join("1", 3, pods(1)).unwrap();
     assert!(scaling.is_empty());
@@ -300,11 +312,31 @@ fn a_drain_is_cancelled_only_by_a_full_receiver_or_an_operator() {
         ([filled(1, 86), leaving()], Some(Step::Keep(2, 3))),
         ([Observed { lacks_room: true, ..filled(1, 0) }, leaving()], Some(Step::Keep(2, 3))),
         ([filled(1, 86), Observed { obstacle: Some(SILENT), ..leaving() }], None),
+        ([on_disk(filled(1, 45), 50), leaving()], Some(Step::Keep(2, 3))),
+        (
+            [filled(1, 0), Observed { obstacle: Some(SILENT), is_stuck: true, ..leaving() }],
+            Some(Step::Keep(2, 3)),
+        ),
         ([filled(1, 0), filled(2, 0)], Some(Step::Keep(2, 1))),
     ] {
         let (advice, found) = continue_step(&Autoscale::default(), &scaling, &sets).unwrap();
         assert_eq!((found, advice.sets), (step, if step.is_some() { 2 } else { 1 }), "{sets:?}");
     }
+}
+
+#[test]
+fn each_drain_that_is_undone_doubles_the_wait_for_the_next() {
+    let mut world = World::new(Some(1..=2));
+    world.run(HOUR, |_| kept(1.0));
+    let hours = [(); 3].map(|()| {
+        let begun = world.now;
+        while world.scaling.drained.is_empty() {
+            world.round(kept(0.1));
+        }
+        assert!(world.round(kept(2.0)).reason.contains("no longer fit"));
+        (world.now - begun).as_secs() / HOUR
+    });
+    assert_eq!(hours, [0, 1, 2]);
 }
 
 #[test]

@@ -3,6 +3,7 @@
 use super::{keys::Keys, options::Words};
 use crate::{
     node::{DATABASES, DataType, Key},
+    placement::Placement,
     resp::{
         fail::{Done, Fail},
         wire::{
@@ -159,6 +160,7 @@ pub fn select(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) ->
 
 pub fn flushdb(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     check_flush(args)?;
+    cancel_moves(keys)?;
     keys.tx.flush(Some(keys.namespace));
     keys.shared.redelivery.flush(keys.tx, keys.namespace);
     reply.ok();
@@ -167,8 +169,18 @@ pub fn flushdb(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -
 
 pub fn flushall(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     check_flush(args)?;
+    cancel_moves(keys)?;
     keys.tx.flush(None);
     reply.ok();
+    Ok(())
+}
+
+/// A flush waits until the moves of this set are cancelled. They begin again afterwards.
+fn cancel_moves(keys: &Keys<'_, '_>) -> Done {
+    if keys.session.known_placement().is_some_and(Placement::is_changing) {
+        keys.shared.node.wish_to_flush();
+        return Err(Fail::Moving);
+    }
     Ok(())
 }
 

@@ -2,9 +2,13 @@
 
 use emberkeep_client::slot_of;
 
-use super::{control::Control, key_spec::KeySpec, row::Command};
+use super::{
+    control::Control,
+    key_spec::KeySpec,
+    row::{Command, Run},
+};
 use crate::{
-    node::{Role, cluster::NOT_IN_COPY, replication::Advertised},
+    node::{Role, access::Right, cluster::NOT_IN_COPY, replication::Advertised},
     placement::Owner,
     resp::{
         fail::{Done, Fail},
@@ -17,7 +21,7 @@ use crate::{
 ///
 /// # Errors
 /// `MOVED` with the node that serves the keys; `CROSSSLOT`; `CLUSTERDOWN` if no node is known; `Fail::Moving` while the owner is
-/// undecided.
+/// undecided; `Fail::Throttled`.
 pub fn check(control: &mut Control<'_>, command: &Command, args: Args<'_>) -> Done {
     let session = &mut *control.session;
     let slot = match (common_slot(command, args)?, &mut session.queue) {
@@ -31,6 +35,14 @@ pub fn check(control: &mut Control<'_>, command: &Command, args: Args<'_>) -> Do
         (Some(slot), None) => Some(slot),
     };
     let node = &control.shared.node;
+    let throttle = node.throttle();
+    if throttle.is_on() && command.needs == Right::Writer && !std::mem::take(&mut session.has_turn) {
+        // A script that names no key may write to any slot.
+        let is_covered = slot.map_or(matches!(command.run, Run::Script), |slot| throttle.covers(slot));
+        if is_covered && !throttle.try_pass(args.bytes()) {
+            return Err(Fail::Throttled(args.bytes()));
+        }
+    }
     let Some(slot) = slot else {
         // FLUSHALL and SCAN use keys without naming one.
         let is_refused = node.is_fenced() && (command.reads_keys() || command.writes());

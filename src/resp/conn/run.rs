@@ -101,7 +101,9 @@ impl Runner {
                 }
                 next
             }
-            Err(fail @ (Fail::Moving | Fail::Paused | Fail::Connecting)) => Next::Again(fail),
+            Err(fail @ (Fail::Moving | Fail::Throttled(_) | Fail::Paused | Fail::Connecting)) => {
+                Next::Again(fail)
+            }
             Err(fail) => {
                 if let Some(command) = find(&args[0]) {
                     shared.counters.by_command.add_rejection(command.number);

@@ -56,6 +56,7 @@ fn kind(fail: &Fail) -> Option<&'static str> {
         | Fail::Cold(_)
         | Fail::NoRoom(_)
         | Fail::Moving
+        | Fail::Throttled(_)
         | Fail::Paused
         | Fail::Connecting => None,
     }

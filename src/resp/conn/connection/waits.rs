@@ -81,7 +81,7 @@ impl Connection {
     pub(super) async fn wait_out(&mut self, fail: Fail) -> Result<(), End> {
         match fail {
             Fail::NoRoom(bytes) => self.wait_for_room(bytes).await,
-
+            Fail::Throttled(bytes) => Box::pin(self.wait_for_turn(bytes)).await?,
             Fail::NeedsUpgrade => self.upgrade().await,
             Fail::Connecting => self.wait_for_other_nodes().await,
             Fail::Paused => Box::pin(self.wait_for_unpause()).await?,
@@ -115,6 +115,15 @@ impl Connection {
             () = has_left => return Err(End::Done),
             () = self.shared.pause.changed() => {}
         }
+        self.check_lease().await
+    }
+
+    async fn wait_for_turn(&mut self, bytes: usize) -> Result<(), End> {
+        tokio::select! {
+            () = self.shared.node.throttle().pass(bytes) => {}
+            () = self.session.client.killed.notified() => return Err(End::Done),
+        }
+        self.session.has_turn = true;
         self.check_lease().await
     }
 

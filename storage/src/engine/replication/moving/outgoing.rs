@@ -184,6 +184,11 @@ impl Outgoing {
         (self.scan.is_none() && self.queue.is_empty()).then(|| self.log.position().lsn)
     }
 
+    /// The last frame that was read, although its changes may still be queued. `None`: the index is still being read.
+    pub fn followed(&self) -> Option<Lsn> {
+        self.scan.is_none().then(|| self.log.position().lsn)
+    }
+
     /// Queues the changes of the chosen keys in the next frames. Returns whether there were any frames.
     fn read_log(&mut self, bytes_max: usize) -> Result<bool> {
         let Outgoing { core, is_chosen, queue, log, frames, sent, .. } = self;
