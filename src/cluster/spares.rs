@@ -20,16 +20,16 @@ use super::{
     message::{Reply, Request},
 };
 use crate::{
-    node::error::Result,
+    node::{error::Result, operations::Kind},
     placement::{FIRST, zones::ZoneState},
 };
 
-/// A spare that was offered to one set is not offered to another one for this time.
-const GIVEN_FOR: Duration = Duration::from_secs(600);
+/// A spare that was offered to one set is not offered to another one for this time. Once taken, it stops asking.
+const GIVEN_FOR: Duration = Duration::from_secs(30);
 /// Pause between two attempts to replace a member.
 const PAUSE: Duration = Duration::from_secs(5);
-/// Then the spare may be dead itself, and another one is chosen.
-const TRIES_MAX: u32 = 3;
+/// After each failure a spare waits twice as long for its next attempt, up to this many times.
+const DOUBLINGS_MAX: u32 = 6;
 
 /// What the primary of a replica set remembers about silent members.
 #[derive(Default)]
@@ -37,9 +37,17 @@ pub(super) struct Losses {
     /// When each silent member was first seen to be silent, by name.
     silent: BTreeMap<String, Instant>,
     tried_at: Option<Instant>,
-    /// The member to replace, the spare for it, and how often that was tried.
-    chosen: Option<(String, Address, u32)>,
-    replacing: Option<JoinHandle<()>>,
+    /// By the address of a spare: when its last attempt ended, and how many it has had.
+    attempts: BTreeMap<String, (Instant, u32)>,
+    replacing: Option<(Address, JoinHandle<()>)>,
+}
+
+impl Losses {
+    /// Whether the backoff of a spare has ended. It is longer than [`PAUSE`], so other spares get their turn.
+    fn may_try(&self, spare: &Address) -> bool {
+        let attempts = self.attempts.get(&spare.to_string());
+        attempts.is_none_or(|(at, count)| at.elapsed() > PAUSE * 2u32.pow(DOUBLINGS_MAX.min(*count)))
+    }
 }
 
 impl Cluster {
@@ -51,7 +59,21 @@ impl Cluster {
         for name in silent {
             losses.silent.entry(name).or_insert_with(Instant::now);
         }
-        let is_busy = losses.replacing.as_ref().is_some_and(|replacing| !replacing.is_finished());
+        if let Some((spare, _)) = losses.replacing.take_if(|(_, task)| task.is_finished()) {
+            let count = losses.attempts.get(&spare.to_string()).map_or(0, |(_, count)| *count);
+            losses.attempts.insert(spare.to_string(), (Instant::now(), count + 1));
+        }
+        if losses.silent.is_empty() {
+            losses.attempts.clear();
+            return Ok(());
+        }
+        // An operator or an earlier primary may have begun a replacement.
+        let is_busy = losses.replacing.is_some()
+            || self
+                .node
+                .own_operations()
+                .iter()
+                .any(|running| running.kind == Kind::ReplaceMember && !running.stalled);
         if is_busy || losses.tried_at.is_some_and(|at| at.elapsed() < PAUSE) {
             return Ok(());
         }
@@ -61,44 +83,53 @@ impl Cluster {
             return Ok(());
         }
         losses.tried_at = Some(Instant::now());
-        // Retries with the same spare: an earlier attempt may have added it already.
-        let mut chosen =
-            losses.chosen.take().filter(|(name, _, tries)| dead.contains(&name) && *tries < TRIES_MAX);
+        let (mut own, mut chosen) = (members.own().own_spares(), None);
+        own.retain(|spare| losses.may_try(spare));
         for name in dead {
             if chosen.is_none() {
-                chosen = self.spare_for(name).await?.map(|spare| (name.clone(), spare, 0));
+                chosen = self.spare_for(name, &own).await?.map(|spare| (name.clone(), spare));
             }
         }
-        let Some((name, spare, tries)) = chosen else { return Ok(()) };
-        losses.chosen = Some((name.clone(), spare.clone(), tries + 1));
+        let Some((name, spare)) = chosen else { return Ok(()) };
         tracing::warn!(
             "a spare takes the place of a node that has not answered for {after:?}, node={name} spare={spare}"
         );
-        let members = members.clone();
-        losses.replacing = Some(tokio::spawn(async move {
-            match members.own().add(spare.clone(), Some(name.clone())).await {
+        let (members, tried) = (members.clone(), spare.clone());
+        let task = tokio::spawn(async move {
+            match members.own().replace_dead(spare.clone(), name.clone()).await {
                 Ok(()) => tracing::info!("{spare} has taken the place of {name}"),
                 Err(error) => tracing::warn!("{spare} has not taken the place of {name}: {error}"),
             }
-        }));
+        });
+        losses.replacing = Some((tried, task));
         Ok(())
     }
 
     /// Prefers the zone of the dead member. If only some zones vote, no other will do.
-    async fn spare_for(&self, name: &str) -> Result<Option<Address>> {
+    async fn spare_for(&self, name: &str, own: &[Address]) -> Result<Option<Address>> {
         let view = self.node.set_view();
         let ZoneState { policy, members } = &view.state.zones;
         let dead = members.iter().find(|member| member.name == name || member.uid == name);
         if let Some(zone) = dead.and_then(|dead| dead.zone.as_deref()) {
-            let near = self.find_spare(Some(zone)).await;
+            let near = self.find_spare(Some(zone), own).await;
             if matches!(near, Ok(Some(_))) || !policy.voting.is_empty() {
                 return near;
             }
         }
-        self.find_spare(None).await
+        self.find_spare(None, own).await
     }
 
-    async fn find_spare(&self, zone: Option<&str>) -> Result<Option<Address>> {
+    async fn is_in(&self, spare: &Address, zone: Option<&str>) -> bool {
+        zone.is_none() || self.transport.zone(spare, &self.node.names().http).await.as_deref() == zone
+    }
+
+    /// Prefers the set's `own` spares, which have a part of its data.
+    async fn find_spare(&self, zone: Option<&str>, own: &[Address]) -> Result<Option<Address>> {
+        for spare in own {
+            if self.is_in(spare, zone).await {
+                return Ok(Some(spare.clone()));
+            }
+        }
         match self.node.placement().filter(|placement| !placement.is_awaited()) {
             Some(placement) if placement.own != FIRST => {
                 let request = zone.map_or(Request::Spare, |zone| Request::SpareIn(zone.to_owned()));
@@ -140,10 +171,7 @@ impl Cluster {
 
     /// A spare that was not offered to a set lately, in this zone if one is named.
     pub(super) async fn give_spare(&self, zone: Option<&str>) -> Option<Address> {
-        let if_there = async |spare: Address| {
-            (zone.is_none() || self.transport.zone(&spare, &self.node.names().http).await.as_deref() == zone)
-                .then_some(spare)
-        };
+        let if_there = async |spare: Address| self.is_in(&spare, zone).await.then_some(spare);
         let spares = join_all(self.spares().into_iter().map(if_there)).await;
         let mut given = self.given.lock().unwrap_or_else(PoisonError::into_inner);
         given.retain(|_, at| at.elapsed() < GIVEN_FOR);

@@ -26,7 +26,7 @@ use super::{
         publish::{self, Publisher},
         removal,
     },
-    membership::{addresses, bootstrap::Hello, healing, rejoin},
+    membership::{addresses, bootstrap::Hello, healing, newcomers, rejoin},
     proposer::Proposer,
     raft::{
         Consensus, Executor, Group, Suffrage,
@@ -300,9 +300,9 @@ async fn next_proposal(
     proposed.recv().await
 }
 
-/// Invites the other members, and makes added members voters when they have the data. The primary that added them may be dead.
+/// Invites the other members, and then looks after all new ones.
 async fn welcome(handlers: Arc<PeerHandlers>, invited: BTreeMap<u64, Member>) {
-    let (consensus, mut told, mut is_first) = (&handlers.consensus, String::new(), true);
+    let (mut told, mut is_first) = (String::new(), true);
     while !invited.is_empty()
         && let Err(why) = invite(&handlers, &invited).await
     {
@@ -315,12 +315,7 @@ async fn welcome(handlers: Arc<PeerHandlers>, invited: BTreeMap<u64, Member>) {
         }
         ticks(PROMOTE_EVERY).await;
     }
-    loop {
-        if let Err(error) = consensus.settle_voters().await {
-            tracing::debug!("the voters have not changed yet: {error}");
-        }
-        ticks(PROMOTE_EVERY).await;
-    }
+    newcomers::look_after(handlers).await;
 }
 
 async fn invite(handlers: &PeerHandlers, invited: &BTreeMap<u64, Member>) -> std::result::Result<(), String> {

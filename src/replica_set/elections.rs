@@ -60,6 +60,7 @@ pub(super) async fn give_way(handlers: Arc<PeerHandlers>) {
         if handlers.data.leads().is_some()
             && handlers.data.waiting().is_none()
             && handlers.node.stuck_thread().is_none()
+            && handlers.node.stats().halted.is_none()
             && handlers.disk().problem(handlers.consensus.timing()).is_none()
         {
             continue;

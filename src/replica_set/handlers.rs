@@ -16,6 +16,7 @@ use tokio::{sync::Notify, task::spawn_blocking, time::Instant};
 use super::{
     health::{disk::Disk, standing::Standing},
     identity::is_healed_from,
+    membership::newcomers::Newcomers,
     raft::{Consensus, Data as _, Role, uid},
     state_machine::EngineData,
     timing::{LEVEL_ALL_MAX, LEVEL_ALL_WITH_PROGRESS_MAX},
@@ -56,6 +57,7 @@ pub(crate) struct PeerHandlers {
     /// Held while the format is upgraded, and while a node joins that may not read the latest one.
     pub(super) gate: tokio::sync::Mutex<()>,
     pub(super) last_lags: LastLags,
+    pub(super) newcomers: Newcomers,
     /// The attempt of a recovery for which this member has stopped. Locked while one changes the directory.
     pub(super) recovery: tokio::sync::Mutex<Option<u64>>,
     standing: Mutex<Standing>,
@@ -84,6 +86,7 @@ impl PeerHandlers {
             news,
             gate,
             last_lags,
+            newcomers: Newcomers::default(),
             recovery,
             standing: Mutex::new(standing),
         }
@@ -181,6 +184,14 @@ impl Answer for PeerHandlers {
         Box::pin(self.add_node(node, replaces))
     }
 
+    fn replace_dead(&self, spare: Address, dead: String) -> Changing<'_> {
+        Box::pin(self.add_spare(spare, dead))
+    }
+
+    fn own_spares(&self) -> Vec<Address> {
+        self.unused_newcomers()
+    }
+
     fn remove(&self, name: String) -> Changing<'_> {
         Box::pin(self.remove_node(name))
     }
@@ -220,7 +231,8 @@ impl Answer for PeerHandlers {
             // With an odd number of voters, a silent member without a vote is only left over from a command.
             false => voters.len().is_multiple_of(2),
         };
-        let is_lost = |id: &u64| !voters.contains(id) && self.consensus.has_lost(*id);
+        let is_lost =
+            |id: &u64| !voters.contains(id) && !self.newcomers.has(*id) && self.consensus.has_lost(*id);
         let is_healing = |old: &u64| members.keys().any(|id| is_healed_from(*id, *old));
         lost.extend(
             members.keys().filter(|id| is_lost(id) && is_needed(id) && !is_healing(id)).map(|id| uid(*id)),

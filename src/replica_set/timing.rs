@@ -114,8 +114,12 @@ pub(crate) const HELLO_DEADLINE: Duration = Duration::from_secs(3);
 pub(crate) const BOOTSTRAP_PAUSE: Duration = Duration::from_millis(200);
 /// How often the leader looks after new members.
 pub(crate) const PROMOTE_EVERY: Duration = Duration::from_millis(500);
-/// How long a new member may take to answer for the first time.
-pub(crate) const FIRST_ANSWER_MAX: Duration = Duration::from_secs(10);
+/// A node that has just started knows within this time which of its `--peers` answer.
+pub(crate) const PEERS_ASKED_WITHIN: Duration = Duration::from_secs(4);
+/// The copy of a new member counts as running if it reports progress of at most this age.
+pub(crate) const COPY_ACTIVE_WITHIN: Duration = Duration::from_secs(2);
+/// A primary that leaves the set tries to hand over at most once in this time, because each attempt pauses writes.
+pub(crate) const LEAVING_HANDOVER_PAUSE: Duration = Duration::from_secs(5);
 /// How often the primary of a set without disks looks for restarted members.
 pub(crate) const REJOIN_EVERY: Duration = Duration::from_millis(250);
 /// How long a damaged member waits for the primary to take its vote, which takes three commits.
@@ -183,7 +187,8 @@ const _: () = {
     assert_fits(10, PACING_INTERVAL, UNPACED_FOR, "pacing would resume between two writes of a client");
     assert_fits(2, DISK_FULL_PAUSE, ROOM_WAIT, "entries would be refused before the disk is tried again");
     assert_fits(2, LEVEL_ALL_MAX, LEVEL_ALL_WITH_PROGRESS_MAX, "progress would not prolong the wait");
-    assert_fits(2, CONNECT_DEADLINE, FIRST_ANSWER_MAX, "one failed connection would refuse a new member");
+    assert_fits(1, HELLO_DEADLINE, PEERS_ASKED_WITHIN, "one dead peer would get a new node refused");
+    assert_fits(2, REPORT_EVERY, COPY_ACTIVE_WITHIN, "the progress of a copy could fall between two reports");
     let search = SEARCH_EVERY.saturating_add(HELLO_DEADLINE);
     assert_fits(2, search, ADDRESS_ADOPTED_WITHIN, "a command would give up during one search");
     assert_fits(1, COPY_STALLED_AFTER, RECOVERY_STOP_MAX, "a copy from a lost site would fail a recovery");
@@ -235,6 +240,11 @@ impl Timing {
     /// The lead returns to a member of the primary zone that has been healthy for this time: a minute by default.
     pub fn probation(self) -> Duration {
         40 * self.election
+    }
+
+    /// A member gets its vote only if it stores an entry within this time after the quorum. It allows for the longest round trip.
+    pub fn voter_lag(self) -> Duration {
+        self.election / 2
     }
 
     /// What has made no progress for this time is stuck.

@@ -8,6 +8,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::{
+    members::{change, members},
     node::ask,
     waiting::{operations, with_progress},
     zones,
@@ -37,7 +38,7 @@ pub fn status(node: &Address, as_json: bool) -> Result<(String, bool)> {
         return Ok((format!("{problem}\n"), false));
     }
     if reply["nodes"].is_null() {
-        return Ok((sets(&reply["cluster"]) + &summary(&reply), is_writable));
+        return Ok((sets(&reply["cluster"]) + &summary(&reply, node), is_writable));
     }
     let mut out = format!("{:<20}  {:<8}  {:<9}  {:<32}  behind\n", "name", "role", "state", "url");
     for node in reply["nodes"].as_array().into_iter().flatten() {
@@ -81,15 +82,16 @@ pub fn status(node: &Address, as_json: bool) -> Result<(String, bool)> {
         writeln!(out, "spare: {spare} replaces a node that fails")
             .expect("writing to a string does not fail");
     }
-    Ok((out + &summary(&reply), is_writable))
+    Ok((out + &summary(&reply, node), is_writable))
 }
 
 /// The verdict, and the format version of the set that has answered. Earlier releases may report neither.
-fn summary(status: &Value) -> String {
+fn summary(status: &Value, node: &Address) -> String {
     let verdict = Verdict::deserialize(&status["verdict"])
         .map(|verdict| {
             let commands = verdict.findings.iter().filter_map(|finding| {
-                Some(format!("next: {} {}\n", finding.next.as_ref()?, finding.run.as_ref()?))
+                let run = finding.run.as_ref()?.replace("THIS-NODE", &node.to_string());
+                Some(format!("next: {} {run}\n", finding.next.as_ref()?))
             });
             format!("verdict: {verdict}\n{}", commands.collect::<String>())
         })
@@ -186,8 +188,8 @@ pub(crate) fn upgrade(node: &Address, to: Option<u16>) -> Result<String> {
 /// # Errors
 /// As [`status`].
 pub fn add(node: &Address, new: &Address) -> Result<String> {
-    ask(node, Method::POST, &format!("/cluster/nodes?url={new}"), None)?;
-    Ok(format!("{new} is a member of the replica set now: it has all data, and {}\n", vote_of(node, new)))
+    let status = change(node, Some(new), None)?;
+    Ok(format!("{new} is a member of the replica set now: it has all data, and {}\n", vote_of(&status, new)))
 }
 
 /// Puts a new node in the place of the one with this name.
@@ -195,22 +197,17 @@ pub fn add(node: &Address, new: &Address) -> Result<String> {
 /// # Errors
 /// As [`status`].
 pub fn replace(node: &Address, name: &str, new: &Address) -> Result<String> {
-    ask(node, Method::POST, &format!("/cluster/nodes?url={new}&replaces={}", plain(name)?), None)?;
+    let status = change(node, Some(new), Some(plain(name)?))?;
     Ok(format!(
         "{new} has replaced {name} in the replica set: it has all data, and {}. Stop {name}\n",
-        vote_of(node, new)
+        vote_of(&status, new)
     ))
 }
 
 /// Says whether a new member votes.
-fn vote_of(node: &Address, new: &Address) -> &'static str {
-    let status = ask(node, Method::GET, "/cluster/status", None).unwrap_or_default();
+fn vote_of(status: &Value, new: &Address) -> &'static str {
     let is_remote = |member: &Value| member["url"] == *new.to_string() && member["votes"] == false;
-    if status["nodes"].as_array().into_iter().flatten().any(is_remote) {
-        "follows without a vote"
-    } else {
-        "votes"
-    }
+    if members(status).any(is_remote) { "follows without a vote" } else { "votes" }
 }
 
 /// Makes the node of this name the primary.
@@ -227,7 +224,7 @@ pub fn transfer(node: &Address, name: &str) -> Result<String> {
 /// # Errors
 /// As [`status`].
 pub fn remove(node: &Address, name: &str) -> Result<String> {
-    ask(node, Method::DELETE, &format!("/cluster/nodes/{}", plain(name)?), None)?;
+    change(node, None, Some(plain(name)?))?;
     Ok(format!("{name} was removed from the replica set: stop it\n"))
 }
 

@@ -97,6 +97,17 @@ pub fn replication(node: &Address, as_json: bool) -> Result<String> {
 /// # Errors
 /// `Io` if it does not answer; `InvalidArgument` with its reply if it refuses.
 pub(super) fn ask(node: &Address, method: Method, target: &str, body: Option<&Value>) -> Result<Value> {
+    ask_retryable(node, method, target, body)
+        .map_err(|error| if error.code() == Code::Io { error } else { Error::invalid(error.detail()) })
+}
+
+/// As [`ask`], but an error that a failover causes keeps its code.
+pub(super) fn ask_retryable(
+    node: &Address,
+    method: Method,
+    target: &str,
+    body: Option<&Value>,
+) -> Result<Value> {
     let failed = |why: String| Error::new(Code::Io, why);
     let body = body.map_or_else(empty, |body| full(body.to_string()));
     let request = Request::builder().method(method).uri(target).header(header::ACCEPT, "application/json");
@@ -127,6 +138,8 @@ pub(super) fn ask(node: &Address, method: Method, target: &str, body: Option<&Va
         // Routes that older clients know have their errors in `message`.
         let detail = reply["detail"].as_str().or(reply["message"].as_str());
         let detail = detail.map_or_else(|| format!("it answered with status {status}"), str::to_owned);
-        Err(Error::invalid(format!("{node}: {detail}")))
+        let code =
+            [Code::OutcomeUnknown, Code::ReadOnly].into_iter().find(|code| reply["code"] == code.as_str());
+        Err(Error::new(code.unwrap_or(Code::InvalidArgument), format!("{node}: {detail}")))
     })
 }

@@ -41,7 +41,7 @@ fn one_new_node_replaces_only_one_member() {
 
 #[test]
 fn a_member_is_replaced_only_once() {
-    assert_eq!(replace_twice([(0, 0), (0, 1)]).0, 1);
+    assert_eq!(replace_twice([(0, 0), (0, 1)]), (1, 3));
 }
 
 #[test]

@@ -1,1 +1,186 @@
-//! Changes of members.
+//! Changes of the members that are interrupted, or must not happen.
+
+use std::thread;
+
+use serde_json::Value;
+
+use crate::support::{
+    Book, Cluster, Security, Site, Writer, book::noise, budget, damage, endpoint::QUORUM, wait::eventually,
+};
+
+fn start_spare(set: &mut Cluster) -> usize {
+    let spare = set.plan_spare();
+    set[spare].spawn();
+    set[spare].says("does not know this node");
+    spare
+}
+
+/// Whether each member votes, by its number.
+fn votes(status: &Value) -> Vec<(usize, bool)> {
+    let vote = |node: &Value| (node["id"].as_str().unwrap()[4..].parse().unwrap(), node["votes"] == true);
+    status["nodes"].as_array().into_iter().flatten().map(vote).collect()
+}
+
+/// Waits until exactly the other nodes are members, all vote, and no operation runs.
+#[track_caller]
+fn expect_all_but(set: &Cluster, absent: &[usize]) {
+    let expected =
+        Vec::from_iter((0..set.len()).filter(|node| !absent.contains(node)).map(|node| (node, true)));
+    let (asked, _) = expected.iter().find(|(node, _)| set[*node].is_awake()).unwrap();
+    set[*asked]
+        .wait_status("the members", |status| votes(status) == expected && status["operations"][0].is_null());
+}
+
+/// A set of three with more data than its Raft log keeps, so that a new member needs a while. Returns its primary first.
+fn filled(security: Security, flags: &[&str]) -> (Cluster, Book, [usize; 3]) {
+    budget::reserve(5);
+    let set = Cluster::plan(&Site::with(security), &[3], &[flags, &["--compress=none"]].concat()).start();
+    let value = noise(1, 1 << 20);
+    let book = Book::filled(set[set.primary()].at, (0..20).map(|n| (format!("long{n}"), &value)));
+    let primary = set.primary();
+    (set, book, [0, 1, 2].map(|after| (primary + after) % 3))
+}
+
+/// Freezes a new member as soon as it copies the data.
+fn freeze_in_copy(set: &Cluster, new: usize) {
+    for _ in crate::support::wait::rounds("the copy") {
+        if set[new].output().contains("copies the data") {
+            return set[new].signal("STOP");
+        }
+        thread::sleep(std::time::Duration::from_millis(2));
+    }
+}
+
+#[test]
+fn a_second_spare_takes_over_from_one_that_dies_during_its_copy() {
+    let (mut set, book, [_, dead, _]) = filled(Security::Plain, &["--replace-after=1s"]);
+    let first = start_spare(&mut set);
+    set[dead].kill();
+    freeze_in_copy(&set, first);
+    set[first].kill();
+    start_spare(&mut set);
+    expect_all_but(&set, &[dead, first]);
+    set.expect(&book);
+}
+
+fn restart_the_primary_during_a_takeover(flags: &[&str]) {
+    let (mut set, book, [primary, dead, other]) = filled(Security::Plain, flags);
+    let spare = start_spare(&mut set);
+    set[dead].kill();
+    freeze_in_copy(&set, spare);
+    set[primary].restart();
+    set[spare].signal("CONT");
+    expect_all_but(&set, &[dead]);
+    set[other].kill();
+    set.primary();
+    set.expect(&book);
+}
+
+#[test]
+fn the_next_primary_finishes_a_takeover() {
+    restart_the_primary_during_a_takeover(&["--replace-after=3s"]);
+}
+
+#[test]
+fn the_next_primary_finishes_a_takeover_at_format_3() {
+    restart_the_primary_during_a_takeover(&["--replace-after=3s", "--format-version=3"]);
+}
+
+#[test]
+fn cluster_add_fails_if_the_new_node_dies_and_works_again_without_emptying_it() {
+    let (mut set, book, [primary, ..]) = filled(Security::Plain, &[]);
+    let new = start_spare(&mut set);
+    let (site, add) =
+        (set.site.clone(), format!("cluster add {} --url {}", set[new].url(), set[primary].url()));
+    thread::scope(|scope| {
+        let tool = scope.spawn(|| site.run(&add));
+        freeze_in_copy(&set, new);
+        set[new].kill();
+        tool.join().unwrap().is(2, &["STALLED adding node3", "no progress"]);
+    });
+    expect_all_but(&set, &[new]);
+    set[new].serve();
+    site.run(&add).is(0, &["votes"]);
+    expect_all_but(&set, &[]);
+    set.expect(&book);
+}
+
+#[test]
+fn cluster_replace_survives_the_death_of_the_primary_that_it_has_asked() {
+    let (mut set, _, [primary, old, other]) = filled(Security::TlsAndKeys, &[]);
+    let (new, site) = (start_spare(&mut set), set.site.clone());
+    let writer = Writer::start("key", [set[other].client()], &[QUORUM], 100);
+    let replace = format!("cluster replace node{old} {} --url {}", set[new].url(), set[primary].url());
+    let tool = thread::spawn(move || site.run(&replace));
+    freeze_in_copy(&set, new);
+    set[primary].kill();
+    set[new].signal("CONT");
+    tool.join().unwrap().is(0, &["has replaced"]);
+    set[old].kill();
+    expect_all_but(&set, &[old]);
+    writer.load.wait_for_progress();
+    writer.finish().verify(set[new].at, &[QUORUM]);
+}
+
+#[test]
+fn a_replaced_member_can_be_added_again_with_its_data() {
+    budget::reserve(4);
+    let mut set = Cluster::set(&[]);
+    let primary = set.primary();
+    let (old, new) = ((primary + 1) % 3, start_spare(&mut set));
+    set[old].run(&format!("cluster replace node{old} {}", set[new].url())).is(0, &[]);
+    set[old].says("was removed from its replica set");
+    let book = Book::filled(set[primary].at, [("meanwhile", "1")]);
+    set[primary].run(&format!("cluster add {}", set[old].url())).is(0, &["votes"]);
+    set.expect(&book);
+    set[old].run(&format!("cluster remove node{new}")).is(0, &[]);
+    expect_all_but(&set, &[new]);
+}
+
+#[test]
+fn no_spare_replaces_a_member_that_refuses_the_peer_key() {
+    budget::reserve(4);
+    let mut set = Cluster::plan(&Site::with(Security::Keys), &[3], &["--replace-after=1s"]).start();
+    let primary = set.primary();
+    let other = (primary + 1) % 3;
+    set[other].variables.push(("EMBERKEEP_PEER_KEY".to_owned(), "another key".repeat(4)));
+    set[other].restart();
+    let spare = set.plan_spare();
+    set[spare].spawn();
+    eventually(|| set.iter().any(|node| node.output().contains("taken the place")));
+    assert_eq!(votes(&set[primary].status()), [0, 1, 2].map(|node| (node, true)));
+    set[primary].says("refuses the peer key");
+}
+
+#[test]
+fn a_node_of_another_set_is_not_added() {
+    budget::reserve(6);
+    let (set, mut other) = (Cluster::set(&[]), Cluster::plan(&Site::new(), &[3], &[]));
+    other[0].name = "stranger".to_owned();
+    other[0].spawn();
+    other[0].says("waiting for the other members");
+    set[0].run(&format!("cluster add {}", other[0].url())).is(2, &["--peers"]);
+    assert!(set[set.primary()].status()["spares"][0].is_null());
+    other[1..].iter_mut().for_each(|node| node.spawn());
+    other[0].wait_ready();
+}
+
+#[test]
+fn a_primary_whose_tier_is_damaged_hands_over() {
+    let set = Cluster::set(&["--max-resident=1MiB", "--halt-grace=none"]);
+    let primary = set.primary();
+    let book = Book::filled(set[primary].at, (0..40).map(|n| (format!("cold{n}"), noise(n, 64 << 10))));
+    let values = set[primary].data_dir.join("emberkeep-tier/values");
+    eventually(|| {
+        (0..values.metadata().unwrap().len()).step_by(200_000).for_each(|at| damage::flip(&values, at));
+        (0..40).for_each(|n| drop(set[primary].request("GET", &format!("/v1/keys/cold{n}"), b"")));
+        set[primary].metric("emberkeep_wal_halted") == Some(1.0)
+    });
+    let next = set.primary_of(&[1, 2].map(|after| (primary + after) % 3));
+    book.verify(set[next].at, &[QUORUM]);
+    set[next]
+        .wait_status("the cause", |status| status["verdict"].to_string().contains("its log has stopped"));
+    // Clients ask any node for the primary.
+    let own_port = set[primary].resp.port().to_string();
+    eventually(|| !set[primary].say("SENTINEL GET-MASTER-ADDR-BY-NAME mymaster").contains(&own_port));
+}

@@ -13,9 +13,10 @@ use emberkeep_storage::{Config, Level, Scope, Settings, Share, limits::CONFIG_LE
 use serde::{Deserialize, Serialize};
 
 use super::{
+    joins::Joins,
     policy::Policy,
     set_settings::{Chosen, Stored, is_nearly},
-    upgrade::{FORMAT_COLLECTIONS, FORMAT_ZONES},
+    upgrade::{FORMAT_COLLECTIONS, FORMAT_OPERATIONS, FORMAT_ZONES},
     users::{Users, json_len},
 };
 use crate::{
@@ -71,6 +72,9 @@ pub(in crate::node) struct Document {
     /// The last import. Only in format version 3.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub import: Option<Import>,
+    /// Only in format version 4.
+    #[serde(default, skip_serializing_if = "Joins::is_empty")]
+    pub joins: Joins,
 }
 
 /// An import that repeats the writes of another server.
@@ -159,7 +163,9 @@ impl Document {
     }
 
     fn format_needed(&self) -> u16 {
-        if !self.zones.is_empty()
+        if !self.joins.is_empty() {
+            FORMAT_OPERATIONS
+        } else if !self.zones.is_empty()
             || !self.scaling.is_empty()
             || !self.users.is_empty()
             || self.import.is_some()
@@ -374,6 +380,16 @@ mod tests {
             r#""import":{"id":"cd","state":"running","notes":{"a":"b"}}}"#,
         );
         assert_eq!(serde_json::to_string(&Document::parse(stored.as_bytes()).unwrap()).unwrap(), stored);
+    }
+
+    #[test]
+    fn a_join_keeps_its_bytes_and_needs_format_4() {
+        let stored = concat!(
+            r#"{"format":4,"is_protected":false,"keys":[],"#,
+            r#""joins":{"9":{"http":"http://cache5:8080","replaces":[7],"only_if_gone":true}}}"#,
+        );
+        let document = Document::parse(stored.as_bytes()).unwrap();
+        assert_eq!((&*serde_json::to_string(&document).unwrap(), document.format_needed()), (stored, 4));
     }
 
     /// A script that held a key and called `INFO` deadlocked with a change, which waited for that key.

@@ -30,8 +30,6 @@ pub(crate) struct Standing {
     twin: Option<String>,
     /// Why a recovery has taken it out of its set. Final too.
     pub withdrawn: Option<&'static str>,
-    /// The base of the terms in the last plan that a recovery has given it.
-    pub planned_base: u64,
     /// Why it must not vote.
     pub fault: Option<String>,
     /// Since when it has been elected without taking writes.
@@ -51,7 +49,6 @@ impl Standing {
             ballot,
             twin: None,
             withdrawn: None,
-            planned_base: 0,
             fault: None,
             unable_since: None,
         }

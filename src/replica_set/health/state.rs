@@ -105,7 +105,7 @@ impl Facts {
                     ),
                 );
                 let next = format!("{needed} nodes are needed. Start the silent ones, or check the network.");
-                match self.layout.zones.get(&self.own).filter(|_| self.is_remote(self.own)) {
+                match self.zone_without_quorum() {
                     Some(zone) => refused
                         .next(format!("{next} If their site is lost, see what a recovery would keep:"))
                         .run(&format!("cluster recover --zone {zone} --url THIS-NODE")),

@@ -73,7 +73,7 @@ pub(crate) struct Handicap {
 }
 
 impl Facts {
-    fn report(&self, id: u64) -> Option<&Report> {
+    pub fn report(&self, id: u64) -> Option<&Report> {
         self.reports.get(&id)?.as_ref()
     }
 
@@ -103,7 +103,12 @@ impl Facts {
             .fault
             .clone()
             .or(report.stuck.clone())
+            .or_else(|| self.halt(id))
             .or_else(|| Some(format!("its disk {}", report.disk.problem(self.timing)?)))
+    }
+
+    fn halt(&self, id: u64) -> Option<String> {
+        Some(format!("its log has stopped: {}", self.report(id)?.halted.as_ref()?))
     }
 
     /// As `SetView::relies_on_source`. The verdict of the source must not hide what is wrong with this member.
@@ -111,9 +116,12 @@ impl Facts {
         self.is_copying && self.primary.is_none() && !self.is_removed && self.problem(self.own).is_none()
     }
 
-    fn is_broken(&self, id: u64) -> bool {
+    pub fn is_broken(&self, id: u64) -> bool {
         self.report(id).is_some_and(|report| {
-            report.fault.is_some() || report.stuck.is_some() || report.disk.is_blocked(self.timing)
+            report.fault.is_some()
+                || report.halted.is_some()
+                || report.stuck.is_some()
+                || report.disk.is_blocked(self.timing)
         })
     }
 
@@ -201,6 +209,9 @@ impl Facts {
             let why = format!("nothing can be written, because {what}; {}{}", listed(), self.rescue(able));
             return trouble(Cause::Outage, why);
         }
+        if let Some(halt) = self.halt(primary) {
+            return trouble(Cause::Outage, format!("the primary {name} takes no writes, because {halt}"));
+        }
         if let Some(stuck) = self.report(primary).and_then(|report| report.stuck.as_ref()) {
             return trouble(
                 Cause::Outage,
@@ -219,6 +230,9 @@ impl Facts {
                 ),
             );
         }
+        if self.report(primary).is_some_and(|report| report.are_peers_full) {
+            return trouble(Cause::Full, format!("{}; {}", self.full_followers(), listed()));
+        }
         let (waited, bytes) = self.waiting.filter(|(waited, _)| *waited >= self.timing.patience())?;
         let works = |id: &&u64| **id == primary || is_able(id) && !self.is_idle(**id, self.timing.patience());
         let what = format!("a write of {bytes} bytes has waited {} s for a majority", waited.as_secs());
@@ -232,6 +246,16 @@ impl Facts {
                 format!("nothing can be written: {what}, and does not reach it; {}", listed()),
             ),
         }
+    }
+
+    /// Says that too few followers have room, and how much each can hold.
+    fn full_followers(&self) -> String {
+        let describe = |id: &u64| match self.report(*id)?.disk_capacity? {
+            0 => Some(format!("{} has no room", self.name(*id))),
+            bytes => Some(format!("{} can hold {} MiB of data", self.name(*id), bytes >> 20)),
+        };
+        let each = Vec::from_iter(self.voters.iter().filter(|id| **id != self.own).filter_map(describe));
+        format!("nothing can be added, because a disk is full on too many followers ({})", each.join(", "))
     }
 
     /// Qualifies a number of voters, if there are other members.
@@ -327,10 +351,10 @@ impl Facts {
         let is_stuck = self.waiting.is_some_and(|(waited, _)| waited >= timing.silence());
         let is_stalled = own.is_full || own.pending() >= timing.election;
         let is_loading = self.report(self.own).is_some_and(|report| report.is_unable && report.is_resigning);
-        let stuck_thread = self.report(self.own).and_then(|report| report.stuck.clone());
-        let serves_nobody = is_loading || stuck_thread.is_some();
-        // With a stuck thread it still votes and stores entries, so one successor is enough.
-        let needed = if stuck_thread.is_some() { 1 } else { self.quorum() };
+        let failure = self.halt(self.own).or_else(|| self.report(self.own)?.stuck.clone());
+        let serves_nobody = is_loading || failure.is_some();
+        // It serves no write then, but still votes, so one successor is enough.
+        let needed = if failure.is_some() { 1 } else { self.quorum() };
         let is_fit = |id: &u64| {
             let (disk, report) = (self.disk(*id), self.report(*id));
             let delay = disk.pending().max(Duration::from_millis(disk.worst_ms));
@@ -351,7 +375,7 @@ impl Facts {
         let why = match own.problem(timing) {
             Some(what) => format!("its disk {what}"),
             None if is_loading => "it is reloading its data".to_owned(),
-            None => stuck_thread.unwrap_or_else(|| "its writes do not reach the others".to_owned()),
+            None => failure.unwrap_or_else(|| "its writes do not reach the others".to_owned()),
         };
         (fit.len() >= needed).then(|| Handicap {
             why,

@@ -1,17 +1,16 @@
-//! The commands of operators: another primary, one more member, one less.
+//! The commands of operators: another primary, or one member less.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{collections::BTreeMap, io};
 
-use emberkeep_client::Address;
 use tokio::{
     task::spawn_blocking,
     time::{sleep, timeout},
 };
 
-use super::{bootstrap::Hello, identity::is_healed_from};
 use crate::{
     node::{
         error::{Code, Error, Result},
+        operations::Kind,
         role::Member,
     },
     placement::zones::VOTERS_MIN,
@@ -19,14 +18,13 @@ use crate::{
         handlers::{PeerHandlers, unable},
         health::report::{Report, State},
         raft::{Role, uid},
-        timing::{ADDRESS_ADOPTED_WITHIN, COMMAND_POLL},
+        timing::COMMAND_POLL,
         transport::{kinds::REPORT, links::Lane},
     },
-    replication::follower::Limits,
 };
 
 /// Why the leader cannot be removed.
-const IS_PRIMARY: &str =
+pub(super) const IS_PRIMARY: &str =
     "is the primary: let another node lead first, with `cluster transfer` or `cluster switch`";
 
 impl PeerHandlers {
@@ -129,93 +127,6 @@ impl PeerHandlers {
         timeout(timing.patience(), next).await.map_err(late)?
     }
 
-    pub(crate) async fn add_node(&self, address: Address, replaces: Option<String>) -> Result<()> {
-        let own = self.consensus.members().remove(&self.consensus.id());
-        let own =
-            own.and_then(|own| own.http.parse().ok()).map_or_else(String::new, |own: Address| own.to_name());
-        // A waiting node learns from this greeting whom to ask about its set.
-        let hello = self.links.network.hello(&address, &own, false).await;
-        let hello: Hello = hello.map_err(|e| unable(format!("cannot identify the new node: {e}")))?;
-        // An earlier attempt to add it may have been interrupted.
-        let is_known = self.consensus.members().contains_key(&hello.id);
-        if !is_known && (hello.has_data || hello.set.is_some()) {
-            let what = "has data or is in a set already: start it with an empty directory";
-            return Err(Error::invalid(format!("{address} {what}")));
-        }
-        let flags = Limits { max_memory: self.node.flags().max_bytes, ..Limits::of(self.node.settings()) };
-        let in_force = Limits { max_memory: self.node.stats().max_bytes, ..flags };
-        let refusal =
-            |limits| Hello { id: self.consensus.id(), limits, ..Hello::default() }.refusal(&hello, &address);
-        // A healed member was accepted with its flags before.
-        let is_healed = self.consensus.members().keys().any(|id| is_healed_from(hello.id, *id));
-        if let Some(differs) = refusal(flags).and(refusal(in_force)).filter(|_| !is_known && !is_healed) {
-            return Err(Error::invalid(differs));
-        }
-        let _closed = self.admit(&address, &own).await?;
-        let resp = hello.resp.and_then(|resp| Address::named(&resp, address.host()).ok());
-        let member = Member {
-            name: hello.name,
-            http: address.to_string(),
-            resp: resp.map(|resp| resp.authority()),
-            base: self.consensus.base(),
-        };
-        let members = self.consensus.members();
-        if let Some(known) = members.get(&hello.id).filter(|known| known.http != member.http) {
-            self.readdress(hello.id, known, &address).await?;
-        }
-        let mut old = match &replaces {
-            Some(name) => BTreeSet::from([find(&members, name)?]),
-            // A member with its name or address was this node, before its directory was emptied.
-            None => {
-                let is_same = |old: &Member| old.name == member.name || old.http == member.http;
-                members.iter().filter(|(_, old)| is_same(old)).map(|(id, _)| *id).collect()
-            }
-        };
-        let voters = self.consensus.voters();
-        // The former id of a healed member leaves with it, or for it.
-        let is_former = |id: &&u64| {
-            !voters.contains(id) && old.iter().chain([&hello.id]).any(|new| is_healed_from(*new, **id))
-        };
-        let former: Vec<u64> = members.keys().filter(is_former).copied().collect();
-        old.extend(former);
-        let is_itself = old.remove(&hello.id) && replaces.is_some();
-        // After an interrupted replacement the set has one voter too many.
-        let left = voters.difference(&old).count();
-        let shrinks =
-            left < voters.len() && (left < VOTERS_MIN || replaces.is_some() && left.is_multiple_of(2));
-        if is_itself || voters.contains(&hello.id) && shrinks {
-            let what = "is in the set already, so it cannot replace a node: start a new one with an empty directory, or run `cluster remove`";
-            return Err(Error::invalid(format!("{address} {what}, name={}", members[&hello.id].name)));
-        }
-        if old.contains(&self.consensus.id()) {
-            return Err(Error::invalid(format!("{} {IS_PRIMARY}", members[&self.consensus.id()].name)));
-        }
-        for id in &old {
-            // It may be a healthy node whose flags were copied to the new one.
-            let is_settled = self.consensus.voters().contains(id) || self.consensus.is_remote(*id);
-            if replaces.is_none() && is_settled && !self.is_gone(*id).await {
-                let what = "is in the set and answers: start the new node with another --node-id, or run `cluster replace`";
-                return Err(Error::invalid(format!("{} {what}", members[id].name)));
-            }
-        }
-        // Adds the new member first, so that the set never shrinks.
-        if !self.consensus.voters().contains(&hello.id) {
-            self.consensus.add(hello.id, member).await.map_err(unable)?;
-        }
-        for id in old {
-            let removed = self.consensus.remove(id, VOTERS_MIN.min(voters.len())).await;
-            let was_member = removed.map_err(|e| {
-                unable(format!("the new node is a member, but the old one was not removed: {e}"))
-            })?;
-            if !was_member && replaces.is_some() && !is_known {
-                return Err(unable(
-                    "the new node votes, but another command has removed the old one: if that is a node too many, run `cluster remove`",
-                ));
-            }
-        }
-        Ok(())
-    }
-
     /// Whether this member does not answer the leader. It may have died a moment ago.
     pub(crate) async fn is_gone(&self, id: u64) -> bool {
         let is_silent = async {
@@ -226,24 +137,14 @@ impl PeerHandlers {
         timeout(self.consensus.timing().patience(), is_silent).await.is_ok()
     }
 
-    /// Moves a member to the address at which it has answered, unless it still answers at the known one.
-    async fn readdress(&self, id: u64, known: &Member, address: &Address) -> Result<()> {
-        if !self.is_gone(id).await {
-            return Ok(());
-        }
-        self.links.found(id, address);
-        let adopted = async {
-            while self.consensus.members().get(&id) == Some(known) {
-                sleep(COMMAND_POLL).await;
-            }
-        };
-        let late =
-            |_| unable(format!("{address} is a member, but does not answer as one, old={}", known.http));
-        timeout(ADDRESS_ADOPTED_WITHIN, adopted).await.map_err(late)
+    pub(crate) async fn remove_node(&self, name: String) -> Result<()> {
+        self.while_primary(self.remove_named(&name)).await
     }
 
-    pub(crate) async fn remove_node(&self, name: String) -> Result<()> {
-        let id = find(&self.consensus.members(), &name)?;
+    async fn remove_named(&self, name: &str) -> Result<()> {
+        let _turn = self.take_turn().await?;
+        let members = self.consensus.members();
+        let id = find(&members, name)?;
         let voters = self.consensus.voters();
         if voters.contains(&id) && voters.len() <= VOTERS_MIN {
             let what =
@@ -253,11 +154,23 @@ impl PeerHandlers {
         if id == self.consensus.id() {
             return Err(Error::invalid(format!("{name} {IS_PRIMARY}")));
         }
-        self.consensus.remove(id, VOTERS_MIN).await.map(drop).map_err(unable)
+        let _progress =
+            self.node.operations.begin(Kind::RemoveMember, format!("removing {}", members[&id].name));
+        self.consensus.remove(id, VOTERS_MIN).await.map(drop).map_err(failed)
     }
 }
 
-fn find(members: &BTreeMap<u64, Member>, name: &str) -> Result<u64> {
+/// The error for a change of the membership that has failed.
+pub(super) fn failed(error: io::Error) -> Error {
+    if error.kind() == io::ErrorKind::Interrupted { lost_lead() } else { unable(error) }
+}
+
+pub(super) fn lost_lead() -> Error {
+    let what = "this node has lost the lead or its quorum, and the next primary may complete the change: repeat the request";
+    Error::new(Code::OutcomeUnknown, what)
+}
+
+pub(super) fn find(members: &BTreeMap<u64, Member>, name: &str) -> Result<u64> {
     let is_meant = |(id, member): &(&u64, &Member)| member.name == name || uid(**id) == name;
     let found: Vec<u64> = members.iter().filter(is_meant).map(|(id, _)| *id).collect();
     match found[..] {

@@ -37,12 +37,11 @@ pub(crate) async fn replace_restarted(handlers: Arc<PeerHandlers>) {
                 continue;
             }
             let is_successor = |hello: &Hello| {
-                let succeeds = if has_disks {
+                if has_disks {
                     is_healed_from(hello.id, id)
                 } else {
                     hello.id != id && is_memory_only(hello.id)
-                };
-                succeeds && (hello.set.is_none() || handlers.consensus.members().contains_key(&hello.id))
+                }
             };
             // Its id names its predecessor, so a healed member is also recognised at a new address.
             let mut addresses = Vec::from_iter(handlers.links.address(id, &member).parse().ok());

@@ -409,6 +409,11 @@ impl Consensus {
         wait.applied_index_at_least(Some(index), "an entry").await.map(drop).map_err(|e| e.to_string())
     }
 
+    /// The groups of the ledger that end after this frame, whether they are committed or not.
+    pub(crate) fn groups_after(&self, lsn: emberkeep_storage::Lsn) -> Vec<Group> {
+        self.log.groups_after(lsn)
+    }
+
     /// Whether the data have all that this member knows to be committed.
     pub(crate) fn has_applied_all(&self) -> bool {
         let metrics = self.raft.metrics();

@@ -11,12 +11,14 @@
 //! * When the faults have ended, all members have the same log and the same entries. The position of a log has the checksum
 //!   of its last frame, which covers all before it.
 //!
-//! `availability` also checks that writes resume, and that health is true; `damage` that a member with damaged files heals.
+//! `availability` also checks that writes resume, and that health is true; `damage` that a member with damaged files heals;
+//! `changes` that an interrupted change of the members ends.
 //!
 //! Everything except disks and network is real: the engine and its threads, the ledger, the driver and openraft. They run in virtual
 //! time (`emberkeep_lockstep`), so a seed repeats a run exactly, down to each context switch.
 
 mod availability;
+mod changes;
 mod clients;
 mod damage;
 mod faults;
@@ -85,6 +87,8 @@ struct Set {
     /// The member that has lost its disk, and its old id, until the set has taken the new one. A second lost disk could cost
     /// confirmed writes.
     lost: Option<(usize, u64)>,
+    /// The nodes that are no members any more, and stay down.
+    left: Vec<usize>,
     /// Threads that end the processes of dead members.
     ending: Vec<JoinHandle<Result<(), String>>>,
 }
@@ -156,7 +160,7 @@ impl Set {
             Start { hello, me: member(at), founds: (at == 0).then(|| all.clone()) }
         };
         let members = (0..size).map(|at| Member::new(at, start(at))).collect();
-        Set { random, members, data_set: None, network, lost: None, ending: Vec::new() }
+        Set { random, members, data_set: None, network, lost: None, left: Vec::new(), ending: Vec::new() }
     }
 
     /// Starts all members, lets faults happen, and reads all keys when they have ended.
@@ -222,7 +226,7 @@ impl Set {
         for at in 0..self.members.len() {
             self.members[at].sync_micros.store(0, Ordering::Relaxed);
             self.members[at].heal_disk();
-            if !self.network.wires().running.contains_key(&at) {
+            if !self.left.contains(&at) && !self.network.wires().running.contains_key(&at) {
                 self.start(at)?;
             }
         }

@@ -81,6 +81,11 @@ pub(crate) trait Network: Send + Sync + 'static {
 
     /// Asks a node that is no member yet for the newest format that it reads.
     fn format_max(&self, at: &Address, own: &str) -> Called<u16>;
+
+    /// As [`Peer::refusal`].
+    fn refusal(&self, _at: &Address) -> Called<Option<String>> {
+        Box::pin(async { Ok(None) })
+    }
 }
 
 /// The real network.
@@ -126,6 +131,11 @@ impl Network for Sockets {
         Box::pin(async move {
             peer.greet(&own, searches).await.map_err(|why| LinkError::NotSent(why.to_string()))
         })
+    }
+
+    fn refusal(&self, at: &Address) -> Called<Option<String>> {
+        let peer = Peer::new(at.clone(), self.key.clone());
+        Box::pin(async move { Ok(peer.refusal().await) })
     }
 
     fn format_max(&self, at: &Address, own: &str) -> Called<u16> {

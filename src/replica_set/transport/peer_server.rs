@@ -60,6 +60,16 @@ pub trait Answer: Respond {
         no_leader()
     }
 
+    /// As [`add`](Self::add), but gives up if the member `dead` turns out to be alive.
+    fn replace_dead(&self, spare: Address, dead: String) -> Changing<'_> {
+        self.add(spare, Some(dead))
+    }
+
+    /// Spares that have begun to join this set, and replace no member at the moment. No other set can use them.
+    fn own_spares(&self) -> Vec<Address> {
+        vec![]
+    }
+
     /// Removes the node of this name.
     fn remove(&self, _name: String) -> Changing<'_> {
         no_leader()

@@ -157,16 +157,7 @@ impl Deployment {
         self.disturbed = None;
         for spare in self.with_role(Role::Spare) {
             let target = format!("/cluster/nodes?url={}", self.relays.url(&self.nodes[spare]));
-            wait_for("the new member", || {
-                self.nodes[0].client().ok("POST", &target, &[], b"").inspect_err(|refusal| {
-                    // An unplanned election has undone an earlier attempt.
-                    if refusal.contains("start it with an empty directory") {
-                        self.nodes[spare].kill();
-                        self.nodes[spare].lose_disk();
-                        self.nodes[spare].spawn();
-                    }
-                })
-            });
+            self.nodes[0].insist("POST", &target, b"");
             self.roles[spare] = Role::Member;
         }
         self.nodes.iter().for_each(|node| node.wait_ready());

@@ -15,10 +15,10 @@ use openraft::{
 };
 use tokio::{
     sync::MutexGuard,
-    time::{Instant, sleep},
+    time::{Instant, sleep, timeout},
 };
 
-use super::{Consensus, Role};
+use super::Consensus;
 use crate::{
     placement::zones::VOTERS_MIN,
     replica_set::{
@@ -27,12 +27,9 @@ use crate::{
             log::Lag,
             types::{LogId, Member, Types},
         },
-        timing::{FIRST_ANSWER_MAX, PROPOSAL_RETRY_PAUSE, SNAPSHOT_TIME_MAX},
+        timing::{PROPOSAL_RETRY_PAUSE, SNAPSHOT_TIME_MAX},
     },
 };
-
-/// A new member becomes a voter when it lacks at most this many entries: a moment of load.
-const NEARLY: u64 = 1000;
 
 /// What a leader knows of another member.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -71,7 +68,7 @@ impl Consensus {
         self.suffrage.get_or_init(|| Box::new(suffrage));
     }
 
-    fn suffrage(&self, id: u64) -> Suffrage {
+    pub(crate) fn suffrage(&self, id: u64) -> Suffrage {
         self.suffrage.get().map_or(Suffrage::Universal, |suffrage| suffrage(id))
     }
 
@@ -111,23 +108,23 @@ impl Consensus {
         wait.metrics(|now| now.purged.is_some(), "a purge").await.map(drop).map_err(io::Error::other)
     }
 
-    /// If this member leads, finishes an interrupted change, and gives and takes votes by each member's [`Suffrage`].
+    /// If this member leads, finishes an interrupted change, and gives and takes votes by each member's [`Suffrage`]. The
+    /// learners in `held` get no vote.
     ///
     /// # Errors
     /// If this member does not lead any more.
-    pub async fn settle_voters(&self) -> io::Result<()> {
+    pub async fn settle_voters(&self, held: &BTreeSet<u64>) -> io::Result<()> {
         if !self.raft.is_leader() {
             return Ok(());
         }
         self.finish_change().await?;
-        // Another command may remove a learner meanwhile.
         let is_due = |id: u64| {
-            self.members().contains_key(&id)
+            !held.contains(&id)
                 && !self.voters().contains(&id)
                 && matches!(self.suffrage(id), Suffrage::Universal | Suffrage::Voter)
         };
-        for id in self.members().into_keys().filter(|id| is_due(*id) && self.has_nearly_all(*id)) {
-            self.change_if(|| is_due(id), ChangeMembers::AddVoterIds([id].into())).await?;
+        for id in self.members().into_keys().filter(|id| is_due(*id) && self.follows(*id)) {
+            self.promote(id, &BTreeSet::new(), || true).await?;
         }
         if !self.surplus_voters().is_empty() {
             self.demote_all(|| self.surplus_voters()).await?;
@@ -135,50 +132,124 @@ impl Consensus {
         Ok(())
     }
 
-    /// Whether a member answers this leader, and lacks few entries.
-    fn has_nearly_all(&self, id: u64) -> bool {
-        self.progress().get(&id).is_some_and(|known| {
-            known.answers && known.index.is_some_and(|index| index + NEARLY >= self.last_index())
-        })
+    /// Whether a member answers this leader, gets the live log, and lags little more than the quorum does.
+    pub(crate) fn follows(&self, id: u64) -> bool {
+        let committed = self.raft.metrics().borrow_watched().local_committed;
+        let of_quorum = committed.and_then(|at| self.log.lag_behind(at.index)).map_or(0, |(_, lag)| lag.ms);
+        let lag_max = Duration::from_millis(of_quorum) + self.timing.voter_lag();
+        self.progress().get(&id).is_some_and(|known| known.answers && known.lags_less_than(lag_max))
+    }
+
+    /// Whether a member stores this committed entry as promptly as a voter must.
+    async fn keeps_up(&self, id: u64, index: u64) -> bool {
+        let stored = async {
+            while self.progress().get(&id).and_then(|known| known.index) < Some(index) {
+                sleep(PROPOSAL_RETRY_PAUSE).await;
+            }
+        };
+        timeout(self.timing.voter_lag(), stored).await.is_ok()
     }
 
     /// The voters that should be remote, once the others include this leader and can commit without them.
     fn surplus_voters(&self) -> BTreeSet<u64> {
         let (surplus, kept): (BTreeSet<u64>, BTreeSet<u64>) =
             self.voters().iter().partition(|id| self.suffrage(**id) == Suffrage::Remote);
-        let working = || 1 + kept.iter().filter(|id| self.has_nearly_all(**id)).count();
+        let working = || 1 + kept.iter().filter(|id| self.follows(**id)).count();
         let is_safe = || kept.contains(&self.id()) && kept.len() >= VOTERS_MIN && 2 * working() > kept.len();
         if surplus.is_empty() || is_safe() { surplus } else { BTreeSet::new() }
     }
 
-    /// Adds a member. Returns when it has the data, and votes unless it is remote.
+    /// Lists a node as a member without a vote, unless it is a member already.
     ///
     /// # Errors
-    /// If this member does not lead, or the new one does not answer.
-    pub async fn add(&self, id: u64, member: Member) -> io::Result<()> {
+    /// If this member does not lead.
+    pub async fn add_learner(&self, id: u64, member: Member) -> io::Result<()> {
+        if self.members().contains_key(&id) {
+            return Ok(());
+        }
         // The only survivor of a recovery has invited nobody.
         if self.others().is_empty() {
             self.purge_first_entry().await?;
         }
-        self.change(ChangeMembers::AddNodes(BTreeMap::from([(id, member)]))).await?;
-        let (begun, mut has_answered) = (Instant::now(), false);
-        while !(self.voters().contains(&id) || self.is_remote(id) && self.has_nearly_all(id)) {
-            if !matches!(self.roles().now(), Role::Leader { .. }) {
-                return Err(io::Error::other("another node leads now: ask again"));
+        self.change(ChangeMembers::AddNodes(BTreeMap::from([(id, member)]))).await
+    }
+
+    /// Gives a member its vote, unless it is remote, and removes those that it replaces. One joint consensus does both, so the
+    /// quorum never grows. False: the learner does not keep up, or `still_applies` says no at the last moment.
+    ///
+    /// # Errors
+    /// As [`remove`](Self::remove).
+    pub async fn promote(
+        &self,
+        id: u64,
+        replaces: &BTreeSet<u64>,
+        still_applies: impl Fn() -> bool,
+    ) -> io::Result<bool> {
+        // The barrier ensures that this entry exists, so a learner is also measured in an idle set.
+        let next = self.last_entry().index + 1;
+        let _turn = self.begin_change().await?;
+        let before = self.voters();
+        let mut voters = &before - replaces;
+        if !before.contains(&id) {
+            let suffrage = self.suffrage(id);
+            if suffrage == Suffrage::Unknown || !self.keeps_up(id, next).await || !still_applies() {
+                return Ok(false);
             }
-            if !self.members().contains_key(&id) {
-                return Err(io::Error::other("another command has removed the new node"));
-            }
-            has_answered |= self.has_heard(id);
-            if !has_answered && begun.elapsed() > FIRST_ANSWER_MAX {
-                self.change(ChangeMembers::RemoveNodes(BTreeSet::from([id]))).await?;
-                return Err(io::Error::other("the new node does not answer this one, so it was not added"));
-            }
-            sleep(PROPOSAL_RETRY_PAUSE).await;
-            self.settle_voters().await?;
+            voters.extend((suffrage != Suffrage::Remote).then_some(id));
         }
-        // Another task may have promoted it, and still wait for the commit.
-        self.begin_change().await.map(drop)
+        if voters != before {
+            self.check_voters(&voters, VOTERS_MIN.min(before.len()))?;
+            self.raft
+                .change_membership(ChangeMembers::ReplaceAllVoters(voters), false)
+                .await
+                .map_err(explain)?;
+        }
+        let learners = replaces - &before;
+        if !learners.is_empty() {
+            self.raft
+                .change_membership(ChangeMembers::RemoveNodes(learners), false)
+                .await
+                .map_err(explain)?;
+        }
+        Ok(true)
+    }
+
+    /// Refuses voters that are too few, could not commit, or lack this leader.
+    fn check_voters(&self, voters: &BTreeSet<u64>, voters_min: usize) -> io::Result<()> {
+        // If the member with the newest log leaves, the others may be unable to elect a leader (openraft #2091).
+        if !voters.contains(&self.id()) {
+            return Err(io::Error::other("the leader cannot remove itself: hand over first"));
+        }
+        if voters.len() < voters_min {
+            return Err(io::Error::other(format!(
+                "fewer than {voters_min} nodes would remain: check `cluster status`"
+            )));
+        }
+        let answering = voters.iter().filter(|id| !self.is_silent(**id)).count();
+        if answering <= voters.len() / 2 {
+            let what = format!("only {answering} of the other {} nodes answer, no majority", voters.len());
+            return Err(io::Error::other(format!("{what}: first bring back those that do not answer")));
+        }
+        Ok(())
+    }
+
+    /// Whether an interrupted change removes this member. Only another leader can finish it.
+    pub(crate) fn is_leaving(&self) -> bool {
+        let config = self.raft.metrics().borrow_watched().membership_config.clone();
+        matches!(&config.membership().get_joint_config()[..], [old, new]
+            if !new.contains(&self.id()) && !self.is_demotion(old, new))
+    }
+
+    /// Guesses whether an interrupted change only takes votes. After a wrong guess a member stays a learner, and votes again once
+    /// it answers.
+    fn is_demotion(&self, old: &BTreeSet<u64>, new: &BTreeSet<u64>) -> bool {
+        let retires = |id: &u64| {
+            self.retiring.lock().unwrap_or_else(PoisonError::into_inner).contains(id)
+                || is_memory_only(*id) && *id != self.id() && !self.answers(*id)
+        };
+        // With zones it may always be one, because the policy may have changed again since.
+        new.is_subset(old)
+            && (self.suffrage(self.id()) != Suffrage::Universal || old.difference(new).any(retires))
     }
 
     /// Notes that a member wants to be demoted. If this one has to finish that change, it does not take it for a removal.
@@ -213,32 +284,20 @@ impl Consensus {
         matches!(&now.committed_membership_config.membership().get_joint_config()[..], [voters] if voters.contains(&now.id))
     }
 
-    /// Removes a member. Its id must not be used again. False: it was removed already.
+    /// Removes a member. Its id may return only with its ledger. False: it was removed already.
     ///
     /// # Errors
     /// If this member does not lead, or is to be removed itself: it has to hand over first. If too few others answer: without the
     /// removed member they would be no quorum. If fewer than `voters_min` would remain.
     pub async fn remove(&self, id: u64, voters_min: usize) -> io::Result<bool> {
-        // If the member with the newest log leaves, the others may be unable to elect a leader (openraft
-        // #2091).
-        if id == self.id() {
-            return Err(io::Error::other("the leader cannot remove itself: hand over first"));
-        }
         let _turn = self.begin_change().await?;
         if !self.members().contains_key(&id) {
             return Ok(false);
         }
         let mut voters = self.voters();
         let is_voter = voters.remove(&id);
-        if is_voter && voters.len() < voters_min {
-            return Err(io::Error::other(format!(
-                "fewer than {voters_min} nodes would remain: check `cluster status`"
-            )));
-        }
-        let answering = voters.iter().filter(|id| !self.is_silent(**id)).count();
-        if is_voter && answering <= voters.len() / 2 {
-            let what = format!("only {answering} of the other {} nodes answer, no majority", voters.len());
-            return Err(io::Error::other(format!("{what}: first bring back those that do not answer")));
+        if is_voter {
+            self.check_voters(&voters, voters_min)?;
         }
         let id_only = BTreeSet::from([id]);
         let change = match is_voter {
@@ -316,7 +375,7 @@ impl Consensus {
     }
 
     /// Whether another member has answered this leader recently.
-    fn answers(&self, id: u64) -> bool {
+    pub(crate) fn answers(&self, id: u64) -> bool {
         self.has_heard(id) && !self.is_silent(id)
     }
 
@@ -338,20 +397,8 @@ impl Consensus {
     }
 
     async fn change(&self, change: ChangeMembers<u64, Member>) -> io::Result<()> {
-        self.change_if(|| true, change).await
-    }
-
-    /// Makes a change, if it still applies when earlier ones have ended.
-    async fn change_if(
-        &self,
-        applies: impl Fn() -> bool,
-        change: ChangeMembers<u64, Member>,
-    ) -> io::Result<()> {
         let _turn = self.begin_change().await?;
-        if applies() {
-            self.raft.change_membership(change, false).await.map_err(explain)?;
-        }
-        Ok(())
+        self.raft.change_membership(change, false).await.map(drop).map_err(explain)
     }
 
     /// Excludes other changes, and ends a joint configuration. openraft stays in that if a change is interrupted, and then needs a
@@ -363,21 +410,13 @@ impl Consensus {
         if let [old, new] = &config.membership().get_joint_config()[..] {
             // Adds this member to the new voters, which cancels its own removal and otherwise changes nothing.
             let change = ChangeMembers::AddVoterIds(BTreeSet::from([self.id()]));
-            // Without disks it guesses a demotion if the member is silent. After a wrong guess that stays a learner, and votes
-            // again once it answers.
-            let retires = |id| self.retiring.lock().unwrap_or_else(PoisonError::into_inner).contains(id);
-            // With zones it guesses so too, because the policy may have changed again since.
-            let was_demoted = self.suffrage(self.id()) != Suffrage::Universal
-                || old
-                    .difference(new)
-                    .any(|id| retires(id) || is_memory_only(self.id()) && !self.answers(*id));
-            self.raft.change_membership(change, was_demoted).await.map_err(explain)?;
+            self.raft.change_membership(change, self.is_demotion(old, new)).await.map_err(explain)?;
         }
         Ok(turn)
     }
 
     /// Ends a joint configuration: waits for the change that has begun it, or completes one that was interrupted.
-    async fn finish_change(&self) -> io::Result<()> {
+    pub(crate) async fn finish_change(&self) -> io::Result<()> {
         let config = self.raft.metrics().borrow_watched().membership_config.clone();
         match config.membership().get_joint_config().len() {
             ..2 => Ok(()),
@@ -389,7 +428,7 @@ impl Consensus {
 fn explain(error: RaftError<Types, ClientWriteError<Types>>) -> io::Error {
     match error {
         RaftError::APIError(ClientWriteError::ForwardToLeader(_)) => {
-            io::Error::other("this node has lost the lead or its quorum: check `cluster status`, and retry")
+            io::Error::new(io::ErrorKind::Interrupted, "this node has lost the lead or its quorum")
         }
         error => io::Error::other(error),
     }

@@ -277,6 +277,8 @@ async fn a_leader_steps_down_if_a_member_has_voted_for_it_in_a_later_term() {
     cluster.same(later, 2).await;
 }
 
+static NONE_HELD: std::collections::BTreeSet<u64> = std::collections::BTreeSet::new();
+
 impl Cluster {
     /// Commits only the first of the two steps with which release 23ada547 removes a member.
     async fn remove_halfway(&self, leader: &Node, id: u64) {
@@ -305,7 +307,7 @@ async fn an_interrupted_removal_is_finished_so_that_a_majority_of_the_rest_commi
     let others: Vec<_> = cluster.nodes.iter().filter(|node| node.id != leader.id).collect();
     cluster.remove_halfway(leader, others[0].id).await;
 
-    cluster.member(leader).settle_voters().await.unwrap();
+    cluster.member(leader).settle_voters(&NONE_HELD).await.unwrap();
     cluster.stop(others[0]).await;
     cluster.stop(others[1]).await;
     cluster.write((leader, term), 3..5, 100).await;
@@ -319,7 +321,7 @@ async fn an_interrupted_removal_is_undone_if_that_member_leads() {
     cluster.write((leader, term), 1..3, 100).await;
     cluster.remove_halfway(leader, leader.id).await;
 
-    cluster.member(leader).settle_voters().await.unwrap();
+    cluster.member(leader).settle_voters(&NONE_HELD).await.unwrap();
     cluster.write((leader, term), 3..5, 100).await;
     assert!(cluster.member(leader).is_settled_voter());
     assert_eq!(cluster.member(leader).voters().len(), 4);
@@ -356,7 +358,7 @@ async fn without_disks_an_interrupted_removal_keeps_only_the_address_of_a_lost_m
         until("the leader notices", || member.progress()[&other.id].answers != is_lost).await;
         cluster.remove_halfway(leader, other.id).await;
 
-        member.settle_voters().await.unwrap();
+        member.settle_voters(&NONE_HELD).await.unwrap();
         assert_eq!((member.voters().len(), member.members().contains_key(&other.id)), (3, is_lost));
     }
 }
@@ -382,21 +384,25 @@ async fn a_learner_that_is_removed_meanwhile_is_not_promoted_and_that_is_no_erro
     let leader = cluster.member(leader);
     let learner = leader.others().into_keys().next().unwrap();
     leader.demote(learner).await.unwrap();
-    let (removed, settled) = tokio::join!(biased; leader.remove(learner, 3), leader.settle_voters());
+    let (removed, settled) =
+        tokio::join!(biased; leader.remove(learner, 3), leader.settle_voters(&NONE_HELD));
     assert!(removed.unwrap());
     settled.unwrap();
     assert!(!leader.members().contains_key(&learner));
 }
 
 #[tokio::test]
-async fn adding_a_member_fails_when_it_is_removed_meanwhile() {
-    let cluster = Cluster::of(3).await;
+async fn a_learner_that_had_all_entries_and_has_just_died_gets_no_vote() {
+    let cluster = Cluster::of(4).await;
     let (leader, term) = cluster.leader(0).await;
     cluster.write((leader, term), 1..3, 100).await;
+    let learner = cluster.nodes.iter().find(|node| node.id != leader.id).unwrap();
     let leader = cluster.member(leader);
-    let (added, removed) = tokio::join!(leader.add(4, Member::default()), leader.remove(4, 3));
-    assert!(removed.unwrap());
-    assert_eq!(added.unwrap_err().to_string(), "another command has removed the new node");
+    leader.demote(learner.id).await.unwrap();
+    until("it follows", || leader.follows(learner.id)).await;
+    cluster.stop(learner).await;
+    leader.settle_voters(&NONE_HELD).await.unwrap();
+    assert_eq!(leader.voters().len(), 3);
 }
 
 /// With its own timers, openraft would elect the only voter at once.

@@ -214,19 +214,10 @@ impl Set {
         let Some((at, old)) = self.lost else { return };
         let leader = self.network.leaders().into_iter().next();
         let (Some(leader), true) = (leader, self.network.wires().running.contains_key(&at)) else { return };
-        let (consensus, Start { hello, me, .. }) =
-            (&leader.driver.inner().consensus, &self.members[at].start);
-        let replaced = async {
-            if !consensus.voters().contains(&hello.id) {
-                consensus.add(hello.id, me.clone()).await?;
-            }
-            match consensus.members().contains_key(&old) {
-                true => consensus.remove(old, 1).await.map(drop),
-                false => Ok(()),
-            }
-        };
+        let replaced = leader.handlers.add(self.members[at].start.me.http.parse().unwrap(), None);
         let replaced = async { tokio::time::timeout(REPLACE_MAX, replaced).await };
         if matches!(self.network.courier.block_on(replaced), Ok(Ok(()))) {
+            assert!(!leader.driver.inner().consensus.members().contains_key(&old));
             self.lost = None;
         }
     }

@@ -186,6 +186,12 @@ impl Network {
         }
     }
 
+    /// A recovery founds another Raft group, whose terms begin anew.
+    pub fn forget_terms(&self) {
+        let mut wires = self.wires();
+        (wires.leaders, wires.terms) = Default::default();
+    }
+
     /// Checks that a restarted member remembers the terms that it has confirmed.
     pub fn check_term(&self, id: u64, term: u64) -> Result<(), String> {
         match self.wires().terms.get(&id) {
@@ -307,7 +313,10 @@ impl links::Network for Wire {
             own.into_iter().for_each(|own| receiver.node.greeting().searchers().note(own));
             network.travel(to?, from).await?;
             let (name, limits) = (to?.to_string(), Limits::of(receiver.node.settings()));
-            Some(Hello { id: receiver.handlers.id(), name, limits, ..Hello::default() })
+            let sees = (network.wires().running.values())
+                .map(|member| (member.handlers.id(), member.node.names().http.parse().unwrap()))
+                .collect();
+            Some(Hello { id: receiver.handlers.id(), name, limits, sees, ..Hello::default() })
         };
         Box::pin(async move { hello.await.ok_or_else(|| LinkError::NotSent("no answer".to_owned())) })
     }

@@ -1,0 +1,56 @@
+//! The nodes that are joining this replica set, and whom they replace. `replica_set::membership::newcomers` acts on them.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use serde::{Deserialize, Serialize};
+
+use super::upgrade::FORMAT_OPERATIONS;
+use crate::node::{Node, error::Result, run_blocking};
+
+/// What a set intends with a new member.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Join {
+    /// Where the new member answered.
+    pub http: String,
+    /// The members that leave when it follows the log.
+    pub replaces: BTreeSet<u64>,
+    /// No operator has named those members, so they stay if they return.
+    pub only_if_gone: bool,
+}
+
+/// By the id of the new member.
+pub(crate) type Joins = BTreeMap<u64, Join>;
+
+impl Node {
+    /// Whether the format of the data has room for joins.
+    pub(crate) fn stores_joins(&self) -> bool {
+        self.format_version() >= FORMAT_OPERATIONS
+    }
+
+    pub(crate) fn stored_joins(&self) -> Joins {
+        self.cached_document().joins.clone()
+    }
+
+    /// Replaces the stored joins, if the format has them, and waits for the commit.
+    ///
+    /// # Errors
+    /// The errors of a write.
+    pub(crate) async fn store_joins(self: &Arc<Self>, joins: Joins) -> Result<()> {
+        if !self.stores_joins() || self.stored_joins() == joins {
+            return Ok(());
+        }
+        let node = self.clone();
+        let store = move || {
+            node.change_document(|document| {
+                document.joins = joins;
+                Ok(())
+            })
+        };
+        let ((), barrier) = run_blocking(store).await?;
+        self.wait_for(barrier).await.map(drop)
+    }
+}

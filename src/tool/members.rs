@@ -1,0 +1,148 @@
+//! `cluster add`, `replace` and `remove`. The primary replies when the change is complete.
+//!
+//! After a failover the request is repeated, through another member if necessary. It then continues the running change.
+
+use std::{
+    sync::mpsc::{self, Receiver},
+    thread,
+    time::{Duration, Instant},
+};
+
+use emberkeep_client::Address;
+use hyper::Method;
+use serde_json::Value;
+
+use super::{
+    node::{ask, ask_retryable},
+    progress::say,
+    waiting::operations,
+};
+use crate::node::error::{Code, Error, Result};
+
+/// How often the status is read and shown while a request waits.
+const SHOW_EVERY: Duration = Duration::from_secs(2);
+/// A frozen node keeps its connections open, so the next one is asked after this time.
+const STATUS_MAX: Duration = Duration::from_secs(5);
+const RETRY_PAUSE: Duration = Duration::from_millis(300);
+/// The tool gives up when no primary has worked on its request for this long.
+const FAILOVER_MAX: Duration = Duration::from_secs(60);
+
+/// Adds `new`, removes the member `old`, or both. Returns the status afterwards.
+///
+/// # Errors
+/// `Io` if no primary answers; `InvalidArgument` with its reply if it refuses or undoes the change.
+pub(super) fn change(node: &Address, new: Option<&Address>, old: Option<&str>) -> Result<Value> {
+    let status = ask(node, Method::GET, "/cluster/status", None)?;
+    let mut set = Set { node: node.clone(), status, served_at: Instant::now() };
+    // The new node may have the same name.
+    let is_old = |member: &&Value| old.is_some_and(|old| member["id"] == old || member["uid"] == old);
+    let uid = match members(&set.status).filter(is_old).collect::<Vec<_>>()[..] {
+        [member] => member["uid"].as_str().map(str::to_owned),
+        _ => None,
+    };
+    let (mut old, had_primary) = (old, !set.status["primary"].is_null());
+    while let Some(request) = request(new, old) {
+        let term = set.status["term"].clone();
+        let (reply, has_primary) = (set.send(request), set.refresh());
+        let Err(error) = reply else { break };
+        let has_failed_over = !has_primary || set.status["term"] != term;
+        if !had_primary && !has_primary || error.code() == Code::InvalidArgument && !has_failed_over {
+            return Err(if error.code() == Code::Io { error } else { Error::invalid(error.detail()) });
+        }
+        set.await_primary(&error)?;
+        if let Some(uid) = &uid {
+            old = members(&set.status).any(|member| member["uid"] == *uid).then_some(uid);
+            set.move_lead_from(uid);
+        }
+    }
+    Ok(set.status)
+}
+
+/// The request for what remains to be done.
+fn request(new: Option<&Address>, old: Option<&str>) -> Option<(Method, String)> {
+    Some(match (new, old) {
+        (Some(new), None) => (Method::POST, format!("/cluster/nodes?url={new}")),
+        (Some(new), Some(old)) => (Method::POST, format!("/cluster/nodes?url={new}&replaces={old}")),
+        (None, old) => (Method::DELETE, format!("/cluster/nodes/{}", old?)),
+    })
+}
+
+/// A replica set, as the tool has last seen it.
+struct Set {
+    /// The member that has reported `status`.
+    node: Address,
+    status: Value,
+    /// When a primary was last known to work on the request.
+    served_at: Instant,
+}
+
+impl Set {
+    /// Sends a request, and shows the progress until the reply or a failover.
+    fn send(&mut self, (method, target): (Method, String)) -> Result<Value> {
+        let (node, term) = (self.node.clone(), self.status["term"].clone());
+        let reply = ask_in_background(&node, method, target);
+        loop {
+            if let Ok(reply) = reply.recv_timeout(SHOW_EVERY) {
+                return reply;
+            }
+            if !self.refresh() || self.node != node || self.status["term"] != term {
+                let interrupted = Error::new(Code::OutcomeUnknown, "the primary has not replied");
+                return reply.try_recv().unwrap_or(Err(interrupted));
+            }
+            self.served_at = Instant::now();
+            operations(&self.status).iter().for_each(say);
+        }
+    }
+
+    /// Reads the status from the first member that knows a primary. False: none does.
+    fn refresh(&mut self) -> bool {
+        let others = members(&self.status).filter_map(|member| member["url"].as_str()?.parse().ok());
+        // The API key must not leave TLS.
+        let others =
+            others.filter(|at: &Address| *at != self.node && at.is_encrypted() >= self.node.is_encrypted());
+        // Behind a port mapping, another server may have the address of a member.
+        let is_known = |member: &Value| members(&self.status).any(|known| known["uid"] == member["uid"]);
+        let found = [self.node.clone()].into_iter().chain(others).find_map(|node| {
+            let reply = ask_in_background(&node, Method::GET, "/cluster/status".to_owned());
+            let status = reply.recv_timeout(STATUS_MAX).ok()?.ok()?;
+            (!status["primary"].is_null() && members(&status).any(is_known)).then_some((node, status))
+        });
+        found.map(|found| (self.node, self.status) = found).is_some()
+    }
+
+    fn await_primary(&mut self, cause: &Error) -> Result<()> {
+        while self.served_at.elapsed() < FAILOVER_MAX {
+            thread::sleep(RETRY_PAUSE);
+            if self.refresh() {
+                return Ok(());
+            }
+        }
+        let what = "no primary has confirmed the change, which may still complete: check `cluster status`";
+        Err(Error::new(Code::Io, format!("{what} ({cause})")))
+    }
+
+    /// The failover may have elected the member that is to leave. If it keeps the lead, the next request reports that.
+    fn move_lead_from(&mut self, uid: &str) {
+        let leads = members(&self.status).any(|member| member["uid"] == uid && member["role"] == "primary");
+        let able =
+            members(&self.status).filter(|member| leads && member["uid"] != uid && member["votes"] == true);
+        let able: Vec<String> = able.filter_map(|member| member["uid"].as_str().map(str::to_owned)).collect();
+        for next in able {
+            let sent = self.send((Method::POST, format!("/cluster/primary?name={next}")));
+            if !sent.is_err_and(|error| error.code() == Code::InvalidArgument) {
+                return;
+            }
+        }
+    }
+}
+
+pub(super) fn members(status: &Value) -> impl Iterator<Item = &Value> {
+    status["nodes"].as_array().into_iter().flatten()
+}
+
+/// The thread is not joined, because its request may hang.
+fn ask_in_background(node: &Address, method: Method, target: String) -> Receiver<Result<Value>> {
+    let (node, (reply, replied)) = (node.clone(), mpsc::channel());
+    thread::spawn(move || reply.send(ask_retryable(&node, method, &target, None)).ok());
+    replied
+}
