@@ -29,7 +29,7 @@ mod gossip;
 mod handlers;
 mod hints;
 mod message;
-pub(crate) mod pace;
+mod pace;
 mod rebalance;
 pub(crate) mod recovery;
 mod rivals;
