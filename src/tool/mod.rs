@@ -11,6 +11,7 @@ pub mod export;
 pub mod health;
 pub mod import;
 pub mod keys;
+mod members;
 pub mod node;
 pub mod offline;
 mod output;

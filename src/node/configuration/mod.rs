@@ -3,6 +3,7 @@
 pub(super) mod document;
 pub(crate) mod functions;
 pub(crate) mod inheritance;
+pub(crate) mod joins;
 pub mod live;
 pub(super) mod policy;
 pub(crate) mod set_settings;
