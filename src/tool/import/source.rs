@@ -302,7 +302,11 @@ impl Source {
 pub fn about(connection: &mut Connection, sections: &[&str]) -> Result<About, Trouble> {
     let mut about = About::default();
     for section in sections {
-        about.add(&connection.text("INFO", section)?);
+        let text = connection.text("INFO", section)?;
+        if field(&text, "emberkeep_loading").is_some() {
+            return Err(Trouble::Lost("the server is loading its data".to_owned()));
+        }
+        about.add(&text);
     }
     Ok(about)
 }

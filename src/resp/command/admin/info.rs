@@ -310,7 +310,10 @@ fn cluster(shared: &Shared, out: &mut String) {
 
 fn keyspace(shared: &Shared, out: &mut String) {
     for database in 0..DATABASES {
-        let keys = shared.node.count(database).unwrap_or(0);
+        let Ok(keys) = shared.node.count(database) else {
+            // Without this line, an export would take the node for empty.
+            return line(out, "emberkeep_loading", 1);
+        };
         if keys > 0 {
             let expires = shared.node.count_timed(database).unwrap_or(0);
             // The average lifetime would need a scan of all entries.
