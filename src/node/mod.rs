@@ -91,7 +91,7 @@ pub use self::{
     topology::{cluster, greeting::Greeting, role},
 };
 pub(crate) use self::{
-    configuration::{functions, inheritance::Inheritance, policy::Policy, set_settings, upgrade, users},
+    configuration::{functions, inheritance::Inheritance, joins, policy::Policy, set_settings, upgrade, users},
     entries::{import, store, transaction},
     events::messages,
     status::{finding, operations, set_state, verdict},
@@ -215,6 +215,23 @@ impl Node {
         opening: Opening,
         progress: &dyn Fn(Progress),
     ) -> Result<Node> {
+        Node::open_with_options(
+            settings,
+            (scope, OpenOptions::default().tier(tier)),
+            components,
+            opening,
+            progress,
+        )
+    }
+
+    /// Opens the data with any options of the engine.
+    pub(crate) fn open_with_options(
+        settings: Settings,
+        (scope, options): (Scope, OpenOptions),
+        components: Components,
+        opening: Opening,
+        progress: &dyn Fn(Progress),
+    ) -> Result<Node> {
         let exports = Arc::new(Exports::new(components.vfs.clone(), settings.data_dir.clone()));
         let given =
             (settings.fsync == Fsync::Off && matches!(opening, Opening::Member(_))).then(|| settings.clone());
@@ -225,7 +242,7 @@ impl Node {
         let (clock, vfs) = (components.clock.clone(), components.vfs.clone());
         let started = clock.monotonic();
         let set_settings = set_settings::SetSettings::new(&settings, scope);
-        let options = OpenOptions::default().tier(tier).share_keys(document::share_of);
+        let options = options.share_keys(document::share_of);
         let engine = match &opening {
             Opening::Primary => {
                 options.primary(settings, scope, components, progress, &|config, settings, scope| {

@@ -13,9 +13,9 @@ use crate::{
         replication::copy::DataSet,
         report::Progress,
     },
-    error::{Error, Result},
+    error::{Error, ErrorKind, Result},
     index::share::ShareOf,
-    settings::{Fsync, Scope, Settings},
+    settings::{Eviction, Fsync, Scope, Settings},
     tier::TierSettings,
 };
 
@@ -24,6 +24,7 @@ use crate::{
 pub struct OpenOptions {
     tier: Option<TierSettings>,
     share_of: Option<ShareOf>,
+    copy_must_fit: bool,
 }
 
 impl OpenOptions {
@@ -38,6 +39,22 @@ impl OpenOptions {
     #[must_use]
     pub fn share_keys(self, share_of: ShareOf) -> OpenOptions {
         OpenOptions { share_of: Some(share_of), ..self }
+    }
+
+    /// Opening fails with `CacheFull` instead of evicting, if the directory is a copy that has never been a primary, and its data
+    /// exceeds the limits. Its source may have had other limits, or no eviction.
+    #[must_use]
+    pub fn copy_must_fit(self, copy_must_fit: bool) -> OpenOptions {
+        OpenOptions { copy_must_fit, ..self }
+    }
+
+    fn check_fit(&self, core: &Core) -> Result<()> {
+        let would_evict = core.report.evicted > 0
+            || core.index.budget().excess() > 0 && core.settings.eviction != Eviction::NoEviction;
+        if self.copy_must_fit && would_evict && core.lock_manifest()?.current().is_copy {
+            return Err(Error::new(ErrorKind::CacheFull, "the copied data exceeds the limits"));
+        }
+        Ok(())
     }
 
     /// As [`Engine::open_scoped`].
@@ -75,6 +92,7 @@ impl OpenOptions {
                     drop(core);
                     (core, first) = open::open(revised, components, purpose, self.tier.as_ref(), progress)?;
                 }
+                self.check_fit(&core)?;
                 core.rewind_time(lag);
                 let begun = core.begin_run(first);
                 begun.map_err(|e| core.wal.halt().cause().cloned().unwrap_or(e))?;
@@ -140,6 +158,7 @@ impl OpenOptions {
         progress: &dyn Fn(Progress),
     ) -> Result<Engine> {
         let (core, _) = open::open(settings, components, purpose, self.tier.as_ref(), progress)?;
+        self.check_fit(&core)?;
         let store = core.lock_manifest()?;
         core.note_complete(&mut core.lock_following(), &store);
         drop(store);
