@@ -100,6 +100,7 @@ routes! {
     GET "/v1/log/status", Peer Here Admin Problem Request log::status, [] [] [], "The data set and the log position of this node." "";
     GET "/v1/log/snapshot", Peer Here Admin Problem Request log::snapshot, [] [] [], "The description of a snapshot." "";
     GET "/v1/log/snapshot/{begin}/{file}", Peer Here Admin Problem Request log::file, [] [] [], "A file of a snapshot." "";
+    POST "/v1/log/lease", Peer Here Admin Problem Request log::lease, [] [] [], "Keeps a snapshot and the log for a running copy or backup." "";
     POST "/v1/log/backup", Peer Here Admin Problem Request log::backup, [] [] [], "A backup is complete. The node keeps its time, for the metric." "";
     POST "/v1/log/successor", Peer Here Admin Problem Request log::successor, [] [] [], "Another node was promoted, so this one stops taking writes." "";
     GET "/cluster/status", Report Here Reader Compat Request replica_set::status, [] [] [200 Report], "The members of the replica set with state and lag, its primary, and whether writes can commit. A single node lists itself." "";

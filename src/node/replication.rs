@@ -54,6 +54,8 @@ pub struct Replication {
     name: OnceLock<String>,
     /// Counts the reads from the node that this one follows.
     received: AtomicU64,
+    /// The current copy has reached the live log of its source.
+    is_live: AtomicBool,
     /// The last write that was forwarded, and confirmed before this node had it.
     owed: AtomicU64,
     /// The replica set of the node that this one follows.
@@ -89,6 +91,7 @@ impl Default for Replication {
             read_index: Default::default(),
             name: OnceLock::new(),
             received: AtomicU64::new(0),
+            is_live: AtomicBool::new(false),
             owed: AtomicU64::new(0),
             alternatives: Mutex::default(),
             last_primary: Mutex::default(),
@@ -187,6 +190,15 @@ impl Replication {
     /// A number that changes whenever that happens.
     pub(crate) fn received(&self) -> u64 {
         self.received.load(Ordering::Relaxed)
+    }
+
+    /// Sets whether the current copy has reached the live log of its source.
+    pub(crate) fn set_live(&self, is_live: bool) {
+        self.is_live.store(is_live, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_live(&self) -> bool {
+        self.is_live.load(Ordering::Relaxed)
     }
 
     /// Sets whether this member of a replica set has completed its first copy of the data.

@@ -31,6 +31,8 @@ use crate::{
 /// Up to this many groups of up to this length are applied together.
 const JOINED_MAX: usize = 64;
 const JOINED_LEN_MAX: usize = 8 << 10;
+/// The source of a copy sends something every 100 ms. After this silence, a member that has enough returns to Raft.
+const SOURCE_SILENCE_MAX: Duration = Duration::from_secs(1);
 
 /// The data of this node.
 pub(crate) struct EngineData {
@@ -301,6 +303,7 @@ impl Data for EngineData {
         let (replication, primary): (_, Address) = (self.node.replication(), from.http.parse()?);
         tracing::info!("this member is far behind, and copies the data of {primary}");
         self.is_copying.store(true, Ordering::Relaxed);
+        replication.set_live(false);
         // The thread in `replication::link` copies.
         replication.order(Order::Follow(primary.clone()));
         let copied = self.wait_for_copy(&primary, upto);
@@ -311,21 +314,24 @@ impl Data for EngineData {
 }
 
 impl EngineData {
+    /// Copies beyond `upto`, until this member follows the live log. The leader keeps few entries, so a member that stopped earlier
+    /// would need another copy, and fall further behind between the two.
     fn wait_for_copy(&self, primary: &Address, upto: u64) -> Result<(), String> {
         let progress = || (self.last(), self.node.replication().received());
         let (mut seen, mut seen_at) = (progress(), self.node.monotonic());
-        while !self.reaches(upto)? {
+        loop {
             if progress() != seen {
                 (seen, seen_at) = (progress(), self.node.monotonic());
             }
-            if self.node.uptime_since(seen_at) > COPY_STALLED_AFTER
-                || self.is_stopping.load(Ordering::Relaxed)
-            {
+            let silence = self.node.uptime_since(seen_at);
+            if self.reaches(upto)? && (self.node.replication().is_live() || silence > SOURCE_SILENCE_MAX) {
+                return Ok(());
+            }
+            if silence > COPY_STALLED_AFTER || self.is_stopping.load(Ordering::Relaxed) {
                 return Err(format!("{primary} does not send the missing data"));
             }
             thread::sleep(ENGINE_POLL);
         }
-        Ok(())
     }
 
     /// Whether this member has everything up to this frame, and can serve it: a copied snapshot is complete only with the log

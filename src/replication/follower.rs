@@ -7,8 +7,10 @@
 //! meet      is it the same data set, and can this node hold it?
 //!   follow  the frames after the last one that is here       <-+
 //!     too old: the primary has pruned the next frames          |
-//!   copy    its last snapshot, file by file                  --+
+//!   copy    its last snapshot, and the log up to its end     --+
 //! ```
+//!
+//! A copy replaces the data of this node only when it needs nothing more from the primary.
 //!
 //! It never discards frames that are on this node's disk. If the histories differ, it reports that and keeps asking, because
 //! only an operator can know which one is right.
@@ -37,6 +39,8 @@ const DRIFT_MAX: Duration = Duration::from_millis(1);
 const SOURCE_AGE_MAX: Duration = Duration::from_secs(1);
 /// After this many damaged deliveries in a row, the frames must be damaged on the primary.
 const DAMAGED_MAX: u32 = 3;
+/// The primary verifies its whole snapshot for each description. So one that did not fit is tried this often before the next.
+const ROOM_CHECKS_MAX: u32 = 60;
 
 /// Runs that a node reports, so that another one can find where their histories diverge.
 const RUNS_MAX: usize = 100;
@@ -235,6 +239,10 @@ pub struct Follower {
     damaged: u32,
     /// This node's engine has refused the last delivery.
     has_failed_here: bool,
+    /// The last delivery did not fit on the disk, for this reason.
+    no_room: Option<String>,
+    /// The description of a snapshot that did not fit, and how often it was tried since.
+    too_large: Option<(Vec<u8>, u32)>,
     link: Link,
     /// The runs of the primary: see [`Status::runs`].
     runs: Vec<(String, u64)>,
@@ -249,7 +257,7 @@ enum Phase {
     Meet,
     Follow,
     Describe,
-    Copy(SnapshotCopy),
+    Copy(Box<SnapshotCopy>),
     Stopped,
 }
 
@@ -275,6 +283,8 @@ impl Follower {
             failures: 0,
             damaged: 0,
             has_failed_here: false,
+            no_room: None,
+            too_large: None,
             link: Link::Connecting(NOT_TRIED.to_owned()),
             runs: Vec::new(),
             taken_bytes: 0,
@@ -287,20 +297,49 @@ impl Follower {
         &self.link
     }
 
+    /// The copy that has not replaced the data of this node yet.
+    pub(super) fn copy(&self) -> Option<&SnapshotCopy> {
+        if let Phase::Copy(copy) = &self.step { Some(copy) } else { None }
+    }
+
+    /// Whether that copy has its log, so that the connection for it is to be closed.
+    pub(super) fn has_copied_log(&self) -> bool {
+        self.copy().is_some_and(|copy| copy.missing_log().is_none())
+    }
+
+    /// Why the last step has found no room on the disk.
+    pub(super) fn no_room(&self) -> Option<&str> {
+        self.no_room.as_deref()
+    }
+
     /// The next step to take.
     pub fn what_next(&mut self) -> Next {
+        self.what_next_with(&|| {})
+    }
+
+    /// The next step to take. A complete copy is loaded first, which calls `on_step` often.
+    pub(super) fn what_next_with(&mut self, on_step: &(dyn Fn() + Sync)) -> Next {
+        self.no_room = None;
         let position = self.engine.position().wait();
         match &self.step {
             Phase::Stopped => Next::Stop,
             Phase::Meet => Next::Ask(Request::Status),
-            Phase::Describe => Next::Ask(Request::Snapshot(self.engine.stats().appended)),
+            Phase::Describe => match self.too_large.take().filter(|(_, checks)| *checks < ROOM_CHECKS_MAX) {
+                Some((description, checks)) => {
+                    self.described(Some(&description));
+                    self.too_large.iter_mut().for_each(|(_, again)| *again = checks + 1);
+                    Next::Pause(Duration::ZERO)
+                }
+                None => Next::Ask(Request::Snapshot(self.engine.stats().appended)),
+            },
             Phase::Follow => match position {
                 Ok(position) => self.ask_for_log(position),
                 Err(error) => self.stop(&error),
             },
-            Phase::Copy(copy) => match copy.missing() {
-                Some((file, from, _)) => Next::Ask(Request::File(copy.begin(), file, from)),
-                None => self.finish_copy(),
+            Phase::Copy(copy) => match (copy.missing(), copy.missing_log()) {
+                (Some((file, from, _)), _) => Next::Ask(Request::File(copy.begin(), file, from)),
+                (None, Some(after)) => self.ask_for_log(after),
+                (None, None) => self.finish_copy(on_step),
             },
         }
     }
@@ -382,14 +421,21 @@ impl Follower {
         match self.engine.copy_snapshot(description) {
             Ok(copy) => {
                 self.link = Link::Copying(copy.progress().0, copy.progress().1);
-                self.step = Phase::Copy(copy);
+                self.step = Phase::Copy(Box::new(copy));
             }
             // This node already has everything that is in the snapshot: ask for the log again.
             Err(error) if error.kind() == ErrorKind::Invalid => {
                 self.step = Phase::Follow;
                 self.failures += 1;
             }
-            Err(error) => self.failed_here(&error),
+            Err(error) => {
+                self.failed_here(&error);
+                // The primary answers, so requests can still be forwarded to it.
+                if let (Some(_), Ok((snapshot, _))) = (&self.no_room, SnapshotCopy::describe(description)) {
+                    self.link = Link::Copying(0, snapshot.bytes);
+                    self.too_large = Some((description.to_vec(), 0));
+                }
+            }
         }
     }
 
@@ -409,9 +455,23 @@ impl Follower {
         }
     }
 
-    fn finish_copy(&mut self) -> Next {
+    /// Stores frames that the copy needs.
+    fn take_for_copy(&mut self, frames: &[u8]) -> Result<Taken, String> {
+        let Phase::Copy(copy) = &mut self.step else { unreachable!("the caller has checked the phase") };
+        let (written, (done, total)) = (copy.write_log(frames), copy.progress());
+        self.link = Link::Copying(done, total);
+        match &written {
+            Ok(()) => self.failures = 0,
+            // The copy continues at this frame when there is room.
+            Err(error) if error.kind() == ErrorKind::DiskFull => self.no_room = Some(error.to_string()),
+            Err(error) => self.failed_here(error),
+        }
+        written.map(|()| Taken::Nothing).map_err(|error| error.to_string())
+    }
+
+    fn finish_copy(&mut self, on_step: &(dyn Fn() + Sync)) -> Next {
         let Phase::Copy(copy) = std::mem::replace(&mut self.step, Phase::Follow) else { return Next::Stop };
-        match copy.finish(&|_| {}) {
+        match copy.finish_with(&|_| {}, on_step) {
             Ok(position) => self.ask_for_log(position),
             Err(error) => {
                 self.failed_here(&error);
@@ -422,7 +482,7 @@ impl Follower {
 
     /// Notes that frames have arrived. Readers see them before [`take`](Self::take) returns, so the link must be up by then.
     pub(crate) fn frames_arrive(&mut self) {
-        if !self.has_failed_here {
+        if !self.has_failed_here && self.copy().is_none() {
             self.link = Link::Following;
         }
     }
@@ -433,6 +493,9 @@ impl Follower {
     /// Why the connection must be closed. Frames that were applied before stay.
     pub fn take(&mut self, record: Record<'_>) -> Result<Taken, String> {
         match record {
+            _ if self.has_copied_log() => Err("the copy is complete, and is loaded next".to_owned()),
+            Record::Frames(frames) if self.copy().is_some() => self.take_for_copy(frames),
+            Record::Position(..) if self.copy().is_some() => Ok(Taken::Nothing),
             Record::Frames(frames) => match self.engine.follow(frames) {
                 Ok(position) => {
                     (self.failures, self.damaged, self.link) = (0, 0, Link::Following);
@@ -488,6 +551,11 @@ impl Follower {
                 self.step = Phase::Describe;
                 self.failures += 1;
             }
+            // The position was that of the copy, so it says nothing about the frames of this node.
+            Refusal::Fork(_) if self.copy().is_some() => {
+                self.step = Phase::Meet;
+                self.failures += 1;
+            }
             Refusal::Fork(_) if self.has_only_begun() => {
                 self.step = Phase::Describe;
                 self.failures += 1;
@@ -516,7 +584,7 @@ impl Follower {
         if !matches!(self.step, Phase::Copy(_) | Phase::Stopped) {
             self.step = Phase::Meet;
         }
-        if !matches!(self.link, Link::Refused(_) | Link::OtherData(_)) {
+        if !matches!(self.link, Link::Refused(_) | Link::OtherData(_)) && self.no_room.is_none() {
             self.link = Link::Connecting(why.to_owned());
         }
     }
@@ -531,6 +599,7 @@ impl Follower {
     fn failed_here(&mut self, error: &Error) {
         self.failures += 1;
         self.has_failed_here = true;
+        self.no_room = (error.kind() == ErrorKind::DiskFull).then(|| error.to_string());
         self.step = Phase::Meet;
         match error.kind() {
             ErrorKind::Corrupt => {

@@ -6,7 +6,7 @@
 use std::{future::poll_fn, io, pin::pin, sync::Arc, task::Poll, time::Duration};
 
 use emberkeep_client::{Address, PeerKey};
-use emberkeep_storage::Lsn;
+use emberkeep_storage::{Lsn, SnapshotCopy};
 use futures_util::FutureExt;
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
@@ -17,8 +17,10 @@ use tokio::{
 };
 
 use super::{
+    copying::Copying,
     failover::tell_old_primary,
     follower::{Follower, Next, Refusal, Request, Status, Taken},
+    lease::{Lease, Terms},
     peer::{
         NoReply::{self, Lost, NotReady, Refused},
         Peer, Records,
@@ -45,6 +47,8 @@ const HAND_OVER_RETRIES: u32 = 3;
 const HAND_OVER_MAX: Duration = Duration::from_secs(10);
 /// Pause between two attempts to reach a primary for the first time.
 const AGAIN: Duration = Duration::from_secs(2);
+/// A failed copy stays listed this long, because its next attempt may have another source.
+const NEXT_ATTEMPT_WITHIN: Duration = Duration::from_secs(5);
 
 /// Starts the thread. It follows [`Order`]s until the process ends.
 ///
@@ -84,20 +88,28 @@ pub async fn first_contact(
 }
 
 async fn run(node: &Node, key: Option<&PeerKey>) {
-    let mut orders = node.replication().orders();
+    let (mut orders, mut copying) = (node.replication().orders(), None);
     loop {
         let order = orders.borrow_and_update().clone();
         match &order {
             Order::Follow(primary) | Order::TakeOver(primary) => {
-                Connection::new(node, primary.clone(), key.cloned(), orders.clone()).follow().await;
+                let connection = Connection::new(node, primary.clone(), key.cloned(), orders.clone());
+                copying = Connection { copying, ..connection }.follow().await.filter(Copying::has_failed);
             }
             Order::Lead(Some(left)) => {
+                copying = None;
                 tokio::select! {
                     () = tell_old_primary(node, left, key.cloned()) => {}
                     _ = orders.changed() => continue,
                 }
             }
-            Order::Idle | Order::Lead(None) => {}
+            Order::Idle if copying.is_some() => {
+                if timeout(NEXT_ATTEMPT_WITHIN, orders.changed()).await.is_err() {
+                    copying = None;
+                }
+                continue;
+            }
+            Order::Idle | Order::Lead(None) => copying = None,
         }
         // Waits for the event, not for a different order: it may have been changed and changed back meanwhile.
         if orders.changed().await.is_err() {
@@ -113,15 +125,29 @@ struct Connection<'a> {
     peer: Peer,
     orders: watch::Receiver<Order>,
     follower: Follower,
+    key: Option<PeerKey>,
+    /// The copy that is running, and its lease on the primary.
+    copying: Option<Copying>,
+    lease: Option<Lease>,
     /// Frames of consecutive records, appended together. Reused, because allocating costs more than copying.
     frames: Vec<u8>,
 }
 
 impl<'a> Connection<'a> {
     fn new(node: &'a Node, primary: Address, key: Option<PeerKey>, orders: watch::Receiver<Order>) -> Self {
-        let peer = Peer::new(primary.clone(), key);
+        let peer = Peer::new(primary.clone(), key.clone());
         let follower = Follower::new(node.engine().clone());
-        Connection { node, primary, peer, orders, follower, frames: Vec::new() }
+        Connection {
+            node,
+            primary,
+            peer,
+            orders,
+            follower,
+            key,
+            copying: None,
+            lease: None,
+            frames: Vec::new(),
+        }
     }
 
     fn is_wanted(&self) -> bool {
@@ -133,16 +159,67 @@ impl<'a> Connection<'a> {
         matches!(&*self.orders.borrow(), Order::TakeOver(_))
     }
 
-    async fn follow(mut self) {
+    /// The next step of the follower. Begins to report a copy if this is one.
+    fn what_next(&mut self) -> Next {
+        let (node, copying) = (self.node, &self.copying);
+        let next = self.follower.what_next_with(&|| {
+            node.replication().note_received();
+            copying.iter().for_each(Copying::step);
+        });
+        let is_copy = match next {
+            Next::Ask(Request::Snapshot(_)) => true,
+            Next::Ask(Request::Log(after)) if after.lsn == Lsn::ZERO => true,
+            _ => node.is_member(),
+        };
+        if is_copy {
+            self.copying.get_or_insert_with(|| Copying::begin(node));
+        }
+        self.update_lease();
+        next
+    }
+
+    /// Keeps on the primary what the copy needs next, unless only an operator can make it continue.
+    fn update_lease(&mut self) {
+        let is_refused = matches!(self.follower.link(), Link::Refused(_) | Link::OtherData(_));
+        if is_refused || self.copying.as_ref().is_none_or(Copying::lacks_room) {
+            self.lease = None;
+            return;
+        }
+        let snapshot = self.follower.copy().map(SnapshotCopy::begin);
+        let after = snapshot.unwrap_or_else(|| self.node.stats().durable);
+        let terms = Terms { after, snapshot, ..Terms::default() };
+        let begin = || Lease::begin(Peer::new(self.primary.clone(), self.key.clone()), terms);
+        self.lease.get_or_insert_with(begin).change(|old| *old = terms);
+    }
+
+    /// Reports what has kept the last step from advancing the copy.
+    fn note_obstacle(&mut self) {
+        match (&mut self.copying, self.follower.no_room(), self.follower.link()) {
+            (Some(copying), Some(why), _) => {
+                // The source answers, so a member gains nothing from a new attempt.
+                self.node.replication().note_received();
+                copying.found_no_room(why);
+            }
+            (Some(copying), _, Link::Refused(why) | Link::OtherData(why)) => copying.failed(why, false),
+            _ => {}
+        }
+    }
+
+    /// Returns the copy that was running at the end.
+    async fn follow(mut self) -> Option<Copying> {
         let (mut connections_lost, mut lost_at) = (0, None::<Instant>);
         while self.is_wanted() {
             // Whether the primary can still hand over, if this node takes over; if not, why.
             let (mut can_hand_over, mut outcome) = (false, HandOver::NoAnswer);
-            let pause = match self.follower.what_next() {
+            let next = self.what_next();
+            let has_copy = self.follower.copy().is_some();
+            let pause = match next {
                 Next::Ask(request) => match self.ask(request).await {
                     Ok(()) => {
                         lost_at = None;
-                        can_hand_over = matches!(request, Request::Status | Request::Log(_));
+                        can_hand_over = matches!(request, Request::Status | Request::Log(_)) && !has_copy;
+                        // The primary has answered, so it still takes writes.
+                        outcome = HandOver::Refused;
                         Duration::ZERO
                     }
                     Err(no_reply) => {
@@ -158,6 +235,9 @@ impl<'a> Connection<'a> {
                         }
                         match no_reply {
                             Lost(why) | NotReady(why) => {
+                                if let Some(copying) = &mut self.copying {
+                                    copying.failed(&why, matches!(request, Request::Snapshot(_)));
+                                }
                                 self.follower.lost(&why);
                                 if lost_at.get_or_insert_with(Instant::now).elapsed() > LOST_MAX {
                                     self.try_another_member();
@@ -168,9 +248,14 @@ impl<'a> Connection<'a> {
                         self.follower.pause()
                     }
                 },
-                Next::Pause(pause) => pause,
+                Next::Pause(pause) => {
+                    // Only the next request shows whether the primary answers.
+                    can_hand_over = true;
+                    pause
+                }
                 Next::Stop => Duration::MAX,
             };
+            self.note_obstacle();
             self.report();
             if self.takes_over() && !can_hand_over {
                 self.node.replication().released(outcome);
@@ -182,6 +267,7 @@ impl<'a> Connection<'a> {
                 }
             }
         }
+        self.copying
     }
 
     /// A replica of a replica set may follow any member, so it survives the failure of the one that it follows.
@@ -242,15 +328,21 @@ impl<'a> Connection<'a> {
             }
             Request::Snapshot(after) => match self.peer.verified_snapshot(after).await? {
                 Poll::Ready(description) => self.follower.described(description.as_deref()),
-                // The source is still taking or checking it, so the copy has not stalled.
-                Poll::Pending => self.node.replication().note_received(),
+                Poll::Pending => {
+                    self.node.replication().note_received();
+                    if let Some(copying) = &mut self.copying {
+                        copying.waited_for_snapshot(self.lease.as_ref().and_then(Lease::snapshot_steps));
+                    }
+                }
             },
             Request::File(snapshot, file, from) => {
                 let body = self.peer.file(snapshot, file, from).await?;
                 self.copy(body).await?;
             }
             Request::Log(after) => {
-                let records = self.peer.log(after, Some(self.node.names())).await?;
+                // The primary would count a named replica as having everything up to that position.
+                let names = self.follower.copy().is_none().then(|| self.node.names());
+                let records = self.peer.log(after, names).await?;
                 self.stream(records).await?;
             }
         }
@@ -280,6 +372,10 @@ impl<'a> Connection<'a> {
             {
                 return Ok(());
             }
+            if let (Some(copying), Link::Copying(done, total)) = (&mut self.copying, self.follower.link()) {
+                copying.stored_snapshot(*done, *total);
+            }
+            self.update_lease();
             self.report();
             if !self.is_wanted() || self.takes_over() {
                 return Ok(());
@@ -293,6 +389,9 @@ impl<'a> Connection<'a> {
         // When the hand-over last made progress (the request, or frames after it), and the last frame then.
         let mut hand_over: Option<(Instant, Lsn)> = None;
         loop {
+            if self.follower.has_copied_log() || self.takes_over() && self.follower.copy().is_some() {
+                return Ok(());
+            }
             if self.takes_over() {
                 let last = self.node.stats().appended;
                 match hand_over {
@@ -333,6 +432,10 @@ impl<'a> Connection<'a> {
             }
             let taken = self.take(&buffer, &mut out)?;
             buffer.drain(..taken);
+            if taken == 0 {
+                self.copying.iter().for_each(Copying::step);
+            }
+            self.update_lease();
             if buffer.is_empty() && buffer.capacity() > 2 * READ_LEN && taken < READ_LEN {
                 // This node has caught up, and releases the memory.
                 (buffer, self.frames) = Default::default();
@@ -356,7 +459,7 @@ impl<'a> Connection<'a> {
                 self.take_one(Record::Frames(&frames), out)?;
                 frames.clear();
             }
-            let Some((record, len)) = next else {
+            let Some((record, len)) = next.filter(|_| !self.follower.has_copied_log()) else {
                 self.frames = frames;
                 return Ok(at);
             };
@@ -383,10 +486,26 @@ impl<'a> Connection<'a> {
             Taken::Released => replication.released(HandOver::Done),
             Taken::Nothing => {}
         }
+        self.note_progress(record);
         // This thread both appends and applies, so all appended frames are applied.
         replication.applied(self.node.stats().appended);
         self.report();
         Ok(())
+    }
+
+    /// Reports a record that was taken to the copy. That of a replica ends at the live log, and that of a member with its order.
+    fn note_progress(&mut self, record: Record<'_>) {
+        let Some(copying) = &mut self.copying else { return };
+        match record {
+            Record::Frames(frames) => copying.stored_log(frames.len() as u64),
+            Record::Position(last, ..) if self.follower.copy().is_none() => {
+                if copying.announced(last, self.node.stats().appended) {
+                    self.node.replication().set_live(true);
+                    self.copying.take_if(|_| !self.node.is_member());
+                }
+            }
+            _ => {}
+        }
     }
 }
 

@@ -7,6 +7,8 @@
 //! | `follower` | the replica's side: decides what comes next, without I/O |
 //! | `peer` | requests to another node |
 //! | `link` | the thread that moves the bytes for the follower |
+//! | `copying` | the progress of a copy, until the node follows the live log |
+//! | `lease` | keeps the snapshot and the log on the source meanwhile |
 //! | `failover` | how the old and the new primary find each other after a promotion by hand |
 //!
 //! The replica asks, and the primary answers. For each replica the primary keeps only one buffer and a hold on the log.
@@ -14,8 +16,10 @@
 //!
 //! Not here: how frames are appended and applied (the engine), the routes (`http::peer::log`).
 
+mod copying;
 pub mod failover;
 pub mod follower;
+pub(crate) mod lease;
 pub mod link;
 pub(crate) mod messages;
 pub mod peer;

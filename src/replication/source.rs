@@ -6,10 +6,11 @@
 //! A replica answers too: others may follow it.
 
 mod for_backup;
+mod retention;
 
 use std::{
     io,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex},
     time::Duration,
 };
 
@@ -18,7 +19,7 @@ use emberkeep_storage::{Engine, Fsync, LogReader, Lsn, Position, Role, SnapshotS
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
     sync::{OwnedSemaphorePermit, Semaphore, watch},
-    time::{Instant, MissedTickBehavior, interval},
+    time::{MissedTickBehavior, interval, timeout},
 };
 
 pub(crate) use self::for_backup::ForBackup;
@@ -30,6 +31,7 @@ use crate::node::{
     Node,
     access::Pass,
     error::{Code, Error, Result},
+    operations::UNDO_AFTER,
     replication::{Advertised, Order, REMOVED},
     run_blocking,
     upgrade::{FORMAT_COLLECTIONS, FORMAT_MAX, too_new},
@@ -43,20 +45,12 @@ const POSITION_EVERY: Duration = Duration::from_millis(100);
 const COMMIT_WAIT: Duration = Duration::from_millis(500);
 /// Each replica takes a thread and some open files.
 const REPLICAS_MAX: usize = 16;
-/// How long a snapshot, and the log after it, is kept after its last byte was fetched. A replica loads it before it asks
-/// for the log.
-const SNAPSHOT_KEPT: Duration = Duration::from_secs(15 * 60);
-const SNAPSHOT_KEPT_IN_MEMORY: Duration = Duration::from_secs(60);
-/// How often unused snapshots are released.
-const LOOK_EVERY: Duration = Duration::from_secs(10);
-/// Snapshots that are kept for replicas at the same time.
-const SNAPSHOTS_MAX: usize = 4;
 
 /// Answers other nodes that ask for the log or a snapshot of this one.
 #[derive(Debug)]
 pub struct Source {
     node: Arc<Node>,
-    fetched: Mutex<Vec<Fetched>>,
+    retained: Mutex<retention::Retained>,
     preparing: for_backup::Preparing,
     /// Places for replicas.
     places: Arc<Semaphore>,
@@ -71,19 +65,12 @@ pub struct Reader {
     pub pass: Option<Pass>,
 }
 
-/// A snapshot that another node copies.
-#[derive(Debug)]
-struct Fetched {
-    snapshot: Arc<SnapshotSource>,
-    at: Instant,
-}
-
 impl Source {
     /// Answers for this node.
     pub fn new(node: Arc<Node>) -> Source {
         Source {
             node,
-            fetched: Mutex::default(),
+            retained: Mutex::default(),
             preparing: Default::default(),
             places: Arc::new(Semaphore::new(REPLICAS_MAX)),
         }
@@ -128,68 +115,6 @@ impl Source {
         Ok(snapshot.map(|snapshot| self.keep(snapshot)))
     }
 
-    /// Returns its description.
-    fn keep(&self, snapshot: SnapshotSource) -> Vec<u8> {
-        let description = snapshot.description();
-        let mut fetched = self.fetched.lock().unwrap_or_else(PoisonError::into_inner);
-        // A repair on a replica may have replaced the files.
-        fetched.retain(|known| {
-            known.snapshot.begin() != snapshot.begin() || known.snapshot.description() == description
-        });
-        if let Some(known) = fetched.iter_mut().find(|known| known.snapshot.begin() == snapshot.begin()) {
-            known.at = Instant::now();
-            return description;
-        }
-        if fetched.len() == SNAPSHOTS_MAX {
-            let oldest =
-                fetched.iter().enumerate().min_by_key(|(_, fetched)| fetched.at).map_or(0, |(at, _)| at);
-            fetched.remove(oldest);
-        }
-        fetched.push(Fetched { snapshot: Arc::new(snapshot), at: Instant::now() });
-        description
-    }
-
-    /// A snapshot that was described before, to read from.
-    ///
-    /// # Errors
-    /// `TooOld` if it is not kept any more.
-    pub fn fetch(&self, begin: Lsn) -> Result<Arc<SnapshotSource>> {
-        let mut fetched = self.fetched.lock().unwrap_or_else(PoisonError::into_inner);
-        let Some(found) = fetched.iter_mut().find(|known| known.snapshot.begin() == begin) else {
-            return Err(Error::new(
-                Code::TooOld,
-                format!("that snapshot is not kept any more, begin={begin}"),
-            ));
-        };
-        found.at = Instant::now();
-        Ok(found.snapshot.clone())
-    }
-
-    /// Releases a snapshot that cannot be read. Its readers ask for a description again, which verifies and replaces it.
-    pub(crate) fn forget(&self, begin: Lsn) {
-        self.fetched
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .retain(|known| known.snapshot.begin() != begin);
-    }
-
-    /// Releases each snapshot that no node has fetched from for a while. Ends when none is left.
-    pub async fn forget_snapshots(&self) {
-        loop {
-            tokio::time::sleep(LOOK_EVERY).await;
-            let mut fetched = self.fetched.lock().unwrap_or_else(PoisonError::into_inner);
-            for known in fetched.iter_mut().filter(|known| Arc::strong_count(&known.snapshot) > 1) {
-                // One of its files is being sent.
-                known.at = Instant::now();
-            }
-            let kept = if self.node.is_memory_only() { SNAPSHOT_KEPT_IN_MEMORY } else { SNAPSHOT_KEPT };
-            fetched.retain(|known| known.at.elapsed() < kept);
-            if fetched.is_empty() {
-                return;
-            }
-        }
-    }
-
     /// A place for one more replica.
     ///
     /// # Errors
@@ -221,8 +146,8 @@ impl Source {
         })
     }
 
-    /// Sends the log until either side ends the connection. There is no deadline here, because one frame may take minutes. A
-    /// connection whose reader stalls closes itself (`http::server::guarded`).
+    /// Sends the log until either side ends the connection. One frame may take minutes, so only a reader that takes no bytes for
+    /// 20 s is disconnected.
     pub async fn ship(&self, io: impl AsyncRead + AsyncWrite, log: LogReader, reader: Reader) {
         self.ship_to(io, log, reader, FORMAT_MAX).await;
     }
@@ -238,7 +163,7 @@ impl Source {
     ) {
         let Reader { replica, pass } = reader;
         let address = replica.as_ref().map(|replica| replica.http.clone());
-        let name = address.as_ref().map_or_else(|| "none, a backup".to_owned(), Address::to_string);
+        let name = address.as_ref().map_or_else(|| "none, a copy or a backup".to_owned(), Address::to_string);
         tracing::info!("the log is sent to another node, replica={name} after={}", log.position().lsn);
         // Before it receives a frame, because it could be promoted from then on.
         if let Some(Err(error)) = address.as_ref().map(|address| self.node.remember_replica(address)) {
@@ -326,9 +251,9 @@ impl Source {
             }
             let ends = small[4] == 3;
             let write = async {
-                to.write_all(&small).await?;
-                to.write_all(&frames).await?;
-                to.flush().await
+                write_patiently(&mut to, &small).await?;
+                write_patiently(&mut to, &frames).await?;
+                timeout(UNDO_AFTER, to.flush()).await?
             };
             match write.await {
                 Err(error) => return error.to_string(),
@@ -386,6 +311,17 @@ impl Source {
             }
         }
     }
+}
+
+/// Fails if the reader takes nothing for [`UNDO_AFTER`], because its connection keeps the log from being pruned.
+async fn write_patiently(to: &mut (impl AsyncWrite + Unpin), mut bytes: &[u8]) -> io::Result<()> {
+    while !bytes.is_empty() {
+        match timeout(UNDO_AFTER, to.write(bytes)).await?? {
+            0 => return Err(io::ErrorKind::WriteZero.into()),
+            len => bytes = &bytes[len..],
+        }
+    }
+    Ok(())
 }
 
 /// The last snapshot. If it is not newer than `after`, a new one is taken first.

@@ -106,7 +106,7 @@ pub use crate::{
         Aborted, About, AckBarrier, Action, ActionOutcome, Archive, ArchivedSnapshot, Background, BatchOp,
         BatchOutcome, Change, ChangePlace, ChangeReader, CheckpointReport, Chosen, Commit, Committed,
         Components, Condition, Config, Cursor, DataSet, DeleteOutcome, Editor, Engine, Entry, Expiry,
-        Explanation, Gate, Incr, IncrOutcome, MaySync, NewValue, OnRemoval, OpenOptions, Outgoing,
+        Explanation, Gate, Incr, IncrOutcome, LogHold, MaySync, NewValue, OnRemoval, OpenOptions, Outgoing,
         PATCHED_LEN_MIN, Pins, PointInTime, Prediction, Prepared, Progress, PutOutcome, Ready,
         RecoveryReport, Restart, Role, ScanPage, ScrubStats, SnapshotCopy, SnapshotSource, Span, Stats,
         StringView, TierStats, TouchOutcome, Transaction, Value, Waiter, Watch, What, Write, hit_keys,

@@ -172,6 +172,94 @@ fn a_snapshot_that_does_not_hold_what_the_replica_has_is_refused() {
     assert_eq!(error.kind(), ErrorKind::Conflict, "{error}");
 }
 
+/// Copies a snapshot together with its log, as a server does.
+fn copy_with_log(primary: &Engine, source: &SnapshotSource, replica: &Engine) -> Result<(), ErrorKind> {
+    let copy = || {
+        let (mut copy, mut bytes) = (replica.copy_snapshot(&source.description())?, Vec::new());
+        while let Some((file, offset, _)) = copy.missing() {
+            source.read(file, offset, 100_000, &mut bytes)?;
+            copy.write(&bytes)?;
+        }
+        while let Some(after) = copy.missing_log() {
+            primary.read_log(after)?.read(&mut bytes, 10_000)?;
+            copy.write_log(&bytes)?;
+        }
+        copy.finish(&|_| {})
+    };
+    copy().map(drop).map_err(|error| error.kind())
+}
+
+/// An outdated replica, and a snapshot of its primary during which several segments were written.
+fn behind_a_fuzzy_snapshot() -> (Engine, SnapshotSource, Lab, Engine) {
+    let lab = Lab::new(settings(Fsync::Always));
+    let (during, components) = (DuringSnapshot::default(), lab.components(7));
+    let vfs = wrap(components.vfs.clone(), during.clone());
+    let primary = Engine::open(lab.settings.clone(), Components { vfs, ..components }).unwrap();
+    (0..10).for_each(|key| put(&primary, key, 100));
+    let (replica_lab, replica) = new_replica(&lab, &primary);
+    ship(&mut primary.read_log(Position::default()).unwrap(), &replica, 5000);
+    put(&primary, 20, 10);
+    let (writer, count) = (primary.clone(), 3 * lab.settings.segment_bytes / 1000);
+    assert!(during.0.set(Box::new(move || (0..count).for_each(|key| put(&writer, key % 7, 1000)))).is_ok());
+    primary.checkpoint().unwrap();
+    let source = primary.snapshot_source().unwrap().unwrap();
+    (primary, source, replica_lab, replica)
+}
+
+/// Regression: the snapshot replaced the old content before its log had arrived, so the loss of the source left nothing.
+#[test]
+fn after_a_power_cut_at_any_step_of_a_copy_with_its_log_the_replica_can_lead_without_its_source() {
+    let (primary, source, lab, replica) = behind_a_fuzzy_snapshot();
+    let (old, new, begun) = (values(&replica), values(&primary), lab.disk.op_count());
+    copy_with_log(&primary, &source, &replica).unwrap();
+    assert!(values(&replica) == new);
+    replica.close().unwrap();
+    let (mut kept, mut copied) = (0, 0);
+    each_power_cut(&lab, begun, |_, label, replica| {
+        let is_old = replica.position().wait().unwrap().lsn < source.begin();
+        *if is_old { &mut kept } else { &mut copied } += 1;
+        replica.promote().unwrap_or_else(|e| panic!("{label}: {e}"));
+        assert!(values(&replica) == *if is_old { &old } else { &new }, "{label}");
+    });
+    assert!(kept > 10 && copied > 10, "kept={kept} copied={copied}");
+}
+
+#[test]
+fn after_a_power_cut_at_any_step_of_a_copy_with_its_log_the_replica_catches_up() {
+    let (primary, source, lab, replica) = behind_a_fuzzy_snapshot();
+    let begun = lab.disk.op_count();
+    copy_with_log(&primary, &source, &replica).unwrap();
+    put(&primary, 30, 10);
+    let follow = |replica: &Engine| {
+        ship(&mut primary.read_log(replica.position().wait().unwrap()).unwrap(), replica, 5000);
+    };
+    follow(&replica);
+    each_power_cut(&lab, begun, |_, label, replica| {
+        // A file may have its length and not its bytes. Then the first attempt deletes it.
+        if replica.position().wait().unwrap().lsn < source.begin()
+            && copy_with_log(&primary, &source, &replica) == Err(ErrorKind::Corrupt)
+        {
+            copy_with_log(&primary, &source, &replica).unwrap();
+        }
+        follow(&replica);
+        replica.reload(&|_| {}).unwrap();
+        assert!(values(&replica) == values(&primary), "{label}");
+    });
+}
+
+#[test]
+fn a_copy_that_does_not_fit_leaves_the_old_content_and_finishes_when_there_is_room() {
+    let (primary, source, lab, replica) = behind_a_fuzzy_snapshot();
+    let old = values(&replica);
+    for capacity in (0..).step_by(4096) {
+        lab.disk.set_capacity(Some(capacity));
+        let Err(kind) = copy_with_log(&primary, &source, &replica) else { break };
+        assert_eq!(kind, ErrorKind::DiskFull);
+        assert!(values(&replica) == old, "capacity={capacity}");
+    }
+    assert!(values(&copy(&lab).open_replica().unwrap()) == values(&primary));
+}
+
 /// An incomplete copy is not a state of the history: it serves no reads and cannot be promoted.
 #[test]
 fn a_power_cut_at_any_step_of_a_copy_leaves_the_old_content_or_the_new_one() {

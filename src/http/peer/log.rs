@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `GET /v1/log/status` | the data set, the position and the primary of this node; with `?backup=true` also its map and its staleness |
 //! | `POST /v1/log/backup?age_ms=N` | a backup is complete |
+//! | `POST /v1/log/lease?id=ID&after=LSN[&snapshot=LSN][&done=N&left=N&steps=N][&end=true]` | keeps that log and snapshot for 20 s; a backup adds its progress |
 //! | `GET /v1/log/snapshot?after=LSN` | the description of a snapshot that is newer than this LSN; 204 if there is none |
 //! | the same with `Prefer: respond-async` | that of a verified snapshot; 202 until it is ready |
 //! | `GET /v1/log/snapshot/{lsn}/{file}` with `Range: bytes=N-` | 206: the rest of the file |
@@ -12,7 +13,7 @@
 //!
 //! An upgraded data set sends its log and its snapshots only to callers whose header `emberkeep-format` says that they read it.
 
-use std::{task::Poll, time::Duration};
+use std::{sync::Arc, task::Poll, time::Duration};
 
 use axum::{
     body::Body,
@@ -37,9 +38,10 @@ use crate::{
         error::{Code, Error},
         replication::Advertised,
         run_blocking,
-        upgrade::{FORMAT_HEADER, SourceFormat, too_new},
+        upgrade::{FORMAT_HEADER, FORMAT_OPERATIONS, SourceFormat, too_new},
     },
     replication::{
+        lease::{BackupProgress, Terms},
         record::PROTOCOL,
         source::{self, Reader},
     },
@@ -47,6 +49,7 @@ use crate::{
 
 /// Bytes of a file per read.
 const PIECE_LEN: usize = 1 << 20;
+const LEASE_ID_LEN_MAX: usize = 128;
 
 pub(crate) async fn status(State(app): Shared, request: Request) -> Result<Response> {
     app.node.refuse_if_removed()?;
@@ -87,6 +90,32 @@ pub(crate) async fn backup(State(app): Shared, request: Request) -> Result<Respo
     let node = app.node.clone();
     run_blocking(move || node.note_backup(Duration::from_millis(age))).await?;
     Ok(reply(StatusCode::NO_CONTENT, Body::empty()))
+}
+
+pub(crate) async fn lease(State(app): Shared, request: Request) -> Result<Response> {
+    let query =
+        Query::parse(request.uri().query(), &["id", "after", "snapshot", "done", "left", "steps", "end"])?;
+    let number = |name| {
+        let number = query.text(name)?.map(str::parse::<u64>).transpose();
+        number.map_err(|_| Error::invalid(format!("{name} must be a number")))
+    };
+    let id = query.text("id")?.filter(|id| id.len() <= LEASE_ID_LEN_MAX);
+    let id = id.ok_or_else(|| Error::invalid("a lease needs a short id"))?.to_owned();
+    let (left, steps) = (number("left")?, number("steps")?.unwrap_or(0));
+    let terms = Terms {
+        after: Lsn(number("after")?.unwrap_or(0)),
+        snapshot: number("snapshot")?.map(Lsn),
+        backup: number("done")?.map(|done| BackupProgress { done, left, steps }),
+        has_ended: query.flag("end")?,
+    };
+    let source = app.source.clone();
+    let steps = run_blocking(move || {
+        let steps = source.lease(id, terms);
+        // Spawned here, because the request may be dropped before this job ends.
+        tokio::spawn(async move { source.forget_snapshots().await });
+        steps
+    });
+    Ok(json_reply(serde_json::json!({ "snapshot_steps": steps.await? })))
 }
 
 pub(crate) async fn snapshot(State(app): Shared, request: Request) -> Result<Response> {
@@ -130,21 +159,28 @@ pub(crate) async fn file(State(app): Shared, request: Request) -> Result<Respons
     let from: u64 =
         from.ok_or_else(|| Error::invalid(format!("a range must be bytes=FROM-, got={range:?}")))?;
     let snapshot = app.source.fetch(Lsn(begin))?;
+    if !takes_leases(&request) {
+        app.source.await_log_request(Lsn(begin));
+    }
     let len = snapshot
         .file_len(file)
         .ok_or_else(|| Error::invalid(format!("there is no such file, file={file}")))?;
-    // Read piece by piece, as the client receives it.
-    let pieces = try_unfold((snapshot, from), move |(snapshot, offset)| {
+    // Read piece by piece, as the client receives it. A client that stalls does not keep the snapshot.
+    let pieces = try_unfold((Arc::downgrade(&snapshot), from), move |(requested, offset)| {
         let source = app.source.clone();
         run_blocking(move || {
             let mut piece = Vec::new();
             if offset < len {
+                let snapshot = source.fetch(Lsn(begin))?;
+                if Arc::as_ptr(&snapshot) != requested.as_ptr() {
+                    return Err(Error::new(Code::TooOld, "the snapshot was replaced"));
+                }
                 snapshot
                     .read(file, offset, PIECE_LEN, &mut piece)
                     .inspect_err(|_| source.forget(Lsn(begin)))
                     .map_err(Error::from_engine)?;
             }
-            let next = (snapshot, offset + piece.len() as u64);
+            let next = (requested, offset + piece.len() as u64);
             Ok((!piece.is_empty()).then_some((piece, next)))
         })
     });
@@ -171,6 +207,9 @@ pub(crate) async fn log(State(app): Shared, mut request: Request) -> Result<Resp
     refuse_old(&app.node, format_max)?;
     let (source, place) = (app.source.clone(), app.source.place()?);
     let log = run_blocking(move || source.log(after)).await?;
+    if !takes_leases(&request) {
+        app.source.note_log_request(log.position().lsn);
+    }
     let reader = Reader { replica, pass: request.extensions().get::<Pass>().cloned() };
     let source = app.source.clone();
     Ok(upgrade::switch(&mut request, PROTOCOL, move |io| {
@@ -196,6 +235,11 @@ pub(crate) async fn successor(State(app): Shared, request: Request) -> Result<Re
 /// The newest format that the caller reads.
 fn format_max(request: &Request) -> u16 {
     request.headers().get(FORMAT_HEADER).and_then(|format| format.to_str().ok()?.parse().ok()).unwrap_or(1)
+}
+
+/// Leases came with the release that reads this format.
+fn takes_leases(request: &Request) -> bool {
+    format_max(request) >= FORMAT_OPERATIONS
 }
 
 /// Not `NeedsUpgrade`: a replica takes its status 409 for a fork, and would advise to discard data.

@@ -41,6 +41,8 @@ pub(crate) struct ForBackup {
     pub staleness_ms: u64,
     /// The bytes of the snapshot that is being taken.
     pub snapshot_written: u64,
+    /// Grows while a snapshot is taken or verified.
+    pub snapshot_steps: u64,
     pub snapshot_failures: u64,
     pub snapshot_failure: Option<String>,
     /// It has damaged files, which a new snapshot will replace.
@@ -78,6 +80,7 @@ impl Source {
             is_fenced: node.is_fenced(),
             staleness_ms: staleness.map_or(0, |age| u64::try_from(age.as_millis()).unwrap_or(u64::MAX)),
             snapshot_written: engine.checkpoint_progress(),
+            snapshot_steps: engine.snapshot_steps(),
             snapshot_failures: engine.checkpoint_failures(),
             snapshot_failure: engine.checkpoint_failure(),
             is_damaged: node.stats().scrub.is_damaged(),

@@ -88,7 +88,7 @@ impl Bucket {
         }
         let Some(mut log) = source.log(at).await? else { return Ok(false) };
         progress.stage(&format!("copying the log of {}", source.address()), None);
-        while let Some(frames) = log.next(until, PIECE_LEN as usize).await? {
+        while let Some(frames) = log.next(until, PIECE_LEN as usize, progress).await? {
             let ((end, time), len) = (frames.end, frames.bytes.len() as u64);
             self.store.write(&format!("{folder}/log-{}-{}", at.lsn, end.lsn), frames.bytes).await?;
             let last =
@@ -158,6 +158,7 @@ impl Bucket {
                 let wanted = PIECE_LEN.min(len - offset) as usize;
                 while piece.len() < wanted {
                     piece.extend_from_slice(&parts.next().await?.ok_or_else(|| source.too_late())?);
+                    progress.leases.step();
                 }
                 self.store.write(&name(offset), &piece[..wanted]).await?;
                 piece.drain(..wanted);

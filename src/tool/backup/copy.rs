@@ -146,10 +146,12 @@ impl Job {
     ) -> Result<Outcome> {
         let forget_before = UnixMillis(SystemClock.wall().0.saturating_sub(self.keep.as_millis() as u64));
         let tries = Tries { failures: 0, restarts: 0, copied: 0, can_resume: D::CAN_RESUME, progress };
-        match self.cluster_of(&source).filter(|_| shortfall.is_none()) {
+        let outcome = match self.cluster_of(&source).filter(|_| shortfall.is_none()) {
             Some(map) => self.run_cluster(to, map.clone(), tries, forget_before).await,
             None => self.run_set(to, source, shortfall, tries, forget_before).await,
-        }
+        };
+        progress.leases.end();
+        outcome
     }
 
     async fn run_cluster(
@@ -183,7 +185,7 @@ impl Job {
         forget_before: UnixMillis,
     ) -> Result<Outcome> {
         let progress = tries.progress;
-        while let Err(error) = catch_up(to, FIRST, &source, progress).await {
+        while let Err(error) = self.catch_up(to, FIRST, &source, progress).await {
             // A member that is some writes behind the backup.
             if error.code() == Code::Behind
                 && !source.status.is_primary()
@@ -241,7 +243,7 @@ impl Job {
             {
                 match self.primary_of(map, number).await {
                     Ok(source) => {
-                        catch_up(to, number, &source, progress).await?;
+                        self.catch_up(to, number, &source, progress).await?;
                         current.insert(number);
                     }
                     Err(error) => failure = Some(error),
@@ -313,20 +315,22 @@ impl Job {
         };
         join_all(nodes.into_iter().map(tell)).await;
     }
-}
 
-/// Copies what is new in a set. If the node is repairing damage, a failure is returned only after that, when a retry can succeed.
-async fn catch_up(
-    to: &mut impl Destination,
-    set: u16,
-    source: &Source,
-    progress: &Progress<'_>,
-) -> Result<()> {
-    let copied = to.catch_up(set, source, progress).await;
-    if copied.is_err() {
-        source.wait_for_repair().await;
+    /// Copies what is new in a set. If the node is repairing damage, a failure is returned only after that, when a retry can succeed.
+    async fn catch_up(
+        &self,
+        to: &mut impl Destination,
+        set: u16,
+        source: &Source,
+        progress: &Progress<'_>,
+    ) -> Result<()> {
+        progress.leases.keep_log(set, peer(source.address().clone(), self.key.as_ref()));
+        let copied = to.catch_up(set, source, progress).await;
+        if copied.is_err() {
+            source.wait_for_repair().await;
+        }
+        copied
     }
-    copied
 }
 
 fn take_newer(map: &mut Map, other: Map) {

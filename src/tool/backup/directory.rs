@@ -187,7 +187,9 @@ fn read_catalog(dir: &Path) -> Result<Catalog> {
 }
 
 fn unwritable(dir: &Path, error: &io::Error) -> Error {
-    Error::invalid(format!("cannot use the directory of the backup dir={}: {error}", dir.display()))
+    let code =
+        if error.kind() == io::ErrorKind::StorageFull { Code::StorageFull } else { Code::InvalidArgument };
+    Error::new(code, format!("cannot use the directory of the backup dir={}: {error}", dir.display()))
 }
 
 /// Copies the log up to `until` into the archive. Returns false if the node has pruned the next frames.
@@ -198,7 +200,7 @@ async fn follow(source: &Source, archive: &Archive, until: Lsn, progress: &Progr
     }
     let Some(mut log) = source.log(position).await? else { return Ok(false) };
     progress.stage(&format!("copying the log of {}", source.address()), None);
-    while let Some(frames) = log.next(until, SYNC_LEN).await? {
+    while let Some(frames) = log.next(until, SYNC_LEN, progress).await? {
         archive.follow(frames.bytes).map_err(Error::from_engine)?;
         progress.add(frames.bytes.len() as u64);
     }
@@ -247,7 +249,8 @@ impl Destination for Directory {
         }
         // If the node still has the next frames, the log continues without a gap. Otherwise it continues at the snapshot.
         let continues = follow(source, archive, until, progress).await?;
-        copy.finish(&|_| {}).map_err(Error::from_engine)?;
+        let leases = &progress.leases;
+        copy.finish_with(&|_| {}, &|| leases.step()).map_err(Error::from_engine)?;
         let is_complete = continues || follow(source, archive, until, progress).await?;
         self.has_gap |= !continues && before.lsn > Lsn::ZERO;
         if is_complete { Ok(()) } else { Err(source.too_late()) }

@@ -129,7 +129,7 @@ impl Packer<'_> {
     async fn log(&mut self, set: u16, source: &Source, until: Lsn, progress: &Progress<'_>) -> Result<bool> {
         let Some(mut log) = source.log(self.ends[&set]).await? else { return Ok(false) };
         progress.stage(&format!("copying the log of {}", source.address()), None);
-        while let Some(frames) = log.next(until, PIECE_LEN).await? {
+        while let Some(frames) = log.next(until, PIECE_LEN, progress).await? {
             self.part(FRAMES, frames.bytes)?;
             self.ends.insert(set, frames.end.0);
             progress.add(frames.bytes.len() as u64);

@@ -1,6 +1,18 @@
-//! The progress of a backup or a restore.
+//! The progress of a backup or a restore. A backup also reports it to its sources, which keep their logs meanwhile.
 
-use std::cell::Cell;
+use std::{
+    cell::Cell,
+    collections::BTreeMap,
+    sync::{Mutex, MutexGuard, PoisonError},
+};
+
+use emberkeep_client::Address;
+use emberkeep_storage::Lsn;
+
+use crate::replication::{
+    lease::{BackupProgress, Lease, Terms},
+    peer::Peer,
+};
 
 /// What a backup or a restore is doing.
 pub(crate) enum Event<'a> {
@@ -15,13 +27,21 @@ pub(crate) enum Event<'a> {
 /// Counts bytes, and reports them.
 pub(crate) struct Progress<'a> {
     stage: Cell<u64>,
+    stage_total: Cell<Option<u64>>,
     all: Cell<u64>,
+    pub(super) leases: Leases,
     report: &'a dyn Fn(Event<'_>),
 }
 
 impl<'a> Progress<'a> {
     pub fn new(report: &'a dyn Fn(Event<'_>)) -> Progress<'a> {
-        Progress { stage: Cell::new(0), all: Cell::new(0), report }
+        Progress {
+            stage: Cell::new(0),
+            stage_total: Cell::new(None),
+            all: Cell::new(0),
+            leases: Leases::default(),
+            report,
+        }
     }
 
     /// The bytes that were copied.
@@ -31,6 +51,7 @@ impl<'a> Progress<'a> {
 
     pub(super) fn stage(&self, what: &str, bytes: Option<u64>) {
         self.stage.set(0);
+        self.stage_total.set(bytes);
         (self.report)(Event::Stage(what, bytes));
     }
 
@@ -51,7 +72,49 @@ impl<'a> Progress<'a> {
     /// Advances the stage by work that is not a copy.
     pub(super) fn reach(&self, stage: u64) {
         self.stage.set(stage);
+        let left = self.stage_total.get().map(|total| total.saturating_sub(stage));
+        self.leases.report(|backup| (backup.done, backup.left) = (self.all.get(), left));
         (self.report)(Event::At { stage, all: self.all.get() });
+    }
+}
+
+/// The source of each set, and the lease on it. They last for the whole backup, because that of a cluster returns to each set.
+#[derive(Default)]
+pub(super) struct Leases(Mutex<BTreeMap<u16, (Address, Lease)>>);
+
+impl Leases {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<u16, (Address, Lease)>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Keeps the log of a set on this node, instead of an earlier source.
+    pub fn keep_log(&self, set: u16, source: Peer) {
+        let (mut leases, node) = (self.lock(), source.address().clone());
+        if leases.get(&set).is_none_or(|(known, _)| *known != node) {
+            let terms = Terms { backup: Some(BackupProgress::default()), ..Terms::default() };
+            leases.insert(set, (node, Lease::begin(source, terms)));
+        }
+    }
+
+    pub fn keep_snapshot(&self, node: &Address, begin: Lsn) {
+        for (_, lease) in self.lock().values().filter(|(known, _)| known == node) {
+            lease.change(|terms| terms.snapshot = Some(begin));
+        }
+    }
+
+    /// Reports progress that moves no bytes.
+    pub fn step(&self) {
+        self.report(|backup| backup.steps += 1);
+    }
+
+    fn report(&self, change: impl Fn(&mut BackupProgress)) {
+        for (_, lease) in self.lock().values() {
+            lease.change(|terms| terms.backup.iter_mut().for_each(&change));
+        }
+    }
+
+    pub fn end(&self) {
+        std::mem::take(&mut *self.lock()).into_values().for_each(|(_, lease)| lease.end());
     }
 }
 

@@ -4,7 +4,7 @@ use std::{task::Poll, time::Duration};
 
 use bytes::Bytes;
 use emberkeep_client::{Address, PeerKey};
-use emberkeep_storage::{Clock, DataSet, Lsn, Position, SystemClock, UnixMillis};
+use emberkeep_storage::{Clock, DataSet, Lsn, Position, SnapshotCopy, SystemClock, UnixMillis};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use tokio::{
@@ -97,6 +97,7 @@ impl Source {
     /// snapshot contains some of the writes that were made while it was taken. Waits as long as the node is taking one.
     pub async fn snapshot(&self, after: Lsn, progress: &Progress<'_>) -> Result<Option<(Vec<u8>, Lsn)>> {
         progress.stage(&format!("waiting for a snapshot of {}", self.address()), None);
+        let mut steps = self.more.snapshot_steps;
         loop {
             let begun = Instant::now();
             let described = self.peer.verified_snapshot(after).await;
@@ -104,7 +105,11 @@ impl Source {
                 self.peer.status_for_backup::<ForBackup>().await.map_err(|e| self.failed(e))?;
             let no_reply = match described {
                 Ok(Poll::Ready(None)) => return Ok(None),
-                Ok(Poll::Ready(Some(description))) => return Ok(Some((description, position(&status)?.lsn))),
+                Ok(Poll::Ready(Some(description))) => {
+                    let (snapshot, _) = SnapshotCopy::describe(&description).map_err(Error::from_engine)?;
+                    progress.leases.keep_snapshot(self.address(), snapshot.begin);
+                    return Ok(Some((description, position(&status)?.lsn)));
+                }
                 Ok(Poll::Pending) => None,
                 Err(no_reply) => Some(no_reply),
             };
@@ -124,6 +129,9 @@ impl Source {
             };
             if let Some(no_reply) = no_reply.filter(|no_reply| !is_busy(no_reply)) {
                 return Err(self.failed(no_reply));
+            }
+            if std::mem::replace(&mut steps, more.snapshot_steps) != steps {
+                progress.leases.step();
             }
             progress.reach(more.snapshot_written);
             sleep(SNAPSHOT_POLL).await;
@@ -229,7 +237,12 @@ pub(super) struct Frames<'a> {
 impl Log {
     /// About `gather_len` bytes of the next frames, up to exactly `until`, which must be the same in all calls. `None` when it is
     /// reached.
-    pub async fn next(&mut self, until: Lsn, gather_len: usize) -> Result<Option<Frames<'_>>> {
+    pub async fn next(
+        &mut self,
+        until: Lsn,
+        gather_len: usize,
+        progress: &Progress<'_>,
+    ) -> Result<Option<Frames<'_>>> {
         let failed = |why: String| Error::new(Code::Io, format!("the log did not arrive: {why}"));
         let mut time = UnixMillis::default();
         self.frames.clear();
@@ -251,6 +264,7 @@ impl Log {
                     if len < more.len() && at.lsn < until {
                         return Err(failed(format!("the node has another history now, seq={until}")));
                     }
+                    progress.leases.step();
                     self.frames.extend_from_slice(&more[..len]);
                     (self.at, time) = (at, last_time);
                 }

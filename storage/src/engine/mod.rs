@@ -63,7 +63,7 @@ pub use self::{
     replication::{
         archive::{Archive, Span},
         changes::{Change, ChangePlace, ChangeReader, NewValue, What},
-        copy::{ArchivedSnapshot, DataSet, SnapshotCopy, SnapshotSource},
+        copy::{ArchivedSnapshot, DataSet, LogHold, SnapshotCopy, SnapshotSource},
         moving::{Chosen, Outgoing},
         restore::PointInTime,
     },

@@ -393,7 +393,8 @@ impl Committer {
 
     /// Cuts the active segment to its exact length and syncs it.
     pub(crate) fn seal(&mut self, end: LogPosition) -> Result<()> {
-        let file = self.shared.on_disk.lock().file.clone().expect("a started log has a segment");
+        // The last segment of a copy is sealed already.
+        let Some(file) = self.shared.on_disk.lock().file.clone() else { return Ok(()) };
         let _turn = self.shared.on_disk.turn(&self.shared)?;
         segment::seal(&*file, end).map_err(|e| self.shared.halt(e))?;
         self.shared.on_disk.lock().unsynced_bytes = 0;

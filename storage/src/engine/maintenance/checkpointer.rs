@@ -15,6 +15,8 @@ pub(crate) struct Checkpointer {
     running: AtomicBool,
     /// Bytes on the disk of the snapshot that is being taken.
     pub(crate) written: AtomicU64,
+    /// Blocks of snapshots that were written or verified.
+    steps: AtomicU64,
     /// The LSN at which the last snapshot begins; 0 if there is none.
     pub(crate) last: AtomicU64,
     /// When that was, in milliseconds since 1970; without a snapshot, when the engine was opened.
@@ -40,6 +42,7 @@ impl Checkpointer {
         Checkpointer {
             running: AtomicBool::new(false),
             written: AtomicU64::new(0),
+            steps: AtomicU64::new(0),
             last: AtomicU64::new(snapshot.map_or(0, |s| s.begin)),
             last_at: AtomicU64::new(at.0),
             log_bytes_then: AtomicU64::new(0),
@@ -60,6 +63,14 @@ impl Checkpointer {
         self.snapshot_bytes.store(meta.bytes(), Ordering::Relaxed);
         self.log_bytes_then.store(self.replayed_bytes + log_bytes, Ordering::Relaxed);
         self.set_failure(None);
+    }
+
+    pub(crate) fn note_step(&self) {
+        self.steps.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(crate) fn steps(&self) -> u64 {
+        self.steps.load(Ordering::Relaxed)
     }
 
     pub(crate) fn failure(&self) -> Option<String> {

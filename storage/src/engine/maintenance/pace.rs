@@ -40,8 +40,8 @@ impl Bucket {
 pub(crate) struct Pace<'a> {
     core: &'a Core,
     bucket: Bucket,
-    /// Writes wait for this work while space is short.
-    frees_space: bool,
+    /// Writes wait for a snapshot while space is short.
+    is_snapshot: bool,
 }
 
 impl<'a> Pace<'a> {
@@ -54,8 +54,8 @@ impl<'a> Pace<'a> {
         Pace::new(core, core.settings.scrub_bytes_per_sec, false)
     }
 
-    fn new(core: &'a Core, bytes_per_sec: u64, frees_space: bool) -> Self {
-        Pace { core, bucket: Bucket::new(bytes_per_sec, core.timeline.monotonic()), frees_space }
+    fn new(core: &'a Core, bytes_per_sec: u64, is_snapshot: bool) -> Self {
+        Pace { core, bucket: Bucket::new(bytes_per_sec, core.timeline.monotonic()), is_snapshot }
     }
 
     /// Charges `bytes` and sleeps until the rate allows more. No lock may be held.
@@ -64,7 +64,10 @@ impl<'a> Pace<'a> {
     /// `Halted` or `Closed`, soon after the engine is.
     pub(crate) fn spent(&mut self, bytes: u64) -> Result<()> {
         self.core.check_open()?;
-        let is_urgent = self.frees_space && self.core.wal.space() == Space::Short || self.core.has_damage();
+        if self.is_snapshot {
+            self.core.checkpointer.note_step();
+        }
+        let is_urgent = self.is_snapshot && self.core.wal.space() == Space::Short || self.core.has_damage();
         if bytes == 0 || is_urgent || self.core.background == Background::Manual {
             return Ok(());
         }

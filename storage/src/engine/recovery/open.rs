@@ -7,7 +7,8 @@
 //!
 //! After a clean stop step 2 changes nothing, so a replica leaves the directory as it was.
 //!
-//! A directory of early version 1 is migrated before its snapshot is loaded (`engine::recovery::migrate`).
+//! A directory of early version 1 is migrated before its snapshot is loaded (`engine::recovery::migrate`). An interrupted copy is
+//! completed at that point too (`engine::replication::copied_log`).
 //!
 //! A directory that cannot be read is never overwritten and never treated as empty.
 
@@ -29,7 +30,7 @@ use crate::{
             set_aside::finish_setting_aside,
         },
         removal::Removals,
-        replication::copy::DataSet,
+        replication::{copied_log::finish_moving, copy::DataSet},
         report::{Progress, RecoveryReport},
     },
     error::{Error, ErrorKind, Result},
@@ -100,6 +101,7 @@ pub(crate) fn open(
         store.refuse_unmigrated()?;
     }
     let migrated = migrate(&*vfs, &settings, &mut store, progress)?;
+    finish_moving(&*vfs, data_dir, &mut store)?;
 
     if role == Role::Primary && !created && is_unused(&*vfs, &store, data_dir)? {
         // It may have been created for a copy. Two primaries of one data set must not begin with the same LSNs.
@@ -193,6 +195,7 @@ pub(crate) fn open(
         predictor: Default::default(),
         inflated: Default::default(),
         consumer_keys: Default::default(),
+        disk: Default::default(),
         removals: Removals::default(),
         is_archive,
         report: RecoveryReport { created, clock_ahead, took, warnings, ..report },

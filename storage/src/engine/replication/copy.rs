@@ -4,25 +4,22 @@
 //! pruned the log behind its position, it begins with the primary's snapshot: [`SnapshotSource`] reads the files on
 //! one side, [`SnapshotCopy`] writes the same bytes on the other.
 //!
-//! A snapshot may hold changes that were made while it was taken, up to its *end*. So the replica refuses reads
-//! (`Loading`) until it has followed the log up to there, also after a restart.
+//! A snapshot may hold changes that were made while it was taken, up to its *end*. So it is usable only with the log
+//! up to there, which the copy takes too (`copied_log`). A replica that finishes a copy without that log refuses reads (`Loading`)
+//! until it has followed it, also after a restart.
 //!
 //! If the power fails before the MANIFEST names the copy, the replica has what it had before. The files of an
 //! unfinished copy stay, and the next attempt continues them.
 //!
-//! Not here: how the bytes travel.
+//! Not here: how the bytes travel, and the replacement itself (`adopt`).
 
-use std::{
-    fmt,
-    io::IoSlice,
-    path::{Path, PathBuf},
-    sync::Arc,
-};
+use std::{fmt, io::IoSlice, path::PathBuf, sync::Arc};
 
 use crate::{
     clock::UnixMillis,
     engine::{
-        core::{Core, Engine, Following, Role},
+        core::{Core, Engine},
+        replication::copied_log::CopiedLog,
         report::Progress,
     },
     error::{Error, ErrorKind, Result},
@@ -31,16 +28,15 @@ use crate::{
         checksum::Salt,
         file_name::{self, COPY, SNAP_DIR},
         frame,
-        manifest::{Manifest, SnapshotMeta},
+        manifest::SnapshotMeta,
         payload::{self, Payload},
         snapshot::SnapshotEntry,
     },
     lsn::Lsn,
-    manifest::ManifestStore,
     random::Random,
     snapshot,
     vfs::{File, OpenMode, read_exact_at, remove_if_there, write_all_at},
-    wal::{config::Tail, hold::Hold, reader::Position},
+    wal::{hold::Hold, reader::Position},
 };
 
 /// Maximum number of files in a snapshot of another node. Ours have at most 8.
@@ -188,8 +184,15 @@ impl SnapshotSource {
     }
 }
 
+/// Keeps a part of the log from being pruned, unless the disk runs short. Ends when dropped.
+#[derive(Debug)]
+pub struct LogHold {
+    _hold: Hold,
+}
+
 /// A partial copy of the primary's snapshot in the directory of a replica. [`missing`](Self::missing) returns which
-/// bytes come next, [`write`](Self::write) stores them, [`finish`](Self::finish) replaces the content of the replica.
+/// bytes come next, [`write`](Self::write) stores them. [`missing_log`](Self::missing_log) and
+/// [`write_log`](Self::write_log) do the same for its log. [`finish`](Self::finish) replaces the content of the replica.
 pub struct SnapshotCopy {
     core: Arc<Core>,
     meta: SnapshotMeta,
@@ -198,6 +201,8 @@ pub struct SnapshotCopy {
     file: usize,
     len: u64,
     open: Option<Arc<dyn File>>,
+    /// `None` after an error.
+    log: Option<CopiedLog>,
 }
 
 impl fmt::Debug for SnapshotCopy {
@@ -238,6 +243,30 @@ impl Engine {
         self.core.open_snapshot(meta, log).map(Some).inspect_err(|e| self.core.note_unreadable(begin, e))
     }
 
+    /// Keeps the log behind this frame, as far as it still exists.
+    ///
+    /// # Errors
+    /// `Invalid` without a log; `Io`.
+    pub fn hold_log(&self, after: Lsn) -> Result<LogHold> {
+        self.data_set()?;
+        let hold = self.core.wal.holds.all();
+        let segments = self.core.wal.config.files().list()?;
+        hold.advance(segments.iter().map(|(first, _)| *first).rfind(|first| *first <= after.0).unwrap_or(0));
+        Ok(LogHold { _hold: hold })
+    }
+
+    /// Prunes the log that readers have released. Otherwise the next snapshot does. Blocks for the disk.
+    pub fn prune_log(&self) {
+        if self.core.has_log() {
+            self.core.prune_log();
+        }
+    }
+
+    /// A number that grows while a snapshot is written or verified.
+    pub fn snapshot_steps(&self) -> u64 {
+        self.core.checkpointer.steps()
+    }
+
     /// Reads the files of that snapshot, and checks every byte. Damage starts a repair: the next checkpoint replaces the snapshot,
     /// even if nothing was written since.
     ///
@@ -246,8 +275,12 @@ impl Engine {
     pub fn verify_snapshot(&self, source: &SnapshotSource) -> Result<()> {
         let (core, meta) = (&self.core, &source.meta);
         let dir = snapshot::path(&core.settings.data_dir, meta.begin);
+        let mut step = |_| {
+            core.checkpointer.note_step();
+            core.check_open()
+        };
         (0..meta.groups.len())
-            .try_for_each(|group| core.verify_group(&dir, meta, group, &mut |_| core.check_open()))
+            .try_for_each(|group| core.verify_group(&dir, meta, group, &mut step))
             .inspect_err(|e| core.note_unreadable(meta.begin, e))
     }
 
@@ -257,7 +290,7 @@ impl Engine {
     /// # Errors
     /// `Conflict` if this replica has frames that are not in the history of the snapshot: they are kept.
     /// `Invalid` on a primary, or if the snapshot is not newer than the log of this node. `Corrupt` if the
-    /// description is damaged. `Io`.
+    /// description is damaged. `DiskFull` if the snapshot does not fit beside the present data; `Io`.
     pub fn copy_snapshot(&self, description: &[u8]) -> Result<SnapshotCopy> {
         let core = &self.core;
         core.check_open()?;
@@ -289,12 +322,15 @@ impl Engine {
         let whole = |file: &usize| len_of(*file) == meta.groups[*file].len;
         let file = (0..meta.groups.len()).take_while(whole).count();
         let len = len_of(file);
-        let mut copy = SnapshotCopy { core: core.clone(), meta, dir, file, len, open: None };
+        let mut copy = SnapshotCopy { core: core.clone(), meta, dir, file, len, open: None, log: None };
         if copy.missing().is_some_and(|(.., left)| left == 0) {
             // A file is too long, so it belongs to another snapshot.
             copy.discard()?;
             (copy.file, copy.len) = (0, 0);
         }
+        copy.log = Some(copy.take_log()?);
+        let (done, total) = copy.progress();
+        core.make_room_for_copy(total - done)?;
         Ok(copy)
     }
 }
@@ -362,6 +398,7 @@ impl SnapshotCopy {
         else {
             return Err(Error::invalid("more bytes than the file of the snapshot has"));
         };
+        self.core.make_room_for_copy(bytes.len() as u64)?;
         let path = self.dir.join(file_name::snapshot_group(file));
         let vfs = &*self.core.vfs;
         let mut write = || {
@@ -390,33 +427,83 @@ impl SnapshotCopy {
         Ok(())
     }
 
+    /// The position behind which the copy needs frames. `None` when they reach the end of the snapshot, and in an archive, which
+    /// follows the log itself.
+    pub fn missing_log(&self) -> Option<Position> {
+        let position = self.log.as_ref().map_or_else(|| position_of(&self.meta), CopiedLog::position);
+        (position.lsn.0 < self.meta.end && !self.core.is_archive).then_some(position)
+    }
+
+    /// Stores the frames behind [`missing_log`](Self::missing_log), beside the log of the replica. They may go beyond the end of the
+    /// snapshot.
+    ///
+    /// # Errors
+    /// `Invalid` if none are missing. `Corrupt`, `Unsupported`, `DiskFull` or `Io`: ask `missing_log` where to continue.
+    pub fn write_log(&mut self, frames: &[u8]) -> Result<()> {
+        if self.missing_log().is_none() {
+            return Err(Error::invalid("the copy needs no more frames"));
+        }
+        self.core.make_room_for_copy(frames.len() as u64)?;
+        self.log = Some(self.take_log()?.append(&self.core, frames)?);
+        Ok(())
+    }
+
+    /// Takes the log so far, or begins an empty one.
+    fn take_log(&mut self) -> Result<CopiedLog> {
+        if let Some(log) = self.log.take() {
+            return Ok(log);
+        }
+        let log = CopiedLog::new(&self.dir, &self.meta);
+        log.remove_files(&*self.core.vfs)
+            .map_err(|e| Error::io(format!("cannot delete a copied log dir={}", self.dir.display()), e))?;
+        Ok(log)
+    }
+
     /// Checks the copy and replaces the content of the replica with it. From then on the log of the primary
-    /// continues behind the begin of the snapshot: see [`Engine::position`]. Returns that position.
+    /// continues behind the copied frames: see [`Engine::position`]. Returns that position.
     ///
     /// # Errors
     /// `Corrupt` if the copy does not verify: it is deleted, and the replica keeps what it had. `Conflict` as
     /// [`Engine::copy_snapshot`]; `Busy` while a snapshot is taken. `Invalid` if the data exceeds the memory limit:
     /// then all reads fail until a start with a higher limit. `Io`; `Halted`; `Closed`.
     pub fn finish(self, progress: &dyn Fn(Progress)) -> Result<Position> {
+        self.finish_with(progress, &|| {})
+    }
+
+    /// As [`finish`](Self::finish), and calls `on_step` for each block or segment that it has checked or loaded.
+    ///
+    /// # Errors
+    /// As there.
+    pub fn finish_with(
+        mut self,
+        progress: &dyn Fn(Progress),
+        on_step: &(dyn Fn() + Sync),
+    ) -> Result<Position> {
         assert!(self.missing().is_none(), "finished before the copy was complete");
-        match self.verify() {
-            Ok(version) => self.core.upgrade_format_to(version)?,
+        let log = self.take_log()?;
+        log.sync()?;
+        match self.verify(on_step) {
+            Ok(version) => self.core.upgrade_format_to(version.max(log.format_version))?,
             Err(e) => return self.discard().and(Err(e)),
         }
         if self.core.is_archive {
             self.core.archive_copy(&self.meta, &self.dir)?;
         } else {
-            self.core.adopt_copy(&self.meta, &self.dir, progress)?;
+            self.core.adopt_copy(&self.meta, &self.dir, log, progress, on_step)?;
         }
         Ok(self.core.wal.last_position())
     }
 
     /// Returns the format version that it needs.
-    fn verify(&self) -> Result<u16> {
+    fn verify(&self, on_step: &dyn Fn()) -> Result<u16> {
+        let mut step = |_| {
+            on_step();
+            self.core.check_open()
+        };
         let mut has_collections = false;
         for group in 0..self.meta.groups.len() {
             let mut each = |entry: SnapshotEntry<'_>| has_collections |= entry.put.type_tag != 0;
-            self.core.read_group(&self.dir, &self.meta, group, &mut each, &mut |_| self.core.check_open())?;
+            self.core.read_group(&self.dir, &self.meta, group, &mut each, &mut step)?;
         }
         let of_entries = if has_collections { FORMAT_VERSION_COLLECTIONS } else { FORMAT_VERSION };
         Ok(of_entries.max(payload::version_of_config(&self.meta.config.bytes)))
@@ -446,74 +533,5 @@ impl Core {
         };
         let files = (0..meta.groups.len()).map(open).collect::<Result<_>>()?;
         Ok(SnapshotSource { meta, files, _log: log })
-    }
-
-    /// Refuses a snapshot that would undo frames of this node.
-    fn check_continues(&self, meta: &SnapshotMeta) -> Result<()> {
-        if self.role() == Role::Primary {
-            return Err(Error::invalid("this node is a primary: it cannot copy another node"));
-        }
-        let lsn = self.wal.appended();
-        if lsn >= Lsn(meta.begin) {
-            let what = "the snapshot is not newer than the log of this node";
-            return Err(Error::invalid(format!("{what}, lsn={lsn} snapshot={}", meta.begin)));
-        }
-        let (lsn, run) = self.wal.last_change();
-        if lsn > Lsn::ZERO && !meta.runs.iter().any(|r| r.id == run && (r.first..=r.last).contains(&lsn.0)) {
-            let what = "the histories have diverged: this node has frames that the snapshot does not contain";
-            return Err(Error::new(
-                ErrorKind::Conflict,
-                format!("{what}, lsn={lsn} snapshot={}", meta.begin),
-            ));
-        }
-        Ok(())
-    }
-
-    /// Replaces the content of this replica with a copied snapshot.
-    fn adopt_copy(&self, meta: &SnapshotMeta, dir: &Path, progress: &dyn Fn(Progress)) -> Result<()> {
-        let turn = self.begin_turn()?;
-        let mut store = self.lock_manifest()?;
-        let following = self.lock_following();
-        self.check_continues(meta)?;
-        // If the power failed right after `publish` in an earlier attempt, there is a snapshot that nothing refers to.
-        let unused = snapshot::path(&self.settings.data_dir, meta.begin);
-        snapshot::remove(&*self.vfs, &unused).map_err(|e| {
-            Error::io(format!("cannot delete an unused snapshot dir={}", unused.display()), e)
-        })?;
-        snapshot::publish(&*self.vfs, &self.settings.data_dir, dir, meta.begin)?;
-        self.replace_log(&mut store, meta)?;
-        drop(following);
-        self.checkpointer.copied(meta, self.wal.log_bytes(), self.timeline.now());
-        let loaded = self.load_again(&store, progress);
-        drop(store);
-        self.prune(&turn);
-        loaded
-    }
-
-    /// Restarts the log behind a snapshot that is already published.
-    pub(crate) fn replace_log(&self, store: &mut ManifestStore, meta: &SnapshotMeta) -> Result<()> {
-        let copied = Manifest {
-            snapshot: Some(meta.clone()),
-            segments: Vec::new(),
-            log_after: meta.begin,
-            is_copy: true,
-            clean: None,
-            clock_floor_ms: self.timeline.floor().0,
-            ..store.current().clone()
-        };
-        // If the power fails before this is durable, a start finds the old content, afterwards the new one.
-        store.commit(copied).map_err(|e| self.wal.raise_halt(e))?;
-        let tail = Tail { lsn: meta.begin, crc: meta.begin_crc, ..Tail::default() };
-        self.wal.restart_behind(tail, meta.runs.clone())
-    }
-
-    /// Allows reads if the log has reached the end of the snapshot. Otherwise [`Core::follow`] does so later.
-    pub(crate) fn note_complete(&self, following: &mut Following, store: &ManifestStore) {
-        let end = store.current().snapshot.as_ref().map_or(Lsn::ZERO, |snapshot| Lsn(snapshot.end));
-        // An archive is never read.
-        let end = if self.is_archive { Lsn(u64::MAX) } else { end };
-        let is_complete = self.wal.appended() >= end;
-        following.complete_at = if is_complete { Lsn::ZERO } else { end };
-        self.index.set_loading(!is_complete);
     }
 }

@@ -184,11 +184,16 @@ impl Core {
                 "the index of a primary cannot be reloaded: it always matches its log",
             ));
         }
-        self.load_again(&store, progress)
+        self.load_again(&store, progress, &|| {})
     }
 
-    /// Drops the index and fills it from the disk.
-    pub(crate) fn load_again(&self, store: &ManifestStore, progress: &dyn Fn(Progress)) -> Result<()> {
+    /// Drops the index and fills it from the disk. Calls `on_step` for each block and segment.
+    pub(crate) fn load_again(
+        &self,
+        store: &ManifestStore,
+        progress: &dyn Fn(Progress),
+        on_step: &(dyn Fn() + Sync),
+    ) -> Result<()> {
         // Prevents a switch of the policy meanwhile.
         let _switching = self.switching.lock().expect("no panic while the policy is switched");
         let mut following = self.lock_following();
@@ -206,7 +211,14 @@ impl Core {
             background: self.background,
             is_archive: false,
             is_member: self.wal.is_member(),
-            is_wanted: &|| self.check_open(),
+            is_wanted: &|| {
+                on_step();
+                self.check_open()
+            },
+        };
+        let progress = &|reached| {
+            on_step();
+            progress(reached);
         };
         let (recovered, ()) = recovery.run(store.current(), progress, |_| Ok(())).inspect_err(|e| {
             // Memory has nothing left to repair it from. At its next start the member heals from its peers.

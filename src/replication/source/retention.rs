@@ -1,0 +1,200 @@
+//! Keeps snapshots and log for the copies and backups that read this node.
+//!
+//! A reader keeps them by its lease (`replication::lease`), or by fetching the snapshot. They are released when it says that it has
+//! finished, or has done neither for [`UNDO_AFTER`].
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use emberkeep_storage::{LogHold, Lsn, SnapshotSource};
+use tokio::time::{Instant, sleep};
+
+use super::{REPLICAS_MAX, Source};
+use crate::{
+    node::{
+        error::{Code, Error, Result},
+        operations::{Kind, Progress, UNDO_AFTER},
+    },
+    replication::lease::Terms,
+};
+
+const EXPIRE_EVERY: Duration = Duration::from_millis(500);
+/// Release 0.2.0 has no lease, and is silent while it loads a snapshot. It gets this long to ask for the log.
+const LOAD_MAX: Duration = Duration::from_secs(15 * 60);
+const LOAD_MAX_IN_MEMORY: Duration = Duration::from_secs(60);
+/// A backup without progress for this long names the remedy, before the verdict calls it stalled.
+const BACKUP_IDLE_MAX: Duration = Duration::from_secs(8);
+/// The lease of a killed reader may overlap with that of its next run.
+const LEASES_MAX: usize = 4 * REPLICAS_MAX;
+
+#[derive(Debug, Default)]
+pub(super) struct Retained {
+    /// By the LSN at which they begin.
+    snapshots: BTreeMap<Lsn, Kept>,
+    /// By the id that the reader has chosen.
+    leases: BTreeMap<String, Granted>,
+    /// A task ends the ones that have expired.
+    is_watched: bool,
+}
+
+#[derive(Debug)]
+struct Kept {
+    snapshot: Arc<SnapshotSource>,
+    /// The readers that got its description, and have not released it.
+    readers: usize,
+    used_at: Instant,
+    /// How long it is kept after that.
+    patience: Duration,
+}
+
+#[derive(Debug)]
+struct Granted {
+    terms: Terms,
+    _log: LogHold,
+    backup: Option<Progress>,
+    renewed_at: Instant,
+}
+
+impl Retained {
+    fn release(&mut self, begin: Lsn) {
+        let Some(kept) = self.snapshots.get_mut(&begin) else { return };
+        kept.readers = kept.readers.saturating_sub(1);
+        if kept.readers == 0 && self.leases.values().all(|lease| lease.terms.snapshot != Some(begin)) {
+            self.snapshots.remove(&begin);
+        }
+    }
+
+    fn count(&self) -> usize {
+        self.snapshots.len() + self.leases.len()
+    }
+
+    /// Returns whether anything has expired, and whether anything is left.
+    fn expire(&mut self) -> (bool, bool) {
+        let before = self.count();
+        let outlives_next_check = |since: Instant, limit| since.elapsed() + EXPIRE_EVERY < limit;
+        self.snapshots.retain(|_, kept| outlives_next_check(kept.used_at, kept.patience));
+        self.leases.retain(|_, lease| outlives_next_check(lease.renewed_at, UNDO_AFTER));
+        self.is_watched = self.count() > 0;
+        (self.count() < before, self.is_watched)
+    }
+}
+
+impl Source {
+    fn retained(&self) -> MutexGuard<'_, Retained> {
+        self.retained.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Keeps a snapshot for one more reader. Returns its description.
+    pub(super) fn keep(&self, snapshot: SnapshotSource) -> Vec<u8> {
+        let (begin, description, used_at) = (snapshot.begin(), snapshot.description(), Instant::now());
+        let snapshots = &mut self.retained().snapshots;
+        // A repair on a replica may have replaced the files.
+        let kept = match snapshots.remove(&begin).filter(|kept| kept.snapshot.description() == description) {
+            Some(kept) => Kept { readers: kept.readers + 1, used_at, ..kept },
+            None => Kept { snapshot: Arc::new(snapshot), readers: 1, used_at, patience: UNDO_AFTER },
+        };
+        if snapshots.len() == REPLICAS_MAX
+            && let Some((&oldest, _)) = snapshots.iter().min_by_key(|(_, kept)| kept.used_at)
+        {
+            snapshots.remove(&oldest);
+        }
+        snapshots.insert(begin, kept);
+        description
+    }
+
+    /// A snapshot that was described before, to read from.
+    ///
+    /// # Errors
+    /// `TooOld` if it is not kept any more.
+    pub fn fetch(&self, begin: Lsn) -> Result<Arc<SnapshotSource>> {
+        let mut retained = self.retained();
+        let gone = || Error::new(Code::TooOld, format!("that snapshot is not kept any more, begin={begin}"));
+        let kept = retained.snapshots.get_mut(&begin).ok_or_else(gone)?;
+        kept.used_at = Instant::now();
+        Ok(kept.snapshot.clone())
+    }
+
+    /// Keeps a snapshot for a reader without a lease, until it asks for the log.
+    pub(crate) fn await_log_request(&self, begin: Lsn) {
+        let patience = if self.node.is_memory_only() { LOAD_MAX_IN_MEMORY } else { LOAD_MAX };
+        self.retained().snapshots.entry(begin).and_modify(|kept| kept.patience = patience);
+    }
+
+    /// Notes that a reader without a lease has opened the log behind this frame, which its connection now keeps.
+    pub(crate) fn note_log_request(&self, after: Lsn) {
+        self.retained().snapshots.entry(after).and_modify(|kept| kept.patience = UNDO_AFTER);
+    }
+
+    /// Releases a snapshot that cannot be read. Its readers ask for a description again, which verifies and replaces it.
+    pub(crate) fn forget(&self, begin: Lsn) {
+        self.retained().snapshots.remove(&begin);
+    }
+
+    /// Begins, renews or ends a lease. Returns a number that grows while a snapshot is prepared. Blocks for the disk.
+    ///
+    /// # Errors
+    /// `Overloaded` if there are too many; `InvalidArgument` without a log; `Io`.
+    pub(crate) fn lease(&self, id: String, terms: Terms) -> Result<u64> {
+        if terms.has_ended {
+            self.retained().leases.remove(&id);
+            terms.snapshot.into_iter().for_each(|begin| self.retained().release(begin));
+            self.engine().prune_log();
+        } else {
+            self.renew(id, terms)?;
+        }
+        Ok(self.engine().snapshot_steps())
+    }
+
+    fn renew(&self, id: String, terms: Terms) -> Result<()> {
+        let log = self.engine().hold_log(terms.after).map_err(Error::from_engine)?;
+        let mut retained = self.retained();
+        let (before, backup) =
+            retained.leases.remove(&id).map(|old| (old.terms, old.backup)).unwrap_or_default();
+        if retained.leases.len() == LEASES_MAX {
+            return Err(Error::new(Code::Overloaded, "too many copies and backups read this node"));
+        }
+        if let Some(begin) = before.snapshot.filter(|_| before.snapshot != terms.snapshot) {
+            retained.release(begin);
+        }
+        if let Some(kept) = terms.snapshot.and_then(|begin| retained.snapshots.get_mut(&begin)) {
+            kept.used_at = Instant::now();
+        }
+        let backup = terms.backup.map(|now| {
+            let begin =
+                || self.node.operations.begin(Kind::Backup, format!("backing up node {}", self.node.name()));
+            let progress = backup.unwrap_or_else(begin);
+            progress.set_bytes(now.done, now.left);
+            if before.backup.is_some_and(|before| before.steps < now.steps) {
+                progress.advance();
+            }
+            if progress.idle() < BACKUP_IDLE_MAX {
+                progress.unblock();
+            } else {
+                let why =
+                    "the tool runs but copies nothing: check its destination, or stop it to release the log";
+                progress.block(why, None);
+            }
+            progress
+        });
+        retained.leases.insert(id, Granted { terms, _log: log, backup, renewed_at: Instant::now() });
+        Ok(())
+    }
+
+    /// Releases the snapshots and the log of readers that have gone silent. Ends when none is left, or at once if another call does
+    /// the work.
+    pub async fn forget_snapshots(&self) {
+        let mut is_needed = !std::mem::replace(&mut self.retained().is_watched, true);
+        while is_needed {
+            sleep(EXPIRE_EVERY).await;
+            let has_expired;
+            (has_expired, is_needed) = self.retained().expire();
+            if has_expired {
+                let engine = self.engine().clone();
+                tokio::task::spawn_blocking(move || engine.prune_log());
+            }
+        }
+    }
+}
