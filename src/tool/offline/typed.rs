@@ -51,6 +51,7 @@ fn step_text(data_type: Option<DataType>, step: &EditStep<'_>, values: bool) -> 
         (EditStep::Take(key), _) => {
             format!("take namespace={} key={}", key.namespace, text::shown(key.bytes))
         }
+        (EditStep::Move(ranks), _) => format!("move ranks={ranks:?}"),
         _ => "unknown".to_owned(),
     }
 }
@@ -125,6 +126,10 @@ fn step_json(data_type: Option<DataType>, step: &EditStep<'_>, values: bool) -> 
             object.insert("namespace".into(), json!(key.namespace));
             text::put_bytes(&mut object, "key", key.bytes);
             "take"
+        }
+        (EditStep::Move(ranks), _) => {
+            object.insert("ranks".into(), json!(ranks));
+            "move"
         }
         _ => "unknown",
     };

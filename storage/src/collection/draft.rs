@@ -34,7 +34,7 @@ pub(crate) fn growth_max(data_type: DataType, small: Option<Packed<'_>>, steps: 
     Step::all(steps).for_each(|step| match step {
         Step::Insert(item) => add(item),
         Step::Splice { items, .. } => items.for_each(&mut add),
-        Step::Remove(_) | Step::Patch { .. } | Step::Take { .. } => {}
+        Step::Remove(_) | Step::Patch { .. } | Step::Take { .. } | Step::Move(_) => {}
     });
     let outgrows = |small: &Packed<'_>| {
         count > 0
@@ -128,7 +128,9 @@ impl Draft {
             Step::Splice { at, removed, items: new } if at + removed <= *count => {
                 splice(items, count, at, removed, new)
             }
-            Step::Splice { .. } | Step::Patch { .. } | Step::Take { .. } => return Err(Mismatch),
+            Step::Splice { .. } | Step::Patch { .. } | Step::Take { .. } | Step::Move(_) => {
+                return Err(Mismatch);
+            }
         }
         let packed = Packed { count: *count, has_deadlines: false, items: Items(items) };
         if !is_small(packed) {

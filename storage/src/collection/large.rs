@@ -268,7 +268,9 @@ impl Large {
                 }
                 self.ordered.splice(at, removed, items);
             }
-            Step::Splice { .. } | Step::Patch { .. } | Step::Take { .. } => return Err(Mismatch),
+            Step::Splice { .. } | Step::Patch { .. } | Step::Take { .. } | Step::Move(_) => {
+                return Err(Mismatch);
+            }
         }
         Ok(())
     }

@@ -12,7 +12,9 @@ use crate::{
     engine::{
         config::ConfigCell,
         counters::Counters,
-        maintenance::{checkpointer::Checkpointer, scrubber::Scrubber, threads::Threads},
+        maintenance::{
+            checkpointer::Checkpointer, disk_budget::DiskBudget, scrubber::Scrubber, threads::Threads,
+        },
         ops::hits::Hits,
         predictor::Predictor,
         removal::Removals,
@@ -133,6 +135,7 @@ pub(crate) struct Core {
     pub(super) manifest: Option<Mutex<ManifestStore>>,
     pub(super) config: ConfigCell,
     pub(super) checkpointer: Checkpointer,
+    pub(super) disk: DiskBudget,
     pub(super) scrubber: Scrubber,
     /// Held while frames of a primary are appended and not applied yet.
     pub(super) following: Mutex<Following>,

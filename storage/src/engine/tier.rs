@@ -30,6 +30,8 @@ const PINNED_BYTES_MAX: usize = 256 << 20;
 pub struct TierStats {
     /// The limit that was set.
     pub max_resident: u64,
+    /// The limit of the next startup.
+    pub startup_resident: u64,
     /// The limit in force, which [memory pressure](Engine::shrink_resident) may have lowered.
     pub resident_target: u64,
     /// Bytes of the entries in memory.
@@ -42,7 +44,7 @@ pub struct TierStats {
     pub protected_bytes: u64,
     /// Bytes of the values in the tier.
     pub cold_bytes: u64,
-    /// The length of its file.
+    /// The disk space of its file.
     pub file_bytes: u64,
     /// Bytes that were written to it.
     pub written_bytes: u64,
@@ -111,8 +113,10 @@ impl Engine {
     pub fn tier_stats(&self) -> Option<TierStats> {
         let (tier, budget) = self.core.index.tier()?;
         let max_resident = tier.limits().own;
+        let startup_resident = tier.limits().startup;
         Some(TierStats {
             max_resident,
+            startup_resident,
             resident_target: tier.pressure.max(),
             protected_bytes: budget.protected(),
             resident_bytes: budget.used().resident,
@@ -157,7 +161,7 @@ impl Engine {
     /// # Errors
     /// `DiskFull`, `Io`.
     pub fn spill(&self) -> Result<()> {
-        while self.core.check_open().is_ok() && self.core.index.spill_step()? {}
+        while self.core.check_open().is_ok() && self.core.tier_step()? {}
         Ok(())
     }
 
@@ -177,6 +181,13 @@ impl Engine {
         tier.pressure.set_max(max);
         budget.set_limit(max.min(limits.peers));
         Ok(())
+    }
+
+    /// Notes that the next startup will have another resident limit than this one had. Only [`TierStats`] shows it.
+    pub fn set_startup_resident(&self, max: u64) {
+        if let Some((tier, _)) = self.core.index.tier() {
+            tier.limits().startup = max;
+        }
     }
 
     /// Lets values spill from this many resident bytes on, if that is below the limit. Unlike a lower limit, it does not change
@@ -226,16 +237,20 @@ impl Core {
         Ok(())
     }
 
+    /// Spills and compacts a little, or else returns some free pages. Returns whether more may be due.
+    fn tier_step(&self) -> Result<bool> {
+        let Some((tier, _)) = self.index.tier() else { return Ok(false) };
+        let bytes_before = tier.file.space.file_bytes();
+        let has_worked = self.index.spill_step()? || tier.file.shrink();
+        self.measure_tier_disk(tier, tier.file.space.file_bytes() > bytes_before);
+        Ok(has_worked)
+    }
+
     fn keep_spilling(&self) {
-        while let Some((tier, _)) = self.index.tier()
-            && self.check_open().is_ok()
-        {
-            match self.index.spill_step() {
+        while self.check_open().is_ok() {
+            match self.tier_step() {
                 Ok(true) => {}
-                Ok(false) => {
-                    tier.file.shrink();
-                    thread::park_timeout(SPILL_EVERY);
-                }
+                Ok(false) => thread::park_timeout(SPILL_EVERY),
                 Err(_) => thread::sleep(SPILL_EVERY),
             }
         }

@@ -23,10 +23,14 @@
 //!                   varint length of the items that take their place, items
 //!        4 patch    varint offset, varint length, bytes                    string
 //!        5 take     varint namespace, varint length, key                    all; format version 3
+//!        6 move     varint length, template: see `format::template`        all but string; format version 4
 //! ```
 //!
 //! `take` is a rename: the edit begins with the value that the other key had before the frame, in the version of the edit. It is only
 //! the first step of an edit, and only in a `Txn` frame. The op of a renamed string repeats its content type.
+//!
+//! `move` follows the `take` of a list, and no step follows it. The op then stands for the put that results when the template is
+//! filled with elements of that list.
 //!
 //! A step is resolved: it holds no condition, and does not depend on the layout of a collection in memory.
 
@@ -36,6 +40,7 @@ use super::{
     Defect,
     reader::{Reader, put_varint},
     stream::{self, Record},
+    template,
 };
 use crate::{
     clock::UnixMillis,
@@ -50,6 +55,7 @@ const REMOVE: u8 = 2;
 const SPLICE: u8 = 3;
 const PATCH: u8 = 4;
 const TAKE: u8 = 5;
+const MOVE: u8 = 6;
 
 /// Bytes of a score, and of a deadline.
 pub(crate) const NUMBER_LEN: usize = 8;
@@ -403,6 +409,8 @@ pub(crate) enum Step<'a> {
         namespace: u16,
         key: &'a [u8],
     },
+    /// A template.
+    Move(&'a [u8]),
 }
 
 impl<'a> Step<'a> {
@@ -416,6 +424,7 @@ impl<'a> Step<'a> {
             }
             PATCH => Ok(Step::Patch { offset: r.length(VALUE_LEN_MAX)?, bytes: read_item(r)? }),
             TAKE => Ok(Step::Take { namespace: r.length(u16::MAX.into())? as u16, key: read_item(r)? }),
+            MOVE => read_item(r).map(Step::Move),
             _ => Err(Defect::Unknown),
         }
     }
@@ -427,6 +436,7 @@ impl<'a> Step<'a> {
             Step::Splice { at, removed, items } => (SPLICE, &[at, removed], items.0),
             Step::Patch { offset, bytes } => (PATCH, &[offset], bytes),
             Step::Take { namespace, key } => (TAKE, &[namespace.into()], key),
+            Step::Move(template) => (MOVE, &[], template),
         };
         out.push(code);
         numbers.iter().for_each(|number| put_varint(out, *number as u64));
@@ -472,13 +482,20 @@ impl<'a> Edit<'a> {
         Edit::read(data_type, value).expect("checked by decode")
     }
 
-    /// If it is a rename: the old namespace, the old key, and the steps that follow.
+    /// If it is a rename or a move: the old namespace, the old key, and the steps that follow.
     pub(crate) fn renames(&self) -> Option<(u16, &'a [u8], &'a [u8])> {
         let mut r = Reader::new(self.steps);
         let Step::Take { namespace, key } = Step::read(&mut r).ok()? else { return None };
         (1..=KEY_LEN_MAX)
             .contains(&key.len())
             .then(|| (namespace, key, &self.steps[self.steps.len() - r.remaining()..]))
+    }
+
+    /// If it moves elements from a list: its template.
+    pub(crate) fn moves(&self) -> Option<&'a [u8]> {
+        let mut r = Reader::new(self.renames()?.2);
+        let Step::Move(template) = Step::read(&mut r).ok()? else { return None };
+        (r.remaining() == 0).then_some(template)
     }
 
     fn read(data_type: Option<DataType>, value: &'a [u8]) -> Result<Self, Defect> {
@@ -497,6 +514,9 @@ impl<'a> Edit<'a> {
 
     fn check(self, data_type: Option<DataType>) -> Result<(), Defect> {
         use DataType::{Hash, List, Set, SortedSet, Stream};
+        if let Some(template) = self.moves().filter(|_| data_type.is_some()) {
+            return template::ranks(template).map(drop);
+        }
         let mut r = Reader::new(self.renames().map_or(self.steps, |(_, _, rest)| rest));
         while r.remaining() > 0 {
             match (Step::read(&mut r)?, data_type) {
@@ -524,6 +544,19 @@ pub(super) fn check(tag: Tag, value: &[u8]) -> Result<(), Defect> {
             if part.end() <= part.total { Ok(()) } else { Err(Defect::Length) }
         }
     }
+}
+
+/// The tag and the checked value of the put that a move into a collection of this type stands for.
+pub(crate) fn fill_template<'e>(
+    template: &[u8],
+    data_type: DataType,
+    element_at: impl FnMut(usize) -> Option<&'e [u8]>,
+) -> Option<(Tag, Vec<u8>)> {
+    let (type_tag, value) = template::fill(template, element_at).ok()?;
+    let tag = Tag::of(type_tag).filter(|tag| check(*tag, &value).is_ok())?;
+    let is_plain_edit =
+        tag == Tag::Edit(Some(data_type)) && Edit::of(Some(data_type), &value).renames().is_none();
+    (tag == Tag::Whole(data_type) || is_plain_edit).then_some((tag, value))
 }
 
 /// The value of a put with other deadlines of its fields. `None` if it has none.

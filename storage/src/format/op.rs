@@ -118,10 +118,16 @@ impl<'a> Op<'a> {
         }
     }
 
-    /// Whether it takes the value of another key.
+    /// Whether it takes the value of another key, or [elements](Self::is_move) of that value.
     pub(crate) fn is_rename(&self) -> bool {
         let Op::Put(put) = self else { return false };
         matches!(Tag::of_put(put), Tag::Edit(data_type) if Edit::of(data_type, put.value).renames().is_some())
+    }
+
+    /// Whether it takes elements from the list at another key.
+    pub(crate) fn is_move(&self) -> bool {
+        let Op::Put(put) = self else { return false };
+        matches!(Tag::of_put(put), Tag::Edit(data_type) if Edit::of(data_type, put.value).moves().is_some())
     }
 
     /// Appends the op to `out`.

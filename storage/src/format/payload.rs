@@ -16,7 +16,7 @@
 //! ```
 
 use super::{
-    Defect, FORMAT_VERSION, FORMAT_VERSION_COLLECTIONS, FORMAT_VERSION_RENAMES,
+    Defect, FORMAT_VERSION, FORMAT_VERSION_COLLECTIONS, FORMAT_VERSION_MOVES, FORMAT_VERSION_RENAMES,
     collection::Tag,
     frame::{Frame, Kind},
     op::{Key, Op, decode_key},
@@ -217,6 +217,7 @@ impl Payload<'_> {
     /// The first format version that has all that it holds.
     pub(crate) fn format_version(&self) -> u16 {
         let of_op = |op: Op<'_>| match op {
+            _ if op.is_move() => FORMAT_VERSION_MOVES,
             _ if op.is_rename() => FORMAT_VERSION_RENAMES,
             Op::Put(put) if put.type_tag != 0 => FORMAT_VERSION_COLLECTIONS,
             _ => FORMAT_VERSION,

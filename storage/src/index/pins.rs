@@ -196,7 +196,7 @@ impl Index {
         while pins.bytes < bytes_max
             && let Some(record) = records.next()
         {
-            record.base().into_iter().for_each(|key| pins.add(key));
+            record.bases().into_iter().flatten().for_each(|key| pins.add(key));
         }
         pins.wait(Duration::MAX)?;
         Ok((Some(pins), records.count()))

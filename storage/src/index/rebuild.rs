@@ -73,6 +73,8 @@ pub(crate) enum What {
 pub(crate) enum Renamed {
     /// The value under its new key, and its deadline.
     Value(Blob, Option<UnixMillis>),
+    /// The edit that adds the elements of a move, and the deadline.
+    Edit(Blob, Option<UnixMillis>),
     /// The snapshot is ahead of the rename.
     Superseded,
     /// This startup has evicted the value.
@@ -271,6 +273,11 @@ impl Stripe {
         match renamed {
             Renamed::Value(blob, deadline) => {
                 self.replay_one(Record { lsn, what: What::Put(hash, blob, deadline) });
+                self.note_rename(hash, named.key());
+            }
+            Renamed::Edit(edit, deadline) => {
+                let what = What::Change(hash, edit.clone(), Change::Edit(edit, deadline));
+                self.replay_one(Record { lsn, what });
                 self.note_rename(hash, named.key());
             }
             Renamed::Superseded | Renamed::Evicted => {

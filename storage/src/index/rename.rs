@@ -7,9 +7,15 @@
 //! * The rename came after that moment. The snapshot has nothing newer, so the old key has its value.
 //! * The snapshot has the new key as the rename or a later frame left it. Replay skips the rename.
 //! * A later frame removes the new key, so replay needs no value.
+//!
+//! The same holds for a move, which takes only some elements of a list. It counts as a rename here.
 
 use crate::{
-    format::{collection::Edit, op::Key},
+    clock::UnixMillis,
+    format::{
+        collection::{DataType, Edit, Tag, fill_template},
+        op::{Key, Put},
+    },
     index::{
         Index,
         apply::Change,
@@ -24,11 +30,24 @@ fn edit_in(blob: &Blob) -> Edit<'_> {
     Edit::of(blob.data_type(), blob.value())
 }
 
+/// Fills the template of the move `named` with elements of a list.
+fn resolve_move(named: &Blob, template: &[u8], list: &Blob, deadline: Option<UnixMillis>) -> Option<Renamed> {
+    let list = list.collection(UnixMillis(0)).filter(|list| list.data_type() == DataType::List)?;
+    let (tag, value) = fill_template(template, named.data_type()?, |rank| Some(list.at(rank)?.name))?;
+    let put = Put { type_tag: tag.byte(), value: &value, ..named.head() };
+    Some(match tag {
+        Tag::Edit(_) => Renamed::Edit(Blob::new(&put), deadline),
+        _ => Renamed::Value(Blob::of_put(&put), deadline),
+    })
+}
+
 impl Record {
-    /// The key whose value it edits or renames.
-    pub(super) fn base(&self) -> Option<Key<'_>> {
-        let What::Change(_, edit, Change::Edit(..)) = &self.what else { return None };
-        Some(edit_in(edit).renames().map_or(edit.key(), |(namespace, bytes, _)| Key { namespace, bytes }))
+    /// The keys whose values it edits or takes.
+    pub(super) fn bases(&self) -> [Option<Key<'_>>; 2] {
+        let What::Change(_, named, Change::Edit(..)) = &self.what else { return [None; 2] };
+        let edit = edit_in(named);
+        let old_key = edit.renames().map(|(namespace, bytes, _)| Key { namespace, bytes });
+        [old_key, (old_key.is_none() || edit.moves().is_some()).then(|| named.key())]
     }
 
     /// Whether it needs [`Index::resolve_rename`] before it is applied.
@@ -51,10 +70,13 @@ impl Index {
             None => Renamed::Superseded,
             Some(old) if old.lsn >= record.lsn => Renamed::Superseded,
             Some(old) if old.is_tombstone => Renamed::Evicted,
+            Some(old) if old.blob.explicit_version().unwrap_or(old.lsn.0) != edit.base => Renamed::Mismatch,
+            Some(old) if let Some(template) = edit.moves() => {
+                resolve_move(named, template, old.blob, *deadline).unwrap_or(Renamed::Mismatch)
+            }
             Some(old) => {
                 let mut value = old.blob.renamed(named.key());
-                let fits = old.blob.explicit_version().unwrap_or(old.lsn.0) == edit.base
-                    && value.data_type() == named.data_type()
+                let fits = value.data_type() == named.data_type()
                     && (steps.is_empty() || value.edit(steps, None).is_ok());
                 if fits { Renamed::Value(value, *deadline) } else { Renamed::Mismatch }
             }

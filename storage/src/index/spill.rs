@@ -3,7 +3,7 @@
 //! A clock sweep chooses the values, because an eviction policy may have no victims. Compaction writes nothing: it brings the last
 //! values of an extent back into memory, and the sweep spills them again. So it also works on a full disk.
 
-use std::sync::Arc;
+use std::sync::{Arc, atomic::Ordering};
 
 use crate::{
     error::{Error, ErrorKind, Result},
@@ -22,7 +22,7 @@ use crate::{
 const CHUNK: usize = 256;
 /// Compaction begins when the used pages are this many eighths of the live values …
 const USED_EIGHTHS: u64 = 14;
-/// … or on a full disk, this many.
+/// … or on a low or full disk, this many.
 const USED_EIGHTHS_WHEN_FULL: u64 = 9;
 /// Extents that one step compacts. With only one, garbage would stay as it is while values spill.
 const COMPACTED_MAX: usize = 2;
@@ -96,7 +96,10 @@ impl Index {
     pub(crate) fn spill_step(&self) -> Result<bool> {
         let Some((tier, budget)) = self.tier() else { return Ok(false) };
         let (used_before, _) = tier.file.space.used_and_live();
-        let loaded = if tier.pressure.failure().is_none() { self.compact(tier, USED_EIGHTHS)? } else { 0 };
+        // Dense extents load more than one step spills, so they wait until memory has room.
+        let is_thorough = tier.file.is_disk_low.load(Ordering::Relaxed) && !self.is_above(Mark::Spill);
+        let eighths = if is_thorough { USED_EIGHTHS_WHEN_FULL } else { USED_EIGHTHS };
+        let loaded = if tier.pressure.failure().is_none() { self.compact(tier, eighths)? } else { 0 };
         let mut values = Vec::new();
         for spares_used in [true, false] {
             if values.is_empty() && self.is_due(Mark::Spill) {
@@ -140,7 +143,9 @@ impl Index {
         if !values.is_empty() {
             let (bytes, hashes): (Vec<_>, Vec<_>) =
                 values.iter().map(|value| (value.value(), self.hash(value.key()))).unzip();
-            let stubs = stubs_of(tier.file.write(&bytes, &hashes)?, values.iter());
+            // A node that cannot load its data is worse than one that cannot take a snapshot.
+            let extent = tier.file.write(&bytes, &hashes, self.is_above(Mark::FullFollower))?;
+            let stubs = stubs_of(extent, values.iter());
             hashes
                 .into_iter()
                 .zip(values)

@@ -89,7 +89,7 @@ impl Plain {
             Step::Splice { at, removed, items } if at + removed <= self.elements.len() => {
                 self.splice(at, removed, items)
             }
-            Step::Splice { .. } | Step::Patch { .. } | Step::Take { .. } => return false,
+            Step::Splice { .. } | Step::Patch { .. } | Step::Take { .. } | Step::Move(_) => return false,
         }
         true
     }

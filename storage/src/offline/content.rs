@@ -59,6 +59,8 @@ pub enum EditStep<'a> {
     },
     /// Begins with the value of this key, which is renamed.
     Take(Key<'a>),
+    /// Adds only the elements with these ranks from the list of the step before, which is then not renamed.
+    Move(Vec<usize>),
 }
 
 impl<'a> Content<'a> {
@@ -94,6 +96,9 @@ impl<'a> EditStep<'a> {
             }
             Step::Patch { offset, bytes } => EditStep::Patch { offset, bytes },
             Step::Take { namespace, key } => EditStep::Take(Key { namespace, bytes: key }),
+            Step::Move(bytes) => {
+                EditStep::Move(crate::format::template::ranks(bytes).expect("checked by decode"))
+            }
         }
     }
 }

@@ -27,11 +27,20 @@ pub(crate) struct Space {
 #[derive(Debug, Default)]
 struct Pages {
     count: u32,
+    /// Unused pages that have blocks on the disk.
     free: BTreeSet<u32>,
+    /// Unused pages whose blocks were returned to the file system.
+    holes: BTreeSet<u32>,
     /// By their first page.
     extents: BTreeMap<u32, Weak<Extent>>,
     /// The next extents to be compacted, the emptiest last.
     victims: Vec<Weak<Extent>>,
+}
+
+impl Pages {
+    fn allocated(&self) -> u64 {
+        u64::from(self.count) - self.holes.len() as u64
+    }
 }
 
 /// Values that were written together, one behind the other.
@@ -63,16 +72,16 @@ impl Space {
         Space { page_len, ..Space::default() }
     }
 
-    /// The length of the file.
+    /// The disk space of the file.
     pub(crate) fn file_bytes(&self) -> u64 {
-        u64::from(lock(&self.state).count) * self.page_len as u64
+        lock(&self.state).allocated() * self.page_len as u64
     }
 
     /// Bytes of the pages in use, and of the live values in them.
     pub(crate) fn used_and_live(&self) -> (u64, u64) {
         let state = lock(&self.state);
         (
-            (u64::from(state.count) - state.free.len() as u64) * self.page_len as u64,
+            (state.allocated() - state.free.len() as u64) * self.page_len as u64,
             self.live_bytes.load(Ordering::Relaxed),
         )
     }
@@ -93,23 +102,48 @@ impl Space {
         })
     }
 
-    /// Adds the pages of a file that has grown to this length.
-    pub(super) fn extend_to(&self, file_bytes: u64) {
-        let state = &mut *lock(&self.state);
-        let count =
-            u32::try_from(file_bytes / self.page_len as u64).expect("the file is shorter than 16 TiB");
-        state.free.extend(std::mem::replace(&mut state.count, count)..count);
+    /// Bytes of the free pages.
+    pub(super) fn free_bytes(&self) -> u64 {
+        (lock(&self.state).free.len() * self.page_len) as u64
     }
 
-    /// Gives up this many bytes at the end of the file, if twice as many are free there.
-    pub(super) fn cut_end(&self, bytes: u64) -> bool {
-        let (state, pages) = (&mut *lock(&self.state), (bytes / self.page_len as u64) as u32);
-        let is_free = state.free.range(state.count.saturating_sub(2 * pages)..).count() == 2 * pages as usize;
-        if is_free {
-            state.count -= pages;
-            state.free.split_off(&state.count);
+    /// The bytes of the file that these pages cover.
+    pub(super) fn bytes_of(&self, pages: &Range<u32>) -> Range<u64> {
+        u64::from(pages.start) * self.page_len as u64..u64::from(pages.end) * self.page_len as u64
+    }
+
+    /// Up to `max` adjacent pages without blocks: the first hole, or else those behind the end of the file.
+    pub(super) fn next_unallocated(&self, max: u32) -> Range<u32> {
+        let state = lock(&self.state);
+        let Some(&first) = state.holes.first() else {
+            return state.count..state.count.checked_add(max).expect("the file is shorter than 16 TiB");
+        };
+        let adjacent = state.holes.iter().zip(first..).take_while(|(page, next)| *page == next);
+        first..first + adjacent.take(max as usize).count() as u32
+    }
+
+    /// Adds unused pages that have blocks.
+    pub(super) fn add(&self, pages: Range<u32>) {
+        let mut state = lock(&self.state);
+        state.count = state.count.max(pages.end);
+        for page in pages {
+            state.holes.remove(&page);
+            state.free.insert(page);
         }
-        is_free
+    }
+
+    /// Gives up the last run of free pages, or its last `max`. Also returns whether the file now ends where they began.
+    pub(super) fn give_up(&self, max: usize) -> Option<(Range<u32>, bool)> {
+        let state = &mut *lock(&self.state);
+        let end = state.free.last().filter(|_| max > 0)? + 1;
+        let adjacent = state.free.iter().rev().zip((0..end).rev()).take_while(|(page, next)| *page == next);
+        let start = end - adjacent.take(max).count() as u32;
+        let (pages, is_end) = (state.free.split_off(&start), end == state.count);
+        match is_end {
+            true => state.count = start,
+            false => state.holes.extend(pages),
+        }
+        Some((start..end, is_end))
     }
 
     /// One of the extents with the smallest share of live bytes.

@@ -10,7 +10,7 @@ use std::{
     path::{Path, PathBuf},
     sync::{
         Arc, Mutex,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -31,8 +31,10 @@ use crate::{
 
 /// The disk hangs if one call takes this long.
 const HUNG_AFTER: Duration = Duration::from_secs(3);
-/// The file grows by an eighth, but by at most this many bytes, and shrinks by as many.
+/// The file grows by an eighth, but by at most this many bytes. It keeps two such steps of free pages.
 const STEP_MAX: u64 = 64 << 20;
+/// Even on a low disk it keeps this many free pages, which are enough for two batches.
+const FREE_PAGES_MIN: u64 = 32;
 /// The longest write and the longest read. Many threads read, and each keeps its buffer.
 const WRITE_LEN_MAX: usize = 1 << 20;
 const READ_LEN_MAX: usize = 256 << 10;
@@ -46,7 +48,11 @@ pub(crate) struct ValueFile {
     halt: Halt,
     pub space: Arc<Space>,
     pub written_bytes: AtomicU64,
-    /// Held while its length changes.
+    /// Free bytes of its disk that it must leave to the next snapshot.
+    pub reserved_bytes: AtomicU64,
+    /// The log on the same disk is running out of space, so the file takes no more than its values need.
+    pub is_disk_low: AtomicBool,
+    /// Held while it gains or loses blocks.
     resizing: sync::Mutex<()>,
     /// When each running call began, the oldest first.
     running: Mutex<Vec<Duration>>,
@@ -76,6 +82,12 @@ fn with_buffer<T>(len: usize, work: impl FnOnce(&mut [u8]) -> T) -> T {
     result
 }
 
+/// Turns on direct I/O for an empty file, and tries it: a disk with larger sectors accepts the flag, and then refuses each write.
+fn bypasses_cache(file: &dyn File) -> bool {
+    let probe = || with_buffer(DIRECT_ALIGN, |block| write_all_at(file, 0, &mut [IoSlice::new(block)]));
+    file.bypass_cache() && !probe().is_err_and(|error| error.kind() == io::ErrorKind::InvalidInput)
+}
+
 impl ValueFile {
     pub(super) fn create(
         settings: &TierSettings,
@@ -85,11 +97,12 @@ impl ValueFile {
     ) -> io::Result<ValueFile> {
         let path = settings.own_dir().join("values");
         remove_if_there(&*vfs, &path)?;
-        let file = vfs.open(&path, OpenMode::CreateNew)?;
-        if !settings.spills_all && !file.bypass_cache() {
-            tracing::info!(file = %path.display(), "the file system of the tier has no direct I/O, so it uses the page cache");
+        let mut file = vfs.open(&path, OpenMode::CreateNew)?;
+        if !settings.spills_all && !bypasses_cache(&*file) {
+            file = vfs.open(&path, OpenMode::ReadWrite)?;
+            tracing::info!(file = %path.display(), "the disk of the tier takes no direct writes of 4 KiB, so the tier uses the page cache");
         }
-        let (written_bytes, resizing, running) = Default::default();
+        let (written_bytes, reserved_bytes, is_disk_low, resizing, running) = Default::default();
         Ok(ValueFile {
             vfs,
             path,
@@ -98,6 +111,8 @@ impl ValueFile {
             halt,
             space: Arc::new(Space::new(settings.page_len())),
             written_bytes,
+            reserved_bytes,
+            is_disk_low,
             resizing,
             running,
         })
@@ -143,14 +158,14 @@ impl ValueFile {
         )
     }
 
-    /// Writes values, none of them empty, as one extent. `hashes`: those of their keys.
+    /// Writes values, none of them empty, as one extent. `hashes`: those of their keys. `is_urgent`: it may take the reserved bytes.
     ///
     /// # Errors
     /// `DiskFull`, `Io`.
-    pub(crate) fn write(&self, values: &[&[u8]], hashes: &[u64]) -> Result<Arc<Extent>> {
+    pub(crate) fn write(&self, values: &[&[u8]], hashes: &[u64], is_urgent: bool) -> Result<Arc<Extent>> {
         let len = values.iter().map(|value| value.len()).sum::<usize>().next_multiple_of(DIRECT_ALIGN);
         let failed = |e| failure("cannot write to the tier", &self.path, &e);
-        let extent = self.allocate(len, hashes).map_err(failed)?;
+        let extent = self.allocate(len, hashes, is_urgent).map_err(failed)?;
         let (mut at, mut values, mut rest) = (0, values.iter(), &[][..]);
         while at < len {
             let (offset, run) = extent.run_at(at);
@@ -174,37 +189,50 @@ impl ValueFile {
         Ok(extent)
     }
 
-    fn allocate(&self, len: usize, hashes: &[u64]) -> io::Result<Arc<Extent>> {
+    fn allocate(&self, len: usize, hashes: &[u64], is_urgent: bool) -> io::Result<Arc<Extent>> {
         let _resizing = self.resizing.lock().expect("nothing panics under this lock");
         loop {
             if let Some(extent) = self.space.take(len, hashes) {
                 return Ok(extent);
             }
-            self.timed(|| {
-                // Half of the free space stays: the log may share the disk, and a failed allocation can keep what it has got.
-                let (old, room) =
-                    (self.space.file_bytes(), self.vfs.free_space(&self.path).unwrap_or(u64::MAX) / 2);
-                if room < len as u64 {
-                    return Err(io::ErrorKind::StorageFull.into());
-                }
-                let new = old
-                    + (old / 8)
-                        .min(STEP_MAX)
-                        .clamp(len as u64, room)
-                        .next_multiple_of(self.space.page_len as u64);
-                self.file.allocate(new).map(|_| self.space.extend_to(new))
-            })?;
+            self.grow(len as u64, is_urgent)?;
         }
     }
 
-    /// Returns free pages at the end of the file to the file system.
-    pub(crate) fn shrink(&self) {
-        let _resizing = self.resizing.lock().expect("nothing panics under this lock");
-        if self.space.cut_end(STEP_MAX)
-            && let Err(error) = self.timed(|| self.file.set_len(self.space.file_bytes()))
-        {
-            tracing::debug!(%error, "the file of the tier keeps its length");
+    /// The free bytes of its file system; unlimited if that does not report them.
+    pub(crate) fn free_space(&self) -> u64 {
+        self.timed(|| self.vfs.free_space(&self.path)).unwrap_or(u64::MAX)
+    }
+
+    /// The bytes that it allocates ahead of need.
+    fn step(&self) -> u64 {
+        if self.is_disk_low.load(Ordering::Relaxed) { 0 } else { (self.space.file_bytes() / 8).min(STEP_MAX) }
+    }
+
+    /// Allocates a run of pages for an extent of this length.
+    fn grow(&self, len: u64, is_urgent: bool) -> io::Result<()> {
+        let reserved = if is_urgent { 0 } else { self.reserved_bytes.load(Ordering::Relaxed) };
+        let room = self.free_space().saturating_sub(reserved);
+        // A failed allocation can keep what it has got, so none goes near the end of the room.
+        if room / 2 < len {
+            return Err(io::ErrorKind::StorageFull.into());
         }
+        let count = self.step().min(room / 8).max(len).div_ceil(self.space.page_len as u64);
+        let pages = self.space.next_unallocated(count as u32);
+        self.timed(|| self.file.allocate_range(self.space.bytes_of(&pages))).map(|_| self.space.add(pages))
+    }
+
+    /// Returns a run of free pages to the file system, if it has too many. Returns whether it did.
+    pub(crate) fn shrink(&self) -> bool {
+        let _resizing = self.resizing.lock().expect("nothing panics under this lock");
+        let surplus = self.space.free_bytes().saturating_sub(2 * self.step()).min(STEP_MAX);
+        let count = (surplus / self.space.page_len as u64).saturating_sub(FREE_PAGES_MIN);
+        let Some((pages, is_end)) = self.space.give_up(count as usize) else { return false };
+        let bytes = self.space.bytes_of(&pages);
+        let freed =
+            self.timed(|| if is_end { self.file.set_len(bytes.start) } else { self.file.punch_hole(bytes) });
+        // A file system without holes keeps these pages for later values.
+        freed.inspect_err(|_| self.space.add(pages)).is_ok()
     }
 
     /// Reads a value.

@@ -50,6 +50,8 @@ pub(crate) struct Tier {
 #[derive(Debug)]
 pub(crate) struct Limits {
     pub own: u64,
+    /// The one that the next startup will have.
+    pub startup: u64,
     /// The lowest of the other members.
     pub peers: u64,
 }
@@ -85,7 +87,11 @@ impl Tier {
         let readers = Readers::start(file.clone(), has_threads).map_err(failed)?;
         Ok(Tier {
             pressure: Pressure::new(settings.max_resident),
-            limits: Mutex::new(Limits { own: settings.max_resident, peers: u64::MAX }),
+            limits: Mutex::new(Limits {
+                own: settings.max_resident,
+                startup: settings.max_resident,
+                peers: u64::MAX,
+            }),
             settings,
             file,
             readers,

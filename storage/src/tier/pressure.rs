@@ -26,8 +26,11 @@ pub(crate) enum Mark {
     Write,
     /// Consumers of queues wait above it.
     Consumer,
-    /// A follower waits above it.
+    /// A follower spills by itself above it.
     Follower,
+    /// A follower that cannot spill waits above it. The distance is for the writes that its primary admits before it learns of
+    /// that. If they waited, so would the deletes behind them.
+    FullFollower,
     /// A startup that cannot spill fails above it.
     Startup,
 }
@@ -68,6 +71,7 @@ impl Pressure {
             Mark::Write => Some(0),
             Mark::Consumer => Some(unit),
             Mark::Follower => Some(4 * unit),
+            Mark::FullFollower => Some(4 * unit + (48 << 20)),
             // With room for the last values that were admitted, and for the changes in flight of a replay.
             Mark::Startup => Some(4 * unit + (64 << 20)),
         };

@@ -15,7 +15,7 @@ pub mod os;
 use std::{
     fmt,
     io::{self, IoSlice},
-    ops::Deref,
+    ops::{Deref, Range},
     path::Path,
     sync::Arc,
 };
@@ -84,6 +84,10 @@ pub trait Vfs: Send + Sync + fmt::Debug {
     }
     /// Bytes that can still be written on the file system of `path`.
     fn free_space(&self, path: &Path) -> io::Result<u64>;
+    /// Whether two existing paths may be on one file system, and so share their free space.
+    fn shares_space(&self, _one: &Path, _other: &Path) -> bool {
+        true
+    }
     /// Whether its files outlive the process.
     fn is_persistent(&self) -> bool {
         true
@@ -120,6 +124,15 @@ pub trait File: Send + Sync + fmt::Debug {
     /// Reserves blocks for the first `len` bytes and extends the file to it. False if this file system cannot reserve:
     /// then only the length has changed.
     fn allocate(&self, len: u64) -> io::Result<bool>;
+    /// As [`allocate`](Self::allocate), for these bytes only. XFS and ZFS want free space for all bytes of a request, even for those
+    /// that have blocks.
+    fn allocate_range(&self, range: Range<u64>) -> io::Result<bool> {
+        self.allocate(range.end)
+    }
+    /// Frees the blocks of these bytes, and keeps the length. `Unsupported` if the file system cannot do it, as the default here.
+    fn punch_hole(&self, _range: Range<u64>) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
     /// Cuts or extends (with zeros) the file to `len` bytes.
     fn set_len(&self, len: u64) -> io::Result<()>;
     /// Length in bytes.

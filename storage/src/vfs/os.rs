@@ -18,7 +18,8 @@ mod portable;
 use std::{
     fs::{self, DirBuilder, OpenOptions},
     io::{self, IoSlice},
-    os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt},
+    ops::Range,
+    os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt},
     path::Path,
     sync::{
         Arc,
@@ -124,6 +125,14 @@ impl Vfs for OsVfs {
     fn free_space(&self, path: &Path) -> io::Result<u64> {
         fs2::available_space(or_here(path))
     }
+
+    fn shares_space(&self, one: &Path, other: &Path) -> bool {
+        let device = |path| fs::metadata(or_here(path)).ok().map(|metadata| metadata.dev());
+        // Subvolumes of btrfs and datasets of ZFS have devices of their own, but report the free space of their pool.
+        let is_one_pool = |_| matches!([one, other].map(|path| self.free_space(path)), [Ok(one @ 1..), Ok(other)] if one == other);
+        // A write between the two readings hides that, so they are repeated.
+        device(one).zip(device(other)).is_none_or(|(one, other)| one == other) || (0..3).any(is_one_pool)
+    }
 }
 
 /// The parent of a relative name is the empty path, which the kernel rejects.
@@ -190,10 +199,19 @@ impl File for OsFile {
     }
 
     fn allocate(&self, len: u64) -> io::Result<bool> {
-        if len == 0 {
+        self.allocate_range(0..len)
+    }
+
+    fn allocate_range(&self, range: Range<u64>) -> io::Result<bool> {
+        if range.is_empty() {
             return Ok(true); // The kernel calls this invalid.
         }
-        platform::allocate(&self.0, len)
+        platform::allocate(&self.0, range)
+    }
+
+    #[cfg(all(target_os = "linux", not(feature = "portable")))]
+    fn punch_hole(&self, range: Range<u64>) -> io::Result<()> {
+        linux::punch_hole(&self.0, range)
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {

@@ -1,5 +1,6 @@
 //! Collections and transactions through every layer of the engine: the log, snapshots, repair, eviction, replicas and moves.
 
+mod draining;
 mod expiry;
 mod gate;
 mod golden;

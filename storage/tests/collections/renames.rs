@@ -51,14 +51,17 @@ fn shuffle(engine: &Engine, random: &mut Random) {
     });
 }
 
-/// Renames on the primary, and ships that to the replica, whenever either writes to a snapshot.
+/// Runs one transaction on a primary.
+type Work = fn(&Engine, &mut Random);
+
+/// Works on the primary, and ships that to the replica, whenever either writes to a snapshot.
 #[derive(Clone, Debug, Default)]
-struct Busy(Arc<Mutex<Option<(Pair, Random)>>>);
+struct Busy(Arc<Mutex<Option<(Pair, Random, Work)>>>);
 
 impl Busy {
     fn work(&self, transactions: usize) {
-        if let Some(([primary, replica], random)) = &mut *self.0.lock().unwrap() {
-            (0..transactions).for_each(|_| shuffle(primary, random));
+        if let Some(([primary, replica], random, work)) = &mut *self.0.lock().unwrap() {
+            (0..transactions).for_each(|_| work(primary, random));
             ship(&mut primary.read_log(replica.position().wait().unwrap()).unwrap(), replica, 5000);
         }
     }
@@ -86,14 +89,20 @@ impl Around for Busy {
 
 #[test]
 fn renames_during_a_snapshot_of_a_primary_or_a_replica_lose_no_value() {
+    snapshots_lose_nothing_during(shuffle, 3);
+}
+
+/// Checks restarts and copies from snapshots that were taken during this work, which needs this format version.
+pub(super) fn snapshots_lose_nothing_during(work: Work, version: u16) {
     for seed in seeds(12) {
         let settings = || Settings { stripes: Some(4), replica_log_bytes: 1 << 30, ..settings() };
         let (labs, busy) = ([Lab::new(settings()), Lab::new(settings())], Busy::default());
-        let primary = latest(Engine::open(settings(), busy.components(&labs[0], 7)).unwrap());
+        let primary = Engine::open(settings(), busy.components(&labs[0], 7)).unwrap();
+        primary.upgrade_format_to(version).unwrap();
         labs[1].open_copy(primary.data_set().unwrap(), 100).unwrap().close().unwrap();
         let engines =
             [primary, Engine::open_replica(settings(), busy.components(&labs[1], 8), None, &|_| {}).unwrap()];
-        *busy.0.lock().unwrap() = Some((engines.clone(), Random::from_seed(seed_bytes(seed))));
+        *busy.0.lock().unwrap() = Some((engines.clone(), Random::from_seed(seed_bytes(seed)), work));
         for (engine, lab) in engines.iter().zip(&labs) {
             busy.work(40);
             engine.checkpoint().unwrap();
@@ -105,7 +114,7 @@ fn renames_during_a_snapshot_of_a_primary_or_a_replica_lose_no_value() {
             ship(&mut engine.read_log(position).unwrap(), &copy, 5000);
             assert_holds(&copy, &wanted);
         }
-        assert_eq!(engines[1].format_version(), 3);
+        assert_eq!(engines[1].format_version(), version);
         busy.0.lock().unwrap().take();
     }
 }

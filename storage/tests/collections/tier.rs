@@ -223,13 +223,23 @@ fn churn_keeps_the_file_small_and_writes_each_byte_less_than_twice() {
 
 #[test]
 fn edits_and_renames_find_values_that_are_cold_only_on_a_replica_or_in_a_replay() {
+    find_cold_values(3, |engine, random| change(engine, &["a", "b", "c", "d", "e", "f"], random));
+}
+
+#[test]
+fn moves_of_elements_find_lists_that_are_cold_only_on_a_replica_or_in_a_replay() {
+    find_cold_values(4, draining::shuffle);
+}
+
+fn find_cold_values(version: u16, work: fn(&Engine, &mut Random)) {
     let (mut node, mut random) = (Tiered::new(), Random::from_seed([2; 32]));
     node.tier.spills_all = true;
     let primary = Tiered::new().open();
+    primary.upgrade_format_to(version).unwrap();
     let (replica, mut log) =
         (node.replica(primary.data_set().ok()), primary.read_log(Default::default()).unwrap());
     for round in 0..60 {
-        (0..10).for_each(|_| change(&primary, &["a", "b", "c", "d", "e", "f"], &mut random));
+        (0..10).for_each(|_| work(&primary, &mut random));
         ship(&mut log, &replica, 50_000);
         replica.spill().unwrap();
         if round == 30 {
@@ -420,4 +430,39 @@ fn memory_pressure_makes_values_spill_and_admits_the_same_data() {
     assert_bounded(&engine);
     (COUNT..3 * COUNT).for_each(|number| try_put(&engine, number, 400).unwrap());
     assert_eq!(engine.stats().evictions, 0);
+}
+
+#[test]
+fn a_lower_resident_limit_leaves_the_room_of_the_snapshot_and_a_flush_returns_the_pages() {
+    let mut node = Tiered::new();
+    node.tier.max_resident = 16 * RESIDENT;
+    let engine = node.open();
+    fill(&engine);
+    let used = || node.lab.disk.tree().iter().map(|(_, len)| len).sum::<u64>();
+    let capacity = used() + 12 * RESIDENT;
+    node.lab.disk.set_capacity(Some(capacity));
+    engine.step().unwrap();
+    engine.set_max_resident(RESIDENT).unwrap();
+    assert_eq!(engine.spill().unwrap_err().kind(), ErrorKind::DiskFull);
+    assert!(tier(&engine).cold_bytes > RESIDENT && capacity - used() >= engine.stats().bytes);
+    assert_eq!(engine.disk_room(), Some(0));
+    engine.flush(None, None).unwrap().wait().unwrap();
+    engine.step().unwrap();
+    assert!((node.lab.disk.read_file(FILE).unwrap().len() as u64) < RESIDENT / 2);
+}
+
+#[test]
+fn a_replica_with_a_full_tier_reports_it_and_reaches_the_deletes_behind_the_writes_in_flight() {
+    let (primary, node) = (Tiered::new().open(), Tiered::new());
+    node.ssd.capacity.store(2 * RESIDENT, SeqCst);
+    let (replica, mut log) =
+        (node.replica(primary.data_set().ok()), primary.read_log(Default::default()).unwrap());
+    fill(&primary);
+    ship(&mut log, &replica, 100_000);
+    assert_eq!(replica.disk_capacity(), Some(0));
+    (0..COUNT * 7 / 8).for_each(|number| delete(&primary, &number.to_string()));
+    ship(&mut log, &replica, 100_000);
+    replica.spill().unwrap();
+    assert_bounded(&replica);
+    assert_holds(&replica, &state(&primary));
 }

@@ -5,6 +5,7 @@ pub(super) mod background;
 pub(super) mod checkpoint;
 pub(super) mod checkpointer;
 mod defragment;
+pub(super) mod disk_budget;
 pub(super) mod eviction;
 pub(super) mod expiry;
 mod field_expiry;

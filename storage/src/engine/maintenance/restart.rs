@@ -20,8 +20,6 @@ use crate::{
 
 /// Assumed bytes per second if nothing was measured: a slow core with a slow disk.
 const RATE_DEFAULT: f64 = (100 << 20) as f64;
-/// Maximum size of an empty snapshot.
-const SNAPSHOT_FILES_BYTES: u64 = 64 << 10;
 /// With fewer bytes than this, fixed start-up costs dominate the measured rate.
 const MEASURED_MIN: u64 = 1 << 20;
 
@@ -84,12 +82,6 @@ impl Core {
             && self.wal.last_change().0.0 > c.last.load(Ordering::Relaxed)
     }
 
-    /// Whether a snapshot and two segments hardly fit on the disk any more. Then a snapshot should be
-    /// taken before it is too late.
-    pub(crate) fn disk_low(&self) -> bool {
-        self.free_space() < self.next_snapshot_bytes() + 2 * self.wal.segment_bytes()
-    }
-
     /// Whether a snapshot would free space: it replaces a log segment, or a snapshot that is much larger.
     pub(crate) fn snapshot_would_free(&self) -> bool {
         if self.is_archive {
@@ -98,30 +90,6 @@ impl Core {
         let last = self.checkpointer.snapshot_bytes.load(Ordering::Relaxed);
         last > self.next_snapshot_bytes() + self.wal.segment_bytes()
             || self.lock_manifest().is_ok_and(|manifest| manifest.current().segments.len() > 1)
-    }
-
-    /// Reserves disk space for a snapshot of the current data. Without it a full disk would stay full even
-    /// if entries are deleted.
-    pub(crate) fn keep_room_for_snapshot(&self) {
-        if !self.has_log() {
-            return;
-        }
-        // A running snapshot uses the space that was reserved for it.
-        let free = self.free_space().saturating_add(self.checkpointer.written.load(Ordering::Relaxed));
-        let wanted = self.next_snapshot_bytes();
-        self.wal.set_space(free.saturating_sub(wanted), wanted.saturating_sub(free));
-    }
-
-    /// Maximum size of a snapshot of the current data. Entries are smaller on disk than in memory; the
-    /// extra eighth allows for growth until the next check.
-    fn next_snapshot_bytes(&self) -> u64 {
-        let data = self.index.budget().used().bytes;
-        data + data / 8 + SNAPSHOT_FILES_BYTES
-    }
-
-    /// Free bytes on the disk; unlimited if the file system does not report them.
-    pub(crate) fn free_space(&self) -> u64 {
-        self.vfs.free_space(&self.settings.data_dir).unwrap_or(u64::MAX)
     }
 
     pub(crate) fn checkpoint_if_due(&self) -> Result<Option<CheckpointReport>> {

@@ -84,6 +84,7 @@ impl Core {
         // this batch.
         let need = need_max(self.index.budget(), ops, &blobs);
         self.check_resident(need)?;
+        self.check_peers(urgency_of(ops))?;
         // A batch that adds nothing is accepted above the limit too: deletes make room.
         let is_full = || need != Need::default() && self.index.budget().lacks(need);
         let frame_max = frame::disk_len(bytes) as u64;

@@ -184,6 +184,7 @@ impl Core {
         let frame_max = frame_len_max(bytes as u64);
         for _ in 0..ROOM_ATTEMPTS {
             self.check_open()?;
+            self.check_peers(urgency)?;
             let now = self.timeline.now();
             let mut permit = self.wal.admit(frame_max, self.removal_allowance(), urgency)?.at_level(level);
             // Dropped after the lock is released: freeing a large value takes long.

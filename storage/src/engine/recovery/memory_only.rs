@@ -55,6 +55,7 @@ pub(crate) fn open(settings: Settings, components: Components) -> Result<Core> {
         predictor: Default::default(),
         inflated: Default::default(),
         consumer_keys: Default::default(),
+        disk: Default::default(),
         removals: Removals::default(),
         is_archive: false,
         report: RecoveryReport { created: true, ..RecoveryReport::default() },

@@ -45,6 +45,7 @@ impl Engine {
     pub fn follow(&self, frames: &[u8]) -> Result<Position> {
         self.core.start_threads(&self.running.threads)?;
         self.core.note_copy()?;
+        self.core.yield_to_snapshot(frames.len());
         // Callers wait for a full disk, and retry.
         self.core.spill_for_follower().map_err(|e| {
             self.core
@@ -232,7 +233,12 @@ impl Core {
 
     /// Leaves spilling to its thread, unless that has fallen behind.
     fn spill_for_follower(&self) -> Result<()> {
-        self.index.check_resident(Mark::Follower).or_else(|_| self.index.spill_down_to(Mark::Follower))
+        let index = &self.index;
+        index.check_resident(Mark::Follower).or_else(|_| index.spill_down_to(Mark::Follower)).or_else(
+            |error| {
+                if index.is_above(Mark::FullFollower) { Err(error) } else { self.wal.halt().check() }
+            },
+        )
     }
 
     /// Short edits may have brought long values into memory.

@@ -174,7 +174,7 @@ impl Plan {
                 // Its header changes in place when entries are removed.
                 Step::Insert([stream::HEADER, ..]) if data_type == Some(DataType::Stream) => {}
                 Step::Insert(_) => self.adds = true,
-                Step::Take { .. } => unreachable!("it is added below"),
+                Step::Take { .. } | Step::Move(_) => unreachable!("they are added later"),
                 Step::Patch { offset, bytes } => (self.adds, len) = (true, len.max(offset + bytes.len())),
             }
         }
@@ -224,6 +224,7 @@ impl Core {
 
     /// Room in the log, for a caller that holds locks.
     fn admit_locked(&self, bytes: usize, extra: u64, urgency: Urgency) -> Result<Permit<'_>, Retry> {
+        self.check_peers(urgency)?;
         self.wal.try_admit(frame_len_max(bytes as u64), extra, urgency).map_err(|error| match error.kind() {
             ErrorKind::Overloaded | ErrorKind::DiskFull => Retry::Log { bytes, extra, urgency },
             _ => Retry::Never(error),
@@ -259,6 +260,9 @@ impl Transaction<'_> {
         let (mut freed, mut flushed) = (Vec::new(), Vec::new());
         self.remove_expired(&plan, &mut freed)?;
         let (level, now) = (core.settings.fsync.level(), self.now());
+        if plan.ops > 1 && plan.removes && core.is_log_scarce() {
+            self.log_moves_by_rank(&mut plan.payload, plan.changes.iter().map(|(place, _)| *place));
+        }
         let urgency = if plan.adds { Urgency::Write } else { Urgency::Delete };
         let extra = (self.flushes.len() * frame::disk_len(OP_OVERHEAD_MAX)) as u64;
         let admit = |urgency| core.admit_locked(plan.payload.len(), extra, urgency);

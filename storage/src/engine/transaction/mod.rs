@@ -13,6 +13,7 @@
 //! | `editor` | changes of a collection |
 //! | `strings` | reads and changes of parts of a string |
 //! | `rename` | a value under another key |
+//! | `moves` | elements that leave a list for another key |
 //! | `cold` | values that are in the tier |
 //! | `listing` | reads of many keys |
 //! | `commit` | room, the frame, and applying it |
@@ -24,6 +25,7 @@ mod commit;
 mod editor;
 mod listing;
 mod locks;
+mod moves;
 mod overlay;
 mod rename;
 mod scratch;

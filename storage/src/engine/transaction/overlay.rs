@@ -67,7 +67,7 @@ pub(super) struct KeyState {
     pub applied: usize,
     /// The length of its string after the last patch.
     pub patched_len: usize,
-    /// After a rename: the state whose entry the steps begin with.
+    /// After a rename, or a move of elements: the state whose entry its op begins with.
     pub source: Option<usize>,
     /// What its whole value has taken of the quota, which another value takes over.
     pub quota_bytes: usize,

@@ -1,6 +1,6 @@
 //! File operations that need system calls of Linux. Where a kernel or file system lacks one, `portable` takes over.
 
-use std::{fs, io, os::unix::fs::FileExt};
+use std::{fs, io, ops::Range, os::unix::fs::FileExt};
 
 use memmap2::{Advice, Mmap, MmapOptions};
 use rustix::{
@@ -35,16 +35,21 @@ pub(super) fn bypass_cache(file: &fs::File) -> bool {
     fcntl_getfl(file).and_then(|flags| fcntl_setfl(file, flags | OFlags::DIRECT)).is_ok()
 }
 
-pub(super) fn allocate(file: &fs::File, len: u64) -> io::Result<bool> {
+pub(super) fn allocate(file: &fs::File, range: Range<u64>) -> io::Result<bool> {
     loop {
-        match rustix::fs::fallocate(file, FallocateFlags::empty(), 0, len) {
+        match rustix::fs::fallocate(file, FallocateFlags::empty(), range.start, range.end - range.start) {
             Ok(()) => return Ok(true),
             Err(Errno::INTR) => {}
             // Such a file system (NFS, for one) cannot reserve: ENOSPC then comes from a write.
-            Err(Errno::OPNOTSUPP) => return portable::allocate(file, len),
+            Err(Errno::OPNOTSUPP) => return portable::allocate(file, range),
             Err(e) => return Err(e.into()),
         }
     }
+}
+
+pub(super) fn punch_hole(file: &fs::File, range: Range<u64>) -> io::Result<()> {
+    let flags = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
+    Ok(rustix::fs::fallocate(file, flags, range.start, range.end - range.start)?)
 }
 
 pub(super) fn map(file: &fs::File, len: usize) -> io::Result<Mapped> {

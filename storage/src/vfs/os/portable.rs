@@ -1,6 +1,6 @@
 //! File operations with POSIX calls only: for macOS, and where Linux refuses the faster call.
 
-use std::{fs, io, os::unix::fs::FileExt};
+use std::{fs, io, ops::Range, os::unix::fs::FileExt};
 
 use crate::vfs::Mapped;
 
@@ -18,9 +18,9 @@ pub(super) fn bypass_cache(_: &fs::File) -> bool {
 /// Extends the file and reports that nothing is reserved, so the caller writes the blocks.
 ///
 /// Not rustix's `fallocate`: on macOS it truncates a longer file.
-pub(super) fn allocate(file: &fs::File, len: u64) -> io::Result<bool> {
-    if file.metadata()?.len() < len {
-        file.set_len(len)?;
+pub(super) fn allocate(file: &fs::File, range: Range<u64>) -> io::Result<bool> {
+    if file.metadata()?.len() < range.end {
+        file.set_len(range.end)?;
     }
     Ok(false)
 }
@@ -57,8 +57,8 @@ mod tests {
     fn allocate_extends_never_truncates_and_reserves_nothing() {
         let file = tempfile::tempfile().unwrap();
         assert_eq!(write_past_cache(&file, 1, b"abc").unwrap(), 3);
-        assert!(!allocate(&file, 6).unwrap());
-        assert!(!allocate(&file, 2).unwrap());
+        assert!(!allocate(&file, 0..6).unwrap());
+        assert!(!allocate(&file, 0..2).unwrap());
         assert_eq!(&map(&file, 6).unwrap()[..], b"\0abc\0\0");
     }
 

@@ -219,6 +219,7 @@ impl Core {
         self.check_resident(need)?;
         bases.wait(COLD_READ_TIMEOUT)?;
         let urgency = if need.bytes > 0 { Urgency::Write } else { Urgency::Delete };
+        self.check_peers(urgency)?;
         let frame_max = frame::disk_len(OP_OVERHEAD_MAX + ops.iter().map(op_len).sum::<usize>()) as u64;
         let is_full = || need.bytes > 0 && self.index.budget().lacks(need);
         let own = self.index.stripe_of(self.index.hash(first.key()));
