@@ -46,7 +46,11 @@ pub use self::{
 pub(crate) use self::{
     membership::{healing, identity},
     transport::links::Sockets,
-    zones::{progress::recover_again, seat::take_new_seat, survivor::FormerMember},
+    zones::{
+        progress::recover_again,
+        seat::{has_formed, take_new_seat},
+        survivor::FormerMember,
+    },
 };
 
 // The names of earlier releases.

@@ -88,10 +88,15 @@ impl Peer {
     /// Why a node that runs does not talk to this one: their peer keys, certificates or schemes do not fit.
     pub(crate) async fn refusal(&self) -> Option<String> {
         let request = Request::get("/v1/log/status").header(FORMAT_HEADER, FORMAT_MAX).body(()).ok()?;
-        match timeout(REPLY_DEADLINE, self.0.send_as_peer(request)).await.ok()?.map(|reply| reply.status()) {
-            // Another service may have the address of a lost node.
-            Ok(status) => (status.is_client_error() && status != StatusCode::NOT_FOUND)
-                .then(|| format!("{} answers with status {status}", self.address())),
+        match timeout(REPLY_DEADLINE, self.0.send_as_peer(request)).await.ok()? {
+            Ok(reply) => {
+                // Another service may have the address of a lost node. A port with TLS answers plain HTTP in text.
+                let (status, kind) = (reply.status(), reply.headers().get(header::CONTENT_TYPE));
+                let is_node = kind.is_some_and(|kind| kind == "application/problem+json")
+                    || status == StatusCode::BAD_REQUEST && !self.address().is_encrypted();
+                (is_node && status.is_client_error() && status != StatusCode::NOT_FOUND)
+                    .then(|| format!("{} answers with status {status}", self.address()))
+            }
             // TLS 1.3 refuses a client certificate after the handshake, and a reset may overtake that alert.
             Err(error) if error.may_have_arrived() && self.address().is_encrypted() => {
                 Some(error.to_string())

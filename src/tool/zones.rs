@@ -65,8 +65,9 @@ pub(crate) fn recover(
     let warning = "Keep clients away from the other nodes: they take writes until they reach this zone.";
     match until_followed(node, &reply) {
         Ok(zones) => Ok(format!("{kept}{zones}Zone {zone} takes writes now. {warning}\n")),
-        Err(error) if error.code() != Code::OutcomeUnknown => Err(error),
-        Err(error) => Err(Error::new(error.code(), format!("{}\n{kept}{warning}", error.detail()))),
+        Err(error) => {
+            Err(Error::new(error.code(), format!("{}\nThe plan was:\n{kept}{warning}", error.detail())))
+        }
     }
 }
 

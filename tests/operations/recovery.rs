@@ -6,7 +6,7 @@ use emberkeep_client::slot_of;
 
 use crate::support::{
     Book, Cluster, Node, Security, Site, Writer,
-    endpoint::QUORUM,
+    endpoint::{ONE, QUORUM, key_target},
     process::Process,
     wait::{eventually, wait_for},
 };
@@ -101,7 +101,13 @@ fn a_founder_that_fails_before_its_first_write_does_not_replace_a_site_that_has_
     set[3].end();
     fs::remove_dir(obstacle).unwrap();
     bring_back_east(&mut set, &mut book);
-    assert!(set[3].refused().text().contains("must not continue"));
+    for _ in 0..2 {
+        set[3].serve();
+        set[3]
+            .wait_status("the advice", |status| status["operations"].to_string().contains("empty this node"));
+        assert!(set[3].run(RECOVER).ok().unwrap_err().contains("is not lost"));
+        set[3].kill();
+    }
     set[3].lose_disk();
     set[3].spawn();
     wait_for("its return", || set[0].run(&format!("cluster add {}", set[3].url())).ok());
@@ -122,16 +128,25 @@ fn a_member_that_has_stopped_for_a_recovery_in_vain_follows_its_set_again() {
 }
 
 #[test]
-fn a_set_that_has_missed_the_end_of_a_recovery_joins_at_its_startup() {
+fn a_set_that_has_missed_the_end_of_a_recovery_keeps_the_later_writes_of_its_old_site() {
     let mut nodes = start(&Site::with(Security::TlsAndKeys), 2, THREE_SITES, &[]);
-    let book = fill(&nodes);
+    let (mut book, key) = (fill(&nodes), nodes.key_of_set(2));
     lose(&mut nodes, &[0, 1, 3, 4], 2);
     allow_startup(&nodes[5], false);
     order_recovery(&nodes[2]);
     nodes[5].end();
     assert_eq!(remedy(&nodes[2], "recovery"), RECOVER);
+    (3..5).for_each(|node| nodes[node].spawn());
+    eventually(|| nodes[3].try_put(&key, b"first"));
+    book.fill(nodes[3].at, [(&key, "later")]);
     allow_startup(&nodes[5], true);
-    nodes[5].spawn();
+    nodes[5].serve();
+    eventually(|| {
+        nodes[5].client().ok("GET", &key_target(&key), &[ONE], b"").is_ok_and(|read| read.body == b"later")
+    });
+    assert!(nodes[2].run(RECOVER).ok().unwrap_err().contains("first stop the nodes"));
+    lose(&mut nodes, &[3, 4], 2);
+    nodes[2].run(RECOVER).is(0, &[]);
     nodes[2].wait_status("the end", |status| {
         status["verdict"]["writes"] == true && status["operations"][0].is_null()
     });

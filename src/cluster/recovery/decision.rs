@@ -1,10 +1,11 @@
 //! Decides whether a survivor acts on its stored plan, after its startup has loaded the data.
 //!
-//! The founder of the first set is the *decider*. It founds that set only in the restart that the coordinator has ordered, and only if
-//! the other site is still lost. Its first frame is the irreversible step of the whole recovery. The other founders wait for that
-//! frame, and each other survivor waits for that of its own founder.
+//! A founder acts only in the restart that the coordinator has ordered, and only if the other site is still lost. That of the first set
+//! is the *decider*, and its election is the irreversible step of the whole recovery. The other founders wait for its first frame, and
+//! each other survivor waits for that of its own founder.
 //!
-//! A survivor that does not act is a member of its old set, with its ledger. It keeps asking, and restarts if it was only late.
+//! A survivor that does not act is a member of its old set, with its ledger. Unless it is a founder, it keeps asking, and restarts if
+//! it was only late.
 
 use std::{sync::Arc, time::Duration};
 
@@ -20,13 +21,13 @@ use super::{
 use crate::{
     node::{
         Node,
-        error::{Error, Result},
+        error::Result,
         operations::{Kind, UNDO_AFTER},
         recovery::{Proposal, RecoveryPlan, Survivor},
         replication::show_id,
         run_blocking,
     },
-    replica_set::{driver::Start, recover_again, take_new_seat},
+    replica_set::{driver::Start, has_formed, recover_again, take_new_seat},
 };
 
 const STARTUP_POLL: Duration = Duration::from_millis(200);
@@ -49,7 +50,7 @@ enum Outcome {
 /// thread.
 ///
 /// # Errors
-/// Those of the disk; `InvalidArgument` if it has left a set that works again.
+/// Those of the disk.
 pub(crate) async fn settle(
     node: &Node,
     nodes: &dyn Nodes,
@@ -58,43 +59,58 @@ pub(crate) async fn settle(
     waiting: impl Fn(String),
 ) -> Result<()> {
     node.load_proposal()?;
-    let Some(proposal) = node.proposal() else { return Ok(()) };
-    let plan = &proposal.plan;
-    let is_due = plan.former_ids.contains(&start.hello.id) && !node.has_outgrown(&proposal);
-    let is_own = proposal.is_accepted && (is_due || plan.id == start.hello.id);
-    if is_own && plan.is_decider() && !plan.has_begun_by(node.stats().appended) {
-        check_authority(node, nodes, &proposal).await.map_err(|why| {
-            let what = "this member has left its set for a recovery that must not continue: start it with an empty \
-                        directory, and add it with `cluster add`";
-            Error::invalid(format!("{what}: {why}"))
-        })?;
-    }
-    if !is_due {
-        return Ok(());
-    }
-    let founded_at = if proposal.is_accepted {
-        Ok(Some(plan.lsn))
-    } else if !plan.is_decider() {
-        await_founder(nodes, plan, waiting).await
-    } else if mandate == Some(plan.id) {
-        waiting("checks that the other site is still lost".to_owned());
-        check_authority(node, nodes, &proposal).await.map(|()| None)
-    } else {
-        Err("it was interrupted".to_owned())
+    let is_due = |stored: &Arc<Proposal>| {
+        stored.plan.former_ids.contains(&start.hello.id) && !node.has_outgrown(stored)
     };
-    match founded_at {
-        Ok(founded_at) => {
-            take_new_seat(node, &proposal, founded_at).await?;
-            (start.hello.id, start.hello.set) = (plan.id, Some(plan.set.clone()));
-            start.me = plan.set.members[&plan.id].clone();
-            start.founds = plan.is_founder().then(|| plan.set.members.clone());
+    if let Some(proposal) = node.proposal().filter(is_due) {
+        let plan = &proposal.plan;
+        match decide(node, nodes, &proposal, mandate, waiting).await {
+            Ok(founded_at) => {
+                take_new_seat(node, &proposal, founded_at).await?;
+                (start.hello.id, start.hello.set) = (plan.id, Some(plan.set.clone()));
+                start.me = plan.set.members[&plan.id].clone();
+                start.founds = (plan.is_founder() && !proposal.is_accepted).then(|| plan.set.members.clone());
+                return Ok(());
+            }
+            Err(why) => {
+                tracing::warn!("this member stays in its set, and does not continue a recovery: {why}")
+            }
         }
-        Err(why) => tracing::warn!("this member stays in its set, and does not continue a recovery: {why}"),
+    }
+    // A founder that has crashed just after its check has no authority any more, and waits for the next recovery.
+    node.load_recovery_plan()?;
+    if start.founds.is_some() && node.pending_recovery(start.hello.id).is_some() && !has_formed(node)? {
+        start.founds = None;
     }
     Ok(())
 }
 
-/// Refuses if any set works without the survivors.
+/// Returns the content of [`Outcome::Founded`], or why this survivor stays in its set.
+async fn decide(
+    node: &Node,
+    nodes: &dyn Nodes,
+    proposal: &Proposal,
+    mandate: Option<u64>,
+    waiting: impl Fn(String),
+) -> Result<Option<u64>, String> {
+    let plan = &proposal.plan;
+    if proposal.is_accepted {
+        return Ok(Some(plan.lsn));
+    }
+    if !plan.is_founder() {
+        return await_founder(nodes, plan, waiting).await;
+    }
+    if mandate != Some(plan.id) {
+        return Err("it was interrupted".to_owned());
+    }
+    if !plan.is_decider() {
+        await_founder(nodes, plan, &waiting).await?;
+    }
+    waiting("checks that the other site is still lost".to_owned());
+    check_authority(node, nodes, proposal).await.map(|()| None)
+}
+
+/// Refuses if the set of this founder works without the survivors. The decider checks every set.
 async fn check_authority(node: &Node, nodes: &dyn Nodes, proposal: &Proposal) -> Result<(), String> {
     let (plan, zone) = (&proposal.plan, proposal.plan.zone());
     let mut inquiry = Inquiry::of(nodes, [&proposal.known[..], &plan.nodes].concat()).await;
@@ -105,7 +121,8 @@ async fn check_authority(node: &Node, nodes: &dyn Nodes, proposal: &Proposal) ->
         primary.take_if(|primary| primary != id && zones.get(primary).is_some_and(|its| its == zone));
     }
     let own = show_id(node.engine().data_set().map_err(|error| error.to_string())?.id);
-    let listed = plan.cluster.iter().flat_map(|(_, common)| common.map.sets.values());
+    let listed =
+        plan.cluster.iter().filter(|_| plan.is_decider()).flat_map(|(_, common)| common.map.sets.values());
     let mut data_sets = listed.map(|set| &set.data_set).chain([&own]);
     let sign = data_sets.find_map(|data_set| sign_of_life(zone, data_set, &inquiry.answers));
     sign.map_or(Ok(()), |(why, _)| Err(format!("a set is not lost any more, because {why}")))
@@ -150,14 +167,13 @@ async fn outcome(nodes: &dyn Nodes, plan: &RecoveryPlan, witnesses: &[Address]) 
         (plan.set.members.contains_key(&member.id) || plan.is_founder() && has_accepted(member, plan))
             && plan.has_begun_by(Lsn(member.lsn))
     };
-    match (answers.iter().flatten().find(is_proof), &answers[0], &answers[asked.len() - 1]) {
-        (Some(_), ..) if plan.is_founder() => Outcome::Founded(None),
-        (Some(member), ..) => Outcome::Founded(member.founded_at.or(Some(plan.lsn))),
-        (.., Ok(decider)) if !decider.is_stopped && !has_accepted(decider, plan) => Outcome::Undone,
-        (_, Err(Absence::Starting(progress)), _) => Outcome::Coming(progress.clone()),
-        (_, Ok(awaited), _) if has_accepted(awaited, plan) => {
-            Outcome::Coming("it is being elected".to_owned())
-        }
+    let has_stayed = |founder: &Survivor| !founder.is_stopped && !has_accepted(founder, plan);
+    match (answers.iter().flatten().find(is_proof), &answers[0]) {
+        (Some(_), _) if plan.is_founder() => Outcome::Founded(None),
+        (Some(member), _) => Outcome::Founded(member.founded_at.or(Some(plan.lsn))),
+        _ if answers[..asked.len()].iter().flatten().any(has_stayed) => Outcome::Undone,
+        (_, Err(Absence::Starting(progress))) => Outcome::Coming(progress.clone()),
+        (_, Ok(awaited)) if has_accepted(awaited, plan) => Outcome::Coming("it is being elected".to_owned()),
         _ => Outcome::Unknown,
     }
 }
@@ -177,7 +193,14 @@ pub(crate) async fn watch(node: Arc<Node>, nodes: impl Nodes, id: u64) {
     }
     let is_open =
         || node.proposal().is_some_and(|stored| stored.plan.id == plan.id) && !node.has_outgrown(&proposal);
-    while !plan.is_decider() && plan.former_ids.contains(&id) && is_open() {
+    if plan.is_founder() || !plan.former_ids.contains(&id) {
+        return;
+    }
+    let name = &plan.set.members[&plan.id].name;
+    let progress =
+        node.operations.begin(Kind::Recovery, format!("recovering {name} in zone {}", plan.zone()));
+    progress.block("the founder of its new set has not begun", Some(recover_again(plan.zone())));
+    while is_open() {
         match outcome(&nodes, plan, &plan.nodes).await {
             Outcome::Founded(_) if is_open() => return node.request_restart(),
             Outcome::Undone => return,
@@ -189,6 +212,10 @@ pub(crate) async fn watch(node: Arc<Node>, nodes: impl Nodes, id: u64) {
 /// Names a set that has not followed the decider. The map has no address of a set that the recovery has given up.
 async fn await_completion(node: Arc<Node>, plan: &RecoveryPlan) {
     let description = format!("recovering zone {}", plan.zone());
+    // Until then the member reports for itself.
+    while node.pending_recovery(plan.id).is_some() {
+        sleep(STARTUP_POLL).await;
+    }
     let progress = plan.is_decider().then(|| node.operations.begin(Kind::Recovery, description));
     let late = || {
         let is_listed =
@@ -198,7 +225,8 @@ async fn await_completion(node: Arc<Node>, plan: &RecoveryPlan) {
     };
     while let Some((set, _)) = late() {
         if let Some(progress) = &progress {
-            progress.block(format!("set {set} has not begun"), Some(recover_again(plan.zone())));
+            let problem = format!("set {set} has not begun; first stop its nodes in other zones, if any run");
+            progress.block(problem, Some(recover_again(plan.zone())));
         }
         sleep(STARTUP_POLL).await;
     }

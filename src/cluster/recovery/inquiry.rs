@@ -114,7 +114,8 @@ impl Inquiry {
 
     /// A node that refuses this one would never learn of a recovery.
     pub fn check_refusals(&self) -> Result<(), String> {
-        let what = "a node is not lost, but refuses this one: correct the peer keys and the certificates, or stop it";
+        let what = "a node is not lost, but refuses this one: correct the peer keys and the certificates, or stop it; if another \
+                    service has its address, block that address";
         self.refusal.as_ref().map_or(Ok(()), |why| Err(format!("{what}: {why}")))
     }
 }

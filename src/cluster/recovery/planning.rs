@@ -149,7 +149,9 @@ fn overrules(one: &Survivor, other: &Survivor) -> bool {
 /// An incomplete copy may be ahead of the founder. So may a member that has followed the old site after an earlier recovery.
 fn can_follow(member: &Survivor, founder: &Survivor) -> bool {
     let forked_at = founder.founded_at.filter(|_| member.base() < founder.base());
-    member.lsn <= forked_at.unwrap_or(founder.end())
+    // It has applied its tail for a recovery, and a later primary of the old site may have dropped that.
+    let may_differ = member.base() > founder.base() && Lsn(member.lsn).term() != Lsn(founder.end()).term();
+    member.lsn <= forked_at.unwrap_or(founder.end()) && !may_differ
 }
 
 fn is_in(zone: &str, member: &Survivor) -> bool {
@@ -200,6 +202,9 @@ impl<'a> Situation<'a> {
         });
         let all_work = signs.len() == self.sets.len() && !is_interrupted;
         match signs.iter().find(|(_, (_, is_here))| !is_here).or(signs.first().filter(|_| all_work)) {
+            Some((number, (why, false))) if is_interrupted => Err(format!(
+                "set {number} is not lost, because {why}: to recover it here, first stop the nodes of the other zones"
+            )),
             Some((number, (why, false))) => Err(format!(
                 "set {number} is not lost, because {why}: run `cluster switch {}`, or first stop the nodes of the other zones",
                 self.zone

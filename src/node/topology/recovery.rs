@@ -79,7 +79,7 @@ pub(crate) struct Survivor {
     pub committed_epoch: Option<u64>,
     /// The slots that its last recovery gave its set, and that it has not copied yet.
     pub lacking: Slots,
-    /// The survivors of its last recovery, which the map may not list yet.
+    /// The nodes of its last recovery, which the map may not list.
     pub nodes: Vec<Address>,
 }
 

@@ -24,6 +24,8 @@ struct Switch {
     revision: u64,
     /// The number of voters, which each step changes.
     voters: usize,
+    /// The smallest lag of the new zone since the last step.
+    lag_bytes: u64,
 }
 
 impl Reporter {
@@ -36,7 +38,7 @@ impl Reporter {
         let problem = if handlers.is_stopped_for_recovery() {
             "it has stopped, and waits for the next step"
         } else if node.pending_recovery(handlers.consensus.id()).is_some() && !handlers.data.is_copying() {
-            "it waits for the first primary of its new set"
+            "its new set has no primary; if the old site is back, empty this node and add it there instead"
         } else {
             self.recovery = None;
             return;
@@ -72,15 +74,18 @@ impl Reporter {
                 progress: handlers.node.operations.begin(Kind::ZoneSwitch, description),
                 revision,
                 voters,
+                lag_bytes: u64::MAX,
             }
         });
-        if std::mem::replace(&mut switch.voters, voters) != voters {
+        let members = facts.zone_state(&facts.verdict()).members;
+        let coming = members.iter().filter(|member| policy.lets_lead(member.zone.as_ref()));
+        let lag_bytes = coming.filter_map(|member| Some(member.lag?.1)).max().unwrap_or_default();
+        switch.progress.set_bytes(0, Some(lag_bytes));
+        if switch.voters != voters || lag_bytes < switch.lag_bytes {
+            (switch.voters, switch.lag_bytes) = (voters, lag_bytes);
             switch.progress.advance();
             switch.progress.unblock();
         }
-        let members = facts.zone_state(&facts.verdict()).members;
-        let coming = members.iter().filter(|member| policy.lets_lead(member.zone.as_ref()));
-        switch.progress.set_bytes(0, coming.filter_map(|member| Some(member.lag?.1)).max());
         let back = layout.zones.get(leaving).map(|zone| format!("cluster switch {zone} --url THIS-NODE"));
         if let Some(problem) = policy.refusal(&members).or_else(|| policy.pending(&members)) {
             switch.progress.block(problem, back);

@@ -32,6 +32,18 @@ pub(crate) async fn take_new_seat(node: &Node, proposal: &Proposal, founded_at: 
     Proposal::change_role(&plan, &*node.vfs(), node.data_dir())
 }
 
+/// Whether the ledger has ever had an entry. Raft must not run yet.
+///
+/// # Errors
+/// Those of the disk.
+pub(crate) fn has_formed(node: &Node) -> Result<bool> {
+    if !Ledger::exists(&*node.vfs(), node.data_dir()).map_err(Error::from_engine)? {
+        return Ok(false);
+    }
+    let (_, found) = Ledger::open(node.vfs(), node.data_dir()).map_err(Error::from_engine)?;
+    Ok(!found.entries.is_empty() || found.purged.is_some())
+}
+
 async fn read_tail(node: &Node) -> Result<Tail> {
     // An incomplete copy has yet to fetch the log before those frames.
     if node.engine().count(0).is_err() {

@@ -126,6 +126,11 @@ impl PeerHandlers {
             false => Tail::of(node, groups.into_iter().map(|group| group.frames).collect()).await?,
         };
         let last_write = tail.last.map_or_else(|| engine.last_frame_at(), |(_, at)| at);
+        let mut nodes = plan.map(|plan| plan.nodes.clone()).unwrap_or_default();
+        // Its old site may be back.
+        if let Some(proposal) = node.pending_recovery(facts.own).and(node.proposal()) {
+            nodes.extend_from_slice(&proposal.known);
+        }
         Ok(Survivor {
             id: facts.own,
             planned_base: node.proposal().map_or(0, |proposal| proposal.plan.base()),
@@ -150,7 +155,7 @@ impl PeerHandlers {
                 .chain(self.data.since_leading())
                 .min()
                 .map(|span| span.as_millis() as u64),
-            nodes: plan.map(|plan| plan.nodes.clone()).unwrap_or_default(),
+            nodes,
             ..node.surviving_config(facts.own, &tail)?
         })
     }
@@ -240,7 +245,7 @@ impl FormerMember {
     pub fn of(node: &Node, id: u64) -> Option<Arc<FormerMember>> {
         let plan = node.recovery_plan().filter(|plan| plan.former_ids.contains(&id))?;
         let is_founded = plan.has_begun_by(node.stats().durable)
-            || !plan.is_decider() && node.proposal().is_some_and(|proposal| proposal.is_accepted);
+            || !plan.is_founder() && node.proposal().is_some_and(|proposal| proposal.is_accepted);
         is_founded.then(|| {
             Arc::new(FormerMember(Report { recovered_by: plan.survivors.clone(), ..Report::default() }))
         })

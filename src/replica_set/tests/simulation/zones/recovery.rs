@@ -80,7 +80,11 @@ impl Nodes for Calls {
     }
 
     fn inspect<'a>(&'a self, at: &'a Address) -> BoxFuture<'a, Result<Survivor, Absence>> {
-        Box::pin(async { self.take_step(at, RecoveryStep::Inspect, SETTLE_MAX).await.or(Err(Absence::Lost)) })
+        let runs = self.0.wires().running.contains_key(&number(at));
+        Box::pin(async move {
+            let answer = self.take_step(at, RecoveryStep::Inspect, SETTLE_MAX).await;
+            answer.map_err(|why| if runs { Absence::Starting(why) } else { Absence::Lost })
+        })
     }
 }
 
@@ -138,9 +142,12 @@ pub fn read_role(member: &mut Member) -> Result<(), String> {
 }
 
 pub fn settle(member: &mut Member, node: &Arc<Node>, network: &Arc<Network>) -> Result<(), String> {
-    let calls = Calls(network.clone());
+    let (calls, before) = (Calls(network.clone()), member.start.hello.id);
     let settled = decision::settle(node, &calls, &mut member.start, member.mandate.take(), drop);
     network.courier.block_on(settled).map_err(|e| e.to_string())?;
+    if member.start.hello.id != before && member.start.founds.is_some() {
+        network.forget_terms();
+    }
     network.courier.spawn(decision::watch(node.clone(), calls, member.start.hello.id));
     Ok(())
 }
@@ -307,8 +314,8 @@ fn a_write_that_only_the_ledger_has_survives_a_power_cut_at_each_disk_operation_
             set.end_member(2, &Death::Killed);
             (set.members[2].disk, set.members[2].start) = (disk.image(operations, &choice), start.clone());
             set.start(2)?;
-            if set.is_undone() {
-                thread::sleep(Duration::from_millis(100));
+            thread::sleep(Duration::from_secs(6));
+            if !set.is_recovered() {
                 set.order_recovery(2, &calls)?;
             }
             assert!(set.serve_until(Set::is_recovered)?);
