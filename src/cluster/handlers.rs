@@ -26,10 +26,10 @@ use super::{
         ASK, GOSSIP, NEXT_PIECE, Named, NextPiece, RECOVER, Reply, Request, STATE, UNSUPPORTED, decode,
         encode,
     },
-    rebalance::Setbacks,
+    outgoing::Export,
     rivals,
+    setbacks::Setbacks,
     sets::{Transport, ask, check_reachable},
-    slot_export::Export,
 };
 use crate::{
     node::{

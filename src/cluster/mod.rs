@@ -10,9 +10,9 @@
 //! | `rivals` | refuses to replace a set that still answers |
 //! | `copies` | decides when a node that began from a copy may trust its map |
 //! | `driver` | the background work of a primary: joins, reports, takes slots over, cleans up |
-//! | `rebalance` | plans moves, retries them, and reports what keeps them from ending |
+//! | `rebalance`, `setbacks` | plans moves, retries them, and reports what keeps them from ending |
 //! | `slot_import`, `room` | takes over the slots of a move, if they fit |
-//! | `slot_export`, `pace` | sends them, and slows their writers if it must |
+//! | `slot_export`, `outgoing`, `pace` | sends them, and slows their writers if it must |
 //! | `hints`, `gossip` | which nodes answer, and their load |
 //! | `survey` | whether the other sets work |
 //! | `users` | forwards changes of users |
@@ -29,11 +29,13 @@ mod gossip;
 mod handlers;
 mod hints;
 mod message;
+mod outgoing;
 mod pace;
 mod rebalance;
 pub(crate) mod recovery;
 mod rivals;
 mod room;
+mod setbacks;
 mod sets;
 mod slot_export;
 mod slot_import;

@@ -6,13 +6,14 @@
 use std::{
     collections::BTreeMap,
     sync::{Arc, MutexGuard, PoisonError},
-    time::Duration,
 };
 
 use emberkeep_client::SLOTS;
-use tokio::time::Instant;
 
-use super::handlers::Cluster;
+use super::{
+    handlers::Cluster,
+    setbacks::{BACKOFF_MAX, Pair, Setbacks},
+};
 use crate::{
     node::{
         error::Result,
@@ -21,80 +22,6 @@ use crate::{
     },
     placement::{FIRST, Map, Set, WEIGHT_MAX},
 };
-
-/// Both sets of a failed move rest for this time, so that a client can flush one after the other.
-pub(super) const PAUSE: Duration = Duration::from_secs(2);
-/// The pause before the same move doubles up to this.
-const BACKOFF_MAX: Duration = Duration::from_secs(16);
-/// A rebalance has failed when one of its moves has failed this often in a row.
-const FAILURES_MAX: u32 = 4;
-
-/// The numbers of the old and the new set of a move.
-type Pair = (u16, u16);
-
-/// The recent failures of moves.
-#[derive(Default)]
-pub(super) struct Setbacks {
-    /// How often in a row a move has failed, and when last.
-    failures: BTreeMap<Pair, (u32, Instant)>,
-    /// Why the last move to a set has failed. Other sets than the first know only their own.
-    reasons: BTreeMap<u16, String>,
-    /// No move has run for [`UNDO_AFTER`], although one is due.
-    is_idle: bool,
-}
-
-impl Setbacks {
-    /// Cancels a move, and begins its backoff.
-    pub fn cancel(&mut self, map: &mut Map, id: u64) {
-        if let Some(pair) = map.moves.get(&id).map(|listed| (listed.from, listed.to)) {
-            self.failures.insert(pair, (self.count(pair) + 1, Instant::now()));
-            map.end(id);
-        }
-    }
-
-    pub fn complete(&mut self, map: &mut Map, id: u64) {
-        if let Some(listed) = map.moves.get(&id) {
-            self.failures.remove(&(listed.from, listed.to));
-            map.complete(id);
-        }
-    }
-
-    /// A set withdraws its reason when that may be gone, which ends the backoff. Returns whether it has.
-    pub fn set_reason(&mut self, set: u16, why: Option<String>) -> bool {
-        let is_withdrawn = self.reasons.remove(&set).is_some() && why.is_none();
-        self.reasons.extend(why.map(|why| (set, why)));
-        self.failures.retain(|(_, to), _| *to != set || !is_withdrawn);
-        is_withdrawn
-    }
-
-    pub fn reason(&self, set: u16) -> Option<String> {
-        self.reasons.get(&set).cloned()
-    }
-
-    /// Whether the last move from some set to this one has failed.
-    pub fn has_failed_to(&self, set: u16) -> bool {
-        self.failures.keys().any(|(_, to)| *to == set)
-    }
-
-    /// Whether retries do not help.
-    pub fn is_stuck(&self) -> bool {
-        self.is_idle || self.failures.values().any(|(count, _)| *count >= FAILURES_MAX)
-    }
-
-    fn count(&self, pair: Pair) -> u32 {
-        self.failures.get(&pair).map_or(0, |(count, _)| *count)
-    }
-
-    fn is_resting(&self, set: u16) -> bool {
-        self.failures.iter().any(|((from, to), (_, at))| [*from, *to].contains(&set) && at.elapsed() < PAUSE)
-    }
-
-    fn in_backoff(&self) -> Vec<Pair> {
-        let backoff = |count: u32| BACKOFF_MAX.min(PAUSE * 2_u32.saturating_pow(count - 1));
-        let waiting = self.failures.iter().filter(|(_, (count, at))| at.elapsed() < backoff(*count));
-        waiting.map(|(pair, _)| *pair).collect()
-    }
-}
 
 /// What the first set remembers between two rounds.
 #[derive(Default)]
@@ -242,12 +169,21 @@ impl Cluster {
         if let Some(set) = [from, to].into_iter().find(|set| !self.is_heard(*set)) {
             let slots = map.sets[&set].slots.len();
             return Some((
-                format!("set {set} does not answer; forgetting it loses the keys of its {slots} slots"),
+                format!(
+                    "set {set} does not answer: start it, and the moves continue; forget it only if it is lost for good, \
+                     with the keys of its {slots} slots"
+                ),
                 format!("cluster forget {set} --accept-data-loss"),
             ));
         }
-        // One failure is usual after a failover, and the next attempt may be long.
-        let setbacks = Some(self.setbacks()).filter(|setbacks| setbacks.count((from, to)) > 1)?;
+        let setbacks = self.setbacks();
+        // One failure is usual after a failover.
+        let (_, failed_at) = setbacks.failures.get(&(from, to)).filter(|(count, _)| *count > 1)?;
+        // An attempt without progress would have been undone by now.
+        let is_running = map.moves.values().any(|listed| (listed.from, listed.to) == (from, to));
+        if is_running && failed_at.elapsed() > BACKOFF_MAX + 2 * UNDO_AFTER {
+            return None;
+        }
         let why = setbacks
             .reason(to)
             .unwrap_or_else(|| format!("moves from set {from} to set {to} were cancelled"));
@@ -277,7 +213,9 @@ fn weight_that_ends(map: &Map, (from, to): Pair) -> (u16, u32) {
     // A share may be off by a few slots.
     let (lower, higher) =
         ((matching(&map.sets[&to]) * 1.01) as u32, (matching(&map.sets[&from]) * 0.99).ceil() as u32);
-    match map.sets[&from].weight == 0 || to == FIRST && lower == 0 {
+    // The old set may be too full to take all slots back. Among more sets, its weight would not stop the other moves.
+    let must_stay = to == FIRST || map.sets.len() == 2 && !map.sets[&to].slots.is_empty();
+    match map.sets[&from].weight == 0 || must_stay && lower == 0 {
         true => (from, higher.clamp(1, WEIGHT_MAX)),
         false => (to, lower.min(map.sets[&to].weight.saturating_sub(1))),
     }
@@ -286,6 +224,18 @@ fn weight_that_ends(map: &Map, (from, to): Pair) -> (u16, u32) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_second_set_is_advised_to_keep_the_slots_that_it_has() {
+        let mut map = Map::of_one("1".to_owned(), vec![]);
+        map.join("2", 1, vec![]).unwrap();
+        assert_eq!(weight_that_ends(&map, (1, 2)), (2, 0));
+        map.plan(|_| true);
+        map.complete(map.epoch);
+        let (set, weight) = weight_that_ends(&map, (1, 2));
+        map.weigh(set, weight).unwrap();
+        assert!(map.due().is_empty());
+    }
 
     #[test]
     fn the_advised_weight_ends_a_rebalance_after_any_of_its_moves() {

@@ -10,12 +10,12 @@ use std::{
 };
 
 use emberkeep_client::slot_of;
-use emberkeep_storage::Outgoing;
 use tokio::time::Instant;
 
 use super::{
     handlers::{Cluster, no_cluster},
     message::{NextPiece, PIECE_LEN, Piece, Reply},
+    outgoing::Export,
     pace::{Pace, Sample},
 };
 use crate::{
@@ -29,18 +29,6 @@ use crate::{
 
 /// A piece with a large value is given the time that it takes at this many bytes per second.
 const LINK_RATE_MIN: usize = 64 << 10;
-
-/// The move from this set whose entries are being read.
-pub(super) struct Export {
-    id: u64,
-    reader: Arc<Mutex<Outgoing>>,
-    pace: Pace,
-    /// An estimate, by the share of the slots.
-    entry_bytes: u64,
-    begun: Instant,
-    /// The new set has to ask for the next piece until then.
-    deadline: Instant,
-}
 
 impl Cluster {
     fn export(&self) -> MutexGuard<'_, Option<Export>> {

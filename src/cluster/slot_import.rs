@@ -44,6 +44,8 @@ use crate::{
 
 /// If the changes of one round trip fit into a piece that takes less than this, the freeze is short enough.
 const QUICK: Duration = Duration::from_millis(50);
+/// A move whose writers cannot be slowed gives up when it has copied this many times the bytes of its entries.
+const COPIES_MAX: u64 = 5;
 /// How often a move checks whether it was cancelled.
 const CANCEL_POLL: Duration = Duration::from_millis(100);
 /// How often a move asks again whether the zones without votes are up to date.
@@ -260,13 +262,19 @@ impl Cluster {
         let fetch = || self.fetch(placement, source, NextPiece::further(id));
         let (mut fetched, mut short, mut lag) = (fetch().await?, NEARLY, None);
         while fetched.piece.reached == 0 || fetched.piece.entries.len() >= short {
-            // An earlier release neither slows its writers nor says what is left.
             if fetched.piece.reached > 0 {
-                match lag.get_or_insert_with(Lag::new).is_overdue(fetched.piece.left.unwrap_or(0)) {
-                    true => {
-                        import.progress.block("clients write to these slots as fast as they are copied", None)
+                let (lag, entry_bytes) = lag.get_or_insert_with(|| (Lag::new(), import.bytes));
+                let why = "clients write to the moving slots as fast as they are copied";
+                match (lag.is_overdue(fetched.piece.left.unwrap_or(0)), fetched.piece.left) {
+                    (false, _) => import.progress.unblock(),
+                    // An earlier release neither slows its writers nor says what is left.
+                    (true, None) if import.bytes > COPIES_MAX * *entry_bytes => {
+                        return Err(Error::new(
+                            Code::Behind,
+                            format!("{why}: upgrade set {}", import.listed.from),
+                        ));
                     }
-                    false => import.progress.unblock(),
+                    (true, _) => import.progress.block(why, None),
                 }
             }
             // The old set reads the next piece while this one is stored.

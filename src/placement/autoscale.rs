@@ -382,6 +382,13 @@ fn continue_step(
 }
 
 fn need_of(settings: &Autoscale, sets: &[Observed], range: &RangeInclusive<usize>) -> (Option<Need>, String) {
+    // Before the pressure, which sets that are too small would not relieve.
+    if let Some(set) = sets.iter().find(|set| set.lacks_room) {
+        return match fits_among(*range.end(), set, sets) {
+            true => (Some(Need::Memory), format!("set {} has no room for its share", set.number)),
+            false => (None, format!("set {} has no room for its share at any allowed size", set.number)),
+        };
+    }
     let pressed = || {
         sets.iter().flat_map(|set| {
             set.load.limits().filter(|fill| fill.is_under_pressure()).map(|fill| (set.number, fill))
@@ -393,12 +400,6 @@ fn need_of(settings: &Autoscale, sets: &[Observed], range: &RangeInclusive<usize
             Some(Need::Memory),
             format!("entries that cannot be evicted take {pressure} of a limit of set {number}"),
         );
-    }
-    if let Some(set) = sets.iter().find(|set| set.lacks_room) {
-        return match fits_among(*range.end(), set, sets) {
-            true => (Some(Need::Memory), format!("set {} has no room for its share", set.number)),
-            false => (None, format!("set {} has no room for its share at any allowed size", set.number)),
-        };
     }
     if sets.iter().any(|set| set.load.fills.iter().all(Option::is_none)) {
         return (None, "a set has no limit".to_owned());

@@ -152,15 +152,14 @@ fn a_running_move_shows_its_bytes_and_yields_to_a_weight_and_to_a_flush_of_eithe
 /// The first set kept the keys that it had given away for as long as any move was listed.
 #[test]
 fn moved_keys_are_freed_while_the_next_move_runs() {
-    let cluster = distant_sets();
-    let is_late =
-        |tag: &String| slot_of(tag.as_bytes()) > 14_000 && cluster[1].say(&format!("EXISTS {tag}")) == ":0";
-    let late = (0..200).map(|n| format!("{{{n}}}")).find(is_late).unwrap();
-    Book::filled(cluster[1].at, ballast(&first_tag(&cluster[1]), 5).chain(ballast(&late, 300)));
-    cluster[0].run("cluster weight 2 0").is(0, &[]);
-    let items = || cluster[1].json("/v1/stats")["entries"]["items"].as_u64().unwrap();
-    eventually(|| items() <= 300);
-    assert_eq!(items(), 300);
+    let mut cluster = Cluster::plan(&Site::new(), &[1, 1], &[]);
+    let flag = format!("--advertise=http://{}", slow_link(cluster[0].http));
+    cluster[0].flags.push(flag);
+    cluster[0].serve();
+    Book::filled(cluster[0].at, ballast("key", 600));
+    cluster[1].serve();
+    eventually(|| cluster[0].json("/v1/stats")["entries"]["items"] != 600);
+    assert_ne!(cluster[0].status()["cluster"]["sets"][0]["slots"], 8192);
 }
 
 #[test]
@@ -171,8 +170,11 @@ fn a_move_that_does_not_fit_names_its_remedy_and_makes_the_cluster_grow() {
     let written = Book::filled(cluster[0].at, ballast("key", 430));
     cluster.join(1, &flags);
     wait_for_reason(&cluster[0], "2 of 3 sets");
-    let growth = wait_for_operation(&cluster[0], "growth", |it| it["remedy"].is_string());
-    assert_eq!(growth["remedy"], "cluster weight 2 0 --url THIS-NODE");
+    wait_for_operation(&cluster[0], "growth", |it| {
+        // The second set takes some slots if it does not know the size of the first yet.
+        let moves = cluster[0].status()["cluster"]["sets"][1]["slots"].as_u64().unwrap() as usize / 2048;
+        it["remedy"] == format!("cluster weight {} --url THIS-NODE", ["2 0", "1 7", "1 3", "1 2"][moves])
+    });
     cluster.join(1, &flags);
     cluster.wait_for_weights(&[1; 3]);
     written.verify(cluster[0].at, &[]);

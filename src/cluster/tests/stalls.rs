@@ -40,6 +40,7 @@ async fn end_after(fault: Fault) -> Result<(), Failure> {
     let stalled = || first.node.own_operations().into_iter().find(|it| it.stalled && it.remedy.is_some());
     until(SETTLE_MAX, "a remedy", || stalled().is_some()).await?;
     assert_eq!(stalled().unwrap().kind, operations::Kind::Shrink);
+    let lost = first.node.placement().unwrap().map.sets[&(fault.party as u16 + 1)].slots.clone();
     let remedy = stalled().unwrap().remedy.unwrap();
     match remedy.split(' ').collect::<Vec<_>>()[1..] {
         ["forget", set, ..] if fault.kind != Kind::CutLink => {
@@ -51,6 +52,11 @@ async fn end_after(fault: Fault) -> Result<(), Failure> {
         _ => panic!("{fault:?}: {remedy}"),
     }
     until(SETTLE_MAX, &remedy, || world.is_at_rest()).await?;
+    for key in (0..KEYS).map(|key| key.to_string()) {
+        let is_found = world.clusters().any(|it| matches!(it.node.engine().get(&*key).wait(), Ok(Some(_))));
+        let is_lost = fault.kind == Kind::Kill && lost.has(slot_of(key.as_bytes()));
+        assert_ne!(is_found, is_lost, "{fault:?} key={key}");
+    }
     (0..3).for_each(|at| drop(world.state().machines[at].running.take()));
     Ok(())
 }

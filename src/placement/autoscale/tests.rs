@@ -280,6 +280,7 @@ fn a_step_follows_a_passed_threshold_after_its_delay() {
         ([on_disk(filled(1, 70), 200), Observed { lacks_room: true, ..on_disk(filled(2, 0), 10) }], None),
         ([on_disk(filled(1, 20), 50), on_disk(filled(2, 20), 90)], None),
         ([on_disk(filled(1, 20), 90), on_disk(filled(2, 20), 50)], Some((Step::Drain(2), 1800, 1))),
+        ([on_disk(filled(1, 70), 70), Observed { lacks_room: true, ..on_disk(filled(2, 0), 0) }], None),
         ([filled(1, 30), filled(2, 30)], None),
         ([filled(1, 30), filled(2, 29)], Some((Step::Drain(2), 1800, 1))),
         ([filled(2, 30), filled(1, 29)], None),

@@ -36,7 +36,7 @@ pub fn check(control: &mut Control<'_>, command: &Command, args: Args<'_>) -> Do
     };
     let node = &control.shared.node;
     let throttle = node.throttle();
-    if throttle.is_on() && command.needs == Right::Writer && !std::mem::take(&mut session.has_turn) {
+    if !std::mem::take(&mut session.has_turn) && throttle.is_on() && command.needs == Right::Writer {
         // A script that names no key may write to any slot.
         let is_covered = slot.map_or(matches!(command.run, Run::Script), |slot| throttle.covers(slot));
         if is_covered && !throttle.try_pass(args.bytes()) {

@@ -2,7 +2,10 @@
 
 use std::{sync::atomic::Ordering, time::Duration};
 
-use tokio::time::{Instant, timeout_at};
+use tokio::{
+    net::TcpStream,
+    time::{Instant, timeout_at},
+};
 
 use super::{Connection, End};
 use crate::{
@@ -104,23 +107,21 @@ impl Connection {
 
     /// Waits until the pause may be over. A client that has given up meanwhile must not have its command run.
     async fn wait_for_unpause(&mut self) -> Result<(), End> {
-        let has_left = async {
-            if let Ok(1..) = self.stream.socket().peek(&mut [0]).await {
-                std::future::pending().await
-            }
-        };
         tokio::select! {
             biased;
             () = self.session.client.killed.notified() => return Err(End::Done),
-            () = has_left => return Err(End::Done),
+            () = until_closed(self.stream.socket()) => return Err(End::Done),
             () = self.shared.pause.changed() => {}
         }
         self.check_lease().await
     }
 
+    /// Waits for the throttle of a move. The write of a client that has given up must not overtake its retry.
     async fn wait_for_turn(&mut self, bytes: usize) -> Result<(), End> {
         tokio::select! {
+            biased;
             () = self.shared.node.throttle().pass(bytes) => {}
+            () = until_closed(self.stream.socket()) => return Err(End::Done),
             () = self.session.client.killed.notified() => return Err(End::Done),
         }
         self.session.has_turn = true;
@@ -171,5 +172,12 @@ impl Connection {
         let mut reception = self.shared.node.messages.reception.subscribe();
         // The sender lives in the node.
         Box::pin(reception.wait_for(|reception| *reception != Reception::Connecting)).await.ok();
+    }
+}
+
+/// Returns when the client has left without sending more.
+async fn until_closed(socket: &TcpStream) {
+    if let Ok(1..) = socket.peek(&mut [0]).await {
+        std::future::pending().await
     }
 }

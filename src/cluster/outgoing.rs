@@ -1,0 +1,20 @@
+//! What the old set of a move keeps between two pieces.
+
+use std::sync::{Arc, Mutex};
+
+use emberkeep_storage::Outgoing;
+use tokio::time::Instant;
+
+use super::pace::Pace;
+
+/// The move from this set whose entries are being read.
+pub(super) struct Export {
+    pub id: u64,
+    pub reader: Arc<Mutex<Outgoing>>,
+    pub pace: Pace,
+    /// An estimate, by the share of the slots.
+    pub entry_bytes: u64,
+    pub begun: Instant,
+    /// The new set has to ask for the next piece until then.
+    pub deadline: Instant,
+}
