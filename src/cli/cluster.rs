@@ -141,7 +141,7 @@ enum Cluster {
         /// Confirm that acknowledged writes are lost if only the lost nodes had them
         #[arg(long)]
         accept_data_loss: bool,
-        /// Recover a cluster although most members of one of its sets in that zone do not answer, or a node is still starting
+        /// Recover although keys of some slots are missing, most members of a set in that zone do not answer, or a node is still starting
         #[arg(long, conflicts_with = "data_dir")]
         allow_missing: bool,
     },
