@@ -186,6 +186,7 @@ step_full() {
     unshare --mount .ci/small-disk "$kind" true || skip "full disks: $kind cannot be mounted"
     some_tests unshare --mount .ci/small-disk "$kind" "${server_tests[@]}" full:: -- --ignored --nocapture
   done
+  some_tests unshare --mount "${server_tests[@]}" operations::disks:: -- --ignored --nocapture
 }
 
 # Replicas, sets and clusters on networks that lose packets and are partitioned.

@@ -64,10 +64,13 @@ async fn apply(
     }
     node.check_change(&change)?;
     if let Some(tier) = &more.tier
-        && more.tier != now.1.tier
         && node.engine().tier().is_some()
     {
-        node.set_max_resident(tier.max_resident, "SIGHUP")?;
+        // The next startup reads this limit even if it is refused now.
+        node.engine().set_startup_resident(tier.max_resident);
+        if more.tier != now.1.tier {
+            node.set_max_resident(tier.max_resident, "SIGHUP")?;
+        }
     }
     // A replica set takes new flags when all its members have them.
     let flags = if node.is_member() { change.take_shared(scope) } else { change.clone().take_shared(scope) };

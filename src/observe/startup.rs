@@ -65,6 +65,10 @@ pub(crate) fn block_with(
                 tier.own_dir().display()
             ),
         );
+        if let Some(kind @ ("tmpfs" | "ramfs")) = crate::system::host::file_system(&tier.dir).as_deref() {
+            let text = format!("the tier is on {kind}, so it saves no memory: choose a --tier-dir on an SSD");
+            line(&mut out, "warning", &text);
+        }
         if tier.spills_all {
             line(&mut out, "warning", "EMBERKEEP_TEST_SPILL_ALL is set, so every read goes to the disk");
         } else if settings.max_bytes.is_some_and(|max| max <= tier.max_resident) {

@@ -33,6 +33,26 @@ impl Disk {
         Disk { at: at.to_owned(), image: Some(image) }
     }
 
+    /// The smallest XFS, on a device with sectors of this length. `None` if the kernel cannot do that.
+    pub fn mount_xfs(at: &Path, sector_len: usize) -> Option<Disk> {
+        fs::create_dir_all(at).unwrap();
+        let image = NamedTempFile::new().unwrap();
+        image.as_file().set_len(320 << 20).unwrap();
+        run(&format!("mkfs.xfs -q -s size={sector_len} -b size={sector_len} {}", image.path().display()));
+        let mut losetup = Command::new("losetup");
+        losetup.args(["--find", "--show", "--sector-size", &sector_len.to_string()]).arg(image.path());
+        let attached = Some(losetup.output().unwrap()).filter(|output| output.status.success())?;
+        let device = String::from_utf8(attached.stdout).unwrap();
+        let is_mounted = Command::new("mount").arg(device.trim()).arg(at).status().unwrap().success();
+        // The kernel defers this until the device is unmounted.
+        run(&format!("losetup --detach {}", device.trim()));
+        is_mounted.then(|| Disk { at: at.to_owned(), image: Some(image) })
+    }
+
+    pub fn free_bytes(&self) -> u64 {
+        OsVfs.free_space(&self.at).unwrap()
+    }
+
     /// The file system of a few MiB at `EMBERKEEP_SMALL_DISK`, emptied. One test has it at a time.
     pub fn small() -> MutexGuard<'static, Disk> {
         static SMALL: LazyLock<Mutex<Disk>> = LazyLock::new(|| {

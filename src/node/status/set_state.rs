@@ -164,6 +164,11 @@ impl Node {
         tokio::time::timeout(FIRST_ANSWER_MAX, all).await.ok();
     }
 
+    /// As [`Memory::disk_room`]. Only the primary of a set knows it exactly. Waits for no disk.
+    pub(crate) fn disk_room(&self) -> Option<u64> {
+        self.engine.disk_room()
+    }
+
     /// The state of this node's set.
     pub(crate) fn set_state(&self) -> SetState {
         let stats = self.stats();
@@ -179,7 +184,7 @@ impl Node {
             unevictable_bytes: self.unevictable_bytes(&stats),
             never_evicts: self.eviction() == Eviction::NoEviction,
             kept_resident: None,
-            disk_room: None,
+            disk_room: self.disk_room(),
         };
         // An incomplete member forwards its reads.
         state.reads = state.writes || !self.is_incomplete();

@@ -3,7 +3,10 @@
 use emberkeep_storage::TierStats;
 
 use super::{
-    finding::{Finding, Severity::Bad},
+    finding::{
+        Finding,
+        Severity::{Bad, Warn},
+    },
     set_state::SetState,
 };
 use crate::node::{Node, Stats, Status};
@@ -43,16 +46,11 @@ impl Node {
     }
 
     pub(super) fn tier_check(&self) -> Option<(&'static str, Status, String)> {
-        let TierStats { problem, unspillable_bytes: bytes, unspillable_max, max_resident, .. } =
-            self.tier_stats()?;
-        let (status, text) = match problem {
+        let tier = self.tier_stats()?;
+        let TierStats { unspillable_bytes: bytes, unspillable_max, .. } = tier;
+        let (status, text) = match &tier.problem {
             Some(problem) => (Status::Warn, problem.to_string()),
-            None if bytes > max_resident => (
-                Status::Warn,
-                format!(
-                    "the data that cannot spill exceeds --max-resident: raise it, or the next startup refuses it, bytes={bytes} max={max_resident}"
-                ),
-            ),
+            None if let Some(why) = startup_refusal(&tier) => (Status::Warn, why),
             None if bytes > unspillable_max / 10 * 9 => (
                 Status::Warn,
                 format!(
@@ -69,6 +67,11 @@ impl Node {
         let Some(tier) = self.tier_stats() else { return };
         let kept = if state.memory.never_evicts { tier.unspillable_bytes } else { tier.protected_bytes };
         state.memory.kept_resident = Some((kept, tier.unspillable_max));
+        state.findings.extend(startup_refusal(&tier).map(|why| {
+            Finding::new(Warn, "Safe, but this node would refuse its next startup.")
+                .because(why)
+                .next("Raise --max-resident in its flags, or in its settings file followed by SIGHUP.")
+        }));
         if !state.is_primary {
             return;
         }
@@ -86,4 +89,14 @@ impl Node {
             );
         }
     }
+}
+
+/// Why the next startup would refuse the data. A limit from `CONFIG SET` does not last until then.
+fn startup_refusal(tier: &TierStats) -> Option<String> {
+    let TierStats { unspillable_bytes: bytes, startup_resident: max, .. } = tier;
+    (bytes > max).then(|| {
+        format!(
+            "the data that cannot spill exceeds --max-resident: raise it in the flags or the settings file, or the next startup refuses it, bytes={bytes} max={max}"
+        )
+    })
 }

@@ -34,12 +34,23 @@ pub(crate) async fn collect(handlers: Arc<PeerHandlers>) {
                 .filter_map(|answered| answered.report?.max_resident);
             handlers.node.engine().set_peers_resident(limits.min());
         }
+        limit_to_quorum(&handlers);
         while tasks.try_join_next().is_some() {}
         for id in others.into_keys() {
             asking.entry(id).or_insert_with(|| tasks.spawn(ask(handlers.clone(), id)));
         }
         tick().await;
     }
+}
+
+/// Makes the engine refuse producers before its followers are full, so that they still take deletes.
+fn limit_to_quorum(handlers: &PeerHandlers) {
+    let (voters, progress) = (handlers.consensus.voters(), handlers.consensus.progress());
+    let is_copying = |id: &u64| progress.get(id).is_some_and(|known| known.answers && known.behind.is_none());
+    let able = voters.iter().copied().filter(|id| !is_copying(id));
+    // This member completes the quorum.
+    let capacity = handlers.links.reports.capacity_of(voters.len() / 2, able);
+    handlers.node.engine().set_peers_capacity(capacity);
 }
 
 /// Decodes a report that was made between two readings of the system clock.
@@ -87,6 +98,7 @@ async fn ask(handlers: Arc<PeerHandlers>, id: u64) {
                     .for_each(|lane| links.network.connect((id, &http), lane));
             }
             links.reports.note(id, http, asked_at, answer);
+            limit_to_quorum(&handlers);
         }
         ticks(REPORT_EVERY.saturating_sub(asked_at.elapsed())).await;
     }

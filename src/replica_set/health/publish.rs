@@ -55,8 +55,9 @@ impl PeerHandlers {
         {
             return Some(id);
         }
-        // Raft learns nothing while the disk hangs, and a clone is sent nothing.
-        if self.disk().pending() < HEARTBEAT && self.standing().fault.is_none() {
+        // Raft learns nothing while the disk hangs or after a halt, and a clone is sent nothing.
+        let is_deaf = self.disk().pending() >= HEARTBEAT || self.node.stats().halted.is_some();
+        if !is_deaf && self.standing().fault.is_none() {
             return None;
         }
         let claims =
@@ -82,6 +83,7 @@ impl PeerHandlers {
                 .filter(|scrub| scrub.is_damaged())
                 .and_then(|scrub| scrub.last_damage),
             stuck: self.node.stuck_thread(),
+            halted: self.node.stats().halted,
             is_ineligible: !self.consensus.may_lead(),
             redeliver: Some(self.redeliver.clone()),
             resp: self.node.names().resp.clone(),
@@ -89,6 +91,8 @@ impl PeerHandlers {
             zone: self.node.zone().cloned(),
             recovered_by: [].into(),
             disk: self.disk(),
+            disk_capacity: self.node.engine().disk_capacity(),
+            are_peers_full: self.node.engine().are_peers_full(),
             idle_ms: self.consensus.idle().as_millis() as u64,
             durable: durable.index,
             durable_term: durable.term,
@@ -152,10 +156,16 @@ pub(crate) async fn publish(handlers: Arc<PeerHandlers>, hello: Hello) {
     loop {
         let role = roles.now();
         if matches!(role, Role::Stopped { .. }) {
+            // Clients ask a halted member for the primary until its process ends.
+            while handlers.node.stats().halted.is_some() {
+                publisher.publish();
+                tick().await;
+            }
             return;
         }
         let is_reluctant = handlers.disk().problem(consensus.timing()).is_some()
             || handlers.data.is_resigning()
+            || handlers.node.stats().halted.is_some()
             || handlers.node.stuck_thread().is_some();
         let is_unable = matches!(role, Role::Leader { .. }) && handlers.data.leads().is_none();
         let mut answers = handlers.links.reports.fresh();

@@ -40,6 +40,10 @@ pub(crate) struct Report {
     /// These members, the sender among them, have left the set to found it again.
     pub recovered_by: BTreeSet<u64>,
     pub disk: Disk,
+    /// The bytes of data that its disks can hold. `None`: no limit is known, or its release does not report it.
+    pub disk_capacity: Option<u64>,
+    /// As the primary it would refuse producers, because too few other voters have room.
+    pub are_peers_full: bool,
     /// The time since it last received or stored entries.
     pub idle_ms: u64,
     /// The index and the term of `Consensus::durable_entry`.
@@ -67,6 +71,8 @@ pub(crate) struct Report {
     pub is_resigning: bool,
     /// Says which of its serving threads is stuck.
     pub stuck: Option<String>,
+    /// Why its log has stopped.
+    pub halted: Option<String>,
     /// Damage in its files that is not repaired yet.
     pub damage: Option<String>,
     /// It would refuse the lead, as it does just after a restart.
@@ -199,6 +205,24 @@ impl Reports {
         self.lock().get(&id).and_then(is_full).unwrap_or(false)
     }
 
+    /// The most data for which `needed` of these members have room. Those that are silent or cannot store writes for another
+    /// reason do not count. `None`: no limit is known, or too few are left.
+    pub fn capacity_of(&self, needed: usize, members: impl IntoIterator<Item = u64>) -> Option<u64> {
+        let known = self.lock();
+        let capacity = |id| {
+            let answered = known.get(&id).filter(|known| known.error.is_none())?.answered.as_ref()?;
+            match &answered.report {
+                Some(report) if report.halted.is_some() || report.fault.is_some() => None,
+                Some(report) if report.disk.is_full => Some(0),
+                Some(report) if report.disk.is_blocked(self.timing) => None,
+                report => Some(report.as_ref().and_then(|report| report.disk_capacity).unwrap_or(u64::MAX)),
+            }
+        };
+        let mut capacities = Vec::from_iter(members.into_iter().filter_map(capacity));
+        capacities.sort_unstable();
+        capacities.into_iter().nth_back(needed.checked_sub(1)?).filter(|capacity| *capacity != u64::MAX)
+    }
+
     /// The zone in the last answer of a member. `None`: it has never answered.
     pub fn zone(&self, id: u64) -> Option<Option<String>> {
         Some(self.lock().get(&id)?.answered.as_ref()?.report.as_ref().and_then(|report| report.zone.clone()))
@@ -311,5 +335,30 @@ mod tests {
         assert_eq!(after(r#"{"durable":100,"durable_term":5}"#), (5, 100));
         assert_eq!(after(r#"{"durable":50,"durable_term":4}"#), (5, 100));
         assert_eq!(after(r#"{"durable":900}"#), (5, 900));
+    }
+
+    #[test]
+    fn the_capacity_of_a_quorum_counts_only_members_that_can_store_writes() {
+        let holding = |bytes| Report { disk_capacity: Some(bytes), ..Report::default() };
+        let beside_a_small_one = |answer| {
+            let reports = Reports::new(Timing::default());
+            reports.note(1, String::new(), Instant::now(), Ok(Some(holding(10))));
+            reports.note(2, String::new(), Instant::now(), answer);
+            [0, 1, 2].map(|needed| reports.capacity_of(needed, [1, 2, 3]))
+        };
+        let with_disk = |disk| Ok(Some(Report { disk, ..holding(90) }));
+        assert_eq!(beside_a_small_one(with_disk(Disk::default())), [None, Some(90), Some(10)]);
+        assert_eq!(beside_a_small_one(Ok(Some(Report::default()))), [None, None, Some(10)]);
+        assert_eq!(
+            beside_a_small_one(with_disk(Disk { is_full: true, ..Disk::default() })),
+            [None, Some(10), Some(0)]
+        );
+        for unable in [
+            Err("refused".to_owned()),
+            Ok(Some(Report { halted: Some("why".to_owned()), ..holding(90) })),
+            with_disk(Disk { pending_ms: 60_000, ..Disk::default() }),
+        ] {
+            assert_eq!(beside_a_small_one(unable), [None, Some(10), None]);
+        }
     }
 }

@@ -13,7 +13,7 @@ use crate::{
         config::ConfigCell,
         counters::Counters,
         maintenance::{
-            checkpointer::Checkpointer, disk_budget::DiskBudget, scrubber::Scrubber, threads::Threads,
+            checkpointer::Checkpointer, disk_gauges::DiskGauges, scrubber::Scrubber, threads::Threads,
         },
         ops::hits::Hits,
         predictor::Predictor,
@@ -135,7 +135,7 @@ pub(crate) struct Core {
     pub(super) manifest: Option<Mutex<ManifestStore>>,
     pub(super) config: ConfigCell,
     pub(super) checkpointer: Checkpointer,
-    pub(super) disk: DiskBudget,
+    pub(super) disk: DiskGauges,
     pub(super) scrubber: Scrubber,
     /// Held while frames of a primary are appended and not applied yet.
     pub(super) following: Mutex<Following>,

@@ -162,7 +162,7 @@ fn most_disks_are_full(set: &mut Hosts, primary: usize) {
     };
     while put() < 300 {}
     set.tells(&ALL, "disk is full");
-    assert_eq!(put(), 503);
+    assert_eq!(put(), 507);
     others(primary).into_iter().for_each(|node| set[node].disk().free());
     set.writer(PATIENCE, "writes resume when the disks have room", &ALL);
 }

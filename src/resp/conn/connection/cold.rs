@@ -7,13 +7,17 @@ use crate::{
     resp::{
         command::{key_spec::KeyUse, row::Command, table::find},
         fail::{Done, Fail, NO_MEMORY},
-        wire::request::Parser,
+        wire::request::{Args, Parser},
     },
 };
 
 /// Values are loaded ahead for this many requests, and up to this many bytes. Their replies usually fit into one batch.
 const AHEAD_REQUESTS: usize = 64;
 const AHEAD_BYTES: usize = 512 << 10;
+/// If that was too little for a script, each further round loads this many bytes of its declared keys …
+const DECLARED_BYTES: usize = 64 << 20;
+/// … up to this total. The script may not need them, so they must leave room below the limit of a request.
+const DECLARED_BYTES_MAX: usize = 192 << 20;
 
 /// Pinned values, and their share of the memory for requests.
 #[derive(Debug)]
@@ -50,20 +54,29 @@ impl Connection {
             .loaded
             .get_or_insert_with(|| Box::new(Loaded { pins: shared.node.pins(), share: Share::default() }));
         entries.into_iter().for_each(|entry| pins.add(entry.key()));
-        let (mut parser, mut rest, bytes_max) =
-            (Parser::new(usize::MAX >> 1), &self.pending[..], pins.bytes() + AHEAD_BYTES);
-        // A script may stop at its first cold key, so its declared keys are loaded ahead in each round.
-        for number in 0..if rerun.is_repeated { 1 } else { AHEAD_REQUESTS } {
-            let Ok(Some(len)) = parser.next(rest) else { break };
-            let args = parser.args(rest);
+        let (mut parser, mut rest) = (Parser::new(usize::MAX >> 1), &self.pending[..]);
+        let mut bytes_max = pins.bytes() + AHEAD_BYTES;
+        if rerun.is_repeated && rerun.scripts_since.is_some() {
+            bytes_max = (pins.bytes() + DECLARED_BYTES).min(DECLARED_BYTES_MAX).max(bytes_max);
+        }
+        let mut add_keys_of = |args: Args<'_>| {
             if let Some(command) = args.get(0).and_then(find)
                 && command.takes(args.len())
                 && needs_values(command)
-                && (number > 0 || rerun.scripts_since.is_some())
             {
                 command.keys.of(args).into_iter().for_each(|bytes| {
                     pins.add_ahead(Key { namespace: self.session.namespace, bytes }, bytes_max)
                 });
+            }
+        };
+        // A script may stop at its first cold key, so its declared keys are loaded ahead in each round, also for `EXEC`.
+        if let Some(queue) = self.session.queue.as_ref().filter(|_| rerun.scripts_since.is_some()) {
+            queue.commands.iter().for_each(|queued| add_keys_of(queued.args()));
+        }
+        for number in 0..if rerun.is_repeated { 1 } else { AHEAD_REQUESTS } {
+            let Ok(Some(len)) = parser.next(rest) else { break };
+            if number > 0 || rerun.scripts_since.is_some() {
+                add_keys_of(parser.args(rest));
             }
             rest = &rest[len..];
         }

@@ -6,14 +6,9 @@
 //!
 //! Not here: which writes the log admits (`wal::staging::admission`).
 
-use std::{
-    sync::{
-        OnceLock,
-        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
-    },
-    time::Duration,
-};
+use std::{sync::atomic::Ordering::Relaxed, time::Duration};
 
+use super::disk_gauges::UNLIMITED;
 use crate::{
     engine::core::{Core, Engine},
     error::{Error, ErrorKind, Result},
@@ -34,29 +29,6 @@ const AMPLE_BYTES: u64 = 8 << 30;
 /// A follower that yields to a snapshot naps once for this many bytes of frames, which makes 4 MB/s.
 const BYTES_PER_NAP: usize = 4000;
 const NAP: Duration = Duration::from_millis(1);
-const UNLIMITED: u64 = u64::MAX;
-
-/// The last measurements. They order nothing, so the concurrency tests need not explore them.
-#[derive(Debug)]
-pub(crate) struct DiskBudget {
-    /// The capacity of the disk of the data directory.
-    capacity: AtomicU64,
-    /// The capacity of the disk of the tier, if that is another one.
-    tier_capacity: AtomicU64,
-    /// The capacity of the followers that a write needs.
-    peers_capacity: AtomicU64,
-    /// The next snapshot may not fit, even without its slack.
-    lacks_snapshot_room: AtomicBool,
-    is_shared_with_tier: OnceLock<bool>,
-}
-
-impl Default for DiskBudget {
-    fn default() -> DiskBudget {
-        let [capacity, tier_capacity, peers_capacity] = [UNLIMITED; 3].map(AtomicU64::new);
-        let (lacks_snapshot_room, is_shared_with_tier) = Default::default();
-        DiskBudget { capacity, tier_capacity, peers_capacity, lacks_snapshot_room, is_shared_with_tier }
-    }
-}
 
 impl Engine {
     /// About how many [bytes](crate::Stats::bytes) of data the disks of this node can hold. Zero while one of them is full, and

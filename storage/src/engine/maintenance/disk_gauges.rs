@@ -1,0 +1,33 @@
+//! The last measurements of the disks, which any thread can read without waiting for one.
+//!
+//! Not here: how they are taken and used (`disk_budget`).
+
+use std::sync::{
+    OnceLock,
+    atomic::{AtomicBool, AtomicU64},
+};
+
+/// A capacity that is not known.
+pub(super) const UNLIMITED: u64 = u64::MAX;
+
+/// These values order nothing, so the concurrency tests need not explore them.
+#[derive(Debug)]
+pub(crate) struct DiskGauges {
+    /// The capacity of the disk of the data directory.
+    pub(super) capacity: AtomicU64,
+    /// The capacity of the disk of the tier, if that is another one.
+    pub(super) tier_capacity: AtomicU64,
+    /// The capacity of the followers that a write needs.
+    pub(super) peers_capacity: AtomicU64,
+    /// The next snapshot may not fit, even without its slack.
+    pub(super) lacks_snapshot_room: AtomicBool,
+    pub(super) is_shared_with_tier: OnceLock<bool>,
+}
+
+impl Default for DiskGauges {
+    fn default() -> DiskGauges {
+        let [capacity, tier_capacity, peers_capacity] = [UNLIMITED; 3].map(AtomicU64::new);
+        let (lacks_snapshot_room, is_shared_with_tier) = Default::default();
+        DiskGauges { capacity, tier_capacity, peers_capacity, lacks_snapshot_room, is_shared_with_tier }
+    }
+}
