@@ -22,14 +22,13 @@ use super::{
 use crate::{
     node::{error::Result, operations::Kind},
     placement::{FIRST, zones::ZoneState},
+    replica_set::timing::undone_pause,
 };
 
 /// A spare that was offered to one set is not offered to another one for this time. Once taken, it stops asking.
 const GIVEN_FOR: Duration = Duration::from_secs(30);
 /// Pause between two attempts to replace a member.
 const PAUSE: Duration = Duration::from_secs(5);
-/// After each failure a spare waits twice as long for its next attempt, up to this many times.
-const DOUBLINGS_MAX: u32 = 6;
 
 /// What the primary of a replica set remembers about silent members.
 #[derive(Default)]
@@ -46,7 +45,7 @@ impl Losses {
     /// Whether the backoff of a spare has ended. It is longer than [`PAUSE`], so other spares get their turn.
     fn may_try(&self, spare: &Address) -> bool {
         let attempts = self.attempts.get(&spare.to_string());
-        attempts.is_none_or(|(at, count)| at.elapsed() > PAUSE * 2u32.pow(DOUBLINGS_MAX.min(*count)))
+        attempts.is_none_or(|(at, count)| at.elapsed() > undone_pause(*count))
     }
 }
 

@@ -16,7 +16,7 @@ use tokio::{sync::Notify, task::spawn_blocking, time::Instant};
 use super::{
     health::{disk::Disk, standing::Standing},
     identity::is_healed_from,
-    membership::newcomers::Newcomers,
+    membership::joining::Newcomers,
     raft::{Consensus, Data as _, Role, uid},
     state_machine::EngineData,
     timing::{LEVEL_ALL_MAX, LEVEL_ALL_WITH_PROGRESS_MAX},

@@ -195,6 +195,11 @@ const _: () = {
     assert_fits(2, REPORT_EVERY, UNREADY_AFTER, "one lost report would make a node unready");
 };
 
+/// The pause before the set adds a node again that has failed to join this often: from 10 s to about five minutes.
+pub(crate) fn undone_pause(failures: u32) -> Duration {
+    Duration::from_secs(5 << failures.min(6))
+}
+
 /// Waits for up to a [`HEARTBEAT`]. All callers wake together, so an idle member wakes rarely.
 pub(crate) async fn tick() {
     tick_after(Duration::ZERO).await;

@@ -46,12 +46,19 @@ pub(super) fn change(node: &Address, new: Option<&Address>, old: Option<&str>) -
         let (reply, has_primary) = (set.send(request), set.refresh());
         let Err(error) = reply else { break };
         let has_failed_over = !has_primary || set.status["term"] != term;
+        let has_left = |set: &Set| {
+            uid.as_ref().is_some_and(|uid| members(&set.status).all(|member| member["uid"] != *uid))
+        };
+        // The status also shows an uncommitted removal, but the primary refuses a repeated one only after the commit.
+        if new.is_none() && error.code() == Code::InvalidArgument && !has_failed_over && has_left(&set) {
+            break;
+        }
         if !had_primary && !has_primary || error.code() == Code::InvalidArgument && !has_failed_over {
             return Err(if error.code() == Code::Io { error } else { Error::invalid(error.detail()) });
         }
         set.await_primary(&error)?;
         if let Some(uid) = &uid {
-            old = members(&set.status).any(|member| member["uid"] == *uid).then_some(uid);
+            old = (new.is_none() || !has_left(&set)).then_some(uid);
             set.move_lead_from(uid);
         }
     }

@@ -1,11 +1,15 @@
 //! Changes of the members that are interrupted, or must not happen.
 
-use std::thread;
+use std::{thread, time::Duration};
 
 use serde_json::Value;
 
 use crate::support::{
-    Book, Cluster, Security, Site, Writer, book::noise, budget, damage, endpoint::QUORUM, wait::eventually,
+    Book, Cluster, Security, Site, Writer,
+    book::noise,
+    budget, damage,
+    endpoint::QUORUM,
+    wait::{eventually, rounds, wait_for},
 };
 
 fn start_spare(set: &mut Cluster) -> usize {
@@ -43,12 +47,27 @@ fn filled(security: Security, flags: &[&str]) -> (Cluster, Book, [usize; 3]) {
 
 /// Freezes a new member as soon as it copies the data.
 fn freeze_in_copy(set: &Cluster, new: usize) {
-    for _ in crate::support::wait::rounds("the copy") {
+    for _ in rounds("the copy") {
         if set[new].output().contains("copies the data") {
             return set[new].signal("STOP");
         }
-        thread::sleep(std::time::Duration::from_millis(2));
+        thread::sleep(Duration::from_millis(2));
     }
+}
+
+/// A few long entries counted as a short lag.
+#[test]
+fn a_spare_votes_only_when_it_has_the_writes_that_were_made_during_its_copy() {
+    let (mut set, mut book, [primary, dead, _]) = filled(Security::Plain, &["--replace-after=1s"]);
+    let (spare, value) = (start_spare(&mut set), noise(2, 1 << 20));
+    set[dead].kill();
+    freeze_in_copy(&set, spare);
+    book.fill(set[primary].at, (0..20).map(|n| (format!("later{n}"), &value)));
+    set[spare].signal("CONT");
+    let status = set[primary].wait_status("its vote", |status| votes(status).contains(&(spare, true)));
+    let lag = &status["nodes"].as_array().unwrap().last().unwrap()["lag"]["bytes"];
+    assert!(lag.as_u64().is_some_and(|bytes| bytes < 1 << 20), "{status}");
+    set.expect(&book);
 }
 
 #[test]
@@ -153,6 +172,17 @@ fn no_spare_replaces_a_member_that_refuses_the_peer_key() {
 }
 
 #[test]
+fn a_remote_member_replaces_no_voter() {
+    let set = Cluster::plan(&Site::new(), &[4], &[]).in_zones(&["east", "east", "east", "west"]).start();
+    wait_for("the policy", || set[0].run("cluster zones --primary east --voting east").ok());
+    set[0].wait_status("the votes", |status| votes(status).contains(&(3, false)));
+    let old = (set.primary() + 1) % 3;
+    set[0].run(&format!("cluster replace node{old} {}", set[3].url())).is(2, &["in the set already"]);
+    set[0].run(&format!("cluster add {}", set[3].url())).is(0, &["without a vote"]);
+    assert_eq!(votes(&set[0].status()), [0, 1, 2, 3].map(|node| (node, node < 3)));
+}
+
+#[test]
 fn a_node_of_another_set_is_not_added() {
     budget::reserve(6);
     let (set, mut other) = (Cluster::set(&[]), Cluster::plan(&Site::new(), &[3], &[]));
@@ -174,7 +204,7 @@ fn a_primary_whose_tier_is_damaged_hands_over() {
     eventually(|| {
         (0..values.metadata().unwrap().len()).step_by(200_000).for_each(|at| damage::flip(&values, at));
         (0..40).for_each(|n| drop(set[primary].request("GET", &format!("/v1/keys/cold{n}"), b"")));
-        set[primary].metric("emberkeep_wal_halted") == Some(1.0)
+        set[primary].metric("wal_halted") == Some(1.0)
     });
     let next = set.primary_of(&[1, 2].map(|after| (primary + after) % 3));
     book.verify(set[next].at, &[QUORUM]);

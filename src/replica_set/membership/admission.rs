@@ -15,12 +15,13 @@ use crate::{
     node::{
         error::{Error, Result},
         joins::Join,
+        operations::UNDO_AFTER,
         role::Member,
     },
     placement::zones::VOTERS_MIN,
     replica_set::{
         handlers::{PeerHandlers, unable},
-        timing::{ADDRESS_ADOPTED_WITHIN, BOOTSTRAP_PAUSE, COMMAND_POLL, PEERS_ASKED_WITHIN},
+        timing::{ADDRESS_ADOPTED_WITHIN, BOOTSTRAP_PAUSE, COMMAND_POLL, HELLO_DEADLINE, PEERS_ASKED_WITHIN},
     },
     replication::follower::Limits,
 };
@@ -59,19 +60,25 @@ impl PeerHandlers {
             self.readdress(id, known, address).await?;
         }
         {
-            let _turn = self.take_turn().await?;
+            let turn = self.take_turn().await?;
             let join = self.plan(id, &member, replaces)?;
+            // A join could drop a member of long standing.
+            if join.replaces.is_empty() && self.consensus.is_remote(id) && !self.newcomers.has(id) {
+                drop(turn);
+                return self.until_following(id, &member).await;
+            }
             let rivals = self.rivals(id, &join)?;
             for old in join.replaces.iter().filter(|_| join.only_if_gone) {
                 self.check_gone(*old, replaces).await?;
             }
-            // A waiting node learns from this greeting whom to ask about its set.
             let _closed = self.admit(address, &own).await?;
             for rival in rivals {
                 self.undo_join(rival, &format!("{} takes its place", member.name)).await?;
             }
             self.begin_join(id, member, join).await?;
         }
+        // A waiting node asks its recent callers about its set, which lists it only now.
+        timeout(HELLO_DEADLINE, self.links.network.hello(address, &own, false)).await.ok();
         self.until_joined(id).await
     }
 
@@ -88,6 +95,22 @@ impl PeerHandlers {
                 return Ok(());
             }
         }
+    }
+
+    async fn until_following(&self, id: u64, member: &Member) -> Result<()> {
+        let mut heard_at = Instant::now();
+        while !self.consensus.follows(id) {
+            if self.consensus.answers(id) && !self.facts().is_broken(id) {
+                heard_at = Instant::now();
+            } else if heard_at.elapsed() > UNDO_AFTER {
+                return Err(unable(format!(
+                    "{} is a member, but does not follow: check `cluster status`",
+                    member.name
+                )));
+            }
+            sleep(COMMAND_POLL).await;
+        }
+        Ok(())
     }
 
     /// Greets a node, and refuses it unless it is meant for this set.
@@ -116,8 +139,8 @@ impl PeerHandlers {
             self.check_limits(&hello, address)?;
             let http = address.to_string();
             // Another node may have the address of a former spare by now.
-            let is_spare =
-                matches!(replaces, Replaces::Dead(_)) && !self.newcomers.state().spares.contains_key(&http);
+            let is_spare = matches!(replaces, Replaces::Dead(_))
+                && self.newcomers.state().spares.get(&http).is_none_or(|id| *id == hello.id);
             let has_restarted =
                 is_memory_only(hello.id) && members.values().any(|member| member.http == http);
             if was_here || is_spare || has_restarted || hello.sees.keys().any(|id| members.contains_key(id)) {
@@ -174,7 +197,8 @@ impl PeerHandlers {
         let left = voters.difference(&old).count();
         let shrinks = left < voters.len()
             && (left < VOTERS_MIN || replaces != Replaces::Itself && left.is_multiple_of(2));
-        if old.contains(&id) || voters.contains(&id) && shrinks {
+        let loses_vote = self.consensus.is_remote(id) && left < voters.len();
+        if old.contains(&id) || voters.contains(&id) && shrinks || loses_vote {
             let what = "is in the set already, so it cannot replace a node: start a new one with an empty directory, or run `cluster remove`";
             return Err(Error::invalid(format!("{http} {what}, name={}", members[&id].name)));
         }

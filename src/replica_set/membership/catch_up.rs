@@ -14,14 +14,15 @@ pub(super) struct CatchUp {
     /// The last entry that it has stored, and the last frame that it has applied.
     reached: (Option<u64>, u64),
     bytes_done: u64,
-    /// The fewest frames that it has lacked, and when.
-    closest: Option<(u64, Instant)>,
-    is_outrun: bool,
+    /// The frames that it lacked when the current period of [`UNDO_AFTER`] began, and that time.
+    gap: Option<(u64, Instant)>,
+    /// For how many periods in a row that gap has not shrunk.
+    outrun_for: u32,
 }
 
 impl CatchUp {
     pub fn new(progress: Progress) -> CatchUp {
-        CatchUp { progress, reached: (None, 0), bytes_done: 0, closest: None, is_outrun: false }
+        CatchUp { progress, reached: (None, 0), bytes_done: 0, gap: None, outrun_for: 0 }
     }
 
     /// Notes the progress of a member that does not follow the log yet. Returns what holds it up.
@@ -36,6 +37,10 @@ impl CatchUp {
         if applied(id) > self.reached.1 {
             self.note_gap(applied(facts.own).saturating_sub(applied(id)));
         }
+        // The gap also grows once while a snapshot is copied.
+        if self.outrun_for > 1 {
+            return Some("the set takes writes faster than it copies them".to_owned());
+        }
         let reached = (self.reached.0.max(known.index), self.reached.1.max(applied(id)));
         let has_advanced = std::mem::replace(&mut self.reached, reached) != reached;
         let (copy, problem) = (copy_of(id, facts), facts.problem(id));
@@ -48,13 +53,18 @@ impl CatchUp {
         self.bytes_done = self.bytes_done.max(copy.map_or(0, |copy| copy.bytes_done));
         let left = copy.and_then(|copy| copy.bytes_left).or(known.behind.map(|(_, lag)| lag.bytes));
         self.progress.set_bytes(self.bytes_done, left);
-        let outrun = || "the set takes writes faster than it copies them".to_owned();
-        copy.and_then(|copy| copy.problem.clone()).or(problem).or(self.is_outrun.then(outrun))
+        copy.and_then(|copy| copy.problem.clone()).or(problem)
     }
 
     fn note_gap(&mut self, gap: u64) {
-        self.closest.take_if(|(least, _)| gap <= *least);
-        self.is_outrun = self.closest.get_or_insert((gap, Instant::now())).1.elapsed() > UNDO_AFTER;
+        let (before, since) = *self.gap.get_or_insert((gap, Instant::now()));
+        if gap < before {
+            self.outrun_for = 0;
+        }
+        if since.elapsed() >= UNDO_AFTER {
+            self.outrun_for += u32::from(gap >= before);
+            self.gap = Some((gap, Instant::now()));
+        }
     }
 }
 
@@ -86,7 +96,7 @@ mod tests {
     async fn judge(report: impl Fn(u64) -> Report) -> (bool, Option<String>) {
         let mut catch_up = CatchUp::new(Operations::default().begin(Kind::AddMember, "adding"));
         let mut obstacle = None;
-        for second in 0..2 * UNDO_AFTER.as_secs() {
+        for second in 0..4 * UNDO_AFTER.as_secs() {
             tokio::time::advance(Duration::from_secs(1)).await;
             let own = Report { applied: 1000 + 10 * second, ..Report::default() };
             let reports = [(0, Some(own)), (1, Some(report(second)))].into();
@@ -112,11 +122,11 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_member_that_is_slower_than_the_writes_is_reported_and_not_overdue() {
+    async fn a_member_that_is_slower_than_the_writes_is_reported_and_overdue() {
         for (frames_per_second, is_reported) in [(5, true), (15, false)] {
             let (is_overdue, obstacle) =
                 judge(|second| Report { applied: frames_per_second * second, ..Report::default() }).await;
-            assert_eq!((is_overdue, obstacle.is_some()), (false, is_reported));
+            assert_eq!((is_overdue, obstacle.is_some()), (is_reported, is_reported));
         }
     }
 }

@@ -5,7 +5,7 @@
 //! | `bootstrap` | how nodes that were started with `--peers` find each other |
 //! | `changes` | hands the lead over, and removes a member |
 //! | `admission` | whether a node may join, and whom it replaces |
-//! | `newcomers`, `catch_up` | take it to its vote, or drop it if it makes no progress |
+//! | `newcomers`, `joining`, `catch_up` | take it to its vote, or drop it if it makes no progress |
 //! | `addresses` | finds members that have moved |
 //! | `healing` | lets a member with damaged files begin again under a new id |
 //! | `identity`, `rejoin` | recognise such a member, or a restarted one without a disk, and take it back |
@@ -18,6 +18,7 @@ mod catch_up;
 pub(super) mod changes;
 pub(crate) mod healing;
 pub(crate) mod identity;
+pub(super) mod joining;
 pub(super) mod newcomers;
 pub mod recover;
 pub(super) mod rejoin;

@@ -8,16 +8,14 @@
 //! Every step follows from the membership and the joins, so any primary continues. Before format 4 a join is only in the memory of
 //! its primary, and the next one derives what it can. A learner without a join is never dropped: it may be a founding member.
 
+mod unassigned;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
 };
 
-use emberkeep_client::Address;
-use tokio::{
-    sync::Notify,
-    time::{Instant, timeout},
-};
+use tokio::time::{Instant, timeout};
 
 use super::{
     catch_up::CatchUp,
@@ -27,7 +25,7 @@ use super::{
 use crate::{
     node::{
         error::{Code, Error, Result},
-        joins::{Join, Joins},
+        joins::Join,
         operations::{Kind, Progress, UNDO_AFTER},
         role::Member,
     },
@@ -35,42 +33,10 @@ use crate::{
     replica_set::{
         handlers::{PeerHandlers, unable},
         health::view::Facts,
-        raft::{Suffrage, uid},
+        raft::uid,
         timing::{HEARTBEAT, HELLO_DEADLINE, LEAVING_HANDOVER_PAUSE, PROMOTE_EVERY, tick, ticks},
     },
 };
-
-#[derive(Default)]
-pub(crate) struct Newcomers {
-    /// Held while a join is decided or takes a step.
-    turn: tokio::sync::Mutex<()>,
-    begun: Notify,
-    state: Mutex<State>,
-}
-
-#[derive(Default)]
-pub(super) struct State {
-    /// The term in which this member has loaded `joins`.
-    term: Option<u64>,
-    pub joins: Joins,
-    pub catch_ups: BTreeMap<u64, CatchUp>,
-    /// Why joins of this term were undone.
-    pub undone: BTreeMap<u64, String>,
-    /// The ids of spares that have begun to join, by address. They no longer offer themselves, so every member remembers them.
-    pub spares: BTreeMap<String, u64>,
-    handed_over_at: Option<Instant>,
-}
-
-impl Newcomers {
-    /// Whether this member is still joining.
-    pub fn has(&self, id: u64) -> bool {
-        self.state().joins.contains_key(&id)
-    }
-
-    pub(super) fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
 
 /// What a step has done with a join.
 enum Outcome {
@@ -261,7 +227,9 @@ impl PeerHandlers {
             Ok(Outcome::NeedsHandover) => Some("no other node takes over as the primary".to_owned()),
             Err(error) => Some(error.detail().to_owned()),
         };
-        report(&progress, obstacle.clone(), Some(removal(id, facts)));
+        // The set would add a spare or a healed member again, so its removal is no remedy.
+        let is_automatic = join.only_if_gone && !old.is_empty();
+        report(&progress, obstacle.clone(), (!is_automatic).then(|| removal(id, facts)));
         if progress.idle() >= UNDO_AFTER && !self.consensus.voters().contains(&id) {
             if self.is_loading(id, facts).await {
                 progress.advance();
@@ -285,6 +253,12 @@ impl PeerHandlers {
         if !facts.voters.contains(&id) {
             if let Some(back) = gone().find(|old| answers(*old, facts)) {
                 return Ok(Outcome::Obsolete(format!("{} answers again", facts.name(back))));
+            }
+            let needed = VOTERS_MIN.min(facts.voters.len());
+            if self.consensus.is_remote(id) && facts.voters.difference(old).count() < needed {
+                return Ok(Outcome::Obsolete(
+                    "its zone does not vote, so too few voters would remain".to_owned(),
+                ));
             }
             if !self.consensus.follows(id) {
                 return Ok(Outcome::Waits(None));
@@ -331,62 +305,6 @@ impl PeerHandlers {
         !facts.reports.contains_key(&id)
             && matches!(timeout(HELLO_DEADLINE, hello).await, Ok(Ok(hello)) if hello.id == id && hello.has_data)
     }
-
-    /// Reports on a learner without a join. True: it must not get a vote now.
-    fn watch_learner(&self, id: u64, facts: &Facts) -> bool {
-        let Some(member) = facts.members.get(&id) else { return true };
-        // It has given up its vote, or has not started. The verdict names it as a silent member.
-        if !facts.reports.contains_key(&id) && !is_complete(facts) {
-            self.newcomers.state().catch_ups.remove(&id);
-            return true;
-        }
-        let (progress, obstacle) = self.observe(id, &BTreeSet::new(), facts);
-        let Some(dead) = self.may_be_meant_for(id, facts) else {
-            report(&progress, obstacle, is_complete(facts).then(|| removal(id, facts)));
-            return !facts.reports.contains_key(&id) || facts.is_broken(id);
-        };
-        let why = format!("it gets no vote until {} answers or is replaced", facts.name(dead));
-        let remedy = format!("cluster replace {} {} --url THIS-NODE", argument(dead, facts), member.http);
-        progress.block(why, Some(remedy));
-        true
-    }
-
-    /// A silent voter that this learner may have been meant to replace, by a join that was not stored. A vote beside that of the
-    /// silent one would only enlarge the quorum.
-    fn may_be_meant_for(&self, id: u64, facts: &Facts) -> Option<u64> {
-        let is_candidate = |id: &&u64| !facts.voters.contains(id) && !facts.is_remote(**id);
-        let is_alone = facts.reports.keys().filter(is_candidate).eq([&id]);
-        if self.node.stores_joins() || !is_complete(facts) || !is_alone {
-            return None;
-        }
-        let (zones, is_anywhere) = (&facts.layout.zones, self.consensus.suffrage(id) == Suffrage::Universal);
-        let fits = |voter: &u64| is_anywhere || zones.get(voter) == zones.get(&id);
-        facts.voters.iter().copied().find(|voter| !answers(*voter, facts) && fits(voter))
-    }
-
-    fn remember_spares(&self) {
-        let (members, voters) = (self.consensus.members(), self.consensus.voters());
-        let (mut joins, mut state) = (self.node.stored_joins(), self.newcomers.state());
-        if state.term == self.primary_term() {
-            joins.extend(state.joins.clone());
-        }
-        state.spares.retain(|_, id| !voters.contains(id) && !self.consensus.is_remote(*id));
-        // A restored backup has the joins of another set.
-        joins
-            .retain(|_, join| join.only_if_gone && join.replaces.iter().any(|old| members.contains_key(old)));
-        state.spares.extend(joins.into_iter().map(|(id, join)| (join.http, id)));
-    }
-
-    /// As `Answer::own_spares`.
-    pub(crate) fn unused_newcomers(&self) -> Vec<Address> {
-        let facts = self.facts();
-        let held = facts.members.iter().filter(|(id, _)| self.may_be_meant_for(**id, &facts).is_some());
-        let state = self.newcomers.state();
-        let all = held.map(|(id, member)| (&member.http, id)).chain(&state.spares);
-        all.filter(|(_, id)| !state.joins.contains_key(id))
-            .filter_map(|(http, _)| http.parse().ok())
-            .collect()
-    }
 }
 
 /// The members that this node was before its directory was emptied, or before it healed.
@@ -400,11 +318,6 @@ pub(super) fn predecessors((id, member): (u64, &Member), members: &BTreeMap<u64,
 fn answers(id: u64, facts: &Facts) -> bool {
     id == facts.own
         || facts.reports.contains_key(&id) && facts.progress.get(&id).is_some_and(|known| known.answers)
-}
-
-/// Whether one more voter would let the set survive no further failure.
-fn is_complete(facts: &Facts) -> bool {
-    facts.voters.len() >= VOTERS_MIN && !facts.voters.len().is_multiple_of(2)
 }
 
 fn report(progress: &Progress, obstacle: Option<String>, remedy: Option<String>) {

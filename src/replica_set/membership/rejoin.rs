@@ -3,26 +3,28 @@
 //! It has forgotten its votes and its data, so it has a new id, and waits. The primary finds it at the address of a member, and
 //! replaces that member with it. That needs a quorum, so empty nodes cannot outvote one with data.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use emberkeep_client::Address;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{
     bootstrap::Hello,
     identity::{is_healed_from, is_memory_only},
 };
 use crate::{
-    node::{error::Result, role::Member},
+    node::{error::Result, operations::UNDO_AFTER, role::Member},
     replica_set::{
         handlers::{PeerHandlers, unable},
-        timing::{HELLO_DEADLINE, REJOIN_EVERY, ticks},
+        timing::{HELLO_DEADLINE, REJOIN_EVERY, ticks, undone_pause},
     },
 };
 
 /// On the primary: replaces members whose process has restarted.
 pub(crate) async fn replace_restarted(handlers: Arc<PeerHandlers>) {
     let mut told = String::new();
+    // By the id of a node whose join was undone: how often, and when it was last.
+    let mut undone = BTreeMap::<u64, (u32, Instant)>::new();
     let has_disks = !is_memory_only(handlers.consensus.id());
     loop {
         ticks(REJOIN_EVERY).await;
@@ -52,10 +54,18 @@ pub(crate) async fn replace_restarted(handlers: Arc<PeerHandlers>) {
                 addresses.extend(handlers.node.greeting().searchers().recent());
             }
             let Some((address, new)) = find(&handlers, addresses, is_successor).await else { continue };
+            if undone.get(&new.id).is_some_and(|(count, at)| at.elapsed() < undone_pause(*count)) {
+                continue;
+            }
+            let begun = Instant::now();
             let replaced = tokio::select! {
                 replaced = replace(&handlers, (new.id, &address)) => replaced,
                 () = until_gone(&handlers, &address, new.id) => continue,
             };
+            if replaced.is_err() && begun.elapsed() >= UNDO_AFTER {
+                let count = undone.get(&new.id).map_or(0, |(count, _)| *count);
+                undone.insert(new.id, (count + 1, Instant::now()));
+            }
             match replaced {
                 Ok(()) => tracing::info!("{} has restarted, and is a member again", member.name),
                 Err(error) if error.detail() != told => {

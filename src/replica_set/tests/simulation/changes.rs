@@ -133,7 +133,6 @@ impl Set {
 
     fn interrupt(&mut self, change: Change, fault: Fault, step: usize) -> Result<(), String> {
         tracing::info!("{change:?} with {fault:?} after step {step}");
-        self.upgrade();
         let (primary, size) = (self.leader().unwrap(), self.members.len());
         let (old, witness, new) = ((primary + 1) % size, (primary + 2) % size, self.start_newcomer());
         match change {
@@ -151,16 +150,46 @@ impl Set {
                 thread::sleep(Duration::from_millis(2));
             }
         }
-        // The primary has committed the first entry of the change.
         let (_, _, voters, is_settled) = self.stage(primary);
-        let must_finish = voters != before || !is_settled;
+        // A power cut may take the entry that lists the newcomer.
+        let is_listed = self.stage(witness).1 > before.len() && !matches!(fault, NewcomerDies | Blackout);
+        // A removal can be a single entry, which is lost if only the primary has it.
+        let is_shared = change != Remove || self.stage(witness).2 != before && fault != Blackout;
+        let has_swapped = voters != before && is_shared;
+        let is_stored = self.network.leaders()[0].node.stores_joins();
+        let must_finish = !is_stored || is_listed || has_swapped || !is_settled;
         asked.abort();
         self.strike(fault, [primary, old, new])?;
+        if !is_stored {
+            self.repeat(change, (old, new), &after)?;
+        }
         let found = self.until_at_rest()?;
         assert!(found == after || found == before && !must_finish, "{before:?} became {found:?}");
         self.left = (0..=new).filter(|at| !found.contains(&id(*at))).collect();
         self.left.clone().into_iter().for_each(|at| self.end_member(at, &Death::Killed));
         Ok(())
+    }
+
+    /// Does what the tool does after a failover.
+    fn repeat(
+        &mut self,
+        change: Change,
+        (old, new): (usize, usize),
+        after: &BTreeSet<u64>,
+    ) -> Result<(), String> {
+        if !self.network.wires().running.contains_key(&new) {
+            self.start(new)?;
+        }
+        self.until(SETTLE_MAX, "the repeated command does not finish the change", |set| {
+            match set.leader() {
+                Some(primary) if primary == old => set.hand_over(),
+                Some(_) => {
+                    tracing::info!("the command is repeated: {:?}", set.reply(set.ask(change, old, new)))
+                }
+                None => {}
+            }
+            set.at_rest().as_ref() == Some(after)
+        })
     }
 
     /// Begins a change whose newcomer hears nothing once it is listed. Returns the command, the old member and the new one.
@@ -186,10 +215,11 @@ impl Set {
 }
 
 /// Any [`CASES`] consecutive seeds cover all cases, and a few already vary all three parts.
-fn run_case(seed: u64) -> Result<String, String> {
+fn run_case(seed: u64, prepare: fn(&Set)) -> Result<String, String> {
     let case = (seed * 77 % CASES) as usize;
     let (step, rest) = (case % STEPS, case / STEPS);
     run_with(seed, None, id, |set| {
+        prepare(set);
         set.interrupt(CHANGES[rest / FAULTS.len()], FAULTS[rest % FAULTS.len()], step)
     })
 }
@@ -197,7 +227,15 @@ fn run_case(seed: u64) -> Result<String, String> {
 #[test]
 #[ignore = "many seeds: .ci/run sets"]
 fn a_change_of_members_ends_by_itself_after_sampled_faults_at_its_steps() {
-    seeds::check(seeds::many(1), run_case);
+    seeds::check(seeds::many(2), |seed| run_case(seed, Set::upgrade));
+}
+
+#[test]
+#[ignore = "many seeds: .ci/run sets"]
+fn before_format_4_a_repeated_command_finishes_its_change_after_sampled_faults_at_its_steps() {
+    seeds::check(seeds::many(4), |seed| {
+        run_case(seed, |set| assert!(!set.network.leaders()[0].node.stores_joins()))
+    });
 }
 
 #[test]
