@@ -187,6 +187,7 @@ step_full() {
     some_tests unshare --mount .ci/small-disk "$kind" "${server_tests[@]}" full:: -- --ignored --nocapture
   done
   some_tests unshare --mount "${server_tests[@]}" operations::disks:: -- --ignored --nocapture
+  some_tests unshare --mount "${server_tests[@]}" operations::moves:: -- --ignored --nocapture
 }
 
 # Replicas, sets and clusters on networks that lose packets and are partitioned.

@@ -66,7 +66,7 @@ metrics! {
     Gauge "tier_unspillable_bytes" [] "With a tier: the resident bytes that cannot spill.", |from, out| if let Some(tier) = &from.tier { out.put(tier.unspillable_bytes) };
     Gauge "tier_unspillable_limit_bytes" [] "With a tier: above this many of those, writes evict or are refused.", |from, out| if let Some(tier) = &from.tier { out.put(tier.unspillable_max) };
     Gauge "tier_cold_bytes" [] "With a tier: bytes of the values in it.", |from, out| if let Some(tier) = &from.tier { out.put(tier.cold_bytes) };
-    Gauge "tier_file_bytes" [] "With a tier: the length of its file.", |from, out| if let Some(tier) = &from.tier { out.put(tier.file_bytes) };
+    Gauge "tier_file_bytes" [] "With a tier: the disk space of its file.", |from, out| if let Some(tier) = &from.tier { out.put(tier.file_bytes) };
     Gauge "tier_failing" [] "With a tier: 1 if its disk is full, hangs or refuses writes.", |from, out| if let Some(tier) = &from.tier { out.put(tier.problem.is_some()) };
     Counter "tier_written_bytes_total" [] "With a tier: bytes written to it.", |from, out| if let Some(tier) = &from.tier { out.put(tier.written_bytes) };
     Histogram "tier_read_duration_seconds" [] "With a tier: duration of the read of a cold value, also for a snapshot, including its wait for a thread.", |from, out| if let Some(tier) = &from.tier { out.put(Value::Times(tier.read_times.clone())) };

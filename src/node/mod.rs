@@ -91,7 +91,9 @@ pub use self::{
     topology::{cluster, greeting::Greeting, role},
 };
 pub(crate) use self::{
-    configuration::{functions, inheritance::Inheritance, joins, policy::Policy, set_settings, upgrade, users},
+    configuration::{
+        functions, inheritance::Inheritance, joins, policy::Policy, set_settings, upgrade, users,
+    },
     entries::{import, store, transaction},
     events::messages,
     status::{finding, operations, set_state, verdict},

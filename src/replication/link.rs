@@ -499,7 +499,8 @@ impl<'a> Connection<'a> {
         match record {
             Record::Frames(frames) => copying.stored_log(frames.len() as u64),
             Record::Position(last, ..) if self.follower.copy().is_none() => {
-                if copying.announced(last, self.node.stats().appended) {
+                let is_live = copying.announced(last, self.node.stats().appended);
+                if is_live {
                     self.node.replication().set_live(true);
                     self.copying.take_if(|_| !self.node.is_member());
                 }

@@ -2,6 +2,8 @@
 //!
 //! After a failover the request is repeated, through another member if necessary. It then continues the running change.
 
+#![expect(clippy::disallowed_methods, reason = "it waits for real servers, in real time")]
+
 use std::{
     sync::mpsc::{self, Receiver},
     thread,

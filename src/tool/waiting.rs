@@ -1,6 +1,7 @@
 //! Shows the running operations of a cluster while a tool waits for one.
 
 use std::{
+    fmt,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -15,9 +16,22 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::{node::ask, progress::say};
-use crate::node::operations::Operation;
+use crate::{config::units::show_bytes, node::operations::Operation};
 
 const SHOW_EVERY: Duration = Duration::from_secs(2);
+
+/// One line for people.
+impl fmt::Display for Operation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}{}:", if self.stalled { "STALLED " } else { "" }, self.description)?;
+        if self.bytes_done > 0 || self.bytes_left.is_some() {
+            write!(f, " {} done,", show_bytes(self.bytes_done))?;
+        }
+        self.bytes_left.iter().try_for_each(|left| write!(f, " {} left,", show_bytes(*left)))?;
+        write!(f, " last progress {} s ago", self.idle_ms / 1000)?;
+        self.problem.iter().try_for_each(|problem| write!(f, " ({problem})"))
+    }
+}
 
 /// The operations in a reply of `/cluster/status`. Earlier releases list none.
 pub(super) fn operations(status: &Value) -> Vec<Operation> {

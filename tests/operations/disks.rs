@@ -268,7 +268,6 @@ fn loads_declared_keys_together(send: fn(&mut Client, &[String]) -> i64) {
 }
 
 #[test]
-#[expect(clippy::disallowed_methods, reason = "it edits a real settings file")]
 fn health_warns_until_a_raised_resident_limit_that_the_data_needs_is_in_the_settings_file() {
     let mut node = Node::new(&["--config=settings.toml"]);
     let file = node.site.path("settings.toml");

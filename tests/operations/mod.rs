@@ -1,5 +1,7 @@
 //! Long operations finish or undo themselves, under load and after an interruption.
 
+#![expect(clippy::disallowed_methods, reason = "runs real processes on real files, in real time")]
+
 mod copies;
 mod disks;
 mod matrix;

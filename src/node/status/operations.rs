@@ -4,7 +4,6 @@
 //! derives the operation from the replicated state, and reports it anew.
 
 use std::{
-    fmt,
     sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
     time::Duration,
 };
@@ -13,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
 use super::finding::{Finding, Severity};
-use crate::{config::units::show_bytes, node::Node};
+use crate::node::Node;
 
 /// Before its irreversible step, an operation is undone after this time without progress.
 pub(crate) const UNDO_AFTER: Duration = Duration::from_secs(20);
@@ -78,19 +77,6 @@ impl Operation {
             Some(arguments) => finding.next("This command ends it:").run(arguments),
             None => finding,
         })
-    }
-}
-
-/// One line for people.
-impl fmt::Display for Operation {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}{}:", if self.stalled { "STALLED " } else { "" }, self.description)?;
-        if self.bytes_done > 0 || self.bytes_left.is_some() {
-            write!(f, " {} done,", show_bytes(self.bytes_done))?;
-        }
-        self.bytes_left.iter().try_for_each(|left| write!(f, " {} left,", show_bytes(*left)))?;
-        write!(f, " last progress {} s ago", self.idle_ms / 1000)?;
-        self.problem.iter().try_for_each(|problem| write!(f, " ({problem})"))
     }
 }
 

@@ -67,6 +67,11 @@ impl Row {
         if self == Row::Recovery { 5 } else { 1 }
     }
 
+    /// A new member needs a copy only if there is more data than a Raft log keeps.
+    pub fn value_kilobytes(self) -> u32 {
+        if self.transfer() == Some("copy") { 350 } else { 100 }
+    }
+
     /// The kind of operation in the status that transfers its data, if it transfers any.
     pub fn transfer(self) -> Option<&'static str> {
         match self {

@@ -22,11 +22,9 @@ use crate::support::{
     wait::{wait_for, wait_up_to},
 };
 
-/// Together they are more than a Raft log keeps, so a new member needs a copy.
-const VALUES: u64 = 400;
-const VALUE_LEN: usize = 30_000;
-/// At this speed a transfer takes some seconds.
-const KILOBYTES_PER_SECOND: u32 = 1500;
+const VALUES: u32 = 120;
+/// The links carry this many values a second, so that a transfer takes some seconds.
+const VALUES_PER_SECOND: u32 = 15;
 /// An operation may be undone, wait for its backoff, and run again.
 const END_MAX: Duration = Duration::from_secs(150);
 const REPLY_MAX: Duration = Duration::from_secs(5);
@@ -57,7 +55,10 @@ impl Scene {
             site = site.with_disks(400);
         }
         let (begun, cluster) = (Instant::now(), row.start(&site));
-        let data = Book::filled(cluster[0].at, (0..VALUES).map(|n| (format!("old{n}"), noise(n, VALUE_LEN))));
+        let data = Book::filled(
+            cluster[0].at,
+            (0..VALUES).map(|n| (format!("old{n}"), noise(n.into(), 1000 * row.value_kilobytes() as usize))),
+        );
         Scene {
             row,
             writer: Some(start_writer("load", cluster[row.witness()].at)),
@@ -89,9 +90,9 @@ impl Scene {
     /// Assigns the roles, and slows the transfer, so that the fault hits it.
     pub fn cast(&mut self, source: usize, receivers: &[usize]) {
         (self.source, self.receivers) = (source, receivers.to_vec());
+        let rate = VALUES_PER_SECOND * self.row.value_kilobytes();
         for receiver in self.receiving() {
-            self.sending()
-                .for_each(|sender| receiver.host().hears_slowly(sender.host(), KILOBYTES_PER_SECOND));
+            self.sending().for_each(|sender| receiver.host().hears_slowly(sender.host(), rate));
         }
     }
 
@@ -222,7 +223,10 @@ impl Scene {
 }
 
 fn start_writer(prefix: &str, at: Endpoint) -> Writer {
-    Writer::start(prefix, [at.client().with_timeout(REPLY_MAX)], &[QUORUM], 100)
+    let writer = Writer::start(prefix, [at.client().with_timeout(REPLY_MAX)], &[QUORUM], 100);
+    // A cell can take minutes, and every key is read back.
+    writer.load.set_pause(Duration::from_millis(50));
+    writer
 }
 
 fn operations(status: &Value) -> &[Value] {
