@@ -35,7 +35,7 @@ use super::{
     rivals,
     setbacks::{PAUSE, Setbacks},
     sets::{Links, ask},
-    spares::Losses,
+    spares::{Losses, watch_spares},
     survey::survey,
 };
 use crate::{
@@ -83,6 +83,7 @@ pub fn start(
     node.forward_users_by(Arc::<Cluster>::downgrade(&cluster));
     let (node, driven) = (node.clone(), cluster.clone());
     runtime.spawn(gossip(cluster.clone(), said).boxed());
+    runtime.spawn(watch_spares(cluster.clone()).boxed());
     let run = move || node.run_thread(|| runtime.block_on(drive(driven, join).boxed_local()));
     std::thread::Builder::new().name("cluster".to_owned()).spawn(run)?;
     Ok(cluster)

@@ -11,7 +11,10 @@ use std::{
 };
 
 use emberkeep_client::Address;
-use tokio::{task::JoinHandle, time::Instant};
+use tokio::{
+    task::JoinHandle,
+    time::{Instant, sleep},
+};
 
 use futures_util::future::join_all;
 
@@ -20,9 +23,13 @@ use super::{
     message::{Reply, Request},
 };
 use crate::{
-    node::{error::Result, operations::Kind},
+    node::{
+        error::Result,
+        operations::{Kind, Progress},
+    },
     placement::{FIRST, zones::ZoneState},
     replica_set::timing::undone_pause,
+    replication::peer::NoReply,
 };
 
 /// A spare that was offered to one set is not offered to another one for this time. Once taken, it stops asking.
@@ -46,6 +53,29 @@ impl Losses {
     fn may_try(&self, spare: &Address) -> bool {
         let attempts = self.attempts.get(&spare.to_string());
         attempts.is_none_or(|(at, count)| at.elapsed() > undone_pause(*count))
+    }
+}
+
+/// Reports the spares that reach this primary, but that it cannot reach. Otherwise that would show only when a member dies.
+pub(super) async fn watch_spares(cluster: Arc<Cluster>) {
+    let mut unreachable = BTreeMap::new();
+    loop {
+        sleep(PAUSE).await;
+        let (mut spares, callers) = (cluster.spares(), cluster.callers());
+        spares.retain(|spare| callers.contains(spare) && cluster.leads() && cluster.replace_after.is_some());
+        let answers = join_all(spares.iter().map(|spare| cluster.transport.status(spare))).await;
+        let mut before = std::mem::take(&mut unreachable);
+        for (spare, answer) in spares.iter().map(Address::to_string).zip(answers) {
+            let Err(NoReply::Lost(why)) = answer else { continue };
+            // The first failure is not listed, because a spare that was just stopped still counts as a caller.
+            let begin =
+                || cluster.node.operations.begin(Kind::AddMember, format!("connecting to the spare {spare}"));
+            let progress = before.remove(&spare).map(|listed: Option<Progress>| listed.unwrap_or_else(begin));
+            if let Some(progress) = &progress {
+                progress.block(format!("check its --advertise and its certificate: {why}"), None);
+            }
+            unreachable.insert(spare, progress);
+        }
     }
 }
 

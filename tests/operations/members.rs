@@ -9,6 +9,8 @@ use crate::support::{
     book::noise,
     budget, damage,
     endpoint::QUORUM,
+    ports::free_address,
+    process::Process,
     wait::{eventually, rounds, wait_for},
 };
 
@@ -71,6 +73,20 @@ fn a_spare_votes_only_when_it_has_the_writes_that_were_made_during_its_copy() {
 }
 
 #[test]
+fn a_spare_that_the_primary_cannot_reach_is_a_finding_before_any_member_dies() {
+    let mut set = Cluster::set(&[]);
+    let (_, spare, wrong) = (start_spare(&mut set), set.plan_spare(), free_address());
+    set[spare].peers.truncate(3);
+    set[spare].spawn_with(&[&format!("--advertise={wrong}")]);
+    let status =
+        set[0].wait_status("the finding", |status| status["verdict"].to_string().contains("--advertise"));
+    let [listed] = &status["operations"].as_array().unwrap()[..] else { panic!("{status}") };
+    assert!(listed["description"].as_str().unwrap().ends_with(&wrong.to_string()), "{listed}");
+    set[spare].kill();
+    set[0].wait_status("good health", |status| status["verdict"]["level"] == "ok");
+}
+
+#[test]
 fn a_second_spare_takes_over_from_one_that_dies_during_its_copy() {
     let (mut set, book, [_, dead, _]) = filled(Security::Plain, &["--replace-after=1s"]);
     let first = start_spare(&mut set);
@@ -111,12 +127,10 @@ fn cluster_add_fails_if_the_new_node_dies_and_works_again_without_emptying_it() 
     let new = start_spare(&mut set);
     let (site, add) =
         (set.site.clone(), format!("cluster add {} --url {}", set[new].url(), set[primary].url()));
-    thread::scope(|scope| {
-        let tool = scope.spawn(|| site.run(&add));
-        freeze_in_copy(&set, new);
-        set[new].kill();
-        tool.join().unwrap().is(2, &["STALLED adding node3", "no progress"]);
-    });
+    let mut tool = Process::start(&mut site.tool(&add));
+    freeze_in_copy(&set, new);
+    set[new].kill();
+    tool.end().is(2, &["STALLED adding node3", "no progress"]);
     expect_all_but(&set, &[new]);
     set[new].serve();
     site.run(&add).is(0, &["votes"]);
@@ -130,11 +144,11 @@ fn cluster_replace_survives_the_death_of_the_primary_that_it_has_asked() {
     let (new, site) = (start_spare(&mut set), set.site.clone());
     let writer = Writer::start("key", [set[other].client()], &[QUORUM], 100);
     let replace = format!("cluster replace node{old} {} --url {}", set[new].url(), set[primary].url());
-    let tool = thread::spawn(move || site.run(&replace));
+    let mut tool = Process::start(&mut site.tool(&replace));
     freeze_in_copy(&set, new);
     set[primary].kill();
     set[new].signal("CONT");
-    tool.join().unwrap().is(0, &["has replaced"]);
+    tool.end().is(0, &["has replaced"]);
     set[old].kill();
     expect_all_but(&set, &[old]);
     writer.load.wait_for_progress();
