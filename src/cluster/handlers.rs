@@ -234,6 +234,7 @@ impl Cluster {
                     | Request::Learn(_)
                     | Request::Upgrade
                     | Request::UpgradeTo(_)
+                    | Request::CanUpgradeTo(_)
                     | Request::SyncRemote
             );
             if let Some(placement) =
@@ -289,6 +290,7 @@ impl Cluster {
                 Request::UpgradeTo(version) => {
                     Ok(Reply::upgraded(self.node.upgrade_format_to(version).await))
                 }
+                Request::CanUpgradeTo(version) => Ok(Reply::upgraded(self.node.check_upgrade(version).await)),
                 Request::Learn(common) => {
                     self.check_map(&common.map).await?;
                     self.take_over(common).await.map(|()| Reply::Nothing)
@@ -409,6 +411,10 @@ impl Cluster {
         let known = placement.map.sets.get(&number).filter(|set| set.data_set == data_set);
         if let Some(known) = known {
             self.check_nodes((number, known), &nodes, self.is_heard(number)).await?;
+            // The map of a restored cluster has no addresses, so this report is a join.
+            if known.nodes.is_empty() {
+                check_reachable(&*self.transport, &nodes).await?;
+            }
         }
         if epoch > placement.map.epoch {
             return Ok(Reply::Behind);

@@ -101,6 +101,8 @@ pub(super) enum Request {
     UsersBy(Users, Caller),
     /// Asks the first set for the revision of its users. Release 0.2.0 cannot decode this either.
     UsersRevision,
+    /// Asks a set whether it could upgrade to this version. Nor can release 0.2.0 decode this.
+    CanUpgradeTo(u16),
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -117,7 +119,7 @@ pub(super) enum Reply {
     Frozen(u64),
     /// Where a spare is, if there is one.
     Spare(Option<Address>),
-    /// The set has that format, or why not.
+    /// The set has that format or could have it, or why not.
     Upgraded(Result<(), String>),
     Inheritance(Inheritance),
     /// The users that are stored now, or why the change has failed.

@@ -7,11 +7,14 @@ use super::{
     message::{Reply, Request},
     sets::ask,
 };
-use crate::node::{
-    Node, Role,
-    error::{Code, Error, Result},
-    operations::{Kind, Progress},
-    upgrade::FORMAT_COLLECTIONS,
+use crate::{
+    node::{
+        Node, Role,
+        error::{Code, Error, Result},
+        operations::{Kind, Progress},
+        upgrade::{FORMAT_COLLECTIONS, FORMAT_OPERATIONS},
+    },
+    placement::Placement,
 };
 
 /// Lists an upgrade that has reached another set, but not that of this primary. Only an operator may continue it.
@@ -35,7 +38,7 @@ pub(super) fn report_unfinished(node: &Node, listed: &mut Option<Progress>) {
 }
 
 impl Cluster {
-    /// Upgrades every set that can be upgraded.
+    /// Upgrades every set that can be upgraded. From version 4 on, all sets must agree first, because there is no way back.
     ///
     /// # Errors
     /// `NeedsUpgrade`, which names the other sets and their reasons. Without a cluster, those of this set.
@@ -43,25 +46,43 @@ impl Cluster {
         let Some(placement) = self.node.placement().filter(|placement| !placement.is_awaited()) else {
             return self.node.upgrade_format_to(version).await;
         };
-        let (map, own) = (&placement.map, placement.own);
+        if version >= FORMAT_OPERATIONS {
+            let own = self.node.check_upgrade(version);
+            let obstacles = self.on_all_sets(&placement, &Request::CanUpgradeTo(version), own).await;
+            if !obstacles.is_empty() {
+                return Err(Error::new(
+                    Code::NeedsUpgrade,
+                    format!("{}. Nothing was changed", obstacles.join(". ")),
+                ));
+            }
+        }
         let request =
-            &if version == FORMAT_COLLECTIONS { Request::Upgrade } else { Request::UpgradeTo(version) };
-        let upgrades = map.sets.iter().map(|(number, set)| async move {
-            let why = if *number == own {
-                self.node.upgrade_format_to(version).await.err()?.detail().to_owned()
-            } else {
-                match ask(&*self.transport, &set.nodes, Some(&map.cluster), request).await {
-                    Ok((Reply::Upgraded(upgraded), _)) => upgraded.err()?,
-                    Ok(_) => "it sent an unexpected answer".to_owned(),
-                    Err(error) => format!("it is down, or runs an earlier release ({})", error.detail()),
-                }
-            };
-            Some(format!("set {number} was not upgraded: {why}"))
-        });
-        let mut failures: Vec<String> = join_all(upgrades).await.into_iter().flatten().collect();
-        if (1..map.sets.len()).contains(&failures.len()) {
+            if version == FORMAT_COLLECTIONS { Request::Upgrade } else { Request::UpgradeTo(version) };
+        let mut failures = self.on_all_sets(&placement, &request, self.node.upgrade_format_to(version)).await;
+        if (1..placement.map.sets.len()).contains(&failures.len()) {
             failures.push(format!("All other sets have version {version} now"));
         }
         if failures.is_empty() { Ok(()) } else { Err(Error::new(Code::NeedsUpgrade, failures.join(". "))) }
+    }
+
+    /// Runs `here` for this set, and sends `request` to the others. Returns the failures.
+    async fn on_all_sets(
+        &self,
+        Placement { map, own, .. }: &Placement,
+        request: &Request,
+        here: impl Future<Output = Result<()>>,
+    ) -> Vec<String> {
+        let others = map.sets.iter().filter(|(number, _)| *number != own).map(|(number, set)| async move {
+            let why = match ask(&*self.transport, &set.nodes, Some(&map.cluster), request).await {
+                Ok((Reply::Upgraded(upgraded), _)) => upgraded.err()?,
+                Ok(_) => "it sent an unexpected answer".to_owned(),
+                Err(error) => format!("it is down, or runs an earlier release ({})", error.detail()),
+            };
+            Some((number, why))
+        });
+        let (here, others) = tokio::join!(here, join_all(others));
+        let here = here.err().map(|error| (own, error.detail().to_owned()));
+        let failures = [here].into_iter().chain(others).flatten();
+        failures.map(|(number, why)| format!("set {number} was not upgraded: {why}")).collect()
     }
 }

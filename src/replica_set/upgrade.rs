@@ -130,19 +130,26 @@ impl PeerHandlers {
 }
 
 impl UpgradeSet for PeerHandlers {
+    fn check(&self, version: u16) -> Upgraded<'_> {
+        Box::pin(async move {
+            let others = self.consensus.others();
+            let mut obstacles =
+                join_all(others.iter().map(|(id, member)| self.obstacles(*id, member, version)))
+                    .await
+                    .concat();
+            obstacles.extend(self.node.old_replicas(version));
+            refuse_upgrade(version, &obstacles)
+        })
+    }
+
     fn upgrade(&self, version: u16) -> Upgraded<'_> {
         Box::pin(async move {
             let Ok(_gate) = timeout(self.consensus.timing().election, self.gate.lock()).await else {
                 return refuse_upgrade(version, &["a node is still joining the set".to_owned()]);
             };
             if self.format_version() < version {
+                self.check(version).await?;
                 let others = self.consensus.others();
-                let mut obstacles =
-                    join_all(others.iter().map(|(id, member)| self.obstacles(*id, member, version)))
-                        .await
-                        .concat();
-                obstacles.extend(self.node.old_replicas(version));
-                refuse_upgrade(version, &obstacles)?;
                 let failed =
                     join_all(others.iter().map(|(id, member)| self.mark(*id, member, version))).await;
                 refuse_upgrade(version, &failed.into_iter().flatten().collect::<Vec<_>>())?;

@@ -170,6 +170,8 @@ fn only_the_command_raises_a_cluster_to_version_3_or_4_and_it_needs_every_member
     let primary = cluster.primary_of(cluster.members(1));
     let follower = second.find(|node| *node != primary).unwrap();
     cluster[follower].kill();
+    assert!(cluster[0].run("cluster upgrade --to 4").ok().unwrap_err().contains("Nothing was changed"));
+    assert_eq!(formats(&cluster), [2; 6]);
     assert!(cluster[0].run("cluster upgrade --to 3").ok().unwrap_err().contains("set 2 was not upgraded"));
     assert_eq!(formats(&cluster)[4..], [2, 2]);
     cluster[follower].spawn();

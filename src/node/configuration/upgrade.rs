@@ -37,6 +37,9 @@ pub(crate) type Upgraded<'a> = Pin<Box<dyn Future<Output = Result<()>> + Send + 
 
 /// The replica set of a primary.
 pub(crate) trait UpgradeSet: Send + Sync {
+    /// Asks whether all members and their replicas can read the format.
+    fn check(&self, version: u16) -> Upgraded<'_>;
+
     /// Marks the other members and then this one, if all of them and their replicas can read the format.
     fn upgrade(&self, version: u16) -> Upgraded<'_>;
 }
@@ -154,8 +157,17 @@ impl Node {
         upgraded
     }
 
+    /// Fails as [`upgrade_format_to`](Self::upgrade_format_to) would for an old or silent node, and changes nothing.
+    pub(crate) async fn check_upgrade(&self, version: u16) -> Result<()> {
+        match self.gate.set.get().and_then(Weak::upgrade) {
+            _ if self.format_version() >= version => Ok(()),
+            Some(set) => set.check(version).await,
+            None => refuse_upgrade(version, &self.old_replicas(version)),
+        }
+    }
+
     async fn upgrade_alone(&self, version: u16) -> Result<()> {
-        refuse_upgrade(version, &self.old_replicas(version))?;
+        self.check_upgrade(version).await?;
         self.mark_format(version).await
     }
 
@@ -189,6 +201,10 @@ mod tests {
     struct Hung(AtomicU32);
 
     impl UpgradeSet for Hung {
+        fn check(&self, version: u16) -> Upgraded<'_> {
+            self.upgrade(version)
+        }
+
         fn upgrade(&self, version: u16) -> Upgraded<'_> {
             self.0.fetch_add(1, Ordering::Relaxed);
             Box::pin(async move {

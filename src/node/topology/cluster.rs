@@ -484,7 +484,14 @@ impl Node {
                 (Some(placement), _) => {
                     // A drained set joins again under a new number.
                     placement.own = own.unwrap_or(placement.own);
-                    placement.learn(common.map.clone())
+                    let (before, is_new) = (placement.owned(), placement.learn(common.map.clone()));
+                    let mut gained = placement.owned();
+                    gained.remove(&before);
+                    if document.is_fenced && !gained.is_empty() {
+                        let what = "slots have moved to this set since its copy was made, so their keys may be missing";
+                        tracing::warn!("{what}: a backup of the whole cluster has the older ones, slots={gained}");
+                    }
+                    is_new
                 }
                 (None, Some(own)) => {
                     document.placement = Some(Placement { own, map: common.map.clone(), frozen: [].into() });

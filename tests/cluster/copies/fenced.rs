@@ -25,6 +25,36 @@ fn a_restored_set_replaces_a_lost_one_once_it_is_attached() {
     eventually(|| live.keys.iter().all(|key| has(&live.sets[0], key, "live")));
 }
 
+#[test]
+fn an_attached_set_names_the_slots_that_it_got_after_its_backup() {
+    let mut live = Live::start();
+    let restored = restore(&live.sets[1], "");
+    assert_eq!(post(&live.sets[0], "/cluster/sets/2?weight=3", "").status, 200);
+    eventually(|| live.sets.iter().all(|set| map(set)["sets"][0]["slots"] == 4096));
+    live.sets[1].data_dir = restored;
+    attach(&mut live.sets[1]);
+    live.sets[1].says("their keys may be missing");
+    let output = live.sets[1].output();
+    let named = output.split("older ones, slots=").nth(1).unwrap().split('"').next().unwrap();
+    assert_eq!(named.parse::<emberkeep::placement::Slots>().unwrap().len(), 4096);
+}
+
+#[test]
+fn a_restored_cluster_takes_no_address_that_its_first_set_cannot_reach() {
+    let live = Cluster::of(&[1, 1], &[]);
+    let (key, site) = (live.key_of_set(2), &live.site);
+    site.run(&format!("backup {} backup", live[0].url())).is(0, &[]);
+    site.run("restore backup --to new").is(0, &[]);
+    let first = site.start("new/set-1", &[]);
+    let wrong = format!("--advertise={}", crate::support::ports::free_address());
+    let mut second = site.start("new/set-2", &["--join", &first.url(), &wrong]);
+    second.says("check its --advertise");
+    assert_eq!(second.status()["verdict"]["writes"], false);
+    second.flags.pop();
+    second.restart();
+    eventually(|| first.get(&key).is_some());
+}
+
 /// Regression: it acknowledged writes for slots that had moved since its backup.
 #[test]
 fn an_attached_set_serves_no_key_until_its_old_map_is_confirmed() {
