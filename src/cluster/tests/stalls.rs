@@ -83,6 +83,30 @@ async fn the_named_command_works_after_a_lasting_fault_at_any_message_of_a_drain
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_move_that_is_undone_deletes_no_key_of_the_slots_of_a_set_that_was_forgotten_meanwhile() {
+    let world = World::new(0, None, &[0; 3]);
+    start_in_order(&world, 3).await.unwrap();
+    let [first, third] = [0, 2].map(|at| world.running(at).unwrap().0);
+    let keys = || (0..KEYS).map(|key| key.to_string());
+    for key in keys() {
+        put(&third.node, &key, vec![]).await;
+    }
+    let lost = first.node.placement().unwrap().map.sets[&2].slots.clone();
+    drop(world.state().machines[1].running.take());
+    until(SETTLE_MAX, "its silence", || !first.is_heard(2)).await.unwrap();
+    world.state().piece_delay = Duration::from_secs(2);
+    first.decide(|it| it.map.weigh(3, 0).unwrap()).await.unwrap();
+    let copies = |it: &operations::Operation| it.kind == operations::Kind::SlotMove && it.bytes_done > 0;
+    until(SETTLE_MAX, "the copy", || first.node.own_operations().iter().any(copies)).await.unwrap();
+    first.forget(2).await.unwrap();
+    let key = keys().find(|key| lost.has(slot_of(key.as_bytes()))).unwrap();
+    assert!(put(&first.node, &key, vec![]).await);
+    drop(world.state().machines[2].running.take());
+    until(SETTLE_MAX, "the undo", || !first.node.own_operations().iter().any(copies)).await.unwrap();
+    assert!(first.node.get(key.as_bytes()).await.unwrap().is_some());
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_busy_slot_moves_over_a_slow_link_and_no_write_waits_for_a_second() {
     const LEN: usize = 900;
     let world = World::new(0, None, &[0; 2]);

@@ -34,7 +34,7 @@ impl Scene {
                 for receiver in self.receiving() {
                     self.sending().for_each(|sender| cut(receiver.host(), sender.host()));
                 }
-                self.hold(OUTAGE_MS);
+                self.pause(OUTAGE_MS);
             }
             Fault::FullDisk => {
                 self.receiving().iter().for_each(|receiver| receiver.disk().fill());
@@ -51,6 +51,7 @@ impl Scene {
                 }
             }
         }
+        self.check_verdict();
         self.cluster.iter().chain([&self.operator]).for_each(|node| node.host().hears_all());
         self.note("the fault has ended");
     }

@@ -41,8 +41,10 @@ pub struct Scene {
     /// The primary comes first. The operator receives a backup.
     pub receivers: Vec<usize>,
     pub lost: Option<usize>,
-    /// The first book has the data from before the operation.
+    /// The first book has the data of the setup.
     books: Vec<Book>,
+    /// The writes from before the tool began, which a backup must have.
+    before_tool: Vec<Book>,
     random: Random,
     begun: Instant,
 }
@@ -70,6 +72,7 @@ impl Scene {
             receivers: vec![],
             lost: None,
             books: vec![data],
+            before_tool: vec![],
             random: Random::new(seed() ^ u64::from(crc32fast::hash(&[row as u8, fault as u8]))),
             begun,
         }
@@ -115,18 +118,27 @@ impl Scene {
 
     pub fn start_tool(&mut self, line: String) {
         self.note(format_args!("$ {line}"));
+        self.before_tool = self.written();
         self.tool = Some(Process::start(&mut self.on_operator(&line)));
         self.command = Some(line);
     }
 
+    /// The data of the setup, and the answers of the writer so far.
+    fn written(&self) -> Vec<Book> {
+        vec![self.books[0].clone(), self.writer.as_ref().unwrap().book().clone()]
+    }
+
     /// Kills the voters under load. Every write that a survivor serves must outlast the recovery.
     pub fn lose_site(&mut self, nodes: &[usize]) {
-        self.books[0].wait_on(self.witness());
+        self.writer.as_ref().unwrap().load.wait_for_progress();
+        self.written().iter().for_each(|book| book.wait_on(self.witness()));
         nodes.iter().for_each(|node| self.cluster[*node].kill());
         let mut book = self.writer.replace(start_writer("later", self.witness())).unwrap().finish();
         let mut survivors = Vec::from_iter(self.cluster.running().map(|node| self.cluster[node].client()));
         book.retain(|key| {
-            survivors.iter_mut().any(|node| node.ok("GET", &key_target(key), &[ONE], b"").is_ok())
+            survivors
+                .iter_mut()
+                .any(|node| node.ask("GET", &key_target(key), &[ONE], b"").unwrap().status != 404)
         });
         self.books.push(book);
     }
@@ -164,10 +176,30 @@ impl Scene {
         let outcome = self.tool.take().map(|mut tool| tool.end().ok());
         self.note(format_args!("the tool has ended: {outcome:?}"));
         let has_succeeded = matches!(outcome, Some(Ok(_)));
+        // `cluster weight` does not wait for its moves.
+        if has_succeeded && !matches!(self.row, Row::Move | Row::Backup) {
+            // The witness may learn of the last step a moment after the primary.
+            self.witness().wait_json(
+                2 * REPLY_MAX,
+                "/cluster/status",
+                "the state that the tool has reported",
+                |status| self.is_done(status),
+            );
+        }
         let is_done = self.wait_for_end(has_succeeded) || has_succeeded;
         if !is_done && self.lost.is_none_or(|lost| !self.receivers.contains(&lost)) {
             self.note("the command is repeated");
-            wait_for("a repetition", || Run::of(&mut self.on_operator(self.command.as_ref().unwrap())).ok());
+            wait_for("a repetition", || {
+                let repeated = Run::of(&mut self.on_operator(self.command.as_ref().unwrap())).ok();
+                // The request of a killed tool may have arrived late, which makes a repetition needless.
+                repeated.or_else(|why| {
+                    if outcome.is_none() && self.is_done(&self.witness().status()) {
+                        Ok(why)
+                    } else {
+                        Err(why)
+                    }
+                })
+            });
             self.wait_for_end(true);
         }
         self.witness().wait_status("the final verdict", |status| {
@@ -214,10 +246,12 @@ impl Scene {
             if self.row == Row::Switch { &["restored"] } else { &["restored/set-1", "restored/set-2"] };
         let copies = Vec::from_iter(sets.iter().map(|dir| site.start(dir, &[])));
         let mut clients = Vec::from_iter(copies.iter().map(|copy| copy.client()));
-        for key in self.books[0].present() {
+        for (book, key) in
+            self.before_tool.iter().flat_map(|book| book.present().into_iter().map(move |key| (book, key)))
+        {
             let read =
                 clients.iter_mut().find_map(|copy| copy.ok("GET", &key_target(&key), &[ONE], b"").ok());
-            self.books[0].judge(&key, &read.expect(&key)).unwrap();
+            book.judge(&key, &read.expect(&key)).unwrap();
         }
     }
 }
