@@ -157,7 +157,7 @@ enum Cluster {
         #[arg(long, value_name = "DIR")]
         data_dir: PathBuf,
     },
-    /// Remove a node from the replica set. To return, it needs an empty directory.
+    /// Remove a node from the replica set. `add` can take it back.
     Remove {
         /// Name of the node, as status shows it
         name: String,

@@ -144,7 +144,9 @@ impl Cluster {
             self.bytes_of(*from) * *slots as u64 / map.sets[from].slots.len().max(1) as u64
         };
         report.bytes_left = due.iter().map(bytes).sum();
-        report.progress.set_bytes(report.bytes_done, Some(report.bytes_left));
+        // The size of a silent set is not known.
+        let is_known = due.keys().all(|(from, _)| self.is_heard(*from));
+        report.progress.set_bytes(report.bytes_done, is_known.then_some(report.bytes_left));
         // A listed move reports its own progress, and is cancelled if it has none.
         if !map.moves.is_empty() {
             report.progress.advance();

@@ -161,7 +161,7 @@ pub fn show_id(id: [u8; 16]) -> String {
 const RIVAL_FOR: Duration = Duration::from_secs(10);
 /// Reported by a removed member of a replica set.
 pub const REMOVED: &str =
-    "this node was removed from its replica set: stop it; to come back it needs an empty directory";
+    "this node was removed from its replica set: stop it, or run `cluster add` for it on a member";
 
 impl Replication {
     /// Sets the members of this node's replica set. [`elected`](Self::elected) sets their primary.

@@ -2,7 +2,7 @@
 
 use std::{fmt, task::Poll, time::Duration};
 
-use emberkeep_client::{Address, Client, PeerKey};
+use emberkeep_client::{Address, Client, PeerKey, peer::SCHEME};
 use emberkeep_storage::{DataSet, Lsn, Position};
 use http_body_util::{BodyExt, Limited};
 use hyper::{Request, Response, StatusCode, body::Incoming, header};
@@ -92,7 +92,9 @@ impl Peer {
             Ok(reply) => {
                 // Another service may have the address of a lost node. A port with TLS answers plain HTTP in text.
                 let (status, kind) = (reply.status(), reply.headers().get(header::CONTENT_TYPE));
+                let challenge = reply.headers().get(header::WWW_AUTHENTICATE);
                 let is_node = kind.is_some_and(|kind| kind == "application/problem+json")
+                    || challenge.is_some_and(|challenge| challenge.as_bytes().starts_with(SCHEME.as_bytes()))
                     || status == StatusCode::BAD_REQUEST && !self.address().is_encrypted();
                 (is_node && status.is_client_error() && status != StatusCode::NOT_FOUND)
                     .then(|| format!("{} answers with status {status}", self.address()))
@@ -267,6 +269,8 @@ impl Peer {
         let detail = problem["detail"]
             .as_str()
             .or(hint)
+            .or((status == StatusCode::UNAUTHORIZED)
+                .then_some("it has another peer key: check --peer-key-file"))
             .map_or_else(|| format!("it answers with status {status}"), str::to_owned);
         let detail = format!("{}: {detail}", self.0.address());
         Err(match status {

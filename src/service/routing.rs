@@ -135,6 +135,7 @@ impl Service {
     ) -> Result<Option<Hop>> {
         let key = || if let Target::Key(_, key) = target { Some(key.clone()) } else { None };
         if self.is_sharded(cx) {
+            self.node.refuse_if_removed()?;
             let found = timeout(cx.timeout, self.other_set(cx, target)).await;
             if let Some((nodes, hot)) = found.map_err(|_| cx.kind.timed_out(SET_IS_SILENT))?? {
                 let hop = timeout(cx.timeout, self.hop_to_set(&nodes, headers)).await;

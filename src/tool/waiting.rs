@@ -29,7 +29,8 @@ impl fmt::Display for Operation {
         }
         self.bytes_left.iter().try_for_each(|left| write!(f, " {} left,", show_bytes(*left)))?;
         write!(f, " last progress {} s ago", self.idle_ms / 1000)?;
-        self.problem.iter().try_for_each(|problem| write!(f, " ({problem})"))
+        // A problem of a few seconds is part of many operations, and its advice would mislead.
+        self.problem.iter().filter(|_| self.stalled).try_for_each(|problem| write!(f, " ({problem})"))
     }
 }
 

@@ -48,6 +48,18 @@ impl Remote {
     pub fn new(key: Option<PeerKey>) -> Remote {
         Remote(Arc::new(Links::new(key)))
     }
+
+    async fn probe(&self, at: &Address) -> Result<Survivor, Absence> {
+        let member = self.take_step(at, RecoveryStep::Inspect, INSPECT_MAX);
+        let (member, status, refusal) = tokio::join!(member, self.0.status(at), self.0.refusal(at));
+        member.map_err(|why| format!("{at}: {why}")).map_err(|why| match status {
+            Ok(status) if status.members.is_empty() => Absence::Lost,
+            Ok(status) if status.is_primary() => Absence::Refuses(why),
+            Ok(_) => Absence::Starting(why),
+            Err(NoReply::NotReady(why)) => Absence::Starting(why),
+            Err(_) => refusal.map_or(Absence::Lost, Absence::Refuses),
+        })
+    }
 }
 
 impl Nodes for Remote {
@@ -63,15 +75,11 @@ impl Nodes for Remote {
 
     fn inspect<'a>(&'a self, at: &'a Address) -> BoxFuture<'a, Result<Survivor, Absence>> {
         Box::pin(async move {
-            let member = self.take_step(at, RecoveryStep::Inspect, INSPECT_MAX);
-            let (member, status, refusal) = tokio::join!(member, self.0.status(at), self.0.refusal(at));
-            member.map_err(|why| format!("{at}: {why}")).map_err(|why| match status {
-                Ok(status) if status.members.is_empty() => Absence::Lost,
-                Ok(status) if status.is_primary() => Absence::Refuses(why),
-                Ok(_) => Absence::Starting(why),
-                Err(NoReply::NotReady(why)) => Absence::Starting(why),
-                Err(_) => refusal.map_or(Absence::Lost, Absence::Refuses),
-            })
+            match self.probe(at).await {
+                // A node that closes its connections for a restart looks the same, but only once.
+                Err(Absence::Refuses(_)) => self.probe(at).await,
+                found => found,
+            }
         })
     }
 }

@@ -74,6 +74,9 @@ impl Operation {
         let sentence = self.stalled.then(|| format!("An operation has stalled: {}.", self.description))?;
         let finding = Finding { reason: self.problem.clone(), ..Finding::new(Severity::Warn, sentence) };
         Some(match &self.remedy {
+            Some(arguments) if arguments.contains("--accept-data-loss") => finding
+                .next("Only if the missing nodes are lost for good, continue without their data:")
+                .run(arguments),
             Some(arguments) => finding.next("This command ends it:").run(arguments),
             None => finding,
         })

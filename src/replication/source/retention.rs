@@ -77,6 +77,10 @@ impl Retained {
         let outlives_next_check = |since: Instant, limit| since.elapsed() + EXPIRE_EVERY < limit;
         self.snapshots.retain(|_, kept| outlives_next_check(kept.used_at, kept.patience));
         self.leases.retain(|_, lease| outlives_next_check(lease.renewed_at, UNDO_AFTER));
+        let silent = self.leases.values().filter(|lease| lease.renewed_at.elapsed() > BACKUP_IDLE_MAX);
+        for backup in silent.filter_map(|lease| lease.backup.as_ref()) {
+            backup.block("the tool was killed or cut off, so the operation ends within seconds", None);
+        }
         self.is_watched = self.count() > 0;
         (self.count() < before, self.is_watched)
     }

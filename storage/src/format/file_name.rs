@@ -14,7 +14,7 @@
 //! lost/                     copies of torn tails and damaged files
 //! lost+found/               the file system's, if the directory is a mount point; never read or removed
 //! exports/                  named exports of users
-//! *.tmp                     unfinished; removed at start
+//! *.tmp                     unfinished; removed at start, except the server's RECOVERY.plan.tmp
 //! ```
 
 use std::path::{Path, PathBuf};
