@@ -171,6 +171,18 @@ fn a_replaced_member_can_be_added_again_with_its_data() {
 }
 
 #[test]
+fn a_removed_member_forwards_no_request_to_another_set() {
+    let cluster = Cluster::of(&[4, 1], &[]);
+    let (key, primary) = (cluster.key_of_set(2), cluster.primary());
+    let old = (primary + 1) % 4;
+    cluster[primary].run(&format!("cluster remove node{old}")).is(0, &[]);
+    cluster[old].wait_status("its removal", |status| status["removed"] == true);
+    for method in ["GET", "PUT"] {
+        assert_eq!(cluster[old].request(method, &format!("/v1/keys/{key}"), b"").status, 503);
+    }
+}
+
+#[test]
 fn no_spare_replaces_a_member_that_refuses_the_peer_key() {
     budget::reserve(4);
     let mut set = Cluster::plan(&Site::with(Security::Keys), &[3], &["--replace-after=1s"]).start();

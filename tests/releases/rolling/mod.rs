@@ -99,6 +99,10 @@ fn raise_format(live: &mut Deployment, old: &Path) {
     });
     live.restart(c, binary());
     wait_for("the upgrade", || live.nodes[a].run("cluster upgrade --to 4").ok());
+    let mut joiner = live.nodes.site.node("joiner", &["--join", &live.nodes[a].url()]);
+    joiner.site.binary = old.into();
+    joiner.spawn();
+    joiner.says("has format version 4");
     live.expect_refusal(c, old, binary());
 }
 
