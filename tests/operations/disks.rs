@@ -62,7 +62,7 @@ fn with_small_followers(is_for_tier: bool, check: fn(&Cluster, &[Disk])) {
     let (security, flag, megabytes) = if is_for_tier {
         (Security::TlsAndKeys, "--max-resident=2MiB", 16)
     } else {
-        (Security::Plain, SEGMENTS, 128)
+        (Security::Plain, SEGMENTS, 176)
     };
     let site = Site::with(security);
     let disks = ["disk1", "disk2"].map(|name| Disk::mount(&site.path(name), megabytes));
@@ -125,7 +125,7 @@ fn overwrites_of_more_than_the_disks_of_the_followers_hold_are_never_refused() {
         let (primary, value) = (nodes[0].at, noise(1, 256 << 10));
         let overwrite = || {
             let mut client = primary.connect();
-            for number in 0..150 {
+            for number in 0..200 {
                 let reply = client.run(&[b"SET", (number % 40).to_string().as_bytes(), &value]);
                 assert_eq!(reply.to_string(), "+OK", "write {number}");
             }

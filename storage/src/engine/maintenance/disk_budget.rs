@@ -12,7 +12,7 @@ use super::disk_gauges::UNLIMITED;
 use crate::{
     engine::core::{Core, Engine},
     error::{Error, ErrorKind, Result},
-    format::file_name::WAL_DIR,
+    format::file_name::{SET_DIR, WAL_DIR},
     sync::thread,
     tier::Tier,
     wal::staging::{SPARES, Space, Urgency},
@@ -26,6 +26,8 @@ const SNAPSHOTS_COST: f64 = 2.125;
 const TIER_COST: f64 = 1.125;
 /// With this much to spare, the estimate does without listing the log.
 const AMPLE_BYTES: u64 = 8 << 30;
+/// The ledger of a member holds a backlog of up to 48 MiB, which can touch five of its segments.
+const LEDGER_BYTES_MAX: u64 = 80 << 20;
 /// A follower that yields to a snapshot naps once for this many bytes of frames, which makes 4 MB/s.
 const BYTES_PER_NAP: usize = 4000;
 const NAP: Duration = Duration::from_millis(1);
@@ -99,7 +101,16 @@ impl Core {
     }
 
     fn low_mark(&self) -> u64 {
-        self.next_snapshot_bytes() + 2 * self.wal.segment_bytes()
+        self.next_snapshot_bytes() + 2 * self.wal.segment_bytes() + self.disk.member_margin.load(Relaxed)
+    }
+
+    /// The space that a member may take without admission while its snapshot runs: its ledger grows, and followed frames use a
+    /// segment of the reserve. If they took the room of the snapshot, the log could never be pruned again.
+    fn member_margin(&self, spendable: u64) -> u64 {
+        if !self.wal.is_member() || spendable >= AMPLE_BYTES {
+            return 0;
+        }
+        LEDGER_BYTES_MAX.saturating_sub(self.files_bytes(SET_DIR).unwrap_or(0)) + self.wal.segment_bytes()
     }
 
     /// Reserves disk space for a snapshot of the current data, and estimates the capacity. Without that space a full disk would
@@ -110,7 +121,9 @@ impl Core {
         }
         let (free, wanted) = (self.free_for_snapshot(), self.next_snapshot_bytes());
         let (spendable, data) = (free.saturating_sub(wanted), self.data_bytes());
-        self.wal.set_space(spendable, wanted.saturating_sub(free));
+        let margin = self.member_margin(spendable);
+        self.disk.member_margin.store(margin, Relaxed);
+        self.wal.set_space(spendable.saturating_sub(margin), wanted.saturating_sub(free));
         self.disk.lacks_snapshot_room.store(free < data + SNAPSHOT_FILES_BYTES, Relaxed);
         if let Some(tier) = self.tier_on_this_disk() {
             // The tier may use the slack of the snapshot. So writers wait for the log to be pruned before a spill fails.
@@ -121,7 +134,7 @@ impl Core {
         if self.vfs.is_persistent() && free != UNLIMITED {
             let capacity = match spendable < AMPLE_BYTES {
                 // Files are measured before the free space, so one that is pruned in between does not look like a full disk.
-                true => self.capacity(self.stored_bytes(self.log_files_bytes()), self.free_for_snapshot()),
+                true => self.capacity(self.stored_bytes(self.files_bytes(WAL_DIR)), self.free_for_snapshot()),
                 false => self.capacity(self.stored_bytes(None), free),
             };
             self.disk.capacity.store(capacity, Relaxed);
@@ -151,7 +164,8 @@ impl Core {
         let data = self.data_bytes();
         // A snapshot would leave this much of them.
         let compacted = self.restart().bytes().min(data) + self.segments_bytes();
-        let spare = stored as f64 + free as f64 - (compacted + self.next_snapshot_bytes()) as f64;
+        let reserved = self.next_snapshot_bytes() + self.disk.member_margin.load(Relaxed);
+        let spare = stored as f64 + free as f64 - (compacted + reserved) as f64;
         let room = match self.tier_on_this_disk() {
             None => spare / SNAPSHOTS_COST,
             Some(tier) => {
@@ -169,8 +183,8 @@ impl Core {
         restart.snapshot_bytes + log.unwrap_or_else(|| restart.log_bytes + self.segments_bytes())
     }
 
-    fn log_files_bytes(&self) -> Option<u64> {
-        let files = self.vfs.list(&self.settings.data_dir.join(WAL_DIR)).ok()?;
+    fn files_bytes(&self, dir: &str) -> Option<u64> {
+        let files = self.vfs.list(&self.settings.data_dir.join(dir)).ok()?;
         Some(files.iter().map(|file| file.len).sum())
     }
 

@@ -19,6 +19,8 @@ pub(crate) struct DiskGauges {
     pub(super) tier_capacity: AtomicU64,
     /// The capacity of the followers that a write needs.
     pub(super) peers_capacity: AtomicU64,
+    /// The bytes that the log of a member leaves free beside the room of the next snapshot.
+    pub(super) member_margin: AtomicU64,
     /// The next snapshot may not fit, even without its slack.
     pub(super) lacks_snapshot_room: AtomicBool,
     pub(super) is_shared_with_tier: OnceLock<bool>,
@@ -27,7 +29,14 @@ pub(crate) struct DiskGauges {
 impl Default for DiskGauges {
     fn default() -> DiskGauges {
         let [capacity, tier_capacity, peers_capacity] = [UNLIMITED; 3].map(AtomicU64::new);
-        let (lacks_snapshot_room, is_shared_with_tier) = Default::default();
-        DiskGauges { capacity, tier_capacity, peers_capacity, lacks_snapshot_room, is_shared_with_tier }
+        let (member_margin, lacks_snapshot_room, is_shared_with_tier) = Default::default();
+        DiskGauges {
+            capacity,
+            tier_capacity,
+            peers_capacity,
+            member_margin,
+            lacks_snapshot_room,
+            is_shared_with_tier,
+        }
     }
 }
