@@ -54,7 +54,12 @@ pub(crate) async fn search(handlers: Arc<PeerHandlers>, peers: Vec<Address>) {
         let mut seen = BTreeSet::new();
         asked.retain(|at| seen.insert(at.to_string()));
         asked.truncate(ASKED_MAX);
-        let found = ask_all(&handlers, asked, |id| others.contains_key(id) && is_missing(id)).await;
+        let is_wanted = |id: &u64| others.contains_key(id) && is_missing(id);
+        let mut found = ask_all(&handlers, asked.clone(), is_wanted).await;
+        // A member that starts between two of these requests answers only the later one, and would lose its host name.
+        if !found.is_empty() {
+            found = ask_all(&handlers, asked, is_wanted).await;
+        }
         for (id, member) in others.iter().filter(|(id, _)| is_missing(id)) {
             let known = links.address(*id, member);
             // At its known address it is still loading its data.

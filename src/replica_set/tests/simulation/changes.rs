@@ -227,13 +227,13 @@ fn run_case(seed: u64, prepare: fn(&Set)) -> Result<String, String> {
 #[test]
 #[ignore = "many seeds: .ci/run sets"]
 fn a_change_of_members_ends_by_itself_after_sampled_faults_at_its_steps() {
-    seeds::check(seeds::many(2), |seed| run_case(seed, Set::upgrade));
+    seeds::check(seeds::of_cases(2, CASES), |seed| run_case(seed, Set::upgrade));
 }
 
 #[test]
 #[ignore = "many seeds: .ci/run sets"]
 fn before_format_4_a_repeated_command_finishes_its_change_after_sampled_faults_at_its_steps() {
-    seeds::check(seeds::many(4), |seed| {
+    seeds::check(seeds::of_cases(4, CASES), |seed| {
         run_case(seed, |set| assert!(!set.network.leaders()[0].node.stores_joins()))
     });
 }

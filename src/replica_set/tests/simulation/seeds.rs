@@ -13,6 +13,12 @@ pub fn many(share: u64) -> Range<u64> {
     first..first + number("EMBERKEEP_SET_SEEDS").unwrap_or(200).div_ceil(share)
 }
 
+/// As [`many`], for a test in which this number of consecutive seeds covers all cases.
+pub fn of_cases(share: u64, cases: u64) -> Range<u64> {
+    let seeds = many(share);
+    seeds.start..seeds.end.min(seeds.start + cases)
+}
+
 /// Prepares the body of a test. Each line of its log has the virtual time and the number of the member.
 pub fn simulation(body: impl FnOnce(u64) -> Result<String, String> + Send + 'static) -> Simulation {
     Simulation::of(|seed| {

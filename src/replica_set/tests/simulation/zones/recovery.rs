@@ -283,8 +283,7 @@ fn interrupt(seed: u64) -> Result<String, String> {
 #[test]
 #[ignore = "many seeds: .ci/run sets"]
 fn a_recovery_ends_or_is_undone_by_itself_after_a_sampled_fault_at_one_of_its_messages() {
-    let seeds = seeds::many(3);
-    seeds::check(seeds.start..seeds.end.min(seeds.start + CASES), interrupt);
+    seeds::check(seeds::of_cases(3, CASES), interrupt);
 }
 
 #[test]
