@@ -40,6 +40,9 @@ impl Scene {
                 self.receiving().iter().for_each(|receiver| receiver.disk().fill());
                 self.hold(OUTAGE_MS);
                 self.receiving().iter().for_each(|receiver| receiver.disk().free());
+                if self.row == Row::Recovery {
+                    self.supervise(self.receivers[0]);
+                }
             }
             Fault::SecondOperation => {
                 let line = self.second_command();
@@ -60,6 +63,14 @@ impl Scene {
         self.cluster[node].kill();
         self.hold(DOWNTIME_MS);
         self.cluster[node].spawn();
+    }
+
+    /// Starts a survivor again whose restart has met the full disk, as the verdict asks and a supervisor would.
+    fn supervise(&mut self, node: usize) {
+        if self.cluster[node].process().memory("VmRSS").is_none() {
+            assert!(self.cluster[node].end().ok().unwrap_err().contains("No space left"));
+            self.cluster[node].spawn();
+        }
     }
 
     fn lose(&mut self, node: usize) {
