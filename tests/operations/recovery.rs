@@ -216,7 +216,8 @@ fn a_site_with_another_peer_key_or_certificate_is_not_lost() {
 fn a_superseded_node_gives_cluster_clients_no_map_and_still_exports_its_keys() {
     for sets in [1, 2] {
         let mut nodes = start(&Site::new(), sets, THREE_SITES, &["--redis-cluster"]);
-        let key = nodes.key_of_set(1);
+        let mut written = fill(&nodes).acknowledged;
+        written.retain(|ack| ack.set != Some(2));
         lose(&mut nodes, &[0, 1, 3, 4][..2 * sets], 2);
         nodes[2].run(RECOVER).is(0, &[]);
         nodes[0].spawn();
@@ -226,7 +227,8 @@ fn a_superseded_node_gives_cluster_clients_no_map_and_still_exports_its_keys() {
         }
         let export = nodes.site.run(&format!("export --one-set --from {} old.ndjson", nodes[0].redis_url()));
         let file = fs::read_to_string(nodes.site.path("old.ndjson")).unwrap_or_default();
-        assert!(file.contains(&key), "{}", export.text());
+        let has_all = written.iter().all(|ack| file.contains(&format!("{:?}", ack.key)));
+        assert!(written.len() > 1 && has_all, "{}", export.text());
     }
 }
 

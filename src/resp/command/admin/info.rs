@@ -122,7 +122,8 @@ fn server(shared: &Shared, out: &mut String) {
     line(out, "redis_version", name::REDIS_VERSION);
     line(out, "server_name", name::PRODUCT);
     line(out, "emberkeep_version", name::VERSION);
-    let mode = match seen(shared) {
+    // A superseded node hides its map, but an export must know that a transaction still takes only one slot.
+    let mode = match shared.node.placement().or_else(|| seen(shared)) {
         _ if shared.is_sentinel => "sentinel",
         Some(_) => "cluster",
         None => "standalone",
