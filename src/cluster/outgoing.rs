@@ -1,4 +1,4 @@
-//! What the old set of a move keeps between two pieces.
+//! The state of a slot move on its old set, between two pieces.
 
 use std::sync::{Arc, Mutex};
 

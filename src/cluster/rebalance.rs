@@ -23,7 +23,7 @@ use crate::{
     placement::{FIRST, Map, Set, WEIGHT_MAX},
 };
 
-/// What the first set remembers between two rounds.
+/// The state of a rebalance on the first set, between two rounds.
 #[derive(Default)]
 pub(super) struct Rebalance {
     planned_for: Option<Inputs>,

@@ -34,7 +34,7 @@ use crate::node::{
 /// The steps wait for a disk.
 const STEP_MAX: Duration = Duration::from_secs(20);
 
-/// What the operator has agreed to.
+/// The losses that the operator accepts.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Consent {
     /// The loss of the latest writes. Without it nothing changes.

@@ -17,12 +17,10 @@ use serde_json::Value;
 use super::{
     node::{ask, ask_retryable},
     progress::say,
-    waiting::operations,
+    waiting::{SHOW_EVERY, operations},
 };
 use crate::node::error::{Code, Error, Result};
 
-/// How often the status is read and shown while a request waits.
-const SHOW_EVERY: Duration = Duration::from_secs(2);
 /// A frozen node keeps its connections open, so the next one is asked after this time.
 const STATUS_MAX: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_millis(300);

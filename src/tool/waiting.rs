@@ -18,7 +18,8 @@ use serde_json::Value;
 use super::{node::ask, progress::say};
 use crate::{config::units::show_bytes, node::operations::Operation};
 
-const SHOW_EVERY: Duration = Duration::from_secs(2);
+/// How often a waiting tool reads and shows the status.
+pub(super) const SHOW_EVERY: Duration = Duration::from_secs(2);
 
 /// One line for people.
 impl fmt::Display for Operation {

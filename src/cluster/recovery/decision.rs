@@ -35,7 +35,7 @@ const WATCH_POLL: Duration = Duration::from_secs(1);
 /// A startup waits this long for a founder that is not starting. Meanwhile it holds up the next recovery.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
 
-/// What has become of a plan.
+/// The outcome of a stored plan, as a survivor sees it.
 #[derive(Debug, PartialEq, Eq)]
 enum Outcome {
     /// This survivor may act. Unless it is a founder, its set keeps the log up to this frame.
@@ -50,7 +50,7 @@ enum Outcome {
 /// thread.
 ///
 /// # Errors
-/// Those of the disk.
+/// If the data directory cannot be read or written.
 pub(crate) async fn settle(
     node: &Node,
     nodes: &dyn Nodes,

@@ -27,7 +27,7 @@ use crate::{
 /// The lost site may still hold elections. Its terms stay below the new ones, so that no version names two values.
 const TERMS_SKIPPED: u64 = 1024;
 
-/// What a recovery keeps.
+/// The report of a recovery on the data that it keeps.
 #[derive(Debug)]
 pub(crate) struct Report {
     /// That of the newest policy, which the recovery raises by one.

@@ -38,7 +38,7 @@ use crate::{
     },
 };
 
-/// What a step has done with a join.
+/// The result of one step of a join.
 enum Outcome {
     Finished,
     /// With the obstacle, if there is one.

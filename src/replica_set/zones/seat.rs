@@ -17,7 +17,7 @@ use crate::{
 /// Accepts a proposal. `founded_at`: the last frame that the new set keeps, or `None` on its founder. Blocks the thread.
 ///
 /// # Errors
-/// Those of the disk.
+/// If the data directory cannot be read or written.
 pub(crate) async fn take_new_seat(node: &Node, proposal: &Proposal, founded_at: Option<u64>) -> Result<()> {
     let (engine, tail) = (node.engine(), read_tail(node).await?);
     let end = tail.last.map_or(node.stats().appended, |(lsn, _)| lsn);
@@ -35,7 +35,7 @@ pub(crate) async fn take_new_seat(node: &Node, proposal: &Proposal, founded_at: 
 /// Whether the ledger has ever had an entry. Raft must not run yet.
 ///
 /// # Errors
-/// Those of the disk.
+/// If the data directory cannot be read or written.
 pub(crate) fn has_formed(node: &Node) -> Result<bool> {
     if !Ledger::exists(&*node.vfs(), node.data_dir()).map_err(Error::from_engine)? {
         return Ok(false);
