@@ -31,6 +31,8 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// Elements that one transaction pushes back, and keys of one page of a scan.
 const BATCH: usize = 1000;
 const BATCH_BYTES: usize = 1 << 20;
+/// When writes stop, replies have this long to leave before their elements count as undelivered.
+const LEAVE_WITHIN: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 pub struct Redelivery {
@@ -76,6 +78,16 @@ impl Drop for Ticket {
 
 fn hidden(bytes: &[u8]) -> Key<'_> {
     Key { namespace: HIDDEN, bytes }
+}
+
+/// What a transaction has pushed back.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Pushed {
+    /// Nothing is left to do for the key.
+    All,
+    Part,
+    /// The key has another type.
+    Nothing,
 }
 
 impl Redelivery {
@@ -135,12 +147,20 @@ impl Redelivery {
     /// Deletes the copies of replies that have left. If that fails, their elements are delivered again.
     pub fn settle(node: &Node, tickets: &mut Vec<Ticket>) {
         for mut ticket in tickets.drain(..) {
-            let mut barrier = AckBarrier::default();
-            let done = node.transact(&mut barrier, |tx| {
-                let mut copies = tx.edit(hidden(&ticket.key), DataType::Hash).map_err(Error::from_engine)?;
-                (0..ticket.count).for_each(|position| _ = copies.remove(&ticket.field(position)));
-                Ok::<_, Fail>(())
-            });
+            let delete = |is_stopped: bool| {
+                node.transact(&mut AckBarrier::default(), |tx| {
+                    if is_stopped {
+                        tx.import();
+                    }
+                    let mut copies =
+                        tx.edit(hidden(&ticket.key), DataType::Hash).map_err(Error::from_engine)?;
+                    (0..ticket.count).for_each(|position| _ = copies.remove(&ticket.field(position)));
+                    Ok::<_, Fail>(())
+                })
+            };
+            // A pop from just before a stop of writes is still settled.
+            let done =
+                delete(false).or_else(|e| if node.has_stopped_writes() { delete(true) } else { Err(e) });
             ticket.count = done.map_or(ticket.count, |()| 0);
         }
     }
@@ -178,22 +198,57 @@ impl Redelivery {
             }
             let suspects = std::mem::take(&mut self.lock().suspects);
             for key in suspects.into_iter().filter(|_| standing.is_some()) {
-                // Its transaction would block this thread for a list that is in the tier.
-                let mut lists = node.pins();
-                (0..DATABASES).for_each(|namespace| lists.add(Key { namespace, bytes: &key }));
-                if node.load_pinned(&mut lists).await.is_err() || !self.push_back(node, &key) {
+                let mut barrier = AckBarrier::default();
+                if !matches!(self.push_back(node, &key, false, &mut barrier).await, Ok(Pushed::All)) {
                     self.lock().suspects.insert(key);
                 }
+                node.request(barrier);
                 tokio::task::yield_now().await;
             }
             tokio::time::sleep(LOOK_EVERY).await;
         }
     }
 
-    /// Returns whether nothing is left to do for the key.
-    fn push_back(&self, node: &Node, key: &[u8]) -> bool {
-        let mut barrier = AckBarrier::default();
-        let done = node.transact(&mut barrier, |tx| {
+    /// Pushes every copy back while writes are stopped, so that the lists have all jobs. Returns the number of keys that keep
+    /// copies, because they have another type now.
+    pub async fn push_back_all(&self, node: &Arc<Node>) -> Result<usize, Error> {
+        if !node.has_stopped_writes() {
+            return Err(Error::invalid("writes are not stopped"));
+        }
+        let left = async {
+            while !self.lock().open.is_empty() {
+                tokio::time::sleep(LOOK_EVERY / 10).await;
+            }
+        };
+        tokio::time::timeout(LEAVE_WITHIN, left).await.ok();
+        let (mut barrier, mut kept) = (AckBarrier::default(), 0);
+        for key in run_blocking(scan(node.clone())).await? {
+            let mut pushed = Pushed::Part;
+            while pushed == Pushed::Part {
+                pushed = self.push_back(node, &key, true, &mut barrier).await?;
+                tokio::task::yield_now().await;
+            }
+            kept += usize::from(pushed == Pushed::Nothing);
+        }
+        node.wait_for(barrier).await.map(|()| kept)
+    }
+
+    /// `is_stopped`: it writes despite the stop, and also takes the copies that a connection still answers for.
+    async fn push_back(
+        &self,
+        node: &Arc<Node>,
+        key: &[u8],
+        is_stopped: bool,
+        barrier: &mut AckBarrier,
+    ) -> Result<Pushed, Error> {
+        // The transaction would block this thread for a list that is in the tier.
+        let mut lists = node.pins();
+        (0..DATABASES).for_each(|namespace| lists.add(Key { namespace, bytes: key }));
+        node.load_pinned(&mut lists).await?;
+        let done = node.transact(barrier, |tx| {
+            if is_stopped {
+                tx.import();
+            }
             tx.only_moves();
             let mut copies = tx.edit(hidden(key), DataType::Hash)?;
             let state = self.lock();
@@ -206,7 +261,8 @@ impl Redelivery {
                 }
                 None => true,
             };
-            let mut left: Vec<_> = copies.view().iter().filter(|copy| !is_open(copy.name)).collect();
+            let mut left: Vec<_> =
+                copies.view().iter().filter(|copy| is_stopped || !is_open(copy.name)).collect();
             drop(state);
             // The last one that was popped goes back first.
             left.sort_unstable_by(|one, other| other.name.cmp(one.name));
@@ -223,30 +279,40 @@ impl Redelivery {
                 .collect();
             let mut count = 0;
             for (field, element) in &left {
+                let list = Key { namespace: field[0].into(), bytes: key };
+                // During a stop, the transaction sees an expired list, which would hide the element.
+                if is_stopped
+                    && tx.peek(list).and_then(|entry| entry.deadline()).is_some_and(|at| at <= tx.now())
+                {
+                    tx.delete(list);
+                }
                 // While the key has another type, the copy stays.
-                let Ok(mut list) = tx.edit(Key { namespace: field[0].into(), bytes: key }, DataType::List)
-                else {
-                    continue;
-                };
+                let Ok(mut list) = tx.edit(list, DataType::List) else { continue };
                 let at = if field[1] == 1 { 0 } else { list.view().len() };
                 list.splice(at, 0, [&element[..]]);
                 count += usize::from(tx.edit(hidden(key), DataType::Hash)?.remove(field));
             }
             Ok((count, count == len))
         });
-        node.request(barrier);
         match done {
             Ok((count, is_all)) => {
                 if count > 0 {
                     tracing::info!(count, "popped elements are pushed back: their reply may have been lost");
                 }
-                is_all
+                Ok(match (is_all, count) {
+                    (true, _) => Pushed::All,
+                    (false, 0) => Pushed::Nothing,
+                    (false, _) => Pushed::Part,
+                })
             }
-            Err(Aborted::NoRoom(_)) => false,
-            // Another set has the key, and its copies.
-            Err(Aborted::Work(error) | Aborted::Refused(error)) => {
-                Error::from_engine(error).code() == Code::Moving
+            Err(Aborted::NoRoom(_)) => {
+                Err(Error::new(Code::Overloaded, "overloaded: the log has no room, try again"))
             }
+            Err(Aborted::Work(error) | Aborted::Refused(error)) => match Error::from_engine(error) {
+                // Another set has the key, and its copies.
+                error if error.code() == Code::Moving => Ok(Pushed::All),
+                error => Err(error),
+            },
         }
     }
 }

@@ -13,6 +13,10 @@ use crate::{
 
 fn begin(client: &mut Client) -> String {
     expect(client, "IMPORT BEGIN => OK");
+    id(client)
+}
+
+fn id(client: &mut Client) -> String {
     let Value::Bulk(status) = client.say("IMPORT STATUS") else { panic!("no status") };
     serde_json::from_slice::<serde_json::Value>(&status).unwrap()["import"]["id"].as_str().unwrap().to_owned()
 }
@@ -64,4 +68,49 @@ fn a_full_target_refuses_a_batch_instead_of_evicting() {
     batch(client, id, ["", "1"], "MSET a 1 b 1");
     assert!(batch(client, id, ["1", "2"], "SET c 1").contains("OOM"));
     expect(client, "EXISTS a b => 2");
+}
+
+#[test]
+fn only_the_noted_attempt_completes_an_import() {
+    let server = Node::start(&[]);
+    let client = &mut server.connect();
+    let id = &begin(client);
+    expect(
+        client,
+        &format!(
+            "IMPORT STOP => an import is running
+            IMPORT COMPLETE {id} one => another cut-over
+            IMPORT NOTE {id} cut-over two => OK
+            IMPORT COMPLETE {id} one => another cut-over
+            SET a 1 => READONLY
+            IMPORT COMPLETE {id} two => OK
+            IMPORT COMPLETE {id} two => OK
+            SET a 1 => OK"
+        ),
+    );
+}
+
+#[test]
+fn a_stop_outlasts_a_restart_takes_no_batch_and_is_reversible() {
+    let mut server = Node::start(&[]);
+    expect(&mut server.connect(), "SET kept 1 => OK\nIMPORT REDELIVER => not stopped\nIMPORT STOP => OK");
+    server.restart();
+    let client = &mut server.connect();
+    let id = &id(client);
+    assert!(batch(client, id, ["", "1"], "FLUSHALL").contains("has ended"));
+    assert!(server.health().contains("go-back --abort"));
+    expect(
+        client,
+        &format!(
+            "SET kept 2 => READONLY
+            IMPORT BEGIN => writes are stopped
+            IMPORT ABORT {id} => writes are stopped
+            IMPORT COMPLETE {id} => writes are stopped
+            IMPORT NOTE {id} stopped x => has ended
+            IMPORT STOP => OK
+            IMPORT RESUME => OK
+            IMPORT RESUME => OK
+            INCR kept => 2"
+        ),
+    );
 }

@@ -2,6 +2,8 @@
 //!
 //! The mode is in the configuration, so it survives restarts and failovers. Each batch of writes stores its position in the
 //! source's stream in the same frame, in a hash of a hidden namespace, and runs only from the position before. So it runs once.
+//!
+//! A *stop* is import mode without an import: the set keeps its keys, and takes no batches either. It is the pause of the way back.
 
 use std::collections::BTreeMap;
 
@@ -28,6 +30,19 @@ const STORED_AT: &str = "@";
 const SILENCE_MAX_MS: u64 = 15_000;
 /// Begins the refusal of a batch whose position is not the stored one, or whose import has ended.
 pub(crate) const STALE: &str = "the import has ended, or is at another position";
+/// The note that makes import mode a stop. Its text is the state in which the last import had ended.
+const STOPPED: &str = "stopped";
+/// The note that names the one attempt of a cut-over that may complete the import.
+pub(crate) const ATTEMPT: &str = "cut-over";
+/// Why a stopped set refuses the steps of an import.
+pub(crate) const IS_STOPPED: &str =
+    "writes are stopped for the way back to Redis: `emberkeep go-back --abort` resumes them";
+
+impl Import {
+    pub(crate) fn is_stop(&self) -> bool {
+        self.state == ImportState::Running && self.notes.contains_key(STOPPED)
+    }
+}
 
 /// What a node tells the import tool.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -41,6 +56,9 @@ pub(crate) struct ImportStatus {
     pub import: Option<Import>,
     /// By the shard of the source.
     pub positions: BTreeMap<String, String>,
+    /// It knows stops and the attempts of a cut-over, which release 0.2.0 lacks.
+    #[serde(default)]
+    pub has_attempts: bool,
 }
 
 /// The key of the positions, which must be in one of the set's own slots. A set without slots has none.
@@ -59,6 +77,11 @@ impl Node {
         self.cached_document().is_importing()
     }
 
+    /// Whether writes are stopped for the way back.
+    pub(crate) fn has_stopped_writes(&self) -> bool {
+        self.cached_document().import.as_ref().is_some_and(Import::is_stop)
+    }
+
     /// Whether no database has a key.
     pub(crate) fn has_no_keys(&self) -> bool {
         (0..DATABASES).all(|database| self.count(database).is_ok_and(|count| count == 0))
@@ -66,6 +89,7 @@ impl Node {
 
     pub(in crate::node) fn import_check(&self) -> Option<(&'static str, Status, String)> {
         let what = "import mode: clients cannot write, and nothing is evicted, until `import --cut-over` or `import --abort`";
+        let what = if self.has_stopped_writes() { IS_STOPPED } else { what };
         self.is_importing().then(|| ("import", Status::Warn, what.to_owned()))
     }
 
@@ -92,6 +116,9 @@ impl Node {
         }
         let not_empty =
             || Error::invalid("an import that follows a server needs an empty target, and this one has keys");
+        if self.has_stopped_writes() {
+            return Err(Error::invalid(IS_STOPPED));
+        }
         if self.is_importing() {
             return Ok(());
         }
@@ -101,9 +128,7 @@ impl Node {
         self.forget_positions().await?;
         let id = nonce();
         let barrier = self.change_import(|document| {
-            if document.placement.as_ref().is_some_and(|placement| !placement.map.moves.is_empty()) {
-                return Err(Error::new(Code::Moving, "slots are moving between the sets"));
-            }
+            refuse_during_moves(document)?;
             if !document.is_importing() {
                 // The source may still be fenced, and the notes have its settings.
                 let last = document.import.take().filter(|last| last.state == ImportState::Complete);
@@ -121,15 +146,71 @@ impl Node {
 
     /// May be repeated with the same `end`.
     pub(crate) async fn end_import(&self, id: &str, end: ImportState) -> Result<()> {
+        self.end_import_by(id, end, None).await
+    }
+
+    /// With an `attempt`, only while the note [`ATTEMPT`] names it. So a tool that has removed the note knows that the source may take
+    /// writes again, even if a request of that attempt is still under way.
+    pub(crate) async fn end_import_by(
+        &self,
+        id: &str,
+        end: ImportState,
+        attempt: Option<&str>,
+    ) -> Result<()> {
         let barrier = self.change_import(|document| {
             let import = document
                 .import
                 .as_mut()
-                .filter(|import| import.id == id && [ImportState::Running, end].contains(&import.state));
-            import.map(|import| import.state = end).ok_or_else(|| Error::invalid(STALE))
+                .filter(|import| import.id == id && [ImportState::Running, end].contains(&import.state))
+                .ok_or_else(|| Error::invalid(STALE))?;
+            if import.is_stop() {
+                return Err(Error::invalid(IS_STOPPED));
+            }
+            let is_replaced = attempt.is_some() && attempt != import.notes.get(ATTEMPT).map(String::as_str);
+            if is_replaced && import.state != end {
+                return Err(Error::invalid("another cut-over or a new copy has begun meanwhile"));
+            }
+            import.state = end;
+            Ok(())
         })?;
         self.wait_for(barrier).await?;
         self.forget_positions().await
+    }
+
+    /// Refuses all writes until [`resume_writes`](Self::resume_writes). May be repeated.
+    pub(crate) async fn stop_writes(&self) -> Result<()> {
+        self.require_format(FORMAT_ZONES, "stops of writes")?;
+        let barrier = self.change_import(|document| {
+            let (ended, mut notes) = match document.import.clone() {
+                Some(last) if last.is_stop() => return Ok(()),
+                Some(last) => (last.state, last.notes),
+                None => (ImportState::Aborted, BTreeMap::new()),
+            };
+            if ended == ImportState::Running {
+                return Err(Error::invalid(
+                    "an import is running, so its source still takes the writes: `emberkeep import --abort` ends it",
+                ));
+            }
+            refuse_during_moves(document)?;
+            notes.insert(STOPPED.to_owned(), serde_json::to_string(&ended).expect("a name is valid JSON"));
+            // A new id keeps the tools of the last import out.
+            document.import = Some(Import { id: nonce(), state: ImportState::Running, notes });
+            Ok(())
+        })?;
+        self.wait_for(barrier).await
+    }
+
+    /// Ends a stop, if there is one.
+    pub(crate) async fn resume_writes(&self) -> Result<()> {
+        let barrier = self.change_import(|document| {
+            if let Some(import) = &mut document.import
+                && let Some(ended) = import.notes.remove(STOPPED)
+            {
+                import.state = serde_json::from_str(&ended).unwrap_or(ImportState::Aborted);
+            }
+            Ok(())
+        })?;
+        self.wait_for(barrier).await
     }
 
     /// An empty text removes the note.
@@ -138,7 +219,7 @@ impl Node {
             let notes = &mut document
                 .import
                 .as_mut()
-                .filter(|import| import.id == id)
+                .filter(|import| import.id == id && name != STOPPED)
                 .ok_or_else(|| Error::invalid(STALE))?
                 .notes;
             if text.is_empty() {
@@ -214,6 +295,7 @@ impl Node {
             slots: document.served(),
             import: document.import.clone(),
             positions,
+            has_attempts: true,
         })
     }
 
@@ -229,8 +311,8 @@ impl Node {
         // With all keys locked, the configuration cannot change.
         tx.import();
         let document = self.cached_document();
-        let is_running =
-            document.is_importing() && document.import.as_ref().is_some_and(|import| import.id == id);
+        let is_running = document.is_importing()
+            && document.import.as_ref().is_some_and(|import| import.id == id && !import.is_stop());
         let bytes = &positions_key(&document).filter(|_| is_running).ok_or_else(|| Error::invalid(STALE))?;
         let key = Key { namespace: HIDDEN, bytes };
         let mut positions = read_positions(tx, key);
@@ -248,6 +330,13 @@ impl Node {
             .iter()
             .for_each(|(shard, position)| hash.insert(Element::field(shard.as_bytes(), position.as_bytes())));
         Ok(())
+    }
+}
+
+fn refuse_during_moves(document: &Document) -> Result<()> {
+    match document.placement.as_ref().is_some_and(|placement| !placement.map.moves.is_empty()) {
+        true => Err(Error::new(Code::Moving, "slots are moving between the sets")),
+        false => Ok(()),
     }
 }
 

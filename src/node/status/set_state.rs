@@ -234,7 +234,12 @@ impl Node {
             state.reads = false;
             state.refuse_writes(Finding::new(Bad, "This replica set serves no key.").because(why));
         }
-        if self.is_importing() && !self.import_advances() {
+        if self.has_stopped_writes() {
+            let stopped = Finding::new(Warn, "Writes are stopped for the way back to Redis.");
+            state.refuse_writes(
+                stopped.next("Run `emberkeep go-back --copy`, or resume them with `--abort`."),
+            );
+        } else if self.is_importing() && !self.import_advances() {
             let stalled = Finding::new(Warn, "Writes are refused for an import, which does not advance.");
             state.refuse_writes(stalled.next("Read the output of `emberkeep import --follow`, and start it again if it has ended. `--abort` ends the import."));
         } else if self.is_importing() {

@@ -1,4 +1,4 @@
-//! `IMPORT`: how `emberkeep import --follow` begins, inspects and ends import mode.
+//! `IMPORT`: how `emberkeep import --follow` begins, inspects and ends import mode, and how `emberkeep go-back` stops writes.
 
 use std::sync::Arc;
 
@@ -33,7 +33,16 @@ pub fn import<'a>(
                 return Ok(());
             }
             (w, 2) if is(w, "BEGIN") => node.begin_import().await?,
-            (w, 3) if is(w, "COMPLETE") => node.end_import(&text(2), ImportState::Complete).await?,
+            (w, len @ (3 | 4)) if is(w, "COMPLETE") => {
+                let attempt = (len == 4).then(|| text(3));
+                node.end_import_by(&text(2), ImportState::Complete, attempt.as_deref()).await?;
+            }
+            (w, 2) if is(w, "STOP") => node.stop_writes().await?,
+            (w, 2) if is(w, "RESUME") => node.resume_writes().await?,
+            (w, 2) if is(w, "REDELIVER") => {
+                reply.int(shared.redelivery.push_back_all(node).await? as i64);
+                return Ok(());
+            }
             (w, 3) if is(w, "ABORT") => node.end_import(&text(2), ImportState::Aborted).await?,
             (w, 5) if is(w, "NOTE") => node.note_import(&text(2), &text(3), &text(4)).await?,
             _ => return other_subcommand("IMPORT", args, reply),

@@ -324,7 +324,7 @@ pub(crate) fn import_refusal(stripe: &Stripe) -> Result<()> {
     if stripe.is_importing() {
         return Err(Error::new(
             ErrorKind::Importing,
-            "an import follows another server, which takes the writes until the cut-over",
+            "an import follows another server, or writes are stopped to go back to it",
         ));
     }
     Ok(())
