@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
-"""Measures a switch from Valkey: the first copy, the lag under load, the cut-over, and the memory of the tool.
+"""Measures a switch from Valkey: the first copy, the lag under load, the cut-over, the way back, and the memory of the tool.
 
-follow.py <emberkeep> <directory of valkey-server and valkey-benchmark> <megabytes>
+follow.py <emberkeep> <directory of valkey-server and valkey-benchmark> <megabytes> [bytes of a value]
 """
 
 import os
@@ -44,19 +44,28 @@ def measure(tool: list[str], client: Path, old: Server, new: Server) -> None:
         print(f"{step}: {time.monotonic() - began:.2f} s")
 
 
+def go_back(binary: Path, old: Server, new: Server) -> None:
+    keys, began = Connection(new.port).bulk("INFO", "keyspace").decode().split()[-1], time.monotonic()
+    for step in ["--stop-writes", "--copy"]:
+        subprocess.run([binary, "go-back", "--from", f"127.0.0.1:{new.port}", "--to", f"127.0.0.1:{old.port}", step], check=True, capture_output=True)
+    print(f"the pause of the way back: {time.monotonic() - began:.1f} s for {keys}")
+
+
 def main() -> None:
-    if len(sys.argv) != 4:
+    if len(sys.argv) not in (4, 5):
         sys.exit(__doc__)
-    binary, valkey, keys = Path(sys.argv[1]), Path(sys.argv[2]), int(sys.argv[3]) * 10**6 // VALUE_LEN
+    value_len = int(sys.argv[4]) if len(sys.argv) == 5 else VALUE_LEN
+    binary, valkey, keys = Path(sys.argv[1]), Path(sys.argv[2]), int(sys.argv[3]) * 10**6 // value_len
     with serve(valkey / "valkey-server", None) as old, serve(binary) as new:
         Connection(old.port).run([("CONFIG", "SET", "repl-diskless-sync-delay", "0")])
-        Connection(old.port).run(("SET", str(key), os.urandom(VALUE_LEN // 2).hex()) for key in range(keys))
+        Connection(old.port).run(("SET", str(key), os.urandom(value_len // 2).hex()) for key in range(keys))
         tool = [str(binary), "import", f"redis://127.0.0.1:{old.port}", "--to", f"127.0.0.1:{new.port}"]
         with subprocess.Popen([*tool, "--follow"], stderr=subprocess.DEVNULL) as follower:
             try:
                 measure(tool, valkey / "valkey-benchmark", old, new)
             finally:
                 follower.terminate()
+        go_back(binary, old, new)
         print(f"peak memory of the tools: {resource.getrusage(resource.RUSAGE_CHILDREN).ru_maxrss >> 10} MiB")
 
 

@@ -12,6 +12,7 @@ use super::{
     doctor::{self, DoctorFlags},
     export::{self, ExportFlags},
     generated,
+    go_back::{self, GoBackFlags},
     health::{self, HealthFlags},
     import::{self, ImportFlags},
     key::KeyFlags,
@@ -99,6 +100,9 @@ pub(super) enum Command {
     /// Copy all keys of a running emberkeep into a dump file of Redis, or into lines of JSON.
     #[command(long_about = export::ABOUT, after_help = export::EXIT_CODES)]
     Export(ExportFlags),
+    /// Return to a running Redis with all data, during a pause of writes.
+    #[command(long_about = go_back::ABOUT, after_help = go_back::EXIT_CODES)]
+    GoBack(GoBackFlags),
     /// Kill a server on this disk repeatedly and check every acknowledged write.
     #[command(long_about = ABOUT, after_help = crash_test::EXIT_CODES)]
     CrashTest(CrashTestFlags),

@@ -5,19 +5,22 @@ use std::{
     io::{self, Write},
     path::PathBuf,
     process::ExitCode,
+    time::Duration,
 };
 
 use clap::Args as ClapArgs;
+use emberkeep_client::Address as Place;
 
 use super::{exit::Failed, url::RedisPort};
 use crate::{
+    config::units::parse_span,
     node::error::{Error, Result},
     tool::{
         api_key,
         import::{
             self, Options,
             address::Address,
-            follow::{self, Step},
+            follow::{self, Step, seed::Seed, shards::SENTINEL_PASSWORD},
             origin::Origin,
         },
     },
@@ -29,7 +32,7 @@ const PARTLY: u8 = 1;
 
 pub(super) const EXIT_CODES: &str = "\
 Exit codes:
-  0 everything that can be copied was copied
+  0 everything that can be copied was copied; after --cut-over, the source also takes no more writes
   1 incomplete: the target refused some keys, or evicted some during the import; or the source is a
     replica without a primary, or serves only some slots; or --verify has found differences; or the
     import that --follow served was aborted
@@ -49,7 +52,7 @@ continues where it stopped.
 
 To switch without losing a write, use --follow, then --verify and --cut-over while that runs.
 
-Either side may be any node of a cluster or of a replica set.
+Either side may be any node of a cluster or of a replica set. For these three steps, the source may also be a Sentinel.
 
 A file is an RDB file of Redis or Valkey, or has one JSON object per line, as `emberkeep export` writes them. It may be \
 compressed with gzip or zstd. It is checked before the first key is copied: a damaged file changes nothing. \
@@ -107,19 +110,67 @@ pub(super) struct ImportFlags {
     /// End --follow without a cut-over, and restore the settings of the source
     #[arg(long, group = "step")]
     abort: bool,
+    /// With --cut-over: let the source take writes again if the target is not ready after this time, such as 2s [default: no limit]
+    #[arg(long, value_name = "TIME", value_parser = parse_pause, requires = "cut_over", conflicts_with_all = ["follow", "verify", "abort"])]
+    max_pause: Option<Duration>,
+    #[command(flatten)]
+    nodes: RedisNodes,
+}
+
+fn parse_pause(text: &str) -> Result<Duration> {
+    let pauses = Duration::from_millis(10)..=Duration::from_secs(86_400);
+    Some(parse_span(text)?)
+        .filter(|pause| pauses.contains(pause))
+        .ok_or_else(|| Error::invalid("a pause lasts from 10ms to 24h"))
+}
+
+/// How the tools of a switch find the nodes of Redis.
+#[derive(Clone, Debug, ClapArgs)]
+pub(super) struct RedisNodes {
+    /// The primary's name in Sentinel, if that has several. REDISCLI_SENTINEL_AUTH can hold a [user:]password of the Sentinels
+    #[arg(long, value_name = "NAME", requires = "step")]
+    master_name: Option<String>,
+    /// Another node of Redis by the host name in its certificate, if Redis reports its IP address; may be repeated
+    #[arg(long, value_name = "HOST:PORT", value_parser = parse_node, requires = "step")]
+    redis_node: Vec<Place>,
+    /// A node of Redis that is lost or will never be promoted, and so needs no fence; may be repeated
+    #[arg(long, value_name = "HOST:PORT", value_parser = parse_node, requires = "step")]
+    skip_node: Vec<Place>,
+}
+
+fn parse_node(text: &str) -> Result<Place> {
+    Place::of_authority(text, None)
+        .ok_or_else(|| Error::invalid("a node is host:port, with [::1] for an IPv6 address"))
+}
+
+impl RedisNodes {
+    pub(super) fn into_seed(self, role: &'static str, address: Address) -> Result<Seed> {
+        let sentinel_login = secret(SENTINEL_PASSWORD)?.map(|text| {
+            let (user, password) = text.split_once(':').unwrap_or(("", &text));
+            (user.to_owned(), password.to_owned())
+        });
+        Ok(Seed {
+            role,
+            address,
+            master_name: self.master_name,
+            sentinel_login,
+            named: self.redis_node,
+            skipped: self.skip_node,
+        })
+    }
 }
 
 pub(super) fn run(flags: ImportFlags) -> Result<ExitCode, Failed> {
-    let json = flags.json;
+    let (json, nodes) = (flags.json, flags.nodes.clone());
     let steps = [
         (flags.follow, Step::Follow { recopies: flags.recopy }),
         (flags.verify, Step::Verify),
-        (flags.cut_over, Step::CutOver),
+        (flags.cut_over, Step::CutOver { max_pause: flags.max_pause }),
         (flags.abort, Step::Abort),
     ];
     let options = flags.into_options(password()?)?;
     if let Some((_, step)) = steps.into_iter().find(|(is_given, _)| *is_given) {
-        return switch(step, &options);
+        return switch(step, &options, nodes);
     }
     let unfinished = import::interrupt::Unfinished::deleted_at_signal(&options)?;
     let (report, doubt) = import::run_with_doubt(&options, unfinished)?;
@@ -135,22 +186,30 @@ pub(super) fn run(flags: ImportFlags) -> Result<ExitCode, Failed> {
     Ok(if report.is_whole() && doubt.is_none() { ExitCode::SUCCESS } else { ExitCode::from(PARTLY) })
 }
 
-fn switch(step: Step, options: &Options) -> Result<ExitCode, Failed> {
+fn switch(step: Step, options: &Options, nodes: RedisNodes) -> Result<ExitCode, Failed> {
     let Origin::Server(source @ Address { db: None, .. }) = &options.source else {
         return Err(Error::invalid(
             "this step takes all databases of a running server: name it as redis://host:port",
         )
         .into());
     };
-    let (report, is_good) = follow::run(step, source, &options.target)?;
+    Ok(print_report(follow::run(step, &nodes.into_seed("source", source.clone())?, &options.target)?))
+}
+
+/// Takes the report of a step, and whether it is good news.
+pub(super) fn print_report((report, is_good): (String, bool)) -> ExitCode {
     writeln!(io::stdout(), "{report}").ok();
-    Ok(if is_good { ExitCode::SUCCESS } else { ExitCode::from(PARTLY) })
+    if is_good { ExitCode::SUCCESS } else { ExitCode::from(PARTLY) }
 }
 
 /// The password of the source, if the environment has one.
 pub(super) fn password() -> Result<Option<String>> {
-    let password = emberkeep_client::input::variable(PASSWORD_VARIABLE).map(std::ffi::OsString::into_string);
-    password.transpose().map_err(|_| Error::invalid(format!("{PASSWORD_VARIABLE} must be UTF-8")))
+    secret(PASSWORD_VARIABLE)
+}
+
+fn secret(variable: &str) -> Result<Option<String>> {
+    let password = emberkeep_client::input::variable(variable).map(std::ffi::OsString::into_string);
+    password.transpose().map_err(|_| Error::invalid(format!("{variable} must be UTF-8")))
 }
 
 impl ImportFlags {

@@ -17,6 +17,7 @@ mod export;
 mod files;
 mod flag_values;
 mod generated;
+mod go_back;
 mod health;
 mod import;
 mod key;
@@ -113,6 +114,7 @@ pub fn run(argv: impl IntoIterator<Item = OsString>) -> ExitCode {
         Some(Command::Dev(flags)) => dev::run(flags),
         Some(Command::Import(flags)) => import::run(flags),
         Some(Command::Export(flags)) => export::run(flags),
+        Some(Command::GoBack(flags)) => go_back::run(flags),
         Some(Command::CrashTest(flags)) => crash_test::run(flags),
         Some(Command::CrashExplore(flags)) => crash_explore::run(flags),
         Some(Command::Bench(flags)) => bench::run(flags),

@@ -8,6 +8,7 @@ pub mod crash_test;
 pub(crate) mod dev;
 pub mod doctor;
 pub mod export;
+pub(crate) mod go_back;
 pub mod health;
 pub mod import;
 pub mod keys;

@@ -4,6 +4,7 @@
 //! the file. A key that is created, deleted or changed during the export may be in it or not, but never in part. Only a collection
 //! that is too large for one reply may mix moments, see `import::fetch`.
 //! Memory holds one batch of values, and the names of the keys in one part of the server's index.
+//! After a failover, the scan of that set begins again at its new primary, and passes over the keys that are written.
 //!
 //! The file gets its name when it is complete and synced. After an error or a crash, an older file of that name is
 //! unchanged.
@@ -13,6 +14,7 @@
 #![expect(clippy::disallowed_methods, reason = "it talks to a real server, in real time")]
 
 mod output;
+mod resume;
 mod written;
 
 use std::{
@@ -24,7 +26,8 @@ use std::{
 
 use emberkeep_storage::Cursor;
 
-use self::{output::Output, written::Written};
+pub(crate) use self::output::Sink;
+use self::{output::Output, resume::Nodes, written::Written};
 use super::{
     import::{
         address::Address,
@@ -99,7 +102,8 @@ pub(crate) fn run_on(
     dialect: Dialect,
 ) -> Result<(Exported, Option<String>)> {
     let begun = Instant::now();
-    let mut export = Export::open(options, one_set).map_err(failed)?;
+    let mut export = Export::open(&options.source, one_set).map_err(failed)?;
+    left_out(&export.libraries).inspect(|note| export.progress.say(note));
     match &options.file {
         None => {
             let mut out =
@@ -119,6 +123,13 @@ pub(crate) fn run_on(
     Ok((Exported { elapsed: begun.elapsed(), ..export.exported }, all_doubts([export.doubt, clock])))
 }
 
+/// Hands all keys to a sink, or fails.
+pub(crate) fn copy_into(source: &Address, sink: &mut impl Sink) -> Result<(), Trouble> {
+    let mut export = Export::open(source, false)?;
+    export.read_all(sink)?;
+    export.doubt.map_or(Ok(()), |why| Err(Trouble::fatal(format!("the copy may be incomplete: {why}"))))
+}
+
 fn failed(trouble: Trouble) -> Error {
     match trouble {
         Trouble::Lost(why) => Error::new(Code::Io, format!("{why}\nnothing was exported: start again")),
@@ -131,8 +142,11 @@ fn unwritten(error: &io::Error) -> Error {
 }
 
 /// A running export.
-struct Export<'o> {
-    seed: &'o Address,
+struct Export {
+    /// The node that was named, or its successor.
+    seed: Address,
+    nodes: Nodes,
+    libraries: Vec<Vec<u8>>,
     /// The node that was named, until it is read.
     named: Option<Visit>,
     /// `None`: only that node is read.
@@ -151,10 +165,9 @@ struct Export<'o> {
     has_deadlines: bool,
 }
 
-impl Export<'_> {
+impl Export {
     /// Connects, and makes sure that this is emberkeep: other servers may return a key in any two pages.
-    fn open(options: &Options, one_set: bool) -> Result<Export<'_>, Trouble> {
-        let seed = &options.source;
+    fn open(seed: &Address, one_set: bool) -> Result<Export, Trouble> {
         let mut source = Source::open(seed)?;
         let about = source.about()?;
         if about.server_name != name::PRODUCT {
@@ -166,14 +179,15 @@ impl Export<'_> {
         if one_set && about.is_cluster {
             source.read_here()?;
         }
-        let progress = Bar::new(Unit::Keys, false);
-        left_out(&source.libraries()?).inspect(|note| progress.say(note));
+        let nodes = Nodes::of(seed, &mut source)?;
         Ok(Export {
-            seed,
-            written: (about.is_cluster && !one_set).then(Written::default),
+            seed: seed.clone(),
+            libraries: source.libraries()?,
+            written: ((about.is_cluster || nodes.are_several()) && !one_set).then(Written::default),
+            nodes,
             named: one_set.then_some(Visit { source, about, is_one_of_many: false }),
             slot_scan: (!one_set).then(SlotScan::default),
-            progress,
+            progress: Bar::new(Unit::Keys, false),
             exported: Exported::default(),
             doubt,
             clock_doubt: None,
@@ -186,44 +200,74 @@ impl Export<'_> {
     fn copy<W: Write>(&mut self, format: Format, dialect: Dialect, out: W) -> Result<W, Trouble> {
         let unwritten = |e: io::Error| Trouble::Fatal(unwritten(&e));
         let mut output = Output::new(format, dialect, out).map_err(unwritten)?;
-        while let Some(mut visit) = self.next()? {
-            let visible = visit.source.visible_slots()?;
-            let skewed = visit.source.clock_doubt()?;
-            let mut databases = std::mem::take(&mut visit.about.keys);
-            databases.retain(|db, _| self.seed.db.is_none_or(|only| only == *db));
-            self.progress.stage(
-                "exporting",
-                self.exported.keys,
-                (!visit.is_one_of_many).then(|| databases.values().map(|keys| keys.all).sum()),
-            );
-            for (db, keys) in databases {
-                output.database(db, keys).map_err(unwritten)?;
-                self.database(&mut visit, db, &mut output)?;
-            }
-            if std::mem::take(&mut self.has_deadlines) {
-                self.clock_doubt = self.clock_doubt.take().or(skewed);
-            }
-            if let Some(slot_scan) = &mut self.slot_scan {
-                slot_scan.watch(&mut visit)?;
-                slot_scan.finish();
-            } else if visible.is_none()
-                || visible != visit.source.visible_slots()?
-                || !visit.source.take_redirected().is_empty()
-            {
-                self.doubt =
-                    Some(format!("{} has keys that it does not serve, because slots are moving", self.seed));
-            }
-        }
-        self.doubt = self.doubt.take().or_else(|| self.slot_scan.as_ref()?.doubt(self.seed));
+        self.read_all(&mut output)?;
         if self.has_timed_fields && (format, dialect) == (Format::Rdb, Dialect::Redis) {
             self.progress.say(ONLY_FOR_REDIS);
         }
         output.finish().map_err(unwritten)
     }
 
+    /// Visits each primary, and continues after a failover.
+    fn read_all(&mut self, output: &mut impl Sink) -> Result<(), Trouble> {
+        // The first failure since a key was written, and the number of keys then.
+        let mut failure = None;
+        loop {
+            let why = match self
+                .next()
+                .and_then(|visit| visit.map(|visit| self.visit(visit, output)).transpose())
+            {
+                Ok(None) => break,
+                Ok(Some(())) => continue,
+                Err(Trouble::Lost(why)) if self.nodes.are_several() && self.written.is_some() => why,
+                Err(trouble) => return Err(trouble),
+            };
+            failure = failure.filter(|(_, keys)| *keys == self.exported.keys);
+            let (since, _) = *failure.get_or_insert_with(|| {
+                self.progress
+                    .say(&format!("{}; waiting for a primary", why.lines().next().unwrap_or_default()));
+                (Instant::now(), self.exported.keys)
+            });
+            self.seed = self.nodes.find_primary(since).ok_or(Trouble::Lost(why))?;
+            self.slot_scan.iter_mut().for_each(SlotScan::abandon);
+        }
+        self.doubt = self.doubt.take().or_else(|| self.slot_scan.as_ref()?.doubt(&self.seed));
+        Ok(())
+    }
+
+    fn visit(&mut self, mut visit: Visit, output: &mut impl Sink) -> Result<(), Trouble> {
+        self.nodes.learn(&mut visit.source)?;
+        let visible = visit.source.visible_slots()?;
+        let skewed = visit.source.clock_doubt()?;
+        let mut databases = std::mem::take(&mut visit.about.keys);
+        databases.retain(|db, _| self.seed.db.is_none_or(|only| only == *db));
+        self.progress.stage(
+            "exporting",
+            self.exported.keys,
+            (!visit.is_one_of_many).then(|| databases.values().map(|keys| keys.all).sum()),
+        );
+        for (db, keys) in databases {
+            output.database(db, keys)?;
+            self.database(&mut visit, db, output)?;
+        }
+        if std::mem::take(&mut self.has_deadlines) {
+            self.clock_doubt = self.clock_doubt.take().or(skewed);
+        }
+        if let Some(slot_scan) = &mut self.slot_scan {
+            slot_scan.watch(&mut visit)?;
+            slot_scan.finish();
+        } else if visible.is_none()
+            || visible != visit.source.visible_slots()?
+            || !visit.source.take_redirected().is_empty()
+        {
+            self.doubt =
+                Some(format!("{} has keys that it does not serve, because slots are moving", self.seed));
+        }
+        Ok(())
+    }
+
     fn next(&mut self) -> Result<Option<Visit>, Trouble> {
         let Some(slot_scan) = &mut self.slot_scan else { return Ok(self.named.take()) };
-        let visit = slot_scan.next(self.seed).map_err(|trouble| match trouble {
+        let visit = slot_scan.next(&self.seed).map_err(|trouble| match trouble {
             Trouble::Lost(why) => {
                 Trouble::Lost(format!("{why}\nif a set is lost, export each of the others with --one-set"))
             }
@@ -239,12 +283,7 @@ impl Export<'_> {
         Ok(visit)
     }
 
-    fn database<W: Write>(
-        &mut self,
-        visit: &mut Visit,
-        db: u32,
-        output: &mut Output<W>,
-    ) -> Result<(), Trouble> {
+    fn database(&mut self, visit: &mut Visit, db: u32, output: &mut impl Sink) -> Result<(), Trouble> {
         // A key that is deleted and written again during the scan can come twice, and Redis refuses a file with
         // the same key twice. Both times it is in the same part of the index.
         let mut seen: HashSet<Vec<u8>> = HashSet::new();
@@ -276,12 +315,12 @@ impl Export<'_> {
         }
     }
 
-    fn page<W: Write>(
+    fn page(
         &mut self,
         source: &mut Source,
         db: u32,
         keys: &[Vec<u8>],
-        output: &mut Output<W>,
+        output: &mut impl Sink,
     ) -> Result<(), Trouble> {
         let mut changed = self.keys(source, db, keys, output)?;
         for _ in 1..READS_MAX {
@@ -293,12 +332,12 @@ impl Export<'_> {
     }
 
     /// Writes keys, unless they have expired meanwhile. Returns those whose type has changed.
-    fn keys<W: Write>(
+    fn keys(
         &mut self,
         source: &mut Source,
         db: u32,
         keys: &[Vec<u8>],
-        output: &mut Output<W>,
+        output: &mut impl Sink,
     ) -> Result<Vec<Vec<u8>>, Trouble> {
         let (mut strings, mut collections, mut changed) = (Vec::new(), Vec::new(), Vec::new());
         for (key, kind) in keys.iter().zip(source.kinds(keys)?) {
@@ -316,7 +355,7 @@ impl Export<'_> {
                 match value {
                     Value::Text(value, expires) => {
                         self.has_deadlines |= expires.is_some();
-                        output.entry(db, key, &value, expires).map_err(|e| Trouble::Fatal(unwritten(&e)))?;
+                        output.entry(db, key, &value, expires)?;
                         self.count(db, key, value.len() as u64)?;
                     }
                     Value::Changed => changed.push(key.to_vec()),

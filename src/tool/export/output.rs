@@ -19,6 +19,18 @@ use crate::{
     },
 };
 
+/// Takes the keys of an export. Its errors are `Fatal`.
+pub(crate) trait Sink {
+    /// Begins a database that has about `keys` keys. The same one may begin again.
+    fn database(&mut self, db: u32, keys: Keys) -> Result<(), Trouble>;
+
+    fn entry(&mut self, db: u32, key: &[u8], value: &[u8], expires: Option<u64>) -> Result<(), Trouble>;
+
+    /// Returns the bytes of its names and values.
+    fn collection(&mut self, db: u32, key: &[u8], spool: Spool, expires: Option<u64>)
+    -> Result<u64, Trouble>;
+}
+
 /// A file that is being written.
 pub(super) enum Output<W> {
     Ndjson(W),
@@ -33,21 +45,7 @@ impl<W: Write> Output<W> {
         }
     }
 
-    /// Begins a database that has about `keys` keys.
-    pub(super) fn database(&mut self, db: u32, keys: Keys) -> io::Result<()> {
-        match self {
-            Output::Ndjson(_) => Ok(()),
-            Output::Rdb(writer, _) => writer.database(db, keys.all, keys.timed),
-        }
-    }
-
-    pub(super) fn entry(
-        &mut self,
-        db: u32,
-        key: &[u8],
-        value: &[u8],
-        expires: Option<u64>,
-    ) -> io::Result<()> {
+    fn write_entry(&mut self, db: u32, key: &[u8], value: &[u8], expires: Option<u64>) -> io::Result<()> {
         match self {
             Output::Ndjson(out) => {
                 let record = Record {
@@ -65,8 +63,30 @@ impl<W: Write> Output<W> {
         }
     }
 
-    /// Returns the bytes of its names and values.
-    pub(super) fn collection(
+    /// Writes the end.
+    pub(super) fn finish(self) -> io::Result<W> {
+        match self {
+            Output::Ndjson(out) => Ok(out),
+            Output::Rdb(writer, _) => writer.finish(),
+        }
+    }
+}
+
+impl<W: Write> Sink for Output<W> {
+    fn database(&mut self, db: u32, keys: Keys) -> Result<(), Trouble> {
+        match self {
+            Output::Ndjson(_) => Ok(()),
+            Output::Rdb(writer, _) => {
+                writer.database(db, keys.all, keys.timed).map_err(|e| Trouble::Fatal(unwritten(&e)))
+            }
+        }
+    }
+
+    fn entry(&mut self, db: u32, key: &[u8], value: &[u8], expires: Option<u64>) -> Result<(), Trouble> {
+        self.write_entry(db, key, value, expires).map_err(|e| Trouble::Fatal(unwritten(&e)))
+    }
+
+    fn collection(
         &mut self,
         db: u32,
         key: &[u8],
@@ -94,13 +114,5 @@ impl<W: Write> Output<W> {
             .map_err(|e| Trouble::Fatal(unwritten(&e)))?;
         }
         Ok(bytes)
-    }
-
-    /// Writes the end.
-    pub(super) fn finish(self) -> io::Result<W> {
-        match self {
-            Output::Ndjson(out) => Ok(out),
-            Output::Rdb(writer, _) => writer.finish(),
-        }
     }
 }

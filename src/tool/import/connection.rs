@@ -31,6 +31,14 @@ impl Trouble {
         Trouble::Fatal(Error::new(Code::Io, text))
     }
 
+    /// For a tool that retries no more.
+    pub(crate) fn into_error(self) -> Error {
+        match self {
+            Trouble::Lost(why) => Error::new(Code::Io, why),
+            Trouble::Fatal(error) => error,
+        }
+    }
+
     /// An error of a temporary file.
     pub fn no_scratch(error: io::Error) -> Trouble {
         Trouble::fatal(format!("cannot use a temporary file in {}: {error}", std::env::temp_dir().display()))
@@ -50,7 +58,7 @@ impl std::fmt::Display for Trouble {
 #[derive(Debug)]
 pub struct Connection {
     /// The name of the server in messages: its role and its address.
-    pub(super) name: String,
+    pub(crate) name: String,
     place: client::Address,
     pub(super) socket: client::Connection,
     /// The next pipeline, and the number of its commands.
@@ -91,6 +99,11 @@ impl Connection {
         self.count += 1;
     }
 
+    /// The commands and the bytes of the next pipeline.
+    pub(crate) fn staged(&self) -> (usize, usize) {
+        (self.count, self.staged.len())
+    }
+
     /// Sends the staged commands. Returns a reply for each one, errors included.
     ///
     /// # Errors
@@ -101,18 +114,18 @@ impl Connection {
     }
 
     /// Sends the staged commands, and returns their number. Each needs a call of [`reply`](Self::reply).
-    pub(super) fn flush(&mut self) -> Result<usize, Trouble> {
+    pub(crate) fn flush(&mut self) -> Result<usize, Trouble> {
         let (sent, count) = (self.socket.send(&self.staged), std::mem::take(&mut self.count));
         self.staged.clear();
         sent.map(|()| count).map_err(|e| self.broken(&e))
     }
 
-    pub(super) fn reply(&mut self) -> Result<Reply, Trouble> {
+    pub(crate) fn reply(&mut self) -> Result<Reply, Trouble> {
         self.socket.value().map_err(|e| self.broken(&e))
     }
 
     /// Sends one command, and returns its reply, which may be an error.
-    pub(super) fn call(&mut self, words: &[&[u8]]) -> Result<Reply, Trouble> {
+    pub(crate) fn call(&mut self, words: &[&[u8]]) -> Result<Reply, Trouble> {
         self.stage(words);
         self.flush()?;
         self.reply()
@@ -129,6 +142,14 @@ impl Connection {
             Some(reply) => Ok(reply),
             None => unreachable!("one command has one reply"),
         }
+    }
+
+    /// As [`ask`](Self::ask), for a command that may take minutes.
+    pub(crate) fn ask_patiently(&mut self, words: &[&[u8]]) -> Result<Reply, Trouble> {
+        let usual = self.socket.stream().read_timeout().map_err(|e| self.broken(&e))?;
+        self.socket.stream().set_read_timeout(Some(10 * SILENCE_MAX)).map_err(|e| self.broken(&e))?;
+        let reply = self.ask(words);
+        self.socket.stream().set_read_timeout(usual).map_err(|e| self.broken(&e)).and(reply)
     }
 
     /// The primaries of its cluster.
@@ -161,7 +182,8 @@ impl Connection {
                  source in REDISCLI_AUTH"
             )),
             "NOPERM" if self.name.starts_with("source") => Trouble::fatal(format!(
-                "{told}\na user of Redis needs ~* +@read +@connection +@transaction +info +function|list, and in a cluster +cluster|slots +cluster|nodes"
+                "{told}\na user of Redis needs ~* +@read +@connection +@transaction +info +function|list, and in a cluster +cluster|slots +cluster|nodes; \
+                 docs/from-redis.md has the rules for --follow"
             )),
             _ => Trouble::fatal(told),
         }

@@ -27,19 +27,9 @@ impl Unfinished {
 
     /// From now on SIGTERM and SIGINT delete the key, and end the process. A second signal ends it at once.
     pub(crate) fn deleted_at_signal(options: &Options) -> Result<Unfinished> {
-        let (runtime, unfinished) = (crate::tool::runtime()?, Unfinished::default());
-        let listen =
-            async { io::Result::Ok((signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?)) };
-        let (mut term, mut int) = runtime
-            .block_on(listen)
-            .map_err(|e| Error::new(Code::Io, format!("cannot handle signals: {e}")))?;
-        let (watched, options) = (unfinished.clone(), options.clone());
-        thread::spawn(move || {
-            let mut next = async || tokio::select! { _ = term.recv() => 143, _ = int.recv() => 130 };
-            let code = runtime.block_on(next());
-            thread::spawn(move || watched.delete_and_exit(&options, code));
-            process::exit(runtime.block_on(next()));
-        });
+        let (unfinished, options) = (Unfinished::default(), options.clone());
+        let watched = unfinished.clone();
+        at_signal(move |code| watched.delete_and_exit(&options, code))?;
         Ok(unfinished)
     }
 
@@ -56,6 +46,22 @@ impl Unfinished {
         }
         process::exit(code);
     }
+}
+
+/// From now on the first SIGTERM or SIGINT calls `first` with its exit code, and a second one ends the process.
+pub(super) fn at_signal(first: impl FnOnce(i32) + Send + 'static) -> Result<()> {
+    let runtime = crate::tool::runtime()?;
+    let listen =
+        async { io::Result::Ok((signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?)) };
+    let (mut term, mut int) =
+        runtime.block_on(listen).map_err(|e| Error::new(Code::Io, format!("cannot handle signals: {e}")))?;
+    thread::spawn(move || {
+        let mut next = async || tokio::select! { _ = term.recv() => 143, _ = int.recv() => 130 };
+        let code = runtime.block_on(next());
+        thread::spawn(move || first(code));
+        process::exit(runtime.block_on(next()));
+    });
+    Ok(())
 }
 
 /// Names a key that could not be deleted.

@@ -55,7 +55,7 @@ mod state;
 mod storing;
 mod stream;
 mod target;
-mod upload;
+pub(super) mod upload;
 pub(crate) mod writes;
 
 use std::{path::PathBuf, thread, time::Duration};

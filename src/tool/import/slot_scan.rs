@@ -183,6 +183,11 @@ impl SlotScan {
         Ok(())
     }
 
+    /// Ends a visit whose primary is lost. Its slots are read again.
+    pub(crate) fn abandon(&mut self) {
+        self.visiting = Slots::default();
+    }
+
     /// Ends a visit whose scan is complete.
     pub fn finish(&mut self) {
         (self.fruitless, self.halvings) = match self.visiting.is_empty() {

@@ -1,8 +1,8 @@
 //! The server that is read: its databases, their keys page by page, and values with their remaining TTLs.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
-use emberkeep_client::{resp::Value as Reply, slot_of, transport::Shards};
+use emberkeep_client::{Address as Place, resp::Value as Reply, slot_of, transport::Shards};
 use emberkeep_storage::DataType;
 
 use super::{
@@ -132,12 +132,28 @@ impl Source {
     /// # Errors
     /// See [`Connection::open`].
     pub fn open(address: &Address) -> Result<Source, Trouble> {
-        Ok(Source {
-            connection: Connection::open("source", address)?,
-            db: None,
-            is_cluster: false,
-            redirected: Slots::default(),
-        })
+        Connection::open("source", address).map(Source::on)
+    }
+
+    /// As [`open`](Self::open), for a question to a node that may hang.
+    pub(crate) fn open_soon(address: &Address) -> Result<Source, Trouble> {
+        Connection::open_within("source", address, Duration::from_secs(2)).map(Source::on)
+    }
+
+    fn on(connection: Connection) -> Source {
+        Source { connection, db: None, is_cluster: false, redirected: Slots::default() }
+    }
+
+    /// Its primary or its replicas, and the primaries of its cluster if [`about`](Self::about) has found one.
+    pub(crate) fn neighbours(&mut self) -> Result<Vec<Place>, Trouble> {
+        let (info, mut about) = (self.connection.text("INFO", "replication")?, About::default());
+        about.add(&info);
+        let of_set = replicas(&info).into_iter().chain([about.primary]).filter(|(_, port)| *port > 0);
+        let mut nodes = Vec::from_iter(of_set.map(|(host, port)| Place::new(host, port)));
+        if self.is_cluster {
+            nodes.extend(self.shards().iter().flat_map(Shards::nodes).cloned());
+        }
+        Ok(nodes)
     }
 
     /// The identity of the server, and its numbers of keys.
@@ -341,8 +357,17 @@ impl About {
     }
 }
 
-pub(super) fn field<'a>(info: &'a str, name: &str) -> Option<&'a str> {
+pub(crate) fn field<'a>(info: &'a str, name: &str) -> Option<&'a str> {
     info.lines().find_map(|line| line.trim_end().strip_prefix(name)?.strip_prefix(':'))
+}
+
+/// The hosts and ports of the replicas in `INFO replication`, except those without a port.
+pub(super) fn replicas(info: &str) -> Vec<(String, u16)> {
+    let address = |line: &str| {
+        let part = |name| line.split(',').find_map(|part| part.strip_prefix(name));
+        Some((part("ip=")?.to_owned(), part("port=")?.parse().ok().filter(|port| *port > 0)?))
+    };
+    (0..).map_while(|number| field(info, &format!("slave{number}"))).filter_map(address).collect()
 }
 
 /// `None` outside a cluster.

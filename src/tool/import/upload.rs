@@ -211,42 +211,47 @@ impl Upload<'_> {
         }
         match data_type {
             DataType::Stream => stream::stage(connection, key, self.part.offset, &self.elements),
-            _ => self.stage_elements(connection),
+            _ => stage_elements(connection, key, data_type, &self.elements),
         }
         match if self.part.has_more { Some(UNFINISHED) } else { self.part.deadline.map(|at| at.0) } {
             Some(at) => connection.stage(&[b"PEXPIREAT", key, at.to_string().as_bytes()]),
             None => connection.stage(&[b"PERSIST", key]),
         }
     }
+}
 
-    fn stage_elements(&self, connection: &mut Connection) {
-        let (key, data_type) = (&self.part.key[..], self.part.elements.data_type());
-        let command: &[u8] = match data_type {
-            DataType::Stream => unreachable!("a stream has commands of its own"),
-            DataType::List => b"RPUSH",
-            DataType::Hash => b"HSET",
-            DataType::Set => b"SADD",
-            DataType::SortedSet => b"ZADD",
-        };
-        let mut words = vec![Cow::Borrowed(command), key.into()];
-        for element in &self.elements {
-            match data_type {
-                DataType::List | DataType::Set | DataType::Stream => words.push(element.name.into()),
-                DataType::Hash => words.extend([element.name.into(), element.value.into()]),
-                DataType::SortedSet => {
-                    words.extend([format!("{:?}", element.score).into_bytes().into(), element.name.into()]);
-                }
+/// Stages the commands that add elements to a list, a hash, a set or a sorted set.
+pub(crate) fn stage_elements(
+    connection: &mut Connection,
+    key: &[u8],
+    data_type: DataType,
+    elements: &[Element<'_>],
+) {
+    let command: &[u8] = match data_type {
+        DataType::Stream => unreachable!("a stream has commands of its own"),
+        DataType::List => b"RPUSH",
+        DataType::Hash => b"HSET",
+        DataType::Set => b"SADD",
+        DataType::SortedSet => b"ZADD",
+    };
+    let mut words = vec![Cow::Borrowed(command), key.into()];
+    for element in elements {
+        match data_type {
+            DataType::List | DataType::Set | DataType::Stream => words.push(element.name.into()),
+            DataType::Hash => words.extend([element.name.into(), element.value.into()]),
+            DataType::SortedSet => {
+                words.extend([format!("{:?}", element.score).into_bytes().into(), element.name.into()]);
             }
         }
-        if !self.elements.is_empty() {
-            connection.stage(&words.iter().map(|word| &**word).collect::<Vec<_>>());
-        }
-        for fields in self.elements.chunk_by(|one, next| one.deadline == next.deadline) {
-            let Some(at) = fields[0].deadline else { continue };
-            let (at, count) = (at.0.to_string(), fields.len().to_string());
-            let mut words = vec![&b"HPEXPIREAT"[..], key, at.as_bytes(), b"FIELDS", count.as_bytes()];
-            words.extend(fields.iter().map(|field| field.name));
-            connection.stage(&words);
-        }
+    }
+    if !elements.is_empty() {
+        connection.stage(&words.iter().map(|word| &**word).collect::<Vec<_>>());
+    }
+    for fields in elements.chunk_by(|one, next| one.deadline == next.deadline) {
+        let Some(at) = fields[0].deadline else { continue };
+        let (at, count) = (at.0.to_string(), fields.len().to_string());
+        let mut words = vec![&b"HPEXPIREAT"[..], key, at.as_bytes(), b"FIELDS", count.as_bytes()];
+        words.extend(fields.iter().map(|field| field.name));
+        connection.stage(&words);
     }
 }

@@ -136,7 +136,7 @@ impl std::fmt::Display for Write {
     }
 }
 
-pub(super) fn shown(name: &[u8]) -> impl std::fmt::Display {
+pub(crate) fn shown(name: &[u8]) -> impl std::fmt::Display {
     name[..name.len().min(100)].escape_ascii()
 }
 

@@ -1,17 +1,34 @@
 //! `--cut-over` and `--abort`. The first set of the target decides between them, and both may be repeated.
+//!
+//! Each run is an *attempt*, which the target notes. Only that attempt can complete the import, so the fence may be lifted as soon as
+//! the note is removed. If the target does not answer, the fence is lifted only by a run that has not asked for the completion.
 
-use std::time::{Duration, Instant};
+use std::{
+    sync::mpsc::{self, RecvTimeoutError},
+    thread,
+    time::{Duration, Instant},
+};
+
+use emberkeep_client::peer::nonce;
 
 use super::{
-    fence::{self, Fence},
-    follower::Followers,
+    busy::{Busy, Compared},
+    fence::{self, Fence, Noted},
+    follower::{Followers, Recopy},
+    seed::Seed,
     sets::Sets,
     shards::Source,
-    verify::{self, Comparison, STALL_MAX, Verified, catch_up},
+    survey::Survey,
+    users,
+    verify::{self, STALL_MAX, Verified, catch_up},
 };
 use crate::{
-    node::import::ImportState,
-    tool::import::{address::Address, connection::Trouble},
+    config::units::show_span,
+    node::import::{ATTEMPT, ImportState},
+    tool::{
+        import::{connection::Trouble, interrupt::at_signal},
+        progress::say,
+    },
 };
 
 /// After this time without progress, the cut-over follows the source itself.
@@ -19,124 +36,236 @@ const FOLLOW_AFTER: Duration = Duration::from_millis(500);
 /// The fence waits until catching up takes no longer than this, in at most so many rounds.
 const LAG_MAX: Duration = Duration::from_secs(1);
 const ROUNDS: usize = 5;
-const DONE: &str = "the target takes writes now: point your programs at it";
+const COMPARISON_MAX: Duration = Duration::from_secs(2);
+/// How long a fence that is to be lifted waits for the target.
+const REVOKE_WITHIN: Duration = Duration::from_millis(300);
+/// The note that the source was found without its fence after the cut-over.
+const REOPENED: &str = "reopened";
+const DONE: &str = "the target takes writes now: point your programs at it\n\
+                    the source refuses writes, but a restart ends that: stop it for good, or repeat --cut-over after each restart";
 
-pub(super) fn cut_over(address: &Address, sets: &mut Sets) -> Result<(String, bool), Trouble> {
+/// What this run has done that it may have to undo.
+#[derive(Debug, Default)]
+struct Progress {
+    /// The number of its fence.
+    fence: Option<u32>,
+    has_asked_to_complete: bool,
+}
+
+pub(super) fn cut_over(
+    seed: &Seed,
+    sets: &mut Sets,
+    max_pause: Option<Duration>,
+) -> Result<(String, bool), Trouble> {
     if sets.all[0].is(ImportState::Complete) {
-        end(sets, "COMPLETE")?;
-        return Ok(match Source::open(address).and_then(|mut source| fence::check(&mut source)) {
-            Ok(()) => (format!("an earlier cut-over is complete, and {DONE}"), true),
-            Err(why) => (
-                format!(
-                    "an earlier cut-over is complete, but the target may lack writes of this source: {why}"
-                ),
-                false,
-            ),
-        });
+        return repeat(seed, sets);
     }
-    let verified: Option<Verified> = sets.note(verify::NOTE);
+    if !sets.are(ImportState::Running) {
+        return Err(Trouble::fatal("the target is not in import mode: begin with --follow"));
+    }
+    sets.require_attempts()?;
+    let (verified, mut progress) = (sets.note::<Verified>(verify::NOTE), Progress::default());
+    let mut noted = Noted::in_target(sets);
     if verified.as_ref().is_some_and(|verified| verified.has_differences) {
-        return Ok(("the last --verify has found differences: run --follow --recopy, or correct them in the source and verify again".to_owned(), false));
+        let why = "the last --verify has found differences: run --follow --recopy, or correct them in the source and verify again";
+        return Ok((format!("{why}\n{}", give_up(seed, sets, &noted, &progress)), false));
     }
-    let (source, mut followers) = (&mut Source::open(address)?, None);
+    let done = attempt(seed, sets, verified.as_ref(), max_pause, (&mut noted, &mut progress));
+    let (paused, Compared { keys, left_out }) =
+        done.map_err(|why| Trouble::fatal(format!("{why}\n{}", give_up(seed, sets, &noted, &progress))))?;
+    let mut compared = match verified {
+        None => "no key was compared, because --verify has not run".to_owned(),
+        Some(Verified { unlisted: 0, .. }) => format!("{keys} busy keys were compared"),
+        Some(Verified { unlisted, .. }) => {
+            format!("{keys} busy keys were compared, and {unlisted} were too many to note")
+        }
+    };
+    if !left_out.is_empty() {
+        compared += &format!("\ncopied, but not compared, to keep the pause short: {}", left_out.join(", "));
+    }
+    sets.set_note(verify::NOTE, None::<&Verified>).ok();
+    Ok((format!("cut over in {} ms; {compared}\n{DONE}", paused.as_millis()), true))
+}
+
+/// Returns the pause.
+fn attempt(
+    seed: &Seed,
+    sets: &mut Sets,
+    verified: Option<&Verified>,
+    max_pause: Option<Duration>,
+    (noted, progress): (&mut Noted, &mut Progress),
+) -> Result<(Duration, Compared), Trouble> {
+    let mut drain = Drain { source: Source::open(seed, sets)?, sets: sets.fork(), followers: None };
+    drain.source.survey()?;
+    users::name_locked_out(&mut drain.source, sets)?;
+    let (name, busy) = (nonce(), Busy::prepare(&drain.source, sets, verified)?);
+    sets.retrying(|sets| sets.all[0].import("NOTE", &[ATTEMPT.as_bytes(), name.as_bytes()]))?;
+    sets.set_note(REOPENED, None::<&bool>)?;
     for _ in 0..ROUNDS {
         let begun = Instant::now();
-        drain(source, sets, &mut followers)?;
-        if begun.elapsed() <= LAG_MAX {
+        drain.run()?;
+        if begun.elapsed() <= max_pause.map_or(LAG_MAX, |pause| LAG_MAX.min(pause / 4)) {
             break;
         }
     }
-    let (mut fence, fenced_at) = (Fence::prepare(source, sets)?, Instant::now());
-    let checked = fence.raise().and_then(|()| {
-        fence::check(source)?;
-        drain(source, sets, &mut followers)?;
-        let mut comparison = Comparison::new(source, sets);
-        comparison.compare_functions()?;
-        verified.iter().try_for_each(|verified| comparison.compare_busy(verified))?;
-        if !comparison.differences.is_empty() {
-            return Err(Trouble::fatal(comparison.differences.join("\n")));
+    drain.source = drain.source.reopen()?;
+    let survey = drain.source.survey()?;
+    drain.source.remember(sets)?;
+    for node in &survey.down {
+        say(format_args!("source {node} is down, so it is not fenced: keep it from starting again"));
+    }
+    let mut fence = Fence::prepare(seed, &survey.running, sets)?;
+    *noted = Noted::in_target(sets);
+    let (tell, told) = mpsc::channel();
+    let interrupt = tell.clone();
+    at_signal(move |_| drop(interrupt.send(Err(Trouble::fatal("the cut-over was interrupted")))))
+        .map_err(Trouble::Fatal)?;
+    say("fencing the source. If this tool is killed, repeat --cut-over, or run --abort");
+    let fenced_at = Instant::now();
+    progress.fence = Some(fence.number);
+    fence.send()?;
+    // On a thread, because a server that hangs must not hold the fence beyond the limit.
+    let deadline = max_pause.map(|pause| fenced_at + pause);
+    thread::spawn(move || tell.send(fence.confirm().and_then(|()| drain.behind_fence(busy, deadline))));
+    let compared = match told.recv_timeout(max_pause.unwrap_or(Duration::MAX)) {
+        Ok(compared) => compared?,
+        Err(RecvTimeoutError::Timeout) => {
+            let pause = show_span(max_pause.unwrap_or_default());
+            return Err(Trouble::fatal(format!(
+                "the target was not ready within the --max-pause of {pause}"
+            )));
         }
-        // A failover or a resharding meanwhile would have opened another way for writes.
-        *source = source.reopen()?;
-        fence::check(source)?;
-        drain(source, sets, &mut followers)
+        Err(RecvTimeoutError::Disconnected) => return Err(Trouble::fatal("the cut-over has failed")),
+    };
+    progress.has_asked_to_complete = true;
+    end(sets, "COMPLETE", Some(&name))?;
+    Ok((fenced_at.elapsed(), compared))
+}
+
+/// Brings the last writes of the source to the target.
+struct Drain {
+    source: Source,
+    sets: Sets,
+    followers: Option<Followers>,
+}
+
+impl Drain {
+    /// Waits until the target has all that the source has now.
+    fn run(&mut self) -> Result<(), Trouble> {
+        for _ in 0..STALL_MAX.as_millis() / FOLLOW_AFTER.as_millis() {
+            if catch_up(&mut self.source, &mut self.sets, FOLLOW_AFTER)? {
+                return Ok(());
+            }
+            match &self.followers {
+                Some(followers) => followers.stopped.try_recv().map_or(Ok(()), Err)?,
+                None => self.followers = Some(Followers::start(&self.source, &self.sets, Recopy::Never)?),
+            }
+        }
+        Err(Trouble::fatal("the target does not catch up with the source"))
+    }
+
+    fn behind_fence(&mut self, busy: Busy, deadline: Option<Instant>) -> Result<Compared, Trouble> {
+        self.run()?;
+        // The steps after the comparison need their share of the pause.
+        let left =
+            deadline.map_or(Duration::MAX, |deadline| deadline.saturating_duration_since(Instant::now()));
+        let compared = busy.compare(COMPARISON_MAX.min(left / 2))?;
+        // A failover, a restart or a resharding meanwhile would have opened another way for writes.
+        self.source = self.source.reopen()?;
+        fence::check(&mut self.source)?;
+        self.run().map(|()| compared)
+    }
+}
+
+/// Ends a cut-over that has failed, and says which side takes writes.
+fn give_up(seed: &Seed, sets: &Sets, noted: &Noted, progress: &Progress) -> String {
+    if noted.is_empty() {
+        return "there was no cut-over, and the source was not fenced".to_owned();
+    }
+    let ((tell, told), mut own) = (mpsc::channel(), sets.fork());
+    thread::spawn(move || {
+        tell.send(own.set_note(ATTEMPT, None::<&bool>).map(|()| own.all[0].is(ImportState::Complete)))
     });
-    if let Err(trouble) = checked {
-        return Err(give_up(address, sets, &trouble));
-    }
-    match end(sets, "COMPLETE") {
-        Ok(()) => {}
-        Err(trouble @ Trouble::Fatal(_)) => return Err(give_up(address, sets, &trouble)),
-        Err(trouble) => return Err(undecided(&trouble)),
-    }
-    let compared = match verified {
-        None => "no key was compared, because --verify has not run".to_owned(),
-        Some(Verified { busy, unlisted: 0, .. }) => format!("{} busy keys were compared", busy.len()),
-        Some(Verified { busy, unlisted, .. }) => {
-            format!("{} busy keys were compared, and {unlisted} were not", busy.len())
+    let may_lift_alone = progress.fence.filter(|_| !progress.has_asked_to_complete);
+    let only = match told.recv_timeout(if may_lift_alone.is_some() { REVOKE_WITHIN } else { STALL_MAX }) {
+        Ok(Ok(false)) => None,
+        Ok(Ok(true)) => {
+            return "the source stays fenced, because the target has begun to take writes: repeat --cut-over"
+                .to_owned();
+        }
+        _ if may_lift_alone.is_some() => may_lift_alone,
+        _ => {
+            return format!(
+                "the source stays fenced, because the target may take writes: when it answers, repeat --cut-over, or run --abort\n\
+                 if the target is lost for good, go to each node of the source and {}",
+                noted.advice(seed)
+            );
         }
     };
-    let paused = fenced_at.elapsed().as_millis();
-    sets.set_note(verify::NOTE, None::<&Verified>).ok();
-    Ok((
-        format!(
-            "cut over in {paused} ms; {compared}\nthe source refuses writes until it restarts, and {DONE}"
+    match noted.lift(seed, only) {
+        Ok(()) => "there was no cut-over, and the source takes writes again".to_owned(),
+        Err(why) => format!(
+            "there was no cut-over, but the source may still refuse writes: {why}\nrepeat --cut-over, or run --abort"
         ),
-        true,
-    ))
-}
-
-/// Waits until the target has all that the source has now.
-fn drain(source: &mut Source, sets: &mut Sets, followers: &mut Option<Followers>) -> Result<(), Trouble> {
-    for _ in 0..STALL_MAX.as_millis() / FOLLOW_AFTER.as_millis() {
-        if catch_up(source, sets, FOLLOW_AFTER)? {
-            return Ok(());
-        }
-        match followers {
-            Some(followers) => followers.stopped.try_recv().map_or(Ok(()), Err)?,
-            None => *followers = Some(Followers::start(source, sets, false)?),
-        }
     }
-    Err(Trouble::fatal("the target does not catch up with the source"))
 }
 
-/// Lifts the fence, unless another run may have completed the cut-over.
-fn give_up(source: &Address, sets: &mut Sets, why: &Trouble) -> Trouble {
-    if sets.attempt(Sets::refresh).is_err() || sets.all[0].is(ImportState::Complete) {
-        return undecided(why);
+/// After a cut-over that the first set has completed: completes the others, and fences the source again if it has restarted.
+fn repeat(seed: &Seed, sets: &mut Sets) -> Result<(String, bool), Trouble> {
+    end(sets, "COMPLETE", None)?;
+    let doubt = |why: &dyn std::fmt::Display| {
+        (
+            format!("an earlier cut-over is complete, but the target may lack writes of this source: {why}"),
+            false,
+        )
+    };
+    let mut source = match Source::open(seed, sets) {
+        Ok(source) => source,
+        Err(why) => return Ok(doubt(&why)),
+    };
+    if let Err(why) = fence::check(&mut source) {
+        let noted = Noted::in_target(sets);
+        let is_known = |survey: &Survey| survey.running.iter().any(|node| noted.has(node));
+        let Some(survey) = source.survey().ok().filter(is_known) else { return Ok(doubt(&why)) };
+        // A replica without the fence has taken no write that the source keeps.
+        if !fence::is_raised(seed, &Vec::from_iter(source.primaries().cloned()))? {
+            sets.set_note(REOPENED, Some(&true))?;
+        }
+        Fence::prepare(seed, &survey.running, sets)?.raise()?;
+        fence::check(&mut source)?;
+        say("the source is fenced again");
     }
-    let state = fence::lift(source, sets)
-        .map_or_else(|trouble| trouble.to_string(), |()| "the source takes writes again".to_owned());
-    Trouble::fatal(format!("{why}\nthere was no cut-over, and {state}"))
-}
-
-fn undecided(why: &Trouble) -> Trouble {
-    Trouble::fatal(format!(
-        "{why}\nthe source stays fenced, because the target may take writes: repeat --cut-over, or run --abort. If the target is lost, \
-         send `CONFIG SET min-replicas-to-write 0` to the source"
-    ))
-}
-
-fn end(sets: &mut Sets, how: &str) -> Result<(), Trouble> {
-    sets.retrying(|sets| {
-        let mut open =
-            sets.all.iter_mut().enumerate().filter(|(at, set)| *at == 0 || set.is(ImportState::Running));
-        open.try_for_each(|(_, set)| set.import(how, &[]))
+    Ok(match sets.note(REOPENED) {
+        Some(true) => doubt(&"it was without its fence for a while, and --verify lists the keys that differ"),
+        _ => (format!("an earlier cut-over is complete, and {DONE}"), true),
     })
 }
 
-pub(super) fn abort(source: &Address, sets: &mut Sets) -> Result<(String, bool), Trouble> {
+/// `attempt` is for the first set, which decides.
+fn end(sets: &mut Sets, how: &str, attempt: Option<&str>) -> Result<(), Trouble> {
+    sets.retrying(|sets| {
+        sets.all[0].import(how, attempt.map(str::as_bytes).as_slice())?;
+        sets.all
+            .iter_mut()
+            .filter(|set| set.is(ImportState::Running))
+            .try_for_each(|set| set.import(how, &[]))
+    })
+}
+
+pub(super) fn abort(seed: &Seed, sets: &mut Sets) -> Result<(String, bool), Trouble> {
     match sets.import().map(|import| import.state) {
         None => return Err(Trouble::fatal("the target is not in import mode")),
         Some(ImportState::Complete) => {
             return Err(Trouble::fatal(
-                "the cut-over is complete, so the target may have writes that the source lacks. To use the source anyway, send it \
-                 `CONFIG SET min-replicas-to-write 0`",
+                "the cut-over is complete, so the target may have writes that the source lacks: --cut-over confirms that, and \
+                 `emberkeep go-back` returns to Redis with them",
             ));
         }
-        Some(_) => end(sets, "ABORT")?,
+        Some(_) => end(sets, "ABORT", None)?,
     }
-    fence::lift(source, sets)?;
+    Noted::in_target(sets).lift(seed, None).map_err(|why| {
+        Trouble::fatal(format!("the source may still refuse writes: {why}\nrepeat --abort, with --skip-node for a node that is lost"))
+    })?;
     fence::forget(sets)?;
     let what = "the import is aborted, and the source has its own settings. The target keeps what was copied: FLUSHALL empties it for a new import";
     Ok((what.to_owned(), true))

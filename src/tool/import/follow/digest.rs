@@ -17,46 +17,43 @@ use crate::{
 /// Elements in one reply.
 const PAGE: usize = 500;
 
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Digest {
     /// The reply to `TYPE`.
     kind: String,
     /// The sum of the hashes of its parts, so that their order does not matter.
     content: u64,
     deadline: Option<i64>,
-    /// The sum and the number of the deadlines of fields.
-    field_deadlines: (i128, i128),
+    /// The hash of the name, and the deadline, of each field that has one. Sums would not do, because each may differ a little.
+    field_deadlines: Vec<(u64, i64)>,
+    /// The sum of the delivery counts of pending entries. It only shows that a stream has changed.
+    deliveries: i64,
     /// Of the key and its fields.
     pub earliest_deadline: Option<i64>,
 }
 
 impl Digest {
     /// How the key on the target differs from this one on the source.
-    pub fn difference(&self, target: &Digest) -> Option<&'static str> {
+    pub fn difference(&self, target: &Digest) -> Option<Difference> {
         // A new primary reports deadlines by its own clock.
-        let skew = Skew::BETWEEN_NODES_MAX.as_millis();
-        let deadlines = [self, target].map(|of| [(of.deadline.map_or(0, i128::from), 1), of.field_deadlines]);
+        let is_far =
+            |(own, other): (i64, i64)| u128::from(own.abs_diff(other)) > Skew::BETWEEN_NODES_MAX.as_millis();
+        let [own, other] = [self, target]
+            .map(|of| of.field_deadlines.iter().map(|(_, at)| *at).chain([of.deadline.unwrap_or(0)]));
+        let has_other_ttl = own.zip(other).any(is_far);
         Some(match (&*self.kind, &*target.kind) {
             ("none", "none") => return None,
-            (_, "none") => "is missing in the target",
-            ("none", _) => "is only in the target",
-            (own, other) if own != other => "has another type",
-            _ if self.content != target.content => "has other contents",
-            _ if deadlines[0]
-                .iter()
-                .zip(deadlines[1])
-                .any(|((own, count), (other, _))| own.abs_diff(other) > skew * count.unsigned_abs()) =>
-            {
-                "has another TTL"
-            }
+            (_, "none") => Difference::Missing,
+            ("none", _) => Difference::Extra,
+            (own, other) if own != other => Difference::Other("another type"),
+            _ if self.content != target.content => Difference::Other("other contents"),
+            _ if has_other_ttl => Difference::Other("another TTL"),
             _ => return None,
         })
     }
 
     fn add(&mut self, part: impl Hash) {
-        let mut hasher = DefaultHasher::new();
-        part.hash(&mut hasher);
-        self.content = self.content.wrapping_add(hasher.finish());
+        self.content = self.content.wrapping_add(hash(part));
     }
 
     fn note_deadline(&mut self, reply: &Reply) -> Option<i64> {
@@ -64,6 +61,19 @@ impl Digest {
         self.earliest_deadline = Some(self.earliest_deadline.map_or(at, |earliest| earliest.min(at)));
         Some(at.min(DEADLINE_MAX.cast_signed()))
     }
+}
+
+fn hash(part: impl Hash) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    part.hash(&mut hasher);
+    hasher.finish()
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Difference {
+    Missing,
+    Extra,
+    Other(&'static str),
 }
 
 /// A request about a key.
@@ -173,8 +183,7 @@ impl Step {
                 for (name, reply) in names.iter().zip(items(reply).unwrap_or_default()) {
                     if let Some(at) = digest.note_deadline(reply) {
                         digest.add(name);
-                        digest.field_deadlines =
-                            (digest.field_deadlines.0 + i128::from(at), digest.field_deadlines.1 + 1);
+                        digest.field_deadlines.push((hash(name), at));
                     }
                 }
             }
@@ -196,7 +205,8 @@ impl Step {
             // Redis does not replicate every change of the time and the count of deliveries.
             (Step::Pending { group, .. }, Reply::Array(entries)) => {
                 for entry in entries {
-                    let [id, consumer, ..] = items(entry)? else { return None };
+                    let [id, consumer, _, Reply::Int(deliveries)] = items(entry)? else { return None };
+                    digest.deliveries = digest.deliveries.wrapping_add(*deliveries);
                     digest.add((&group, bytes(id), bytes(consumer)));
                 }
                 next.extend(after().map(|from| Step::Pending { group, from }));
@@ -238,5 +248,6 @@ pub(super) fn read(connection: &mut Connection, keys: &[&[u8]]) -> Result<Vec<Di
             }
         }
     }
+    digests.iter_mut().for_each(|digest| digest.field_deadlines.sort_unstable());
     Ok(digests)
 }

@@ -1,77 +1,175 @@
-//! Makes the source refuse writes, by asking for more replicas than it has. `CLIENT PAUSE` would not do: held writes run when it ends.
+//! Makes Redis refuse writes, by asking for more replicas than it has. `CLIENT PAUSE` would not do: held writes run when it ends.
+//!
+//! Replicas are fenced too, so a failover opens no way for writes. The target stores the earlier settings of each node.
 
-use emberkeep_client::{Address as Place, resp::Value as Reply};
+use emberkeep_client::resp::Value as Reply;
 use serde::{Deserialize, Serialize};
 
-use super::{digest::texts, sets::Sets, shards::Source};
+use super::{
+    digest::texts,
+    seed::{Seed, at_once, is_stopped},
+    sets::Sets,
+    shards::Source,
+    survey::SILENCE_MAX,
+};
 use crate::tool::{
     import::{
         address::Address,
         connection::{Connection, Trouble},
+        source::field,
     },
     progress::say,
 };
 
 const NOTE: &str = "fence";
 const PARAMETERS: [&str; 2] = ["min-replicas-to-write", "min-replicas-max-lag"];
+/// The replicas that a first fence asks for. A fence over another one asks for one more, so each run knows its own.
+const FIRST: u32 = 99;
 /// A lag of 0 would turn the check off.
-const FENCED: [&str; 2] = ["99", "10"];
+const LAG: &str = "10";
+/// For a node whose earlier settings were not stored.
+const DEFAULTS: [&str; 2] = ["0", LAG];
 
 /// The parameters of a node before the fence.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 struct Before {
     host: String,
     port: u16,
     values: [String; 2],
+    /// Of the process that was fenced.
+    #[serde(default)]
+    run_id: String,
 }
 
-fn set(connection: &mut Connection, [replicas, lag]: [&str; 2]) -> Result<(), Trouble> {
-    connection
-        .ask(&["CONFIG", "SET", PARAMETERS[0], replicas, PARAMETERS[1], lag].map(str::as_bytes))
-        .map(drop)
+/// A node, and its parameters now.
+#[derive(Debug)]
+struct Node {
+    connection: Connection,
+    now: Before,
 }
 
-fn read(node: &Address) -> Result<(Connection, Before), Trouble> {
-    let mut connection = Connection::open("source", node)?;
-    let [replicas, lag] = PARAMETERS.map(|name| {
-        let reply = connection.ask(&[b"CONFIG", b"GET", name.as_bytes()])?;
-        let value = texts(&reply).and_then(|words| Some(String::from_utf8_lossy(words.get(1)?).into_owned()));
-        value.ok_or_else(|| connection.unexpected("CONFIG GET", &reply))
-    });
-    Ok((connection, Before { host: node.host.clone(), port: node.port, values: [replicas?, lag?] }))
+impl Node {
+    fn open(seed: &Seed, node: &Address) -> Result<Node, Trouble> {
+        let mut connection = seed.connect(node, SILENCE_MAX)?;
+        let [replicas, lag] = PARAMETERS.map(|name| parameter(&mut connection, name));
+        let (values, info) = ([replicas?, lag?], connection.text("INFO", "server")?);
+        let run_id = field(&info, "run_id").unwrap_or_default().to_owned();
+        Ok(Node { connection, now: Before { host: node.host.clone(), port: node.port, values, run_id } })
+    }
+
+    /// The number of its fence, if it has one.
+    fn fence(&self) -> Option<u32> {
+        let [replicas, lag] = &self.now.values;
+        replicas.parse().ok().filter(|replicas| *replicas >= FIRST && lag != "0")
+    }
+
+    fn stage(&mut self, [replicas, lag]: [&str; 2]) {
+        self.connection
+            .stage(&["CONFIG", "SET", PARAMETERS[0], replicas, PARAMETERS[1], lag].map(str::as_bytes));
+    }
+
+    fn confirm(&mut self) -> Result<(), Trouble> {
+        match self.connection.reply()? {
+            Reply::Error(text) => Err(self.connection.refused(&text)),
+            _ => Ok(()),
+        }
+    }
+
+    /// `only`: it leaves a fence with another number.
+    fn lift(&mut self, before: &Before, only: Option<u32>) -> Result<(), Trouble> {
+        if let Some(number) = self.fence() {
+            if only.is_some_and(|own| own != number) {
+                return Err(Trouble::fatal(format!("another cut-over has fenced {}", self.connection.name)));
+            }
+            self.stage([&before.values[0], &before.values[1]]);
+            self.connection.flush()?;
+            self.confirm()?;
+        }
+        // Sentinel rewrites the file of each node that it reconfigures, and the fence in there would return with a restart.
+        let info = self.connection.text("INFO", "everything")?;
+        let is_from_file = self.fence().is_some() && self.now.run_id != before.run_id;
+        let has_file = field(&info, "config_file").is_some_and(|file| !file.is_empty());
+        let was_rewritten = field(&info, "cmdstat_config|rewrite").is_some_and(|stats| {
+            let count = |name| stats.split(',').find_map(|part| part.strip_prefix(name));
+            count("calls=") != count("failed_calls=")
+        });
+        if has_file && (is_from_file || was_rewritten) {
+            match self.connection.call(&[b"CONFIG", b"REWRITE"])? {
+                // A file that Redis cannot write has never got the fence.
+                Reply::Error(text) if was_rewritten || text.starts_with("NOPERM") => {
+                    let what = "takes writes, but its configuration file may have the fence, and CONFIG REWRITE fails";
+                    return Err(Trouble::fatal(format!("{} {what}: {text}", self.connection.name)));
+                }
+                _ => {}
+            }
+        }
+        Ok(())
+    }
 }
 
-/// The nodes of a source, whose parameters the target has stored.
-pub(super) struct Fence(Vec<Connection>);
+pub(crate) fn parameter(connection: &mut Connection, name: &str) -> Result<String, Trouble> {
+    let reply = connection.ask(&[b"CONFIG", b"GET", name.as_bytes()])?;
+    let value = texts(&reply).and_then(|words| Some(String::from_utf8_lossy(words.get(1)?).into_owned()));
+    value.ok_or_else(|| connection.unexpected("CONFIG GET", &reply))
+}
+
+fn open_all(seed: &Seed, nodes: &[Address]) -> Result<Vec<Node>, Trouble> {
+    at_once(nodes, |node| Node::open(seed, node)).into_iter().collect()
+}
+
+/// Whether all these nodes are fenced.
+pub(crate) fn is_raised(seed: &Seed, nodes: &[Address]) -> Result<bool, Trouble> {
+    Ok(open_all(seed, nodes)?.iter().all(|node| node.fence().is_some()))
+}
+
+/// Nodes whose parameters the target has stored.
+#[derive(Debug)]
+pub(crate) struct Fence {
+    nodes: Vec<Node>,
+    pub number: u32,
+}
 
 impl Fence {
-    /// Changes nothing on the source yet.
-    pub fn prepare(source: &Source, sets: &mut Sets) -> Result<Fence, Trouble> {
-        let unreached = |trouble: &Trouble| {
-            say(format_args!("a replica is not fenced, and would take writes if it were promoted: {trouble}"))
-        };
-        let replicas =
-            source.replicas.iter().filter_map(|node| read(node).inspect_err(unreached).ok()).map(Ok);
-        let (mut noted, mut connections): (Vec<Before>, _) =
-            (sets.note(NOTE).unwrap_or_default(), Vec::new());
-        for node in replicas.chain(source.shards.iter().map(|shard| read(&shard.primary))) {
-            let (connection, before) = node?;
-            // An earlier run may have fenced it.
-            if before.values != FENCED {
-                noted.retain(|other| (&other.host, other.port) != (&before.host, before.port));
-                noted.push(before);
-            }
-            connections.push(connection);
+    /// Changes nothing on the nodes yet.
+    pub fn prepare(seed: &Seed, nodes: &[Address], sets: &mut Sets) -> Result<Fence, Trouble> {
+        let (nodes, Noted(mut noted)) = (open_all(seed, nodes)?, Noted::in_target(sets));
+        for node in &nodes {
+            let now = node.now.clone();
+            let earlier = noted.iter().position(|other| (&other.host, other.port) == (&now.host, now.port));
+            let earlier = earlier.map(|at| noted.remove(at));
+            noted.push(match node.fence() {
+                None => now,
+                Some(_) => earlier.unwrap_or(Before {
+                    values: DEFAULTS.map(str::to_owned),
+                    run_id: String::new(),
+                    ..now
+                }),
+            });
         }
-        sets.set_note(NOTE, Some(&noted)).map(|()| Fence(connections))
+        let number = nodes.iter().filter_map(Node::fence).max().map_or(FIRST, |last| last.saturating_add(1));
+        sets.set_note(NOTE, Some(&noted)).map(|()| Fence { nodes, number })
     }
 
-    pub fn raise(&mut self) -> Result<(), Trouble> {
-        self.0.iter_mut().try_for_each(|connection| set(connection, FENCED))
+    /// Sends the fence to all nodes, and waits for none.
+    pub fn send(&mut self) -> Result<(), Trouble> {
+        let number = self.number.to_string();
+        self.nodes.iter_mut().try_for_each(|node| {
+            node.stage([&number, LAG]);
+            node.connection.flush().map(drop)
+        })
+    }
+
+    /// Waits for the replies to [`send`](Self::send).
+    pub fn confirm(mut self) -> Result<(), Trouble> {
+        self.nodes.iter_mut().try_for_each(Node::confirm)
+    }
+
+    pub fn raise(mut self) -> Result<(), Trouble> {
+        self.send().and_then(|()| self.confirm())
     }
 }
 
-/// Checks that every primary refuses a write.
+/// Checks that no node takes a write: the primaries are the only ones and refuse a write, and their replicas are fenced.
 pub(super) fn check(source: &mut Source) -> Result<(), Trouble> {
     source.shards.iter_mut().try_for_each(|shard| {
         let key = shard.unused_key();
@@ -82,27 +180,73 @@ pub(super) fn check(source: &mut Source) -> Result<(), Trouble> {
                 shard.primary
             ))),
         }
-    })
-}
-
-/// Restores the parameters on all nodes that answer. `source` has the login.
-pub(super) fn lift(source: &Address, sets: &mut Sets) -> Result<(), Trouble> {
-    let Some(noted) = sets.note::<Vec<Before>>(NOTE) else { return Ok(()) };
-    let restore = |Before { host, port, values: [replicas, lag] }: &Before| {
-        set(&mut Connection::open("source", &source.at(&Place::new(host, *port)))?, [replicas, lag])
-    };
-    let failures = Vec::from_iter(noted.iter().filter_map(|before| Some(restore(before).err()?.to_string())));
-    if failures.is_empty() {
-        return Ok(());
+    })?;
+    match open_all(&source.seed, &source.survey()?.running)?.iter().find(|node| node.fence().is_none()) {
+        Some(node) => Err(Trouble::fatal(format!("{} is not fenced", node.connection.name))),
+        None => Ok(()),
     }
-    Err(Trouble::fatal(format!(
-        "the source may still refuse writes, until --abort restores its {}: {}",
-        PARAMETERS[0],
-        failures.join("; ")
-    )))
 }
 
-/// After an abort: a repeated one must not overwrite later settings.
+/// The nodes that may be fenced, with their earlier parameters.
+#[derive(Debug)]
+pub(crate) struct Noted(Vec<Before>);
+
+impl Noted {
+    pub fn in_target(sets: &Sets) -> Noted {
+        Noted(sets.note(NOTE).unwrap_or_default())
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub fn has(&self, node: &Address) -> bool {
+        self.0.iter().any(|before| (&before.host, before.port) == (&node.host, node.port))
+    }
+
+    /// Leaves out all other nodes.
+    pub fn among(mut self, nodes: &[Address]) -> Noted {
+        self.0
+            .retain(|before| nodes.iter().any(|node| (&before.host, before.port) == (&node.host, node.port)));
+        self
+    }
+
+    /// Restores the parameters of each node that is fenced and runs. `only`: just where the fence has this number.
+    pub fn lift(&self, seed: &Seed, only: Option<u32>) -> Result<(), Trouble> {
+        let failures = at_once(&self.0, |before| {
+            let node = seed.node(&before.host, before.port);
+            if seed.skips(&node) {
+                return None;
+            }
+            let failure = Node::open(seed, &node).and_then(|mut node| node.lift(before, only)).err()?;
+            if !is_stopped(&node, SILENCE_MAX) {
+                return Some(failure.to_string());
+            }
+            say(format_args!(
+                "{} {node} is down. If it refuses writes after its start, {}",
+                seed.role,
+                by_hand(&before.values[0])
+            ));
+            None
+        });
+        let failures = Vec::from_iter(failures.into_iter().flatten());
+        if failures.is_empty() { Ok(()) } else { Err(Trouble::fatal(failures.join("; "))) }
+    }
+
+    /// How an operator lifts the fence without the target.
+    pub fn advice(&self, seed: &Seed) -> String {
+        let nodes =
+            Vec::from_iter(self.0.iter().map(|before| seed.node(&before.host, before.port).to_string()));
+        let replicas = self.0.last().map_or(DEFAULTS[0], |before| &before.values[0]);
+        format!("{}; nodes={}", by_hand(replicas), nodes.join(","))
+    }
+}
+
+pub(crate) fn by_hand(replicas: &str) -> String {
+    format!("send `CONFIG SET {} {replicas}`, and behind Sentinel also `CONFIG REWRITE`", PARAMETERS[0])
+}
+
+/// After an abort: the nodes are no longer the target's concern.
 pub(super) fn forget(sets: &mut Sets) -> Result<(), Trouble> {
     sets.set_note(NOTE, None::<&Before>)
 }

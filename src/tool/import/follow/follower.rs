@@ -4,7 +4,7 @@ use std::{
     convert::Infallible,
     io::{self, BufReader},
     sync::{
-        Arc,
+        Arc, Mutex, PoisonError, Weak,
         atomic::{AtomicU64, Ordering::Relaxed},
         mpsc,
     },
@@ -14,17 +14,22 @@ use std::{
 use emberkeep_client::{SLOTS, peer::nonce, resp::Value as Reply, slot_of};
 
 use super::{
+    backlog::Backlog,
+    position::{Head, Position},
     psync::Link,
+    sentinel::HELLO,
     sets::{RETRY_PAUSE, Set, Sets},
-    shards::{Position, RESHARDED, Shard, Source, needs_recopy},
+    shards::{Authority, RESHARDED, Shard, Source, needs_recopy},
+    verify,
 };
 use crate::{
     node::{
         DATABASES,
-        import::{ImportState, STALE},
+        import::{ATTEMPT, ImportState, STALE},
     },
     tool::{
         import::{
+            address::Address,
             connection::Trouble,
             writes::{Batch, Commands, Dump, Sink, Write, encode},
         },
@@ -43,31 +48,51 @@ pub(super) struct Counts {
     pub commands: AtomicU64,
 }
 
+/// When a follower may replace what the target has with a new copy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Recopy {
+    Never,
+    /// When Sentinel has promoted a replica that lacks writes of the old primary. Redis discards those too.
+    AfterFailover,
+    /// At its start, whatever the target has, and then as `AfterFailover`.
+    AtOnce,
+}
+
+/// The last link of a follower.
+type LastLink = Arc<Mutex<Weak<Link>>>;
+
 /// A thread for each shard. They run until the process ends.
 #[derive(Debug)]
 pub(super) struct Followers {
     pub counts: Arc<Counts>,
     /// Why one of them has stopped.
     pub stopped: mpsc::Receiver<Trouble>,
+    links: Vec<LastLink>,
 }
 
 impl Followers {
-    /// `recopies`: each begins with a dump, whatever the target has. That holds for one dump only.
-    pub fn start(source: &Source, sets: &Sets, recopies: bool) -> Result<Followers, Trouble> {
+    pub fn start(source: &Source, sets: &Sets, recopy: Recopy) -> Result<Followers, Trouble> {
         let ((stop, stopped), counts) = (mpsc::channel(), Arc::<Counts>::default());
-        for number in 0..source.shards.len() {
+        let links = Vec::from_iter(source.shards.iter().map(|_| LastLink::default()));
+        for (number, link) in links.iter().cloned().enumerate() {
             let target = Target {
                 sets: sets.fork(),
                 ids: sets.all.iter().map(Set::id).collect(),
                 told: String::new(),
             };
-            let (mut follower, stop) = (
-                Follower { source: source.reopen()?, number, target, recopies, counts: counts.clone() },
-                stop.clone(),
-            );
+            let (source, counts, stop) = (source.reopen()?, counts.clone(), stop.clone());
+            let mut follower = Follower { source, number, target, recopy, counts, link, followed: None };
             thread::spawn(move || stop.send(follower.run()));
         }
-        Ok(Followers { counts, stopped })
+        Ok(Followers { counts, stopped, links })
+    }
+
+    /// Ends the links to nodes that are no longer the primaries of this source.
+    pub fn leave_old_primaries(&self, source: &Source) {
+        for (link, primary) in self.links.iter().zip(source.primaries()) {
+            let link = link.lock().unwrap_or_else(PoisonError::into_inner).upgrade();
+            link.iter().filter(|link| link.primary != *primary).for_each(|link| link.leave());
+        }
     }
 }
 
@@ -113,8 +138,11 @@ struct Follower {
     /// Of its shard.
     number: usize,
     target: Target,
-    recopies: bool,
+    recopy: Recopy,
     counts: Arc<Counts>,
+    link: LastLink,
+    /// The primary of its last link.
+    followed: Option<Address>,
 }
 
 impl Follower {
@@ -132,45 +160,63 @@ impl Follower {
         }
     }
 
+    /// Whether Sentinel has replaced the primary of the last link with a replica that lacks writes which the target has. A primary that
+    /// has merely restarted from an older dump looks the same, except for its address.
+    fn has_lost_writes_in_failover(&self, head: &Head) -> bool {
+        let shard = &self.source.shards[self.number];
+        let positions =
+            Vec::from_iter(self.target.sets.all.iter().filter_map(|set| set.position(&shard.name)));
+        matches!(self.source.authority, Authority::Sentinels(..))
+            && self.followed.as_ref().is_some_and(|followed| *followed != shard.primary)
+            && positions.iter().any(|own| own.history == head.earlier.0 && head.resume(own).is_none())
+    }
+
     /// Lasts as long as one link does.
     fn follow(&mut self) -> Result<Infallible, Trouble> {
         self.target.retrying(Sets::refresh)?;
-        let shard = &mut self.source.shards[self.number];
-        let head = shard.head()?;
-        let from = if self.recopies { None } else { self.target.sets.slowest(shard, &head)? };
-        let gone = format!(
-            "source {} no longer has the writes behind the imported ones: raise its repl-backlog-size",
-            shard.primary
-        );
-        if from.as_ref().is_some_and(|from| from.offset + 1 < head.backlog_from) {
-            return Err(needs_recopy(gone));
+        let head = self.source.shards[self.number].head()?;
+        if self.recopy == Recopy::AfterFailover && self.has_lost_writes_in_failover(&head) {
+            say("the failover of the source has lost writes that the target has, so the copy begins again");
+            self.recopy = Recopy::AtOnce;
         }
-        let link = Link::open(&shard.primary, from.as_ref().map(|from| (&*from.history, from.offset)))?;
+        let (shard, recopies) = (&mut self.source.shards[self.number], self.recopy == Recopy::AtOnce);
+        let from = if recopies { None } else { self.target.sets.slowest(shard, &head)? };
+        if from.as_ref().is_some_and(|from| from.offset + 1 < head.backlog_from) {
+            return Err(overrun(shard));
+        }
+        let link =
+            Link::open(&shard.primary, head.offset, from.as_ref().map(|from| (&*from.history, from.offset)))?;
+        *self.link.lock().unwrap_or_else(PoisonError::into_inner) = Arc::downgrade(&link);
+        self.followed = Some(shard.primary.clone());
         let has_data = self.target.sets.all.iter().any(|set| set.position(&shard.name).is_some());
-        if has_data && !self.recopies && link.history != head.history {
+        if has_data && !recopies && link.history != head.history {
             return Err(Trouble::Lost(format!("source {} has just changed its history", shard.primary)));
         }
-        let start = Position { history: link.history.clone(), offset: 0, db: 0, copy: None };
+        if from.is_some() && link.dump_offset.is_some() {
+            return Err(overrun(shard));
+        }
+        let start = Position { history: link.history.clone(), offset: 0, written: 0, db: 0, copy: None };
         let mut applier = Applier { shard, target: &mut self.target, at: start.clone() };
-        match (from, link.dump_offset) {
-            (Some(_), Some(_)) => return Err(needs_recopy(gone)),
-            (Some(from), None) => {
+        match from {
+            Some(from) => {
                 applier.at = Position { history: start.history.clone(), ..from };
                 applier.relabel(|own| {
-                    let own = own.filter(|own| {
-                        own.copy.is_none() && (own.history == start.history || head.continues(own))
-                    });
-                    own.map(|own| Position { history: start.history.clone(), ..own })
+                    let own = own.filter(|own| own.copy.is_none())?;
+                    let own = if own.history == start.history { own } else { head.resume(&own)? };
+                    Some(Position { history: start.history.clone(), ..own })
                 })?;
             }
-            (None, offset) => {
-                let (copy, is_forced) =
-                    (Position { copy: Some(nonce()), ..start.clone() }, std::mem::take(&mut self.recopies));
+            None => {
+                let (copy, offset) =
+                    (Position { copy: Some(nonce()), ..start.clone() }, link.dump_offset.unwrap_or_default());
                 applier.relabel(|_| Some(copy.clone()))?;
-                applier.at = copy.clone();
-                applier.load(&link, is_forced || has_data, &self.counts)?;
-                let (loaded, end) =
-                    (applier.at.clone(), Position { offset: offset.unwrap_or_default(), ..start });
+                applier.at = copy;
+                if recopies {
+                    self.recopy = Recopy::AfterFailover;
+                }
+                applier.void_checks()?;
+                applier.load(&link, recopies || has_data, &self.counts)?;
+                let (loaded, end) = (applier.at.clone(), Position { offset, written: offset, ..start });
                 applier
                     .relabel(|own| own.filter(|own| *own == loaded || *own == end).map(|_| end.clone()))?;
                 applier.at = end;
@@ -178,6 +224,14 @@ impl Follower {
         }
         applier.stream(&link, &self.counts)
     }
+}
+
+fn overrun(shard: &mut Shard) -> Trouble {
+    let advice = Backlog::of(shard).map(|backlog| format!("; {}", backlog.advice())).unwrap_or_default();
+    needs_recopy(format_args!(
+        "the backlog of source {} no longer has the writes behind the imported ones{advice}",
+        shard.primary
+    ))
 }
 
 /// Stores the writes of one link.
@@ -217,6 +271,14 @@ impl Applier<'_> {
         if is_done { Ok(()) } else { Err(self.overtaken()) }
     }
 
+    /// A new copy voids the last comparison, and a cut-over that has checked the old copy. A later one sees the new position.
+    fn void_checks(&mut self) -> Result<(), Trouble> {
+        for note in [ATTEMPT, verify::NOTE] {
+            self.target.retrying(|sets| sets.all[0].import("NOTE", &[note.as_bytes(), b""]))?;
+        }
+        Ok(())
+    }
+
     /// The target is at a position from which this link cannot continue.
     fn overtaken(&self) -> Trouble {
         let mut positions = self.target.sets.all.iter().filter_map(|set| set.position(&self.shard.name));
@@ -247,7 +309,6 @@ impl Applier<'_> {
         let (mut input, mut batch) = (BufReader::with_capacity(BUFFER_LEN, &link.stream), Batch::default());
         let mut commands = Commands { db: self.at.db, offset: self.at.offset, in_transaction: false };
         let error = loop {
-            link.stored.store(self.at.offset, Relaxed);
             let is_full = match commands.next(&mut input) {
                 Ok(write) => batch.push(write),
                 Err(error) => break error,
@@ -257,7 +318,7 @@ impl Applier<'_> {
                 self.store(&writes)?;
                 counts
                     .commands
-                    .fetch_add(writes.iter().filter(|write| !write.is_idle()).count() as u64, Relaxed);
+                    .fetch_add(writes.iter().filter(|write| is_repeated(write)).count() as u64, Relaxed);
             }
         };
         self.store(&batch.take_complete())?;
@@ -276,15 +337,19 @@ impl Sink for Applier<'_> {
 
     fn try_store(&mut self, writes: &[Write]) -> Result<Option<String>, Trouble> {
         let (Applier { shard, target, at }, last) = (&mut *self, writes.last().expect("a run has a write"));
-        let is_foreign =
-            |write: &Write| !write.is_idle() && !is_for_all(write) && !shard.slots.has(slot_of(write.key()));
+        let is_foreign = |write: &Write| {
+            is_repeated(write) && !is_for_all(write) && !shard.slots.has(slot_of(write.key()))
+        };
         if writes
             .iter()
             .any(|write| write.is(&["RESTORE-ASKING", "CLUSTER", "TRIMSLOTS"]) || is_foreign(write))
         {
             return Err(needs_recopy(RESHARDED));
         }
-        let (to, mut is_overtaken) = (Position { offset: last.offset, db: last.db, ..at.clone() }, false);
+        let changes_data = |write: &&Write| !write.is_idle() && !write.is(&["PUBLISH", "SPUBLISH"]);
+        let written = writes.iter().rfind(changes_data).map_or(at.written, |write| write.offset);
+        let (to, mut is_overtaken) =
+            (Position { offset: last.offset, written, db: last.db, ..at.clone() }, false);
         let refusal = target.retrying(|sets| {
             for set in &mut sets.all {
                 match set.position(&shard.name).filter(|own| {
@@ -319,6 +384,11 @@ impl Sink for Applier<'_> {
     }
 }
 
+/// The target is none of the Sentinels' business.
+fn is_repeated(write: &Write) -> bool {
+    !(write.is_idle() || write.is(&["PUBLISH"]) && write.key() == HELLO)
+}
+
 fn is_for_all(write: &Write) -> bool {
     write.is(&["FLUSHDB", "FLUSHALL", "FUNCTION", "SWAPDB"])
 }
@@ -341,7 +411,9 @@ fn store_in(
         }
         _ => {
             let is_due = |write: &&Write| {
-                write.offset > own.offset && (is_for_all(write) || set.status.slots.has(slot_of(write.key())))
+                write.offset > own.offset
+                    && is_repeated(write)
+                    && (is_for_all(write) || set.status.slots.has(slot_of(write.key())))
             };
             let bytes = encode(writes.iter().filter(is_due));
             return send_batch(set, &shard.name, &to.to_string(), &bytes);

@@ -5,46 +5,56 @@
 //!
 //! | file | holds |
 //! |---|---|
-//! | `shards`, `sets` | the primaries of the source, and of the target |
-//! | `psync`, `queue` | the replication link, and the files in which its bytes wait |
+//! | `seed`, `sentinel`, `shards`, `survey` | the source: what was named, its Sentinels, its primaries, and whether it has others |
+//! | `sets` | the primaries of the target |
+//! | `psync`, `queue`, `position` | the replication link, the files in which its bytes wait, and places in its stream |
 //! | `follower` | the copy and the stream of one shard |
-//! | `run` | `--follow`: the checks before it, and its progress |
+//! | `run`, `backlog`, `users` | `--follow`: the checks before it, and its progress |
 //! | `digest`, `verify` | `--verify` |
-//! | `fence`, `cut_over` | `--cut-over` and `--abort` |
+//! | `fence`, `busy`, `cut_over` | `--cut-over` and `--abort` |
 
+mod backlog;
+mod busy;
 mod cut_over;
 mod digest;
-mod fence;
+pub(crate) mod fence;
 mod follower;
+pub(crate) mod position;
 mod psync;
 mod queue;
 mod run;
-mod sets;
-mod shards;
-mod verify;
+pub(crate) mod seed;
+mod sentinel;
+pub(crate) mod sets;
+pub(crate) mod shards;
+pub(crate) mod survey;
+pub(crate) mod users;
+pub(crate) mod verify;
 
-use self::{sets::Sets, shards::Source};
+use std::time::Duration;
+
+use self::{seed::Seed, sets::Sets, shards::Source};
 use super::{address::Address, connection::Trouble};
-use crate::node::error::{Code, Error, Result};
+use crate::node::{error::Result, import::IS_STOPPED};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Step {
     Follow { recopies: bool },
     Verify,
-    CutOver,
+    CutOver { max_pause: Option<Duration> },
     Abort,
 }
 
 /// Returns a report, and whether it is good news.
-pub(crate) fn run(step: Step, source: &Address, target: &Address) -> Result<(String, bool)> {
-    let done = Sets::open(target).and_then(|mut sets| match step {
-        Step::Follow { recopies } => run::follow(&mut Source::open(source)?, &mut sets, recopies),
-        Step::Verify => verify::verify(&mut Source::open(source)?, &mut sets),
-        Step::CutOver => cut_over::cut_over(source, &mut sets),
-        Step::Abort => cut_over::abort(source, &mut sets),
+pub(crate) fn run(step: Step, seed: &Seed, target: &Address) -> Result<(String, bool)> {
+    let done = Sets::open("target", target).and_then(|mut sets| match step {
+        Step::Verify => verify::verify(&mut Source::open(seed, &sets)?, &mut sets),
+        _ if sets.all.iter().any(|set| set.is_stopped()) => {
+            Err(Trouble::fatal(format!("the target's {IS_STOPPED}")))
+        }
+        Step::Follow { recopies } => run::follow(&mut Source::open(seed, &sets)?, &mut sets, recopies),
+        Step::CutOver { max_pause } => cut_over::cut_over(seed, &mut sets, max_pause),
+        Step::Abort => cut_over::abort(seed, &mut sets),
     });
-    done.map_err(|trouble| match trouble {
-        Trouble::Lost(why) => Error::new(Code::Io, why),
-        Trouble::Fatal(error) => error,
-    })
+    done.map_err(Trouble::into_error)
 }

@@ -1,11 +1,12 @@
-//! The replication link to a primary of the source. A thread receives into queues, and acknowledges what the target has stored.
+//! The replication link to a primary of the source. A thread receives into queues.
+//!
+//! It acknowledges one offset for ever. A primary counts a replica with its current offset for `WAIT`, and makes it the successor in
+//! a `FAILOVER`, which would leave the source without a primary.
 
 use std::{
     io::ErrorKind,
-    sync::{
-        Arc, OnceLock,
-        atomic::{AtomicU64, Ordering},
-    },
+    net::{Shutdown, TcpStream},
+    sync::{Arc, OnceLock},
     thread,
     time::{Duration, Instant},
 };
@@ -18,31 +19,32 @@ use crate::tool::import::{
     connection::{Connection, Trouble},
 };
 
-/// How soon a new offset is acknowledged, for clients that `WAIT`, and how often an unchanged one.
-const ACK_SOON: Duration = Duration::from_millis(20);
-const ACK_EVERY: Duration = Duration::from_secs(1);
+/// A primary drops a silent replica. It may also miss the first acknowledgement after a dump, and then holds its stream back.
+const ACK_EVERY: Duration = Duration::from_millis(200);
 /// A primary sends a ping every 10 seconds.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 const LINE_LEN_MAX: usize = 4096;
 
 /// The link ends when only its thread holds this.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Link {
+    pub primary: Address,
+    socket: TcpStream,
     /// The replication id.
     pub history: String,
     /// Set if the source sends a dump: the offset that it ends at.
     pub dump_offset: Option<u64>,
     pub dump: Queue,
     pub stream: Queue,
-    /// The offset that the target has.
-    pub stored: AtomicU64,
+    /// The offset that it acknowledges.
+    constant: &'static [u8],
     /// Why the link has ended. Set before the queues end early.
     pub end: OnceLock<Trouble>,
 }
 
 impl Link {
-    /// Asks for the stream behind an offset of a history, or else for a dump.
-    pub fn open(primary: &Address, after: Option<(&str, u64)>) -> Result<Arc<Link>, Trouble> {
+    /// Asks for the stream behind an offset of a history, or else for a dump. `head` is the primary's offset.
+    pub fn open(primary: &Address, head: u64, after: Option<(&str, u64)>) -> Result<Arc<Link>, Trouble> {
         let mut connection = Connection::open("source", primary)?;
         if let Reply::Error(text) = connection.call(&[b"REPLCONF", b"capa", b"eof", b"capa", b"psync2"])? {
             return Err(refusal(&connection, &text));
@@ -52,6 +54,10 @@ impl Link {
         let (history, next) =
             after.map_or(("?", "-1".to_owned()), |(history, offset)| (history, (offset + 1).to_string()));
         connection.stage(&[b"PSYNC", history.as_bytes(), next.as_bytes()]);
+        // A new replica counts as having offset 0, which is the current one of an idle primary that never had a replica. That
+        // offset never becomes 1, because no command is so short.
+        let constant: &[u8] = if head == 0 { b"1" } else { b"0" };
+        connection.stage(&[b"REPLCONF", b"ACK", constant]);
         connection.flush()?;
         let answer = line(&mut connection)?;
         let (history, dump_offset) = match Vec::from_iter(answer.split(' '))[..] {
@@ -59,7 +65,16 @@ impl Link {
             ["+FULLRESYNC", history, offset] if let Ok(offset) = offset.parse() => (history, Some(offset)),
             _ => return Err(refusal(&connection, answer.trim_start_matches('-'))),
         };
-        let link = Arc::new(Link { history: history.to_owned(), dump_offset, ..Link::default() });
+        let link = Arc::new(Link {
+            primary: primary.clone(),
+            socket: connection.socket.stream().try_clone().map_err(|e| connection.broken(&e))?,
+            history: history.to_owned(),
+            dump_offset,
+            dump: Queue::default(),
+            stream: Queue::default(),
+            constant,
+            end: OnceLock::new(),
+        });
         let own = link.clone();
         thread::spawn(move || {
             if let Err(trouble) =
@@ -71,6 +86,12 @@ impl Link {
             own.stream.close();
         });
         Ok(link)
+    }
+
+    /// Ends the link to a primary that was replaced. It may hang, or keep its role for a while.
+    pub fn leave(&self) {
+        self.end.get_or_init(|| Trouble::Lost(format!("source {} is no longer the primary", self.primary)));
+        self.socket.shutdown(Shutdown::Both).ok();
     }
 
     fn is_wanted(self: &Arc<Self>) -> bool {
@@ -114,17 +135,16 @@ impl Link {
     }
 
     fn receive_stream(self: &Arc<Self>, connection: &mut Connection) -> Result<(), Trouble> {
-        connection.socket.stream().set_read_timeout(Some(ACK_SOON)).map_err(|e| connection.broken(&e))?;
-        let (mut heard_at, mut acknowledged) = (Instant::now(), None::<(u64, Instant)>);
+        connection.socket.stream().set_read_timeout(Some(ACK_EVERY)).map_err(|e| connection.broken(&e))?;
+        let (mut heard_at, mut acknowledged_at) = (Instant::now(), None::<Instant>);
         while self.is_wanted() {
             let len = connection.socket.received().len();
             self.stream.push(connection.socket.received()).map_err(Trouble::no_scratch)?;
             connection.socket.take(len);
-            let stored = self.stored.load(Ordering::Relaxed);
-            if acknowledged.is_none_or(|(offset, at)| offset != stored || at.elapsed() >= ACK_EVERY) {
-                connection.stage(&[b"REPLCONF", b"ACK", stored.to_string().as_bytes()]);
+            if acknowledged_at.is_none_or(|at| at.elapsed() >= ACK_EVERY) {
+                connection.stage(&[b"REPLCONF", b"ACK", self.constant]);
                 connection.flush()?;
-                acknowledged = Some((stored, Instant::now()));
+                acknowledged_at = Some(Instant::now());
             }
             match connection.socket.receive() {
                 Ok(()) => heard_at = Instant::now(),

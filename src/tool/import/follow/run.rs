@@ -9,15 +9,18 @@ use std::{
 use emberkeep_client::resp::Value as Reply;
 
 use super::{
-    follower::{Followers, send_batch},
+    backlog::Backlog,
+    fence::Noted,
+    follower::{Followers, Recopy, send_batch},
+    position::Head,
     sets::Sets,
-    shards::{RESHARDED, Source, needs_recopy},
-    verify::{NOTE, Verified},
+    shards::{Authority, RESHARDED, Shard, Source, needs_recopy},
+    users,
 };
 use crate::{
     config::units::show_bytes,
     name::PRODUCT,
-    node::{import::ImportState, skew::Skew},
+    node::import::ImportState,
     tool::{
         import::{connection::Trouble, source::field},
         progress::say,
@@ -26,8 +29,6 @@ use crate::{
 
 const POLL: Duration = Duration::from_millis(100);
 const LINE_EVERY: Duration = Duration::from_secs(2);
-/// A smaller backlog lasts only seconds on a busy source.
-const BACKLOG_ADVISED: u64 = 64 << 20;
 
 pub(super) fn follow(
     source: &mut Source,
@@ -36,9 +37,11 @@ pub(super) fn follow(
 ) -> Result<(String, bool), Trouble> {
     check(source, sets)?;
     name_missing(source, sets)?;
+    users::name_locked_out(source, sets)?;
+    let recopy = if recopies { Recopy::AtOnce } else { Recopy::AfterFailover };
     let is_new = !sets.all[0].is(ImportState::Running);
     let followed = begin(source, sets, recopies)
-        .and_then(|()| report(&Followers::start(source, sets, recopies)?, source, sets));
+        .and_then(|()| report(&Followers::start(source, sets, recopy)?, source, sets));
     // A target that has received nothing must not stay closed to writes.
     if followed.is_err()
         && is_new
@@ -59,10 +62,14 @@ fn check(source: &mut Source, sets: &mut Sets) -> Result<(), Trouble> {
             "a command of a source without cluster mode may use keys of several sets: import into one replica set, and add the others afterwards",
         ));
     }
+    if let Authority::Unasked(why) = &source.authority {
+        say(format_args!("--cut-over will refuse this address. {why}"));
+    }
     for shard in &mut source.shards {
-        let backlog = shard.head()?.backlog_len;
+        shard.head()?;
+        let backlog = Backlog::of(shard)?;
         let connection = shard.connection()?;
-        let info = connection.text("INFO", "server")?;
+        let info = connection.text("INFO", "default")?;
         let major =
             field(&info, "redis_version").and_then(|version| version.split('.').next()?.parse::<u32>().ok());
         // Earlier versions send relative TTLs and whole scripts.
@@ -70,21 +77,13 @@ fn check(source: &mut Source, sets: &mut Sets) -> Result<(), Trouble> {
             let what = "only Redis 7 and later, and Valkey, can be followed with PSYNC: make a paused copy, without --follow";
             return Err(Trouble::fatal(format!("{}: {what}", connection.name)));
         }
-        for set in &mut sets.all {
-            let skew = set.connection.time()?.skew_of(&connection.time()?);
-            if skew.span() > Skew::BETWEEN_NODES_MAX {
-                let what = "which would change TTLs: synchronise the clocks";
-                return Err(Trouble::fatal(format!(
-                    "the clock of {} is {skew} that of {}, {what}",
-                    connection.name, set.connection.name
-                )));
-            }
-        }
-        if backlog < BACKLOG_ADVISED {
+        sets.all.iter_mut().try_for_each(|set| set.check_clock(connection))?;
+        backlog.check(&connection.name)?;
+        if field(&info, "min_slaves_good_slaves").is_some() && Noted::in_target(sets).is_empty() {
             say(format_args!(
-                "{} keeps only {} of its latest writes, and a longer interruption needs a new copy: raise its repl-backlog-size",
-                connection.name,
-                show_bytes(backlog)
+                "{} counts this tool for its min-replicas-to-write, although the tool cannot replace it: to keep that protection, \
+                 raise the setting by 1 until the import ends",
+                connection.name
             ));
         }
     }
@@ -151,7 +150,7 @@ fn begin(source: &Source, sets: &mut Sets, recopies: bool) -> Result<(), Trouble
         }
         Ok(())
     })?;
-    if recopies { sets.set_note(NOTE, None::<&Verified>) } else { Ok(()) }
+    source.remember(sets)
 }
 
 fn report(followers: &Followers, source: &mut Source, sets: &mut Sets) -> Result<(String, bool), Trouble> {
@@ -178,18 +177,43 @@ fn report(followers: &Followers, source: &mut Source, sets: &mut Sets) -> Result
                     show_bytes(bytes)
                 )
             }
-            Err(trouble @ Trouble::Fatal(_)) => format!("the lag is unknown: {trouble}"),
+            Err(trouble) => {
+                format!("the lag is unknown: {}", trouble.to_string().lines().next().unwrap_or_default())
+            }
             Ok(None) => {
                 format!("copying: {} keys", followers.counts.keys.load(Relaxed))
             }
-            Err(Trouble::Lost(why)) => {
-                source.reopen().map(|found| *source = found).ok();
-                format!("the lag is unknown: {why}")
-            }
         };
+        if let Ok(found) = source.reopen() {
+            *source = found;
+            followers.leave_old_primaries(source);
+            if sets.attempt(Sets::refresh).is_ok() && sets.are(ImportState::Running) {
+                source.remember(sets).ok();
+            }
+        }
         if line != last {
             say(&line);
             last = line;
+        }
+    }
+}
+
+/// Without this tool, a primary that has no replica would have refused `FAILOVER`. With it, it pauses its writes, and waits for a
+/// successor that never comes.
+fn end_lone_failover(shard: &mut Shard, head: &Head) -> Result<(), Trouble> {
+    let connection = shard.connection()?;
+    if !head.is_failing_over || !head.replicas.is_empty() {
+        return Ok(());
+    }
+    let what = "has paused its writes for FAILOVER, but has no replica except this tool";
+    match connection.call(&[b"FAILOVER", b"ABORT"])? {
+        Reply::Error(text) => Err(Trouble::Lost(format!(
+            "{} {what}: send it FAILOVER ABORT, which the tool cannot: {text}",
+            connection.name
+        ))),
+        _ => {
+            say(format_args!("{} {what}, so the failover is aborted", connection.name));
+            Ok(())
         }
     }
 }
@@ -204,6 +228,7 @@ impl Lag {
         let (mut heads, mut stored) = (Vec::new(), Vec::new());
         for shard in &mut source.shards {
             let head = shard.head()?;
+            end_lone_failover(shard, &head)?;
             stored.push(sets.slowest(shard, &head)?.map(|position| position.offset));
             heads.push(head.offset);
         }

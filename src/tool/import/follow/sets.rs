@@ -7,9 +7,15 @@ use std::{
 
 use emberkeep_client::{Address as Place, resp::Value as Reply};
 
-use super::shards::{Head, Position, Shard, needs_recopy};
+use super::{
+    position::{Head, Position},
+    shards::{Shard, needs_recopy},
+};
 use crate::{
-    node::import::{Import, ImportState, ImportStatus},
+    node::{
+        import::{Import, ImportState, ImportStatus},
+        skew::Skew,
+    },
     placement::Slots,
     tool::import::{
         address::Address,
@@ -20,7 +26,7 @@ use crate::{
 const SILENCE_MAX: Duration = Duration::from_secs(15);
 /// How long a step that someone waits for is retried.
 const RETRY_FOR: Duration = Duration::from_secs(30);
-pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(100);
+pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// The beginnings of refusals that an election, time or an operator ends.
 const TEMPORARY: [&str; 10] = [
     "READONLY",
@@ -36,20 +42,21 @@ const TEMPORARY: [&str; 10] = [
 ];
 
 /// Whether a retry may end this refusal.
-pub(super) fn is_temporary(text: &str) -> bool {
+pub(crate) fn is_temporary(text: &str) -> bool {
     TEMPORARY.iter().any(|code| text.starts_with(code)) || text.contains("try again")
 }
 
 #[derive(Debug)]
-pub(super) struct Set {
+pub(crate) struct Set {
+    pub address: Address,
     pub connection: Connection,
     pub status: ImportStatus,
 }
 
 impl Set {
-    fn open(address: &Address) -> Result<Set, Trouble> {
-        let mut connection = Connection::open_within("target", address, SILENCE_MAX)?;
-        Ok(Set { status: status(&mut connection)?, connection })
+    fn open(role: &str, address: &Address) -> Result<Set, Trouble> {
+        let mut connection = Connection::open_within(role, address, SILENCE_MAX)?;
+        Ok(Set { status: status(&mut connection)?, connection, address: address.clone() })
     }
 
     /// Sends a command. A refusal that may end is `Lost`, and any other one is returned as the reply.
@@ -62,11 +69,12 @@ impl Set {
         }
     }
 
-    /// Sends a subcommand of `IMPORT`. All but `BEGIN` take the id.
+    /// Sends a subcommand of `IMPORT`. All but `BEGIN`, `STOP` and `RESUME` take the id.
     pub fn import(&mut self, subcommand: &str, more: &[&[u8]]) -> Result<(), Trouble> {
         let id = self.id();
         let words = [b"IMPORT", subcommand.as_bytes(), id.as_bytes()];
-        match self.call(&[&words[..if subcommand == "BEGIN" { 2 } else { 3 }], more].concat())? {
+        let takes_id = !["BEGIN", "STOP", "RESUME"].contains(&subcommand);
+        match self.call(&[&words[..2 + usize::from(takes_id)], more].concat())? {
             Reply::Error(text) => Err(self.connection.refused(&text)),
             _ => status(&mut self.connection).map(|status| self.status = status),
         }
@@ -77,10 +85,26 @@ impl Set {
     }
 
     pub fn is(&self, state: ImportState) -> bool {
-        self.status.import.as_ref().is_some_and(|import| import.state == state)
+        self.status.import.as_ref().is_some_and(|import| import.state == state && !import.is_stop())
     }
 
-    pub fn position(&self, shard: &str) -> Option<Position> {
+    pub fn is_stopped(&self) -> bool {
+        self.status.import.as_ref().is_some_and(Import::is_stop)
+    }
+
+    /// Deadlines are copied as they are, so the clocks of both sides must agree.
+    pub fn check_clock(&mut self, other: &mut Connection) -> Result<(), Trouble> {
+        let skew = self.connection.time()?.skew_of(&other.time()?);
+        if skew.span() <= Skew::BETWEEN_NODES_MAX {
+            return Ok(());
+        }
+        Err(Trouble::fatal(format!(
+            "the clock of {} is {skew} that of {}, which would change TTLs: synchronise the clocks",
+            other.name, self.connection.name
+        )))
+    }
+
+    pub(super) fn position(&self, shard: &str) -> Option<Position> {
         Position::parse(self.status.positions.get(shard)?)
     }
 }
@@ -101,7 +125,9 @@ fn status(connection: &mut Connection) -> Result<ImportStatus, Trouble> {
 }
 
 #[derive(Debug)]
-pub(super) struct Sets {
+pub(crate) struct Sets {
+    /// What messages call this side.
+    role: &'static str,
     /// Every node that was heard of.
     nodes: Vec<Address>,
     /// Those that have slots, by their numbers.
@@ -111,25 +137,26 @@ pub(super) struct Sets {
 }
 
 impl Sets {
-    pub fn open(address: &Address) -> Result<Sets, Trouble> {
+    pub fn open(role: &'static str, address: &Address) -> Result<Sets, Trouble> {
         // A server that was never reached is not retried: the address may be wrong.
-        Connection::open("target", address)?;
-        let mut sets = Sets { nodes: vec![address.clone()], all: Vec::new(), is_broken: true };
+        Connection::open(role, address)?;
+        let mut sets = Sets { role, nodes: vec![address.clone()], all: Vec::new(), is_broken: true };
         sets.retrying(|_| Ok(())).map(|()| sets)
     }
 
     /// For another thread, which connects at its first attempt.
     pub fn fork(&self) -> Sets {
-        Sets { nodes: self.nodes.clone(), all: Vec::new(), is_broken: true }
+        Sets { role: self.role, nodes: self.nodes.clone(), all: Vec::new(), is_broken: true }
     }
 
-    fn connect(&mut self) -> Result<(), Trouble> {
+    /// Finds all sets anew.
+    pub fn reconnect(&mut self) -> Result<(), Trouble> {
         let (mut found, mut missing, mut at) = (Vec::new(), Slots::all(), 0);
-        let mut why = "a replica set of the target has no primary, or slots are moving".to_owned();
+        let mut why = format!("a replica set of {} has no primary, or slots are moving", self.nodes[0]);
         while !missing.is_empty() {
             let Some(node) = self.nodes.get(at).cloned() else { return Err(Trouble::Lost(why)) };
             at += 1;
-            let set = match Set::open(&node) {
+            let set = match Set::open(self.role, &node) {
                 Err(Trouble::Lost(lost)) => {
                     why = lost;
                     continue;
@@ -159,7 +186,7 @@ impl Sets {
     /// Runs `step` once. After an error, the next attempt connects again and reads the status of all sets.
     pub fn attempt<T>(&mut self, step: impl FnOnce(&mut Sets) -> Result<T, Trouble>) -> Result<T, Trouble> {
         if self.is_broken {
-            self.connect()?;
+            self.reconnect()?;
             self.is_broken = false;
         }
         step(self).inspect_err(|_| self.is_broken = true)
@@ -190,6 +217,17 @@ impl Sets {
         })
     }
 
+    /// Refuses a release that could not take part safely.
+    pub fn require_attempts(&self) -> Result<(), Trouble> {
+        match self.all.iter().find(|set| !set.status.has_attempts) {
+            Some(set) => Err(Trouble::fatal(format!(
+                "{} runs an earlier release than this tool: upgrade it",
+                set.connection.name
+            ))),
+            None => Ok(()),
+        }
+    }
+
     pub fn are(&self, state: ImportState) -> bool {
         self.all.iter().all(|set| set.is(state))
     }
@@ -212,9 +250,9 @@ impl Sets {
 
     /// The position of the set that is furthest behind with a shard. `None` until all have its dump. `head` must be newer than
     /// their status.
-    pub fn slowest(&self, shard: &Shard, head: &Head) -> Result<Option<Position>, Trouble> {
+    pub(super) fn slowest(&self, shard: &Shard, head: &Head) -> Result<Option<Position>, Trouble> {
         let positions = Vec::from_iter(self.all.iter().map(|set| set.position(&shard.name)));
-        if let Some(ours) = positions.iter().flatten().find(|position| !head.continues(position)) {
+        if let Some(ours) = positions.iter().flatten().find(|position| head.resume(position).is_none()) {
             return Err(needs_recopy(format_args!(
                 "the history of source {} does not continue what was imported: it has restarted, has lost writes in a failover, or is \
                  another server; imported={}:{} source={}:{}",
@@ -223,7 +261,7 @@ impl Sets {
         }
         let loaded: Option<Vec<_>> = positions
             .into_iter()
-            .map(|position| position.filter(|position| position.copy.is_none()))
+            .map(|position| head.resume(&position?).filter(|position| position.copy.is_none()))
             .collect();
         Ok(loaded.and_then(|positions| positions.into_iter().min_by_key(|position| position.offset)))
     }

@@ -1,9 +1,15 @@
-//! The source: one primary, or those of a cluster, and positions in their streams.
+//! The Redis side: one primary or those of a cluster, and the other nodes that may become primaries.
 
 use std::{fmt, time::Duration};
 
-use emberkeep_client::{Address as Place, SLOTS, slot_of};
+use emberkeep_client::{SLOTS, slot_of};
 
+use super::{
+    position::Head,
+    seed::Seed,
+    sentinel::{Sentinels, View},
+    sets::Sets,
+};
 use crate::{
     placement::Slots,
     tool::import::{
@@ -14,71 +20,26 @@ use crate::{
 };
 
 const SILENCE_MAX: Duration = Duration::from_secs(20);
-
-/// How far a set of the target is with a shard.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Position {
-    /// The replication id of the source.
-    pub history: String,
-    pub offset: u64,
-    /// The database that the stream has selected there.
-    pub db: u32,
-    /// While a dump is loaded: the id of that attempt. The offset then counts its writes.
-    pub copy: Option<String>,
-}
-
-impl Position {
-    pub fn parse(text: &str) -> Option<Position> {
-        let mut words = text.split(' ');
-        let (history, offset, db) =
-            (words.next()?.to_owned(), words.next()?.parse().ok()?, words.next()?.parse().ok()?);
-        Some(Position { history, offset, db, copy: words.next().map(str::to_owned) })
-    }
-}
-
-impl fmt::Display for Position {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} {} {}", self.history, self.offset, self.db)?;
-        self.copy.iter().try_for_each(|copy| write!(f, " {copy}"))
-    }
-}
-
-/// The stream of a primary.
-#[derive(Debug)]
-pub(super) struct Head {
-    pub history: String,
-    pub offset: u64,
-    /// The history before its last promotion or restart, and the first offset that is not part of it.
-    earlier: (String, u64),
-    /// The first offset that it can still send, and the size of that backlog.
-    pub backlog_from: u64,
-    pub backlog_len: u64,
-}
-
-impl Head {
-    /// Whether this position is in its history.
-    pub fn continues(&self, position: &Position) -> bool {
-        let offset = if position.copy.is_some() { 0 } else { position.offset };
-        position.history == self.history && offset <= self.offset
-            || position.history == self.earlier.0 && offset < self.earlier.1
-    }
-}
+/// The note with the hosts and ports of all nodes. An old primary no longer lists the replica that has replaced it.
+const NOTE: &str = "nodes";
 
 #[derive(Debug)]
-pub(super) struct Shard {
+pub(crate) struct Shard {
     /// It depends on the slots alone, so it stays after a failover and changes with a resharding.
     pub name: String,
     pub slots: Slots,
     pub primary: Address,
+    role: &'static str,
     connection: Option<Connection>,
 }
 
 impl Shard {
-    fn new(slots: Slots, primary: Address) -> Shard {
+    fn new(seed: &Seed, slots: Slots, primary: Address) -> Shard {
         Shard {
             name: format!("{:08x}", crc32fast::hash(slots.to_string().as_bytes())),
             slots,
             primary,
+            role: seed.role,
             connection: None,
         }
     }
@@ -87,24 +48,15 @@ impl Shard {
         let open = self
             .connection
             .take()
-            .map_or_else(|| Connection::open_within("source", &self.primary, SILENCE_MAX), Ok)?;
+            .map_or_else(|| Connection::open_within(self.role, &self.primary, SILENCE_MAX), Ok)?;
         Ok(self.connection.insert(open))
     }
 
     pub fn head(&mut self) -> Result<Head, Trouble> {
         let info = self.connection()?.text("INFO", "replication").inspect_err(|_| self.connection = None)?;
-        if field(&info, "role") != Some("master") {
-            return Err(Trouble::Lost(format!("source {} is no primary", self.primary)));
-        }
-        let text = |name| field(&info, name).unwrap_or_default().to_owned();
-        let number = |name| text(name).parse().unwrap_or(0);
-        Ok(Head {
-            history: text("master_replid"),
-            offset: number("master_repl_offset"),
-            earlier: (text("master_replid2"), number("second_repl_offset")),
-            backlog_from: number("repl_backlog_first_byte_offset"),
-            backlog_len: number("repl_backlog_size"),
-        })
+        Some(Head::parse(&info))
+            .filter(|head| head.is_primary)
+            .ok_or_else(|| Trouble::Lost(format!("{} {} is no primary", self.role, self.primary)))
     }
 
     /// A key of this shard that no program uses.
@@ -117,67 +69,159 @@ impl Shard {
     }
 }
 
+/// Who decides which node is the primary.
+#[derive(Clone, Debug)]
+pub(super) enum Authority {
+    Nodes,
+    Sentinels(Sentinels, View),
+    /// Sentinels watch the source, and this is why they cannot be asked.
+    Unasked(String),
+}
+
 #[derive(Debug)]
-pub(super) struct Source {
-    /// The node that was named.
-    pub address: Address,
+pub(crate) struct Source {
+    pub seed: Seed,
     pub is_cluster: bool,
     pub shards: Vec<Shard>,
-    /// The other nodes, which may become primaries.
-    pub replicas: Vec<Address>,
+    /// Every other node that was heard of.
+    pub others: Vec<Address>,
+    pub(super) authority: Authority,
 }
 
 impl Source {
-    pub fn open(address: &Address) -> Result<Source, Trouble> {
-        let mut connection = Connection::open_within("source", address, SILENCE_MAX)?;
-        let info = connection.text("INFO", "default")?;
-        let is_cluster = field(&info, "cluster_enabled") == Some("1");
-        let at = |host: &str, port: &str| {
-            Some(address.at(&Place::new(host, port.parse().ok().filter(|port| *port > 0)?)))
+    /// Also takes the nodes that the target [remembers](Self::remember), if they are those of this source.
+    pub fn open(seed: &Seed, sets: &Sets) -> Result<Source, Trouble> {
+        let noted = sets.note::<Vec<(String, u16)>>(NOTE).unwrap_or_default();
+        let noted = Vec::from_iter(noted.iter().map(|(host, port)| seed.node(host, *port)));
+        let mut source = match Sentinels::at_seed(seed)? {
+            Some(sentinels) => Source::behind(seed, sentinels)?,
+            None if noted.contains(&seed.address) => Source::at_any(seed, &noted)?.with_its_sentinels()?,
+            None => Source::at(seed, &seed.address)?.with_its_sentinels()?,
         };
-        let mut shards = Vec::new();
-        if is_cluster {
-            let owners = connection.shards()?;
-            if let Some(slot) = (0..SLOTS).find(|slot| owners.owner(*slot).is_none()) {
-                return Err(Trouble::Lost(format!("no node of the source has slot {slot}")));
-            }
-            let slots_of = |node| (0..SLOTS).filter(|slot| owners.owner(*slot) == Some(node)).collect();
-            shards.extend(owners.nodes().iter().map(|node| Shard::new(slots_of(node), address.at(node))));
-            shards.sort_by_key(|shard| shard.slots.iter().next());
-        } else {
-            let primary = field(&info, "master_host")
-                .zip(field(&info, "master_port"))
-                .and_then(|(host, port)| at(host, port));
-            shards.push(Shard::new(Slots::all(), primary.unwrap_or_else(|| address.clone())));
+        if source.nodes().any(|node| noted.contains(node)) {
+            source.add(noted);
         }
-        let mut replicas = Vec::new();
-        for shard in &mut shards {
-            let info = shard.connection()?.text("INFO", "replication")?;
-            let lines = (0..).map_while(|number| field(&info, &format!("slave{number}")));
-            replicas.extend(lines.filter_map(|line| {
-                let part = |name| line.split(',').find_map(|part| part.strip_prefix(name));
-                at(part("ip=")?, part("port=")?)
-            }));
-        }
-        Ok(Source { address: address.clone(), is_cluster, shards, replicas })
+        source.add(seed.named.iter().map(|named| seed.address.at(named)));
+        Ok(source)
     }
 
-    /// Finds the primaries again, through any node that was known.
+    /// Finds the primaries again, through the Sentinels or any node that was known.
     pub fn reopen(&self) -> Result<Source, Trouble> {
-        let mut others = self
-            .shards
-            .iter()
-            .map(|shard| &shard.primary)
-            .chain(&self.replicas)
-            .filter(|node| **node != self.address);
-        let found = Source::open(&self.address)
-            .or_else(|trouble| others.find_map(|node| Source::open(node).ok()).ok_or(trouble))?;
+        let known = Vec::from_iter(self.nodes().cloned());
+        let mut found = match &self.authority {
+            Authority::Sentinels(sentinels, _) => Source::behind(&self.seed, sentinels.clone())?,
+            authority => Source { authority: authority.clone(), ..Source::at_any(&self.seed, &known)? },
+        };
         if !found.shards.iter().map(|shard| &shard.name).eq(self.shards.iter().map(|shard| &shard.name)) {
             return Err(needs_recopy(RESHARDED));
         }
+        found.add(known);
         Ok(found)
     }
+
+    /// Stores its nodes in the target, for later runs.
+    pub fn remember(&self, sets: &mut Sets) -> Result<(), Trouble> {
+        let mut nodes = Vec::from_iter(self.nodes().map(|node| (node.host.clone(), node.port)));
+        nodes.sort();
+        if sets.note(NOTE).as_ref() == Some(&nodes) { Ok(()) } else { sets.set_note(NOTE, Some(&nodes)) }
+    }
+
+    pub fn primaries(&self) -> impl Iterator<Item = &Address> {
+        self.shards.iter().map(|shard| &shard.primary)
+    }
+
+    fn nodes(&self) -> impl Iterator<Item = &Address> {
+        self.primaries().chain(&self.others)
+    }
+
+    fn add(&mut self, nodes: impl IntoIterator<Item = Address>) {
+        for node in nodes {
+            if !self.nodes().any(|known| *known == node) && !self.seed.skips(&node) {
+                self.others.push(node);
+            }
+        }
+    }
+
+    fn at_any(seed: &Seed, known: &[Address]) -> Result<Source, Trouble> {
+        let mut others = known.iter().filter(|node| **node != seed.address);
+        Source::at(seed, &seed.address)
+            .or_else(|trouble| others.find_map(|node| Source::at(seed, node).ok()).ok_or(trouble))
+    }
+
+    /// As this node sees it.
+    fn at(seed: &Seed, node: &Address) -> Result<Source, Trouble> {
+        let mut connection = Connection::open_within(seed.role, node, SILENCE_MAX)?;
+        let info = connection.text("INFO", "default")?;
+        if field(&info, "cluster_enabled") != Some("1") {
+            let primary = field(&info, "master_host").zip(field(&info, "master_port"));
+            let primary = primary.and_then(|(host, port)| seed.reported(host, port));
+            let shard = Shard::new(seed, Slots::all(), primary.unwrap_or_else(|| node.clone()));
+            return Source::of(seed, vec![shard], false);
+        }
+        let owners = connection.shards()?;
+        if let Some(slot) = (0..SLOTS).find(|slot| owners.owner(*slot).is_none()) {
+            return Err(Trouble::Lost(format!("no node of the cluster of {node} has slot {slot}")));
+        }
+        let slots_of = |node| (0..SLOTS).filter(|slot| owners.owner(*slot) == Some(node)).collect();
+        let mut shards = Vec::from_iter(
+            owners
+                .nodes()
+                .iter()
+                .map(|node| Shard::new(seed, slots_of(node), seed.node(node.host(), node.port()))),
+        );
+        shards.sort_by_key(|shard| shard.slots.iter().next());
+        Source::of(seed, shards, true)
+    }
+
+    fn behind(seed: &Seed, mut sentinels: Sentinels) -> Result<Source, Trouble> {
+        let view = sentinels.ask(seed)?;
+        let mut source = Source::of(seed, vec![Shard::new(seed, Slots::all(), view.primary.clone())], false)?;
+        source.add(view.replicas.clone());
+        Ok(Source { authority: Authority::Sentinels(sentinels, view), ..source })
+    }
+
+    fn of(seed: &Seed, mut shards: Vec<Shard>, is_cluster: bool) -> Result<Source, Trouble> {
+        let mut replicas = Vec::new();
+        for shard in &mut shards {
+            replicas.extend(Head::parse(&shard.connection()?.text("INFO", "replication")?).replicas);
+        }
+        let mut source = Source {
+            seed: seed.clone(),
+            is_cluster,
+            shards,
+            others: Vec::new(),
+            authority: Authority::Nodes,
+        };
+        source.add(replicas.iter().map(|(host, port)| seed.node(host, *port)));
+        Ok(source)
+    }
+
+    /// Asks the Sentinels instead, if the operator has named a node that they watch.
+    fn with_its_sentinels(mut self) -> Result<Source, Trouble> {
+        if self.is_cluster || !Sentinels::watch(self.shards[0].connection()?)? {
+            return Ok(self);
+        }
+        let heard = Sentinels::heard_on(&self.seed, &self.shards[0].primary);
+        Ok(match heard.and_then(|sentinels| Source::behind(&self.seed, sentinels)) {
+            Ok(mut source) => {
+                // This may be another address of the same node, so only its replicas are added.
+                source.add(self.others);
+                source
+            }
+            Err(why) => {
+                let why = format!(
+                    "Sentinel watches {}, but cannot be asked for the primary: name a Sentinel instead of a node, and set \
+                     {SENTINEL_PASSWORD} if it has a password of its own\n{why}",
+                    self.shards[0].primary
+                );
+                Source { authority: Authority::Unasked(why), ..self }
+            }
+        })
+    }
 }
+
+/// The environment variable with the password of the Sentinels.
+pub(crate) const SENTINEL_PASSWORD: &str = "REDISCLI_SENTINEL_AUTH";
 
 pub(super) const RESHARDED: &str =
     "slots of the source have moved between its nodes, so the order of their writes is lost";

@@ -1,7 +1,7 @@
 //! `--verify`: compares all keys in both directions, and the functions of the source, while the source takes writes.
 //!
-//! A key that differs is compared again when the target has caught up. It counts as different only if `WATCH` shows that the source
-//! has not changed it meanwhile. Keys that never hold still are left to the cut-over.
+//! A key that differs is compared again when the target has caught up. It counts as different only if the source has not changed it
+//! meanwhile. Keys that never hold still are left to the cut-over.
 
 use std::{
     collections::BTreeSet,
@@ -13,16 +13,13 @@ use emberkeep_client::{resp::Value as Reply, slot_of};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    digest::{self, Digest, texts},
+    digest::{self, Difference, Digest, texts},
     sets::Sets,
     shards::Source,
+    users,
 };
 use crate::{
-    node::{
-        import::ImportState,
-        skew::Skew,
-        text::{decode64, encode64},
-    },
+    node::{import::ImportState, skew::Skew, text::encode64},
     placement::Slots,
     tool::{
         import::{
@@ -41,6 +38,8 @@ const NOTE_LEN_MAX: usize = 24 << 10;
 const PAGE: &[u8] = b"200";
 /// The comparison ends after this many differences.
 const DIFFERENCES_MAX: usize = 100;
+/// How often the scan of a set begins, if its primary is lost meanwhile.
+const SCANS_MAX: usize = 5;
 const CATCH_UP_POLL: Duration = Duration::from_millis(2);
 /// How long the target may make no progress.
 pub(super) const STALL_MAX: Duration = Duration::from_secs(10);
@@ -86,8 +85,26 @@ pub(super) fn catch_up(source: &mut Source, sets: &mut Sets, stall_max: Duration
     Ok(true)
 }
 
+/// Which side has the original.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Direction {
+    FromRedis,
+    ToRedis,
+}
+
 pub(super) fn verify(source: &mut Source, sets: &mut Sets) -> Result<(String, bool), Trouble> {
-    let (mut comparison, bar, mut count) = (Comparison::new(source, sets), Bar::new(Unit::Keys, false), 0);
+    users::name_locked_out(source, sets)?;
+    compare_all(source, sets, Direction::FromRedis)
+}
+
+/// Returns a report, and whether both sides are equal.
+pub(crate) fn compare_all(
+    source: &mut Source,
+    sets: &mut Sets,
+    direction: Direction,
+) -> Result<(String, bool), Trouble> {
+    let (mut comparison, bar, mut count) =
+        (Comparison::new(source, sets, direction), Bar::new(Unit::Keys, false), 0);
     comparison.catch_up()?;
     bar.stage("comparing", 0, None);
     for number in 0..comparison.source.shards.len() {
@@ -101,13 +118,14 @@ pub(super) fn verify(source: &mut Source, sets: &mut Sets) -> Result<(String, bo
         }
     }
     for number in 0..comparison.sets.all.len() {
-        // Its own connection: a cursor does not survive a failover.
-        let mut connection =
-            comparison.sets.fork().retrying(|sets| Ok(sets.all.swap_remove(number).connection))?;
-        let mut scan = Scan::new(&mut connection)?;
-        while let Some((db, keys)) = scan.next(&mut connection)?.filter(|_| !comparison.is_over()) {
-            let extra = comparison.absent_in_source(db, &keys)?;
-            comparison.compare(db, extra)?;
+        let mut scans = 1;
+        while !comparison.find_extra_keys(number)? {
+            scans += 1;
+            if scans > SCANS_MAX {
+                return Err(Trouble::Lost(
+                    "a primary is lost again and again during the comparison".to_owned(),
+                ));
+            }
         }
     }
     comparison.compare_functions()?;
@@ -163,9 +181,9 @@ impl Scan {
     }
 }
 
-type Keys = Vec<Vec<u8>>;
+pub(super) type Keys = Vec<Vec<u8>>;
 
-fn select(connection: &mut Connection, db: u32) -> Result<&mut Connection, Trouble> {
+pub(super) fn select(connection: &mut Connection, db: u32) -> Result<&mut Connection, Trouble> {
     connection.ask(&[b"SELECT", db.to_string().as_bytes()]).map(|_| connection)
 }
 
@@ -191,14 +209,16 @@ fn read_part(
 pub(super) struct Comparison<'a> {
     source: &'a mut Source,
     sets: &'a mut Sets,
+    direction: Direction,
     is_following: bool,
     pub differences: Vec<String>,
     pub outcome: Verified,
 }
 
 impl<'a> Comparison<'a> {
-    pub fn new(source: &'a mut Source, sets: &'a mut Sets) -> Comparison<'a> {
+    pub fn new(source: &'a mut Source, sets: &'a mut Sets, direction: Direction) -> Comparison<'a> {
         Comparison {
+            direction,
             is_following: sets.are(ImportState::Running),
             source,
             sets,
@@ -236,7 +256,7 @@ impl<'a> Comparison<'a> {
         Ok(theirs.into_iter().zip(ours).collect())
     }
 
-    fn compare(&mut self, db: u32, mut keys: Keys) -> Result<(), Trouble> {
+    pub fn compare(&mut self, db: u32, mut keys: Keys) -> Result<(), Trouble> {
         for waits in [false, true, true] {
             let mut digests = self.read(db, &keys, waits)?.into_iter();
             keys.retain(|_| digests.next().is_some_and(|(theirs, ours)| theirs.difference(&ours).is_some()));
@@ -244,12 +264,21 @@ impl<'a> Comparison<'a> {
         keys.iter().try_for_each(|key| if self.is_over() { Ok(()) } else { self.judge(db, key, true) })
     }
 
-    /// Compares the keys that an earlier run has found busy.
-    pub fn compare_busy(&mut self, earlier: &Verified) -> Result<(), Trouble> {
-        for of_db in Vec::from_iter(&earlier.busy).chunk_by(|one, next| one.0 == next.0) {
-            self.compare(of_db[0].0, of_db.iter().filter_map(|(_, key)| decode64(key)).collect())?;
+    /// Compares the keys that only a set has. False if its primary is lost meanwhile: a cursor does not survive that.
+    fn find_extra_keys(&mut self, set: usize) -> Result<bool, Trouble> {
+        let mut connection = self.sets.fork().retrying(|sets| Ok(sets.all.swap_remove(set).connection))?;
+        let Ok(mut scan) = Scan::new(&mut connection) else { return Ok(false) };
+        while !self.is_over() {
+            let (db, keys) = match scan.next(&mut connection) {
+                Ok(Some(page)) => page,
+                Ok(None) => break,
+                Err(Trouble::Lost(_)) => return Ok(false),
+                Err(fatal) => return Err(fatal),
+            };
+            let extra = self.absent_in_source(db, &keys)?;
+            self.compare(db, extra)?;
         }
-        Ok(())
+        Ok(true)
     }
 
     fn shard_of(&mut self, key: &[u8]) -> Result<&mut Connection, Trouble> {
@@ -266,11 +295,17 @@ impl<'a> Comparison<'a> {
         select(self.shard_of(key)?, db)?.ask(&[b"WATCH", key])?;
         let (theirs, ours) = self.read(db, &[key.to_vec()], true)?.remove(0);
         let source = self.shard_of(key)?;
-        let has_changed = source.ask(&[b"MULTI"]).and_then(|_| source.ask(&[b"EXEC"]))? == Reply::NilArray;
+        // `WATCH` ignores the groups of a stream.
+        let is_other =
+            theirs.difference(&ours).is_some() && digest::read(select(source, db)?, &[key])?[0] != theirs;
+        let has_changed =
+            source.ask(&[b"MULTI"]).and_then(|_| source.ask(&[b"EXEC"]))? == Reply::NilArray || is_other;
+        let is_busy = has_changed && self.direction == Direction::FromRedis;
+        let source = self.shard_of(key)?;
         let soon = source.time()?.now().after(Skew::BETWEEN_NODES_MAX).0.cast_signed();
         match theirs.difference(&ours) {
             None => {}
-            Some(_) if has_changed => {
+            Some(_) if is_busy => {
                 let listed: usize = self.outcome.busy.iter().map(|(_, name)| name.len() + 8).sum();
                 match listed < NOTE_LEN_MAX {
                     true => drop(self.outcome.busy.insert((db, encode64(key)))),
@@ -287,7 +322,20 @@ impl<'a> Comparison<'a> {
                 thread::sleep(Skew::BETWEEN_NODES_MAX);
                 return self.judge(db, key, false);
             }
-            Some(how) => self.differences.push(format!("the key \"{}\" in database {db} {how}", shown(key))),
+            Some(difference) => {
+                let how = match (difference, self.direction) {
+                    (Difference::Missing, Direction::FromRedis) => "is missing in the target".to_owned(),
+                    (Difference::Extra, Direction::FromRedis) => "is only in the target".to_owned(),
+                    (Difference::Missing, Direction::ToRedis) => "is only in Redis".to_owned(),
+                    (Difference::Extra, Direction::ToRedis) => "is missing in Redis".to_owned(),
+                    (Difference::Other(what), _) => format!("has {what}"),
+                };
+                let line = format!("the key \"{}\" in database {db} {how}", shown(key));
+                // A scan may return a key twice.
+                if !self.differences.contains(&line) {
+                    self.differences.push(line);
+                }
+            }
         }
         Ok(())
     }
@@ -308,26 +356,30 @@ impl<'a> Comparison<'a> {
         Ok(absent)
     }
 
-    /// Each set must have the libraries of all shards.
+    /// Each primary of the copy must have the libraries of all primaries of the original.
     pub fn compare_functions(&mut self) -> Result<(), Trouble> {
-        let mut theirs = BTreeSet::new();
-        for shard in &mut self.source.shards {
-            theirs.extend(libraries(shard.connection()?)?);
-        }
+        let shards = self.source.shards.iter_mut();
+        let theirs = shards.map(|shard| libraries(shard.connection()?)).collect::<Result<Vec<_>, _>>()?;
         self.catch_up()?;
         let ours: Vec<_> = self
             .sets
             .retrying(|sets| sets.all.iter_mut().map(|set| libraries(&mut set.connection)).collect())?;
-        let lacking = theirs.iter().filter(|library| ours.iter().any(|of_set| !of_set.contains(library)));
-        self.differences.extend(lacking.map(|[name, _]| {
-            format!("the function library {} is missing in the target, or has other code", shown(name))
+        let (original, copy, name_of_copy) = match self.direction {
+            Direction::FromRedis => (theirs, ours, "the target"),
+            Direction::ToRedis => (ours, theirs, "Redis"),
+        };
+        let lacking = BTreeSet::from_iter(
+            original.iter().flatten().filter(|library| copy.iter().any(|of_one| !of_one.contains(library))),
+        );
+        self.differences.extend(lacking.into_iter().map(|[name, _]| {
+            format!("the function library {} is missing in {name_of_copy}, or has other code", shown(name))
         }));
         Ok(())
     }
 }
 
 /// The name and the code of each.
-fn libraries(connection: &mut Connection) -> Result<Vec<[Vec<u8>; 2]>, Trouble> {
+pub(crate) fn libraries(connection: &mut Connection) -> Result<Vec<[Vec<u8>; 2]>, Trouble> {
     let reply = connection.ask(&[b"FUNCTION", b"LIST", b"WITHCODE"])?;
     let of = |library| {
         ["library_name", "library_code"]

@@ -1,0 +1,120 @@
+//! The replication backlog of a primary of the source. It counts against `maxmemory`, so a larger one evicts keys or refuses writes.
+
+use super::shards::Shard;
+use crate::{
+    config::units::show_bytes,
+    tool::{
+        import::{connection::Trouble, source::field},
+        progress::say,
+    },
+};
+
+/// A smaller backlog lasts only seconds on a busy source.
+const ENOUGH: u64 = 64 << 20;
+const ADVISED_MAX: u64 = 256 << 20;
+const MIB: u64 = 1 << 20;
+
+#[derive(Debug)]
+pub(super) struct Backlog {
+    size: u64,
+    /// What it holds now. A primary that never had a replica has none.
+    filled: u64,
+    is_active: bool,
+    /// `maxmemory`, or else the memory of the machine, and how much of that is free.
+    limit: u64,
+    free: u64,
+}
+
+impl Backlog {
+    pub fn of(shard: &mut Shard) -> Result<Backlog, Trouble> {
+        Ok(Backlog::parse(&shard.connection()?.text("INFO", "default")?))
+    }
+
+    fn parse(info: &str) -> Backlog {
+        let number = |name| field(info, name).and_then(|number| number.parse::<u64>().ok()).unwrap_or(0);
+        let limit =
+            [number("maxmemory"), number("total_system_memory")].into_iter().filter(|limit| *limit > 0).min();
+        let used = number("used_memory").saturating_sub(number("mem_not_counted_for_evict"));
+        Backlog {
+            size: number("repl_backlog_size"),
+            filled: number("repl_backlog_histlen"),
+            is_active: number("repl_backlog_active") == 1,
+            limit: limit.unwrap_or(0),
+            free: limit.unwrap_or(0).saturating_sub(used),
+        }
+    }
+
+    /// The memory that it will take from keys as it fills.
+    fn excess(&self) -> u64 {
+        if self.limit == 0 { 0 } else { self.size.saturating_sub(self.filled + self.free) }
+    }
+
+    /// How to get a larger one without harm. It takes at most half of the free memory.
+    pub fn advice(&self) -> String {
+        let fitting = (self.filled + self.free / 2).min(ADVISED_MAX.max(2 * self.size)) / MIB;
+        match fitting * MIB >= 2 * self.size {
+            true => format!("it has room for `CONFIG SET repl-backlog-size {fitting}mb`"),
+            false => "it has no room for a larger backlog, which would take the memory of keys: raise repl-backlog-size only together \
+                      with maxmemory"
+                .to_owned(),
+        }
+    }
+
+    /// Refuses to make the source create a backlog that would displace over a tenth of its keys.
+    pub fn check(&self, name: &str) -> Result<(), Trouble> {
+        let (size, excess) = (show_bytes(self.size), show_bytes(self.excess()));
+        if !self.is_active && self.excess() > self.limit / 10 {
+            return Err(Trouble::fatal(format!(
+                "{name} is too full to be followed: its first replica creates a backlog of {size}, for which it would evict keys or \
+                 refuse writes. Raise its maxmemory by {excess}, or send it `CONFIG SET repl-backlog-size {}`",
+                (self.free + self.limit / 20).max(16 << 10)
+            )));
+        }
+        if !self.is_active && self.excess() > 0 {
+            say(format_args!(
+                "{name} is full, and its first replica creates a backlog that takes {excess} from its keys: raise its maxmemory to avoid that"
+            ));
+        }
+        if self.size < ENOUGH {
+            say(format_args!(
+                "{name} keeps only {size} of its latest writes, and a longer interruption needs a new copy; {}",
+                self.advice()
+            ));
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn of([size, used, max]: [u64; 3], is_active: bool) -> Backlog {
+        let [size, used, max, machine] = [size, used, max, 4096].map(|mib| mib * MIB);
+        Backlog::parse(&format!(
+            "repl_backlog_size:{size}\nused_memory:{used}\nmaxmemory:{max}\ntotal_system_memory:{machine}\nrepl_backlog_active:{}",
+            u8::from(is_active)
+        ))
+    }
+
+    #[test]
+    fn only_a_backlog_that_fits_is_advised() {
+        for (memory, advice) in [
+            ([1, 10, 0], "size 256mb"),
+            ([1, 20, 200], "size 90mb"),
+            ([10, 190, 200], "no room"),
+            ([1, 210, 200], "no room"),
+            ([1, 4095, 0], "no room"),
+        ] {
+            assert!(of(memory, true).advice().contains(advice), "{memory:?}");
+        }
+    }
+
+    #[test]
+    fn a_new_backlog_must_not_displace_many_keys() {
+        assert!(of([10, 32, 32], false).check("source").is_err());
+        for (memory, is_active) in [([10, 32, 32], true), ([10, 20, 32], false), ([1, 32, 32], false)] {
+            assert!(of(memory, is_active).check("source").is_ok(), "{memory:?}");
+        }
+    }
+}
