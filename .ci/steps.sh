@@ -245,8 +245,8 @@ step_foreign() {
   PATH=$tools/redis8/bin:$PATH some_tests "${server_tests[@]}" topologies::foreign -- --ignored
 }
 
-# Users, the start as redis-server and the switch under load, with real servers of Redis 7 and 8 and Valkey 9.
-step_switch() {
+# with_real_servers <arguments of pytest…>: the tests with Redis 7 and 8, Valkey 9 and their Sentinels.
+with_real_servers() {
   need_namespaces "the switch from Redis"
   command -v micromamba >/dev/null || skip "Redis 8 and Valkey 9 need micromamba"
   prepare switch
@@ -254,8 +254,14 @@ step_switch() {
   (conda_tools redis8 && conda_tools valkey9)
   EMBERKEEP=$server TOOLS=$tools CLIENTS=$CARGO_TARGET_DIR/clients \
     "${isolated[@]}" bash -euc 'ip link set lo up; ip address add 192.0.2.1 dev lo; "$@"; exit' switch \
-    "$CARGO_TARGET_DIR/clients/venv/bin/python" -B -m pytest -p no:cacheprovider --tb=short .ci/switch
+    "$CARGO_TARGET_DIR/clients/venv/bin/python" -B -m pytest -p no:cacheprovider --tb=short "$@"
 }
+
+# Users, the start as redis-server, the switch under load and the way back.
+step_switch() { with_real_servers .ci/switch --ignore .ci/switch/test_guide.py --ignore .ci/switch/test_matrix.py; }
+
+# The guide from-redis.md as printed, and a fault at each of its steps.
+step_cut_over() { with_real_servers .ci/switch/test_guide.py .ci/switch/test_matrix.py; }
 
 # The commands of the pages on backups, clusters and production.
 step_manual() {

@@ -1,0 +1,101 @@
+"""`go-back`, and an export through a failover."""
+
+import json
+
+import pytest
+from conftest import until
+from contents import assert_equal, contents, takes_writes
+from proxy import Proxy, nth
+from test_follow import fill
+
+
+def back(site, new, old, flags):
+    return site.run(f"emberkeep go-back --from {new.url} --to {old.url} {flags}")
+
+
+@pytest.mark.parametrize("product", ["redis8", "valkey"])
+def test_every_type_arrives_and_outlasts_a_restart_from_the_dump(site, product):
+    old, new = site.redis(product, "--save '3600 1'"), site.emberkeep()
+    fill(target := new.client(), "valkey", "library")
+    target.ok("""EVAL "for i = 1, 3000 do redis.call('rpush', 'long', string.rep(i, 200)) end" 0; EXPIRE long 9000""")
+    old.client().ok("SELECT 9; SET stale 1; SAVE")
+    back(site, new, old, "--copy").ends(5, "--stop-writes first")
+    back(site, new, old, "--stop-writes").ends(5, "has 1 keys and takes writes")
+    assert takes_writes(target)
+    back(site, new, old, "--stop-writes --force").ends(0)
+    back(site, new, old, "--copy --force").ends(0, "none differs")
+    assert_equal(contents(old.kill().start().client()), contents(target))
+
+
+def test_a_stop_is_reversible_and_no_import_erases_its_data(site):
+    old, new = site.redis("valkey"), site.emberkeep()
+    source, _ = old.client(), new.client().ok("SET kept 1")
+    back(site, new, old, "--stop-writes").ends(0)
+    target = new.kill().start().client()
+    for flags in ["--follow --recopy", "--cut-over", "--abort"]:
+        site.tool(old, new, flags).ends(5, "go-back --abort")
+    assert not takes_writes(target) and target("GET kept") == "1"
+    source.ok("CONFIG SET maxmemory 1")
+    back(site, new, old, "--copy").ends(5, "raise its maxmemory")
+    source.ok("CONFIG SET maxmemory 0")
+    assert not takes_writes(source)
+    back(site, new, old, "--abort").ends(0)
+    assert takes_writes(target) and not takes_writes(source)
+    for flags in ["--stop-writes", "--copy"]:
+        back(site, new, old, flags).ends(0)
+    assert source("INCR kept") == 2
+    back(site, new, old, "--abort").ends(5, "--force")
+    back(site, new, old, "--abort --force").ends(0)
+    assert takes_writes(target) and not takes_writes(source)
+
+
+def test_a_redis_that_evicts_or_has_another_writer_fails_the_comparison(site):
+    old, new = site.redis("valkey", "--maxmemory 3mb --maxmemory-policy allkeys-lru"), site.emberkeep()
+    new.client().ok("""EVAL "for i = 1, 5000 do redis.call('set', i, string.rep('x', 1000)) end" 0""")
+    source = old.client()
+    back(site, new, old, "--stop-writes").ends(0)
+    back(site, new, old, "--copy").ends(1, "is missing in Redis")
+    source.ok("CONFIG SET maxmemory 0")
+    (proxy := Proxy(new)).hold(nth(2, b"SCAN"))
+    tool = back(site, proxy, old, "--copy")
+    assert proxy.reached.wait(60)
+    source.ok("SET stray 1")
+    proxy.released.set()
+    tool.ends(1, '"stray" in database 0 is only in Redis')
+
+
+def test_a_job_whose_reply_has_not_left_goes_back(site):
+    old, new = site.redis("valkey"), site.emberkeep("--redeliver jobs")
+    jobs, target, worker = [str(number) * 2_000_000 for number in range(9)], new.client(), new.client()
+    for job in jobs:
+        target("RPUSH jobs", job)
+    # The worker does not read its reply, which is too long for the socket.
+    worker.socket.sendall(b"LPOP jobs 8\r\n")
+    until(lambda: target("LLEN jobs") == 1)
+    assert old.client()
+    for flags in ["--stop-writes", "--copy"]:
+        back(site, new, old, flags).ends(0)
+    assert old.client()("LRANGE jobs 0 -1") == jobs
+
+
+@pytest.mark.parametrize("tool", ["export", "go-back"])
+@pytest.mark.parametrize("signal", ["kill", "terminate"])
+def test_a_copy_continues_when_its_primary_dies_or_hands_over(site, tool, signal):
+    old, ports = site.redis("valkey"), [site.port() for _ in range(3)]
+    nodes = [site.emberkeep("--peers " + ",".join(f"127.0.0.1:{peer}" for peer in ports), port) for port in ports]
+    primary = until(lambda: next((node for node in nodes if "connected_slaves:2" in node.client()("INFO replication")), None))
+    primary.client().ok("""EVAL "for i = 1, 5000 do redis.call('rpush', i, i) end" 0""")
+    (proxy := Proxy(primary)).hold(nth(4, b"SCAN"))
+    if tool == "go-back":
+        assert old.client()
+        back(site, primary, old, "--stop-writes").ends(0)
+    copy = back(site, proxy, old, "--copy") if tool == "go-back" else site.run(f"emberkeep export all.ndjson --from {proxy.url}")
+    assert proxy.reached.wait(60)
+    getattr(primary.child, signal)()
+    primary.child.wait()
+    proxy.released.set()
+    copy.ends(0, "waiting for a primary")
+    if tool == "go-back":
+        assert contents(old.client()) == {(0, str(key)): ([str(key)], -1) for key in range(1, 5001)}
+    else:
+        assert sorted(int(json.loads(line)["key"]) for line in (site.path / "all.ndjson").read_text().splitlines()) == list(range(1, 5001))

@@ -1,0 +1,248 @@
+"""The import does no harm to its source, and a cut-over tells the truth."""
+
+import re
+import signal
+import subprocess
+import threading
+import time
+from contextlib import contextmanager
+
+import pytest
+from conftest import until
+from contents import takes_writes
+from proxy import Proxy
+from sentinels import Group
+
+both = pytest.mark.parametrize("product", ["redis8", "valkey"])
+
+
+def following(site, old, flags=""):
+    new = site.emberkeep(flags)
+    assert new.client() and (isinstance(old, Group) or old.client())
+    return new, site.tool(old, new, "--follow").says("following")
+
+
+@contextmanager
+def repeating(client, line):
+    def repeat():
+        while not stopped.is_set():
+            client(line)
+
+    stopped = threading.Event()
+    (thread := threading.Thread(target=repeat)).start()
+    try:
+        yield
+    finally:
+        stopped.set()
+        thread.join()
+
+
+@both
+def test_the_tool_satisfies_no_wait_and_is_no_successor(site, product):
+    old = site.redis(product)
+    replica, source = site.redis(product, f"--replicaof 127.0.0.1 {old.port}"), old.client()
+    new, _ = following(site, old)
+    assert source("INCR n; WAIT 1 0") == 1
+    replica.child.send_signal(signal.SIGSTOP)
+    source("INCR n")
+    until(lambda: new.client()("GET n") == "2")
+    assert source("WAIT 1 1000") == 0
+    source.ok("FAILOVER TIMEOUT 500")
+    until(lambda: "waiting-for-sync" not in source("INFO replication"))
+    assert source("INCR n") == 3
+
+
+@both
+@pytest.mark.parametrize("writes", ["PING", "SET a 1"])
+def test_a_failover_without_a_real_replica_ends(site, product, writes):
+    old = site.redis(product, "--repl-ping-replica-period 3600")
+    (_, tool), source = following(site, old), old.client()
+    source.ok(f"{writes}; FAILOVER")
+    tool.says("the failover is aborted")
+    assert source("SET b 1") == "OK"
+
+
+def test_the_tool_warns_that_it_counts_as_a_good_replica(site):
+    assert "counts this tool for its min-replicas-to-write" in following(site, site.redis("valkey", "--min-replicas-to-write 1"))[1].output()
+
+
+@both
+def test_the_advised_backlog_evicts_nothing_and_a_full_source_gets_none(site, product):
+    old = site.redis(product, "--maxmemory 40mb --maxmemory-policy allkeys-lru --repl-backlog-size 1mb")
+    source, new = old.client(), site.emberkeep()
+    source.ok("""EVAL "for i = 1, 10000 do redis.call('set', i, string.rep('x', 1000)) end" 0; CONFIG SET repl-backlog-size 256mb""")
+    assert new.client()
+    source.ok(re.findall("`(CONFIG SET .*?)`", site.tool(old, new, "--follow").ends(5, "too full").output())[0])
+    assert "repl_backlog_active:0" in source("INFO") and takes_writes(new.client())
+    source.ok("CONFIG SET repl-backlog-size 1mb")
+    tool = site.tool(old, new, "--follow").says("following")
+    source.ok(re.findall("`(CONFIG SET .*?)`", tool.output())[0])
+    for _ in range(500):
+        source("SET big", "x" * 100000)
+    assert source("DBSIZE") == 10001
+
+
+@both
+@pytest.mark.parametrize("address", ["sentinel", "node"])
+def test_no_cut_over_while_the_old_primary_keeps_its_role(site, product, address):
+    group = Group(site, product, slow=True)
+    old, new = group if address == "sentinel" else group.primary(), site.emberkeep()
+    assert new.client()
+    tool = site.tool(old, new, "--follow").says("following")
+    group.client(group.promote()).ok("SET late 1")
+    site.tool(old, new, "--cut-over").ends(5, "the source was not fenced")
+    until(lambda: new.client()("GET late"))
+    group.settle()
+    site.tool(old, new, "--cut-over").ends(0)
+    assert "begins again" not in tool.ends(0).output() and not group.takes_writes()
+
+
+def test_a_failover_that_loses_writes_is_followed_with_a_new_copy(site):
+    old = Group(site, "valkey", sentinel_conf="requirepass spw\nsentinel sentinel-pass spw\nsentinel monitor other 127.0.0.1 1 3")
+    new, first = site.emberkeep(), old.primary()
+    target = new.client()
+    site.tool(first, new, "--follow").says("cannot be asked").says("following").kill()
+    site.tool(first, new, "--cut-over").ends(5, "REDISCLI_SENTINEL_AUTH")
+    site.env["REDISCLI_SENTINEL_AUTH"] = "spw"
+    site.tool(old, new, "--follow").ends(5, "--master-name")
+    tool = site.tool(old, new, "--follow --master-name shop").says("following")
+    for node in old.nodes[1:]:
+        old.client(node).ok("CONFIG SET masterauth wrong; CLIENT KILL TYPE master")
+    old.client(first).ok("SET lost 1")
+    until(lambda: target("GET lost"))
+    first.kill()
+    for node in old.running():
+        old.client(node).ok("CONFIG SET masterauth pw")
+    old.settle().ok("SET kept 1")
+    tool.says("the copy begins again")
+    until(lambda: target("KEYS *") == ["kept"] and site.tool(old, new, "--cut-over --master-name shop").child.wait() == 0)
+
+
+def test_a_promoted_replica_that_its_old_primary_has_forgotten_stops_the_cut_over(site):
+    old = site.redis("valkey")
+    replica = site.redis("valkey", f"--replicaof 127.0.0.1 {old.port}")
+    until(lambda: "state=online" in old.client()("INFO"))
+    new, tool = following(site, old)
+    tool.kill()
+    replica.client().ok("REPLICAOF NO ONE; SET late 1")
+    site.tool(old, new, "--cut-over").ends(5, "is a primary too")
+    replica.child.send_signal(signal.SIGSTOP)
+    site.tool(old, new, "--cut-over").ends(5, f"--skip-node 127.0.0.1:{replica.port}")
+    site.tool(old, new, f"--cut-over --skip-node localhost:{replica.port}").ends(0)
+
+
+def test_a_promotion_behind_the_fence_is_found(site):
+    old = site.redis("valkey")
+    replica = site.redis("valkey", f"--replicaof 127.0.0.1 {old.port}")
+    until(lambda: "state=online" in old.client()("INFO"))
+    (proxy := Proxy(following(site, old)[0])).hold(lambda request: b"FUNCTION" in request)
+    tool = site.tool(old, proxy, "--cut-over")
+    assert proxy.reached.wait(60)
+    replica.client().ok("REPLICAOF NO ONE")
+    proxy.released.set()
+    assert "is a primary too" in tool.ends(5, "the source takes writes again").output() and takes_writes(old.client())
+
+
+def test_replicas_with_certificates_for_names_are_fenced_or_stop_the_cut_over(site):
+    request = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout key.pem -out cert.pem -subj /CN=test"
+    extensions = "-addext subjectAltName=DNS:localhost -addext basicConstraints=CA:FALSE"
+    subprocess.run(f"openssl {request} {extensions}", shell=True, check=True, cwd=site.path, capture_output=True)
+    site.env["SSL_CERT_FILE"], ports = str(site.path / "cert.pem"), [site.port(), site.port()]
+    files = f"--tls-cert-file {site.path}/cert.pem --tls-key-file {site.path}/key.pem --tls-ca-cert-file {site.path}/cert.pem"
+    tls = f"{files} --tls-auth-clients no --tls-replication yes --tls-port"
+    old = site.redis("redis7", f"{tls} {ports[0]}")
+    replica = site.redis("redis7", f"{tls} {ports[1]} --replicaof 127.0.0.1 {ports[0]} --replica-announce-ip 127.0.0.2")
+    until(lambda: "state=online" in old.client()("INFO"))
+    old.url = f"rediss://localhost:{ports[0]}"
+    new, tool = following(site, old)
+    site.tool(old, new, "--cut-over").ends(5, "--redis-node")
+    replica.client().ok("CONFIG SET replica-announce-ip ''; CLIENT KILL TYPE master")
+    until(lambda: "ip=127.0.0.1,port=" + str(ports[1]) in old.client()("INFO"))
+    site.tool(old, new, "--cut-over").ends(0)
+    assert "NOREPLICAS" in replica.client()("REPLICAOF NO ONE; SET a 1")
+
+
+@both
+def test_a_stream_whose_consumer_works_counts_as_busy(site, product):
+    new, _ = following(site, old := site.redis(product))
+    old.client().ok("""EVAL "for i = 1, 20000 do redis.call('xadd', 'x', '*', 'f', i) end" 0; XGROUP CREATE x g 0""")
+    consume = "local id = redis.call('xreadgroup', 'group', 'g', 'c', 'count', 1, 'streams', 'x', '>')[1][2][1][1] redis.call('xack', 'x', 'g', id)"
+    with repeating(old.client(), f'EVAL "{consume}" 1 x; BLPOP none 0.005'):
+        site.tool(old, new, "--verify").ends(0, "1 never held still")
+        site.tool(old, new, "--cut-over").ends(0)
+    assert new.client()("XINFO GROUPS x")[0][7] == old.client()("XINFO GROUPS x")[0][7]
+
+
+def test_the_comparison_behind_the_fence_names_the_key_that_it_has_no_time_for(site):
+    new, _ = following(site, old := site.redis("valkey"))
+    old.client().ok("""EVAL "for i = 1, 20000 do redis.call('hset', 'large', i, i) end" 0""")
+    with repeating(old.client(), "HINCRBY large 1 1; INCR small"):
+        until(lambda: "2 never held still" in site.tool(old, new, "--verify").ends(0).output())
+    (proxy := Proxy(new)).hold(lambda request: b"HSCAN" in request)
+    assert "1 busy keys were compared" in site.tool(old, proxy, "--cut-over").ends(0, 'pause short: "large" in database 0').output()
+
+
+@pytest.mark.parametrize("end", ["limit", "signal"])
+def test_the_fence_is_lifted_while_the_target_hangs(site, end):
+    new, _ = following(site, old := site.redis("valkey"))
+    (proxy := Proxy(new)).hold(lambda _: "fencing" in tool.output())
+    tool = site.tool(old, proxy, "--cut-over" + (" --max-pause 1s" if end == "limit" else ""))
+    assert proxy.reached.wait(60)
+    if end == "signal":
+        until(lambda: not takes_writes(old.client()))
+        tool.child.send_signal(signal.SIGINT)
+    assert ("--max-pause of 1 s" if end == "limit" else "interrupted") in tool.ends(5, "the source takes writes again").output()
+    proxy.released.set()
+    assert takes_writes(old.client()) and not takes_writes(new.client())
+
+
+def test_the_limit_lifts_no_fence_once_the_target_may_take_writes(site):
+    new, _ = following(site, old := site.redis("valkey"))
+    (proxy := Proxy(new)).hold(lambda request: b"COMPLETE" in request, reply=True)
+    tool = site.tool(old, proxy, "--cut-over --max-pause 2s")
+    assert proxy.reached.wait(60)
+    time.sleep(3)
+    assert takes_writes(new.client()) and not takes_writes(old.client())
+    proxy.released.set()
+    tool.ends(0)
+
+
+def test_a_new_copy_voids_a_cut_over_that_has_checked_the_old_one(site):
+    new, _ = following(site, old := site.redis("valkey"))
+    (proxy := Proxy(new)).hold(lambda request: b"COMPLETE" in request)
+    tool = site.tool(old, proxy, "--cut-over")
+    assert proxy.reached.wait(60)
+    site.tool(old, new, "--follow --recopy").says("following")
+    proxy.released.set()
+    tool.ends(5, "the source takes writes again")
+    assert not takes_writes(new.client())
+
+
+def test_a_repeated_cut_over_fences_a_source_that_has_restarted(site):
+    new, _ = following(site, old := site.redis("valkey"))
+    site.tool(old, new, "--cut-over").ends(0)
+    old.kill().start().client().ok("SET late 1")
+    site.tool(old, new, "--cut-over").ends(1, "fenced again")
+    assert not takes_writes(old.client())
+    site.tool(old, new, "--cut-over").ends(1, "without its fence")
+
+
+def test_users_who_could_not_log_in_are_named_before_the_fence(site):
+    source = (old := site.redis("valkey")).client()
+    source.ok("ACL SETUSER same on >a; ACL SETUSER changed on >a >b; ACL SETUSER absent on >a; ACL SETUSER disabled off >a")
+    (site.path / "users.acl").write_text("user default on nopass ~* +@all\nuser same on >a\nuser changed on >a\n")
+    site.env |= dict.fromkeys(["EMBERKEEP_KEY", "EMBERKEEP_ADMIN_KEY"], "0123456789abcdef0123")
+    new, tool = following(site, old, "--aclfile users.acl")
+    for output in [tool.output(), site.tool(old, new, "--cut-over").ends(0).output().split("fencing")[0]]:
+        assert ": absent, changed, default (without a password)." in output
+
+
+@pytest.mark.parametrize("change", ["HPEXPIREAT h 4000000002000 FIELDS 1 1; HPEXPIREAT h 4000000000000 FIELDS 1 2", "HPEXPIREAT h 3999996400000 FIELDS 1 7"])
+def test_a_wrong_ttl_of_one_field_among_many_is_found(site, change):
+    new, _ = following(site, old := site.redis("valkey"))
+    old.client().ok("""EVAL "for i = 1, 5000 do redis.call('hsetex', 'h', 'pxat', '4000000000000', 'fields', 1, i, i) end" 0""")
+    old.client().ok("HPEXPIREAT h 4000000002000 FIELDS 1 2")
+    site.tool(old, new, "--cut-over").ends(0)
+    site.tool(old, new, "--verify").ends(0)
+    new.client().ok(change)
+    site.tool(old, new, "--verify").ends(1, "another TTL")
