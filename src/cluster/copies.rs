@@ -13,7 +13,7 @@ use futures_util::future::join_all;
 use super::handlers::Cluster;
 use crate::{
     node::{error::Result, replication::show_id, role::origin::Origin, run_blocking},
-    replication::follower::Status,
+    replication::status::Status,
 };
 
 /// A position in the history of a primary: a run, and an LSN in it.

@@ -49,7 +49,7 @@ use crate::{
     },
     placement::{FIRST, Placement, Slots},
     replica_set::members::Members,
-    replication::follower::Status,
+    replication::status::Status,
 };
 
 /// The driver checks for work at least this often.

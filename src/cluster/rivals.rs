@@ -12,7 +12,7 @@ use super::sets::{STILL_ANSWERS, Transport};
 use crate::{
     node::error::{Code, Error, Result},
     placement::{Advertised, FIRST, Set},
-    replication::{follower::Status, peer::NoReply},
+    replication::{peer::NoReply, status::Status},
 };
 
 /// Checks that `nodes`, the primary first, may replace the nodes of the set `known`. `is_heard`: the known nodes have reported

@@ -20,8 +20,8 @@ use crate::{
     },
     replica_set::link::{Link, LinkError},
     replication::{
-        follower::Status,
         peer::{NoReply, Peer},
+        status::Status,
     },
 };
 

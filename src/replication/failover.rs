@@ -17,11 +17,12 @@ use tokio::{
 };
 
 use super::{
-    follower::{Refusal, Status},
+    follower::Refusal,
     peer::{
         NoReply::{Lost, NotReady, Refused},
         Peer,
     },
+    status::Status,
 };
 use crate::node::{
     Node,
@@ -194,7 +195,7 @@ fn successor(replica: Address, status: &Status) -> Option<Address> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::replication::follower::Limits;
+    use crate::replication::limits::Limits;
 
     #[test]
     fn a_successor_was_promoted_later_and_is_named_by_those_that_follow_it() {

@@ -10,24 +10,21 @@
 //!   copy    its last snapshot, and the log up to its end     --+
 //! ```
 //!
-//! A copy replaces the data of this node only when it needs nothing more from the primary.
-//!
 //! It never discards frames that are on this node's disk. If the histories differ, it reports that and keeps asking, because
 //! only an operator can know which one is right.
 
-use std::{str, time::Duration};
+mod copy;
 
-use emberkeep_storage::{
-    DataSet, Engine, Error, ErrorKind, Lsn, Position, Role, Settings, SnapshotCopy, UnixMillis,
-};
-use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+use emberkeep_storage::{DataSet, Engine, Error, ErrorKind, Lsn, Position, SnapshotCopy, UnixMillis};
 
 use super::record::Record;
-use crate::node::{
-    replication::{Link, NOT_TRIED, show_id},
-    role_name,
-    set_settings::is_nearly,
+pub use super::{
+    limits::Limits,
+    status::{Status, last_in_common},
 };
+use crate::node::replication::{Link, NOT_TRIED, show_id};
 
 /// Pause after the first failure in a row; it doubles with each …
 const PAUSE_MIN: Duration = Duration::from_millis(100);
@@ -41,9 +38,6 @@ const SOURCE_AGE_MAX: Duration = Duration::from_secs(1);
 const DAMAGED_MAX: u32 = 3;
 /// The primary verifies its whole snapshot for each description. So one that did not fit is tried this often before the next.
 const ROOM_CHECKS_MAX: u32 = 60;
-
-/// Runs that a node reports, so that another one can find where their histories diverge.
-const RUNS_MAX: usize = 100;
 
 /// A request to the primary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,153 +61,6 @@ pub enum Next {
     Pause(Duration),
     /// Only an operator can help: see [`Follower::link`].
     Stop,
-}
-
-/// What a node reports about its data set and its role.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Status {
-    /// The id of the data set, in hexadecimal.
-    pub data_set: String,
-    /// Its salt, in hexadecimal. Secret, so only peers get it.
-    pub salt: String,
-    /// `primary` or `replica`.
-    pub role: String,
-    /// The position of its last durable frame.
-    pub position: String,
-    /// The node that it follows.
-    pub primary: Option<String>,
-    /// Where clients reach its Redis port.
-    pub resp: Option<String>,
-    /// The limits of its entries.
-    pub limits: Limits,
-    /// The addresses of the replica set that it is in: each member has the same log.
-    #[serde(default)]
-    pub members: Vec<String>,
-    /// The last runs that have written its history, newest first: the id of each, and its last frame there.
-    pub runs: Vec<(String, u64)>,
-    /// An operator has promoted this node, so it replaces another one.
-    #[serde(default)]
-    pub was_promoted: bool,
-}
-
-/// The last frame that two histories have in common, according to their runs. `own` is as [`Engine::runs`], `its` as
-/// [`Status::runs`].
-pub fn last_in_common(own: &[([u8; 16], Lsn)], its: &[(String, u64)]) -> Option<u64> {
-    own.iter().rev().find_map(|(id, last)| {
-        let (_, its_last) = its.iter().find(|(its, _)| *its == show_id(*id))?;
-        Some(last.0.min(*its_last))
-    })
-}
-
-/// Limits that a replica must allow too, because it has to hold what its primary holds.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Limits {
-    /// Bytes of all entries.
-    pub max_memory: Option<u64>,
-    /// Number of entries.
-    pub max_items: Option<u64>,
-    /// Longest key in bytes.
-    pub max_key: u64,
-    /// Longest value in bytes.
-    pub max_value: u64,
-}
-
-impl Limits {
-    /// The limits of a node.
-    pub fn of(settings: &Settings) -> Limits {
-        Limits {
-            max_memory: settings.max_bytes,
-            max_items: settings.max_items,
-            max_key: settings.max_key_bytes as u64,
-            max_value: settings.max_value_bytes as u64,
-        }
-    }
-
-    /// The current limits of an engine, whose memory limit may have changed since the start.
-    fn in_force(engine: &Engine) -> Limits {
-        Limits { max_memory: engine.stats().max_bytes, ..Limits::of(engine.settings()) }
-    }
-
-    /// Why a replica with these limits cannot follow a primary with those. `None` if it can.
-    pub fn refusal(self, primary: Limits) -> Option<String> {
-        let is_lower =
-            |own: Option<u64>, its: Option<u64>| own.is_some_and(|own| its.is_none_or(|its| its > own));
-        // A share of the memory varies by some pages even between equal machines. A start tolerates an excess of a 32nd.
-        let max_memory = self.max_memory.map(|own| own.saturating_add(own / 50));
-        let is_enough = !is_lower(max_memory, primary.max_memory);
-        let own = if is_enough { Limits { max_memory: primary.max_memory, ..self } } else { self };
-        let lower = own.first(primary, is_lower)?;
-        Some(format!(
-            "a replica must be able to hold what its primary holds: {lower}; start this node with at least the limit of its \
-             primary"
-        ))
-    }
-
-    /// The first limit that differs, with both values.
-    pub fn difference(self, other: Limits) -> Option<String> {
-        self.first(other, |own, its| own != its)
-    }
-
-    /// The first limit that differs between two members of a replica set. Their memory may differ slightly: the
-    /// set uses the lowest limit.
-    pub(crate) fn mismatch(self, other: Limits) -> Option<String> {
-        let is_close = self.max_memory.zip(other.max_memory).is_some_and(|(own, its)| is_nearly(own, its));
-        if is_close { Limits { max_memory: other.max_memory, ..self } } else { self }.difference(other)
-    }
-
-    fn first(self, other: Limits, is_meant: impl Fn(Option<u64>, Option<u64>) -> bool) -> Option<String> {
-        let text = |max: Option<u64>| max.map_or_else(|| "none".to_owned(), |max| max.to_string());
-        let table = [
-            ("--max-memory", self.max_memory, other.max_memory),
-            ("--max-items", self.max_items, other.max_items),
-            ("the longest key", Some(self.max_key), Some(other.max_key)),
-            ("the longest value", Some(self.max_value), Some(other.max_value)),
-        ];
-        let (name, own, its) = table.into_iter().find(|(_, own, its)| is_meant(*own, *its))?;
-        Some(format!("{name} is {} here and {} there", text(own), text(its)))
-    }
-}
-
-impl Status {
-    /// The node of this engine, whose last durable frame is at `position`. `primary`, `resp` and `members` are left out: the
-    /// engine does not know them.
-    ///
-    /// # Errors
-    /// `Invalid` if it keeps no log.
-    pub fn of(engine: &Engine, position: Position) -> Result<Status, Error> {
-        let DataSet { id, salt } = engine.data_set()?;
-        let runs = engine.runs();
-        Ok(Status {
-            data_set: show_id(id),
-            salt: format!("{salt:016x}"),
-            role: role_name(engine.role()).to_owned(),
-            position: position.to_string(),
-            primary: None,
-            resp: None,
-            limits: Limits::in_force(engine),
-            members: Vec::new(),
-            runs: runs.iter().rev().take(RUNS_MAX).map(|(id, last)| (show_id(*id), last.0)).collect(),
-            was_promoted: false,
-        })
-    }
-
-    /// Whether the node takes writes.
-    pub(crate) fn is_primary(&self) -> bool {
-        self.role == role_name(Role::Primary)
-    }
-
-    /// The data set of the node.
-    ///
-    /// # Errors
-    /// A text, if its id or salt is malformed.
-    pub fn data_set(&self) -> Result<DataSet, String> {
-        let id = u128::from_str_radix(&self.data_set, 16);
-        let salt = u64::from_str_radix(&self.salt, 16);
-        match (id, salt) {
-            (Ok(id), Ok(salt)) => Ok(DataSet { id: id.to_be_bytes(), salt }),
-            _ => Err("the primary sent a malformed data set id".to_owned()),
-        }
-    }
 }
 
 /// Why the primary refused a request.
@@ -295,16 +142,6 @@ impl Follower {
     /// The state of the connection, for status reports.
     pub fn link(&self) -> &Link {
         &self.link
-    }
-
-    /// The copy that has not replaced the data of this node yet.
-    pub(super) fn copy(&self) -> Option<&SnapshotCopy> {
-        if let Phase::Copy(copy) = &self.step { Some(copy) } else { None }
-    }
-
-    /// Whether that copy has its log, so that the connection for it is to be closed.
-    pub(super) fn has_copied_log(&self) -> bool {
-        self.copy().is_some_and(|copy| copy.missing_log().is_none())
     }
 
     /// Why the last step has found no room on the disk.
@@ -409,75 +246,6 @@ impl Follower {
              primary was lost or replaced. To continue with the data of this node, promote it. To follow the primary, \
              start this node with an empty directory. here={own:?} at {here}, there={its:?} at {there}"
         )
-    }
-
-    /// Handles the description of the snapshot. `None`: there is no snapshot.
-    pub fn described(&mut self, description: Option<&[u8]>) {
-        let Some(description) = description else {
-            // The log holds everything after all.
-            self.step = Phase::Follow;
-            return;
-        };
-        match self.engine.copy_snapshot(description) {
-            Ok(copy) => {
-                self.link = Link::Copying(copy.progress().0, copy.progress().1);
-                self.step = Phase::Copy(Box::new(copy));
-            }
-            // This node already has everything that is in the snapshot: ask for the log again.
-            Err(error) if error.kind() == ErrorKind::Invalid => {
-                self.step = Phase::Follow;
-                self.failures += 1;
-            }
-            Err(error) => {
-                self.failed_here(&error);
-                // The primary answers, so requests can still be forwarded to it.
-                if let (Some(_), Ok((snapshot, _))) = (&self.no_room, SnapshotCopy::describe(description)) {
-                    self.link = Link::Copying(0, snapshot.bytes);
-                    self.too_large = Some((description.to_vec(), 0));
-                }
-            }
-        }
-    }
-
-    /// Handles the next bytes of the requested file. Returns whether to read on.
-    pub fn received(&mut self, bytes: &[u8]) -> bool {
-        let Phase::Copy(copy) = &mut self.step else { return false };
-        match copy.write(bytes) {
-            Ok(()) => {
-                let (done, total) = copy.progress();
-                (self.failures, self.link) = (0, Link::Copying(done, total));
-                true
-            }
-            Err(error) => {
-                self.failed_here(&error);
-                false
-            }
-        }
-    }
-
-    /// Stores frames that the copy needs.
-    fn take_for_copy(&mut self, frames: &[u8]) -> Result<Taken, String> {
-        let Phase::Copy(copy) = &mut self.step else { unreachable!("the caller has checked the phase") };
-        let (written, (done, total)) = (copy.write_log(frames), copy.progress());
-        self.link = Link::Copying(done, total);
-        match &written {
-            Ok(()) => self.failures = 0,
-            // The copy continues at this frame when there is room.
-            Err(error) if error.kind() == ErrorKind::DiskFull => self.no_room = Some(error.to_string()),
-            Err(error) => self.failed_here(error),
-        }
-        written.map(|()| Taken::Nothing).map_err(|error| error.to_string())
-    }
-
-    fn finish_copy(&mut self, on_step: &(dyn Fn() + Sync)) -> Next {
-        let Phase::Copy(copy) = std::mem::replace(&mut self.step, Phase::Follow) else { return Next::Stop };
-        match copy.finish_with(&|_| {}, on_step) {
-            Ok(position) => self.ask_for_log(position),
-            Err(error) => {
-                self.failed_here(&error);
-                if matches!(self.step, Phase::Stopped) { Next::Stop } else { Next::Pause(self.pause()) }
-            }
-        }
     }
 
     /// Notes that frames have arrived. Readers see them before [`take`](Self::take) returns, so the link must be up by then.

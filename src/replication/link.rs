@@ -19,13 +19,14 @@ use tokio::{
 use super::{
     copying::Copying,
     failover::tell_old_primary,
-    follower::{Follower, Next, Refusal, Request, Status, Taken},
+    follower::{Follower, Next, Refusal, Request, Taken},
     lease::{Lease, Terms},
     peer::{
         NoReply::{self, Lost, NotReady, Refused},
         Peer, Records,
     },
     record::{self, Record},
+    status::Status,
 };
 use crate::node::{
     Node,

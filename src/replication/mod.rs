@@ -3,6 +3,8 @@
 //! | file | holds |
 //! |---|---|
 //! | `record` | the protocol between the two |
+//! | `status` | what a node reports about its data set and its history |
+//! | `limits` | the limits that two nodes compare |
 //! | `source` | the primary's side: answers requests, and sends frames |
 //! | `follower` | the replica's side: decides what comes next, without I/O |
 //! | `peer` | requests to another node |
@@ -20,6 +22,7 @@ mod copying;
 pub mod failover;
 pub mod follower;
 pub(crate) mod lease;
+pub(crate) mod limits;
 pub mod link;
 pub(crate) mod messages;
 pub mod peer;
@@ -27,6 +30,7 @@ pub mod record;
 #[cfg(test)]
 mod simulation;
 pub mod source;
+pub(crate) mod status;
 
 /// The earlier name of [`failover`].
 pub use self::failover as succession;

@@ -9,10 +9,7 @@ use hyper::{Request, Response, StatusCode, body::Incoming, header};
 use hyper_util::rt::TokioIo;
 use tokio::time::timeout;
 
-use super::{
-    follower::{Refusal, Status},
-    record::PROTOCOL,
-};
+use super::{follower::Refusal, record::PROTOCOL, status::Status};
 use crate::node::{
     error::Code,
     replication::{Names, show_id},

@@ -34,9 +34,10 @@ use emberkeep_storage::{
 };
 
 use super::{
-    follower::{Follower, Next, Refusal, Request, Status, Taken},
+    follower::{Follower, Next, Refusal, Request, Taken},
     record::{self, Record},
     source::newer_snapshot,
+    status::Status,
 };
 use crate::node::replication::Link;
 use crate::tests::{number, sized};

@@ -24,8 +24,8 @@ use tokio::{
 
 pub(crate) use self::for_backup::ForBackup;
 use super::{
-    follower::Status,
     record::{self, Record},
+    status::Status,
 };
 use crate::node::{
     Node,

@@ -23,7 +23,7 @@ use crate::{
         handlers::{PeerHandlers, unable},
         timing::{ADDRESS_ADOPTED_WITHIN, BOOTSTRAP_PAUSE, COMMAND_POLL, HELLO_DEADLINE, PEERS_ASKED_WITHIN},
     },
-    replication::follower::Limits,
+    replication::limits::Limits,
 };
 
 /// Whose place a node takes.

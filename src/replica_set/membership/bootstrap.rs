@@ -28,7 +28,7 @@ use crate::{
     placement::zones::VOTERS_MIN,
     replica_set::timing::{BOOTSTRAP_PAUSE, HELLO_DEADLINE},
     replication::{
-        follower::Limits,
+        limits::Limits,
         peer::{NoReply, Peer},
     },
 };

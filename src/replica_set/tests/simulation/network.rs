@@ -35,7 +35,7 @@ use crate::{
             links::{Called, Lane},
         },
     },
-    replication::follower::Limits,
+    replication::limits::Limits,
 };
 
 /// The step of a slow transfer.

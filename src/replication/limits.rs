@@ -1,0 +1,75 @@
+//! The limits that nodes compare before one follows another, or joins its set.
+
+use emberkeep_storage::{Engine, Settings};
+use serde::{Deserialize, Serialize};
+
+use crate::node::set_settings::is_nearly;
+
+/// Limits that a replica must allow too, because it has to hold what its primary holds.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Limits {
+    /// Bytes of all entries.
+    pub max_memory: Option<u64>,
+    /// Number of entries.
+    pub max_items: Option<u64>,
+    /// Longest key in bytes.
+    pub max_key: u64,
+    /// Longest value in bytes.
+    pub max_value: u64,
+}
+
+impl Limits {
+    /// The limits of a node.
+    pub fn of(settings: &Settings) -> Limits {
+        Limits {
+            max_memory: settings.max_bytes,
+            max_items: settings.max_items,
+            max_key: settings.max_key_bytes as u64,
+            max_value: settings.max_value_bytes as u64,
+        }
+    }
+
+    /// The current limits of an engine, whose memory limit may have changed since the start.
+    pub(super) fn in_force(engine: &Engine) -> Limits {
+        Limits { max_memory: engine.stats().max_bytes, ..Limits::of(engine.settings()) }
+    }
+
+    /// Why a replica with these limits cannot follow a primary with those. `None` if it can.
+    pub fn refusal(self, primary: Limits) -> Option<String> {
+        let is_lower =
+            |own: Option<u64>, its: Option<u64>| own.is_some_and(|own| its.is_none_or(|its| its > own));
+        // A share of the memory varies by some pages even between equal machines. A start tolerates an excess of a 32nd.
+        let max_memory = self.max_memory.map(|own| own.saturating_add(own / 50));
+        let is_enough = !is_lower(max_memory, primary.max_memory);
+        let own = if is_enough { Limits { max_memory: primary.max_memory, ..self } } else { self };
+        let lower = own.first(primary, is_lower)?;
+        Some(format!(
+            "a replica must be able to hold what its primary holds: {lower}; start this node with at least the limit of its \
+             primary"
+        ))
+    }
+
+    /// The first limit that differs, with both values.
+    pub fn difference(self, other: Limits) -> Option<String> {
+        self.first(other, |own, its| own != its)
+    }
+
+    /// The first limit that differs between two members of a replica set. Their memory may differ slightly: the
+    /// set uses the lowest limit.
+    pub(crate) fn mismatch(self, other: Limits) -> Option<String> {
+        let is_close = self.max_memory.zip(other.max_memory).is_some_and(|(own, its)| is_nearly(own, its));
+        if is_close { Limits { max_memory: other.max_memory, ..self } } else { self }.difference(other)
+    }
+
+    fn first(self, other: Limits, is_meant: impl Fn(Option<u64>, Option<u64>) -> bool) -> Option<String> {
+        let text = |max: Option<u64>| max.map_or_else(|| "none".to_owned(), |max| max.to_string());
+        let table = [
+            ("--max-memory", self.max_memory, other.max_memory),
+            ("--max-items", self.max_items, other.max_items),
+            ("the longest key", Some(self.max_key), Some(other.max_key)),
+            ("the longest value", Some(self.max_value), Some(other.max_value)),
+        ];
+        let (name, own, its) = table.into_iter().find(|(_, own, its)| is_meant(*own, *its))?;
+        Some(format!("{name} is {} here and {} there", text(own), text(its)))
+    }
+}

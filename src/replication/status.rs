@@ -1,0 +1,88 @@
+//! What a node tells its peers about its data set, its history and its role.
+
+use emberkeep_storage::{DataSet, Engine, Error, Lsn, Position, Role};
+use serde::{Deserialize, Serialize};
+
+use super::limits::Limits;
+use crate::node::{replication::show_id, role_name};
+
+/// Runs that a node reports, so that another one can find where their histories diverge.
+const RUNS_MAX: usize = 100;
+
+/// What a node reports about its data set and its role.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Status {
+    /// The id of the data set, in hexadecimal.
+    pub data_set: String,
+    /// Its salt, in hexadecimal. Secret, so only peers get it.
+    pub salt: String,
+    /// `primary` or `replica`.
+    pub role: String,
+    /// The position of its last durable frame.
+    pub position: String,
+    /// The node that it follows.
+    pub primary: Option<String>,
+    /// Where clients reach its Redis port.
+    pub resp: Option<String>,
+    /// The limits of its entries.
+    pub limits: Limits,
+    /// The addresses of the replica set that it is in: each member has the same log.
+    #[serde(default)]
+    pub members: Vec<String>,
+    /// The last runs that have written its history, newest first: the id of each, and its last frame there.
+    pub runs: Vec<(String, u64)>,
+    /// An operator has promoted this node, so it replaces another one.
+    #[serde(default)]
+    pub was_promoted: bool,
+}
+
+impl Status {
+    /// The node of this engine, whose last durable frame is at `position`. `primary`, `resp` and `members` are left out: the
+    /// engine does not know them.
+    ///
+    /// # Errors
+    /// `Invalid` if it keeps no log.
+    pub fn of(engine: &Engine, position: Position) -> Result<Status, Error> {
+        let DataSet { id, salt } = engine.data_set()?;
+        let runs = engine.runs();
+        Ok(Status {
+            data_set: show_id(id),
+            salt: format!("{salt:016x}"),
+            role: role_name(engine.role()).to_owned(),
+            position: position.to_string(),
+            primary: None,
+            resp: None,
+            limits: Limits::in_force(engine),
+            members: Vec::new(),
+            runs: runs.iter().rev().take(RUNS_MAX).map(|(id, last)| (show_id(*id), last.0)).collect(),
+            was_promoted: false,
+        })
+    }
+
+    /// Whether the node takes writes.
+    pub(crate) fn is_primary(&self) -> bool {
+        self.role == role_name(Role::Primary)
+    }
+
+    /// The data set of the node.
+    ///
+    /// # Errors
+    /// A text, if its id or salt is malformed.
+    pub fn data_set(&self) -> Result<DataSet, String> {
+        let id = u128::from_str_radix(&self.data_set, 16);
+        let salt = u64::from_str_radix(&self.salt, 16);
+        match (id, salt) {
+            (Ok(id), Ok(salt)) => Ok(DataSet { id: id.to_be_bytes(), salt }),
+            _ => Err("the primary sent a malformed data set id".to_owned()),
+        }
+    }
+}
+
+/// The last frame that two histories have in common, according to their runs. `own` is as [`Engine::runs`], `its` as
+/// [`Status::runs`].
+pub fn last_in_common(own: &[([u8; 16], Lsn)], its: &[(String, u64)]) -> Option<u64> {
+    own.iter().rev().find_map(|(id, last)| {
+        let (_, its_last) = its.iter().find(|(its, _)| *its == show_id(*id))?;
+        Some(last.0.min(*its_last))
+    })
+}
