@@ -6,59 +6,32 @@
 //!
 //! The sets have one node each: how several nodes of a set agree is tested in `replica_set::tests::simulation`.
 
+mod clients;
 mod stalls;
+mod world;
 mod zones;
 
 use std::{
-    collections::BTreeMap,
     panic::catch_unwind,
-    sync::{
-        Arc, Mutex, MutexGuard,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::{Arc, Mutex, atomic::Ordering},
     time::Duration,
 };
 
-use emberkeep_client::{Address, SLOTS, slot_of};
-use emberkeep_storage::{
-    Background, Components, Condition, Cursor, Expiry, Key, Settings, Write,
-    inner::random::Random,
-    sim::{choice::Choice, clock::SimClock, disk::SimDisk},
-};
-use tokio::{
-    runtime::Handle,
-    task::JoinHandle,
-    time::{sleep, timeout},
-};
+use emberkeep_client::SLOTS;
+use emberkeep_storage::{Expiry, Write, inner::random::Random};
+use tokio::time::{sleep, timeout};
 
-use super::{
-    driver::drive,
-    handlers::{Cluster, Visitor},
-    hints::Hints,
-    message::{ASK, NEXT_PIECE, Reply, Request, decode, encode},
-    sets::{Answered, Probed, Transport},
+use self::{
+    clients::{Clients, Failure, KEYS, Symptom},
+    world::{Bug, Fault, Kind, World},
 };
 use crate::{
-    node::{Node, Opening, Put, error::Code, replication::Names},
-    placement::Owner,
-    replica_set::members::Respond,
     tests::{number, sized},
-    tool::crash_test::{
-        clock::Clock,
-        history::{Ask, Call, Condition as Asked, KeyId, Lifetime, Outcome},
-        linear::{self, Ending, Possible, Violation},
-        model::{Model, State},
-    },
+    tool::crash_test::history::{Ask, KeyId},
 };
 
-const FIRST_PORT: u16 = 8000;
-const KEYS: u64 = 60;
-/// A dead node starts again, or the network is whole again, after this time.
-/// Longer than any pause of ours, or shorter.
-const REPAIR_AFTER: [Duration; 2] = [Duration::from_millis(1500), Duration::from_millis(6500)];
 /// The cluster recovers within this time.
 const SETTLE_MAX: Duration = Duration::from_secs(120);
-const PATIENCE: Duration = Duration::from_millis(500);
 /// Three parties and four kinds, before the message and after it.
 const FAULTS_PER_MESSAGE: u64 = 24;
 
@@ -71,396 +44,6 @@ enum Change {
     Shrink,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Kind {
-    Kill,
-    PowerCut,
-    /// Nothing arrives there, and nothing leaves.
-    CutOff,
-    /// Only its link to the next machine is cut.
-    CutLink,
-}
-
-/// Happens at the message with this number since the start of the change: before it arrives, or before its answer does.
-#[derive(Clone, Copy, Debug)]
-struct Fault {
-    message: u64,
-    party: usize,
-    kind: Kind,
-    is_before: bool,
-}
-
-/// A planted bug, which must be found.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[expect(clippy::enum_variant_names, reason = "each is something that was left out")]
-enum Bug {
-    /// The old set continues to serve its slots.
-    NotFrozen,
-    /// The new set does not remove the leftovers of a cancelled move.
-    NotDropped,
-    /// LSNs of the new set may be lower than those of the old one.
-    NotNumbered,
-}
-
-/// How a run fails.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Symptom {
-    /// One version names two writes, or one write has two versions.
-    AmbiguousVersion,
-    /// A client finds a key that must be absent.
-    RevivedKey,
-    /// A client misses the last write of a key.
-    LostWrite,
-    /// A timeout, or a history that is too hard to check.
-    Unfinished,
-}
-
-type Failure = (Symptom, String);
-
-struct World {
-    seed: u64,
-    bug: Option<Bug>,
-    state: Mutex<Shape>,
-}
-
-#[derive(Default)]
-struct Shape {
-    machines: Vec<Machine>,
-    fault: Option<Fault>,
-    /// The fault is never repaired.
-    is_final: bool,
-    /// Messages since the change has begun.
-    messages: Option<u64>,
-    /// The links that are cut.
-    cut: Vec<[usize; 2]>,
-    /// How long the request for a piece takes.
-    piece_delay: Duration,
-}
-
-struct Machine {
-    disk: SimDisk,
-    /// How far its system clock is ahead.
-    skew_ms: i64,
-    running: Option<Running>,
-}
-
-/// A process. When it is dropped, it does nothing more.
-struct Running {
-    cluster: Arc<Cluster>,
-    is_alive: Arc<AtomicBool>,
-    tasks: Vec<JoinHandle<()>>,
-}
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        self.is_alive.store(false, Ordering::SeqCst);
-        self.tasks.iter().for_each(JoinHandle::abort);
-    }
-}
-
-fn address(at: usize) -> Address {
-    Address::new("localhost", FIRST_PORT + at as u16)
-}
-
-fn number_of(address: &Address) -> usize {
-    usize::from(address.port() - FIRST_PORT)
-}
-
-impl World {
-    /// Machines with these clock skews, which do not run yet.
-    fn new(seed: u64, bug: Option<Bug>, skews_ms: &[i64]) -> Arc<World> {
-        let machine = |skew_ms: &i64| Machine { disk: SimDisk::new(), skew_ms: *skew_ms, running: None };
-        let state = Shape { machines: skews_ms.iter().map(machine).collect(), ..Shape::default() };
-        Arc::new(World { seed, bug, state: Mutex::new(state) })
-    }
-
-    fn clusters(&self) -> impl Iterator<Item = Arc<Cluster>> {
-        (0..3).filter_map(|at| Some(self.running(at)?.0))
-    }
-
-    /// Whether no move holds a log, slows or freezes slots, or has left keys behind.
-    fn is_clean(&self) -> bool {
-        self.clusters().all(|cluster| {
-            let node = &cluster.node;
-            let served =
-                || node.engine().scan(Cursor::START, Key::from(b""), 1 << 16).wait().unwrap().entries.len();
-            cluster.export.lock().unwrap().is_none()
-                && !node.throttle().is_on()
-                && node.placement().is_none_or(|placement| placement.frozen.is_empty())
-                && served() as u64 == node.stats().items
-        })
-    }
-
-    fn is_at_rest(&self) -> bool {
-        self.clusters().all(|cluster| cluster.node.own_operations().is_empty()) && self.is_clean()
-    }
-
-    fn state(&self) -> MutexGuard<'_, Shape> {
-        self.state.lock().unwrap()
-    }
-
-    fn start(self: &Arc<Self>, at: usize) {
-        let disk = self.state().machines[at].disk.clone();
-        let clock = SimClock::new();
-        clock.jump_wall(self.state().machines[at].skew_ms);
-        let components = Components {
-            vfs: Arc::new(disk),
-            clock: Arc::new(clock.clone()),
-            seed: [at as u8 + 1; 32],
-            background: Background::Manual,
-            policy: None,
-        };
-        let settings = Settings { segment_bytes: 1 << 20, stripes: Some(4), ..Settings::new("/data") };
-        let node = Arc::new(Node::open(settings, components, Opening::Primary, &|_| ()).unwrap());
-        node.set_names(Names { http: format!(":{}", FIRST_PORT + at as u16), resp: None });
-        if at > 0 {
-            node.await_cluster();
-        }
-        let is_alive = Arc::new(AtomicBool::new(true));
-        let wire = Wire { from: at, is_alive: is_alive.clone(), world: self.clone() };
-        let mut cluster = Cluster::new(Arc::new(wire), Hints::new().0, node.clone(), None, Handle::current());
-        (cluster.drops_nothing, cluster.numbers_nothing) =
-            (self.bug == Some(Bug::NotDropped), self.bug == Some(Bug::NotNumbered));
-        let cluster = Arc::new(cluster);
-        let engine = async move {
-            loop {
-                node.engine().step().unwrap();
-                clock.advance(Duration::from_millis(1));
-                sleep(Duration::from_millis(1)).await;
-            }
-        };
-        let join = (at > 0).then(|| address(0));
-        let tasks = vec![tokio::spawn(engine), tokio::spawn(drive(cluster.clone(), join))];
-        self.state().machines[at].running = Some(Running { cluster, is_alive, tasks });
-    }
-
-    fn running(&self, at: usize) -> Option<(Arc<Cluster>, Arc<AtomicBool>)> {
-        let state = self.state();
-        state
-            .machines
-            .get(at)?
-            .running
-            .as_ref()
-            .map(|running| (running.cluster.clone(), running.is_alive.clone()))
-    }
-
-    /// Returns the number of a new message, or 0 before the change begins.
-    fn count_message(&self) -> u64 {
-        let mut state = self.state();
-        state.messages = state.messages.map(|count| count + 1);
-        state.messages.unwrap_or(0)
-    }
-
-    /// Causes the fault if it is due at this message.
-    fn pass(self: &Arc<Self>, message: u64, is_before: bool) {
-        let mut state = self.state();
-        let Some(fault) =
-            state.fault.take_if(|fault| fault.message == message && fault.is_before == is_before)
-        else {
-            return;
-        };
-        let machine = &mut state.machines[fault.party];
-        let died = machine.running.take_if(|_| matches!(fault.kind, Kind::Kill | Kind::PowerCut));
-        match fault.kind {
-            Kind::Kill => machine.disk = machine.disk.after_kill(),
-            Kind::PowerCut => {
-                machine.disk = machine.disk.image(machine.disk.op_count(), &Choice::Seeded(self.seed))
-            }
-            Kind::CutOff => state.cut = (0..3).map(|other| [fault.party, other]).collect(),
-            Kind::CutLink => state.cut = vec![[fault.party, (fault.party + 1) % 3]],
-        }
-        drop(state);
-        drop(died);
-        if self.state().is_final {
-            return;
-        }
-        let world = self.clone();
-        tokio::spawn(async move {
-            sleep(REPAIR_AFTER[(fault.message % 2) as usize]).await;
-            match fault.kind {
-                Kind::CutOff | Kind::CutLink => world.state().cut.clear(),
-                _ => world.start(fault.party),
-            }
-        });
-    }
-}
-
-/// The transport of a node.
-struct Wire {
-    from: usize,
-    is_alive: Arc<AtomicBool>,
-    world: Arc<World>,
-}
-
-impl Transport for Wire {
-    fn status(&self, of: &Address) -> Probed {
-        let map = self.world.running(0).and_then(|(first, _)| first.node.placement());
-        let mut listed =
-            map.iter().flat_map(|placement| placement.map.sets.values()).flat_map(|set| &set.nodes);
-        if self.from == 0 && number_of(of) != 0 && listed.all(|node| node.http != *of) {
-            return Box::pin(async {
-                Err(crate::replication::peer::NoReply::NotReady("it is joining".to_owned()))
-            });
-        }
-        // Otherwise only the first set asks, for a rival at its own address.
-        assert_eq!(
-            (self.from, number_of(of)),
-            (0, 0),
-            "no address changes here, so {of} must stay in the map"
-        );
-        let (cluster, _) = self.world.running(0).expect("it asks");
-        Box::pin(async move {
-            let engine = cluster.node.engine();
-            Ok(crate::replication::follower::Status::of(engine, engine.position().await.unwrap()).unwrap())
-        })
-    }
-
-    fn call(&self, to: &Address, of: Option<&str>, kind: u8, request: Vec<u8>, within: Duration) -> Answered {
-        let (from, to, world, is_alive) =
-            (self.from, number_of(to), self.world.clone(), self.is_alive.clone());
-        let of = of.map(str::to_owned);
-        let lost = async move {
-            sleep(within).await;
-            Err("no answer".to_owned())
-        };
-        Box::pin(async move {
-            let delay = world.state().piece_delay * (kind == NEXT_PIECE).into();
-            sleep(Duration::from_micros(200) + delay).await;
-            let message = world.count_message();
-            world.pass(message, true);
-            let is_cut = || world.state().cut.iter().any(|cut| [[from, to], [to, from]].contains(cut));
-            let Some((cluster, receiver)) = world.running(to) else { return Err("refused".to_owned()) };
-            if is_cut() || !is_alive.load(Ordering::SeqCst) {
-                return lost.await;
-            }
-            if of.is_some() && cluster.node.placement().map(|placement| placement.map.cluster.clone()) != of {
-                world.pass(message, false);
-                return Err("another cluster".to_owned());
-            }
-            // The second set: the first one completes no move of its own slots that it has not frozen.
-            if world.bug == Some(Bug::NotFrozen)
-                && to == 1
-                && kind == ASK
-                && matches!(decode(&request), Ok(Request::Freeze(_)))
-            {
-                return Ok(encode(&Reply::Frozen(cluster.node.stats().durable.0)).into());
-            }
-            let visitor = Visitor::new(cluster, "localhost".to_owned());
-            // It is handled to the end, even if the caller has gone.
-            let answer = tokio::spawn({
-                let world = world.clone();
-                async move {
-                    let answer = visitor.answer(kind, request.into()).await;
-                    world.pass(message, false);
-                    answer
-                }
-            });
-            let answer = timeout(within, answer).await.map_err(|_| "too late".to_owned())?.unwrap();
-            let is_there = receiver.load(Ordering::SeqCst) && is_alive.load(Ordering::SeqCst);
-            if is_cut() || !is_there { lost.await } else { answer.map(Into::into) }
-        })
-    }
-}
-
-struct Clients {
-    world: Arc<World>,
-    clock: Clock,
-    calls: Mutex<BTreeMap<KeyId, Vec<Call>>>,
-    writes: Mutex<u64>,
-    are_done: AtomicBool,
-}
-
-impl Clients {
-    async fn work(self: Arc<Self>, mut random: Random) {
-        while !self.are_done.load(Ordering::Relaxed) {
-            sleep(Duration::from_micros(random.below(20_000))).await;
-            let key = random.below(KEYS) as KeyId;
-            let ask = match random.below(10) {
-                0..5 => Ask::Get,
-                5 => Ask::Delete { condition: Asked::Always },
-                _ => {
-                    let mut writes = self.writes.lock().unwrap();
-                    *writes += 1;
-                    Ask::Put { write: *writes, condition: Asked::Always, lifetime: Lifetime::Forever }
-                }
-            };
-            self.ask(key, ask, random.below(3) as usize).await;
-        }
-    }
-
-    /// One operation, which begins at this node. False if it certainly changed nothing.
-    async fn ask(&self, key: KeyId, ask: Ask, begin: usize) -> bool {
-        let (asked, name, mut at) = (self.clock.now(), format!("key{key}"), begin);
-        for _ in 0..5 {
-            let Some((cluster, is_alive)) = self.world.running(at) else { return false };
-            let (node, slot) = (&cluster.node, slot_of(name.as_bytes()));
-            let Ok(Ok(placement)) = timeout(PATIENCE, node.wait_for_owner(slot)).await else { return false };
-            if let Some(Owner::Other(_, set)) = placement.as_ref().map(|placement| placement.owner(slot)) {
-                at = number_of(&set.nodes[0].http);
-                continue;
-            }
-            let outcome = timeout(PATIENCE, perform(node, name.as_bytes(), ask)).await;
-            let outcome = match outcome {
-                Ok(Err(())) => return false,
-                Ok(Ok(outcome)) if is_alive.load(Ordering::SeqCst) => outcome,
-                _ if matches!(ask, Ask::Get) => return false,
-                _ => Outcome::Unknown,
-            };
-            let call = Call { key, ask, asked, answered: self.clock.now(), outcome };
-            self.calls.lock().unwrap().entry(key).or_default().push(call);
-            return true;
-        }
-        false
-    }
-
-    fn check(&self) -> Result<(), Failure> {
-        let calls = self.calls.lock().unwrap();
-        for (key, calls) in &*calls {
-            let mut model = Model::new(false, true);
-            model.learn(calls).map_err(|why| (Symptom::AmbiguousVersion, format!("key={key} {why}")))?;
-            let start = [Possible::known(State::Absent)];
-            linear::check(&model, true, &start, calls, Ending::Running).map_err(|violation| {
-                let symptom = match &violation {
-                    Violation::At { possible, .. }
-                        if possible.iter().all(|state| *state == State::Absent) =>
-                    {
-                        Symptom::RevivedKey
-                    }
-                    Violation::At { .. } => Symptom::LostWrite,
-                    Violation::Undecided => Symptom::Unfinished,
-                };
-                (symptom, format!("no order explains the answers, key={key}: {violation:?} {calls:#?}"))
-            })?;
-        }
-        Ok(())
-    }
-}
-
-/// An error: nothing was done.
-async fn perform(node: &Node, key: &[u8], ask: Ask) -> Result<Outcome, ()> {
-    match ask {
-        Ask::Get => {
-            let Some(entry) = node.get(key).await.map_err(drop)? else { return Ok(Outcome::Absent) };
-            let write = String::from_utf8(entry.value().unwrap().to_vec()).unwrap().parse().unwrap();
-            Ok(Outcome::Found { write, version: entry.version(), expires_at: None })
-        }
-        Ask::Put { write, .. } => {
-            let value = write.to_string().into();
-            let (expiry, condition) = (Expiry::Never, Condition::Always);
-            let put = Put { key, value, content_type: None, expiry, condition, level: None };
-            let written = node.put(&put).await.map_err(|error| assert_eq!(error.code(), Code::Moving))?;
-            let done = Outcome::Done { version: written.seq, created: None, expires_at: None };
-            Ok(node.wait_for(written.barrier).await.map_or(Outcome::Unknown, |()| done))
-        }
-        Ask::Delete { .. } => {
-            let deleted = node.delete(key, Condition::Always, None).await.map_err(drop)?;
-            let Some(written) = deleted else { return Ok(Outcome::Absent) };
-            let done = Outcome::Done { version: written.seq, created: None, expires_at: None };
-            Ok(node.wait_for(written.barrier).await.map_or(Outcome::Unknown, |()| done))
-        }
-    }
-}
-
 /// Returns the number of messages since the change has begun. A run whose fault never happens fails.
 fn run(change: Change, seed: u64, fault: Option<Fault>, bug: Option<Bug>) -> Result<u64, Failure> {
     let runtime =
@@ -469,9 +52,7 @@ fn run(change: Change, seed: u64, fault: Option<Fault>, bug: Option<Bug>) -> Res
         let world = World::new(seed, bug, &[0; 3]);
         world.state().fault = fault;
         let (before, after) = if change == Change::Growth { (2, 3) } else { (3, 2) };
-        let clock = Clock::start();
-        let (calls, writes, are_done) = Default::default();
-        let clients = Arc::new(Clients { world: world.clone(), clock, calls, writes, are_done });
+        let clients = Clients::new(world.clone());
         start_in_order(&world, before).await?;
         let mut random = Random::from_seed(std::array::from_fn(|at| (seed >> (at % 8 * 8)) as u8));
         let working: Vec<_> = (0..4)

@@ -1,9 +1,14 @@
 //! Moves that cannot advance: a fault is never repaired, or the writers are faster than the link.
 
+use emberkeep_client::slot_of;
+use emberkeep_storage::Condition;
 use tokio::time::Instant;
 
 use super::*;
-use crate::node::operations::{self, UNDO_AFTER};
+use crate::node::{
+    Node, Put,
+    operations::{self, UNDO_AFTER},
+};
 
 /// A move has fewer messages than this.
 const MESSAGES: u64 = 12;

@@ -1,6 +1,6 @@
 //! Slot moves between sets that have remote members.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, sync::atomic::AtomicBool};
 
 use futures_util::future::BoxFuture;
 use tokio::time::Instant;
@@ -8,7 +8,8 @@ use tokio::time::Instant;
 use super::*;
 use crate::{
     node::{
-        error::{Error, Result},
+        Node,
+        error::{Code, Error, Result},
         recovery::{RecoveryStep, Survivor},
         upgrade::FORMAT_ZONES,
         zones::ZonedSet,
