@@ -16,8 +16,7 @@ use serde_json::Value;
 
 use super::{
     node::{ask, ask_retryable},
-    progress::say,
-    waiting::{SHOW_EVERY, operations},
+    waiting::show_until,
 };
 use crate::node::error::{Code, Error, Result};
 
@@ -88,17 +87,14 @@ impl Set {
     fn send(&mut self, (method, target): (Method, String)) -> Result<Value> {
         let (node, term) = (self.node.clone(), self.status["term"].clone());
         let reply = ask_in_background(&node, method, target);
-        loop {
-            if let Ok(reply) = reply.recv_timeout(SHOW_EVERY) {
-                return reply;
-            }
-            if !self.refresh() || self.node != node || self.status["term"] != term {
-                let interrupted = Error::new(Code::OutcomeUnknown, "the primary has not replied");
-                return reply.try_recv().unwrap_or(Err(interrupted));
-            }
-            self.served_at = Instant::now();
-            operations(&self.status).iter().for_each(say);
-        }
+        let status = || {
+            (self.refresh() && self.node == node && self.status["term"] == term).then(|| {
+                self.served_at = Instant::now();
+                self.status.clone()
+            })
+        };
+        show_until(&reply, status)
+            .unwrap_or_else(|| Err(Error::new(Code::OutcomeUnknown, "the primary has not replied")))
     }
 
     /// Reads the status from the first member that knows a primary. False: none does.

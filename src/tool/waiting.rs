@@ -2,10 +2,7 @@
 
 use std::{
     fmt,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::mpsc::{self, Receiver},
     thread,
     time::Duration,
 };
@@ -19,7 +16,7 @@ use super::{node::ask, progress::say};
 use crate::{config::units::show_bytes, node::operations::Operation};
 
 /// How often a waiting tool reads and shows the status.
-pub(super) const SHOW_EVERY: Duration = Duration::from_secs(2);
+const SHOW_EVERY: Duration = Duration::from_secs(2);
 
 /// One line for people.
 impl fmt::Display for Operation {
@@ -42,18 +39,25 @@ pub(super) fn operations(status: &Value) -> Vec<Operation> {
 
 /// Runs `wait`, and meanwhile prints the operations that `node` knows on stderr.
 pub(super) fn with_progress<T>(node: &Address, wait: impl FnOnce() -> T) -> T {
-    let has_ended = Arc::new(AtomicBool::new(false));
-    let (node, stops) = (node.clone(), has_ended.clone());
+    let (node, (end, ended)) = (node.clone(), mpsc::channel());
+    let status = move || Some(ask(&node, Method::GET, "/cluster/status", None).unwrap_or_default());
     // The thread is not joined, because its request may hang.
-    thread::spawn(move || {
-        thread::sleep(SHOW_EVERY);
-        while !stops.load(Ordering::Relaxed) {
-            let status = ask(&node, Method::GET, "/cluster/status", None).unwrap_or_default();
-            operations(&status).iter().filter(|_| !stops.load(Ordering::Relaxed)).for_each(say);
-            thread::sleep(SHOW_EVERY);
-        }
-    });
+    thread::spawn(move || show_until(&ended, status));
     let outcome = wait();
-    has_ended.store(true, Ordering::Relaxed);
+    end.send(()).ok();
     outcome
+}
+
+/// Prints the operations of each `status` on stderr until the outcome arrives. `None`: `status` has given up before that.
+pub(super) fn show_until<T>(outcome: &Receiver<T>, mut status: impl FnMut() -> Option<Value>) -> Option<T> {
+    loop {
+        if let Ok(outcome) = outcome.recv_timeout(SHOW_EVERY) {
+            return Some(outcome);
+        }
+        let status = status();
+        if let Ok(outcome) = outcome.try_recv() {
+            return Some(outcome);
+        }
+        operations(&status?).iter().for_each(say);
+    }
 }
