@@ -1,6 +1,6 @@
 //! The switch to another zone, and the recovery from the loss of one.
 
-use std::{fs, thread, time::Duration};
+use std::{fs, time::Duration};
 
 use emberkeep_client::slot_of;
 
@@ -181,7 +181,8 @@ fn a_recovery_keeps_the_acknowledged_writes_in_the_ledger_of_its_survivor() {
     writer.load.wait_for_progress();
     // The notice of the last commit stays in its socket, and is lost with it.
     set[2].signal("STOP");
-    thread::sleep(Duration::from_millis(200));
+    // By then it has acknowledged all that the survivor had confirmed.
+    set[0].wait_status("the loss of its quorum", |status| status["primary"].is_null());
     [0, 2].into_iter().for_each(|node| set[node].kill());
     let book = writer.finish();
     set[2].serve();

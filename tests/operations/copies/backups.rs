@@ -5,6 +5,9 @@ use std::{thread, time::Duration};
 use super::{SHORT_LOG, fill, gate::Gate, names_in, operation, overwrite, snapshot, wait_for_finding};
 use crate::support::{Book, Cluster, Node, Security, Site, Writer, process::Process, wait::eventually};
 
+/// A lease that is not renewed has ended after this time.
+const BEYOND_A_LEASE: Duration = Duration::from_secs(21);
+
 /// Writes several segments, and a snapshot that replaces them. Returns a check whether the oldest one still exists.
 fn outdate_log(node: &Node) -> impl Fn() -> bool + use<> {
     let oldest = names_in(node, "wal").into_iter().find(|name| name.contains(".wal")).unwrap();
@@ -48,8 +51,8 @@ fn a_waiting_backup_keeps_the_log_and_a_killed_one_releases_it() {
     gate.close_for("GET /v1/log?");
     let mut tool = Process::start(&mut node.site.tool(&line));
     wait_for_finding(&node, "stop it to release the log");
-    // Together with the stall, this is longer than a lease that is not renewed.
-    thread::sleep(Duration::from_secs(11));
+    let idle = r#"operation_idle_seconds{kind="backup",description="backing up node local"}"#;
+    eventually(|| node.metric(idle).expect("the lease is renewed") > BEYOND_A_LEASE.as_secs_f64());
     let is_kept = outdate_log(&node);
     assert!(is_kept());
     tool.kill();
@@ -66,7 +69,8 @@ fn a_reader_of_the_last_release_keeps_the_log_while_it_loads_a_snapshot() {
     let get = |target: &str| node.client().ok("GET", target, &[("emberkeep-format", "3")], b"").unwrap();
     get("/v1/log/snapshot");
     get(&format!("/v1/log/snapshot/{}/0", names_in(&node, "snap")[0]));
-    thread::sleep(Duration::from_secs(21));
+    // No event marks a lease that does not end.
+    thread::sleep(BEYOND_A_LEASE);
     assert!(outdate_log(&node)());
 }
 
