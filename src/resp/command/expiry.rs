@@ -73,9 +73,9 @@ pub struct Only {
 }
 
 impl Only {
-    pub fn parse(args: Args<'_>) -> Result<Only, Fail> {
+    pub fn parse<'a>(words: impl Iterator<Item = &'a [u8]>) -> Result<Only, Fail> {
         let mut only = Only::default();
-        for word in args.from(3).iter() {
+        for word in words {
             match word {
                 w if is(w, "NX") => only.absent = true,
                 w if is(w, "XX") => only.present = true,
@@ -122,7 +122,7 @@ pub fn pexpireat(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>)
 }
 
 fn expire_by(name: &str, unit: Unit, keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
-    let only = Only::parse(args)?;
+    let only = Only::parse(args.from(3).iter())?;
     let number = number::integer(&args[2]).ok_or(Fail::NOT_AN_INTEGER)?;
     let new = unit.instant(number, keys.now()).map(clamped).ok_or_else(|| Fail::expire_time(name))?;
     let allowed = keys.deadline(&args[1]).is_some_and(|old| only.allows(old, new));

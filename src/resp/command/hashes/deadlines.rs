@@ -116,7 +116,7 @@ pub fn hpexpireat(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>
 
 fn expire(command: &str, unit: Unit, keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let fields_at = find_fields(args, 3)?;
-    let only = Only::parse(args.range(0, fields_at))?;
+    let only = Only::parse(args.range(3, fields_at).iter())?;
     let names = counted(args, fields_at, 1)?.ok_or(WRONG_COUNT)?;
     let at = deadline(keys, command, unit, &args[2])?;
     let done = if has_passed(keys, Some(at)) { REMOVED } else { CHANGED };
