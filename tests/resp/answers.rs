@@ -194,6 +194,39 @@ fn deadlines_are_given_changed_and_taken_away() {
     ]);
 }
 
+/// Redis 8 takes these forms and sends them to its replicas, so an import meets them. Valkey refuses them.
+#[test]
+fn options_for_the_deadlines_of_fields_may_follow_the_fields() {
+    const WRONG_COUNT: &str = "-ERR numfields should be greater than 0…";
+    answers_with_frozen_clock(&[
+        ("HSET h a 1 b 2", ":2"),
+        ("HEXPIRE h 100 FIELDS 1 a NX", "[:1]"),
+        ("HEXPIRE h 200 NX FIELDS 2 a b NX", "[:0, :1]"),
+        ("HPEXPIRE h 150000 FIELDS 2 a b lt", "[:0, :1]"),
+        ("HTTL h FIELDS 2 a b", "[:100, :150]"),
+        ("HEXPIREAT h 4000000000 FIELDS 1 a GT", "[:1]"),
+        ("HPEXPIREAT h 5000000000000 FIELDS 1 a LT", "[:0]"),
+        ("HEXPIRE h 100 FIELDS 2 a NX", "[:1, :-2]"),
+        ("HSETEX h FIELDS 1 a 5 EX 300", ":1"),
+        ("HSETEX h FIELDS 1 a 6 KEEPTTL FXX", ":1"),
+        ("HSETEX h FNX FIELDS 1 a 7 EX 1", ":0"),
+        ("HSETEX h EX 1 FIELDS 1 c 7 FXX", ":0"),
+        ("HTTL h FIELDS 2 a c", "[:300, :-2]"),
+        ("HGETEX h FIELDS 1 a EX 400", "[\"6\"]"),
+        ("HGETEX h FIELDS 1 b PERSIST", "[\"2\"]"),
+        ("HEXPIRE h 1 FIELDS 1 a b", WRONG_COUNT),
+        ("HEXPIRE h 1 FIELDS 2 a", WRONG_COUNT),
+        ("HEXPIRE h 1 NX FIELDS 1 a XX", WRONG_COUNT),
+        ("HSETEX h FIELDS 1 a 5 b 6", WRONG_COUNT),
+        ("HSETEX h FIELDS 1 a 5 EX", WRONG_COUNT),
+        ("HGETEX h EX 1 FIELDS 1 a PERSIST", WRONG_COUNT),
+        ("HGETEX h EX FIELDS 1 a 1", SYNTAX),
+        ("HPERSIST h FIELDS 1 a NX", WRONG_COUNT),
+        ("HGETDEL h FIELDS 1 a NX", WRONG_COUNT),
+        ("HTTL h FIELDS 2 a b", "[:400, :-1]"),
+    ]);
+}
+
 #[test]
 fn keys_are_counted_renamed_copied_and_deleted() {
     answers_with_frozen_clock(&[

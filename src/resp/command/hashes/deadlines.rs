@@ -1,4 +1,5 @@
-//! The deadlines of fields, and the other commands that end in `FIELDS count field...`, as in Valkey 9.1.
+//! The deadlines of fields, and the other commands that end in `FIELDS count field...`, as in Valkey 9.1. As in Redis 8,
+//! options may also follow the fields.
 //!
 //! Clients give and get times of the system clock; a field holds one of the engine's.
 
@@ -11,7 +12,7 @@ use crate::{
         command::{
             expiry::{Only, Unit, clamped},
             keys::Keys,
-            options::{self, Words},
+            options,
         },
         fail::{Done, Fail},
         wire::{
@@ -34,16 +35,41 @@ const REMOVED: i64 = 2;
 /// The position of `FIELDS` in the commands without options. Valkey does not look at that word, so any is accepted.
 const FIELDS_AT: usize = 2;
 
-/// The position of the word `FIELDS`, behind the options that begin at `from`.
-fn find_fields(args: Args<'_>, from: usize) -> Result<usize, Fail> {
-    (from..args.len() - 1).find(|at| is(&args[*at], "FIELDS")).ok_or(WRONG_COUNT)
+/// The words that may be options.
+type Words<'w, 'a> = &'w mut dyn Iterator<Item = &'a [u8]>;
+
+/// The words of the fields behind `FIELDS count`, of which each has `width`, and the words after them. `None` if there are too few.
+fn split_fields(
+    args: Args<'_>,
+    fields_at: usize,
+    width: usize,
+) -> Result<Option<(Args<'_>, Args<'_>)>, Fail> {
+    let (count, words) = (options::int(&args[fields_at + 1])?, args.from(fields_at + 2));
+    let len = usize::try_from(count).ok().and_then(|count| count.checked_mul(width));
+    Ok(len.filter(|len| (1..=words.len()).contains(len)).map(|len| (words.range(0, len), words.from(len))))
 }
 
-/// The words behind `FIELDS count`, of which each field has `width`. `None` if the count is wrong.
-fn counted(args: Args<'_>, fields_at: usize, width: usize) -> Result<Option<Args<'_>>, Fail> {
-    let (count, words) = (options::int(&args[fields_at + 1])?, args.from(fields_at + 2));
-    let expected = usize::try_from(count).ok().and_then(|count| count.checked_mul(width));
-    Ok((count > 0 && expected == Some(words.len())).then_some(words))
+/// The fields of a command without options. `None` if their count is wrong.
+fn only_fields(args: Args<'_>) -> Result<Option<Args<'_>>, Fail> {
+    Ok(split_fields(args, FIELDS_AT, 1)?.filter(|(_, rest)| rest.len() == 0).map(|(names, _)| names))
+}
+
+/// The options that begin at `from` or follow the fields, and the words of the fields, of which each has `width`.
+fn options_and_fields<'a, T>(
+    args: Args<'a>,
+    from: usize,
+    width: usize,
+    parse: impl Fn(Words<'_, 'a>) -> Result<T, Fail>,
+) -> Result<(T, Args<'a>), Fail> {
+    let fields_at = (from..args.len() - 1).find(|at| is(&args[*at], "FIELDS")).ok_or(WRONG_COUNT)?;
+    let before = args.range(from, fields_at);
+    let mut options = parse(&mut before.iter())?;
+    let (fields, after) = split_fields(args, fields_at, width)?.ok_or(WRONG_COUNT)?;
+    if after.len() > 0 {
+        // Valkey counts any further word as a field, so a wrong one gets its error.
+        options = parse(&mut before.iter().chain(after.iter())).map_err(|_| WRONG_COUNT)?;
+    }
+    Ok((options, fields))
 }
 
 /// The deadline that a client asks for, in the engine's time. Unlike that of a key, its number may be 0 but not negative.
@@ -115,9 +141,7 @@ pub fn hpexpireat(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>
 }
 
 fn expire(command: &str, unit: Unit, keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
-    let fields_at = find_fields(args, 3)?;
-    let only = Only::parse(args.range(3, fields_at).iter())?;
-    let names = counted(args, fields_at, 1)?.ok_or(WRONG_COUNT)?;
+    let (only, names) = options_and_fields(args, 3, 1, |words| Only::parse(words))?;
     let at = deadline(keys, command, unit, &args[2])?;
     let done = if has_passed(keys, Some(at)) { REMOVED } else { CHANGED };
     reply.array(names.len());
@@ -134,7 +158,7 @@ fn expire(command: &str, unit: Unit, keys: &mut Keys<'_, '_>, args: Args<'_>, re
 }
 
 pub fn hpersist(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
-    let names = counted(args, FIELDS_AT, 1)?.ok_or(WRONG_COUNT)?;
+    let names = only_fields(args)?.ok_or(WRONG_COUNT)?;
     reply.array(names.len());
     let is_changed = change_deadlines(keys, &args[1], names, None, |field| {
         let outcome = field.map_or(NO_FIELD, |field| field.deadline.map_or(NO_DEADLINE, |_| CHANGED));
@@ -164,7 +188,7 @@ pub fn hpexpiretime(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'
 }
 
 fn reply_deadlines(unit: Unit, keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
-    let names = counted(args, FIELDS_AT, 1)?.ok_or(Fail::SYNTAX)?;
+    let names = only_fields(args)?.ok_or(Fail::SYNTAX)?;
     let (found, moment) = (keys.read(&args[1], Hash)?, keys.moment());
     let in_unit = |at: UnixMillis| {
         let (left, instant) = (at.0.saturating_sub(moment.engine_now().0), moment.to_system(at).0);
@@ -200,9 +224,9 @@ struct Options<'a> {
 }
 
 impl<'a> Options<'a> {
-    /// Reads the words behind the key. An option may be repeated, but not contradicted.
-    fn parse(args: Args<'a>, sets: bool) -> Result<Options<'a>, Fail> {
-        let (mut options, mut words) = (Options::default(), Words::new(args, 2));
+    /// An option may be repeated, but not contradicted.
+    fn parse(words: Words<'_, 'a>, sets: bool) -> Result<Options<'a>, Fail> {
+        let mut options = Options::default();
         let require = |condition: &mut Option<bool>, exists| match condition.replace(exists) {
             Some(before) if before != exists => Err(Fail::SYNTAX),
             _ => Ok(()),
@@ -218,7 +242,7 @@ impl<'a> Options<'a> {
                 w => {
                     let unit =
                         Unit::of_option(w).filter(|unit| options.time.is_none_or(|(old, _)| old == *unit));
-                    options.time = Some((unit.ok_or(Fail::SYNTAX)?, words.value()?));
+                    options.time = Some((unit.ok_or(Fail::SYNTAX)?, words.next().ok_or(Fail::SYNTAX)?));
                 }
             }
         }
@@ -234,9 +258,7 @@ impl<'a> Options<'a> {
 }
 
 pub fn hgetex(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
-    let fields_at = find_fields(args, 2)?;
-    let options = Options::parse(args.range(0, fields_at), false)?;
-    let names = counted(args, fields_at, 1)?.ok_or(WRONG_COUNT)?;
+    let (options, names) = options_and_fields(args, 2, 1, |words| Options::parse(words, false))?;
     if options.time.is_none() && !options.persists {
         return reply_values(keys, &args[1], names, reply);
     }
@@ -247,7 +269,7 @@ pub fn hgetex(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) ->
 }
 
 pub fn hgetdel(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
-    let names = counted(args, FIELDS_AT, 1)?.ok_or(WRONG_COUNT)?;
+    let names = only_fields(args)?.ok_or(WRONG_COUNT)?;
     get_and_change(keys, &args[1], names, Some(UnixMillis(0)), "hdel", reply)
 }
 
@@ -271,9 +293,8 @@ fn get_and_change(
 }
 
 pub fn hsetex(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
-    let (key, fields_at) = (&args[1], find_fields(args, 2)?);
-    let options = Options::parse(args.range(0, fields_at), true)?;
-    let fields = pairs(counted(args, fields_at, 2)?.ok_or(WRONG_COUNT)?);
+    let (options, words) = options_and_fields(args, 2, 2, |words| Options::parse(words, true))?;
+    let (key, fields) = (&args[1], pairs(words));
     let found = keys.read(key, Hash)?;
     let hash = found.view();
     if options.key_exists.is_some_and(|wanted| wanted == hash.is_empty()) {
