@@ -115,6 +115,33 @@ fn a_founder_that_fails_before_its_first_write_does_not_replace_a_site_that_has_
 }
 
 #[test]
+fn a_founder_that_fails_before_another_survivor_has_joined_does_not_replace_a_site_that_has_returned() {
+    let mut set = start(&Site::new(), 1, &TWO_SITES[..5], &[]);
+    // The other survivor has the shorter log, so node 3 is the founder.
+    set[4].kill();
+    let mut book = fill(&set);
+    lose(&mut set, &[0, 1, 2], 3);
+    set[4].serve();
+    allow_startup(&set[4], false);
+    order_recovery(&set[3]);
+    set[4].end();
+    set[3].insist("PUT", &key_target("founded"), b"1");
+    set[3].kill();
+    bring_back_east(&mut set, &mut book);
+    // A supervisor would start it again.
+    for _ in 0..2 {
+        set[3].refused().is(2, &["recovery is not complete", "is not lost any more"]);
+    }
+    set.expect(&book);
+    // The operator may still choose the west.
+    (0..3).for_each(|node| set[node].kill());
+    allow_startup(&set[4], true);
+    (3..5).for_each(|node| set[node].serve());
+    eventually(|| (3..5).all(|node| !set[node].data_dir.join("RECOVERY.plan.tmp").exists()));
+    eventually(|| set[4].get("founded").is_some());
+}
+
+#[test]
 fn a_member_that_has_stopped_for_a_recovery_in_vain_follows_its_set_again() {
     let mut set = start(&Site::new(), 1, &TWO_SITES[..4], &[]);
     let mut book = fill(&set);

@@ -4,6 +4,9 @@
 //! is the *decider*, and its election is the irreversible step of the whole recovery. The other founders wait for its first frame, and
 //! each other survivor waits for that of its own founder.
 //!
+//! Until another survivor has joined it, only the founder knows of its election, and the old set may return unaware. So a founder that
+//! restarts in that time checks again, and does not start if both sets may have taken writes.
+//!
 //! A survivor that does not act is a member of its old set, with its ledger. Unless it is a founder, it keeps asking, and restarts if
 //! it was only late.
 
@@ -15,13 +18,13 @@ use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 
 use super::{
-    inquiry::{Absence, Inquiry, Nodes},
+    inquiry::{Absence, Answers, Inquiry, Nodes},
     planning::sign_of_life,
 };
 use crate::{
     node::{
         Node,
-        error::Result,
+        error::{Error, Result},
         operations::{Kind, UNDO_AFTER},
         recovery::{Proposal, RecoveryPlan, Survivor},
         replication::show_id,
@@ -30,6 +33,7 @@ use crate::{
     replica_set::{driver::Start, has_formed, recover_again, take_new_seat},
 };
 
+const CHECKING: &str = "checks that the other site is still lost";
 const STARTUP_POLL: Duration = Duration::from_millis(200);
 const WATCH_POLL: Duration = Duration::from_secs(1);
 /// A startup waits this long for a founder that is not starting. Meanwhile it holds up the next recovery.
@@ -50,7 +54,7 @@ enum Outcome {
 /// thread.
 ///
 /// # Errors
-/// If the data directory cannot be read or written.
+/// If the data directory cannot be read or written; `InvalidArgument` if it would replace a set that has returned.
 pub(crate) async fn settle(
     node: &Node,
     nodes: &dyn Nodes,
@@ -64,7 +68,7 @@ pub(crate) async fn settle(
     };
     if let Some(proposal) = node.proposal().filter(is_due) {
         let plan = &proposal.plan;
-        match decide(node, nodes, &proposal, mandate, waiting).await {
+        match decide(node, nodes, &proposal, mandate, &waiting).await {
             Ok(founded_at) => {
                 take_new_seat(node, &proposal, founded_at).await?;
                 (start.hello.id, start.hello.set) = (plan.id, Some(plan.set.clone()));
@@ -81,6 +85,22 @@ pub(crate) async fn settle(
     node.load_recovery_plan()?;
     if start.founds.is_some() && node.pending_recovery(start.hello.id).is_some() && !has_formed(node)? {
         start.founds = None;
+    }
+    let is_founded = |stored: &Arc<Proposal>| {
+        stored.is_accepted && stored.plan.is_founder() && stored.plan.id == start.hello.id
+    };
+    if let Some(proposal) = node.proposal().filter(is_founded)
+        && has_formed(node)?
+    {
+        waiting(CHECKING.to_owned());
+        let answers = ask_old_nodes(nodes, &proposal).await.answers;
+        check_lost(&proposal.plan, &data_set_of(node)?, &answers).map_err(|why| {
+            Error::invalid(format!(
+                "this member has founded a set whose recovery is not complete, and {why}. To keep the old set, move this \
+                 directory aside, start the node empty, and add it with `cluster add`. To continue the recovery and lose \
+                 the later writes of the old set, stop its nodes in the other zones, and start this node again"
+            ))
+        })?;
     }
     Ok(())
 }
@@ -106,26 +126,40 @@ async fn decide(
     if !plan.is_decider() {
         await_founder(nodes, plan, &waiting).await?;
     }
-    waiting("checks that the other site is still lost".to_owned());
+    waiting(CHECKING.to_owned());
     check_authority(node, nodes, proposal).await.map(|()| None)
 }
 
 /// Refuses if the set of this founder works without the survivors. The decider checks every set.
 async fn check_authority(node: &Node, nodes: &dyn Nodes, proposal: &Proposal) -> Result<(), String> {
+    let (plan, inquiry) = (&proposal.plan, ask_old_nodes(nodes, proposal).await);
+    inquiry.check_refusals()?;
+    let own = data_set_of(node).map_err(|error| error.to_string())?;
+    let listed =
+        plan.cluster.iter().filter(|_| plan.is_decider()).flat_map(|(_, common)| common.map.sets.values());
+    let mut data_sets = listed.map(|set| &set.data_set).chain([&own]);
+    data_sets.try_for_each(|data_set| check_lost(plan, data_set, &inquiry.answers))
+}
+
+/// Asks all nodes, and keeps the answers of those that have not accepted this recovery.
+async fn ask_old_nodes(nodes: &dyn Nodes, proposal: &Proposal) -> Inquiry {
     let (plan, zone) = (&proposal.plan, proposal.plan.zone());
     let mut inquiry = Inquiry::of(nodes, [&proposal.known[..], &plan.nodes].concat()).await;
-    inquiry.check_refusals()?;
     inquiry.answers.retain(|(_, member)| !has_accepted(member, plan));
     for (_, Survivor { id, primary, zones, .. }) in &mut inquiry.answers {
         // A primary in this zone may have stopped for this recovery. If not, it answers for itself.
         primary.take_if(|primary| primary != id && zones.get(primary).is_some_and(|its| its == zone));
     }
-    let own = show_id(node.engine().data_set().map_err(|error| error.to_string())?.id);
-    let listed =
-        plan.cluster.iter().filter(|_| plan.is_decider()).flat_map(|(_, common)| common.map.sets.values());
-    let mut data_sets = listed.map(|set| &set.data_set).chain([&own]);
-    let sign = data_sets.find_map(|data_set| sign_of_life(zone, data_set, &inquiry.answers));
+    inquiry
+}
+
+fn check_lost(plan: &RecoveryPlan, data_set: &str, answers: &Answers) -> Result<(), String> {
+    let sign = sign_of_life(plan.zone(), data_set, answers);
     sign.map_or(Ok(()), |(why, _)| Err(format!("a set is not lost any more, because {why}")))
+}
+
+fn data_set_of(node: &Node) -> Result<String> {
+    Ok(show_id(node.engine().data_set().map_err(Error::from_engine)?.id))
 }
 
 /// Returns the content of [`Outcome::Founded`].
@@ -231,6 +265,11 @@ async fn await_completion(node: Arc<Node>, plan: &RecoveryPlan) {
         sleep(STARTUP_POLL).await;
     }
     drop(progress);
+    // While the proposal is stored, each startup of a founder looks for the old set.
+    let voters = || node.set_state().zones.members.iter().filter(|member| member.votes).count();
+    while plan.is_founder() && plan.set.members.len() > 1 && voters() < 2 {
+        sleep(STARTUP_POLL).await;
+    }
     if let Err(error) = run_blocking(move || node.remove_accepted_proposal()).await {
         tracing::debug!("the proposal of a complete recovery stays: {error}");
     }
