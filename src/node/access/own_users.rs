@@ -329,6 +329,15 @@ impl Merged {
             user.selectors.clone_from(&new.selectors);
         }
         if sets_passwords {
+            // This node has missed the edit of another one, and nothing stored tells which of the two is the later.
+            if users.configured.contains_key(name)
+                && old.is_some_and(|old| users.applied_switch(name, old).is_none())
+            {
+                self.warnings.push(format!(
+                    "the passwords of the user {name:?} in the settings override the edit of another node: if these \
+                     settings are outdated, their passwords may be revoked ones, so update them and restart this node"
+                ));
+            }
             user.set_passwords(merged_passwords(&user, old, new));
             user.is_nopass = new.is_nopass;
         }

@@ -100,6 +100,30 @@ fn an_edit_that_reaches_several_nodes_is_applied_once() {
 }
 
 #[test]
+fn a_node_that_has_missed_two_edits_warns_if_it_starts_with_the_first() {
+    let start = |applied, given, stored: &Users| {
+        let defined =
+            Definitions { users: users(given), has_list: true, fits: true, ..Definitions::default() };
+        OwnUsers::new(defined, Record { applied: users(applied), ..Record::default() }, true)
+            .merge(stored, false)
+    };
+    let mut stored = Users::default();
+    for (applied, given) in [("", "u one"), ("u one", "u two"), ("u two", "u three")] {
+        let merged = start(applied, given, &stored);
+        assert_eq!(merged.warnings, [""; 0]);
+        stored = Users { revision: stored.revision + 1, ..merged.users };
+    }
+    for given in ["u one", "u three"] {
+        let merged = start("u one", given, &stored);
+        assert!(merged.users == stored && merged.warnings.is_empty(), "{given}");
+    }
+    // It looks like a third edit.
+    let merged = start("u one", "u two", &stored);
+    assert_eq!(merged.users.all, users("u two"));
+    assert!(merged.warnings.concat().contains("may be revoked"), "{:?}", merged.warnings);
+}
+
+#[test]
 fn a_removed_setting_takes_only_its_passwords_and_opens_no_set() {
     for (history, alone, in_set) in [
         ("A flag: default one; A flag:", "", "default one"),
