@@ -236,6 +236,8 @@ impl Cluster {
 
 #[cfg(test)]
 mod tests {
+    use emberkeep_storage::inner::random::Random;
+
     use super::*;
     use crate::cluster::hints::HINT_MAX;
 
@@ -266,6 +268,61 @@ mod tests {
             }
         }
         sent / nodes.len()
+    }
+
+    /// For a minute, nodes freeze for up to 15 s, and messages take up to 5 s or are lost. Returns how long after that a node is
+    /// still shown as silent.
+    async fn overload(count: usize, seed: u64) -> Duration {
+        const OVERLOAD: Duration = Duration::from_secs(60);
+        let addresses = Vec::from_iter((0..count).map(|at| Address::new("localhost", 8000 + at as u16)));
+        let mut nodes = Vec::from_iter(addresses.iter().map(|own| Gossip::new(own, seed, Arc::default())));
+        let mut random = Random::from_seed(std::array::from_fn(|at| (seed >> (at % 8 * 8)) as u8));
+        let (begun, mut inboxes) = (Instant::now(), vec![Vec::<(Instant, Bytes)>::new(); count]);
+        let (mut wakes_at, mut publishes_at, mut blind_at) = (vec![begun; count], vec![begun; count], begun);
+        while begun.elapsed() < 2 * OVERLOAD {
+            tokio::time::advance(STEP).await;
+            let (now, is_overloaded) = (Instant::now(), begun.elapsed() < OVERLOAD);
+            for (at, node) in nodes.iter_mut().enumerate() {
+                if wakes_at[at] > now {
+                    continue;
+                }
+                node.tick();
+                inboxes[at]
+                    .extract_if(.., |(due, _)| *due <= now)
+                    .for_each(|(_, message)| node.receive(&message));
+                if publishes_at[at] <= now {
+                    publishes_at[at] = now + PUBLISH_EVERY;
+                    node.publish(&[&addresses[..at], &addresses[at + 1..]].concat(), &Hint::default());
+                }
+                node.tick();
+                while let Some((to, message)) = node.out.to_send() {
+                    let to = usize::from(to.at.parse::<Address>().unwrap().port() - addresses[0].port());
+                    if !is_overloaded {
+                        inboxes[to].push((now, message));
+                    } else if random.below(2) == 0 {
+                        inboxes[to].push((now + STEP * random.below(50) as u32, message));
+                    }
+                }
+                if is_overloaded && random.below(100) == 0 {
+                    wakes_at[at] = (now + STEP * random.below(150) as u32).min(begun + OVERLOAD);
+                }
+            }
+            if nodes.iter().any(|node| node.heard.lock().unwrap().up.len() < count) {
+                blind_at = now;
+            }
+        }
+        blind_at.saturating_duration_since(begun + OVERLOAD)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn nodes_that_were_declared_dead_under_overload_are_soon_seen_again() {
+        let mut longest = Duration::ZERO;
+        for (count, seed) in [2, 3, 6].into_iter().flat_map(|count| (1..=5).map(move |seed| (count, seed))) {
+            let took = overload(count, seed).await;
+            assert!(took < HINT_MAX, "count={count} seed={seed} took={took:?}");
+            longest = longest.max(took);
+        }
+        assert!(longest > Duration::ZERO, "no node was declared dead");
     }
 
     #[tokio::test(start_paused = true)]
