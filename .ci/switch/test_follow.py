@@ -17,7 +17,8 @@ xtrim big maxlen 4000"""
 NEWER = {
     "redis7": "ping",
     "valkey": "hexpire h 9000 fields 1 a; hsetex h px 8000000 fields 1 c 3; set d 1; delifeq d 1; msetex 1 m 1 ex 9000",
-    "redis8": "hexpire h 9000 fields 1 a; hgetex h ex 8000 fields 1 b; increx n ex 9000; msetex 1 m 1 ex 9000; xreadgroup group g e claim 0 streams x >",
+    "redis8": "hexpire h 9000 fields 1 a; hexpire h 9500 fields 1 a gt; hsetex h fields 1 c 5 ex 8000; "
+    "hgetex h ex 8000 fields 1 b; increx n ex 9000; msetex 1 m 1 ex 9000; xreadgroup group g e claim 0 streams x >",
 }
 
 

@@ -1,6 +1,7 @@
 """`go-back`, and an export through a failover."""
 
 import json
+import shutil
 
 import pytest
 from conftest import until
@@ -20,7 +21,7 @@ def test_every_type_arrives_and_outlasts_a_restart_from_the_dump(site, product):
     target.ok("""EVAL "for i = 1, 3000 do redis.call('rpush', 'long', string.rep(i, 200)) end" 0; EXPIRE long 9000""")
     old.client().ok("SELECT 9; SET stale 1; SAVE")
     back(site, new, old, "--copy").ends(5, "--stop-writes first")
-    back(site, new, old, "--stop-writes").ends(5, "has 1 keys and takes writes")
+    back(site, new, old, "--stop-writes").ends(5, "has 1 keys and has been without the fence")
     assert takes_writes(target)
     back(site, new, old, "--stop-writes --force").ends(0)
     back(site, new, old, "--copy --force").ends(0, "none differs")
@@ -47,6 +48,46 @@ def test_a_stop_is_reversible_and_no_import_erases_its_data(site):
     back(site, new, old, "--abort").ends(5, "--force")
     back(site, new, old, "--abort --force").ends(0)
     assert takes_writes(target) and not takes_writes(source)
+
+
+def test_the_redis_of_another_switch_is_refused(site):
+    old, new, other = site.redis("valkey"), site.emberkeep(), site.emberkeep()
+    assert all(server.client() for server in [old, new, other])
+    site.tool(old, other, "--follow").says("following")
+    site.tool(old, other, "--cut-over").ends(0)
+    back(site, new, old, "--stop-writes").ends(5, "a switch to another")
+
+
+def test_an_abort_just_before_the_copy_leaves_redis_as_it_is(site):
+    old, new = site.redis("valkey"), site.emberkeep()
+    assert new.client() and old.client()("SET kept 1")
+    site.tool(old, new, "--follow").says("following")
+    site.tool(old, new, "--cut-over").ends(0)
+    back(site, new, old, "--stop-writes").ends(0)
+    (proxy := Proxy(new)).hold(lambda request: b"go-back" in request)
+    tool = back(site, proxy, old, "--copy")
+    assert proxy.reached.wait(60)
+    back(site, new, old, "--abort").ends(0)
+    new.client().ok("INCR kept")
+    proxy.released.set()
+    tool.ends(5, "has taken writes again")
+    assert old.client()("GET kept") == "1" and not takes_writes(old.client())
+
+
+def test_an_export_needs_no_temporary_file_and_does_not_continue_on_other_data(site):
+    http = site.port()
+    primary, _ = site.emberkeep(http=http), site.emberkeep(f"--replica-of 127.0.0.1:{http}")
+    until(lambda: "connected_slaves:1" in primary.client()("INFO replication"))
+    primary.client().ok("""EVAL "for i = 1, 5000 do redis.call('set', i, i) end" 0""")
+    site.run(f"env TMPDIR=missing emberkeep export all.rdb --from {primary.url}").ends(0, "exported 5000 keys")
+    (proxy := Proxy(primary)).hold(nth(3, b"SCAN"))
+    tool = site.run(f"emberkeep export all.rdb --from {proxy.url}")
+    assert proxy.reached.wait(60)
+    primary.kill()
+    shutil.rmtree(site.path / str(primary.port))
+    primary.start().client()
+    proxy.released.set()
+    tool.ends(5, "nothing was exported")
 
 
 def test_a_redis_that_evicts_or_has_another_writer_fails_the_comparison(site):

@@ -73,6 +73,8 @@ def test_the_guide_loses_nothing_there_and_back_through_kills_failovers_and_rest
     old.promote()
     old.settle()
     assert "min-replicas-to-write 99" in Path(old.primary().command[1]).read_text()
+    for node in old.nodes:
+        old.client(node).ok("CONFIG RESETSTAT")
 
     step(stop_writes).ends(0)
     primary().kill().start()

@@ -1,4 +1,4 @@
-"""Each fault at each step of the switch and the way back, behind three Sentinels, at `maxmemory` and under writes.
+"""Each fault at each step of the switch and the way back, behind three Sentinels and under writes. Until the way back, Redis evicts.
 
 `.ci/run` takes one cell for each step, and SWITCH_CELLS=all takes all.
 """
@@ -15,7 +15,7 @@ from proxy import Proxy, nth
 from redis import RedisError
 from sentinels import Group
 
-STEPS = ["copy", "follow", "verify", "fence", "complete", "completed", "back_copy", "back_compare"]
+STEPS = ["copy", "follow", "verify", "fence", "complete", "completed", "back_stop", "back_copy", "back_compare"]
 FAULTS = ["failover", "sentinel_failover", "killed_source", "killed_tool", "killed_target"]
 
 
@@ -68,8 +68,7 @@ class Switch:
             self.old.client(node).ok(f"CONFIG SET maxmemory {int(info['used_memory']) - 200000}")
         self.writer = Writer(lambda: (client := Client(self.old.primary().port)) and client("AUTH pw") and client)
         self.writer.advances()
-        assert "evicted_keys:0\r" not in source("INFO stats")
-        self.follower = None
+        self.follower, self.evicted = None, {f"warm:{number}" for number in range(1, 1501)} - set(source("KEYS warm:*"))
 
     def target(self):
         return self.old.client(self.new)
@@ -131,6 +130,9 @@ def there(switch, step, fault):
     tool = switch.follower = switch.step("--follow")
     if step != "copy":
         tool.says("following")
+        warm = switch.old.settle()("KEYS warm:*")
+        switch.old.settle().ok("""EVAL "for i = 1, 100 do redis.call('set', 'more:' .. i, string.rep('x', 1000), 'ex', 9000) end" 0; WAIT 2 0""")
+        switch.evicted |= set(warm) - set(switch.old.settle()("WAIT 2 0; KEYS warm:*"))
     if step == "verify":
         proxy.hold(lambda request: b"$4\r\nTYPE" in request)
         tool = switch.step("--verify")
@@ -140,7 +142,7 @@ def there(switch, step, fault):
             proxy.hold(lambda request: b"FUNCTION" in request and "fencing" in tool.output())
         else:
             proxy.hold(lambda request: b"COMPLETE" in request, reply=step == "completed")
-        tool = switch.step("--cut-over")
+        tool = switch.step("--cut-over --max-pause 30s")
     assert step == "follow" or proxy.reached.wait(60)
     switch.strike(fault, tool)
     if step == "verify":
@@ -157,9 +159,11 @@ def there(switch, step, fault):
     assert numbers[: len(kept)] == kept and len(set(numbers)) == len(numbers)
     if fault in ("killed_tool", "killed_target"):
         assert set(switch.writer.acknowledged) <= set(numbers)
-    # The source may evict further keys behind the fence.
-    theirs = {key: value for key, value in contents(source).items() if key != (0, "numbers")}
-    assert_equal(theirs, {key: value for key, value in contents(target).items() if key in theirs})
+    source.ok("CONFIG SET maxmemory 0")
+    theirs, ours = ({key: value for key, value in contents(side).items() if key != (0, "numbers")} for side in [source, target])
+    assert_equal(theirs, {key: value for key, value in ours.items() if key in theirs})
+    # A fenced source still evicts, for example to make room for a replica, but the earlier evictions must have arrived.
+    assert len(switch.evicted) > 50 and not switch.evicted & {key for _, key in ours}
 
 
 def back(switch, step, fault):
@@ -169,17 +173,19 @@ def back(switch, step, fault):
     switch.writer.advances()
     for node in switch.old.nodes:
         switch.old.client(node).ok("CONFIG SET maxmemory 64mb")
-    switch.back("--stop-writes").ends(0)
-    switch.writer.stop()
-    if step == "back_copy":
-        switch.proxy.hold(nth(3, b"SCAN"))
+    if step == "back_stop":
+        switch.proxy.hold(lambda request: b"STOP" in request, reply=True)
+        tool = switch.back("--stop-writes")
     else:
-        switch.proxy.hold(lambda request: b"$4\r\nSCAN" in request and b"$3\r\n200" in request)
-    tool = switch.back("--copy")
+        switch.back("--stop-writes").ends(0)
+        switch.proxy.hold(nth(3, b"SCAN") if step == "back_copy" else lambda request: b"SCAN" in request and b"$3\r\n200" in request)
+        tool = switch.back("--copy")
     assert switch.proxy.reached.wait(60)
+    switch.writer.stop()
     switch.strike(fault, tool)
-    if tool.child.wait(200) != 0:
-        assert fault in ("killed_tool", "killed_target") and "repeat --copy" in tool.output()
+    assert tool.child.wait(200) == 0 or fault == "killed_tool", tool.output()
+    if step == "back_stop" or fault == "killed_tool":
+        switch.old.settle()
         switch.back("--copy").ends(0)
     source, target = switch.restart_source(), switch.target()
     assert takes_writes(source) and not takes_writes(target)

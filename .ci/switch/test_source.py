@@ -56,7 +56,8 @@ def test_the_tool_satisfies_no_wait_and_is_no_successor(site, product):
 @pytest.mark.parametrize("writes", ["PING", "SET a 1"])
 def test_a_failover_without_a_real_replica_ends(site, product, writes):
     old = site.redis(product, "--repl-ping-replica-period 3600")
-    (_, tool), source = following(site, old), old.client()
+    (new, tool), source = following(site, old), old.client()
+    new.child.send_signal(signal.SIGSTOP)
     source.ok(f"{writes}; FAILOVER")
     tool.says("the failover is aborted")
     assert source("SET b 1") == "OK"
@@ -67,7 +68,7 @@ def test_the_tool_warns_that_it_counts_as_a_good_replica(site):
 
 
 @both
-def test_the_advised_backlog_evicts_nothing_and_a_full_source_gets_none(site, product):
+def test_a_backlog_that_is_too_large_is_refused_and_the_advised_one_evicts_nothing(site, product):
     old = site.redis(product, "--maxmemory 40mb --maxmemory-policy allkeys-lru --repl-backlog-size 1mb")
     source, new = old.client(), site.emberkeep()
     source.ok("""EVAL "for i = 1, 10000 do redis.call('set', i, string.rep('x', 1000)) end" 0; CONFIG SET repl-backlog-size 256mb""")
@@ -80,6 +81,16 @@ def test_the_advised_backlog_evicts_nothing_and_a_full_source_gets_none(site, pr
     for _ in range(500):
         source("SET big", "x" * 100000)
     assert source("DBSIZE") == 10001
+
+
+def test_a_nearly_full_source_without_eviction_keeps_taking_writes(site):
+    old, new = site.redis("valkey"), site.emberkeep()
+    source, _ = old.client(), new.client()
+    source.ok("""EVAL "for i = 1, 1000 do redis.call('set', i, string.rep('x', 100000)) end" 0""")
+    source.ok(f"CONFIG SET maxmemory {int(re.findall('used_memory:([0-9]+)', source('INFO memory'))[0]) + 4_000_000}")
+    source.ok(re.findall("`(CONFIG SET .*?)`", site.tool(old, new, "--follow").ends(5, "too full").output())[0])
+    site.tool(old, new, "--follow").says("following")
+    assert {source("SET 1", "y" * 10000) for _ in range(1500)} == {"OK"}
 
 
 @both
@@ -179,7 +190,9 @@ def test_the_comparison_behind_the_fence_names_the_key_that_it_has_no_time_for(s
     with repeating(old.client(), "HINCRBY large 1 1; INCR small"):
         until(lambda: "2 never held still" in site.tool(old, new, "--verify").ends(0).output())
     (proxy := Proxy(new)).hold(lambda request: b"HSCAN" in request)
-    assert "1 busy keys were compared" in site.tool(old, proxy, "--cut-over").ends(0, 'pause short: "large" in database 0').output()
+    report = site.tool(old, proxy, "--cut-over").ends(0, 'pause short: "large" in database 0').output()
+    # Without its deadline, the comparison would wait 15 s for the target.
+    assert int(re.findall("cut over in ([0-9]+) ms; 1 busy keys were compared", report)[0]) < 10_000
 
 
 @pytest.mark.parametrize("end", ["limit", "signal"])
@@ -225,6 +238,32 @@ def test_a_repeated_cut_over_fences_a_source_that_has_restarted(site):
     site.tool(old, new, "--cut-over").ends(1, "fenced again")
     assert not takes_writes(old.client())
     site.tool(old, new, "--cut-over").ends(1, "without its fence")
+    site.run(f"emberkeep go-back --from {new.url} --to {old.url} --stop-writes").ends(5, "--force")
+
+
+def test_a_write_between_a_restart_and_a_failover_to_a_fenced_replica_is_not_overlooked(site):
+    old = site.redis("valkey")
+    replica = site.redis("valkey", f"--replicaof 127.0.0.1 {old.port}")
+    until(lambda: "state=online" in old.client()("INFO"))
+    new, _ = following(site, old)
+    site.tool(old, new, "--cut-over").ends(0)
+    old.kill().start().client().ok("SET late 1")
+    until(lambda: replica.client()("GET late") == "1")
+    old.kill()
+    replica.client().ok("REPLICAOF NO ONE")
+    site.tool(replica, new, "--cut-over").ends(1, "without its fence")
+    site.run(f"emberkeep go-back --from {new.url} --to {replica.url} --stop-writes").ends(5, "--force")
+
+
+def test_a_cut_over_that_fails_before_its_fence_lifts_no_other(site):
+    new, _ = following(site, old := site.redis("valkey"))
+    (proxy := Proxy(new)).hold(lambda request: b"COMPLETE" in request)
+    tool = site.tool(old, proxy, "--cut-over")
+    assert proxy.reached.wait(60)
+    site.tool(old, new, f"--cut-over --redis-node 127.0.0.1:{new.port}").ends(5, "may still refuse writes")
+    proxy.released.set()
+    tool.ends(0)
+    assert not takes_writes(old.client())
 
 
 def test_users_who_could_not_log_in_are_named_before_the_fence(site):

@@ -179,11 +179,11 @@ impl Export {
         if one_set && about.is_cluster {
             source.read_here()?;
         }
-        let nodes = Nodes::of(seed, &mut source)?;
+        let nodes = Nodes::of(seed, &mut source, &about)?;
         Ok(Export {
             seed: seed.clone(),
             libraries: source.libraries()?,
-            written: ((about.is_cluster || nodes.are_several()) && !one_set).then(Written::default),
+            written: ((about.is_cluster || nodes.may_fail_over()) && !one_set).then(Written::default),
             nodes,
             named: one_set.then_some(Visit { source, about, is_one_of_many: false }),
             slot_scan: (!one_set).then(SlotScan::default),
@@ -218,7 +218,7 @@ impl Export {
             {
                 Ok(None) => break,
                 Ok(Some(())) => continue,
-                Err(Trouble::Lost(why)) if self.nodes.are_several() && self.written.is_some() => why,
+                Err(Trouble::Lost(why)) if self.nodes.may_fail_over() && self.written.is_some() => why,
                 Err(trouble) => return Err(trouble),
             };
             failure = failure.filter(|(_, keys)| *keys == self.exported.keys);
@@ -386,7 +386,17 @@ impl Export {
     fn count(&mut self, db: u32, key: &[u8], bytes: u64) -> Result<(), Trouble> {
         self.exported.keys += 1;
         self.exported.bytes += bytes;
-        self.written.iter_mut().try_for_each(|written| written.add(db, key)).map_err(Trouble::no_scratch)
+        let Some(written) = &mut self.written else { return Ok(()) };
+        match written.add(db, key) {
+            // The first scan of one set needs no temporary file.
+            Err(error) if !self.nodes.is_cluster() && !written.is_in_use() => {
+                self.progress
+                    .say(&format!("{}, so a failover would end this export", Trouble::no_scratch(error)));
+                self.written = None;
+                Ok(())
+            }
+            added => added.map_err(Trouble::no_scratch),
+        }
     }
 
     /// Notes a key that is not.

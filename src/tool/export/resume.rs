@@ -5,44 +5,64 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::tool::import::{address::Address, connection::Trouble, source::Source};
+use crate::tool::import::{
+    address::Address,
+    connection::Trouble,
+    source::{About, Source},
+};
 
 /// How long an election may take.
 const ELECTION_MAX: Duration = Duration::from_secs(30);
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
-/// Every node that an export has heard of, the named one first.
-pub(super) struct Nodes(Vec<Address>);
+/// Every node that an export has heard of.
+pub(super) struct Nodes {
+    /// The named one comes first.
+    all: Vec<Address>,
+    /// What that one said at the beginning.
+    first: About,
+}
 
 impl Nodes {
-    pub fn of(seed: &Address, source: &mut Source) -> Result<Nodes, Trouble> {
-        let mut nodes = Nodes(vec![seed.clone()]);
+    pub fn of(seed: &Address, source: &mut Source, about: &About) -> Result<Nodes, Trouble> {
+        let mut nodes = Nodes { all: vec![seed.clone()], first: about.clone() };
         nodes.learn(source)?;
         Ok(nodes)
     }
 
-    /// A single server has no successor.
-    pub fn are_several(&self) -> bool {
-        self.0.len() > 1
+    /// Whether a successor can exist, and be told from another server.
+    pub fn may_fail_over(&self) -> bool {
+        self.all.len() > 1 && !self.first.data_set.is_empty()
+    }
+
+    pub fn is_cluster(&self) -> bool {
+        self.first.is_cluster
     }
 
     pub fn learn(&mut self, source: &mut Source) -> Result<(), Trouble> {
         for node in source.neighbours()? {
-            let node = self.0[0].at(&node);
-            if !self.0.contains(&node) {
-                self.0.push(node);
+            let node = self.all[0].at(&node);
+            if !self.all.contains(&node) {
+                self.all.push(node);
             }
         }
         Ok(())
     }
 
-    /// Waits for a primary, since the first failure in a row. In a cluster, that of any set knows where the slots are.
+    /// Waits for a primary of the same data, since the first failure in a row. A node that has returned empty would end the export
+    /// early, as if it were complete.
     pub fn find_primary(&mut self, since: Instant) -> Option<Address> {
         while since.elapsed() < ELECTION_MAX {
             thread::sleep(RETRY_PAUSE);
-            for node in self.0.clone() {
+            for node in self.all.clone() {
                 let Ok(mut source) = Source::open_soon(&node) else { continue };
-                if source.about().is_ok_and(|about| self.learn(&mut source).is_ok() && !about.is_replica) {
+                let is_ours = |about: &About| about.data_set == self.first.data_set;
+                if source
+                    .about()
+                    .ok()
+                    .filter(is_ours)
+                    .is_some_and(|about| self.learn(&mut source).is_ok() && !about.is_replica)
+                {
                     return Some(node);
                 }
             }

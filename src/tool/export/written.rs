@@ -53,8 +53,13 @@ impl Written {
         file.seek(SeekFrom::End(0)).map(drop)
     }
 
+    /// Whether the current visit reads keys that an earlier one has written.
+    pub(super) fn is_in_use(&self) -> bool {
+        !self.earlier.is_empty()
+    }
+
     /// Whether an earlier visit has written the key.
     pub(super) fn has(&self, db: u32, key: &[u8]) -> bool {
-        !self.earlier.is_empty() && self.earlier.contains(&self.hash(db, key))
+        self.is_in_use() && self.earlier.contains(&self.hash(db, key))
     }
 }

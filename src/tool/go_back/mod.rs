@@ -13,7 +13,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use emberkeep_client::resp::Value as Reply;
+use emberkeep_client::{Address as Place, resp::Value as Reply};
 use serde::{Deserialize, Serialize};
 
 use self::restore::Restore;
@@ -23,8 +23,8 @@ use super::{
         address::Address,
         connection::Trouble,
         follow::{
-            fence::{self, Fence, Noted},
-            seed::Seed,
+            fence::{self, Fence, Noted, REOPENED, Standing},
+            seed::{Seed, is_same},
             sets::{Set, Sets},
             shards::Source,
             survey::Survey,
@@ -38,6 +38,7 @@ use super::{
 use crate::{config::units::show_span, name::PRODUCT, node::error::Result};
 
 const NOTE: &str = "go-back";
+const KEPT: &str = "have undelivered jobs, but are no lists any more";
 /// How often the copy begins, if Redis fails over meanwhile.
 const COPIES_MAX: usize = 3;
 /// How long a failover of Redis may take, and how often the tool looks.
@@ -63,11 +64,11 @@ struct Begun {
 
 impl Begun {
     fn in_target(sets: &Sets) -> Option<Begun> {
-        sets.note::<Begun>(NOTE).filter(|begun| begun.id == sets.all[0].id() && sets.all[0].is_stopped())
+        sets.note::<Begun>(NOTE).filter(|begun| begun.id == sets.all[0].id())
     }
 
     fn has(&self, node: &Address) -> bool {
-        self.nodes.contains(&(node.host.clone(), node.port))
+        self.nodes.iter().any(|(host, port)| is_same(&Place::new(&**host, *port), &node.place()))
     }
 }
 
@@ -100,7 +101,7 @@ fn stop_writes(sets: &mut Sets, redis: Option<&Seed>, is_forced: bool) -> Result
     }
     // The first set comes first, and from then on no slot moves.
     let stopped = sets.retrying(|sets| {
-        sets.all.iter_mut().try_for_each(|set| set.import("STOP", &[]))?;
+        sets.all.iter_mut().try_for_each(|set| set.change_mode("STOP", &[]))?;
         sets.reconnect()?;
         if sets.all.iter().all(Set::is_stopped) {
             Ok(())
@@ -143,25 +144,22 @@ fn check(source: &mut Source, sets: &mut Sets, is_forced: bool) -> Result<Survey
             }
         }
     }
-    let (survey, primaries) = (source.survey()?, Vec::from_iter(source.primaries().cloned()));
-    let begun = Begun::in_target(sets).filter(|begun| primaries.iter().all(|primary| begun.has(primary)));
-    match begun {
-        _ if is_forced => {}
-        Some(Begun { is_complete: true, .. }) => {
-            return Err(Trouble::fatal(
-                "the copy is complete, so Redis may have newer writes: --force replaces them",
-            ));
+    let (survey, primary) = (source.survey()?, &source.shards[0].primary);
+    let begun = Begun::in_target(sets)
+        .filter(|begun| sets.all[0].is_stopped() && source.primaries().all(|node| begun.has(node)));
+    let why = match (begun, fence::standing(&source.seed, &survey, sets)?) {
+        _ if is_forced => return Ok(survey),
+        (Some(Begun { is_complete: true, .. }), _) => {
+            "the copy is complete, so Redis may have newer writes".to_owned()
         }
-        None if keys > 0 && !fence::is_raised(&source.seed, &primaries)? => {
-            return Err(Trouble::fatal(format!(
-                "Redis {} has {keys} keys and takes writes, as after a restart, so it may have writes that {PRODUCT} lacks: \
-                 add --force if the copy may delete them",
-                primaries[0]
-            )));
-        }
-        _ => {}
-    }
-    Ok(survey)
+        (None, Standing::Foreign) => format!("Redis {primary} was fenced by a switch to another {PRODUCT}"),
+        (None, Standing::Broken) if keys > 0 => format!(
+            "Redis {primary} has {keys} keys and has been without the fence of a cut-over, as after a restart, so it may have writes \
+             that {PRODUCT} lacks"
+        ),
+        _ => return Ok(survey),
+    };
+    Err(Trouble::fatal(format!("{why}: add --force if the copy may replace its data")))
 }
 
 fn about_databases(set: &mut Set) -> Result<Vec<u32>, Trouble> {
@@ -170,59 +168,75 @@ fn about_databases(set: &mut Set) -> Result<Vec<u32>, Trouble> {
 
 fn copy(sets: &mut Sets, redis: &Seed, is_forced: bool) -> Result<(String, bool), Trouble> {
     if !sets.all.iter().all(Set::is_stopped) {
-        return Err(Trouble::fatal(format!(
-            "the server in --from takes writes, which a copy would miss: run --stop-writes first"
-        )));
+        return Err(Trouble::fatal(
+            "the server in --from takes writes, which a copy would miss: run --stop-writes first",
+        ));
     }
-    let (begun_at, ids) = (Instant::now(), Vec::from_iter(sets.all.iter().map(Set::id)));
-    let kept = sets.retrying(|sets| sets.all.iter_mut().map(redeliver).sum::<Result<i64, _>>())?;
-    if kept > 0 && !is_forced {
-        return Err(Trouble::fatal(format!(
-            "{kept} keys have undelivered jobs, but are no lists any more: run --abort and delete those keys, or add --force to go without the jobs"
-        )));
+    let begun_at = Instant::now();
+    match sets.retrying(|sets| sets.all.iter_mut().map(redeliver).sum::<Result<i64, _>>())? {
+        0 => {}
+        kept if is_forced => say(format_args!("{kept} keys {KEPT}, so those jobs are not copied")),
+        kept => {
+            return Err(Trouble::fatal(format!(
+                "{kept} keys {KEPT}: run --abort and delete those keys, or add --force to go without the jobs"
+            )));
+        }
     }
     let mut source = Source::open(redis, sets)?;
     let mut survey = check(&mut source, sets, is_forced)?;
     say("replacing the data of Redis. If this tool is killed, repeat --copy, or run --abort");
-    let mut copies = 0;
-    let outcome = loop {
-        copies += 1;
-        let before = histories(&mut source);
-        let outcome = replace(&mut source, &survey, sets, &ids);
-        if matches!(outcome, Ok((_, true))) || copies == COPIES_MAX {
-            break outcome;
-        }
-        let Ok(settled) = settle(&source) else { break outcome };
-        (source, survey) = settled;
-        if histories(&mut source) == before {
-            break outcome;
-        }
-        say("Redis has failed over or restarted, so the copy begins again");
-    };
-    let failure = match outcome {
-        Ok((report, true)) => {
-            let took = show_span(Duration::from_millis(begun_at.elapsed().as_millis() as u64));
-            let done = format!(
-                "Redis has the data after {took}, and takes writes: point your programs at it. {PRODUCT} keeps refusing writes"
-            );
-            return Ok((format!("{report}\n{done}"), true));
-        }
-        failure => failure,
-    };
+    let outcome = replace_through_failovers(source, &mut survey, sets);
+    if let Ok((report, true)) = outcome {
+        let took = show_span(Duration::from_millis(begun_at.elapsed().as_millis() as u64));
+        let done = format!(
+            "Redis has the data after {took}, and takes writes: point your programs at it. {PRODUCT} keeps refusing writes"
+        );
+        return Ok((format!("{report}\n{done}"), true));
+    }
     // Redis has only a part of the data, so no program should use it.
     let state = match Fence::prepare(redis, &survey.running, sets).and_then(Fence::raise) {
-        Ok(()) => "the copy has failed, and both sides refuse writes",
+        Ok(()) => "the copy has failed, and Redis is fenced",
         Err(_) => "the copy has failed, so do not use Redis",
     };
     let next = format!("{state}: repeat --copy, or run --abort to resume the writes of {PRODUCT}");
-    match failure {
-        Ok((report, _)) => Ok((
-            format!(
-                "{report}\nif Redis evicts, raise its maxmemory; if a program writes to it, stop that\n{next}"
-            ),
-            false,
-        )),
-        Err(why) => Err(Trouble::fatal(format!("{why}\n{next}"))),
+    let (report, _) = outcome.map_err(|why| Trouble::fatal(format!("{why}\n{next}")))?;
+    Ok((
+        format!(
+            "{report}\nif Redis evicts, raise its maxmemory; if a program writes to it, stop that\n{next}"
+        ),
+        false,
+    ))
+}
+
+/// Begins again if Redis has failed over, and keeps `survey` current.
+fn replace_through_failovers(
+    mut source: Source,
+    survey: &mut Survey,
+    sets: &mut Sets,
+) -> Result<(String, bool), Trouble> {
+    let ids = Vec::from_iter(sets.all.iter().map(Set::id));
+    for _ in 1..COPIES_MAX {
+        let before = histories(&mut source);
+        let outcome = replace(&mut source, survey, sets, &ids);
+        if matches!(outcome, Ok((_, true))) {
+            return outcome;
+        }
+        let Ok(settled) = settle(&source) else { return outcome };
+        (source, *survey) = settled;
+        if histories(&mut source) == before {
+            return outcome;
+        }
+        say("Redis has failed over or restarted, so the copy begins again");
+    }
+    replace(&mut source, survey, sets, &ids)
+}
+
+/// `ids`: of the stop on each set.
+fn require_stop(sets: &mut Sets, ids: &[String]) -> Result<(), Trouble> {
+    sets.retrying(Sets::refresh)?;
+    match sets.all.iter().all(Set::is_stopped) && sets.all.iter().map(Set::id).eq(ids.iter().cloned()) {
+        true => Ok(()),
+        false => Err(Trouble::fatal(format!("{PRODUCT} has taken writes again meanwhile"))),
     }
 }
 
@@ -261,6 +275,9 @@ fn replace(
     let nodes = survey.running.iter().map(|node| (node.host.clone(), node.port)).collect();
     let (mut begun, before) = (Begun { id: ids[0].clone(), nodes, is_complete: false }, histories(source));
     sets.set_note(NOTE, Some(&begun))?;
+    // An abort that this check misses sees the note.
+    require_stop(sets, ids)?;
+    // This notes every node, also one that has joined with the fence in its file.
     Fence::prepare(&source.seed, &survey.running, sets)?;
     let noted = Noted::in_target(sets);
     for node in survey.down.iter().filter(|node| noted.has(node)) {
@@ -283,50 +300,50 @@ fn replace(
     if now.survey().is_err() || histories(&mut now) != before {
         return Err(Trouble::Lost("Redis has failed over meanwhile".to_owned()));
     }
+    require_stop(sets, ids)?;
     begun.is_complete = true;
-    sets.set_note(NOTE, Some(&begun))?;
-    sets.retrying(Sets::refresh)?;
-    if !sets.all.iter().all(Set::is_stopped) || !sets.all.iter().map(Set::id).eq(ids.iter().cloned()) {
-        return Err(Trouble::fatal(format!("{PRODUCT} has taken writes again meanwhile")));
+    // Redis has the data either way.
+    if let Err(why) = sets.set_note(NOTE, Some(&begun)).and_then(|()| sets.set_note(REOPENED, None::<&bool>))
+    {
+        say(format_args!(
+            "{why}\n{PRODUCT} may not know that the copy is complete, so do not run go-back again"
+        ));
     }
     Ok((report, true))
 }
 
 fn abort(sets: &mut Sets, redis: Option<&Seed>, is_forced: bool) -> Result<(String, bool), Trouble> {
-    let (mut report, mut is_alone) = (format!("{PRODUCT} takes writes"), true);
-    if !sets.all.iter().any(Set::is_stopped) {
+    if Begun::in_target(sets).is_none() && !sets.all.iter().any(Set::is_stopped) {
         return Ok(("writes are not stopped for the way back, so nothing has changed".to_owned(), true));
     }
-    if let Some(begun) = Begun::in_target(sets) {
-        if begun.is_complete && !is_forced {
-            return Err(Trouble::fatal(format!(
-                "the copy is complete, so Redis may have writes that {PRODUCT} lacks: add --force to use {PRODUCT} without them"
-            )));
-        }
-        match redis {
-            None if !is_forced => {
-                return Err(Trouble::fatal(
-                    "the copy has let Redis take writes: name it with --to, or add --force to leave it so",
-                ));
-            }
-            None => {}
-            Some(redis) => {
-                for (host, port) in &begun.nodes {
-                    if let Err(why) =
-                        Fence::prepare(redis, &[redis.node(host, *port)], sets).and_then(Fence::raise)
-                    {
-                        report += &format!(
-                            "\n{why}\nthat node is not fenced, and may lack data: keep programs away from it"
-                        );
-                        is_alone = false;
-                    }
-                }
-            }
-        }
-    }
+    fence_again(sets, redis, is_forced)?;
     // The first set comes last, so that no slot moves to a set that is stopped.
-    sets.retrying(|sets| sets.all.iter_mut().rev().try_for_each(|set| set.import("RESUME", &[])))
+    sets.retrying(|sets| sets.all.iter_mut().rev().try_for_each(|set| set.change_mode("RESUME", &[])))
         .map_err(|why| Trouble::fatal(format!("{why}\nwrites may still be stopped: repeat --abort")))?;
+    // A copy may have begun meanwhile.
+    let unfenced = fence_again(sets, redis, is_forced)?;
     sets.set_note(NOTE, None::<&Begun>).ok();
-    Ok((report, is_alone))
+    Ok((format!("{PRODUCT} takes writes{unfenced}"), unfenced.is_empty()))
+}
+
+/// Fences the nodes that a copy has opened. Returns lines about those where that fails.
+fn fence_again(sets: &mut Sets, redis: Option<&Seed>, is_forced: bool) -> Result<String, Trouble> {
+    let Some(begun) = Begun::in_target(sets) else { return Ok(String::new()) };
+    if begun.is_complete && !is_forced {
+        return Err(Trouble::fatal(format!(
+            "the copy is complete, so Redis may have writes that {PRODUCT} lacks: add --force to use {PRODUCT} without them"
+        )));
+    }
+    let Some(redis) = redis else {
+        let refusal = Trouble::fatal(
+            "the copy has let Redis take writes: name it with --to, or add --force to leave it so",
+        );
+        return if is_forced { Ok(String::new()) } else { Err(refusal) };
+    };
+    let failures = begun.nodes.iter().filter_map(|(host, port)| {
+        Fence::prepare(redis, &[redis.node(host, *port)], sets).and_then(Fence::raise).err()
+    });
+    Ok(failures
+        .map(|why| format!("\n{why}\nthat node is not fenced, and may lack data: keep programs away from it"))
+        .collect())
 }

@@ -45,6 +45,8 @@ pub struct About {
     pub primary: (String, u16),
     /// A replica is connected to its primary.
     pub follows: bool,
+    /// The identity that all copies of an Emberkeep's data share; empty if it has none.
+    pub data_set: String,
 }
 
 /// How many keys a database has.
@@ -340,6 +342,7 @@ impl About {
             match name {
                 "run_id" => value.clone_into(&mut self.run_id),
                 "server_name" => value.clone_into(&mut self.server_name),
+                "emberkeep_data_set" => value.clone_into(&mut self.data_set),
                 "evicted_keys" => self.evicted = value.parse().unwrap_or(0),
                 "redis_mode" | "server_mode" => self.is_cluster = value == "cluster",
                 "role" => self.is_replica = value == "slave",

@@ -12,7 +12,7 @@ use crate::{
     metrics, name,
     node::{
         DATABASES, Fsync, Role, policy_name,
-        replication::{Advertised, Link, Upstream},
+        replication::{Advertised, Link, Upstream, show_id},
     },
     resp::{client::Client, sentinel_port, shared::Shared, wire::request::Args},
     system,
@@ -283,6 +283,9 @@ fn replication(shared: &Shared, out: &mut String) {
     }
     line(out, "master_replid", shared.run_id());
     line(out, "master_repl_offset", appended);
+    if let Ok(data_set) = node.engine().data_set() {
+        line(out, "emberkeep_data_set", show_id(data_set.id));
+    }
 }
 
 fn cpu(_: &Shared, out: &mut String) {

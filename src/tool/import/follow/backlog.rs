@@ -12,6 +12,8 @@ use crate::{
 /// A smaller backlog lasts only seconds on a busy source.
 const ENOUGH: u64 = 64 << 20;
 const ADVISED_MAX: u64 = 256 << 20;
+/// Redis has no smaller one.
+const SIZE_MIN: u64 = 16 << 10;
 const MIB: u64 = 1 << 20;
 
 #[derive(Debug)]
@@ -20,6 +22,7 @@ pub(super) struct Backlog {
     /// What it holds now. A primary that never had a replica has none.
     filled: u64,
     is_active: bool,
+    evicts_any_key: bool,
     /// `maxmemory`, or else the memory of the machine, and how much of that is free.
     limit: u64,
     free: u64,
@@ -39,14 +42,17 @@ impl Backlog {
             size: number("repl_backlog_size"),
             filled: number("repl_backlog_histlen"),
             is_active: number("repl_backlog_active") == 1,
+            evicts_any_key: number("maxmemory") > 0
+                && field(info, "maxmemory_policy").is_some_and(|policy| policy.starts_with("allkeys")),
             limit: limit.unwrap_or(0),
             free: limit.unwrap_or(0).saturating_sub(used),
         }
     }
 
-    /// The memory that it will take from keys as it fills.
-    fn excess(&self) -> u64 {
-        if self.limit == 0 { 0 } else { self.size.saturating_sub(self.filled + self.free) }
+    /// The largest backlog that a first replica may create. A cache gives up a tenth of its keys for it at most. Any other source keeps
+    /// half of its free memory, or it would refuse writes.
+    fn size_max(&self) -> u64 {
+        if self.evicts_any_key { self.free + self.limit / 10 } else { self.free / 2 }
     }
 
     /// How to get a larger one without harm. It takes at most half of the free memory.
@@ -60,19 +66,24 @@ impl Backlog {
         }
     }
 
-    /// Refuses to make the source create a backlog that would displace over a tenth of its keys.
+    /// Refuses to make the source create a backlog that does not fit.
     pub fn check(&self, name: &str) -> Result<(), Trouble> {
-        let (size, excess) = (show_bytes(self.size), show_bytes(self.excess()));
-        if !self.is_active && self.excess() > self.limit / 10 {
+        let (size, is_new) = (show_bytes(self.size), !self.is_active && self.limit > 0);
+        if is_new && self.size > self.size_max() {
+            let smaller = Some(self.size_max() / 2).filter(|smaller| *smaller >= SIZE_MIN);
             return Err(Trouble::fatal(format!(
                 "{name} is too full to be followed: its first replica creates a backlog of {size}, for which it would evict keys or \
-                 refuse writes. Raise its maxmemory by {excess}, or send it `CONFIG SET repl-backlog-size {}`",
-                (self.free + self.limit / 20).max(16 << 10)
+                 refuse writes. Raise its maxmemory by {}{}",
+                show_bytes(2 * self.size),
+                smaller
+                    .map(|smaller| format!(", or send it `CONFIG SET repl-backlog-size {smaller}`"))
+                    .unwrap_or_default()
             )));
         }
-        if !self.is_active && self.excess() > 0 {
+        if is_new && self.size > self.free {
             say(format_args!(
-                "{name} is full, and its first replica creates a backlog that takes {excess} from its keys: raise its maxmemory to avoid that"
+                "{name} is full, and its first replica creates a backlog that takes {} from its keys: raise its maxmemory to avoid that",
+                show_bytes(self.size - self.free)
             ));
         }
         if self.size < ENOUGH {
@@ -92,7 +103,7 @@ mod tests {
     fn of([size, used, max]: [u64; 3], is_active: bool) -> Backlog {
         let [size, used, max, machine] = [size, used, max, 4096].map(|mib| mib * MIB);
         Backlog::parse(&format!(
-            "repl_backlog_size:{size}\nused_memory:{used}\nmaxmemory:{max}\ntotal_system_memory:{machine}\nrepl_backlog_active:{}",
+            "repl_backlog_size:{size}\nused_memory:{used}\nmaxmemory:{max}\ntotal_system_memory:{machine}\nrepl_backlog_active:{}\nmaxmemory_policy:allkeys-lru",
             u8::from(is_active)
         ))
     }
@@ -111,7 +122,13 @@ mod tests {
     }
 
     #[test]
-    fn a_new_backlog_must_not_displace_many_keys() {
+    fn a_new_backlog_must_not_displace_many_keys_or_fill_a_source_that_cannot_evict() {
+        let keeping = |memory| Backlog { evicts_any_key: false, ..of(memory, false) }.check("source");
+        assert!(
+            keeping([10, 96, 100]).is_err()
+                && keeping([10, 88, 100]).is_err()
+                && keeping([10, 80, 100]).is_ok()
+        );
         assert!(of([10, 32, 32], false).check("source").is_err());
         for (memory, is_active) in [([10, 32, 32], true), ([10, 20, 32], false), ([1, 32, 32], false)] {
             assert!(of(memory, is_active).check("source").is_ok(), "{memory:?}");

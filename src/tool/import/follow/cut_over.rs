@@ -1,7 +1,8 @@
 //! `--cut-over` and `--abort`. The first set of the target decides between them, and both may be repeated.
 //!
-//! Each run is an *attempt*, which the target notes. Only that attempt can complete the import, so the fence may be lifted as soon as
-//! the note is removed. If the target does not answer, the fence is lifted only by a run that has not asked for the completion.
+//! Each run is an *attempt*, which the target notes. Only that attempt can complete the import, so a run may lift its fence as soon as
+//! the note is removed. If the target does not answer, it does so only if it has not asked for the completion. It never lifts the fence
+//! of a later run.
 
 use std::{
     sync::mpsc::{self, RecvTimeoutError},
@@ -13,12 +14,11 @@ use emberkeep_client::peer::nonce;
 
 use super::{
     busy::{Busy, Compared},
-    fence::{self, Fence, Noted},
+    fence::{self, Fence, Noted, REOPENED, Standing},
     follower::{Followers, Recopy},
     seed::Seed,
     sets::Sets,
     shards::Source,
-    survey::Survey,
     users,
     verify::{self, STALL_MAX, Verified, catch_up},
 };
@@ -39,8 +39,6 @@ const ROUNDS: usize = 5;
 const COMPARISON_MAX: Duration = Duration::from_secs(2);
 /// How long a fence that is to be lifted waits for the target.
 const REVOKE_WITHIN: Duration = Duration::from_millis(300);
-/// The note that the source was found without its fence after the cut-over.
-const REOPENED: &str = "reopened";
 const DONE: &str = "the target takes writes now: point your programs at it\n\
                     the source refuses writes, but a restart ends that: stop it for good, or repeat --cut-over after each restart";
 
@@ -179,21 +177,24 @@ impl Drain {
 
 /// Ends a cut-over that has failed, and says which side takes writes.
 fn give_up(seed: &Seed, sets: &Sets, noted: &Noted, progress: &Progress) -> String {
-    if noted.is_empty() {
-        return "there was no cut-over, and the source was not fenced".to_owned();
-    }
+    let Some(number) = progress.fence else {
+        return match noted.is_empty() {
+            true => "there was no cut-over, and the source was not fenced",
+            false => "there was no cut-over; if an earlier one was killed, the source may still refuse writes: repeat --cut-over, or run --abort",
+        }
+        .to_owned();
+    };
     let ((tell, told), mut own) = (mpsc::channel(), sets.fork());
     thread::spawn(move || {
         tell.send(own.set_note(ATTEMPT, None::<&bool>).map(|()| own.all[0].is(ImportState::Complete)))
     });
-    let may_lift_alone = progress.fence.filter(|_| !progress.has_asked_to_complete);
-    let only = match told.recv_timeout(if may_lift_alone.is_some() { REVOKE_WITHIN } else { STALL_MAX }) {
-        Ok(Ok(false)) => None,
+    match told.recv_timeout(if progress.has_asked_to_complete { STALL_MAX } else { REVOKE_WITHIN }) {
+        Ok(Ok(false)) => {}
         Ok(Ok(true)) => {
             return "the source stays fenced, because the target has begun to take writes: repeat --cut-over"
                 .to_owned();
         }
-        _ if may_lift_alone.is_some() => may_lift_alone,
+        _ if !progress.has_asked_to_complete => {}
         _ => {
             return format!(
                 "the source stays fenced, because the target may take writes: when it answers, repeat --cut-over, or run --abort\n\
@@ -201,8 +202,8 @@ fn give_up(seed: &Seed, sets: &Sets, noted: &Noted, progress: &Progress) -> Stri
                 noted.advice(seed)
             );
         }
-    };
-    match noted.lift(seed, only) {
+    }
+    match noted.lift(seed, Some(number)) {
         Ok(()) => "there was no cut-over, and the source takes writes again".to_owned(),
         Err(why) => format!(
             "there was no cut-over, but the source may still refuse writes: {why}\nrepeat --cut-over, or run --abort"
@@ -219,25 +220,29 @@ fn repeat(seed: &Seed, sets: &mut Sets) -> Result<(String, bool), Trouble> {
             false,
         )
     };
-    let mut source = match Source::open(seed, sets) {
-        Ok(source) => source,
-        Err(why) => return Ok(doubt(&why)),
-    };
-    if let Err(why) = fence::check(&mut source) {
-        let noted = Noted::in_target(sets);
-        let is_known = |survey: &Survey| survey.running.iter().any(|node| noted.has(node));
-        let Some(survey) = source.survey().ok().filter(is_known) else { return Ok(doubt(&why)) };
-        // A replica without the fence has taken no write that the source keeps.
-        if !fence::is_raised(seed, &Vec::from_iter(source.primaries().cloned()))? {
-            sets.set_note(REOPENED, Some(&true))?;
-        }
+    let (mut source, survey) =
+        match Source::open(seed, sets).and_then(|source| source.survey().map(|survey| (source, survey))) {
+            Ok(found) => found,
+            Err(why) => return Ok(doubt(&why)),
+        };
+    let noted = Noted::in_target(sets);
+    if !survey.running.iter().any(|node| noted.has(node)) {
+        return Ok(doubt(&"it is not fenced by that cut-over"));
+    }
+    let has_held = fence::standing(seed, &survey, sets)? == Standing::Held;
+    if !has_held {
+        sets.set_note(REOPENED, Some(&true))?;
+    }
+    if fence::check(&mut source).is_err() {
         Fence::prepare(seed, &survey.running, sets)?.raise()?;
         fence::check(&mut source)?;
         say("the source is fenced again");
     }
-    Ok(match sets.note(REOPENED) {
-        Some(true) => doubt(&"it was without its fence for a while, and --verify lists the keys that differ"),
-        _ => (format!("an earlier cut-over is complete, and {DONE}"), true),
+    Ok(match has_held {
+        true => (format!("an earlier cut-over is complete, and {DONE}"), true),
+        false => {
+            doubt(&"it may have been without its fence for a while, and --verify lists the keys that differ")
+        }
     })
 }
 

@@ -2,15 +2,17 @@
 //!
 //! Replicas are fenced too, so a failover opens no way for writes. The target stores the earlier settings of each node.
 
-use emberkeep_client::resp::Value as Reply;
+use emberkeep_client::{Address as Place, resp::Value as Reply};
 use serde::{Deserialize, Serialize};
 
 use super::{
     digest::texts,
-    seed::{Seed, at_once, is_stopped},
+    position::Head,
+    seed::{Seed, at_once, is_same, is_stopped},
+    sentinel::Sentinels,
     sets::Sets,
     shards::Source,
-    survey::SILENCE_MAX,
+    survey::{SILENCE_MAX, Survey},
 };
 use crate::tool::{
     import::{
@@ -22,6 +24,8 @@ use crate::tool::{
 };
 
 const NOTE: &str = "fence";
+/// The note that Redis may have taken writes since the cut-over, although it is fenced again.
+pub(crate) const REOPENED: &str = "reopened";
 const PARAMETERS: [&str; 2] = ["min-replicas-to-write", "min-replicas-max-lag"];
 /// The replicas that a first fence asks for. A fence over another one asks for one more, so each run knows its own.
 const FIRST: u32 = 99;
@@ -39,6 +43,19 @@ struct Before {
     /// Of the process that was fenced.
     #[serde(default)]
     run_id: String,
+    /// Its replication id then.
+    #[serde(default)]
+    history: String,
+}
+
+impl Before {
+    fn is(&self, node: &Place) -> bool {
+        is_same(&self.place(), node)
+    }
+
+    fn place(&self) -> Place {
+        Place::new(&*self.host, self.port)
+    }
 }
 
 /// A node, and its parameters now.
@@ -46,15 +63,23 @@ struct Before {
 struct Node {
     connection: Connection,
     now: Before,
+    head: Head,
 }
 
 impl Node {
     fn open(seed: &Seed, node: &Address) -> Result<Node, Trouble> {
         let mut connection = seed.connect(node, SILENCE_MAX)?;
         let [replicas, lag] = PARAMETERS.map(|name| parameter(&mut connection, name));
-        let (values, info) = ([replicas?, lag?], connection.text("INFO", "server")?);
-        let run_id = field(&info, "run_id").unwrap_or_default().to_owned();
-        Ok(Node { connection, now: Before { host: node.host.clone(), port: node.port, values, run_id } })
+        let (values, info) = ([replicas?, lag?], connection.text("INFO", "default")?);
+        let (run_id, head) = (field(&info, "run_id").unwrap_or_default().to_owned(), Head::parse(&info));
+        let now = Before {
+            host: node.host.clone(),
+            port: node.port,
+            values,
+            run_id,
+            history: head.history.clone(),
+        };
+        Ok(Node { connection, now, head })
     }
 
     /// The number of its fence, if it has one.
@@ -75,10 +100,10 @@ impl Node {
         }
     }
 
-    /// `only`: it leaves a fence with another number.
+    /// `only`: it leaves a later fence than the one with this number.
     fn lift(&mut self, before: &Before, only: Option<u32>) -> Result<(), Trouble> {
         if let Some(number) = self.fence() {
-            if only.is_some_and(|own| own != number) {
+            if only.is_some_and(|own| own < number) {
                 return Err(Trouble::fatal(format!("another cut-over has fenced {}", self.connection.name)));
             }
             self.stage([&before.values[0], &before.values[1]]);
@@ -93,7 +118,11 @@ impl Node {
             let count = |name| stats.split(',').find_map(|part| part.strip_prefix(name));
             count("calls=") != count("failed_calls=")
         });
-        if has_file && (is_from_file || was_rewritten) {
+        // The statistics may have been reset.
+        let may_be_in_file = is_from_file
+            || was_rewritten
+            || self.fence().is_some() && Sentinels::watch(&mut self.connection)?;
+        if has_file && may_be_in_file {
             match self.connection.call(&[b"CONFIG", b"REWRITE"])? {
                 // A file that Redis cannot write has never got the fence.
                 Reply::Error(text) if was_rewritten || text.starts_with("NOPERM") => {
@@ -117,9 +146,41 @@ fn open_all(seed: &Seed, nodes: &[Address]) -> Result<Vec<Node>, Trouble> {
     at_once(nodes, |node| Node::open(seed, node)).into_iter().collect()
 }
 
-/// Whether all these nodes are fenced.
-pub(crate) fn is_raised(seed: &Seed, nodes: &[Address]) -> Result<bool, Trouble> {
-    Ok(open_all(seed, nodes)?.iter().all(|node| node.fence().is_some()))
+/// What became of the fence that this target has put on a Redis.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Standing {
+    /// Redis has kept no write since.
+    Held,
+    /// Redis may have writes that the target lacks.
+    Broken,
+    /// Redis has a fence, but not of this target.
+    Foreign,
+}
+
+pub(crate) fn standing(seed: &Seed, survey: &Survey, sets: &Sets) -> Result<Standing, Trouble> {
+    let (nodes, Noted(noted)) = (open_all(seed, &survey.running)?, Noted::in_target(sets));
+    let primaries = || nodes.iter().filter(|node| node.head.is_primary);
+    if primaries().any(|node| node.fence().is_none()) || sets.note(REOPENED) == Some(true) {
+        return Ok(Standing::Broken);
+    }
+    if !primaries().all(|node| noted.iter().any(|before| before.is(&node.now.place()))) {
+        return Ok(Standing::Foreign);
+    }
+    // Release 0.2.0 noted no run.
+    let is_unbroken = |before: &Before| {
+        let is_it =
+            |node: &&Node| before.is(&node.now.place()) && [&*node.now.run_id, ""].contains(&&*before.run_id);
+        nodes.iter().find(is_it).is_some_and(|node| node.fence().is_some())
+    };
+    // A node that has restarted without its fence writes under a new id, and its replicas adopt that.
+    let continues = |node: &Node| {
+        noted.iter().any(|before| [&node.head.history, &node.head.earlier.0].contains(&&before.history))
+    };
+    Ok(if noted.iter().all(is_unbroken) || primaries().all(continues) {
+        Standing::Held
+    } else {
+        Standing::Broken
+    })
 }
 
 /// Nodes whose parameters the target has stored.
@@ -135,7 +196,7 @@ impl Fence {
         let (nodes, Noted(mut noted)) = (open_all(seed, nodes)?, Noted::in_target(sets));
         for node in &nodes {
             let now = node.now.clone();
-            let earlier = noted.iter().position(|other| (&other.host, other.port) == (&now.host, now.port));
+            let earlier = noted.iter().position(|other| other.is(&now.place()));
             let earlier = earlier.map(|at| noted.remove(at));
             noted.push(match node.fence() {
                 None => now,
@@ -201,17 +262,16 @@ impl Noted {
     }
 
     pub fn has(&self, node: &Address) -> bool {
-        self.0.iter().any(|before| (&before.host, before.port) == (&node.host, node.port))
+        self.0.iter().any(|before| before.is(&node.place()))
     }
 
     /// Leaves out all other nodes.
     pub fn among(mut self, nodes: &[Address]) -> Noted {
-        self.0
-            .retain(|before| nodes.iter().any(|node| (&before.host, before.port) == (&node.host, node.port)));
+        self.0.retain(|before| nodes.iter().any(|node| before.is(&node.place())));
         self
     }
 
-    /// Restores the parameters of each node that is fenced and runs. `only`: just where the fence has this number.
+    /// Restores the parameters of each node that is fenced and runs. `only`: unless a later fence than this has replaced it.
     pub fn lift(&self, seed: &Seed, only: Option<u32>) -> Result<(), Trouble> {
         let failures = at_once(&self.0, |before| {
             let node = seed.node(&before.host, before.port);

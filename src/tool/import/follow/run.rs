@@ -3,6 +3,7 @@
 use std::{
     collections::{BTreeSet, VecDeque},
     sync::{atomic::Ordering::Relaxed, mpsc::RecvTimeoutError},
+    thread,
     time::{Duration, Instant},
 };
 
@@ -12,9 +13,8 @@ use super::{
     backlog::Backlog,
     fence::Noted,
     follower::{Followers, Recopy, send_batch},
-    position::Head,
     sets::Sets,
-    shards::{Authority, RESHARDED, Shard, Source, needs_recopy},
+    shards::{Authority, RESHARDED, Source, needs_recopy},
     users,
 };
 use crate::{
@@ -35,9 +35,14 @@ pub(super) fn follow(
     sets: &mut Sets,
     recopies: bool,
 ) -> Result<(String, bool), Trouble> {
+    sets.require_attempts()?;
     check(source, sets)?;
     name_missing(source, sets)?;
     users::name_locked_out(source, sets)?;
+    if !source.is_cluster {
+        let watched = source.reopen()?;
+        thread::spawn(move || end_lone_failovers(watched));
+    }
     let recopy = if recopies { Recopy::AtOnce } else { Recopy::AfterFailover };
     let is_new = !sets.all[0].is(ImportState::Running);
     let followed = begin(source, sets, recopies)
@@ -81,8 +86,8 @@ fn check(source: &mut Source, sets: &mut Sets) -> Result<(), Trouble> {
         backlog.check(&connection.name)?;
         if field(&info, "min_slaves_good_slaves").is_some() && Noted::in_target(sets).is_empty() {
             say(format_args!(
-                "{} counts this tool for its min-replicas-to-write, although the tool cannot replace it: to keep that protection, \
-                 raise the setting by 1 until the import ends",
+                "{} counts this tool for its min-replicas-to-write, although the tool cannot replace it: until the import ends, it \
+                 accepts writes with one real replica fewer",
                 connection.name
             ));
         }
@@ -130,7 +135,7 @@ fn begin(source: &Source, sets: &mut Sets, recopies: bool) -> Result<(), Trouble
     sets.retrying(|sets| {
         // The first set comes first, and from then on no slot moves.
         let slots = Vec::from_iter(sets.all.iter().map(|set| set.status.slots.clone()));
-        sets.all.iter_mut().try_for_each(|set| set.import("BEGIN", &[]))?;
+        sets.all.iter_mut().try_for_each(|set| set.change_mode("BEGIN", &[]))?;
         if !sets.all.iter().map(|set| &set.status.slots).eq(&slots) || !source.is_cluster && slots.len() > 1 {
             return Err(Trouble::Lost("slots of the target have moved".to_owned()));
         }
@@ -199,22 +204,31 @@ fn report(followers: &Followers, source: &mut Source, sets: &mut Sets) -> Result
 }
 
 /// Without this tool, a primary that has no replica would have refused `FAILOVER`. With it, it pauses its writes, and waits for a
-/// successor that never comes.
-fn end_lone_failover(shard: &mut Shard, head: &Head) -> Result<(), Trouble> {
-    let connection = shard.connection()?;
-    if !head.is_failing_over || !head.replicas.is_empty() {
-        return Ok(());
-    }
-    let what = "has paused its writes for FAILOVER, but has no replica except this tool";
-    match connection.call(&[b"FAILOVER", b"ABORT"])? {
-        Reply::Error(text) => Err(Trouble::Lost(format!(
-            "{} {what}: send it FAILOVER ABORT, which the tool cannot: {text}",
-            connection.name
-        ))),
-        _ => {
-            say(format_args!("{} {what}, so the failover is aborted", connection.name));
-            Ok(())
+/// successor that never comes. This has a thread of its own, because the target may hang meanwhile.
+fn end_lone_failovers(mut source: Source) -> ! {
+    const WHAT: &str = "has paused its writes for FAILOVER, but has no replica except this tool";
+    loop {
+        let shard = &mut source.shards[0];
+        let aborted = shard.head().and_then(|head| match head.is_failing_over && head.replicas.is_empty() {
+            true => shard.connection()?.call(&[b"FAILOVER", b"ABORT"]).map(Some),
+            false => Ok(None),
+        });
+        match aborted {
+            Ok(None) => {}
+            Ok(Some(Reply::Error(text))) => {
+                say(format_args!(
+                    "source {} {WHAT}: send it FAILOVER ABORT, which the tool cannot: {text}",
+                    shard.primary
+                ));
+                thread::sleep(LINE_EVERY);
+            }
+            Ok(Some(_)) => say(format_args!("source {} {WHAT}, so the failover is aborted", shard.primary)),
+            Err(_) => {
+                thread::sleep(LINE_EVERY);
+                source = source.reopen().unwrap_or(source);
+            }
         }
+        thread::sleep(POLL);
     }
 }
 
@@ -228,7 +242,6 @@ impl Lag {
         let (mut heads, mut stored) = (Vec::new(), Vec::new());
         for shard in &mut source.shards {
             let head = shard.head()?;
-            end_lone_failover(shard, &head)?;
             stored.push(sets.slowest(shard, &head)?.map(|position| position.offset));
             heads.push(head.offset);
         }

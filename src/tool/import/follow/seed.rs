@@ -68,7 +68,7 @@ fn resolve(place: &Place) -> io::Result<Vec<SocketAddr>> {
 }
 
 /// Whether both name one port of one host.
-pub(super) fn is_same(one: &Place, other: &Place) -> bool {
+pub(crate) fn is_same(one: &Place, other: &Place) -> bool {
     let overlap = || {
         let [one, other] = [one, other].map(|place| resolve(place).unwrap_or_default());
         one.iter().any(|address| other.contains(address))

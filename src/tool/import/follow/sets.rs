@@ -69,12 +69,14 @@ impl Set {
         }
     }
 
-    /// Sends a subcommand of `IMPORT`. All but `BEGIN`, `STOP` and `RESUME` take the id.
+    /// Sends a subcommand of `IMPORT` that takes the id.
     pub fn import(&mut self, subcommand: &str, more: &[&[u8]]) -> Result<(), Trouble> {
-        let id = self.id();
-        let words = [b"IMPORT", subcommand.as_bytes(), id.as_bytes()];
-        let takes_id = !["BEGIN", "STOP", "RESUME"].contains(&subcommand);
-        match self.call(&[&words[..2 + usize::from(takes_id)], more].concat())? {
+        self.change_mode(subcommand, &[&[self.id().as_bytes()], more].concat())
+    }
+
+    /// Sends a subcommand of `IMPORT`, and reads the status that it leaves.
+    pub fn change_mode(&mut self, subcommand: &str, more: &[&[u8]]) -> Result<(), Trouble> {
+        match self.call(&[&[b"IMPORT", subcommand.as_bytes()], more].concat())? {
             Reply::Error(text) => Err(self.connection.refused(&text)),
             _ => status(&mut self.connection).map(|status| self.status = status),
         }

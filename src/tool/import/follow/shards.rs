@@ -96,7 +96,7 @@ impl Source {
         let mut source = match Sentinels::at_seed(seed)? {
             Some(sentinels) => Source::behind(seed, sentinels)?,
             None if noted.contains(&seed.address) => Source::at_any(seed, &noted)?.with_its_sentinels()?,
-            None => Source::at(seed, &seed.address)?.with_its_sentinels()?,
+            None => Source::at(seed, &seed.address).map_err(with_sentinel_hint)?.with_its_sentinels()?,
         };
         if source.nodes().any(|node| noted.contains(node)) {
             source.add(noted);
@@ -217,6 +217,16 @@ impl Source {
                 Source { authority: Authority::Unasked(why), ..self }
             }
         })
+    }
+}
+
+/// A server that refuses the login does not say what it is.
+fn with_sentinel_hint(trouble: Trouble) -> Trouble {
+    match trouble.to_string() {
+        text if text.contains("WRONGPASS") || text.contains("NOAUTH") => Trouble::fatal(format!(
+            "{text}\nif that is a Sentinel with a password of its own, set {SENTINEL_PASSWORD}"
+        )),
+        _ => trouble,
     }
 }
 
