@@ -2,6 +2,7 @@
 
 import json
 import shutil
+from signal import SIGINT
 
 import pytest
 from conftest import until
@@ -46,8 +47,9 @@ def test_a_stop_is_reversible_and_no_import_erases_its_data(site):
         back(site, new, old, flags).ends(0)
     assert source("INCR kept") == 2
     back(site, new, old, "--abort").ends(5, "--force")
-    back(site, new, old, "--abort --force").ends(0)
+    back(site, new, old, "--abort --force").ends(0, "Redis is fenced")
     assert takes_writes(target) and not takes_writes(source)
+    back(site, new, old, "--stop-writes").ends(5, "--force")
 
 
 def test_the_redis_of_another_switch_is_refused(site):
@@ -72,6 +74,49 @@ def test_an_abort_just_before_the_copy_leaves_redis_as_it_is(site):
     proxy.released.set()
     tool.ends(5, "has taken writes again")
     assert old.client()("GET kept") == "1" and not takes_writes(old.client())
+
+
+def stopped(site, keys=3000):
+    old, new = site.redis("valkey"), site.emberkeep()
+    new.client().ok(f"""EVAL "for i = 1, {keys} do redis.call('set', i, 'old') end" 0""")
+    assert old.client()
+    back(site, new, old, "--stop-writes").ends(0)
+    return old, new, Proxy(new)
+
+
+@pytest.mark.parametrize("request_", [b"go-back", b"FUNCTION", b"SCAN", b"reopened"])
+def test_a_suspended_copy_neither_writes_nor_fences_after_another_has_completed(site, request_):
+    old, new, proxy = stopped(site)
+    proxy.hold(lambda request: request_ in request)
+    first = back(site, proxy, old, "--copy")
+    assert proxy.reached.wait(60)
+    back(site, new, old, "--copy").ends(0)
+    old.client().ok("SET 1 new; SET extra 1")
+    proxy.released.set()
+    first.ends(5, "a copy is complete")
+    assert old.client()("MGET 1 extra") == ["new", "1"] and takes_writes(old.client())
+
+
+def test_an_interrupted_copy_fences_redis(site):
+    old, _, proxy = stopped(site)
+    proxy.hold(nth(3, b"SCAN"))
+    tool = back(site, proxy, old, "--copy")
+    assert proxy.reached.wait(60)
+    tool.child.send_signal(SIGINT)
+    tool.ends(130, "Redis is fenced")
+    assert not takes_writes(old.client())
+
+
+@pytest.mark.parametrize(
+    ("product", "flags", "why"),
+    [("redis7", "", "Redis 7.2"), ("valkey", "--rename-command FLUSHALL ''", "unknown command"), ("redis8", "--user default on nopass '~*' +@all -set", "NOPERM")],
+)
+def test_writes_are_not_stopped_for_a_redis_that_cannot_take_the_copy(site, product, flags, why):
+    old, new = site.redis(product, flags), site.emberkeep()
+    new.client().ok("XADD x * f v")
+    old.client().ok("RPUSH kept 1")
+    back(site, new, old, "--stop-writes --force").ends(5, why)
+    assert takes_writes(new.client()) and old.client()("LLEN kept") == 1
 
 
 def test_an_export_needs_no_temporary_file_and_does_not_continue_on_other_data(site):

@@ -81,6 +81,7 @@ fn only_the_noted_attempt_completes_an_import() {
             "IMPORT STOP => an import is running
             IMPORT COMPLETE {id} one => another cut-over
             IMPORT NOTE {id} cut-over two => OK
+            IMPORT NOTE {id} cut-over three one => another run
             IMPORT COMPLETE {id} one => another cut-over
             SET a 1 => READONLY
             IMPORT COMPLETE {id} two => OK

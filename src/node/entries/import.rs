@@ -213,8 +213,14 @@ impl Node {
         self.wait_for(barrier).await
     }
 
-    /// An empty text removes the note.
-    pub(crate) async fn note_import(&self, id: &str, name: &str, text: &str) -> Result<()> {
+    /// An empty text removes the note. `expected`: only if the note has this text, or the new one already.
+    pub(crate) async fn note_import(
+        &self,
+        id: &str,
+        name: &str,
+        text: &str,
+        expected: Option<&str>,
+    ) -> Result<()> {
         let barrier = self.change_import(|document| {
             let notes = &mut document
                 .import
@@ -222,6 +228,10 @@ impl Node {
                 .filter(|import| import.id == id && name != STOPPED)
                 .ok_or_else(|| Error::invalid(STALE))?
                 .notes;
+            let now = notes.get(name).map_or("", String::as_str);
+            if expected.is_some_and(|expected| ![expected, text].contains(&now)) {
+                return Err(Error::invalid("another run of the tool has changed this note meanwhile"));
+            }
             if text.is_empty() {
                 notes.remove(name)
             } else {

@@ -244,9 +244,10 @@ impl Node {
             state.refuse_writes(stalled.next("Read the output of `emberkeep import --follow`, and start it again if it has ended. `--abort` ends the import."));
         } else if self.is_importing() {
             let importing = Finding::new(Warn, "Writes are refused: an import follows another server.");
-            state.refuse_writes(
-                importing.next("End it with `emberkeep import --cut-over`, or with `--abort`."),
-            );
+            state.refuse_writes(importing.next(match self.import().is_some_and(|import| import.notes.contains_key(crate::node::import::ATTEMPT)) {
+                true => "A cut-over has begun, so the source may refuse writes too. If it has ended, repeat it, or run `emberkeep import --abort`.",
+                false => "End it with `emberkeep import --cut-over`, or with `--abort`.",
+            }));
         }
         state.findings.extend(of_damage(&stats.scrub));
         state.findings.extend(state.sizing.as_ref().and_then(Sizing::finding));

@@ -127,7 +127,7 @@ pub static SUBCOMMANDS: &[(&str, &[Subcommand])] = &[
         row("ABORT", 3, "<id>", "Ends an import without a cut-over."),
         row("BEGIN", 2, "", "Begins import mode on an empty replica set."),
         row("COMPLETE", -3, "<id> [<attempt>]", "Ends an import at its cut-over."),
-        row("NOTE", 5, "<id> <name> <text>", "Keeps a text for a later run of the tool."),
+        row("NOTE", -5, "<id> <name> <text> [<expected>]", "Keeps a text for a later run of the tool."),
         row("REDELIVER", 2, "", "Pushes undelivered pops back while writes are stopped, and counts the keys where that fails."),
         row("RESUME", 2, "", "Resumes writes that are stopped."),
         row("STATUS", 2, "", "Describes the import in JSON."),

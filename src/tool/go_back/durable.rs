@@ -7,13 +7,17 @@ use std::{
 
 use emberkeep_client::resp::Value as Reply;
 
-use crate::tool::import::{
-    connection::{Connection, Trouble},
-    follow::{fence::parameter, position::Head, shards::Source, survey::Survey},
-    source::field,
+use crate::tool::{
+    import::{
+        connection::{Connection, Trouble},
+        follow::{fence::parameter, position::Head, shards::Source, survey::Survey},
+        source::field,
+    },
+    progress::say,
 };
 
 const POLL: Duration = Duration::from_millis(20);
+const SILENCE_MAX: Duration = Duration::from_secs(10);
 /// How long a replica may make no progress.
 const STALL_MAX: Duration = Duration::from_secs(30);
 
@@ -21,7 +25,12 @@ pub(super) fn wait(source: &mut Source, survey: &Survey) -> Result<(), Trouble> 
     let goals = source.shards.iter_mut().map(|shard| shard.head()).collect::<Result<Vec<_>, _>>()?;
     // The primaries are among them, and have reached their goals.
     for node in &survey.running {
-        catch_up(&mut Connection::open(source.seed.role, node)?, &goals)?;
+        let reached = source
+            .seed
+            .connect(node, SILENCE_MAX)
+            .and_then(|mut connection| catch_up(&mut connection, &goals));
+        reached
+            .map_err(|why| Trouble::Lost(format!("{why}\nif that node is lost, add --skip-node {node}")))?;
     }
     source.shards.iter_mut().try_for_each(|shard| persist(shard.connection()?))
 }
@@ -50,6 +59,10 @@ fn persist(primary: &mut Connection) -> Result<(), Trouble> {
     let status = if field(&info, "aof_enabled") == Some("1") {
         "aof_last_write_status"
     } else if parameter(primary, "save")?.is_empty() {
+        say(format_args!(
+            "{} has no append-only file and does not save, so its restart would lose the copy",
+            primary.name
+        ));
         return Ok(());
     } else {
         // A save that runs already lacks the last keys.

@@ -7,6 +7,7 @@ use emberkeep_client::{resp::Value as Reply, slot_of};
 use emberkeep_storage::DataType;
 
 use crate::{
+    placement::Slots,
     rdb::{
         collection::{Dialect, Encoder},
         payload,
@@ -15,7 +16,7 @@ use crate::{
         export::Sink,
         import::{
             connection::{Connection, Trouble},
-            follow::{shards::Source, verify::libraries},
+            follow::shards::Source,
             source::Keys,
             spool::Spool,
             upload::stage_elements,
@@ -30,14 +31,20 @@ const PIPELINE_BYTES: usize = 1 << 20;
 /// The default of `proto-max-bulk-len`.
 const PAYLOAD_LEN_MAX: usize = 512 << 20;
 
-pub(super) struct Restore<'a> {
-    source: &'a mut Source,
-    /// For each shard.
+/// Begins the names of the connections that write.
+const NAME: &str = "emberkeep-go-back-";
+
+/// Its connections are never opened again, so closing them ends a run for good.
+pub(super) struct Restore {
+    name: String,
     pipelines: Vec<Pipeline>,
 }
 
-#[derive(Default)]
+/// The way to one shard.
 struct Pipeline {
+    slots: Slots,
+    unused_key: String,
+    connection: Connection,
     db: u32,
     /// The key of each command that is staged, and of each that is sent and not answered.
     staged: Vec<Vec<u8>>,
@@ -46,11 +53,13 @@ struct Pipeline {
 
 impl Pipeline {
     /// Reads the replies to the last pipeline only now, so that Redis works while the next keys are read.
-    fn send(&mut self, connection: &mut Connection) -> Result<(), Trouble> {
+    fn send(&mut self) -> Result<(), Trouble> {
+        let connection = &mut self.connection;
         for key in std::mem::replace(&mut self.sent, std::mem::take(&mut self.staged)) {
             if let Reply::Error(text) = connection.reply()? {
                 let hint = match text.split(' ').next() {
                     Some("OOM") => ": raise its maxmemory",
+                    Some("ASK" | "MOVED" | "TRYAGAIN") => ": wait until its slots have moved",
                     _ if text.contains("payload version") => ": streams need Redis 7.2 or later",
                     _ if text.contains("HPEXPIREAT") => ": TTLs of fields need Redis 7.4 or Valkey 9",
                     _ => "",
@@ -63,54 +72,86 @@ impl Pipeline {
     }
 }
 
-impl<'a> Restore<'a> {
-    /// The code of each library.
-    pub fn libraries(from: &mut Connection) -> Result<Vec<Vec<u8>>, Trouble> {
-        Ok(libraries(from)?.into_iter().map(|[_, code]| code).collect())
-    }
-
-    /// Deletes all keys, and replaces the functions.
-    pub fn begin(source: &'a mut Source, libraries: &[Vec<u8>]) -> Result<Restore<'a>, Trouble> {
-        for shard in &mut source.shards {
-            let connection = shard.connection()?;
-            // Not ASYNC: the old keys would count against `maxmemory` meanwhile.
-            connection.ask_patiently(&[b"FLUSHALL", b"SYNC"])?;
-            connection.ask(&[b"SELECT", b"0"])?;
-            connection.ask(&[b"FUNCTION", b"FLUSH"])?;
-            libraries.iter().try_for_each(|code| connection.ask(&[b"FUNCTION", b"LOAD", code]).map(drop))?;
+impl Restore {
+    pub fn connect(source: &Source, run: &str) -> Result<Restore, Trouble> {
+        let (name, mut pipelines) = ([NAME, run].concat(), Vec::new());
+        for shard in &source.shards {
+            let mut connection = Connection::open(source.seed.role, &shard.primary)?;
+            connection.ask(&[b"CLIENT", b"SETNAME", name.as_bytes()])?;
+            let (slots, unused_key) = (shard.slots.clone(), shard.unused_key());
+            pipelines.push(Pipeline {
+                slots,
+                unused_key,
+                connection,
+                db: 0,
+                staged: Vec::new(),
+                sent: Vec::new(),
+            });
         }
-        Ok(Restore { pipelines: source.shards.iter().map(|_| Pipeline::default()).collect(), source })
+        Ok(Restore { name, pipelines })
     }
 
-    /// Waits for all replies.
-    pub fn finish(mut self) -> Result<(), Trouble> {
-        for (shard, pipeline) in self.source.shards.iter_mut().zip(&mut self.pipelines) {
-            let connection = shard.connection()?;
-            pipeline.send(connection).and_then(|()| pipeline.send(connection))?;
+    pub fn close_other_runs(&mut self) -> Result<(), Trouble> {
+        for Pipeline { connection, .. } in &mut self.pipelines {
+            for client in connection.text("CLIENT", "LIST")?.lines() {
+                let part =
+                    |name| client.split(' ').find_map(|part| part.strip_prefix(name)).unwrap_or_default();
+                if part("name=").starts_with(NAME) && part("name=") != self.name {
+                    connection.ask(&[b"CLIENT", b"KILL", b"ID", part("id=").as_bytes()])?;
+                }
+            }
         }
         Ok(())
     }
 
+    /// Fails if a primary refuses writes, or another run has closed this one.
+    pub fn require_writes(&mut self) -> Result<(), Trouble> {
+        for Pipeline { connection, unused_key, .. } in &mut self.pipelines {
+            match connection.call(&[b"DEL", unused_key.as_bytes()])? {
+                Reply::Error(text) if text.starts_with("NOREPLICAS") => {
+                    let what = "has fewer replicas than its min-replicas-to-write asks for";
+                    return Err(Trouble::fatal(format!("{} {what}: {text}", connection.name)));
+                }
+                Reply::Error(text) => return Err(connection.refused(&text)),
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Deletes all keys, and replaces the functions. Each library is a name and its code.
+    pub fn clear(&mut self, libraries: &[[Vec<u8>; 2]]) -> Result<(), Trouble> {
+        self.require_writes()?;
+        for Pipeline { connection, .. } in &mut self.pipelines {
+            // Not ASYNC: the old keys would count against `maxmemory` meanwhile.
+            connection.ask_patiently(&[b"FLUSHALL", b"SYNC"])?;
+            connection.ask(&[b"FUNCTION", b"FLUSH"])?;
+            libraries
+                .iter()
+                .try_for_each(|[_, code]| connection.ask(&[b"FUNCTION", b"LOAD", code]).map(drop))?;
+        }
+        Ok(())
+    }
+
+    /// Waits for all replies.
+    pub fn finish(&mut self) -> Result<(), Trouble> {
+        self.pipelines.iter_mut().try_for_each(|pipeline| pipeline.send().and_then(|()| pipeline.send()))
+    }
+
     fn write(&mut self, db: u32, key: &[u8], stage: impl FnOnce(&mut Connection)) -> Result<(), Trouble> {
         let slot = slot_of(key);
-        let at = self
-            .source
-            .shards
-            .iter()
-            .position(|shard| shard.slots.has(slot))
+        let pipeline = self
+            .pipelines
+            .iter_mut()
+            .find(|pipeline| pipeline.slots.has(slot))
             .expect("the shards have all slots");
-        let (connection, pipeline) = (self.source.shards[at].connection()?, &mut self.pipelines[at]);
         if std::mem::replace(&mut pipeline.db, db) != db {
-            connection.stage(&[b"SELECT", db.to_string().as_bytes()]);
+            pipeline.connection.stage(&[b"SELECT", db.to_string().as_bytes()]);
         }
-        stage(connection);
-        let (commands, bytes) = connection.staged();
+        stage(&mut pipeline.connection);
+        let (commands, bytes) = pipeline.connection.staged();
         pipeline.staged.resize(commands, key.to_vec());
-        if commands >= PIPELINE_COMMANDS || bytes >= PIPELINE_BYTES {
-            pipeline.send(connection)
-        } else {
-            Ok(())
-        }
+        if commands >= PIPELINE_COMMANDS || bytes >= PIPELINE_BYTES { pipeline.send() } else { Ok(()) }
     }
 
     /// Returns the length of the payload.
@@ -154,7 +195,7 @@ fn fatal(trouble: Trouble) -> Trouble {
     Trouble::Fatal(trouble.into_error())
 }
 
-impl Sink for Restore<'_> {
+impl Sink for Restore {
     fn database(&mut self, _: u32, _: Keys) -> Result<(), Trouble> {
         Ok(())
     }

@@ -49,7 +49,7 @@ impl Unfinished {
 }
 
 /// From now on the first SIGTERM or SIGINT calls `first` with its exit code, and a second one ends the process.
-pub(super) fn at_signal(first: impl FnOnce(i32) + Send + 'static) -> Result<()> {
+pub(crate) fn at_signal(first: impl FnOnce(i32) + Send + 'static) -> Result<()> {
     let runtime = crate::tool::runtime()?;
     let listen =
         async { io::Result::Ok((signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?)) };

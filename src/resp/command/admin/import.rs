@@ -44,7 +44,10 @@ pub fn import<'a>(
                 return Ok(());
             }
             (w, 3) if is(w, "ABORT") => node.end_import(&text(2), ImportState::Aborted).await?,
-            (w, 5) if is(w, "NOTE") => node.note_import(&text(2), &text(3), &text(4)).await?,
+            (w, len @ (5 | 6)) if is(w, "NOTE") => {
+                let expected = (len == 6).then(|| text(5));
+                node.note_import(&text(2), &text(3), &text(4), expected.as_deref()).await?;
+            }
             _ => return other_subcommand("IMPORT", args, reply),
         }
         tracing::info!(target: "audit", by = session.permissions.name, "IMPORT {} was run", text(1).to_uppercase());

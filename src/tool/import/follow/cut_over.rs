@@ -39,6 +39,7 @@ const ROUNDS: usize = 5;
 const COMPARISON_MAX: Duration = Duration::from_secs(2);
 /// How long a fence that is to be lifted waits for the target.
 const REVOKE_WITHIN: Duration = Duration::from_millis(300);
+const BEHIND: &str = "the target does not catch up with the source, for example because it is full: read the output of --follow";
 const DONE: &str = "the target takes writes now: point your programs at it\n\
                     the source refuses writes, but a restart ends that: stop it for good, or repeat --cut-over after each restart";
 
@@ -155,11 +156,15 @@ impl Drain {
                 return Ok(());
             }
             match &self.followers {
-                Some(followers) => followers.stopped.try_recv().map_or(Ok(()), Err)?,
+                // A running `--follow` may have buffered what the source's backlog has lost.
+                Some(followers) if let Ok(why) = followers.stopped.try_recv() => {
+                    return Err(Trouble::fatal(format!("{BEHIND}. If that has ended too: {why}")));
+                }
+                Some(_) => {}
                 None => self.followers = Some(Followers::start(&self.source, &self.sets, Recopy::Never)?),
             }
         }
-        Err(Trouble::fatal("the target does not catch up with the source"))
+        Err(Trouble::fatal(BEHIND))
     }
 
     fn behind_fence(&mut self, busy: Busy, deadline: Option<Instant>) -> Result<Compared, Trouble> {
@@ -204,7 +209,7 @@ fn give_up(seed: &Seed, sets: &Sets, noted: &Noted, progress: &Progress) -> Stri
         }
     }
     match noted.lift(seed, Some(number)) {
-        Ok(()) => "there was no cut-over, and the source takes writes again".to_owned(),
+        Ok(_) => "there was no cut-over, and the source takes writes again".to_owned(),
         Err(why) => format!(
             "there was no cut-over, but the source may still refuse writes: {why}\nrepeat --cut-over, or run --abort"
         ),
@@ -236,7 +241,9 @@ fn repeat(seed: &Seed, sets: &mut Sets) -> Result<(String, bool), Trouble> {
     if fence::check(&mut source).is_err() {
         Fence::prepare(seed, &survey.running, sets)?.raise()?;
         fence::check(&mut source)?;
-        say("the source is fenced again");
+        say(
+            "a node of the source had no fence, and is fenced again; if it was a primary meanwhile, programs may have written to it",
+        );
     }
     Ok(match has_held {
         true => (format!("an earlier cut-over is complete, and {DONE}"), true),
@@ -262,16 +269,19 @@ pub(super) fn abort(seed: &Seed, sets: &mut Sets) -> Result<(String, bool), Trou
         None => return Err(Trouble::fatal("the target is not in import mode")),
         Some(ImportState::Complete) => {
             return Err(Trouble::fatal(
-                "the cut-over is complete, so the target may have writes that the source lacks: --cut-over confirms that, and \
+                "the cut-over is complete, so the target may have writes that the source lacks: repeat --cut-over if a set still refuses writes; \
                  `emberkeep go-back` returns to Redis with them",
             ));
         }
         Some(_) => end(sets, "ABORT", None)?,
     }
-    Noted::in_target(sets).lift(seed, None).map_err(|why| {
+    let has_reached_all = Noted::in_target(sets).lift(seed, None).map_err(|why| {
         Trouble::fatal(format!("the source may still refuse writes: {why}\nrepeat --abort, with --skip-node for a node that is lost"))
     })?;
-    fence::forget(sets)?;
+    // A node that is down needs the note when the abort is repeated.
+    if has_reached_all {
+        fence::forget(sets)?;
+    }
     let what = "the import is aborted, and the source has its own settings. The target keeps what was copied: FLUSHALL empties it for a new import";
     Ok((what.to_owned(), true))
 }

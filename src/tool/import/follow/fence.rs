@@ -230,6 +230,16 @@ impl Fence {
     }
 }
 
+/// Fences each node that answers, the last one first. Returns lines about the others.
+pub(crate) fn raise_each(seed: &Seed, nodes: &[(String, u16)], sets: &mut Sets) -> String {
+    let nodes =
+        nodes.iter().rev().map(|(host, port)| seed.node(host, *port)).filter(|node| !seed.skips(node));
+    let failures = nodes.filter_map(|node| Fence::prepare(seed, &[node], sets).and_then(Fence::raise).err());
+    failures
+        .map(|why| format!("\n{why}\nthat node is not fenced, and may lack data: keep programs away from it"))
+        .collect()
+}
+
 /// Checks that no node takes a write: the primaries are the only ones and refuse a write, and their replicas are fenced.
 pub(super) fn check(source: &mut Source) -> Result<(), Trouble> {
     source.shards.iter_mut().try_for_each(|shard| {
@@ -265,6 +275,10 @@ impl Noted {
         self.0.iter().any(|before| before.is(&node.place()))
     }
 
+    pub fn nodes(self) -> Vec<(String, u16)> {
+        self.0.into_iter().map(|before| (before.host, before.port)).collect()
+    }
+
     /// Leaves out all other nodes.
     pub fn among(mut self, nodes: &[Address]) -> Noted {
         self.0.retain(|before| nodes.iter().any(|node| before.is(&node.place())));
@@ -272,25 +286,31 @@ impl Noted {
     }
 
     /// Restores the parameters of each node that is fenced and runs. `only`: unless a later fence than this has replaced it.
-    pub fn lift(&self, seed: &Seed, only: Option<u32>) -> Result<(), Trouble> {
-        let failures = at_once(&self.0, |before| {
+    /// Returns whether all run.
+    pub fn lift(&self, seed: &Seed, only: Option<u32>) -> Result<bool, Trouble> {
+        let outcomes = at_once(&self.0, |before| {
             let node = seed.node(&before.host, before.port);
             if seed.skips(&node) {
-                return None;
+                return Ok(true);
             }
-            let failure = Node::open(seed, &node).and_then(|mut node| node.lift(before, only)).err()?;
-            if !is_stopped(&node, SILENCE_MAX) {
-                return Some(failure.to_string());
+            match Node::open(seed, &node).and_then(|mut node| node.lift(before, only)) {
+                Err(_) if is_stopped(&node, SILENCE_MAX) => {
+                    say(format_args!(
+                        "{} {node} is down. If it refuses writes after its start, {}",
+                        seed.role,
+                        by_hand(&before.values[0])
+                    ));
+                    Ok(false)
+                }
+                lifted => lifted.map(|()| true),
             }
-            say(format_args!(
-                "{} {node} is down. If it refuses writes after its start, {}",
-                seed.role,
-                by_hand(&before.values[0])
-            ));
-            None
         });
-        let failures = Vec::from_iter(failures.into_iter().flatten());
-        if failures.is_empty() { Ok(()) } else { Err(Trouble::fatal(failures.join("; "))) }
+        let failures =
+            Vec::from_iter(outcomes.iter().filter_map(|outcome| Some(outcome.as_ref().err()?.to_string())));
+        match failures.is_empty() {
+            true => Ok(outcomes.into_iter().flatten().all(|runs| runs)),
+            false => Err(Trouble::fatal(failures.join("; "))),
+        }
     }
 
     /// How an operator lifts the fence without the target.

@@ -11,7 +11,7 @@ use emberkeep_client::resp::Value as Reply;
 
 use super::{
     backlog::Backlog,
-    fence::Noted,
+    fence::{self, Noted},
     follower::{Followers, Recopy, send_batch},
     sets::Sets,
     shards::{Authority, RESHARDED, Source, needs_recopy},
@@ -84,6 +84,9 @@ fn check(source: &mut Source, sets: &mut Sets) -> Result<(), Trouble> {
         }
         sets.all.iter_mut().try_for_each(|set| set.check_clock(connection))?;
         backlog.check(&connection.name)?;
+        if let Err(why @ Trouble::Fatal(_)) = fence::parameter(connection, "min-replicas-to-write") {
+            say(format_args!("--cut-over will fail, because it needs CONFIG GET and CONFIG SET: {why}"));
+        }
         if field(&info, "min_slaves_good_slaves").is_some() && Noted::in_target(sets).is_empty() {
             say(format_args!(
                 "{} counts this tool for its min-replicas-to-write, although the tool cannot replace it: until the import ends, it \

@@ -1,0 +1,69 @@
+//! The note that says which run of the tool replaces the data of Redis.
+//!
+//! A run replaces only the note that it has checked. It connects to Redis before that, and closes the connections of all other runs
+//! afterwards. So a run that was suspended can write nothing once another has begun.
+
+use emberkeep_client::{Address as Place, peer::nonce};
+use serde::{Deserialize, Serialize};
+
+use crate::tool::import::{
+    address::Address,
+    connection::Trouble,
+    follow::{seed::is_same, sets::Sets},
+};
+
+const NOTE: &str = "go-back";
+
+/// A copy that has begun to replace the data of Redis.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Claim {
+    /// The stop that it belongs to.
+    id: String,
+    run: String,
+    pub nodes: Vec<(String, u16)>,
+    /// Programs may write to Redis from now on.
+    pub is_complete: bool,
+}
+
+impl Claim {
+    pub fn in_target(sets: &Sets) -> Option<Claim> {
+        sets.note::<Claim>(NOTE).filter(|claim| claim.id == sets.all[0].id())
+    }
+
+    pub fn remove(sets: &mut Sets) -> Result<(), Trouble> {
+        sets.set_note(NOTE, None::<&Claim>)
+    }
+
+    pub fn has(&self, node: &Address) -> bool {
+        self.nodes.iter().any(|(host, port)| is_same(&Place::new(&**host, *port), &node.place()))
+    }
+}
+
+/// One run of the copy.
+#[derive(Clone, Debug)]
+pub(super) struct Run {
+    pub name: String,
+    /// The text of the note that it has last seen or stored.
+    seen: String,
+}
+
+impl Run {
+    pub fn new(sets: &Sets) -> Run {
+        let seen = sets.import().and_then(|import| import.notes.get(NOTE)).cloned().unwrap_or_default();
+        Run { name: nonce(), seen }
+    }
+
+    /// Fails if another run has changed the note meanwhile.
+    pub fn claim(&mut self, sets: &mut Sets, nodes: &[Address], is_complete: bool) -> Result<(), Trouble> {
+        let nodes = nodes.iter().map(|node| (node.host.clone(), node.port)).collect();
+        let claim = Claim { id: sets.all[0].id(), run: self.name.clone(), nodes, is_complete };
+        let text = serde_json::to_string(&claim).expect("texts are valid JSON");
+        sets.retrying(|sets| sets.all[0].import("NOTE", &[NOTE, &text, &self.seen].map(str::as_bytes)))?;
+        self.seen = text;
+        Ok(())
+    }
+
+    pub fn owns(&self, claim: &Claim) -> bool {
+        claim.run == self.name
+    }
+}
