@@ -329,3 +329,35 @@ fn scan(node: Arc<Node>) -> impl FnOnce() -> Result<Vec<Vec<u8>>, Error> {
         Ok(keys)
     }
 }
+
+/// The copies of a node, for a dump file. They are shared with the cache.
+#[derive(Debug)]
+pub struct Undelivered(Vec<crate::node::Entry>);
+
+impl Undelivered {
+    /// Blocks.
+    pub fn read(node: &Node) -> Result<Undelivered, Error> {
+        let (engine, mut entries, mut next) = (node.engine(), Vec::new(), Some(Cursor::START));
+        while let Some(cursor) = next {
+            let page = engine.scan(cursor, hidden(b""), BATCH).wait().map_err(Error::from_engine)?;
+            entries.extend(page.entries);
+            next = page.next;
+        }
+        engine.load_each(entries).collect::<Result<_, _>>().map(Undelivered).map_err(Error::from_engine)
+    }
+
+    /// By the key of a list in this database: the elements that belong before it and behind it, in the order of the list.
+    pub fn of(&self, database: u16) -> std::collections::BTreeMap<&[u8], [Vec<&[u8]>; 2]> {
+        let lists = self.0.iter().filter_map(|entry| {
+            let copies = entry.collection(crate::node::UnixMillis(0))?;
+            let mut copies = Vec::from_iter(copies.iter().filter(|copy| copy.name[0] == database as u8));
+            copies.sort_unstable_by_key(|copy| copy.name);
+            let end = |is_left: bool| {
+                copies.iter().filter(move |copy| copy.name[1] == u8::from(is_left)).map(|copy| copy.value)
+            };
+            (!copies.is_empty())
+                .then(|| (entry.key().bytes, [end(true).collect(), end(false).rev().collect()]))
+        });
+        lists.collect()
+    }
+}
