@@ -182,3 +182,15 @@ fn the_order_of_eviction_comes_back_from_a_snapshot() {
         assert_eq!(order(true), order(false), "{eviction:?}");
     }
 }
+
+/// Regression: the tombstones of small entries counted against the new limit, so every entry was evicted.
+#[test]
+fn a_lower_limit_evicts_no_more_than_it_must() {
+    let lab = Lab::new(Settings { max_bytes: Some(1 << 30), max_items: None, ..small(Fsync::Never) });
+    let engine = lab.open().unwrap();
+    (0..5000).for_each(|key| put(&engine, key).unwrap());
+    let limit = engine.stats().bytes / 2;
+    engine.set_max_bytes(limit).unwrap();
+    assert!((2450..=2500).contains(&engine.stats().items), "{}", engine.stats().items);
+    engine.check();
+}

@@ -59,7 +59,11 @@ impl Core {
         let mut key_bytes = 0;
         let mut limit = Limit::Bytes;
         while key_bytes < REMOVAL_KEYS_MAX && !stripe.is_importing() && !self.is_hopeless(need) {
-            let must = budget.lacks(need);
+            // Without a write that waits, the next sync frees the tombstones. Evicting for them would only make more of them.
+            let must = budget.lacks(need)
+                && (need != Need::default()
+                    || budget.over_without_tombstones(0, 0)
+                    || budget.over_unspillable(need));
             let may = victims.len() < VICTIMS_AHEAD_MAX
                 && ahead > 0
                 && budget.over_bytes(need.bytes.saturating_add(ahead));
