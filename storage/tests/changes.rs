@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use emberkeep_storage::{
     Action, BatchOp, Change, ChangePlace, Condition, Engine, Expiry, Fsync, Limit, Reason, Settings, What,
-    Write,
+    Write, WritesSince,
 };
 
 use crate::lab::{Lab, small};
@@ -120,4 +120,23 @@ fn the_log_explains_why_a_key_is_gone() {
     engine.flush(None, None).unwrap().wait().unwrap();
     assert_eq!(why(&engine, "4"), Some("flush".to_owned()));
     assert_eq!(why(&engine, "deleted"), Some("delete deleted".to_owned()), "it was gone before");
+}
+
+#[test]
+fn only_expiry_and_configurations_are_no_writes_also_across_a_restart() {
+    let lab = Lab::new(small(Fsync::Always));
+    let engine = lab.open().unwrap();
+    let write = Write { expiry: Expiry::In(Duration::from_secs(1)), ..Write::new(b"value") };
+    engine.put("short", write).unwrap().wait().unwrap();
+    let position = engine.position().wait().unwrap();
+    lab.clock.advance(Duration::from_secs(2));
+    engine.remove_expired().unwrap();
+    assert_eq!((engine.stats().expired, engine.stats().bytes), (1, 0));
+    engine.set_config(b"users", None).unwrap().wait().unwrap();
+    engine.close().unwrap();
+    let engine = lab.open().unwrap();
+    assert_eq!(engine.writes_since(position).unwrap(), WritesSince::Nothing);
+    engine.flush(None, None).unwrap().wait().unwrap();
+    assert_eq!(engine.writes_since(position).unwrap(), WritesSince::Flushes);
+    assert_eq!(engine.writes_since(Default::default()).unwrap(), WritesSince::Entries);
 }

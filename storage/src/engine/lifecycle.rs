@@ -6,7 +6,7 @@ use crate::{
     clock::{Moment, UnixMillis},
     engine::{
         core::{Components, Core, Engine, Role},
-        maintenance::{checkpoint::CheckpointReport, restart::Restart, threads::Threads},
+        maintenance::{checkpoint::CheckpointReport, expiry::Backlog, restart::Restart, threads::Threads},
         ops::ack::{AckBarrier, Gate},
         options::OpenOptions,
         recovery::open,
@@ -208,6 +208,22 @@ impl Engine {
                 done => return done,
             }
         }
+    }
+
+    /// Removes all entries that have expired, and frees their memory. A lower limit then evicts no live entry in their place.
+    /// Blocks. Does nothing on a replica.
+    ///
+    /// # Errors
+    /// `Halted`; `Closed`.
+    pub fn remove_expired(&self) -> Result<()> {
+        let core = &self.core;
+        if core.role() == Role::Replica {
+            return Ok(());
+        }
+        while core.expire_step()? == Backlog::More {}
+        // The next round frees the tombstones that are durable.
+        core.wait(AckBarrier::new(core.wal.appended(), Level::Disk))?;
+        core.expire_step().map(drop)
     }
 
     /// The settings that it was opened with.

@@ -66,6 +66,7 @@ pub use self::{
         copy::{ArchivedSnapshot, DataSet, LogHold, SnapshotCopy, SnapshotSource},
         moving::{Chosen, Outgoing},
         restore::PointInTime,
+        writes_since::WritesSince,
     },
     report::{Progress, RecoveryReport},
     stats::Stats,

@@ -10,3 +10,4 @@ pub(super) mod member;
 pub(super) mod moving;
 pub(super) mod restore;
 pub(super) mod role;
+pub(super) mod writes_since;
