@@ -1,7 +1,10 @@
 """The start as redis-server. These tests have a network of their own, with the second address 192.0.2.1."""
 
+import re
+import shlex
 import shutil
 import socket
+import subprocess
 import sys
 from pathlib import Path
 
@@ -11,6 +14,8 @@ from redis import Redis
 from test_follow import fill
 
 OUTSIDE = "192.0.2.1"
+ROOT = Path(__file__).parents[2]
+LIBRARY = "#!lua name=shop\nredis.register_function('answer', function() return 42 end)"
 
 
 def start(site, arguments):
@@ -62,7 +67,7 @@ def test_a_file_is_read_as_redis_reads_it_and_a_removed_password_stops_working(s
 
 
 @pytest.mark.parametrize("line", [
-    'rename-command FLUSHALL ""', "min-replicas-to-write 1", "replicaof localhost 1", "requirepas s3cret", "requirepass s3cret more", "databases 17",
+    'rename-command FLUSHAL s3cret', "min-replicas-to-write 1", "replicaof localhost 1", "requirepas s3cret", "requirepass s3cret more", "databases 0",
     'requirepass "s3cret', "user a on >s3cret +nonsense", "appendonly maybe", "maxmemory 1x", "include r.conf", "include absent", "tls-port 1",
 ])
 def test_a_directive_is_refused_with_its_line(site, line):
@@ -124,3 +129,103 @@ def test_other_arguments_at_a_restart_drop_neither_data_nor_rules(site):
     server.kill()
     start(site, "--save ''").ends(2, "would be ignored")
     start(site, "--tls-replication yes").ends(2, "needs tls-port")
+
+
+@pytest.mark.parametrize("daemonize", ["no", "yes"])
+def test_a_last_dash_reads_the_standard_input_between_the_file_and_the_arguments(site, daemonize):
+    (site.path / "r.conf").write_text("timeout 1\nmaxclients 71\nrequirepass a\n")
+    line = f"emberkeep redis-server r.conf --port {(port := site.port())} --timeout 99 --daemonize {daemonize} -"
+    (site.path / "start").write_text(f"exec {line} < <(printf 'timeout 2\\nrequirepass b\\n')")
+    client = site.run("bash start", port).client()
+    assert client("GET k").startswith("-NOAUTH") and client("AUTH b") == "OK"
+    assert [client("CONFIG GET", name)[1] for name in ["timeout", "maxclients"]] == ["99", "71"]
+    with pytest.raises(ConnectionResetError):
+        client("SHUTDOWN")
+
+
+def test_a_file_that_valkey_has_rewritten_has_only_the_current_password(site):
+    (conf := site.path / "r.conf").write_text("requirepass one\n")
+    old = site.run(f"{PRODUCTS['valkey']} {conf} --port {(port := site.port())}", port)
+    old.client().ok("AUTH one; ACL SETUSER default >two <one; CONFIG REWRITE")
+    old.kill()
+    client = start(site, "r.conf").says("requirepass has no effect").client()
+    assert "WRONGPASS" in client("AUTH one") and client("AUTH two") == "OK"
+
+
+@pytest.mark.parametrize("product", ["redis8", "valkey"])
+@pytest.mark.parametrize("policy", ["allkeys-lru", "noeviction"])
+def test_a_server_at_maxmemory_is_replaced_with_the_same_flags(site, product, policy):
+    old = site.redis(product, flags := f"--maxmemory 8mb --maxmemory-policy {policy}")
+    pipeline = Redis(port=old.port).pipeline(transaction=False)
+    for number in range(150_000):
+        pipeline.set(f"key:{number}", f"v{number:019}")
+    pipeline.execute(raise_on_error=False)
+    count = old.client()("CONFIG SET maxmemory 0; SAVE; DBSIZE")
+    assert count < 150_000
+    server = start(site, f"--dir {old.port} {flags}").says("Ready to accept").says("larger than maxmemory")
+    kept = server.client()("DBSIZE")
+    assert kept == count if policy == "noeviction" else count / 2 < kept <= count
+    assert server.kill().start().says("Ready to accept").client()("DBSIZE") == kept
+
+
+@pytest.mark.parametrize("product", ["redis8", "valkey"])
+def test_renamed_commands_answer_as_in_a_real_server_and_its_append_only_file_loads(site, product):
+    flags = "--appendonly yes --appendfsync always --rename-command FLUSHALL '' --rename-command INCR bump --rename-command FLUSHDB wipe"
+    lines = [
+        "SET gone 1", "wipe", "INCR n", "bump n", "FLUSHALL", "bump", "MULTI", "BUMP n", "EXEC", "MULTI", "FLUSHALL", "EXEC",
+        "EVAL \"return redis.call('bump', 'n')\" 0", "EVAL \"return type(redis.pcall('incr', 'n'))\" 0",
+        "EVAL \"return redis.acl_check_cmd('bump', 'n')\" 0", "COMMAND INFO flushall incr", "COMMAND GETKEYS bump n",
+        "COMMAND GETKEYS incr n", "COMMAND LIST FILTERBY PATTERN flush*", "COMMAND LIST FILTERBY PATTERN bump",
+        "ACL SETUSER u +@all -incr -flushall ~*", "ACL DRYRUN u bump n", "ACL DRYRUN u incr n",
+    ]
+    old = site.redis(product, flags)
+    # The products differ in how an error ends.
+    expected, replies = ([str(client(line))[:30] for line in lines] for client in [old.client(), start(site, flags).client()])
+    assert replies == expected
+    assert start(site, f"--dir {old.kill().port} {flags}").client()("MGET n gone") == ["3", None]
+
+
+@pytest.mark.parametrize("product, kind", [("redis7", "yes"), ("redis8", "yes"), ("valkey", "valkey")])
+@pytest.mark.parametrize("appendonly", ["yes", "no"])
+def test_the_printed_way_back_gives_redis_every_write(site, product, kind, appendonly):
+    old = site.redis(product, flags := f"--appendonly {appendonly} --appendfsync always")
+    old.client().ok("SET before 1; SET deleted 1; SAVE")
+    server = start(site, f"--dir {old.kill().port} --save 3600 1 {flags} --emberkeep-save-rdb {kind}")
+    fill(client := server.client(), product, "late")
+    client.ok("DEL deleted")
+    assert client("FUNCTION LOAD", LIBRARY) == "shop"
+    server.child.terminate()
+    server.ends(0, "dump.rdb was saved")
+    place = site.path / str(old.port)
+    shutil.copytree(place / "emberkeep", site.path / "same")
+    script = re.search(r"cd /var/lib/redis\n(.*?)\n *```", (ROOT / "docs/redis-server.md").read_text(), re.DOTALL)[1]
+    subprocess.run(["sh", "-ec", script], cwd=place, check=True)
+    client = old.start().client()
+    assert [client("MGET before deleted"), client("FCALL answer 0")] == [["1", None], 42]
+    same = site.run(f"emberkeep --port 0 --resp-port {(port := site.port())} --data-dir same", port).says("listening on")
+    site.tool(old, same, "--verify").ends(0, "none differs")
+
+
+@pytest.mark.parametrize("product", PRODUCTS)
+def test_a_dump_has_functions_and_undelivered_pops_for_every_product(site, product):
+    client = start(site, "--emberkeep-save-rdb yes --emberkeep-redeliver jobs").client()
+    client("FUNCTION LOAD", LIBRARY)
+    client.ok("XADD s 1-1 a b; XGROUP CREATE s g 0; XREADGROUP GROUP g c STREAMS s >; RPUSH jobs a b c d e; SELECT 15; RPUSH jobs z")
+    # A pop counts as delivered only when the client sends more after its reply, or a second after the batch.
+    client.socket.sendall(b"LPOP jobs\r\nSELECT 0\r\nLPOP jobs 2\r\nRPOP jobs 2\r\nSAVE\r\n")
+    assert [client.read() for _ in range(5)] == ["z", "OK", ["a", "b"], ["e", "d"], "OK"]
+    client = site.redis(product, f"--dir {site.path}").client()
+    lines = ["FCALL answer 0", "XACK s g 1-1", "LRANGE jobs 0 -1", "SELECT 15; LRANGE jobs 0 -1"]
+    assert [client(line) for line in lines] == [42, 1, list("abcde"), ["z"]]
+
+
+def test_a_full_disk_keeps_the_old_dump(site):
+    (disk := site.path / "disk").mkdir()
+    subprocess.run(shlex.split(f"mount -t tmpfs -o size=256k none {disk}"), check=True)
+    client = start(site, "--dir disk --save '' --emberkeep-save-rdb yes").client()
+    client.ok("SET k old; SAVE")
+    before = (disk / "dump.rdb").read_bytes()
+    client.ok("EVAL \"for n = 1, 40000 do redis.call('set', 'key:' .. n, n) end\" 0")
+    assert "No space left" in client("SAVE") and "rdb_last_bgsave_status:err" in client("INFO persistence")
+    assert {file.name: file.read_bytes() for file in disk.iterdir()} == {"dump.rdb": before}
+    subprocess.run(["umount", "--lazy", disk], check=True)

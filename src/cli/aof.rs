@@ -9,59 +9,91 @@ use std::{
 };
 
 use crate::{
-    resp::request::OwnedArgs,
+    resp::{Renames, request::OwnedArgs},
     tool::import::writes::{Batch, Commands, Dump, Sink, TRANSACTION_BYTES, Write},
 };
 
 /// The most commands that wait in memory for an `EXEC`.
 const HELD_MAX: usize = 100_000;
 
-/// Stores the commands of a file, and the dump before them. Returns whether the last command or transaction was cut off.
-///
-/// `has_dump`: the dump must be there.
+/// How a file is read.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Rules<'r> {
+    /// The dump before the commands must be there.
+    pub has_dump: bool,
+    /// Redis logs a command under the name that its client used, or under the original one.
+    pub renames: &'r Renames,
+    /// Damage is left out if at most this many bytes follow the last whole command or transaction.
+    pub damage_len_max: u64,
+}
+
+/// How a file ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum End {
+    Whole,
+    /// Within a command or a transaction, which is left out.
+    Cut,
+    /// With this many bytes that are left out.
+    Damaged(u64),
+}
+
+/// Stores the commands of a file, and the dump before them.
 pub(super) fn store(
     input: &mut (impl BufRead + Seek),
     sink: &mut impl Sink<Error = io::Error>,
-    has_dump: bool,
-) -> io::Result<bool> {
-    store_holding(input, sink, has_dump, HELD_MAX)
+    rules: Rules<'_>,
+) -> io::Result<End> {
+    store_holding(input, sink, rules, HELD_MAX)
 }
 
 fn store_holding(
     input: &mut (impl BufRead + Seek),
     sink: &mut impl Sink<Error = io::Error>,
-    has_dump: bool,
+    Rules { has_dump, renames, damage_len_max }: Rules<'_>,
     held_max: usize,
-) -> io::Result<bool> {
+) -> io::Result<End> {
     if has_dump || matches!(input.fill_buf()?.first(), Some(b'R' | b'V')) {
         Dump::new(&mut *input)?.store(sink, |error| error, |_| {})?;
     }
     let (mut batch, mut commands) = (Batch::default(), Commands::default());
     // Both are about the open transaction.
     let (mut held, mut has_exec) = (0, false);
-    let is_cut = loop {
-        let write = match next(input, &mut commands)? {
-            Next::Write(write) => write,
-            Next::End => break commands.in_transaction,
-            Next::Cut => break true,
+    // A pipe has no position.
+    let start = input.stream_position().ok();
+    // The length of the whole commands and transactions.
+    let mut whole = 0;
+    let end = loop {
+        let write = match next(input, &mut commands, renames) {
+            Ok(Next::Write(write)) => write,
+            Ok(Next::End) if !commands.in_transaction => break Ok(End::Whole),
+            Ok(Next::End | Next::Cut) => break Ok(End::Cut),
+            Err(error) => break Err(error),
         };
-        (held, has_exec) = if commands.in_transaction { (held + 1, has_exec) } else { (0, false) };
+        (held, has_exec, whole) =
+            if commands.in_transaction { (held + 1, has_exec, whole) } else { (0, false, commands.offset) };
         if batch.push(write) || held > held_max {
             if commands.in_transaction && !has_exec {
-                has_exec = finds_exec(input)?;
-                if !has_exec {
-                    break true;
+                match finds_exec(input, renames) {
+                    Ok(true) => has_exec = true,
+                    other => break other.map(|_| End::Cut),
                 }
             }
             sink.store(&batch.take())?;
             held = 0;
         }
     };
+    let end = end.or_else(|error| match start.filter(|_| error.kind() == io::ErrorKind::InvalidData) {
+        Some(start) => match input.seek(SeekFrom::End(0))?.saturating_sub(start + whole) {
+            len @ 1.. if len <= damage_len_max => Ok(End::Damaged(len)),
+            _ => Err(error),
+        },
+        None => Err(error),
+    })?;
     if has_exec {
         return Err(io::Error::other("it has changed while it was read"));
     }
     sink.store(&batch.take_complete())?;
-    Ok(is_cut)
+    Ok(end)
 }
 
 enum Next {
@@ -72,15 +104,15 @@ enum Next {
 }
 
 /// Skips annotations, such as timestamps.
-fn next(input: &mut (impl BufRead + Seek), commands: &mut Commands) -> io::Result<Next> {
+fn next(input: &mut (impl BufRead + Seek), commands: &mut Commands, renames: &Renames) -> io::Result<Next> {
     loop {
         match input.fill_buf()?.first() {
             None => return Ok(Next::End),
-            Some(b'#') => _ = input.skip_until(b'\n')?,
+            Some(b'#') => commands.offset += input.skip_until(b'\n')? as u64,
             Some(_) => break,
         }
     }
-    match commands.next(input) {
+    match commands.next_renamed(input, |name| renames.original(name)) {
         Ok(write) => Ok(Next::Write(write)),
         Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(Next::Cut),
         Err(error) => Err(match input.stream_position() {
@@ -92,14 +124,14 @@ fn next(input: &mut (impl BufRead + Seek), commands: &mut Commands) -> io::Resul
 }
 
 /// Whether the open transaction ends. Leaves the position as it was.
-fn finds_exec(input: &mut (impl BufRead + Seek)) -> io::Result<bool> {
+fn finds_exec(input: &mut (impl BufRead + Seek), renames: &Renames) -> io::Result<bool> {
     let start = input.stream_position().map_err(|_| {
         io::Error::other(format!(
             "a transaction is too long for a pipe: use a regular file, commands_max={HELD_MAX} bytes_max={TRANSACTION_BYTES}"
         ))
     })?;
     let mut ahead = Commands { in_transaction: true, ..Commands::default() };
-    while ahead.in_transaction && matches!(next(input, &mut ahead)?, Next::Write(_)) {}
+    while ahead.in_transaction && matches!(next(input, &mut ahead, renames)?, Next::Write(_)) {}
     input.seek(SeekFrom::Start(start))?;
     Ok(!ahead.in_transaction)
 }
@@ -157,7 +189,8 @@ pub fn read_append_only(
     }
 
     let mut writes = Joined(Vec::new());
-    let stored = store_holding(&mut io::Cursor::new(file), &mut writes, false, held_max);
+    let rules = Rules { has_dump: false, renames: &Renames::default(), damage_len_max: 0 };
+    let stored = store_holding(&mut io::Cursor::new(file), &mut writes, rules, held_max);
     (listed(manifest).ok(), stored.ok().map(|_| writes.0))
 }
 

@@ -71,7 +71,6 @@ impl RedisFlags {
             unread_max: self.max_unread.unwrap_or(usual.unread_max),
             notifications: self.notify_keyspace_events.clone(),
             redeliver: self.redeliver.clone(),
-            numbers: usual.numbers,
             unix_socket: self.unixsocket.clone(),
             users: UserSettings {
                 password_hash: self
@@ -83,6 +82,7 @@ impl RedisFlags {
                 ..usual.users
             },
             consumer_keys: [usual.consumer_keys, self.consumer_keys.clone()].concat(),
+            ..usual
         }
     }
 }

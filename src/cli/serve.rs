@@ -11,6 +11,7 @@
 //! durable data, so that clients can move to another server. The exit code is 7, also if a signal ends the grace
 //! period. A member of a replica set whose reload finds damage starts again at once, and heals from its peers.
 
+mod baseline;
 mod copies;
 mod format;
 mod recovery;
@@ -247,7 +248,7 @@ pub(super) fn run(
     runtime.spawn(node.clone().confirm_logins().boxed());
     runtime.spawn(node.hold_until_first_contact().boxed());
     drop(stop(recovering));
-    let fsync = settings.engine.fsync;
+    let (fsync, dump_file) = (settings.engine.fsync, more.resp.dump_file.clone());
     let signals = runtime.block_on(async { Signals::new() }).map_err(no_threads)?;
     stopped_early.abort();
     // These clones would keep the ports open during the stop.
@@ -255,6 +256,8 @@ pub(super) fn run(
     let (jobs, restarts) = runtime.block_on(
         serve(sockets, &node, (settings, more), (key, others, member.as_ref()), tls, signals).boxed_local(),
     )?;
+    let saved =
+        dump_file.filter(|_| !restarts).map_or(Ok(()), |file| runtime.block_on(file.save_at_stop(&node)));
     if let Some(member) = member {
         runtime.block_on(member.stop());
     }
@@ -271,6 +274,7 @@ pub(super) fn run(
         tracing::error!("this member cannot restart itself, so start it again: {}", restart(&node));
     }
     closed?;
+    saved?;
     match fsync {
         Fsync::Off => tracing::info!("stopped: nothing is kept"),
         _ => tracing::info!("stopped: everything is on the disk"),
@@ -313,7 +317,7 @@ fn answer_while_recovering(
             let delay = if more.redis_server.is_some() { LOADING_AFTER } else { Duration::ZERO };
             ports.push(resp::serve_loading_on(
                 Listeners { delay, ..redis.try_clone()? },
-                settings.clone(),
+                (settings.clone(), more.resp.renames.clone()),
                 tls.cloned(),
             )?);
         }

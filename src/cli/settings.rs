@@ -80,4 +80,6 @@ pub(super) struct RedisFiles {
     pub has_aof: bool,
     /// `aof-load-truncated`.
     pub allows_cut: bool,
+    /// `aof-load-corrupt-tail-max-size`.
+    pub damage_len_max: u64,
 }

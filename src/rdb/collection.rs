@@ -289,6 +289,11 @@ impl Encoder {
         }
     }
 
+    /// Writes a stream as Redis 7.0 reads it. A consumer then counts as active when it was last seen.
+    pub(crate) fn suit_redis_7_0(&mut self) {
+        self.stream.iter_mut().for_each(|stream| stream.is_old = true);
+    }
+
     pub(crate) fn count(&mut self, element: &Element<'_>) {
         self.len += 1;
         self.earliest = self.earliest.into_iter().chain(element.deadline).min();
@@ -301,6 +306,9 @@ impl Encoder {
             (DataType::List, ..) => 1,
             (DataType::Set, ..) => 2,
             (DataType::SortedSet, ..) => 5,
+            (DataType::Stream, ..) if self.stream.as_ref().is_some_and(|stream| stream.is_old) => {
+                stream::OLD_KIND
+            }
             (DataType::Stream, ..) => stream::KIND,
             (DataType::Hash, None, _) => 4,
             (DataType::Hash, Some(_), Dialect::Valkey) => 22,

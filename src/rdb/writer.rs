@@ -5,7 +5,7 @@ use std::io::{self, Write};
 use emberkeep_storage::Element;
 
 use super::{
-    END, EXPIRES_MS, RESIZE_DB, SELECT_DB, STRING,
+    AUX, END, EXPIRES_MS, FUNCTION, RESIZE_DB, SELECT_DB, STRING,
     checksum::Summed,
     collection::{Dialect, Encoder},
     string,
@@ -36,6 +36,18 @@ impl<W: Write> Writer<W> {
         let mut out = Summed::new(out);
         out.write_all(if dialect == Dialect::Valkey { VALKEY_HEADER } else { HEADER })?;
         Ok(Writer { out })
+    }
+
+    /// Adds a property of the file. Redis ignores one that it does not know.
+    pub(crate) fn property(&mut self, name: &str, value: &str) -> io::Result<()> {
+        self.out.write_all(&[AUX])?;
+        [name, value].iter().try_for_each(|text| string::write(&mut self.out, text.as_bytes()))
+    }
+
+    /// Adds a library of functions. The file then needs Redis 7.0.
+    pub(crate) fn library(&mut self, code: &str) -> io::Result<()> {
+        self.out.write_all(&[FUNCTION])?;
+        string::write(&mut self.out, code.as_bytes())
     }
 
     /// Begins a database of about `keys` keys, of which `timed` expire.

@@ -23,6 +23,8 @@ mod command;
 #[cfg(test)]
 mod compat;
 mod conn;
+mod dump;
+mod dump_file;
 mod events;
 mod fail;
 pub mod glob {
@@ -35,6 +37,7 @@ pub(crate) mod manual;
 mod options;
 mod pause;
 mod redelivery;
+mod renames;
 mod scripts;
 mod sentinel_port;
 mod session;
@@ -43,11 +46,17 @@ mod shared;
 mod wire;
 
 pub(crate) use self::{
-    command::admin::{numbers::Number, user_rules::define_user},
+    command::{
+        admin::{config::LOG_LEVELS, numbers::Number, user_rules::define_user},
+        renaming::rename_command,
+    },
     conn::{serve_loading_on, serve_sentinel, serve_with},
+    dump::ReadBy,
+    dump_file::DumpFile,
     events::notifications::are_letters,
     loader::Loader,
     options::{Options, UserSettings},
+    renames::Renames,
 };
 pub use self::{
     conn::{serve, serve_loading},

@@ -1,8 +1,9 @@
 //! The settings of this port that [`RespSettings`](crate::config::RespSettings) lacks: programs of earlier releases name all its
 //! fields.
 
-use std::{path::PathBuf, time::Duration};
+use std::{path::PathBuf, sync::Arc, time::Duration};
 
+use super::{dump_file::DumpFile, renames::Renames};
 use crate::node::{traffic::unread::UNREAD_MAX, users::UserMap};
 
 /// Where the workers of Celery and of BullMQ keep their own records.
@@ -26,6 +27,11 @@ pub(crate) struct Options {
     pub unix_socket: Option<PathBuf>,
     /// Numeric parameters of `CONFIG SET`, at startup.
     pub numbers: Vec<(String, i64)>,
+    pub renames: Renames,
+    /// Only a server that was started as `redis-server` has one.
+    pub dump_file: Option<Arc<DumpFile>>,
+    /// The parameters of `CONFIG GET` that say where Redis has its files.
+    pub file_names: Vec<(&'static str, String)>,
 }
 
 /// The settings that define users.
@@ -38,6 +44,8 @@ pub(crate) struct UserSettings {
     pub inline: UserMap,
     /// `acl-pubsub-default allchannels`.
     pub has_channels: bool,
+    /// As in Redis, the passwords of a defined user `default` replace `requirepass`. Otherwise a difference is an error.
+    pub prefers_user: bool,
 }
 
 impl Default for Options {
@@ -51,6 +59,9 @@ impl Default for Options {
             redeliver: Vec::new(),
             unix_socket: None,
             numbers: Vec::new(),
+            renames: Renames::default(),
+            dump_file: None,
+            file_names: Vec::new(),
             users: UserSettings::default(),
             consumer_keys: CONSUMER_KEYS.map(str::to_owned).into(),
         }

@@ -13,6 +13,7 @@ use std::{
 use super::{
     acl::{cache::PermissionCache, log::AclLog},
     client::Client,
+    dump_file::Saves,
     events::{
         activity::Activity, changes::Changes, hub::Hub, latency::Latency, refusals::Refusals,
         sentinel::Followers, tracking::Tracking,
@@ -44,6 +45,8 @@ pub struct Shared {
     pub settings: RespSettings,
     pub options: Options,
     pub scripts: Scripts,
+    /// The start of the node in seconds since 1970. It is computed once, because scripts wait for any change of `LASTSAVE`.
+    pub started_at: u64,
 
     pub pause: Pause,
     /// Held during `MIGRATE`.
@@ -97,6 +100,7 @@ impl Shared {
                 if is_sentinel { Weak::new() } else { Arc::downgrade(&node) },
                 Tracking::new(hub.clone()),
             ),
+            started_at: (node.now().0 / 1000).saturating_sub(node.uptime().as_secs()),
             redelivery: Arc::new(Redelivery::new(&options.redeliver)),
             script_millis: AtomicU64::new(options.script_time.as_millis().try_into().unwrap_or(0)),
 
@@ -142,6 +146,11 @@ impl Shared {
 
     pub fn activity(&self) -> MutexGuard<'_, Activity> {
         self.activity.lock().expect("nothing panics under this lock")
+    }
+
+    /// `None` unless this server writes a dump file.
+    pub fn dump_saves(&self) -> Option<Saves> {
+        self.options.dump_file.as_ref()?.saves()
     }
 
     pub fn script_time(&self) -> Duration {

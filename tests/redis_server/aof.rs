@@ -2,7 +2,7 @@
 
 use std::{fs, process::Command};
 
-use super::{assert_peak_grew_less_than, refused, site, start};
+use super::{assert_peak_grew_less_than, commands, refused, site, start};
 use crate::support::{Run, process::Process};
 
 const AOF: &str = "appendonly.aof";
@@ -63,4 +63,36 @@ fn a_read_with_a_huge_reply_is_refused_with_the_maximum() {
     let site = site(&[(AOF, &(add + "*3\r\n$11\r\nSRANDMEMBER\r\n$1\r\na\r\n$5\r\n-2000\r\n"))]);
     let refusal = refused(&site, LOAD).text();
     assert!(refusal.contains("fewer values at a time, max="), "{refusal}");
+}
+
+#[test]
+fn a_key_that_cannot_be_stored_stops_the_load_only_if_it_still_exists() {
+    let long = "k".repeat(5000);
+    let gone = format!("SET '' 1; INCR ''; RENAME '' a; MSET {long} 1 b ''; DEL {long}; SET '' 1 PXAT 1000");
+    let node = start(&site(&[(AOF, &commands(&gone))]), LOAD);
+    assert_eq!((node.get("a").unwrap(), node.get("b").unwrap()), (b"2".to_vec(), vec![]));
+    assert_eq!(node.say("KEYS *emberkeep*"), node.say("KEYS none"));
+    refused(&site(&[(AOF, &commands("SELECT 3; SET '' 1"))]), LOAD).is(5, &["database 3 has the empty key"]);
+    refused(&site(&[(AOF, &commands(&format!("SADD {long} 1")))]), LOAD).is(5, &["len=5000 max=4096"]);
+}
+
+#[test]
+fn scripts_are_run_and_one_that_fails_stops_the_load() {
+    let digest = sha1_smol::Sha1::from("redis.call('incr','a')").digest();
+    let aof =
+        format!("EVAL redis.call('set','a',1) 0; SCRIPT LOAD redis.call('incr','a'); EVALSHA {digest} 0");
+    assert_eq!(start(&site(&[(AOF, &commands(&aof))]), LOAD).get("a").unwrap(), b"2");
+    refused(&site(&[(AOF, &commands("EVAL redis.call('json.set') 0"))]), LOAD).is(5, &["Unknown command"]);
+}
+
+#[test]
+fn a_damaged_end_is_left_out_up_to_the_configured_length() {
+    let open = [MULTI, INCR].concat();
+    let site = site(&[(AOF, &[INCR, "#TS:1\r\n", INCR, &open, &"\0".repeat(100)].concat())]);
+    let limit = |len| format!("{LOAD} --aof-load-corrupt-tail-max-size {len}");
+    refused(&site, LOAD).is(6, &["malformed"]);
+    refused(&site, &limit(open.len() + 99)).is(6, &["malformed"]);
+    let node = start(&site, &limit(open.len() + 100));
+    node.says("has a damaged end");
+    assert_eq!(node.get("a").unwrap(), b"2");
 }

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use super::{assert_peak_grew_less_than, refused, site, start};
+use super::{assert_peak_grew_less_than, commands, refused, site, start};
 
 #[test]
 fn overridden_directives_take_no_memory() {
@@ -98,4 +98,37 @@ fn the_log_omits_a_password_that_is_stuck_to_an_ignored_directive() {
     let node = start(&site(&[("r.conf", "hz 10\ntls-client-key-file-pass\"s3cret\"")]), "");
     node.says("have no effect here");
     assert!(node.output().contains("(r.conf:2) hz") && !node.output().contains("s3cret"));
+}
+
+#[test]
+fn more_databases_start_with_a_warning_and_only_their_use_is_refused() {
+    let node = start(&site(&[("r.conf", "databases 100000")]), "");
+    node.says("this server has the databases 0 to 15");
+    assert_eq!([node.say("SELECT 15"), node.say("SELECT 16")], ["+OK", "-ERR DB index is out of range"]);
+    let site = site(&[
+        ("r.conf", "databases 32\nappendonly yes"),
+        ("appendonly.aof", &commands("SELECT 20; SET a 1")),
+    ]);
+    refused(&site, "").is(5, &["in database 20", "out of range"]);
+}
+
+#[test]
+fn valid_lines_of_redis_8_start_and_say_what_they_lack() {
+    let text = "include conf.d/*.conf\nsupervised upstart\nmaxmemory-policy allkeys-lrm\nnotify-keyspace-events ExocaSTIV";
+    let node = start(&site(&[("r.conf", text)]), "");
+    ["LRU in place of LRM", "no events for the letters ocaSTIV"].iter().for_each(|text| node.says(text));
+    assert!(node.say("CONFIG GET maxmemory-policy").contains("allkeys-lru"));
+    assert!(node.say("CONFIG GET notify-keyspace-events").contains("Ex"));
+}
+
+#[test]
+fn the_log_level_can_be_set_and_rewrite_advises_a_restart() {
+    let node = start(&site(&[]), "");
+    assert!(node.say("CONFIG GET loglevel").contains("notice"));
+    for level in ["warning", "nothing", "debug", "notice"] {
+        assert_eq!(node.say(&format!("CONFIG SET loglevel {level}")), "+OK");
+        assert!(node.say("CONFIG GET loglevel").contains(level), "{level}");
+    }
+    assert!(node.say("CONFIG SET loglevel loud").contains("must be one of"));
+    assert!(node.say("CONFIG REWRITE").ends_with("restart the server"));
 }

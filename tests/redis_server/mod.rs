@@ -4,8 +4,14 @@
 
 mod aof;
 mod conf;
+mod full;
+mod reload;
+mod renames;
+mod saves;
 
 use std::fs;
+
+use emberkeep::rdb::Writer;
 
 use crate::support::{Node, Run, Site};
 
@@ -17,6 +23,28 @@ fn site(files: &[(&str, &str)]) -> Site {
         fs::write(site.path(name), text).unwrap();
     }
     site
+}
+
+/// An append-only file of commands that `;` separates. `''` is an empty word.
+fn commands(lines: &str) -> String {
+    let command = |line: &str| {
+        let words = Vec::from_iter(line.split_whitespace().map(|word| word.replace("''", "")));
+        let bulks = String::from_iter(words.iter().map(|word| format!("${}\r\n{word}\r\n", word.len())));
+        format!("*{}\r\n{bulks}", words.len())
+    };
+    lines.split(';').map(command).collect()
+}
+
+/// Writes a `dump.rdb` with these keys, values and deadlines.
+fn write_dump(
+    site: &Site,
+    entries: impl IntoIterator<Item = (impl AsRef<str>, impl AsRef<str>, Option<u64>)>,
+) {
+    let mut file = Writer::new(Vec::new()).unwrap();
+    for (key, value, expires) in entries {
+        file.entry(key.as_ref().as_bytes(), value.as_ref().as_bytes(), expires).unwrap();
+    }
+    fs::write(site.path("dump.rdb"), file.finish().unwrap()).unwrap();
 }
 
 fn spawn(site: &Site, arguments: &str) -> Node {

@@ -13,7 +13,7 @@ use std::{
 
 use crate::{
     node::error::{Error, Result},
-    resp::Number,
+    resp::{Number, Renames, rename_command},
 };
 
 /// The memory of the directives that are in effect.
@@ -129,6 +129,7 @@ pub(super) struct Directives {
     /// The names that were looked up, whether they were given or not.
     used: RefCell<BTreeSet<String>>,
     pub users: Vec<Directive>,
+    pub renames: Renames,
     /// Where Redis would be after its `dir` directives.
     pub dir: PathBuf,
     /// The longest period of `save` since the last `save ""`.
@@ -139,6 +140,12 @@ impl Directives {
     pub fn add(&mut self, directive: Directive) -> Result<()> {
         match &*directive.name {
             "dir" => self.dir = directive.path(&self.dir)?,
+            "rename-command" => {
+                let [old, new] = &directive.words[..] else {
+                    return Err(directive.refuse("it takes a command, and a new name or \"\""));
+                };
+                return rename_command(&mut self.renames, old, new).map_err(|why| directive.refuse(why));
+            }
             "save" => {
                 self.save_seconds =
                     directive.save_seconds()?.map(|own| own.max(self.save_seconds.unwrap_or(1)));

@@ -1,11 +1,11 @@
 //! The directives of Redis and Valkey that are not applied: those without an effect here, and those that are refused.
 
 use super::directives::{Directive, Directives};
-use crate::node::{DATABASES, error::Result, glob};
+use crate::node::{error::Result, glob};
 
 /// They tune what this server lacks or decides itself.  None of them affects access or durability.
 const WITHOUT_EFFECT: &str = "\
-    active-defrag-* active-expire-effort activedefrag activerehashing always-show-logo aof-load-corrupt-tail-max-size \
+    active-defrag-* active-expire-effort activedefrag activerehashing always-show-logo \
     aof-disable-auto-gc aof-rewrite-* aof-timestamp-enabled aof-use-rdb-preamble array-* auto-aof-rewrite-* *cpulist bind-source-addr \
     client-output-buffer-limit client-query-buffer-limit cluster-* crash-* disable-thp dual-channel-replication-enabled \
     dynamic-hz enable-debug-command enable-module-command enable-protected-configs events-per-io-thread \
@@ -20,7 +20,7 @@ const WITHOUT_EFFECT: &str = "\
     tls-replication tls-session-* tracking-table-max-keys vset-* zset-max-*";
 
 /// Names, the value that asks for nothing, and why any other one is refused.
-const REFUSED: [(&str, &str, &str); 11] = [
+const REFUSED: [(&str, &str, &str); 10] = [
     (
         "replicaof slaveof",
         "no one",
@@ -35,11 +35,6 @@ const REFUSED: [(&str, &str, &str); 11] = [
         "min-replicas-to-write min-slaves-to-write",
         "0",
         "form a replica set, which acknowledges a write when a majority has it (docs/cluster.md)",
-    ),
-    (
-        "rename-command",
-        "",
-        "commands cannot be renamed: forbid one with an ACL rule, as in `user default on >password ~* &* +@all -flushall`",
     ),
     ("loadmodule", "", "this server has no modules"),
     ("unixsocketgroup", "", "give the directory of the socket that group, with the setgid bit"),
@@ -84,13 +79,12 @@ pub(super) fn check(directive: &Directive, all: &Directives, has_tls: bool) -> R
             Ok(())
         }
         Some((.., why)) => Err(directive.refuse(why)),
-        None if directive.name == "databases" && directive.number::<u16>()? > DATABASES => {
-            Err(directive.refuse(format_args!("this server has {DATABASES} databases")))
-        }
         None if is_among(WITHOUT_EFFECT) || is_among("databases tls-ca-cert-file appendfsync") => Ok(()),
         None => {
-            let lists =
-                REFUSED.iter().map(|(names, ..)| *names).chain([WITHOUT_EFFECT, "databases include user"]);
+            let lists = REFUSED
+                .iter()
+                .map(|(names, ..)| *names)
+                .chain([WITHOUT_EFFECT, "include rename-command user"]);
             let names = lists.flat_map(|names| names.split(' ')).filter(|name| !name.contains('*'));
             Err(directive.unknown(names.map(str::to_owned).chain(all.used_names())))
         }

@@ -34,19 +34,26 @@ const LISTED_MAX: usize = 1_000_000;
 /// These take several words, which a shell may pass as one argument.
 const LISTS: [&str; 3] = ["bind", "save", "user"];
 
-pub(super) fn read(arguments: &[OsString]) -> Result<Directives> {
+/// Whether the first or the last argument is `-`.
+pub(super) fn reads_input(arguments: &[OsString]) -> bool {
+    [arguments.first(), arguments.last()].into_iter().flatten().any(|argument| argument == "-")
+}
+
+/// `input`: the standard input, which overrides the file and is overridden by the other arguments.
+pub(super) fn read(arguments: &[OsString], input: &[u8]) -> Result<Directives> {
     let mut reader = Reader::default();
+    let arguments = arguments.strip_suffix(&["-".into()]).unwrap_or(arguments);
     let mut rest = arguments.iter().map(|argument| argument.as_bytes()).peekable();
     if let Some(file) = rest.next_if(|first| !first.starts_with(b"-")) {
         reader.read_file(Path::new(OsStr::from_bytes(file)), 0)?;
     }
+    rest.next_if(|first| *first == b"-");
+    reader.read_lines(Path::new("standard input"), input, 0)?;
     while let Some(argument) = rest.next() {
         let place = Place::Argument(arguments.len() - rest.len());
         let words = argument.strip_prefix(b"--").and_then(split).filter(|words| !words.is_empty());
         let mut words = words.ok_or_else(|| {
-            Error::invalid(
-                "the arguments are a configuration file, and then directives such as --port 6379; standard input is not read",
-            )
+            Error::invalid("the arguments are a configuration file, and then directives such as --port 6379")
         })?;
         // A password may begin with dashes.
         words.extend(
@@ -79,6 +86,10 @@ impl Reader {
                 BYTES_MAX >> 20
             )));
         }
+        self.read_lines(path, &bytes, depth)
+    }
+
+    fn read_lines(&mut self, path: &Path, bytes: &[u8], depth: usize) -> Result<()> {
         let file = Rc::<Path>::from(path);
         for (line, number) in bytes.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii).zip(1..) {
             let place = Place::Line(file.clone(), number);
@@ -145,7 +156,12 @@ impl Reader {
         }
         let (dir, mut names) = (Path::new(".").join(path.parent().unwrap_or(path)), Vec::new());
         let failed = |error| format!("cannot list {}: {error}", dir.display());
-        for entry in std::fs::read_dir(&dir).map_err(failed)? {
+        let entries = match std::fs::read_dir(&dir) {
+            // As in Redis, a wildcard may match nothing.
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok((dir, names)),
+            entries => entries.map_err(failed)?,
+        };
+        for entry in entries {
             self.listed += 1;
             if self.listed > LISTED_MAX {
                 return Err(format!("the wildcards search too many directory entries, max={LISTED_MAX}"));

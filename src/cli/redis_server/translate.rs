@@ -5,7 +5,8 @@ use std::{
     ffi::OsString,
     net::{IpAddr, Ipv4Addr, Ipv6Addr, ToSocketAddrs},
     num::NonZeroU32,
-    path::PathBuf,
+    path::{self, Path, PathBuf},
+    sync::Arc,
 };
 
 use clap::Arg;
@@ -23,14 +24,19 @@ use crate::{
     config::{ServerSettings, units::parse_redis_bytes},
     name::PRODUCT,
     node::{
+        DATABASES,
         error::{Error, Result},
         users::hex_hash,
     },
-    resp::{Number, UserSettings, define_user},
+    resp::{DumpFile, LOG_LEVELS, Number, Options, ReadBy, UserSettings, define_user},
 };
 
 /// The prefix of the directives that are flags of `serve`.
 const OWN: &str = "emberkeep-";
+/// The only directive with that prefix that is no flag.
+const SAVE_RDB: &str = "emberkeep-save-rdb";
+/// The letters of `notify-keyspace-events` in Redis 8 whose events this server never publishes.
+const UNPUBLISHED: &str = "ocaSTIV";
 
 /// The settings for a command line of `serve`, with those of the environment.
 pub(in crate::cli) type SettingsOf = fn(Vec<OsString>) -> Result<(ServerSettings, MoreSettings)>;
@@ -39,6 +45,8 @@ pub(in crate::cli) struct Translated {
     pub settings: ServerSettings,
     pub more: MoreSettings,
     pub without_effect: BTreeSet<String>,
+    /// About directives that have only a part of their effect.
+    pub warnings: Vec<String>,
     pub logfile: Option<PathBuf>,
     pub detaches: bool,
 }
@@ -81,22 +89,63 @@ pub(super) fn translate(directives: &Directives, settings_of: SettingsOf) -> Res
     add_users(directives, &mut more.resp.users)?;
     (more.binds, more.is_protected) = (binds(directives)?, directives.is_yes("protected-mode", true)?);
     more.has_eviction = directives.last("maxmemory-policy").is_some();
+    more.resp.renames = directives.renames.clone();
+    let files = files(directives, &mut more.resp)?;
     more.redis_server = Some(RedisServer {
         has_http: http_port.is_some(),
         plain_port: tls_port.and(plain_port),
         pidfile: directives.path("pidfile")?,
-        files: files(directives)?,
+        files,
     });
     let supervisor = directives
         .last("supervised")
-        .map_or(Ok("no"), |directive| directive.choice(&["no", "auto", "systemd"]))?;
-    let is_supervised = supervisor != "no" && std::env::var_os("NOTIFY_SOCKET").is_some();
+        .map_or(Ok("no"), |directive| directive.choice(&["no", "auto", "systemd", "upstart"]))?;
+    if supervisor == "upstart" && std::env::var_os("UPSTART_JOB").is_some() {
+        return Err(Error::invalid(
+            "this server does not report to upstart: remove `supervised`, and `expect stop` from the job",
+        ));
+    }
+    let is_supervised =
+        matches!(supervisor, "auto" | "systemd") && std::env::var_os("NOTIFY_SOCKET").is_some();
     let (logfile, detaches) =
         (directives.path("logfile")?, directives.is_yes("daemonize", false)? && !is_supervised);
+    let warnings = warnings(directives)?;
     let unused = directives.unused().map(|directive| {
         known::check(directive, directives, tls_port.is_some()).map(|()| known::label(directive))
     });
-    Ok(Translated { settings, more, without_effect: unused.collect::<Result<_>>()?, logfile, detaches })
+    Ok(Translated {
+        settings,
+        more,
+        without_effect: unused.collect::<Result<_>>()?,
+        warnings,
+        logfile,
+        detaches,
+    })
+}
+
+fn warnings(directives: &Directives) -> Result<Vec<String>> {
+    let mut warnings = Vec::new();
+    if directives.number::<NonZeroU32>("databases")?.is_some_and(|count| count.get() != u32::from(DATABASES))
+    {
+        warnings.push(format!(
+            "databases has no effect: this server has the databases 0 to {}, and refuses others",
+            DATABASES - 1
+        ));
+    }
+    if directives.text("maxmemory-policy")?.is_some_and(|name| name.to_ascii_lowercase().ends_with("-lrm")) {
+        warnings.push(
+            "maxmemory-policy: this server evicts by LRU in place of LRM, so a read counts as a use too"
+                .to_owned(),
+        );
+    }
+    let mut letters = directives.text("notify-keyspace-events")?.unwrap_or_default().to_owned();
+    letters.retain(|letter| UNPUBLISHED.contains(letter));
+    if !letters.is_empty() {
+        warnings.push(format!(
+            "notify-keyspace-events: this server publishes no events for the letters {letters:.20}"
+        ));
+    }
+    Ok(warnings)
 }
 
 /// The command line of `serve`.
@@ -182,29 +231,31 @@ impl Flags<'_> {
             Some(bytes @ 65_536..) => Ok(format!("{bytes}B")),
             _ => Err(directive.refuse("it takes 0, or a size from 64kb, such as 256mb")),
         })?;
-        self.map("maxmemory-policy", "eviction", |directive| directive.text().map(str::to_ascii_lowercase))?;
+        self.map("maxmemory-policy", "eviction", |directive| {
+            Ok(directive.text()?.to_ascii_lowercase().replace("-lrm", "-lru"))
+        })?;
         self.map("loglevel", "log-level", |directive| {
-            Ok(match directive.choice(&["debug", "verbose", "notice", "warning", "nothing"])? {
-                "debug" => "debug",
-                "warning" => "warn",
-                "nothing" => "off",
-                _ => "info",
-            }
-            .to_owned())
+            let name = directive.choice(&LOG_LEVELS.map(|(name, _)| name))?;
+            Ok(LOG_LEVELS.iter().filter(|(known, _)| *known == name).map(|(_, level)| *level).collect())
         })?;
         self.path("unixsocket", "unixsocket")?;
         self.copy("unixsocketperm", "unixsocketperm")?;
         self.copy("io-threads", "resp-threads")?;
-        self.copy("notify-keyspace-events", "notify-keyspace-events")?;
+        self.map("notify-keyspace-events", "notify-keyspace-events", |directive| {
+            Ok(directive.text()?.replace(|letter| UNPUBLISHED.contains(letter), ""))
+        })?;
         self.copy("availability-zone", "zone")?;
         let settings = sources::all();
         let flags = || settings.iter().filter_map(Arg::get_long);
-        for directive in self.directives.each(|name| name.starts_with(OWN)) {
+        for directive in self.directives.each(|name| name.starts_with(OWN) && name != SAVE_RDB) {
             match &directive.name[OWN.len()..] {
                 "bind" | "port" | "resp-port" => return Err(directive.refuse("use bind, port and http-port")),
                 flag if flags().any(|known| known == flag) => self.copy(&directive.name, flag)?,
                 _ if directive.words == [b""] => {}
-                _ => return Err(directive.unknown(flags().map(|flag| format!("{OWN}{flag}")))),
+                _ => {
+                    return Err(directive
+                        .unknown(flags().map(|flag| format!("{OWN}{flag}")).chain([SAVE_RDB.to_owned()])));
+                }
             }
         }
         Ok(())
@@ -236,6 +287,8 @@ fn add_users(directives: &Directives, users: &mut UserSettings) -> Result<()> {
     let channels = directives
         .last("acl-pubsub-default")
         .map(|directive| directive.choice(&["allchannels", "resetchannels"]));
+    // `CONFIG REWRITE` leaves an outdated `requirepass` beside the user.
+    users.prefers_user = true;
     users.has_channels = channels.transpose()? == Some("allchannels");
     let password = directives
         .last("requirepass")
@@ -279,15 +332,38 @@ fn binds(directives: &Directives) -> Result<Vec<Bind>> {
     }
 }
 
-fn files(directives: &Directives) -> Result<RedisFiles> {
-    let (dir, aof) = (&directives.dir, directives.text("appendfilename")?.unwrap_or("appendonly.aof"));
-    Ok(RedisFiles {
-        dump: dir.join(directives.text("dbfilename")?.unwrap_or("dump.rdb")),
-        manifest: dir
-            .join(directives.text("appenddirname")?.unwrap_or("appendonlydir"))
-            .join(format!("{aof}.manifest")),
+/// Also tells the Redis port about the files.
+fn files(directives: &Directives, options: &mut Options) -> Result<RedisFiles> {
+    let dir = &directives.dir;
+    let absolute = path::absolute(Path::new(".").join(dir)).unwrap_or_else(|_| dir.clone());
+    options.file_names = vec![("dir", absolute.components().as_path().display().to_string())];
+    let mut name = |directive, default| {
+        let name = directives.text(directive)?.unwrap_or(default);
+        options.file_names.push((directive, name.to_owned()));
+        Ok::<_, Error>(name)
+    };
+    let aof = name("appendfilename", "appendonly.aof")?;
+    let damage_len_max = directives.last("aof-load-corrupt-tail-max-size").map(|directive| {
+        parse_redis_bytes(directive.text()?).ok_or_else(|| directive.refuse("it takes a number of bytes"))
+    });
+    let files = RedisFiles {
+        dump: dir.join(name("dbfilename", "dump.rdb")?),
+        manifest: dir.join(name("appenddirname", "appendonlydir")?).join(format!("{aof}.manifest")),
         old_aof: dir.join(aof),
         has_aof: directives.is_yes("appendonly", false)?,
         allows_cut: directives.is_yes("aof-load-truncated", true)?,
-    })
+        damage_len_max: damage_len_max.transpose()?.unwrap_or(0),
+    };
+    let read_by = match directives
+        .last(SAVE_RDB)
+        .map(|directive| directive.choice(&["yes", "no", "valkey"]))
+        .transpose()?
+    {
+        Some("yes") => Some(ReadBy::Redis70),
+        Some("valkey") => Some(ReadBy::Valkey9),
+        _ => None,
+    };
+    let aof = [files.manifest.clone(), files.old_aof.clone()];
+    options.dump_file = Some(Arc::new(DumpFile::new(files.dump.clone(), aof, read_by)));
+    Ok(files)
 }

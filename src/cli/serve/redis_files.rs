@@ -1,7 +1,9 @@
-//! Loads the append-only file or the dump file of a Redis at the first startup in its directory. They are only read.
+//! Loads the append-only file or the dump file of a Redis at startup, as long as no client has written. They are only read.
 //!
 //! The load is an import, so nothing expires or is evicted meanwhile. `exports/.redis-files` says whether it has ended: after a
 //! crash or an error the next startup begins it anew, and no client has seen a part of it.
+//!
+//! As in Redis, the memory limit applies only afterwards. A full cache takes more bytes here than it did there.
 
 #![expect(clippy::disallowed_methods, reason = "the files of another program")]
 
@@ -10,14 +12,18 @@ use std::{
     io::{self, BufReader},
     path::{Path, PathBuf},
     sync::Arc,
+    time::Duration,
 };
 
 use emberkeep_client::input::read_text;
+use emberkeep_storage::ErrorKind;
 use tokio::runtime::Runtime;
 
+use super::baseline::{Baseline, Stamp};
 use crate::{
     cli::{
-        aof, notify,
+        aof::{self, End, Rules},
+        notify,
         settings::{MoreSettings, RedisFiles},
     },
     node::{
@@ -39,54 +45,214 @@ pub(super) fn load(
     more: &MoreSettings,
     runtime: &Runtime,
 ) -> Result<()> {
-    let failed = |e| Error::new(Code::Io, format!("cannot use the file exports/{NOTE}: {e}"));
-    let note =
-        |text| if node.is_memory_only() { Ok(()) } else { node.write_note(NOTE, text).map_err(failed) };
-    let state = node.read_note(NOTE).map_err(failed)?;
-    let is_interrupted = state.as_deref() == Some(LOADING) && node.is_importing();
-    if state.as_deref() == Some(DONE) || !is_interrupted && (node.is_importing() || !node.has_no_keys()) {
-        if let Some(file) = settings.find().unwrap_or_default().first() {
-            tracing::warn!(
-                "{} is not loaded, because this is not the first startup here. If Redis has newer data, stop this server and move {} away",
-                file.display(),
-                node.data_dir().display()
+    let load = Load { node, settings, more, runtime };
+    if node.is_memory_only() {
+        let files = settings.find()?;
+        return if files.is_empty() { Ok(()) } else { load.run(&files) };
+    }
+    let state = node.read_note(NOTE).map_err(unusable_note)?;
+    let (has_begun, is_done) = (state.as_deref() == Some(LOADING), state.as_deref() == Some(DONE));
+    if has_begun && node.is_importing() {
+        return load.run(&settings.find()?);
+    }
+    let proof = match load.is_alone() && node.placement().is_none() {
+        _ if node.is_importing() => None,
+        true => Baseline::proven(node, has_begun),
+        // The load refuses this node, so that it does not silently start without the data.
+        false => (!is_done && !load.is_alone() && node.has_no_keys()).then(Baseline::default),
+    };
+    match proof {
+        Some(Baseline { files: loaded, .. }) => {
+            let files = settings.find()?;
+            if !files.is_empty() && (has_begun || load.supersede(&files, &loaded)?) {
+                return load.run(&files);
+            }
+            if load.is_alone() {
+                // A later position keeps the proof when the log is pruned.
+                Baseline::store(node, loaded);
+            }
+        }
+        None => {
+            if let Some(file) = settings.find().unwrap_or_default().first() {
+                load.warn_of(file, "this is not the first startup here, and clients may have written");
+            }
+        }
+    }
+    if is_done { Ok(()) } else { load.note(DONE) }
+}
+
+struct Load<'a> {
+    node: &'a Arc<Node>,
+    settings: &'a RedisFiles,
+    more: &'a MoreSettings,
+    runtime: &'a Runtime,
+}
+
+impl Load<'_> {
+    fn is_alone(&self) -> bool {
+        self.node.role() == Role::Primary && !self.node.is_member()
+    }
+
+    fn note(&self, text: &str) -> Result<()> {
+        if self.node.is_memory_only() {
+            Ok(())
+        } else {
+            self.node.write_note(NOTE, text).map_err(unusable_note)
+        }
+    }
+
+    fn warn_of(&self, file: &Path, why: &str) {
+        tracing::warn!(
+            "{} is not loaded, because {why}. If Redis has newer data, stop this server and move {} away",
+            file.display(),
+            self.node.data_dir().display()
+        );
+    }
+
+    /// Whether these files replace the data of those that were `loaded`.
+    fn supersede(&self, files: &[PathBuf], loaded: &[Stamp]) -> Result<bool> {
+        let (stamps, dump) = (stamps(files)?, &self.settings.dump);
+        if files[0] == *dump && stamps != loaded {
+            if self.more.resp.dump_file.as_ref().is_some_and(|file| file.is_of(self.node)) {
+                return Ok(false);
+            }
+            // The append-only file may have been deleted after its load, and this server has the only copy of its writes.
+            if loaded.iter().any(|old| old.name != stamps[0].name && old.modified >= stamps[0].modified) {
+                self.warn_of(dump, "it is older than the files that were loaded");
+                return Ok(false);
+            }
+        }
+        Ok(stamps != loaded)
+    }
+
+    /// Replaces all data.
+    fn run(&self, files: &[PathBuf]) -> Result<()> {
+        let Load { node, more, runtime, .. } = *self;
+        if !self.is_alone() {
+            return Err(Error::invalid(
+                "only a single node loads the files of Redis: move them away, and copy the data with `emberkeep import`",
+            ));
+        }
+        // Otherwise a missing increment would show only after the whole base was loaded.
+        let stamps = stamps(files)?;
+        let replaces = !node.is_importing() && !node.has_no_keys();
+        if replaces {
+            // A damaged file must not cost the data of the last load.
+            files.iter().try_for_each(|file| self.read(file, files, &mut Discard).map(drop))?;
+        }
+        // The startup that created the directory may have ended before it set the version.
+        let engine = node.engine();
+        engine.upgrade_format_to(more.new_format).map_err(Error::from_engine)?;
+        self.note(LOADING)?;
+        if replaces {
+            tracing::info!(
+                "the files of Redis have changed and no client has written, so they replace the data"
             );
+            engine.flush(None, None).and_then(|flush| flush.wait()).map_err(Error::from_engine)?;
         }
-        return if state.as_deref() == Some(DONE) { Ok(()) } else { note(DONE) };
+        runtime.block_on(node.begin_import())?;
+        let limit = node.stats().max_bytes;
+        limit.map_or(Ok(()), |_| engine.set_max_bytes(u64::MAX)).map_err(Error::from_engine)?;
+        let id = node.import().expect("it has begun").id;
+        let mut target = Target { loader: Loader::new(node.clone(), more.resp.clone()), runtime, id };
+        let clear = [Write::of(0, 0, &[b"FLUSHALL"]), Write::of(0, 0, &[b"FUNCTION", b"FLUSH"])];
+        target.store(&clear).map_err(|e| Error::new(Code::Io, e.to_string()))?;
+        // If the clearing fails too, the next startup does it.
+        self.fill(files, &mut target).inspect_err(|_| _ = target.store(&clear))?;
+        // After a crash from here on, this lets the next startup repeat the load.
+        Baseline::store(node, stamps.clone());
+        // No cut-over belongs to it.
+        runtime.block_on(node.end_import(&target.id, ImportState::Aborted))?;
+        if let Some(limit) = limit {
+            self.apply_limit(limit)?;
+            Baseline::store(node, stamps);
+        }
+        self.note(DONE)
     }
-    let files = settings.find()?;
-    if files.is_empty() && !is_interrupted {
-        // The next startup may have `appendonly yes`.
-        return if settings.manifest.exists() || settings.old_aof.exists() { Ok(()) } else { note(DONE) };
+
+    fn fill(&self, files: &[PathBuf], target: &mut Target<'_>) -> Result<()> {
+        for file in files {
+            let shown = file.display();
+            match self.read(file, files, target)? {
+                End::Whole => {}
+                End::Cut => tracing::warn!(
+                    "{shown} ends in the middle of a command or transaction, which is left out"
+                ),
+                End::Damaged(len) => {
+                    tracing::warn!("{shown} has a damaged end, which is left out, len={len}")
+                }
+            }
+            tracing::info!("{shown} was loaded");
+        }
+        match target.loader.unstorable_key()?.zip(files.last()) {
+            Some((key, file)) => {
+                Err(unreadable(file, &io::Error::other(format!("a key cannot be stored: {key}"))))
+            }
+            None => Ok(()),
+        }
     }
-    if node.role() != Role::Primary || node.is_member() {
-        return Err(Error::invalid(
-            "only a single node loads the files of Redis: move them away, and copy the data with `emberkeep import`",
-        ));
+
+    /// A dump, commands, or both. Only the last of the `files` may be incomplete, as after a crash.
+    fn read(&self, file: &Path, files: &[PathBuf], sink: &mut impl Sink<Error = io::Error>) -> Result<End> {
+        let (settings, is_last) = (self.settings, files.last().is_some_and(|last| last == file));
+        let mut read = || {
+            let mut input = BufReader::with_capacity(256 << 10, File::open(file)?);
+            if *file == settings.dump {
+                return Dump::new(input)?.store(sink, |error| error, |_| {}).map(|()| End::Whole);
+            }
+            let rules = Rules {
+                has_dump: file.extension().is_some_and(|of| of == "rdb"),
+                renames: &self.more.resp.renames,
+                damage_len_max: if is_last { settings.damage_len_max } else { 0 },
+            };
+            match aof::store(&mut input, sink, rules)? {
+                End::Cut if !(is_last && settings.allows_cut) => {
+                    Err(damaged("it ends in the middle of a command or transaction"))
+                }
+                end => Ok(end),
+            }
+        };
+        read().map_err(|error| unreadable(file, &error))
     }
-    // Otherwise a missing increment would show only after the whole base was loaded.
-    files.iter().try_for_each(|file| file.metadata().map(drop).map_err(|error| unreadable(file, &error)))?;
-    // The startup that created the directory may have ended before it set the version.
-    node.engine().upgrade_format_to(more.new_format).map_err(Error::from_engine)?;
-    note(LOADING)?;
-    runtime.block_on(node.begin_import())?;
-    let id = node.import().expect("it has begun").id;
-    let mut target = Target { loader: Loader::new(node.clone(), more.resp.clone()), runtime, id };
-    let clear = [Write::of(0, 0, &[b"FLUSHALL"]), Write::of(0, 0, &[b"FUNCTION", b"FLUSH"])];
-    target.store(&clear).map_err(|e| Error::new(Code::Io, e.to_string()))?;
-    for file in &files {
-        if let Err(error) =
-            target.read(file, *file == settings.dump, settings.allows_cut && Some(file) == files.last())
+
+    /// Evicts by the policy down to the memory limit, or warns that the policy keeps more.
+    fn apply_limit(&self, limit: u64) -> Result<()> {
+        let engine = self.node.engine();
+        notify::loading("applying maxmemory");
+        engine.remove_expired().map_err(Error::from_engine)?;
+        let needed_bytes = engine.stats().bytes;
+        match engine.set_max_bytes(limit) {
+            Err(error) if error.kind() == ErrorKind::CacheFull => tracing::warn!(
+                needed_bytes,
+                "the data is larger than maxmemory, and maxmemory-policy keeps it: writes that need room are refused until keys \
+                 are deleted or the limit is raised"
+            ),
+            evicted => evicted.map_err(Error::from_engine)?,
+        }
+        if let evicted @ 1.. = engine.stats().evictions {
+            tracing::warn!(evicted, needed_bytes, "the data was larger than maxmemory, so keys were evicted");
+        }
+        // A restart would replay the load under the limit, and evict keys that are here now.
+        while !self.node.is_memory_only()
+            && let Err(error) = engine.checkpoint()
         {
-            // If this fails too, the next startup does it.
-            target.store(&clear).ok();
-            return Err(unreadable(file, &error));
+            if error.kind() != ErrorKind::Busy {
+                tracing::warn!(%error, "the snapshot after the load failed, so a restart may evict more keys");
+                break;
+            }
+            notify::loading("taking a snapshot");
+            std::thread::sleep(Duration::from_millis(50));
         }
-        tracing::info!("{} was loaded, and stays as it is", file.display());
+        Ok(())
     }
-    // No cut-over belongs to it.
-    runtime.block_on(node.end_import(&target.id, ImportState::Aborted))?;
-    note(DONE)
+}
+
+fn stamps(files: &[PathBuf]) -> Result<Vec<Stamp>> {
+    files.iter().map(|file| Stamp::of(file).map_err(|error| unreadable(file, &error))).collect()
+}
+
+fn unusable_note(error: io::Error) -> Error {
+    Error::new(Code::Io, format!("cannot use the file exports/{NOTE}: {error}"))
 }
 
 fn unreadable(file: &Path, error: &io::Error) -> Error {
@@ -138,6 +304,9 @@ impl Sink for Target<'_> {
 
     fn try_store(&mut self, writes: &[Write]) -> io::Result<Option<String>> {
         notify::loading("reading the files of Redis");
+        for write in writes.iter().filter(|write| write.is(&["SCRIPT"])) {
+            self.loader.load_script(&[0, 1, 2].map(|at| write.word(at)));
+        }
         let bytes = encode(writes);
         let words = match writes {
             [write] if write.is(&["FUNCTION"]) => write.function(),
@@ -151,22 +320,18 @@ impl Sink for Target<'_> {
     }
 }
 
-impl Target<'_> {
-    /// A dump, commands, or both. `allows_cut`: the last command or transaction may be incomplete, as after a crash.
-    fn read(&mut self, path: &Path, is_dump: bool, allows_cut: bool) -> io::Result<()> {
-        let mut input = BufReader::with_capacity(256 << 10, File::open(path)?);
-        if is_dump {
-            return Dump::new(input)?.store(self, |error| error, |_| {});
-        }
-        let is_cut = aof::store(&mut input, self, path.extension().is_some_and(|of| of == "rdb"))?;
-        match (is_cut, allows_cut) {
-            (true, false) => return Err(damaged("it ends in the middle of a command or transaction")),
-            (true, true) => tracing::warn!(
-                "{} ends in the middle of a command or transaction, which is left out",
-                path.display()
-            ),
-            _ => {}
-        }
-        Ok(())
+/// For a reading that only checks a file.
+struct Discard;
+
+impl Sink for Discard {
+    type Error = io::Error;
+
+    fn try_store(&mut self, _: &[Write]) -> io::Result<Option<String>> {
+        notify::loading("checking the files of Redis");
+        Ok(None)
+    }
+
+    fn refusal(why: String) -> io::Error {
+        io::Error::other(why)
     }
 }

@@ -63,6 +63,8 @@ struct Consumer {
 pub(in crate::rdb) struct Encoder {
     /// The number of nodes, which precedes them.
     pub nodes: u64,
+    /// It writes [`OLD_KIND`](super::OLD_KIND).
+    pub is_old: bool,
     counted: Fill,
     written: Fill,
     node: Option<Node>,
@@ -180,7 +182,9 @@ impl Encoder {
             for (name, consumer) in &group.consumers {
                 string::write(out, name)?;
                 out.write_all(&consumer.seen_at.to_le_bytes())?;
-                out.write_all(&consumer.active_at.unwrap_or(u64::MAX).to_le_bytes())?;
+                if !self.is_old {
+                    out.write_all(&consumer.active_at.unwrap_or(u64::MAX).to_le_bytes())?;
+                }
                 write_length(out, consumer.pending.len() as u64)?;
                 consumer.pending.iter().try_for_each(|id| out.write_all(&id.to_bytes()))?;
             }

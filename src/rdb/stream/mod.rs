@@ -1,4 +1,4 @@
-//! The value of a stream: read in all versions, and written in that of Redis 7.2.
+//! The value of a stream: read in all versions, and written in that of Redis 7.2 or 7.0.
 //!
 //! ```text
 //! type 15, 19, 21, 26, 27: version 1 to 5
@@ -24,6 +24,8 @@ pub(super) use self::{decode::Decoder, encode::Encoder};
 
 /// The type that is written.
 pub(super) const KIND: u8 = 21;
+/// The type of Redis 7.0, which lacks the time when a consumer was last active.
+pub(super) const OLD_KIND: u8 = 19;
 
 // The flags of an entry.
 const DELETED: i64 = 1;
@@ -31,5 +33,5 @@ const SAME_FIELDS: i64 = 2;
 
 /// The version of a type; `None` if it is no stream.
 pub(super) fn version(kind: u8) -> Option<u8> {
-    (1..).zip([15, 19, KIND, 26, 27]).find(|(_, of)| *of == kind).map(|(version, _)| version)
+    (1..).zip([15, OLD_KIND, KIND, 26, 27]).find(|(_, of)| *of == kind).map(|(version, _)| version)
 }

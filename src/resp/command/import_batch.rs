@@ -27,6 +27,16 @@ use crate::{
 const DROP_PAGE: usize = 5000;
 
 pub fn run(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+    run_with(keys, args, reply, repeat)
+}
+
+/// `repeat` runs each command of the batch.
+pub fn run_with(
+    keys: &mut Keys<'_, '_>,
+    args: Args<'_>,
+    reply: &mut Reply<'_>,
+    mut repeat: impl FnMut(&mut Keys<'_, '_>, Args<'_>, &mut Reply<'_>) -> Done,
+) -> Done {
     let [id, shard, from, to] = [1, 2, 3, 4].map(|at| String::from_utf8_lossy(&args[at]));
     keys.shared.node.advance_import(keys.tx, &id, &shard, [&from, &to])?;
     keys.session.client.imports.store(true, Relaxed);
@@ -45,7 +55,7 @@ pub fn run(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Do
     Ok(())
 }
 
-fn repeat(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub fn repeat(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     match (&args[0], args.len()) {
         (w, 4) if is(w, "ELEMENTS") => {
             let data_type = DataType::ALL.into_iter().find(|known| is(&args[2], known.as_str()));

@@ -6,15 +6,17 @@ use super::{
     categories,
     flag::Flag,
     key_spec::{KeySpec, KeyUse},
+    renaming::find_as,
     row::Command,
     subcommand::{HELP, Subcommand, find_subcommand, full_name, other_subcommand, subcommands_of},
-    table::{TABLE, find},
+    table::TABLE,
 };
 use crate::{
     node::glob,
     resp::{
         acl::category::Categories,
         fail::{Done, Fail},
+        renames::Renames,
         session::Session,
         shared::Shared,
         wire::{
@@ -24,20 +26,21 @@ use crate::{
     },
 };
 
-pub fn command(args: Args<'_>, reply: &mut Reply<'_>) -> Done {
-    let named = || args.from(2).iter().map(find).collect::<Vec<_>>();
+pub fn command(renames: &Renames, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+    let named = || args.from(2).iter().map(|name| find_as(renames, name)).collect::<Vec<_>>();
     match (args.get(1), args.len()) {
         (word, ..3) if word.is_none_or(|w| is(w, "INFO")) => {
-            reply.array(TABLE.len());
-            TABLE.iter().for_each(|command| write_command(command, None, reply));
+            reply.array(enabled(renames).count());
+            enabled(renames).for_each(|command| write_command(command, None, reply));
         }
-        (Some(w), 2) if is(w, "COUNT") => reply.int(TABLE.len() as i64),
-        (Some(w), 2) if is(w, "LIST") => list(|_| true, reply),
+        (Some(w), 2) if is(w, "COUNT") => reply.int(enabled(renames).count() as i64),
+        (Some(w), 2) if is(w, "LIST") => list(renames, |_| true, reply),
         (Some(w), 5) if is(w, "LIST") && is(&args[2], "FILTERBY") && is(&args[3], "PATTERN") => {
-            list(|command| glob::matches(&args[4], command.name.as_bytes()), reply);
+            list(renames, |command| glob::matches(&args[4], command.name.as_bytes()), reply);
         }
         (Some(w), 5) if is(w, "LIST") && is(&args[2], "FILTERBY") && is(&args[3], "ACLCAT") => {
             list_category(
+                renames,
                 Categories::parse(&String::from_utf8_lossy(&args[4])).unwrap_or(Categories::empty()),
                 reply,
             );
@@ -46,21 +49,22 @@ pub fn command(args: Args<'_>, reply: &mut Reply<'_>) -> Done {
         (Some(w), _) if is(w, "INFO") => {
             reply.array(args.len() - 2);
             for name in args.from(2).iter() {
-                match find_described(name) {
+                match find_described(renames, name) {
                     Some((command, subcommand)) => write_command(command, subcommand, reply),
                     None => reply.nil(),
                 }
             }
         }
         (Some(w), _) if is(w, "DOCS") => {
-            let all = if args.len() == 2 { TABLE.iter().map(Some).collect() } else { named() };
+            let all = if args.len() == 2 { enabled(renames).map(Some).collect() } else { named() };
             let known: Vec<&Command> = all.into_iter().flatten().collect();
             reply.map(known.len());
             known.into_iter().for_each(|command| write_docs(command, reply));
         }
         (Some(w), 3..) if is(w, "GETKEYS") => {
-            let command = find(&args[2]).ok_or(Fail::text("ERR Invalid command specified"))?;
-            let given = args.from(2);
+            let command = find_as(renames, &args[2]).ok_or(Fail::text("ERR Invalid command specified"))?;
+            let restored = renames.restore(args.from(2));
+            let given = restored.as_ref().map_or(args.from(2), |restored| restored.args());
             if !command.takes(given.len()) {
                 return Err(Fail::text("ERR Invalid number of arguments specified for command"));
             }
@@ -76,17 +80,22 @@ pub fn command(args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     Ok(())
 }
 
-fn list(is_wanted: impl Fn(&Command) -> bool, reply: &mut Reply<'_>) {
+/// As in Redis, a renamed command is listed under its original name.
+fn enabled(renames: &Renames) -> impl Iterator<Item = &'static Command> {
+    TABLE.iter().filter(|command| !renames.is_disabled(command.name))
+}
+
+fn list(renames: &Renames, is_wanted: impl Fn(&Command) -> bool, reply: &mut Reply<'_>) {
     let names: Vec<&str> =
-        TABLE.iter().filter(|command| is_wanted(command)).map(|command| command.name).collect();
+        enabled(renames).filter(|command| is_wanted(command)).map(|command| command.name).collect();
     reply.array(names.len());
     names.into_iter().for_each(|name| reply.bulk(name.as_bytes()));
 }
 
 /// Writes the names of the commands and subcommands of a category.
-pub fn list_category(category: Categories, reply: &mut Reply<'_>) {
+pub fn list_category(renames: &Renames, category: Categories, reply: &mut Reply<'_>) {
     let mut names = Vec::new();
-    for command in TABLE.iter() {
+    for command in enabled(renames) {
         let below = subcommands_of(command.name);
         let rows = below
             .iter()
@@ -103,9 +112,9 @@ pub fn list_category(category: Categories, reply: &mut Reply<'_>) {
 }
 
 /// A command, or `command|subcommand`.
-fn find_described(name: &[u8]) -> Option<(&'static Command, Option<&'static Subcommand>)> {
+fn find_described(renames: &Renames, name: &[u8]) -> Option<(&'static Command, Option<&'static Subcommand>)> {
     let mut words = name.splitn(2, |byte| *byte == b'|');
-    let command = find(words.next()?)?;
+    let command = find_as(renames, words.next()?)?;
     match words.next() {
         None => Some((command, None)),
         Some(word) => Some((command, Some(find_subcommand(command.name, word)?))),

@@ -24,6 +24,7 @@ pub mod missing;
 mod options;
 pub mod permission;
 pub mod pubsub;
+pub mod renaming;
 pub mod routing;
 pub mod row;
 mod scan;

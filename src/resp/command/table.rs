@@ -7,7 +7,7 @@
 use std::sync::LazyLock;
 
 use super::{
-    admin::{client, import, inspect, latency, sentinel, server, slot_keys, sync, waiting},
+    admin::{client, import, inspect, latency, saving, sentinel, server, slot_keys, sync, waiting},
     bits, categories, dump, expiry, generic, geo, hashes, hyperloglog, increx,
     key_spec::{KeySpec, NO_KEYS, ONE_KEY},
     lcs, lists, migrate, pubsub,
@@ -58,8 +58,8 @@ const COMMANDS: &[Command] = commands! {
     "append" 3 ONE_KEY => Insert, "string" "2.0.0" [Write DenyOom Fast] Run::Keys(strings::append), "Appends to a value, or creates it.";
     "asking" 1 NO_KEYS, "cluster" "3.0.0" [Fast NoData] Run::Server(server::ok), "Does nothing: a key is never in two replica sets.";
     "auth" -2 NO_KEYS, "connection" "1.0.0" [NoScript Loading Stale Fast NoAuth AllowBusy] Run::Server(client::auth), "Authenticates the connection.";
-    "bgrewriteaof" 1 NO_KEYS, "server" "1.0.0" [Admin NoScript] Run::Waits(waiting::bgrewriteaof), "Starts a snapshot, and prunes the log behind it.";
-    "bgsave" -1 NO_KEYS, "server" "1.0.0" [Admin NoScript] Run::Waits(waiting::bgsave), "Starts a snapshot in the background.";
+    "bgrewriteaof" 1 NO_KEYS, "server" "1.0.0" [Admin NoScript] Run::Waits(saving::bgrewriteaof), "Starts a snapshot, and prunes the log behind it.";
+    "bgsave" -1 NO_KEYS, "server" "1.0.0" [Admin NoScript] Run::Waits(saving::bgsave), "Starts a snapshot in the background.";
     "client" -2 NO_KEYS, "connection" "2.4.0" [NoScript Loading Stale NoData] Run::Server(client::client), "Lists, names, pauses and closes connections.";
     "cluster" -2 NO_KEYS, "cluster" "3.0.0" [Admin Stale NoData Describes] Run::Waits(slot_keys::cluster), "Describes the cluster, if there is one.";
     "command" -1 NO_KEYS, "server" "2.8.13" [Loading Stale NoData] Run::Listing, "Describes commands.";
@@ -132,7 +132,7 @@ const COMMANDS: &[Command] = commands! {
     "replicaof" 3 NO_KEYS, "server" "5.0.0" [Admin NoScript Stale] Run::Waits(waiting::replica_of), "Makes the server a replica of another one, or a primary.";
     "reset" 1 NO_KEYS, "connection" "6.2.0" [NoScript Loading Stale Fast NoAuth AllowBusy] Run::Server(client::reset), "Resets the connection to its initial state.";
     "role" 1 NO_KEYS, "server" "2.8.12" [NoScript Loading Stale Fast NoData] Run::Server(server::role), "Returns the role in replication.";
-    "save" 1 NO_KEYS, "server" "1.0.0" [Admin NoScript] Run::Waits(waiting::save), "Takes a snapshot and waits for it.";
+    "save" 1 NO_KEYS, "server" "1.0.0" [Admin NoScript] Run::Waits(saving::save), "Takes a snapshot and waits for it.";
     "scan" -2 NO_KEYS, "generic" "2.8.0" [ReadOnly] Run::Keys(scan::scan), "Lists keys, some at a time.";
     "select" 2 NO_KEYS, "connection" "1.0.0" [Loading Stale Fast] Run::Keys(generic::select), "Selects a database.";
     "sentinel" -2 NO_KEYS, "server" "2.8.4" [Admin NoScript Stale NoData Describes] Run::Server(sentinel::sentinel), "Names the primary of the replica set, as Redis Sentinel does.";
@@ -140,7 +140,7 @@ const COMMANDS: &[Command] = commands! {
     "setex" 4 ONE_KEY => Replace, "string" "2.0.0" [Write DenyOom] Run::Keys(strings::setex), "Sets a value with a lifetime in seconds.";
     "setnx" 3 ONE_KEY => Create, "string" "1.0.0" [Write DenyOom Fast] Run::Keys(strings::setnx), "Sets a value if the key does not exist.";
     "setrange" 4 ONE_KEY => Update, "string" "2.2.0" [Write DenyOom] Run::Keys(strings::setrange), "Replaces a part of a value.";
-    "shutdown" -1 NO_KEYS, "server" "1.0.0" [Admin NoScript Loading Stale AllowBusy] Run::Server(server::shutdown), "Stops this node cleanly.";
+    "shutdown" -1 NO_KEYS, "server" "1.0.0" [Admin NoScript Loading Stale AllowBusy] Run::Waits(saving::shutdown), "Stops this node cleanly.";
     "slaveof" 3 NO_KEYS, "server" "1.0.0" [Admin NoScript Stale] Run::Waits(waiting::replica_of), "The old name of REPLICAOF.";
     "slowlog" -2 NO_KEYS, "server" "2.2.12" [Admin Loading Stale] Run::Server(server::slowlog), "Returns the last slow commands.";
     "spublish" 3 ONE_KEY => Channel, "pubsub" "7.0.0" [PubSub Loading Stale Fast MayWrite] Run::Server(pubsub::publish), "Sends a message to the subscribers of a sharded channel.";

@@ -28,6 +28,7 @@ use crate::{
     node::Role,
     resp::{
         command::admin::client::{proto_of, write_hello},
+        renames::Renames,
         wire::{
             reply::{Proto, Reply},
             request::{Args, Parser, is},
@@ -50,20 +51,21 @@ pub fn serve_loading(
     settings: RespSettings,
     tls: Option<Arc<Tls>>,
 ) -> io::Result<Port> {
-    serve_loading_on(listener.into(), settings, tls)
+    serve_loading_on(listener.into(), (settings, Renames::default()), tls)
 }
 
 pub(crate) fn serve_loading_on(
     listener: Listeners,
-    settings: RespSettings,
+    (settings, renames): (RespSettings, Renames),
     tls: Option<Arc<Tls>>,
 ) -> io::Result<Port> {
     let connections_max = settings.connections_max.min(CONNECTIONS_MAX);
     let limits = Limits { threads: 1, connections_max, drain_deadline: settings.drain_deadline };
-    Port::serve_on("loading", listener, &Arc::new(Loading { settings, tls }), limits)
+    Port::serve_on("loading", listener, &Arc::new(Loading { settings, renames, tls }), limits)
 }
 
 struct Loading {
+    renames: Renames,
     settings: RespSettings,
     tls: Option<Arc<Tls>>,
 }
@@ -85,8 +87,8 @@ impl Protocol for Loading {
     async fn serve(thread: Rc<Self::Thread>, stream: Stream, _: SocketAddr, mut stop: Stop) {
         let (loading, last) = &*thread;
         last.set(last.get() + 1);
-        let settings = loading.settings.clone();
-        let mut connection = Connection { stream, proto: Proto::Two, id: last.get(), settings };
+        let (settings, renames) = (loading.settings.clone(), loading.renames.clone());
+        let mut connection = Connection { stream, proto: Proto::Two, id: last.get(), settings, renames };
         tokio::select! {
             () = stop.begun() => {}
             ended = connection.serve() => {
@@ -102,6 +104,7 @@ struct Connection {
     stream: Stream,
     proto: Proto,
     id: u64,
+    renames: Renames,
     settings: RespSettings,
 }
 
@@ -155,7 +158,7 @@ impl Connection {
 
     /// Answers one request. Returns false if it was the last one.
     fn reply(&mut self, args: Args<'_>, reply: &mut Reply<'_>) -> bool {
-        match &args[0] {
+        match self.renames.resolve(&args[0]).unwrap_or_default() {
             w if is(w, "HELLO") => match proto_of(args, self.proto) {
                 Ok(proto) => {
                     self.proto = proto;

@@ -31,7 +31,7 @@ use crate::{
         shared::Shared,
         wire::{
             reply::Reply,
-            request::{Args, is},
+            request::{Args, OwnedArgs, is},
         },
     },
 };
@@ -88,7 +88,11 @@ impl Runner {
         session.replies = before.after_one();
         let mut reply = Reply::new(&mut outbox.replies, session.proto);
         let mut control = Control { shared, session, barrier: &mut outbox.barrier };
-        let found = self.find(args).and_then(|command| check(&mut control, command, args).map(|()| command));
+        let renames = &shared.options.renames;
+        let (name, restored) = (renames.resolve(&args[0]), renames.restore(args));
+        let args = restored.as_ref().map_or(args, OwnedArgs::args);
+        let found = name.and_then(|name| self.find(name)).ok_or_else(|| unknown(args));
+        let found = found.and_then(|command| check(&mut control, command, args).map(|()| command));
         let next = match found {
             Ok(command) => {
                 let next = run(&mut control, command, args, &mut reply);
@@ -105,7 +109,7 @@ impl Runner {
                 Next::Again(fail)
             }
             Err(fail) => {
-                if let Some(command) = find(&args[0]) {
+                if let Some(command) = name.and_then(find) {
                     shared.counters.by_command.add_rejection(command.number);
                 }
                 let fail = transaction::refused(control.session, args, fail);
@@ -124,11 +128,10 @@ impl Runner {
         next
     }
 
-    fn find(&mut self, args: Args<'_>) -> Result<&'static Command, Fail> {
-        let repeated = self.last.filter(|last| is(&args[0], last.name));
-        let command = repeated.or_else(|| find(&args[0])).ok_or_else(|| unknown(args))?;
+    fn find(&mut self, name: &[u8]) -> Option<&'static Command> {
+        let command = self.last.filter(|last| is(name, last.name)).or_else(|| find(name))?;
         self.last = Some(command);
-        Ok(command)
+        Some(command)
     }
 }
 
@@ -184,7 +187,7 @@ fn run(control: &mut Control<'_>, command: &'static Command, args: Args<'_>, rep
         Run::Transaction(step) => transaction::run(control, step, args, reply),
         Run::Waits(waits) => return wait(control, command, args, waits),
         Run::Acl => return wait(control, command, args, acl),
-        Run::Listing => listing::command(args, reply),
+        Run::Listing => listing::command(&shared.options.renames, args, reply),
     };
     if matches!(&done, Err(fail) if !fail.is_retried()) {
         shared.counters.by_command.add_error(command.number);

@@ -175,7 +175,13 @@ impl Protocol for Redis {
                 tokio::join!(publish_primaries(shared), shared.follow_revocations());
             } else if is_first {
                 let redeliver = shared.redelivery.push_back_leftovers(&shared.node);
+                let save = async {
+                    if let Some(file) = &shared.options.dump_file {
+                        file.follow_schedule(&shared.node).await;
+                    }
+                };
                 tokio::join!(
+                    save,
                     publish_primaries(shared),
                     shared.follow_notifications(),
                     follow_slots(shared),

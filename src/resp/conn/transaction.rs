@@ -37,7 +37,7 @@ const NOT_IN_TRANSACTION: Fail = Fail::text("ERR Command not allowed inside a tr
 /// Applies the refusal of a command to an open transaction. A refused `EXEC` ends the transaction. Any other refusal makes the
 /// next `EXEC` fail.
 pub fn refused(session: &mut Session, args: Args<'_>, fail: Fail) -> Fail {
-    let is_exec = is(&args[0], "EXEC");
+    let is_exec = is(&args[0], "EXEC") && !matches!(fail, Fail::UnknownCommand { .. });
     if is_exec {
         session.queue = None;
         session.watched = None;
@@ -273,7 +273,7 @@ pub fn resume_exec(control: &mut Control<'_>, reply: &mut Reply<'_>) -> Option<(
                 (Run::Server(on_server), _) => on_server(control, args.args(), reply),
                 (Run::Waits(waits), _) => return Some((waits, args)),
                 (Run::Acl, _) => return Some((acl::acl, args)),
-                (Run::Listing, _) => listing::command(args.args(), reply),
+                (Run::Listing, _) => listing::command(&control.shared.options.renames, args.args(), reply),
                 _ => unreachable!("the others have run"),
             },
         };

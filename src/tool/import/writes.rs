@@ -98,6 +98,14 @@ impl Write {
         Ok(write)
     }
 
+    /// The same command under another name.
+    fn renamed(&self, name: &str) -> io::Result<Write> {
+        let count_len = self.bytes.iter().position(|byte| *byte == b'$').unwrap_or_default();
+        let head = format!("${}\r\n{name}", name.len());
+        let bytes = [&self.bytes[..count_len], head.as_bytes(), &self.bytes[self.words[0].end..]].concat();
+        Write::read(&mut &bytes[..])
+    }
+
     /// One of its first four words; empty if it has fewer.
     pub fn word(&self, at: usize) -> &[u8] {
         &self.bytes[self.words[at].clone()]
@@ -151,14 +159,28 @@ pub(crate) struct Commands {
 impl Commands {
     /// `UnexpectedEof` if the input ends first.
     pub fn next(&mut self, input: &mut impl BufRead) -> io::Result<Write> {
+        self.next_renamed(input, |_| None)
+    }
+
+    /// As [`next`](Self::next). `original` returns the usual name of a command that the source knows under this other one.
+    pub fn next_renamed(
+        &mut self,
+        input: &mut impl BufRead,
+        original: impl Fn(&[u8]) -> Option<&'static str>,
+    ) -> io::Result<Write> {
         let write = Write::read(input)?;
+        let len = write.bytes.len() as u64;
+        let write = match original(write.word(0)) {
+            Some(name) => write.renamed(name)?,
+            None => write,
+        };
         if write.is(&["SELECT"]) {
             self.db = str::from_utf8(write.word(1))
                 .ok()
                 .and_then(|db| db.parse().ok())
                 .ok_or_else(|| wrong("a SELECT is malformed"))?;
         }
-        self.offset += write.bytes.len() as u64;
+        self.offset += len;
         self.in_transaction = write.is(&["MULTI"]) || self.in_transaction && !write.is(&["EXEC"]);
         Ok(Write { db: self.db, offset: self.offset, ends_transaction: !self.in_transaction, ..write })
     }

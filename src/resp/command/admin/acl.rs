@@ -23,11 +23,12 @@ use crate::{
             listing::list_category,
             options::int,
             permission::Request,
+            renaming::find_as,
             row::takes,
             subcommand::{other_subcommand, subcommands_of},
-            table::find,
         },
         fail::{Done, Fail, quoted},
+        renames::Renames,
         session::Session,
         shared::Shared,
         wire::{
@@ -147,6 +148,7 @@ fn describe(shared: &Shared, session: &Session, args: Args<'_>, reply: &mut Repl
         (w, 3) if is(w, "CAT") => {
             let name = quoted(&args[2]);
             list_category(
+                &Renames::default(),
                 Categories::parse(&name)
                     .ok_or_else(|| Fail::error(format_args!("Unknown category '{name}'")))?,
                 reply,
@@ -165,7 +167,7 @@ fn describe(shared: &Shared, session: &Session, args: Args<'_>, reply: &mut Repl
         (w, 4..) if is(w, "DRYRUN") => {
             let (_, permissions) =
                 named()?.ok_or_else(|| Fail::error(format_args!("User '{}' not found", quoted(&args[2]))))?;
-            dry_run(&permissions, session.namespace, args.from(3), reply)?;
+            dry_run(&shared.options.renames, &permissions, session.namespace, args.from(3), reply)?;
         }
         (w, 3) if is(w, "LOG") && is(&args[2], "RESET") => {
             shared.acl_log.reset();
@@ -184,11 +186,19 @@ fn describe(shared: &Shared, session: &Session, args: Args<'_>, reply: &mut Repl
     Ok(())
 }
 
-fn dry_run(permissions: &Permissions, database: u16, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+fn dry_run(
+    renames: &Renames,
+    permissions: &Permissions,
+    database: u16,
+    args: Args<'_>,
+    reply: &mut Reply<'_>,
+) -> Done {
     let is_known = |request: &Request<'_>| {
         args.len() == 1 || request.subcommand().is_some() || subcommands_of(request.command.name).is_empty()
     };
-    let request = find(&args[0]).map(|command| Request { database, command, args }).filter(is_known);
+    let (command, restored) = (find_as(renames, &args[0]), renames.restore(args));
+    let args = restored.as_ref().map_or(args, |restored| restored.args());
+    let request = command.map(|command| Request { database, command, args }).filter(is_known);
     let request =
         request.ok_or_else(|| Fail::error(format_args!("Command '{}' not found", quoted(&args[0]))))?;
     if !takes(request.subcommand().map_or(request.command.arity, |row| row.arity), args.len()) {

@@ -24,6 +24,10 @@ use crate::{
     },
 };
 
+/// The values of `loglevel`, each with our level.
+pub(crate) const LOG_LEVELS: [(&str, &str); 5] =
+    [("debug", "debug"), ("notice", "info"), ("verbose", "info"), ("warning", "warn"), ("nothing", "off")];
+
 /// `CONFIG` and its subcommands.
 pub async fn config(shared: &Shared, pass: &Pass, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     match (&args[1], args.len()) {
@@ -79,9 +83,10 @@ pub async fn config(shared: &Shared, pass: &Pass, args: Args<'_>, reply: &mut Re
             reply.ok();
         }
         (w, 2) if is(w, "REWRITE") => {
-            return Err(Fail::text(
-                "ERR this server never rewrites its config file: edit the file, and send SIGHUP",
-            ));
+            let then = if shared.options.dump_file.is_some() { "restart the server" } else { "send SIGHUP" };
+            return Err(Fail::error(format_args!(
+                "this server never rewrites its config file: edit the file, and {then}"
+            )));
         }
         _ => return other_subcommand("CONFIG", args, reply),
     }
@@ -128,6 +133,7 @@ fn all(shared: &Shared) -> Vec<(&'static str, String)> {
         ("dir", shared.node.data_dir().display().to_string()),
         ("fsync-interval", show_span(shared.node.fsync_interval().unwrap_or_default())),
         ("io-threads", shared.settings.threads.to_string()),
+        ("loglevel", log_level().to_owned()),
         ("maxclients", shared.settings.connections_max.to_string()),
         ("maxmemory", shared.node.stats().max_bytes.unwrap_or(0).to_string()),
         // The exact name: tools write back what they have read, and `allkeys-*` would make queues evictable.
@@ -144,6 +150,8 @@ fn all(shared: &Shared) -> Vec<(&'static str, String)> {
             shared.options.unix_socket.as_ref().map(|path| path.display().to_string()).unwrap_or_default(),
         ),
     ];
+    all.retain(|(name, _)| shared.options.file_names.iter().all(|(other, _)| name != other));
+    all.extend(shared.options.file_names.iter().cloned());
     all.extend(shared.node.zone().map(|zone| ("availability-zone", zone.clone())));
     all.extend(shared.node.tier_stats().map(|tier| ("max-resident", tier.max_resident.to_string())));
     let numbers = NUMBERS
@@ -157,6 +165,16 @@ fn all(shared: &Shared) -> Vec<(&'static str, String)> {
         all.push(("requirepass", String::new()));
     }
     all
+}
+
+/// The nearest `loglevel`.
+fn log_level() -> &'static str {
+    match () {
+        () if tracing::enabled!(tracing::Level::DEBUG) => "debug",
+        () if tracing::enabled!(tracing::Level::INFO) => "notice",
+        () if tracing::enabled!(tracing::Level::ERROR) => "warning",
+        () => "nothing",
+    }
 }
 
 fn failed(name: &[u8], why: &str) -> Fail {
@@ -225,6 +243,13 @@ fn parse(shared: &Shared, name: &[u8], value: &[u8], change: &mut Change) -> Res
             change.log_level = Some(text.to_owned());
             return Ok(None);
         }
+        w if is(w, "loglevel") => {
+            let (_, level) = LOG_LEVELS.iter().find(|(known, _)| is(value, known)).ok_or_else(|| {
+                wrong("argument(s) must be one of the following: debug, verbose, notice, warning, nothing")
+            })?;
+            change.log_level = Some((*level).to_owned());
+            return Ok(None);
+        }
         w if is(w, "rate-limit") => {
             let limit =
                 text.parse().map_err(|_| wrong("argument must be requests per second; 0 is no limit"))?;
@@ -246,11 +271,14 @@ fn parse(shared: &Shared, name: &[u8], value: &[u8], change: &mut Change) -> Res
 
         w => match all(shared).into_iter().find(|(known, _)| is(w, known)) {
             // Clients set parameters that they need. The current value is no change.
-            Some((_, current)) if current == text || !is(w, "dir") && current.eq_ignore_ascii_case(text) => {
+            Some((_, current)) if current == text || !is_path(w) && current.eq_ignore_ascii_case(text) => {
                 return Ok(None);
             }
             Some((_, current)) => {
-                let how = flag(w).map(|flag| format!(", restart it with {flag}")).unwrap_or_default();
+                let how = flag(w)
+                    .filter(|_| shared.options.dump_file.is_none())
+                    .map(|flag| format!(", restart it with {flag}"))
+                    .unwrap_or_default();
                 return Err(wrong(&format!(
                     "it cannot be changed while the server runs{how}, value='{current}'"
                 )));
@@ -262,6 +290,10 @@ fn parse(shared: &Shared, name: &[u8], value: &[u8], change: &mut Change) -> Res
             }
         },
     }))
+}
+
+fn is_path(parameter: &[u8]) -> bool {
+    ["dir", "dbfilename", "appendfilename", "appenddirname"].iter().any(|name| is(parameter, name))
 }
 
 /// The timed snapshots as a `save` rule of Redis: seconds, and the number of changes.

@@ -107,10 +107,10 @@ fn error_stats(shared: &Shared, out: &mut String) {
 }
 
 /// The time of the last snapshot in seconds since 1970. Without a snapshot the time of the start, since when every write is in
-/// the log.
+/// the log. For a server that writes a dump file, only that file counts.
 pub fn last_save(shared: &Shared) -> u64 {
-    let started = shared.node.now().0 / 1000 - shared.node.uptime().as_secs();
-    shared.node.reported_stats().last_checkpoint_at.map_or(started, |at| at.0 / 1000)
+    let snapshot = || shared.node.reported_stats().last_checkpoint_at.map(|at| at.0 / 1000);
+    shared.dump_saves().map_or_else(snapshot, |saves| saves.ended_at).unwrap_or(shared.started_at)
 }
 
 fn line(out: &mut String, field: &str, value: impl std::fmt::Display) {
@@ -195,20 +195,23 @@ fn persistence(shared: &Shared, out: &mut String) {
     // A snapshot replaces the log, so `BGSAVE` and `BGREWRITEAOF` both start one.
     let saves = u8::from(shared.node.is_snapshot_running());
     let engine = shared.node.engine();
-    let status = if engine.checkpoint_failure().is_some() { "err" } else { "ok" };
+    let (has_failed, status) =
+        (engine.checkpoint_failure().is_some(), |has_failed| if has_failed { "err" } else { "ok" });
+    let dump = shared.dump_saves();
     line(out, "loading", 0);
     // Writes are not counted, but monitors mostly compare this with 0.
+    let has_changes = logs && engine.last_change().0 > stats.last_checkpoint.unwrap_or_default();
     line(
         out,
         "rdb_changes_since_last_save",
-        u8::from(logs && engine.last_change().0 > stats.last_checkpoint.unwrap_or_default()),
+        u8::from(dump.map_or(has_changes, |dump| dump.lsn < Some(stats.appended))),
     );
-    line(out, "rdb_bgsave_in_progress", saves);
+    line(out, "rdb_bgsave_in_progress", dump.map_or(saves, |dump| u8::from(dump.running > 0)));
     line(out, "rdb_last_save_time", last_save(shared));
-    line(out, "rdb_last_bgsave_status", status);
+    line(out, "rdb_last_bgsave_status", status(dump.map_or(has_failed, |dump| dump.has_failed)));
     line(out, "aof_enabled", u8::from(logs));
     line(out, "aof_rewrite_in_progress", saves);
-    line(out, "aof_last_bgrewrite_status", status);
+    line(out, "aof_last_bgrewrite_status", status(has_failed));
     line(out, "aof_last_write_status", if stats.halted.is_some() || stats.disk_full { "err" } else { "ok" });
     line(out, "emberkeep_appendfsync", append_fsync(&shared.node));
     line(out, "emberkeep_durability", fsync.as_str());

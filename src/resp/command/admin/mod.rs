@@ -10,6 +10,7 @@ pub mod info;
 pub mod inspect;
 pub mod latency;
 pub mod numbers;
+pub mod saving;
 pub mod sentinel;
 pub mod server;
 pub mod slot_keys;

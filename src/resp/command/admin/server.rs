@@ -48,27 +48,6 @@ pub fn module(_: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Don
     Ok(())
 }
 
-/// Stops as SIGTERM does. The log keeps every write, so `SAVE` and `NOSAVE` make no difference. Success has no reply.
-pub fn shutdown(control: &mut Control<'_>, args: Args<'_>, _: &mut Reply<'_>) -> Done {
-    let (node, has) = (&control.shared.node, |option: &str| args.iter().any(|word| is(word, option)));
-    if has("ABORT") && args.len() == 2 {
-        return Err(Fail::text("ERR No shutdown in progress."));
-    }
-    let is_option = |word| ["SAVE", "NOSAVE", "NOW", "FORCE"].iter().any(|option| is(word, option));
-    if !args.from(1).iter().all(is_option) || has("SAVE") && has("NOSAVE") {
-        return Err(Fail::SYNTAX);
-    }
-    if has("SAVE") && !has("FORCE") && node.is_memory_only() {
-        return Err(Fail::text("ERR this server keeps nothing on a disk, so it cannot save"));
-    }
-    node.stop_requests
-        .send(())
-        .map_err(|_| Fail::text("ERR the program that embeds this server decides when it stops"))?;
-    tracing::info!(target: "audit", by = control.session.permissions.name, "SHUTDOWN was requested");
-    control.session.closing = true;
-    Ok(())
-}
-
 pub fn time(control: &mut Control<'_>, _: Args<'_>, reply: &mut Reply<'_>) -> Done {
     write_time(control.shared.node.now(), reply);
     Ok(())

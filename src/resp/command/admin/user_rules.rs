@@ -212,12 +212,16 @@ impl UserSettings {
         if let Some(hash) = &self.password_hash {
             // Redis would ignore the password, even if that leaves the server open.
             let user = users.entry(DEFAULT_USER.to_owned()).or_insert_with(User::open);
-            if !user.is_nopass && user.is_on && !user.hashes.contains(hash) {
+            let differs = !user.is_nopass && user.is_on && !user.hashes.contains(hash);
+            if differs && !self.prefers_user {
                 return Err(Error::invalid(
                     "requirepass is not a password of the user default, which is also defined: remove one of them",
                 ));
-            }
-            if !user.hashes.contains(hash) {
+            } else if differs {
+                tracing::warn!(
+                    "requirepass has no effect, because the user default is defined with other passwords"
+                );
+            } else if !user.hashes.contains(hash) {
                 user.set_passwords([&user.hashes[..], std::slice::from_ref(hash)].concat());
             }
         }

@@ -1,4 +1,4 @@
-//! Commands that wait for the disk, for a snapshot, or for another server.
+//! Commands that wait for the disk or for another server.
 
 use std::{pin::Pin, sync::Arc, time::Duration};
 
@@ -7,7 +7,7 @@ use tokio::time::timeout;
 
 use super::config;
 use crate::{
-    node::{Role, error::Code},
+    node::Role,
     resp::{
         command::options::int,
         fail::{Done, Fail},
@@ -161,69 +161,6 @@ pub fn without_waiting(shared: &Shared, args: Args<'_>, reply: &mut Reply<'_>) -
         replicas *= usize::from(!node.is_memory_only());
     }
     reply.int(replicas as i64);
-    Ok(())
-}
-
-pub fn save<'a>(
-    shared: &'a Arc<Shared>,
-    _: &'a mut Session,
-    _: Args<'a>,
-    reply: &'a mut Reply<'_>,
-) -> Waiting<'a> {
-    Box::pin(async move {
-        match shared.node.snapshot().await {
-            Ok(_) => {
-                reply.ok();
-                Ok(())
-            }
-            Err(e) if e.code() == Code::SnapshotRunning => {
-                Err(Fail::text("ERR Background save already in progress"))
-            }
-            Err(e) => Err(e.into()),
-        }
-    })
-}
-
-pub fn bgsave<'a>(
-    shared: &'a Arc<Shared>,
-    _: &'a mut Session,
-    args: Args<'a>,
-    reply: &'a mut Reply<'_>,
-) -> Waiting<'a> {
-    Box::pin(async move {
-        if args.len() > 2 || args.get(1).is_some_and(|word| !is(word, "SCHEDULE")) {
-            return Err(Fail::SYNTAX);
-        }
-        begin_snapshot(shared, "Background saving started", reply)
-    })
-}
-
-/// A snapshot replaces the log, so this is the same as `BGSAVE`.
-pub fn bgrewriteaof<'a>(
-    shared: &'a Arc<Shared>,
-    _: &'a mut Session,
-    _: Args<'a>,
-    reply: &'a mut Reply<'_>,
-) -> Waiting<'a> {
-    Box::pin(async move { begin_snapshot(shared, "Background append only file rewriting started", reply) })
-}
-
-/// The snapshot continues if the client disconnects. Its errors are in the log of the server.
-fn begin_snapshot(shared: &Shared, started: &str, reply: &mut Reply<'_>) -> Done {
-    if shared.node.is_memory_only() {
-        return Err(Fail::text("ERR this server keeps nothing on a disk, so there are no snapshots"));
-    }
-    if shared.node.is_snapshot_running() {
-        return Err(Fail::text("ERR Background save already in progress"));
-    }
-    // From here on INFO reports it as running.
-    let snapshot = shared.node.snapshot();
-    tokio::task::spawn_local(async move {
-        if let Err(error) = snapshot.await {
-            tracing::warn!(%error, "the snapshot failed: the old one and the log stay in use");
-        }
-    });
-    reply.simple(started);
     Ok(())
 }
 

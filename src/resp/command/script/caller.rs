@@ -11,12 +11,15 @@ use crate::{
             keys::Keys,
             listing,
             permission::{self, Context, Request},
+            renaming::find_as,
             row::{Command, Run},
-            table::find,
         },
         fail::{Done, Fail, too_long},
         lua::{Flags, Server},
-        wire::{reply::Reply, request::Args},
+        wire::{
+            reply::Reply,
+            request::{Args, OwnedArgs},
+        },
     },
 };
 
@@ -53,7 +56,11 @@ impl<'k, 'a, 'n> Caller<'k, 'a, 'n> {
     }
 
     fn run(&mut self, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
-        let command = find(&args[0]).ok_or(Fail::text("ERR Unknown command called from script"))?;
+        let renames = &self.keys.shared.options.renames;
+        let command =
+            find_as(renames, &args[0]).ok_or(Fail::text("ERR Unknown command called from script"))?;
+        let restored = renames.restore(args);
+        let args = restored.as_ref().map_or(args, OwnedArgs::args);
         if !command.takes(args.len()) {
             return Err(Fail::text("ERR Wrong number of args calling command from script"));
         }
@@ -130,7 +137,11 @@ impl Server for Caller<'_, '_, '_> {
     }
 
     fn permits(&mut self, args: Args<'_>) -> Result<bool, &'static str> {
-        let command = find(&args[0]).ok_or("ERR Invalid command passed to server.acl_check_cmd()")?;
+        let renames = &self.keys.shared.options.renames;
+        let command =
+            find_as(renames, &args[0]).ok_or("ERR Invalid command passed to server.acl_check_cmd()")?;
+        let restored = renames.restore(args);
+        let args = restored.as_ref().map_or(args, OwnedArgs::args);
         if !command.takes(args.len()) {
             return Err("ERR Wrong number of args for server.acl_check_cmd()");
         }

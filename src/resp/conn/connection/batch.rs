@@ -108,7 +108,8 @@ impl Connection {
                     break Pause::Again(fail);
                 }
                 Next::Wait(waits) => {
-                    let args = OwnedArgs::of(args);
+                    let args =
+                        self.shared.options.renames.restore(args).unwrap_or_else(|| OwnedArgs::of(args));
                     at += len;
                     break Pause::Wait(waits, args);
                 }

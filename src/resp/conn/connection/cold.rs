@@ -5,7 +5,7 @@ use crate::{
     net::budget::Share,
     node::{Entry, Key, Pins},
     resp::{
-        command::{key_spec::KeyUse, row::Command, table::find},
+        command::{key_spec::KeyUse, renaming::find_as, row::Command},
         fail::{Done, Fail, NO_MEMORY},
         wire::request::{Args, Parser},
     },
@@ -60,7 +60,7 @@ impl Connection {
             bytes_max = (pins.bytes() + DECLARED_BYTES).min(DECLARED_BYTES_MAX).max(bytes_max);
         }
         let mut add_keys_of = |args: Args<'_>| {
-            if let Some(command) = args.get(0).and_then(find)
+            if let Some(command) = args.get(0).and_then(|name| find_as(&shared.options.renames, name))
                 && command.takes(args.len())
                 && needs_values(command)
             {

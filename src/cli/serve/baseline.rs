@@ -1,0 +1,75 @@
+//! The stored proof that no client has written since the files of Redis were loaded, or since the directory was created.
+//!
+//! `exports/.redis-baseline` names a position of the log. The proof holds while the log reaches back to it and has no write behind
+//! it. So it covers every protocol and every way of starting the server, and costs a write nothing. A pruned log proves nothing.
+
+use std::{io, os::unix::fs::MetadataExt, path::Path};
+
+use emberkeep_storage::{Position, WritesSince};
+use serde::{Deserialize, Serialize};
+
+use crate::node::{AckBarrier, Node, users::hex_hash};
+
+const NOTE: &str = ".redis-baseline";
+
+/// The default is that of a new directory.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Baseline {
+    /// `None` is the beginning of the log.
+    position: Option<String>,
+    /// A digest of each library. Functions are not entries, so the log does not show them as writes.
+    functions: Vec<String>,
+    /// The files that were loaded.
+    pub files: Vec<Stamp>,
+}
+
+/// Changes when its file does.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Stamp {
+    pub name: String,
+    len: u64,
+    /// Seconds since 1970, and nanoseconds.
+    pub modified: (i64, i64),
+}
+
+impl Stamp {
+    pub fn of(path: &Path) -> io::Result<Stamp> {
+        let (name, file) = (path.file_name().unwrap_or_default().to_string_lossy().into(), path.metadata()?);
+        Ok(Stamp { name, len: file.len(), modified: (file.mtime(), file.mtime_nsec()) })
+    }
+}
+
+impl Baseline {
+    /// The stored baseline, if no client has written since. `was_clearing`: a load has begun since, which flushes the data first.
+    pub fn proven(node: &Node, was_clearing: bool) -> Option<Baseline> {
+        let stored = node.read_note(NOTE).ok()?;
+        let baseline = stored.map_or(Some(Baseline::default()), |text| serde_json::from_str(&text).ok())?;
+        let position =
+            baseline.position.as_ref().map_or(Ok(Position::default()), |text| text.parse()).ok()?;
+        let writes = node.engine().writes_since(position).ok()?;
+        let is_unwritten = writes == WritesSince::Nothing || was_clearing && writes == WritesSince::Flushes;
+        (is_unwritten && digests(node).ok()? == baseline.functions).then_some(baseline)
+    }
+
+    /// Stores that the present data is that of these files. A failure only loses the proof, so it does not stop the startup.
+    pub fn store(node: &Node, files: Vec<Stamp>) {
+        let store = || {
+            let position = node.engine().position().wait().map_err(io::Error::other)?;
+            let baseline =
+                Baseline { position: Some(position.to_string()), functions: digests(node)?, files };
+            node.write_note(NOTE, &serde_json::to_string(&baseline)?)
+        };
+        if !node.is_memory_only()
+            && let Err(error) = store()
+        {
+            tracing::warn!("cannot write the file exports/{NOTE}: {error}");
+        }
+    }
+}
+
+fn digests(node: &Node) -> io::Result<Vec<String>> {
+    let functions = node.functions(&mut AckBarrier::default()).map_err(io::Error::other)?;
+    Ok(functions.libraries.iter().map(|library| hex_hash(library.code.as_bytes())).collect())
+}

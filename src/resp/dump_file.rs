@@ -1,0 +1,214 @@
+//! The `dump.rdb` of a server that was started as `redis-server`. Backup scripts copy it, so each save either replaces it or logs
+//! that it is out of date.
+//!
+//! The new file is synced under a temporary name, and then renamed. So a crash or a full disk leaves the old one. A file that
+//! another program wrote is kept under a second name, because it may have data that this server has never loaded.
+
+#![expect(
+    clippy::disallowed_methods,
+    reason = "other programs read these files, so the umask decides their mode"
+)]
+
+use std::{
+    fs::{self, File},
+    io::{self, BufWriter, Read},
+    os::unix::fs::MetadataExt,
+    path::{Path, PathBuf},
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use super::dump::{self, ReadBy};
+use crate::node::{
+    Lsn, Node,
+    error::{Code, Error, Result},
+    run_blocking,
+};
+
+const BUFFER_LEN: usize = 256 << 10;
+/// The first property of a file ends within this many bytes.
+const HEAD_LEN: u64 = 64;
+const SCHEDULE_POLL: Duration = Duration::from_millis(250);
+
+#[derive(Debug)]
+pub(crate) struct DumpFile {
+    path: PathBuf,
+    /// The append-only file, in the layouts of Redis 7 and of earlier versions.
+    aof: [PathBuf; 2],
+    /// `None`: the file is never written.
+    read_by: Option<ReadBy>,
+    /// Held while the file is written.
+    writing: Mutex<()>,
+    saves: Mutex<Saves>,
+    /// Set by `SHUTDOWN NOSAVE`.
+    pub skips_stop: AtomicBool,
+}
+
+/// Settings are compared, and the state is not.
+impl PartialEq for DumpFile {
+    fn eq(&self, other: &DumpFile) -> bool {
+        (&self.path, &self.aof, self.read_by) == (&other.path, &other.aof, other.read_by)
+    }
+}
+
+impl Eq for DumpFile {}
+
+/// The saves of this process.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Saves {
+    /// Those that have begun and not ended.
+    pub running: usize,
+    pub has_failed: bool,
+    /// When the file was last replaced, in seconds since 1970.
+    pub ended_at: Option<u64>,
+    /// The file has every write up to here.
+    pub lsn: Option<Lsn>,
+}
+
+/// Counts a save until it is dropped.
+struct Running(Arc<DumpFile>);
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        self.0.lock().running -= 1;
+    }
+}
+
+impl DumpFile {
+    pub fn new(path: PathBuf, aof: [PathBuf; 2], read_by: Option<ReadBy>) -> DumpFile {
+        let (writing, saves, skips_stop) = Default::default();
+        DumpFile { path, aof, read_by, writing, saves, skips_stop }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Saves> {
+        self.saves.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// `None` if the file is never written.
+    pub fn saves(&self) -> Option<Saves> {
+        self.read_by.map(|_| *self.lock())
+    }
+
+    /// Whether the file was written from the data set of this node, whose log is then at least as new.
+    pub fn is_of(&self, node: &Node) -> bool {
+        self.begins_with(&dump::origin(node)).unwrap_or(false)
+    }
+
+    fn begins_with(&self, text: &str) -> io::Result<bool> {
+        let mut head = Vec::new();
+        // Opening a pipe would block.
+        if self.path.metadata()?.is_file() {
+            File::open(&self.path)?.take(HEAD_LEN).read_to_end(&mut head)?;
+        }
+        Ok(memchr::memmem::find(&head, text.as_bytes()).is_some())
+    }
+
+    /// Replaces the file, or warns that it stays and returns `None`. The save counts as running from this call on.
+    pub fn save(self: &Arc<Self>, node: &Arc<Node>) -> Option<impl Future<Output = Result<()>> + use<>> {
+        let Some(read_by) = self.read_by else {
+            tracing::warn!(
+                "{} is not written, so a copy of it is no backup: set `emberkeep-save-rdb yes`",
+                self.path.display()
+            );
+            return None;
+        };
+        self.lock().running += 1;
+        let (running, node) = (Running(self.clone()), node.clone());
+        Some(run_blocking(move || running.0.write(&node, read_by)))
+    }
+
+    /// For `BGREWRITEAOF`, after which a script may copy the append-only file.
+    pub fn warn_of_aof(&self) {
+        if let Some(path) = self.aof.iter().find(|path| path.exists()) {
+            tracing::warn!("{} is never written, so a copy of its files is no backup", path.display());
+        }
+    }
+
+    /// Saves without a request, if anything has changed. Then only a file that exists is worth a warning.
+    async fn refresh(self: &Arc<Self>, node: &Arc<Node>) -> Result<()> {
+        let is_due =
+            self.lock().lsn != Some(node.stats().appended) && (self.read_by.is_some() || self.path.exists());
+        match is_due.then(|| self.save(node)).flatten() {
+            Some(save) => save.await,
+            None => Ok(()),
+        }
+    }
+
+    /// Saves at the interval of `save`, for as long as it is polled.
+    pub async fn follow_schedule(self: &Arc<Self>, node: &Arc<Node>) {
+        let mut last = node.uptime();
+        loop {
+            tokio::time::sleep(SCHEDULE_POLL).await;
+            if node.checkpoint_interval().is_some_and(|interval| node.uptime() >= last + interval) {
+                // The log has the error.
+                self.refresh(node).await.ok();
+                last = node.uptime();
+            }
+        }
+    }
+
+    /// Call it when no client can write any more, so that the file has every write.
+    pub async fn save_at_stop(self: &Arc<Self>, node: &Arc<Node>) -> Result<()> {
+        if self.skips_stop.load(Relaxed) { Ok(()) } else { self.refresh(node).await }
+    }
+
+    fn write(&self, node: &Node, read_by: ReadBy) -> Result<()> {
+        let _turn = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
+        let (lsn, temporary) = (node.stats().appended, self.beside("emberkeep-tmp"));
+        let replaced = self.replace(node, read_by, &temporary);
+        self.lock().has_failed = replaced.is_err();
+        if let Err(error) = replaced {
+            fs::remove_file(&temporary).ok();
+            let why = format!("cannot write {}, so it is out of date: {error}", self.path.display());
+            tracing::warn!("{why}");
+            return Err(Error::new(Code::Io, why));
+        }
+        tracing::info!("{} was saved", self.path.display());
+        let mut saves = self.lock();
+        (saves.lsn, saves.ended_at) = (Some(lsn), Some(node.now().0 / 1000));
+        Ok(())
+    }
+
+    fn replace(&self, node: &Node, read_by: ReadBy, temporary: &Path) -> io::Result<()> {
+        // A crash may have left it.
+        fs::remove_file(temporary).ok();
+        let file = File::options().write(true).create_new(true).open(temporary)?;
+        let is_whole = || match node.is_incomplete() {
+            true => Err(io::Error::other("this node does not have all data of its replica set")),
+            false => Ok(()),
+        };
+        is_whole()?;
+        let (out, has_timed_fields) = dump::write(node, read_by, BufWriter::with_capacity(BUFFER_LEN, file))?;
+        is_whole()?;
+        out.into_inner()?.sync_all()?;
+        self.keep_foreign()?;
+        fs::rename(temporary, &self.path)?;
+        File::open(Path::new(".").join(self.path.parent().unwrap_or(&self.path)))?.sync_all()?;
+        if has_timed_fields && read_by == ReadBy::Redis70 && self.lock().ended_at.is_none() {
+            tracing::warn!(
+                "fields of hashes have TTLs, so {} needs Redis 7.4 or later: for Valkey 9, set `emberkeep-save-rdb valkey`",
+                self.path.display()
+            );
+        }
+        Ok(())
+    }
+
+    fn keep_foreign(&self) -> io::Result<()> {
+        if !self.path.try_exists()? || self.begins_with(dump::ORIGIN).unwrap_or(false) {
+            return Ok(());
+        }
+        let old = self.path.metadata()?;
+        let kept = self.beside(&format!("redis-{}-{}", old.mtime(), old.ino()));
+        // With a link, the first name never lacks a file. Some file systems have no links.
+        fs::hard_link(&self.path, &kept).or_else(|_| fs::rename(&self.path, &kept))?;
+        tracing::info!("the dump file of Redis is kept as {}", kept.display());
+        Ok(())
+    }
+
+    fn beside(&self, extension: &str) -> PathBuf {
+        self.path.with_added_extension(extension)
+    }
+}

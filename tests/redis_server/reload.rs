@@ -1,0 +1,102 @@
+//! The files of Redis are loaded again only with proof that no client has written.
+
+use std::{
+    fs::{self, File},
+    time::{Duration, UNIX_EPOCH},
+};
+
+use super::{commands, refused, site, spawn, start, write_dump};
+use crate::support::{Site, wait::eventually};
+
+fn dump(site: &Site, value: &str) {
+    write_dump(site, [("k", value, None), (value, "1", None)]);
+}
+
+#[test]
+fn a_dump_that_arrives_after_an_idle_start_is_loaded() {
+    let site = site(&[]);
+    start(&site, "").stop();
+    start(&site, "").kill();
+    dump(&site, "first");
+    assert_eq!(start(&site, "").get("k").unwrap(), b"first");
+}
+
+#[test]
+fn a_forgotten_append_only_file_replaces_the_dump_despite_reads_expiry_and_users() {
+    let site = site(&[("appendonly.aof", &commands("SET k new"))]);
+    write_dump(&site, [("k", "old", None), ("gone", "1", None), ("expired", "1", Some(1000))]);
+    let mut node = start(&site, "");
+    assert_eq!(
+        (node.get("k").unwrap(), node.say("ACL SETUSER shop on")),
+        (b"old".to_vec(), "+OK".to_owned())
+    );
+    eventually(|| node.info("expired_keys") == "1");
+    node.kill();
+    let node = start(&site, "--appendonly yes");
+    assert_eq!((node.get("k").unwrap(), node.get("gone")), (b"new".to_vec(), None));
+    assert!(node.say("ACL USERS").contains("shop"));
+}
+
+#[test]
+fn after_any_write_no_file_is_loaded_even_into_an_empty_store() {
+    let library = "FUNCTION|LOAD|#!lua name=a\nredis.register_function('f', function() end)";
+    for write in ["FLUSHALL", "DEL|k|old", "EXPIRE|k|1000", "MOVE|k|9", library] {
+        let site = site(&[]);
+        dump(&site, "old");
+        let mut node = start(&site, "");
+        assert!(
+            !node.connect().run(&Vec::from_iter(write.split('|'))).to_string().starts_with('-'),
+            "{write}"
+        );
+        node.kill();
+        dump(&site, "newer");
+        for _ in 0..2 {
+            let mut node = start(&site, "");
+            node.says("is not loaded");
+            assert_eq!(node.get("newer"), None, "{write}");
+            node.stop();
+        }
+    }
+}
+
+#[test]
+fn a_store_that_was_emptied_under_another_command_line_is_no_proof() {
+    let site = site(&[]);
+    let mut node = site.start("emberkeep", &[]);
+    node.put("k", b"1");
+    assert_eq!(node.say("DEL k"), ":1");
+    node.stop();
+    dump(&site, "old");
+    assert_eq!(start(&site, "").get("k"), None);
+}
+
+#[test]
+fn a_damaged_missing_or_older_file_does_not_cost_the_loaded_data() {
+    let site = site(&[("appendonly.aof", &commands("SET k kept"))]);
+    start(&site, "--appendonly yes").stop();
+    fs::write(site.path("appendonly.aof"), commands("SET k other") + "damage\r\n").unwrap();
+    refused(&site, "--appendonly yes").is(6, &["nothing was loaded"]);
+    site.remove("appendonly.aof");
+    assert_eq!(start(&site, "--appendonly yes").get("k").unwrap(), b"kept");
+    dump(&site, "old");
+    File::open(site.path("dump.rdb")).unwrap().set_modified(UNIX_EPOCH + Duration::from_secs(1)).unwrap();
+    let node = start(&site, "--appendonly yes");
+    node.says("older than the files that were loaded");
+    assert_eq!(node.get("k").unwrap(), b"kept");
+}
+
+#[test]
+fn a_kill_at_any_time_of_a_second_load_leaves_all_of_the_new_file() {
+    let site = site(&[("r.conf", "maxmemory 100mb")]);
+    for round in 0..12u64 {
+        write_dump(&site, (0..2000 + round).map(|n| (format!("{round}:{n}"), "v", None)));
+        let mut node = spawn(&site, "");
+        if round > 0 {
+            node.says("they replace the data");
+        }
+        std::thread::sleep(Duration::from_millis(round * round));
+        node.kill();
+        let node = start(&site, "");
+        assert_eq!(node.say("DBSIZE"), format!(":{}", 2000 + round), "{}", node.output());
+    }
+}
