@@ -100,3 +100,13 @@ fn a_kill_at_any_time_of_a_second_load_leaves_all_of_the_new_file() {
         assert_eq!(node.say("DBSIZE"), format!(":{}", 2000 + round), "{}", node.output());
     }
 }
+
+#[test]
+fn a_second_load_does_not_upgrade_the_format() {
+    let site = site(&[]);
+    start(&site, "--emberkeep-format-version 3").stop();
+    dump(&site, "first");
+    let node = start(&site, "");
+    assert_eq!(node.get("k").unwrap(), b"first");
+    assert!(node.output().contains("format      version 3"), "{}", node.output());
+}

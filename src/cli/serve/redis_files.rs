@@ -30,6 +30,7 @@ use crate::{
         Node, Role,
         error::{Code, Error, Result},
         import::ImportState,
+        upgrade::FORMAT_ZONES,
     },
     resp::Loader,
     tool::import::writes::{Dump, Sink, Write, encode},
@@ -140,9 +141,9 @@ impl Load<'_> {
             // A damaged file must not cost the data of the last load.
             files.iter().try_for_each(|file| self.read(file, files, &mut Discard).map(drop))?;
         }
-        // The startup that created the directory may have ended before it set the version.
         let engine = node.engine();
-        engine.upgrade_format_to(more.new_format).map_err(Error::from_engine)?;
+        // The startup that created the directory may have ended before it set a version. A later one is the operator's choice.
+        engine.upgrade_format_to(more.new_format.min(FORMAT_ZONES)).map_err(Error::from_engine)?;
         self.note(LOADING)?;
         if replaces {
             tracing::info!(
