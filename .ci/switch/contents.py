@@ -20,6 +20,8 @@ def stream(client, key):
 def fields(client, key):
     found = pairs(client.send("HGETALL", key))
     deadlines = client.send("HPEXPIRETIME", key, "FIELDS", len(found), *found) if found else []
+    if isinstance(deadlines, str):  # Redis 7.0 lacks the command.
+        deadlines = [-1] * len(found)
     return dict(zip(found, zip(found.values(), deadlines, strict=True), strict=True))
 
 

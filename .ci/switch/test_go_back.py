@@ -5,7 +5,7 @@ import shutil
 from signal import SIGINT
 
 import pytest
-from conftest import until
+from conftest import PRODUCTS, until
 from contents import assert_equal, contents, takes_writes
 from proxy import Proxy, nth
 from test_follow import fill
@@ -15,10 +15,10 @@ def back(site, new, old, flags):
     return site.run(f"emberkeep go-back --from {new.url} --to {old.url} {flags}")
 
 
-@pytest.mark.parametrize("product", ["redis8", "valkey"])
+@pytest.mark.parametrize("product", PRODUCTS)
 def test_every_type_arrives_and_outlasts_a_restart_from_the_dump(site, product):
     old, new = site.redis(product, "--save '3600 1'"), site.emberkeep()
-    fill(target := new.client(), "valkey", "library")
+    fill(target := new.client(), "redis7" if product == "redis7" else "valkey", "library")
     target.ok("""EVAL "for i = 1, 3000 do redis.call('rpush', 'long', string.rep(i, 200)) end" 0; EXPIRE long 9000""")
     old.client().ok("SELECT 9; SET stale 1; SAVE")
     back(site, new, old, "--copy").ends(5, "--stop-writes first")
@@ -109,11 +109,11 @@ def test_an_interrupted_copy_fences_redis(site):
 
 @pytest.mark.parametrize(
     ("product", "flags", "why"),
-    [("redis7", "", "Redis 7.2"), ("valkey", "--rename-command FLUSHALL ''", "unknown command"), ("redis8", "--user default on nopass '~*' +@all -set", "NOPERM")],
+    [("valkey", "--rename-command FLUSHALL ''", "unknown command"), ("redis8", "--user default on nopass '~*' +@all -set", "NOPERM")],
 )
 def test_writes_are_not_stopped_for_a_redis_that_cannot_take_the_copy(site, product, flags, why):
     old, new = site.redis(product, flags), site.emberkeep()
-    new.client().ok("XADD x * f v")
+    new.client().ok("SET a 1")
     old.client().ok("RPUSH kept 1")
     back(site, new, old, "--stop-writes --force").ends(5, why)
     assert takes_writes(new.client()) and old.client()("LLEN kept") == 1

@@ -18,6 +18,7 @@ use super::{
 
 /// The RDB version of Redis 7.2, the last one that both Redis and Valkey accept.
 pub(crate) const VERSION: u16 = 11;
+pub(crate) const VERSION_7_0: u16 = 10;
 /// The first one of Valkey alone.
 const VALKEY_VERSION: u16 = 80;
 const FOOTER_LEN: usize = 10;

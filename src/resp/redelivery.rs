@@ -10,7 +10,7 @@
 //! ```
 
 use std::{
-    collections::HashSet,
+    collections::{BTreeMap, HashSet},
     hash::{BuildHasher, RandomState},
     sync::{Arc, Mutex, MutexGuard},
     time::Duration,
@@ -18,7 +18,7 @@ use std::{
 
 use super::fail::Fail;
 use crate::node::{
-    AckBarrier, Cursor, DATABASES, DataType, Element, Key, Node, Role,
+    AckBarrier, Cursor, DATABASES, DataType, Element, Entry, Key, Node, Role, UnixMillis,
     error::{Code, Error},
     run_blocking,
     transaction::{Aborted, Transaction},
@@ -319,37 +319,38 @@ impl Redelivery {
 
 /// A job that lists the keys that have copies.
 fn scan(node: Arc<Node>) -> impl FnOnce() -> Result<Vec<Vec<u8>>, Error> {
-    move || {
-        let (mut keys, mut next) = (Vec::new(), Some(Cursor::START));
-        while let Some(cursor) = next {
-            let page = node.engine().scan(cursor, hidden(b""), BATCH).wait().map_err(Error::from_engine)?;
-            keys.extend(page.entries.iter().map(|entry| entry.key().bytes.to_vec()));
-            next = page.next;
-        }
-        Ok(keys)
+    move || Ok(entries(&node)?.iter().map(|entry| entry.key().bytes.to_vec()).collect())
+}
+
+/// The hashes that hold the copies. Blocks.
+fn entries(node: &Node) -> Result<Vec<Entry>, Error> {
+    let (mut entries, mut next) = (Vec::new(), Some(Cursor::START));
+    while let Some(cursor) = next {
+        let page = node.engine().scan(cursor, hidden(b""), BATCH).wait().map_err(Error::from_engine)?;
+        entries.extend(page.entries);
+        next = page.next;
     }
+    Ok(entries)
 }
 
 /// The copies of a node, for a dump file. They are shared with the cache.
 #[derive(Debug)]
-pub struct Undelivered(Vec<crate::node::Entry>);
+pub struct Undelivered(Vec<Entry>);
 
 impl Undelivered {
     /// Blocks.
     pub fn read(node: &Node) -> Result<Undelivered, Error> {
-        let (engine, mut entries, mut next) = (node.engine(), Vec::new(), Some(Cursor::START));
-        while let Some(cursor) = next {
-            let page = engine.scan(cursor, hidden(b""), BATCH).wait().map_err(Error::from_engine)?;
-            entries.extend(page.entries);
-            next = page.next;
-        }
-        engine.load_each(entries).collect::<Result<_, _>>().map(Undelivered).map_err(Error::from_engine)
+        node.engine()
+            .load_each(entries(node)?)
+            .collect::<Result<_, _>>()
+            .map(Undelivered)
+            .map_err(Error::from_engine)
     }
 
     /// By the key of a list in this database: the elements that belong before it and behind it, in the order of the list.
-    pub fn of(&self, database: u16) -> std::collections::BTreeMap<&[u8], [Vec<&[u8]>; 2]> {
+    pub fn of(&self, database: u16) -> BTreeMap<&[u8], [Vec<&[u8]>; 2]> {
         let lists = self.0.iter().filter_map(|entry| {
-            let copies = entry.collection(crate::node::UnixMillis(0))?;
+            let copies = entry.collection(UnixMillis(0))?;
             let mut copies = Vec::from_iter(copies.iter().filter(|copy| copy.name[0] == database as u8));
             copies.sort_unstable_by_key(|copy| copy.name);
             let end = |is_left: bool| {

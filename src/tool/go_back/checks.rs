@@ -15,7 +15,7 @@ use crate::{
                 shards::{Shard, Source},
                 survey::Survey,
             },
-            source::{about, field, page},
+            source::{about, field},
         },
         progress::say,
     },
@@ -83,7 +83,7 @@ fn check_commands(shard: &mut Shard) -> Result<(), Trouble> {
     })
 }
 
-/// Checks the clock, the databases and the streams of a set against a primary of Redis.
+/// Checks the clock and the databases of a set against a primary of Redis.
 fn check_data(set: &mut Set, redis: &mut Connection) -> Result<(), Trouble> {
     set.check_clock(redis)?;
     let databases = Vec::from_iter(about(&mut set.connection, &["keyspace"])?.keys.into_keys());
@@ -92,39 +92,7 @@ fn check_data(set: &mut Set, redis: &mut Connection) -> Result<(), Trouble> {
         selected.map_err(|why| Trouble::fatal(format!("database {db} has keys, and {why}")))?;
         redis.ask(&[b"SELECT", b"0"])?;
     }
-    let version = redis.text("INFO", "server")?;
-    if field(&version, "redis_version").is_some_and(|version| version.starts_with("7.0.")) {
-        for db in databases {
-            if has_stream(&mut set.connection, db)? {
-                let what = "cannot load the streams of database";
-                return Err(Trouble::fatal(format!(
-                    "{} {what} {db}: that needs Redis 7.2 or later",
-                    redis.name
-                )));
-            }
-        }
-    }
     Ok(())
-}
-
-fn has_stream(connection: &mut Connection, db: u32) -> Result<bool, Trouble> {
-    connection.ask(&[b"SELECT", db.to_string().as_bytes()])?;
-    let mut cursor = 0;
-    loop {
-        let reply = connection.ask(&[
-            b"SCAN",
-            cursor.to_string().as_bytes(),
-            b"COUNT",
-            b"1000",
-            b"TYPE",
-            b"stream",
-        ])?;
-        let page = page(&reply).ok_or_else(|| connection.unexpected("SCAN", &reply))?;
-        if !page.keys.is_empty() || page.cursor == 0 {
-            return connection.ask(&[b"SELECT", b"0"]).map(|_| !page.keys.is_empty());
-        }
-        cursor = page.cursor;
-    }
 }
 
 /// The two sides count memory differently, so this is only a warning.

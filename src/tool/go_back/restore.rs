@@ -17,7 +17,7 @@ use crate::{
         import::{
             connection::{Connection, Trouble},
             follow::shards::Source,
-            source::Keys,
+            source::{Keys, field},
             spool::Spool,
             upload::stage_elements,
             writes::shown,
@@ -37,6 +37,8 @@ const NAME: &str = "emberkeep-go-back-";
 /// Its connections are never opened again, so closing them ends a run for good.
 pub(super) struct Restore {
     name: String,
+    /// A primary runs Redis 7.0, which has an older encoding of streams.
+    has_7_0: bool,
     pipelines: Vec<Pipeline>,
 }
 
@@ -60,7 +62,6 @@ impl Pipeline {
                 let hint = match text.split(' ').next() {
                     Some("OOM") => ": raise its maxmemory",
                     Some("ASK" | "MOVED" | "TRYAGAIN") => ": wait until its slots have moved",
-                    _ if text.contains("payload version") => ": streams need Redis 7.2 or later",
                     _ if text.contains("HPEXPIREAT") => ": TTLs of fields need Redis 7.4 or Valkey 9",
                     _ => "",
                 };
@@ -74,10 +75,12 @@ impl Pipeline {
 
 impl Restore {
     pub fn connect(source: &Source, run: &str) -> Result<Restore, Trouble> {
-        let (name, mut pipelines) = ([NAME, run].concat(), Vec::new());
+        let (name, mut has_7_0, mut pipelines) = ([NAME, run].concat(), false, Vec::new());
         for shard in &source.shards {
             let mut connection = Connection::open(source.seed.role, &shard.primary)?;
             connection.ask(&[b"CLIENT", b"SETNAME", name.as_bytes()])?;
+            let info = connection.text("INFO", "server")?;
+            has_7_0 |= field(&info, "redis_version").is_some_and(|version| version.starts_with("7.0."));
             let (slots, unused_key) = (shard.slots.clone(), shard.unused_key());
             pipelines.push(Pipeline {
                 slots,
@@ -88,7 +91,7 @@ impl Restore {
                 sent: Vec::new(),
             });
         }
-        Ok(Restore { name, pipelines })
+        Ok(Restore { name, has_7_0, pipelines })
     }
 
     pub fn close_other_runs(&mut self) -> Result<(), Trouble> {
@@ -167,6 +170,10 @@ impl Restore {
         let failed = |why: &dyn std::fmt::Display| {
             Trouble::fatal(format!("the stream \"{}\" cannot be copied: {why}", shown(key)))
         };
+        if self.has_7_0 {
+            encoder.suit_redis_7_0();
+        }
+        let version = if self.has_7_0 { payload::VERSION_7_0 } else { payload::VERSION };
         let mut body = vec![encoder.kind()];
         encoder.begin(&mut body).map_err(|e| failed(&e))?;
         for part in spool.into_parts(db, key, expires) {
@@ -182,7 +189,7 @@ impl Restore {
             }
         }
         encoder.end(&mut body).map_err(|e| failed(&e))?;
-        let (payload, at) = (payload::seal(body, payload::VERSION), expires.unwrap_or(0).to_string());
+        let (payload, at) = (payload::seal(body, version), expires.unwrap_or(0).to_string());
         self.write(db, key, |connection| {
             connection.stage(&[b"RESTORE", key, at.as_bytes(), &payload, b"ABSTTL"])
         })?;

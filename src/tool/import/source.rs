@@ -406,7 +406,7 @@ fn own_slots(nodes: &str) -> Slots {
 }
 
 /// Reads a reply to `SCAN`, or to a scan of a collection.
-pub(crate) fn page(reply: &Reply) -> Option<Page> {
+pub(super) fn page(reply: &Reply) -> Option<Page> {
     let Reply::Array(parts) = reply else { return None };
     let [Reply::Bulk(cursor), keys] = &parts[..] else { return None };
     Some(Page { cursor: std::str::from_utf8(cursor).ok()?.parse().ok()?, keys: bulks(keys)? })
