@@ -87,6 +87,8 @@ def test_the_guide_loses_nothing_there_and_back_through_kills_failovers_and_rest
         node.kill()
     for node in old.nodes:
         node.start()
+    # Its file lists the import as a replica with port 0.
+    old.sentinels[2].kill().start()
     old.settle()
     old.promote()
     assert_equal(contents(old.settle()), copied)

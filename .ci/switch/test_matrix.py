@@ -183,8 +183,13 @@ def back(switch, step, fault):
     assert switch.proxy.reached.wait(60)
     switch.writer.stop()
     switch.strike(fault, tool)
-    assert tool.child.wait(200) == 0 or fault == "killed_tool", tool.output()
-    if step == "back_stop" or fault == "killed_tool":
+    # A single node has no successor at which the copy could continue.
+    if (step, fault) == ("back_copy", "killed_target"):
+        tool.ends(5, "refuses writes too: repeat --copy")
+        assert not switch.old.takes_writes()
+    elif fault != "killed_tool":
+        tool.ends(0)
+    if step == "back_stop" or tool.child.returncode != 0:
         switch.old.settle()
         switch.back("--copy").ends(0)
     source, target = switch.restart_source(), switch.target()

@@ -132,6 +132,7 @@ pub struct Node {
     certificate: CertificateExpiry,
     /// `None` until it is read from its file.
     last_backup: Mutex<Option<Option<emberkeep_storage::UnixMillis>>>,
+    dump_failure: Mutex<Option<String>>,
     access_state: entries::access_state::AccessState,
     /// Held during an export or a load. Only one runs at a time, because they use the same directory.
     export_turn: Arc<tokio::sync::Mutex<()>>,
@@ -297,6 +298,7 @@ impl Node {
             redis_manual: OnceLock::new(),
             certificate: CertificateExpiry::default(),
             last_backup: Mutex::default(),
+            dump_failure: Mutex::default(),
             access_state: Default::default(),
             traffic: Traffic::default(),
             greeting: Greeting::default(),

@@ -18,7 +18,7 @@ use crate::{
 
 /// Entries of one page of the scan. They are shared with the cache, not copied.
 const PAGE: usize = 64;
-/// The first property of each file. Its value is the [`origin`].
+/// The first property of each file. Its value names the data set.
 pub const ORIGIN: &str = "emberkeep-data-set";
 
 /// The oldest server that must read a file. Deadlines of fields need Redis 7.4, or Valkey 9 and its own encoding.
@@ -37,7 +37,7 @@ impl ReadBy {
 }
 
 /// Names the data set. It is short enough to be stored without compression.
-pub fn origin(node: &Node) -> String {
+fn origin(node: &Node) -> String {
     let id = node.engine().data_set().map_or(0, |data_set| u128::from_be_bytes(data_set.id));
     format!("id-{:016x}", id >> 64)
 }

@@ -1,8 +1,10 @@
 //! The `dump.rdb` of a server that was started as `redis-server`. Backup scripts copy it, so each save either replaces it or logs
 //! that it is out of date.
 //!
-//! The new file is synced under a temporary name, and then renamed. So a crash or a full disk leaves the old one. A file that
-//! another program wrote is kept under a second name, because it may have data that this server has never loaded.
+//! The new file is synced under a temporary name, and then renamed. So a crash or a full disk leaves the old one.
+//!
+//! The data directory notes which file it has last loaded or written. Any other one may have data that this server lacks, such as a
+//! restored backup. Only a save that a client requests replaces it, and keeps it under a second name, as it does the file of Redis.
 
 #![expect(
     clippy::disallowed_methods,
@@ -28,6 +30,7 @@ use crate::node::{
     run_blocking,
 };
 
+const NOTE: &str = ".redis-dump";
 const BUFFER_LEN: usize = 256 << 10;
 /// The first property of a file ends within this many bytes.
 const HEAD_LEN: u64 = 64;
@@ -43,6 +46,8 @@ pub(crate) struct DumpFile {
     /// Held while the file is written.
     writing: Mutex<()>,
     saves: Mutex<Saves>,
+    /// The identity of the file that this process has last loaded or written.
+    known: Mutex<Option<String>>,
     /// Set by `SHUTDOWN NOSAVE`.
     pub skips_stop: AtomicBool,
 }
@@ -79,8 +84,8 @@ impl Drop for Running {
 
 impl DumpFile {
     pub fn new(path: PathBuf, aof: [PathBuf; 2], read_by: Option<ReadBy>) -> DumpFile {
-        let (writing, saves, skips_stop) = Default::default();
-        DumpFile { path, aof, read_by, writing, saves, skips_stop }
+        let (writing, saves, known, skips_stop) = Default::default();
+        DumpFile { path, aof, read_by, writing, saves, known, skips_stop }
     }
 
     fn lock(&self) -> MutexGuard<'_, Saves> {
@@ -92,9 +97,37 @@ impl DumpFile {
         self.read_by.map(|_| *self.lock())
     }
 
-    /// Whether the file was written from the data set of this node, whose log is then at least as new.
-    pub fn is_of(&self, node: &Node) -> bool {
-        self.begins_with(&dump::origin(node)).unwrap_or(false)
+    /// It changes when the file does.
+    fn identity(&self) -> Option<String> {
+        let file = self.path.metadata().ok()?;
+        Some(format!("{} {}.{}", file.len(), file.mtime(), file.mtime_nsec()))
+    }
+
+    /// Notes that the data of this node includes what the present file has. If that fails, the file is only protected needlessly.
+    pub fn adopt(&self, node: &Node) {
+        let identity = self.identity();
+        if !node.is_memory_only()
+            && let Err(error) = node.write_note(NOTE, identity.as_deref().unwrap_or_default())
+        {
+            tracing::warn!("cannot write the file exports/{NOTE}: {error}");
+        }
+        *self.known.lock().unwrap_or_else(PoisonError::into_inner) = identity;
+    }
+
+    /// Whether there is a file that this node has neither loaded nor written.
+    fn is_unknown(&self, node: &Node) -> bool {
+        let known = self.known.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        self.identity().is_some_and(|now| Some(now) != known.or_else(|| node.read_note(NOTE).ok()?))
+    }
+
+    /// Whether any Emberkeep has written the file.
+    pub fn is_of_emberkeep(&self) -> bool {
+        self.begins_with(dump::ORIGIN).unwrap_or(false)
+    }
+
+    /// Whether the file is the last save of this node, whose log is then at least as new.
+    pub fn is_last_save(&self, node: &Node) -> bool {
+        !self.is_unknown(node) && self.is_of_emberkeep()
     }
 
     fn begins_with(&self, text: &str) -> io::Result<bool> {
@@ -128,9 +161,17 @@ impl DumpFile {
     }
 
     /// Saves without a request, if anything has changed. Then only a file that exists is worth a warning.
-    async fn refresh(self: &Arc<Self>, node: &Arc<Node>) -> Result<()> {
+    pub async fn refresh(self: &Arc<Self>, node: &Arc<Node>) -> Result<()> {
         let is_due =
             self.lock().lsn != Some(node.stats().appended) && (self.read_by.is_some() || self.path.exists());
+        // Without a log, the file is all that a restart has.
+        if is_due && self.read_by.is_some() && !node.is_memory_only() && self.is_unknown(node) {
+            let why = format!(
+                "{} is not written, because this server has not loaded that file: SAVE replaces it, and keeps it under another name",
+                self.path.display()
+            );
+            return Err(self.fail(node, why));
+        }
         match is_due.then(|| self.save(node)).flatten() {
             Some(save) => save.await,
             None => Ok(()),
@@ -159,17 +200,24 @@ impl DumpFile {
         let _turn = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
         let (lsn, temporary) = (node.stats().appended, self.beside("emberkeep-tmp"));
         let replaced = self.replace(node, read_by, &temporary);
-        self.lock().has_failed = replaced.is_err();
         if let Err(error) = replaced {
             fs::remove_file(&temporary).ok();
             let why = format!("cannot write {}, so it is out of date: {error}", self.path.display());
-            tracing::warn!("{why}");
-            return Err(Error::new(Code::Io, why));
+            return Err(self.fail(node, why));
         }
         tracing::info!("{} was saved", self.path.display());
+        node.report_dump(None);
         let mut saves = self.lock();
+        saves.has_failed = false;
         (saves.lsn, saves.ended_at) = (Some(lsn), Some(node.now().0 / 1000));
         Ok(())
+    }
+
+    fn fail(&self, node: &Node, why: String) -> Error {
+        tracing::warn!("{why}");
+        self.lock().has_failed = true;
+        node.report_dump(Some(why.clone()));
+        Error::new(Code::Io, why)
     }
 
     fn replace(&self, node: &Node, read_by: ReadBy, temporary: &Path) -> io::Result<()> {
@@ -184,8 +232,9 @@ impl DumpFile {
         let (out, has_timed_fields) = dump::write(node, read_by, BufWriter::with_capacity(BUFFER_LEN, file))?;
         is_whole()?;
         out.into_inner()?.sync_all()?;
-        self.keep_foreign()?;
+        self.keep_foreign(node)?;
         fs::rename(temporary, &self.path)?;
+        self.adopt(node);
         File::open(Path::new(".").join(self.path.parent().unwrap_or(&self.path)))?.sync_all()?;
         if has_timed_fields && read_by == ReadBy::Redis70 && self.lock().ended_at.is_none() {
             tracing::warn!(
@@ -196,15 +245,15 @@ impl DumpFile {
         Ok(())
     }
 
-    fn keep_foreign(&self) -> io::Result<()> {
-        if !self.path.try_exists()? || self.begins_with(dump::ORIGIN).unwrap_or(false) {
+    fn keep_foreign(&self, node: &Node) -> io::Result<()> {
+        if !self.path.try_exists()? || self.is_last_save(node) {
             return Ok(());
         }
         let old = self.path.metadata()?;
         let kept = self.beside(&format!("redis-{}-{}", old.mtime(), old.ino()));
         // With a link, the first name never lacks a file. Some file systems have no links.
         fs::hard_link(&self.path, &kept).or_else(|_| fs::rename(&self.path, &kept))?;
-        tracing::info!("the dump file of Redis is kept as {}", kept.display());
+        tracing::info!("the earlier dump file is kept as {}", kept.display());
         Ok(())
     }
 

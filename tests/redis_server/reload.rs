@@ -76,6 +76,10 @@ fn a_damaged_missing_or_older_file_does_not_cost_the_loaded_data() {
     start(&site, "--appendonly yes").stop();
     fs::write(site.path("appendonly.aof"), commands("SET k other") + "damage\r\n").unwrap();
     refused(&site, "--appendonly yes").is(6, &["nothing was loaded"]);
+    for lines in ["SET '' 1", "SET k other; EVAL error() 0"] {
+        fs::write(site.path("appendonly.aof"), commands(lines)).unwrap();
+        assert!(!refused(&site, "--appendonly yes").err.contains("aof was loaded"));
+    }
     site.remove("appendonly.aof");
     assert_eq!(start(&site, "--appendonly yes").get("k").unwrap(), b"kept");
     dump(&site, "old");
@@ -83,6 +87,44 @@ fn a_damaged_missing_or_older_file_does_not_cost_the_loaded_data() {
     let node = start(&site, "--appendonly yes");
     node.says("older than the files that were loaded");
     assert_eq!(node.get("k").unwrap(), b"kept");
+}
+
+#[test]
+fn an_older_append_only_file_does_not_replace_a_loaded_dump() {
+    let site = site(&[("appendonly.aof", &commands("SET k stale"))]);
+    File::open(site.path("appendonly.aof"))
+        .unwrap()
+        .set_modified(UNIX_EPOCH + Duration::from_secs(1))
+        .unwrap();
+    dump(&site, "new");
+    start(&site, "").stop();
+    site.remove("dump.rdb");
+    assert_eq!(start(&site, "--appendonly yes").get("k").unwrap(), b"new");
+}
+
+#[test]
+fn an_append_only_file_that_our_dump_has_outdated_is_refused() {
+    let (site, flags) =
+        (site(&[("appendonly.aof", &commands("SET k old"))]), "--appendonly yes --emberkeep-save-rdb yes");
+    let mut node = start(&site, flags);
+    node.put("k", b"new");
+    node.stop();
+    let mut node = start(&site, flags);
+    assert!(!node.output().contains("is not loaded"), "an unchanged file needs no warning");
+    node.stop();
+    fs::remove_dir_all(site.path("emberkeep")).unwrap();
+    refused(&site, flags).is(2, &["appendonly.aof is outdated"]);
+    site.remove("appendonly.aof");
+    assert_eq!(start(&site, flags).get("k").unwrap(), b"new");
+}
+
+#[test]
+fn an_instance_with_another_file_name_does_not_get_the_data_of_this_one() {
+    let site = site(&[]);
+    start(&site, "--dbfilename a.rdb").stop();
+    refused(&site, "--dbfilename b.rdb").is(2, &["a dir of its own"]);
+    site.remove("emberkeep/exports/.redis-dbfilename");
+    start(&site, "--dbfilename b.rdb");
 }
 
 #[test]

@@ -20,6 +20,16 @@ fn saved(site: &Site, name: &str) -> String {
     }
 }
 
+/// The value of `k` in each file that a save has kept, sorted.
+fn kept(site: &Site) -> Vec<String> {
+    let names =
+        fs::read_dir(site.dir()).unwrap().map(|file| file.unwrap().file_name().into_string().unwrap());
+    let mut kept =
+        Vec::from_iter(names.filter(|name| name.starts_with("dump.rdb.")).map(|name| saved(site, &name)));
+    kept.sort();
+    kept
+}
+
 fn old_site() -> Site {
     let site = site(&[]);
     write_dump(&site, [("k", "old", None)]);
@@ -95,11 +105,33 @@ fn the_file_of_redis_is_kept_once_and_our_own_is_not_loaded_over_newer_data() {
     node.put("k", b"new");
     node.kill();
     assert_eq!(start(&site, SAVES).get("k").unwrap(), b"new");
-    let names =
-        fs::read_dir(site.dir()).unwrap().map(|file| file.unwrap().file_name().into_string().unwrap());
-    let kept =
-        Vec::from_iter(names.filter(|name| name.starts_with("dump.rdb.")).map(|name| saved(&site, &name)));
-    assert_eq!(kept, ["old"]);
+    assert_eq!(kept(&site), ["old"]);
+}
+
+#[test]
+fn only_a_requested_save_replaces_a_restored_backup_and_keeps_it() {
+    let site = old_site();
+    let mut node = start(&site, SAVES);
+    node.put("k", b"precious");
+    node.say("SAVE");
+    fs::rename(site.path("dump.rdb"), site.path("backup")).unwrap();
+    node.put("k", b"mistake");
+    node.stop();
+    let mut node = start(&site, SAVES);
+    assert!(!node.output().contains("is not loaded"), "its own last save needs no warning");
+    node.stop();
+    fs::rename(site.path("backup"), site.path("dump.rdb")).unwrap();
+    let mut node = start(&site, SAVES);
+    node.says("is not loaded");
+    assert!(node.say("SHUTDOWN").starts_with("-ERR Errors trying to SHUTDOWN"));
+    node.signal("TERM");
+    node.end().is(5, &["has not loaded that file"]);
+    assert_eq!(saved(&site, "dump.rdb"), "precious");
+    assert_eq!(start(&site, SAVES).say("SAVE"), "+OK");
+    assert_eq!(
+        (saved(&site, "dump.rdb"), kept(&site)),
+        ("mistake".into(), vec!["old".into(), "precious".into()])
+    );
 }
 
 #[test]
@@ -111,6 +143,7 @@ fn a_failed_save_keeps_the_file_and_lastsave_and_refuses_the_shutdown() {
     node.put("k", b"new");
     eventually(|| node.info("uptime_in_seconds").parse::<u64>().unwrap() > 2);
     assert!(node.say("SAVE").contains("cannot write"));
+    assert!(node.health().contains("dump.rdb, so it is out of date"));
     assert!(node.say("SHUTDOWN SAVE").starts_with("-ERR Errors trying to SHUTDOWN"));
     assert_eq!((node.say("LASTSAVE"), node.info("rdb_last_bgsave_status")), (before, "err".into()));
     node.signal("TERM");

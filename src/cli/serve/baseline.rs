@@ -42,10 +42,14 @@ impl Stamp {
 }
 
 impl Baseline {
+    /// `None` if it cannot be read.
+    pub fn stored(node: &Node) -> Option<Baseline> {
+        node.read_note(NOTE).ok()?.map_or(Some(Baseline::default()), |text| serde_json::from_str(&text).ok())
+    }
+
     /// The stored baseline, if no client has written since. `was_clearing`: a load has begun since, which flushes the data first.
     pub fn proven(node: &Node, was_clearing: bool) -> Option<Baseline> {
-        let stored = node.read_note(NOTE).ok()?;
-        let baseline = stored.map_or(Some(Baseline::default()), |text| serde_json::from_str(&text).ok())?;
+        let baseline = Baseline::stored(node)?;
         let position =
             baseline.position.as_ref().map_or(Ok(Position::default()), |text| text.parse()).ok()?;
         let writes = node.engine().writes_since(position).ok()?;

@@ -16,7 +16,7 @@ use std::{
 };
 
 use emberkeep_client::input::read_text;
-use emberkeep_storage::ErrorKind;
+use emberkeep_storage::{Components, ErrorKind};
 use tokio::runtime::Runtime;
 
 use super::baseline::{Baseline, Stamp};
@@ -27,7 +27,7 @@ use crate::{
         settings::{MoreSettings, RedisFiles},
     },
     node::{
-        Node, Role,
+        Fsync, Node, Opening, Role,
         error::{Code, Error, Result},
         import::ImportState,
         upgrade::FORMAT_ZONES,
@@ -37,8 +37,14 @@ use crate::{
 };
 
 const NOTE: &str = ".redis-files";
+/// The note with the `dbfilename` that the directory belongs to.
+const OWNER: &str = ".redis-dbfilename";
 const LOADING: &str = "loading\n";
 const DONE: &str = "done\n";
+const ONLY_ALONE: &str =
+    "only a single node loads the files of Redis: move them away, and copy the data with `emberkeep import`";
+/// At its stop, Redis writes the dump just after the append-only file.
+const STOP_SECONDS: i64 = 5;
 
 pub(super) fn load(
     node: &Arc<Node>,
@@ -51,30 +57,37 @@ pub(super) fn load(
         let files = settings.find()?;
         return if files.is_empty() { Ok(()) } else { load.run(&files) };
     }
+    load.claim_directory()?;
     let state = node.read_note(NOTE).map_err(unusable_note)?;
     let (has_begun, is_done) = (state.as_deref() == Some(LOADING), state.as_deref() == Some(DONE));
     if has_begun && node.is_importing() {
         return load.run(&settings.find()?);
     }
-    let proof = match load.is_alone() && node.placement().is_none() {
-        _ if node.is_importing() => None,
-        true => Baseline::proven(node, has_begun),
-        // The load refuses this node, so that it does not silently start without the data.
-        false => (!is_done && !load.is_alone() && node.has_no_keys()).then(Baseline::default),
-    };
+    if !load.is_alone()
+        && !is_done
+        && !node.is_importing()
+        && node.has_no_keys()
+        && !settings.find()?.is_empty()
+    {
+        return Err(Error::invalid(ONLY_ALONE));
+    }
+    let may_load = load.is_alone() && node.placement().is_none() && !node.is_importing();
+    let proof = may_load.then(|| Baseline::proven(node, has_begun)).flatten();
     match proof {
         Some(Baseline { files: loaded, .. }) => {
             let files = settings.find()?;
             if !files.is_empty() && (has_begun || load.supersede(&files, &loaded)?) {
                 return load.run(&files);
             }
-            if load.is_alone() {
-                // A later position keeps the proof when the log is pruned.
-                Baseline::store(node, loaded);
-            }
+            // A later position keeps the proof when the log is pruned.
+            Baseline::store(node, loaded);
         }
         None => {
-            if let Some(file) = settings.find().unwrap_or_default().first() {
+            let (files, loaded) =
+                (settings.find().unwrap_or_default(), Baseline::stored(node).unwrap_or_default().files);
+            let is_news =
+                |file: &&PathBuf| !load.is_last_save(file) && stamps(&files).ok().as_ref() != Some(&loaded);
+            if let Some(file) = files.first().filter(is_news) {
                 load.warn_of(file, "this is not the first startup here, and clients may have written");
             }
         }
@@ -92,6 +105,45 @@ struct Load<'a> {
 impl Load<'_> {
     fn is_alone(&self) -> bool {
         self.node.role() == Role::Primary && !self.node.is_member()
+    }
+
+    /// Instances of Redis may share a `dir` under different file names. Here they would share their data.
+    fn claim_directory(&self) -> Result<()> {
+        let (name, dir) =
+            (self.settings.dump.file_name().unwrap_or_default().to_string_lossy(), self.node.data_dir());
+        match self.node.read_note(OWNER).map_err(unusable_note)? {
+            Some(owner) if owner == name => Ok(()),
+            Some(owner) => Err(Error::invalid(format!(
+                "{} has the data of the instance with dbfilename {owner:?}: give each instance a dir of its own, or delete {} if \
+                 this one was only renamed",
+                dir.display(),
+                dir.join("exports").join(OWNER).display()
+            ))),
+            None => {
+                // A server must start on a full disk too.
+                self.node.write_note(OWNER, &name).ok();
+                Ok(())
+            }
+        }
+    }
+
+    /// Emberkeep never writes the append-only file, so a later dump of its own has writes which that lacks.
+    fn refuse_outdated(&self, files: &[PathBuf], stamps: &[Stamp]) -> Result<()> {
+        let dump = &self.settings.dump;
+        let is_ours = self.more.resp.dump_file.as_ref().is_some_and(|file| file.is_of_emberkeep());
+        match (files.first(), Stamp::of(dump)) {
+            (Some(aof), Ok(own)) if is_ours && stamps.iter().all(|stamp| stamp.modified < own.modified) => {
+                Err(Error::invalid(format!(
+                    "{} is outdated, because Emberkeep has written {} since: move the one away that should not be loaded",
+                    aof.parent()
+                        .filter(|parts| self.settings.manifest.parent() == Some(parts))
+                        .unwrap_or(aof)
+                        .display(),
+                    dump.display()
+                )))
+            }
+            _ => Ok(()),
+        }
     }
 
     fn note(&self, text: &str) -> Result<()> {
@@ -112,34 +164,39 @@ impl Load<'_> {
 
     /// Whether these files replace the data of those that were `loaded`.
     fn supersede(&self, files: &[PathBuf], loaded: &[Stamp]) -> Result<bool> {
-        let (stamps, dump) = (stamps(files)?, &self.settings.dump);
-        if files[0] == *dump && stamps != loaded {
-            if self.more.resp.dump_file.as_ref().is_some_and(|file| file.is_of(self.node)) {
-                return Ok(false);
-            }
-            // The append-only file may have been deleted after its load, and this server has the only copy of its writes.
-            if loaded.iter().any(|old| old.name != stamps[0].name && old.modified >= stamps[0].modified) {
-                self.warn_of(dump, "it is older than the files that were loaded");
-                return Ok(false);
-            }
+        let stamps = stamps(files)?;
+        if stamps == loaded || self.is_last_save(&files[0]) {
+            return Ok(false);
         }
-        Ok(stamps != loaded)
+        // The files of the other kind may have been deleted after their load, and this server has the only copy of their data.
+        let newest = |stamps: &[Stamp]| stamps.iter().map(|stamp| stamp.modified).max();
+        let (seconds, nanoseconds) = newest(&stamps).unwrap_or_default();
+        let margin = if files[0] == self.settings.dump { 0 } else { STOP_SECONDS };
+        let is_other_kind = loaded.iter().all(|old| stamps.iter().all(|new| new.name != old.name));
+        if is_other_kind && newest(loaded) >= Some((seconds + margin, nanoseconds)) {
+            self.warn_of(&files[0], "it is older than the files that were loaded");
+            return Ok(false);
+        }
+        Ok(true)
+    }
+
+    fn is_last_save(&self, file: &Path) -> bool {
+        file == self.settings.dump
+            && self.more.resp.dump_file.as_ref().is_some_and(|dump| dump.is_last_save(self.node))
     }
 
     /// Replaces all data.
     fn run(&self, files: &[PathBuf]) -> Result<()> {
         let Load { node, more, runtime, .. } = *self;
         if !self.is_alone() {
-            return Err(Error::invalid(
-                "only a single node loads the files of Redis: move them away, and copy the data with `emberkeep import`",
-            ));
+            return Err(Error::invalid(ONLY_ALONE));
         }
         // Otherwise a missing increment would show only after the whole base was loaded.
         let stamps = stamps(files)?;
+        self.refuse_outdated(files, &stamps)?;
         let replaces = !node.is_importing() && !node.has_no_keys();
         if replaces {
-            // A damaged file must not cost the data of the last load.
-            files.iter().try_for_each(|file| self.read(file, files, &mut Discard).map(drop))?;
+            self.rehearse(files)?;
         }
         let engine = node.engine();
         // The startup that created the directory may have ended before it set a version. A later one is the operator's choice.
@@ -151,15 +208,15 @@ impl Load<'_> {
             );
             engine.flush(None, None).and_then(|flush| flush.wait()).map_err(Error::from_engine)?;
         }
-        runtime.block_on(node.begin_import())?;
+        let mut target = self.begin(node)?;
         let limit = node.stats().max_bytes;
         limit.map_or(Ok(()), |_| engine.set_max_bytes(u64::MAX)).map_err(Error::from_engine)?;
-        let id = node.import().expect("it has begun").id;
-        let mut target = Target { loader: Loader::new(node.clone(), more.resp.clone()), runtime, id };
         let clear = [Write::of(0, 0, &[b"FLUSHALL"]), Write::of(0, 0, &[b"FUNCTION", b"FLUSH"])];
         target.store(&clear).map_err(|e| Error::new(Code::Io, e.to_string()))?;
         // If the clearing fails too, the next startup does it.
         self.fill(files, &mut target).inspect_err(|_| _ = target.store(&clear))?;
+        files.iter().for_each(|file| tracing::info!("{} was loaded", file.display()));
+        more.resp.dump_file.iter().for_each(|file| file.adopt(node));
         // After a crash from here on, this lets the next startup repeat the load.
         Baseline::store(node, stamps.clone());
         // No cut-over belongs to it.
@@ -169,6 +226,25 @@ impl Load<'_> {
             Baseline::store(node, stamps);
         }
         self.note(DONE)
+    }
+
+    fn begin(&self, node: &Arc<Node>) -> Result<Target<'_>> {
+        self.runtime.block_on(node.begin_import())?;
+        let (loader, id) =
+            (Loader::new(node.clone(), self.more.resp.clone()), node.import().expect("it has begun").id);
+        Ok(Target { loader, runtime: self.runtime, id })
+    }
+
+    /// Loads the files into a node without a log, so that one which cannot be loaded does not cost the data of the last load.
+    fn rehearse(&self, files: &[PathBuf]) -> Result<()> {
+        let mut settings = self.node.settings().clone();
+        (settings.fsync, settings.max_bytes) = (Fsync::Off, None);
+        settings.data_dir.push("unused");
+        let components = Components::os().map_err(Error::from_engine)?;
+        let trial = Arc::new(Node::open(settings, components, Opening::Primary, &|_| ())?);
+        trial.engine().upgrade_format_to(FORMAT_ZONES).map_err(Error::from_engine)?;
+        let filled = self.fill(files, &mut self.begin(&trial)?);
+        filled.and(self.runtime.block_on(trial.close()))
     }
 
     fn fill(&self, files: &[PathBuf], target: &mut Target<'_>) -> Result<()> {
@@ -183,7 +259,6 @@ impl Load<'_> {
                     tracing::warn!("{shown} has a damaged end, which is left out, len={len}")
                 }
             }
-            tracing::info!("{shown} was loaded");
         }
         match target.loader.unstorable_key()?.zip(files.last()) {
             Some((key, file)) => {
@@ -194,7 +269,7 @@ impl Load<'_> {
     }
 
     /// A dump, commands, or both. Only the last of the `files` may be incomplete, as after a crash.
-    fn read(&self, file: &Path, files: &[PathBuf], sink: &mut impl Sink<Error = io::Error>) -> Result<End> {
+    fn read(&self, file: &Path, files: &[PathBuf], sink: &mut Target<'_>) -> Result<End> {
         let (settings, is_last) = (self.settings, files.last().is_some_and(|last| last == file));
         let mut read = || {
             let mut input = BufReader::with_capacity(256 << 10, File::open(file)?);
@@ -253,7 +328,7 @@ fn stamps(files: &[PathBuf]) -> Result<Vec<Stamp>> {
 }
 
 fn unusable_note(error: io::Error) -> Error {
-    Error::new(Code::Io, format!("cannot use the file exports/{NOTE}: {error}"))
+    Error::new(Code::Io, format!("cannot use the files exports/.redis-*: {error}"))
 }
 
 fn unreadable(file: &Path, error: &io::Error) -> Error {
@@ -314,22 +389,6 @@ impl Sink for Target<'_> {
             _ => vec![b"IMPORTBATCH", self.id.as_bytes(), b"", b"", b"", &bytes],
         };
         self.runtime.block_on(self.loader.run(&words)).map_err(io::Error::other)
-    }
-
-    fn refusal(why: String) -> io::Error {
-        io::Error::other(why)
-    }
-}
-
-/// For a reading that only checks a file.
-struct Discard;
-
-impl Sink for Discard {
-    type Error = io::Error;
-
-    fn try_store(&mut self, _: &[Write]) -> io::Result<Option<String>> {
-        notify::loading("checking the files of Redis");
-        Ok(None)
     }
 
     fn refusal(why: String) -> io::Error {

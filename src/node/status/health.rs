@@ -91,6 +91,7 @@ impl Node {
         checks.extend(self.flags_check());
         checks.extend(self.users_check());
         checks.extend(self.import_check());
+        checks.extend(self.dump_check());
         let status = checks.iter().map(|check| check.1).max_by_key(|c| *c as u8).unwrap_or(Status::Ok);
         Health { status, checks }
     }

@@ -1,19 +1,29 @@
-//! The time of the last complete backup, which `backup` reports when it has ended.
+//! The time of the last complete backup, which `backup` reports when it has ended, and the failure of a dump file.
 //!
-//! It is kept in `exports/.last-backup`, in milliseconds since 1970.
+//! The time is kept in `exports/.last-backup`, in milliseconds since 1970.
 
 use std::{sync::PoisonError, time::Duration};
 
 use emberkeep_storage::UnixMillis;
 
 use crate::node::{
-    Node,
+    Node, Status,
     error::{Code, Error, Result},
 };
 
 const NAME: &str = ".last-backup";
 
 impl Node {
+    /// Records why the last save of the dump file for backup scripts has failed, or that it has not.
+    pub(crate) fn report_dump(&self, failure: Option<String>) {
+        *self.dump_failure.lock().unwrap_or_else(PoisonError::into_inner) = failure;
+    }
+
+    pub(in crate::node) fn dump_check(&self) -> Option<(&'static str, Status, String)> {
+        let failure = self.dump_failure.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        failure.map(|why| ("dump", Status::Warn, why))
+    }
+
     /// The moment that the last complete backup holds.
     pub(crate) fn last_backup(&self) -> Option<UnixMillis> {
         let read = || self.read_note(NAME).ok()??.trim().parse().ok().map(UnixMillis);

@@ -115,13 +115,16 @@ pub fn shutdown<'a>(
         }
         // The stop saves too, but only after this client has seen its connection close.
         let file = shared.options.dump_file.as_ref();
-        let saves = has("SAVE") || !has("NOSAVE") && shared.dump_saves().is_some();
-        let saved = match file.filter(|_| saves).and_then(|file| file.save(node)) {
-            Some(dump) => dump.await.map_err(|_| Fail::text("ERR Errors trying to SHUTDOWN. Check logs.")),
-            None if saves && node.is_memory_only() => {
+        let failed = |_| Fail::text("ERR Errors trying to SHUTDOWN. Check logs.");
+        let saved = match (file.filter(|_| has("SAVE")).and_then(|file| file.save(node)), file) {
+            (Some(dump), _) => dump.await.map_err(failed),
+            _ if has("SAVE") && node.is_memory_only() => {
                 Err(Fail::text("ERR this server keeps nothing on a disk, so it cannot save"))
             }
-            None => Ok(()),
+            (_, Some(file)) if !has("NOSAVE") && shared.dump_saves().is_some() => {
+                file.refresh(node).await.map_err(failed)
+            }
+            _ => Ok(()),
         };
         let skips_stop = has("NOSAVE") || saved.is_err();
         if !has("FORCE") {

@@ -5,7 +5,7 @@ use crate::{
     net::budget::Share,
     node::{Entry, Key, Pins},
     resp::{
-        command::{key_spec::KeyUse, renaming::find_as, row::Command},
+        command::{key_spec::KeyUse, renaming::find_as, row::Command, table::find},
         fail::{Done, Fail, NO_MEMORY},
         wire::request::{Args, Parser},
     },
@@ -59,8 +59,10 @@ impl Connection {
         if rerun.is_repeated && rerun.scripts_since.is_some() {
             bytes_max = (pins.bytes() + DECLARED_BYTES).min(DECLARED_BYTES_MAX).max(bytes_max);
         }
-        let mut add_keys_of = |args: Args<'_>| {
-            if let Some(command) = args.get(0).and_then(|name| find_as(&shared.options.renames, name))
+        // A queued command has its original name already.
+        let mut add_keys_of = |args: Args<'_>, is_queued: bool| {
+            let named = |name| if is_queued { find(name) } else { find_as(&shared.options.renames, name) };
+            if let Some(command) = args.get(0).and_then(named)
                 && command.takes(args.len())
                 && needs_values(command)
             {
@@ -71,12 +73,12 @@ impl Connection {
         };
         // A script may stop at its first cold key, so its declared keys are loaded ahead in each round, also for `EXEC`.
         if let Some(queue) = self.session.queue.as_ref().filter(|_| rerun.scripts_since.is_some()) {
-            queue.commands.iter().for_each(|queued| add_keys_of(queued.args()));
+            queue.commands.iter().for_each(|queued| add_keys_of(queued.args(), true));
         }
         for number in 0..if rerun.is_repeated { 1 } else { AHEAD_REQUESTS } {
             let Ok(Some(len)) = parser.next(rest) else { break };
             if number > 0 || rerun.scripts_since.is_some() {
-                add_keys_of(parser.args(rest));
+                add_keys_of(parser.args(rest), false);
             }
             rest = &rest[len..];
         }

@@ -180,7 +180,7 @@ impl Follower {
             self.recopy = Recopy::AtOnce;
         }
         let (shard, recopies) = (&mut self.source.shards[self.number], self.recopy == Recopy::AtOnce);
-        let from = if recopies { None } else { self.target.sets.slowest(shard, &head)? };
+        let from = if recopies { None } else { shard.slowest(&self.target.sets, &head)? };
         if from.as_ref().is_some_and(|from| from.offset + 1 < head.backlog_from) {
             return Err(overrun(shard));
         }

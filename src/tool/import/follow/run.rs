@@ -245,7 +245,7 @@ impl Lag {
         let (mut heads, mut stored) = (Vec::new(), Vec::new());
         for shard in &mut source.shards {
             let head = shard.head()?;
-            stored.push(sets.slowest(shard, &head)?.map(|position| position.offset));
+            stored.push(shard.slowest(sets, &head)?.map(|position| position.offset));
             heads.push(head.offset);
         }
         let bytes: Option<u64> =

@@ -7,10 +7,7 @@ use std::{
 
 use emberkeep_client::{Address as Place, resp::Value as Reply};
 
-use super::{
-    position::{Head, Position},
-    shards::{Shard, needs_recopy},
-};
+use super::position::Position;
 use crate::{
     node::{
         import::{Import, ImportState, ImportStatus},
@@ -248,23 +245,5 @@ impl Sets {
         let text =
             note.map(|note| serde_json::to_vec(note).expect("texts are valid JSON")).unwrap_or_default();
         self.retrying(|sets| sets.all[0].import("NOTE", &[name.as_bytes(), &text]))
-    }
-
-    /// The position of the set that is furthest behind with a shard. `None` until all have its dump. `head` must be newer than
-    /// their status.
-    pub(super) fn slowest(&self, shard: &Shard, head: &Head) -> Result<Option<Position>, Trouble> {
-        let positions = Vec::from_iter(self.all.iter().map(|set| set.position(&shard.name)));
-        if let Some(ours) = positions.iter().flatten().find(|position| head.resume(position).is_none()) {
-            return Err(needs_recopy(format_args!(
-                "the history of source {} does not continue what was imported: it has restarted, has lost writes in a failover, or is \
-                 another server; imported={}:{} source={}:{}",
-                shard.primary, ours.history, ours.offset, head.history, head.offset
-            )));
-        }
-        let loaded: Option<Vec<_>> = positions
-            .into_iter()
-            .map(|position| head.resume(&position?).filter(|position| position.copy.is_none()))
-            .collect();
-        Ok(loaded.and_then(|positions| positions.into_iter().min_by_key(|position| position.offset)))
     }
 }

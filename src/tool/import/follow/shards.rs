@@ -5,7 +5,7 @@ use std::{fmt, time::Duration};
 use emberkeep_client::{SLOTS, slot_of};
 
 use super::{
-    position::Head,
+    position::{Head, Position},
     seed::Seed,
     sentinel::{Sentinels, View},
     sets::Sets,
@@ -57,6 +57,24 @@ impl Shard {
         Some(Head::parse(&info))
             .filter(|head| head.is_primary)
             .ok_or_else(|| Trouble::Lost(format!("{} {} is no primary", self.role, self.primary)))
+    }
+
+    /// The position of the set that is furthest behind with this shard. `None` until all have its dump. `head` must be newer than
+    /// their status.
+    pub(super) fn slowest(&self, sets: &Sets, head: &Head) -> Result<Option<Position>, Trouble> {
+        let positions = Vec::from_iter(sets.all.iter().map(|set| set.position(&self.name)));
+        if let Some(ours) = positions.iter().flatten().find(|position| head.resume(position).is_none()) {
+            return Err(needs_recopy(format_args!(
+                "the history of source {} does not continue what was imported: it has restarted, has lost writes in a failover, or is \
+                 another server; imported={}:{} source={}:{}",
+                self.primary, ours.history, ours.offset, head.history, head.offset
+            )));
+        }
+        let loaded: Option<Vec<_>> = positions
+            .into_iter()
+            .map(|position| head.resume(&position?).filter(|position| position.copy.is_none()))
+            .collect();
+        Ok(loaded.and_then(|positions| positions.into_iter().min_by_key(|position| position.offset)))
     }
 
     /// A key of this shard that no program uses.

@@ -70,7 +70,7 @@ pub(super) fn catch_up(source: &mut Source, sets: &mut Sets, stall_max: Duration
                     shard.primary
                 ))
             };
-            let stored = sets.slowest(shard, &head)?.ok_or_else(incomplete)?.offset;
+            let stored = shard.slowest(sets, &head)?.ok_or_else(incomplete)?.offset;
             if stored >= *goal.get_or_insert(head.offset) {
                 break;
             }
