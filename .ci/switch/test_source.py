@@ -129,6 +129,16 @@ def test_a_failover_that_loses_writes_is_followed_with_a_new_copy(site):
     until(lambda: target("KEYS *") == ["kept"] and site.tool(old, new, "--cut-over --master-name shop").child.wait() == 0)
 
 
+def test_a_client_that_poses_as_a_sentinel_gets_no_password(site):
+    old, other, new = site.redis("valkey", "--requirepass pw"), site.redis("valkey", "--requirepass other"), site.emberkeep()
+    site.env["REDISCLI_AUTH"], listener = "pw", old.client()
+    assert new.client() and other.client()
+    listener.ok("AUTH pw; CLIENT SETNAME sentinel-1-pubsub; SUBSCRIBE any")
+    with repeating(old.client(), f"AUTH pw; PUBLISH __sentinel__:hello 127.0.0.1,{other.port},id,0,shop,127.0.0.1,{other.port},0; BLPOP none 0.1"):
+        site.tool(old, new, "--follow").says("cannot be asked")
+    assert other.client()("AUTH other; ACL LOG") == []
+
+
 def test_a_promoted_replica_that_its_old_primary_has_forgotten_stops_the_cut_over(site):
     old = site.redis("valkey")
     replica = site.redis("valkey", f"--replicaof 127.0.0.1 {old.port}")

@@ -24,6 +24,8 @@ const HELLO_WITHIN: Duration = Duration::from_secs(5);
 pub(super) struct Sentinels {
     name: String,
     nodes: Vec<Address>,
+    /// The operator has named one. Any client of Redis can fake an announcement, so the others get no password.
+    pub is_named: bool,
 }
 
 /// What the Sentinels that answer say together.
@@ -53,12 +55,12 @@ fn text<'r>(map: &'r Reply, name: &str) -> &'r str {
 }
 
 /// Many Sentinels have no password, and refuse one.
-fn connect(seed: &Seed, node: &Address) -> Result<Connection, Trouble> {
+fn connect(seed: &Seed, node: &Address, may_log_in: bool) -> Result<Connection, Trouble> {
     let seed = Seed { role: "Sentinel", ..seed.clone() };
     let login = seed.sentinel_login.clone().or(seed.address.login.clone());
     let mut connection = seed.connect(&Address { login: None, ..node.clone() }, SILENCE_MAX)?;
     match connection.call(&[b"SENTINEL", b"MASTERS"])? {
-        Reply::Error(text) if text.starts_with("NO") => {
+        Reply::Error(text) if may_log_in && text.starts_with("NO") => {
             seed.connect(&Address { login, ..node.clone() }, SILENCE_MAX)
         }
         _ => Ok(connection),
@@ -68,7 +70,7 @@ fn connect(seed: &Seed, node: &Address) -> Result<Connection, Trouble> {
 impl Sentinels {
     /// `None` unless the seed is a Sentinel that admits the tool.
     pub fn at_seed(seed: &Seed) -> Result<Option<Sentinels>, Trouble> {
-        let Ok(mut connection) = connect(seed, &seed.address) else { return Ok(None) };
+        let Ok(mut connection) = connect(seed, &seed.address, true) else { return Ok(None) };
         if !connection.text("INFO", "server").is_ok_and(|info| is_sentinel(&info)) {
             return Ok(None);
         }
@@ -85,7 +87,7 @@ impl Sentinels {
                 )));
             }
         };
-        Ok(Some(Sentinels { name: name.to_owned(), nodes: vec![seed.address.clone()] }))
+        Ok(Some(Sentinels { name: name.to_owned(), nodes: vec![seed.address.clone()], is_named: true }))
     }
 
     /// Whether a Sentinel listens on this node.
@@ -104,7 +106,7 @@ impl Sentinels {
         let hello = texts(&message).and_then(|words| str::from_utf8(words.get(2)?).ok()).unwrap_or_default();
         match Vec::from_iter(hello.split(','))[..] {
             [host, port, _, _, name, ..] if let Some(node) = seed.reported(host, port) => {
-                Ok(Sentinels { name: name.to_owned(), nodes: vec![node] })
+                Ok(Sentinels { name: name.to_owned(), nodes: vec![node], is_named: false })
             }
             _ => Err(connection.unexpected("SUBSCRIBE", &message)),
         }
@@ -140,7 +142,7 @@ impl Sentinels {
     }
 
     fn ask_one(&self, seed: &Seed, node: &Address) -> Result<Answer, Trouble> {
-        let mut connection = connect(seed, node)?;
+        let mut connection = connect(seed, node, self.is_named)?;
         let mut ask = |what: &str| connection.ask(&[b"SENTINEL", what.as_bytes(), self.name.as_bytes()]);
         // The epoch comes first: it must not be newer than the address.
         let (master, address) = (ask("MASTER")?, ask("GET-MASTER-ADDR-BY-NAME")?);

@@ -6,7 +6,7 @@ use emberkeep_client::{SLOTS, slot_of};
 
 use super::{
     position::{Head, Position},
-    seed::Seed,
+    seed::{Seed, is_same},
     sentinel::{Sentinels, View},
     sets::Sets,
 };
@@ -112,22 +112,22 @@ impl Source {
         let noted = sets.note::<Vec<(String, u16)>>(NOTE).unwrap_or_default();
         let noted = Vec::from_iter(noted.iter().map(|(host, port)| seed.node(host, *port)));
         let mut source = match Sentinels::at_seed(seed)? {
-            Some(sentinels) => Source::behind(seed, sentinels)?,
-            None if noted.contains(&seed.address) => Source::at_any(seed, &noted)?.with_its_sentinels()?,
-            None => Source::at(seed, &seed.address).map_err(with_sentinel_hint)?.with_its_sentinels()?,
+            Some(sentinels) => Source::behind(seed, sentinels, &[])?,
+            None if noted.contains(&seed.address) => Source::at_any(seed, &noted)?,
+            None => Source::at(seed, &seed.address).map_err(with_sentinel_hint)?,
         };
         if source.nodes().any(|node| noted.contains(node)) {
             source.add(noted);
         }
         source.add(seed.named.iter().map(|named| seed.address.at(named)));
-        Ok(source)
+        source.with_its_sentinels()
     }
 
     /// Finds the primaries again, through the Sentinels or any node that was known.
     pub fn reopen(&self) -> Result<Source, Trouble> {
         let known = Vec::from_iter(self.nodes().cloned());
         let mut found = match &self.authority {
-            Authority::Sentinels(sentinels, _) => Source::behind(&self.seed, sentinels.clone())?,
+            Authority::Sentinels(sentinels, _) => Source::behind(&self.seed, sentinels.clone(), &known)?,
             authority => Source { authority: authority.clone(), ..Source::at_any(&self.seed, &known)? },
         };
         if !found.shards.iter().map(|shard| &shard.name).eq(self.shards.iter().map(|shard| &shard.name)) {
@@ -191,8 +191,16 @@ impl Source {
         Source::of(seed, shards, true)
     }
 
-    fn behind(seed: &Seed, mut sentinels: Sentinels) -> Result<Source, Trouble> {
-        let view = sentinels.ask(seed)?;
+    /// Sentinels that were only heard of may choose among the `known` nodes, but add none: the tool would send its password there.
+    fn behind(seed: &Seed, mut sentinels: Sentinels, known: &[Address]) -> Result<Source, Trouble> {
+        let mut view = sentinels.ask(seed)?;
+        if !sentinels.is_named {
+            let as_known =
+                |node: &Address| known.iter().find(|known| is_same(&known.place(), &node.place())).cloned();
+            let unknown = format!("Sentinel names the primary {}, which no node has reported", view.primary);
+            view.primary = as_known(&view.primary).ok_or(Trouble::Lost(unknown))?;
+            (view.replicas, view.down) = (Vec::new(), view.down.iter().filter_map(as_known).collect());
+        }
         let mut source = Source::of(seed, vec![Shard::new(seed, Slots::all(), view.primary.clone())], false)?;
         source.add(view.replicas.clone());
         Ok(Source { authority: Authority::Sentinels(sentinels, view), ..source })
@@ -216,14 +224,15 @@ impl Source {
 
     /// Asks the Sentinels instead, if the operator has named a node that they watch.
     fn with_its_sentinels(mut self) -> Result<Source, Trouble> {
-        if self.is_cluster || !Sentinels::watch(self.shards[0].connection()?)? {
+        let is_asked = matches!(self.authority, Authority::Sentinels(..));
+        if is_asked || self.is_cluster || !Sentinels::watch(self.shards[0].connection()?)? {
             return Ok(self);
         }
         let heard = Sentinels::heard_on(&self.seed, &self.shards[0].primary);
-        Ok(match heard.and_then(|sentinels| Source::behind(&self.seed, sentinels)) {
+        let known = Vec::from_iter(self.nodes().cloned());
+        Ok(match heard.and_then(|sentinels| Source::behind(&self.seed, sentinels, &known)) {
             Ok(mut source) => {
-                // This may be another address of the same node, so only its replicas are added.
-                source.add(self.others);
+                source.add(known);
                 source
             }
             Err(why) => {
