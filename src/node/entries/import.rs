@@ -56,9 +56,6 @@ pub(crate) struct ImportStatus {
     pub import: Option<Import>,
     /// By the shard of the source.
     pub positions: BTreeMap<String, String>,
-    /// It knows stops and the attempts of a cut-over, which release 0.2.0 lacks.
-    #[serde(default)]
-    pub has_attempts: bool,
 }
 
 /// The key of the positions, which must be in one of the set's own slots. A set without slots has none.
@@ -305,7 +302,6 @@ impl Node {
             slots: document.served(),
             import: document.import.clone(),
             positions,
-            has_attempts: true,
         })
     }
 

@@ -216,15 +216,17 @@ impl Sets {
         })
     }
 
-    /// Refuses a release that could not take part safely.
-    pub fn require_attempts(&self) -> Result<(), Trouble> {
-        match self.all.iter().find(|set| !set.status.has_attempts) {
-            Some(set) => Err(Trouble::fatal(format!(
-                "{} runs an earlier release than this tool: upgrade it",
-                set.connection.name
-            ))),
-            None => Ok(()),
-        }
+    /// Refuses release 0.2.0, which knows neither stops nor the attempts of a cut-over.
+    pub fn require_attempts(&mut self) -> Result<(), Trouble> {
+        self.retrying(|sets| {
+            sets.all.iter_mut().try_for_each(|set| match set.call(&[b"IMPORT", b"HELP"])? {
+                help if help.to_string().contains("RESUME") => Ok(()),
+                _ => Err(Trouble::fatal(format!(
+                    "{} runs an earlier release than this tool: upgrade it",
+                    set.connection.name
+                ))),
+            })
+        })
     }
 
     pub fn are(&self, state: ImportState) -> bool {
