@@ -1,4 +1,4 @@
-//! What a node tells its peers about its data set, its history and its role.
+//! The status that a node reports to its peers: its data set, its history and its role.
 
 use emberkeep_storage::{DataSet, Engine, Error, Lsn, Position, Role};
 use serde::{Deserialize, Serialize};

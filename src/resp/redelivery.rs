@@ -80,7 +80,7 @@ fn hidden(bytes: &[u8]) -> Key<'_> {
     Key { namespace: HIDDEN, bytes }
 }
 
-/// What a transaction has pushed back.
+/// The share of a key's copies that a transaction has pushed back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Pushed {
     /// Nothing is left to do for the key.

@@ -19,7 +19,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(200);
 pub(super) struct Nodes {
     /// The named one comes first.
     all: Vec<Address>,
-    /// What that one said at the beginning.
+    /// The `INFO` of the named node when the export began.
     first: About,
 }
 

@@ -45,7 +45,7 @@ struct Copy<'a> {
     source: Source,
     survey: Survey,
     sets: &'a mut Sets,
-    /// Of the stop on each set.
+    /// The id of the stop on each set.
     ids: Vec<String>,
     run: Run,
 }

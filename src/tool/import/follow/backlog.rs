@@ -19,7 +19,7 @@ const MIB: u64 = 1 << 20;
 #[derive(Debug)]
 pub(super) struct Backlog {
     size: u64,
-    /// What it holds now. A primary that never had a replica has none.
+    /// The bytes in the backlog now. A primary that never had a replica has no backlog.
     filled: u64,
     is_active: bool,
     evicts_any_key: bool,
