@@ -23,8 +23,9 @@ use crate::scheduler::{self, Scheduled, Wait, elapsed, if_scheduled};
 const EPOCH: Duration = Duration::from_secs(1_800_000_000);
 /// A yield takes this long, or a thread that spins for a sleeping one would stop the time.
 const YIELD: Duration = Duration::from_micros(50);
-/// SIGALRM ends a run after this many real seconds: it loops, or waits for something outside.
-const REAL_SECONDS_MAX: c_uint = 600;
+/// SIGPROF ends a run that loops after this many seconds of CPU time. SIGALRM ends a run that waits for something outside, when its
+/// virtual time has stood still for this many real seconds. A run that only gets little of a busy core exceeds neither limit.
+const SECONDS_MAX: c_uint = 600;
 
 /// Calls the function of the C library.
 macro_rules! original {
@@ -42,7 +43,7 @@ macro_rules! original {
     }};
 }
 
-/// Limits the real time of this process, and keeps it on one core. Context switches are then cheaper, and the code under test
+/// Limits the time of this process, and keeps it on one core. Context switches are then cheaper, and the code under test
 /// counts the same cores on every machine.
 pub(crate) fn confine_process() {
     // SAFETY: zeros are an empty set, and its size is passed with it.
@@ -50,8 +51,17 @@ pub(crate) fn confine_process() {
         let mut cores = mem::zeroed();
         libc::CPU_SET(libc::sched_getcpu() as usize, &mut cores);
         assert_eq!(libc::sched_setaffinity(0, size_of_val(&cores), &cores), 0);
-        libc::alarm(REAL_SECONDS_MAX);
+        let mut limit: libc::itimerval = mem::zeroed();
+        limit.it_value.tv_sec = SECONDS_MAX.into();
+        assert_eq!(libc::setitimer(libc::ITIMER_PROF, &limit, ptr::null_mut()), 0);
     }
+    restart_alarm();
+}
+
+/// Reports that the virtual time has advanced.
+pub(crate) fn restart_alarm() {
+    // SAFETY: the call takes no pointer.
+    unsafe { libc::alarm(SECONDS_MAX) };
 }
 
 type Main = unsafe extern "C" fn(*mut c_void) -> *mut c_void;

@@ -187,7 +187,11 @@ impl State {
     fn choose(&mut self) -> &'static Gate {
         let ready_at = |thread: &Thread| thread.wait.map_or(Some(Duration::ZERO), |wait| wait.deadline);
         let first = self.threads.iter().filter_map(ready_at).min();
-        self.now = self.now.max(first.expect("deadlock: every thread waits without a timeout"));
+        let first = first.expect("deadlock: every thread waits without a timeout");
+        if first > self.now {
+            self.now = first;
+            crate::intercept::restart_alarm();
+        }
         let at = self.draw(|thread, now| ready_at(thread).is_some_and(|at| at <= now)).expect("one is ready");
         self.record((at, self.now));
         self.threads[at].gate
