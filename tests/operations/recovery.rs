@@ -225,11 +225,12 @@ fn a_site_with_another_peer_key_or_certificate_is_not_lost() {
     fs::write(set.site.path("other.key"), other.signing_key.serialize_pem()).unwrap();
     for variables in [
         &[("EMBERKEEP_PEER_KEY", "another-peer-key-of-the-tests")][..],
-        &[("EMBERKEEP_TLS_CLIENT_CA", "other.pem")],
+        // A node that still trusted the survivor could call it, and be elected with its vote.
+        &[("EMBERKEEP_TLS_CLIENT_CA", "other.pem"), ("SSL_CERT_FILE", "other.pem")],
         &[("EMBERKEEP_TLS_CERT", "other.pem"), ("EMBERKEEP_TLS_KEY", "other.key")],
     ] {
+        (0..2).for_each(|node| set[node].kill());
         for node in &mut set[..2] {
-            node.kill();
             node.variables =
                 variables.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect();
             node.serve();
