@@ -12,6 +12,7 @@
 //! * [`config`]: settings; [`name`]: everything that a rename of the product changes
 //! * [`observe`]: the log and the report at the start; [`metrics`]: the list of all metrics
 //! * [`system`]: facts from the operating system about memory and the machine; [`rdb`]: dump files of Redis
+//! * `sync`: locks without poisoning; `memory`: keeps the process within its memory
 //!
 //! [`tool`] is not part of the server: it examines a server, or its data, from outside. `compat` keeps the names of
 //! earlier releases.
@@ -34,6 +35,7 @@ pub mod replica_set;
 pub mod replication;
 pub mod resp;
 mod service;
+mod sync;
 pub mod system;
 #[cfg(test)]
 mod tests;

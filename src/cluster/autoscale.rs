@@ -1,9 +1,6 @@
 //! Measures the load on each primary, and runs the [autoscaler](crate::placement::autoscale) on that of the first set.
 
-use std::{
-    sync::{Arc, PoisonError},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use emberkeep_client::SLOTS;
 use tokio::time::{Instant, sleep};
@@ -56,7 +53,7 @@ impl Cluster {
         while self.leads() {
             let (node, placement) = (self.node.clone(), self.node.placement());
             let slots = match placement {
-                Some(_) => *self.settled_slots.lock().unwrap_or_else(PoisonError::into_inner),
+                Some(_) => *self.settled_slots.lock(),
                 None => Some(SLOTS.into()),
             };
             let window = EVERY.max(settings.grow_after / WINDOW_PART);

@@ -12,12 +12,7 @@
 //! | a set that the autoscaler has drained | joins again when it is wanted |
 //! | all | remove the entries of slots that they do not have any more |
 
-use std::{
-    collections::BTreeMap,
-    io,
-    sync::{Arc, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
 
 use emberkeep_client::{Address, PeerKey, slot_of};
 use futures_util::FutureExt;
@@ -160,8 +155,7 @@ pub(super) async fn drive(cluster: Arc<Cluster>, join: Option<Address>) {
             .node
             .placement()
             .filter(|placement| !placement.is_changing() && memory.sweeping.is_none());
-        *cluster.settled_slots.lock().unwrap_or_else(PoisonError::into_inner) =
-            settled.and(memory.kept.as_ref()).map(Slots::len);
+        *cluster.settled_slots.lock() = settled.and(memory.kept.as_ref()).map(Slots::len);
         timeout(TICK, cluster.news.notified()).await.ok();
     }
 }

@@ -6,7 +6,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     num::{NonZeroU8, NonZeroU32, NonZeroUsize},
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 
@@ -27,6 +27,7 @@ use super::{
     hints::{Heard, Hint},
     message::GOSSIP,
 };
+use crate::sync::Mutex;
 
 /// How often a node publishes its hint.
 const PUBLISH_EVERY: Duration = Duration::from_secs(2);
@@ -80,7 +81,7 @@ impl BroadcastHandler<Member> for Listener {
 
     fn receive_item(&mut self, data: &[u8], _: Option<&Member>) -> Result<Option<About>, serde_json::Error> {
         let hint: Hint = serde_json::from_slice(data)?;
-        let mut heard = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut heard = self.0.lock();
         let takes = match heard.hints.get(&hint.node) {
             Some((known, _)) => known.at < hint.at,
             None => heard.hints.len() < HINTS_MAX,
@@ -136,7 +137,7 @@ impl Gossip {
         }
         let hint = serde_json::to_vec(hint).expect("names and numbers are valid JSON");
         self.foca.add_broadcast(&hint).ok();
-        let mut heard = self.heard.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut heard = self.heard.lock();
         heard.knows_others |= !up.is_empty();
         heard.up = up;
         heard.up.insert(self.foca.identity().at.clone());
@@ -307,7 +308,7 @@ mod tests {
                     wakes_at[at] = (now + STEP * random.below(150) as u32).min(begun + OVERLOAD);
                 }
             }
-            if nodes.iter().any(|node| node.heard.lock().unwrap().up.len() < count) {
+            if nodes.iter().any(|node| node.heard.lock().up.len() < count) {
                 blind_at = now;
             }
         }
@@ -344,13 +345,10 @@ mod tests {
             for second in 0..30 {
                 sent.push(run_second(&mut nodes, &addresses, second).await);
             }
-            let sees = |nodes: &[Gossip], count| {
-                nodes.iter().all(|node| node.heard.lock().unwrap().up.len() == count)
-            };
+            let sees = |nodes: &[Gossip], count| nodes.iter().all(|node| node.heard.lock().up.len() == count);
             assert!(sees(&nodes, count));
-            let ages = |node: &Gossip| {
-                Vec::from_iter(node.heard.lock().unwrap().hints.values().map(|(_, at)| at.elapsed()))
-            };
+            let ages =
+                |node: &Gossip| Vec::from_iter(node.heard.lock().hints.values().map(|(_, at)| at.elapsed()));
             let ages = Vec::from_iter(nodes.iter().flat_map(ages));
             let oldest = *ages.iter().max().unwrap();
             println!("result: the oldest hint arrived {oldest:?} ago");

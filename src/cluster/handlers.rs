@@ -5,7 +5,7 @@ use std::{
     future::Future,
     io,
     pin::Pin,
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 
@@ -44,6 +44,7 @@ use crate::{
         members::{Answering, Members, Respond, answer_all},
         message,
     },
+    sync::Mutex,
 };
 
 /// How long a move waits for the zones without votes. Its slots may be frozen meanwhile.
@@ -383,7 +384,7 @@ impl Cluster {
         }
         let placement = self.placement()?;
         if self.node.is_fenced() {
-            self.lost.lock().unwrap_or_else(PoisonError::into_inner).insert(number);
+            self.lost.lock().insert(number);
             let what = "the restored first set no longer waits for this set: to remove it, repeat the command once the first set is ready";
             return Err(Error::new(Code::Behind, format!("{what}, number={number}")));
         }
@@ -397,12 +398,12 @@ impl Cluster {
 
     /// Whether another set has reported to this one, the first, recently.
     pub(super) fn is_heard(&self, set: u16) -> bool {
-        let heard = self.heard.lock().unwrap_or_else(PoisonError::into_inner);
+        let heard = self.heard.lock();
         set == FIRST || heard.get(&set).is_some_and(|at| at.elapsed() < SILENCE_MAX)
     }
 
     pub(super) fn is_lost(&self, set: u16) -> bool {
-        self.lost.lock().unwrap_or_else(PoisonError::into_inner).contains(&set)
+        self.lost.lock().contains(&set)
     }
 
     /// Handles the report of another set.
@@ -420,7 +421,7 @@ impl Cluster {
             return Ok(Reply::Behind);
         }
         if known.is_some() {
-            self.heard.lock().unwrap_or_else(PoisonError::into_inner).insert(number, Instant::now());
+            self.heard.lock().insert(number, Instant::now());
         }
         // Any other answer would vouch for a map that may be stale.
         if self.node.is_fenced() {
@@ -532,7 +533,7 @@ impl Visitor {
     /// Only a report names its sender. So a refused report bars the connection: a copy must not complete or cancel the moves of
     /// its original.
     async fn reply(&self, request: Request) -> Result<Reply> {
-        let refusal = || self.refusal.lock().unwrap_or_else(PoisonError::into_inner);
+        let refusal = || self.refusal.lock();
         let is_report = matches!(request, Request::Report { .. });
         let barred = refusal().clone().filter(|_| !is_report);
         if let Some(why) = barred {

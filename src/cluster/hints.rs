@@ -3,7 +3,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 
@@ -14,6 +14,8 @@ use tokio::{
     sync::mpsc::{self, error::TrySendError},
     time::Instant,
 };
+
+use crate::sync::{Mutex, MutexGuard};
 
 /// Older hints are ignored.
 pub(super) const HINT_MAX: Duration = Duration::from_secs(20);
@@ -72,7 +74,7 @@ impl Hints {
     }
 
     fn heard(&self) -> MutexGuard<'_, Heard> {
-        self.heard.lock().unwrap_or_else(PoisonError::into_inner)
+        self.heard.lock()
     }
 
     /// The hints that are not outdated.

@@ -1,11 +1,12 @@
 //! The state of a slot move on its old set, between two pieces.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use emberkeep_storage::Outgoing;
 use tokio::time::Instant;
 
 use super::pace::Pace;
+use crate::sync::Mutex;
 
 /// The move from this set whose entries are being read.
 pub(super) struct Export {

@@ -3,10 +3,7 @@
 //! A move that has failed is not listed during its backoff, so it keeps no other move, sweep or flush waiting. Nothing here is
 //! stored: a new primary derives the remaining moves from the map, and tries them at once.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, MutexGuard, PoisonError},
-};
+use std::{collections::BTreeMap, sync::Arc};
 
 use emberkeep_client::SLOTS;
 
@@ -21,6 +18,7 @@ use crate::{
         replication::Advertised,
     },
     placement::{FIRST, Map, Set, WEIGHT_MAX},
+    sync::MutexGuard,
 };
 
 /// The state of a rebalance on the first set, between two rounds.
@@ -53,7 +51,7 @@ struct Reported {
 
 impl Cluster {
     pub(super) fn setbacks(&self) -> MutexGuard<'_, Setbacks> {
-        self.setbacks.lock().unwrap_or_else(PoisonError::into_inner)
+        self.setbacks.lock()
     }
 
     /// Begins the moves that are due. Cancels those whose sets are silent, or that the weights no longer ask for.

@@ -3,7 +3,6 @@
 use std::{
     collections::{BTreeMap, VecDeque},
     pin::Pin,
-    sync::{Mutex, PoisonError},
     time::Duration,
 };
 
@@ -23,6 +22,7 @@ use crate::{
         peer::{NoReply, Peer},
         status::Status,
     },
+    sync::Mutex,
 };
 
 /// How long one node may take for an answer.
@@ -75,7 +75,7 @@ impl Transport for Links {
     fn call(&self, to: &Address, of: Option<&str>, kind: u8, request: Vec<u8>, within: Duration) -> Answered {
         let route =
             of.map_or_else(|| "/v1/cluster/link".to_owned(), |of| format!("/v1/cluster/link?of={of}"));
-        let mut links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut links = self.links.lock();
         let link = links.entry((to.to_string(), route.clone()));
         let link = link.or_insert_with(|| Link::new(to.clone(), route, self.key.clone())).clone();
         Box::pin(async move {

@@ -4,10 +4,7 @@
 //! If the new set falls silent, this one gives up the first two by itself. Only the first set can end the freeze, because it may
 //! have completed the move.
 
-use std::{
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use emberkeep_client::slot_of;
 use tokio::time::Instant;
@@ -25,6 +22,7 @@ use crate::{
         run_blocking,
     },
     placement::{FIRST, Placement},
+    sync::{Mutex, MutexGuard},
 };
 
 /// A piece with a large value is given the time that it takes at this many bytes per second.
@@ -32,7 +30,7 @@ const LINK_RATE_MIN: usize = 64 << 10;
 
 impl Cluster {
     fn export(&self) -> MutexGuard<'_, Option<Export>> {
-        self.export.lock().unwrap_or_else(PoisonError::into_inner)
+        self.export.lock()
     }
 
     /// The next entries of a move from this set.
@@ -49,7 +47,7 @@ impl Cluster {
         let reader = self.export().as_ref().filter(|it| it.id == id).ok_or_else(unknown)?.reader.clone();
         let engine = self.node.engine().clone();
         let read = run_blocking(move || {
-            let mut reader = reader.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut reader = reader.lock();
             // Before the entries: a later reading would hide more of a slow clock, which shortens TTLs.
             let now = wants_time.then(|| reader.now());
             let entries = reader.next(PIECE_LEN).map_err(Error::from_engine)?.into();

@@ -16,11 +16,7 @@
 //! So it is after 20 s without progress: this set watches the steps before the copy, and the old set the others.
 //! Every attempt begins at step 0, also if this set has evicted the copy of a collection whose edits arrive.
 
-use std::{
-    collections::BTreeSet,
-    sync::{Arc, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use emberkeep_client::{Address, slot_of};
 use emberkeep_storage::{Chosen, Commit, Cursor, Engine, ErrorKind, Lsn, Moment};
@@ -333,14 +329,14 @@ impl Cluster {
 
     /// Begins another attempt, and invalidates the work for earlier ones.
     fn begin_attempt(&self) -> u64 {
-        let mut attempts = self.attempts.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut attempts = self.attempts.lock();
         *attempts += 1;
         *attempts
     }
 
     /// The last attempt that has begun.
     pub(super) fn attempt(&self) -> u64 {
-        *self.attempts.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.attempts.lock()
     }
 
     /// Changes entries that this set does not serve, in another thread. Fails if a later attempt has begun, because that may
@@ -356,7 +352,7 @@ impl Cluster {
             let (engine, attempts, change) =
                 (self.node.engine().clone(), self.attempts.clone(), change.clone());
             let changed = run_blocking(move || {
-                let attempts = attempts.lock().unwrap_or_else(PoisonError::into_inner);
+                let attempts = attempts.lock();
                 match *attempts == attempt {
                     true => Ok(change(&engine)),
                     false => Err(Error::new(Code::Behind, "another move has begun")),

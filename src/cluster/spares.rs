@@ -4,11 +4,7 @@
 //! The first set avoids offering a spare to two sets. If that happens, the second set refuses the spare, because it is in a set
 //! already. Only the log of a set decides who its members are.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use emberkeep_client::Address;
 use tokio::{
@@ -202,7 +198,7 @@ impl Cluster {
     pub(super) async fn give_spare(&self, zone: Option<&str>) -> Option<Address> {
         let if_there = async |spare: Address| self.is_in(&spare, zone).await.then_some(spare);
         let spares = join_all(self.spares().into_iter().map(if_there)).await;
-        let mut given = self.given.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut given = self.given.lock();
         given.retain(|_, at| at.elapsed() < GIVEN_FOR);
         let spare = spares.into_iter().flatten().find(|spare| !given.contains_key(&spare.to_string()))?;
         given.insert(spare.to_string(), Instant::now());

@@ -5,12 +5,7 @@
 //!
 //! Not here: requests of web pages on this machine (`http::layers::origin`).
 
-use std::{
-    collections::HashMap,
-    net::IpAddr,
-    sync::{Mutex, PoisonError},
-    time::Duration,
-};
+use std::{collections::HashMap, net::IpAddr, time::Duration};
 
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Request, header};
 use emberkeep_client::{
@@ -18,6 +13,8 @@ use emberkeep_client::{
     peer::{self, Claim, PROOF_HEADER, SCHEME, Side},
 };
 use tokio::time::Instant;
+
+use crate::sync::Mutex;
 
 /// Headers that proxies add.
 const FORWARDED: [&str; 4] = ["forwarded", "via", "x-forwarded-for", "x-real-ip"];
@@ -112,7 +109,7 @@ impl Peers {
 
     /// False if it was used before.
     fn use_up(&self, nonce: &str) -> bool {
-        let mut used = self.used.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut used = self.used.lock();
         used.retain(|_, at| at.elapsed() <= NONCE_LIVES);
         used.insert(nonce.to_owned(), Instant::now()).is_none()
     }

@@ -7,7 +7,7 @@
 use std::{
     io,
     path::PathBuf,
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::{Duration, SystemTime},
 };
 
@@ -27,6 +27,7 @@ use tokio_rustls::{
 };
 
 use super::stream::Stream;
+use crate::sync::Mutex;
 
 /// From the first byte until the connection is encrypted.
 const HANDSHAKE_DEADLINE: Duration = Duration::from_secs(10);
@@ -97,11 +98,11 @@ impl Tls {
     /// When the certificate in use expires, in seconds since 1970.
     pub(crate) fn expiry(&self) -> Option<u64> {
         self.config();
-        self.current.lock().unwrap_or_else(PoisonError::into_inner).expiry
+        self.current.lock().expiry
     }
 
     fn config(&self) -> Arc<ServerConfig> {
-        let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut current = self.current.lock();
         if current.looked_at.elapsed() >= LOOK_EVERY {
             current.looked_at = Instant::now();
             let changed = self.files.changed();

@@ -41,7 +41,7 @@ pub mod traffic;
 use std::{
     path::Path,
     sync::{
-        Arc, Mutex, OnceLock,
+        Arc, OnceLock,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
@@ -101,6 +101,7 @@ pub(crate) use self::{
     topology::{recovery, sizing, zones},
 };
 pub use crate::compat::node::*;
+use crate::sync::Mutex;
 
 /// Databases that clients of Redis can select: the engine's namespaces from 0 on. HTTP uses the first.
 pub const DATABASES: u16 = 16;
@@ -151,7 +152,7 @@ pub struct Node {
     configuring: Mutex<()>,
     history: Mutex<document::History>,
     /// With the LSN of the configuration that it was read from.
-    cached_document: std::sync::Mutex<(Lsn, Arc<document::Document>)>,
+    cached_document: Mutex<(Lsn, Arc<document::Document>)>,
     cluster: cluster::Known,
     access: Access,
     set_log_level: OnceLock<live::SetLogLevel>,

@@ -11,7 +11,7 @@ pub(crate) mod view;
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{
-        Arc, Mutex, OnceLock, PoisonError, RwLock, RwLockReadGuard,
+        Arc, OnceLock,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
@@ -32,6 +32,7 @@ use super::{
     error::{Code, Error, Result},
 };
 pub use crate::placement::Advertised;
+use crate::sync::{Mutex, RwLock, RwLockReadGuard};
 
 /// The replicas of this node, and its primary if it is a replica.
 #[derive(Debug)]
@@ -166,16 +167,16 @@ pub const REMOVED: &str =
 impl Replication {
     /// Sets the members of this node's replica set. [`elected`](Self::elected) sets their primary.
     pub fn set_members(&self, set: ReplicaSet) {
-        *self.set.write().unwrap_or_else(PoisonError::into_inner) = set;
+        *self.set.write() = set;
         self.confirmed.send_replace(());
     }
 
     pub(crate) fn set_removed(&self, is_removed: bool) {
-        self.set.write().unwrap_or_else(PoisonError::into_inner).is_removed = is_removed;
+        self.set.write().is_removed = is_removed;
     }
 
     fn set(&self) -> RwLockReadGuard<'_, ReplicaSet> {
-        self.set.read().unwrap_or_else(PoisonError::into_inner)
+        self.set.read()
     }
 
     pub(crate) fn leader_lease(&self) -> &Arc<LeaderLease> {
@@ -207,12 +208,12 @@ impl Replication {
     }
 
     pub(super) fn note_rival(&self, now: Duration, why: &str) {
-        *self.rival.lock().unwrap_or_else(PoisonError::into_inner) = Some((now, why.to_owned()));
+        *self.rival.lock() = Some((now, why.to_owned()));
     }
 
     /// Why another server takes writes for the same data, if that is known and recent.
     fn rival(&self, now: Duration) -> Option<String> {
-        let rival = self.rival.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let rival = self.rival.lock().clone();
         rival.filter(|(at, _)| now.saturating_sub(*at) < RIVAL_FOR).map(|(_, why)| why)
     }
 
@@ -284,7 +285,7 @@ impl Node {
                 set.members.iter().find(is_primary).map(|(id, _)| *id)
             }),
         };
-        let mut last = self.replication.last_primary.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.replication.last_primary.lock();
         *last = primary.or(*last);
         ReplicaSet { primary, last_primary: last.filter(|id| set.members.contains_key(id)), ..set }
     }

@@ -1,10 +1,6 @@
 //! Answers the messages of openraft, requests of other members, and commands of operators.
 
-use std::{
-    collections::BTreeMap,
-    pin::Pin,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-};
+use std::{collections::BTreeMap, pin::Pin, sync::Arc};
 
 use bytes::{Buf, Bytes};
 use emberkeep_client::Address;
@@ -30,11 +26,14 @@ use super::{
     },
     zones::{lag::LastLags, layout::Layout},
 };
-use crate::node::{
-    Node,
-    error::{Code, Error, Result},
-    role::Member,
-    run_blocking,
+use crate::{
+    node::{
+        Node,
+        error::{Code, Error, Result},
+        role::Member,
+        run_blocking,
+    },
+    sync::{Mutex, MutexGuard},
 };
 
 /// The request is valid, but the set cannot carry it out now.
@@ -93,7 +92,7 @@ impl PeerHandlers {
     }
 
     pub(super) fn standing(&self) -> MutexGuard<'_, Standing> {
-        self.standing.lock().unwrap_or_else(PoisonError::into_inner)
+        self.standing.lock()
     }
 
     /// The disk of this member, under the ledger and under the engine.

@@ -6,12 +6,7 @@
 //! A group may be proposed twice, because Raft sometimes refuses an entry and keeps it nevertheless. This is harmless: frames
 //! that are already in the log are skipped.
 
-use std::{
-    collections::VecDeque,
-    sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError},
-    task::Waker,
-    time::Duration,
-};
+use std::{collections::VecDeque, sync::Arc, task::Waker, time::Duration};
 
 use emberkeep_storage::{Agree, Lsn, Result, unconfirmed};
 use tokio::{
@@ -23,7 +18,10 @@ use super::{
     raft::Group,
     timing::{QUORUM_LAG_MAX, SLOW_COMMIT},
 };
-use crate::node::replication::leader_lease::LeaderLease;
+use crate::{
+    node::replication::leader_lease::LeaderLease,
+    sync::{Condvar, Mutex, MutexGuard},
+};
 
 /// About this many groups are pipelined when commits are slow.
 const GROUPS_IN_FLIGHT: u32 = 16;
@@ -78,11 +76,11 @@ impl Proposer {
     /// Also returns the receiver of proposals: a group, and the term in which it may be proposed.
     pub(super) fn new(leader_lease: Arc<LeaderLease>) -> (Proposer, UnboundedReceiver<(u64, Group)>) {
         let (proposals, proposed) = unbounded_channel();
-        (Proposer { state: Mutex::default(), decided: Condvar::new(), proposals, leader_lease }, proposed)
+        (Proposer { state: Mutex::default(), decided: Condvar::default(), proposals, leader_lease }, proposed)
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// The term in which this member leads.
@@ -201,7 +199,7 @@ impl Agree for Proposer {
             state.is_awaited |= is_pending;
             is_pending
         };
-        let state = self.decided.wait_while(self.lock(), is_pending).unwrap_or_else(PoisonError::into_inner);
+        let state = self.decided.wait_while(self.lock(), is_pending);
         // A committed group counts, even if another member leads by now.
         if last <= state.last_agreed { Ok(()) } else { Err(unconfirmed()) }
     }

@@ -6,7 +6,7 @@
 
 use std::{
     sync::{
-        Arc, Mutex, PoisonError, TryLockError,
+        Arc,
         atomic::{AtomicBool, Ordering},
     },
     thread,
@@ -24,8 +24,8 @@ use super::{
     timing::{ABANDON_REPLIES_AFTER, COPY_STALLED_AFTER, ENGINE_POLL, STEP_DOWN_POLL, tick},
 };
 use crate::{
-    node,
-    node::{Node, replication::Order, role::Member, run_blocking},
+    node::{self, Node, replication::Order, role::Member, run_blocking},
+    sync::Mutex,
 };
 
 /// Up to this many groups of up to this length are applied together.
@@ -84,7 +84,7 @@ impl EngineData {
         let is_blocked = self.proposer.leads().is_some()
             && (stats.durable < self.proposer.last_agreed()
                 || self.lacks_room.load(Ordering::Relaxed) && self.proposer.waiting().is_none());
-        let mut stalled = self.stalled.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut stalled = self.stalled.lock();
         // A write that hangs still does when this member has stepped down.
         stalled.take_if(|(_, at)| *at != stats.durable || !is_blocked && *at >= self.proposer.last_agreed());
         if is_blocked {
@@ -138,7 +138,7 @@ impl EngineData {
     /// # Errors
     /// `Unconfirmed` if another member takes over. After any other error the engine cannot lead.
     pub(super) fn lead(&self, term: u64, base: u64) -> Result<(), Error> {
-        let _changing = self.changing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _changing = self.changing.lock();
         // It must not evict by a limit or a policy that the set has replaced.
         self.node.apply_set_settings().ok();
         self.proposer.take(term);
@@ -189,7 +189,7 @@ impl EngineData {
 
     /// Steps down when a majority has every accepted write on disk.
     pub(super) fn end_in_order(&self) -> Result<(), String> {
-        let _changing = self.changing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _changing = self.changing.lock();
         let ended = self.node.engine().resign(&|_| {}).map_err(|error| error.to_string());
         self.proposer.leave();
         ended
@@ -201,9 +201,8 @@ impl EngineData {
         let _changing = loop {
             self.proposer.leave();
             match self.changing.try_lock() {
-                Ok(changing) => break changing,
-                Err(TryLockError::Poisoned(poisoned)) => break poisoned.into_inner(),
-                Err(TryLockError::WouldBlock) => thread::sleep(STEP_DOWN_POLL),
+                Some(changing) => break changing,
+                None => thread::sleep(STEP_DOWN_POLL),
             }
         };
         #[cfg(test)]

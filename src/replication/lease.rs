@@ -4,7 +4,7 @@
 //! (`source::retention`). Release 0.2.0 refuses the request, and keeps a snapshot for 15 minutes instead.
 
 use std::{
-    sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc},
+    sync::{Arc, mpsc},
     thread,
     time::Duration,
 };
@@ -13,6 +13,7 @@ use emberkeep_storage::Lsn;
 use hyper::Request;
 
 use super::peer::{NoReply, Peer};
+use crate::sync::{Mutex, MutexGuard};
 
 const RENEW_EVERY: Duration = Duration::from_secs(1);
 /// How long a tool waits until the source knows that the lease has ended.
@@ -116,5 +117,5 @@ async fn renew(source: &Peer, id: &str, terms: Terms) -> Result<Option<u64>, NoR
 }
 
 fn lock(shared: &Mutex<Shared>) -> MutexGuard<'_, Shared> {
-    shared.lock().unwrap_or_else(PoisonError::into_inner)
+    shared.lock()
 }

@@ -8,11 +8,7 @@
 mod for_backup;
 mod retention;
 
-use std::{
-    io,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use std::{io, sync::Arc, time::Duration};
 
 use emberkeep_client::Address;
 use emberkeep_storage::{Engine, Fsync, LogReader, Lsn, Position, Role, SnapshotSource};
@@ -27,14 +23,17 @@ use super::{
     record::{self, Record},
     status::Status,
 };
-use crate::node::{
-    Node,
-    access::Pass,
-    error::{Code, Error, Result},
-    operations::UNDO_AFTER,
-    replication::{Advertised, Order, REMOVED},
-    run_blocking,
-    upgrade::{FORMAT_COLLECTIONS, FORMAT_MAX, too_new},
+use crate::{
+    node::{
+        Node,
+        access::Pass,
+        error::{Code, Error, Result},
+        operations::UNDO_AFTER,
+        replication::{Advertised, Order, REMOVED},
+        run_blocking,
+        upgrade::{FORMAT_COLLECTIONS, FORMAT_MAX, too_new},
+    },
+    sync::Mutex,
 };
 
 /// Approximate length of the frames that are sent at once. A longer frame is sent whole.

@@ -3,7 +3,7 @@
 use std::{
     net::SocketAddr,
     sync::{
-        Arc, Mutex, MutexGuard,
+        Arc,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
@@ -12,7 +12,10 @@ use std::{
 use tokio::sync::Notify;
 
 use super::acl::rules::Permissions;
-use crate::node::access::Pass;
+use crate::{
+    node::access::Pass,
+    sync::{Mutex, MutexGuard},
+};
 
 /// A connection, as others see it.
 #[derive(Debug)]
@@ -109,7 +112,7 @@ impl Client {
 
     /// Locks until the guard is dropped, so call it only once per expression.
     pub fn about(&self) -> MutexGuard<'_, About> {
-        self.about.lock().expect("nothing panics under this lock")
+        self.about.lock()
     }
 
     /// Its line in `CLIENT LIST`. `now`: the uptime.

@@ -17,17 +17,20 @@ use std::{
     os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicBool, Ordering::Relaxed},
     },
     time::Duration,
 };
 
 use super::dump::{self, ReadBy};
-use crate::node::{
-    Lsn, Node,
-    error::{Code, Error, Result},
-    run_blocking,
+use crate::{
+    node::{
+        Lsn, Node,
+        error::{Code, Error, Result},
+        run_blocking,
+    },
+    sync::{Mutex, MutexGuard},
 };
 
 const NOTE: &str = ".redis-dump";
@@ -89,7 +92,7 @@ impl DumpFile {
     }
 
     fn lock(&self) -> MutexGuard<'_, Saves> {
-        self.saves.lock().unwrap_or_else(PoisonError::into_inner)
+        self.saves.lock()
     }
 
     /// `None` if the file is never written.
@@ -111,12 +114,12 @@ impl DumpFile {
         {
             tracing::warn!("cannot write the file exports/{NOTE}: {error}");
         }
-        *self.known.lock().unwrap_or_else(PoisonError::into_inner) = identity;
+        *self.known.lock() = identity;
     }
 
     /// Whether there is a file that this node has neither loaded nor written.
     fn is_unknown(&self, node: &Node) -> bool {
-        let known = self.known.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let known = self.known.lock().clone();
         self.identity().is_some_and(|now| Some(now) != known.or_else(|| node.read_note(NOTE).ok()?))
     }
 
@@ -197,7 +200,7 @@ impl DumpFile {
     }
 
     fn write(&self, node: &Node, read_by: ReadBy) -> Result<()> {
-        let _turn = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _turn = self.writing.lock();
         let (lsn, temporary) = (node.stats().appended, self.beside("emberkeep-tmp"));
         let replaced = self.replace(node, read_by, &temporary);
         if let Err(error) = replaced {

@@ -12,16 +12,19 @@
 use std::{
     collections::{BTreeMap, HashSet},
     hash::{BuildHasher, RandomState},
-    sync::{Arc, Mutex, MutexGuard},
+    sync::Arc,
     time::Duration,
 };
 
 use super::fail::Fail;
-use crate::node::{
-    AckBarrier, Cursor, DATABASES, DataType, Element, Entry, Key, Node, Role, UnixMillis,
-    error::{Code, Error},
-    run_blocking,
-    transaction::{Aborted, Transaction},
+use crate::{
+    node::{
+        AckBarrier, Cursor, DATABASES, DataType, Element, Entry, Key, Node, Role, UnixMillis,
+        error::{Code, Error},
+        run_blocking,
+        transaction::{Aborted, Transaction},
+    },
+    sync::{Mutex, MutexGuard},
 };
 
 /// The namespace of the copies.
@@ -97,7 +100,7 @@ impl Redelivery {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().expect("nothing panics under this lock")
+        self.state.lock()
     }
 
     #[inline]

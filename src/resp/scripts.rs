@@ -4,12 +4,13 @@
 use std::{
     collections::HashMap,
     sync::{
-        Arc, Mutex, MutexGuard,
+        Arc,
         atomic::{AtomicU64, AtomicUsize},
     },
 };
 
 use super::lua::Source;
+use crate::sync::{Mutex, MutexGuard};
 
 /// Scripts that only `EVAL` has sent. Some programs make a new text for each call.
 const EVALUATED_MAX: usize = 500;
@@ -44,7 +45,7 @@ struct Kept {
 
 impl Scripts {
     fn lock(&self) -> MutexGuard<'_, Cache> {
-        self.cache.lock().expect("nothing panics under this lock")
+        self.cache.lock()
     }
 
     /// `digest` is in lower case.

@@ -4,7 +4,7 @@ use std::{
     collections::BTreeMap,
     net::SocketAddr,
     sync::{
-        Arc, Mutex, MutexGuard, Weak,
+        Arc, Weak,
         atomic::{AtomicU64, Ordering},
     },
     time::Duration,
@@ -32,6 +32,7 @@ use crate::{
         Fsync, Node, glob,
         traffic::{Counters, SlowLog},
     },
+    sync::{Mutex, MutexGuard},
 };
 
 const REVOCATIONS_POLL: Duration = Duration::from_millis(250);
@@ -145,7 +146,7 @@ impl Shared {
     }
 
     pub fn activity(&self) -> MutexGuard<'_, Activity> {
-        self.activity.lock().expect("nothing panics under this lock")
+        self.activity.lock()
     }
 
     /// `None` unless this server writes a dump file.
@@ -210,7 +211,7 @@ impl Shared {
 
     /// Keys that have expired and that were evicted, hits and misses, since the last reset. `resets`: the next call counts from now.
     pub fn key_counts(&self, resets: bool) -> [u64; 4] {
-        let mut reset_at = self.reset_at.lock().expect("nothing panics under this lock");
+        let mut reset_at = self.reset_at.lock();
         let stats = self.node.stats();
         let (now, before) = ([stats.expired, stats.evictions, stats.hits, stats.misses], *reset_at);
         if resets {
@@ -281,6 +282,6 @@ impl Shared {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, Arc<Client>>> {
-        self.clients.lock().expect("nothing panics under this lock")
+        self.clients.lock()
     }
 }

@@ -3,10 +3,7 @@
 //! A batch is not a transaction: each operation runs as if it were a separate request, and needs its own permission. In a
 //! cluster, the replica sets run their parts of the batch in parallel. The results are in the order of the operations.
 
-use std::{
-    collections::{BTreeMap, HashMap, HashSet},
-    sync::{Mutex, PoisonError},
-};
+use std::collections::{BTreeMap, HashMap, HashSet};
 
 use bytes::Bytes;
 use emberkeep_client::slot_of;
@@ -29,6 +26,7 @@ use crate::{
         store::page::Paging,
     },
     placement::Owner,
+    sync::Mutex,
 };
 
 /// Maximum number of operations in a batch.
@@ -264,7 +262,7 @@ impl Room<'_> {
     }
 
     fn take(&self, bytes: usize) -> Result<()> {
-        let (share, len) = &mut *self.1.lock().unwrap_or_else(PoisonError::into_inner);
+        let (share, len) = &mut *self.1.lock();
         *len += bytes as u64;
         if *len > REPLY_LEN_MAX {
             let what = format!("the values in the reply exceed the limit of a batch, max={REPLY_LEN_MAX}");
@@ -275,7 +273,7 @@ impl Room<'_> {
     }
 
     fn with(self, results: Vec<Result<Outcome>>) -> Outcomes {
-        let (share, len) = self.1.into_inner().unwrap_or_else(PoisonError::into_inner);
+        let (share, len) = self.1.into_inner();
         Outcomes { results, len: len as usize, share }
     }
 }

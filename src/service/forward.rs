@@ -7,7 +7,7 @@
 use std::{
     collections::HashMap,
     pin::pin,
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     thread::{self, ThreadId},
 };
 
@@ -33,6 +33,7 @@ use crate::{
         replication::{Advertised, Link},
     },
     placement::FIRST,
+    sync::Mutex,
 };
 
 const NO_FORWARD: HeaderName = HeaderName::from_static(name::header::NO_FORWARD);
@@ -293,7 +294,7 @@ impl Service {
     }
 
     fn client(&self, to: &Address) -> Arc<Client> {
-        let mut clients = self.clients.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut clients = self.clients.lock();
         clients
             .entry((thread::current().id(), to.clone()))
             .or_insert_with(|| Arc::new(Client::new(to.clone(), None)))

@@ -7,7 +7,7 @@
 use std::{
     collections::HashMap,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicU64, Ordering::Relaxed},
     },
     time::Duration,
@@ -31,6 +31,7 @@ use crate::{
     name::header::{CONSISTENCY, FORWARDED_BY, MIN_SEQ, POSSIBLY_STALE, STALENESS_MS, TTL_MS},
     net::budget::Share,
     node::error::Result,
+    sync::{Mutex, MutexGuard},
 };
 
 /// How long a copy is served after it has arrived.
@@ -113,7 +114,7 @@ pub(super) fn is_plain_read(request: &Request<Body>) -> bool {
 
 impl HotCopies {
     fn forms(&self) -> MutexGuard<'_, HashMap<Form, Tracked>> {
-        self.forms.lock().unwrap_or_else(PoisonError::into_inner)
+        self.forms.lock()
     }
 
     /// Whether this key was served from a copy lately.

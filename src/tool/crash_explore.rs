@@ -7,10 +7,7 @@
 #![expect(clippy::disallowed_methods, reason = "it decides when to stop, in real time")]
 
 use std::{
-    sync::{
-        Mutex,
-        atomic::{AtomicBool, AtomicU64, Ordering},
-    },
+    sync::atomic::{AtomicBool, AtomicU64, Ordering},
     thread,
     time::{Duration, Instant},
 };
@@ -22,6 +19,8 @@ use emberkeep_storage::lab::{
     scenario::Scenario,
     shrink::shrink,
 };
+
+use crate::sync::Mutex;
 
 /// Scenarios that are tried for each planted bug.
 const SCENARIOS_MAX: u64 = 300;
@@ -85,7 +84,7 @@ pub fn run(options: Options, progress: &(dyn Fn(&Explored) + Sync)) -> Explored 
         while !stop.load(Ordering::SeqCst) {
             let n = next.fetch_add(1, Ordering::SeqCst);
             let explored = explore::explore(&Scenario::nth(options.seed, n), None);
-            let mut sum = sum.lock().expect("no panic with the sum");
+            let mut sum = sum.lock();
             sum.took = begun.elapsed();
             match explored {
                 Ok(tally) => {
@@ -110,7 +109,7 @@ pub fn run(options: Options, progress: &(dyn Fn(&Explored) + Sync)) -> Explored 
             scope.spawn(|| silently(work));
         }
     });
-    let mut sum = sum.into_inner().expect("no panic with the sum");
+    let mut sum = sum.into_inner();
     sum.found = sum.found.map(|found| silently(|| Finding::of(found.scenario, found.failure)));
     sum
 }

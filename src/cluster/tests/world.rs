@@ -134,7 +134,7 @@ impl World {
             let node = &cluster.node;
             let served =
                 || node.engine().scan(Cursor::START, Key::from(b""), 1 << 16).wait().unwrap().entries.len();
-            cluster.export.lock().unwrap().is_none()
+            cluster.export.lock().is_none()
                 && !node.throttle().is_on()
                 && node.placement().is_none_or(|placement| placement.frozen.is_empty())
                 && served() as u64 == node.stats().items

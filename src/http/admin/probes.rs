@@ -3,10 +3,7 @@
 //! Both also answer while the data is loaded: the process is then alive, but not ready. `/livez` succeeds even if the log has
 //! stopped or the disk is full: the process exits by itself if a restart helps.
 
-use std::{
-    fmt::Write,
-    sync::{Mutex, PoisonError},
-};
+use std::fmt::Write;
 
 use axum::{
     extract::{Request, State},
@@ -25,6 +22,7 @@ use crate::{
         peer::links,
     },
     node::{Greeting, error::Error},
+    sync::Mutex,
 };
 
 /// Seconds until the client may ask again.
@@ -79,12 +77,12 @@ pub struct Loading {
 impl Loading {
     /// Sets the progress, such as `log, 412 MiB of 998 MiB`.
     pub fn set(&self, progress: String) {
-        *self.progress.lock().unwrap_or_else(PoisonError::into_inner) = progress;
+        *self.progress.lock() = progress;
     }
 
     /// The progress of loading the data.
     pub(crate) fn progress(&self) -> String {
-        let progress = self.progress.lock().unwrap_or_else(PoisonError::into_inner);
+        let progress = self.progress.lock();
         if progress.is_empty() { "starting to read the data".to_owned() } else { progress.clone() }
     }
 

@@ -3,10 +3,7 @@
 //! Each request carries an API key. The connection caches the last key with its [`Pass`], so that it is not looked up for
 //! every request.
 
-use std::{
-    net::IpAddr,
-    sync::{Arc, Mutex, PoisonError},
-};
+use std::{net::IpAddr, sync::Arc};
 
 use axum::{
     extract::Request,
@@ -20,6 +17,7 @@ use crate::{
         error::Result,
     },
     service::call::Admission,
+    sync::Mutex,
 };
 
 pub(crate) const API_KEY: HeaderName = HeaderName::from_static("x-api-key");
@@ -60,7 +58,7 @@ impl Caller {
         needs: Right,
     ) -> Result<Arc<Admission>> {
         let shown = secret_of(request);
-        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.known.lock();
         let holds = |known: &&Known| known.key.as_deref() == shown && node.is_current(&known.admission.pass);
         if known.as_ref().filter(holds).is_none() {
             *known = None;

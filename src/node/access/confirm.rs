@@ -6,14 +6,14 @@
 //! later one. Logins share a question, and none waits for the answer.
 
 use std::{
-    sync::{Arc, Mutex, OnceLock, PoisonError, Weak},
+    sync::{Arc, OnceLock, Weak},
     time::Duration,
 };
 
 use tokio::{sync::Notify, time::sleep};
 
 use super::Pass;
-use crate::node::Node;
+use crate::{node::Node, sync::Mutex};
 
 /// The shortest time between two questions, and the pause after a failure.
 const ASK_EVERY: Duration = Duration::from_millis(50);
@@ -36,7 +36,7 @@ impl Node {
     pub(super) fn ask_for_revision(&self) -> Option<Answer> {
         (!self.stores_users()).then(|| {
             let questions = &self.access.questions;
-            let answer = questions.next.lock().unwrap_or_else(PoisonError::into_inner).clone();
+            let answer = questions.next.lock().clone();
             questions.is_due.notify_one();
             answer
         })
@@ -49,9 +49,7 @@ impl Node {
             if open.is_empty() {
                 questions.is_due.notified().await;
             }
-            open.push(Arc::downgrade(&std::mem::take(
-                &mut *questions.next.lock().unwrap_or_else(PoisonError::into_inner),
-            )));
+            open.push(Arc::downgrade(&std::mem::take(&mut *questions.next.lock())));
             open.retain(|answer| answer.strong_count() > 0);
             if open.is_empty() {
                 continue;

@@ -3,16 +3,13 @@
 //! A repeated guess teaches an attacker nothing, so it counts once. A client with an outdated password therefore does not lock out
 //! the others behind its address.
 
-use std::{
-    collections::HashSet,
-    hash::BuildHasher,
-    net::IpAddr,
-    sync::{Mutex, PoisonError},
-    time::Duration,
-};
+use std::{collections::HashSet, hash::BuildHasher, net::IpAddr, time::Duration};
 
 use super::throttle::Throttle;
-use crate::node::error::{Code, Error, Result};
+use crate::{
+    node::error::{Code, Error, Result},
+    sync::Mutex,
+};
 
 /// How many different wrong secrets a guesser may send in a burst. After that, one per second.
 pub(super) const WRONG_MAX: u32 = 20;
@@ -46,7 +43,7 @@ impl Guesses {
 
     /// Counts a wrong secret. Returns whether it is new.
     pub fn count(&self, guesser: Guesser, secret: &[u8], now: Duration) -> bool {
-        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.known.lock();
         if known.len() >= KNOWN_MAX {
             known.clear();
         }

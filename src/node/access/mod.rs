@@ -27,7 +27,7 @@ mod user_settings;
 use std::{
     net::IpAddr,
     sync::{
-        Arc, Mutex, OnceLock, Weak,
+        Arc, OnceLock, Weak,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
@@ -53,6 +53,7 @@ use super::{
     error::{Code, Error, Result},
     users::DEFAULT_USER,
 };
+use crate::sync::Mutex;
 
 /// Minimum length of the operator's key. A shorter one could be guessed.
 const OPERATOR_KEY_MIN: usize = 16;

@@ -2,7 +2,7 @@
 
 use std::{
     collections::{BTreeMap, HashMap},
-    sync::{Arc, PoisonError, atomic::Ordering},
+    sync::{Arc, atomic::Ordering},
 };
 
 use super::{Grant, Pass, hash, keys, own_users::OwnUsers};
@@ -50,7 +50,7 @@ impl Node {
     }
 
     pub(super) fn keys(&self) -> Arc<Table> {
-        let mut current = self.access.table.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut current = self.access.table.lock();
         if current.at != self.access_version() {
             *current = Arc::new(current.next(self, current.own.clone()));
         }
@@ -58,7 +58,7 @@ impl Node {
     }
 
     pub(super) fn set_own_users(&self, own: OwnUsers) {
-        let mut current = self.access.table.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut current = self.access.table.lock();
         self.access.own_changes.fetch_add(1, Ordering::Release);
         *current = Arc::new(current.next(self, Arc::new(own)));
     }

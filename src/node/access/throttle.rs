@@ -6,12 +6,11 @@
 use std::{
     collections::HashMap,
     hash::{BuildHasher, Hash},
-    sync::{
-        Mutex, PoisonError,
-        atomic::{AtomicU32, Ordering},
-    },
+    sync::atomic::{AtomicU32, Ordering},
     time::Duration,
 };
+
+use crate::sync::Mutex;
 
 /// Maximum number of clients with a counter of their own.
 const PARTIES_MAX: usize = 100_000;
@@ -81,7 +80,7 @@ impl<W: Hash + Eq> Throttle<W> {
     /// # Errors
     /// The time until it is allowed.
     pub(super) fn check(&self, who: &W, now: Duration) -> Result<(), Duration> {
-        let paid_until = self.paid_until.lock().unwrap_or_else(PoisonError::into_inner);
+        let paid_until = self.paid_until.lock();
         let ahead = paid_until.get(who).saturating_sub(now);
         match ahead.checked_sub(self.each() * (self.burst.load(Ordering::Relaxed) - 1)) {
             Some(wait) if !wait.is_zero() => Err(wait),
@@ -91,7 +90,7 @@ impl<W: Hash + Eq> Throttle<W> {
 
     /// Counts an event.
     pub(super) fn take(&self, who: W, now: Duration) {
-        let mut paid_until = self.paid_until.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut paid_until = self.paid_until.lock();
         let until = paid_until.get(&who).max(now) + self.each();
         paid_until.set(who, until, now);
     }
@@ -113,7 +112,7 @@ mod tests {
         throttle.take(late, now);
         assert_eq!([0, late].map(|client| throttle.check(&client, now)), [Err(Duration::from_secs(1)); 2]);
         throttle.take(late, now + SWEEP_EVERY);
-        assert_eq!(throttle.paid_until.lock().unwrap().own.len(), 1);
+        assert_eq!(throttle.paid_until.lock().own.len(), 1);
     }
 
     #[test]

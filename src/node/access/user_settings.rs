@@ -5,18 +5,21 @@
 
 use std::{
     collections::BTreeSet,
-    sync::{Arc, MutexGuard, PoisonError, atomic::Ordering},
+    sync::{Arc, atomic::Ordering},
     time::Duration,
 };
 
 use tokio::time::{Instant, sleep};
 
 use super::own_users::{OwnUsers, Record};
-use crate::node::{
-    Node, Status,
-    error::{Code, Error, Result},
-    run_blocking,
-    users::{Definitions, USERS_LEN_MAX, Users},
+use crate::{
+    node::{
+        Node, Status,
+        error::{Code, Error, Result},
+        run_blocking,
+        users::{Definitions, USERS_LEN_MAX, Users},
+    },
+    sync::MutexGuard,
 };
 
 const RECORD: &str = ".applied-users";
@@ -177,7 +180,7 @@ impl Node {
     }
 
     fn unstored(&self) -> MutexGuard<'_, String> {
-        self.access.unstored.lock().unwrap_or_else(PoisonError::into_inner)
+        self.access.unstored.lock()
     }
 
     pub(in crate::node) fn users_check(&self) -> Option<(&'static str, Status, String)> {

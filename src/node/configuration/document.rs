@@ -2,11 +2,7 @@
 //!
 //! It is in the log, so it is the same in all copies of the data set. Each change replaces the whole document with one frame.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use emberkeep_client::slot_of;
 use emberkeep_storage::{Config, Level, Scope, Settings, Share, limits::CONFIG_LEN_MAX};
@@ -26,6 +22,7 @@ use crate::{
         time::clock_lag::ClockLag,
     },
     placement::{Placement, ServedSince, Slots, autoscale::Scaling, zones::ZonePolicy},
+    sync::MutexGuard,
 };
 
 /// Users, keys and functions may grow until the document has this length. The rest is kept for revocations.
@@ -312,7 +309,7 @@ impl Node {
     /// The document, parsed once after each change. One that cannot be read is empty here, and `access` reports it.
     pub(in crate::node) fn cached_document(&self) -> Arc<Document> {
         let lsn = self.engine.config_lsn();
-        let mut cached = self.cached_document.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cached = self.cached_document.lock();
         if cached.0 != lsn {
             *cached = (lsn, Arc::new(self.document().unwrap_or_default()));
         }
@@ -326,7 +323,7 @@ impl Node {
 
     /// Locks the history and updates it. Do not lock keys while holding the guard: a script locks keys first, then calls this.
     fn history(&self) -> MutexGuard<'_, History> {
-        let mut history = self.history.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut history = self.history.lock();
         history.catch_up(&self.engine.config());
         history
     }
@@ -339,7 +336,7 @@ impl Node {
         &self,
         change: impl FnOnce(&mut Document) -> Result<T>,
     ) -> Result<(T, AckBarrier)> {
-        let _turn = self.configuring.lock().unwrap_or_else(PoisonError::into_inner);
+        let _turn = self.configuring.lock();
         let before = self.engine.config().bytes;
         let mut document = Document::parse(&before)?;
         let outcome = change(&mut document)?;

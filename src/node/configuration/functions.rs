@@ -3,18 +3,18 @@
 //!
 //! Release 84258ad cannot read a configuration that has them. So the first one needs format version 2.
 
-use std::{
-    collections::HashMap,
-    sync::{Arc, Mutex, PoisonError},
-};
+use std::{collections::HashMap, sync::Arc};
 
 use emberkeep_storage::Level;
 use serde::{Deserialize, Serialize};
 
-use crate::node::{
-    AckBarrier, Lsn, Node,
-    error::{Code, Error, Result},
-    text::{decode64, encode64},
+use crate::{
+    node::{
+        AckBarrier, Lsn, Node,
+        error::{Code, Error, Result},
+        text::{decode64, encode64},
+    },
+    sync::Mutex,
 };
 
 /// Bytes of all libraries as JSON …
@@ -112,7 +112,7 @@ impl Node {
     /// # Errors
     /// `Unsupported`.
     pub(crate) fn functions(&self, barrier: &mut AckBarrier) -> Result<Arc<Functions>> {
-        let mut known = self.functions.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.functions.0.lock();
         let at = self.engine.config_lsn();
         if known.0 != at {
             let stored = self.document()?.functions;

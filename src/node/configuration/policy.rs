@@ -1,12 +1,13 @@
 //! The names of eviction policies: our own, and those of Redis.
 
-use std::sync::{Mutex, PoisonError};
-
 use emberkeep_storage::{Engine, Scope};
 
-use crate::node::{
-    Eviction,
-    error::{Error, Result},
+use crate::{
+    node::{
+        Eviction,
+        error::{Error, Result},
+    },
+    sync::Mutex,
 };
 
 /// The policies of Redis that evict.
@@ -93,7 +94,7 @@ impl Policy {
     pub(in crate::node) fn apply(self, engine: &Engine) -> Result<()> {
         // Two changes at once must not leave the order of one with the scope of the other.
         static SWITCHING: Mutex<()> = Mutex::new(());
-        let _turn = SWITCHING.lock().unwrap_or_else(PoisonError::into_inner);
+        let _turn = SWITCHING.lock();
         // Between the two steps, no entry may be evicted that both policies protect.
         let old = Policy::of(engine);
         if (Policy { scope: self.scope, ..old }).caution() >= old.caution()

@@ -8,7 +8,7 @@ use std::{
     fmt,
     pin::Pin,
     sync::{
-        Mutex, MutexGuard, OnceLock, PoisonError, Weak,
+        OnceLock, Weak,
         atomic::{AtomicBool, Ordering},
     },
 };
@@ -18,10 +18,13 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 use super::policy::Policy;
-use crate::node::{
-    Node,
-    access::Caller,
-    error::{Error, Result},
+use crate::{
+    node::{
+        Node,
+        access::Caller,
+        error::{Error, Result},
+    },
+    sync::{Mutex, MutexGuard},
 };
 
 /// Settings, of a member's flags or of a change. `None`: none, or unchanged.
@@ -256,5 +259,5 @@ impl Node {
 }
 
 fn lock(values: &Mutex<Values>) -> MutexGuard<'_, Values> {
-    values.lock().unwrap_or_else(PoisonError::into_inner)
+    values.lock()
 }

@@ -6,7 +6,7 @@
 use std::{
     io::{self, Read, Write},
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc,
         atomic::{AtomicU64, Ordering},
     },
     time::Duration,
@@ -14,9 +14,12 @@ use std::{
 
 use emberkeep_storage::Eviction;
 
-use crate::node::{
-    Node, Role,
-    export::{NewFile, file},
+use crate::{
+    node::{
+        Node, Role,
+        export::{NewFile, file},
+    },
+    sync::Mutex,
 };
 
 const NAME: &str = ".access-state";
@@ -105,7 +108,7 @@ impl Node {
     }
 
     fn write_access_state(&self) -> io::Result<()> {
-        let mut saved = self.access_state.saved.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut saved = self.access_state.saved.lock();
         let changes = self.access_changes();
         if changes == *saved || self.is_memory_only() {
             return Ok(());

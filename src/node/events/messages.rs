@@ -7,13 +7,16 @@
 
 use std::{
     collections::VecDeque,
-    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak},
+    sync::{Arc, OnceLock, Weak},
     time::Duration,
 };
 
 use tokio::{sync::watch, time::Instant};
 
-use crate::node::AckBarrier;
+use crate::{
+    node::AckBarrier,
+    sync::{Mutex, MutexGuard},
+};
 
 /// Messages are kept for this long, up to this many bytes.
 const KEPT_FOR: Duration = Duration::from_secs(30);
@@ -105,7 +108,7 @@ impl Recent {
 
 impl Messages {
     fn lock(&self) -> MutexGuard<'_, Recent> {
-        self.recent.lock().unwrap_or_else(PoisonError::into_inner)
+        self.recent.lock()
     }
 
     /// Sets the subscribers, once.

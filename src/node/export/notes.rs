@@ -1,9 +1,6 @@
 //! Short texts that belong to one node. They are hidden files in `exports`, because every release ignores the files of that folder.
 
-use std::{
-    io::{self, Write as _},
-    sync::PoisonError,
-};
+use std::io::{self, Write as _};
 
 use emberkeep_storage::vfs::{OpenMode, read_exact_at};
 
@@ -29,7 +26,7 @@ impl Node {
 
     /// Replaces it atomically. Blocks.
     pub(crate) fn write_note(&self, name: &str, text: &str) -> io::Result<()> {
-        let _turn = self.deciding.lock().unwrap_or_else(PoisonError::into_inner);
+        let _turn = self.deciding.lock();
         let mut file = NewFile::create(&*self.vfs, &self.exports.dir(), name, format!("{name}.tmp"))?;
         file.write_all(text.as_bytes())?;
         file.publish().map(drop)

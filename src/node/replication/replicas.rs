@@ -2,7 +2,6 @@
 
 use std::{
     collections::{BTreeMap, VecDeque},
-    sync::{MutexGuard, PoisonError},
     time::Duration,
 };
 
@@ -10,7 +9,7 @@ use emberkeep_storage::{Lsn, Role};
 use tokio::time::timeout;
 
 use super::{Advertised, Replication};
-use crate::node::Node;
+use crate::{node::Node, sync::MutexGuard};
 
 /// Polling interval for the replicas that have a write.
 const CONFIRMED_POLL: Duration = Duration::from_millis(10);
@@ -65,7 +64,7 @@ impl Connected {
 
 impl Replication {
     fn replicas(&self) -> MutexGuard<'_, Replicas> {
-        self.replicas.lock().unwrap_or_else(PoisonError::into_inner)
+        self.replicas.lock()
     }
 
     /// Whether a client waits for replicas.
@@ -77,7 +76,7 @@ impl Replication {
     pub(crate) fn set_positions(&self, replicas: impl FnOnce(&BTreeMap<u64, Advertised>) -> Vec<Replica>) {
         let members = self.set().members.clone();
         let replicas = replicas(&members);
-        self.set.write().unwrap_or_else(PoisonError::into_inner).replicas = replicas;
+        self.set.write().replicas = replicas;
         self.confirmed.send_replace(());
     }
 

@@ -1,18 +1,18 @@
 //! The primary that this node follows, and how far this node is behind it.
 
-use std::{
-    sync::{MutexGuard, PoisonError, atomic::Ordering},
-    time::Duration,
-};
+use std::{sync::atomic::Ordering, time::Duration};
 
 use emberkeep_client::Address;
 use emberkeep_storage::{Lsn, Role, UnixMillis};
 use tokio::{sync::watch, time::timeout};
 
 use super::{Advertised, REMOVED, Replication};
-use crate::node::{
-    Node, Status,
-    error::{Code, Error, Result},
+use crate::{
+    node::{
+        Node, Status,
+        error::{Code, Error, Result},
+    },
+    sync::MutexGuard,
 };
 
 /// How long a request waits for a new primary of the replica set: usually there is one within two seconds.
@@ -93,7 +93,7 @@ pub enum Order {
 
 impl Replication {
     fn upstream(&self) -> MutexGuard<'_, Option<Upstream>> {
-        self.upstream.lock().unwrap_or_else(PoisonError::into_inner)
+        self.upstream.lock()
     }
 
     /// Gives the thread that follows a primary a new order.
@@ -147,19 +147,19 @@ impl Replication {
 
     /// Sets the nodes that this replica could follow instead. Empty: the node that it follows is not in a replica set.
     pub(crate) fn set_alternatives(&self, members: Vec<Address>) {
-        *self.alternatives.lock().unwrap_or_else(PoisonError::into_inner) = members;
+        *self.alternatives.lock() = members;
     }
 
     /// The node to follow next, after this one.
     pub(crate) fn alternative(&self, to: &Address) -> Option<Address> {
-        let all = self.alternatives.lock().unwrap_or_else(PoisonError::into_inner);
+        let all = self.alternatives.lock();
         let at = all.iter().position(|member| member == to).map_or(0, |at| at + 1);
         all.get(at % all.len().max(1)).filter(|next| *next != to).cloned()
     }
 
     /// Whether the node that this replica follows is in a replica set.
     pub(in crate::node) fn follows_a_set(&self) -> bool {
-        !self.alternatives.lock().unwrap_or_else(PoisonError::into_inner).is_empty()
+        !self.alternatives.lock().is_empty()
     }
 
     /// Records the primary that this node's replica set has elected. `None`: there is none yet, or it is this node. It sends

@@ -2,7 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 
@@ -69,13 +69,13 @@ pub(crate) struct SetView {
 
 impl Replication {
     pub(crate) fn set_view(&self, view: SetView) {
-        *self.view.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(view);
+        *self.view.write() = Arc::new(view);
     }
 }
 
 impl Node {
     pub(crate) fn set_view(&self) -> Arc<SetView> {
-        self.replication.view.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.replication.view.read().clone()
     }
 
     /// Whether writes wait for a long one that is still being replicated.

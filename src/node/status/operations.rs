@@ -4,7 +4,7 @@
 //! derives the operation from the replicated state, and reports it anew.
 
 use std::{
-    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
+    sync::{Arc, Weak},
     time::Duration,
 };
 
@@ -12,7 +12,10 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
 use super::finding::{Finding, Severity};
-use crate::node::Node;
+use crate::{
+    node::Node,
+    sync::{Mutex, MutexGuard},
+};
 
 /// Before its irreversible step, an operation is undone after this time without progress.
 pub(crate) const UNDO_AFTER: Duration = Duration::from_secs(20);
@@ -96,7 +99,7 @@ pub(crate) struct Progress(Arc<Mutex<Running>>);
 
 impl Progress {
     fn lock(&self) -> MutexGuard<'_, Running> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Sets the bytes of the current attempt. A higher `done` is progress.
@@ -157,7 +160,7 @@ pub(crate) struct Operations(Mutex<Vec<Weak<Mutex<Running>>>>);
 
 impl Operations {
     fn lock(&self) -> MutexGuard<'_, Vec<Weak<Mutex<Running>>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Lists an operation. The description becomes part of a finding, so it has no value that keeps changing.

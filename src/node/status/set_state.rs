@@ -1,10 +1,6 @@
 //! Whether one replica set works. A node without a set counts as a set of one.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Mutex, MutexGuard, PoisonError, atomic::Ordering},
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::atomic::Ordering, time::Duration};
 
 use emberkeep_client::Address;
 use emberkeep_storage::{Eviction, Fsync, Role, ScrubStats, Stats};
@@ -22,6 +18,7 @@ use crate::{
         sizing::Sizing,
     },
     placement::zones::ZoneState,
+    sync::{Mutex, MutexGuard},
 };
 
 /// How long a status waits for the first answer of a set.
@@ -133,7 +130,7 @@ pub(crate) struct Survey(Mutex<BTreeMap<Option<u16>, SetState>>);
 
 impl Survey {
     pub fn answers(&self) -> MutexGuard<'_, BTreeMap<Option<u16>, SetState>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -4,7 +4,7 @@
 
 use std::{
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError, Weak,
+        Arc, Weak,
         atomic::{AtomicU32, AtomicU64, Ordering},
     },
     time::Duration,
@@ -12,7 +12,10 @@ use std::{
 
 use tokio::time::sleep;
 
-use crate::node::Node;
+use crate::{
+    node::Node,
+    sync::{Mutex, MutexGuard},
+};
 
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// A thread may be busy for this long, or for as long as a script may run …
@@ -30,7 +33,7 @@ pub(in crate::node) struct Watchdog {
 
 impl Watchdog {
     fn threads(&self) -> MutexGuard<'_, Vec<(String, Weak<AtomicU32>)>> {
-        self.threads.lock().unwrap_or_else(PoisonError::into_inner)
+        self.threads.lock()
     }
 }
 

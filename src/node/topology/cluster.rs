@@ -7,7 +7,7 @@
 use std::{
     collections::{BTreeMap, HashMap},
     sync::{
-        Arc, OnceLock, PoisonError, RwLock,
+        Arc, OnceLock,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
@@ -31,6 +31,7 @@ use crate::{
         topology::{role::origin::SUPERSEDED, throttle::Throttle},
     },
     placement::{FIRST, Map, Owner, Placement, Set, autoscale::Scaling, zones::ZonePolicy},
+    sync::RwLock,
 };
 
 /// How long a request waits while no set serves its slot. Usually this takes a few milliseconds.
@@ -141,7 +142,7 @@ impl Node {
     /// The place of the set in its cluster. `None`: it is in no cluster, and has all keys.
     pub fn placement(&self) -> Option<Arc<Placement>> {
         let at = self.engine.config_lsn();
-        let known = self.cluster.placement.read().unwrap_or_else(PoisonError::into_inner);
+        let known = self.cluster.placement.read();
         if known.0 == at {
             return known.1.clone();
         }
@@ -155,7 +156,7 @@ impl Node {
         };
         let is_awaited = self.cluster.is_awaited.load(Ordering::Relaxed);
         let placement = placement.or_else(|| is_awaited.then(Placement::awaited)).map(Arc::new);
-        let mut known = self.cluster.placement.write().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.cluster.placement.write();
         self.cluster.is_fenced.store(is_fenced && !self.is_detached(), Ordering::Relaxed);
         *known = (config.lsn, placement.clone());
         placement
@@ -164,7 +165,7 @@ impl Node {
     /// Serves no key until the set is in a cluster. To be called before clients are served.
     pub fn await_cluster(&self) {
         self.cluster.is_awaited.store(true, Ordering::Relaxed);
-        *self.cluster.placement.write().unwrap_or_else(PoisonError::into_inner) = (Lsn(u64::MAX), None);
+        *self.cluster.placement.write() = (Lsn(u64::MAX), None);
     }
 
     /// Makes this node a detached copy, whose [`placement`](Self::placement) names no node but itself, `at`. To be called before
@@ -184,7 +185,7 @@ impl Node {
         );
         tracing::warn!("{notice}, dir={}", self.data_dir().display());
         self.cluster.detached.get_or_init(|| Detached { notice, at });
-        *self.cluster.placement.write().unwrap_or_else(PoisonError::into_inner) = (Lsn(u64::MAX), None);
+        *self.cluster.placement.write() = (Lsn(u64::MAX), None);
     }
 
     /// Whether this node is a copy that stays away from other nodes.
@@ -252,8 +253,7 @@ impl Node {
     /// Records that a copy of a set was refused. `/health` warns for a while. Returns false if it warns already.
     pub(crate) fn note_conflict(&self, why: &str) -> bool {
         let is_new = self.conflict().is_none();
-        *self.cluster.conflict.write().unwrap_or_else(PoisonError::into_inner) =
-            Some((self.monotonic(), why.to_owned()));
+        *self.cluster.conflict.write() = Some((self.monotonic(), why.to_owned()));
         is_new
     }
 
@@ -270,25 +270,25 @@ impl Node {
     }
 
     fn set_shortage(&self, set: Option<u16>, why: Option<String>) {
-        let mut shortages = self.cluster.shortages.write().unwrap_or_else(PoisonError::into_inner);
+        let mut shortages = self.cluster.shortages.write();
         shortages.retain(|of, (at, _)| *of != set && self.uptime_since(*at) < SHORTAGE_FOR);
         shortages.extend(why.map(|why| (set, (self.monotonic(), why))));
     }
 
     /// Why a set of the cluster is too small for its share, as far as this node knows.
     pub(crate) fn shortage(&self) -> Option<String> {
-        let shortages = self.cluster.shortages.read().unwrap_or_else(PoisonError::into_inner);
+        let shortages = self.cluster.shortages.read();
         shortages.values().find(|(at, _)| self.uptime_since(*at) < SHORTAGE_FOR).map(|(_, why)| why.clone())
     }
 
     /// Whether this set, or on the first one the set with that number, is too small for its share.
     pub(crate) fn has_shortage(&self, set: Option<u16>) -> bool {
-        let shortages = self.cluster.shortages.read().unwrap_or_else(PoisonError::into_inner);
+        let shortages = self.cluster.shortages.read();
         shortages.get(&set).is_some_and(|(at, _)| self.uptime_since(*at) < SHORTAGE_FOR)
     }
 
     fn conflict(&self) -> Option<String> {
-        let conflict = self.cluster.conflict.read().unwrap_or_else(PoisonError::into_inner).clone();
+        let conflict = self.cluster.conflict.read().clone();
         conflict.filter(|(at, _)| self.uptime_since(*at) < CONFLICT_FOR).map(|(_, why)| why)
     }
 
@@ -383,7 +383,7 @@ impl Node {
 
     /// Whether a node of another set has not answered lately.
     pub(crate) fn is_avoided(&self, node: &Advertised) -> bool {
-        let unreachable = self.cluster.unreachable.read().unwrap_or_else(PoisonError::into_inner);
+        let unreachable = self.cluster.unreachable.read();
         let since = unreachable.get(&node.http);
         since.is_some_and(|since| self.monotonic().saturating_sub(*since) < AVOIDED_FOR)
     }
@@ -441,7 +441,7 @@ impl Node {
 
     /// Records that a node of another set could not be reached.
     pub fn avoid(&self, node: &Address) {
-        let mut unreachable = self.cluster.unreachable.write().unwrap_or_else(PoisonError::into_inner);
+        let mut unreachable = self.cluster.unreachable.write();
         unreachable.insert(node.clone(), self.monotonic());
     }
 

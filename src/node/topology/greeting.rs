@@ -1,16 +1,15 @@
 //! How this node describes itself to nodes that want to form a replica set with it, and which nodes have asked.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Mutex, MutexGuard, OnceLock, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::OnceLock, time::Duration};
 
 use emberkeep_client::Address;
 use serde::Serialize;
 use tokio::time::Instant;
 
-use crate::node::configuration::upgrade::{FORMAT_FIELD, FORMAT_MAX};
+use crate::{
+    node::configuration::upgrade::{FORMAT_FIELD, FORMAT_MAX},
+    sync::{Mutex, MutexGuard},
+};
 
 /// The field of a greeting that has the `--zone` of its node.
 pub(crate) const ZONE_FIELD: &str = "zone";
@@ -37,7 +36,7 @@ impl Greeting {
             fields.extend(self.zone.get().map(|zone| (ZONE_FIELD.to_owned(), zone.as_str().into())));
         }
         let text = hello.to_string();
-        *self.text.lock().unwrap_or_else(PoisonError::into_inner) = text;
+        *self.text.lock() = text;
     }
 
     /// Adds the zone to later texts, so that a set can choose a spare by it.
@@ -51,12 +50,12 @@ impl Greeting {
 
     /// Copies the text of another greeting.
     pub fn copy(&self, other: &Greeting) {
-        *self.text.lock().unwrap_or_else(PoisonError::into_inner) = other.text();
+        *self.text.lock() = other.text();
     }
 
     /// The text.
     pub fn text(&self) -> String {
-        self.text.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.text.lock().clone()
     }
 
     /// Records that the node at this address has asked.
@@ -102,6 +101,6 @@ impl Callers {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, (Address, Instant)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }

@@ -10,13 +10,7 @@
 pub(crate) mod origin;
 pub(crate) mod restored;
 
-use std::{
-    collections::BTreeMap,
-    io::Write as _,
-    path::Path,
-    sync::{Arc, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, io::Write as _, path::Path, sync::Arc, time::Duration};
 
 use emberkeep_client::Address;
 use emberkeep_storage::{
@@ -216,7 +210,7 @@ impl Node {
     }
 
     fn decide(&self, decision: Decision) -> Result<()> {
-        let _turn = self.deciding.lock().unwrap_or_else(PoisonError::into_inner);
+        let _turn = self.deciding.lock();
         let replicas = Decision::load(&*self.vfs, self.data_dir())?.replicas;
         Decision { replicas, ..decision }.save(&*self.vfs, self.data_dir())
     }
@@ -226,7 +220,7 @@ impl Node {
     /// # Errors
     /// `Io`.
     pub(crate) fn remember_replica(&self, replica: &Address) -> Result<()> {
-        let _turn = self.deciding.lock().unwrap_or_else(PoisonError::into_inner);
+        let _turn = self.deciding.lock();
         let mut decision = Decision::load(&*self.vfs, self.data_dir())?;
         // In a replica set the members elect the primary.
         if self.is_member() || decision.replicas.last() == Some(replica) {
@@ -247,7 +241,7 @@ impl Node {
     /// # Errors
     /// `Io`.
     pub(crate) fn remember_addresses(&self, current: &BTreeMap<u64, Member>) -> Result<()> {
-        let _turn = self.deciding.lock().unwrap_or_else(PoisonError::into_inner);
+        let _turn = self.deciding.lock();
         let before = Decision::load(&*self.vfs, self.data_dir())?;
         let mut decision = before.clone();
         let set = decision.membership.as_mut().and_then(|membership| membership.set.as_mut());
@@ -285,7 +279,7 @@ impl Node {
     /// # Errors
     /// `Io`.
     pub(crate) fn old_primary_knows(&self) -> Result<()> {
-        let _turn = self.deciding.lock().unwrap_or_else(PoisonError::into_inner);
+        let _turn = self.deciding.lock();
         let decision = Decision::load(&*self.vfs, self.data_dir())?;
         // Otherwise this node has handed over its role meanwhile.
         if decision.left.is_some() {

@@ -2,7 +2,6 @@
 
 use std::{
     collections::{HashMap, VecDeque},
-    sync::{Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
@@ -21,6 +20,7 @@ use crate::{
         FIRST, Map,
         autoscale::{Advice, Curve, Fill, Load, Scaling, Step},
     },
+    sync::{Mutex, MutexGuard},
 };
 
 /// Older figures are those of a primary that has gone.
@@ -63,7 +63,7 @@ pub(in crate::node) struct Known(Mutex<Option<(Duration, Sizing)>>);
 
 impl Known {
     fn lock(&self) -> MutexGuard<'_, Option<(Duration, Sizing)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

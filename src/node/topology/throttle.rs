@@ -3,16 +3,16 @@
 //! It is a token bucket with a queue. A write passes when those before it are paid for, so no write is too large for the bucket.
 
 use std::{
-    sync::{
-        Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::atomic::{AtomicBool, Ordering},
     time::Duration,
 };
 
 use tokio::time::{Instant, sleep};
 
-use crate::placement::Slots;
+use crate::{
+    placement::Slots,
+    sync::{Mutex, MutexGuard},
+};
 
 /// What a write costs beyond the bytes of its request.
 const OVERHEAD: usize = 64;
@@ -61,7 +61,7 @@ impl Bucket {
 
 impl Throttle {
     fn lock(&self) -> MutexGuard<'_, Option<Bucket>> {
-        self.bucket.lock().unwrap_or_else(PoisonError::into_inner)
+        self.bucket.lock()
     }
 
     /// Begins to count the writes of these slots.

@@ -2,15 +2,14 @@
 //!
 //! The dashboard shows them without an external monitoring system. They are lost when the process ends.
 
-use std::{
-    collections::VecDeque,
-    sync::{Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::VecDeque, time::Duration};
 
 use emberkeep_storage::{Stats, UnixMillis, histogram::Distribution};
 
-use crate::node::Node;
+use crate::{
+    node::Node,
+    sync::{Mutex, MutexGuard},
+};
 
 /// Number of seconds that are kept.
 const KEPT: usize = 900;
@@ -65,7 +64,7 @@ impl History {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

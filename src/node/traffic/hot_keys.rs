@@ -4,11 +4,9 @@
 //! counter takes over the one with the lowest count, and inherits that count as its possible error. So after `n` reads, every
 //! key with more than `n / COUNTERS` of them has a counter, and no count is too high by more than that.
 
-use std::{
-    collections::HashMap,
-    sync::{Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::HashMap, time::Duration};
+
+use crate::sync::{Mutex, MutexGuard};
 
 /// Number of counters. A key with a smaller share of the reads than `1 / COUNTERS` may be missing.
 const COUNTERS: usize = 500;
@@ -91,7 +89,7 @@ impl Counts {
 
 impl HotKeys {
     fn windows(&self, now: Duration) -> MutexGuard<'_, (Counts, Counts)> {
-        let mut windows = self.windows.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut windows = self.windows.lock();
         if now.saturating_sub(windows.0.begun) >= WINDOW {
             let last = std::mem::replace(&mut windows.0, Counts { begun: now, ..Counts::default() });
             // After a long pause the last window is too old.

@@ -5,12 +5,11 @@
 use std::{
     collections::VecDeque,
     net::SocketAddr,
-    sync::{
-        Mutex, MutexGuard,
-        atomic::{AtomicI64, AtomicU64, AtomicUsize, Ordering},
-    },
+    sync::atomic::{AtomicI64, AtomicU64, AtomicUsize, Ordering},
     time::Duration,
 };
+
+use crate::sync::{Mutex, MutexGuard};
 
 const ARGS_MAX: usize = 32;
 const ARG_LEN_MAX: usize = 128;
@@ -137,7 +136,7 @@ impl SlowLog {
     }
 
     fn lock(&self) -> MutexGuard<'_, VecDeque<Slow>> {
-        self.entries.lock().expect("nothing panics under this lock")
+        self.entries.lock()
     }
 }
 

@@ -1,12 +1,9 @@
 //! One memory budget for all clients that do not read their replies, on all ports. Beyond it, the one that holds the most is
 //! disconnected.
 
-use std::{
-    collections::HashMap,
-    fmt,
-    net::SocketAddr,
-    sync::{Arc, Mutex, MutexGuard},
-};
+use std::{collections::HashMap, fmt, net::SocketAddr, sync::Arc};
+
+use crate::sync::{Mutex, MutexGuard};
 
 /// The default of `--max-unread`.
 pub(crate) const UNREAD_MAX: usize = 512 << 20;
@@ -35,7 +32,7 @@ struct State {
 
 impl Unread {
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock().expect("nothing panics under this lock")
+        self.0.lock()
     }
 
     pub fn set_max(&self, bytes: usize) {

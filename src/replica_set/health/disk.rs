@@ -1,10 +1,7 @@
 //! How the disk of a member is doing, measured on the writes that a commit needs.
 
 use std::{
-    sync::{
-        Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::atomic::{AtomicBool, Ordering},
     thread,
     time::Duration,
 };
@@ -13,7 +10,10 @@ use emberkeep_storage::{ErrorKind, Result};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use crate::replica_set::timing::{DISK_FULL_PAUSE, DISK_TIMES_KEPT_FOR, Timing};
+use crate::{
+    replica_set::timing::{DISK_FULL_PAUSE, DISK_TIMES_KEPT_FOR, Timing},
+    sync::{Mutex, MutexGuard},
+};
 
 /// A write may take one millisecond longer for this many bytes: 20 MB/s is not a fault.
 const BYTES_PER_MS: usize = 20_000;
@@ -148,7 +148,7 @@ impl Meter {
     }
 
     fn lock(&self) -> MutexGuard<'_, Writes> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -5,7 +5,6 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
@@ -21,6 +20,7 @@ use crate::{
         raft::{Lag, ledger::Place},
         timing::{HEARTBEAT, REPORT_EVERY, Timing},
     },
+    sync::{Mutex, MutexGuard},
 };
 
 /// The state of a member. Unknown fields are ignored, and missing ones have their default.
@@ -179,7 +179,7 @@ impl Reports {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, Known>> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+        self.known.lock()
     }
 
     /// The last answer of each member, however old.

@@ -1,14 +1,14 @@
 //! What a member keeps in memory about the nodes that are joining its set.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Mutex, MutexGuard, PoisonError},
-};
+use std::collections::BTreeMap;
 
 use tokio::{sync::Notify, time::Instant};
 
 use super::catch_up::CatchUp;
-use crate::node::joins::Joins;
+use crate::{
+    node::joins::Joins,
+    sync::{Mutex, MutexGuard},
+};
 
 #[derive(Default)]
 pub(crate) struct Newcomers {
@@ -38,6 +38,6 @@ impl Newcomers {
     }
 
     pub(super) fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }

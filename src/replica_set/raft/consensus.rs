@@ -14,7 +14,7 @@ mod timers;
 use std::{
     collections::{BTreeMap, BTreeSet},
     io,
-    sync::{Arc, MutexGuard, OnceLock, PoisonError},
+    sync::{Arc, OnceLock},
     time::Duration,
 };
 
@@ -47,9 +47,12 @@ use super::{
     peer::{Peers, Transport},
     types::{Appended, Group, LogId, Member, Types, Vote, config},
 };
-use crate::replica_set::{
-    health::disk::Disk,
-    timing::{PROPOSAL_RETRY_PAUSE, Timing},
+use crate::{
+    replica_set::{
+        health::disk::Disk,
+        timing::{PROPOSAL_RETRY_PAUSE, Timing},
+    },
+    sync::MutexGuard,
 };
 
 /// A member of a replica set. Clones share it.
@@ -63,18 +66,18 @@ pub struct Consensus {
     started: Instant,
     /// It has taken part before this start.
     has_history: bool,
-    ballot: Arc<std::sync::Mutex<Ballot>>,
+    ballot: Arc<crate::sync::Mutex<Ballot>>,
     /// Held while a group is proposed, so that groups are appended in the order of their LSNs.
     proposing: Arc<Mutex<()>>,
-    heard: Arc<std::sync::Mutex<Heard>>,
+    heard: Arc<crate::sync::Mutex<Heard>>,
     /// The last term that was seen, and when it was first seen.
-    led: Arc<std::sync::Mutex<(u64, Instant)>>,
+    led: Arc<crate::sync::Mutex<(u64, Instant)>>,
     /// Held while data are copied from another member.
     copying: Arc<Mutex<()>>,
     /// Held while the members change.
     changing: Arc<Mutex<()>>,
     /// The members that have asked to give up their votes.
-    retiring: Arc<std::sync::Mutex<BTreeSet<u64>>>,
+    retiring: Arc<crate::sync::Mutex<BTreeSet<u64>>>,
     suffrage: Arc<OnceLock<membership::SuffrageOf>>,
     /// Keeps a message of the leader from renewing the vote holdoff, between the check that it has ended and the vote.
     holdoff: Arc<Mutex<()>>,
@@ -185,7 +188,7 @@ impl Consensus {
             ballot: Arc::default(),
             proposing: Arc::default(),
             heard: Arc::default(),
-            led: Arc::new(std::sync::Mutex::new((0, Instant::now()))),
+            led: Arc::new(crate::sync::Mutex::new((0, Instant::now()))),
             copying: Arc::default(),
             changing: Arc::default(),
             retiring: Arc::default(),
@@ -325,7 +328,7 @@ impl Consensus {
     }
 
     fn heard(&self) -> MutexGuard<'_, Heard> {
-        self.heard.lock().unwrap_or_else(PoisonError::into_inner)
+        self.heard.lock()
     }
 
     /// What is added to a term to get the term of an LSN: the same for all members.

@@ -4,7 +4,7 @@ use std::{
     future::Future,
     io,
     pin::Pin,
-    sync::{Arc, Mutex, MutexGuard, PoisonError, atomic::Ordering},
+    sync::{Arc, atomic::Ordering},
     time::Duration,
 };
 
@@ -34,9 +34,12 @@ use super::{
     types::{AppendReply, LogId, Member, Source, Types, Vote, end_of},
     window::{Answered, Follower, Pipeline, Sent, Window},
 };
-use crate::replica_set::{
-    timing::{ENTRIES_WANTED_POLL, TIMEOUT_MARGIN},
-    transport::body::Body,
+use crate::{
+    replica_set::{
+        timing::{ENTRIES_WANTED_POLL, TIMEOUT_MARGIN},
+        transport::body::Body,
+    },
+    sync::{Mutex, MutexGuard},
 };
 
 /// What a message carries. Messages of one kind never wait for those of another.
@@ -169,7 +172,7 @@ impl Peer {
     }
 
     fn found(&self) -> MutexGuard<'_, Option<Option<LogId>>> {
-        self.found.lock().unwrap_or_else(PoisonError::into_inner)
+        self.found.lock()
     }
 
     /// Sends a request, and waits for the answer as long as the log keeps its entries and the term lasts. openraft

@@ -2,15 +2,11 @@
 //!
 //! A copied snapshot is unusable until the log behind it has arrived. If all members copied at once, a recovery might find no data.
 
-use std::{
-    collections::BTreeMap,
-    pin::pin,
-    sync::{Arc, Mutex, PoisonError},
-};
+use std::{collections::BTreeMap, pin::pin, sync::Arc};
 
 use tokio::time::timeout;
 
-use crate::replica_set::timing::REPORT_EVERY;
+use crate::{replica_set::timing::REPORT_EVERY, sync::Mutex};
 
 #[derive(Default)]
 pub(super) struct CopyTurns(Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<()>>>>);
@@ -23,7 +19,7 @@ impl CopyTurns {
         copy: C,
         is_silent: S,
     ) -> impl Future<Output = Option<C::Output>> + use<C, S> {
-        let turns = self.0.lock().unwrap_or_else(PoisonError::into_inner).entry(zone).or_default().clone();
+        let turns = self.0.lock().entry(zone).or_default().clone();
         async move {
             let (_turn, mut copy) = (turns.lock().await, pin!(copy));
             while !is_silent() {

@@ -12,7 +12,7 @@
 use std::{
     collections::HashMap,
     fmt,
-    sync::{Arc, Mutex, OnceLock, PoisonError},
+    sync::{Arc, OnceLock},
     time::Duration,
 };
 
@@ -30,7 +30,7 @@ use super::{
     message,
     message::{ANSWERED, BODY_LEN_MAX, Message, PROTOCOL},
 };
-use crate::{replica_set::timing::CONNECT_DEADLINE, replication::peer::Peer};
+use crate::{replica_set::timing::CONNECT_DEADLINE, replication::peer::Peer, sync::Mutex};
 
 /// Why a call has no answer.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -135,7 +135,7 @@ impl Link {
                     return Err(Refused(String::from_utf8_lossy(&body).into_owned()));
                 }
                 Ok(Err(_)) => return Err(Lost(why())),
-                Err(_) => deadline = *progress.lock().unwrap_or_else(PoisonError::into_inner) + within,
+                Err(_) => deadline = *progress.lock() + within,
             }
             if deadline <= Instant::now() {
                 return Err(Lost(too_late()));
@@ -150,7 +150,7 @@ impl Link {
 
     /// Closes the connection. Its calls fail.
     pub(crate) fn reset(&self) {
-        if let Some(connection) = self.0.connection.lock().unwrap_or_else(PoisonError::into_inner).take() {
+        if let Some(connection) = self.0.connection.lock().take() {
             connection.end.get_or_init(|| format!("the connection to {} was stuck", self.0.address));
             connection.task.abort();
         }
@@ -158,7 +158,7 @@ impl Link {
 
     /// The connection; a new one if the last has ended.
     fn connection(&self) -> Connection {
-        let mut connection = self.0.connection.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut connection = self.0.connection.lock();
         if let Some(connection) = connection.as_ref().filter(|last| !last.requests.is_closed()) {
             return connection.clone();
         }
@@ -217,7 +217,7 @@ async fn send_requests(
         if answer.is_closed() {
             continue;
         }
-        waiting.lock().unwrap_or_else(PoisonError::into_inner).insert(number, answer);
+        waiting.lock().insert(number, answer);
         if let Err(error) = message::send(&mut to, kind, number, body).await {
             return error.to_string();
         }
@@ -228,13 +228,13 @@ async fn send_requests(
 /// Returns why it has ended.
 async fn take_answers(from: impl AsyncRead + Unpin, waiting: &Waiting, progress: &Mutex<Instant>) -> String {
     let mut from = BufReader::new(from);
-    let receiving = |_| *progress.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
+    let receiving = |_| *progress.lock() = Instant::now();
     loop {
         let answer = match message::receive(&mut from, None, receiving).await {
             Ok(answer) => answer,
             Err(error) => return error.to_string(),
         };
-        let caller = waiting.lock().unwrap_or_else(PoisonError::into_inner).remove(&answer.number);
+        let caller = waiting.lock().remove(&answer.number);
         // A caller that has stopped waiting is no error, an answer without a request is one.
         match caller {
             Some(caller) => drop(caller.send(answer)),

@@ -5,7 +5,7 @@ use std::{
     io,
     pin::Pin,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
@@ -31,6 +31,7 @@ use crate::{
         timing::{HEARTBEAT, MEMBER_BACK_POLL, Timing, UNTIL_ANSWERED},
     },
     replication::peer::Peer,
+    sync::{Mutex, MutexGuard},
 };
 
 pub(crate) const FENCED: &str = "this member takes no part in its set";
@@ -289,5 +290,5 @@ impl Transport for Links {
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }

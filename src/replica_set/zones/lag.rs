@@ -2,16 +2,12 @@
 //!
 //! It is an upper bound while the member copies. Followers keep it too, so that it outlasts a failover.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Mutex, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, time::Duration};
 
 use emberkeep_storage::{Lsn, Stats};
 use tokio::time::Instant;
 
-use crate::replica_set::raft::Lag;
+use crate::{replica_set::raft::Lag, sync::Mutex};
 
 #[derive(Debug, Default)]
 pub(crate) struct LastLags(Mutex<BTreeMap<u64, Measured>>);
@@ -28,7 +24,7 @@ struct Measured {
 impl LastLags {
     /// Takes the lag of each member, where it is known.
     pub fn note(&self, lags: &BTreeMap<u64, Option<Lag>>, stats: &Stats) {
-        let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.0.lock();
         let (at, lsn, log_bytes) = (Instant::now(), stats.appended, stats.log_bytes);
         last.retain(|id, _| lags.contains_key(id));
         last.extend(
@@ -39,7 +35,7 @@ impl LastLags {
     /// Counts all data as the lag of members whose position this process has never known. Its alerts would otherwise end with a
     /// restart.
     pub fn assume_worst(&self, ids: impl Iterator<Item = u64>, uptime: Duration, stats: &Stats) {
-        let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.0.lock();
         let (at, lsn, log_bytes) = (Instant::now(), stats.appended, stats.log_bytes);
         let lag = Lag { frames: 1, bytes: stats.bytes, ms: uptime.as_millis() as u64 };
         for id in ids {
@@ -59,11 +55,6 @@ impl LastLags {
             bytes: lag.bytes + stats.log_bytes.saturating_sub(*log_bytes),
             ms: lag.ms + at.elapsed().as_millis() as u64,
         };
-        self.0
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .iter()
-            .map(|(id, last)| (*id, now(last)))
-            .collect()
+        self.0.lock().iter().map(|(id, last)| (*id, now(last))).collect()
     }
 }

@@ -3,7 +3,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     io,
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 
@@ -22,6 +22,7 @@ use crate::{
         messages::{Audience, Message, Reception},
     },
     replication::peer::Peer,
+    sync::Mutex,
 };
 
 /// The interval of looking for new nodes, and of connecting again.
@@ -55,7 +56,7 @@ struct Link {
 
 impl Link {
     fn is_up(&self) -> Option<bool> {
-        *self.is_up.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.is_up.lock()
     }
 }
 
@@ -155,7 +156,7 @@ async fn read(
     mut after: Option<(u64, u64)>,
     is_up: Arc<Mutex<Option<bool>>>,
 ) {
-    let report = |state| *is_up.lock().unwrap_or_else(PoisonError::into_inner) = Some(state);
+    let report = |state| *is_up.lock() = Some(state);
     loop {
         let mut target = format!("/v1/messages?reader={}&of={}", reader.as_str(), reader.realm(&node));
         target.extend(after.map(|(process, next)| format!("&after={process}-{next}")));

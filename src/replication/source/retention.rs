@@ -3,11 +3,7 @@
 //! A reader keeps them by its lease (`replication::lease`), or by fetching the snapshot. They are released when it says that it has
 //! finished, or has done neither for [`UNDO_AFTER`].
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use emberkeep_storage::{LogHold, Lsn, SnapshotSource};
 use tokio::time::{Instant, sleep};
@@ -19,6 +15,7 @@ use crate::{
         operations::{Kind, Progress, UNDO_AFTER},
     },
     replication::lease::Terms,
+    sync::MutexGuard,
 };
 
 const EXPIRE_EVERY: Duration = Duration::from_millis(500);
@@ -88,7 +85,7 @@ impl Retained {
 
 impl Source {
     fn retained(&self) -> MutexGuard<'_, Retained> {
-        self.retained.lock().unwrap_or_else(PoisonError::into_inner)
+        self.retained.lock()
     }
 
     /// Keeps a snapshot for one more reader. Returns its description.

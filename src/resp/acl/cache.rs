@@ -2,11 +2,14 @@
 
 use std::{
     collections::HashMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
+    sync::{Arc, Weak},
 };
 
 use super::rules::Permissions;
-use crate::node::{access::Pass, users::User};
+use crate::{
+    node::{access::Pass, users::User},
+    sync::{Mutex, MutexGuard},
+};
 
 type ByName = HashMap<String, (Weak<User>, Arc<Permissions>)>;
 
@@ -31,7 +34,7 @@ impl PermissionCache {
     }
 
     fn lock(&self) -> MutexGuard<'_, ByName> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -2,13 +2,14 @@
 
 use std::{
     collections::VecDeque,
-    sync::{
-        Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicUsize, Ordering},
-    },
+    sync::atomic::{AtomicUsize, Ordering},
 };
 
-use crate::{node::UnixMillis, resp::wire::reply::Reply};
+use crate::{
+    node::UnixMillis,
+    resp::wire::reply::Reply,
+    sync::{Mutex, MutexGuard},
+};
 
 /// The same refusal within this time is counted, if it is among so many last entries.
 const GROUPED_MS: u64 = 60_000;
@@ -101,6 +102,6 @@ impl AclLog {
     }
 
     fn lock(&self) -> MutexGuard<'_, (VecDeque<Entry>, u64)> {
-        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
+        self.entries.lock()
     }
 }

@@ -3,11 +3,14 @@
 
 use std::{
     cell::Cell,
-    sync::{Arc, Mutex, Weak},
+    sync::{Arc, Weak},
 };
 
 use super::{notifications::Notifications, tracking::Tracking};
-use crate::node::{AckBarrier, DATABASES, Effect, Node, Observed, Observer, Reason};
+use crate::{
+    node::{AckBarrier, DATABASES, Effect, Node, Observed, Observer, Reason},
+    sync::Mutex,
+};
 
 thread_local! {
     /// The client whose command this thread runs; 0 for none.
@@ -56,7 +59,7 @@ impl Changes {
     /// Starts or stops to observe the engine, after notifications or tracking have changed. Must not be called in a transaction.
     pub fn adjust(self: &Arc<Self>) {
         let Some(node) = self.node.upgrade() else { return };
-        let mut is_observing = self.is_observing.lock().expect("nothing panics under this lock");
+        let mut is_observing = self.is_observing.lock();
         let is_wanted = self.notifications.is_on() || self.tracking.is_on();
         if std::mem::replace(&mut *is_observing, is_wanted) != is_wanted {
             let changes = self.clone();

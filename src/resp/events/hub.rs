@@ -6,7 +6,7 @@
 use std::{
     collections::HashMap,
     sync::{
-        Arc, Mutex, MutexGuard,
+        Arc,
         atomic::{AtomicUsize, Ordering},
     },
 };
@@ -24,6 +24,7 @@ use crate::{
         client::Client,
         events::{channels::may_hear, sentinel::is_of_sentinel},
     },
+    sync::{Mutex, MutexGuard},
 };
 
 /// The channel on which a client of RESP2 gets invalidations.
@@ -189,7 +190,7 @@ impl Hub {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().expect("nothing panics under this lock")
+        self.state.lock()
     }
 
     pub fn subscribe(&self, kind: Kind, name: &[u8], mailbox: Mailbox) {

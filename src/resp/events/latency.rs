@@ -5,14 +5,14 @@
 
 use std::{
     collections::{BTreeMap, VecDeque},
-    sync::{
-        Mutex, MutexGuard,
-        atomic::{AtomicU64, Ordering},
-    },
+    sync::atomic::{AtomicU64, Ordering},
     time::Duration,
 };
 
-use crate::node::UnixMillis;
+use crate::{
+    node::UnixMillis,
+    sync::{Mutex, MutexGuard},
+};
 
 /// Seconds of each event that are kept.
 const SAMPLES_MAX: usize = 160;
@@ -88,7 +88,7 @@ impl Latency {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<&'static str, Series>> {
-        self.events.lock().expect("nothing panics under this lock")
+        self.events.lock()
     }
 }
 

@@ -3,12 +3,12 @@
 //!
 //! The kinds are constants, so clients cannot fill memory here.
 
-use std::{
-    collections::BTreeSet,
-    sync::{Mutex, PoisonError},
-};
+use std::collections::BTreeSet;
 
-use crate::resp::{client::Client, fail::Fail};
+use crate::{
+    resp::{client::Client, fail::Fail},
+    sync::Mutex,
+};
 
 /// Error codes that concern the operator. Clients handle the others themselves, such as `NOSCRIPT` and `ERR value is not an
 /// integer`.
@@ -23,7 +23,7 @@ impl Refusals {
     /// Logs the refusal if it is the first of its kind.
     pub fn note(&self, fail: &Fail, client: &Client) {
         let Some(kind) = kind(fail) else { return };
-        if !self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(kind) {
+        if !self.0.lock().insert(kind) {
             return;
         }
         let (name, library) = {

@@ -5,7 +5,7 @@
 use std::{
     collections::HashMap,
     sync::{
-        Arc, Mutex, MutexGuard,
+        Arc,
         atomic::{AtomicBool, Ordering},
     },
 };
@@ -14,6 +14,7 @@ use super::hub::{Hub, INVALIDATE, Mailbox, Push};
 use crate::{
     node::{Key, Lsn},
     resp::acl::rules::Permissions,
+    sync::{Mutex, MutexGuard},
 };
 
 /// The memory for the keys of all clients. Beyond it an eighth of them is invalidated.
@@ -100,7 +101,7 @@ impl Tracking {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().expect("nothing panics under this lock")
+        self.state.lock()
     }
 
     /// Whether any client tracks.

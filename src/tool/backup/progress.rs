@@ -1,17 +1,16 @@
 //! The progress of a backup or a restore. A backup also reports it to its sources, which keep their logs meanwhile.
 
-use std::{
-    cell::Cell,
-    collections::BTreeMap,
-    sync::{Mutex, MutexGuard, PoisonError},
-};
+use std::{cell::Cell, collections::BTreeMap};
 
 use emberkeep_client::Address;
 use emberkeep_storage::Lsn;
 
-use crate::replication::{
-    lease::{BackupProgress, Lease, Terms},
-    peer::Peer,
+use crate::{
+    replication::{
+        lease::{BackupProgress, Lease, Terms},
+        peer::Peer,
+    },
+    sync::{Mutex, MutexGuard},
 };
 
 /// What a backup or a restore is doing.
@@ -84,7 +83,7 @@ pub(super) struct Leases(Mutex<BTreeMap<u16, (Address, Lease)>>);
 
 impl Leases {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<u16, (Address, Lease)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Keeps the log of a set on this node, instead of an earlier source.

@@ -8,7 +8,7 @@ use std::{
     io,
     net::SocketAddr,
     sync::{
-        Arc, Mutex,
+        Arc,
         atomic::{AtomicBool, AtomicU64, Ordering::SeqCst},
     },
     time::{Duration, Instant},
@@ -25,7 +25,7 @@ use super::{
     value::{Form, Recipe},
     versions::Versions,
 };
-use crate::name::header;
+use crate::{name::header, sync::Mutex};
 
 /// Longer than any reply takes on a busy machine.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
@@ -87,17 +87,15 @@ impl Shared {
 
     /// The load is over, or a client has found that the run cannot continue.
     pub(super) fn must_stop(&self) -> bool {
-        self.is_over.load(SeqCst)
-            || !self.broken.lock().expect("no panic with the findings").is_empty()
-            || self.trouble.lock().expect("no panic with the trouble").is_some()
+        self.is_over.load(SeqCst) || !self.broken.lock().is_empty() || self.trouble.lock().is_some()
     }
 
     pub(super) fn report(&self, kind: Broken, key: Option<KeyId>, text: String) {
-        self.broken.lock().expect("no panic with the findings").push(Finding { kind, key, text });
+        self.broken.lock().push(Finding { kind, key, text });
     }
 
     fn saw(&self, key: KeyId, version: u64) {
-        let mut seen = self.seen.lock().expect("no panic with the versions");
+        let mut seen = self.seen.lock();
         let seen = seen.entry(key).or_default();
         if seen.last() != Some(&version) {
             seen.push(version);
@@ -108,7 +106,7 @@ impl Shared {
     }
 
     fn seen(&self, key: KeyId) -> Vec<u64> {
-        self.seen.lock().expect("no panic with the versions").get(&key).cloned().unwrap_or_default()
+        self.seen.lock().get(&key).cloned().unwrap_or_default()
     }
 }
 
@@ -277,7 +275,7 @@ impl Worker {
     }
 
     fn highest(&self, key: &Key) -> u64 {
-        self.shared.versions.lock().expect("no panic with the versions").highest(key.id)
+        self.shared.versions.lock().highest(key.id)
     }
 
     /// Records a reply, or that there was none. Returns false if the connection has ended.
@@ -344,7 +342,7 @@ impl Worker {
         let recipe =
             Recipe::found(key.id, content_type, &reply.body).map_err(|text| (Broken::WrongBytes, text))?;
         let version = reply.version().ok_or_else(|| malformed("a value without a version"))?;
-        let mut versions = self.shared.versions.lock().expect("no panic with the versions");
+        let mut versions = self.shared.versions.lock();
         versions.saw(version, key.id, Some(recipe.write)).map_err(|text| (Broken::Version, text))?;
         self.shared.saw(key.id, version);
         Ok(Outcome::Found { write: recipe.write, version, expires_at: reply.number(header::EXPIRES_AT) })
@@ -357,7 +355,7 @@ impl Worker {
         write: Option<WriteId>,
         highest: u64,
     ) -> Result<(), (Broken, String)> {
-        let mut versions = self.shared.versions.lock().expect("no panic with the versions");
+        let mut versions = self.shared.versions.lock();
         versions.wrote(version, key.id, write, highest).map_err(|text| (Broken::Version, text))?;
         if write.is_some() {
             self.shared.saw(key.id, version);
@@ -378,7 +376,7 @@ impl Worker {
         if body.contains("shutting-down") && self.shared.ending.load(SeqCst) {
             return Ok(Told::End);
         }
-        *self.shared.trouble.lock().expect("no panic with the trouble") = Some(body.into_owned());
+        *self.shared.trouble.lock() = Some(body.into_owned());
         Ok(Told::End)
     }
 }

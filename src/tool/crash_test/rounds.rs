@@ -296,7 +296,7 @@ impl Run {
         // data again.
         self.shared.ending.store(self.counts.set.is_some(), SeqCst);
         self.shared.bytes.store(0, SeqCst);
-        self.shared.versions.lock().expect("no panic with the versions").age();
+        self.shared.versions.lock().age();
         let parts = self.options.clients;
         let readers = (0..parts).map(|n| {
             let (shared, nodes) = (self.shared.clone(), nodes.to_vec());
@@ -366,11 +366,11 @@ impl Run {
     fn settle(&mut self, judged: Judged) -> RoundResult {
         self.counts.evicted += judged.evicted;
         let mut broken = judged.broken;
-        broken.append(&mut self.shared.broken.lock().expect("no panic with the findings"));
+        broken.append(&mut self.shared.broken.lock());
         if !broken.is_empty() {
             return Err(Stop::Broken(broken));
         }
-        if let Some(why) = self.shared.trouble.lock().expect("no panic with the trouble").take() {
+        if let Some(why) = self.shared.trouble.lock().take() {
             let text = format!("the server accepts no writes any more, so the test cannot continue: {why}");
             return Err(Stop::Trouble(text));
         }
@@ -397,7 +397,7 @@ impl Run {
 
     fn server_broken(&self, text: String) -> Stop {
         let finding = Finding { kind: Broken::Server, key: None, text };
-        let mut broken = std::mem::take(&mut *self.shared.broken.lock().expect("no panic with the findings"));
+        let mut broken = std::mem::take(&mut *self.shared.broken.lock());
         broken.push(finding);
         Stop::Broken(broken)
     }

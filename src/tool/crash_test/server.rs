@@ -6,14 +6,14 @@ use std::{
     net::SocketAddr,
     path::Path,
     process::{Child, Command, ExitStatus, Stdio},
-    sync::{Arc, Mutex, mpsc},
+    sync::{Arc, mpsc},
     thread::JoinHandle,
     time::{Duration, Instant},
 };
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::name;
+use crate::{name, sync::Mutex};
 
 /// No start and no stop takes longer, unless it hangs.
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -204,12 +204,12 @@ impl Server {
 
     /// Its output since the last call, so that a long run keeps none.
     pub(crate) fn take_output(&self) -> String {
-        std::mem::take(&mut self.output.lock().expect("no panic with the output"))
+        std::mem::take(&mut self.output.lock())
     }
 
     /// Its output so far, on both streams.
     pub fn output(&self) -> String {
-        self.output.lock().expect("no panic with the output").clone()
+        self.output.lock().clone()
     }
 }
 
@@ -240,7 +240,7 @@ fn read(
         for line in BufReader::new(stream).lines().map_while(Result::ok) {
             let url = line.strip_prefix("listening on ").and_then(|url| url.split_once("://"));
             let address = url.and_then(|(_, address)| address.parse().ok());
-            *output.lock().expect("no panic with the output") += &(line + "\n");
+            *output.lock() += &(line + "\n");
             if let (Some(address), Some(found)) = (address, &found) {
                 // The receiver is gone if the server was killed during its start.
                 found.send(address).ok();

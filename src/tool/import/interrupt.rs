@@ -3,7 +3,7 @@
 use std::{
     io::{self, Write},
     process,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     thread,
 };
 
@@ -14,7 +14,10 @@ use super::{
     source::About,
     target::{ResumeProbe, Target},
 };
-use crate::node::error::{Code, Error, Result};
+use crate::{
+    node::error::{Code, Error, Result},
+    sync::{Mutex, MutexGuard},
+};
 
 /// The key that lacks parts in the target. It is locked while a part is written.
 #[derive(Clone, Debug, Default)]
@@ -22,7 +25,7 @@ pub(crate) struct Unfinished(Arc<Mutex<Option<ResumeProbe>>>);
 
 impl Unfinished {
     pub(super) fn lock(&self) -> MutexGuard<'_, Option<ResumeProbe>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// From now on SIGTERM and SIGINT delete the key, and end the process. A second signal ends it at once.

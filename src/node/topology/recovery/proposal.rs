@@ -5,7 +5,7 @@
 
 use std::{
     path::Path,
-    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
+    sync::{Arc, OnceLock},
     time::Duration,
 };
 
@@ -17,10 +17,13 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::plan::{RecoveryPlan, read_json, write_json};
-use crate::node::{
-    Node,
-    error::{Code, Error, Result},
-    topology::role::{Decision, Membership},
+use crate::{
+    node::{
+        Node,
+        error::{Code, Error, Result},
+        topology::role::{Decision, Membership},
+    },
+    sync::{Mutex, MutexGuard},
 };
 
 /// Earlier releases ignore a name with this ending.
@@ -150,5 +153,5 @@ fn remove(vfs: &dyn Vfs, dir: &Path, name: &str) -> Result<()> {
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }

@@ -3,7 +3,6 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     io,
-    sync::PoisonError,
     time::Duration,
 };
 
@@ -244,8 +243,7 @@ impl Consensus {
     /// it answers.
     fn is_demotion(&self, old: &BTreeSet<u64>, new: &BTreeSet<u64>) -> bool {
         let retires = |id: &u64| {
-            self.retiring.lock().unwrap_or_else(PoisonError::into_inner).contains(id)
-                || is_memory_only(*id) && *id != self.id() && !self.answers(*id)
+            self.retiring.lock().contains(id) || is_memory_only(*id) && *id != self.id() && !self.answers(*id)
         };
         // With zones it may always be one, because the policy may have changed again since.
         new.is_subset(old)
@@ -255,7 +253,7 @@ impl Consensus {
     /// Notes that a member wants to be demoted. If this one has to finish that change, it does not take it for a removal.
     pub(crate) fn expect_demotion(&self, id: u64) {
         if self.members().contains_key(&id) {
-            self.retiring.lock().unwrap_or_else(PoisonError::into_inner).insert(id);
+            self.retiring.lock().insert(id);
         }
     }
 
@@ -367,7 +365,7 @@ impl Consensus {
         let metrics = self.raft.metrics();
         let now = metrics.borrow_watched();
         let heard = now.heartbeat.as_ref().and_then(|heard| heard.get(&id)?.as_ref());
-        let mut led = self.led.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut led = self.led.lock();
         if led.0 != now.current_term {
             *led = (now.current_term, Instant::now());
         }

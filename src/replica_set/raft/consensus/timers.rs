@@ -1,6 +1,6 @@
 //! When the leader sends heartbeats, and when a follower campaigns. openraft carries out both, and decides every vote.
 
-use std::{future::ready, sync::PoisonError, time::Duration};
+use std::{future::ready, time::Duration};
 
 use emberkeep_storage::random::Random;
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
@@ -47,11 +47,11 @@ impl Ballot {
 impl Consensus {
     /// Sets how this member takes part in elections.
     pub fn set_ballot(&self, ballot: Ballot) {
-        *self.ballot.lock().unwrap_or_else(PoisonError::into_inner) = ballot;
+        *self.ballot.lock() = ballot;
     }
 
     pub(super) fn ballot(&self) -> Ballot {
-        *self.ballot.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.ballot.lock()
     }
 
     /// Whether this member may support a candidate whose log ends here.

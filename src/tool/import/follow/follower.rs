@@ -4,7 +4,7 @@ use std::{
     convert::Infallible,
     io::{self, BufReader},
     sync::{
-        Arc, Mutex, PoisonError, Weak,
+        Arc, Weak,
         atomic::{AtomicU64, Ordering::Relaxed},
         mpsc,
     },
@@ -27,6 +27,7 @@ use crate::{
         DATABASES,
         import::{ATTEMPT, ImportState, STALE},
     },
+    sync::Mutex,
     tool::{
         import::{
             address::Address,
@@ -90,7 +91,7 @@ impl Followers {
     /// Ends the links to nodes that are no longer the primaries of this source.
     pub fn leave_old_primaries(&self, source: &Source) {
         for (link, primary) in self.links.iter().zip(source.primaries()) {
-            let link = link.lock().unwrap_or_else(PoisonError::into_inner).upgrade();
+            let link = link.lock().upgrade();
             link.iter().filter(|link| link.primary != *primary).for_each(|link| link.leave());
         }
     }
@@ -186,7 +187,7 @@ impl Follower {
         }
         let link =
             Link::open(&shard.primary, head.offset, from.as_ref().map(|from| (&*from.history, from.offset)))?;
-        *self.link.lock().unwrap_or_else(PoisonError::into_inner) = Arc::downgrade(&link);
+        *self.link.lock() = Arc::downgrade(&link);
         self.followed = Some(shard.primary.clone());
         let has_data = self.target.sets.all.iter().any(|set| set.position(&shard.name).is_some());
         if has_data && !recopies && link.history != head.history {

@@ -5,8 +5,10 @@ use std::{
     fs::File,
     io::{self, Read},
     os::unix::fs::FileExt,
-    sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
 };
+
+use crate::sync::{Condvar, Mutex, MutexGuard};
 
 /// A file is deleted when it has been read.
 const FILE_LEN: u64 = 64 << 20;
@@ -32,7 +34,7 @@ pub(super) struct Queue(Mutex<State>, Condvar);
 
 impl Queue {
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     pub fn push(&self, bytes: &[u8]) -> io::Result<()> {
@@ -63,10 +65,7 @@ impl Queue {
 
 impl Read for &Queue {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let mut state = self
-            .1
-            .wait_while(self.lock(), |state| state.is_empty() && !state.is_closed)
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.1.wait_while(self.lock(), |state| state.is_empty() && !state.is_closed);
         if state.is_empty() {
             return Ok(0);
         }
