@@ -24,6 +24,7 @@ pub mod cluster;
 mod compat;
 pub mod config;
 pub mod http;
+mod memory;
 pub mod metrics;
 pub mod name;
 pub mod net;

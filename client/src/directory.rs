@@ -46,7 +46,7 @@ pub(crate) struct Directory {
     /// The zone of the application.
     zone: Option<String>,
     nodes: Mutex<HashMap<Address, Arc<Node>>>,
-    known: Mutex<Known>,
+    known: Mutex<CachedMap>,
     /// Held while the map is fetched.
     learning: tokio::sync::Mutex<()>,
     /// Notified by all nodes, see [`wait_for_node`](Self::wait_for_node).
@@ -54,7 +54,7 @@ pub(crate) struct Directory {
 }
 
 #[derive(Clone, Debug, Default)]
-struct Known {
+struct CachedMap {
     map: Option<Arc<Map>>,
     /// When it was last fetched, successfully or not.
     at: Option<Instant>,
@@ -75,7 +75,7 @@ impl Directory {
         &self.seeds
     }
 
-    fn known(&self) -> MutexGuard<'_, Known> {
+    fn known(&self) -> MutexGuard<'_, CachedMap> {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -124,7 +124,7 @@ impl Directory {
     /// # Errors
     /// If no node describes the others.
     pub(crate) async fn map(self: &Arc<Self>, deadline: Instant) -> Result<Arc<Map>> {
-        let Known { map, at } = self.known().clone();
+        let CachedMap { map, at } = self.known().clone();
         if at.is_some_and(|at| at.elapsed() > OLD_AFTER) {
             self.learn_soon();
         }
@@ -215,7 +215,7 @@ impl Directory {
         self.nodes()
             .retain(|address, _| self.seeds.contains(address) || map.nodes().any(|node| node == address));
         let map = Arc::new(map);
-        *self.known() = Known { map: Some(map.clone()), at: Some(Instant::now()) };
+        *self.known() = CachedMap { map: Some(map.clone()), at: Some(Instant::now()) };
         map
     }
 

@@ -16,9 +16,9 @@ use crate::{
         error::{Code, Error, Result},
         role::{Decision, origin::Origin},
     },
-    placement::zones::parse_zone,
+    placement::zone_policy::parse_zone,
     replica_set,
-    tool::{cluster, zones},
+    tool::{cluster, zone_commands},
 };
 
 const ABOUT: &str = "\
@@ -183,11 +183,13 @@ pub(super) fn run(flags: ClusterFlags) -> Result<ExitCode, Failed> {
         Cluster::Weight { set, weight } => cluster::weigh(&url, set, weight),
         Cluster::Forget { set, .. } => cluster::forget(&url, set),
         Cluster::Upgrade { to } => cluster::upgrade(&url, to),
-        Cluster::Zones { primary: None, voting, reset: false } if voting.is_empty() => zones::show(&url),
-        Cluster::Zones { primary, voting, .. } => zones::set(&url, primary.as_deref(), &voting),
-        Cluster::Switch { zone } => zones::switch(&url, &zone),
+        Cluster::Zones { primary: None, voting, reset: false } if voting.is_empty() => {
+            zone_commands::show(&url)
+        }
+        Cluster::Zones { primary, voting, .. } => zone_commands::set(&url, primary.as_deref(), &voting),
+        Cluster::Switch { zone } => zone_commands::switch(&url, &zone),
         Cluster::Recover { zone: Some(zone), accept_data_loss, allow_missing, .. } => {
-            zones::recover(&url, &zone, accept_data_loss, allow_missing)
+            zone_commands::recover(&url, &zone, accept_data_loss, allow_missing)
         }
         Cluster::Recover { data_dir, .. } => recover(data_dir.expect("clap requires it without a zone")),
         Cluster::Attach { data_dir } => mark(

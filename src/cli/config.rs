@@ -60,7 +60,7 @@ pub(super) fn run(flags: ConfigFlags, given: &[sources::Given]) -> Result<ExitCo
         }
         Config::Show(show) => {
             show.serve.into_all_settings().map_err(Failed::usage)?;
-            shown(given, show.origin)
+            format_settings(given, show.origin)
         }
         Config::Default => commented(),
     };
@@ -69,7 +69,7 @@ pub(super) fn run(flags: ConfigFlags, given: &[sources::Given]) -> Result<ExitCo
     Ok(ExitCode::SUCCESS)
 }
 
-fn shown(given: &[sources::Given], with_origin: bool) -> String {
+fn format_settings(given: &[sources::Given], with_origin: bool) -> String {
     let mut out = String::new();
     for arg in sources::all() {
         let name = arg.get_long().expect("all settings have a long flag");

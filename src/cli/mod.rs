@@ -25,8 +25,6 @@ mod log_flags;
 mod node;
 mod notify;
 mod peers;
-mod pressure;
-mod reclaim;
 mod redis_flags;
 mod redis_server;
 mod reload;

@@ -34,13 +34,12 @@ use futures_util::FutureExt;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use self::sockets::{Sockets, Transient};
-use super::{
-    exit::Failed, files, notify, peers, pressure, reclaim, reload, replica_set, settings::MoreSettings,
-};
+use super::{exit::Failed, files, notify, peers, reload, replica_set, settings::MoreSettings};
 use crate::{
     cluster,
     config::{ServerSettings, TlsFiles, threads_on},
     http,
+    memory::{pressure, reclaim},
     net::{
         budget::Budget,
         listeners::Listeners,

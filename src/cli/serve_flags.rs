@@ -30,7 +30,7 @@ use crate::{
         error::{Error, Result},
         upgrade::FORMAT_MAX,
     },
-    placement::zones::parse_zone,
+    placement::zone_policy::parse_zone,
     replica_set::timing::Timing,
     resp,
 };

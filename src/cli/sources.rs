@@ -407,7 +407,7 @@ mod tests {
         command.get_matches_from(std::iter::once(&name::PRODUCT).chain(argv))
     }
 
-    fn shown(given: &[Given]) -> Vec<String> {
+    fn format_settings(given: &[Given]) -> Vec<String> {
         given.iter().map(|given| format!("{}={} {}", given.name, given.value, given.from)).collect()
     }
 
@@ -432,7 +432,7 @@ mod tests {
                 _ => None,
             };
             let given = given(&matches(&["--port", "3", "--config", path]), &environment).unwrap();
-            let found = shown(&given);
+            let found = format_settings(&given);
             assert!(found[0].starts_with("allow-host=a.b,c.d ") && found[0].contains(path), "{found:?}");
             assert!(found.contains(&"port=3 command line".to_owned()), "{found:?}");
             assert!(
@@ -510,7 +510,7 @@ mod tests {
         assert_eq!(given(&matches(&[]), &environment).unwrap(), []);
         let environment = |name: &str| (name == "CACHE_PORT").then(|| ":8081".into());
         assert_eq!(
-            shown(&given(&matches(&[]), &environment).unwrap()),
+            format_settings(&given(&matches(&[]), &environment).unwrap()),
             ["port=:8081 environment CACHE_PORT"]
         );
     }

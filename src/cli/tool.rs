@@ -53,7 +53,7 @@ pub(super) struct WalFlags {
 enum Wal {
     /// List the files of the log with their LSNs. Only the headers of sealed files are read.
     #[command(after_help = EXIT_CODES)]
-    Ls(Common),
+    Ls(ToolFlags),
     /// Print one line for each frame.
     #[command(after_help = EXIT_CODES)]
     Dump(Dump),
@@ -62,7 +62,7 @@ enum Wal {
     Verify(Verify),
     /// Count frames, bytes and keys.
     #[command(after_help = EXIT_CODES)]
-    Stat(Common),
+    Stat(ToolFlags),
     /// Show what a repair of a damaged log would keep; with --yes, repair it.
     #[command(after_help = format!("{REPAIR}\n{EXIT_CODES}"))]
     Repair(Repair),
@@ -80,14 +80,14 @@ pub(super) struct SnapshotFlags {
 enum Snapshot {
     /// List the snapshots.
     #[command(after_help = EXIT_CODES)]
-    Ls(Common),
+    Ls(ToolFlags),
     /// Check every byte of the snapshot that a server reads when it starts.
     #[command(after_help = EXIT_CODES)]
-    Verify(Common),
+    Verify(ToolFlags),
 }
 
 #[derive(Debug, Args)]
-struct Common {
+struct ToolFlags {
     /// Data directory
     #[arg(long, value_name = "DIR", default_value = name::DATA_DIR)]
     data_dir: PathBuf,
@@ -99,7 +99,7 @@ struct Common {
 #[derive(Debug, Args)]
 struct Dump {
     #[command(flatten)]
-    common: Common,
+    common: ToolFlags,
     /// First LSN to print [default: the first in the log]
     #[arg(long, value_name = "LSN")]
     from: Option<u64>,
@@ -120,7 +120,7 @@ struct Dump {
 #[derive(Debug, Args)]
 struct Verify {
     #[command(flatten)]
-    common: Common,
+    common: ToolFlags,
     /// Check only the log, not the snapshot
     #[arg(long)]
     log_only: bool,
@@ -129,7 +129,7 @@ struct Verify {
 #[derive(Debug, Args)]
 struct Repair {
     #[command(flatten)]
-    common: Common,
+    common: ToolFlags,
     /// Repair the data; without this flag nothing is changed
     #[arg(long)]
     yes: bool,
@@ -179,12 +179,12 @@ pub(super) fn snapshot(flags: SnapshotFlags) -> Result<ExitCode, Failed> {
 
 pub(super) fn inspect(flags: InspectFlags) -> Result<ExitCode, Failed> {
     let InspectFlags { file, data_dir, json } = flags;
-    let common = Common { data_dir: data_dir.clone().unwrap_or_default(), json };
+    let common = ToolFlags { data_dir: data_dir.clone().unwrap_or_default(), json };
     with(common, |tool| tool.inspect(&file, data_dir.as_deref()))
 }
 
 /// Runs a tool and returns its exit code. A closed stdout (`| head`) is not a failure.
-fn with(common: Common, run: impl FnOnce(&mut Tool<'_>) -> Result<u8, Error>) -> Result<ExitCode, Failed> {
+fn with(common: ToolFlags, run: impl FnOnce(&mut Tool<'_>) -> Result<u8, Error>) -> Result<ExitCode, Failed> {
     let mut out = BufWriter::new(io::stdout().lock());
     let outcome = Tool::new(common.data_dir, common.json, &mut out).and_then(|mut tool| run(&mut tool));
     // Output from before a failure is printed too.

@@ -34,7 +34,7 @@ use super::{
 use crate::{
     node::{
         Node,
-        cluster::Common,
+        cluster::ClusterMetadata,
         error::{Code, Error, Result},
         replication::{Advertised, show_id},
         upgrade::{FORMAT_OPERATIONS, FORMAT_ZONES, too_new},
@@ -201,7 +201,7 @@ impl Cluster {
     }
 
     /// Adopts the decisions of the first set. Returns when they are in the log of this one.
-    pub(super) async fn take_over(&self, common: Common) -> Result<()> {
+    pub(super) async fn take_over(&self, common: ClusterMetadata) -> Result<()> {
         let learnt = self.node.learn(common, None)?;
         self.node.wait_for(learnt).await?;
         self.news.notify_one();
@@ -488,7 +488,7 @@ impl Cluster {
         Ok(Reply::Map(self.committed_map().await?))
     }
 
-    async fn committed_map(&self) -> Result<Common> {
+    async fn committed_map(&self) -> Result<ClusterMetadata> {
         self.node.common().await?.ok_or_else(no_cluster)
     }
 

@@ -9,7 +9,9 @@ use emberkeep_client::Address;
 use emberkeep_storage::UnixMillis;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-use crate::node::{Inheritance, access::Caller, cluster::Common, replication::Advertised, users::Users};
+use crate::node::{
+    Inheritance, access::Caller, cluster::ClusterMetadata, replication::Advertised, users::Users,
+};
 
 /// The protocol is the same as within a replica set.
 pub use crate::replica_set::message::PROTOCOL;
@@ -82,7 +84,7 @@ pub(super) enum Request {
     /// Asks the old set of a move to stop serving its slots.
     Freeze(u64),
     /// Sends a set the map of the first one.
-    Learn(Common),
+    Learn(ClusterMetadata),
     /// Asks the first set for a node that waits to be taken into a replica set.
     Spare,
     /// Asks a set to upgrade its format to version 2.
@@ -108,9 +110,9 @@ pub(super) enum Request {
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Reply {
     /// The set is in the cluster, with this number.
-    Joined(u16, Common),
+    Joined(u16, ClusterMetadata),
     /// The map and the API keys, as the first set has committed them.
-    Map(Common),
+    Map(ClusterMetadata),
     /// There is nothing to return.
     Nothing,
     /// The first set has lost its last decisions, and needs the map of the sender.

@@ -17,7 +17,7 @@
 //! | `survey` | whether the other sets work |
 //! | `users` | forwards changes of users |
 //! | `spares` | replaces a dead node with one that waits |
-//! | `zones`, `recovery` | the operator's commands for zones, and for the loss of one |
+//! | `zone_switch`, `recovery` | the operator's commands for zones, and for the loss of one |
 //!
 //! Only primaries do this work, except for gossip. Their decisions are in their logs, so a new primary continues where the last
 //! one has stopped. An interrupted move is cancelled, and planned again.
@@ -45,6 +45,6 @@ mod survey;
 mod tests;
 mod upgrade;
 mod users;
-mod zones;
+mod zone_switch;
 
 pub use self::{driver::start, handlers::Cluster, hints::Hint, message::PROTOCOL};

@@ -15,7 +15,7 @@ use crate::{
     node::{
         error::{Code, Error, Result},
         replication::Advertised,
-        zones::ZONE_FIELD,
+        zone_state::ZONE_FIELD,
     },
     replica_set::link::{Link, LinkError},
     replication::{

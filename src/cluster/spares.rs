@@ -23,7 +23,7 @@ use crate::{
         error::Result,
         operations::{Kind, Progress},
     },
-    placement::{FIRST, zones::ZoneState},
+    placement::{FIRST, zone_policy::ZoneState},
     replica_set::timing::undone_pause,
     replication::peer::NoReply,
 };

@@ -8,7 +8,7 @@ use axum::{extract::Request as HttpRequest, http::Method, response::Response};
 use super::{
     admin::{
         api_keys, cluster, config, durability, exports, history, hot_keys, metrics, probes, replica_set,
-        replication, snapshots, stats, status, zones,
+        replication, snapshots, stats, status, zone_routes,
     },
     api::{batch, compat, explain, listing, updates, values, watch},
     endpoint::{Policy, Route, Subject, Timeout},
@@ -110,9 +110,9 @@ routes! {
     POST "/cluster/sets/{number}", Arrange Cluster Admin Problem Request cluster::weigh, [weight] [] [200 Report], "Changes the share of the keys that a replica set has. With `?weight=2` it has twice as many as with `1`. With `0` all its keys move to other sets, and then it can be stopped." "";
     DELETE "/cluster/sets/{number}", Arrange Cluster Admin Problem Request cluster::forget, [] [] [200 Report], "Removes a replica set that has lost all its disks. The entries that only it had are lost. Refused while the set answers." "";
     POST "/cluster/upgrade", Arrange Here Admin Problem Export cluster::upgrade, [format_to] [] [200 Report], "Upgrades the data of all replica sets, or of a single node, to format version 2, which collections need, or to the version in `to`. Preview 2 reads only version 1, preview 3 up to 2, and release 0.2.0 up to 3. A set with a member that cannot read it or does not answer is not upgraded, and the error names it." "";
-    POST "/cluster/zones", Arrange Cluster Admin Problem Request zones::set, [primary voting] [] [200 Report], "Sets the zone of the primaries with `?primary=`, and the zones that vote with `&voting=a,b`; a missing one means any or all. Replies when that is stored. All sets follow it when `zones.pending` of `/cluster/status` is empty." "";
-    POST "/cluster/switch", Arrange Cluster Admin Problem Request zones::switch, [zone] [] [200 Report], "Makes `?zone=` the zone of the primaries, and the only voting one if it does not vote yet. No write is lost. Replies when that is stored." "";
-    POST "/cluster/recover", Operate Here Admin Problem Export zones::recover, [zone accept_data_loss allow_missing] [] [200 Report], "After the loss of the voting site: reports the last write of each set in `?zone=`, which must be that of this node. With `&accept_data_loss=true` the members there restart, and continue without the others." "";
+    POST "/cluster/zones", Arrange Cluster Admin Problem Request zone_routes::set, [primary voting] [] [200 Report], "Sets the zone of the primaries with `?primary=`, and the zones that vote with `&voting=a,b`; a missing one means any or all. Replies when that is stored. All sets follow it when `zones.pending` of `/cluster/status` is empty." "";
+    POST "/cluster/switch", Arrange Cluster Admin Problem Request zone_routes::switch, [zone] [] [200 Report], "Makes `?zone=` the zone of the primaries, and the only voting one if it does not vote yet. No write is lost. Replies when that is stored." "";
+    POST "/cluster/recover", Operate Here Admin Problem Export zone_routes::recover, [zone accept_data_loss allow_missing] [] [200 Report], "After the loss of the voting site: reports the last write of each set in `?zone=`, which must be that of this node. With `&accept_data_loss=true` the members there restart, and continue without the others." "";
     GET "/v1/cluster/link", Peer Here Admin Problem Request links::cluster_link, [] [] [], "A connection for requests between replica sets." "";
     GET "/v1/messages", Peer Here Admin Problem Request links::messages, [] [] [], "The messages of publish and subscribe, for the other nodes." "";
     GET "/v1/set/hello", Peer Here Admin Problem Request links::hello, [] [] [], "Describes this node to nodes that want to form a replica set with it." "";

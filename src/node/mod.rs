@@ -94,11 +94,11 @@ pub(crate) use self::{
     configuration::{
         functions, inheritance::Inheritance, joins, policy::Policy, set_settings, upgrade, users,
     },
-    entries::{import, store, transaction},
+    entries::{import_mode, store, transaction},
     events::messages,
     status::{finding, operations, set_state, verdict},
     time::{clock_lag, skew},
-    topology::{recovery, sizing, zones},
+    topology::{recovery, sizing, zone_state},
 };
 pub use crate::compat::node::*;
 use crate::sync::Mutex;
@@ -162,9 +162,9 @@ pub struct Node {
     greeting: Greeting,
     set_settings: set_settings::SetSettings,
     gate: upgrade::Gate,
-    zones: zones::Known,
+    zones: zone_state::Known,
     sizing: sizing::Known,
-    functions: functions::Known,
+    functions: functions::FunctionCache,
     pub(crate) messages: messages::Messages,
 }
 
@@ -305,9 +305,9 @@ impl Node {
             greeting: Greeting::default(),
             set_settings,
             gate: upgrade::Gate::default(),
-            zones: zones::Known::default(),
+            zones: zone_state::Known::default(),
             sizing: sizing::Known::default(),
-            functions: functions::Known::default(),
+            functions: functions::FunctionCache::default(),
             messages: messages::Messages::default(),
         };
         match opening {

@@ -20,7 +20,7 @@ mod map;
 mod ring;
 mod served;
 mod slots;
-pub(crate) mod zones;
+pub(crate) mod zone_policy;
 
 use std::collections::BTreeSet;
 
@@ -114,8 +114,13 @@ impl Placement {
     }
 
     /// Whether a slot is on its way to this set.
-    pub fn is_coming(&self, slot: u16) -> bool {
+    pub fn is_migrating_in(&self, slot: u16) -> bool {
         self.coming().is_some_and(|(_, listed)| listed.slots.has(slot))
+    }
+
+    /// The earlier name of [`is_migrating_in`](Self::is_migrating_in).
+    pub fn is_coming(&self, slot: u16) -> bool {
+        self.is_migrating_in(slot)
     }
 
     /// The move that brings slots to this set, with its number.

@@ -261,9 +261,9 @@ fn a_drained_set_stays_while_slots_are_on_their_way_to_it() {
 #[test]
 fn only_the_old_set_freezes_a_move_and_only_the_new_one_expects_it() {
     let roles =
-        [2, 3, 4].map(view_of).map(|mut set| (set.is_changing(), set.freeze(MOVE), set.is_coming(14)));
+        [2, 3, 4].map(view_of).map(|mut set| (set.is_changing(), set.freeze(MOVE), set.is_migrating_in(14)));
     assert_eq!(roles, [(true, true, false), (true, false, true), (false, false, false)]);
-    assert!(!view_of(3).is_coming(15));
+    assert!(!view_of(3).is_migrating_in(15));
     assert!(Placement::awaited().is_awaited() && !view_of(FIRST).is_awaited());
 }
 

@@ -46,8 +46,9 @@ mod shared;
 mod wire;
 
 pub(crate) use self::{
+    acl::user_rules::define_user,
     command::{
-        admin::{config::LOG_LEVELS, numbers::Number, user_rules::define_user},
+        admin::{config::LOG_LEVELS, numbers::Number},
         renaming::rename_command,
     },
     conn::{serve_loading_on, serve_sentinel, serve_with},

@@ -27,7 +27,7 @@ impl Service {
         let local = || async {
             let staleness = self.node.staleness().map(|age| age.as_millis() as u64);
             let entry = self.node.get_in(call.key(key)).await?.ok_or_else(Error::key_not_found)?;
-            let value = self.shown(&entry, paging).await?;
+            let value = self.render_value(&entry, paging).await?;
             let reply = Found {
                 len: value.len() as u64,
                 value: Body::from(value),
@@ -102,7 +102,7 @@ impl Service {
     }
 
     /// The value of a string, or a page of a collection.
-    pub(crate) async fn shown(&self, entry: &Entry, paging: &Paging) -> Result<Bytes> {
+    pub(crate) async fn render_value(&self, entry: &Entry, paging: &Paging) -> Result<Bytes> {
         match self.node.page(entry, paging).await? {
             Some(page) => self.json(page).await,
             None => self.value(entry).await,

@@ -11,7 +11,7 @@ use super::{
     members::{change, members},
     node::ask,
     waiting::{operations, with_progress},
-    zones,
+    zone_commands,
 };
 use crate::node::upgrade::{FORMAT_COLLECTIONS, describe_format};
 use crate::{
@@ -76,7 +76,7 @@ pub fn status(node: &Address, as_json: bool) -> Result<(String, bool)> {
         out = out + "\n" + &sets(&reply["cluster"]);
     }
     if !reply["zones"].is_null() {
-        out = out + "\n" + &zones::describe(&reply);
+        out = out + "\n" + &zone_commands::describe(&reply);
     }
     for spare in reply["spares"].as_array().into_iter().flatten().filter_map(Value::as_str) {
         writeln!(out, "spare: {spare} replaces a node that fails")

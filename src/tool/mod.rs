@@ -19,7 +19,7 @@ mod output;
 pub(crate) mod progress;
 pub mod svg;
 mod waiting;
-pub(crate) mod zones;
+pub(crate) mod zone_commands;
 
 use tokio::runtime::{Builder, Runtime};
 

@@ -29,7 +29,7 @@ use crate::{
     node::{
         Fsync, Node, Opening, Role,
         error::{Code, Error, Result},
-        import::ImportState,
+        import_mode::ImportState,
         upgrade::FORMAT_ZONES,
     },
     resp::Loader,

@@ -17,11 +17,11 @@ use self::slots::{Log, recency};
 use super::inquiry::{Answer, Answers};
 use crate::{
     node::{
-        cluster::Common,
+        cluster::ClusterMetadata,
         recovery::{RecoveryPlan, Survivor},
         role::{Formed, Member},
     },
-    placement::{Advertised, FIRST, Slots, zones::ZonePolicy},
+    placement::{Advertised, FIRST, Slots, zone_policy::ZonePolicy},
 };
 
 /// The lost site may still hold elections. Its terms stay below the new ones, so that no version names two values.
@@ -60,7 +60,7 @@ pub(super) struct Situation<'a> {
     newest: &'a Survivor,
     sets: BTreeMap<u16, Remains<'a>>,
     /// The newest cluster, with each slot in the set that has its keys.
-    common: Option<Common>,
+    common: Option<ClusterMetadata>,
     missing: BTreeMap<u16, Slots>,
 }
 
@@ -308,7 +308,7 @@ impl<'a> Situation<'a> {
     }
 
     /// Lists only the founders, which report the others. A set without one has no address, and waits for `cluster forget`.
-    fn new_cluster(&self, mut common: Common, name: String, policy: &ZonePolicy) -> Common {
+    fn new_cluster(&self, mut common: ClusterMetadata, name: String, policy: &ZonePolicy) -> ClusterMetadata {
         (common.map.cluster, common.zones) = (name, policy.clone());
         common.map.epoch += 1;
         common.map.moves.clear();

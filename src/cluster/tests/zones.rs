@@ -12,9 +12,9 @@ use crate::{
         error::{Code, Error, Result},
         recovery::{RecoveryStep, Survivor},
         upgrade::FORMAT_ZONES,
-        zones::ZonedSet,
+        zone_state::ZonedSet,
     },
-    placement::zones::ZonePolicy,
+    placement::zone_policy::ZonePolicy,
 };
 
 /// A link that fails when the old set first freezes its slots, until the test repairs it.

@@ -37,7 +37,7 @@ struct Wanted {
 }
 
 pub(crate) async fn list(State(app): Shared) -> Result<Response> {
-    let keys: Vec<Value> = app.node.list_keys()?.iter().map(shown).collect();
+    let keys: Vec<Value> = app.node.list_keys()?.iter().map(key_json).collect();
     Ok(json_reply(json!({ "keys": keys })))
 }
 
@@ -80,7 +80,7 @@ async fn share(app: &App, barrier: &AckBarrier) -> Result<()> {
     Ok(())
 }
 
-fn shown(key: &KeyInfo) -> Value {
+fn key_json(key: &KeyInfo) -> Value {
     let Grant { name, right, prefix, databases } = &key.grant;
     json!({
         "id": key.id,

@@ -20,7 +20,7 @@ use crate::{
         error::{Code, Error},
         upgrade::{FORMAT_COLLECTIONS, FORMAT_MAX},
     },
-    placement::{Advertised, Move, Placement, Set, zones::ZoneState},
+    placement::{Advertised, Move, Placement, Set, zone_policy::ZoneState},
 };
 
 /// The cluster as this node knows it.

@@ -14,4 +14,4 @@ pub(super) mod replication;
 pub(super) mod snapshots;
 pub(super) mod stats;
 pub(super) mod status;
-pub(super) mod zones;
+pub(super) mod zone_routes;

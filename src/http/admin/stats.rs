@@ -85,7 +85,7 @@ fn grouped(mut flat: Map<String, Value>) -> Map<String, Value> {
 
 fn memory(app: &App) -> Value {
     let stats = app.node.stats();
-    let known = Known {
+    let known = AccountedMemory {
         // As charged: keys, values, slots, table, timers, and the data of the eviction policy.
         entries: app.node.resident_bytes(&stats),
         tombstones: stats.tombstone_bytes,
@@ -97,7 +97,7 @@ fn memory(app: &App) -> Value {
 
 /// Memory that the server accounts for, in bytes.
 #[derive(Default)]
-struct Known {
+struct AccountedMemory {
     entries: u64,
     tombstones: u64,
     log_buffers: u64,
@@ -105,8 +105,13 @@ struct Known {
 }
 
 /// Values that the system does not report are null.
-fn report(known: &Known, resident: Option<Resident>, heap: Option<Heap>, allowed: Option<Allowed>) -> Value {
-    let Known { entries, tombstones, log_buffers, large_requests } = *known;
+fn report(
+    known: &AccountedMemory,
+    resident: Option<Resident>,
+    heap: Option<Heap>,
+    allowed: Option<Allowed>,
+) -> Value {
+    let AccountedMemory { entries, tombstones, log_buffers, large_requests } = *known;
     // Resident memory beyond the heap in use, but at most the free part of the heap.
     let allocator_free = match (resident, heap) {
         (Some(resident), Some(heap)) => resident.anonymous.saturating_sub(heap.in_use).min(heap.free),
@@ -147,14 +152,17 @@ mod tests {
         for (entries, heap) in
             [0, 400, 5000].into_iter().flat_map(|entries| heaps.map(|heap| (entries, heap)))
         {
-            let known = Known { entries, tombstones: 10, log_buffers: 20, large_requests: 30 };
+            let known = AccountedMemory { entries, tombstones: 10, log_buffers: 20, large_requests: 30 };
             let value = report(&known, Some(resident), heap, None);
             assert_eq!((sum(&value), value["resident_bytes"].as_i64()), (1000, Some(1000)), "{value}");
         }
         let in_use = Some(Heap { in_use: 600, free: 90 });
-        let value = report(&Known::default(), Some(resident), in_use, None);
+        let value = report(&AccountedMemory::default(), Some(resident), in_use, None);
         assert_eq!(value["lines"]["allocator_free_bytes"], 90, "never more than is free: {value}");
-        assert_eq!(report(&Known::default(), None, None, None)["lines"]["unaccounted_bytes"], Value::Null);
+        assert_eq!(
+            report(&AccountedMemory::default(), None, None, None)["lines"]["unaccounted_bytes"],
+            Value::Null
+        );
     }
 
     #[test]

@@ -103,7 +103,8 @@ pub(crate) async fn run(State(app): Shared, request: Request) -> Result<Response
     };
     let Outcomes { results, len, share } = pending.reply;
     let json = move || {
-        Ok(share.hold(json!({ "results": Vec::from_iter(results.into_iter().map(shown)) }).to_string()))
+        Ok(share
+            .hold(json!({ "results": Vec::from_iter(results.into_iter().map(outcome_json)) }).to_string()))
     };
     let mut response = json_text(run_for(len, json).await?);
     response.extensions_mut().insert(pending.effect);
@@ -165,7 +166,7 @@ fn op_of(text: &str) -> NodeResult<Op> {
     Ok(Op { key, action, guard })
 }
 
-fn shown(result: NodeResult<Outcome>) -> Value {
+fn outcome_json(result: NodeResult<Outcome>) -> Value {
     match result {
         Ok(Outcome::Found { value, version, ttl_ms, media_type }) => {
             let mut fields = Map::from_iter([("status".to_owned(), 200.into())]);

@@ -117,7 +117,7 @@ pub(crate) async fn get(State(app): Shared, request: Request) -> Result<Response
         return values::answer(&app, read, found).await;
     }
     let entry = found.ok_or_else(Error::key_not_found)?;
-    let value = app.service.shown(&entry, &paging).await?;
+    let value = app.service.render_value(&entry, &paging).await?;
     let (now, described_entry) = (app.node.now(), entry.clone());
     let json = run_for(value.len(), move || Ok(described(&described_entry, &value, now).to_string())).await?;
     let mut response = json_text(json);

@@ -29,7 +29,7 @@ enum Tags {
 
 /// The result of the conditions of a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Verdict {
+pub(crate) enum Precondition {
     /// The entry.
     Send,
     /// 304: the client has it.
@@ -42,14 +42,14 @@ pub(crate) enum Verdict {
 ///
 /// # Errors
 /// `InvalidArgument` if a header is malformed.
-pub(crate) fn judge_read(request: &HeaderMap, current: Option<u64>) -> Result<Verdict> {
+pub(crate) fn judge_read(request: &HeaderMap, current: Option<u64>) -> Result<Precondition> {
     if let Some(tags) = tags(request, &header::IF_MATCH)? {
         let matches = match tags {
             Tags::Any => current.is_some(),
             Tags::List(list) => current.is_some_and(|version| list.contains(&(version, false))),
         };
         if !matches {
-            return Ok(Verdict::Failed);
+            return Ok(Precondition::Failed);
         }
     }
     let matches = match tags(request, &header::IF_NONE_MATCH)? {
@@ -57,7 +57,7 @@ pub(crate) fn judge_read(request: &HeaderMap, current: Option<u64>) -> Result<Ve
         Some(Tags::Any) => current.is_some(),
         Some(Tags::List(list)) => list.iter().any(|(version, _)| Some(*version) == current),
     };
-    Ok(if matches { Verdict::NotModified } else { Verdict::Send })
+    Ok(if matches { Precondition::NotModified } else { Precondition::Send })
 }
 
 /// No entry has version 0, so neither an entry nor its absence meets this.
@@ -214,17 +214,18 @@ mod tests {
 
     #[test]
     fn a_read_judges_if_match_first() {
-        let verdict = |lines: &[(HeaderName, &str)], current| judge_read(&request(lines), current).unwrap();
-        assert_eq!(verdict(&[], None), Verdict::Send);
-        assert_eq!(verdict(&[(NONE, "\"7\"")], Some(7)), Verdict::NotModified);
-        assert_eq!(verdict(&[(NONE, "W/\"7\"")], Some(7)), Verdict::NotModified);
-        assert_eq!(verdict(&[(NONE, "\"7-gzip\"")], Some(7)), Verdict::NotModified);
-        assert_eq!(verdict(&[(MATCH, "\"7-zstd\"")], Some(7)), Verdict::Send);
-        assert_eq!(verdict(&[(NONE, "*")], Some(7)), Verdict::NotModified);
-        assert_eq!(verdict(&[(NONE, "*")], None), Verdict::Send);
-        assert_eq!(verdict(&[(NONE, "\"8\"")], Some(7)), Verdict::Send);
-        assert_eq!(verdict(&[(MATCH, "\"8\""), (NONE, "\"7\"")], Some(7)), Verdict::Failed);
-        assert_eq!(verdict(&[(MATCH, "\"7\""), (NONE, "\"7\"")], Some(7)), Verdict::NotModified);
-        assert_eq!(verdict(&[(MATCH, "*")], None), Verdict::Failed);
+        let precondition =
+            |lines: &[(HeaderName, &str)], current| judge_read(&request(lines), current).unwrap();
+        assert_eq!(precondition(&[], None), Precondition::Send);
+        assert_eq!(precondition(&[(NONE, "\"7\"")], Some(7)), Precondition::NotModified);
+        assert_eq!(precondition(&[(NONE, "W/\"7\"")], Some(7)), Precondition::NotModified);
+        assert_eq!(precondition(&[(NONE, "\"7-gzip\"")], Some(7)), Precondition::NotModified);
+        assert_eq!(precondition(&[(MATCH, "\"7-zstd\"")], Some(7)), Precondition::Send);
+        assert_eq!(precondition(&[(NONE, "*")], Some(7)), Precondition::NotModified);
+        assert_eq!(precondition(&[(NONE, "*")], None), Precondition::Send);
+        assert_eq!(precondition(&[(NONE, "\"8\"")], Some(7)), Precondition::Send);
+        assert_eq!(precondition(&[(MATCH, "\"8\""), (NONE, "\"7\"")], Some(7)), Precondition::Failed);
+        assert_eq!(precondition(&[(MATCH, "\"7\""), (NONE, "\"7\"")], Some(7)), Precondition::NotModified);
+        assert_eq!(precondition(&[(MATCH, "*")], None), Precondition::Failed);
     }
 }

@@ -9,7 +9,7 @@ use axum::{
     response::Response,
 };
 
-use super::conditional::{self, Verdict};
+use super::conditional::{self, Precondition};
 use crate::{
     http::{
         App,
@@ -44,13 +44,13 @@ pub(super) fn applies(entry: &Entry, paging: &Paging) -> bool {
 
 /// The reply to a read that this module [`applies`] to.
 pub(super) async fn answer(app: &App, read: Read<'_>, entry: &Entry) -> Result<Response> {
-    let verdict = conditional::judge_read(read.headers, Some(entry.version()))?;
-    if verdict == Verdict::Failed {
+    let precondition = conditional::judge_read(read.headers, Some(entry.version()))?;
+    if precondition == Precondition::Failed {
         return Err(Error::precondition_failed(Some(entry.version())).into());
     }
     let page = app.node.page(entry, read.paging).await?.expect("a cursor for a string is an error");
     representation::choose(read.headers, None)?;
-    let mut response = if verdict == Verdict::NotModified && !page.is_newer_than_version() {
+    let mut response = if precondition == Precondition::NotModified && !page.is_newer_than_version() {
         let mut response = reply(StatusCode::NOT_MODIFIED, Body::empty());
         headers::put_version(response.headers_mut(), entry, None, &app.node);
         response

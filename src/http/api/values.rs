@@ -14,7 +14,7 @@ use axum::{
 };
 
 use super::{
-    conditional::{self, Verdict},
+    conditional::{self, Precondition},
     key,
     pages::{self, Read},
 };
@@ -131,13 +131,13 @@ struct Judged {
 
 fn judged(app: &App, request: &HeaderMap, found: Option<Entry>) -> Result<Judged> {
     let version = found.as_ref().map(Entry::version);
-    let verdict = conditional::judge_read(request, version)?;
-    if verdict == Verdict::Failed {
+    let precondition = conditional::judge_read(request, version)?;
+    if precondition == Precondition::Failed {
         return Err(Error::precondition_failed(version).into());
     }
     let entry = found.ok_or_else(Error::key_not_found)?;
     let form = representation::choose(request, entry.codec())?;
-    if verdict == Verdict::NotModified {
+    if precondition == Precondition::NotModified {
         let mut response = reply(StatusCode::NOT_MODIFIED, Body::empty());
         headers::put_version(response.headers_mut(), &entry, form, &app.node);
         representation::put_vary(response.headers_mut());

@@ -48,7 +48,7 @@ pub(crate) async fn watch(State(app): Shared, mut request: Request) -> Result<Re
     let pieces = app.service.watch_here(&call, &wanted).await?.map(move |events| {
         let mut piece = std::mem::take(&mut first).to_owned();
         match events {
-            Ok(events) => piece.extend(events.into_iter().map(|event| shown(event, is_event_source))),
+            Ok(events) => piece.extend(events.into_iter().map(|event| format_event(event, is_event_source))),
             Err(error) => piece.push_str(&end(&error)),
         }
         Ok::<_, Infallible>(piece)
@@ -92,7 +92,7 @@ fn end(error: &Error) -> String {
     format!("event: end\ndata: {}\n\n", json!({ "code": error.code().as_str(), "detail": error.detail() }))
 }
 
-fn shown(event: Event, is_event_source: bool) -> String {
+fn format_event(event: Event, is_event_source: bool) -> String {
     let id = event.position.map_or_else(|| ":".to_owned(), |position| format!("id: {position}"));
     let Some(kind) = event.kind else {
         // Some libraries ignore an id without data, and would reconnect without a position.

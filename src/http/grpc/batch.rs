@@ -47,7 +47,9 @@ pub(super) async fn batch(app: Arc<App>, request: Request) -> Result<Response> {
     }
     let ops: Vec<_> = operations.into_iter().map(op_of).collect();
     let Outcomes { results, share, .. } = app.service.batch(&call, &ops).await?;
-    Ok(reply(share.hold(framed(&BatchResponse { outcomes: results.into_iter().map(shown).collect() }))))
+    Ok(reply(
+        share.hold(framed(&BatchResponse { outcomes: results.into_iter().map(outcome_message).collect() })),
+    ))
 }
 
 /// Counts the operations first: an empty one has two bytes in the message, and fifty times as many in memory.
@@ -84,7 +86,7 @@ fn op_of(operation: Operation) -> Result<Op> {
     Ok(Op { key: operation.key, action, guard })
 }
 
-fn shown(result: Result<Outcome>) -> messages::Outcome {
+fn outcome_message(result: Result<Outcome>) -> messages::Outcome {
     let done = messages::Outcome::default();
     match result {
         Ok(Outcome::Found { value, version, ttl_ms, media_type }) => {

@@ -40,7 +40,7 @@ pub(super) async fn watch(app: Arc<App>, request: Request) -> Result<Response> {
             .map_err(|_| Error::invalid("set must be the number of a replica set"))?,
     };
     let frames = |events: Vec<Event>| {
-        Vec::from_iter(events.into_iter().map(|event| framed(&shown(event)))).concat().into()
+        Vec::from_iter(events.into_iter().map(|event| framed(&event_message(event)))).concat().into()
     };
     Ok(stream(app.service.watch(&call, &wanted).await?.map_ok(frames), deadline))
 }
@@ -56,7 +56,7 @@ fn number_of(kind: EventKind) -> i32 {
     })
 }
 
-fn shown(event: Event) -> WatchResponse {
+fn event_message(event: Event) -> WatchResponse {
     let PutEvent { version, content_type, len, value } = event.put.unwrap_or_default();
     WatchResponse {
         position: event.position.map(|position| position.to_string()).unwrap_or_default(),

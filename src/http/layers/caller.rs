@@ -26,12 +26,12 @@ pub(crate) const API_KEY: HeaderName = HeaderName::from_static("x-api-key");
 #[derive(Debug)]
 pub(crate) struct Caller {
     pub(crate) address: IpAddr,
-    known: Mutex<Option<Known>>,
+    known: Mutex<Option<LastAdmission>>,
 }
 
 /// The last key and its pass.
 #[derive(Debug)]
-struct Known {
+struct LastAdmission {
     /// The key itself, because either of two headers can carry it.
     key: Option<Box<[u8]>>,
     admission: Arc<Admission>,
@@ -59,13 +59,14 @@ impl Caller {
     ) -> Result<Arc<Admission>> {
         let shown = secret_of(request);
         let mut known = self.known.lock();
-        let holds = |known: &&Known| known.key.as_deref() == shown && node.is_current(&known.admission.pass);
+        let holds =
+            |known: &&LastAdmission| known.key.as_deref() == shown && node.is_current(&known.admission.pass);
         if known.as_ref().filter(holds).is_none() {
             *known = None;
             let admission = Arc::new(Admission { node: node.clone(), pass: node.pass(shown, self.address)? });
-            *known = Some(Known { key: shown.map(Box::from), admission });
+            *known = Some(LastAdmission { key: shown.map(Box::from), admission });
         }
-        let Known { admission, .. } = known.as_ref().expect("it was just set");
+        let LastAdmission { admission, .. } = known.as_ref().expect("it was just set");
         admission.pass.grant().check(needs)?;
         node.count_request(&admission.pass, self.address)?;
         Ok(admission.clone())

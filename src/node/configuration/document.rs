@@ -21,7 +21,7 @@ use crate::{
         error::{Code, Error, Result},
         time::clock_lag::ClockLag,
     },
-    placement::{Placement, ServedSince, Slots, autoscale::Scaling, zones::ZonePolicy},
+    placement::{Placement, ServedSince, Slots, autoscale::Scaling, zone_policy::ZonePolicy},
     sync::MutexGuard,
 };
 

@@ -80,7 +80,7 @@ impl Functions {
 
 /// The functions, and the LSN of the configuration that they were read from.
 #[derive(Debug, Default)]
-pub(in crate::node) struct Known(Mutex<(Lsn, Arc<Functions>)>);
+pub(in crate::node) struct FunctionCache(Mutex<(Lsn, Arc<Functions>)>);
 
 /// JSON, compressed with zstd, in base64.
 fn encode(libraries: &[Library]) -> Result<Option<String>> {

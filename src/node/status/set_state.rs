@@ -17,7 +17,7 @@ use crate::{
         replication::{Link, Upstream},
         sizing::Sizing,
     },
-    placement::zones::ZoneState,
+    placement::zone_policy::ZoneState,
     sync::{Mutex, MutexGuard},
 };
 
@@ -241,7 +241,7 @@ impl Node {
             state.refuse_writes(stalled.next("Read the output of `emberkeep import --follow`, and start it again if it has ended. `--abort` ends the import."));
         } else if self.is_importing() {
             let importing = Finding::new(Warn, "Writes are refused: an import follows another server.");
-            state.refuse_writes(importing.next(match self.import().is_some_and(|import| import.notes.contains_key(crate::node::import::ATTEMPT)) {
+            state.refuse_writes(importing.next(match self.import().is_some_and(|import| import.notes.contains_key(crate::node::import_mode::ATTEMPT)) {
                 true => "A cut-over has begun, so the source may refuse writes too. If it has ended, repeat it, or run `emberkeep import --abort`.",
                 false => "End it with `emberkeep import --cut-over`, or with `--abort`.",
             }));

@@ -30,7 +30,7 @@ use crate::{
         status::health::Status,
         topology::{role::origin::SUPERSEDED, throttle::Throttle},
     },
-    placement::{FIRST, Map, Owner, Placement, Set, autoscale::Scaling, zones::ZonePolicy},
+    placement::{FIRST, Map, Owner, Placement, Set, autoscale::Scaling, zone_policy::ZonePolicy},
     sync::RwLock,
 };
 
@@ -102,7 +102,7 @@ impl Drop for Receiving<'_> {
 
 /// The decisions of the first set, which apply to all sets of a cluster.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Common {
+pub struct ClusterMetadata {
     /// The slots of each set. Its epoch applies to all these fields.
     pub map: Map,
     /// The keys of clients.
@@ -116,11 +116,14 @@ pub struct Common {
     pub(crate) users: Users,
 }
 
-impl Common {
+// The name in earlier releases.
+pub use self::ClusterMetadata as Common;
+
+impl ClusterMetadata {
     pub(super) fn of(
         Document { placement, keys, is_protected, zones, scaling, users, .. }: Document,
-    ) -> Option<Common> {
-        placement.map(|placement| Common {
+    ) -> Option<ClusterMetadata> {
+        placement.map(|placement| ClusterMetadata {
             map: placement.map,
             keys,
             is_protected,
@@ -302,7 +305,7 @@ impl Node {
         match placement.owner(slot) {
             _ if self.is_fenced() => Owner::Undecided,
             Owner::Other(..)
-                if self.cluster.is_receiving.load(Ordering::Relaxed) && placement.is_coming(slot) =>
+                if self.cluster.is_receiving.load(Ordering::Relaxed) && placement.is_migrating_in(slot) =>
             {
                 Owner::Undecided
             }
@@ -469,16 +472,16 @@ impl Node {
     ///
     /// # Errors
     /// The errors of a read; `Unsupported`.
-    pub(crate) async fn common(&self) -> Result<Option<Common>> {
+    pub(crate) async fn common(&self) -> Result<Option<ClusterMetadata>> {
         let config = self.engine.committed_config().await.map_err(Error::from_engine)?;
-        Ok(Common::of(Document::parse(&config.bytes)?))
+        Ok(ClusterMetadata::of(Document::parse(&config.bytes)?))
     }
 
     /// Adopts the decisions of the first set, if they are newer. `own`: the number of this set, if it has just joined.
     ///
     /// # Errors
     /// The errors of a write.
-    pub(crate) fn learn(&self, common: Common, own: Option<u16>) -> Result<AckBarrier> {
+    pub(crate) fn learn(&self, common: ClusterMetadata, own: Option<u16>) -> Result<AckBarrier> {
         let ((), barrier) = self.change_document(|document| {
             let is_new = match (&mut document.placement, own) {
                 (Some(placement), _) => {

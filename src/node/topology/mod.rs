@@ -7,4 +7,4 @@ pub(crate) mod recovery;
 pub mod role;
 pub(crate) mod sizing;
 mod throttle;
-pub(crate) mod zones;
+pub(crate) mod zone_state;

@@ -19,14 +19,14 @@ use serde::{Deserialize, Serialize};
 
 pub(super) use self::proposal::Proposed;
 pub(crate) use self::{plan::RecoveryPlan, proposal::Proposal, tail::Tail};
-use super::{cluster::Common, role::Member};
+use super::{cluster::ClusterMetadata, role::Member};
 use crate::{
     node::{
         Node,
         configuration::document::{Document, StoredZones},
         error::Result,
     },
-    placement::{Placement, Slots, zones::ZonePolicy},
+    placement::{Placement, Slots, zone_policy::ZonePolicy},
 };
 
 /// What the node that coordinates a recovery asks of a member.
@@ -74,7 +74,7 @@ pub(crate) struct Survivor {
     pub silence_ms: Option<u64>,
     /// The policy and the cluster after its tail.
     pub policy: ZonePolicy,
-    pub common: Option<Common>,
+    pub common: Option<ClusterMetadata>,
     /// The epoch of the map before its tail.
     pub committed_epoch: Option<u64>,
     /// The slots that its last recovery gave its set, and that it has not copied yet.
@@ -141,7 +141,7 @@ impl Node {
         let committed_epoch = committed.placement.as_ref().map(|placement| placement.map.epoch);
         let document = tail.config.as_deref().map_or(Ok(committed), Document::parse)?;
         let policy = document.zones.policy.clone();
-        Ok(Survivor { policy, common: Common::of(document), committed_epoch, ..Survivor::default() })
+        Ok(Survivor { policy, common: ClusterMetadata::of(document), committed_epoch, ..Survivor::default() })
     }
 
     /// Step 3, if it is due on the member with this id. Later writes follow it in the log, so it need not wait.

@@ -5,7 +5,7 @@
 //! | `disk`, `report`, `polling` | what members measure, and tell each other about themselves |
 //! | `view`, `state`, `publish` | the one view of the set that follows from that, its part of the verdict, and its way to the node |
 //! | `removal` | whether this member was removed |
-//! | `zones` | the part of that view that concerns zones |
+//! | `zone_health` | the part of that view that concerns zones |
 //! | `standing` | keeps an old copy or a clone from voting |
 
 pub(super) mod disk;
@@ -17,4 +17,4 @@ pub(super) mod report;
 pub(super) mod standing;
 mod state;
 pub(super) mod view;
-mod zones;
+mod zone_health;

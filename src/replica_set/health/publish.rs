@@ -10,7 +10,7 @@ use emberkeep_storage::Lsn;
 use tokio::time::Instant;
 
 use super::{
-    report::{Report, State, Verdict},
+    report::{Assessment, Report, State},
     view::Facts,
 };
 use crate::{
@@ -65,7 +65,7 @@ impl PeerHandlers {
         claims.filter_map(|(id, answered)| Some((answered.report?.primary?.0, id))).max().map(|(_, id)| id)
     }
 
-    /// The report of this member, without its verdict.
+    /// The report of this member, without its assessment.
     fn own_report(&self) -> Report {
         let (run, fault, unable_since) = {
             let standing = self.standing();
@@ -113,7 +113,10 @@ impl PeerHandlers {
 
     /// The answer to a request for a report.
     pub(crate) fn report(&self) -> Report {
-        Report { primary: self.data.leads().map(|term| (term, self.facts().verdict())), ..self.own_report() }
+        Report {
+            primary: self.data.leads().map(|term| (term, self.facts().assessment())),
+            ..self.own_report()
+        }
     }
 
     pub(crate) fn facts(&self) -> Facts {
@@ -238,10 +241,10 @@ impl Publisher {
 
     pub fn publish(&mut self) {
         let facts = self.handlers.facts();
-        let verdict = facts.verdict();
+        let assessment = facts.assessment();
         self.publish_primary(&facts);
-        self.publish_members(&facts, &verdict);
-        let view = self.view(&facts, verdict);
+        self.publish_members(&facts, &assessment);
+        let view = self.view(&facts, assessment);
         let (last, is_healthy) = (
             self.handlers.consensus.last_index(),
             view.trouble.is_none() && view.unready.is_none() && facts.errors.is_empty(),
@@ -327,11 +330,11 @@ impl Publisher {
     }
 
     /// Publishes the members, for clients and for nodes that join this set.
-    fn publish_members(&mut self, facts: &Facts, verdict: &Verdict) {
+    fn publish_members(&mut self, facts: &Facts, assessment: &Assessment) {
         let node = &self.handlers.node;
         let known: BTreeMap<u64, Advertised> =
             facts.members.iter().filter_map(|(id, member)| Some((*id, advertised(member)?))).collect();
-        let silent = verdict
+        let silent = assessment
             .members
             .iter()
             .filter(|(id, member)| member.state == State::Silent && known.contains_key(id));
@@ -352,14 +355,14 @@ impl Publisher {
         }
     }
 
-    fn view(&mut self, facts: &Facts, verdict: Verdict) -> SetView {
+    fn view(&mut self, facts: &Facts, assessment: Assessment) -> SetView {
         let PeerHandlers { node, consensus, .. } = &*self.handlers;
-        let outage = verdict.trouble.as_ref().filter(|trouble| trouble.cause == Cause::Outage);
+        let outage = assessment.trouble.as_ref().filter(|trouble| trouble.cause == Cause::Outage);
         self.outage_since = outage.map(|_| self.outage_since.unwrap_or_else(Instant::now));
         let is_resigning = self.handlers.data.is_resigning();
         self.resigning_since = is_resigning.then(|| self.resigning_since.unwrap_or_else(Instant::now));
         let long = UNREADY_AFTER.max(facts.timing.patience());
-        let own = verdict.members.get(&facts.own).filter(|own| own.state == State::Broken);
+        let own = assessment.members.get(&facts.own).filter(|own| own.state == State::Broken);
         // An old primary was current until a moment ago.
         let age =
             consensus.since_current().filter(|_| facts.primary.is_some_and(|primary| primary != facts.own));
@@ -396,29 +399,29 @@ impl Publisher {
             unready,
             relies_on_source: facts.relies_on_source(),
             is_stalled: disk.is_blocked(facts.timing) || age.is_some_and(|age| age > long),
-            state: facts.state(&verdict, is_lasting),
-            lacks_quorum: is_lasting && facts.answering(&verdict) < facts.quorum()
+            state: facts.state(&assessment, is_lasting),
+            lacks_quorum: is_lasting && facts.answering(&assessment) < facts.quorum()
                 || self.handlers.quorum_lacks_room(),
-            broken: verdict
+            broken: assessment
                 .members
                 .iter()
                 .filter(|(_, member)| member.state == State::Broken)
                 .map(|(id, _)| *id)
                 .collect(),
-            copying: verdict
+            copying: assessment
                 .members
                 .iter()
                 .filter(|(_, member)| member.state == State::Copying)
                 .map(|(id, _)| *id)
                 .collect(),
             sentinels: sentinels.chain(self.handlers.sentinel.map(|port| (facts.own, port))).collect(),
-            members: Some(facts.members_check(&verdict)),
+            members: Some(facts.members_check(&assessment)),
             settings: Some(self.handlers.settings_check(stored)),
-            zones: facts.zones_check(&verdict),
+            zones: facts.zones_check(&assessment),
             disk: disk.problem(facts.timing),
             disk_delay: disk.delay(),
             quorum_skews: facts.quorum_skews(),
-            trouble: verdict.trouble,
+            trouble: assessment.trouble,
         }
     }
 }

@@ -86,7 +86,7 @@ pub(crate) struct Report {
     /// What it knows of the other members.
     pub sees: BTreeMap<u64, Seen>,
     /// On the primary: its term, and how it judges the set.
-    pub primary: Option<(u64, Verdict)>,
+    pub primary: Option<(u64, Assessment)>,
 }
 
 /// The state of a member, as `cluster status` shows it.
@@ -117,7 +117,7 @@ pub(crate) struct Condition {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Verdict {
+pub(crate) struct Assessment {
     pub members: BTreeMap<u64, Condition>,
     pub trouble: Option<Trouble>,
 }
@@ -160,7 +160,7 @@ impl Answered {
 }
 
 #[derive(Clone, Debug, Default)]
-struct Known {
+struct LastReport {
     answered: Option<Answered>,
     /// Why the last request failed, if it did.
     error: Option<String>,
@@ -170,7 +170,7 @@ struct Known {
 #[derive(Debug)]
 pub(crate) struct Reports {
     timing: Timing,
-    known: Mutex<BTreeMap<u64, Known>>,
+    known: Mutex<BTreeMap<u64, LastReport>>,
 }
 
 impl Reports {
@@ -178,7 +178,7 @@ impl Reports {
         Reports { timing, known: Mutex::default() }
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, Known>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, LastReport>> {
         self.known.lock()
     }
 
@@ -199,7 +199,7 @@ impl Reports {
 
     /// Whether a member answers that a write waits for room on its disk.
     pub fn awaits_room(&self, id: u64) -> bool {
-        let is_full = |known: &Known| {
+        let is_full = |known: &LastReport| {
             Some(known.error.is_none() && known.answered.as_ref()?.report.as_ref()?.disk.awaits_room)
         };
         self.lock().get(&id).and_then(is_full).unwrap_or(false)

@@ -1,7 +1,7 @@
 //! Says in the words of the verdict how this member's set is doing.
 
 use super::{
-    report::{Condition, State, Verdict},
+    report::{Assessment, Condition, State},
     view::Facts,
 };
 use crate::{
@@ -18,7 +18,7 @@ use crate::{
 
 impl Facts {
     /// `is_lasting`: an outage has lasted longer than a failover.
-    pub fn state(&self, verdict: &Verdict, is_lasting: bool) -> SetState {
+    pub fn state(&self, assessment: &Assessment, is_lasting: bool) -> SetState {
         let needs_one =
             self.voters.len() < 2 || self.reports.values().flatten().any(|report| report.allows_one);
         let guarantee = match (is_memory_only(self.own), needs_one) {
@@ -27,23 +27,23 @@ impl Facts {
             (false, true) => Guarantee::Disk,
             (false, false) => Guarantee::Quorum,
         };
-        let working = self.count_voters(verdict, |id, member| self.is_current(id, member));
+        let working = self.count_voters(assessment, |id, member| self.is_current(id, member));
         let survives_failures = working.saturating_sub(self.quorum());
         let mut state = SetState {
             reads: true,
             writes: true,
             guarantee,
             survives_failures,
-            zones: self.zone_state(verdict),
+            zones: self.zone_state(assessment),
             ..SetState::default()
         };
-        state.findings.extend(self.zone_findings(verdict));
-        match &verdict.trouble {
+        state.findings.extend(self.zone_findings(assessment));
+        match &assessment.trouble {
             Some(trouble) => {
-                state.refuse_writes(self.of_trouble(trouble, verdict, is_lasting).because(&trouble.why))
+                state.refuse_writes(self.of_trouble(trouble, assessment, is_lasting).because(&trouble.why))
             }
             None => state.findings.extend(
-                verdict
+                assessment
                     .members
                     .iter()
                     .filter_map(|(id, member)| self.of_member(*id, member, survives_failures)),
@@ -72,21 +72,23 @@ impl Facts {
     }
 
     /// The number of voters that answer.
-    pub fn answering(&self, verdict: &Verdict) -> usize {
-        self.count_voters(verdict, |_, member| member.state != State::Silent)
+    pub fn answering(&self, assessment: &Assessment) -> usize {
+        self.count_voters(assessment, |_, member| member.state != State::Silent)
     }
 
-    fn count_voters(&self, verdict: &Verdict, counts: impl Fn(u64, &Condition) -> bool) -> usize {
+    fn count_voters(&self, assessment: &Assessment, counts: impl Fn(u64, &Condition) -> bool) -> usize {
         self.voters
             .iter()
-            .filter(|id| verdict.members.get(id).is_some_and(|member| counts(**id, member)))
+            .filter(|id| assessment.members.get(id).is_some_and(|member| counts(**id, member)))
             .count()
     }
 
-    fn of_trouble(&self, trouble: &Trouble, verdict: &Verdict, is_lasting: bool) -> Finding {
-        let (answering, size, needed) = (self.answering(verdict), self.voters.len(), self.quorum());
-        let is_troubled =
-            verdict.members.values().any(|member| member.state != State::Silent && member.problem.is_some());
+    fn of_trouble(&self, trouble: &Trouble, assessment: &Assessment, is_lasting: bool) -> Finding {
+        let (answering, size, needed) = (self.answering(assessment), self.voters.len(), self.quorum());
+        let is_troubled = assessment
+            .members
+            .values()
+            .any(|member| member.state != State::Silent && member.problem.is_some());
         match trouble.cause {
             _ if self.is_removed => Finding::new(Bad, "This node was removed from its replica set."),
             _ if size == 0 => Finding::new(Warn, "Not ready: this node is joining its replica set."),

@@ -1,6 +1,6 @@
 //! Judges the set from what one member knows: who leads, how each member is, and why writes cannot commit.
 //!
-//! The primary judges for all, and the others take its verdict from its report. Without a primary each member judges alone.
+//! The primary judges for all, and the others take its assessment from its report. Without a primary each member judges alone.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use super::{
     disk::Disk,
-    report::{Condition, Report, State, Verdict},
+    report::{Assessment, Condition, Report, State},
 };
 use crate::{
     node::{
@@ -63,7 +63,7 @@ pub(crate) struct Facts {
 
 /// Why a leader gives way.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Handicap {
+pub(crate) struct StepDownReason {
     pub why: String,
     /// Writes still commit.
     pub is_slow_only: bool,
@@ -129,21 +129,21 @@ impl Facts {
         self.report(id).is_some_and(|report| u128::from(report.idle_ms) >= time.as_millis())
     }
 
-    pub fn verdict(&self) -> Verdict {
+    pub fn assessment(&self) -> Assessment {
         let told = self.primary.and_then(|primary| self.report(primary)?.primary.as_ref());
-        let mut verdict = match told.filter(|_| self.primary != Some(self.own)) {
-            Some((_, verdict)) => verdict.clone(),
+        let mut assessment = match told.filter(|_| self.primary != Some(self.own)) {
+            Some((_, assessment)) => assessment.clone(),
             None => {
                 let members = self.members.keys().map(|id| (*id, self.condition(*id))).collect();
                 let trouble = self.trouble(&members);
-                Verdict { members, trouble }
+                Assessment { members, trouble }
             }
         };
         // The primary may be hearing a clone of this member.
         if self.is_broken(self.own) && self.primary != Some(self.own) {
-            verdict.members.insert(self.own, self.condition(self.own));
+            assessment.members.insert(self.own, self.condition(self.own));
         }
-        verdict
+        assessment
     }
 
     fn condition(&self, id: u64) -> Condition {
@@ -287,8 +287,8 @@ impl Facts {
     }
 
     /// The health check of the members.
-    pub fn members_check(&self, verdict: &Verdict) -> (Status, String) {
-        let mut unwell = verdict.members.clone();
+    pub fn members_check(&self, assessment: &Assessment) -> (Status, String) {
+        let mut unwell = assessment.members.clone();
         unwell.retain(|_, member| member.problem.is_some() || member.state == State::Silent);
         let has_port = |id: &u64| self.members.get(id).is_some_and(|member| member.resp.is_some());
         match self.primary {
@@ -346,7 +346,7 @@ impl Facts {
     }
 
     /// Why this leader should give way. Only if a majority without it would do better: trouble that all share is no reason.
-    pub fn handicap(&self) -> Option<Handicap> {
+    pub fn handicap(&self) -> Option<StepDownReason> {
         let (own, timing) = (self.disk(self.own), self.timing);
         let is_stuck = self.waiting.is_some_and(|(waited, _)| waited >= timing.silence());
         let is_stalled = own.is_full || own.pending() >= timing.election;
@@ -377,7 +377,7 @@ impl Facts {
             None if is_loading => "it is reloading its data".to_owned(),
             None => failure.unwrap_or_else(|| "its writes do not reach the others".to_owned()),
         };
-        (fit.len() >= needed).then(|| Handicap {
+        (fit.len() >= needed).then(|| StepDownReason {
             why,
             is_slow_only: !is_stalled && !is_stuck && !serves_nobody,
             is_stuck: is_stuck || serves_nobody,
@@ -387,7 +387,7 @@ impl Facts {
 
     /// The reply to `GET /cluster/status`.
     pub fn status(&self) -> Value {
-        let Verdict { mut members, trouble } = self.verdict();
+        let Assessment { mut members, trouble } = self.assessment();
         let mut sorted: Vec<_> = self.members.iter().collect();
         sorted.sort_by_key(|(id, member)| (self.layout.zones.get(id), &member.name));
         let node = |(id, member): (&u64, &Member)| {
@@ -473,7 +473,7 @@ mod tests {
     #[test]
     fn a_follower_that_is_full_far_behind_or_damaged_is_a_finding() {
         let state = |facts: &Facts| {
-            let state = facts.state(&facts.verdict(), false);
+            let state = facts.state(&facts.assessment(), false);
             (state.survives_failures, state.findings.len())
         };
         let [well, mut behind, mut damaged] = [[WELL; 3]; 3].map(of);
@@ -510,17 +510,17 @@ mod tests {
     #[test]
     fn a_long_write_is_a_reason_only_if_it_makes_no_progress() {
         let mut facts = Facts { waiting: Some((Duration::from_secs(20), 16 << 20)), ..of([WELL; 3]) };
-        assert_eq!((facts.handicap(), facts.verdict().trouble.unwrap().cause), (None, Cause::Transfer));
+        assert_eq!((facts.handicap(), facts.assessment().trouble.unwrap().cause), (None, Cause::Transfer));
         facts.reports.values_mut().flatten().for_each(|report| report.idle_ms = 20_000);
         assert!(facts.handicap().unwrap().why.contains("do not reach"));
-        assert_eq!(facts.verdict().trouble.unwrap().cause, Cause::Outage);
+        assert_eq!(facts.assessment().trouble.unwrap().cause, Cause::Outage);
     }
 
     #[test]
     fn the_verdict_names_what_stops_writes() {
-        let why = |disks| of(disks).verdict().trouble.map(|trouble| (trouble.cause, trouble.why));
+        let why = |disks| of(disks).assessment().trouble.map(|trouble| (trouble.cause, trouble.why));
         assert_eq!([why([WELL; 3]), why([WELL, HUNG, WELL]), why([SLOW; 3])], [None, None, None]);
-        assert_eq!(of([WELL, HUNG, WELL]).verdict().members[&2].state, State::Broken);
+        assert_eq!(of([WELL, HUNG, WELL]).assessment().members[&2].state, State::Broken);
         let (cause, text) = why([WELL, HUNG, Disk { awaits_room: true, ..FULL }]).unwrap();
         assert!(
             cause == Cause::Outage && text.contains("a write for 4 s") && text.contains("is full"),

@@ -18,7 +18,7 @@ use crate::{
         operations::UNDO_AFTER,
         role::Member,
     },
-    placement::zones::VOTERS_MIN,
+    placement::zone_policy::VOTERS_MIN,
     replica_set::{
         handlers::{PeerHandlers, unable},
         timing::{ADDRESS_ADOPTED_WITHIN, BOOTSTRAP_PAUSE, COMMAND_POLL, HELLO_DEADLINE, PEERS_ASKED_WITHIN},

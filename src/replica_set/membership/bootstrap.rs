@@ -25,7 +25,7 @@ use crate::{
         error::{Error, Result},
         role::{Formed, Member, TWO_ARE_NO_SET},
     },
-    placement::zones::VOTERS_MIN,
+    placement::zone_policy::VOTERS_MIN,
     replica_set::timing::{BOOTSTRAP_PAUSE, HELLO_DEADLINE},
     replication::{
         limits::Limits,

@@ -13,7 +13,7 @@ use crate::{
         operations::Kind,
         role::Member,
     },
-    placement::zones::VOTERS_MIN,
+    placement::zone_policy::VOTERS_MIN,
     replica_set::{
         handlers::{PeerHandlers, unable},
         health::report::{Report, State},
@@ -43,7 +43,7 @@ impl PeerHandlers {
             return Ok(());
         }
         // Checked first: this primary stops accepting writes before the other node could refuse.
-        let condition = facts.verdict().members.remove(&successor).unwrap_or_default();
+        let condition = facts.assessment().members.remove(&successor).unwrap_or_default();
         let obstacle = match condition.problem {
             _ if facts.is_remote(successor)
                 || to.is_some() && facts.layout.rank(successor) > facts.layout.rank(facts.own) =>

@@ -29,7 +29,7 @@ use crate::{
         operations::{Kind, Progress, UNDO_AFTER},
         role::Member,
     },
-    placement::zones::VOTERS_MIN,
+    placement::zone_policy::VOTERS_MIN,
     replica_set::{
         handlers::{PeerHandlers, unable},
         health::view::Facts,

@@ -140,7 +140,7 @@ fn own_vote(request: &Request) -> Option<Vote> {
     }
 }
 
-/// After `ask_ahead`, an answer may hold a vote for this member in a later term. openraft would adopt it without stepping down, so
+/// After `collect_votes_early`, an answer may hold a vote for this member in a later term. openraft would adopt it without stepping down, so
 /// this names the voter as the candidate instead. That is safe: the voter has used its vote, and cannot campaign in that term.
 fn disown_later_vote(answer: &mut Answer, own: Vote, voter: u64) {
     if let Answer::Append(AppendReply::HigherVote(vote))

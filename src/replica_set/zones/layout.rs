@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
     node::Node,
-    placement::zones::ZonePolicy,
+    placement::zone_policy::ZonePolicy,
     replica_set::{
         health::report::Reports,
         raft::{Consensus, Suffrage},

@@ -77,7 +77,7 @@ impl Reporter {
                 lag_bytes: u64::MAX,
             }
         });
-        let members = facts.zone_state(&facts.verdict()).members;
+        let members = facts.zone_state(&facts.assessment()).members;
         let coming = members.iter().filter(|member| policy.lets_lead(member.zone.as_ref()));
         let lag_bytes = coming.filter_map(|member| Some(member.lag?.1)).max().unwrap_or_default();
         switch.progress.set_bytes(0, Some(lag_bytes));

@@ -7,7 +7,7 @@ use tokio::time::Instant;
 use super::progress::Reporter;
 use crate::{
     node::run_blocking,
-    placement::zones::VOTERS_MIN,
+    placement::zone_policy::VOTERS_MIN,
     replica_set::{
         handlers::PeerHandlers,
         health::view::Facts,

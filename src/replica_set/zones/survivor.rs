@@ -27,7 +27,7 @@ use crate::{
         replication::show_id,
         role::origin::{Origin, SUPERSEDED},
         run_blocking,
-        zones::{ZonedSet, check_format},
+        zone_state::{ZonedSet, check_format},
     },
     replica_set::{
         handlers::{PeerHandlers, unable},

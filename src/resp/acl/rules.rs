@@ -255,11 +255,10 @@ impl Selector {
         let commands = Vec::from_iter(in_effect)
             .into_iter()
             .rfold(base.to_owned(), |text, rule| text + if rule.allows { " +" } else { " -" } + &rule.name);
-        let keys = self
-            .keys
-            .iter()
-            .map(|(pattern, access)| shown(["", "%R~", "%W~", "~"][usize::from(access.bits())], pattern));
-        let channels = self.channels.iter().map(|pattern| shown("&", pattern));
+        let keys = self.keys.iter().map(|(pattern, access)| {
+            format_pattern(["", "%R~", "%W~", "~"][usize::from(access.bits())], pattern)
+        });
+        let channels = self.channels.iter().map(|pattern| format_pattern("&", pattern));
         let databases = match &self.databases {
             None => String::new(),
             Some(numbers) if numbers.is_empty() => "resetdbs".to_owned(),
@@ -288,7 +287,7 @@ pub fn is_separator(character: char) -> bool {
 }
 
 /// Only the prefix of an API key can have bytes that need an escape.
-fn shown(sign: &str, pattern: &[u8]) -> String {
+fn format_pattern(sign: &str, pattern: &[u8]) -> String {
     match str::from_utf8(pattern) {
         Ok(text) if !text.contains(is_separator) => format!("{sign}{text}"),
         _ => pattern.iter().fold(sign.to_owned(), |mut text, &byte| {
@@ -354,6 +353,6 @@ mod tests {
     #[test]
     fn a_pattern_is_escaped_only_if_it_is_no_word() {
         let patterns = ["é".as_bytes(), b"a b", b"\xff"];
-        assert_eq!(patterns.map(|pattern| shown("~", pattern)), ["~é", r"~a\x20b", r"~\xff"]);
+        assert_eq!(patterns.map(|pattern| format_pattern("~", pattern)), ["~é", r"~a\x20b", r"~\xff"]);
     }
 }

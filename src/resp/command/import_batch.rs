@@ -1,4 +1,4 @@
-//! `IMPORTBATCH id shard from to [bytes …]`: repeats writes of another server, all or none (`node::import`).
+//! `IMPORTBATCH id shard from to [bytes …]`: repeats writes of another server, all or none (`node::import_mode`).
 //!
 //! The bytes, joined, are commands in RESP, beginning in database 0. The reply is that of the last one. Two more commands exist there:
 //!

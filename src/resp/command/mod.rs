@@ -2,7 +2,7 @@
 
 pub mod admin;
 mod bits;
-mod categories;
+pub mod categories;
 pub mod control;
 mod dump;
 mod elements;
@@ -21,8 +21,7 @@ pub mod listing;
 mod lists;
 mod migrate;
 pub mod missing;
-mod options;
-pub mod permission;
+pub mod options;
 pub mod pubsub;
 pub mod renaming;
 pub mod routing;

@@ -7,7 +7,7 @@
 use std::sync::LazyLock;
 
 use super::{
-    admin::{client, import, inspect, latency, saving, sentinel, server, slot_keys, sync, waiting},
+    admin::{client, import_mode, inspect, latency, saving, sentinel, server, slot_keys, sync, waiting},
     bits, categories, dump, expiry, generic, geo, hashes, hyperloglog, increx,
     key_spec::{KeySpec, NO_KEYS, ONE_KEY},
     lcs, lists, migrate, pubsub,
@@ -88,7 +88,7 @@ const COMMANDS: &[Command] = commands! {
     "getrange" 4 ONE_KEY => Read, "string" "2.4.0" [ReadOnly] Run::Keys(strings::getrange), "Returns a part of a value.";
     "getset" 3 ONE_KEY => Change, "string" "1.0.0" [Write DenyOom Fast] Run::Keys(strings::getset), "Sets a value and returns the old one.";
     "hello" -1 NO_KEYS, "connection" "6.0.0" [NoScript Loading Stale Fast NoAuth AllowBusy] Run::Server(client::hello), "Selects the version of the protocol.";
-    "import" -2 NO_KEYS, "server" "0.2.0" [Admin NoScript AnyKey] Run::Waits(import::import), "Begins and ends import mode, for `emberkeep import --follow`.";
+    "import" -2 NO_KEYS, "server" "0.2.0" [Admin NoScript AnyKey] Run::Waits(import_mode::import), "Begins and ends import mode, for `emberkeep import --follow`.";
     "importbatch" -5 NO_KEYS, "server" "0.2.0" [Write Admin NoScript SkipSlowlog AdminKey AnyKey] Run::ImportBatch, "Repeats writes of another server, for that tool.";
     "incr" 2 ONE_KEY => Change, "string" "1.0.0" [Write DenyOom Fast] Run::Keys(strings::incr), "Adds one to a counter.";
     "incrby" 3 ONE_KEY => Change, "string" "1.0.0" [Write DenyOom Fast] Run::Keys(strings::incrby), "Adds to a counter.";

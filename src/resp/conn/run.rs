@@ -11,15 +11,16 @@ use crate::{
     name::REDIS_MANUAL_PATH,
     node::{Key, Role, access::Right, replication::REMOVED},
     resp::{
+        acl::{command::acl, permission},
         client::{Blocking, Client},
         command::{
-            admin::{acl::acl, client::only_listens},
+            admin::client::only_listens,
             control::Control,
             flag::Flag,
             keys::Keys,
             listing,
             missing::why_not,
-            permission, pubsub, routing,
+            pubsub, routing,
             row::{Command, Run, Waits},
             streams,
             table::find,

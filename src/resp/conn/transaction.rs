@@ -9,13 +9,16 @@ use crate::{
     net::budget::Share,
     node::{AckBarrier, Key, messages::Message, transaction::Aborted},
     resp::{
+        acl::{
+            command::acl,
+            permission::{self, Context, Request},
+        },
         command::{
-            admin::{acl, waiting},
+            admin::waiting,
             control::Control,
             import_batch,
             keys::{Afterwards, Keys, Mode, QueueRole},
             listing,
-            permission::{self, Context, Request},
             row::{Command, OnKeys, Run, TransactionCommand, Waits},
             script,
             table::find,
@@ -272,7 +275,7 @@ pub fn resume_exec(control: &mut Control<'_>, reply: &mut Reply<'_>) -> Option<(
                 (_, "wait" | "waitaof") => waiting::without_waiting(control.shared, args.args(), reply),
                 (Run::Server(on_server), _) => on_server(control, args.args(), reply),
                 (Run::Waits(waits), _) => return Some((waits, args)),
-                (Run::Acl, _) => return Some((acl::acl, args)),
+                (Run::Acl, _) => return Some((acl, args)),
                 (Run::Listing, _) => listing::command(&control.shared.options.renames, args.args(), reply),
                 _ => unreachable!("the others have run"),
             },

@@ -38,12 +38,12 @@ pub(crate) struct Model {
     /// The reported deadline of an entry does not change. In a replica set it may: each new primary converts it with
     /// its own clocks.
     one_clock: bool,
-    writes: HashMap<WriteId, Known>,
+    writes: HashMap<WriteId, KeyVersions>,
     by_version: HashMap<u64, WriteId>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-struct Known {
+struct KeyVersions {
     version: Option<u64>,
     /// The earliest and the latest moment of its expiry, if it expires.
     expires: Option<(Moment, Moment)>,
@@ -98,7 +98,9 @@ impl Model {
     /// Notes the deadline of a reply if it is plausible. If not, a later reply with it is wrong.
     fn learn_deadline(&mut self, write: WriteId, told: Moment) {
         let slack = self.slack();
-        let Some(Known { expires: Some((first, last)), .. }) = self.writes.get_mut(&write) else { return };
+        let Some(KeyVersions { expires: Some((first, last)), .. }) = self.writes.get_mut(&write) else {
+            return;
+        };
         if told.saturating_add(slack) >= *first && told <= last.saturating_add(slack) {
             (*first, *last) = (told, told);
         }

@@ -20,7 +20,7 @@ use crate::{
             source::{Keys, field},
             spool::Spool,
             upload::stage_elements,
-            writes::shown,
+            writes::format_name,
         },
     },
 };
@@ -65,7 +65,7 @@ impl Pipeline {
                     _ if text.contains("HPEXPIREAT") => ": TTLs of fields need Redis 7.4 or Valkey 9",
                     _ => "",
                 };
-                let what = format!("refuses the key \"{}\"{hint}", shown(&key));
+                let what = format!("refuses the key \"{}\"{hint}", format_name(&key));
                 return Err(Trouble::fatal(format!("{} {what}: {text}", connection.name)));
             }
         }
@@ -168,7 +168,7 @@ impl Restore {
         let mut encoder =
             std::mem::replace(&mut spool.encoder, Encoder::new(DataType::Stream, Dialect::Redis));
         let failed = |why: &dyn std::fmt::Display| {
-            Trouble::fatal(format!("the stream \"{}\" cannot be copied: {why}", shown(key)))
+            Trouble::fatal(format!("the stream \"{}\" cannot be copied: {why}", format_name(key)))
         };
         if self.has_7_0 {
             encoder.suit_redis_7_0();

@@ -36,8 +36,9 @@ impl Declared {
             DataType::Hash | DataType::Set | DataType::SortedSet if part.is_whole() => {
                 let mut seen = HashSet::new();
                 let repeated = elements.find(|element| !seen.insert(element.name));
-                repeated
-                    .map_or(Ok(()), |element| Err(format!("the element {} is repeated", shown(element.name))))
+                repeated.map_or(Ok(()), |element| {
+                    Err(format!("the element {} is repeated", format_name(element.name)))
+                })
             }
             _ => Ok(()),
         }
@@ -53,7 +54,10 @@ impl Declared {
             Record::Group(group) => _ = self.groups.insert(self.hasher.hash_one(group.name)),
             Record::Consumer(Consumer { group, .. }) | Record::Pending(Pending { group, .. }) => {
                 if !self.groups.contains(&self.hasher.hash_one(group)) {
-                    return Err(format!("the group {} is not declared before its consumers", shown(group)));
+                    return Err(format!(
+                        "the group {} is not declared before its consumers",
+                        format_name(group)
+                    ));
                 }
             }
         }
@@ -61,6 +65,6 @@ impl Declared {
     }
 }
 
-fn shown(name: &[u8]) -> String {
+fn format_name(name: &[u8]) -> String {
     format!("\"{}\"", name[..name.len().min(60)].escape_ascii())
 }

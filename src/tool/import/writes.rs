@@ -140,11 +140,11 @@ impl Write {
 /// Its name and its key.
 impl std::fmt::Display for Write {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{} \"{}\" in database {}", shown(self.word(0)), shown(self.key()), self.db)
+        write!(f, "{} \"{}\" in database {}", format_name(self.word(0)), format_name(self.key()), self.db)
     }
 }
 
-pub(crate) fn shown(name: &[u8]) -> impl std::fmt::Display {
+pub(crate) fn format_name(name: &[u8]) -> impl std::fmt::Display {
     name[..name.len().min(100)].escape_ascii()
 }
 
@@ -240,7 +240,7 @@ impl<R: Read> Dump<R> {
         let refused = |why: String| {
             Err(io::Error::new(
                 io::ErrorKind::Unsupported,
-                format!("the key \"{}\" in database {db} {why}", shown(key)),
+                format!("the key \"{}\" in database {db} {why}", format_name(key)),
             ))
         };
         match value {

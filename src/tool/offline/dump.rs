@@ -199,7 +199,7 @@ fn change_text(change: &Change<'_>, values: bool) -> String {
         out += &typed::as_text(content, values);
     } else if let Some(value) = change.value.filter(|_| values) {
         out += &match value.value() {
-            Ok(value) => format!(" value={}", text::shown(&value)),
+            Ok(value) => format!(" value={}", text::format_bytes(&value)),
             Err(e) => format!(" problem={:?}", e.detail()),
         };
     }

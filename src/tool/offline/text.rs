@@ -29,7 +29,7 @@ pub(super) fn table(head: &[&str], rows: &[Vec<String>]) -> String {
 }
 
 /// Bytes for a terminal: as text with control characters escaped, or as base64url if they are not UTF-8.
-pub(super) fn shown(bytes: &[u8]) -> String {
+pub(super) fn format_bytes(bytes: &[u8]) -> String {
     match std::str::from_utf8(bytes) {
         Ok(text) => text.escape_debug().to_string(),
         Err(_) => format!("base64:{}", encode64(bytes)),
@@ -38,7 +38,7 @@ pub(super) fn shown(bytes: &[u8]) -> String {
 
 /// A key, with its namespace if that is not 0.
 pub(super) fn shown_key(namespace: u16, key: &[u8]) -> String {
-    if namespace == 0 { shown(key) } else { format!("{namespace}:{}", shown(key)) }
+    if namespace == 0 { format_bytes(key) } else { format!("{namespace}:{}", format_bytes(key)) }
 }
 
 /// Puts bytes into an object: as text under `name`, or in base64url under `name` with the suffix 64 if they are not
@@ -66,8 +66,8 @@ mod tests {
 
     #[test]
     fn what_could_move_the_cursor_is_escaped() {
-        assert_eq!(shown(b"a\x1b[2Jb\n"), "a\\u{1b}[2Jb\\n");
-        assert_eq!(shown(&[0xff, 0]), "base64:_wA");
+        assert_eq!(format_bytes(b"a\x1b[2Jb\n"), "a\\u{1b}[2Jb\\n");
+        assert_eq!(format_bytes(&[0xff, 0]), "base64:_wA");
     }
 
     #[test]

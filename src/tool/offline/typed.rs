@@ -41,15 +41,15 @@ fn step_text(data_type: Option<DataType>, step: &EditStep<'_>, values: bool) -> 
     let private = |text: String| if values { format!(" {text}") } else { String::new() };
     match (step, data_type) {
         (EditStep::Insert(element), Some(of)) => format!("insert{}", private(element_text(of, element))),
-        (EditStep::Remove(name), _) => format!("remove{}", private(text::shown(name))),
+        (EditStep::Remove(name), _) => format!("remove{}", private(text::format_bytes(name))),
         (EditStep::Splice { at, removed, elements }, Some(of)) => {
             format!("splice at={at} removed={removed} {}", elements_text(of, elements, values))
         }
         (EditStep::Patch { offset, bytes }, _) => {
-            format!("patch offset={offset} bytes={}{}", bytes.len(), private(text::shown(bytes)))
+            format!("patch offset={offset} bytes={}{}", bytes.len(), private(text::format_bytes(bytes)))
         }
         (EditStep::Take(key), _) => {
-            format!("take namespace={} key={}", key.namespace, text::shown(key.bytes))
+            format!("take namespace={} key={}", key.namespace, text::format_bytes(key.bytes))
         }
         (EditStep::Move(ranks), _) => format!("move ranks={ranks:?}"),
         _ => "unknown".to_owned(),
@@ -65,13 +65,13 @@ fn elements_text(data_type: DataType, elements: &[Element<'_>], values: bool) ->
 }
 
 fn element_text(data_type: DataType, element: &Element<'_>) -> String {
-    let name = text::shown(element.name);
+    let name = text::format_bytes(element.name);
     let deadline = element.deadline.map(|at| format!("@{}", date::time(at))).unwrap_or_default();
     match data_type {
         DataType::List | DataType::Set => format!("\"{name}\""),
-        DataType::Stream => text::shown(element_json(data_type, *element).to_string().as_bytes()),
+        DataType::Stream => text::format_bytes(element_json(data_type, *element).to_string().as_bytes()),
         DataType::SortedSet => format!("\"{name}\"={}", element.score),
-        DataType::Hash => format!("\"{name}\"=\"{}\"{deadline}", text::shown(element.value)),
+        DataType::Hash => format!("\"{name}\"=\"{}\"{deadline}", text::format_bytes(element.value)),
     }
 }
 

@@ -73,7 +73,7 @@ impl<'a> Collection<'a> {
 
     /// The field or member with this name. `None` for a list.
     pub fn get(self, name: &[u8]) -> Option<Element<'a>> {
-        self.find(name).and_then(|item| self.shown(item))
+        self.find(name).and_then(|item| self.live_element(item))
     }
 
     fn find(self, name: &[u8]) -> Option<&'a [u8]> {
@@ -90,7 +90,7 @@ impl<'a> Collection<'a> {
     }
 
     #[inline]
-    fn shown(self, item: &'a [u8]) -> Option<Element<'a>> {
+    fn live_element(self, item: &'a [u8]) -> Option<Element<'a>> {
         Some(Element::of(self.data_type, item))
             .filter(|element| element.deadline.is_none_or(|at| at > self.now))
     }
@@ -171,7 +171,7 @@ impl<'a> Collection<'a> {
                 return u32::from_be_bytes(*hash).into();
             }
             last = Some(hash);
-            self.shown(item).into_iter().for_each(&mut visit);
+            self.live_element(item).into_iter().for_each(&mut visit);
         }
         0
     }
@@ -191,7 +191,7 @@ impl<'a> Collection<'a> {
     pub(crate) fn expired(self, max: usize) -> Vec<&'a [u8]> {
         match self.form {
             Form::Small(packed) => {
-                let expired = packed.items.filter(|item| self.shown(item).is_none());
+                let expired = packed.items.filter(|item| self.live_element(item).is_none());
                 expired.take(max).map(|item| Element::of(self.data_type, item).name).collect()
             }
             Form::Large(large) => {
@@ -216,7 +216,7 @@ impl<'a> Collection<'a> {
     /// An item of a [`leaf`](Self::leaf).
     #[inline]
     fn in_leaf(self, item: &'a [u8]) -> Option<Element<'a>> {
-        self.shown(if let Form::Large(large) = self.form { &item[large.ranked().1..] } else { item })
+        self.live_element(if let Form::Large(large) = self.form { &item[large.ranked().1..] } else { item })
     }
 }
 

@@ -14,9 +14,9 @@ use crate::{
     node::{
         error::{Code, Error, Result},
         export::NewFile,
-        topology::{cluster::Common, role::Formed},
+        topology::{cluster::ClusterMetadata, role::Formed},
     },
-    placement::{FIRST, zones::ZonePolicy},
+    placement::{FIRST, zone_policy::ZonePolicy},
 };
 
 const FILE_LEN_MAX: u64 = 4 << 20;
@@ -34,7 +34,7 @@ pub(crate) struct RecoveryPlan {
     /// Its revision is above all earlier ones.
     pub policy: ZonePolicy,
     /// The number of the set, and the new cluster.
-    pub cluster: Option<(u16, Common)>,
+    pub cluster: Option<(u16, ClusterMetadata)>,
     /// The survivors of all sets.
     pub nodes: Vec<Address>,
 }

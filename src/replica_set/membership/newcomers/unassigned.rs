@@ -6,7 +6,7 @@ use emberkeep_client::Address;
 
 use super::{answers, argument, removal, report};
 use crate::{
-    placement::zones::VOTERS_MIN,
+    placement::zone_policy::VOTERS_MIN,
     replica_set::{handlers::PeerHandlers, health::view::Facts, raft::Suffrage},
 };
 

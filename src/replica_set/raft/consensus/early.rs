@@ -52,7 +52,7 @@ impl Consensus {
         let (own, is_free) = (self.vote(), self.is_free());
         let is_transferred =
             request.leadership_transfer_from.is_some_and(|from| from.leader_id.term == own.leader_id.term);
-        // openraft would grant a request of the leader itself, which may be a late one from `ask_ahead`.
+        // openraft would grant a request of the leader itself, which may be a late one from `collect_votes_early`.
         if !is_transferred && self.since_leader().is_some_and(|silence| silence < VOTE_HOLDOFF) {
             return Ok(VoteResponse::new(own, self.log.last(), false));
         }

@@ -19,7 +19,7 @@ use tokio::{
 
 use super::Consensus;
 use crate::{
-    placement::zones::VOTERS_MIN,
+    placement::zone_policy::VOTERS_MIN,
     replica_set::{
         membership::identity::is_memory_only,
         raft::{

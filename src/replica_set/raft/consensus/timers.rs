@@ -129,7 +129,7 @@ impl Consensus {
             let delay = if holds_back { timing.election - timing.jitter() } else { Duration::ZERO };
             if now >= since + wait + delay && !self.is_deferred() && self.may_lead() {
                 self.heard().campaigned_at.get_or_insert(now);
-                let has_votes = asks_ahead && self.ask_ahead(term, heard).await;
+                let has_votes = asks_ahead && self.collect_votes_early(term, heard).await;
                 // Without a pre-vote, openraft ignores a holdoff that has begun meanwhile.
                 let _turn = self.holdoff.lock().await;
                 if self.is_unchanged(term, heard) && self.may_lead() {
@@ -158,7 +158,7 @@ impl Consensus {
 
     /// Lets a majority save its votes for the next term before this member campaigns in it. A request for a vote fails after an
     /// election timeout, which slow disks would always miss. This replaces the pre-vote; openraft then asks for the votes again.
-    async fn ask_ahead(&self, term: u64, heard_at: Option<Instant>) -> bool {
+    async fn collect_votes_early(&self, term: u64, heard_at: Option<Instant>) -> bool {
         let request =
             Request::Vote(VoteRequest::new(Vote::new(term + 1, self.id()), self.log.last())).encode();
         let begun = Instant::now();

@@ -7,7 +7,7 @@ use std::{thread, time::Duration};
 use emberkeep_lockstep::elapsed;
 
 use super::{Death, SETTLE_MAX, Set, Violation, network::id, run_in, seeds};
-use crate::placement::zones::ZonePolicy;
+use crate::placement::zone_policy::ZonePolicy;
 
 const TWO_SITES: &[&str] = &["east", "east", "east", "west", "west", "west"];
 

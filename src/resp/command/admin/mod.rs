@@ -1,11 +1,10 @@
 //! Commands on connections and on the server itself.
 
-pub mod acl;
 pub mod client;
 mod clients;
 pub mod cluster;
 pub mod config;
-pub mod import;
+pub mod import_mode;
 pub mod info;
 pub mod inspect;
 pub mod latency;
@@ -16,5 +15,4 @@ pub mod server;
 pub mod slot_keys;
 pub mod sync;
 mod tracking;
-pub mod user_rules;
 pub mod waiting;

@@ -7,10 +7,10 @@ use crate::{
     node::{Role, access::Right},
     placement::{Owner, Placement},
     resp::{
+        acl::permission::{self, Context, Request},
         command::{
             keys::Keys,
             listing,
-            permission::{self, Context, Request},
             renaming::find_as,
             row::{Command, Run},
         },

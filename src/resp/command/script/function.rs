@@ -72,7 +72,7 @@ pub fn function<'a>(
 fn check_writer(shared: &Shared, session: &Session) -> Done {
     match (shared.node.is_importing(), session.client.imports.load(std::sync::atomic::Ordering::Relaxed)) {
         (true, false) => Err(Fail::IMPORTING),
-        (false, true) => Err(Fail::error(format_args!("{}", crate::node::import::STALE))),
+        (false, true) => Err(Fail::error(format_args!("{}", crate::node::import_mode::STALE))),
         _ => Ok(()),
     }
 }

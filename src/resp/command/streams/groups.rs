@@ -24,21 +24,31 @@ const NEEDS_KEY: &str = "ERR The XGROUP subcommand requires the key to exist. No
                          option to create an empty stream automatically.";
 
 /// A name in an error.
-fn shown(name: &[u8]) -> String {
+fn format_name(name: &[u8]) -> String {
     String::from_utf8_lossy(&name[..name.len().min(1024)]).into_owned()
 }
 
 /// The error for a stream without this group.
 pub fn no_group(key: &[u8], group: &[u8]) -> Fail {
     Fail::Text(
-        format!("NOGROUP No such consumer group '{}' for key name '{}'", shown(group), shown(key)).into(),
+        format!(
+            "NOGROUP No such consumer group '{}' for key name '{}'",
+            format_name(group),
+            format_name(key)
+        )
+        .into(),
     )
 }
 
 /// The error for an absent key or group, where the command does not distinguish them.
 pub fn no_key_or_group(key: &[u8], group: &[u8], more: &str) -> Fail {
     Fail::Text(
-        format!("NOGROUP No such key '{}' or consumer group '{}'{more}", shown(key), shown(group)).into(),
+        format!(
+            "NOGROUP No such key '{}' or consumer group '{}'{more}",
+            format_name(key),
+            format_name(group)
+        )
+        .into(),
     )
 }
 

@@ -2,11 +2,11 @@
 
 use super::*;
 use crate::resp::{
-    acl::rules::{Permissions, Selector},
-    command::{
+    acl::{
         permission::{Context, Request, check_in},
-        table::find,
+        rules::{Permissions, Selector},
     },
+    command::table::find,
     wire::reply::Reply,
 };
 

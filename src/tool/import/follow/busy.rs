@@ -18,7 +18,7 @@ use super::{
 };
 use crate::{
     node::text::decode64,
-    tool::import::{connection::Trouble, writes::shown},
+    tool::import::{connection::Trouble, writes::format_name},
 };
 
 /// Keys are compared together while they have at most this size.
@@ -94,7 +94,7 @@ impl Busy {
                 true => compared.keys += keys.len(),
                 false => compared
                     .left_out
-                    .extend(keys.iter().map(|key| format!("\"{}\" in database {db}", shown(key)))),
+                    .extend(keys.iter().map(|key| format!("\"{}\" in database {db}", format_name(key)))),
             }
         }
         Ok(compared)

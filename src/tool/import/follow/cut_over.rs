@@ -24,7 +24,7 @@ use super::{
 };
 use crate::{
     config::units::show_span,
-    node::import::{ATTEMPT, ImportState},
+    node::import_mode::{ATTEMPT, ImportState},
     tool::{
         import::{connection::Trouble, interrupt::at_signal},
         progress::say,

@@ -25,7 +25,7 @@ use super::{
 use crate::{
     node::{
         DATABASES,
-        import::{ATTEMPT, ImportState, STALE},
+        import_mode::{ATTEMPT, ImportState, STALE},
     },
     sync::Mutex,
     tool::{

@@ -1,6 +1,6 @@
 //! Takes over from a running Redis: follows it as a replica does, compares both sides, and cuts over.
 //!
-//! The tool keeps no state. The target stores each position together with the writes before it (`node::import`), so any number of
+//! The tool keeps no state. The target stores each position together with the writes before it (`node::import_mode`), so any number of
 //! runs, one after the other or at once, apply each write once.
 //!
 //! | file | holds |
@@ -35,7 +35,7 @@ use std::time::Duration;
 
 use self::{seed::Seed, sets::Sets, shards::Source};
 use super::{address::Address, connection::Trouble};
-use crate::node::{error::Result, import::IS_STOPPED};
+use crate::node::{error::Result, import_mode::IS_STOPPED};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Step {

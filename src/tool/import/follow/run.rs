@@ -20,7 +20,7 @@ use super::{
 use crate::{
     config::units::show_bytes,
     name::PRODUCT,
-    node::import::ImportState,
+    node::import_mode::ImportState,
     tool::{
         import::{connection::Trouble, source::field},
         progress::say,

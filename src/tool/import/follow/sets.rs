@@ -10,7 +10,7 @@ use emberkeep_client::{Address as Place, resp::Value as Reply};
 use super::position::Position;
 use crate::{
     node::{
-        import::{Import, ImportState, ImportStatus},
+        import_mode::{Import, ImportState, ImportStatus},
         skew::Skew,
     },
     placement::Slots,

@@ -9,7 +9,7 @@ use crate::tool::{
     import::{
         address::Address,
         connection::{Connection, Trouble},
-        writes::shown,
+        writes::format_name,
     },
     progress::say,
 };
@@ -63,7 +63,7 @@ pub(crate) fn compare(from: &mut Connection, to: &mut Connection, address: &Addr
         }
         names.push(format!(
             "{}{}",
-            shown(name.as_bytes()),
+            format_name(name.as_bytes()),
             if is_open(secrets) { " (without a password)" } else { "" }
         ));
     }

@@ -19,13 +19,13 @@ use super::{
     users,
 };
 use crate::{
-    node::{import::ImportState, skew::Skew, text::encode64},
+    node::{import_mode::ImportState, skew::Skew, text::encode64},
     placement::Slots,
     tool::{
         import::{
             connection::{Connection, Trouble},
             stream::{bytes, field, items},
-            writes::shown,
+            writes::format_name,
         },
         progress::{Bar, Unit},
     },
@@ -330,7 +330,7 @@ impl<'a> Comparison<'a> {
                     (Difference::Extra, Direction::ToRedis) => "is missing in Redis".to_owned(),
                     (Difference::Other(what), _) => format!("has {what}"),
                 };
-                let line = format!("the key \"{}\" in database {db} {how}", shown(key));
+                let line = format!("the key \"{}\" in database {db} {how}", format_name(key));
                 // A scan may return a key twice.
                 if !self.differences.contains(&line) {
                     self.differences.push(line);
@@ -372,7 +372,10 @@ impl<'a> Comparison<'a> {
             original.iter().flatten().filter(|library| copy.iter().any(|of_one| !of_one.contains(library))),
         );
         self.differences.extend(lacking.into_iter().map(|[name, _]| {
-            format!("the function library {} is missing in {name_of_copy}, or has other code", shown(name))
+            format!(
+                "the function library {} is missing in {name_of_copy}, or has other code",
+                format_name(name)
+            )
         }));
         Ok(())
     }

@@ -18,7 +18,7 @@ use crate::{
 
 /// What the model knows of a key.
 #[derive(Clone, Debug, PartialEq)]
-struct Known {
+struct ModelEntry {
     value: Option<Vec<u8>>,
     lsn: Lsn,
     deadline: Option<UnixMillis>,
@@ -43,7 +43,7 @@ enum StripeOp {
 struct Fixture {
     stripe: Stripe,
     budget: Arc<Budget>,
-    model: BTreeMap<u16, Known>,
+    model: BTreeMap<u16, ModelEntry>,
     lsn: Lsn,
     now: u64,
 }
@@ -98,7 +98,7 @@ impl Fixture {
         let before = self.live(id).and_then(|_| self.model[&id].value.clone());
         let old = self.change(id, Change::Put(blob(id, &value), deadline));
         assert_eq!(old.map(|blob| blob.value().to_vec()), before, "the old value is returned");
-        self.model.insert(id, Known { value: Some(value), lsn: self.lsn, deadline });
+        self.model.insert(id, ModelEntry { value: Some(value), lsn: self.lsn, deadline });
     }
 
     /// Applies the change of a live write.
@@ -111,7 +111,7 @@ impl Fixture {
         let id = self.id(slot);
         self.lsn = self.lsn.next();
         let old = self.change(id, Change::Remove { evicted }).expect("it was live");
-        let known = Known { value: None, lsn: self.lsn, deadline: None };
+        let known = ModelEntry { value: None, lsn: self.lsn, deadline: None };
         let before = self.model.insert(id, known).unwrap();
         assert_eq!(before.value.as_deref(), Some(old.value()));
     }
@@ -138,7 +138,7 @@ impl Fixture {
             assert!(deadline.0 <= self.now, "no entry expires early");
             self.remove(slot, false);
         }
-        let late = |known: &&Known| known.deadline.is_some_and(|deadline| deadline.0 + 256 <= self.now);
+        let late = |known: &&ModelEntry| known.deadline.is_some_and(|deadline| deadline.0 + 256 <= self.now);
         assert!(more || self.model.values().find(late).is_none(), "no entry is missed");
     }
 
@@ -212,7 +212,7 @@ impl Fixture {
         let mut held = BTreeMap::new();
         self.stripe.visit(0, usize::MAX, |slot, view| {
             let value = (!view.is_tombstone).then(|| view.blob.value().to_vec());
-            held.insert(self.id(slot), Known { value, lsn: view.lsn, deadline: view.deadline });
+            held.insert(self.id(slot), ModelEntry { value, lsn: view.lsn, deadline: view.deadline });
         });
         assert_eq!(held, self.model);
         for &id in self.model.keys() {
@@ -263,7 +263,7 @@ proptest! {
         at in 0usize..80,
     ) {
         let mut fixture = Fixture::new(Eviction::S3Fifo, false);
-        let mut frames: Vec<(u16, Option<Known>, Lsn)> = Vec::new();
+        let mut frames: Vec<(u16, Option<ModelEntry>, Lsn)> = Vec::new();
         let mut snapshot = Vec::new();
         for (n, step) in steps.iter().enumerate() {
             if n == at {
@@ -308,9 +308,11 @@ fn snapshot_of(stripe: &Stripe) -> Vec<SnapshotEntry> {
     out
 }
 
-fn apply(stripe: &mut Stripe, id: u16, known: Option<&Known>, lsn: Lsn) {
+fn apply(stripe: &mut Stripe, id: u16, known: Option<&ModelEntry>, lsn: Lsn) {
     let what = match known {
-        Some(Known { value: Some(value), deadline, .. }) => What::Put(hash(id), blob(id, value), *deadline),
+        Some(ModelEntry { value: Some(value), deadline, .. }) => {
+            What::Put(hash(id), blob(id, value), *deadline)
+        }
         _ => What::Change(hash(id), bare(id), Change::Remove { evicted: false }),
     };
     stripe.replay(&mut vec![Record { lsn, what }]);

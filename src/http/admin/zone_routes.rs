@@ -16,7 +16,7 @@ use crate::{
         message::{error::Result, json::json_reply, query::Query},
     },
     node::error::{Code, Error},
-    placement::zones::{ZonePolicy, parse_zone},
+    placement::zone_policy::{ZonePolicy, parse_zone},
 };
 
 pub(crate) async fn set(State(app): Shared, request: Request) -> Result<Response> {

@@ -28,7 +28,7 @@ const TRIM_AGAIN: u32 = 10;
 const TRIM_PAUSE: u32 = 20;
 
 /// Starts the thread, which ends with the node. Only glibc has a heap that can be trimmed.
-pub(super) fn start(node: &Arc<Node>) -> io::Result<()> {
+pub fn start(node: &Arc<Node>) -> io::Result<()> {
     let node = Arc::downgrade(node);
     if cfg!(all(target_os = "linux", target_env = "gnu")) {
         thread::Builder::new().name("reclaimer".to_owned()).spawn(move || run(&node))?;

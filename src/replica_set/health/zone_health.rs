@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::{
-    report::{Condition, State, Verdict},
+    report::{Assessment, Condition, State},
     view::Facts,
 };
 use crate::{
@@ -11,7 +11,7 @@ use crate::{
         Status,
         finding::{Finding, Severity::Warn},
     },
-    placement::zones::{ZoneMember, ZoneState},
+    placement::zone_policy::{ZoneMember, ZoneState},
     replica_set::{
         membership::identity::is_memory_only,
         raft::{Lag, uid},
@@ -19,11 +19,11 @@ use crate::{
 };
 
 impl Facts {
-    pub fn zone_state(&self, verdict: &Verdict) -> ZoneState {
+    pub fn zone_state(&self, assessment: &Assessment) -> ZoneState {
         let policy = self.layout.policy.clone();
         let has_zones = !self.layout.zones.is_empty() || policy.revision > 0;
         let members = self.members.iter().filter(|_| has_zones).map(|(id, member)| {
-            let condition = verdict.members.get(id);
+            let condition = assessment.members.get(id);
             ZoneMember {
                 name: member.name.clone(),
                 uid: uid(*id),
@@ -57,20 +57,20 @@ impl Facts {
             }
             None => told.lag,
         };
-        self.verdict().members.into_iter().map(|(id, told)| (id, measured(id, told))).collect()
+        self.assessment().members.into_iter().map(|(id, told)| (id, measured(id, told))).collect()
     }
 
     /// The members without a known lag that copy the data, or have failed to answer.
     pub fn unmeasured(&self) -> impl Iterator<Item = u64> {
-        let unknown = self.verdict().members.into_iter().filter(|(_, told)| told.lag.is_none());
+        let unknown = self.assessment().members.into_iter().filter(|(_, told)| told.lag.is_none());
         unknown
             .filter(|(id, told)| told.state == State::Copying || self.errors.contains_key(id))
             .map(|(id, _)| id)
     }
 
     /// Without a primary there are none, because no member is known to be current.
-    pub fn zone_findings(&self, verdict: &Verdict) -> Vec<Finding> {
-        let state = self.zone_state(verdict);
+    pub fn zone_findings(&self, assessment: &Assessment) -> Vec<Finding> {
+        let state = self.zone_state(assessment);
         if self.primary.is_none() || state.members.is_empty() {
             return vec![];
         }
@@ -79,8 +79,8 @@ impl Facts {
     }
 
     /// The health check of the zones, if the set has any.
-    pub fn zones_check(&self, verdict: &Verdict) -> Option<(Status, String)> {
-        match self.zone_findings(verdict).first() {
+    pub fn zones_check(&self, assessment: &Assessment) -> Option<(Status, String)> {
+        match self.zone_findings(assessment).first() {
             Some(finding) => Some((Status::Warn, finding.to_string())),
             None if self.layout.zones.is_empty() => None,
             None if self.primary.is_none() => {

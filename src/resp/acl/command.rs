@@ -5,8 +5,8 @@ use std::{collections::HashSet, sync::Arc};
 use emberkeep_client::peer::nonce;
 
 use super::{
+    permission::Request,
     user_rules::{self, Refused, UNMATCHED},
-    waiting::Waiting,
 };
 use crate::{
     node::{
@@ -20,9 +20,9 @@ use crate::{
             rules::{Permissions, Selector},
         },
         command::{
+            admin::waiting::Waiting,
             listing::list_category,
             options::int,
-            permission::Request,
             renaming::find_as,
             row::takes,
             subcommand::{other_subcommand, subcommands_of},

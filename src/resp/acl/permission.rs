@@ -3,14 +3,6 @@
 //! An API key is a preset selector. If it is for a part of the data, it has one more condition than rules can state: the arguments
 //! of a command without keys must show that it stays within that part.
 
-use super::{
-    categories,
-    control::Control,
-    flag::Flag,
-    key_spec::{KeyUse, option_values},
-    row::Command,
-    subcommand::{Subcommand, find_subcommand, full_name},
-};
 use crate::{
     node::{
         access::{Grant, Right},
@@ -23,6 +15,14 @@ use crate::{
             rules::{KeyAccess, Permissions, Selector, Subject},
         },
         client::Blocking,
+        command::{
+            categories,
+            control::Control,
+            flag::Flag,
+            key_spec::{KeyUse, option_values},
+            row::Command,
+            subcommand::{Subcommand, find_subcommand, full_name},
+        },
         events::{
             channels::{EVERYTHING, NOTIFICATIONS, keyspace_of},
             hub::INVALIDATE,

@@ -23,7 +23,7 @@ use crate::{
     },
     placement::{
         Advertised, FIRST,
-        zones::{ZoneMember, ZonePolicy, ZoneState},
+        zone_policy::{ZoneMember, ZonePolicy, ZoneState},
     },
 };
 

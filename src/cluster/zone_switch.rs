@@ -7,9 +7,9 @@ use crate::{
     node::{
         error::{Code, Error, Result},
         set_state::SetState,
-        zones::check_format,
+        zone_state::check_format,
     },
-    placement::zones::ZonePolicy,
+    placement::zone_policy::ZonePolicy,
 };
 
 impl Cluster {

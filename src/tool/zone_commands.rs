@@ -20,7 +20,7 @@ use crate::{
         error::{Code, Error, Result},
         operations::Kind,
     },
-    placement::zones::ZonePolicy,
+    placement::zone_policy::ZonePolicy,
 };
 
 const POLL: Duration = Duration::from_millis(200);

@@ -71,7 +71,7 @@ async fn set_limit(node: &Node, max: u64) -> Result<()> {
 }
 
 /// Checks the memory every second while the server runs. Returns at once if no container limits it.
-pub(super) async fn watch(node: Arc<Node>) {
+pub async fn watch(node: Arc<Node>) {
     // `configured` is the limit that the operator set last. A limit other than `lowered` was set by the operator.
     let (mut configured, mut lowered) = (usage(&node).1, None);
     while let Some(allowed) = system::allowed_memory().filter(|allowed| allowed.by == Limiter::Cgroup) {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::waiting::Waiting;
 use crate::{
-    node::import::ImportState,
+    node::import_mode::ImportState,
     resp::{
         command::subcommand::other_subcommand,
         session::Session,
