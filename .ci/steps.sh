@@ -258,16 +258,16 @@ with_real_servers() {
 }
 
 # Users, the start as redis-server, the switch under load and the way back.
-step_switch() { with_real_servers .ci/switch --ignore .ci/switch/test_guide.py --ignore .ci/switch/test_matrix.py; }
+step_switch() { with_real_servers tests/e2e/switch --ignore tests/e2e/switch/test_guide.py --ignore tests/e2e/switch/test_matrix.py; }
 
 # The guide from-redis.md as printed, and a fault at each of its steps.
-step_cut_over() { with_real_servers .ci/switch/test_guide.py .ci/switch/test_matrix.py; }
+step_cut_over() { with_real_servers tests/e2e/switch/test_guide.py tests/e2e/switch/test_matrix.py; }
 
 # The commands of the pages on backups, clusters and production.
 step_manual() {
   prepare manual
   need_s3
-  "${with_s3[@]}" .ci/manual "$server"
+  "${with_s3[@]}" tests/e2e/manual.py "$server"
 }
 
 # Races of the engine's threads, under a scheduler that explores interleavings.
@@ -301,7 +301,8 @@ step_packages() {
 # The replica set of the Kubernetes manifest, as processes in network namespaces.
 step_kubernetes() {
   need_namespaces "kubernetes"
-  check_server kubernetes
+  prepare kubernetes
+  tests/e2e/kubernetes.py "$server"
 }
 
 step_alerts() {
@@ -318,7 +319,7 @@ step_clients() {
 step_drain() {
   prepare clients
   .ci/clients/run --install
-  local drain=("$CARGO_TARGET_DIR/clients/venv/bin/python" -B .ci/jobs/drain.py "$server" "$CARGO_TARGET_DIR/clients")
+  local drain=("$CARGO_TARGET_DIR/clients/venv/bin/python" -B tests/e2e/jobs/drain.py "$server" "$CARGO_TARGET_DIR/clients")
   "${drain[@]}"
   need_namespaces "draining a full disk"
   unshare --mount .ci/small-disk tmpfs "${drain[@]}"

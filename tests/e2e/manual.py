@@ -1,7 +1,7 @@
 #!/usr/bin/python3
 """Runs every shell block of the pages on backups, clusters and production, and checks what the text promises about it.
 
-manual <the emberkeep binary>
+manual.py <the emberkeep binary>
 
 To be run by `with-s3`, in namespaces of its own: the blocks use fixed ports, and servers end with the namespace. Paths of the system
 are moved into a temporary directory. A block that no procedure here runs fails the check.

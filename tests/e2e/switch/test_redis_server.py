@@ -14,7 +14,7 @@ from redis import Redis
 from test_follow import fill
 
 OUTSIDE = "192.0.2.1"
-ROOT = Path(__file__).parents[2]
+ROOT = Path(__file__).parents[3]
 LIBRARY = "#!lua name=shop\nredis.register_function('answer', function() return 42 end)"
 
 

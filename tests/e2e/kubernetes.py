@@ -1,7 +1,7 @@
 #!/usr/bin/python3
 """Runs the replica set of deploy/kubernetes/replica-set.yaml as Kubernetes would, and replaces its pods while clients write.
 
-kubernetes <the emberkeep binary>
+kubernetes.py <the emberkeep binary>
 
 No cluster is needed, but root and PyYAML are. Each pod is a process in the files of the image, with the user, the variables and
 the arguments of the manifest, and with a network namespace of its own. A hosts file takes the place of the cluster's DNS. The
@@ -372,7 +372,7 @@ def main() -> None:
     if os.getpid() != 1:
         os.execvp("unshare", ["unshare", "--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc", *sys.argv])
     binary = Path(sys.argv[1]).resolve()
-    os.chdir(Path(__file__).parent.parent)
+    os.chdir(Path(__file__).parents[2])
     manifest = Manifest(MANIFEST)
     check_objects(manifest, Manifest(SINGLE))
     with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as work:

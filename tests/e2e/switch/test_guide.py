@@ -12,7 +12,7 @@ from contents import assert_equal, contents, takes_writes
 from sentinels import Group
 
 HERE = Path(__file__).parent
-GUIDE = (HERE / "../../docs/from-redis.md").read_text()
+GUIDE = (HERE / "../../../docs/from-redis.md").read_text()
 KEY = "0123456789abcdef0123"
 
 
