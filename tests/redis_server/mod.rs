@@ -1,4 +1,4 @@
-//! The start as `redis-server` on large and malformed files. `.ci/switch` tests the files that a real Redis writes.
+//! The start as `redis-server` on large and malformed files. `tests/e2e/switch` tests the files that a real Redis writes.
 
 #![expect(clippy::disallowed_methods, reason = "the files of another program")]
 

@@ -1,4 +1,4 @@
-//! `rename-command`. `.ci/switch` compares it with a real Redis.
+//! `rename-command`. `tests/e2e/switch` compares it with a real Redis.
 
 use super::{commands, refused, site, start};
 

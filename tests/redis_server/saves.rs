@@ -1,4 +1,4 @@
-//! What a backup script finds in `dump.rdb`. `.ci/switch` loads these files into real servers, and fills the disk.
+//! What a backup script finds in `dump.rdb`. `tests/e2e/switch` loads these files into real servers, and fills the disk.
 
 use std::{fs, io::Write as _};
 

@@ -1,4 +1,4 @@
-//! A store at its memory limit: consumers drain it, and the process stays near the limit. `.ci/jobs/drain.py` runs real workers.
+//! A store at its memory limit: consumers drain it, and the process stays near the limit. `tests/e2e/jobs/drain.py` runs real workers.
 
 use std::{io::Write, net::TcpStream};
 

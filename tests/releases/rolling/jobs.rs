@@ -22,7 +22,7 @@ impl Jobs {
         let clients = PathBuf::from(env::var_os("EMBERKEEP_CLIENTS").expect("set EMBERKEEP_CLIENTS"));
         // Node.js looks for packages beside the script.
         let script = clients.join("node/jobs_cluster.mjs");
-        fs::copy(Path::new(env!("CARGO_MANIFEST_DIR")).join(".ci/jobs/cluster.mjs"), &script).unwrap();
+        fs::copy(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/e2e/jobs/cluster.mjs"), &script).unwrap();
         let process = Process::start(
             Command::new(clients.join("venv/bin/node"))
                 .current_dir(cluster.site.dir())
