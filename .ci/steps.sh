@@ -25,6 +25,9 @@ use_profile dev
 # Ports, mounts and processes in these namespaces end with the command.
 isolated=(unshare --net --mount --pid --fork --kill-child --mount-proc)
 
+# The Python that has the client libraries, with the harness of the end-to-end suites on its path.
+e2e_python=(env PYTHONPATH="$PWD/tests/e2e" "$CARGO_TARGET_DIR/clients/venv/bin/python" -B)
+
 need_namespaces() { "${isolated[@]}" true 2>/dev/null || skip "$1: namespaces need root"; }
 
 # Runs a filtered `cargo test`, which would also succeed if the filter matched nothing.
@@ -254,11 +257,11 @@ with_real_servers() {
   (conda_tools redis8 && conda_tools valkey9)
   EMBERKEEP=$server TOOLS=$tools CLIENTS=$CARGO_TARGET_DIR/clients \
     "${isolated[@]}" bash -euc 'ip link set lo up; ip address add 192.0.2.1 dev lo; "$@"; exit' switch \
-    "$CARGO_TARGET_DIR/clients/venv/bin/python" -B -m pytest -p no:cacheprovider --tb=short "$@"
+    "${e2e_python[@]}" -m pytest -p no:cacheprovider --tb=short "$@"
 }
 
 # Users, the start as redis-server, the switch under load and the way back.
-step_switch() { with_real_servers tests/e2e/switch --ignore tests/e2e/switch/test_guide.py --ignore tests/e2e/switch/test_matrix.py; }
+step_switch() { with_real_servers tests/e2e/switch --ignore=tests/e2e/switch/test_{guide,matrix}.py; }
 
 # The guide from-redis.md as printed, and a fault at each of its steps.
 step_cut_over() { with_real_servers tests/e2e/switch/test_guide.py tests/e2e/switch/test_matrix.py; }
@@ -319,7 +322,7 @@ step_clients() {
 step_drain() {
   prepare clients
   .ci/clients/run --install
-  local drain=("$CARGO_TARGET_DIR/clients/venv/bin/python" -B tests/e2e/jobs/drain.py "$server" "$CARGO_TARGET_DIR/clients")
+  local drain=("${e2e_python[@]}" tests/e2e/jobs/drain.py "$server" "$CARGO_TARGET_DIR/clients")
   "${drain[@]}"
   need_namespaces "draining a full disk"
   unshare --mount .ci/small-disk tmpfs "${drain[@]}"
@@ -336,10 +339,10 @@ step_tls() { check_server tls; }
 step_grpc() { check_server grpc; }
 step_conventions() {
   command -v micromamba >/dev/null || skip "grpcurl needs micromamba"
-  install_for conventions
+  prepare conventions
   conda_tools grpcurl
   python_tools openapi
-  PATH=$PATH:$tools/openapi/bin check_server conventions
+  PATH=$PATH:$tools/openapi/bin tests/e2e/conventions.py "$server"
 }
 step_browser() { check_server browser; }
 step_dashboard() { check_server dashboard; }

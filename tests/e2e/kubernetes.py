@@ -1,4 +1,4 @@
-#!/usr/bin/python3
+#!/usr/bin/python3 -B
 """Runs the replica set of deploy/kubernetes/replica-set.yaml as Kubernetes would, and replaces its pods while clients write.
 
 kubernetes.py <the emberkeep binary>
@@ -10,24 +10,20 @@ program moves into namespaces of its own, so addresses, mounts and processes end
 Not checked: the schema of the manifest, scheduling, resource limits and the caching of DNS answers.
 """
 
-import http.client
 import itertools
 import json
 import os
 import re
 import secrets
 import shutil
-import socket
 import subprocess
 import sys
-import tempfile
 import threading
-import time
-from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
 import yaml  # type: ignore[import-untyped]
+from harness import Client, Process, Site, request, until
 
 Object = dict[str, Any]
 
@@ -43,13 +39,6 @@ PATIENCE = 60
 
 def run(*command: object) -> None:
     subprocess.run([str(word) for word in command], check=True)
-
-
-def wait_until(is_done: Callable[[], object], what: str) -> None:
-    until = time.monotonic() + PATIENCE
-    while not is_done():
-        assert time.monotonic() < until, what
-        time.sleep(0.05)
 
 
 def expand(text: str, variables: dict[str, str]) -> str:
@@ -142,12 +131,12 @@ def check_objects(manifest: Manifest, single: Manifest) -> None:
 class Cluster:
     """What the pods share: the read-only files of the image, the network and DNS."""
 
-    def __init__(self, binary: Path, manifest: Manifest, work: Path) -> None:
-        self.manifest, self.work, self.root = manifest, work, work / "image"
+    def __init__(self, site: Site, manifest: Manifest) -> None:
+        self.manifest, self.site, self.root = manifest, site, site.path / "image"
         dockerfile = Path("Dockerfile").read_text()
         self.variables = dict(pair.split("=", 1) for line in re.findall(r"(?m)^ENV (.*)", dockerfile) for pair in line.split())
         self.entrypoint: list[str] = json.loads(re.findall(r"(?m)^ENTRYPOINT (.*)", dockerfile)[-1])
-        run("deploy/image-root", binary, self.root)
+        run("deploy/image-root", site.binary, self.root)
         for directory in ["data", "proc"]:
             (self.root / directory).mkdir()
         self.hosts = self.root / "etc/hosts"
@@ -171,14 +160,11 @@ class Cluster:
 
     def primary(self, asked: "Pod") -> "Pod | None":
         """The pod that a Sentinel client is sent to, if it takes a write there."""
-        try:
-            match redis(asked.host, self.manifest.port("redis"), "SENTINEL get-master-addr-by-name mymaster"):
-                case [host, port] if redis(host, int(port), "SET by-redis yes") == ["+OK"]:
-                    named = [pod for pod in self.pods if pod.host == host]
-                    assert named, f"Sentinel names {host}, which is not the stable name of a pod"
-                    return named[0]
-        except OSError:
-            pass
+        match redis(asked.host, self.manifest.port("redis"), "SENTINEL get-master-addr-by-name mymaster"):
+            case [host, port] if redis(host, int(port), "SET by-redis yes") == "OK":
+                named = [pod for pod in self.pods if pod.host == host]
+                assert named, f"Sentinel names {host}, which is not the stable name of a pod"
+                return named[0]
         return None
 
 
@@ -188,7 +174,7 @@ class Pod:
     def __init__(self, cluster: Cluster, name: str) -> None:
         self.cluster, self.manifest, self.name = cluster, cluster.manifest, name
         self.host = f"{name}.{self.manifest.set['serviceName']}.{NAMESPACE}.svc"
-        self.volume, self.log = cluster.work / name, cluster.work / f"{name}.log"
+        self.volume = cluster.site.path / name
         self.variables = self.manifest.variables(name)
         self.address = ""
         self.provision()
@@ -213,7 +199,7 @@ class Pod:
         words = container.get("command", self.cluster.entrypoint) + container["args"]
         self.process = self.spawn(*(expand(word, self.variables) for word in words))
 
-    def spawn(self, *command: str) -> subprocess.Popen[bytes]:
+    def spawn(self, *command: str) -> Process:
         """Runs a command in the container. `ip netns exec` gives it mounts of its own."""
         [mount, scratch] = self.manifest.container["volumeMounts"]
         user = "{runAsUser}:{runAsGroup}".format_map(self.manifest.pod["securityContext"])
@@ -225,15 +211,12 @@ class Pod:
         )
         variables = [f"{name}={value}" for name, value in (self.cluster.variables | self.variables).items()]
         enter = ["env", "-i", *variables, shutil.which("chroot") or "chroot", f"--userspec={user}", str(root)]
-        with self.log.open("ab") as log:
-            line = ["ip", "netns", "exec", self.name, "sh", "-ec", script, "pod", *enter, *command]
-            return subprocess.Popen(line, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+        return self.cluster.site.run(["ip", "netns", "exec", self.name, "sh", "-ec", script, "pod", *enter, *command])
 
     def delete(self) -> None:
         """Afterwards nothing answers at the old address, and the name does not resolve."""
-        self.process.terminate()
-        code = self.process.wait(self.manifest.pod["terminationGracePeriodSeconds"])
-        assert code == 0, f"{self.name} ended with {code}"
+        self.process.child.terminate()
+        self.process.ends(0, seconds=self.manifest.pod["terminationGracePeriodSeconds"])
         self.address = ""
         self.cluster.publish()
         run("ip", "link", "delete", self.link)
@@ -241,17 +224,17 @@ class Pod:
 
     def passes(self, probe: str) -> bool:
         """As the kubelet asks: by IP address, and without a key."""
-        assert self.process.poll() is None, f"{self.name} ended with {self.process.returncode}"
+        assert self.process.child.poll() is None, f"{self.name} ended with {self.process.child.returncode}"
         get = self.manifest.container[probe]["httpGet"]
-        return 200 <= request(self.address, self.manifest.port(get["port"]), "GET", get["path"], None, {})[0] < 400
+        return 200 <= request(self.address, self.manifest.port(get["port"]), "GET", get["path"], None, {}, timeout=2)[0] < 400
 
     def wait_for(self, *probes: str) -> None:
         for probe in probes:
-            wait_until(lambda: self.passes(probe), f"the {probe} of {self.name} fails")
+            until(lambda: self.passes(probe), f"the {probe} of {self.name}", PATIENCE)
 
     def ask(self, method: str, path: str, body: str | None = None) -> tuple[int, bytes]:
         headers = {"Authorization": f"Bearer {ADMIN_KEY}"}
-        return request(self.host, self.manifest.port("http"), method, path, body, headers)
+        return request(self.host, self.manifest.port("http"), method, path, body, headers, timeout=2)
 
     def put(self, key: str) -> bool:
         return 200 <= self.ask("PUT", f"/v1/keys/{key}", key)[0] < 300
@@ -260,25 +243,8 @@ class Pod:
         return self.ask("GET", f"/v1/keys/{key}") == (200, key.encode())
 
 
-def request(host: str, port: int, method: str, path: str, body: str | None, headers: dict[str, str]) -> tuple[int, bytes]:
-    """The status and the body of the reply. The status is 0 if there is none."""
-    connection = http.client.HTTPConnection(host, port, timeout=2)
-    try:
-        connection.request(method, path, body, headers)
-        reply = connection.getresponse()
-        return reply.status, reply.read()
-    except (OSError, http.client.HTTPException):
-        return 0, b""
-    finally:
-        connection.close()
-
-
-def redis(host: str, port: int, command: str) -> list[str]:
-    """The lines of the reply, without those that announce a length."""
-    with socket.create_connection((host, port), timeout=2) as connection:
-        connection.sendall(f"AUTH {ADMIN_KEY}\r\n{command}\r\nQUIT\r\n".encode())
-        lines = connection.makefile().read().splitlines()
-    return [line for line in lines[1:-1] if not line.startswith(("*", "$"))]
+def redis(host: str, port: int, command: str) -> Any:
+    return Client(port, host, timeout=2)(f"AUTH {ADMIN_KEY}; {command}")
 
 
 class Writer(threading.Thread):
@@ -300,7 +266,7 @@ class Writer(threading.Thread):
 
     def wait_for_writes(self) -> None:
         enough = len(self.acknowledged) + 5
-        wait_until(lambda: len(self.acknowledged) >= enough, f"{self.pod.name} takes no writes")
+        until(lambda: len(self.acknowledged) >= enough, f"writes through {self.pod.name}", PATIENCE)
 
 
 def check_start(cluster: Cluster) -> None:
@@ -313,16 +279,16 @@ def check_start(cluster: Cluster) -> None:
         pod.start()
     for pod in cluster.pods:
         pod.wait_for("startupProbe", "livenessProbe", "readinessProbe")
-    wait_until(lambda: first.put("greeting"), "the set takes no write")
+    until(lambda: first.put("greeting"), "a write to the set", PATIENCE)
     for pod in cluster.pods:
-        wait_until(lambda: pod.has("greeting"), f"{pod.name} lacks what was written at {first.name}")
+        until(lambda: pod.has("greeting"), f"the first write to reach {pod.name}", PATIENCE)
     members = {node["id"]: node["url"] for node in json.loads(first.ask("GET", "/cluster/status")[1])["nodes"]}
     assert members == {pod.name: f"http://{pod.host}:{cluster.manifest.port('http')}" for pod in cluster.pods}, members
 
 
 def check_sentinel(cluster: Cluster) -> None:
     for pod in cluster.pods:
-        wait_until(lambda: cluster.primary(pod), f"{pod.name} sends Redis clients to no primary")
+        until(lambda: cluster.primary(pod), f"{pod.name} to name a primary to Redis clients", PATIENCE)
 
 
 def check_rolling_restart(cluster: Cluster) -> list[str]:
@@ -338,7 +304,7 @@ def check_rolling_restart(cluster: Cluster) -> list[str]:
         writer.done.set()
         writer.join()
     keys = [key for writer in writers for key in writer.acknowledged]
-    wait_until(lambda: cluster.pods[0].put("last"), "the set takes no write")
+    until(lambda: cluster.pods[0].put("last"), "a write to the set", PATIENCE)
     keys.append("last")
     for pod in cluster.pods:
         check_keys(pod, keys)
@@ -347,7 +313,7 @@ def check_rolling_restart(cluster: Cluster) -> list[str]:
 
 def check_keys(pod: Pod, keys: list[str]) -> None:
     """The last key is the newest: a pod that has it must have all others."""
-    wait_until(lambda: pod.has(keys[-1]), f"{pod.name} does not catch up")
+    until(lambda: pod.has(keys[-1]), f"{pod.name} to catch up", PATIENCE)
     lost = [key for key in keys if not pod.has(key)]
     assert not lost, f"{pod.name} lacks acknowledged writes: {lost}"
 
@@ -361,7 +327,7 @@ def check_lost_volume(cluster: Cluster, keys: list[str]) -> None:
     lost.wait_for("startupProbe", "livenessProbe")
     assert not lost.passes("readinessProbe"), "a pod without data is ready"
     add = [*cluster.entrypoint, "cluster", "add", f"http://{lost.host}:{cluster.manifest.port('http')}"]
-    wait_until(lambda: helper.spawn(*add).wait(PATIENCE) == 0, "`cluster add` fails")
+    until(lambda: helper.spawn(*add).child.wait(PATIENCE) == 0, "`cluster add` to succeed", PATIENCE)
     lost.wait_for("readinessProbe")
     check_keys(lost, keys)
 
@@ -375,23 +341,13 @@ def main() -> None:
     os.chdir(Path(__file__).parents[2])
     manifest = Manifest(MANIFEST)
     check_objects(manifest, Manifest(SINGLE))
-    with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as work:
-        cluster = Cluster(binary, manifest, Path(work))
-        try:
-            check_start(cluster)
-            check_sentinel(cluster)
-            keys = check_rolling_restart(cluster)
-            check_sentinel(cluster)
-            check_lost_volume(cluster, keys)
-        except BaseException:
-            for log in sorted(Path(work).glob("*.log")):
-                print(f"-- {log.stem}", *log.read_text(errors="replace").splitlines()[-20:], sep="\n")
-            raise
-        finally:
-            for pod in cluster.pods:
-                if pod.address:
-                    pod.process.kill()
-                    pod.process.wait()
+    with Site(binary) as site:
+        cluster = Cluster(site, manifest)
+        check_start(cluster)
+        check_sentinel(cluster)
+        keys = check_rolling_restart(cluster)
+        check_sentinel(cluster)
+        check_lost_volume(cluster, keys)
     print(f"the replica set of the manifest has all {len(keys)} acknowledged writes after a rolling restart and a lost volume")
 
 

@@ -1,4 +1,4 @@
-#!/usr/bin/python3
+#!/usr/bin/python3 -B
 """Runs every shell block of the pages on backups, clusters and production, and checks what the text promises about it.
 
 manual.py <the emberkeep binary>
@@ -7,19 +7,17 @@ To be run by `with-s3`, in namespaces of its own: the blocks use fixed ports, an
 are moved into a temporary directory. A block that no procedure here runs fails the check.
 """
 
-import http.client
 import json
 import os
 import re
 import signal
-import subprocess
 import sys
-import tempfile
 import time
-from collections.abc import Callable
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
+
+from harness import Process, Site, request, until
 
 PAGES = ["backup", "cluster", "cluster-reference", "production"]
 # Needs systemd; is a step of the checks itself; the tests of `crash-test` run it for a shorter time.
@@ -41,8 +39,10 @@ def read_blocks() -> dict[tuple[str, str], list[list[str]]]:
 
 
 BLOCKS = read_blocks()
-PLACE = Path(tempfile.mkdtemp())
-SERVERS: dict[int, tuple[subprocess.Popen[bytes], str]] = {}
+SITE = Site(Path(sys.argv[1]))
+PLACE = SITE.path
+# The running servers and their command lines, by HTTP port.
+SERVERS: dict[int, tuple[Process, str]] = {}
 
 
 def block(page: str, heading: str) -> list[str]:
@@ -52,28 +52,13 @@ def block(page: str, heading: str) -> list[str]:
 
 def ask(port: int, target: str, method: str = "GET", body: str = "") -> str | None:
     """The body of a successful reply."""
-    connection = http.client.HTTPConnection("localhost", port, timeout=20)
-    try:
-        connection.request(method, target, body, {"X-Consistency-Level": "QUORUM"} if target.startswith("/v1/keys/") else {})
-        reply = connection.getresponse()
-        return reply.read().decode() if reply.status < 300 else None
-    except (OSError, http.client.HTTPException):
-        return None
-    finally:
-        connection.close()
-
-
-def wait(what: str, holds: Callable[[], object]) -> None:
-    deadline = time.monotonic() + 90
-    while not holds():
-        if time.monotonic() > deadline:
-            logs = "\n".join(f"-- {log.name}\n{log.read_text()[-3000:]}" for log in sorted(PLACE.glob("*.log")))
-            raise SystemExit(f"{logs}\ntimed out waiting for {what}")
-        time.sleep(0.1)
+    headers = {"X-Consistency-Level": "QUORUM"} if target.startswith("/v1/keys/") else {}
+    code, reply = request("localhost", port, method, target, body, headers, timeout=20)
+    return reply.decode() if 0 < code < 300 else None
 
 
 def ready(*ports: int) -> None:
-    wait(f"the servers on {ports}", lambda: all(ask(port, "/readyz") is not None for port in ports))
+    until(lambda: all(ask(port, "/readyz") is not None for port in ports), f"the servers on {ports}")
 
 
 def run(lines: list[str], until_ready: bool = True) -> str:
@@ -86,15 +71,12 @@ def run(lines: list[str], until_ready: bool = True) -> str:
             named = re.search(r"--port[ =]:?(\d+)", line)
             port = int(named[1]) if named else 8080
             assert port not in SERVERS, f"port {port} is taken"
-            with (PLACE / f"{port}.log").open("w") as log:
-                SERVERS[port] = subprocess.Popen(["bash", "-c", f"exec {line}"], stdout=log, stderr=log), line
+            SERVERS[port] = SITE.run(["bash", "-c", f"exec {line}"], cwd=Path.cwd()), line
             starting.append(port)
             continue
         ready(*starting)
         # `logger` hides the exit code.
-        done = subprocess.run(["bash", "-ec", line.split(" || logger")[0]], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
-        assert done.returncode == 0, f"exit code {done.returncode}:\n{done.stdout}"
-        output += done.stdout
+        output += SITE.run(["bash", "-ec", line.split(" || logger")[0]], cwd=Path.cwd()).ends(0, seconds=600).output()
     if until_ready:
         ready(*starting)
     return output
@@ -105,7 +87,6 @@ def kill(*ports: int) -> list[str]:
     killed = [SERVERS.pop(port) for port in ports]
     for process, _ in killed:
         process.kill()
-        process.wait()
     return [line.replace(f" {PLACE}/", " /") for _, line in killed]
 
 
@@ -117,12 +98,12 @@ def begin(name: str) -> None:
 
 def write(port: int, value: str) -> None:
     for key in KEYS:
-        wait(f"a write of {key}", lambda: ask(port, f"/v1/keys/{key}", "PUT", value) is not None)
+        until(lambda: ask(port, f"/v1/keys/{key}", "PUT", value) is not None, f"a write of {key}")
 
 
 def expect(port: int, value: str) -> None:
     for key in KEYS:
-        wait(f"{key}={value} on {port}", lambda: ask(port, f"/v1/keys/{key}") == value)
+        until(lambda: ask(port, f"/v1/keys/{key}") == value, f"{key}={value} on {port}")
 
 
 def status(port: int) -> Any:
@@ -136,7 +117,7 @@ def settle(port: int, share: float) -> None:
         cluster = status(port).get("cluster") or {"sets": [], "moves": []}
         return not cluster["moves"] and abs(sum(one["slots"] for one in cluster["sets"][1:]) / 16384 - share) < 0.02
 
-    wait(f"a share of {share}", is_settled)
+    until(is_settled, f"a share of {share}")
 
 
 def one_server() -> None:
@@ -180,16 +161,16 @@ def replica_set() -> list[str]:
     ready(8081, 8082)
     assert "hello" in run(hello)
     run(["emberkeep cluster transfer node1"])
-    os.kill(int(re.findall(r"pid (\d+)", (PLACE / "8080.log").read_text())[0]), signal.SIGKILL)
-    wait("a failover", lambda: status(8081).get("primary") in ("node2", "node3"))
+    os.kill(int(re.findall(r"pid (\d+)", SERVERS[8080][0].output())[0]), signal.SIGKILL)
+    until(lambda: status(8081).get("primary") in ("node2", "node3"), "a failover")
     run(after_kill)
-    wait("the restart", lambda: ask(8080, "/v1/keys/greeting") == "still here")
+    until(lambda: ask(8080, "/v1/keys/greeting") == "still here", "the restart")
     platform, _ = SERVERS.pop(8080)
-    platform.terminate()
-    assert platform.wait() == 0
+    platform.child.terminate()
+    platform.ends(0)
     run(nodes)
     run(["emberkeep cluster transfer node2", *block("cluster", "Settings of the set")])
-    wait("the new limit", lambda: json.loads(ask(8082, "/v1/config") or "")["max_bytes"] == 2 << 30)
+    until(lambda: json.loads(ask(8082, "/v1/config") or "")["max_bytes"] == 2 << 30, "the new limit")
     write(8080, "set")
     run(["emberkeep cluster transfer node1"])
 
@@ -198,11 +179,11 @@ def replica_set() -> list[str]:
     look, add, replace, remove, transfer = (line for heading in changes for line in block("cluster", heading))
     for number, line in [(4, add), (5, replace)]:
         run([f"emberkeep --node-id=node{number} --port=:809{number} --resp-port off --peers={peers}"], until_ready=False)
-        wait("a new node", lambda: "does not know this node" in (PLACE / f"809{number}.log").read_text())
+        SERVERS[8090 + number][0].says("does not know this node")
         run([re.sub(r"cache(\d):8080", r"localhost:809\1", line).replace("cache", "node")])
     run([remove.replace("cache", "node"), transfer.replace("cache", "node")])
     assert {node["id"] for node in status(8082)["nodes"]} == {"node1", "node3", "node5"}, run([look])
-    wait("the new primary", lambda: status(8082).get("primary") == "node3")
+    until(lambda: status(8082).get("primary") == "node3", "the new primary")
     assert "node5" in run([look])
 
     kill(*SERVERS)
@@ -236,13 +217,9 @@ def cluster(first_set: list[str]) -> None:
 
 
 def main() -> None:
-    os.environ["PATH"] = f"{Path(sys.argv[1]).resolve().parent}:{os.environ['PATH']}"
-    try:
+    with SITE:
         one_server()
         cluster(replica_set())
-    finally:
-        kill(*SERVERS)
-        subprocess.run(["rm", "-rf", PLACE], check=True)
     unrun = [(section, lines) for section, blocks in BLOCKS.items() for lines in blocks if lines]
     assert not unrun, f"no procedure runs {unrun}"
     print("every block of the manual works")

@@ -5,22 +5,18 @@ three Sentinels, whose result is only printed.
 """
 
 import argparse
-import os
 import shutil
 import signal
-import subprocess
 import sys
 import tempfile
-import time
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, suppress
 from functools import partial
 from pathlib import Path
 from threading import Event
 
-from redis import Redis, RedisError  # type: ignore[import-not-found]
+from harness import Client, Process, Site, poll, until
 
 HERE = Path(__file__).resolve().parent
 NODES = range(3)
@@ -34,61 +30,26 @@ DRAIN_SECONDS = 120
 stopping = Event()
 
 
-class Process:
-    """A program in a process group of its own, so that its children end with it."""
-
-    def __init__(self, command: Sequence[object], log: Path, env: dict[str, str] | None = None) -> None:
-        self.command, self.log, self.env = [str(part) for part in command], log, os.environ | (env or {})
-        self.restarts = 0
-        self.start()
-
-    def start(self, *more: str) -> None:
-        with self.log.open("ab") as log:
-            self.child = subprocess.Popen(
-                [*self.command, *more], stdin=subprocess.DEVNULL, stdout=log, stderr=log, env=self.env, cwd=self.log.parent,
-                start_new_session=True,
-            )
-
-    def kill(self) -> None:
-        if self.child.returncode is None:
-            with suppress(ProcessLookupError):
-                os.killpg(self.child.pid, signal.SIGKILL)
-            self.child.wait()
-
-    def supervise(self) -> None:
-        """Restarts it if it has ended, as systemd would."""
-        if os.waitid(os.P_PID, self.child.pid, os.WEXITED | os.WNOHANG | os.WNOWAIT):
-            self.kill()
-            self.restarts += 1
-            self.start()
-
-
-def ask(port: int, *command: str) -> list[object]:
-    """The reply, or nothing if the server is down."""
+def ask(port: int, command: str) -> list[object]:
+    """Returns the reply if it is an array, and an empty list otherwise or if the server is down."""
     try:
-        with Redis("127.0.0.1", port, socket_timeout=2, retry=None, protocol=2, decode_responses=True) as server:
-            return list(server.execute_command(*command))
-    except (RedisError, TypeError):
+        reply = Client(port, timeout=2)(command)
+    except OSError:
         return []
+    return reply if isinstance(reply, list) else []
 
 
 class Servers(ABC):
     """Three nodes and their sentinels."""
 
-    def __init__(self, place: Path, first_port: int, running: ExitStack) -> None:
-        self.place, self.running = place, running
-        self.ports = [first_port + node for node in NODES]
-        self.sentinels = [port + 3 for port in self.ports]
+    def __init__(self, site: Site) -> None:
+        self.site = site
+        self.ports, self.sentinels = ([site.port() for _ in NODES] for _ in range(2))
         self.nodes: list[Process] = []
-
-    def spawn(self, name: str, command: Sequence[object], env: dict[str, str] | None = None) -> Process:
-        process = Process(command, self.place / f"{name}.log", env)
-        self.running.callback(process.kill)
-        return process
 
     def primary(self) -> int | None:
         """The node that calls itself the primary, if two sentinels agree."""
-        named = [ask(port, "SENTINEL", "get-master-addr-by-name", "mymaster")[1:] for port in self.sentinels]
+        named = [ask(port, "SENTINEL get-master-addr-by-name mymaster")[1:] for port in self.sentinels]
         return next((node for node, port in enumerate(self.ports) if named.count([str(port)]) > 1 and self.role(node)[:1] == ["master"]), None)
 
     def role(self, node: int) -> list[object]:
@@ -99,40 +60,41 @@ class Servers(ABC):
         return primary is not None and all("connected" in self.role(node) for node in NODES if node != primary)
 
     @abstractmethod
-    def start(self, binary: Path, redeliver: bool) -> None: ...
+    def start(self, redeliver: bool) -> None: ...
 
     def restart(self, node: int) -> None:
         self.nodes[node].start()
 
 
 class Emberkeep(Servers):
-    def start(self, binary: Path, redeliver: bool) -> None:
-        peers = ",".join(f"http://127.0.0.1:{port + 6}" for port in self.ports)
+    def start(self, redeliver: bool) -> None:
+        http = [self.site.port() for _ in NODES]
+        peers = ",".join(f"http://127.0.0.1:{port}" for port in http)
         for node, port in enumerate(self.ports):
-            self.nodes.append(self.spawn(f"node{node}", [
-                binary, "--data-dir", f"node{node}", "--port", port + 6, "--resp-port", port, "--sentinel-port", self.sentinels[node],
-                "--peers", peers, *(f"--redeliver={prefix}" for prefix in POPPED if redeliver),
-            ]))
+            self.nodes.append(self.site.run([
+                self.site.binary, "--data-dir", f"node{node}", "--port", http[node], "--resp-port", port, "--peers", peers,
+                "--sentinel-port", self.sentinels[node], *(f"--redeliver={prefix}" for prefix in POPPED if redeliver),
+            ], name=f"node{node}"))
 
 
 class Valkey(Servers):
-    def start(self, binary: Path, redeliver: bool) -> None:
+    def start(self, redeliver: bool) -> None:
         for node, port in enumerate(self.ports):
-            (self.place / f"node{node}").mkdir()
-            self.nodes.append(self.spawn(f"node{node}", [
-                binary, "--bind", "127.0.0.1", "--port", port, "--dir", f"node{node}", "--save", "", "--appendonly", "yes",
+            (self.site.path / f"node{node}").mkdir()
+            self.nodes.append(self.site.run([
+                self.site.binary, "--bind", "127.0.0.1", "--port", port, "--dir", f"node{node}", "--save", "", "--appendonly", "yes",
                 "--appendfsync", "always", "--repl-diskless-sync-delay", 0,
-            ]))
+            ], name=f"node{node}"))
         for node in NODES[1:]:
             self.nodes[node].kill()
             self.follow(node, 0)
         for node, port in enumerate(self.sentinels):
-            config = self.place / f"sentinel{node}.conf"
+            config = self.site.path / f"sentinel{node}.conf"
             config.write_text(
                 f"bind 127.0.0.1\nport {port}\nsentinel monitor mymaster 127.0.0.1 {self.ports[0]} 2\n"
                 "sentinel down-after-milliseconds mymaster 1500\nsentinel failover-timeout mymaster 3000\n"
             )
-            self.spawn(f"sentinel{node}", [binary, config, "--sentinel"])
+            self.site.run([self.site.binary, config, "--sentinel"], name=f"sentinel{node}")
 
     def follow(self, node: int, primary: int) -> None:
         self.nodes[node].start("--replicaof", "127.0.0.1", str(self.ports[primary]))
@@ -146,15 +108,15 @@ class Valkey(Servers):
             self.follow(node, primary)
 
     def whole(self) -> bool:
-        return super().whole() and all(len(ask(port, "SENTINEL", "replicas", "mymaster")) == 2 for port in self.sentinels)
+        return super().whole() and all(len(ask(port, "SENTINEL replicas mymaster")) == 2 for port in self.sentinels)
 
 
 class Library:
     """A producer and a worker."""
 
     def __init__(self, name: str, servers: Servers, clients: Path) -> None:
-        self.name = name
-        self.acknowledged, self.ran = servers.place / f"{name}.acknowledged", servers.place / f"{name}.ran"
+        self.name, self.restarts, site = name, 0, servers.site
+        self.acknowledged, self.ran = site.path / f"{name}.acknowledged", site.path / f"{name}.ran"
         others: dict[str, list[object]] = {
             "bullmq": [clients / "venv/bin/node", clients / "node/jobs_bullmq.mjs"],
             "sidekiq": ["ruby", HERE / "sidekiq_.rb"],
@@ -163,8 +125,14 @@ class Library:
         env = {"SENTINELS": ",".join(map(str, servers.sentinels)), "DATABASE": str(LIBRARIES.index(name))}
         self.acknowledged.touch()
         self.ran.touch()
-        self.producer = servers.spawn(f"{name}-producer", [*command, "produce"], env | {"RECORD": str(self.acknowledged)})
-        self.worker = servers.spawn(f"{name}-worker", [*command, "work"], env | {"RECORD": str(self.ran)})
+        self.producer = site.run([*command, "produce"], name=f"{name}-producer", env=env | {"RECORD": str(self.acknowledged)})
+        self.worker = site.run([*command, "work"], name=f"{name}-worker", env=env | {"RECORD": str(self.ran)})
+
+    def supervise(self) -> None:
+        """Restarts the worker if it has ended, as systemd would."""
+        if self.worker.has_ended():
+            self.worker.kill().start()
+            self.restarts += 1
 
     def progress(self) -> tuple[int, int]:
         return self.acknowledged.stat().st_size, self.ran.stat().st_size
@@ -182,30 +150,24 @@ class Library:
 
     def row(self) -> str:
         ran = self.ran.read_text().split()
-        counts = len(self.acknowledged.read_text().split()), len(self.missing()), len(ran) - len(set(ran)), self.worker.restarts
+        counts = len(self.acknowledged.read_text().split()), len(self.missing()), len(ran) - len(set(ran)), self.restarts
         dropped = f"; the worker received and dropped {len(self.dropped())} of the missing" if self.dropped() else ""
         return "{}: {} acknowledged, {} missing, {} duplicates, {} worker restarts".format(self.name, *counts) + dropped
 
 
-def trial(kind: type[Servers], binary: Path, first_port: int, place: Path, args: argparse.Namespace) -> bool:
+def trial(kind: type[Servers], binary: Path, place: Path, args: argparse.Namespace) -> bool:
     """Prints the result. Returns whether every acknowledged job ran."""
     libraries: list[Library] = []
     name = kind.__name__
 
-    def wait(seconds: float, reached: Callable[[], bool]) -> bool:
-        deadline = time.monotonic() + seconds
-        while not reached():
-            if time.monotonic() > deadline:
-                return False
-            if stopping.wait(0.2):
-                raise InterruptedError
-            for library in libraries:
-                library.worker.supervise()
-        return True
+    def pause() -> None:
+        if stopping.wait(0.2):
+            raise InterruptedError
+        for library in libraries:
+            library.supervise()
 
     def need(what: str, reached: Callable[[], bool]) -> None:
-        if not wait(90, reached):
-            raise TimeoutError(f"{name}: waited in vain for {what}")
+        until(reached, f"{what} ({name})", pause=pause)
 
     def all_advance() -> Callable[[], bool]:
         before = [library.progress() for library in libraries]
@@ -218,9 +180,9 @@ def trial(kind: type[Servers], binary: Path, first_port: int, place: Path, args:
         return servers.primary() not in (None, node)
 
     (place / name).mkdir()
-    with ExitStack() as running:
-        servers = kind(place / name, first_port, running)
-        servers.start(binary.resolve(), not args.no_redeliver)
+    with Site(binary, place / name) as site:
+        servers = kind(site)
+        servers.start(not args.no_redeliver)
         need("the first primary", servers.whole)
         libraries += [Library(library, servers, args.clients.resolve()) for library in args.only or LIBRARIES]
         need("the first jobs", all_advance())
@@ -237,16 +199,15 @@ def trial(kind: type[Servers], binary: Path, first_port: int, place: Path, args:
             servers.restart(primary)
             need("all nodes", servers.whole)
             # A kill proves little about a library that is still reconnecting.
-            busy += wait(args.patience, all_advance())
+            busy += bool(poll(all_advance(), args.patience, pause))
             print(f"{name}: kill {kills}", flush=True)
         need("jobs after the last kill", all_advance())
         for library in libraries:
             library.producer.kill()
         # If a kill left RQ's lock on recovery behind, it would expire only after 15 minutes.
-        with Redis("127.0.0.1", servers.ports[servers.primary() or 0], db=LIBRARIES.index("rq")) as server:
-            server.expire("rq:clean_registries:default", 5)
+        Client(servers.ports[servers.primary() or 0]).ok(f"SELECT {LIBRARIES.index('rq')}; EXPIRE rq:clean_registries:default 5")
         # A backlog may take any time, as long as it shrinks.
-        while (left := outstanding()) and wait(DRAIN_SECONDS, lambda: outstanding() < left):
+        while (left := outstanding()) and poll(lambda: outstanding() < left, DRAIN_SECONDS, pause):
             pass
         print(f"notice: {name}: {kills} kills; after {busy} all libraries were back at work before the next")
         for library in libraries:
@@ -266,7 +227,6 @@ def main() -> None:
     parse.add_argument("--no-redeliver", action="store_true", help="shows what that flag of Emberkeep saves")
     parse.add_argument("--keep", action="store_true", help="keeps the logs of a good run too")
     parse.add_argument("--only", action="append", choices=LIBRARIES)
-    parse.add_argument("--first-port", type=int, default=19000, help="of 20; below those that the kernel hands out")
     args = parse.parse_args()
     # Node.js looks for packages beside the script.
     shutil.copy(HERE / "bullmq.mjs", args.clients / "node/jobs_bullmq.mjs")
@@ -275,8 +235,8 @@ def main() -> None:
     place = Path(tempfile.mkdtemp(prefix="jobs-"))
     print(f"Logs are in {place}. A file `enough` there ends the kills.", flush=True)
     with ThreadPoolExecutor() as pool:
-        ours = args.emberkeep and pool.submit(trial, Emberkeep, args.emberkeep, args.first_port, place, args)
-        theirs = args.valkey and pool.submit(trial, Valkey, args.valkey, args.first_port + 10, place, args)
+        ours = args.emberkeep and pool.submit(trial, Emberkeep, args.emberkeep, place, args)
+        theirs = args.valkey and pool.submit(trial, Valkey, args.valkey, place, args)
     if theirs and theirs.exception():
         print(f"notice: no result for Valkey: {theirs.exception()!r}")
     if ours and not ours.result():

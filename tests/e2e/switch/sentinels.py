@@ -1,7 +1,8 @@
 """A Redis behind three Sentinels."""
 
-from conftest import PRODUCTS, Client, until
+from conftest import PRODUCTS
 from contents import pairs, takes_writes
+from harness import Client, until
 
 
 class Group:

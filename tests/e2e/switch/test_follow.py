@@ -5,7 +5,8 @@ import time
 from urllib.request import urlopen
 
 import pytest
-from conftest import PRODUCTS, until
+from conftest import PRODUCTS
+from harness import until
 from redis import RedisCluster
 
 WRITES = """set s v ex 9000; incr n; incrbyfloat f 0.1; append s x; setbit b 70000 1; rpush l 3 1 2; sort l store sorted; lmove l l2 left right;

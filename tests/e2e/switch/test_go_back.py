@@ -5,8 +5,9 @@ import shutil
 from signal import SIGINT
 
 import pytest
-from conftest import PRODUCTS, until
+from conftest import PRODUCTS
 from contents import assert_equal, contents, takes_writes
+from harness import until
 from proxy import Proxy, nth
 from test_follow import fill
 

@@ -7,8 +7,9 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from conftest import CLIENTS, until
+from conftest import CLIENTS
 from contents import assert_equal, contents, takes_writes
+from harness import until
 from sentinels import Group
 
 HERE = Path(__file__).parent

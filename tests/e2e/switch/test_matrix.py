@@ -9,10 +9,9 @@ import threading
 from contextlib import suppress
 
 import pytest
-from conftest import Client, until
 from contents import assert_equal, contents, takes_writes
+from harness import Client, until
 from proxy import Proxy, nth
-from redis import RedisError
 from sentinels import Group
 
 STEPS = ["copy", "follow", "verify", "fence", "complete", "completed", "back_stop", "back_copy", "back_compare"]
@@ -39,7 +38,7 @@ class Writer(threading.Thread):
         client, number = None, 0
         while not self.stopped.wait(0.01):
             number, last, client = number + 1, client, None
-            with suppress(OSError, RedisError):
+            with suppress(OSError):
                 last = last or self.find()
                 if isinstance(last(f"SET cache:{number} {'x' * 500} EX 9000; RPUSH numbers {number}"), int):
                     self.acknowledged.append(str(number))

@@ -9,7 +9,8 @@ import sys
 from pathlib import Path
 
 import pytest
-from conftest import EMBERKEEP, PRODUCTS, TOOLS, Client, until
+from conftest import EMBERKEEP, PRODUCTS, TOOLS
+from harness import Client, until
 from redis import Redis
 from test_follow import fill
 

@@ -2,14 +2,13 @@
 
 import re
 import signal
-import subprocess
 import threading
 import time
 from contextlib import contextmanager
 
 import pytest
-from conftest import until
 from contents import takes_writes
+from harness import until
 from proxy import Proxy
 from sentinels import Group
 
@@ -165,9 +164,7 @@ def test_a_promotion_behind_the_fence_is_found(site):
 
 
 def test_replicas_with_certificates_for_names_are_fenced_or_stop_the_cut_over(site):
-    request = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout key.pem -out cert.pem -subj /CN=test"
-    extensions = "-addext subjectAltName=DNS:localhost -addext basicConstraints=CA:FALSE"
-    subprocess.run(f"openssl {request} {extensions}", shell=True, check=True, cwd=site.path, capture_output=True)
+    site.create_certificate()
     site.env["SSL_CERT_FILE"], ports = str(site.path / "cert.pem"), [site.port(), site.port()]
     files = f"--tls-cert-file {site.path}/cert.pem --tls-key-file {site.path}/key.pem --tls-ca-cert-file {site.path}/cert.pem"
     tls = f"{files} --tls-auth-clients no --tls-replication yes --tls-port"
