@@ -25,7 +25,7 @@ use_profile dev
 # Ports, mounts and processes in these namespaces end with the command.
 isolated=(unshare --net --mount --pid --fork --kill-child --mount-proc)
 
-# The Python that has the client libraries, with the harness of the end-to-end suites on its path.
+# This Python has the client libraries, and finds the harness of the end-to-end suites.
 e2e_python=(env PYTHONPATH="$PWD/tests/e2e" "$CARGO_TARGET_DIR/clients/venv/bin/python" -B)
 
 need_namespaces() { "${isolated[@]}" true 2>/dev/null || skip "$1: namespaces need root"; }
@@ -248,7 +248,7 @@ step_foreign() {
   PATH=$tools/redis8/bin:$PATH some_tests "${server_tests[@]}" topologies::foreign -- --ignored
 }
 
-# with_real_servers <arguments of pytest…>: the tests with Redis 7 and 8, Valkey 9 and their Sentinels.
+# with_real_servers <arguments of pytest…>: runs tests with Redis 7 and 8, Valkey 9 and their Sentinels.
 with_real_servers() {
   need_namespaces "the switch from Redis"
   command -v micromamba >/dev/null || skip "Redis 8 and Valkey 9 need micromamba"
@@ -260,13 +260,13 @@ with_real_servers() {
     "${e2e_python[@]}" -m pytest -p no:cacheprovider --tb=short "$@"
 }
 
-# Users, the start as redis-server, the switch under load and the way back.
+# Tests users, the start as redis-server, the switch under load and the way back.
 step_switch() { with_real_servers tests/e2e/switch --ignore=tests/e2e/switch/test_{guide,matrix}.py; }
 
-# The guide from-redis.md as printed, and a fault at each of its steps.
+# Runs the guide from-redis.md as printed, and injects a fault at each of its steps.
 step_cut_over() { with_real_servers tests/e2e/switch/test_guide.py tests/e2e/switch/test_matrix.py; }
 
-# The commands of the pages on backups, clusters and production.
+# Runs the commands of the pages on backups, clusters and production.
 step_manual() {
   prepare manual
   need_s3
@@ -301,7 +301,7 @@ step_packages() {
   DPKG_DEB_COMPRESSOR_TYPE=none "${isolated[@]}" .ci/packages "$server"
 }
 
-# The replica set of the Kubernetes manifest, as processes in network namespaces.
+# Runs the replica set of the Kubernetes manifest as processes in network namespaces.
 step_kubernetes() {
   need_namespaces "kubernetes"
   prepare kubernetes
@@ -337,6 +337,10 @@ step_readme() { check_server readme; }
 step_metrics() { check_server metrics; }
 step_tls() { check_server tls; }
 step_grpc() { check_server grpc; }
+step_browser() { check_server browser; }
+step_dashboard() { check_server dashboard; }
+
+# Standard tools for OpenAPI and gRPC use the server.
 step_conventions() {
   command -v micromamba >/dev/null || skip "grpcurl needs micromamba"
   prepare conventions
@@ -344,8 +348,6 @@ step_conventions() {
   python_tools openapi
   PATH=$PATH:$tools/openapi/bin tests/e2e/conventions.py "$server"
 }
-step_browser() { check_server browser; }
-step_dashboard() { check_server dashboard; }
 
 # The fuzz targets on their corpus. `.ci/deep fuzz` searches for new inputs.
 step_replay() {

@@ -1,4 +1,4 @@
-"""Processes, ports, waits and minimal clients for the end-to-end suites.
+"""Provides processes, ports, waits and minimal clients for the end-to-end suites.
 
 A `Site` owns the directory, ports and processes of one test, and kills the processes when the test ends. This module needs only the
 standard library, because some suites run on the Python of the system.
@@ -58,7 +58,7 @@ def request(host: str, port: int, method: str, path: str, body: str | None, head
 
 
 class Client:
-    """A RESP2 client that converts no reply. It returns an error as text that begins with `-`."""
+    """Speaks RESP2 and returns replies unconverted. An error is returned as text that begins with `-`."""
 
     def __init__(self, port: int, host: str = "127.0.0.1", timeout: float = 60) -> None:
         self.socket = socket.create_connection((host, port), timeout)
@@ -93,7 +93,7 @@ class Client:
 
 
 class Process:
-    """A program in its own process group, so that a kill also ends its children. `port` is its Redis port, or 0."""
+    """Runs a program in its own process group, so that a kill also ends its children. `port` is its Redis port, or 0."""
 
     def __init__(self, command: Sequence[object], log: Path, cwd: Path, env: dict[str, str], port: int) -> None:
         self.command, self.log, self.cwd, self.env = [str(word) for word in command], log, cwd, env
@@ -147,7 +147,7 @@ class Process:
 
 
 class Site:
-    """The directory, ports and processes of one test of `binary`. Without a `path`, the directory is temporary.
+    """Owns the directory, ports and processes of one test of `binary`. Without a `path`, the directory is temporary.
 
     The end of a `with` block kills the processes, and prints their logs if the block has failed.
     """

@@ -7,7 +7,7 @@ No cluster is needed, but root and PyYAML are. Each pod is a process in the file
 the arguments of the manifest, and with a network namespace of its own. A hosts file takes the place of the cluster's DNS. The
 program moves into namespaces of its own, so addresses, mounts and processes end with it.
 
-Not checked: the schema of the manifest, scheduling, resource limits and the caching of DNS answers.
+It does not check the schema of the manifest, scheduling, resource limits or the caching of DNS answers.
 """
 
 import itertools
@@ -30,7 +30,7 @@ Object = dict[str, Any]
 MANIFEST = Path("deploy/kubernetes/replica-set.yaml")
 SINGLE = Path("deploy/kubernetes/emberkeep.yaml")
 NAMESPACE = "shop"
-# The secret that the head of the manifest asks for.
+# The head of the manifest asks for this secret.
 SECRETS = {"emberkeep-set": {"admin-key": secrets.token_hex(32), "peer-key": secrets.token_hex(32)}}
 ADMIN_KEY = SECRETS["emberkeep-set"]["admin-key"]
 NETWORK = "10.244.0"
@@ -47,7 +47,7 @@ def expand(text: str, variables: dict[str, str]) -> str:
 
 
 class Manifest:
-    """The objects of a file, which has one StatefulSet with one container."""
+    """Holds the objects of a file that has one StatefulSet with one container."""
 
     def __init__(self, path: Path) -> None:
         self.objects: list[Object] = list(yaml.safe_load_all(path.read_text()))
@@ -62,7 +62,7 @@ class Manifest:
         return [each for each in self.objects if each["kind"] == kind]
 
     def port(self, port: str | int) -> int:
-        """The number of a port that the container declares."""
+        """Returns the number of a port that the container declares."""
         [number] = [each["containerPort"] for each in self.container["ports"] if port in (each["name"], each["containerPort"])]
         return int(number)
 
@@ -77,7 +77,7 @@ class Manifest:
         ]
 
     def variables(self, pod: str) -> dict[str, str]:
-        """In the order of the manifest: a value sees only the variables before it."""
+        """Returns the environment of a pod. A value sees only the variables before it in the manifest."""
         fields = {
             "metadata.name": pod,
             "metadata.namespace": NAMESPACE,
@@ -129,7 +129,7 @@ def check_objects(manifest: Manifest, single: Manifest) -> None:
 
 
 class Cluster:
-    """What the pods share: the read-only files of the image, the network and DNS."""
+    """Holds what the pods share: the read-only files of the image, the network and DNS."""
 
     def __init__(self, site: Site, manifest: Manifest) -> None:
         self.manifest, self.site, self.root = manifest, site, site.path / "image"
@@ -159,7 +159,7 @@ class Cluster:
         self.hosts.write_text("".join(lines))
 
     def primary(self, asked: "Pod") -> "Pod | None":
-        """The pod that a Sentinel client is sent to, if it takes a write there."""
+        """Returns the pod that a Sentinel client is sent to, if that pod takes a write."""
         match redis(asked.host, self.manifest.port("redis"), "SENTINEL get-master-addr-by-name mymaster"):
             case [host, port] if redis(host, int(port), "SET by-redis yes") == "OK":
                 named = [pod for pod in self.pods if pod.host == host]
@@ -169,7 +169,7 @@ class Cluster:
 
 
 class Pod:
-    """A pod of the StatefulSet. Its name and its volume outlive its process and its address."""
+    """The name and the volume of a StatefulSet's pod outlive its process and its address."""
 
     def __init__(self, cluster: Cluster, name: str) -> None:
         self.cluster, self.manifest, self.name = cluster, cluster.manifest, name
@@ -214,7 +214,7 @@ class Pod:
         return self.cluster.site.run(["ip", "netns", "exec", self.name, "sh", "-ec", script, "pod", *enter, *command])
 
     def delete(self) -> None:
-        """Afterwards nothing answers at the old address, and the name does not resolve."""
+        """Stops the pod. Afterwards nothing answers at the old address, and the name does not resolve."""
         self.process.child.terminate()
         self.process.ends(0, seconds=self.manifest.pod["terminationGracePeriodSeconds"])
         self.address = ""
@@ -223,7 +223,7 @@ class Pod:
         run("ip", "netns", "delete", self.name)
 
     def passes(self, probe: str) -> bool:
-        """As the kubelet asks: by IP address, and without a key."""
+        """Runs a probe as the kubelet does: by IP address, and without a key."""
         assert self.process.child.poll() is None, f"{self.name} ended with {self.process.child.returncode}"
         get = self.manifest.container[probe]["httpGet"]
         return 200 <= request(self.address, self.manifest.port(get["port"]), "GET", get["path"], None, {}, timeout=2)[0] < 400

@@ -3,8 +3,8 @@
 
 manual.py <the emberkeep binary>
 
-To be run by `with-s3`, in namespaces of its own: the blocks use fixed ports, and servers end with the namespace. Paths of the system
-are moved into a temporary directory. A block that no procedure here runs fails the check.
+Run it through `.ci/with-s3`, in private namespaces, because the blocks use fixed ports. System paths in the blocks are moved into a
+temporary directory. A block that no procedure here runs fails the check.
 """
 
 import json
@@ -20,13 +20,13 @@ from typing import Any
 from harness import Process, Site, request, until
 
 PAGES = ["backup", "cluster", "cluster-reference", "production"]
-# Needs systemd; is a step of the checks itself; the tests of `crash-test` run it for a shorter time.
+# These lines are skipped: `journalctl` needs systemd, `.ci/deep` is a check itself, and `crash-test` has its own, shorter tests.
 NOT_HERE = ("journalctl", ".ci/deep", "emberkeep crash-test")
 KEYS = [f"key{number}" for number in range(40)]
 
 
 def read_blocks() -> dict[tuple[str, str], list[list[str]]]:
-    """The lines of each block, by page and by the first words of its heading."""
+    """Returns the lines of each block, by page and by the first words of its heading."""
     blocks: dict[tuple[str, str], list[list[str]]] = {}
     for page in PAGES:
         heading = ""
@@ -46,12 +46,12 @@ SERVERS: dict[int, tuple[Process, str]] = {}
 
 
 def block(page: str, heading: str) -> list[str]:
-    """The next block of a section."""
+    """Removes and returns the next block of a section."""
     return BLOCKS[page, heading].pop(0)
 
 
 def ask(port: int, target: str, method: str = "GET", body: str = "") -> str | None:
-    """The body of a successful reply."""
+    """Returns the body of a successful reply, or None."""
     headers = {"X-Consistency-Level": "QUORUM"} if target.startswith("/v1/keys/") else {}
     code, reply = request("localhost", port, method, target, body, headers, timeout=20)
     return reply.decode() if 0 < code < 300 else None
@@ -83,7 +83,7 @@ def run(lines: list[str], until_ready: bool = True) -> str:
 
 
 def kill(*ports: int) -> list[str]:
-    """Returns the lines that start them again."""
+    """Kills the servers on these ports. Returns the lines that start them again."""
     killed = [SERVERS.pop(port) for port in ports]
     for process, _ in killed:
         process.kill()
@@ -153,7 +153,7 @@ def one_server() -> None:
 
 
 def replica_set() -> list[str]:
-    """Returns the lines that start a new set."""
+    """Runs the blocks on replica sets. Returns the lines that start a new set."""
     begin("set")
     dev, hello, after_kill = (block("cluster", "Three nodes in five minutes") for _ in range(3))
     nodes = block("cluster", "Form a replica set")

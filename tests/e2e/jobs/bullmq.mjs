@@ -1,4 +1,4 @@
-// BullMQ, set up for delivery at least once: a job may stall any number of times.
+// Runs BullMQ with at-least-once delivery: a job may stall any number of times.
 import { appendFileSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Queue, Worker } from "bullmq";

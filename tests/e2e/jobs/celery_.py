@@ -1,4 +1,4 @@
-"""Celery, set up for delivery at least once."""
+"""Runs Celery with at-least-once delivery."""
 
 import sys
 from typing import Any
@@ -13,7 +13,7 @@ app.conf.update(
     broker_connection_max_retries=None,
     broker_transport_options={
         "master_name": "mymaster",
-        # Recovery of unacknowledged tasks within seconds, instead of an hour.
+        # These recover unacknowledged tasks within seconds, instead of an hour.
         "visibility_timeout": 10, "unacked_restore_interval": 5, "unacked_restore_throttle": 1, "unacked_mutex_expire": 10,
     },
 )

@@ -1,4 +1,4 @@
-// BullMQ on a cluster with TLS, for tests/releases/rolling/jobs.rs. Appends the jobs that were acknowledged to NAME.added, and those
+// Runs BullMQ on a cluster with TLS, for tests/releases/rolling/jobs.rs. Appends the acknowledged jobs to NAME.added, and those
 // that ran to NAME.ran. The jobs in NAME.parked have no worker until the program runs with the name "restored".
 import { appendFileSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";

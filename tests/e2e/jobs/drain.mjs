@@ -1,4 +1,4 @@
-// BullMQ on a full store: `fill PORT` adds jobs until one is refused, and `work PORT` runs them. Both print the number of each job.
+// Runs BullMQ on a full store: `fill PORT SIZE` adds jobs until one is refused, and `work PORT` runs them. Both print each job's number.
 import { createRequire } from "node:module";
 
 // NODE_PATH applies only to `require`.

@@ -2,7 +2,7 @@
 
     drain.py EMBERKEEP CLIENTS_DIR
 
-The memory is full, or with EMBERKEEP_SMALL_DISK the disk.
+The jobs fill the memory, or the disk at EMBERKEEP_SMALL_DISK if that is set.
 """
 
 import itertools

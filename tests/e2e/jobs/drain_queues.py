@@ -1,6 +1,6 @@
-"""Celery and a consumer group on a full store: `QUEUE fill PORT SIZE` adds jobs until one is refused, and `QUEUE work PORT` runs them.
+"""Runs Celery or a consumer group on a full store.
 
-Both print the number of each job.
+`QUEUE fill PORT SIZE` adds jobs until one is refused, and `QUEUE work PORT` runs them. Both print the number of each job.
 """
 
 import itertools
@@ -19,7 +19,7 @@ def run(number: int, _text: str = "") -> None:
 
 
 def add_entry(number: int, text: str) -> None:
-    """This producer also removes something."""
+    """Adds a job in a transaction that also trims a list, so that it both adds and removes data."""
     client.pipeline().xadd("jobs", {"number": number, "text": text}).lpush("recent", number).ltrim("recent", 0, 9).execute()
 
 

@@ -1,4 +1,4 @@
-"""Shared by the Python producers and workers. `run.py` sets the environment."""
+"""Records the job numbers of the Python producers and workers. `run.py` sets the environment."""
 
 import itertools
 import os

@@ -1,4 +1,4 @@
-"""RQ, set up for delivery at least once: it reruns an abandoned job only if that has retries left."""
+"""Runs RQ with at-least-once delivery. RQ reruns an abandoned job only if the job has retries left."""
 
 import sys
 

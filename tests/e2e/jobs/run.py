@@ -1,7 +1,7 @@
-"""Job queues on a replica set whose primary is killed again and again. Fails if Emberkeep misses an acknowledged job.
+"""Runs job queues on a replica set whose primary is killed repeatedly. Fails if Emberkeep misses an acknowledged job.
 
-Each library has a producer and a worker, which write the numbers of their jobs to files. The same runs beside it against Valkey with
-three Sentinels, whose result is only printed.
+Each library has a producer and a worker, which write the numbers of their jobs to files. The same test runs concurrently against
+Valkey with three Sentinels, whose result is only printed.
 """
 
 import argparse
@@ -22,9 +22,9 @@ HERE = Path(__file__).resolve().parent
 NODES = range(3)
 # A library's database is its position here.
 LIBRARIES = "bullmq", "celery", "rq", "sidekiq"
-# The lists from which Celery and Sidekiq pop. The others move a job to another key.
+# Celery and Sidekiq pop from the lists with these prefixes. The other libraries move a job to another key.
 POPPED = "celery", "queue:"
-# Longer than any library needs to recover a job: RQ takes over a minute.
+# This is longer than any library needs to recover a job: RQ takes over a minute.
 DRAIN_SECONDS = 120
 
 stopping = Event()
@@ -40,7 +40,7 @@ def ask(port: int, command: str) -> list[object]:
 
 
 class Servers(ABC):
-    """Three nodes and their sentinels."""
+    """Runs three nodes and their Sentinels."""
 
     def __init__(self, site: Site) -> None:
         self.site = site
@@ -48,7 +48,7 @@ class Servers(ABC):
         self.nodes: list[Process] = []
 
     def primary(self) -> int | None:
-        """The node that calls itself the primary, if two sentinels agree."""
+        """Returns the node that calls itself the primary, if two Sentinels agree."""
         named = [ask(port, "SENTINEL get-master-addr-by-name mymaster")[1:] for port in self.sentinels]
         return next((node for node, port in enumerate(self.ports) if named.count([str(port)]) > 1 and self.role(node)[:1] == ["master"]), None)
 
@@ -100,7 +100,7 @@ class Valkey(Servers):
         self.nodes[node].start("--replicaof", "127.0.0.1", str(self.ports[primary]))
 
     def restart(self, node: int) -> None:
-        # Otherwise it would come back as a second primary, and take writes until a sentinel notices.
+        # Without --replicaof the node would return as a second primary, and take writes until a Sentinel notices.
         primary = self.primary()
         if primary is None:
             super().restart(node)
@@ -112,7 +112,7 @@ class Valkey(Servers):
 
 
 class Library:
-    """A producer and a worker."""
+    """Runs the producer and the worker of one library."""
 
     def __init__(self, name: str, servers: Servers, clients: Path) -> None:
         self.name, self.restarts, site = name, 0, servers.site
@@ -144,7 +144,7 @@ class Library:
         return sorted(map(int, set(self.acknowledged.read_text().split()) - set(self.ran.read_text().split())))
 
     def dropped(self) -> set[int]:
-        """Missing jobs that the worker had received."""
+        """Returns the missing jobs that the worker had received."""
         file = Path(f"{self.ran}.dropped")
         return set(map(int, file.read_text().split() if file.exists() else [])).intersection(self.missing())
 
@@ -193,7 +193,7 @@ def trial(kind: type[Servers], binary: Path, place: Path, args: argparse.Namespa
                 continue
             servers.nodes[primary].kill()
             kills += 1
-            # Every other time it is back before the others have replaced it.
+            # After every second kill, the node restarts before the others have replaced it.
             if kills % 2:
                 need("a failover", partial(replaced, primary))
             servers.restart(primary)

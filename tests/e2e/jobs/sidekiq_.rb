@@ -1,6 +1,6 @@
 # frozen_string_literal: true
 
-# Sidekiq with its basic fetch, BRPOP: a running job is only in the worker's memory. The worker loads this file too.
+# Runs Sidekiq with its basic fetch, BRPOP: a running job is only in the worker's memory. The worker loads this file too.
 require "sidekiq"
 
 sentinels = ENV["SENTINELS"].split(",").map { |port| { host: "127.0.0.1", port: port.to_i } }

@@ -26,7 +26,7 @@ def fields(client, key):
 
 
 def string(client, key):
-    """A HyperLogLog caches its count in its header."""
+    """Returns the value without the count that a HyperLogLog caches in its header."""
     value = client.send("GET", key)
     return value[:8] + value[16:] if value and value.startswith("HYLL") else value
 
@@ -43,7 +43,7 @@ READERS = {
 
 
 def contents(client):
-    """All functions, and all keys with their deadlines. Keys that expire within a minute are left out."""
+    """Returns all functions, and all keys with their deadlines. Keys that expire within a minute are left out."""
     found = {library[1]: library[-1] for library in client("FUNCTION LIST WITHCODE")}
     soon = (int(client("TIME")[0]) + 60) * 1000
     for db in reversed(range(16)):
@@ -54,7 +54,7 @@ def contents(client):
 
 
 def is_near(one, other):
-    """Equal, but a new primary reports deadlines by its own clock."""
+    """Tests for equality, but lets deadlines differ by under 100 ms: a new primary reports them by its own clock."""
     if isinstance(one, dict) and isinstance(other, dict):
         return one.keys() == other.keys() and all(is_near(one[key], other[key]) for key in one)
     if isinstance(one, tuple) and isinstance(other, tuple):

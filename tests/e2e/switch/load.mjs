@@ -1,5 +1,5 @@
-// BullMQ, counters and a stream consumer on the server whose port is in the file `port`. It records what was acknowledged, and produces
-// until the file `stop` exists.
+// Runs BullMQ, counters and a stream consumer on the server whose port is in the file `port`. Records the acknowledged writes, and
+// produces until the file `stop` exists.
 import { appendFileSync, existsSync, readFileSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Queue, Worker } from "bullmq";
@@ -9,7 +9,7 @@ const port = () => Number(readFileSync("port", "utf8"));
 const record = (file) => (value) => appendFileSync(file, `${value}\n`);
 const ignore = () => {};
 
-// It reads its pending entries first, and leaves each pending for one round.
+// The consumer reads its pending entries first, and leaves each pending for one round.
 async function consume(redis) {
   await redis.xgroup("CREATE", "events", "audit", "0", "MKSTREAM").catch(ignore);
   const [[, pending]] = await redis.xreadgroup("GROUP", "audit", "one", "STREAMS", "events", "0");

@@ -52,7 +52,7 @@ class Proxy:
 
 
 def nth(count, word):
-    """For `Proxy.hold`: the request that is the nth with this word."""
+    """Returns a condition for `Proxy.hold` that matches the nth request that contains `word`."""
     seen = []
 
     def is_due(request):

@@ -1,4 +1,4 @@
-"""A Redis behind three Sentinels."""
+"""Runs Redis or Valkey behind three Sentinels."""
 
 from conftest import PRODUCTS
 from contents import pairs, takes_writes
@@ -6,7 +6,7 @@ from harness import Client, until
 
 
 class Group:
-    """A primary and two replicas with append-only files and the password `pw`. Sentinel's periods are shortened unless it is `slow`."""
+    """Starts a primary and two replicas with append-only files and the password `pw`. Sentinel's periods are short unless `slow` is set."""
 
     def __init__(self, site, product, conf="", sentinel_conf="", slow=False):
         self.site, self.product, self.nodes, self.sentinels = site, product, [], []
@@ -19,7 +19,7 @@ class Group:
         times = "sentinel down-after-milliseconds shop 2000\nsentinel failover-timeout shop 4000\n"
         for _ in range(3):
             self.sentinels.append(sentinel := self.server(watch + times + sentinel_conf, "--sentinel"))
-            # A busy machine must not make them distrust their clocks for 30 s.
+            # A busy machine must not put a Sentinel into TILT mode for 30 s.
             sentinel.client().ok(f"{self.login}SENTINEL DEBUG tilt-trigger 60000" + ("" if slow else " info-period 500 publish-period 500"))
         self.url = self.sentinels[0].url
         site.env["REDISCLI_AUTH"] = "pw"

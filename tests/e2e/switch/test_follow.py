@@ -1,4 +1,4 @@
-"""`import --follow`, `--verify`, `--cut-over` and `--abort` with real sources."""
+"""Tests `import --follow`, `--verify`, `--cut-over` and `--abort` with real sources."""
 
 import signal
 import time
@@ -50,7 +50,7 @@ def test_every_type_arrives_by_the_dump_and_by_the_stream_and_each_difference_is
     site.tool(old, new, "--verify").ends(1, ": 8 differences")
 
 
-def test_a_key_that_is_renewed_in_time_survives_a_lag(site):
+def test_a_key_whose_ttl_is_renewed_survives_while_the_target_lags(site):
     old, new = site.redis("valkey"), site.emberkeep()
     source, target = old.client(), new.client()
     site.tool(old, new, "--follow").says("following")
@@ -98,7 +98,7 @@ def test_a_target_has_one_writer_before_and_after_the_cut_over(site):
     assert (source("SET a 1"), other.client()("DBSIZE")) == ("OK", 0)
 
 
-def test_health_tells_a_dead_import_from_an_idle_one(site):
+def test_health_distinguishes_a_dead_import_from_an_idle_one(site):
     old, ports = site.redis("valkey"), [site.port(), site.port()]
     targets = [site.emberkeep(http=port) for port in ports]
     assert all(server.client() for server in [old, *targets])
@@ -120,7 +120,7 @@ def test_two_migrations_of_a_key_leave_it_on_the_target(site):
     assert target("MGET busy free") == ["0", "1"]
 
 
-def test_what_cannot_be_followed_stops_the_tool_and_an_abort_restores_the_source(site):
+def test_an_unsupported_source_or_command_stops_the_import_and_an_abort_restores_the_source(site):
     old, new = site.redis("redis8", "--min-replicas-max-lag 0"), site.emberkeep()
     source, target = old.client(), new.client()
     source("ACL SETUSER default -psync")
@@ -133,7 +133,7 @@ def test_what_cannot_be_followed_stops_the_tool_and_an_abort_restores_the_source
     tool.ends(5, 'VADD "vectors"')
     assert target("KEYS *") == ["before"]
     site.tool(old, new, "--follow --recopy").ends(5, '"vectors"')
-    # As a killed cut-over leaves it.
+    # A killed cut-over leaves these settings behind.
     source("CONFIG SET min-replicas-to-write 99 min-replicas-max-lag 10")
     site.tool(old, new, "--abort").ends(0)
     assert (source("SET a 1"), source("CONFIG GET min-replicas-max-lag")[1], target("SET a 1")) == ("OK", "0", "OK")

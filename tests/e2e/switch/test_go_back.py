@@ -1,4 +1,4 @@
-"""`go-back`, and an export through a failover."""
+"""Tests `go-back`, and an export during a failover."""
 
 import json
 import shutil
@@ -17,7 +17,7 @@ def back(site, new, old, flags):
 
 
 @pytest.mark.parametrize("product", PRODUCTS)
-def test_every_type_arrives_and_outlasts_a_restart_from_the_dump(site, product):
+def test_every_type_is_copied_back_and_survives_a_restart_of_redis(site, product):
     old, new = site.redis(product, "--save '3600 1'"), site.emberkeep()
     fill(target := new.client(), "redis7" if product == "redis7" else "valkey", "library")
     target.ok("""EVAL "for i = 1, 3000 do redis.call('rpush', 'long', string.rep(i, 200)) end" 0; EXPIRE long 9000""")
@@ -30,7 +30,7 @@ def test_every_type_arrives_and_outlasts_a_restart_from_the_dump(site, product):
     assert_equal(contents(old.kill().start().client()), contents(target))
 
 
-def test_a_stop_is_reversible_and_no_import_erases_its_data(site):
+def test_stop_writes_is_reversible_and_protects_the_data_from_an_import(site):
     old, new = site.redis("valkey"), site.emberkeep()
     source, _ = old.client(), new.client().ok("SET kept 1")
     back(site, new, old, "--stop-writes").ends(0)
@@ -53,7 +53,7 @@ def test_a_stop_is_reversible_and_no_import_erases_its_data(site):
     back(site, new, old, "--stop-writes").ends(5, "--force")
 
 
-def test_the_redis_of_another_switch_is_refused(site):
+def test_go_back_refuses_a_redis_that_was_switched_to_another_server(site):
     old, new, other = site.redis("valkey"), site.emberkeep(), site.emberkeep()
     assert all(server.client() for server in [old, new, other])
     site.tool(old, other, "--follow").says("following")
@@ -151,7 +151,7 @@ def test_a_redis_that_evicts_or_has_another_writer_fails_the_comparison(site):
     tool.ends(1, '"stray" in database 0 is only in Redis')
 
 
-def test_a_job_whose_reply_has_not_left_goes_back(site):
+def test_a_popped_job_whose_reply_is_undelivered_is_copied_back(site):
     old, new = site.redis("valkey"), site.emberkeep("--redeliver jobs")
     jobs, target, worker = [str(number) * 2_000_000 for number in range(9)], new.client(), new.client()
     for job in jobs:

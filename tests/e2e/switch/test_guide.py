@@ -1,4 +1,4 @@
-"""docs/from-redis.md as printed, there and back."""
+"""Runs the commands of docs/from-redis.md as printed: the switch from Redis, and the way back."""
 
 import re
 import shutil
@@ -18,7 +18,7 @@ KEY = "0123456789abcdef0123"
 
 
 @pytest.mark.parametrize("product", ["redis8", "valkey"])
-def test_the_guide_loses_nothing_there_and_back_through_kills_failovers_and_restarts(site, product):
+def test_the_switch_and_the_way_back_lose_no_write_through_kills_failovers_and_restarts(site, product):
     save_users, follow, verify, cut_over, stop_writes, copy = re.findall(r"```sh\n(.*?)\n *```", GUIDE, re.S)
     rules = re.findall(r"```text\n(.*?)\n```", GUIDE)[0] + " " + re.findall(r"way back also needs `(.*?)`", GUIDE)[0]
     old = Group(site, product, f"user shop on >s3cret ~* &* +@all -@admin\nuser mover on >pw {rules}")
@@ -88,7 +88,7 @@ def test_the_guide_loses_nothing_there_and_back_through_kills_failovers_and_rest
         node.kill()
     for node in old.nodes:
         node.start()
-    # Its file lists the import as a replica with port 0.
+    # This Sentinel's file lists the import as a replica with port 0.
     old.sentinels[2].kill().start()
     old.settle()
     old.promote()

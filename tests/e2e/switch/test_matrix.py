@@ -1,6 +1,6 @@
-"""Each fault at each step of the switch and the way back, behind three Sentinels and under writes. Until the way back, Redis evicts.
+"""Injects each fault at each step of the switch and of the way back, behind three Sentinels and under writes.
 
-`.ci/run` takes one cell for each step, and SWITCH_CELLS=all takes all.
+Redis evicts keys until the way back begins. `.ci/run` takes one cell for each step, and SWITCH_CELLS=all takes all.
 """
 
 import os
@@ -59,7 +59,7 @@ class Switch:
         self.new = site.emberkeep("--requirepass pw")
         site.env["EMBERKEEP_KEY"], self.proxy = "pw", Proxy(self.new)
         source = self.old.settle()
-        # A full backlog, and then no room for one more key.
+        # Fill the backlog, and then leave no room for another key.
         source.ok(f"SET filler {'x' * 100000}; " * 12 + "DEL filler")
         source.ok("""EVAL "for i = 1, 1500 do redis.call('set', 'warm:' .. i, string.rep('x', 1000), 'ex', 9000) end" 0""")
         info = dict(line.split(":", 1) for line in source("INFO memory").split("\r\n") if ":" in line)
@@ -93,8 +93,8 @@ class Switch:
             self.new.kill().start().client()
         self.proxy.released.set()
 
-    def assert_told_truth(self, cut_over):
-        """The outcome of a cut-over that has ended."""
+    def assert_outcome_is_as_reported(self, cut_over):
+        """Waits for a cut-over to end, and checks its report against the side that takes writes."""
         code, output, is_open = cut_over.child.wait(120), cut_over.output(), takes_writes(self.target())
         assert not (is_open and self.old.takes_writes()), output
         if code == 0:
@@ -110,7 +110,7 @@ class Switch:
         def is_done():
             if self.follower.child.poll() not in (None, 0):
                 self.follower = self.step("--follow --recopy" if "--recopy replaces" in self.follower.output() else "--follow")
-            self.assert_told_truth(cut_over := self.step("--cut-over"))
+            self.assert_outcome_is_as_reported(cut_over := self.step("--cut-over"))
             return cut_over.child.returncode == 0
 
         until(is_done)
@@ -122,7 +122,7 @@ class Switch:
         return self.old.settle()
 
 
-def there(switch, step, fault):
+def switch_with_fault(switch, step, fault):
     proxy = switch.proxy
     if step == "copy":
         proxy.hold(lambda request: b"warm:" in request)
@@ -145,9 +145,9 @@ def there(switch, step, fault):
     assert step == "follow" or proxy.reached.wait(60)
     switch.strike(fault, tool)
     if step == "verify":
-        assert tool.child.wait(120) != 1, "equal data is no difference"
+        assert tool.child.wait(120) != 1, "--verify reported a difference in equal data"
     elif tool is not switch.follower:
-        switch.assert_told_truth(tool)
+        switch.assert_outcome_is_as_reported(tool)
     switch.finish()
     source = switch.restart_source()
     switch.step("--cut-over").ends(0)
@@ -165,7 +165,7 @@ def there(switch, step, fault):
     assert len(switch.evicted) > 50 and not switch.evicted & {key for _, key in ours}
 
 
-def back(switch, step, fault):
+def go_back_with_fault(switch, step, fault):
     switch.follower = switch.step("--follow").says("following")
     switch.finish()
     switch.writer.find = switch.target
@@ -198,9 +198,9 @@ def back(switch, step, fault):
 
 
 @pytest.mark.parametrize(("product", "step", "fault"), cells())
-def test_one_side_takes_writes_and_has_all_that_the_source_kept(site, product, step, fault):
+def test_after_a_fault_only_one_side_takes_writes_and_it_has_the_data_of_the_other(site, product, step, fault):
     switch = Switch(site, product)
     try:
-        (back if step.startswith("back") else there)(switch, step, fault)
+        (go_back_with_fault if step.startswith("back") else switch_with_fault)(switch, step, fault)
     finally:
         switch.writer.stopped.set()

@@ -1,4 +1,4 @@
-"""The start as redis-server. These tests have a network of their own, with the second address 192.0.2.1."""
+"""Tests the start as redis-server. These tests have a network of their own, with the second address 192.0.2.1."""
 
 import re
 import shlex
@@ -24,9 +24,10 @@ def start(site, arguments):
     return site.run(f"emberkeep redis-server {arguments} --port {port}", port)
 
 
-def test_pytest_redis_starts_it_through_a_link(site):
+def test_pytest_redis_starts_the_server_through_a_symlink(site):
     (site.path / "redis-server").symlink_to(EMBERKEEP)
     (site.path / "test_it.py").write_text("def test_it(redisdb):\n    assert (redisdb.incr('n'), redisdb.info()['server_name']) == (1, 'emberkeep')\n")
+    site.env.pop("PYTEST_ADDOPTS", None)  # A filter of the outer run would deselect the inner test.
     site.run(f"{sys.executable} -m pytest --redis-exec {site.path}/redis-server test_it.py").ends(0, "1 passed")
 
 
@@ -71,12 +72,12 @@ def test_a_file_is_read_as_redis_reads_it_and_a_removed_password_stops_working(s
     'rename-command FLUSHAL s3cret', "min-replicas-to-write 1", "replicaof localhost 1", "requirepas s3cret", "requirepass s3cret more", "databases 0",
     'requirepass "s3cret', "user a on >s3cret +nonsense", "appendonly maybe", "maxmemory 1x", "include r.conf", "include absent", "tls-port 1",
 ])
-def test_a_directive_is_refused_with_its_line(site, line):
+def test_a_bad_directive_is_refused_with_its_line_number_and_without_its_secret(site, line):
     (site.path / "r.conf").write_text(f"hz 10\n{line}\n")
     assert "s3cret" not in start(site, "r.conf").ends(2, "r.conf:2").output()
 
 
-def test_our_own_command_line_has_several_addresses_and_a_socket(site):
+def test_the_native_flags_bind_several_addresses_and_a_unix_socket(site):
     server = site.emberkeep(f"--bind 127.0.0.1,{OUTSIDE} --unixsocket r.sock --requirepass pw", http := site.port())
     assert server.client()("AUTH pw; INCR n") == 1 and Client(server.port, OUTSIDE)("AUTH pw; INCR n") == 2
     site.emberkeep("--unixsocket r.sock").ends(3, "r.sock")
@@ -113,7 +114,7 @@ def test_the_first_start_loads_all_or_nothing_and_changes_no_file(site, product,
     assert all(file.read_bytes() == content for file, content in files.items())
 
 
-def test_a_directory_that_a_failed_startup_has_left_takes_the_files(site):
+def test_the_files_of_redis_load_into_a_data_directory_that_a_failed_startup_left(site):
     site.run("emberkeep --port 0 --resp-port 0 --data-dir emberkeep --format-version 1").says("listening on").kill()
     (site.path / "appendonly.aof").write_bytes(b"*2\r\n$4\r\nINCR\r\n$1\r\nn\r\n")
     assert start(site, "--appendonly yes").says("Ready to accept").client()("GET n") == "1"
@@ -133,7 +134,7 @@ def test_other_arguments_at_a_restart_drop_neither_data_nor_rules(site):
 
 
 @pytest.mark.parametrize("daemonize", ["no", "yes"])
-def test_a_last_dash_reads_the_standard_input_between_the_file_and_the_arguments(site, daemonize):
+def test_settings_from_standard_input_override_the_file_but_not_the_arguments(site, daemonize):
     (site.path / "r.conf").write_text("timeout 1\nmaxclients 71\nrequirepass a\n")
     line = f"emberkeep redis-server r.conf --port {(port := site.port())} --timeout 99 --daemonize {daemonize} -"
     (site.path / "start").write_text(f"exec {line} < <(printf 'timeout 2\\nrequirepass b\\n')")
@@ -188,7 +189,7 @@ def test_renamed_commands_answer_as_in_a_real_server_and_its_append_only_file_lo
 
 @pytest.mark.parametrize("product, kind", [("redis7", "yes"), ("redis8", "yes"), ("valkey", "valkey")])
 @pytest.mark.parametrize("appendonly", ["yes", "no"])
-def test_the_printed_way_back_gives_redis_every_write(site, product, kind, appendonly):
+def test_the_documented_way_back_restores_every_write_in_redis(site, product, kind, appendonly):
     old = site.redis(product, flags := f"--appendonly {appendonly} --appendfsync always")
     old.client().ok("SET before 1; SET deleted 1; SAVE")
     server = start(site, f"--dir {old.kill().port} --save 3600 1 {flags} --emberkeep-save-rdb {kind}")

@@ -1,4 +1,4 @@
-"""Permissions against Valkey, and the commands of Redis 8 against that."""
+"""Compares permissions with Valkey, and the replies to the commands of Redis 8 with Redis 8."""
 
 import os
 import random
@@ -17,7 +17,7 @@ def arities(client):
     return {row[0]: row[1] for command in client("COMMAND") for row in command[9] or [command]}
 
 
-def test_every_command_has_the_categories_and_the_decisions_of_valkey(site):
+def test_every_command_has_the_same_acl_categories_and_permissions_as_in_valkey(site):
     both = ours, theirs = site.emberkeep("--fsync never").client(), site.redis("valkey").client()
     arity, categories, draw = arities(theirs), theirs("ACL CAT"), random.Random(SEED)
     shared = sorted(arity.keys() & arities(ours).keys())
@@ -75,7 +75,7 @@ def without_times(words, reply):
     return reply
 
 
-def test_the_commands_of_redis_8_have_its_replies(site):
+def test_the_commands_of_redis_8_get_the_same_replies_as_from_redis_8(site):
     both, draw, last = [site.emberkeep("--fsync never").client(), site.redis("redis8").client()], random.Random(SEED), 1
     for step in range(20_000):
         form = (draw.choice(NEWER.replace("\n", ";").split(";")) if step % 200 else "flushall").split()

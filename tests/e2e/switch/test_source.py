@@ -1,4 +1,4 @@
-"""The import does no harm to its source, and a cut-over tells the truth."""
+"""The import does no harm to its source, and a cut-over reports its real outcome."""
 
 import re
 import signal
@@ -37,7 +37,7 @@ def repeating(client, line):
 
 
 @both
-def test_the_tool_satisfies_no_wait_and_is_no_successor(site, product):
+def test_the_import_neither_counts_for_wait_nor_becomes_the_target_of_a_failover(site, product):
     old = site.redis(product)
     replica, source = site.redis(product, f"--replicaof 127.0.0.1 {old.port}"), old.client()
     new, _ = following(site, old)
@@ -53,7 +53,7 @@ def test_the_tool_satisfies_no_wait_and_is_no_successor(site, product):
 
 @both
 @pytest.mark.parametrize("writes", ["PING", "SET a 1"])
-def test_a_failover_without_a_real_replica_ends(site, product, writes):
+def test_a_failover_without_a_real_replica_is_aborted(site, product, writes):
     old = site.redis(product, "--repl-ping-replica-period 3600")
     (new, tool), source = following(site, old), old.client()
     new.child.send_signal(signal.SIGSTOP)
@@ -94,7 +94,7 @@ def test_a_nearly_full_source_without_eviction_keeps_taking_writes(site):
 
 @both
 @pytest.mark.parametrize("address", ["sentinel", "node"])
-def test_no_cut_over_while_the_old_primary_keeps_its_role(site, product, address):
+def test_a_cut_over_is_refused_until_a_failover_has_demoted_the_old_primary(site, product, address):
     group = Group(site, product, slow=True)
     old, new = group if address == "sentinel" else group.primary(), site.emberkeep()
     assert new.client()
@@ -151,7 +151,7 @@ def test_a_promoted_replica_that_its_old_primary_has_forgotten_stops_the_cut_ove
     site.tool(old, new, f"--cut-over --skip-node localhost:{replica.port}").ends(0)
 
 
-def test_a_promotion_behind_the_fence_is_found(site):
+def test_a_cut_over_detects_a_replica_that_is_promoted_after_the_fence(site):
     old = site.redis("valkey")
     replica = site.redis("valkey", f"--replicaof 127.0.0.1 {old.port}")
     until(lambda: "state=online" in old.client()("INFO"))
@@ -191,7 +191,7 @@ def test_a_stream_whose_consumer_works_counts_as_busy(site, product):
     assert new.client()("XINFO GROUPS x")[0][7] == old.client()("XINFO GROUPS x")[0][7]
 
 
-def test_the_comparison_behind_the_fence_names_the_key_that_it_has_no_time_for(site):
+def test_a_cut_over_names_the_busy_key_that_it_has_no_time_to_compare(site):
     new, _ = following(site, old := site.redis("valkey"))
     old.client().ok("""EVAL "for i = 1, 20000 do redis.call('hset', 'large', i, i) end" 0""")
     with repeating(old.client(), "HINCRBY large 1 1; INCR small"):
@@ -216,7 +216,7 @@ def test_the_fence_is_lifted_while_the_target_hangs(site, end):
     assert takes_writes(old.client()) and not takes_writes(new.client())
 
 
-def test_the_limit_lifts_no_fence_once_the_target_may_take_writes(site):
+def test_max_pause_does_not_lift_the_fence_once_the_target_may_take_writes(site):
     new, _ = following(site, old := site.redis("valkey"))
     (proxy := Proxy(new)).hold(lambda request: b"COMPLETE" in request, reply=True)
     tool = site.tool(old, proxy, "--cut-over --max-pause 2s")
@@ -227,7 +227,7 @@ def test_the_limit_lifts_no_fence_once_the_target_may_take_writes(site):
     tool.ends(0)
 
 
-def test_a_new_copy_voids_a_cut_over_that_has_checked_the_old_one(site):
+def test_a_recopy_fails_a_cut_over_that_has_verified_the_previous_copy(site):
     new, _ = following(site, old := site.redis("valkey"))
     (proxy := Proxy(new)).hold(lambda request: b"COMPLETE" in request)
     tool = site.tool(old, proxy, "--cut-over")
@@ -262,7 +262,7 @@ def test_a_write_between_a_restart_and_a_failover_to_a_fenced_replica_is_not_ove
     site.run(f"emberkeep go-back --from {new.url} --to {replica.url} --stop-writes").ends(5, "--force")
 
 
-def test_a_cut_over_that_fails_before_its_fence_lifts_no_other(site):
+def test_a_cut_over_that_fails_early_keeps_the_fence_of_a_concurrent_one(site):
     new, _ = following(site, old := site.redis("valkey"))
     (proxy := Proxy(new)).hold(lambda request: b"COMPLETE" in request)
     tool = site.tool(old, proxy, "--cut-over")
